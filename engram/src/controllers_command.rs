@@ -233,8 +233,8 @@ mod tests {
         assert_eq!(ours.options.controllers.len(), theirs.options.controllers.len() + 2);
         let line = "--master=http://127.0.0.1:1 --controllers=*,scheduler,-job-controller";
         let some = told(line, CalledAs::ControllerManager).expect("valid");
-        assert!(some.options.controllers.contains(&controllers::Controller::Scheduler));
-        assert!(!some.options.controllers.contains(&controllers::Controller::Job));
+        assert!(some.options.controllers.contains("scheduler"));
+        assert!(!some.options.controllers.contains("job-controller"));
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use controllers::node_lifecycle::NodeLifecycleSettings;
+use controllers::node::lifecycle::NodeLifecycleSettings;
 use server::config::go_duration;
 
 use crate::component_flags::{Flag, Given, works};

@@ -1,7 +1,7 @@
 //! The flags of `engram controllers` about what the controllers sign: tokens and certificates.
 
 use controllers::Options;
-use controllers::certificates::{CLIENT, KUBELET_CLIENT, KUBELET_SERVING, Signers};
+use controllers::access::certificates::{CLIENT, KUBELET_CLIENT, KUBELET_SERVING, Signers};
 use credentials::{Authority, SigningKey};
 use server::config::go_duration;
 

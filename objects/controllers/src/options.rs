@@ -1,166 +1,21 @@
 //! What runs, and how.
 
 use std::collections::BTreeSet;
-use std::fmt;
-use std::str::FromStr;
 use std::time::Duration;
 
 use credentials::SigningKey;
 
-use crate::accounts::AnonymousClient;
-use crate::certificates::Signers;
-use crate::leader;
-use crate::node_lifecycle::NodeLifecycleSettings;
-
-/// One controller, by the name that Kubernetes gives it where it has one.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Controller {
-    /// Deployments by ReplicaSets.
-    Deployment,
-    /// ReplicaSets by pods.
-    ReplicaSet,
-    /// Deletes what lost its owners.
-    GarbageCollector,
-    /// Empties namespaces that are being deleted.
-    Namespace,
-    /// The default ServiceAccount and the CA's ConfigMap in every namespace.
-    ServiceAccount,
-    /// ClusterRoles that gather the rules of others.
-    ClusterRoleAggregation,
-    /// Secrets with tokens of ServiceAccounts.
-    ServiceAccountToken,
-    /// Approves the certificates that nodes ask for.
-    CertificateApproving,
-    /// Signs certificates that were approved.
-    CertificateSigning,
-    /// Deletes old requests for certificates.
-    CertificateCleaner,
-    /// Deletes pods of nodes that are gone.
-    PodGarbageCollector,
-    /// EndpointSlices and Endpoints of Services.
-    EndpointSlice,
-    /// Jobs by pods.
-    Job,
-    /// CronJobs by Jobs.
-    CronJob,
-    /// Puts pods on nodes.
-    Scheduler,
-    /// Marks nodes whose heartbeat stopped.
-    NodeLifecycle,
-    /// Deletes pods whose node has a taint that they do not tolerate.
-    TaintEviction,
-    /// Fills the status of PodDisruptionBudgets.
-    Disruption,
-    /// Counts what is used of ResourceQuotas.
-    ResourceQuota,
-    /// Removes the protection of claims that no pod uses.
-    ClaimProtection,
-    /// Removes the protection of volumes that no claim is bound to.
-    VolumeProtection,
-    /// Removes the protection of VolumeAttributesClasses that no claim and no volume names.
-    AttributesClassProtection,
-    /// Simulated nodes.
-    SimulatedNodes,
-}
-
-impl Controller {
-    /// All there are.
-    pub const ALL: [Self; 23] = [
-        Self::Deployment,
-        Self::ReplicaSet,
-        Self::GarbageCollector,
-        Self::Namespace,
-        Self::ServiceAccount,
-        Self::ClusterRoleAggregation,
-        Self::ServiceAccountToken,
-        Self::CertificateApproving,
-        Self::CertificateSigning,
-        Self::CertificateCleaner,
-        Self::PodGarbageCollector,
-        Self::EndpointSlice,
-        Self::Job,
-        Self::CronJob,
-        Self::Scheduler,
-        Self::NodeLifecycle,
-        Self::TaintEviction,
-        Self::Disruption,
-        Self::ResourceQuota,
-        Self::ClaimProtection,
-        Self::VolumeProtection,
-        Self::AttributesClassProtection,
-        Self::SimulatedNodes,
-    ];
-
-    /// Its name on the command line and in the log.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Deployment => "deployment-controller",
-            Self::ReplicaSet => "replicaset-controller",
-            Self::GarbageCollector => "garbage-collector-controller",
-            Self::Namespace => "namespace-controller",
-            Self::ServiceAccount => "serviceaccount-controller",
-            Self::ClusterRoleAggregation => "clusterrole-aggregation-controller",
-            Self::ServiceAccountToken => "serviceaccount-token-controller",
-            Self::CertificateApproving => "certificatesigningrequest-approving-controller",
-            Self::CertificateSigning => "certificatesigningrequest-signing-controller",
-            Self::CertificateCleaner => "certificatesigningrequest-cleaner-controller",
-            Self::PodGarbageCollector => "pod-garbage-collector-controller",
-            Self::EndpointSlice => "endpointslice-controller",
-            Self::Job => "job-controller",
-            Self::CronJob => "cronjob-controller",
-            Self::Scheduler => "scheduler",
-            Self::NodeLifecycle => "node-lifecycle-controller",
-            Self::TaintEviction => "taint-eviction-controller",
-            Self::Disruption => "disruption-controller",
-            Self::ResourceQuota => "resourcequota-controller",
-            Self::ClaimProtection => "persistentvolumeclaim-protection-controller",
-            Self::VolumeProtection => "persistentvolume-protection-controller",
-            Self::AttributesClassProtection => "volumeattributesclass-protection-controller",
-            Self::SimulatedNodes => "simulated-nodes",
-        }
-    }
-
-    /// The ServiceAccount in `kube-system` that has the rights it needs: the one that Kubernetes
-    /// has for it. None for what is the work of kube-controller-manager's own user.
-    pub(crate) fn account(self) -> Option<&'static str> {
-        Some(match self {
-            Self::GarbageCollector => "generic-garbage-collector",
-            Self::ServiceAccount => "service-account-controller",
-            Self::ServiceAccountToken => return None,
-            Self::CertificateApproving | Self::CertificateSigning | Self::CertificateCleaner => {
-                "certificate-controller"
-            }
-            Self::PodGarbageCollector => "pod-garbage-collector",
-            Self::NodeLifecycle | Self::TaintEviction => "node-controller",
-            Self::ClaimProtection => "pvc-protection-controller",
-            Self::VolumeProtection => "pv-protection-controller",
-            Self::Scheduler => "engram-scheduler",
-            Self::SimulatedNodes => "engram-simulated-nodes",
-            other => other.name(),
-        })
-    }
-}
-
-impl fmt::Display for Controller {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.name())
-    }
-}
-
-impl FromStr for Controller {
-    type Err = String;
-
-    fn from_str(name: &str) -> Result<Self, String> {
-        let found = Self::ALL.into_iter().find(|c| c.name() == name);
-        found.ok_or_else(|| format!("{name:?} is not a known controller"))
-    }
-}
+use crate::access::certificates::Signers;
+use crate::node::lifecycle::NodeLifecycleSettings;
+use crate::runtime::accounts::AnonymousClient;
+use crate::runtime::leader;
+use crate::table::{CONTROLLERS, Controller};
 
 /// What runs, and how. [`Options::default`] is all of it in one process, with a few nodes.
 #[derive(Debug, Clone)]
 pub struct Options {
-    /// Which controllers run.
-    pub controllers: BTreeSet<Controller>,
+    /// The names of the controllers that run.
+    pub controllers: BTreeSet<&'static str>,
     /// How many simulated nodes there are; 0 for none.
     pub sim_nodes: usize,
     /// How many keys of one kind are worked on at the same time.
@@ -191,7 +46,7 @@ pub struct Options {
 impl Default for Options {
     fn default() -> Self {
         Self {
-            controllers: Controller::ALL.into(),
+            controllers: CONTROLLERS.iter().map(|row| row.name).collect(),
             sim_nodes: 3,
             workers: 5,
             leader_elect: false,
@@ -217,12 +72,12 @@ impl Options {
     pub fn select(&mut self, words: &[impl AsRef<str>]) -> Result<(), String> {
         let mut selected = BTreeSet::new();
         if words.iter().any(|w| w.as_ref() == "*") {
-            selected.extend(Controller::ALL);
+            selected.extend(CONTROLLERS.iter().map(|row| row.name));
         }
         for word in words.iter().map(AsRef::as_ref).filter(|w| *w != "*") {
             match word.strip_prefix('-') {
-                Some(name) => selected.remove(&name.parse()?),
-                None => selected.insert(word.parse()?),
+                Some(name) => selected.remove(Controller::named(name)?.name),
+                None => selected.insert(Controller::named(word)?.name),
             };
         }
         self.controllers = selected;
@@ -238,10 +93,10 @@ mod tests {
     fn a_named_controller_is_left_out_of_all() {
         let mut options = Options::default();
         options.select(&["*", "-scheduler"]).expect("known names");
-        assert_eq!(options.controllers.len(), Controller::ALL.len() - 1);
-        assert!(!options.controllers.contains(&Controller::Scheduler));
+        assert_eq!(options.controllers.len(), CONTROLLERS.len() - 1);
+        assert!(!options.controllers.contains("scheduler"));
         options.select(&["job-controller"]).expect("a known name");
-        assert_eq!(options.controllers, BTreeSet::from([Controller::Job]));
+        assert_eq!(options.controllers, BTreeSet::from(["job-controller"]));
         assert!(options.select(&["-nonsense"]).is_err());
     }
 }

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use engram_controllers::connect::connect_plainly;
-use engram_controllers::reflector::{Update, follow};
+use engram_controllers::runtime::reflector::{Update, follow};
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::api::{Api, Patch, PatchParams, WatchParams};
 use kube::{Client, ResourceExt};

@@ -11,7 +11,7 @@ use http::Uri;
 use kube::config::{AuthInfo, KubeConfigOptions, Kubeconfig};
 use kube::{Client, Config};
 
-use crate::accounts::AnonymousClient;
+use crate::runtime::accounts::AnonymousClient;
 
 pub(crate) use updates::Sender;
 

@@ -13,8 +13,8 @@ use values::selector::Operator;
 
 use super::account::Taken;
 use super::demand::{Demand, amounts};
-use crate::ownership::is_being_deleted;
-use crate::tolerations::tolerates;
+use crate::runtime::ownership::is_being_deleted;
+use crate::runtime::tolerations::tolerates;
 
 const UNSCHEDULABLE: &str = "node(s) were unschedulable";
 const UNTOLERATED: &str = "node(s) had untolerated taint(s)";

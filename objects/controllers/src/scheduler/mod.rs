@@ -23,14 +23,14 @@ use kube::{Api, Client};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
-use crate::context::Context;
-use crate::error::{self, Error, Reconciled};
-use crate::informer::{Change, Informer};
-use crate::key::ObjectKey;
-use crate::ownership::is_being_deleted;
-use crate::queue::Queue;
-use crate::recorder::Recorder;
-use crate::worker;
+use crate::runtime::context::Context;
+use crate::runtime::error::{self, Error, Reconciled};
+use crate::runtime::informer::{Change, Informer};
+use crate::runtime::key::ObjectKey;
+use crate::runtime::ownership::is_being_deleted;
+use crate::runtime::queue::Queue;
+use crate::runtime::recorder::Recorder;
+use crate::runtime::worker;
 
 use account::Account;
 use demand::Demand;

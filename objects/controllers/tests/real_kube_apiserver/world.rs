@@ -4,8 +4,8 @@ use std::fmt::Debug;
 use std::sync::Arc;
 use std::time::Duration;
 
-use engram_controllers::pods::{is_active, is_ready};
-use engram_controllers::reflector::{Update, follow};
+use engram_controllers::runtime::pods::{is_active, is_ready};
+use engram_controllers::runtime::reflector::{Update, follow};
 use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet};
 use k8s_openapi::api::core::v1::{Namespace, Pod};

@@ -1,0 +1,197 @@
+//! Old tokens of service accounts: fills Secrets of the type `kubernetes.io/service-account-token`,
+//! and deletes those whose account is gone.
+//!
+//! Invariants: a Secret is changed only in the very version that was judged; a token that is there
+//! is never replaced.
+//! *Source*: the tokens controller of kube-controller-manager 1.37.
+
+use std::sync::Arc;
+
+use credentials::SigningKey;
+use k8s_openapi::ByteString;
+use k8s_openapi::api::core::v1::{Secret, ServiceAccount};
+use kube::api::{Api, DeleteParams, Patch, PatchParams, Preconditions};
+use kube::{Client, ResourceExt};
+use serde_json::{Value, json};
+
+use crate::runtime::context::Context;
+use crate::runtime::error::{Error, Reconciled, ignore_not_found, is_conflict};
+use crate::runtime::informer::{Change, Informer};
+use crate::runtime::key::ObjectKey;
+use crate::runtime::queue::Queue;
+use crate::runtime::worker::work;
+
+const TYPE: &str = "kubernetes.io/service-account-token";
+const ACCOUNT_NAME: &str = "kubernetes.io/service-account.name";
+const ACCOUNT_UID: &str = "kubernetes.io/service-account.uid";
+
+/// Whether a Secret is one of these.
+pub(crate) fn is_token(secret: &Secret) -> bool {
+    secret.type_.as_deref() == Some(TYPE)
+}
+
+/// Runs until shutdown; does nothing without a key to sign with.
+pub async fn run(context: Context) {
+    let Some(key) = context.options.token_key.clone() else { return };
+    let filler = Arc::new(Filler {
+        client: context.client.clone(),
+        root_ca: context.options.root_ca_pem.clone(),
+        key,
+        secrets: context.informer(),
+        accounts: context.informer(),
+        queue: Queue::new(),
+    });
+    if !context.synced(&filler.secrets).await || !context.synced(&filler.accounts).await {
+        return;
+    }
+    let to = filler.queue.clone();
+    filler.secrets.subscribe(move |change| {
+        if is_token(change.object()) {
+            to.add(ObjectKey::of(&**change.object()));
+        }
+    });
+    let (to, secrets) = (filler.queue.clone(), filler.secrets.clone());
+    filler.accounts.subscribe(move |change| {
+        let Change::Deleted(account) = change else { return };
+        let namespace = account.namespace().unwrap_or_default();
+        let all = secrets.in_namespace(&namespace);
+        let left = all.iter().filter(|secret| names_account(secret, &account.name_any()));
+        left.for_each(|secret| to.add(ObjectKey::of(&**secret)));
+    });
+    let (queue, shutdown) = (filler.queue.clone(), context.shutdown.clone());
+    work("serviceaccount-token", context.options.workers, queue, shutdown, move |key| {
+        let filler = filler.clone();
+        async move { filler.reconcile(&key).await }
+    })
+    .await;
+}
+
+fn annotation<'a>(secret: &'a Secret, name: &str) -> &'a str {
+    secret.annotations().get(name).map(String::as_str).unwrap_or_default()
+}
+
+fn names_account(secret: &Secret, name: &str) -> bool {
+    is_token(secret) && annotation(secret, ACCOUNT_NAME) == name
+}
+
+struct Filler {
+    client: Client,
+    root_ca: Option<String>,
+    key: SigningKey,
+    secrets: Informer<Secret>,
+    accounts: Informer<ServiceAccount>,
+    queue: Queue<ObjectKey>,
+}
+
+impl Filler {
+    async fn reconcile(&self, key: &ObjectKey) -> Reconciled {
+        let Some(secret) = self.secrets.get(key) else {
+            self.forget(key).await?;
+            return Ok(None);
+        };
+        let api = Api::<Secret>::namespaced(self.client.clone(), &key.namespace);
+        let Some(account) = self.account(&secret, &key.namespace).await? else {
+            let preconditions = Preconditions { uid: secret.uid(), resource_version: None };
+            let how = DeleteParams::default().preconditions(preconditions);
+            return match ignore_not_found(api.delete(&key.name, &how).await) {
+                // Another Secret has its name by now.
+                Err(error) if is_conflict(&error) => Ok(None),
+                other => Ok(other.map(|_| None)?),
+            };
+        };
+        let wanted = self.missing(&secret, &account)?;
+        if wanted.as_object().is_some_and(|data| data.is_empty()) {
+            return Ok(None);
+        }
+        let patch = Patch::Merge(json!({
+            "metadata": {
+                "uid": secret.uid(),
+                "resourceVersion": secret.resource_version(),
+                "annotations": {ACCOUNT_NAME: account.name_any(), ACCOUNT_UID: account.uid()},
+            },
+            "data": wanted,
+        }));
+        match ignore_not_found(api.patch(&key.name, &PatchParams::default(), &patch).await) {
+            // The change that came first is seen, and the Secret looked at again.
+            Err(error) if is_conflict(&error) => Ok(None),
+            other => Ok(other.map(|_| None)?),
+        }
+    }
+
+    /// The account that a Secret names, if it is there.
+    async fn account(
+        &self,
+        secret: &Secret,
+        namespace: &str,
+    ) -> Result<Option<Arc<ServiceAccount>>, Error> {
+        let name = annotation(secret, ACCOUNT_NAME);
+        let uid = annotation(secret, ACCOUNT_UID);
+        let is_meant = |account: &ServiceAccount| {
+            uid.is_empty() || account.metadata.uid.as_deref() == Some(uid)
+        };
+        let known = self.accounts.get(&ObjectKey::new(namespace, name));
+        if let Some(account) = known.filter(|account| is_meant(account)) {
+            return Ok(Some(account));
+        }
+        let api = Api::<ServiceAccount>::namespaced(self.client.clone(), namespace);
+        let account = ignore_not_found(api.get(name).await)?;
+        Ok(account.filter(is_meant).map(Arc::new))
+    }
+
+    /// The data that a Secret lacks.
+    fn missing(&self, secret: &Secret, account: &ServiceAccount) -> Result<Value, Error> {
+        let has = |key: &str| {
+            let data = secret.data.as_ref().and_then(|data| data.get(key));
+            data.map(|bytes| &bytes.0[..]).unwrap_or_default()
+        };
+        let mut data = json!({});
+        let mut add = |key: &str, text: &str| {
+            data[key] = json!(ByteString(text.as_bytes().to_vec()));
+        };
+        if let Some(pem) = self.root_ca.as_deref().filter(|pem| has("ca.crt") != pem.as_bytes()) {
+            add("ca.crt", pem);
+        }
+        let namespace = secret.namespace().unwrap_or_default();
+        if has("namespace").is_empty() {
+            add("namespace", &namespace);
+        }
+        if has("token").is_empty() {
+            let claims = claims(&namespace, &secret.name_any(), account);
+            let token = credentials::token::sign(&self.key, &claims);
+            add("token", &token.map_err(|error| Error::Object(error.to_string()))?);
+        }
+        Ok(data)
+    }
+
+    /// Takes a Secret that is gone out of the accounts that list it.
+    async fn forget(&self, key: &ObjectKey) -> Result<(), Error> {
+        for account in self.accounts.in_namespace(&key.namespace) {
+            let listed = account.secrets.iter().flatten();
+            let is_gone = |name: Option<&str>| name == Some(key.name.as_str());
+            if !listed.clone().any(|one| is_gone(one.name.as_deref())) {
+                continue;
+            }
+            let kept: Vec<_> = listed.filter(|one| !is_gone(one.name.as_deref())).collect();
+            let patch = Patch::Merge(json!({
+                "metadata": {"resourceVersion": account.resource_version()},
+                "secrets": kept,
+            }));
+            let api = Api::<ServiceAccount>::namespaced(self.client.clone(), &key.namespace);
+            let name = account.name_any();
+            ignore_not_found(api.patch(&name, &PatchParams::default(), &patch).await)?;
+        }
+        Ok(())
+    }
+}
+
+fn claims(namespace: &str, secret: &str, account: &ServiceAccount) -> Value {
+    let name = account.name_any();
+    json!({
+        "iss": "kubernetes/serviceaccount",
+        "kubernetes.io/serviceaccount/namespace": namespace,
+        "kubernetes.io/serviceaccount/secret.name": secret,
+        "kubernetes.io/serviceaccount/service-account.name": name,
+        "kubernetes.io/serviceaccount/service-account.uid": account.uid(),
+        "sub": format!("system:serviceaccount:{namespace}:{name}"),
+    })
+}

@@ -1,0 +1,111 @@
+//! Approves the certificates with which nodes are clients, if whoever asks may have one.
+//!
+//! Invariant: the API server is asked whether they may; a refusal leaves the request to a person.
+
+use credentials::CertificateRequest;
+use k8s_openapi::api::authorization::v1::{
+    ResourceAttributes, SubjectAccessReview, SubjectAccessReviewSpec,
+};
+use k8s_openapi::api::certificates::v1::CertificateSigningRequest;
+use kube::api::{Api, Patch, PatchParams, PostParams};
+use kube::{Client, ResourceExt};
+use serde_json::json;
+
+use super::{KUBELET_CLIENT, conditions, has, is_issued, kubelet, queued};
+use crate::runtime::context::Context;
+use crate::runtime::error::{Error, Reconciled, ignore_not_found, is_conflict};
+use crate::runtime::key::ObjectKey;
+use crate::runtime::worker::work;
+
+/// Runs until shutdown.
+pub async fn run(context: Context) {
+    let Some((requests, queue)) = queued(&context, is_undecided).await else { return };
+    let (client, workers) = (context.client.clone(), context.options.workers);
+    work("csrapproving", workers, queue, context.shutdown.clone(), move |name| {
+        let (client, requests) = (client.clone(), requests.clone());
+        async move {
+            match requests.get(&ObjectKey::new("", &*name)) {
+                Some(request) if is_undecided(&request) => decide(&client, &request).await,
+                _ => Ok(None),
+            }
+        }
+    })
+    .await;
+}
+
+fn is_undecided(request: &CertificateSigningRequest) -> bool {
+    request.spec.signer_name == KUBELET_CLIENT
+        && !is_issued(request)
+        && !has(request, "Approved")
+        && !has(request, "Denied")
+}
+
+async fn decide(client: &Client, request: &CertificateSigningRequest) -> Reconciled {
+    let usages = request.spec.usages.as_deref().unwrap_or_default();
+    let asked = CertificateRequest::from_pem(&request.spec.request.0).ok();
+    let asked = asked.filter(|asked| kubelet::check_client(asked, usages).is_ok());
+    let Some(asked) = asked else { return Ok(None) };
+    let is_own = request.spec.username.as_deref() == Some(asked.common_name.as_str());
+    let own = "Auto approving self kubelet client certificate after SubjectAccessReview.";
+    let any = "Auto approving kubelet client certificate after SubjectAccessReview.";
+    if is_own && may(client, request, "selfnodeclient").await? {
+        return approve(client, request, own).await;
+    }
+    if may(client, request, "nodeclient").await? {
+        return approve(client, request, any).await;
+    }
+    Ok(None)
+}
+
+/// Whether whoever asked may have such a certificate without a person's consent.
+async fn may(
+    client: &Client,
+    request: &CertificateSigningRequest,
+    subresource: &str,
+) -> Result<bool, Error> {
+    let spec = &request.spec;
+    let text = |text: &str| Some(text.to_owned());
+    let review = SubjectAccessReview {
+        spec: SubjectAccessReviewSpec {
+            user: spec.username.clone(),
+            uid: spec.uid.clone(),
+            groups: spec.groups.clone(),
+            extra: spec.extra.clone(),
+            resource_attributes: Some(ResourceAttributes {
+                group: text("certificates.k8s.io"),
+                resource: text("certificatesigningrequests"),
+                subresource: text(subresource),
+                verb: text("create"),
+                version: text("*"),
+                ..ResourceAttributes::default()
+            }),
+            ..SubjectAccessReviewSpec::default()
+        },
+        ..SubjectAccessReview::default()
+    };
+    let api = Api::<SubjectAccessReview>::all(client.clone());
+    let review = api.create(&PostParams::default(), &review).await?;
+    Ok(review.status.is_some_and(|status| status.allowed))
+}
+
+async fn approve(
+    client: &Client,
+    request: &CertificateSigningRequest,
+    message: &str,
+) -> Reconciled {
+    let mut all = json!(conditions(request));
+    let approved = json!({
+        "type": "Approved", "status": "True", "reason": "AutoApproved", "message": message,
+    });
+    all.as_array_mut().into_iter().for_each(|all| all.push(approved.clone()));
+    let patch = Patch::Merge(json!({
+        "metadata": {"uid": request.uid(), "resourceVersion": request.resource_version()},
+        "status": {"conditions": all},
+    }));
+    let api = Api::<CertificateSigningRequest>::all(client.clone());
+    let patched = api.patch_approval(&request.name_any(), &PatchParams::default(), &patch).await;
+    match ignore_not_found(patched) {
+        Err(error) if is_conflict(&error) => Ok(None),
+        other => Ok(other.map(|_| None)?),
+    }
+}

@@ -1,0 +1,98 @@
+//! Deletes requests for certificates that are settled, or that nobody looked at.
+
+use std::time::Duration;
+
+use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::api::certificates::v1::CertificateSigningRequest;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use kube::ResourceExt;
+use kube::api::{Api, DeleteParams};
+
+use super::{conditions, is_issued};
+use crate::runtime::context::Context;
+use crate::runtime::error::ignore_not_found;
+
+/// How often they are looked at.
+const PULSE: Duration = Duration::from_secs(3600);
+/// How long a settled request stays, for whoever asked to fetch the answer.
+const SETTLED: SignedDuration = SignedDuration::from_hours(1);
+/// How long one stays that waits for somebody.
+const WAITING: SignedDuration = SignedDuration::from_hours(24);
+
+/// Runs until shutdown.
+pub async fn run(context: Context) {
+    let requests = context.informer::<CertificateSigningRequest>();
+    if !context.synced(&requests).await {
+        return;
+    }
+    let api = Api::<CertificateSigningRequest>::all(context.client.clone());
+    let mut pulse = tokio::time::interval(PULSE);
+    loop {
+        tokio::select! {
+            () = context.shutdown.cancelled() => return,
+            _ = pulse.tick() => {}
+        }
+        let now = Timestamp::now();
+        for request in requests.list().into_iter().filter(|request| is_over(request, now)) {
+            let name = request.name_any();
+            let deleted = ignore_not_found(api.delete(&name, &DeleteParams::default()).await);
+            if let Err(error) = deleted {
+                tracing::warn!(name, %error, "an old request for a certificate stays");
+            }
+        }
+    }
+}
+
+fn is_over(request: &CertificateSigningRequest, now: Timestamp) -> bool {
+    let is_older = |time: Option<&Time>, age: SignedDuration| {
+        time.is_some_and(|time| now.duration_since(time.0) > age)
+    };
+    let all = conditions(request);
+    if all.is_empty() {
+        return is_older(request.metadata.creation_timestamp.as_ref(), WAITING);
+    }
+    all.iter().any(|condition| {
+        let age = match condition.type_.as_str() {
+            "Denied" | "Failed" => SETTLED,
+            "Approved" if is_issued(request) => SETTLED,
+            "Approved" => WAITING,
+            _ => return false,
+        };
+        is_older(condition.last_update_time.as_ref(), age)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn settled_requests_stay_an_hour_and_waiting_ones_a_day() {
+        let now: Timestamp = "2026-12-02T12:00:00Z".parse().expect("a time");
+        let table = [
+            ("", "", "2026-12-01T13:00:00Z", false),
+            ("", "", "2026-12-01T11:00:00Z", true),
+            ("Denied", "", "2026-12-02T11:30:00Z", false),
+            ("Denied", "", "2026-12-02T10:30:00Z", true),
+            ("Failed", "", "2026-12-02T10:30:00Z", true),
+            ("Approved", "eA==", "2026-12-02T10:30:00Z", true),
+            ("Approved", "", "2026-12-02T10:30:00Z", false),
+            ("Approved", "", "2026-12-01T11:00:00Z", true),
+        ];
+        for (condition, certificate, time, over) in table {
+            let conditions = match condition {
+                "" => json!([]),
+                kind => json!([{"type": kind, "status": "True", "lastUpdateTime": time}]),
+            };
+            let request = serde_json::from_value(json!({
+                "metadata": {"name": "a", "creationTimestamp": time},
+                "spec": {"request": "", "signerName": "a/b"},
+                "status": {"conditions": conditions, "certificate": certificate},
+            }));
+            let request = request.expect("a request");
+            assert_eq!(is_over(&request, now), over, "{condition} {certificate} {time}");
+        }
+    }
+}

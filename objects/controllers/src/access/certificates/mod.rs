@@ -1,0 +1,88 @@
+//! Certificates for clients and nodes: requests approved, signed and cleaned up.
+//!
+//! *Source*: the controllers of kube-controller-manager 1.37.
+
+pub mod approving;
+pub mod cleaner;
+mod kubelet;
+pub mod signing;
+
+use std::collections::BTreeMap;
+
+use credentials::Authority;
+use k8s_openapi::api::certificates::v1::{
+    CertificateSigningRequest, CertificateSigningRequestCondition,
+};
+use kube::ResourceExt as _;
+
+use crate::runtime::context::Context;
+use crate::runtime::informer::Informer;
+use crate::runtime::queue::Queue;
+
+/// The signer of certificates with which clients show who they are.
+pub const CLIENT: &str = "kubernetes.io/kube-apiserver-client";
+/// The signer of those of nodes, as clients.
+pub const KUBELET_CLIENT: &str = "kubernetes.io/kube-apiserver-client-kubelet";
+/// The signer of those that nodes show to their own clients.
+pub const KUBELET_SERVING: &str = "kubernetes.io/kubelet-serving";
+
+/// Who signs for which signer, and for how long at most.
+#[derive(Debug, Clone)]
+pub struct Signers {
+    /// The authorities, by the names of the signers.
+    pub authorities: BTreeMap<&'static str, Authority>,
+    /// The longest life of a certificate, in seconds.
+    pub seconds_max: i64,
+}
+
+impl Default for Signers {
+    /// Nobody signs.
+    fn default() -> Self {
+        Signers { authorities: BTreeMap::new(), seconds_max: 365 * 24 * 3600 }
+    }
+}
+
+impl Signers {
+    /// One authority for all signers.
+    #[must_use]
+    pub fn of(authority: &Authority) -> Self {
+        let all = [CLIENT, KUBELET_CLIENT, KUBELET_SERVING];
+        let authorities = all.into_iter().map(|name| (name, authority.clone())).collect();
+        Signers { authorities, ..Signers::default() }
+    }
+}
+
+/// All requests, and a queue with the names of those that something is to be done with.
+///
+/// *Shape*: none when the controllers end before the requests are known.
+async fn queued(
+    context: &Context,
+    is_wanted: fn(&CertificateSigningRequest) -> bool,
+) -> Option<(Informer<CertificateSigningRequest>, Queue<String>)> {
+    let requests = context.informer::<CertificateSigningRequest>();
+    if !context.synced(&requests).await {
+        return None;
+    }
+    let queue = Queue::new();
+    let to = queue.clone();
+    requests.subscribe(move |change| {
+        if is_wanted(change.object()) {
+            to.add(change.object().name_any());
+        }
+    });
+    Some((requests, queue))
+}
+
+fn conditions(request: &CertificateSigningRequest) -> &[CertificateSigningRequestCondition] {
+    let status = request.status.as_ref();
+    status.and_then(|status| status.conditions.as_deref()).unwrap_or_default()
+}
+
+fn has(request: &CertificateSigningRequest, condition: &str) -> bool {
+    conditions(request).iter().any(|one| one.type_ == condition)
+}
+
+fn is_issued(request: &CertificateSigningRequest) -> bool {
+    let certificate = request.status.as_ref().and_then(|status| status.certificate.as_ref());
+    certificate.is_some_and(|certificate| !certificate.0.is_empty())
+}

@@ -1,0 +1,204 @@
+//! Signs approved requests.
+//!
+//! Invariants: what nobody approved is never signed; a request that its signer refuses is marked as
+//! failed, once.
+
+use std::sync::Arc;
+
+use credentials::{CertificateRequest, Terms};
+use jiff::Timestamp;
+use k8s_openapi::ByteString;
+use k8s_openapi::api::certificates::v1::CertificateSigningRequest;
+use kube::ResourceExt;
+use kube::api::{Api, Patch, PatchParams};
+use serde_json::{Value, json};
+
+use super::{CLIENT, KUBELET_CLIENT, KUBELET_SERVING, conditions, has, is_issued, kubelet, queued};
+use crate::runtime::context::Context;
+use crate::runtime::error::{Error, Reconciled, ignore_not_found, is_conflict};
+use crate::runtime::key::ObjectKey;
+use crate::runtime::worker::work;
+
+/// Nothing is signed for less, in seconds.
+const SECONDS_MIN: i64 = 600;
+
+/// Runs until shutdown; does nothing where nobody signs.
+pub async fn run(context: Context) {
+    if context.options.signers.authorities.is_empty() {
+        return;
+    }
+    let Some((requests, queue)) = queued(&context, is_waiting).await else { return };
+    let api = Api::<CertificateSigningRequest>::all(context.client.clone());
+    let options = Arc::clone(&context.options);
+    let (workers, shutdown) = (options.workers, context.shutdown.clone());
+    work("csrsigning", workers, queue, shutdown, move |name| {
+        let (api, requests, options) = (api.clone(), requests.clone(), Arc::clone(&options));
+        async move {
+            let request = requests.get(&ObjectKey::new("", &*name));
+            let Some(request) = request.filter(|request| is_waiting(request)) else {
+                return Ok(None);
+            };
+            let Some(status) = status(&request, &options.signers)? else { return Ok(None) };
+            write(&api, &request, status).await
+        }
+    })
+    .await;
+}
+
+fn is_waiting(request: &CertificateSigningRequest) -> bool {
+    has(request, "Approved")
+        && !has(request, "Denied")
+        && !has(request, "Failed")
+        && !is_issued(request)
+}
+
+/// What becomes of an approved request: a certificate, or why there is none. `None` when somebody
+/// else signs.
+fn status(
+    request: &CertificateSigningRequest,
+    signers: &super::Signers,
+) -> Result<Option<Value>, Error> {
+    let spec = &request.spec;
+    let Some(authority) = signers.authorities.get(spec.signer_name.as_str()) else {
+        return Ok(None);
+    };
+    let usages = spec.usages.as_deref().unwrap_or_default();
+    let read = CertificateRequest::from_pem(&spec.request.0).map_err(|error| error.to_string());
+    let checked = read.and_then(|read| check(&read, usages, &spec.signer_name).map(|()| read));
+    let now = Timestamp::now();
+    let asked = match checked {
+        Ok(asked) => asked,
+        Err(why) => {
+            let mut all = json!(conditions(request));
+            let now = values::time::text(now);
+            let failed = json!({
+                "type": "Failed", "status": "True", "reason": "SignerValidationFailure",
+                "message": why, "lastUpdateTime": now,
+            });
+            all.as_array_mut().into_iter().for_each(|all| all.push(failed.clone()));
+            return Ok(Some(json!({"conditions": all})));
+        }
+    };
+    let wish = spec.expiration_seconds.map_or(signers.seconds_max, i64::from);
+    let terms = Terms {
+        usages,
+        now_seconds: now.as_second(),
+        seconds: wish.max(SECONDS_MIN).min(signers.seconds_max),
+        serial: rand::random(),
+    };
+    let pem = authority.sign(&asked, &terms).map_err(|error| Error::Object(error.to_string()))?;
+    Ok(Some(json!({"certificate": ByteString(pem.into_bytes())})))
+}
+
+/// Whether a signer signs such a request. *Errors*: why not.
+fn check(request: &CertificateRequest, usages: &[String], signer: &str) -> Result<(), String> {
+    match signer {
+        KUBELET_CLIENT => kubelet::check_client(request, usages),
+        KUBELET_SERVING => kubelet::check_serving(request, usages),
+        CLIENT => {
+            let known = ["client auth", "digital signature", "key encipherment"];
+            let odd = usages.iter().find(|usage| !known.contains(&usage.as_str()));
+            match odd {
+                Some(odd) => Err(format!("invalid usage for client certificate: {odd}")),
+                None if usages.iter().any(|usage| usage == "client auth") => Ok(()),
+                None => {
+                    Err("missing required usage for client certificate: client auth".to_owned())
+                }
+            }
+        }
+        other => Err(format!("unrecognized signerName: {other:?}")),
+    }
+}
+
+async fn write(
+    api: &Api<CertificateSigningRequest>,
+    request: &CertificateSigningRequest,
+    status: Value,
+) -> Reconciled {
+    let patch = Patch::Merge(json!({
+        "metadata": {"uid": request.uid(), "resourceVersion": request.resource_version()},
+        "status": status,
+    }));
+    let patched = api.patch_status(&request.name_any(), &PatchParams::default(), &patch).await;
+    match ignore_not_found(patched) {
+        // The change that came first is seen, and the request looked at again.
+        Err(error) if is_conflict(&error) => Ok(None),
+        other => Ok(other.map(|_| None)?),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// `O=a,O=b CN=c names=d;10.0.0.1`
+    fn request(groups: &[&str], name: &str, names: &[&str]) -> CertificateRequest {
+        use credentials::request::AlternativeName;
+        let names = names.iter().map(|name| match name.split_once(':') {
+            Some(("ip", _)) => AlternativeName::Ip(vec![10, 0, 0, 1]),
+            Some(("mail", text)) => AlternativeName::Email(text.to_owned()),
+            Some(("uri", text)) => AlternativeName::Uri(text.to_owned()),
+            _ => AlternativeName::Dns((*name).to_owned()),
+        });
+        let groups = groups.iter().map(|group| (*group).to_owned());
+        CertificateRequest::new(name, groups.collect(), names.collect())
+    }
+
+    #[test]
+    fn each_signer_signs_what_it_is_there_for() {
+        let (node, group) = ("system:node:n1", &["system:nodes"][..]);
+        let (client, serving) = ("digital signature,client auth", "digital signature,server auth");
+        let table = [
+            (CLIENT, request(&["dev", "ops"], "joe", &[]), "client auth", ""),
+            (CLIENT, request(&[], "joe", &[]), "server auth", "invalid usage"),
+            (CLIENT, request(&[], "joe", &[]), "digital signature", "missing required usage"),
+            (KUBELET_CLIENT, request(group, node, &[]), client, ""),
+            (KUBELET_CLIENT, request(group, node, &[]), "client auth", "usages did not match"),
+            (KUBELET_CLIENT, request(group, node, &["a"]), client, "DNS subjectAltNames"),
+            (KUBELET_CLIENT, request(group, "joe", &[]), client, "subject common name"),
+            (KUBELET_CLIENT, request(&["dev"], node, &[]), client, "subject organization"),
+            (
+                KUBELET_CLIENT,
+                request(&["system:nodes", "system:masters"], node, &[]),
+                client,
+                "subj",
+            ),
+            (KUBELET_SERVING, request(group, node, &["a", "ip:"]), serving, ""),
+            (KUBELET_SERVING, request(group, node, &[]), serving, "DNS or IP subjectAltName"),
+            (
+                KUBELET_SERVING,
+                request(group, node, &["a", "uri:b"]),
+                serving,
+                "URI subjectAltNames",
+            ),
+            (KUBELET_SERVING, request(group, node, &["a"]), client, "usages did not match"),
+        ];
+        for (signer, request, usages, fault) in table {
+            let usages: Vec<String> = usages.split(',').map(str::to_owned).collect();
+            let found = check(&request, &usages, signer).err().unwrap_or_default();
+            assert_eq!(found.is_empty(), fault.is_empty(), "{signer} {request:?}: {found}");
+            assert!(found.starts_with(fault), "{signer} {request:?}: {found}");
+        }
+    }
+
+    #[test]
+    fn only_what_is_approved_waits_for_a_signature() {
+        let request = |conditions: &[&str], certificate: &str| {
+            let conditions: Vec<_> =
+                conditions.iter().map(|kind| json!({"type": kind, "status": "True"})).collect();
+            let spec = json!({"request": "", "signerName": CLIENT});
+            let status = json!({"conditions": conditions, "certificate": certificate});
+            let object = json!({"metadata": {"name": "a"}, "spec": spec, "status": status});
+            serde_json::from_value(object).expect("a request")
+        };
+        assert!(is_waiting(&request(&["Approved"], "")));
+        for (conditions, certificate) in [
+            (&[][..], ""),
+            (&["Denied"], ""),
+            (&["Approved", "Failed"], ""),
+            (&["Approved"], "eA=="),
+        ] {
+            assert!(!is_waiting(&request(conditions, certificate)), "{conditions:?}");
+        }
+    }
+}

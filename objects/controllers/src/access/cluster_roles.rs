@@ -1,0 +1,135 @@
+//! ClusterRoles that gather others: their rules are those of all roles that their selectors select.
+//!
+//! Invariant: a role never gathers itself. Roles that gather each other come to rest.
+
+use std::sync::Arc;
+
+use k8s_openapi::api::rbac::v1::{ClusterRole, PolicyRule};
+use kube::api::{Api, Patch, PatchParams};
+use kube::{Client, ResourceExt};
+use serde_json::json;
+
+use crate::runtime::context::Context;
+use crate::runtime::error::Reconciled;
+use crate::runtime::informer::Informer;
+use crate::runtime::key::ObjectKey;
+use crate::runtime::queue::Queue;
+use crate::runtime::selector::selects;
+use crate::runtime::worker::work;
+
+/// Runs until shutdown.
+pub async fn run(context: Context) {
+    let gatherer = Arc::new(RuleGatherer {
+        client: context.client.clone(),
+        roles: context.informer(),
+        queue: Queue::new(),
+    });
+    if !context.synced(&gatherer.roles).await {
+        return;
+    }
+    let to = gatherer.clone();
+    // Any role may be one that others gather, before and after the change: all look again.
+    gatherer.roles.subscribe(move |_| to.wake_all());
+    let (queue, shutdown) = (gatherer.queue.clone(), context.shutdown.clone());
+    work("clusterrole-aggregation", context.options.workers, queue, shutdown, move |role| {
+        let gatherer = gatherer.clone();
+        async move { gatherer.reconcile(&role).await }
+    })
+    .await;
+}
+
+struct RuleGatherer {
+    client: Client,
+    roles: Informer<ClusterRole>,
+    queue: Queue<String>,
+}
+
+impl RuleGatherer {
+    fn wake_all(&self) {
+        for role in self.roles.list() {
+            if role.aggregation_rule.is_some() {
+                self.queue.add(role.name_any());
+            }
+        }
+    }
+
+    async fn reconcile(&self, name: &str) -> Reconciled {
+        let Some(role) = self.roles.get(&ObjectKey::new("", name)) else { return Ok(None) };
+        let Some(rules) = gathered(&role, self.roles.list()) else { return Ok(None) };
+        if role.rules.as_deref().unwrap_or_default() == rules {
+            return Ok(None);
+        }
+        let patch = Patch::Merge(json!({"rules": rules}));
+        let api = Api::<ClusterRole>::all(self.client.clone());
+        api.patch(name, &PatchParams::default(), &patch).await?;
+        Ok(None)
+    }
+}
+
+/// The rules that a role should have, each once; none if it gathers no others.
+fn gathered(role: &ClusterRole, mut all: Vec<Arc<ClusterRole>>) -> Option<Vec<PolicyRule>> {
+    let selectors = role.aggregation_rule.as_ref()?.cluster_role_selectors.iter().flatten();
+    all.retain(|other| other.name_any() != role.name_any());
+    all.sort_by_key(|other| other.name_any());
+    let mut rules: Vec<PolicyRule> = Vec::new();
+    for selector in selectors {
+        let selected = all.iter().filter(|it| selects(selector, it.metadata.labels.as_ref()));
+        for rule in selected.flat_map(|other| other.rules.iter().flatten()) {
+            if !rules.contains(rule) {
+                rules.push(rule.clone());
+            }
+        }
+    }
+    Some(rules)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn role(name: &str, label: &str, verbs: &[&str], gathers: &[&str]) -> Arc<ClusterRole> {
+        let rules: Vec<_> = verbs.iter().map(|verb| json!({"verbs": [verb]})).collect();
+        let selectors: Vec<_> =
+            gathers.iter().map(|label| json!({"matchLabels": {*label: "true"}})).collect();
+        let mut role =
+            json!({"metadata": {"name": name, "labels": {label: "true"}}, "rules": rules});
+        if !gathers.is_empty() {
+            role["aggregationRule"] = json!({"clusterRoleSelectors": selectors});
+        }
+        Arc::new(serde_json::from_value(role).expect("a role"))
+    }
+
+    fn verbs(of: &ClusterRole, all: &[Arc<ClusterRole>]) -> Option<Vec<String>> {
+        let rules = gathered(of, all.to_vec())?;
+        Some(rules.into_iter().flat_map(|rule| rule.verbs).collect())
+    }
+
+    #[test]
+    fn a_role_has_the_rules_of_all_that_it_selects() {
+        let all = [
+            role("z-edit", "edit", &["update", "get"], &[]),
+            role("a-edit", "edit", &["get", "create"], &[]),
+            role("view", "view", &["watch"], &[]),
+            role("other", "other", &["delete"], &[]),
+            role("all", "edit", &["own"], &["edit", "view"]),
+        ];
+        let wanted = ["get", "create", "update", "watch"].map(str::to_owned).to_vec();
+        assert_eq!(verbs(&all[4], &all), Some(wanted));
+        assert_eq!(verbs(&all[0], &all), None, "it gathers no others");
+    }
+
+    #[test]
+    fn roles_that_gather_each_other_come_to_rest() {
+        let mut all = [role("a", "x", &["get"], &["y"]), role("b", "y", &["list"], &["x"])];
+        for _ in 0..3 {
+            for at in 0..all.len() {
+                let rules = gathered(&all[at], all.to_vec());
+                Arc::make_mut(&mut all[at]).rules = rules;
+            }
+        }
+        let settled = all.clone();
+        for role in &all {
+            assert_eq!(gathered(role, settled.to_vec()), role.rules);
+        }
+    }
+}

@@ -1,0 +1,57 @@
+//! What the Job controller asks of the API server about finalizers.
+
+use k8s_openapi::api::core::v1::Pod;
+use kube::api::{Api, Patch, PatchParams};
+use kube::{Client, ResourceExt};
+use serde_json::json;
+
+use super::view::FINALIZER;
+use crate::runtime::error::status_of;
+
+/// What must still hold of a pod when it loses its finalizer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Precondition {
+    /// It is the same pod and not another one of its name.
+    SamePod,
+    /// Nothing about it has changed.
+    Unchanged,
+}
+
+/// Gives a pod the tracking finalizer, if nothing about it has changed; the pod as it is then.
+///
+/// # Errors
+/// The call failed, or the pod has changed; a retry helps.
+pub(super) async fn add_finalizer(client: &Client, pod: &Pod) -> Result<Pod, kube::Error> {
+    let patch = Patch::Strategic(json!({"metadata": {
+        "uid": pod.metadata.uid,
+        "resourceVersion": pod.metadata.resource_version,
+        "finalizers": [FINALIZER],
+    }}));
+    let api = Api::<Pod>::namespaced(client.clone(), &pod.namespace().unwrap_or_default());
+    api.patch(&pod.name_any(), &PatchParams::default(), &patch).await
+}
+
+/// Removes the tracking finalizer of a pod.
+///
+/// # Errors
+/// The call failed; a retry helps. That the pod is gone, or another one has its name, is none.
+pub(super) async fn remove_finalizer(
+    client: &Client,
+    pod: &Pod,
+    precondition: Precondition,
+) -> Result<(), kube::Error> {
+    let mut patch = json!({"metadata": {
+        "uid": pod.metadata.uid,
+        "$deleteFromPrimitiveList/finalizers": [FINALIZER],
+    }});
+    if precondition == Precondition::Unchanged {
+        patch["metadata"]["resourceVersion"] = json!(pod.metadata.resource_version);
+    }
+    let api = Api::<Pod>::namespaced(client.clone(), &pod.namespace().unwrap_or_default());
+    let (params, patch) = (PatchParams::default(), Patch::Strategic(patch));
+    match api.patch(&pod.name_any(), &params, &patch).await {
+        // 422: the uid differs.
+        Err(error) if !matches!(status_of(&error), Some(404 | 422)) => Err(error),
+        _ => Ok(()),
+    }
+}

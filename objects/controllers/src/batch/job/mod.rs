@@ -1,0 +1,296 @@
+//! Jobs: pods that run to their end, so many at a time, so many in all.
+//!
+//! One look at a Job is: sort its pods (`view`), decide whether it ends (`ending`), else which pods
+//! it needs (`plan`), do that, and say so in its status (`status`), which counts each pod once.
+//!
+//! Invariants: nothing is decided while own writes to the Job are unseen, and no pods are created
+//! or deleted while own creations or deletions are. A pod loses its finalizer only after the status
+//! that speaks of it is written. A Job that has ended is never touched again, but for its deletion
+//! after `ttlSecondsAfterFinished`.
+//!
+//! Compat: labels, annotations, the finalizer and the status are those of kube-controller-manager:
+//! either may go on with a Job that the other began.
+
+mod backoff;
+mod calls;
+mod ending;
+mod failure_policy;
+mod indexes;
+mod memory;
+mod orphans;
+mod plan;
+mod status;
+mod template;
+#[cfg(test)]
+mod tests;
+mod view;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::stream::{self, StreamExt};
+use jiff::Timestamp;
+use k8s_openapi::api::batch::v1::{Job, JobStatus};
+use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
+use kube::api::{Api, DeleteParams, Patch, PatchParams, Preconditions};
+use kube::{Resource, ResourceExt};
+use serde_json::json;
+
+use crate::runtime::claim::claim_tracked;
+use crate::runtime::context::Context;
+use crate::runtime::error::{Error, Reconciled, ignore_not_found, message_of};
+use crate::runtime::informer::Informer;
+use crate::runtime::key::ObjectKey;
+use crate::runtime::owned_pods::{OwnedPods, PodOwners};
+use crate::runtime::ownership::{controller_of, is_being_deleted};
+use crate::runtime::pods;
+use crate::runtime::selector::selects;
+use crate::runtime::worker::work;
+
+use calls::{Precondition, add_finalizer, remove_finalizer};
+use memory::JobMemory;
+use orphans::Orphans;
+use plan::PodChanges;
+use status::{JobProgress, has_ended};
+use view::{JobView, has_finalizer};
+
+/// After this long a Job is looked at again whose created or deleted pods are still unseen.
+const UNSEEN: Duration = Duration::from_secs(60);
+/// So many finalizers are removed at the same time.
+const CALLS_MAX: usize = 32;
+
+/// Runs until shutdown.
+pub async fn run(context: Context) {
+    let recorder = context.recorder("job-controller");
+    let controller = Arc::new(Jobs {
+        jobs: context.informer(),
+        pods: context.informer(),
+        own: OwnedPods::new(context.client.clone(), recorder),
+        memory: JobMemory::default(),
+    });
+    if !context.synced(&controller.jobs).await || !context.synced(&controller.pods).await {
+        return;
+    }
+    let (jobs, pods) = (controller.jobs.clone(), controller.pods.clone());
+    let orphans = Orphans::new(context.client.clone(), jobs, pods);
+    let to = controller.clone();
+    controller.jobs.subscribe(move |change| to.own.queue.add(ObjectKey::of(&**change.object())));
+    let to = controller.clone();
+    controller.pods.subscribe(move |change| to.own.changed(&*to, change));
+    let (queue, shutdown) = (controller.own.queue.clone(), context.shutdown.clone());
+    let jobs = work("job", context.options.workers, queue, shutdown, move |key| {
+        let controller = controller.clone();
+        async move { controller.reconcile(&key).await }
+    });
+    tokio::join!(jobs, orphans.run(&context));
+}
+
+fn is_job(owner: &OwnerReference) -> bool {
+    owner.kind == "Job" && owner.api_version.starts_with("batch/")
+}
+
+/// Whether another controller looks after the Job.
+fn is_managed_elsewhere(job: &Job) -> bool {
+    let manager = job.spec.as_ref().and_then(|spec| spec.managed_by.as_deref());
+    manager.is_some_and(|by| by != "kubernetes.io/job-controller")
+}
+
+struct Jobs {
+    jobs: Informer<Job>,
+    pods: Informer<Pod>,
+    own: OwnedPods,
+    memory: JobMemory,
+}
+
+impl PodOwners for Jobs {
+    fn owner_of(&self, pod: &Pod) -> Option<ObjectKey> {
+        let owner = controller_of(&pod.metadata).filter(|owner| is_job(owner))?;
+        let key = ObjectKey::new(pod.namespace().unwrap_or_default(), &owner.name);
+        let known = self.jobs.get(&key);
+        known.is_none_or(|job| job.metadata.uid.as_ref() == Some(&owner.uid)).then_some(key)
+    }
+
+    fn adopters_of(&self, pod: &Pod) -> Vec<ObjectKey> {
+        let mut jobs = self.jobs.in_namespace(&pod.namespace().unwrap_or_default());
+        jobs.retain(|job| {
+            let selector = job.spec.as_ref().and_then(|spec| spec.selector.as_ref());
+            selector.is_some_and(|selector| selects(selector, pod.metadata.labels.as_ref()))
+        });
+        jobs.iter().map(|job| ObjectKey::of(&**job)).collect()
+    }
+}
+
+impl Jobs {
+    async fn reconcile(&self, key: &ObjectKey) -> Reconciled {
+        let Some(job) = self.jobs.get(key) else {
+            self.own.expectations.forget(key);
+            self.memory.forget(key);
+            return Ok(None);
+        };
+        if has_ended(&job) {
+            return self.expire(&job, Timestamp::now()).await;
+        }
+        if self.memory.is_ahead_of(&job) {
+            return Err(Error::Behind(key.to_string()));
+        }
+        let Some(spec) = job.spec.as_ref().filter(|_| !is_managed_elsewhere(&job)) else {
+            return Ok(None);
+        };
+        if !matches!(spec.completion_mode.as_deref(), None | Some("NonIndexed" | "Indexed")) {
+            let message = "Skipped Job sync because completion mode is unknown";
+            self.own.recorder.warning(&*job, "UnknownCompletionMode", message);
+            return Ok(None);
+        }
+        let Some(selector) = &spec.selector else { return Ok(None) };
+        // Before the pods are looked at: what is seen in between only delays.
+        let is_current = self.own.expectations.met(key);
+        let (client, finalizer) = (&self.own.client, Some(view::FINALIZER));
+        let mut pods = claim_tracked(client, &*job, selector, &self.pods, finalizer).await?;
+        if is_current && !is_being_deleted(job.meta()) {
+            // Pods that an older release began, or that lost it before they were deleted.
+            let untracked = |pod: &&mut Arc<Pod>| pods::is_active(pod) && !has_finalizer(pod);
+            for pod in pods.iter_mut().filter(untracked) {
+                *pod = Arc::new(add_finalizer(client, pod).await?);
+            }
+        }
+        let view = JobView::of(&job, spec, &pods, &self.memory.released(&job, &pods));
+        self.follow(key, view, is_current).await
+    }
+
+    async fn follow(&self, key: &ObjectKey, mut view: JobView<'_>, is_current: bool) -> Reconciled {
+        let (now, job) = (Timestamp::now(), view.job);
+        let streak = self.memory.streak(job, || view.earlier_streak());
+        let streak = streak.after(&view.newly_succeeded, &view.newly_failed);
+        let end = ending::decide(&view, now);
+        let changes = plan::next(&view, end.as_ref(), is_current, streak, now);
+        let again = if is_current { changes.again } else { Some(UNSEEN) };
+        let acted = self.act(key, &mut view, changes, end.is_some()).await;
+        let mut progress = JobProgress { end, is_current, ..JobProgress::default() };
+        match &acted {
+            Ok((created, deleted)) => {
+                progress.created = *created;
+                progress.deleted.clone_from(deleted);
+            }
+            Err(_) => progress.has_failures = true,
+        }
+        let update = status::after(&view, progress, now);
+        if view.status != update.status {
+            self.write_status(job, &view.status, &update.status).await?;
+        }
+        self.memory.set_streak(job, streak);
+        self.release(job, &update.counted).await?;
+        acted?;
+        Ok(again)
+    }
+
+    /// Creates or deletes pods; how many were created, and which were deleted.
+    async fn act(
+        &self,
+        key: &ObjectKey,
+        view: &mut JobView<'_>,
+        changes: PodChanges,
+        ends: bool,
+    ) -> Result<(usize, Vec<Arc<Pod>>), Error> {
+        let (job, delete) = (view.job, changes.delete);
+        if !delete.is_empty() {
+            // Pods that are not needed any more count for nothing; those of a Job that ends do.
+            if !ends {
+                self.release(job, &delete).await?;
+                view.untrack(&delete);
+            }
+            self.own.delete(key, job, &delete).await?;
+        }
+        let new: Vec<_> = changes.create.iter().map(|new| template::pod_of(job, new)).collect();
+        let created = new.len();
+        if created > 0 {
+            self.own.create(key, job, new).await?;
+        }
+        Ok((created, delete))
+    }
+
+    /// Removes the finalizers of pods.
+    async fn release(&self, job: &Job, pods: &[Arc<Pod>]) -> Result<(), Error> {
+        // Remembered before the call, as the cache may show the pod again at any moment.
+        self.memory.release(job, pods);
+        let client = &self.own.client;
+        let calls = pods.iter().map(|pod| async move {
+            let removed = remove_finalizer(client, pod, Precondition::SamePod).await;
+            removed.inspect_err(|_| self.memory.still_holds(job, pod))
+        });
+        // Collected first: the compiler does not see through a stream of borrowing closures.
+        let calls: Vec<_> = calls.collect();
+        let results: Vec<_> = stream::iter(calls).buffer_unordered(CALLS_MAX).collect().await;
+        let tried = results.len();
+        let mut failures = results.into_iter().filter_map(Result::err);
+        let Some(first) = failures.next() else { return Ok(()) };
+        Err(Error::Partly { failed: 1 + failures.count(), tried, first: message_of(&first) })
+    }
+
+    async fn write_status(
+        &self,
+        job: &Job,
+        before: &JobStatus,
+        status: &JobStatus,
+    ) -> Result<(), Error> {
+        let patch = Patch::Merge(json!({
+            "metadata": {"uid": job.meta().uid, "resourceVersion": job.meta().resource_version},
+            "status": status::patch(status),
+        }));
+        let namespace = job.namespace().unwrap_or_default();
+        let api = Api::<Job>::namespaced(self.own.client.clone(), &namespace);
+        let params = PatchParams::default();
+        let written = api.patch_status(&job.name_any(), &params, &patch).await;
+        if let Some(written) = ignore_not_found(written)? {
+            self.memory.wrote(&written);
+            self.tell(job, before, status);
+        }
+        Ok(())
+    }
+
+    /// Tells of what a status shows that the one before did not.
+    fn tell(&self, job: &Job, before: &JobStatus, status: &JobStatus) {
+        let recorder = &self.own.recorder;
+        match (status::holds(before, "Suspended"), status::holds(status, "Suspended")) {
+            (false, true) => recorder.normal(job, "Suspended", "Job suspended"),
+            (true, false) => recorder.normal(job, "Resumed", "Job resumed"),
+            _ => {}
+        }
+        let Some(end) = status::end_of(status) else { return };
+        if end.type_ == "Complete" {
+            let wanted = job.spec.as_ref().and_then(|spec| spec.completions);
+            if wanted.is_some_and(|wanted| status.succeeded > Some(wanted)) {
+                let message = "Too many succeeded pods running after completion count reached";
+                recorder.warning(job, "TooManySucceededPods", message);
+            }
+            recorder.normal(job, "Completed", "Job completed");
+        } else {
+            let reason = end.reason.clone().unwrap_or_default();
+            recorder.warning(job, &reason, end.message.clone().unwrap_or_default());
+        }
+    }
+
+    /// Deletes a Job that has ended when its time is over.
+    async fn expire(&self, job: &Job, now: Timestamp) -> Reconciled {
+        let ttl = job.spec.as_ref().and_then(|spec| spec.ttl_seconds_after_finished);
+        let end = job.status.as_ref().and_then(status::end_of);
+        let (Some(ttl), Some(end)) = (ttl, end) else { return Ok(None) };
+        if is_being_deleted(job.meta()) {
+            return Ok(None);
+        }
+        let ended = end.last_transition_time.as_ref().map_or(Timestamp::UNIX_EPOCH, |time| time.0);
+        let ttl = Duration::from_secs(u64::try_from(ttl).unwrap_or_default());
+        let age = now.duration_since(ended).max(jiff::SignedDuration::ZERO).unsigned_abs();
+        if age < ttl {
+            return Ok(Some(ttl - age));
+        }
+        let params = DeleteParams::foreground().preconditions(Preconditions {
+            uid: job.meta().uid.clone(),
+            resource_version: job.meta().resource_version.clone(),
+        });
+        let namespace = job.namespace().unwrap_or_default();
+        let api = Api::<Job>::namespaced(self.own.client.clone(), &namespace);
+        ignore_not_found(api.delete(&job.name_any(), &params).await)?;
+        Ok(None)
+    }
+}

@@ -1,0 +1,128 @@
+//! Takes the tracking finalizer from pods that no Job counts any more: their Job is gone or has
+//! ended, or they were taken from it. Otherwise neither they nor their namespace could be deleted.
+
+use std::sync::Arc;
+
+use k8s_openapi::api::batch::v1::Job;
+use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
+use kube::Client;
+
+use super::calls::{Precondition, remove_finalizer};
+use super::is_managed_elsewhere;
+use super::status::has_ended;
+use super::view::has_finalizer;
+use crate::runtime::context::Context;
+use crate::runtime::error::Reconciled;
+use crate::runtime::informer::{Change, Informer};
+use crate::runtime::key::ObjectKey;
+use crate::runtime::ownership::{controller_of, is_being_deleted};
+use crate::runtime::queue::Queue;
+use crate::runtime::worker::work;
+
+/// The pods that may be orphans.
+pub(super) struct Orphans {
+    client: Client,
+    jobs: Informer<Job>,
+    pods: Informer<Pod>,
+    queue: Queue<ObjectKey>,
+}
+
+impl Orphans {
+    pub(super) fn new(client: Client, jobs: Informer<Job>, pods: Informer<Pod>) -> Arc<Self> {
+        Arc::new(Self { client, jobs, pods, queue: Queue::new() })
+    }
+
+    /// Runs until shutdown, once the informers are there.
+    pub(super) async fn run(self: Arc<Self>, context: &Context) {
+        let to = self.clone();
+        self.jobs.subscribe(move |change| match change {
+            Change::Deleted(job) => to.look_at_pods_of(job),
+            // Another Job of the same name came so soon after that its predecessor's end was
+            // missed.
+            Change::Updated { old, new } if old.metadata.uid != new.metadata.uid => {
+                to.look_at_pods_of(old);
+            }
+            change if has_ended(change.object()) => to.look_at_pods_of(change.object()),
+            _ => {}
+        });
+        let to = self.clone();
+        self.pods.subscribe(move |change| to.pod_changed(change));
+        let (queue, shutdown) = (self.queue.clone(), context.shutdown.clone());
+        work("job-orphans", context.options.workers, queue, shutdown, move |key| {
+            let orphans = self.clone();
+            async move { orphans.reconcile(&key).await }
+        })
+        .await;
+    }
+
+    fn look_at_pods_of(&self, job: &Job) {
+        let pods = self.pods.controlled_by(job.metadata.uid.as_deref().unwrap_or_default());
+        for pod in pods.iter().filter(|pod| has_finalizer(pod)) {
+            self.queue.add(ObjectKey::of(&**pod));
+        }
+    }
+
+    fn pod_changed(&self, change: &Change<Pod>) {
+        let pod = change.object();
+        // While its Job may still be new to this process, a pod is left alone.
+        let may_be = is_being_deleted(&pod.metadata) || controller_of(&pod.metadata).is_none();
+        if may_be && has_finalizer(pod) && !matches!(change, Change::Deleted(_)) {
+            self.queue.add(ObjectKey::of(&**pod));
+        }
+    }
+
+    async fn reconcile(&self, key: &ObjectKey) -> Reconciled {
+        let Some(pod) = self.pods.get(key) else { return Ok(None) };
+        let owner = controller_of(&pod.metadata);
+        let job = owner.and_then(|owner| {
+            let job = self.jobs.get(&ObjectKey::new(&key.namespace, &owner.name));
+            job.filter(|job| job.metadata.uid.as_ref() == Some(&owner.uid))
+        });
+        if has_finalizer(&pod) && is_orphan(owner, job.as_deref()) {
+            // A Job may adopt the pod at the same moment: then it has changed, and is left to it.
+            remove_finalizer(&self.client, &pod, Precondition::Unchanged).await?;
+        }
+        Ok(None)
+    }
+}
+
+/// Whether no Job will count a pod with this owner; `job` is that owner, if there is one.
+fn is_orphan(owner: Option<&OwnerReference>, job: Option<&Job>) -> bool {
+    match (owner, job) {
+        (None, _) => true,
+        (Some(owner), _) if !super::is_job(owner) => false,
+        (Some(_), None) => true,
+        (Some(_), Some(job)) => has_ended(job) && !is_managed_elsewhere(job),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn only_pods_that_no_job_counts_are_orphans() {
+        let owner = |kind: &str, api_version: &str| OwnerReference {
+            kind: kind.into(),
+            api_version: api_version.into(),
+            ..OwnerReference::default()
+        };
+        let job = |condition: &str, managed_by: Option<&str>| -> Job {
+            let condition = json!({"type": condition, "status": "True"});
+            let job = json!({"spec": {"template": {}, "managedBy": managed_by},
+                "status": {"conditions": [condition]}});
+            serde_json::from_value(job).expect("a Job")
+        };
+        let of_job = owner("Job", "batch/v1");
+        assert!(is_orphan(None, None));
+        assert!(is_orphan(Some(&of_job), None));
+        assert!(is_orphan(Some(&of_job), Some(&job("Failed", None))));
+        assert!(!is_orphan(Some(&of_job), Some(&job("FailureTarget", None))));
+        assert!(!is_orphan(Some(&of_job), Some(&job("Complete", Some("example.com/other")))));
+        assert!(!is_orphan(Some(&owner("Job", "example.com/v1")), None));
+        assert!(!is_orphan(Some(&owner("ReplicaSet", "apps/v1")), None));
+    }
+}

@@ -1,0 +1,167 @@
+//! Which pods a Job creates and deletes next.
+//!
+//! Invariants: no more pods than `parallelism` run at a time, and no more than successes are still
+//! missing; of each index, one. Pods are created or deleted in one step, never both.
+//!
+//! Must not know: the API.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Pod;
+
+use super::backoff::{FailureStreak, ended_at};
+use super::ending::{self, JobEnd};
+use super::indexes::IndexSet;
+use super::view::{FAILURES, IGNORED_FAILURES, IndexProgress, JobView, count_of, index_of, number};
+use crate::runtime::ownership::is_being_deleted;
+use crate::runtime::pods;
+
+/// At most so many pods are created or deleted at once, so that others get their turn.
+const BATCH_MAX: usize = 500;
+
+/// The pods to create and to delete.
+#[derive(Debug, Default)]
+pub(super) struct PodChanges {
+    pub(super) create: Vec<NewPod>,
+    pub(super) delete: Vec<Arc<Pod>>,
+    /// When pods may be created that have to wait now.
+    pub(super) again: Option<Duration>,
+}
+
+/// A pod to create.
+#[derive(Debug, Clone, Default)]
+pub(super) struct NewPod {
+    /// Its completion index, if the Job has them.
+    pub(super) index: Option<i32>,
+    /// The failed pod whose count of failures it goes on with.
+    pub(super) replaces: Option<Arc<Pod>>,
+}
+
+/// What a Job needs next. Nothing while its pods are not seen as they are (`is_current`); a Job
+/// that has come to its `end` stops all of them.
+pub(super) fn next(
+    view: &JobView,
+    end: Option<&JobEnd>,
+    is_current: bool,
+    streak: FailureStreak,
+    now: Timestamp,
+) -> PodChanges {
+    if !is_current || (end.is_none() && is_being_deleted(&view.job.metadata)) {
+        return PodChanges::default();
+    }
+    if end.is_some() || view.is_suspended() {
+        return PodChanges { delete: view.active.clone(), ..PodChanges::default() };
+    }
+    let mut changes = scale(view, streak, now);
+    let deadline = ending::deadline_left(view, now).map(|left| left.unsigned_abs());
+    changes.again = changes.again.into_iter().chain(deadline).min();
+    changes
+}
+
+fn scale(view: &JobView, streak: FailureStreak, now: Timestamp) -> PodChanges {
+    let (active, wanted) = (number(view.active.len()), wanted_active(view));
+    let mut delete = excess(view, usize::try_from(active - wanted).unwrap_or_default());
+    if !delete.is_empty() {
+        delete.truncate(BATCH_MAX);
+        return PodChanges { delete, ..PodChanges::default() };
+    }
+    let leaving = if view.waits_for_ends() { view.terminating } else { 0 };
+    let missing = usize::try_from(wanted - leaving - active).unwrap_or_default().min(BATCH_MAX);
+    match &view.indexes {
+        _ if missing == 0 => PodChanges::default(),
+        // With a limit per index, each index waits for itself.
+        Some(indexes) if indexes.failed.is_some() => retries(view, indexes, missing, now),
+        indexes => match (streak.wait(now), indexes) {
+            (Some(wait), _) => PodChanges { again: Some(wait), ..PodChanges::default() },
+            (None, None) => {
+                PodChanges { create: vec![NewPod::default(); missing], ..PodChanges::default() }
+            }
+            (None, Some(indexes)) => retries(view, indexes, missing, now),
+        },
+    }
+}
+
+/// How many pods should run: as many as may at a time, and not more than are still needed.
+fn wanted_active(view: &JobView) -> i32 {
+    let at_a_time = view.spec.parallelism.unwrap_or(1);
+    match view.spec.completions {
+        Some(wanted) => at_a_time.min(wanted - view.succeeded).max(0),
+        // Without a number, the first success tells all others to come to their end.
+        None if view.succeeded > 0 => number(view.active.len()),
+        None => at_a_time,
+    }
+}
+
+/// Pods for the first indexes that neither run nor have ended, as far as they need not wait.
+fn retries(view: &JobView, indexes: &IndexProgress, missing: usize, now: Timestamp) -> PodChanges {
+    let running = view
+        .pods
+        .iter()
+        .filter(|pod| pods::is_active(pod) || (view.waits_for_ends() && pods::is_terminating(pod)));
+    let running: IndexSet = running.filter_map(|pod| index_of(pod)).collect();
+    let mut taken = indexes.succeeded.with(&running);
+    if let Some(failed) = &indexes.failed {
+        taken = taken.with(failed);
+    }
+    let mut changes = PodChanges::default();
+    for index in taken.first_missing(missing, view.completions()) {
+        let replaces = indexes.retried.get(&index).cloned();
+        match replaces.as_ref().and_then(|pod| retry_wait(pod, now)) {
+            Some(wait) => changes.again = Some(changes.again.map_or(wait, |least| least.min(wait))),
+            None => changes.create.push(NewPod { index: Some(index), replaces }),
+        }
+    }
+    changes
+}
+
+fn retry_wait(last: &Pod, now: Timestamp) -> Option<Duration> {
+    let before = count_of(last, FAILURES).saturating_add(count_of(last, IGNORED_FAILURES));
+    FailureStreak::new(before.saturating_add(1), ended_at(last)).wait(now)
+}
+
+/// Pods that must not run: all without a valid index, all but one of each index, and then as many
+/// as it takes to come to `count`, those that came the shortest way first.
+fn excess(view: &JobView, count: usize) -> Vec<Arc<Pod>> {
+    let mut ranked = view.active.clone();
+    ranked.sort_by_key(|pod| progress(pod));
+    let mut last_of: BTreeMap<i32, usize> = BTreeMap::new();
+    for (at, pod) in ranked.iter().enumerate().filter(|(_, pod)| view.has_place(pod)) {
+        last_of.extend(index_of(pod).map(|index| (index, at)));
+    }
+    let has_right = |(at, pod): (usize, &Arc<Pod>)| {
+        !view.is_indexed() || index_of(pod).is_some_and(|index| last_of.get(&index) == Some(&at))
+    };
+    let (stay, mut go): (Vec<_>, Vec<_>) =
+        ranked.iter().enumerate().partition(|(at, pod)| has_right((*at, pod)));
+    let more = count.saturating_sub(go.len());
+    go.extend(stay.into_iter().take(more));
+    go.into_iter().map(|(_, pod)| pod.clone()).collect()
+}
+
+/// How far a pod has come; the order of the fields is the order of the rules.
+type Progress =
+    (bool, u8, bool, Reverse<Option<Timestamp>>, Reverse<i32>, Reverse<Option<Timestamp>>);
+
+fn progress(pod: &Pod) -> Progress {
+    let phase = match pods::phase(pod) {
+        "Pending" => 0,
+        "Running" => 2,
+        _ => 1,
+    };
+    let ready = pods::ready_since(pod);
+    let containers = pod.status.as_ref().and_then(|status| status.container_statuses.as_deref());
+    let restarts = containers.unwrap_or_default().iter().map(|c| c.restart_count).max();
+    let created = pod.metadata.creation_timestamp.as_ref().map(|time| time.0);
+    (
+        pods::node_name(pod).is_some(),
+        phase,
+        ready.is_some(),
+        Reverse(ready),
+        Reverse(restarts.unwrap_or_default()),
+        Reverse(created),
+    )
+}

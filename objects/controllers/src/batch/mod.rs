@@ -1,0 +1,4 @@
+//! The controllers of work that ends.
+
+pub mod cronjob;
+pub mod job;

@@ -1,0 +1,198 @@
+//! Deletes pods that nobody else will: their node is gone or out of service, they never had one, or
+//! there are too many finished ones.
+//!
+//! Invariant: a node counts as gone only after it was missing for a while and the server itself
+//! said so: a node that registers anew keeps its pods.
+
+mod garbage;
+
+use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use futures::{StreamExt, stream};
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::{Node, Pod};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use kube::api::{Api, DeleteParams, Patch, PatchParams, Preconditions};
+use kube::{Client, ResourceExt};
+use serde_json::json;
+
+use crate::runtime::context::Context;
+use crate::runtime::error::{Error, Reconciled, ignore_not_found};
+use crate::runtime::informer::{Change, Informer};
+use crate::runtime::key::ObjectKey;
+use crate::runtime::pods;
+use crate::runtime::queue::Queue;
+use crate::runtime::worker::work;
+
+/// For so long a node is waited for. Compat: as in kube-controller-manager.
+const QUARANTINE: Duration = Duration::from_secs(40);
+/// So long after a pod became garbage all pods are looked at: most pods that wait for a finalizer
+/// are gone by then, and many that finish together cost one look.
+const SWEEP_AFTER: Duration = Duration::from_secs(10);
+/// How many pods are deleted at the same time.
+const DELETIONS: usize = 16;
+
+/// Runs until shutdown.
+pub async fn run(context: Context) {
+    let controller = Arc::new(PodCollector {
+        client: context.client.clone(),
+        finished_max: context.options.finished_pods_max,
+        nodes: context.informer(),
+        pods: context.informer(),
+        queue: Queue::new(),
+        sweep_is_due: AtomicBool::new(false),
+    });
+    if !context.synced(&controller.nodes).await || !context.synced(&controller.pods).await {
+        return;
+    }
+    let to = controller.clone();
+    controller.nodes.subscribe(move |change| to.node_changed(change));
+    let to = controller.clone();
+    controller.pods.subscribe(move |change| to.pod_changed(change));
+    let (queue, shutdown) = (controller.queue.clone(), context.shutdown.clone());
+    work("pod-garbage-collector", 1, queue, shutdown, move |duty| {
+        let controller = controller.clone();
+        async move {
+            match duty {
+                CollectorDuty::LostNode(node) => controller.collect_orphans(&node).await,
+                CollectorDuty::Sweep => controller.sweep().await,
+            }
+        }
+    })
+    .await;
+}
+
+/// What the collector has to do.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+enum CollectorDuty {
+    /// Look whether this node is gone, and delete its pods.
+    LostNode(String),
+    /// Look at all pods.
+    Sweep,
+}
+
+impl fmt::Display for CollectorDuty {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::LostNode(node) => f.write_str(node),
+            Self::Sweep => f.write_str("all pods"),
+        }
+    }
+}
+
+struct PodCollector {
+    client: Client,
+    finished_max: usize,
+    nodes: Informer<Node>,
+    pods: Informer<Pod>,
+    queue: Queue<CollectorDuty>,
+    /// Whether a sweep is on the queue.
+    sweep_is_due: AtomicBool,
+}
+
+impl PodCollector {
+    fn node_changed(&self, change: &Change<Node>) {
+        match change {
+            Change::Deleted(node) => {
+                self.queue.add_after(CollectorDuty::LostNode(node.name_any()), QUARANTINE);
+            }
+            Change::Added(node) | Change::Updated { new: node, .. } => {
+                if garbage::is_out_of_service(node) {
+                    self.ask_for_sweep();
+                }
+            }
+        }
+    }
+
+    fn pod_changed(&self, change: &Change<Pod>) {
+        let is_bound_now = match change {
+            Change::Added(_) => true,
+            Change::Updated { old, new } => pods::node_name(old) != pods::node_name(new),
+            Change::Deleted(_) => return,
+        };
+        let pod = change.object();
+        if is_bound_now
+            && let Some(node) = pods::node_name(pod)
+            && self.node(node).is_none()
+        {
+            self.queue.add_after(CollectorDuty::LostNode(node.to_owned()), QUARANTINE);
+        }
+        let has_limit = self.finished_max > 0 && self.pods.count() > self.finished_max;
+        if (has_limit && pods::is_finished(pod)) || self.is_stranded(pod) {
+            self.ask_for_sweep();
+        }
+    }
+
+    fn node(&self, name: &str) -> Option<Arc<Node>> {
+        self.nodes.get(&ObjectKey::new("", name))
+    }
+
+    fn is_stranded(&self, pod: &Pod) -> bool {
+        let node = pods::node_name(pod).and_then(|name| self.node(name));
+        garbage::is_stranded(pod, node.as_deref())
+    }
+
+    fn ask_for_sweep(&self) {
+        if !self.sweep_is_due.swap(true, Ordering::SeqCst) {
+            self.queue.add_after(CollectorDuty::Sweep, SWEEP_AFTER);
+        }
+    }
+
+    async fn sweep(&self) -> Reconciled {
+        // Order: what changes from here on asks for the next one.
+        self.sweep_is_due.store(false, Ordering::SeqCst);
+        let pods = self.pods.list();
+        let mut victims = garbage::surplus(&pods, self.finished_max);
+        victims.extend(pods.iter().filter(|pod| self.is_stranded(pod)).cloned());
+        self.delete_all(&victims, None).await
+    }
+
+    async fn collect_orphans(&self, node: &str) -> Reconciled {
+        let lost = self.pods.indexed(node);
+        if lost.is_empty() || self.node(node).is_some() {
+            return Ok(None);
+        }
+        if Api::<Node>::all(self.client.clone()).get_opt(node).await?.is_some() {
+            return Ok(None);
+        }
+        self.delete_all(&lost, Some("PodGC: node no longer exists")).await
+    }
+
+    async fn delete_all(&self, pods: &[Arc<Pod>], why: Option<&str>) -> Reconciled {
+        let deletions =
+            stream::iter(pods.to_vec()).map(|pod| async move { self.delete(&pod, why).await });
+        let results: Vec<_> = deletions.buffer_unordered(DELETIONS).collect().await;
+        results.into_iter().find_map(Result::err).map_or(Ok(None), Err)
+    }
+
+    /// Ends a pod. `why` is told in a condition, to whom the pod's end comes as a surprise.
+    async fn delete(&self, pod: &Pod, why: Option<&str>) -> Result<(), Error> {
+        let namespace = pod.namespace().unwrap_or_default();
+        let api = Api::<Pod>::namespaced(self.client.clone(), &namespace);
+        let name = pod.name_any();
+        if !pods::is_finished(pod) {
+            // Its owner is to learn that it failed, and did not just vanish.
+            let generation = pod.metadata.generation;
+            let mut status = json!({"phase": "Failed", "observedGeneration": generation});
+            if let Some(why) = why {
+                status["conditions"] = json!([{
+                    "type": "DisruptionTarget",
+                    "status": "True",
+                    "reason": "DeletionByPodGC",
+                    "message": why,
+                    "lastTransitionTime": Time(Timestamp::now()),
+                    "observedGeneration": generation,
+                }]);
+            }
+            let patch = Patch::Strategic(json!({"metadata": {"uid": pod.uid()}, "status": status}));
+            ignore_not_found(api.patch_status(&name, &PatchParams::default(), &patch).await)?;
+        }
+        let uid = Preconditions { uid: pod.uid(), resource_version: None };
+        let params = DeleteParams::default().grace_period(0).preconditions(uid);
+        ignore_not_found(api.delete(&name, &params).await)?;
+        Ok(())
+    }
+}

@@ -1,0 +1,124 @@
+//! Which pods are garbage, beside those of nodes that are gone.
+//!
+//! Must not know: the API.
+
+use std::cmp::Reverse;
+use std::sync::Arc;
+
+use k8s_openapi::api::core::v1::{Node, Pod};
+
+use crate::runtime::ownership::is_being_deleted;
+use crate::runtime::pods;
+
+const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
+
+/// Whether somebody vouched that nothing runs on the node any more, and it does not say otherwise.
+pub(super) fn is_out_of_service(node: &Node) -> bool {
+    let taints = node.spec.as_ref().and_then(|spec| spec.taints.as_deref()).unwrap_or_default();
+    let conditions = node.status.as_ref().and_then(|status| status.conditions.as_deref());
+    let ready = conditions.unwrap_or_default().iter().find(|c| c.type_ == "Ready");
+    taints.iter().any(|taint| taint.key == OUT_OF_SERVICE)
+        && ready.is_none_or(|ready| ready.status != "True")
+}
+
+/// Whether the pod is to go and no node will tell of its end: it has none, or `node` is out of
+/// service.
+pub(super) fn is_stranded(pod: &Pod, node: Option<&Node>) -> bool {
+    if !is_being_deleted(&pod.metadata) || is_ended(pod) {
+        return false;
+    }
+    pods::node_name(pod).is_none() || node.is_some_and(is_out_of_service)
+}
+
+/// Whether the pod was ended already, and only finalizers keep it.
+fn is_ended(pod: &Pod) -> bool {
+    pods::is_finished(pod) && pod.metadata.deletion_grace_period_seconds == Some(0)
+}
+
+/// The finished pods beyond the `most` that are kept, 0 for all of them: first those that their
+/// nodes drove away, as no controller counts them, then the oldest.
+pub(super) fn surplus(pods: &[Arc<Pod>], most: usize) -> Vec<Arc<Pod>> {
+    let is_there = |pod: &&Arc<Pod>| !is_being_deleted(&pod.metadata);
+    let finished = pods.iter().filter(|pod| pods::is_finished(pod));
+    let mut finished: Vec<_> = finished.filter(is_there).cloned().collect();
+    if most == 0 || finished.len() <= most {
+        return Vec::new();
+    }
+    finished.sort_by_cached_key(|pod| {
+        let meta = &pod.metadata;
+        let created = meta.creation_timestamp.as_ref().map(|time| time.0);
+        (Reverse(was_evicted(pod)), created, meta.name.clone())
+    });
+    finished.truncate(finished.len() - most);
+    finished
+}
+
+fn was_evicted(pod: &Pod) -> bool {
+    let reason = pod.status.as_ref().and_then(|status| status.reason.as_deref());
+    pods::phase(pod) == "Failed" && reason == Some("Evicted")
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    fn pod(name: &str, meta: Value, status: Value, node: Option<&str>) -> Arc<Pod> {
+        let mut pod = json!({"metadata": meta, "status": status,
+            "spec": {"containers": [], "nodeName": node}});
+        pod["metadata"]["name"] = json!(name);
+        Arc::new(serde_json::from_value(pod).expect("a pod"))
+    }
+
+    #[test]
+    fn the_oldest_finished_pods_go_after_those_that_were_evicted() {
+        let at = |minute: u8| json!({"creationTimestamp": format!("2026-01-01T00:0{minute}:00Z")});
+        let evicted = json!({"phase": "Failed", "reason": "Evicted"});
+        let leaving = json!({"deletionTimestamp": "2026-01-01T00:00:00Z"});
+        let pods = [
+            pod("young", at(5), json!({"phase": "Succeeded"}), None),
+            pod("old", at(1), json!({"phase": "Failed"}), None),
+            pod("b", at(2), json!({"phase": "Succeeded"}), None),
+            pod("a", at(2), json!({"phase": "Succeeded"}), None),
+            pod("evicted", at(6), evicted, None),
+            pod("running", at(0), json!({"phase": "Running"}), None),
+            pod("leaving", leaving, json!({"phase": "Succeeded"}), None),
+        ];
+        let names = |most| {
+            let surplus = surplus(&pods, most);
+            surplus.iter().map(|pod| pod.metadata.name.clone().expect("named")).collect::<Vec<_>>()
+        };
+        assert_eq!(names(1), ["evicted", "old", "a", "b"]);
+        assert_eq!(names(4), ["evicted"]);
+        assert!(names(5).is_empty() && names(0).is_empty(), "0 keeps all of them");
+    }
+
+    #[test]
+    fn a_pod_is_stranded_when_no_node_will_end_it() {
+        let node = |ready: &str, taint: &str| -> Node {
+            let node = json!({
+                "metadata": {"name": "n"},
+                "spec": {"taints": [{"key": taint, "effect": "NoExecute"}]},
+                "status": {"conditions": [{"type": "Ready", "status": ready}]},
+            });
+            serde_json::from_value(node).expect("a node")
+        };
+        let leaving = |grace: i64| {
+            json!({"deletionTimestamp": "2026-01-01T00:00:00Z",
+                "deletionGracePeriodSeconds": grace})
+        };
+        let (running, ended) = (json!({"phase": "Running"}), json!({"phase": "Failed"}));
+        let lost = node("Unknown", OUT_OF_SERVICE);
+        let there = |meta, status: &Value| pod("p", meta, status.clone(), Some("n"));
+        assert!(is_stranded(&there(leaving(30), &running), Some(&lost)));
+        assert!(!is_stranded(&there(json!({}), &running), Some(&lost)), "nobody deleted it");
+        assert!(!is_stranded(&there(leaving(0), &ended), Some(&lost)), "only finalizers keep it");
+        for other in [node("True", OUT_OF_SERVICE), node("Unknown", "other")] {
+            assert!(!is_stranded(&there(leaving(30), &running), Some(&other)));
+        }
+        let unplaced = |meta| pod("p", meta, json!({"phase": "Pending"}), None);
+        assert!(is_stranded(&unplaced(leaving(0)), None));
+        assert!(!is_stranded(&unplaced(json!({})), None), "it waits for a node");
+    }
+}

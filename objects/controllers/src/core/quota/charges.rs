@@ -1,0 +1,98 @@
+//! What the API server charged to quotas a moment ago. The objects may not be seen yet, so that a
+//! count misses them.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+use values::usage::Amounts;
+
+use crate::runtime::key::ObjectKey;
+
+/// How long it may take until an object is seen after its quota was charged.
+pub(super) const UNTIL_SEEN: Duration = Duration::from_secs(1);
+
+/// The recent charges by quota.
+#[derive(Debug, Default)]
+pub(super) struct RecentCharges {
+    by: Mutex<HashMap<ObjectKey, Vec<(Instant, Amounts)>>>,
+}
+
+impl RecentCharges {
+    /// Notes that the use of a quota changed, and by how much it grew; says whether this is the
+    /// only recent change.
+    pub(super) fn note(&self, quota: &ObjectKey, growth: Amounts) -> bool {
+        let mut by = self.by.lock();
+        let charges = by.entry(quota.clone()).or_default();
+        charges.retain(|(at, _)| at.elapsed() < UNTIL_SEEN);
+        charges.push((Instant::now(), growth));
+        charges.len() == 1
+    }
+
+    /// The sum of a quota's recent charges; none if its use did not change.
+    pub(super) fn of(&self, quota: &ObjectKey) -> Option<Amounts> {
+        let mut by = self.by.lock();
+        let charges = by.get_mut(quota)?;
+        charges.retain(|(at, _)| at.elapsed() < UNTIL_SEEN);
+        if charges.is_empty() {
+            by.remove(quota);
+            return None;
+        }
+        let mut sum = Amounts::default();
+        charges.iter().for_each(|(_, growth)| sum.add(growth));
+        Some(sum)
+    }
+}
+
+/// Puts what was counted into what a quota shows as used. It is lowered by no more than is certain:
+/// a recent charge may be for an object that was not counted.
+pub(super) fn put_counted(used: &mut Amounts, counted: &Amounts, recent: &Amounts) {
+    for (name, amount) in counted.iter() {
+        let mut most = amount.clone();
+        if let Some(charge) = recent.get(name) {
+            most += charge;
+        }
+        match used.get(name) {
+            // What is shown may be wrong by less than that.
+            Some(shown) if shown > amount && *shown <= most => {}
+            Some(shown) if *shown > most => used.set(name, most),
+            _ => used.set(name, amount.clone()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn pods(count: u32) -> Amounts {
+        Amounts::of_json(&json!({"pods": count.to_string()}))
+    }
+
+    #[test]
+    fn a_charge_stays_until_its_object_must_be_here() {
+        // Shown, counted, charged a moment ago, and what is shown then.
+        let table = [(5, 3, 0, 3), (5, 3, 1, 4), (5, 3, 2, 5), (5, 3, 9, 5), (3, 5, 1, 5)];
+        for (shown, counted, recent, wanted) in table {
+            let mut used = pods(shown);
+            put_counted(&mut used, &pods(counted), &pods(recent));
+            assert_eq!(used, pods(wanted), "{shown} {counted} {recent}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn charges_are_recent_for_a_while() {
+        let (charges, key) = (RecentCharges::default(), ObjectKey::new("n", "q"));
+        assert!(charges.note(&key, pods(1)));
+        tokio::time::advance(UNTIL_SEEN / 2).await;
+        assert!(!charges.note(&key, pods(2)), "a look is due already");
+        assert_eq!(charges.of(&key), Some(pods(3)));
+        tokio::time::advance(UNTIL_SEEN / 2).await;
+        assert_eq!(charges.of(&key), Some(pods(2)));
+        tokio::time::advance(UNTIL_SEEN).await;
+        assert_eq!(charges.of(&key), None);
+    }
+}

@@ -1,0 +1,269 @@
+//! Fills the status of ResourceQuotas: what may be used, and what is.
+//!
+//! The API server charges a quota for what is created. This controller counts anew when something
+//! goes, when the quota changes, and now and then.
+//!
+//! Invariants: a status is written only over the version of the quota that it was made from, so
+//! that no charge is forgotten; a charge whose object is not seen yet stays.
+//!
+//! *Source*: kube-controller-manager 1.37: what is counted, and when.
+
+mod charges;
+mod numbers;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, ResourceQuota, Service};
+use kube::api::{Api, PostParams};
+use kube::{Client, ResourceExt};
+use serde::Serialize;
+use serde_json::{Value, json};
+use tokio_util::sync::CancellationToken;
+use values::quantity::Quantity;
+use values::usage::{Amounts, QuotaMeasure};
+
+use crate::runtime::context::Context;
+use crate::runtime::error::{Error, Reconciled, ignore_not_found};
+use crate::runtime::informer::{Change, Informed, Informer};
+use crate::runtime::key::ObjectKey;
+use crate::runtime::queue::Queue;
+use crate::runtime::worker::work;
+
+use charges::{RecentCharges, UNTIL_SEEN};
+use numbers::ObjectNumbers;
+
+/// Objects of one namespace come and go together: its quotas rest this long between two looks.
+const PACE: Duration = Duration::from_millis(200);
+/// How often everything is counted anew. Compat: as kube-controller-manager does.
+const RECOUNT: Duration = Duration::from_secs(300);
+
+/// Runs until shutdown.
+pub async fn run(context: Context) {
+    let wake = QuotaWaker { quotas: context.informer(), queue: Queue::paced(PACE) };
+    let controller = Arc::new(QuotaCounter {
+        client: context.client.clone(),
+        wake: wake.clone(),
+        pods: context.informer(),
+        services: context.informer(),
+        claims: context.informer(),
+        numbers: ObjectNumbers::new(context.clone(), wake.clone()),
+        recent: RecentCharges::default(),
+    });
+    let synced = context.synced(&wake.quotas).await
+        && context.synced(&controller.pods).await
+        && context.synced(&controller.services).await
+        && context.synced(&controller.claims).await;
+    if !synced {
+        return;
+    }
+    let to = controller.clone();
+    wake.quotas.subscribe(move |change| to.quota_changed(change));
+    wake.follow(&controller.pods, pod_uses_less);
+    wake.follow(&controller.services, |old, new| old.spec != new.spec);
+    wake.follow(&controller.claims, |old, new| old.spec != new.spec || old.status != new.status);
+    let (workers, shutdown) = (context.options.workers, context.shutdown.clone());
+    let recount = recount(wake.clone(), shutdown.clone());
+    let quotas = work("resourcequota", workers, wake.queue, shutdown, move |key| {
+        let controller = controller.clone();
+        async move { controller.reconcile(&key).await }
+    });
+    tokio::join!(quotas, recount);
+}
+
+async fn recount(wake: QuotaWaker, shutdown: CancellationToken) {
+    loop {
+        tokio::select! {
+            () = shutdown.cancelled() => return,
+            () = tokio::time::sleep(RECOUNT) => wake.all(),
+        }
+    }
+}
+
+/// Asks for quotas to be looked at. Cheap to clone.
+#[derive(Clone)]
+struct QuotaWaker {
+    quotas: Informer<ResourceQuota>,
+    queue: Queue<ObjectKey>,
+}
+
+impl QuotaWaker {
+    fn all(&self) {
+        self.quotas.list().iter().for_each(|quota| self.queue.add(ObjectKey::of(&**quota)));
+    }
+
+    fn namespace(&self, namespace: &str) {
+        let quotas = self.quotas.in_namespace(namespace);
+        quotas.iter().for_each(|quota| self.queue.add(ObjectKey::of(&**quota)));
+    }
+
+    /// Looks at the quotas of a namespace when an object of it is gone or uses less.
+    fn follow<K: Informed>(
+        &self,
+        objects: &Informer<K>,
+        uses_less: impl Fn(&K, &K) -> bool + Send + Sync + 'static,
+    ) {
+        let wake = self.clone();
+        objects.subscribe(move |change| {
+            let is_less = match change {
+                Change::Added(_) => false,
+                Change::Deleted(_) => true,
+                Change::Updated { old, new } => {
+                    old.meta().uid != new.meta().uid || uses_less(old, new)
+                }
+            };
+            if is_less {
+                wake.namespace(change.object().meta().namespace.as_deref().unwrap_or_default());
+            }
+        });
+    }
+}
+
+/// Whether a change of a pod may free something, or move it from one quota to another.
+fn pod_uses_less(old: &Pod, new: &Pod) -> bool {
+    let is_over = |pod: &Pod| {
+        let phase = pod.status.as_ref().and_then(|status| status.phase.as_deref());
+        matches!(phase, Some("Succeeded" | "Failed"))
+    };
+    let deadline = |pod: &Pod| pod.spec.as_ref().and_then(|spec| spec.active_deadline_seconds);
+    let resources = |pod: &Pod| {
+        let status = pod.status.clone().unwrap_or_default();
+        let reports = status.container_statuses.into_iter().chain(status.init_container_statuses);
+        let told = reports.flatten().map(|it| (it.name, it.resources, it.allocated_resources));
+        told.collect::<Vec<_>>()
+    };
+    is_over(old) != is_over(new)
+        || deadline(old).is_some() != deadline(new).is_some()
+        || resources(old) != resources(new)
+}
+
+struct QuotaCounter {
+    client: Client,
+    wake: QuotaWaker,
+    pods: Informer<Pod>,
+    services: Informer<Service>,
+    claims: Informer<PersistentVolumeClaim>,
+    numbers: ObjectNumbers,
+    recent: RecentCharges,
+}
+
+impl QuotaCounter {
+    fn quota_changed(&self, change: &Change<ResourceQuota>) {
+        let key = ObjectKey::of(&**change.object());
+        let Change::Updated { old, new } = change else { return self.wake.queue.add(key) };
+        if old.spec != new.spec {
+            self.wake.queue.add(key.clone());
+        }
+        let used = |quota: &ResourceQuota| Amounts::of_json(&json(&quota.status)["used"]);
+        let (before, now) = (used(old), used(new));
+        // Order: a second look comes when the object that was charged for must be here.
+        if before != now && self.recent.note(&key, now.growth_from(&before)) {
+            self.wake.queue.add_after(key, UNTIL_SEEN);
+        }
+    }
+
+    async fn reconcile(&self, key: &ObjectKey) -> Reconciled {
+        let Some(quota) = self.wake.quotas.get(key) else { return Ok(None) };
+        let (spec, status) = (json(&quota.spec), json(&quota.status));
+        let hard = Amounts::of_json(&spec["hard"]);
+        let shown = Amounts::of_json(&status["used"]);
+        let counted = self.count(&key.namespace, &spec, &hard).await?;
+        // Order: after the quota was read, so that each charge in it is among them.
+        let recent = self.recent.of(key);
+        let mut used = shown.only(|name| hard.get(name).is_some());
+        charges::put_counted(&mut used, &counted, recent.as_ref().unwrap_or(&Amounts::default()));
+        if used != shown || Amounts::of_json(&status["hard"]) != hard {
+            self.write_status(&quota, &hard, &used).await?;
+        }
+        Ok(recent.map(|_| UNTIL_SEEN))
+    }
+
+    /// What is used of what a quota limits; without what is not known yet.
+    async fn count(&self, namespace: &str, spec: &Value, hard: &Amounts) -> Result<Amounts, Error> {
+        let look = QuotaLook { namespace, spec, hard, now: Timestamp::now() };
+        let mut used = look.sum("pods", &self.pods);
+        used.add(&look.sum("services", &self.services));
+        used.add(&look.sum("persistentvolumeclaims", &self.claims));
+        for name in hard.names() {
+            let Some((group, resource)) = QuotaMeasure::counted_resource(name) else { continue };
+            let measure = QuotaMeasure::of(group, resource).filter(|_| used.get(name).is_none());
+            let Some(measure) = measure else { continue };
+            if !measure.is_in_scope(spec, &Value::Null) {
+                used.set(name, Quantity::from(0));
+            } else if let Some(number) = self.numbers.of(group, resource, namespace).await? {
+                used.set(name, Quantity::from(number));
+            }
+        }
+        Ok(used)
+    }
+
+    async fn write_status(
+        &self,
+        quota: &ResourceQuota,
+        hard: &Amounts,
+        used: &Amounts,
+    ) -> Result<(), Error> {
+        let status = json!({"hard": hard.to_json(), "used": used.to_json()});
+        let status = serde_json::from_value(status).map_err(kube::Error::SerdeError)?;
+        let new = ResourceQuota { status: Some(status), ..quota.clone() };
+        let namespace = quota.namespace().unwrap_or_default();
+        let api = Api::<ResourceQuota>::namespaced(self.client.clone(), &namespace);
+        let params = PostParams::default();
+        ignore_not_found(api.replace_status(&quota.name_any(), &params, &new).await)?;
+        Ok(())
+    }
+}
+
+/// A look at the objects of a namespace on behalf of a quota.
+struct QuotaLook<'a> {
+    namespace: &'a str,
+    /// The quota's.
+    spec: &'a Value,
+    hard: &'a Amounts,
+    now: Timestamp,
+}
+
+impl QuotaLook<'_> {
+    /// What the objects of a core resource use of what the quota limits.
+    fn sum<K: Informed + Serialize>(&self, resource: &str, objects: &Informer<K>) -> Amounts {
+        let Some(measure) = QuotaMeasure::of("", resource) else { return Amounts::default() };
+        let limited = self.hard.only(|name| measure.goes_by(name));
+        if limited.is_empty() {
+            return limited;
+        }
+        let nothing = limited.names().map(|name| (name.to_owned(), Quantity::from(0)));
+        let mut used: Amounts = nothing.collect();
+        for object in objects.in_namespace(self.namespace) {
+            let object = json(&*object);
+            if measure.is_in_scope(self.spec, &object) {
+                used.add(&measure.usage(&object, self.now));
+            }
+        }
+        used.only(|name| limited.get(name).is_some())
+    }
+}
+
+/// What an object looks like to those who know no types.
+fn json(object: &impl Serialize) -> Value {
+    serde_json::to_value(object).unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pod_that_ends_or_is_resized_frees_what_it_used() {
+        let pod = |phase: &str, cpu: &str| -> Pod {
+            let report = json!({"name": "c", "image": "i", "imageID": "", "ready": true,
+                "restartCount": 0, "resources": {"requests": {"cpu": cpu}}});
+            let status = json!({"phase": phase, "containerStatuses": [report]});
+            serde_json::from_value(json!({"status": status})).expect("a pod")
+        };
+        let running = pod("Running", "2");
+        assert!(!pod_uses_less(&pod("Pending", "2"), &running));
+        assert!(pod_uses_less(&running, &pod("Succeeded", "2")));
+        assert!(pod_uses_less(&running, &pod("Running", "1")));
+    }
+}

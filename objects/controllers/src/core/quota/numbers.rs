@@ -1,0 +1,189 @@
+//! How many objects of a resource each namespace has, for resources that quotas only count.
+//!
+//! Invariant: nothing is watched before a quota counts it, and then only its metadata.
+
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use kube::api::WatchParams;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use super::QuotaWaker;
+use crate::runtime::context::Context;
+use crate::runtime::discovery::{Metadata, ResourceType, discover};
+use crate::runtime::error::Error;
+use crate::runtime::key::ObjectKey;
+use crate::runtime::reflector::{self, Update};
+
+/// For so long a resource that the server does not have is not looked for again.
+const REDISCOVERY: Duration = Duration::from_secs(30);
+/// After this long a quota is filled without a resource that cannot be listed.
+const PATIENCE: Duration = Duration::from_secs(10);
+
+/// The numbers of objects.
+pub(super) struct ObjectNumbers {
+    context: Context,
+    wake: QuotaWaker,
+    /// By the dotted name of the resource.
+    resources: Mutex<HashMap<String, CountedResource>>,
+}
+
+enum CountedResource {
+    /// The server did not have it then.
+    Missing(Instant),
+    /// It is watched since then.
+    Watched(Instant, Arc<Mutex<ObjectNames>>),
+}
+
+impl ObjectNumbers {
+    pub(super) fn new(context: Context, wake: QuotaWaker) -> Self {
+        Self { context, wake, resources: Mutex::default() }
+    }
+
+    /// How many objects of a resource a namespace has; none if that cannot be known.
+    ///
+    /// # Errors
+    /// The server was not reached, or has not listed them yet.
+    pub(super) async fn of(
+        &self,
+        group: &str,
+        resource: &str,
+        namespace: &str,
+    ) -> Result<Option<u32>, Error> {
+        let dotted = format!("{resource}.{group}");
+        let behind = || Err(Error::Behind(format!("{dotted} is being listed")));
+        match self.resources.lock().get(&dotted) {
+            Some(CountedResource::Watched(since, names)) => {
+                return match names.lock().count(namespace) {
+                    None if since.elapsed() < PATIENCE => behind(),
+                    count => Ok(count),
+                };
+            }
+            Some(CountedResource::Missing(at)) if at.elapsed() < REDISCOVERY => return Ok(None),
+            _ => {}
+        }
+        let served = discover(&self.context.client).await?;
+        let found = served.into_iter().find(|it| it.dotted() == dotted && it.namespaced);
+        let found = found.filter(|it| it.can(&["list", "watch"]));
+        let (mut resources, now) = (self.resources.lock(), Instant::now());
+        let Some(resource) = found else {
+            resources.insert(dotted, CountedResource::Missing(now));
+            return Ok(None);
+        };
+        // Another worker may have begun meanwhile.
+        if !matches!(resources.get(&dotted), Some(CountedResource::Watched(..))) {
+            let watched = CountedResource::Watched(now, self.watch(&resource));
+            resources.insert(dotted.clone(), watched);
+        }
+        behind()
+    }
+
+    fn watch(&self, resource: &ResourceType) -> Arc<Mutex<ObjectNames>> {
+        let names = Arc::<Mutex<ObjectNames>>::default();
+        let (to, wake) = (names.clone(), self.wake.clone());
+        let api = resource.objects(&self.context.client, "");
+        let shutdown = self.context.shutdown.clone();
+        let follow = reflector::follow(api, WatchParams::default(), shutdown, move |update| {
+            let to_wake = to.lock().take(update);
+            match to_wake {
+                QuotasToWake::None => {}
+                QuotasToWake::OfNamespace(namespace) => wake.namespace(&namespace),
+                QuotasToWake::All => wake.all(),
+            }
+        });
+        self.context.tasks.spawn(follow);
+        names
+    }
+}
+
+/// The quotas that a change may free something of.
+#[derive(Debug, PartialEq, Eq)]
+enum QuotasToWake {
+    None,
+    OfNamespace(String),
+    All,
+}
+
+/// The names of a resource's objects by namespace.
+#[derive(Debug, Default)]
+struct ObjectNames {
+    is_synced: bool,
+    by_namespace: HashMap<String, HashSet<String>>,
+}
+
+impl ObjectNames {
+    fn count(&self, namespace: &str) -> Option<u32> {
+        let count = self.by_namespace.get(namespace).map_or(0, HashSet::len);
+        self.is_synced.then(|| u32::try_from(count).unwrap_or(u32::MAX))
+    }
+
+    fn take(&mut self, update: Update<Metadata>) -> QuotasToWake {
+        match update {
+            Update::Applied(object) => {
+                self.insert(&object);
+                QuotasToWake::None
+            }
+            Update::Deleted(object) => {
+                let ObjectKey { namespace, name } = key(&object);
+                if let Some(names) = self.by_namespace.get_mut(&namespace) {
+                    names.remove(&name);
+                    if names.is_empty() {
+                        self.by_namespace.remove(&namespace);
+                    }
+                }
+                QuotasToWake::OfNamespace(namespace)
+            }
+            Update::Restarted(state) => {
+                self.by_namespace.clear();
+                state.iter().for_each(|object| self.insert(object));
+                self.is_synced = true;
+                QuotasToWake::All
+            }
+        }
+    }
+
+    fn insert(&mut self, object: &Metadata) {
+        let ObjectKey { namespace, name } = key(object);
+        self.by_namespace.entry(namespace).or_default().insert(name);
+    }
+}
+
+fn key(object: &Metadata) -> ObjectKey {
+    let meta = &object.metadata;
+    ObjectKey::new(
+        meta.namespace.clone().unwrap_or_default(),
+        meta.name.clone().unwrap_or_default(),
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn object(namespace: &str, name: &str) -> Metadata {
+        let metadata = json!({"namespace": namespace, "name": name});
+        serde_json::from_value(json!({"metadata": metadata})).expect("metadata")
+    }
+
+    #[test]
+    fn objects_are_counted_once_everything_was_listed() {
+        let mut names = ObjectNames::default();
+        assert_eq!(names.count("a"), None);
+        let state = vec![object("a", "x"), object("a", "y"), object("b", "x")];
+        assert_eq!(names.take(Update::Restarted(state)), QuotasToWake::All);
+        assert_eq!(names.take(Update::Applied(object("a", "y"))), QuotasToWake::None);
+        assert_eq!(
+            (names.count("a"), names.count("b"), names.count("c")),
+            (Some(2), Some(1), Some(0))
+        );
+        assert_eq!(
+            names.take(Update::Deleted(object("a", "x"))),
+            QuotasToWake::OfNamespace("a".to_owned())
+        );
+        assert_eq!(names.count("a"), Some(1));
+    }
+}

@@ -1,0 +1,3 @@
+//! The controllers of Services and their addresses.
+
+pub mod endpoints;

@@ -1,0 +1,267 @@
+//! Nodes that stopped beating are marked lost, their pods not ready, and what is known of a node
+//! becomes taints on it.
+//!
+//! Invariants: a node is lost only after it was silent for the whole grace period while the API
+//! server answered, and after the server itself was asked for its Lease: a stalled watch or an
+//! absent server condemns nobody. The taints that drive pods away are set at a limited rate, and
+//! taken back when all nodes look lost. *Source*: kube-controller-manager 1.37: names, words,
+//! times.
+//!
+//! Must not know: who deletes the pods of a node with such a taint, or when.
+
+mod heartbeats;
+mod monitor;
+mod pods;
+mod settings;
+mod taints;
+mod zones;
+
+use std::collections::HashSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use jiff::Timestamp;
+use k8s_openapi::api::coordination::v1::Lease;
+use k8s_openapi::api::core::v1::{Node, Pod};
+use kube::Api;
+use kube::api::{Patch, PatchParams};
+use parking_lot::Mutex;
+use serde_json::{Value, json};
+use tokio::time::Instant;
+
+use crate::runtime::context::Context;
+use crate::runtime::error::{self, Error, Reconciled};
+use crate::runtime::informer::{Change, Informer};
+use crate::runtime::key::ObjectKey;
+use crate::runtime::queue::Queue;
+use crate::runtime::recorder::Recorder;
+use crate::runtime::worker;
+
+use heartbeats::{Heartbeats, LifeSigns};
+use taints::EvictionTaint;
+
+pub use settings::NodeLifecycleSettings;
+
+const LEASES: &str = "kube-node-lease";
+/// The conditions that only the node itself can know.
+const OF_KUBELET: [&str; 4] = ["Ready", "MemoryPressure", "DiskPressure", "PIDPressure"];
+/// After so many periods without an answer of the API server, the silence of nodes says nothing.
+const PERIODS_WITHOUT_ANSWER: u32 = 3;
+
+/// Watches over nodes until shutdown.
+pub async fn run(context: Context) {
+    let keeper = Arc::new(NodeKeeper::new(&context));
+    Arc::clone(&keeper).subscribe();
+    let synced = context.synced(&keeper.nodes).await
+        && context.synced(&keeper.leases).await
+        && context.synced(&keeper.pods).await;
+    if !synced {
+        return;
+    }
+    let (workers, shutdown) = (context.options.workers, context.shutdown.clone());
+    let (queue, to) = (keeper.queue.clone(), Arc::clone(&keeper));
+    let working = worker::work("node-lifecycle-controller", workers, queue, shutdown, move |key| {
+        let keeper = Arc::clone(&to);
+        async move { keeper.look_after(&key).await }
+    });
+    tokio::join!(working, monitor::run(&keeper));
+}
+
+struct NodeKeeper {
+    context: Context,
+    settings: NodeLifecycleSettings,
+    nodes: Informer<Node>,
+    leases: Informer<Lease>,
+    pods: Informer<Pod>,
+    queue: Queue<ObjectKey>,
+    heartbeats: Mutex<Heartbeats>,
+    /// Lost nodes whose pods were marked not ready.
+    marked: Mutex<HashSet<ObjectKey>>,
+    /// Whether all nodes look lost, so that none may drive its pods away.
+    all_lost: AtomicBool,
+    recorder: Recorder,
+}
+
+impl NodeKeeper {
+    fn new(context: &Context) -> Self {
+        let settings = context.options.node_lifecycle.clone();
+        let gap_max = settings.monitor_period * PERIODS_WITHOUT_ANSWER;
+        Self {
+            context: context.clone(),
+            nodes: context.informer(),
+            leases: context.informer(),
+            pods: context.informer(),
+            queue: Queue::new(),
+            heartbeats: Mutex::new(Heartbeats::new(gap_max, Instant::now())),
+            marked: Mutex::default(),
+            all_lost: AtomicBool::new(false),
+            recorder: context.recorder("node-controller"),
+            settings,
+        }
+    }
+
+    fn subscribe(self: Arc<Self>) {
+        let to = Arc::clone(&self);
+        self.nodes.subscribe(move |change| to.queue.add(ObjectKey::of(&**change.object())));
+        let to = Arc::clone(&self);
+        self.pods.subscribe(move |change| to.pod_changed(change));
+    }
+
+    /// A pod that is new to a lost node may say that it is ready, and nobody there corrects it.
+    fn pod_changed(&self, change: &Change<Pod>) {
+        let node = crate::runtime::pods::node_name(change.object());
+        let was_there = match change {
+            Change::Added(_) => false,
+            Change::Updated { old, .. } => crate::runtime::pods::node_name(old) == node,
+            Change::Deleted(_) => true,
+        };
+        if let Some(node) = node.filter(|_| !was_there) {
+            let node = ObjectKey::new("", node);
+            if self.marked.lock().remove(&node) {
+                self.queue.add(node);
+            }
+        }
+    }
+
+    async fn look_after(&self, key: &ObjectKey) -> Reconciled {
+        let Some(node) = self.nodes.get(key) else {
+            self.marked.lock().remove(key);
+            return Ok(None);
+        };
+        self.hear(&node, Instant::now());
+        let is_lost = taints::readiness(&node) == "Unknown";
+        if !is_lost && self.is_overdue(&node) && self.is_silent(&node).await? {
+            self.declare_lost(&node).await?;
+            // The watch brings the node back, and with it the rest.
+            return Ok(None);
+        }
+        let eviction = match self.all_lost.load(Ordering::Relaxed) {
+            true => EvictionTaint::Remove,
+            false => EvictionTaint::Keep,
+        };
+        self.taint(&node, eviction).await?;
+        if is_lost {
+            self.mark_pods(key).await?;
+        } else {
+            self.marked.lock().remove(key);
+        }
+        Ok(None)
+    }
+
+    /// Takes note of the node's last signs of life; whether they are new.
+    fn hear(&self, node: &Node, now: Instant) -> bool {
+        let posted = taints::ready(node).and_then(|ready| ready.last_heartbeat_time.as_ref());
+        let signs = LifeSigns {
+            lease_renewed: self
+                .leases
+                .get(&ObjectKey::new(LEASES, name_of(node)))
+                .and_then(renewal),
+            status_posted: posted.map(|time| time.0),
+        };
+        self.heartbeats.lock().hear(name_of(node), signs, now)
+    }
+
+    /// Whether the node was silent for longer than it may be.
+    fn is_overdue(&self, node: &Node) -> bool {
+        let grace = match taints::ready(node) {
+            Some(_) => self.settings.grace_period,
+            None => self.settings.startup_grace_period,
+        };
+        self.heartbeats.lock().silence(name_of(node), Instant::now()) > grace
+    }
+
+    /// Whether the node is overdue by what the API server itself says of its Lease.
+    async fn is_silent(&self, node: &Node) -> Result<bool, Error> {
+        self.ask_for_lease(name_of(node)).await?;
+        self.hear(node, Instant::now());
+        Ok(self.is_overdue(node))
+    }
+
+    /// Reads a node's Lease from the API server. When the watch is behind it, all nodes begin anew.
+    async fn ask_for_lease(&self, node: &str) -> Result<(), Error> {
+        let leases: Api<Lease> = Api::namespaced(self.context.client.clone(), LEASES);
+        let there = leases.get_opt(node).await?.map(Arc::new).and_then(renewal);
+        let seen = self.leases.get(&ObjectKey::new(LEASES, node)).and_then(renewal);
+        let now = Instant::now();
+        let mut heartbeats = self.heartbeats.lock();
+        heartbeats.server_answered(now);
+        if there > seen {
+            tracing::warn!(node, "the watch of leases is behind: nobody is taken for lost by it");
+            heartbeats.begin_anew(now);
+        }
+        Ok(())
+    }
+
+    async fn declare_lost(&self, node: &Node) -> Result<(), Error> {
+        let name = name_of(node);
+        let patch = Patch::Strategic(json!({
+            // A node that wrote meanwhile is alive.
+            "metadata": { "resourceVersion": node.metadata.resource_version },
+            "status": { "conditions": unknown_conditions(node) },
+        }));
+        let nodes: Api<Node> = Api::all(self.context.client.clone());
+        let patched = nodes.patch_status(name, &PatchParams::default(), &patch).await;
+        if error::ignore_not_found(patched)?.is_some() {
+            let text = format!("Node {name} status is now: NodeNotReady");
+            self.recorder.normal(node, "NodeNotReady", text);
+        }
+        Ok(())
+    }
+
+    async fn taint(&self, node: &Node, eviction: EvictionTaint) -> Result<(), Error> {
+        let Some(taints) = taints::changed(node, eviction) else { return Ok(()) };
+        let nodes: Api<Node> = Api::all(self.context.client.clone());
+        let patch = Patch::Merge(json!({
+            // The list is replaced whole, so it must be the one that was looked at.
+            "metadata": { "resourceVersion": node.metadata.resource_version },
+            "spec": { "taints": taints },
+        }));
+        let patched = nodes.patch(name_of(node), &PatchParams::default(), &patch).await;
+        error::ignore_not_found(patched)?;
+        Ok(())
+    }
+
+    /// Marks the pods of a lost node as not ready, once.
+    async fn mark_pods(&self, node: &ObjectKey) -> Result<(), Error> {
+        // Noted first: a pod that comes meanwhile takes the note away, and all are looked at again.
+        if !self.marked.lock().insert(node.clone()) {
+            return Ok(());
+        }
+        let there = self.pods.indexed(&node.name);
+        let marked = pods::mark_not_ready(&self.context.client, &self.recorder, &there).await;
+        if marked.is_err() {
+            self.marked.lock().remove(node);
+        }
+        marked
+    }
+}
+
+fn name_of(node: &Node) -> &str {
+    node.metadata.name.as_deref().unwrap_or_default()
+}
+
+fn renewal(lease: Arc<Lease>) -> Option<Timestamp> {
+    lease.spec.as_ref()?.renew_time.as_ref().map(|time| time.0)
+}
+
+/// What nobody knows of a silent node.
+fn unknown_conditions(node: &Node) -> Vec<Value> {
+    let now = values::time::text(Timestamp::now());
+    let known = node.status.as_ref().and_then(|status| status.conditions.as_ref());
+    let condition = |name: &&str| {
+        let was = known.into_iter().flatten().find(|it| it.type_ == *name);
+        let (reason, message) = match was {
+            Some(_) => ("NodeStatusUnknown", "Kubelet stopped posting node status."),
+            None => ("NodeStatusNeverUpdated", "Kubelet never posted node status."),
+        };
+        let mut condition = json!({
+            "type": name, "status": "Unknown", "reason": reason, "message": message,
+            "lastTransitionTime": now,
+        });
+        if was.is_none() {
+            condition["lastHeartbeatTime"] = json!(node.metadata.creation_timestamp);
+        }
+        condition
+    };
+    OF_KUBELET.iter().map(condition).collect()
+}

@@ -1,0 +1,56 @@
+//! Pods of a lost node are marked not ready: nobody there would say so, and traffic would go on to
+//! them.
+//!
+//! Invariant: only the condition `Ready` changes, and only where it was `True`; a node that comes
+//! back corrects it.
+
+use std::sync::Arc;
+
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Pod;
+use kube::api::{Api, Patch, PatchParams};
+use kube::{Client, ResourceExt};
+use serde_json::json;
+
+use crate::runtime::error::{Error, ignore_not_found};
+use crate::runtime::pods;
+use crate::runtime::recorder::Recorder;
+
+/// Why, in the condition and in the event.
+const REASON: &str = "NodeNotReady";
+const MESSAGE: &str = "Node is not ready";
+
+/// Marks the pods as not ready. All are tried; *errors*: how many failed, and the first reason.
+pub(super) async fn mark_not_ready(
+    client: &Client,
+    recorder: &Recorder,
+    there: &[Arc<Pod>],
+) -> Result<(), Error> {
+    let ready: Vec<_> = there.iter().filter(|pod| pods::is_ready(pod)).collect();
+    let mut failures = Vec::new();
+    for pod in &ready {
+        let condition = json!({
+            "type": "Ready", "status": "False", "reason": REASON, "message": MESSAGE,
+            "lastTransitionTime": values::time::text(Timestamp::now()),
+        });
+        let patch = Patch::Strategic(json!({
+            "metadata": { "uid": pod.uid() },
+            "status": { "conditions": [condition] },
+        }));
+        let api = Api::<Pod>::namespaced(client.clone(), &pod.namespace().unwrap_or_default());
+        let patched = api.patch_status(&pod.name_any(), &PatchParams::default(), &patch).await;
+        match ignore_not_found(patched) {
+            Ok(Some(_)) => recorder.warning(&***pod, REASON, MESSAGE),
+            Ok(None) => {}
+            Err(error) => failures.push(error),
+        }
+    }
+    match failures.first() {
+        None => Ok(()),
+        Some(first) => Err(Error::Partly {
+            failed: failures.len(),
+            tried: ready.len(),
+            first: first.to_string(),
+        }),
+    }
+}

@@ -1,0 +1,4 @@
+//! The controllers of nodes.
+
+pub mod lifecycle;
+pub mod taint_eviction;

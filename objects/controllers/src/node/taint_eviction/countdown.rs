@@ -1,0 +1,120 @@
+//! How long a pod may stay on a node with taints that drive pods away (NoExecute).
+//!
+//! Invariants: a taint that the pod does not tolerate ends its stay at once; of the tolerations
+//! that end, the first to end counts; the time runs from when this process first saw the pod with
+//! the taint, and goes on when a lost node changes from one kind of lost to the other.
+//!
+//! Must not know: the API server. The time is handed in.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::{Taint, Toleration};
+use tokio::time::Instant;
+
+use crate::runtime::tolerations::tolerates;
+
+/// A node has one of them at a time, and both mean that it is lost.
+const LOST: [&str; 2] = ["node.kubernetes.io/not-ready", "node.kubernetes.io/unreachable"];
+/// No toleration is longer; more would overflow the clock.
+const TOLERATION_MAX: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
+
+/// Since when a pod has been on a node with each of its taints.
+#[derive(Debug, Default)]
+pub(super) struct Countdown {
+    since: BTreeMap<String, Instant>,
+}
+
+impl Countdown {
+    /// When the pod must go; none if it may stay for as long as the node has these taints.
+    pub(super) fn ends(
+        &mut self,
+        taints: &[Taint],
+        tolerations: &[Toleration],
+        now: Instant,
+    ) -> Option<Instant> {
+        let names: Vec<String> = taints.iter().map(name).collect();
+        self.since.retain(|name, _| names.contains(name));
+        let ends = taints.iter().zip(names).filter_map(|(taint, name)| {
+            let since = *self.since.entry(name).or_insert(now);
+            // Compat: the first that covers the taint counts, as in Kubernetes.
+            let Some(covers) = tolerations.iter().find(|it| tolerates(it, taint)) else {
+                return Some(now);
+            };
+            let seconds = u64::try_from(covers.toleration_seconds?).unwrap_or(0);
+            Some(since + Duration::from_secs(seconds).min(TOLERATION_MAX))
+        });
+        ends.min()
+    }
+}
+
+fn name(taint: &Taint) -> String {
+    if LOST.contains(&taint.key.as_str()) {
+        return "lost".to_owned();
+    }
+    format!("{}={}", taint.key, taint.value.as_deref().unwrap_or_default())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    fn taints(keys: &[&str]) -> Vec<Taint> {
+        let taint = |key: &&str| Taint {
+            key: (*key).to_owned(),
+            effect: "NoExecute".to_owned(),
+            ..Taint::default()
+        };
+        keys.iter().map(taint).collect()
+    }
+
+    fn tolerations(value: Value) -> Vec<Toleration> {
+        serde_json::from_value(value).expect("tolerations")
+    }
+
+    fn of(key: &str, seconds: Option<i64>) -> Value {
+        json!({"key": key, "operator": "Exists", "tolerationSeconds": seconds})
+    }
+
+    #[test]
+    fn the_first_toleration_to_end_counts_and_what_is_not_tolerated_ends_at_once() {
+        let table: [(&str, &[&str], Value, Option<u64>); 9] = [
+            ("no taint", &[], json!([]), None),
+            ("not tolerated", &["a"], json!([of("b", None)]), Some(0)),
+            ("for ever", &["a"], json!([of("a", None)]), None),
+            ("for a while", &["a"], json!([of("a", Some(300))]), Some(300)),
+            ("for no time", &["a"], json!([of("a", Some(0))]), Some(0)),
+            ("for less than no time", &["a"], json!([of("a", Some(-5))]), Some(0)),
+            ("two", &["a", "b"], json!([of("a", Some(300)), of("b", Some(20))]), Some(20)),
+            ("one of two", &["a", "b"], json!([of("a", None), of("b", Some(20))]), Some(20)),
+            ("one not", &["a", "b"], json!([of("a", Some(300))]), Some(0)),
+        ];
+        for (name, has, tolerated, wanted) in table {
+            let now = Instant::now();
+            let ends = Countdown::default().ends(&taints(has), &tolerations(tolerated), now);
+            assert_eq!(ends.map(|at| at.duration_since(now).as_secs()), wanted, "{name}");
+        }
+        let for_all_time = json!([{ "operator": "Exists", "tolerationSeconds": i64::MAX }]);
+        let ends = Countdown::default();
+        let mut ends = ends;
+        assert!(ends.ends(&taints(&["a"]), &tolerations(for_all_time), Instant::now()).is_some());
+    }
+
+    #[test]
+    fn the_time_goes_on_while_a_lost_node_changes_its_taint_and_begins_anew_after_it_was_back() {
+        let start = Instant::now();
+        let at = |second: u64| start + Duration::from_secs(second);
+        let five_minutes = json!([{ "operator": "Exists", "tolerationSeconds": 300 }]);
+        let five_minutes = tolerations(five_minutes);
+        let mut countdown = Countdown::default();
+        let mut ends =
+            |second, keys: &[&str]| countdown.ends(&taints(keys), &five_minutes, at(second));
+        assert_eq!(ends(0, &[LOST[0]]), Some(at(300)));
+        assert_eq!(ends(100, &[LOST[1]]), Some(at(300)));
+        assert_eq!(ends(200, &[]), None);
+        assert_eq!(ends(210, &[LOST[1]]), Some(at(510)));
+        assert_eq!(ends(220, &[LOST[1], "other"]), Some(at(510)));
+    }
+}

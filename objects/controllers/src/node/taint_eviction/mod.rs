@@ -1,0 +1,176 @@
+//! Deletes pods whose node has a NoExecute taint that they do not tolerate, or no longer.
+//!
+//! Invariants: a pod is deleted only after the API server itself said that the taint is still
+//! there; one whose node lost the taint in time stays. After a restart of this process the time
+//! that a pod tolerates a taint begins anew. *Source*: kube-controller-manager 1.37: events and
+//! conditions.
+//!
+//! Must not know: why a node has a taint.
+
+mod countdown;
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::{Node, Pod, Taint};
+use kube::api::{Api, DeleteParams, Patch, PatchParams, Preconditions};
+use kube::{Client, ResourceExt};
+use parking_lot::Mutex;
+use serde_json::json;
+use tokio::time::Instant;
+
+use crate::runtime::context::Context;
+use crate::runtime::error::{Error, Reconciled, ignore_not_found};
+use crate::runtime::informer::{Change, Informer};
+use crate::runtime::key::ObjectKey;
+use crate::runtime::ownership::is_being_deleted;
+use crate::runtime::pods;
+use crate::runtime::queue::Queue;
+use crate::runtime::recorder::Recorder;
+use crate::runtime::worker::work;
+
+use countdown::Countdown;
+
+/// When the node is looked at again whose taint the watch shows and the server does not.
+const LOOK_AGAIN: Duration = Duration::from_secs(5);
+const EVENT: &str = "TaintManagerEviction";
+
+/// Runs until shutdown.
+pub async fn run(context: Context) {
+    let controller = Arc::new(TaintEviction {
+        client: context.client.clone(),
+        nodes: context.informer(),
+        pods: context.informer(),
+        queue: Queue::new(),
+        tainted: Mutex::default(),
+        recorder: context.recorder("taint-eviction-controller"),
+    });
+    if !context.synced(&controller.nodes).await || !context.synced(&controller.pods).await {
+        return;
+    }
+    let to = controller.clone();
+    controller.nodes.subscribe(move |change| to.node_changed(change));
+    let to = controller.clone();
+    controller.pods.subscribe(move |change| to.pod_changed(change));
+    let (queue, shutdown) = (controller.queue.clone(), context.shutdown.clone());
+    work("taint-eviction-controller", context.options.workers, queue, shutdown, move |key| {
+        let controller = controller.clone();
+        async move { controller.reconcile(&key).await }
+    })
+    .await;
+}
+
+struct TaintEviction {
+    client: Client,
+    nodes: Informer<Node>,
+    pods: Informer<Pod>,
+    queue: Queue<ObjectKey>,
+    /// The pods on nodes with such taints.
+    tainted: Mutex<HashMap<ObjectKey, TaintedPod>>,
+    recorder: Recorder,
+}
+
+#[derive(Default)]
+struct TaintedPod {
+    uid: Option<String>,
+    countdown: Countdown,
+    /// When it must go, if it must.
+    ends: Option<Instant>,
+}
+
+impl TaintEviction {
+    fn node_changed(&self, change: &Change<Node>) {
+        let same = |old: &Node, new: &Node| no_execute(old) == no_execute(new);
+        if matches!(change, Change::Updated { old, new } if same(old, new)) {
+            return;
+        }
+        for pod in self.pods.indexed(&change.object().name_any()) {
+            self.queue.add(ObjectKey::of(&*pod));
+        }
+    }
+
+    fn pod_changed(&self, change: &Change<Pod>) {
+        let pod = change.object();
+        let key = ObjectKey::of(&**pod);
+        if self.tainted.lock().contains_key(&key) || !self.taints_of(pod).is_empty() {
+            self.queue.add(key);
+        }
+    }
+
+    /// The taints of the pod's node that drive pods away, as the watch has them.
+    fn taints_of(&self, pod: &Pod) -> Vec<Taint> {
+        let node = pods::node_name(pod).and_then(|node| self.nodes.get(&ObjectKey::new("", node)));
+        node.map(|node| no_execute(&node)).unwrap_or_default()
+    }
+
+    async fn reconcile(&self, key: &ObjectKey) -> Reconciled {
+        let pod = self.pods.get(key).filter(|pod| !is_being_deleted(&pod.metadata));
+        let Some(pod) = pod else {
+            self.tainted.lock().remove(key);
+            return Ok(None);
+        };
+        let taints = self.taints_of(&pod);
+        let Some(ends) = self.ends(key, &pod, &taints) else { return Ok(None) };
+        let left = ends.saturating_duration_since(Instant::now());
+        if !left.is_zero() {
+            return Ok(Some(left));
+        }
+        let name = pods::node_name(&pod).unwrap_or_default();
+        let node = Api::<Node>::all(self.client.clone()).get_opt(name).await?;
+        let taints = node.map(|node| no_execute(&node)).unwrap_or_default();
+        match self.ends(key, &pod, &taints) {
+            Some(ends) if ends <= Instant::now() => self.evict(&pod).await.map(|()| None),
+            _ => Ok(Some(LOOK_AGAIN)),
+        }
+    }
+
+    /// When the pod must go because of these taints; tells of it when it no longer must.
+    fn ends(&self, key: &ObjectKey, pod: &Pod, taints: &[Taint]) -> Option<Instant> {
+        let tolerations = pod.spec.as_ref().and_then(|spec| spec.tolerations.as_deref());
+        let mut tainted = self.tainted.lock();
+        let known = tainted.entry(key.clone()).or_default();
+        if known.uid != pod.uid() {
+            *known = TaintedPod { uid: pod.uid(), ..TaintedPod::default() };
+        }
+        let ends = known.countdown.ends(taints, tolerations.unwrap_or_default(), Instant::now());
+        let before = std::mem::replace(&mut known.ends, ends);
+        if taints.is_empty() {
+            tainted.remove(key);
+        }
+        if before.is_some() && ends.is_none() {
+            self.recorder.normal(pod, EVENT, format!("Cancelling deletion of Pod {key}"));
+        }
+        ends
+    }
+
+    async fn evict(&self, pod: &Pod) -> Result<(), Error> {
+        let key = ObjectKey::of(pod);
+        self.recorder.normal(pod, EVENT, format!("Marking for deletion Pod {key}"));
+        let api = Api::<Pod>::namespaced(self.client.clone(), &key.namespace);
+        // Whoever follows the pod is to learn that it did not end by itself.
+        let condition = json!({
+            "type": "DisruptionTarget",
+            "status": "True",
+            "reason": "DeletionByTaintManager",
+            "message": "Taint manager: deleting due to NoExecute taint",
+            "lastTransitionTime": values::time::text(Timestamp::now()),
+            "observedGeneration": pod.metadata.generation,
+        });
+        let patch = Patch::Strategic(json!({
+            "metadata": { "uid": pod.uid() },
+            "status": { "conditions": [condition] },
+        }));
+        ignore_not_found(api.patch_status(&key.name, &PatchParams::default(), &patch).await)?;
+        let uid = Preconditions { uid: pod.uid(), resource_version: None };
+        let params = DeleteParams::default().preconditions(uid);
+        ignore_not_found(api.delete(&key.name, &params).await)?;
+        Ok(())
+    }
+}
+
+fn no_execute(node: &Node) -> Vec<Taint> {
+    let taints = node.spec.as_ref().and_then(|spec| spec.taints.as_ref());
+    taints.into_iter().flatten().filter(|taint| taint.effect == "NoExecute").cloned().collect()
+}

@@ -1,0 +1,286 @@
+//! What a budget's status says of its pods.
+//!
+//! Invariants: while fewer pods are healthy than desired, no disruption is allowed; an evicted pod
+//! counts as gone before it is.
+//!
+//! Must not know: the API, and who owns the pods.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::policy::v1::{
+    PodDisruptionBudget, PodDisruptionBudgetSpec, PodDisruptionBudgetStatus,
+};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
+use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
+
+use crate::runtime::ownership::is_being_deleted;
+use crate::runtime::pods;
+
+const ALLOWED: &str = "DisruptionAllowed";
+/// So long after an eviction was allowed the pod must be seen to go; after that it counts again.
+const DELETED_WITHIN: SignedDuration = SignedDuration::from_mins(2);
+
+/// How many pods a budget is about.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct PodNumbers {
+    /// How many there should be.
+    pub(super) expected: i32,
+    /// How many of them must be healthy.
+    pub(super) desired_healthy: i32,
+}
+
+/// Whether the budget goes by how many replicas the owners of its pods want, and not by how many
+/// pods there are.
+pub(super) fn goes_by_scale(spec: &PodDisruptionBudgetSpec) -> bool {
+    spec.max_unavailable.is_some() || matches!(spec.min_available, Some(IntOrString::String(_)))
+}
+
+/// The numbers for `count` pods, or replicas where the budget goes by scale.
+///
+/// # Errors
+/// A percentage that cannot be read.
+pub(super) fn numbers(spec: &PodDisruptionBudgetSpec, count: i32) -> Result<PodNumbers, String> {
+    let desired_healthy = match (&spec.max_unavailable, &spec.min_available) {
+        (Some(most), _) => count.saturating_sub(share(most, count)?).max(0),
+        (None, Some(fewest)) => share(fewest, count)?,
+        (None, None) => return Ok(PodNumbers { expected: 0, desired_healthy: 0 }),
+    };
+    Ok(PodNumbers { expected: count, desired_healthy })
+}
+
+/// A number, or a percentage of `count`, rounded up.
+fn share(value: &IntOrString, count: i32) -> Result<i32, String> {
+    let text = match value {
+        IntOrString::Int(number) => return Ok(*number),
+        IntOrString::String(text) => text,
+    };
+    let percent = text.strip_suffix('%').and_then(|percent| percent.parse::<i32>().ok());
+    let percent = percent.ok_or_else(|| format!("{text:?} is not a percentage"))?;
+    let hundredths = i64::from(percent) * i64::from(count);
+    let rounded_up = hundredths.div_euclid(100) + i64::from(hundredths.rem_euclid(100) > 0);
+    Ok(i32::try_from(rounded_up).unwrap_or(i32::MAX))
+}
+
+/// The pods whose eviction was allowed and that are still there.
+#[derive(Debug, Default)]
+pub(super) struct DisruptedPods {
+    /// By name, since when.
+    waiting: BTreeMap<String, Time>,
+    /// These were not deleted in time, and count again.
+    pub(super) overdue: Vec<Arc<Pod>>,
+}
+
+impl DisruptedPods {
+    /// Goes through the pods that the status lists.
+    pub(super) fn of(budget: &PodDisruptionBudget, pods: &[Arc<Pod>], now: Timestamp) -> Self {
+        let listed = budget.status.as_ref().and_then(|status| status.disrupted_pods.as_ref());
+        let Some(listed) = listed else { return Self::default() };
+        let mut disrupted = Self::default();
+        for pod in pods.iter().filter(|pod| !is_being_deleted(&pod.metadata)) {
+            let name = pod.metadata.name.as_deref().unwrap_or_default();
+            match listed.get(name) {
+                None => {}
+                Some(since) if since.0 + DELETED_WITHIN < now => {
+                    disrupted.overdue.push(pod.clone())
+                }
+                Some(since) => {
+                    disrupted.waiting.insert(name.to_owned(), since.clone());
+                }
+            }
+        }
+        disrupted
+    }
+
+    /// When the first of them is overdue.
+    pub(super) fn look_again_after(&self, now: Timestamp) -> Option<Duration> {
+        let first = self.waiting.values().map(|since| since.0 + DELETED_WITHIN).min()?;
+        // A moment later, so that its time has surely passed.
+        Some(first.duration_since(now).unsigned_abs() + Duration::from_millis(100))
+    }
+}
+
+/// The status of a budget over these pods.
+pub(super) fn status(
+    budget: &PodDisruptionBudget,
+    numbers: PodNumbers,
+    pods: &[Arc<Pod>],
+    disrupted: &DisruptedPods,
+    now: Timestamp,
+) -> PodDisruptionBudgetStatus {
+    let is_healthy = |pod: &&Arc<Pod>| {
+        let name = pod.metadata.name.as_deref().unwrap_or_default();
+        !is_being_deleted(&pod.metadata)
+            && !disrupted.waiting.contains_key(name)
+            && pods::is_ready(pod)
+    };
+    let healthy = i32::try_from(pods.iter().filter(is_healthy).count()).unwrap_or(i32::MAX);
+    let spare = healthy.saturating_sub(numbers.desired_healthy).max(0);
+    // A budget without pods allows nothing: its first pods may come before its next status.
+    let allowed = if numbers.expected > 0 { spare } else { 0 };
+    let generation = budget.metadata.generation;
+    let (status, reason) = match allowed {
+        0 => ("False", "InsufficientPods"),
+        _ => ("True", "SufficientPods"),
+    };
+    let condition = Condition {
+        type_: ALLOWED.to_owned(),
+        status: status.to_owned(),
+        reason: reason.to_owned(),
+        message: String::new(),
+        observed_generation: generation,
+        last_transition_time: Time(now),
+    };
+    PodDisruptionBudgetStatus {
+        conditions: Some(with_condition(budget, condition)),
+        current_healthy: Some(healthy),
+        desired_healthy: Some(numbers.desired_healthy),
+        disrupted_pods: Some(disrupted.waiting.clone()).filter(|pods| !pods.is_empty()),
+        disruptions_allowed: Some(allowed),
+        expected_pods: Some(numbers.expected),
+        observed_generation: generation,
+    }
+}
+
+/// The status of a budget whose numbers are not known: the last ones, but nothing is allowed.
+pub(super) fn failed_status(
+    budget: &PodDisruptionBudget,
+    why: String,
+    now: Timestamp,
+) -> PodDisruptionBudgetStatus {
+    let known = budget.status.clone().unwrap_or_default();
+    let condition = Condition {
+        type_: ALLOWED.to_owned(),
+        status: "False".to_owned(),
+        reason: "SyncFailed".to_owned(),
+        message: why,
+        observed_generation: known.observed_generation,
+        last_transition_time: Time(now),
+    };
+    PodDisruptionBudgetStatus {
+        conditions: Some(with_condition(budget, condition)),
+        disruptions_allowed: Some(0),
+        ..known
+    }
+}
+
+/// The budget's conditions with this one, whose time is that of the last change of its status.
+fn with_condition(budget: &PodDisruptionBudget, mut condition: Condition) -> Vec<Condition> {
+    let known = budget.status.as_ref().and_then(|status| status.conditions.clone());
+    let mut conditions = known.unwrap_or_default();
+    match conditions.iter_mut().find(|known| known.type_ == condition.type_) {
+        Some(known) => {
+            if known.status == condition.status {
+                condition.last_transition_time = known.last_transition_time.clone();
+            }
+            *known = condition;
+        }
+        None => conditions.push(condition),
+    }
+    conditions
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    fn now() -> Timestamp {
+        "2026-01-01T00:10:00Z".parse().expect("a time")
+    }
+
+    fn budget(spec: Value, status: Value) -> PodDisruptionBudget {
+        let budget = json!({"metadata": {"name": "b", "generation": 3}, "spec": spec,
+            "status": status});
+        serde_json::from_value(budget).expect("a budget")
+    }
+
+    /// A pod that is `ready`, `not ready` or `leaving`.
+    fn pod(name: &str, how: &str) -> Arc<Pod> {
+        let ready = if how == "not ready" { "False" } else { "True" };
+        let deleted = (how == "leaving").then_some("2026-01-01T00:00:00Z");
+        let pod = json!({
+            "metadata": {"name": name, "deletionTimestamp": deleted},
+            "status": {"phase": "Running", "conditions": [{"type": "Ready", "status": ready}]},
+        });
+        Arc::new(serde_json::from_value(pod).expect("a pod"))
+    }
+
+    #[test]
+    fn a_number_or_a_percentage_says_how_many_must_be_healthy() {
+        let table = [
+            (json!({"minAvailable": 2}), 5, Ok((5, 2))),
+            (json!({"minAvailable": "50%"}), 5, Ok((5, 3))),
+            (json!({"minAvailable": "0%"}), 5, Ok((5, 0))),
+            (json!({"maxUnavailable": 2}), 5, Ok((5, 3))),
+            (json!({"maxUnavailable": 9}), 5, Ok((5, 0))),
+            (json!({"maxUnavailable": "30%"}), 5, Ok((5, 3))),
+            (json!({}), 5, Ok((0, 0))),
+            (json!({"minAvailable": "x"}), 5, Err("\"x\" is not a percentage".to_owned())),
+        ];
+        for (spec, count, expected) in table {
+            let of_spec = serde_json::from_value(spec.clone()).expect("a spec");
+            let found = numbers(&of_spec, count).map(|n| (n.expected, n.desired_healthy));
+            assert_eq!(found, expected, "{spec}");
+            let by_scale = spec["minAvailable"].is_string() || !spec["maxUnavailable"].is_null();
+            assert_eq!(goes_by_scale(&of_spec), by_scale, "{spec}");
+        }
+    }
+
+    #[test]
+    fn only_healthy_pods_that_stay_can_be_spared() {
+        let spared = |pods: &[(&str, &str)], expected: i32| {
+            let budget = budget(json!({"minAvailable": 1}), Value::Null);
+            let pods: Vec<_> = pods.iter().map(|(name, how)| pod(name, how)).collect();
+            let numbers = PodNumbers { expected, desired_healthy: 1 };
+            let status = status(&budget, numbers, &pods, &DisruptedPods::default(), now());
+            let reason = status.conditions.expect("a condition").remove(0).reason;
+            (status.current_healthy, status.disruptions_allowed, reason)
+        };
+        let (enough, short) = ("SufficientPods".to_owned(), "InsufficientPods".to_owned());
+        let three = [("a", "ready"), ("b", "ready"), ("c", "ready")];
+        assert_eq!(spared(&three, 3), (Some(3), Some(2), enough));
+        let one = [("a", "ready"), ("b", "not ready"), ("c", "leaving")];
+        assert_eq!(spared(&one, 3), (Some(1), Some(0), short.clone()));
+        assert_eq!(spared(&three, 0), (Some(3), Some(0), short), "nobody expects them");
+    }
+
+    #[test]
+    fn an_evicted_pod_counts_as_gone_for_two_minutes() {
+        let listed = json!({"disruptedPods": {
+            "a": "2026-01-01T00:09:00Z", "b": "2026-01-01T00:07:59Z", "c": "2026-01-01T00:09:30Z",
+            "gone": "2026-01-01T00:09:59Z",
+        }});
+        let budget = budget(json!({"minAvailable": 1}), listed);
+        let pods = [pod("a", "ready"), pod("b", "ready"), pod("c", "leaving"), pod("d", "ready")];
+        let disrupted = DisruptedPods::of(&budget, &pods, now());
+        assert_eq!(disrupted.overdue, [pods[1].clone()]);
+        assert_eq!(disrupted.look_again_after(now()).expect("a time").as_secs(), 60);
+        let numbers = PodNumbers { expected: 4, desired_healthy: 1 };
+        let status = status(&budget, numbers, &pods, &disrupted, now());
+        assert_eq!(status.current_healthy, Some(2), "b, which did not go, and d");
+        let left = status.disrupted_pods.expect("one is on its way");
+        assert_eq!(left.into_keys().collect::<Vec<_>>(), ["a"]);
+    }
+
+    #[test]
+    fn a_status_that_is_right_stays_as_it_is_to_the_byte() {
+        let pods = [pod("a", "ready"), pod("b", "ready")];
+        let numbers = PodNumbers { expected: 2, desired_healthy: 1 };
+        let mut budget = budget(json!({"minAvailable": 1}), Value::Null);
+        let none = DisruptedPods::default();
+        let first = status(&budget, numbers, &pods, &none, now());
+        budget.status = Some(first.clone());
+        let later = now() + SignedDuration::from_secs(60);
+        assert_eq!(status(&budget, numbers, &pods, &none, later), first);
+        let failed = failed_status(&budget, "no scale".to_owned(), later);
+        assert_eq!((failed.disruptions_allowed, failed.current_healthy), (Some(0), Some(2)));
+        let condition = &failed.conditions.expect("a condition")[0];
+        assert_eq!((&*condition.reason, &*condition.message), ("SyncFailed", "no scale"));
+        assert_eq!(condition.last_transition_time, Time(later));
+    }
+}

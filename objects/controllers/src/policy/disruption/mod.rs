@@ -1,0 +1,213 @@
+//! Fills the status of PodDisruptionBudgets, which the eviction of pods goes by.
+//!
+//! Invariants: a status is written only over the version of the budget that it was made from, so
+//! that no eviction that the API server counts meanwhile is forgotten; when the numbers cannot be
+//! found out, nothing may be evicted.
+//!
+//! *Source*: kube-controller-manager 1.37: numbers, conditions, events and times.
+
+mod budget;
+mod scale;
+mod stale_conditions;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::policy::v1::{PodDisruptionBudget, PodDisruptionBudgetStatus};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
+use kube::api::{Api, PostParams};
+use kube::{Client, ResourceExt};
+
+use crate::runtime::context::Context;
+use crate::runtime::error::{Error, Reconciled, ignore_not_found};
+use crate::runtime::informer::{Change, Informed, Informer};
+use crate::runtime::key::ObjectKey;
+use crate::runtime::queue::Queue;
+use crate::runtime::recorder::Recorder;
+use crate::runtime::selector::{Labels, selects};
+use crate::runtime::worker::work;
+
+use budget::{DisruptedPods, PodNumbers};
+use scale::PodOwners;
+
+/// Pods of one budget come and go together: it rests this long between two looks.
+const PACE: Duration = Duration::from_millis(50);
+
+/// Runs until shutdown.
+pub async fn run(context: Context) {
+    let controller = Arc::new(Disruption {
+        client: context.client.clone(),
+        // Compat: `kubectl describe` shows events of this controller under that name.
+        recorder: context.recorder("controllermanager"),
+        budgets: context.informer(),
+        pods: context.informer(),
+        owners: PodOwners::new(&context),
+        queue: Queue::paced(PACE),
+    });
+    let synced = context.synced(&controller.budgets).await
+        && context.synced(&controller.pods).await
+        && controller.owners.synced(&context).await;
+    if !synced {
+        return;
+    }
+    let queue = controller.queue.clone();
+    controller.budgets.subscribe(move |change| queue.add(ObjectKey::of(&**change.object())));
+    let to = controller.clone();
+    controller.pods.subscribe(move |change| to.pod_changed(change));
+    let owners = &controller.owners;
+    controller.follow_scale(&owners.deployments, |it| it.spec.replicas);
+    controller.follow_scale(&owners.replica_sets, |it| it.spec.replicas);
+    controller.follow_scale(&owners.stateful_sets, |it| it.spec.replicas);
+    controller.follow_scale(&owners.replication_controllers, |it| it.spec.as_ref()?.replicas);
+    let (workers, shutdown) = (context.options.workers, context.shutdown.clone());
+    let stale_conditions = stale_conditions::run(context, controller.pods.clone());
+    let budgets = work("disruption", workers, controller.queue.clone(), shutdown, move |key| {
+        let controller = controller.clone();
+        async move { controller.reconcile(&key).await }
+    });
+    tokio::join!(budgets, stale_conditions);
+}
+
+struct Disruption {
+    client: Client,
+    recorder: Recorder,
+    budgets: Informer<PodDisruptionBudget>,
+    pods: Informer<Pod>,
+    owners: PodOwners,
+    queue: Queue<ObjectKey>,
+}
+
+impl Disruption {
+    fn pod_changed(&self, change: &Change<Pod>) {
+        let pod = change.object();
+        let guarding = self.budgets_of(pod);
+        if guarding.len() > 1 && !matches!(change, Change::Deleted(_)) {
+            let names: Vec<_> = guarding.iter().map(|key| format!("{:?}", key.name)).collect();
+            let (namespace, name) = (pod.namespace().unwrap_or_default(), pod.name_any());
+            let message = format!(
+                "Pod {namespace:?}/{name:?} matches multiple PodDisruptionBudgets and cannot be \
+                 evicted: {}",
+                names.join(", ")
+            );
+            self.recorder.warning(&**pod, "MultiplePodDisruptionBudgets", message);
+        }
+        guarding.into_iter().for_each(|key| self.queue.add(key));
+        if let Change::Updated { old, new } = change
+            && old.metadata.labels != new.metadata.labels
+        {
+            self.budgets_of(old).into_iter().for_each(|key| self.queue.add(key));
+        }
+    }
+
+    fn budgets_of(&self, pod: &Pod) -> Vec<ObjectKey> {
+        let budgets = self.budgets.in_namespace(pod.metadata.namespace.as_deref().unwrap_or(""));
+        let guards = |budget: &&Arc<PodDisruptionBudget>| {
+            guards(selector(budget), pod.metadata.labels.as_ref())
+        };
+        budgets.iter().filter(guards).map(|budget| ObjectKey::of(&**budget)).collect()
+    }
+
+    /// Looks at budgets that go by scale when an owner in their namespace is scaled: pods may
+    /// follow late, or not at all.
+    fn follow_scale<K: Informed>(
+        &self,
+        owners: &Informer<K>,
+        replicas: impl Fn(&K) -> Option<i32> + Send + Sync + 'static,
+    ) {
+        let (budgets, queue) = (self.budgets.clone(), self.queue.clone());
+        owners.subscribe(move |change| {
+            if let Change::Updated { old, new } = change
+                && replicas(old) != replicas(new)
+            {
+                let namespace = new.meta().namespace.as_deref().unwrap_or_default();
+                let mut concerned = budgets.in_namespace(namespace);
+                concerned.retain(|it| it.spec.as_ref().is_some_and(budget::goes_by_scale));
+                concerned.iter().for_each(|budget| queue.add(ObjectKey::of(&**budget)));
+            }
+        });
+    }
+
+    async fn reconcile(&self, key: &ObjectKey) -> Reconciled {
+        let Some(budget) = self.budgets.get(key) else { return Ok(None) };
+        let mut pods = self.pods.in_namespace(&key.namespace);
+        pods.retain(|pod| guards(selector(&budget), pod.metadata.labels.as_ref()));
+        if pods.is_empty() {
+            self.recorder.normal(&*budget, "NoPods", "No matching pods found");
+        }
+        let now = Timestamp::now();
+        let numbers = match self.numbers(&budget, &pods).await {
+            Ok(numbers) => numbers,
+            Err(error) => return self.fail(&budget, error, now).await,
+        };
+        let disrupted = DisruptedPods::of(&budget, &pods, now);
+        for pod in &disrupted.overdue {
+            let message = format!("Pod was expected by PDB {key} to be deleted but it wasn't");
+            self.recorder.warning(&**pod, "NotDeleted", message);
+        }
+        let status = budget::status(&budget, numbers, &pods, &disrupted, now);
+        self.write_status(&budget, status).await?;
+        Ok(disrupted.look_again_after(now))
+    }
+
+    async fn numbers(
+        &self,
+        budget: &PodDisruptionBudget,
+        pods: &[Arc<Pod>],
+    ) -> Result<PodNumbers, Error> {
+        let spec = budget.spec.clone().unwrap_or_default();
+        let count = if budget::goes_by_scale(&spec) {
+            let wanted = self.owners.wanted_replicas(pods).await?;
+            if wanted.misses_pods {
+                let message = "Some pods that this PodDisruptionBudget selects have no \
+                               controller, so the expected number of pods is not known. To count \
+                               them, set .spec.minAvailable to a number.";
+                self.recorder.warning(budget, "UnmanagedPods", message);
+            }
+            wanted.count
+        } else {
+            i32::try_from(pods.len()).unwrap_or(i32::MAX)
+        };
+        budget::numbers(&spec, count).map_err(Error::Object)
+    }
+
+    /// Forbids evictions until the numbers are known again.
+    async fn fail(&self, budget: &PodDisruptionBudget, error: Error, now: Timestamp) -> Reconciled {
+        let message = format!("Failed to calculate the number of expected pods: {error}");
+        self.recorder.warning(budget, "CalculateExpectedPodCountFailed", message);
+        let status = budget::failed_status(budget, error.to_string(), now);
+        self.write_status(budget, status).await?;
+        match error {
+            // The next change of a pod, an owner or the budget may mend it, and nothing else does.
+            Error::Object(_) => Ok(None),
+            other => Err(other),
+        }
+    }
+
+    async fn write_status(
+        &self,
+        budget: &PodDisruptionBudget,
+        status: PodDisruptionBudgetStatus,
+    ) -> Result<(), Error> {
+        if budget.status.as_ref() == Some(&status) {
+            return Ok(());
+        }
+        // Replaced as a whole, as pods leave the map of disrupted ones.
+        let new = PodDisruptionBudget { status: Some(status), ..budget.clone() };
+        let namespace = budget.namespace().unwrap_or_default();
+        let api = Api::<PodDisruptionBudget>::namespaced(self.client.clone(), &namespace);
+        let params = PostParams::default();
+        ignore_not_found(api.replace_status(&budget.name_any(), &params, &new).await)?;
+        Ok(())
+    }
+}
+
+fn selector(budget: &PodDisruptionBudget) -> Option<&LabelSelector> {
+    budget.spec.as_ref()?.selector.as_ref()
+}
+
+/// A budget without a selector guards nothing, one with an empty selector everything.
+fn guards(selector: Option<&LabelSelector>, labels: Option<&Labels>) -> bool {
+    selector.is_some_and(|selector| selects(selector, labels))
+}

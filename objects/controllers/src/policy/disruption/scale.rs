@@ -1,0 +1,205 @@
+//! How many replicas the owners of some pods want together.
+//!
+//! The usual owners are in informers; all others are asked for their `scale`, whatever their kind.
+//!
+//! Invariant: each owner counts once, however many pods it has; a Deployment counts in place of its
+//! ReplicaSets.
+
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet, StatefulSet};
+use k8s_openapi::api::core::v1::{Pod, ReplicationController};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
+use kube::Client;
+use kube::api::Api;
+use kube::core::{ApiResource, DynamicObject, GroupVersionKind};
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use crate::runtime::context::Context;
+use crate::runtime::error::{Error, ignore_not_found, is_not_found};
+use crate::runtime::informer::{Informed, Informer};
+use crate::runtime::key::ObjectKey;
+use crate::runtime::ownership::controller_of;
+
+/// What is known of a kind is asked for again after this long: definitions change.
+const KIND_KNOWN_FOR: Duration = Duration::from_secs(30);
+
+/// The owners of pods, and their scales.
+pub(super) struct PodOwners {
+    client: Client,
+    pub(super) deployments: Informer<Deployment>,
+    pub(super) replica_sets: Informer<ReplicaSet>,
+    pub(super) stateful_sets: Informer<StatefulSet>,
+    pub(super) replication_controllers: Informer<ReplicationController>,
+    /// By `apiVersion` and `kind`.
+    kinds: Mutex<HashMap<(String, String), (Instant, ApiResource)>>,
+}
+
+/// What the owners of some pods want.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct WantedReplicas {
+    pub(super) count: i32,
+    /// Whether some pods have no owner, so that the count says nothing of them.
+    pub(super) misses_pods: bool,
+}
+
+/// An owner that counts.
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct OwnerScale {
+    uid: String,
+    replicas: i32,
+}
+
+impl PodOwners {
+    /// Nothing is waited for.
+    pub(super) fn new(context: &Context) -> Self {
+        Self {
+            client: context.client.clone(),
+            deployments: context.informer(),
+            replica_sets: context.informer(),
+            stateful_sets: context.informer(),
+            replication_controllers: context.informer(),
+            kinds: Mutex::default(),
+        }
+    }
+
+    /// Whether the informers are filled; `false` if shutdown came first.
+    pub(super) async fn synced(&self, context: &Context) -> bool {
+        context.synced(&self.deployments).await
+            && context.synced(&self.replica_sets).await
+            && context.synced(&self.stateful_sets).await
+            && context.synced(&self.replication_controllers).await
+    }
+
+    /// Adds up the scales of all owners of these pods, which are of one namespace.
+    ///
+    /// # Errors
+    /// [`Error::Object`] if an owner is gone or its kind has no scale.
+    pub(super) async fn wanted_replicas(&self, pods: &[Arc<Pod>]) -> Result<WantedReplicas, Error> {
+        let mut looked_up = HashSet::new();
+        let mut scales = HashMap::new();
+        let mut wanted = WantedReplicas::default();
+        for pod in pods {
+            let Some(owner) = controller_of(&pod.metadata) else {
+                wanted.misses_pods = true;
+                continue;
+            };
+            if !looked_up.insert(&owner.uid) {
+                continue;
+            }
+            let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
+            let scale = match self.known_scale(namespace, owner) {
+                Some(scale) => Some(scale),
+                None => self.ask_for_scale(namespace, owner).await?,
+            };
+            let scale = scale.ok_or_else(|| {
+                let name = pod.metadata.name.as_deref().unwrap_or_default();
+                Error::Object(format!("found no controllers for pod {name:?}"))
+            })?;
+            scales.insert(scale.uid, scale.replicas);
+        }
+        wanted.count = scales.values().fold(0, |sum: i32, replicas| sum.saturating_add(*replicas));
+        Ok(wanted)
+    }
+
+    fn known_scale(&self, namespace: &str, owner: &OwnerReference) -> Option<OwnerScale> {
+        match (group_of(owner), owner.kind.as_str()) {
+            ("", "ReplicationController") => {
+                let found = look_up(&self.replication_controllers, namespace, owner)?;
+                Some(scale_of(owner, found.spec.as_ref().and_then(|spec| spec.replicas)))
+            }
+            ("apps", "StatefulSet") => {
+                let found = look_up(&self.stateful_sets, namespace, owner)?;
+                Some(scale_of(owner, found.spec.replicas))
+            }
+            ("apps" | "extensions", "ReplicaSet") => {
+                let set = look_up(&self.replica_sets, namespace, owner)?;
+                match controller_of(&set.metadata).filter(|above| above.kind == "Deployment") {
+                    Some(above) => {
+                        let found = look_up(&self.deployments, namespace, above)?;
+                        Some(scale_of(above, found.spec.replicas))
+                    }
+                    None => Some(scale_of(owner, set.spec.replicas)),
+                }
+            }
+            _ => None,
+        }
+    }
+
+    /// None if the owner is gone, or another one has its name.
+    async fn ask_for_scale(
+        &self,
+        namespace: &str,
+        owner: &OwnerReference,
+    ) -> Result<Option<OwnerScale>, Error> {
+        let resource = self.scalable_resource(owner).await?;
+        let api = Api::<DynamicObject>::namespaced_with(self.client.clone(), namespace, &resource);
+        let scale = ignore_not_found(api.get_scale(&owner.name).await)?;
+        let scale = scale.filter(|scale| scale.metadata.uid.as_ref() == Some(&owner.uid));
+        // Compat: a scale leaves a zero out.
+        Ok(scale.map(|scale| OwnerScale {
+            uid: owner.uid.clone(),
+            replicas: scale.spec.and_then(|spec| spec.replicas).unwrap_or_default(),
+        }))
+    }
+
+    /// The resource of an owner's kind, if that has a scale.
+    async fn scalable_resource(&self, owner: &OwnerReference) -> Result<ApiResource, Error> {
+        let key = (owner.api_version.clone(), owner.kind.clone());
+        if let Some((since, known)) = self.kinds.lock().get(&key)
+            && since.elapsed() < KIND_KNOWN_FOR
+        {
+            return Ok(known.clone());
+        }
+        let (group, version) = match owner.api_version.split_once('/') {
+            Some(parts) => parts,
+            None => ("", owner.api_version.as_str()),
+        };
+        let listed = match group {
+            "" => self.client.list_core_api_resources(version).await,
+            _ => self.client.list_api_group_resources(&owner.api_version).await,
+        };
+        let resources = match listed {
+            Ok(listed) => listed.resources,
+            Err(error) if is_not_found(&error) => Vec::new(),
+            Err(error) => return Err(error.into()),
+        };
+        let is_it = |name: &str, kind: &str| kind == owner.kind && !name.contains('/');
+        let Some(found) = resources.iter().find(|r| is_it(&r.name, &r.kind)) else {
+            let OwnerReference { api_version, kind, .. } = owner;
+            let why = format!("no matches for kind {kind:?} in version {api_version:?}");
+            return Err(Error::Object(why));
+        };
+        let plural = &found.name;
+        if !resources.iter().any(|r| r.kind == "Scale" && r.name == format!("{plural}/scale")) {
+            let dot = if group.is_empty() { "" } else { "." };
+            let why = format!("{plural}{dot}{group} does not implement the scale subresource");
+            return Err(Error::Object(why));
+        }
+        let kind = GroupVersionKind::gvk(group, version, &owner.kind);
+        let resource = ApiResource::from_gvk_with_plural(&kind, plural);
+        self.kinds.lock().insert(key, (Instant::now(), resource.clone()));
+        Ok(resource)
+    }
+}
+
+fn group_of(owner: &OwnerReference) -> &str {
+    owner.api_version.split_once('/').map_or("", |(group, _)| group)
+}
+
+fn scale_of(owner: &OwnerReference, replicas: Option<i32>) -> OwnerScale {
+    OwnerScale { uid: owner.uid.clone(), replicas: replicas.unwrap_or(1) }
+}
+
+/// The object that is meant, and not another of its name.
+fn look_up<K: Informed>(
+    informer: &Informer<K>,
+    namespace: &str,
+    owner: &OwnerReference,
+) -> Option<Arc<K>> {
+    let found = informer.get(&ObjectKey::new(namespace, owner.name.as_str()))?;
+    (found.meta().uid.as_ref() == Some(&owner.uid)).then_some(found)
+}

@@ -1,0 +1,131 @@
+//! Pods that were to be evicted and are still there: after a while they no longer say so.
+//!
+//! *Source*: kube-controller-manager 1.37, which leaves conditions of nodes and of finished pods as
+//! they are.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use kube::Client;
+use kube::api::{Api, Patch, PatchParams};
+use serde_json::json;
+
+use crate::runtime::context::Context;
+use crate::runtime::error::{Reconciled, ignore_not_found};
+use crate::runtime::informer::Informer;
+use crate::runtime::key::ObjectKey;
+use crate::runtime::ownership::is_being_deleted;
+use crate::runtime::pods;
+use crate::runtime::queue::Queue;
+use crate::runtime::worker::work;
+
+const CONDITION: &str = "DisruptionTarget";
+/// The reason that nodes give: they may take as long as they like.
+const BY_NODE: &str = "TerminationByKubelet";
+const STALE_AFTER: SignedDuration = SignedDuration::from_mins(2);
+
+/// Runs until shutdown.
+pub(super) async fn run(context: Context, pods: Informer<Pod>) {
+    let queue = Queue::new();
+    let to = queue.clone();
+    pods.subscribe(move |change| {
+        let pod = change.object();
+        if let Some(wait) = stale_after(pod, Timestamp::now()) {
+            to.add_after(ObjectKey::of(&**pod), wait);
+        }
+    });
+    let conditions = Arc::new(StaleConditions { client: context.client.clone(), pods });
+    work("stale-pod-disruption", 1, queue, context.shutdown.clone(), move |key| {
+        let conditions = conditions.clone();
+        async move { conditions.reconcile(&key).await }
+    })
+    .await;
+}
+
+/// How long until the pod's condition is stale; none if it has none that may become so.
+fn stale_after(pod: &Pod, now: Timestamp) -> Option<Duration> {
+    if is_being_deleted(&pod.metadata) || pods::is_finished(pod) {
+        return None;
+    }
+    let condition = pods::condition(pod, CONDITION).filter(|c| c.status == "True")?;
+    if condition.reason.as_deref() == Some(BY_NODE) {
+        return None;
+    }
+    let since = condition.last_transition_time.as_ref().map_or(Timestamp::UNIX_EPOCH, |t| t.0);
+    let left = (since + STALE_AFTER).duration_since(now);
+    Some(left.max(SignedDuration::ZERO).unsigned_abs())
+}
+
+struct StaleConditions {
+    client: Client,
+    pods: Informer<Pod>,
+}
+
+impl StaleConditions {
+    async fn reconcile(&self, key: &ObjectKey) -> Reconciled {
+        let Some(pod) = self.pods.get(key) else { return Ok(None) };
+        let now = Timestamp::now();
+        match stale_after(&pod, now) {
+            None => return Ok(None),
+            Some(wait) if !wait.is_zero() => return Ok(Some(wait)),
+            Some(_) => {}
+        }
+        let patch = Patch::Strategic(json!({
+            "metadata": {
+                "uid": pod.metadata.uid,
+                "resourceVersion": pod.metadata.resource_version,
+            },
+            "status": {"conditions": [{
+                "type": CONDITION,
+                "status": "False",
+                "reason": null,
+                "message": null,
+                "lastTransitionTime": Time(now),
+                "observedGeneration": pod.metadata.generation,
+            }]},
+        }));
+        let api = Api::<Pod>::namespaced(self.client.clone(), &key.namespace);
+        ignore_not_found(api.patch_status(&key.name, &PatchParams::default(), &patch).await)?;
+        Ok(None)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::Value;
+
+    use super::*;
+
+    #[test]
+    fn only_a_condition_that_led_to_nothing_becomes_stale() {
+        let now: Timestamp = "2026-01-01T00:10:00Z".parse().expect("a time");
+        let target = |since: &str, reason: &str| {
+            json!([{"type": CONDITION, "status": "True", "reason": reason,
+                "lastTransitionTime": since}])
+        };
+        let (fresh, old) = ("2026-01-01T00:09:00Z", "2026-01-01T00:07:00Z");
+        let evicted = "EvictionByEvictionAPI";
+        let lifted = json!([{"type": CONDITION, "status": "False"}]);
+        let table = [
+            (target(fresh, evicted), "Running", Value::Null, Some(60)),
+            (target(old, evicted), "Running", Value::Null, Some(0)),
+            (target(old, BY_NODE), "Running", Value::Null, None),
+            (target(old, evicted), "Failed", Value::Null, None),
+            (target(old, evicted), "Running", json!(old), None),
+            (lifted, "Running", Value::Null, None),
+            (Value::Null, "Running", Value::Null, None),
+        ];
+        for (conditions, phase, deleted, expected) in table {
+            let pod = json!({
+                "metadata": {"name": "p", "deletionTimestamp": deleted},
+                "status": {"phase": phase, "conditions": conditions},
+            });
+            let pod = serde_json::from_value(pod.clone()).expect("a pod");
+            let wait = stale_after(&pod, now).map(|wait| wait.as_secs());
+            assert_eq!(wait, expected, "{phase} {conditions} {deleted}");
+        }
+    }
+}

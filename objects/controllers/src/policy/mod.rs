@@ -1,0 +1,3 @@
+//! The controller of disruption budgets.
+
+pub mod disruption;

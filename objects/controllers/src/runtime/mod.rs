@@ -1,0 +1,23 @@
+//! What every controller is made of: informers, queues, workers, events and leader election.
+
+pub mod accounts;
+pub mod claim;
+pub mod context;
+pub mod discovery;
+pub mod error;
+pub mod expectations;
+pub mod informer;
+pub mod key;
+pub(crate) mod kinds;
+pub mod leader;
+pub mod owned_pods;
+pub mod ownership;
+pub(crate) mod pauses;
+pub mod pods;
+pub mod queue;
+pub mod recorder;
+pub mod reflector;
+pub mod selector;
+pub mod tolerations;
+pub mod worker;
+pub mod written;

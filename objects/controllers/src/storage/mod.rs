@@ -1,0 +1,3 @@
+//! The controllers of volumes and their claims.
+
+pub mod protection;

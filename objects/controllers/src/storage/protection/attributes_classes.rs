@@ -1,0 +1,107 @@
+//! VolumeAttributesClasses: one that a claim or a volume names stays until none does.
+//!
+//! Only the informers are asked, as a list of all claims and volumes is expensive in a large
+//! cluster. A claim that is created in the moment of the deletion may therefore name a class that
+//! is gone; its provisioner reports that.
+
+use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
+use k8s_openapi::api::storage::v1::VolumeAttributesClass;
+
+use super::cluster_scoped::Protection;
+use crate::runtime::context::Context;
+use crate::runtime::informer::{Change, Informed, Informer};
+use crate::runtime::queue::Queue;
+
+const FINALIZER: &str = "kubernetes.io/vac-protection";
+
+/// Runs until shutdown.
+pub async fn run(context: Context) {
+    let protection = Protection {
+        controller: "volumeattributesclass-protection",
+        finalizer: FINALIZER,
+        objects: context.informer::<VolumeAttributesClass>(),
+        queue: Queue::new(),
+    };
+    let claims = context.informer::<PersistentVolumeClaim>();
+    let volumes = context.informer::<PersistentVolume>();
+    let synced = context.synced(&protection.objects).await
+        && context.synced(&claims).await
+        && context.synced(&volumes).await;
+    if !synced {
+        return;
+    }
+    wake_left_classes(&claims, &protection.queue);
+    wake_left_classes(&volumes, &protection.queue);
+    let is_used = move |class: &VolumeAttributesClass| {
+        let name = class.metadata.name.as_deref().unwrap_or_default();
+        claims.list().iter().any(|claim| claim.classes().contains(&name))
+            || volumes.list().iter().any(|volume| volume.classes().contains(&name))
+    };
+    protection.run(context, is_used).await;
+}
+
+/// A kind whose objects name classes.
+trait NamesClasses: Informed {
+    /// The classes that the object has, is to have, or is being changed to.
+    fn classes(&self) -> Vec<&str>;
+}
+
+impl NamesClasses for PersistentVolumeClaim {
+    fn classes(&self) -> Vec<&str> {
+        let wanted = self.spec.as_ref().and_then(|s| s.volume_attributes_class_name.as_deref());
+        let status = self.status.as_ref();
+        let present = status.and_then(|s| s.current_volume_attributes_class_name.as_deref());
+        let next = status
+            .and_then(|s| s.modify_volume_status.as_ref())
+            .and_then(|m| m.target_volume_attributes_class_name.as_deref());
+        [wanted, present, next].into_iter().flatten().filter(|name| !name.is_empty()).collect()
+    }
+}
+
+impl NamesClasses for PersistentVolume {
+    fn classes(&self) -> Vec<&str> {
+        let named = self.spec.as_ref().and_then(|s| s.volume_attributes_class_name.as_deref());
+        named.into_iter().filter(|name| !name.is_empty()).collect()
+    }
+}
+
+/// Asks for a look at classes that an object no longer names.
+fn wake_left_classes<K: NamesClasses>(informer: &Informer<K>, queue: &Queue<String>) {
+    let queue = queue.clone();
+    informer.subscribe(move |change| {
+        let left = match change {
+            Change::Added(_) => return,
+            Change::Deleted(object) => object.classes(),
+            Change::Updated { old, new } => {
+                let now = new.classes();
+                old.classes().into_iter().filter(|name| !now.contains(name)).collect()
+            }
+        };
+        left.into_iter().for_each(|name| queue.add(name.to_owned()));
+    });
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_claim_names_the_classes_it_has_wants_and_is_changed_to() {
+        let claim = json!({
+            "metadata": {"name": "c"},
+            "spec": {"volumeAttributesClassName": "wanted"},
+            "status": {
+                "currentVolumeAttributesClassName": "present",
+                "modifyVolumeStatus": {"status": "InProgress",
+                    "targetVolumeAttributesClassName": "next"},
+            },
+        });
+        let claim: PersistentVolumeClaim = serde_json::from_value(claim).expect("a claim");
+        assert_eq!(claim.classes(), ["wanted", "present", "next"]);
+        let none = json!({"metadata": {"name": "c"}, "spec": {"volumeAttributesClassName": ""}});
+        let none: PersistentVolumeClaim = serde_json::from_value(none).expect("a claim");
+        assert!(none.classes().is_empty());
+    }
+}

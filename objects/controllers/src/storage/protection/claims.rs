@@ -1,0 +1,276 @@
+//! Claims: one that a pod uses stays until the pod is gone. A bound claim also shows since when no
+//! pod uses it, in the condition `Unused`.
+//!
+//! Invariant: a claim counts as unused only after the server itself listed the pods, as the
+//! informer may not know the newest pod yet. One such list serves all claims of a namespace that
+//! are looked at together: the queue's keys are namespaces.
+
+mod usage;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, PersistentVolumeClaimCondition, Pod};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use kube::api::{Api, ListParams, Patch, PatchParams};
+use kube::{Client, ResourceExt};
+use serde_json::json;
+
+use crate::runtime::context::Context;
+use crate::runtime::error::{Error, Reconciled, ignore_not_found};
+use crate::runtime::informer::{Change, Informer};
+use crate::runtime::ownership::is_being_deleted;
+use crate::runtime::queue::Queue;
+use crate::runtime::worker::work;
+
+use usage::ClaimUsage;
+
+const FINALIZER: &str = "kubernetes.io/pvc-protection";
+const UNUSED: &str = "Unused";
+/// Many pods of one namespace come and go together: a namespace rests this long between two looks.
+const PACE: Duration = Duration::from_millis(100);
+
+/// Runs until shutdown.
+pub async fn run(context: Context) {
+    let controller = Arc::new(ClaimProtection {
+        client: context.client.clone(),
+        claims: context.informer(),
+        pods: context.informer(),
+        queue: Queue::paced(PACE),
+    });
+    if !context.synced(&controller.claims).await || !context.synced(&controller.pods).await {
+        return;
+    }
+    let queue = controller.queue.clone();
+    controller.claims.subscribe(move |change| {
+        if needs_a_look(change.object()) {
+            queue.add(change.object().namespace().unwrap_or_default());
+        }
+    });
+    let queue = controller.queue.clone();
+    controller.pods.subscribe(move |change| {
+        if changes_usage(change) {
+            queue.add(change.object().namespace().unwrap_or_default());
+        }
+    });
+    let (queue, shutdown) = (controller.queue.clone(), context.shutdown.clone());
+    let name = "persistentvolumeclaim-protection";
+    work(name, context.options.workers, queue, shutdown, move |namespace| {
+        let controller = controller.clone();
+        async move { controller.reconcile(&namespace).await }
+    })
+    .await;
+}
+
+/// Whether there may be something to write about a claim as it is now.
+fn needs_a_look(claim: &PersistentVolumeClaim) -> bool {
+    let meta = &claim.metadata;
+    super::is_held_by(FINALIZER, meta) || super::lacks(FINALIZER, meta) || is_bound(claim)
+}
+
+/// Whether a change of a pod may change which claims are used.
+fn changes_usage(change: &Change<Pod>) -> bool {
+    match change {
+        Change::Added(pod) | Change::Deleted(pod) => usage::names_claims(pod),
+        Change::Updated { old, new } => {
+            // Another pod of the same name: what the old one used is free now.
+            let replaced = old.metadata.uid != new.metadata.uid;
+            let changed = replaced || usage::stage(old) != usage::stage(new);
+            changed && (usage::names_claims(old) || usage::names_claims(new))
+        }
+    }
+}
+
+struct ClaimProtection {
+    client: Client,
+    claims: Informer<PersistentVolumeClaim>,
+    pods: Informer<Pod>,
+    /// Namespaces.
+    queue: Queue<String>,
+}
+
+impl ClaimProtection {
+    /// Looks at all claims of a namespace.
+    async fn reconcile(&self, namespace: &str) -> Reconciled {
+        let claims = self.claims.in_namespace(namespace);
+        let known = self.pods.in_namespace(namespace);
+        let mut usage = ClaimUsage::default();
+        usage.count(known.iter().map(|pod| &**pod));
+        let mut changes = claims.iter().filter_map(|claim| due(claim, &usage));
+        if changes.any(DueChange::rests_on_absence) {
+            let api = Api::<Pod>::namespaced(self.client.clone(), namespace);
+            usage.count(&api.list(&ListParams::default()).await?.items);
+        }
+        let mut failure = None;
+        for claim in &claims {
+            if let Some(change) = due(claim, &usage)
+                && let Err(error) = self.carry_out(namespace, claim, change).await
+            {
+                failure = Some(error);
+            }
+        }
+        failure.map_or(Ok(None), Err)
+    }
+
+    async fn carry_out(
+        &self,
+        namespace: &str,
+        claim: &PersistentVolumeClaim,
+        change: DueChange,
+    ) -> Result<(), Error> {
+        let api = Api::<PersistentVolumeClaim>::namespaced(self.client.clone(), namespace);
+        match change {
+            DueChange::AddFinalizer => super::add(&api, claim, FINALIZER).await,
+            DueChange::RemoveFinalizer => super::remove(&api, claim, FINALIZER).await,
+            DueChange::ShowUsed | DueChange::ShowUnused => {
+                let conditions = claim.status.as_ref().and_then(|it| it.conditions.clone());
+                let mut conditions = conditions.unwrap_or_default();
+                conditions.retain(|condition| condition.type_ != UNUSED);
+                conditions.push(condition(change == DueChange::ShowUnused, Timestamp::now()));
+                let patch = Patch::Merge(json!({
+                    "metadata": {
+                        "uid": claim.metadata.uid,
+                        "resourceVersion": claim.metadata.resource_version,
+                    },
+                    "status": {"conditions": conditions},
+                }));
+                let params = PatchParams::default();
+                ignore_not_found(api.patch_status(&claim.name_any(), &params, &patch).await)?;
+                Ok(())
+            }
+        }
+    }
+}
+
+/// What is to be written of a claim next.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum DueChange {
+    AddFinalizer,
+    RemoveFinalizer,
+    /// The condition `Unused` becomes false.
+    ShowUsed,
+    /// The condition `Unused` becomes true.
+    ShowUnused,
+}
+
+impl DueChange {
+    /// Whether a pod that is not known yet would make the change wrong.
+    fn rests_on_absence(self) -> bool {
+        matches!(self, Self::RemoveFinalizer | Self::ShowUnused)
+    }
+}
+
+/// The next change of a claim; the one after it is found when the first is seen.
+fn due(claim: &PersistentVolumeClaim, usage: &ClaimUsage) -> Option<DueChange> {
+    let meta = &claim.metadata;
+    if is_being_deleted(meta) {
+        let is_free = super::is_held_by(FINALIZER, meta) && !usage.protects(claim);
+        return is_free.then_some(DueChange::RemoveFinalizer);
+    }
+    if super::lacks(FINALIZER, meta) {
+        return Some(DueChange::AddFinalizer);
+    }
+    // Only the controller that binds claims writes the status of others.
+    if !is_bound(claim) {
+        return None;
+    }
+    let shown = unused_condition(claim).map(|condition| condition.status == "True");
+    match usage.has(claim) {
+        true => (shown != Some(false)).then_some(DueChange::ShowUsed),
+        false => (shown != Some(true)).then_some(DueChange::ShowUnused),
+    }
+}
+
+fn is_bound(claim: &PersistentVolumeClaim) -> bool {
+    claim.status.as_ref().and_then(|status| status.phase.as_deref()) == Some("Bound")
+}
+
+fn unused_condition(claim: &PersistentVolumeClaim) -> Option<&PersistentVolumeClaimCondition> {
+    let conditions = claim.status.as_ref()?.conditions.as_deref()?;
+    conditions.iter().find(|condition| condition.type_ == UNUSED)
+}
+
+fn condition(is_unused: bool, now: Timestamp) -> PersistentVolumeClaimCondition {
+    let (status, reason, message) = match is_unused {
+        true => ("True", "NoPodsUsingPVC", "No pods are currently referencing this PVC"),
+        false => ("False", "PodUsingPVC", "A pod is currently referencing this PVC"),
+    };
+    PersistentVolumeClaimCondition {
+        type_: UNUSED.to_owned(),
+        status: status.to_owned(),
+        reason: Some(reason.to_owned()),
+        message: Some(message.to_owned()),
+        last_transition_time: Some(Time(now)),
+        last_probe_time: None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::Value;
+
+    use super::*;
+
+    fn claim(meta: Value, phase: &str, unused: Option<&str>) -> PersistentVolumeClaim {
+        let conditions = unused.map(|status| json!([{"type": UNUSED, "status": status}]));
+        let mut claim = json!({
+            "metadata": meta,
+            "status": {"phase": phase, "conditions": conditions},
+        });
+        claim["metadata"]["name"] = json!("c");
+        serde_json::from_value(claim).expect("a claim")
+    }
+
+    fn used() -> ClaimUsage {
+        let pod = json!({
+            "metadata": {"name": "p"},
+            "spec": {"containers": [], "nodeName": "node",
+                "volumes": [{"name": "v", "persistentVolumeClaim": {"claimName": "c"}}]},
+            "status": {"phase": "Running"},
+        });
+        let mut usage = ClaimUsage::default();
+        usage.count([&serde_json::from_value(pod).expect("a pod")]);
+        usage
+    }
+
+    #[test]
+    fn a_deleted_claim_loses_the_finalizer_once_no_pod_uses_it() {
+        let finalizers = json!([FINALIZER, "example.com/other"]);
+        let there = json!({"finalizers": finalizers});
+        let deleted =
+            json!({"finalizers": finalizers, "deletionTimestamp": "2026-01-01T00:00:00Z"});
+        let left = json!({"finalizers": ["example.com/other"],
+            "deletionTimestamp": "2026-01-01T00:00:00Z"});
+        let (used, unused) = (used(), ClaimUsage::default());
+        let table = [
+            (&deleted, &unused, Some(DueChange::RemoveFinalizer)),
+            (&deleted, &used, None),
+            (&left, &unused, None),
+            (&there, &unused, None),
+            (&json!({}), &used, Some(DueChange::AddFinalizer)),
+        ];
+        for (meta, usage, expected) in table {
+            let claim = claim(meta.clone(), "Pending", None);
+            assert_eq!(due(&claim, usage), expected, "{meta}");
+        }
+    }
+
+    #[test]
+    fn a_bound_claim_shows_whether_a_pod_uses_it() {
+        let (used, unused) = (used(), ClaimUsage::default());
+        let table = [
+            (None, &unused, Some(DueChange::ShowUnused)),
+            (Some("False"), &unused, Some(DueChange::ShowUnused)),
+            (Some("True"), &unused, None),
+            (None, &used, Some(DueChange::ShowUsed)),
+            (Some("True"), &used, Some(DueChange::ShowUsed)),
+            (Some("False"), &used, None),
+        ];
+        for (shown, usage, expected) in table {
+            let meta = json!({"finalizers": [FINALIZER]});
+            assert_eq!(due(&claim(meta.clone(), "Bound", shown), usage), expected, "{shown:?}");
+            assert_eq!(due(&claim(meta, "Pending", shown), usage), None, "not bound");
+        }
+    }
+}

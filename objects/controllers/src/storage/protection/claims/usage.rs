@@ -1,0 +1,213 @@
+//! Which claims the pods of a namespace use.
+//!
+//! Two questions have different answers. A claim must not be deleted while a pod on a node names
+//! it, finished or not. A claim is in use while a pod that may run names it, on a node or not.
+//! *Source*: kube-controller-manager 1.37.
+//!
+//! Must not know: the API, and why it is asked.
+
+use std::collections::HashSet;
+
+use k8s_openapi::api::core::v1::{ContainerStatus, PersistentVolumeClaim, Pod};
+
+use crate::runtime::ownership::{controller_of, is_being_deleted};
+use crate::runtime::pods;
+
+/// The claims that some pods of one namespace use.
+#[derive(Debug, Default)]
+pub(super) struct ClaimUsage {
+    protected: HashSet<ClaimName>,
+    in_use: HashSet<ClaimName>,
+}
+
+/// A claim as a pod names it.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+struct ClaimName {
+    name: String,
+    /// The pod's uid where the claim is made for the pod (an ephemeral volume): a claim of that
+    /// name that belongs to nobody, or to another pod, is not meant.
+    made_for: Option<String>,
+}
+
+/// How far a pod is on its way, as far as its claims are concerned.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct PodStage {
+    /// It has a node, which may mount its volumes.
+    has_node: bool,
+    /// None of its containers runs or will run.
+    is_over: bool,
+    /// Its node has finished with it, or it was deleted by force. It may remain because of its
+    /// finalizers, which may wait for the claim.
+    is_shut_down: bool,
+}
+
+/// How far the pod is.
+pub(super) fn stage(pod: &Pod) -> PodStage {
+    let leaves = is_being_deleted(&pod.metadata);
+    PodStage {
+        has_node: pods::node_name(pod).is_some(),
+        is_over: pods::is_finished(pod) || (leaves && !runs(pod)),
+        is_shut_down: leaves && pod.metadata.deletion_grace_period_seconds == Some(0),
+    }
+}
+
+fn runs(pod: &Pod) -> bool {
+    let Some(status) = &pod.status else { return false };
+    let lists = [
+        &status.init_container_statuses,
+        &status.container_statuses,
+        &status.ephemeral_container_statuses,
+    ];
+    lists.into_iter().flatten().flatten().any(may_run)
+}
+
+/// A container without a state may run: only what is said to wait or to have ended does not.
+fn may_run(container: &ContainerStatus) -> bool {
+    container.state.as_ref().is_none_or(|s| s.terminated.is_none() && s.waiting.is_none())
+}
+
+/// Whether the pod has volumes that are claims.
+pub(super) fn names_claims(pod: &Pod) -> bool {
+    claims_of(pod).next().is_some()
+}
+
+fn claims_of(pod: &Pod) -> impl Iterator<Item = ClaimName> {
+    let volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
+    volumes.filter_map(|volume| {
+        if let Some(claim) = &volume.persistent_volume_claim {
+            return Some(ClaimName { name: claim.claim_name.clone(), made_for: None });
+        }
+        volume.ephemeral.as_ref()?;
+        let pod_name = pod.metadata.name.as_deref().unwrap_or_default();
+        Some(ClaimName {
+            name: format!("{pod_name}-{}", volume.name),
+            made_for: Some(pod.metadata.uid.clone().unwrap_or_default()),
+        })
+    })
+}
+
+impl ClaimUsage {
+    /// Counts more pods in. A pod may be counted twice, in different states: it uses what it used
+    /// in either.
+    pub(super) fn count<'a>(&mut self, pods: impl IntoIterator<Item = &'a Pod>) {
+        for pod in pods {
+            let stage = stage(pod);
+            for claim in claims_of(pod) {
+                if stage.has_node && !(claim.made_for.is_some() && stage.is_shut_down) {
+                    self.protected.insert(claim.clone());
+                }
+                if !stage.is_over {
+                    self.in_use.insert(claim);
+                }
+            }
+        }
+    }
+
+    /// Whether a pod keeps the claim from being deleted.
+    pub(super) fn protects(&self, claim: &PersistentVolumeClaim) -> bool {
+        names_of(claim).iter().any(|name| self.protected.contains(name))
+    }
+
+    /// Whether a pod that may run has the claim as a volume.
+    pub(super) fn has(&self, claim: &PersistentVolumeClaim) -> bool {
+        names_of(claim).iter().any(|name| self.in_use.contains(name))
+    }
+}
+
+/// The ways in which a pod can name this claim.
+fn names_of(claim: &PersistentVolumeClaim) -> [ClaimName; 2] {
+    let name = claim.metadata.name.clone().unwrap_or_default();
+    // An owner that is no pod has a uid that no pod has.
+    let owner = controller_of(&claim.metadata).map(|owner| owner.uid.clone());
+    [ClaimName { name: name.clone(), made_for: None }, ClaimName { name, made_for: owner }]
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    fn pod(change: Value) -> Pod {
+        let mut pod = json!({
+            "metadata": {"name": "p", "namespace": "n", "uid": "pod-uid"},
+            "spec": {"containers": [], "nodeName": "node", "volumes": [
+                {"name": "data", "persistentVolumeClaim": {"claimName": "plain"}},
+                {"name": "scratch", "ephemeral": {}},
+            ]},
+            "status": {"phase": "Running",
+                "containerStatuses": [{"name": "c", "state": {"running": {}}}]},
+        });
+        merge(&mut pod, change);
+        serde_json::from_value(pod).expect("a pod")
+    }
+
+    fn merge(into: &mut Value, change: Value) {
+        match (into, change) {
+            (Value::Object(into), Value::Object(change)) => {
+                change.into_iter().for_each(|(key, value)| {
+                    merge(into.entry(key).or_insert(Value::Null), value);
+                });
+            }
+            (into, change) => *into = change,
+        }
+    }
+
+    fn claim(name: &str, owner: Option<&str>) -> PersistentVolumeClaim {
+        let owners = owner.map(|uid| {
+            json!([{"apiVersion": "v1", "kind": "Pod", "name": "p", "uid": uid,
+                "controller": true}])
+        });
+        let claim = json!({"metadata": {"name": name, "ownerReferences": owners}});
+        serde_json::from_value(claim).expect("a claim")
+    }
+
+    /// Whether the pod protects a claim it names, and one made for it; whether it has them in use.
+    fn judged(pod: &Pod) -> [(bool, bool); 2] {
+        let mut usage = ClaimUsage::default();
+        usage.count([pod]);
+        [claim("plain", None), claim("p-scratch", Some("pod-uid"))]
+            .map(|claim| (usage.protects(&claim), usage.has(&claim)))
+    }
+
+    #[test]
+    fn a_pod_uses_its_claims_as_far_as_it_has_come() {
+        let (both, neither) = ((true, true), (false, false));
+        let (protected, in_use) = ((true, false), (false, true));
+        let left = |grace: i64| {
+            json!({"deletionTimestamp": "2026-01-01T00:00:00Z",
+                "deletionGracePeriodSeconds": grace})
+        };
+        let ended = json!([{"name": "c", "state": {"terminated": {"exitCode": 0}}}]);
+        let table = [
+            ("it runs", json!({}), [both; 2]),
+            ("it has no node yet", json!({"spec": {"nodeName": null}}), [in_use; 2]),
+            ("it succeeded", json!({"status": {"phase": "Succeeded"}}), [protected; 2]),
+            ("it is asked to end", json!({"metadata": left(30)}), [both; 2]),
+            (
+                "its containers have ended",
+                json!({"metadata": left(30), "status": {"containerStatuses": ended}}),
+                [protected; 2],
+            ),
+            (
+                "only finalizers keep it",
+                json!({"metadata": left(0), "status": {"containerStatuses": ended}}),
+                [protected, neither],
+            ),
+        ];
+        for (what, change, expected) in table {
+            assert_eq!(judged(&pod(change)), expected, "{what}");
+        }
+    }
+
+    #[test]
+    fn a_claim_that_was_made_for_another_pod_is_not_this_ones() {
+        let mut usage = ClaimUsage::default();
+        usage.count([&pod(json!({}))]);
+        for owner in [None, Some("another")] {
+            let claim = claim("p-scratch", owner);
+            assert!(!usage.protects(&claim) && !usage.has(&claim), "{owner:?}");
+        }
+        assert!(!usage.protects(&claim("data", None)), "the volume's name is not the claim's");
+    }
+}

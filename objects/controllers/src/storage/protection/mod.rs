@@ -1,0 +1,59 @@
+//! Protection finalizers: an object that is deleted while somebody uses it stays until nobody does.
+//!
+//! The API server adds the finalizers. The controllers here remove them from objects that are being
+//! deleted and not in use, and add them to objects that an older server made without.
+//!
+//! Invariant: a finalizer is changed only on the very version of the object that was judged.
+//!
+//! *Source*: the protection controllers of kube-controller-manager 1.37.
+
+pub mod attributes_classes;
+pub mod claims;
+mod cluster_scoped;
+pub mod volumes;
+
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kube::api::{Api, Patch, PatchParams};
+use serde_json::json;
+
+use crate::runtime::error::{Error, ignore_not_found};
+use crate::runtime::informer::Informed;
+use crate::runtime::ownership::is_being_deleted;
+
+/// Whether the object is being deleted and the finalizer holds it.
+fn is_held_by(finalizer: &str, meta: &ObjectMeta) -> bool {
+    is_being_deleted(meta) && has(finalizer, meta)
+}
+
+/// Whether the object should have the finalizer and does not.
+fn lacks(finalizer: &str, meta: &ObjectMeta) -> bool {
+    !is_being_deleted(meta) && !has(finalizer, meta)
+}
+
+fn has(finalizer: &str, meta: &ObjectMeta) -> bool {
+    meta.finalizers.iter().flatten().any(|f| f == finalizer)
+}
+
+async fn add<K: Informed>(api: &Api<K>, object: &K, finalizer: &str) -> Result<(), Error> {
+    let mut finalizers = object.meta().finalizers.clone().unwrap_or_default();
+    finalizers.push(finalizer.to_owned());
+    write(api, object, &finalizers).await
+}
+
+async fn remove<K: Informed>(api: &Api<K>, object: &K, finalizer: &str) -> Result<(), Error> {
+    let mut finalizers = object.meta().finalizers.clone().unwrap_or_default();
+    finalizers.retain(|f| f != finalizer);
+    write(api, object, &finalizers).await
+}
+
+async fn write<K: Informed>(api: &Api<K>, object: &K, finalizers: &[String]) -> Result<(), Error> {
+    let meta = object.meta();
+    let patch = Patch::Merge(json!({"metadata": {
+        "uid": meta.uid,
+        "resourceVersion": meta.resource_version,
+        "finalizers": finalizers,
+    }}));
+    let name = meta.name.as_deref().unwrap_or_default();
+    ignore_not_found(api.patch(name, &PatchParams::default(), &patch).await)?;
+    Ok(())
+}

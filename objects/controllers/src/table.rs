@@ -1,0 +1,84 @@
+//! Every controller, one row each. A controller asks its [`Context`] for the kinds that it watches.
+
+use futures::future::BoxFuture;
+
+use crate::runtime::context::Context;
+
+/// A row of [`CONTROLLERS`].
+#[derive(Debug, Clone, Copy)]
+pub struct Controller {
+    /// Its name on the command line and in the log: the one that Kubernetes has for it.
+    pub name: &'static str,
+    /// The ServiceAccount in `kube-system` that has the rights it needs. None for what is the work
+    /// of kube-controller-manager's own user.
+    pub(crate) account: Option<&'static str>,
+    /// Works until the context's shutdown.
+    pub(crate) run: fn(Context) -> BoxFuture<'static, ()>,
+}
+
+impl Controller {
+    /// The row with this name.
+    ///
+    /// # Errors
+    /// A name that is not known.
+    pub fn named(name: &str) -> Result<&'static Self, String> {
+        let found = CONTROLLERS.iter().find(|controller| controller.name == name);
+        found.ok_or_else(|| format!("{name:?} is not a known controller"))
+    }
+
+    const fn account(self, account: &'static str) -> Self {
+        Self { account: Some(account), ..self }
+    }
+
+    const fn without_account(self) -> Self {
+        Self { account: None, ..self }
+    }
+}
+
+/// A controller whose account has its name.
+macro_rules! row {
+    ($name:literal, $($run:ident)::+) => {
+        Controller {
+            name: $name,
+            account: Some($name),
+            run: |context| Box::pin(crate::$($run)::+(context)),
+        }
+    };
+}
+
+/// All controllers, in the order of their folders.
+pub static CONTROLLERS: &[Controller] = &[
+    row!("serviceaccount-token-controller", access::account_tokens::run).without_account(),
+    row!("certificatesigningrequest-approving-controller", access::certificates::approving::run)
+        .account("certificate-controller"),
+    row!("certificatesigningrequest-cleaner-controller", access::certificates::cleaner::run)
+        .account("certificate-controller"),
+    row!("certificatesigningrequest-signing-controller", access::certificates::signing::run)
+        .account("certificate-controller"),
+    row!("clusterrole-aggregation-controller", access::cluster_roles::run),
+    row!("serviceaccount-controller", access::service_accounts::run)
+        .account("service-account-controller"),
+    row!("deployment-controller", apps::deployment::run),
+    row!("replicaset-controller", apps::replicaset::run),
+    row!("cronjob-controller", batch::cronjob::run),
+    row!("job-controller", batch::job::run),
+    row!("garbage-collector-controller", core::garbage::run).account("generic-garbage-collector"),
+    row!("namespace-controller", core::namespace::run),
+    row!("pod-garbage-collector-controller", core::pod_collector::run)
+        .account("pod-garbage-collector"),
+    row!("resourcequota-controller", core::quota::run),
+    row!("endpointslice-controller", network::endpoints::run),
+    row!("node-lifecycle-controller", node::lifecycle::run).account("node-controller"),
+    row!("taint-eviction-controller", node::taint_eviction::run).account("node-controller"),
+    row!("disruption-controller", policy::disruption::run),
+    row!("scheduler", scheduler::run).account("engram-scheduler"),
+    row!("simulated-nodes", simulated_nodes::run).account("engram-simulated-nodes"),
+    row!(
+        "volumeattributesclass-protection-controller",
+        storage::protection::attributes_classes::run
+    ),
+    row!("persistentvolumeclaim-protection-controller", storage::protection::claims::run)
+        .account("pvc-protection-controller"),
+    row!("persistentvolume-protection-controller", storage::protection::volumes::run)
+        .account("pv-protection-controller"),
+];
