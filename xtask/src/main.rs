@@ -24,7 +24,7 @@ cargo xtask <command>
   generate        write the generated parts of the documents anew
   facts           write the facts of Kubernetes anew; needs Go
   wrap [FOLDER]   wrap the comments that are too wide
-  readme          run the command blocks of the documents against bin/engram
+  readme [PAGE]   run the command blocks of the documents against bin/engram
   sim [SEED]      the simulated cluster
   planted [--unit-tests] [BUG...]
                   bugs in a copy of the source: the simulation finds them, unit tests do not
@@ -45,7 +45,7 @@ fn main() -> ExitCode {
         Some("generate") => stages::generate(&root),
         Some("facts") => facts::run(&root),
         Some("wrap") => stages::wrap(&root, rest),
-        Some("readme") => documents::commands::run(&root),
+        Some("readme") => documents::commands::run(&root, rest),
         Some("sim") => stages::sim(&root, rest),
         Some("planted") => stages::planted(&root, rest),
         Some("jepsen") => stages::jepsen(&root, rest),

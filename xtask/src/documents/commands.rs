@@ -38,12 +38,14 @@ struct Block {
     prints: Option<String>,
 }
 
-/// Runs every block of every page; the last line is the suite's.
-pub(crate) fn run(root: &Path) -> Result<bool> {
+/// Runs every block of every page, or of the pages whose path has one of these words; the last line
+/// is the suite's.
+pub(crate) fn run(root: &Path, words: &[String]) -> Result<bool> {
     let (mut passed, mut failed) = (0, 0);
     for (path, text) in super::pages(root)? {
         let blocks = blocks(&text).with_context(|| path.clone())?;
-        if blocks.is_empty() {
+        let is_wanted = words.is_empty() || words.iter().any(|word| path.contains(word));
+        if blocks.is_empty() || !is_wanted {
             continue;
         }
         let mut page = Page::new(root)?;
@@ -58,7 +60,7 @@ pub(crate) fn run(root: &Path) -> Result<bool> {
         }
     }
     println!("suite documents: {passed} passed, {failed} failed");
-    Ok(failed == 0)
+    Ok(failed == 0 && passed > 0)
 }
 
 /// The command blocks of a page.
