@@ -200,7 +200,7 @@ impl Told {
 
 async fn run_until_signal(client: Client, options: Options) -> Result<()> {
     let mut signals = EndSignals::new().context("cannot listen for signals")?;
-    let names: Vec<_> = options.controllers.iter().map(|one| one.name()).collect();
+    let names: Vec<_> = options.controllers.iter().copied().collect();
     tracing::info!(controllers = names.join(","), nodes = options.sim_nodes, "starting");
     let shutdown = CancellationToken::new();
     let mut running = std::pin::pin!(controllers::run(client, options, shutdown.clone()));
