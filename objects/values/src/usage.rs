@@ -5,6 +5,7 @@
 //! Must not know: who asks, where objects come from.
 
 mod amounts;
+mod devices;
 mod pods;
 mod quota;
 mod resized;
@@ -13,6 +14,7 @@ mod scopes;
 use serde_json::Value;
 
 pub use amounts::{Amounts, is_extended, is_native};
+pub use devices::{paid_by_pod, pod_of_claim};
 pub use pods::{Side, asked_of_spec};
 pub use quota::QuotaMeasure;
 

@@ -17,7 +17,7 @@ use super::object;
 use super::refusals;
 use super::row::Resource;
 use super::serving::Registry;
-use crate::cache::Object;
+use crate::cache::{ListQuery, Object};
 use crate::status::Status;
 use crate::storage::{Outcome, Revision, StorageError, Stored, Written};
 
@@ -104,6 +104,21 @@ impl Registry {
             .await
             .map_err(|error| refusals::of_storage(row, "get", &error))?;
         got.stored.map(|stored| self.read_stored(row, &stored)).transpose()
+    }
+
+    /// All objects of a resource, or those of one namespace, as the cache has them.
+    pub(crate) async fn all_cached(
+        &self,
+        (group, version, plural): (&str, &str, &str),
+        namespace: Option<&str>,
+    ) -> Result<Vec<Value>, Status> {
+        let Some(row) = self.resource(group, version, plural) else { return Ok(Vec::new()) };
+        let (namespace, resource_version) = (namespace.map(str::to_owned), Some("0".to_owned()));
+        let query = ListQuery { namespace, resource_version, ..ListQuery::default() };
+        let (cache, failed) = (self.cache(&row), |error| refusals::of_cache(&row, "list", error));
+        cache.ready().await.map_err(failed)?;
+        let items = cache.list(query).await.map_err(failed)?.items;
+        items.iter().map(|item| Ok(of_cached(item)?.value)).collect()
     }
 
     /// An object that another one names: as the cache has it, or from the storage if it has none.

@@ -2,13 +2,14 @@
 //!
 //! Invariant: what the server charges for an object is what the controller counts for it.
 //!
-//! *Source*: the evaluators of Kubernetes 1.37, but for devices.
+//! *Source*: the evaluators of Kubernetes 1.37.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
 use serde_json::Value;
 
+use super::devices::DeviceNames;
 use super::resized::taken_up;
 use super::scopes::{ScopeDemand, has_deadline};
 use super::{Amounts, Side, is_extended, is_native, items, text};
@@ -43,6 +44,7 @@ pub struct QuotaMeasure {
     kind: UsageKind,
     /// The name of their number: `count/deployments.apps`.
     count: String,
+    devices: DeviceNames,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,6 +52,7 @@ enum UsageKind {
     Pods,
     Services,
     Claims,
+    Devices,
     /// Only their number counts.
     Number,
 }
@@ -65,7 +68,17 @@ impl QuotaMeasure {
             _ => UsageKind::Number,
         };
         let dot = if group.is_empty() { "" } else { "." };
-        Some(Self { kind, count: format!("count/{resource}{dot}{group}") })
+        Some(Self {
+            kind,
+            count: format!("count/{resource}{dot}{group}"),
+            devices: DeviceNames::default(),
+        })
+    }
+
+    /// The measure of ResourceClaims and their devices, in a cluster with these DeviceClasses.
+    pub fn of_devices(classes: &[Value]) -> Self {
+        let count = "count/resourceclaims.resource.k8s.io".to_owned();
+        Self { kind: UsageKind::Devices, count, devices: DeviceNames::of(classes) }
     }
 
     /// The group and resource whose number goes by this name, if it is one of objects.
@@ -80,6 +93,7 @@ impl QuotaMeasure {
     pub fn goes_by(&self, name: &str) -> bool {
         let is_own = match self.kind {
             UsageKind::Pods => is_of_pods(name),
+            UsageKind::Devices => self.devices.has(name),
             UsageKind::Services => {
                 matches!(name, "services" | "services.nodeports" | "services.loadbalancers")
             }
@@ -112,7 +126,9 @@ impl QuotaMeasure {
         match self.kind {
             UsageKind::Pods => demands.all(|demand| demand.is_met_by_pod(object)),
             UsageKind::Claims => demands.all(|demand| demand.is_met_by_claim(object)),
-            UsageKind::Services | UsageKind::Number => demands.next().is_none(),
+            UsageKind::Services | UsageKind::Devices | UsageKind::Number => {
+                demands.next().is_none()
+            }
         }
     }
 
@@ -122,6 +138,7 @@ impl QuotaMeasure {
             UsageKind::Pods => usage_of_pod(object, now),
             UsageKind::Services => usage_of_service(&object["spec"]),
             UsageKind::Claims => usage_of_claim(object),
+            UsageKind::Devices => self.devices.usage(object),
             UsageKind::Number => {
                 let name = self.count.strip_prefix("count/").filter(|name| BARE.contains(name));
                 name.map(|name| (name.to_owned(), Quantity::from(1))).into_iter().collect()
@@ -171,7 +188,7 @@ fn is_sized_as_a_whole(pod: &Value) -> bool {
     names.any(|name| super::pods::is_of_whole_pods(name))
 }
 
-fn usage_of_pod(pod: &Value, now: Timestamp) -> Amounts {
+pub(super) fn usage_of_pod(pod: &Value, now: Timestamp) -> Amounts {
     let mut usage = Amounts::default();
     if is_over(pod, now) {
         return usage;

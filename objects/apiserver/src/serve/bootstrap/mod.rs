@@ -79,7 +79,8 @@ async fn ensure(registry: &Registry, assumed: &Assumed) -> Result<(), Status> {
     // Order: everything else lives in a namespace.
     let namespaces = namespaces().into_iter().map(|object| one(registry, object));
     futures::future::try_join_all(namespaces).await?;
-    let others = objects(assumed).into_iter().map(|object| one(registry, object));
+    let others = objects(assumed).into_iter().chain([token_tracking(registry)]);
+    let others = others.map(|object| one(registry, object));
     futures::future::try_join_all(others).await?;
     match assumed.published {
         Some(ip) => endpoints::announce(registry, ip, assumed.port).await,
@@ -147,6 +148,18 @@ fn namespaces() -> Vec<Wanted> {
         }),
     };
     names.into_iter().map(namespace).collect()
+}
+
+/// Since which day the use of token Secrets is noted: their cleaner waits a whole period from then.
+fn token_tracking(registry: &Registry) -> Wanted {
+    let name = "kube-apiserver-legacy-service-account-token-tracking";
+    let object = json!({
+        "apiVersion": "v1",
+        "kind": "ConfigMap",
+        "metadata": {"name": name, "namespace": "kube-system"},
+        "data": {"since": registry.seams().now_text().split('T').next()},
+    });
+    Wanted { group: "", plural: "configmaps", object }
 }
 
 fn objects(assumed: &Assumed) -> Vec<Wanted> {

@@ -1,9 +1,12 @@
 //! What one write takes of the quotas of its namespace.
 
 use schema::Value;
-use values::usage::{Amounts, QuotaMeasure};
+use values::usage::{Amounts, QuotaMeasure, paid_by_pod, pod_of_claim};
 
 use crate::registry::{Admission, Registry};
+use crate::status::Status;
+
+const DEVICE_GROUP: &str = "resource.k8s.io";
 
 /// What a write will use. Owns what it needs, as another request may charge it.
 #[derive(Debug)]
@@ -20,7 +23,36 @@ pub(super) struct Bill {
 
 impl Bill {
     /// *Shape*: none for a write that cannot use more than there was.
-    pub(super) fn of(registry: &Registry, admission: Admission<'_>) -> Option<Self> {
+    pub(super) async fn of(
+        registry: &Registry,
+        admission: Admission<'_>,
+    ) -> Result<Option<Self>, Status> {
+        let Some(mut bill) = Self::of_object(registry, admission) else { return Ok(None) };
+        let target = admission.target;
+        if (target.resource.group(), target.resource.plural()) == (DEVICE_GROUP, "resourceclaims") {
+            bill.add_devices(registry, &target.namespace).await?;
+        }
+        Ok(Some(bill))
+    }
+
+    /// What the devices of a new ResourceClaim cost depends on their classes and on its pod.
+    async fn add_devices(&mut self, registry: &Registry, namespace: &str) -> Result<(), Status> {
+        let classes = registry.all_cached((DEVICE_GROUP, "v1", "deviceclasses"), None).await?;
+        let now = registry.seams().clock.now();
+        self.measure = QuotaMeasure::of_devices(&classes);
+        self.whole = self.measure.usage(&self.new, now);
+        if let Some((name, _)) = pod_of_claim(&self.new)
+            && let Some(pod) = registry.named(("", "v1", "pods"), namespace, name).await?
+        {
+            let claims = registry
+                .all_cached((DEVICE_GROUP, "v1", "resourceclaims"), Some(namespace))
+                .await?;
+            self.whole.reduce(&paid_by_pod(&self.new, &pod, &claims, now));
+        }
+        Ok(())
+    }
+
+    fn of_object(registry: &Registry, admission: Admission<'_>) -> Option<Self> {
         let (target, new) = (admission.target, admission.new?);
         let measure = QuotaMeasure::of(target.resource.group(), target.resource.plural())?;
         let subresource = target.subresource.as_deref().unwrap_or_default();

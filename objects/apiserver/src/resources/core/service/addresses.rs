@@ -15,6 +15,7 @@ use base64::engine::general_purpose::STANDARD;
 use schema::Value;
 use serde_json::json;
 
+use super::ranges::{candidates, open_ranges};
 use super::service_type::{self, wants_address, wants_health_port, wants_ports};
 use crate::registry::{Cidr, Registry, Resource, object, refusals};
 use crate::status::{FieldErrors, FieldPath, Status};
@@ -140,7 +141,7 @@ impl Allocator<'_> {
             self.registry.invalid(self.row, service, errors)
         };
         let Ok(parsed) = address.parse::<Ipv4Addr>() else { return Ok(()) };
-        if !range.holds(parsed) {
+        if !open_ranges(self.registry, range).await?.iter().any(|range| range.holds(parsed)) {
             return Err(refuse("the provided network does not match the current range"));
         }
         if let Some(why) = no_parent(service, address).filter(|_| !self.dry_run) {
@@ -153,7 +154,8 @@ impl Allocator<'_> {
     }
 
     async fn take_any(&self, range: Cidr, service: &Value) -> Result<String, Status> {
-        for address in range.candidates(self.registry.seams().entropy.next()) {
+        let ranges = open_ranges(self.registry, range).await?;
+        for address in candidates(self.registry, &ranges) {
             let address = address.to_string();
             if let Some(why) = no_parent(service, &address).filter(|_| !self.dry_run) {
                 let mut errors = FieldErrors::new();

@@ -2,6 +2,7 @@
 
 mod addresses;
 pub(crate) mod columns;
+mod ranges;
 mod reach;
 mod service_type;
 mod validation;

@@ -1,0 +1,115 @@
+//! What a ResourceClaim uses of a quota: devices, by class.
+//!
+//! Pods can ask for the devices of some classes as an extended resource. A claim then counts under
+//! that name too, but for what the pod that it was made for has been charged already.
+
+use std::collections::BTreeMap;
+
+use jiff::Timestamp;
+use serde_json::Value;
+
+use super::quota::usage_of_pod;
+use super::{Amounts, items, text};
+use crate::quantity::Quantity;
+
+const OF_CLASS: &str = ".deviceclass.resource.k8s.io/devices";
+/// A request for all devices is charged for as many as a claim can have.
+const DEVICES_MAX: u32 = 32;
+const MADE_FOR_POD: &str = "resource.kubernetes.io/extended-resource-claim";
+
+/// For each class that is an extended resource, its other names in quotas.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct DeviceNames(BTreeMap<String, [String; 2]>);
+
+impl DeviceNames {
+    pub(super) fn of(classes: &[Value]) -> Self {
+        let names = classes.iter().filter_map(|class| {
+            let name = text(&class["metadata"]["name"]);
+            let explicit = format!("requests.{}", class["spec"]["extendedResourceName"].as_str()?);
+            let implicit = format!("requests.deviceclass.resource.kubernetes.io/{name}");
+            Some((format!("{name}{OF_CLASS}"), [explicit, implicit]))
+        });
+        Self(names.collect())
+    }
+
+    pub(super) fn has(&self, name: &str) -> bool {
+        name.ends_with(OF_CLASS) || self.0.values().flatten().any(|other| other == name)
+    }
+
+    pub(super) fn usage(&self, claim: &Value) -> Amounts {
+        let mut usage = Amounts::default();
+        for request in items(&claim["spec"]["devices"]["requests"]) {
+            // Any alternative may be chosen, so each class is charged for its largest.
+            let mut largest = Amounts::default();
+            for choice in items(&request["firstAvailable"]).chain(request.get("exactly")) {
+                largest.raise_to(&self.usage_of_choice(choice));
+            }
+            usage.add(&largest);
+        }
+        usage
+    }
+
+    fn usage_of_choice(&self, choice: &Value) -> Amounts {
+        let count = match text(&choice["allocationMode"]) {
+            "All" => Quantity::from(DEVICES_MAX),
+            _ => {
+                Quantity::parse(&choice["count"].to_string()).unwrap_or_else(|_| Quantity::from(1))
+            }
+        };
+        let name = format!("{}{OF_CLASS}", text(&choice["deviceClassName"]));
+        let names = self.0.get(&name).into_iter().flatten().chain([&name]);
+        names.map(|name| (name.clone(), count.clone())).collect()
+    }
+}
+
+/// The name and uid of the pod for whose extended resources the scheduler made this claim.
+pub fn pod_of_claim(claim: &Value) -> Option<(&str, &str)> {
+    let metadata = &claim["metadata"];
+    let owner = items(&metadata["ownerReferences"]).find(|owner| owner["controller"] == true)?;
+    let is_for_pod = metadata["annotations"][MADE_FOR_POD] == "true" && owner["kind"] == "Pod";
+    is_for_pod.then(|| (text(&owner["name"]), text(&owner["uid"])))
+}
+
+/// What `pod` has paid of a claim. A pod pays for one claim only: the one that its status names,
+/// or else its oldest among `claims`.
+pub fn paid_by_pod(claim: &Value, pod: &Value, claims: &[Value], now: Timestamp) -> Amounts {
+    let owner = Some((text(&pod["metadata"]["name"]), text(&pod["metadata"]["uid"])));
+    let age =
+        |it: &Value| ["creationTimestamp", "name"].map(|key| text(&it["metadata"][key]).to_owned());
+    let is_chosen = match pod["status"]["extendedResourceClaimStatus"]["resourceClaimName"].as_str()
+    {
+        Some(name) => claim["metadata"]["name"] == name,
+        None => claims.iter().all(|other| pod_of_claim(other) != owner || age(other) >= age(claim)),
+    };
+    if is_chosen && pod_of_claim(claim) == owner {
+        usage_of_pod(pod, now)
+    } else {
+        Amounts::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_pod_pays_for_only_one_of_its_claims() {
+        let claims = ["a", "b"].map(|name| {
+            json!({"metadata": {"name": name, "annotations": {MADE_FOR_POD: "true"},
+                "ownerReferences": [{"kind": "Pod", "name": "p", "uid": "u", "controller": true}]}})
+        });
+        let mut pod = json!({"metadata": {"name": "p", "uid": "u"},
+            "spec": {"containers": [{"resources": {"requests": {"a.test/gpu": "2"}}}]}});
+        let pays = |pod: &Value| {
+            let paid = claims
+                .each_ref()
+                .map(|claim| paid_by_pod(claim, pod, &claims, Timestamp::UNIX_EPOCH));
+            paid.map(|amounts| amounts.get("requests.a.test/gpu").is_some())
+        };
+        assert_eq!(pays(&pod), [true, false]);
+        pod["status"] = json!({"extendedResourceClaimStatus": {"resourceClaimName": "b"}});
+        assert_eq!(pays(&pod), [false, true]);
+    }
+}
