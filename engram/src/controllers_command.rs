@@ -10,6 +10,7 @@ use anyhow::{Context as _, Result};
 use controllers::{AnonymousClient, Client, Options, connect};
 use tokio_util::sync::CancellationToken;
 
+use crate::cluster_flags::{self, CLUSTER_FLAGS};
 use crate::component::Component;
 use crate::component_flags::{self, Flag, Given, ignored, works};
 use crate::help;
@@ -52,7 +53,6 @@ const HONOURED: &[Flag] = &[
 ];
 
 const IGNORED: &[Flag] = &[
-    ignored("allocate-node-cidrs", TUNES).switch(),
     ignored("authentication-kubeconfig", SERVES),
     ignored("authentication-skip-lookup", SERVES).switch(),
     ignored("authentication-tolerate-lookup-failure", SERVES).switch(),
@@ -61,7 +61,6 @@ const IGNORED: &[Flag] = &[
     ignored("bind-address", SERVES),
     ignored("cert-dir", SERVES),
     ignored("client-ca-file", SERVES),
-    ignored("cluster-cidr", TUNES),
     ignored("cluster-name", TUNES),
     ignored("concurrent-deployment-syncs", TUNES),
     ignored("concurrent-gc-syncs", TUNES),
@@ -82,13 +81,13 @@ const IGNORED: &[Flag] = &[
     ignored("requestheader-client-ca-file", SERVES),
     ignored("resource-quota-sync-period", TUNES),
     ignored("secure-port", SERVES),
-    ignored("service-cluster-ip-range", TUNES),
     ignored("tls-cert-file", SERVES),
     ignored("tls-private-key-file", SERVES),
 ];
 
 /// All of it.
-pub(crate) const TABLES: [&[Flag]; 4] = [HONOURED, NODE_FLAGS, SIGNING_FLAGS, IGNORED];
+pub(crate) const TABLES: [&[Flag]; 5] =
+    [HONOURED, NODE_FLAGS, CLUSTER_FLAGS, SIGNING_FLAGS, IGNORED];
 
 /// By which name the program was called.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -187,6 +186,7 @@ impl Told {
         };
         options.node_lifecycle = node_lifecycle(&given)?;
         options.root_ca_pem = given.last("root-ca-file").map(read).transpose()?;
+        cluster_flags::read(&given, &mut options)?;
         signing_flags::read(&given, &mut options, read)?;
         let kubeconfig = given.last("kubeconfig").map(read).transpose()?;
         let master = given.last("master").map(str::to_owned);

@@ -46,7 +46,7 @@ pub(crate) fn node_lifecycle(given: &Given) -> Result<NodeLifecycleSettings, Str
     Ok(settings)
 }
 
-fn duration(given: &Given, name: &str) -> Result<Option<Duration>, String> {
+pub(crate) fn duration(given: &Given, name: &str) -> Result<Option<Duration>, String> {
     let Some(text) = given.last(name) else { return Ok(None) };
     let duration = go_duration(text).map(Some);
     duration.ok_or_else(|| format!("invalid argument {text:?} for --{name}: a duration like 50s"))

@@ -39,3 +39,4 @@ mod take_over;
 mod tls;
 mod tls_misfits;
 mod tls_users;
+mod volumes_and_ranges;

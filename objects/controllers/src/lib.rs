@@ -13,6 +13,7 @@ pub mod apps;
 pub mod batch;
 pub mod connect;
 pub mod core;
+mod names;
 pub mod network;
 pub mod node;
 pub mod options;

@@ -6,10 +6,12 @@ use std::time::Duration;
 use credentials::SigningKey;
 
 use crate::access::certificates::Signers;
+use crate::names;
 use crate::node::lifecycle::NodeLifecycleSettings;
+use crate::node::ranges::NodeRangeSettings;
 use crate::runtime::accounts::AnonymousClient;
 use crate::runtime::leader;
-use crate::table::{CONTROLLERS, Controller};
+use crate::storage::VolumeSettings;
 
 /// What runs, and how. [`Options::default`] is all of it in one process, with a few nodes.
 #[derive(Debug, Clone)]
@@ -37,6 +39,14 @@ pub struct Options {
     pub token_key: Option<SigningKey>,
     /// What signs certificates, by signer; nothing signs for the others.
     pub signers: Signers,
+    /// How long a generated token Secret may be unused before it is marked invalid.
+    pub legacy_token_period: Duration,
+    /// How many endpoints an EndpointSlice of pods holds.
+    pub slice_endpoints_max: usize,
+    /// Where nodes get their ranges of pod addresses from.
+    pub node_ranges: NodeRangeSettings,
+    /// How volumes are provisioned and detached.
+    pub volumes: VolumeSettings,
     /// How many finished pods are kept in all namespaces together; 0 for all of them.
     pub finished_pods_max: usize,
     /// When a node counts as lost, and how fast lost nodes lose their pods.
@@ -46,7 +56,7 @@ pub struct Options {
 impl Default for Options {
     fn default() -> Self {
         Self {
-            controllers: CONTROLLERS.iter().map(|row| row.name).collect(),
+            controllers: names::defaults().collect(),
             sim_nodes: 3,
             workers: 5,
             leader_elect: false,
@@ -57,6 +67,10 @@ impl Default for Options {
             root_ca_pem: None,
             token_key: None,
             signers: Signers::default(),
+            legacy_token_period: Duration::from_secs(365 * 24 * 3600),
+            slice_endpoints_max: 100,
+            node_ranges: NodeRangeSettings::default(),
+            volumes: VolumeSettings::default(),
             finished_pods_max: 12_500,
             node_lifecycle: NodeLifecycleSettings::default(),
         }
@@ -64,39 +78,13 @@ impl Default for Options {
 }
 
 impl Options {
-    /// Switches controllers as kube-controller-manager's `--controllers` does: `*` is all, a name
-    /// is this one, `-name` is not this one; what is named wins over `*`.
+    /// Switches controllers as kube-controller-manager's `--controllers` does: `*` is all that are
+    /// on by default, a name is this one, `-name` is not this one; what is named wins over `*`.
     ///
     /// # Errors
     /// A name that is not known.
     pub fn select(&mut self, words: &[impl AsRef<str>]) -> Result<(), String> {
-        let mut selected = BTreeSet::new();
-        if words.iter().any(|w| w.as_ref() == "*") {
-            selected.extend(CONTROLLERS.iter().map(|row| row.name));
-        }
-        for word in words.iter().map(AsRef::as_ref).filter(|w| *w != "*") {
-            match word.strip_prefix('-') {
-                Some(name) => selected.remove(Controller::named(name)?.name),
-                None => selected.insert(Controller::named(word)?.name),
-            };
-        }
-        self.controllers = selected;
+        self.controllers = names::select(&words.iter().map(AsRef::as_ref).collect::<Vec<_>>())?;
         Ok(())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_named_controller_is_left_out_of_all() {
-        let mut options = Options::default();
-        options.select(&["*", "-scheduler"]).expect("known names");
-        assert_eq!(options.controllers.len(), CONTROLLERS.len() - 1);
-        assert!(!options.controllers.contains("scheduler"));
-        options.select(&["job-controller"]).expect("a known name");
-        assert_eq!(options.controllers, BTreeSet::from(["job-controller"]));
-        assert!(options.select(&["-nonsense"]).is_err());
     }
 }

@@ -30,6 +30,7 @@ pub async fn run(client: Client, options: Options, shutdown: CancellationToken) 
 }
 
 async fn run_now(client: Client, options: Options, shutdown: CancellationToken) {
+    crate::names::warn_of_missing(&options.controllers);
     let context = Context::new(client, options, shutdown);
     for controller in
         CONTROLLERS.iter().filter(|row| context.options.controllers.contains(row.name))

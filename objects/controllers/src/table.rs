@@ -49,13 +49,28 @@ macro_rules! row {
 /// All controllers, in the order of their folders.
 pub static CONTROLLERS: &[Controller] = &[
     row!("serviceaccount-token-controller", access::account_tokens::run).without_account(),
+    row!("bootstrap-signer-controller", access::bootstrap_tokens::run_signer)
+        .account("bootstrap-signer"),
+    row!("token-cleaner-controller", access::bootstrap_tokens::run_cleaner)
+        .account("token-cleaner"),
     row!("certificatesigningrequest-approving-controller", access::certificates::approving::run)
         .account("certificate-controller"),
     row!("certificatesigningrequest-cleaner-controller", access::certificates::cleaner::run)
         .account("certificate-controller"),
+    row!("podcertificaterequest-cleaner-controller", access::certificates::pod_requests::run)
+        .account("podcertificaterequestcleaner"),
     row!("certificatesigningrequest-signing-controller", access::certificates::signing::run)
         .account("certificate-controller"),
+    row!(
+        "kube-apiserver-serving-clustertrustbundle-publisher-controller",
+        access::certificates::trust_bundle::run
+    )
+    .account("kube-apiserver-serving-clustertrustbundle-publisher"),
     row!("clusterrole-aggregation-controller", access::cluster_roles::run),
+    row!("legacy-serviceaccount-token-cleaner-controller", access::legacy_tokens::run)
+        .account("legacy-service-account-token-cleaner"),
+    row!("root-ca-certificate-publisher-controller", access::service_accounts::run_root_ca)
+        .account("root-ca-cert-publisher"),
     row!("serviceaccount-controller", access::service_accounts::run)
         .account("service-account-controller"),
     row!("deployment-controller", apps::deployment::run),
@@ -68,11 +83,25 @@ pub static CONTROLLERS: &[Controller] = &[
         .account("pod-garbage-collector"),
     row!("resourcequota-controller", core::quota::run),
     row!("endpointslice-controller", network::endpoints::run),
+    row!("endpoints-controller", network::endpoints::run_legacy).account("endpoint-controller"),
+    row!("endpointslice-mirroring-controller", network::mirroring::run)
+        .account("endpointslicemirroring-controller"),
+    row!("service-cidr-controller", network::service_ranges::run)
+        .account("service-cidrs-controller"),
     row!("node-lifecycle-controller", node::lifecycle::run).account("node-controller"),
+    row!("node-ipam-controller", node::ranges::run).account("node-controller"),
     row!("taint-eviction-controller", node::taint_eviction::run).account("node-controller"),
+    row!("ttl-controller", node::ttl::run),
     row!("disruption-controller", policy::disruption::run),
     row!("scheduler", scheduler::run).account("engram-scheduler"),
     row!("simulated-nodes", simulated_nodes::run).account("engram-simulated-nodes"),
+    row!("persistentvolume-attach-detach-controller", storage::attachment::run)
+        .account("attachdetach-controller"),
+    row!("persistentvolume-binder-controller", storage::binder::run)
+        .account("persistent-volume-binder"),
+    row!("ephemeral-volume-controller", storage::ephemeral::run),
+    row!("persistentvolume-expander-controller", storage::expander::run)
+        .account("expand-controller"),
     row!(
         "volumeattributesclass-protection-controller",
         storage::protection::attributes_classes::run

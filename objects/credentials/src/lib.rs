@@ -6,6 +6,7 @@
 //! Must not know: clocks, files, and who may have what.
 
 pub mod authority;
+pub mod digest;
 pub mod key;
 pub mod possession;
 pub mod request;

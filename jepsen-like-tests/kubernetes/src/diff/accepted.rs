@@ -237,7 +237,6 @@ pub const NOT_ASKED: &[(&str, &str)] = &[
         "who may do what",
         "asked by a member of `system:masters`; of the authorizers, webhooks are refused at the start",
     ),
-    ("what a ResourceQuota says of devices", "ResourceClaims are counted, their devices are not"),
     (
         "roles of clusters that began before Kubernetes 1.14",
         "not split at the start; all others are mended as there",

@@ -1,6 +1,8 @@
 //! The controllers of accounts, tokens, roles and certificates.
 
 pub mod account_tokens;
+pub mod bootstrap_tokens;
 pub mod certificates;
 pub mod cluster_roles;
+pub mod legacy_tokens;
 pub mod service_accounts;

@@ -7,22 +7,22 @@
 use std::pin::pin;
 use std::sync::Arc;
 
-use futures::StreamExt as _;
-use k8s_openapi::NamespaceResourceScope;
+use futures::{FutureExt as _, StreamExt as _};
 use k8s_openapi::api::core::v1::{ConfigMap, Namespace, ServiceAccount};
-use kube::api::{Api, PostParams, WatchEvent, WatchParams};
-use kube::{Client, Resource, ResourceExt};
+use kube::api::{Api, WatchEvent, WatchParams};
+use kube::{Client, ResourceExt};
 use serde::Serialize;
 
 use crate::runtime::context::Context;
 use crate::runtime::error::{
-    Error, Reconciled, ignore_not_found, is_already_exists, is_namespace_terminating,
+    Reconciled, ignore_not_found, is_already_exists, is_namespace_terminating,
 };
 use crate::runtime::informer::{Informed, Informer};
 use crate::runtime::key::ObjectKey;
 use crate::runtime::ownership::is_being_deleted;
 use crate::runtime::queue::Queue;
-use crate::runtime::worker::work;
+use crate::runtime::requests::{create, update};
+use crate::runtime::wiring::{all_synced, on_change, reconcile_keys};
 
 const ACCOUNT: &str = "default";
 /// The ConfigMap with the certificate authority.
@@ -46,113 +46,104 @@ pub async fn pods_can_be_made(client: &Client) -> Result<(), kube::Error> {
     Ok(())
 }
 
-/// Runs until shutdown.
+/// Creates the ServiceAccounts until shutdown.
 pub async fn run(context: Context) {
-    let controller = Arc::new(Furnisher {
-        client: context.client.clone(),
-        publisher: context.client_of("root-ca-cert-publisher"),
-        root_ca: context.options.root_ca_pem.clone(),
-        namespaces: context.informer(),
-        accounts: context.informer(),
-        config_maps: context.informer(),
-        queue: Queue::new(),
-    });
-    let synced = context.synced(&controller.namespaces).await
-        && context.synced(&controller.accounts).await
-        && context.synced(&controller.config_maps).await;
-    if !synced {
-        return;
+    let it = NamespaceDefault::<ServiceAccount>::new(&context, ACCOUNT);
+    if all_synced!(context, it.namespaces, it.objects) {
+        let workers = context.options.workers;
+        reconcile_keys(&context, "serviceaccount", workers, &it.queue, &it, |it, key| {
+            it.ensure(key).boxed()
+        })
+        .await;
     }
-    let to = controller.clone();
-    controller.namespaces.subscribe(move |change| to.queue.add(change.object().name_any()));
-    wake_namespace_of(&controller.accounts, &controller.queue, ACCOUNT);
-    wake_namespace_of(&controller.config_maps, &controller.queue, ROOT_CA);
-    let (queue, shutdown) = (controller.queue.clone(), context.shutdown.clone());
-    work("serviceaccount", context.options.workers, queue, shutdown, move |namespace| {
-        let controller = controller.clone();
-        async move { controller.reconcile(&namespace).await }
-    })
-    .await;
 }
 
-fn wake_namespace_of<K: Informed>(
-    informer: &Informer<K>,
-    queue: &Queue<String>,
-    name: &'static str,
-) {
-    let queue = queue.clone();
-    informer.subscribe(move |change| {
-        let object = change.object();
-        if object.name_any() == name {
-            queue.add(object.namespace().unwrap_or_default());
-        }
-    });
+/// Publishes the certificate authority until shutdown.
+pub async fn run_root_ca(context: Context) {
+    let Some(pem) = context.options.root_ca_pem.clone() else { return };
+    let it = NamespaceDefault::<ConfigMap>::new(&context, ROOT_CA);
+    if all_synced!(context, it.namespaces, it.objects) {
+        let (workers, state) = (context.options.workers, Arc::new((it.clone(), pem)));
+        reconcile_keys(
+            &context,
+            "root-ca-publisher",
+            workers,
+            &it.queue,
+            &state,
+            |(it, pem), key| it.publish(key, pem).boxed(),
+        )
+        .await;
+    }
 }
 
-struct Furnisher {
+/// An object that every namespace has under the same name.
+struct NamespaceDefault<K> {
     client: Client,
-    /// Compat: another controller writes the ConfigMaps there.
-    publisher: Client,
-    root_ca: Option<String>,
+    name: &'static str,
     namespaces: Informer<Namespace>,
-    accounts: Informer<ServiceAccount>,
-    config_maps: Informer<ConfigMap>,
-    queue: Queue<String>,
+    objects: Informer<K>,
+    queue: Queue<ObjectKey>,
 }
 
-impl Furnisher {
-    async fn reconcile(&self, namespace: &str) -> Reconciled {
-        let known = self.namespaces.get(&ObjectKey::new("", namespace));
-        if known.is_none_or(|n| is_being_deleted(n.meta())) {
+impl<K: Informed + Serialize> NamespaceDefault<K> {
+    fn new(context: &Context, name: &'static str) -> Arc<Self> {
+        let (client, namespaces, objects) =
+            (context.client.clone(), context.informer(), context.informer());
+        let it = Arc::new(Self { client, name, namespaces, objects, queue: Queue::new() });
+        on_change(&it.namespaces, &it, |it, change| {
+            it.queue.add(ObjectKey::new(change.object().name_any(), it.name))
+        });
+        on_change(&it.objects, &it, |it, change| {
+            if change.object().name_any() == it.name {
+                it.queue.add(ObjectKey::of(&**change.object()));
+            }
+        });
+        it
+    }
+
+    async fn create(&self, key: &ObjectKey, mut object: K) -> Reconciled {
+        let namespace = self.namespaces.get(&ObjectKey::new("", &key.namespace));
+        if namespace.is_none_or(|namespace| is_being_deleted(&namespace.metadata)) {
             return Ok(None);
         }
-        if self.accounts.get(&ObjectKey::new(namespace, ACCOUNT)).is_none() {
-            let mut account = ServiceAccount::default();
-            account.metadata.name = Some(ACCOUNT.into());
-            create(&self.client, namespace, &account).await?;
+        object.meta_mut().namespace = Some(key.namespace.clone());
+        object.meta_mut().name = Some(key.name.clone());
+        match create(&self.client, &object).await {
+            Err(error) if !is_already_exists(&error) && !is_namespace_terminating(&error) => {
+                Err(error.into())
+            }
+            _ => Ok(None),
         }
-        if let Some(pem) = &self.root_ca {
-            self.publish(namespace, pem).await?;
+    }
+}
+
+impl NamespaceDefault<ServiceAccount> {
+    async fn ensure(&self, key: &ObjectKey) -> Reconciled {
+        match self.objects.get(key) {
+            Some(_) => Ok(None),
+            None => self.create(key, ServiceAccount::default()).await,
+        }
+    }
+}
+
+impl NamespaceDefault<ConfigMap> {
+    async fn publish(&self, key: &ObjectKey, pem: &str) -> Reconciled {
+        let known = self.objects.get(key);
+        let mut wanted = known.as_deref().cloned().unwrap_or_default();
+        wanted.annotations_mut().entry(DESCRIPTION.into()).or_insert_with(description);
+        wanted.data = Some([("ca.crt".to_owned(), pem.to_owned())].into());
+        let Some(known) = known else { return self.create(key, wanted).await };
+        if *known != wanted {
+            ignore_not_found(update(&self.client, &wanted).await)?;
         }
         Ok(None)
     }
-
-    async fn publish(&self, namespace: &str, pem: &str) -> Result<(), Error> {
-        let known = self.config_maps.get(&ObjectKey::new(namespace, ROOT_CA));
-        let Some(known) = known else {
-            let mut published = ConfigMap::default();
-            published.metadata.name = Some(ROOT_CA.into());
-            published.annotations_mut().insert(DESCRIPTION.into(), description());
-            published.data = Some([("ca.crt".to_owned(), pem.to_owned())].into());
-            return create(&self.publisher, namespace, &published).await;
-        };
-        let same = known
-            .data
-            .as_ref()
-            .is_some_and(|d| d.len() == 1 && d.get("ca.crt").is_some_and(|c| c == pem));
-        if same {
-            return Ok(());
-        }
-        // The account may neither read nor patch what it publishes.
-        let mut restored = ConfigMap::clone(&known);
-        restored.data = Some([("ca.crt".to_owned(), pem.to_owned())].into());
-        let api = Api::<ConfigMap>::namespaced(self.publisher.clone(), namespace);
-        ignore_not_found(api.replace(ROOT_CA, &PostParams::default(), &restored).await)?;
-        Ok(())
-    }
 }
 
-async fn create<K>(client: &Client, namespace: &str, object: &K) -> Result<(), Error>
-where
-    K: Informed + Resource<Scope = NamespaceResourceScope> + Serialize,
-{
-    let api = Api::<K>::namespaced(client.clone(), namespace);
-    match api.create(&PostParams::default(), object).await {
-        Err(error) if is_already_exists(&error) || is_namespace_terminating(&error) => Ok(()),
-        other => Ok(other.map(drop)?),
-    }
-}
-
+/// Compat: the text that kube-controller-manager writes.
 fn description() -> String {
-    "The certificate authority of this cluster's API server, for programs in pods.".to_owned()
+    "Contains a CA bundle that can be used to verify the kube-apiserver when using internal \
+     endpoints such as the internal service IP or kubernetes.default.svc. No other usage is \
+     guaranteed across distributions of Kubernetes clusters."
+        .to_owned()
 }

@@ -23,17 +23,21 @@ use crate::runtime::context::Context;
 use crate::runtime::error::{Error, Reconciled, ignore_not_found};
 use crate::runtime::informer::{Change, Informer};
 use crate::runtime::key::ObjectKey;
+use crate::runtime::lookup::Lookup;
+use crate::runtime::ownership::is_being_deleted;
 use crate::runtime::pods;
 use crate::runtime::queue::Queue;
 use crate::runtime::worker::work;
 
 /// For so long a node is waited for. Compat: as in kube-controller-manager.
 const QUARANTINE: Duration = Duration::from_secs(40);
-/// So long after a pod became garbage all pods are looked at: most pods that wait for a finalizer
+/// So long after a pod became garbage a sweep begins: most pods that wait for a finalizer
 /// are gone by then, and many that finish together cost one look.
 const SWEEP_AFTER: Duration = Duration::from_secs(10);
 /// How many pods are deleted at the same time.
 const DELETIONS: usize = 16;
+const LEAVING: &str = "being deleted";
+const FINISHED: &str = "finished";
 
 /// Runs until shutdown.
 pub async fn run(context: Context) {
@@ -42,6 +46,12 @@ pub async fn run(context: Context) {
         finished_max: context.options.finished_pods_max,
         nodes: context.informer(),
         pods: context.informer(),
+        ending: Lookup::new(&context.informer::<Pod>(), |pod| {
+            let leaving = is_being_deleted(&pod.metadata).then_some(LEAVING);
+            Vec::from_iter(
+                leaving.or(pods::is_finished(pod).then_some(FINISHED)).map(str::to_owned),
+            )
+        }),
         queue: Queue::new(),
         sweep_is_due: AtomicBool::new(false),
     });
@@ -70,7 +80,7 @@ pub async fn run(context: Context) {
 enum CollectorDuty {
     /// Look whether this node is gone, and delete its pods.
     LostNode(String),
-    /// Look at all pods.
+    /// Look at the pods that are finished or being deleted.
     Sweep,
 }
 
@@ -78,7 +88,7 @@ impl fmt::Display for CollectorDuty {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::LostNode(node) => f.write_str(node),
-            Self::Sweep => f.write_str("all pods"),
+            Self::Sweep => f.write_str("sweep"),
         }
     }
 }
@@ -88,6 +98,8 @@ struct PodCollector {
     finished_max: usize,
     nodes: Informer<Node>,
     pods: Informer<Pod>,
+    /// The pods that can be garbage, under [`LEAVING`] or [`FINISHED`].
+    ending: Lookup<Pod>,
     queue: Queue<CollectorDuty>,
     /// Whether a sweep is on the queue.
     sweep_is_due: AtomicBool,
@@ -120,7 +132,7 @@ impl PodCollector {
         {
             self.queue.add_after(CollectorDuty::LostNode(node.to_owned()), QUARANTINE);
         }
-        let has_limit = self.finished_max > 0 && self.pods.count() > self.finished_max;
+        let has_limit = self.finished_max > 0 && self.ending.count(FINISHED) > self.finished_max;
         if (has_limit && pods::is_finished(pod)) || self.is_stranded(pod) {
             self.ask_for_sweep();
         }
@@ -144,7 +156,7 @@ impl PodCollector {
     async fn sweep(&self) -> Reconciled {
         // Order: what changes from here on asks for the next one.
         self.sweep_is_due.store(false, Ordering::SeqCst);
-        let pods = self.pods.list();
+        let pods = self.ending.all();
         let mut victims = garbage::surplus(&pods, self.finished_max);
         victims.extend(pods.iter().filter(|pod| self.is_stranded(pod)).cloned());
         self.delete_all(&victims, None).await

@@ -22,6 +22,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::runtime::key::ObjectKey;
+use crate::runtime::metadata_feed::MetadataFeed;
 use crate::runtime::ownership::controller_of;
 use crate::runtime::reflector::{self, Update};
 
@@ -117,6 +118,11 @@ impl<K: Informed> Informer<K> {
     /// How many objects there are.
     pub fn count(&self) -> usize {
         self.inner.store.read().objects.len()
+    }
+
+    /// Whether a namespace has any object.
+    pub fn has_any_in(&self, namespace: &str) -> bool {
+        self.inner.store.read().by_namespace.contains_key(namespace)
     }
 
     /// All objects of one namespace, in no order.
@@ -285,12 +291,18 @@ pub struct Informers {
     shutdown: CancellationToken,
     tasks: TaskTracker,
     kinds: Arc<Mutex<HashMap<TypeId, Box<dyn Any + Send>>>>,
+    feeds: Arc<Mutex<Vec<Arc<dyn MetadataFeed>>>>,
 }
 
 impl Informers {
     /// No informers yet. Their tasks are tracked by `tasks` and end with `shutdown`.
     pub fn new(client: Client, shutdown: CancellationToken, tasks: TaskTracker) -> Self {
-        Self { client, shutdown, tasks, kinds: Arc::default() }
+        Self { client, shutdown, tasks, kinds: Arc::default(), feeds: Arc::default() }
+    }
+
+    /// The informer of a resource, if a controller has asked for it.
+    pub(crate) fn running(&self, group: &str, plural: &str) -> Option<Arc<dyn MetadataFeed>> {
+        self.feeds.lock().iter().find(|feed| feed.is_of(group, plural)).cloned()
     }
 
     /// The one informer of a kind, over all namespaces.
@@ -302,6 +314,7 @@ impl Informers {
         }
         let informer = Informer::new();
         kinds.insert(TypeId::of::<K>(), Box::new(informer.clone()));
+        self.feeds.lock().push(Arc::new(informer.clone()));
         let (to, shutdown) = (informer.clone(), self.shutdown.clone());
         let api = Api::<K>::all(self.client.clone());
         self.tasks.spawn(async move {

@@ -2,19 +2,26 @@
 
 use k8s_openapi::api::apps::v1::{DaemonSet, Deployment, ReplicaSet, StatefulSet};
 use k8s_openapi::api::batch::v1::{CronJob, Job};
-use k8s_openapi::api::certificates::v1::CertificateSigningRequest;
+use k8s_openapi::api::certificates::v1::{
+    CertificateSigningRequest, ClusterTrustBundle, PodCertificateRequest,
+};
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{
     ConfigMap, Endpoints, Namespace, Node, PersistentVolume, PersistentVolumeClaim, Pod,
     ReplicationController, ResourceQuota, Secret, Service, ServiceAccount,
 };
 use k8s_openapi::api::discovery::v1::EndpointSlice;
+use k8s_openapi::api::networking::v1::{IPAddress, ServiceCIDR};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::api::rbac::v1::ClusterRole;
+use k8s_openapi::api::resource::v1::{DeviceClass, ResourceClaim};
 use k8s_openapi::api::scheduling::v1::PriorityClass;
-use k8s_openapi::api::storage::v1::VolumeAttributesClass;
+use k8s_openapi::api::storage::v1::{
+    CSIDriver, StorageClass, VolumeAttachment, VolumeAttributesClass,
+};
 
 use crate::access::account_tokens::is_token;
+use crate::access::bootstrap_tokens::is_bootstrap_token;
 use crate::runtime::informer::Informed;
 
 impl Informed for Pod {
@@ -35,9 +42,9 @@ impl Informed for ConfigMap {
 }
 
 impl Informed for Secret {
-    /// Only tokens of service accounts are read.
+    /// Only tokens of service accounts and bootstrap tokens are read.
     fn trim(&mut self) {
-        if !is_token(self) {
+        if !is_token(self) && !is_bootstrap_token(self) {
             self.data = None;
         }
     }
@@ -48,26 +55,35 @@ macro_rules! informed {
 }
 
 informed!(
+    CSIDriver,
     CertificateSigningRequest,
     ClusterRole,
+    ClusterTrustBundle,
     CronJob,
     DaemonSet,
     Deployment,
+    DeviceClass,
     EndpointSlice,
     Endpoints,
+    IPAddress,
     Job,
     Lease,
     Namespace,
     Node,
     PersistentVolume,
     PersistentVolumeClaim,
+    PodCertificateRequest,
     PodDisruptionBudget,
     PriorityClass,
     ReplicaSet,
     ReplicationController,
+    ResourceClaim,
     ResourceQuota,
     Service,
     ServiceAccount,
+    ServiceCIDR,
     StatefulSet,
+    StorageClass,
+    VolumeAttachment,
     VolumeAttributesClass,
 );

@@ -1,3 +1,29 @@
-//! The controllers of volumes and their claims.
+//! Volumes and claims: bound, attached, expanded and protected.
 
+pub mod attachment;
+pub mod binder;
+pub mod ephemeral;
+pub mod expander;
+mod fields;
+mod migration;
+mod pod_claims;
 pub mod protection;
+
+use std::time::Duration;
+
+/// The flags of kube-controller-manager that are about volumes.
+#[derive(Debug, Clone)]
+pub struct VolumeSettings {
+    /// How often a claim that waits repeats its event, and a failed recycling is tried again.
+    pub retry_period: Duration,
+    /// Whether provisioners are asked for volumes.
+    pub provisions: bool,
+    /// Whether a volume is detached from a lost node that has not unmounted it for six minutes.
+    pub forces_detach: bool,
+}
+
+impl Default for VolumeSettings {
+    fn default() -> Self {
+        Self { retry_period: Duration::from_secs(15), provisions: true, forces_detach: true }
+    }
+}

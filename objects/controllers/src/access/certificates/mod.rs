@@ -5,7 +5,9 @@
 pub mod approving;
 pub mod cleaner;
 mod kubelet;
+pub mod pod_requests;
 pub mod signing;
+pub mod trust_bundle;
 
 use std::collections::BTreeMap;
 

@@ -4,12 +4,6 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet};
-use k8s_openapi::api::batch::v1::{CronJob, Job};
-use k8s_openapi::api::core::v1::{
-    ConfigMap, Endpoints, Namespace, Node, Pod, Service, ServiceAccount,
-};
-use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::api::WatchParams;
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -19,7 +13,7 @@ use super::Collector;
 use super::graph::Observed;
 use crate::runtime::context::Context;
 use crate::runtime::discovery::{Metadata, ResourceType, discover};
-use crate::runtime::informer::{Change, Informed};
+use crate::runtime::metadata_feed::MetadataFeed;
 use crate::runtime::reflector::{self, Update};
 
 /// The verbs without which a resource cannot be collected.
@@ -93,47 +87,35 @@ impl Monitors {
     fn monitor(&self, resource: Arc<ResourceType>) -> Monitor {
         let stop = self.context.shutdown.child_token();
         let (done, synced) = watch::channel(false);
-        let runs = |controller| self.context.options.controllers.contains(&controller);
-        match (resource.api.group.as_str(), resource.api.plural.as_str()) {
-            ("", "pods") => self.share::<Pod>(resource, done),
-            ("", "namespaces") => self.share::<Namespace>(resource, done),
-            ("", "nodes") => self.share::<Node>(resource, done),
-            ("apps", "deployments") => self.share::<Deployment>(resource, done),
-            ("apps", "replicasets") => self.share::<ReplicaSet>(resource, done),
-            // Whole objects are kept of these only if somebody else reads them.
-            ("", "services") if runs("endpointslice-controller") => {
-                self.share::<Service>(resource, done);
-            }
-            ("", "endpoints") if runs("endpointslice-controller") => {
-                self.share::<Endpoints>(resource, done);
-            }
-            ("discovery.k8s.io", "endpointslices") if runs("endpointslice-controller") => {
-                self.share::<EndpointSlice>(resource, done);
-            }
-            ("", "configmaps") if runs("serviceaccount-controller") => {
-                self.share::<ConfigMap>(resource, done);
-            }
-            ("", "serviceaccounts") if runs("serviceaccount-controller") => {
-                self.share::<ServiceAccount>(resource, done);
-            }
-            ("batch", "jobs") if runs("job-controller") => self.share::<Job>(resource, done),
-            ("batch", "cronjobs") if runs("cronjob-controller") => {
-                self.share::<CronJob>(resource, done);
-            }
-            _ => self.watch(resource, stop.clone(), done),
+        // Controllers ask for their informers when they start, long before discovery has answered.
+        match self.context.informers.running(&resource.api.group, &resource.api.plural) {
+            Some(feed) => self.share(&*feed, resource, done),
+            None => self.watch(resource, stop.clone(), done),
         }
         Monitor { stop, synced }
     }
 
-    fn share<K: Informed>(&self, resource: Arc<ResourceType>, done: watch::Sender<bool>) {
-        let informer = self.context.informer::<K>();
+    fn share(
+        &self,
+        feed: &dyn MetadataFeed,
+        resource: Arc<ResourceType>,
+        done: watch::Sender<bool>,
+    ) {
         let collector = self.collector.clone();
-        informer.subscribe(move |change| tell(&collector, &resource, change));
+        let synced = feed.follow(Box::new(move |old, new| {
+            let [old_uid, new_uid] = [old, new].map(|meta| meta?.uid.as_ref());
+            if let Some(uid) = old_uid.filter(|_| old_uid != new_uid) {
+                collector.removed(uid);
+            }
+            if let Some(object) = new.and_then(|meta| Observed::new(&resource, meta)) {
+                collector.observe(object);
+            }
+        }));
         let shutdown = self.context.shutdown.clone();
         self.context.tasks.spawn(async move {
             tokio::select! {
                 () = shutdown.cancelled() => {}
-                () = informer.synced() => { done.send_replace(true); }
+                () = synced => { done.send_replace(true); }
             }
         });
     }
@@ -156,21 +138,6 @@ impl Monitors {
                 done.send_replace(true);
             },
         ));
-    }
-}
-
-fn tell<K: Informed>(collector: &Collector, resource: &Arc<ResourceType>, change: &Change<K>) {
-    if let Change::Updated { old, new } = change
-        && let Some(uid) =
-            old.meta().uid.as_ref().filter(|uid| Some(*uid) != new.meta().uid.as_ref())
-    {
-        collector.removed(uid);
-    }
-    let Some(object) = Observed::new(resource, change.object().meta()) else { return };
-    if matches!(change, Change::Deleted(_)) {
-        collector.removed(&object.uid);
-    } else {
-        collector.observe(object);
     }
 }
 

@@ -71,7 +71,7 @@ impl Namespaces {
         let namespace = pod.namespace().unwrap_or_default();
         let key = ObjectKey::new("", namespace.clone());
         let is_leaving = self.namespaces.get(&key).is_some_and(|n| is_being_deleted(n.meta()));
-        if is_leaving && self.pods.in_namespace(&namespace).is_empty() {
+        if is_leaving && !self.pods.has_any_in(&namespace) {
             self.queue.add(key);
         }
     }

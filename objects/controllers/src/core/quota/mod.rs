@@ -16,13 +16,14 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, ResourceQuota, Service};
+use k8s_openapi::api::resource::v1::{DeviceClass, ResourceClaim};
 use kube::api::{Api, PostParams};
 use kube::{Client, ResourceExt};
 use serde::Serialize;
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 use values::quantity::Quantity;
-use values::usage::{Amounts, QuotaMeasure};
+use values::usage::{Amounts, QuotaMeasure, paid_by_pod, pod_of_claim};
 
 use crate::runtime::context::Context;
 use crate::runtime::error::{Error, Reconciled, ignore_not_found};
@@ -48,6 +49,8 @@ pub async fn run(context: Context) {
         pods: context.informer(),
         services: context.informer(),
         claims: context.informer(),
+        device_claims: context.informer(),
+        device_classes: context.informer(),
         numbers: ObjectNumbers::new(context.clone(), wake.clone()),
         recent: RecentCharges::default(),
     });
@@ -63,6 +66,9 @@ pub async fn run(context: Context) {
     wake.follow(&controller.pods, pod_uses_less);
     wake.follow(&controller.services, |old, new| old.spec != new.spec);
     wake.follow(&controller.claims, |old, new| old.spec != new.spec || old.status != new.status);
+    wake.follow(&controller.device_claims, |_, _| false);
+    let to = wake.clone();
+    controller.device_classes.subscribe(move |_| to.all());
     let (workers, shutdown) = (context.options.workers, context.shutdown.clone());
     let recount = recount(wake.clone(), shutdown.clone());
     let quotas = work("resourcequota", workers, wake.queue, shutdown, move |key| {
@@ -106,6 +112,10 @@ impl QuotaWaker {
     ) {
         let wake = self.clone();
         objects.subscribe(move |change| {
+            let namespace = change.object().meta().namespace.as_deref().unwrap_or_default();
+            if !wake.quotas.has_any_in(namespace) {
+                return;
+            }
             let is_less = match change {
                 Change::Added(_) => false,
                 Change::Deleted(_) => true,
@@ -114,7 +124,7 @@ impl QuotaWaker {
                 }
             };
             if is_less {
-                wake.namespace(change.object().meta().namespace.as_deref().unwrap_or_default());
+                wake.namespace(namespace);
             }
         });
     }
@@ -144,6 +154,8 @@ struct QuotaCounter {
     pods: Informer<Pod>,
     services: Informer<Service>,
     claims: Informer<PersistentVolumeClaim>,
+    device_claims: Informer<ResourceClaim>,
+    device_classes: Informer<DeviceClass>,
     numbers: ObjectNumbers,
     recent: RecentCharges,
 }
@@ -185,6 +197,7 @@ impl QuotaCounter {
         let mut used = look.sum("pods", &self.pods);
         used.add(&look.sum("services", &self.services));
         used.add(&look.sum("persistentvolumeclaims", &self.claims));
+        used.add(&self.count_devices(&look)?);
         for name in hard.names() {
             let Some((group, resource)) = QuotaMeasure::counted_resource(name) else { continue };
             let measure = QuotaMeasure::of(group, resource).filter(|_| used.get(name).is_none());
@@ -194,6 +207,32 @@ impl QuotaCounter {
             } else if let Some(number) = self.numbers.of(group, resource, namespace).await? {
                 used.set(name, Quantity::from(number));
             }
+        }
+        Ok(used)
+    }
+
+    /// Only quotas of devices wait for these informers: older API servers do not serve their kinds.
+    fn count_devices(&self, look: &QuotaLook<'_>) -> Result<Amounts, Error> {
+        let classes: Vec<_> =
+            self.device_classes.list().iter().map(|class| json(&**class)).collect();
+        let measure = QuotaMeasure::of_devices(&classes);
+        let limited = look.hard.names().filter(|name| measure.goes_by(name));
+        let mut used: Amounts = limited.map(|name| (name.to_owned(), Quantity::from(0))).collect();
+        if used.is_empty() || !measure.is_in_scope(look.spec, &Value::Null) {
+            return Ok(used);
+        }
+        if !self.device_claims.is_synced() {
+            return Err(Error::Behind("resourceclaims are being listed".to_owned()));
+        }
+        let claims = self.device_claims.in_namespace(look.namespace);
+        let claims: Vec<_> = claims.iter().map(|claim| json(&**claim)).collect();
+        for claim in &claims {
+            let mut usage = measure.usage(claim, look.now).only(|name| used.get(name).is_some());
+            let key = pod_of_claim(claim).map(|(name, _)| ObjectKey::new(look.namespace, name));
+            if let Some(pod) = key.and_then(|key| self.pods.get(&key)) {
+                usage.reduce(&paid_by_pod(claim, &json(&*pod), &claims, look.now));
+            }
+            used.add(&usage);
         }
         Ok(used)
     }

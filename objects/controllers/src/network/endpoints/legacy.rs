@@ -2,95 +2,182 @@
 
 use std::sync::Arc;
 
+use futures::FutureExt;
 use k8s_openapi::api::core::v1::{
     EndpointAddress, EndpointPort, EndpointSubset, Endpoints, Pod, Service,
 };
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use kube::ResourceExt;
+use kube::{Client, ResourceExt};
 
-use super::resolve;
+use super::membership::{ServiceMembers, TriggerTimes};
+use super::{PACE, resolve};
+use crate::network::slices::{TRIGGER_TIME, annotate};
+use crate::network::subsets;
+use crate::runtime::error::{is_namespace_terminating, message_of, status_of};
+use crate::runtime::lookup::both_states;
 use crate::runtime::ownership::is_being_deleted;
 use crate::runtime::pods;
+use crate::runtime::requests::{create, delete, update};
+use crate::runtime::wiring::{all_synced, queue_changes, reconcile_keys};
+use crate::{Context, Error, Informer, ObjectKey, Queue, Reconciled, Recorder};
 
 const MANAGED_BY: &str = "endpoints.kubernetes.io/managed-by";
-const US: &str = "endpoint-controller";
+const MANAGER: &str = "endpoint-controller";
+const OVER_CAPACITY: &str = "endpoints.kubernetes.io/over-capacity";
 /// More addresses than this are left out: the object would grow too large.
 const ADDRESSES_MAX: usize = 1000;
 
-/// Whether these are kept here, and not by a person.
-pub(super) fn is_ours(endpoints: &Endpoints) -> bool {
-    endpoints.labels().get(MANAGED_BY).is_some_and(|by| by == US)
+pub(super) async fn run(context: Context, members: Arc<ServiceMembers>) {
+    let it = Arc::new(EndpointsPublisher {
+        client: context.client.clone(),
+        recorder: context.recorder(MANAGER),
+        members,
+        endpoints: context.informer(),
+        trigger_times: TriggerTimes::default(),
+    });
+    if !all_synced!(context, it.members.services, it.members.pods, it.endpoints) {
+        return;
+    }
+    let (queue, workers) = (Queue::paced(PACE), context.options.workers);
+    it.members.feed(&queue);
+    queue_changes(&it.endpoints, &queue, |change| both_states(change).any(is_managed));
+    reconcile_keys(&context, "endpoints", workers, &queue, &it, |it, key| {
+        it.reconcile(key).boxed()
+    })
+    .await;
 }
 
-/// The Endpoints of a Service.
-pub(super) fn endpoints(service: &Service, pods: &[Arc<Pod>]) -> Endpoints {
-    let family = service.spec.as_ref().and_then(|s| s.ip_families.as_ref()?.first().cloned());
-    let family = family.unwrap_or_else(|| "IPv4".to_owned());
-    let mut subsets: Vec<EndpointSubset> = Vec::new();
-    let serving = pods.iter().filter(|p| !pods::is_finished(p) && !is_being_deleted(&p.metadata));
-    for pod in serving.take(ADDRESSES_MAX) {
-        let Some(ip) = resolve::address(pod, &family) else { continue };
-        let address = EndpointAddress {
-            ip,
-            hostname: resolve::hostname(service, pod),
-            node_name: pods::node_name(pod).map(ToOwned::to_owned),
-            target_ref: Some(resolve::target(pod)),
+/// Whether this controller wrote them, and not a person.
+fn is_managed(endpoints: &Endpoints) -> bool {
+    endpoints.labels().get(MANAGED_BY).is_some_and(|by| by == MANAGER)
+}
+
+struct EndpointsPublisher {
+    client: Client,
+    recorder: Recorder,
+    members: Arc<ServiceMembers>,
+    endpoints: Informer<Endpoints>,
+    trigger_times: TriggerTimes,
+}
+
+impl EndpointsPublisher {
+    async fn reconcile(&self, key: &ObjectKey) -> Reconciled {
+        let old = self.endpoints.get(key);
+        let Some(service) = self.members.services.get(key) else {
+            self.trigger_times.forget(key);
+            // Endpoints have no owner reference, so the garbage collector leaves them.
+            if let Some(old) = old {
+                delete(&self.client, &*old).await?;
+            }
+            return Ok(None);
         };
-        let ports = ports(service, pod);
-        let known = subsets.iter().position(|subset| subset.ports == ports);
-        let at = known.unwrap_or_else(|| {
-            subsets.push(EndpointSubset { ports, ..EndpointSubset::default() });
-            subsets.len() - 1
-        });
-        let ready = pods::is_ready(pod) || resolve::publishes_all(service);
-        let subset = &mut subsets[at];
-        let to = if ready { &mut subset.addresses } else { &mut subset.not_ready_addresses };
-        to.get_or_insert_default().push(address);
-    }
-    let mut labels = service.labels().clone();
-    if resolve::is_headless(service) {
-        labels.insert(super::HEADLESS.into(), String::new());
-    }
-    labels.insert(MANAGED_BY.into(), US.into());
-    Endpoints {
-        metadata: ObjectMeta {
-            name: service.metadata.name.clone(),
-            namespace: service.namespace(),
-            labels: Some(labels),
-            ..ObjectMeta::default()
-        },
-        subsets: Some(subsets),
-    }
-}
-
-fn ports(service: &Service, pod: &Pod) -> Option<Vec<EndpointPort>> {
-    let ports: Vec<_> = resolve::ports(service, pod)
-        .into_iter()
-        .map(|port| EndpointPort {
-            name: port.name.filter(|name| !name.is_empty()),
-            port: port.port.unwrap_or_default(),
-            protocol: port.protocol,
-            app_protocol: port.app_protocol,
-        })
-        .collect();
-    (!ports.is_empty()).then_some(ports)
-}
-
-/// Whether the server has these already; it orders addresses by itself.
-pub(super) fn equal(old: &Endpoints, new: &Endpoints) -> bool {
-    old.labels() == new.labels() && sorted(old) == sorted(new)
-}
-
-fn sorted(endpoints: &Endpoints) -> Vec<EndpointSubset> {
-    let mut subsets = endpoints.subsets.clone().unwrap_or_default();
-    for subset in &mut subsets {
-        let sort = |addresses: &mut Option<Vec<EndpointAddress>>| {
-            addresses.iter_mut().for_each(|a| a.sort_by(|a, b| a.ip.cmp(&b.ip)));
+        if !resolve::has_selector(&service) {
+            return Ok(None);
+        }
+        let pods = self.members.pods_of(&service);
+        let trigger_time = self.trigger_times.next(&service, &pods);
+        let mut new = endpoints(&service, &pods, old.as_deref());
+        if old.as_ref().is_some_and(|old| is_same(old, &new)) {
+            return Ok(None);
+        }
+        annotate(&mut new.metadata, TRIGGER_TIME, trigger_time);
+        let (result, reason, action) = match old {
+            Some(_) => {
+                (update(&self.client, &new).await, "FailedToUpdateEndpoint", "update endpoint")
+            }
+            None => (
+                create(&self.client, &new).await,
+                "FailedToCreateEndpoint",
+                "create endpoint for service",
+            ),
         };
-        sort(&mut subset.addresses);
-        sort(&mut subset.not_ready_addresses);
-        subset.ports.iter_mut().for_each(|ports| ports.sort_by_key(|p| (p.name.clone(), p.port)));
+        match result {
+            Err(error) if status_of(&error) == Some(409) => Err(Error::Behind(key.to_string())),
+            Err(error) if !is_namespace_terminating(&error) => {
+                let message = format!("Failed to {action} {key}: {}", message_of(&error));
+                self.recorder.warning(&new, reason, message);
+                Err(error.into())
+            }
+            _ => Ok(None),
+        }
     }
-    subsets.sort_by_key(|subset| format!("{:?}", subset.ports));
-    subsets
+}
+
+fn endpoints(service: &Service, pods: &[Arc<Pod>], old: Option<&Endpoints>) -> Endpoints {
+    let family = resolve::families(service).into_iter().next().unwrap_or_default();
+    let of_pods: Vec<_> = pods.iter().filter_map(|pod| subset(service, pod, &family)).collect();
+    let mut subsets = subsets::canonical(&of_pods);
+    let mut metadata = old.map(|old| old.metadata.clone()).unwrap_or_default();
+    (metadata.namespace, metadata.name) = (service.namespace(), Some(service.name_any()));
+    metadata.labels.insert(resolve::labels(service)).insert(MANAGED_BY.into(), MANAGER.into());
+    annotate(&mut metadata, OVER_CAPACITY, truncate(&mut subsets).then(|| "truncated".to_owned()));
+    Endpoints { metadata, subsets: Some(subsets) }
+}
+
+fn subset(service: &Service, pod: &Pod, family: &str) -> Option<EndpointSubset> {
+    let publishes_all = resolve::publishes_all(service);
+    let ports = resolve::ports(service, pod);
+    let needs_ports = service.spec.as_ref()?.ports.as_ref().is_some_and(|ports| !ports.is_empty());
+    if (is_being_deleted(&pod.metadata) && !publishes_all) || (needs_ports && ports.is_empty()) {
+        return None;
+    }
+    let address = EndpointAddress {
+        ip: resolve::address(pod, family)?,
+        hostname: resolve::hostname(service, pod),
+        node_name: pods::node_name(pod).map(ToOwned::to_owned),
+        target_ref: Some(resolve::target(pod)),
+    };
+    let ports = ports.into_iter().map(|port| EndpointPort {
+        name: port.name.filter(|name| !name.is_empty()),
+        port: port.port.unwrap_or_default(),
+        protocol: port.protocol,
+        app_protocol: port.app_protocol,
+    });
+    Some(subsets::subset(ports.collect(), [(&address, publishes_all || pods::is_ready(pod))]))
+}
+
+/// Shortens all subsets by the same part, keeping ready addresses first. Returns whether it had to.
+fn truncate(subsets: &mut Vec<EndpointSubset>) -> bool {
+    if subsets.iter().flat_map(subsets::addresses).count() <= ADDRESSES_MAX {
+        return false;
+    }
+    let lists = subsets.iter_mut().map(|it| (&mut it.addresses, &mut it.not_ready_addresses));
+    let (ready, others): (Vec<_>, Vec<_>) = lists.unzip();
+    let mut room = ADDRESSES_MAX;
+    for lists in [ready, others] {
+        let lists: Vec<_> = lists.into_iter().flatten().collect();
+        let (total, budget) = (lists.iter().map(|list| list.len()).sum::<usize>(), room);
+        for list in lists {
+            list.truncate((list.len() * budget).div_ceil(total.max(1)).min(room));
+            room -= list.len();
+        }
+    }
+    subsets.retain(|subset| subsets::addresses(subset).next().is_some());
+    true
+}
+
+fn is_same(old: &Endpoints, new: &Endpoints) -> bool {
+    let subsets = |it: &Endpoints| subsets::canonical(it.subsets.as_deref().unwrap_or_default());
+    old.labels() == new.labels()
+        && old.annotations() == new.annotations()
+        && subsets(old) == subsets(new)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::resolve::tests::{by_name, pod};
+    use super::*;
+
+    #[test]
+    fn above_a_thousand_addresses_the_ready_ones_stay_and_an_annotation_says_so() {
+        let pods: Vec<_> = (0..1200).map(|it| pod(&format!("10.1.{it}"), it >= 300, 80)).collect();
+        let large = endpoints(&by_name(), &pods, None);
+        assert_eq!(large.annotations()[OVER_CAPACITY], "truncated");
+        let subset = large.subsets.clone().unwrap().remove(0);
+        assert_eq!(
+            (subset.addresses.unwrap().len(), subset.not_ready_addresses.unwrap().len()),
+            (900, 100)
+        );
+        assert!(is_same(&large, &endpoints(&by_name(), &pods, Some(&large))));
+        assert!(endpoints(&by_name(), &pods[..1000], Some(&large)).annotations().is_empty());
+    }
 }

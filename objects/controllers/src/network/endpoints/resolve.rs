@@ -1,57 +1,20 @@
 //! Which pods serve a Service, at which addresses and ports.
 //!
-//! Must not know: the API. Services and pods go in, slices come out.
+//! Must not know: the API. Services and pods go in, endpoints come out.
 
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{ObjectReference, Pod, Service};
-use k8s_openapi::api::discovery::v1::{Endpoint, EndpointConditions, EndpointPort, EndpointSlice};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use k8s_openapi::api::discovery::v1::{Endpoint, EndpointConditions, EndpointPort};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use kube::ResourceExt;
 
-use crate::runtime::ownership::{controller_reference, is_being_deleted};
+use crate::network::slices::EndpointGroup;
+use crate::runtime::ownership::is_being_deleted;
 use crate::runtime::pods;
 use crate::runtime::selector::Labels;
 
-/// A slice has at most so many endpoints.
-const ENDPOINTS_MAX: usize = 100;
-
-/// One slice as it should be.
-#[derive(Debug, Clone)]
-pub(super) struct Slice {
-    family: String,
-    pub(super) ports: Vec<EndpointPort>,
-    pub(super) endpoints: Vec<Endpoint>,
-}
-
-impl Slice {
-    /// Whether an existing slice can become this one: its address type never changes.
-    pub(super) fn fits(&self, old: &EndpointSlice) -> bool {
-        old.address_type == self.family && old.ports.clone().unwrap_or_default() == self.ports
-    }
-
-    /// Whether an existing slice is this one already.
-    pub(super) fn equals(&self, old: &EndpointSlice) -> bool {
-        self.fits(old) && old.endpoints.clone().unwrap_or_default() == self.endpoints
-    }
-
-    /// The slice as it is to be created.
-    pub(super) fn object(self, service: &Service, labels: Labels) -> EndpointSlice {
-        EndpointSlice {
-            metadata: ObjectMeta {
-                generate_name: Some(format!("{}-", service.name_any())),
-                namespace: service.namespace(),
-                labels: Some(labels),
-                owner_references: Some(vec![controller_reference(service)]),
-                ..ObjectMeta::default()
-            },
-            address_type: self.family,
-            ports: Some(self.ports),
-            endpoints: Some(self.endpoints),
-        }
-    }
-}
+const HEADLESS: &str = "service.kubernetes.io/headless";
 
 /// Whether the Service chooses its pods by labels.
 pub(super) fn has_selector(service: &Service) -> bool {
@@ -68,16 +31,21 @@ pub(super) fn selects(service: &Service, pod: &Pod) -> bool {
         && selector.into_iter().flatten().all(|(key, value)| labels.get(key) == Some(value))
 }
 
-/// Whether the Service has no address of its own.
-pub(super) fn is_headless(service: &Service) -> bool {
-    let address = service.spec.as_ref().and_then(|s| s.cluster_ip.as_deref());
-    matches!(address, None | Some("None" | ""))
+/// The Service's own labels, and one that marks a Service without an address.
+pub(super) fn labels(service: &Service) -> Labels {
+    let mut labels = service.labels().clone();
+    match service.spec.as_ref().and_then(|s| s.cluster_ip.as_deref()) {
+        None | Some("None" | "") => labels.insert(HEADLESS.into(), String::new()),
+        Some(_) => labels.remove(HEADLESS),
+    };
+    labels
 }
 
-/// Whether a pod's change is none to a Service.
+/// Whether a change of a pod leaves its endpoints as they are.
 pub(super) fn serves_alike(old: &Pod, new: &Pod) -> bool {
     let ips = |pod: &Pod| pod.status.as_ref().and_then(|s| s.pod_ips.clone());
-    old.labels() == new.labels()
+    old.metadata.uid == new.metadata.uid
+        && old.labels() == new.labels()
         && pods::is_ready(old) == pods::is_ready(new)
         && pods::is_finished(old) == pods::is_finished(new)
         && is_being_deleted(&old.metadata) == is_being_deleted(&new.metadata)
@@ -85,44 +53,33 @@ pub(super) fn serves_alike(old: &Pod, new: &Pod) -> bool {
         && ips(old) == ips(new)
 }
 
-/// The slices of a Service: for each family of addresses, by the ports that the pods give, so many
-/// endpoints each; one empty slice if nothing serves.
-pub(super) fn slices(
+/// The Service's families of addresses, the primary one first.
+pub(super) fn families(service: &Service) -> Vec<String> {
+    let families = service.spec.as_ref().and_then(|s| s.ip_families.clone());
+    families.unwrap_or_else(|| vec!["IPv4".to_owned()])
+}
+
+/// The endpoints of one family, grouped by their ports; one empty group if nothing serves.
+pub(super) fn groups(
     service: &Service,
     pods: &[Arc<Pod>],
+    family: &str,
     zone: &dyn Fn(&str) -> Option<String>,
-) -> Vec<Slice> {
-    let families = service.spec.as_ref().and_then(|s| s.ip_families.clone()).unwrap_or_default();
-    let families = if families.is_empty() { vec!["IPv4".to_owned()] } else { families };
-    let mut slices = Vec::new();
-    for family in families {
-        let mut groups: Vec<(Vec<EndpointPort>, Vec<Endpoint>)> = Vec::new();
-        for pod in pods.iter().filter(|pod| !pods::is_finished(pod)) {
-            let Some(address) = address(pod, &family) else { continue };
-            let ports = ports(service, pod);
-            let endpoint = endpoint(service, pod, address, zone);
-            match groups.iter_mut().find(|(known, _)| *known == ports) {
-                Some((_, endpoints)) => endpoints.push(endpoint),
-                None => groups.push((ports, vec![endpoint])),
-            }
-        }
-        if groups.is_empty() {
-            groups.push((Vec::new(), Vec::new()));
-        }
-        for (ports, endpoints) in groups {
-            let mut rest = endpoints.as_slice();
-            loop {
-                let (chunk, others) = rest.split_at(rest.len().min(ENDPOINTS_MAX));
-                let (family, ports) = (family.clone(), ports.clone());
-                slices.push(Slice { family, ports, endpoints: chunk.to_vec() });
-                rest = others;
-                if rest.is_empty() {
-                    break;
-                }
-            }
+) -> Vec<EndpointGroup> {
+    let group = |ports, endpoints| EndpointGroup { family: family.to_owned(), ports, endpoints };
+    let mut groups: Vec<EndpointGroup> = Vec::new();
+    for pod in pods {
+        let Some(address) = address(pod, family) else { continue };
+        let (ports, endpoint) = (ports(service, pod), endpoint(service, pod, address, zone));
+        match groups.iter_mut().find(|known| known.ports == ports) {
+            Some(known) => known.endpoints.push(endpoint),
+            None => groups.push(group(ports, vec![endpoint])),
         }
     }
-    slices
+    if groups.is_empty() {
+        groups.push(group(Vec::new(), Vec::new()));
+    }
+    groups
 }
 
 /// The pod's address of a family.
@@ -199,8 +156,13 @@ pub(super) fn ports(service: &Service, pod: &Pod) -> Vec<EndpointPort> {
 }
 
 fn named_port(pod: &Pod, name: &str, protocol: &str) -> Option<i32> {
-    let containers = &pod.spec.as_ref()?.containers;
-    let mut ports = containers.iter().flat_map(|c| c.ports.iter().flatten());
+    let spec = pod.spec.as_ref()?;
+    let sidecars = spec
+        .init_containers
+        .iter()
+        .flatten()
+        .filter(|c| c.restart_policy.as_deref() == Some("Always"));
+    let mut ports = spec.containers.iter().chain(sidecars).flat_map(|c| c.ports.iter().flatten());
     let found = ports.find(|port| {
         let its = port.protocol.as_deref().unwrap_or("TCP");
         port.name.as_deref() == Some(name) && its == protocol
@@ -209,7 +171,7 @@ fn named_port(pod: &Pod, name: &str, protocol: &str) -> Option<i32> {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use serde_json::{Value, json};
 
     use super::*;
@@ -219,7 +181,7 @@ mod tests {
         serde_json::from_value(service).expect("a Service")
     }
 
-    fn pod(ip: &str, ready: bool, port: i32) -> Arc<Pod> {
+    pub(crate) fn pod(ip: &str, ready: bool, port: i32) -> Arc<Pod> {
         let pod = json!({
             "metadata": {"name": ip, "labels": {"app": "web"}},
             "spec": {"nodeName": "n1", "containers": [
@@ -230,7 +192,7 @@ mod tests {
         Arc::new(serde_json::from_value(pod).expect("a Pod"))
     }
 
-    fn by_name() -> Service {
+    pub(crate) fn by_name() -> Service {
         service(json!({"selector": {"app": "web"}, "clusterIP": "10.0.0.1",
             "ports": [{"port": 80, "targetPort": "http"}]}))
     }
@@ -239,7 +201,7 @@ mod tests {
     fn pods_are_listed_by_the_ports_that_they_give() {
         let pods =
             [pod("10.1.0.1", true, 80), pod("10.1.0.2", false, 80), pod("10.1.0.3", true, 8080)];
-        let slices = slices(&by_name(), &pods, &|_| Some("z".into()));
+        let slices = groups(&by_name(), &pods, "IPv4", &|_| Some("z".into()));
         let shape: Vec<_> = slices.iter().map(|s| (s.ports[0].port, s.endpoints.len())).collect();
         assert_eq!(shape, [(Some(80), 2), (Some(8080), 1)]);
         let ready: Vec<_> = slices[0]
@@ -252,16 +214,8 @@ mod tests {
     }
 
     #[test]
-    fn a_slice_has_a_hundred_endpoints_at_most() {
-        let pods: Vec<_> = (0..250).map(|i| pod(&format!("10.1.0.{i}"), true, 80)).collect();
-        let slices = slices(&by_name(), &pods, &|_| None);
-        let sizes: Vec<_> = slices.iter().map(|s| s.endpoints.len()).collect();
-        assert_eq!(sizes, [100, 100, 50]);
-    }
-
-    #[test]
     fn nothing_served_is_one_empty_slice() {
-        let slices = slices(&by_name(), &[], &|_| None);
+        let slices = groups(&by_name(), &[], "IPv4", &|_| None);
         assert_eq!((slices.len(), slices[0].endpoints.len()), (1, 0));
         assert!(!has_selector(&service(json!({"ports": []}))));
     }

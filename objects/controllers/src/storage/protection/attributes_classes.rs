@@ -4,12 +4,15 @@
 //! cluster. A claim that is created in the moment of the deletion may therefore name a class that
 //! is gone; its provisioner reports that.
 
+use std::sync::Arc;
+
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::api::storage::v1::VolumeAttributesClass;
 
 use super::cluster_scoped::Protection;
 use crate::runtime::context::Context;
 use crate::runtime::informer::{Change, Informed, Informer};
+use crate::runtime::lookup::Lookup;
 use crate::runtime::queue::Queue;
 
 const FINALIZER: &str = "kubernetes.io/vac-protection";
@@ -30,12 +33,12 @@ pub async fn run(context: Context) {
     if !synced {
         return;
     }
+    let users = Arc::new((by_class(&claims), by_class(&volumes)));
     wake_left_classes(&claims, &protection.queue);
     wake_left_classes(&volumes, &protection.queue);
     let is_used = move |class: &VolumeAttributesClass| {
         let name = class.metadata.name.as_deref().unwrap_or_default();
-        claims.list().iter().any(|claim| claim.classes().contains(&name))
-            || volumes.list().iter().any(|volume| volume.classes().contains(&name))
+        users.0.count(name) + users.1.count(name) > 0
     };
     protection.run(context, is_used).await;
 }
@@ -63,6 +66,10 @@ impl NamesClasses for PersistentVolume {
         let named = self.spec.as_ref().and_then(|s| s.volume_attributes_class_name.as_deref());
         named.into_iter().filter(|name| !name.is_empty()).collect()
     }
+}
+
+fn by_class<K: NamesClasses>(informer: &Informer<K>) -> Lookup<K> {
+    Lookup::new(informer, |object| object.classes().into_iter().map(str::to_owned).collect())
 }
 
 /// Asks for a look at classes that an object no longer names.

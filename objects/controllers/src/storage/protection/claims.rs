@@ -7,6 +7,7 @@
 
 mod usage;
 
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,6 +16,7 @@ use k8s_openapi::api::core::v1::{PersistentVolumeClaim, PersistentVolumeClaimCon
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::api::{Api, ListParams, Patch, PatchParams};
 use kube::{Client, ResourceExt};
+use parking_lot::Mutex;
 use serde_json::json;
 
 use crate::runtime::context::Context;
@@ -24,6 +26,10 @@ use crate::runtime::ownership::is_being_deleted;
 use crate::runtime::queue::Queue;
 use crate::runtime::worker::work;
 
+use crate::runtime::key::ObjectKey;
+use crate::runtime::lookup::{Lookup, both_states};
+use crate::runtime::wiring::on_change;
+use crate::storage::pod_claims::{claim_key, claim_names, volumes_of};
 use usage::ClaimUsage;
 
 const FINALIZER: &str = "kubernetes.io/pvc-protection";
@@ -37,21 +43,22 @@ pub async fn run(context: Context) {
         client: context.client.clone(),
         claims: context.informer(),
         pods: context.informer(),
+        pods_by_claim: Lookup::new(&context.informer(), claim_names),
+        changed: Mutex::default(),
         queue: Queue::paced(PACE),
     });
     if !context.synced(&controller.claims).await || !context.synced(&controller.pods).await {
         return;
     }
-    let queue = controller.queue.clone();
-    controller.claims.subscribe(move |change| {
+    on_change(&controller.claims, &controller, |it, change| {
         if needs_a_look(change.object()) {
-            queue.add(change.object().namespace().unwrap_or_default());
+            it.queue_claim(ObjectKey::of(&**change.object()));
         }
     });
-    let queue = controller.queue.clone();
-    controller.pods.subscribe(move |change| {
-        if changes_usage(change) {
-            queue.add(change.object().namespace().unwrap_or_default());
+    on_change(&controller.pods, &controller, |it, change| {
+        for pod in both_states(change).filter(|_| changes_usage(change)) {
+            let claims = volumes_of(pod).iter().filter_map(|volume| claim_key(pod, volume));
+            claims.for_each(|claim| it.queue_claim(claim));
         }
     });
     let (queue, shutdown) = (controller.queue.clone(), context.shutdown.clone());
@@ -71,30 +78,39 @@ fn needs_a_look(claim: &PersistentVolumeClaim) -> bool {
 
 /// Whether a change of a pod may change which claims are used.
 fn changes_usage(change: &Change<Pod>) -> bool {
-    match change {
-        Change::Added(pod) | Change::Deleted(pod) => usage::names_claims(pod),
-        Change::Updated { old, new } => {
-            // Another pod of the same name: what the old one used is free now.
-            let replaced = old.metadata.uid != new.metadata.uid;
-            let changed = replaced || usage::stage(old) != usage::stage(new);
-            changed && (usage::names_claims(old) || usage::names_claims(new))
-        }
-    }
+    let Change::Updated { old, new } = change else { return true };
+    // Another pod of the same name: what the old one used is free now.
+    old.metadata.uid != new.metadata.uid || usage::stage(old) != usage::stage(new)
 }
 
 struct ClaimProtection {
     client: Client,
     claims: Informer<PersistentVolumeClaim>,
     pods: Informer<Pod>,
+    pods_by_claim: Lookup<Pod>,
+    /// The claims to look at, by namespace.
+    changed: Mutex<HashMap<String, BTreeSet<ObjectKey>>>,
     /// Namespaces.
     queue: Queue<String>,
 }
 
 impl ClaimProtection {
-    /// Looks at all claims of a namespace.
+    fn queue_claim(&self, claim: ObjectKey) {
+        self.changed.lock().entry(claim.namespace.clone()).or_default().insert(claim.clone());
+        self.queue.add(claim.namespace);
+    }
+
     async fn reconcile(&self, namespace: &str) -> Reconciled {
-        let claims = self.claims.in_namespace(namespace);
-        let known = self.pods.in_namespace(namespace);
+        let keys = self.changed.lock().remove(namespace).unwrap_or_default();
+        let result = self.check(namespace, &keys).await;
+        result
+            .inspect_err(|_| self.changed.lock().entry(namespace.into()).or_default().extend(keys))
+    }
+
+    async fn check(&self, namespace: &str, keys: &BTreeSet<ObjectKey>) -> Reconciled {
+        let claims: Vec<_> = keys.iter().filter_map(|key| self.claims.get(key)).collect();
+        let known: Vec<_> =
+            keys.iter().flat_map(|key| self.pods_by_claim.get(&key.to_string())).collect();
         let mut usage = ClaimUsage::default();
         usage.count(known.iter().map(|pod| &**pod));
         let mut changes = claims.iter().filter_map(|claim| due(claim, &usage));

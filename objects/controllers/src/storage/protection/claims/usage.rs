@@ -8,10 +8,11 @@
 
 use std::collections::HashSet;
 
-use k8s_openapi::api::core::v1::{ContainerStatus, PersistentVolumeClaim, Pod};
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 
 use crate::runtime::ownership::{controller_of, is_being_deleted};
 use crate::runtime::pods;
+use crate::storage::pod_claims::has_stopped;
 
 /// The claims that some pods of one namespace use.
 #[derive(Debug, Default)]
@@ -46,29 +47,9 @@ pub(super) fn stage(pod: &Pod) -> PodStage {
     let leaves = is_being_deleted(&pod.metadata);
     PodStage {
         has_node: pods::node_name(pod).is_some(),
-        is_over: pods::is_finished(pod) || (leaves && !runs(pod)),
+        is_over: has_stopped(pod),
         is_shut_down: leaves && pod.metadata.deletion_grace_period_seconds == Some(0),
     }
-}
-
-fn runs(pod: &Pod) -> bool {
-    let Some(status) = &pod.status else { return false };
-    let lists = [
-        &status.init_container_statuses,
-        &status.container_statuses,
-        &status.ephemeral_container_statuses,
-    ];
-    lists.into_iter().flatten().flatten().any(may_run)
-}
-
-/// A container without a state may run: only what is said to wait or to have ended does not.
-fn may_run(container: &ContainerStatus) -> bool {
-    container.state.as_ref().is_none_or(|s| s.terminated.is_none() && s.waiting.is_none())
-}
-
-/// Whether the pod has volumes that are claims.
-pub(super) fn names_claims(pod: &Pod) -> bool {
-    claims_of(pod).next().is_some()
 }
 
 fn claims_of(pod: &Pod) -> impl Iterator<Item = ClaimName> {

@@ -1,0 +1,121 @@
+//! The flags of kube-controller-manager about address ranges, endpoints, volumes and old tokens.
+
+use controllers::Options;
+use controllers::network::ip_range::IpRange;
+use controllers::node::ranges::NodeRangeSettings;
+
+use crate::component_flags::{Flag, Given, works};
+use crate::node_flags::duration;
+
+const TOKEN_PERIOD: &str = "legacy-service-account-token-clean-up-period";
+
+/// Every one of them.
+pub(crate) const CLUSTER_FLAGS: &[Flag] = &[
+    works("allocate-node-cidrs", "whether each node gets a range of pod addresses").switch(),
+    works("cidr-allocator-type", "RangeAllocator, the only one"),
+    works("cluster-cidr", "the range that they are cut from; one for each IP family"),
+    works("node-cidr-mask-size", "the prefix of a node's range in a cluster of one family"),
+    works("node-cidr-mask-size-ipv4", "the prefix of a node's IPv4 range (24)"),
+    works("node-cidr-mask-size-ipv6", "the prefix of a node's IPv6 range (64)"),
+    works("service-cluster-ip-range", "the ranges of Services, which no node gets"),
+    works("max-endpoints-per-slice", "how many pods an EndpointSlice lists (100)"),
+    works("enable-dynamic-provisioning", "whether provisioners are asked for volumes").switch(),
+    works("pvclaimbinder-sync-period", "how often a pending claim repeats its event (15s)"),
+    works("disable-force-detach-on-timeout", "whether a lost node keeps its mounted disks")
+        .switch(),
+    works(TOKEN_PERIOD, "how long a generated token Secret may be unused (8760h)"),
+];
+
+/// Reads them. *Errors*: what to tell the user.
+pub(crate) fn read(given: &Given, options: &mut Options) -> Result<(), String> {
+    if given.is_on("allocate-node-cidrs", false)
+        && options.controllers.contains("node-ipam-controller")
+    {
+        options.node_ranges = node_ranges(given)?;
+    }
+    match given.parsed("max-endpoints-per-slice")? {
+        Some(size @ 1..=1000) => options.slice_endpoints_max = size,
+        Some(_) => return Err("--max-endpoints-per-slice must be from 1 to 1000".to_owned()),
+        None => {}
+    }
+    options.volumes.provisions = given.is_on("enable-dynamic-provisioning", true);
+    options.volumes.forces_detach = !given.is_on("disable-force-detach-on-timeout", false);
+    for (flag, period) in [
+        ("pvclaimbinder-sync-period", &mut options.volumes.retry_period),
+        (TOKEN_PERIOD, &mut options.legacy_token_period),
+    ] {
+        *period = duration(given, flag)?.unwrap_or(*period);
+        if period.is_zero() {
+            return Err(format!("--{flag} must be longer than 0s"));
+        }
+    }
+    Ok(())
+}
+
+fn node_ranges(given: &Given) -> Result<NodeRangeSettings, String> {
+    if given.last("cidr-allocator-type").is_some_and(|name| name != "RangeAllocator") {
+        return Err("--cidr-allocator-type must be RangeAllocator".to_owned());
+    }
+    let cluster = ranges(given, "cluster-cidr")?;
+    if cluster.is_empty() {
+        return Err("--allocate-node-cidrs needs --cluster-cidr".to_owned());
+    }
+    let size = |flag| given.parsed::<u32>(flag).map(|size| size.filter(|size| *size != 0));
+    let any = size("node-cidr-mask-size")?;
+    let (v4, v6) = (size("node-cidr-mask-size-ipv4")?, size("node-cidr-mask-size-ipv6")?);
+    if any.is_some() && (cluster.len() > 1 || v4.or(v6).is_some()) {
+        return Err(
+            "--node-cidr-mask-size is not allowed with dual-stack clusters, or beside the \
+                    flags for IPv4 and IPv6"
+                .to_owned(),
+        );
+    }
+    let cluster = cluster.into_iter().map(|range| {
+        let prefix = any.unwrap_or(if range.is_v6() { v6.unwrap_or(64) } else { v4.unwrap_or(24) });
+        match (range.prefix()..=range.prefix_max()).contains(&prefix) {
+            true => Ok((range, prefix)),
+            false => Err(format!("--cluster-cidr: {range} cannot be cut into ranges of /{prefix}")),
+        }
+    });
+    let services = ranges(given, "service-cluster-ip-range")?;
+    Ok(NodeRangeSettings { cluster: cluster.collect::<Result<_, _>>()?, services })
+}
+
+fn ranges(given: &Given, flag: &str) -> Result<Vec<IpRange>, String> {
+    let texts = given.last(flag).unwrap_or_default().split_terminator(',');
+    let ranges: Result<Vec<IpRange>, _> = texts.map(str::parse).collect();
+    let ranges = ranges.map_err(|error| format!("--{flag}: {error}"))?;
+    match ranges[..] {
+        [] | [_] => Ok(ranges),
+        [first, second] if first.is_v6() != second.is_v6() => Ok(ranges),
+        _ => Err(format!("--{flag} takes at most one range of each IP family")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn prefixes(line: &str) -> Result<Vec<u32>, String> {
+        let words = line.split(' ').chain(["--allocate-node-cidrs"]).map(str::to_owned);
+        let mut options = Options::default();
+        read(&Given::read(&words.collect::<Vec<_>>(), &[CLUSTER_FLAGS])?, &mut options)?;
+        Ok(options.node_ranges.cluster.iter().map(|(_, prefix)| *prefix).collect())
+    }
+
+    #[test]
+    fn ranges_that_cannot_be_cut_for_nodes_are_refused() {
+        assert_eq!(prefixes("--cluster-cidr=fd00::/56,10.0.0.0/16"), Ok(vec![64, 24]));
+        assert_eq!(prefixes("--cluster-cidr=10.0.0.0/16 --node-cidr-mask-size=26"), Ok(vec![26]));
+        for rest in [
+            "",
+            "10.0.0.0",
+            "10.0.0.0/25",
+            "10.0.0.0/16,10.1.0.0/16",
+            "10.0.0.0/16 --node-cidr-mask-size=33",
+            "10.0.0.0/16,fd00::/16 --node-cidr-mask-size=24",
+        ] {
+            assert!(prefixes(&format!("--cluster-cidr={rest}")).is_err(), "{rest}");
+        }
+    }
+}

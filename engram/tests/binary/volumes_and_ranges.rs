@@ -1,0 +1,212 @@
+//! Volumes, address ranges and old tokens, with each controller under the role of its own account.
+
+use tempfile::TempDir;
+
+use crate::kubernetes::{ApiServer, Kubectl};
+use crate::support::{Process, command, engram, free_ports};
+
+/// A control plane without nodes or scheduler: the tests play the kubelets and the drivers.
+struct BareControlPlane {
+    kubectl: Kubectl,
+    port: u16,
+    _servers: (ApiServer, Process),
+    folder: TempDir,
+}
+
+impl BareControlPlane {
+    /// None when there is no kubectl.
+    async fn start() -> Option<Self> {
+        let (folder, port) = (tempfile::tempdir().expect("a folder"), free_ports());
+        let (store, _) =
+            Process::dev(&folder.path().join("store"), port, &["--no-kubernetes"]).await;
+        let flags = ["--authorization-mode=Node,RBAC", "--service-cluster-ip-range=10.0.0.0/30"];
+        let api = ApiServer::start_with(
+            folder.path(),
+            "api",
+            port,
+            port + 100,
+            &flags.map(str::to_owned),
+        )
+        .await;
+        Some(Self {
+            kubectl: Kubectl::find(&api.kubeconfig)?,
+            port,
+            _servers: (api, store),
+            folder,
+        })
+    }
+
+    fn controllers(&self) -> Process {
+        let files = self.folder.path().join("api");
+        let words = [
+            "controllers",
+            &format!("--kubeconfig={}/controllers.kubeconfig", files.display()),
+            &format!("--root-ca-file={}/ca.crt", files.display()),
+            "--controllers=*,bootstrapsigner,tokencleaner,-scheduler,-simulated-nodes,-nodelifecycle",
+            "--use-service-account-credentials",
+            "--leader-elect=false",
+            "--allocate-node-cidrs",
+            "--cluster-cidr=10.0.0.0/22",
+            "--service-cluster-ip-range=10.0.0.0/30",
+            "--legacy-service-account-token-clean-up-period=1ms",
+        ];
+        Process { child: command(engram(), &words).spawn().expect("it starts"), port: self.port }
+    }
+
+    /// Applies objects of the core group, each given as its kind and the rest of its fields.
+    async fn apply(&self, objects: &[&str]) {
+        let documents: Vec<_> =
+            objects.iter().map(|it| format!("{{apiVersion: v1, kind: {it}}}")).collect();
+        let (code, text) = self.kubectl.apply(&documents.join("\n---\n")).await;
+        assert_eq!(code, 0, "{text}");
+    }
+
+    async fn until_field(&self, object: &str, path: &str, value: &str) {
+        let line = format!("get {object} -o jsonpath=<{{{path}}}>");
+        self.kubectl.until(&line, &format!("<{value}>")).await;
+    }
+
+    async fn set_status(&self, object: &str, status: &str) {
+        let patch = format!(r#"{{"status":{status}}}"#);
+        self.kubectl.ok(&format!("patch {object} --subresource=status -p {patch}")).await;
+    }
+}
+
+const CLAIM_SPEC: &str = "{accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}";
+
+fn volume(rest: &str) -> String {
+    format!(
+        "PersistentVolume, metadata: {{name: disk}},
+         spec: {{accessModes: [ReadWriteOnce], capacity: {{storage: 1Gi}}, {rest}}}"
+    )
+}
+
+fn node(name: &str) -> String {
+    let managed = "volumes.kubernetes.io/controller-managed-attach-detach: 'true'";
+    format!("Node, metadata: {{name: {name}, annotations: {{{managed}}}}}")
+}
+
+fn pod_on(node: &str, source: &str) -> String {
+    format!(
+        "Pod, metadata: {{name: {node}}}, spec: {{nodeName: {node},
+         containers: [{{name: c, image: db}}], volumes: [{{name: v, {source}}}]}}"
+    )
+}
+
+#[tokio::test]
+async fn a_mounted_disk_goes_to_no_second_node_even_after_a_restart() {
+    let Some(it) = BareControlPlane::start().await else { return };
+    let mut controllers = it.controllers();
+    it.kubectl.until("get serviceaccounts -o name", "/default").await;
+    let claim = format!("PersistentVolumeClaim, metadata: {{name: data}}, spec: {CLAIM_SPEC}");
+    let disk = volume("csi: {driver: d.test, volumeHandle: h}");
+    let source = "persistentVolumeClaim: {claimName: data}";
+    it.apply(&[&node("a"), &node("b"), &disk, &claim, &pod_on("a", source)]).await;
+    let attachment =
+        "volumeattachment/csi-c5ba1282a8d7ba82c0916f362c00b4e070505077e045f95e2618be392adf7eed";
+    it.until_field(attachment, ".spec.nodeName", "a").await;
+    it.set_status(attachment, r#"{"attached":true}"#).await;
+    it.until_field("node a", ".status.volumesAttached[*].name", "kubernetes.io/csi/d.test^h").await;
+    it.set_status("node a", r#"{"volumesInUse":["kubernetes.io/csi/d.test^h"]}"#).await;
+
+    controllers.child.kill().await.expect("it ends");
+    it.kubectl.ok("delete pod a --force").await;
+    it.apply(&[&pod_on("b", source)]).await;
+    let _controllers = it.controllers();
+    it.kubectl.until("get events", "already exclusively attached").await;
+    it.until_field("volumeattachments", "..nodeName", "a").await;
+    it.set_status("node a", r#"{"volumesInUse":null}"#).await;
+    it.until_field("volumeattachments", "..nodeName", "b").await;
+    it.until_field("node a", ".status.volumesAttached", "").await;
+}
+
+#[tokio::test]
+async fn the_volume_of_an_ephemeral_claim_is_recycled_after_its_pod() {
+    let Some(it) = BareControlPlane::start().await else { return };
+    let _controllers = it.controllers();
+    it.kubectl.until("get serviceaccounts -o name", "/default").await;
+    let disk = volume("hostPath: {path: /nowhere}, persistentVolumeReclaimPolicy: Recycle");
+    let source = format!("ephemeral: {{volumeClaimTemplate: {{spec: {CLAIM_SPEC}}}}}");
+    it.apply(&[&node("a"), &disk, &pod_on("a", &source)]).await;
+    it.until_field("pvc a-v", ".status.phase", "Bound").await;
+    it.kubectl.ok("delete pod a --force").await;
+    it.until_field("pod recycler-for-disk", "..hostPath.path", "/nowhere").await;
+    it.until_field("pv disk", ".status.phase", "Released").await;
+    it.set_status("pod recycler-for-disk", r#"{"phase":"Succeeded"}"#).await;
+    it.until_field("pv disk", ".status.phase", "Available").await;
+}
+
+#[tokio::test]
+async fn nodes_and_services_get_addresses_from_their_ranges() {
+    let Some(it) = BareControlPlane::start().await else { return };
+    it.apply(&[&node("a"), "Node, metadata: {name: z}, spec: {podCIDR: 10.0.1.0/24}"]).await;
+    let _controllers = it.controllers();
+    it.until_field("node a", ".spec.podCIDR", "10.0.2.0/24").await;
+    it.kubectl.until("describe node a", "node.alpha.kubernetes.io/ttl: 0").await;
+
+    it.apply(&[
+        "Service, metadata: {name: db}, spec: {ports: [{port: 80}]}",
+        "Endpoints, metadata: {name: db}, subsets: [{addresses: [{ip: 192.0.2.1}]}]",
+    ])
+    .await;
+    it.kubectl.until("get endpointslices -l kubernetes.io/service-name=db", "192.0.2.1").await;
+    let create = |name| format!("create service clusterip {name} --tcp=80");
+    assert!(it.kubectl.run(&create("web")).await.1.contains("range is full"));
+    let range = "{apiVersion: networking.k8s.io/v1, kind: ServiceCIDR, metadata: {name: more},
+                 spec: {cidrs: [10.9.0.0/29]}}";
+    assert_eq!(it.kubectl.apply(range).await.0, 0);
+    it.until_field("servicecidr more", ".status.conditions[*].status", "True").await;
+    it.kubectl.ok(&create("web")).await;
+    it.kubectl.until("get service web", "10.9.0.").await;
+    it.kubectl.ok("delete servicecidr more --wait=false").await;
+    it.until_field("servicecidr more", "..reason", "Terminating").await;
+    assert!(it.kubectl.run(&create("late")).await.1.contains("range is full"));
+}
+
+#[tokio::test]
+async fn bootstrap_tokens_sign_and_unused_or_expired_tokens_are_deleted() {
+    let Some(it) = BareControlPlane::start().await else { return };
+    let bootstrap = |id: &str, year: u32| {
+        format!(
+            "Secret, metadata: {{name: bootstrap-token-{id}, namespace: kube-system}},
+             type: bootstrap.kubernetes.io/token, stringData: {{token-id: {id}, token-secret: s,
+             usage-bootstrap-signing: 'true', expiration: '{year}-01-01T00:00:00Z'}}"
+        )
+    };
+    let legacy = |name: &str, label: &str| {
+        format!(
+            "Secret, type: kubernetes.io/service-account-token, metadata: {{name: {name},
+             annotations: {{kubernetes.io/service-account.name: default}},
+             labels: {{kubernetes.io/legacy-token-{label}: '2020-01-01'}}}}"
+        )
+    };
+    it.apply(&[
+        "ConfigMap, metadata: {name: cluster-info, namespace: kube-public}, data: {kubeconfig: k}",
+        "ConfigMap, data: {since: '2020-01-01'}, metadata: {namespace: kube-system,
+         name: kube-apiserver-legacy-service-account-token-tracking}",
+        "ServiceAccount, metadata: {name: default},
+         secrets: [{name: idle}, {name: invalid}, {name: mounted}]",
+        &node("a"),
+        &pod_on("a", "secret: {secretName: mounted}"),
+        &bootstrap("future", 2999),
+        &bootstrap("former", 2020),
+        &legacy("idle", "last-used"),
+        &legacy("invalid", "invalid-since"),
+        &legacy("manual", "invalid-since"),
+        &legacy("mounted", "invalid-since"),
+    ])
+    .await;
+    let _controllers = it.controllers();
+    let signature =
+        "eyJhbGciOiJIUzI1NiIsImtpZCI6ImZ1dHVyZSJ9..taUpz2XLuK03w6kgRB-VgHXwk43gS6VyWtfSYkcgJI8";
+    it.until_field(
+        "configmap cluster-info -n kube-public",
+        ".data.jws-kubeconfig-future",
+        signature,
+    )
+    .await;
+    it.until_field("secrets -n kube-system", "..metadata.name", "bootstrap-token-future").await;
+    it.kubectl.until("get clustertrustbundles", "kubernetes.io:kube-apiserver-serving:").await;
+    it.kubectl.until("get secret idle --show-labels", "invalid-since").await;
+    it.until_field("secrets", "..metadata.name", "idle manual mounted").await;
+}

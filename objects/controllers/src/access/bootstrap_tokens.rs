@@ -1,0 +1,103 @@
+//! Bootstrap tokens, by which `kubeadm join` gets in: each signs the ConfigMap `cluster-info`, so
+//! that its holder can trust the cluster, and is deleted when it has expired.
+
+use std::sync::Arc;
+
+use credentials::digest::detached_signature;
+use futures::FutureExt;
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::{ConfigMap, Secret};
+use kube::{Api, Client, ResourceExt};
+
+use crate::runtime::expiry::delete_expired;
+use crate::runtime::lookup::Lookup;
+use crate::runtime::requests::update;
+use crate::runtime::wiring::{on_change, queue_changes, reconcile_keys};
+use crate::{Context, ObjectKey, Queue, Reconciled};
+
+const SIGNATURE_PREFIX: &str = "jws-kubeconfig-";
+
+/// Deletes expired tokens until shutdown.
+pub async fn run_cleaner(context: Context) {
+    delete_expired(context, "token-cleaner", expiry).await;
+}
+
+/// Signs `cluster-info` until shutdown.
+pub async fn run_signer(context: Context) {
+    let (secrets, config_maps) = (context.informer::<Secret>(), context.informer::<ConfigMap>());
+    let it = Arc::new(ClusterInfoSigner {
+        client: context.client.clone(),
+        tokens: Lookup::new(&secrets, |it| {
+            Vec::from_iter(is_bootstrap_token(it).then(String::new))
+        }),
+        queue: Queue::new(),
+    });
+    if !context.synced(&secrets).await {
+        return;
+    }
+    queue_changes(&config_maps, &it.queue, |change| {
+        ObjectKey::of(&**change.object()) == cluster_info()
+    });
+    on_change(&secrets, &it, |it, change| {
+        if is_bootstrap_token(change.object()) {
+            it.queue.add(cluster_info());
+        }
+    });
+    reconcile_keys(&context, "bootstrap-signer", 1, &it.queue, &it, |it, key| it.sign(key).boxed())
+        .await;
+}
+
+fn cluster_info() -> ObjectKey {
+    ObjectKey::new("kube-public", "cluster-info")
+}
+
+struct ClusterInfoSigner {
+    client: Client,
+    tokens: Lookup<Secret>,
+    queue: Queue<ObjectKey>,
+}
+
+impl ClusterInfoSigner {
+    async fn sign(&self, key: &ObjectKey) -> Reconciled {
+        // The informer does not keep the data of ConfigMaps.
+        let api = Api::<ConfigMap>::namespaced(self.client.clone(), &key.namespace);
+        let Some(mut info) = api.get_opt(&key.name).await? else { return Ok(None) };
+        let mut data = info.data.clone().unwrap_or_default();
+        let Some(kubeconfig) = data.get("kubeconfig").cloned() else { return Ok(None) };
+        data.retain(|key, _| !key.starts_with(SIGNATURE_PREFIX));
+        data.extend(self.tokens.all().iter().filter_map(|token| signature(token, &kubeconfig)));
+        if info.data.as_ref() != Some(&data) {
+            info.data = Some(data);
+            update(&self.client, &info).await?;
+        }
+        Ok(None)
+    }
+}
+
+pub(crate) fn is_bootstrap_token(secret: &Secret) -> bool {
+    secret.type_.as_deref() == Some("bootstrap.kubernetes.io/token")
+        && secret.metadata.namespace.as_deref() == Some("kube-system")
+}
+
+/// The token's entry in `cluster-info`, if it is valid and may sign.
+fn signature(token: &Secret, kubeconfig: &str) -> Option<(String, String)> {
+    let (id, secret) = (field(token, "token-id")?, field(token, "token-secret")?);
+    let may_sign = id.len() == 6
+        && id.bytes().all(|byte| byte.is_ascii_alphanumeric())
+        && token.name_any() == format!("bootstrap-token-{id}")
+        && field(token, "usage-bootstrap-signing")? == "true"
+        && expiry(token).is_none_or(|end| end > Timestamp::now());
+    may_sign
+        .then(|| (format!("{SIGNATURE_PREFIX}{id}"), detached_signature(kubeconfig, &id, &secret)))
+}
+
+/// A token whose expiration is invalid counts as expired.
+fn expiry(secret: &Secret) -> Option<Timestamp> {
+    let text = field(secret, "expiration").filter(|_| is_bootstrap_token(secret))?;
+    Some(text.parse().unwrap_or(Timestamp::UNIX_EPOCH))
+}
+
+fn field(secret: &Secret, key: &str) -> Option<String> {
+    let bytes = &secret.data.as_ref()?.get(key)?.0;
+    (!bytes.is_empty()).then(|| String::from_utf8_lossy(bytes).into_owned())
+}

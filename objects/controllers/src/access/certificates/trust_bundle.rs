@@ -1,0 +1,63 @@
+//! Publishes the API server's certificate authority as a ClusterTrustBundle.
+//!
+//! Invariant: the signer's other bundles are deleted only after the present one exists.
+
+use std::sync::Arc;
+
+use credentials::digest::sha256_hex;
+use futures::FutureExt;
+use k8s_openapi::api::certificates::v1::{ClusterTrustBundle, ClusterTrustBundleSpec};
+use kube::{Client, ResourceExt};
+
+use crate::runtime::requests::{create, delete, update};
+use crate::runtime::wiring::reconcile_keys;
+use crate::{Context, Informer, ObjectKey, Queue, Reconciled};
+
+const SIGNER: &str = "kubernetes.io/kube-apiserver-serving";
+
+/// Runs until shutdown.
+pub async fn run(context: Context) {
+    let Some(pem) = context.options.root_ca_pem.clone() else { return };
+    let name = format!("{}:{:.24}", SIGNER.replace('/', ":"), sha256_hex(pem.as_bytes()));
+    let it = Arc::new(TrustBundlePublisher {
+        client: context.client.clone(),
+        bundles: context.informer(),
+        spec: ClusterTrustBundleSpec { signer_name: Some(SIGNER.to_owned()), trust_bundle: pem },
+    });
+    if !context.synced(&it.bundles).await {
+        return;
+    }
+    let (queue, key) = (Queue::new(), ObjectKey::new("", name));
+    queue.add(key.clone());
+    let target = queue.clone();
+    it.bundles.subscribe(move |_| target.add(key.clone()));
+    reconcile_keys(&context, "clustertrustbundle-publisher", 1, &queue, &it, |it, key| {
+        it.reconcile(key).boxed()
+    })
+    .await;
+}
+
+struct TrustBundlePublisher {
+    client: Client,
+    bundles: Informer<ClusterTrustBundle>,
+    spec: ClusterTrustBundleSpec,
+}
+
+impl TrustBundlePublisher {
+    async fn reconcile(&self, key: &ObjectKey) -> Reconciled {
+        let mut bundle = self.bundles.get(key).map(Arc::unwrap_or_clone).unwrap_or_default();
+        if bundle.spec != self.spec {
+            bundle.spec = self.spec.clone();
+            match bundle.metadata.name.replace(key.name.clone()) {
+                Some(_) => update(&self.client, &bundle).await?,
+                None => create(&self.client, &bundle).await?,
+            };
+        }
+        for other in self.bundles.list() {
+            if other.spec.signer_name == self.spec.signer_name && other.name_any() != key.name {
+                delete(&self.client, &*other).await?;
+            }
+        }
+        Ok(None)
+    }
+}

@@ -1,0 +1,103 @@
+//! Finds the pods of a Service and the Services of a pod by their labels.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::{Pod, Service};
+use kube::ResourceExt;
+use parking_lot::Mutex;
+
+use super::resolve;
+use crate::runtime::lookup::{Lookup, both_states};
+use crate::runtime::pods;
+use crate::runtime::selector::Labels;
+use crate::runtime::wiring::{queue_all, queue_changes};
+use crate::{Change, Context, Informer, ObjectKey, Queue};
+
+pub(super) struct ServiceMembers {
+    pub(super) services: Informer<Service>,
+    pub(super) pods: Informer<Pod>,
+    /// By the first label of the selector: a pod that is selected has that one too.
+    services_by_label: Lookup<Service>,
+    pods_by_label: Lookup<Pod>,
+}
+
+impl ServiceMembers {
+    pub(super) fn new(context: &Context) -> Self {
+        let (services, pods) = (context.informer(), context.informer());
+        Self {
+            services_by_label: Lookup::new(&services, |it| {
+                selector_terms(it).into_iter().take(1).collect()
+            }),
+            pods_by_label: Lookup::new(&pods, pod_terms),
+            services,
+            pods,
+        }
+    }
+
+    /// Queues a Service whenever it or one of its pods changes.
+    pub(super) fn feed(self: &Arc<Self>, queue: &Queue<ObjectKey>) {
+        queue_changes(&self.services, queue, |_| true);
+        let (members, queue) = (self.clone(), queue.clone());
+        self.pods.subscribe(move |change| {
+            if !matches!(change, Change::Updated { old, new } if resolve::serves_alike(old, new)) {
+                both_states(change).for_each(|pod| queue_all(&queue, members.services_of(pod)));
+            }
+        });
+    }
+
+    pub(super) fn services_of(&self, pod: &Pod) -> Vec<Arc<Service>> {
+        let candidates =
+            pod_terms(pod).into_iter().flat_map(|term| self.services_by_label.get(&term));
+        candidates.filter(|service| resolve::selects(service, pod)).collect()
+    }
+
+    /// The selected pods that have an address and have not finished, ordered by name.
+    pub(super) fn pods_of(&self, service: &Service) -> Vec<Arc<Pod>> {
+        let rarest =
+            selector_terms(service).into_iter().min_by_key(|term| self.pods_by_label.count(term));
+        let mut pods = self.pods_by_label.get(&rarest.unwrap_or_default());
+        pods.retain(|pod| resolve::selects(service, pod));
+        pods
+    }
+}
+
+fn selector_terms(service: &Service) -> Vec<String> {
+    let selector = service.spec.as_ref().and_then(|spec| spec.selector.as_ref());
+    terms(service.metadata.namespace.as_deref(), selector)
+}
+
+fn pod_terms(pod: &Pod) -> Vec<String> {
+    let may_serve =
+        pod.status.as_ref().is_some_and(|it| it.pod_ips.is_some()) && !pods::is_finished(pod);
+    terms(pod.metadata.namespace.as_deref(), may_serve.then(|| pod.labels()))
+}
+
+fn terms(namespace: Option<&str>, labels: Option<&Labels>) -> Vec<String> {
+    let namespace = namespace.unwrap_or_default();
+    labels.into_iter().flatten().map(|(key, value)| [namespace, key, value].join("=")).collect()
+}
+
+/// For each Service, the newest change of readiness that was published.
+#[derive(Debug, Default)]
+pub(super) struct TriggerTimes(Mutex<HashMap<ObjectKey, Timestamp>>);
+
+impl TriggerTimes {
+    /// The time of the oldest change since the last call; at first, the Service's creation.
+    pub(super) fn next(&self, service: &Service, pods: &[Arc<Pod>]) -> Option<String> {
+        let created = service.creation_timestamp()?.0;
+        let changes = pods.iter().filter_map(|pod| {
+            Some(pods::condition(pod, "Ready")?.last_transition_time.as_ref()?.0)
+        });
+        let newest = changes.clone().fold(created, Timestamp::max);
+        let Some(published) = self.0.lock().insert(ObjectKey::of(service), newest) else {
+            return Some(created.to_string());
+        };
+        changes.filter(|time| *time > published).min().map(|time| time.to_string())
+    }
+
+    pub(super) fn forget(&self, service: &ObjectKey) {
+        self.0.lock().remove(service);
+    }
+}

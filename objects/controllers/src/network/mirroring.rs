@@ -1,0 +1,138 @@
+//! Copies the hand-written Endpoints of Services without a selector into EndpointSlices, which are
+//! all that kube-proxy reads.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use futures::FutureExt;
+use k8s_openapi::api::core::v1::{EndpointAddress, EndpointSubset, Endpoints, Service};
+use k8s_openapi::api::discovery::v1::{Endpoint, EndpointConditions, EndpointPort, EndpointSlice};
+use kube::ResourceExt;
+
+use super::slices::{EndpointGroup, SliceTemplate, SliceWriter, TRIGGER_TIME};
+use super::subsets;
+use crate::runtime::ownership::{controller_reference, is_being_deleted};
+use crate::runtime::wiring::{all_synced, queue_changes, reconcile_keys};
+use crate::{Context, Informer, ObjectKey, Queue, Reconciled, Recorder};
+
+const MANAGER: &str = "endpointslicemirroring-controller.k8s.io";
+const SKIP: &str = "endpointslice.kubernetes.io/skip-mirror";
+/// On Endpoints that old programs use as a lock.
+const LEADER: &str = "control-plane.alpha.kubernetes.io/leader";
+/// How many addresses of one subset are mirrored: all that a slice can hold.
+const ADDRESSES_MAX: usize = 1000;
+
+/// Runs until shutdown.
+pub async fn run(context: Context) {
+    let queue = Queue::new();
+    let mirror = Arc::new(EndpointsMirror {
+        recorder: context.recorder("endpoint-slice-mirroring-controller"),
+        services: context.informer(),
+        endpoints: context.informer(),
+        slices: SliceWriter::new(&context, MANAGER, ADDRESSES_MAX, &queue),
+    });
+    if !all_synced!(context, mirror.services, mirror.endpoints, context.informer::<EndpointSlice>())
+    {
+        return;
+    }
+    queue_changes(&mirror.services, &queue, |_| true);
+    queue_changes(&mirror.endpoints, &queue, |_| true);
+    let (name, workers) = ("endpointslice-mirroring", context.options.workers);
+    reconcile_keys(&context, name, workers, &queue, &mirror, |it, key| it.reconcile(key).boxed())
+        .await;
+}
+
+struct EndpointsMirror {
+    recorder: Recorder,
+    services: Informer<Service>,
+    endpoints: Informer<Endpoints>,
+    slices: Arc<SliceWriter>,
+}
+
+impl EndpointsMirror {
+    async fn reconcile(&self, key: &ObjectKey) -> Reconciled {
+        let (template, groups) = match self.source(key) {
+            Some(source) => (template(&source), self.groups(&source)),
+            None => (SliceTemplate::default(), Vec::new()),
+        };
+        self.slices.write(key, template, groups).await.map(|()| None)
+    }
+
+    /// The Endpoints of this name, if they are to be mirrored.
+    fn source(&self, key: &ObjectKey) -> Option<Arc<Endpoints>> {
+        let (service, endpoints) = (self.services.get(key)?, self.endpoints.get(key)?);
+        let is_mirrored = service.spec.as_ref()?.selector.as_ref().is_none_or(|it| it.is_empty())
+            && endpoints.labels().get(SKIP).is_none_or(|skip| skip != "true")
+            && !endpoints.annotations().contains_key(LEADER);
+        is_mirrored.then_some(endpoints)
+    }
+
+    fn groups(&self, source: &Endpoints) -> Vec<EndpointGroup> {
+        let (mut groups, mut invalid, mut surplus) = (Vec::new(), 0, 0);
+        for subset in subsets::canonical(source.subsets.as_deref().unwrap_or_default()) {
+            let mut valid: Vec<_> = subsets::addresses(&subset).filter_map(endpoint).collect();
+            invalid += subsets::addresses(&subset).count() - valid.len();
+            surplus += valid.len().saturating_sub(ADDRESSES_MAX);
+            valid.truncate(ADDRESSES_MAX);
+            let (v6, v4) =
+                valid.into_iter().partition(|it| it.addresses.iter().any(|ip| ip.contains(':')));
+            groups.extend([("IPv4", v4), ("IPv6", v6)].map(|(family, endpoints)| EndpointGroup {
+                family: family.to_owned(),
+                ports: ports(&subset),
+                endpoints,
+            }));
+        }
+        if invalid > 0 {
+            let message =
+                format!("Skipped {invalid} invalid IP addresses when mirroring to EndpointSlices");
+            self.recorder.warning(source, "InvalidIPAddress", message);
+        }
+        if surplus > 0 {
+            let message = format!(
+                "A max of {ADDRESSES_MAX} addresses can be mirrored to EndpointSlices per \
+                 Endpoints subset. {} addresses were skipped",
+                surplus + invalid
+            );
+            self.recorder.warning(source, "TooManyAddressesToMirror", message);
+        }
+        groups.retain(|group| !group.endpoints.is_empty());
+        groups
+    }
+}
+
+fn template(source: &Endpoints) -> SliceTemplate {
+    let mut annotations = source.annotations().clone();
+    annotations.remove(TRIGGER_TIME);
+    annotations.remove("kubectl.kubernetes.io/last-applied-configuration");
+    SliceTemplate {
+        owner: controller_reference(source),
+        may_create: !is_being_deleted(&source.metadata),
+        labels: source.labels().clone(),
+        annotations: Some(annotations),
+        trigger_time: None,
+    }
+}
+
+fn endpoint((address, is_ready): (&EndpointAddress, bool)) -> Option<Endpoint> {
+    Some(Endpoint {
+        addresses: vec![address.ip.parse::<IpAddr>().ok()?.to_canonical().to_string()],
+        conditions: Some(EndpointConditions {
+            ready: Some(is_ready),
+            ..EndpointConditions::default()
+        }),
+        hostname: address.hostname.clone(),
+        node_name: address.node_name.clone(),
+        target_ref: address.target_ref.clone(),
+        ..Endpoint::default()
+    })
+}
+
+fn ports(subset: &EndpointSubset) -> Vec<EndpointPort> {
+    let ports = subset.ports.iter().flatten().cloned().map(|port| EndpointPort {
+        name: Some(port.name.unwrap_or_default()),
+        port: Some(port.port),
+        protocol: port.protocol,
+        app_protocol: port.app_protocol,
+    });
+    ports.collect()
+}

@@ -1,0 +1,172 @@
+//! Writes the EndpointSlices of a Service, for the controller of pods and for the mirroring one.
+//!
+//! Invariant: slices are planned only when the informer shows all earlier writes for the Service,
+//! so that none is created twice.
+
+mod packing;
+
+use std::sync::Arc;
+
+use k8s_openapi::api::discovery::v1::EndpointSlice;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
+use kube::{Client, ResourceExt};
+
+use crate::runtime::error::{is_namespace_terminating, is_not_found};
+use crate::runtime::lookup::{Lookup, both_states};
+use crate::runtime::ownership::is_being_deleted;
+use crate::runtime::requests::{create, delete, update};
+use crate::runtime::selector::Labels;
+use crate::runtime::written::Written;
+use crate::{Context, Error, ObjectKey, Queue};
+pub(super) use packing::EndpointGroup;
+use packing::SlicePlan;
+
+const SERVICE_NAME: &str = "kubernetes.io/service-name";
+const MANAGED_BY: &str = "endpointslice.kubernetes.io/managed-by";
+/// When the change happened that caused a write; kube-proxy measures its delay by it.
+pub(super) const TRIGGER_TIME: &str = "endpoints.kubernetes.io/last-change-trigger-time";
+
+/// What all slices of a Service are to have in common.
+#[derive(Debug, Default)]
+pub(super) struct SliceTemplate {
+    pub(super) owner: OwnerReference,
+    /// The garbage collector would delete new slices of an owner that is being deleted.
+    pub(super) may_create: bool,
+    pub(super) labels: Labels,
+    /// None leaves the annotations as they are.
+    pub(super) annotations: Option<Labels>,
+    pub(super) trigger_time: Option<String>,
+}
+
+pub(super) struct SliceWriter {
+    client: Client,
+    /// The value of the label by which a controller knows its slices.
+    manager: &'static str,
+    size_max: usize,
+    by_service: Lookup<EndpointSlice>,
+    written: Written,
+}
+
+impl SliceWriter {
+    /// A Service is put on `queue` when one of its slices changes.
+    pub(super) fn new(
+        context: &Context,
+        manager: &'static str,
+        size_max: usize,
+        queue: &Queue<ObjectKey>,
+    ) -> Arc<Self> {
+        let slices = context.informer();
+        let by_service = Lookup::new(&slices, |slice| {
+            Vec::from_iter(service_of(slice).map(|key| key.to_string()))
+        });
+        let client = context.client.clone();
+        let writer =
+            Arc::new(Self { client, manager, size_max, by_service, written: Written::default() });
+        let (it, queue) = (writer.clone(), queue.clone());
+        slices.subscribe(move |change| {
+            for service in
+                both_states(change).filter(|slice| it.manages(slice)).filter_map(service_of)
+            {
+                // A write counts as seen even if its slice is deleted before the next plan.
+                it.unseen_write(&service, std::slice::from_ref(change.object()));
+                queue.add(service);
+            }
+        });
+        writer
+    }
+
+    fn manages(&self, slice: &EndpointSlice) -> bool {
+        slice.labels().get(MANAGED_BY).is_some_and(|by| by == self.manager)
+    }
+
+    fn unseen_write(&self, service: &ObjectKey, seen: &[Arc<EndpointSlice>]) -> Option<ObjectKey> {
+        self.written
+            .unseen(service, |key| seen.iter().find(|it| it.name_any() == key.name).cloned())
+    }
+
+    /// The Service is gone.
+    pub(super) fn forget(&self, service: &ObjectKey) {
+        self.written.forget(service);
+    }
+
+    /// Makes the Service's slices hold exactly `groups`.
+    pub(super) async fn write(
+        &self,
+        service: &ObjectKey,
+        mut template: SliceTemplate,
+        groups: Vec<EndpointGroup>,
+    ) -> Result<(), Error> {
+        // Order: the slices are read after the check, or they could be older than what it saw.
+        if let Some(slice) = self.unseen_write(service, &self.by_service.get(&service.to_string()))
+        {
+            return Err(Error::Behind(slice.to_string()));
+        }
+        let slices = self.by_service.get(&service.to_string()).into_iter();
+        let (mut spare, orphans): (Vec<_>, Vec<_>) = slices
+            .filter(|slice| self.manages(slice) && !is_being_deleted(&slice.metadata))
+            .partition(|slice| {
+                slice.owner_references().iter().any(|it| it.uid == template.owner.uid)
+            });
+        template.labels.insert(SERVICE_NAME.into(), service.name.clone());
+        template.labels.insert(MANAGED_BY.into(), self.manager.into());
+        for plan in packing::pack(groups, &mut spare, self.size_max) {
+            let Some(slice) = template.slice(service, plan) else { continue };
+            let result = match slice.metadata.name {
+                Some(_) => update(&self.client, &slice).await,
+                None => create(&self.client, &slice).await,
+            };
+            match result {
+                Ok(written) => self.written.wrote(service, &written),
+                Err(error) if is_namespace_terminating(&error) => return Ok(()),
+                Err(error) if is_not_found(&error) => return Err(Error::Behind(slice.name_any())),
+                Err(error) => return Err(error.into()),
+            }
+        }
+        for slice in spare.into_iter().chain(orphans) {
+            delete(&self.client, &*slice).await?;
+        }
+        Ok(())
+    }
+}
+
+impl SliceTemplate {
+    /// The slice to write for a plan, if any.
+    fn slice(&self, service: &ObjectKey, plan: SlicePlan) -> Option<EndpointSlice> {
+        let is_current = |old: &EndpointSlice| {
+            *old.labels() == self.labels
+                && self.annotations.as_ref().is_none_or(|it| it == old.annotations())
+        };
+        let mut metadata = match &plan.old {
+            Some(old) if plan.is_unchanged() && is_current(old) => return None,
+            Some(old) => old.metadata.clone(),
+            None if !self.may_create => return None,
+            None => ObjectMeta {
+                generate_name: Some(format!("{}-", service.name)),
+                namespace: Some(service.namespace.clone()),
+                owner_references: Some(vec![self.owner.clone()]),
+                ..ObjectMeta::default()
+            },
+        };
+        metadata.labels = Some(self.labels.clone());
+        metadata.annotations = self.annotations.clone().or(metadata.annotations);
+        annotate(&mut metadata, TRIGGER_TIME, self.trigger_time.clone());
+        let EndpointGroup { family, ports, endpoints } = plan.content;
+        Some(EndpointSlice {
+            metadata,
+            address_type: family,
+            ports: Some(ports).filter(|list| !list.is_empty()),
+            endpoints: Some(endpoints).filter(|list| !list.is_empty()),
+        })
+    }
+}
+
+/// Sets an annotation, or removes it.
+pub(super) fn annotate(metadata: &mut ObjectMeta, key: &str, value: Option<String>) {
+    let annotations = metadata.annotations.get_or_insert_default();
+    annotations.remove(key);
+    annotations.extend(value.map(|value| (key.to_owned(), value)));
+}
+
+fn service_of(slice: &EndpointSlice) -> Option<ObjectKey> {
+    Some(ObjectKey::new(slice.namespace()?, slice.labels().get(SERVICE_NAME)?))
+}

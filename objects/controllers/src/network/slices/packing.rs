@@ -1,0 +1,149 @@
+//! Distributes endpoints over slices so that few slices change: every node reads each change.
+//!
+//! Invariant: an endpoint stays in its slice for as long as it has the same ports.
+//!
+//! Must not know: the API.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use k8s_openapi::api::discovery::v1::{Endpoint, EndpointPort, EndpointSlice};
+
+/// Endpoints that may share a slice. A group without endpoints gets one empty slice.
+#[derive(Debug, Clone)]
+pub(crate) struct EndpointGroup {
+    pub(crate) family: String,
+    pub(crate) ports: Vec<EndpointPort>,
+    pub(crate) endpoints: Vec<Endpoint>,
+}
+
+impl EndpointGroup {
+    fn fits(&self, slice: &EndpointSlice) -> bool {
+        let ports = slice.ports.as_deref().unwrap_or_default();
+        slice.address_type == self.family
+            && ports.len() == self.ports.len()
+            && ports.iter().all(|port| self.ports.contains(port))
+    }
+}
+
+/// What one slice is to hold.
+#[derive(Debug)]
+pub(super) struct SlicePlan {
+    /// None if the slice is to be created.
+    pub(super) old: Option<Arc<EndpointSlice>>,
+    pub(super) content: EndpointGroup,
+}
+
+impl SlicePlan {
+    pub(super) fn is_unchanged(&self) -> bool {
+        self.old.as_ref().is_some_and(|old| {
+            self.content.fits(old)
+                && old.endpoints.as_deref().unwrap_or_default() == self.content.endpoints
+        })
+    }
+}
+
+/// Takes the slices that it uses out of `spare`; those that remain are to be deleted.
+pub(super) fn pack(
+    groups: Vec<EndpointGroup>,
+    spare: &mut Vec<Arc<EndpointSlice>>,
+    size_max: usize,
+) -> Vec<SlicePlan> {
+    let mut plans: Vec<_> =
+        groups.into_iter().flat_map(|group| pack_group(group, spare, size_max)).collect();
+    // One update is cheaper than a deletion and a creation. The family cannot be updated.
+    for plan in plans.iter_mut().filter(|plan| plan.old.is_none()) {
+        let found = spare.iter().position(|slice| slice.address_type == plan.content.family);
+        plan.old = found.map(|at| spare.remove(at));
+    }
+    plans
+}
+
+fn pack_group(
+    mut group: EndpointGroup,
+    spare: &mut Vec<Arc<EndpointSlice>>,
+    size_max: usize,
+) -> Vec<SlicePlan> {
+    let mut unplaced: BTreeMap<_, _> =
+        group.endpoints.drain(..).map(|it| (identity(&it), it)).collect();
+    let plan =
+        |old, endpoints| SlicePlan { old, content: EndpointGroup { endpoints, ..group.clone() } };
+    let mut plans = Vec::new();
+    spare.retain(|slice| {
+        let listed = slice.endpoints.iter().filter(|_| group.fits(slice)).flatten();
+        let staying: Vec<_> = listed.filter_map(|old| unplaced.remove(&identity(old))).collect();
+        let is_spare = staying.is_empty();
+        if !is_spare {
+            plans.push(plan(Some(slice.clone()), staying));
+        }
+        is_spare
+    });
+    let mut new = unplaced.into_values();
+    let room = |plan: &SlicePlan| size_max.saturating_sub(plan.content.endpoints.len());
+    plans.sort_by_key(|plan| Reverse(plan.content.endpoints.len()));
+    for changed in plans.iter_mut().filter(|plan| !plan.is_unchanged()) {
+        let count = room(changed);
+        changed.content.endpoints.extend(new.by_ref().take(count));
+    }
+    while new.len() > 0 || plans.is_empty() {
+        match plans.iter_mut().find(|plan| room(plan) >= new.len()) {
+            Some(roomy) => roomy.content.endpoints.extend(new.by_ref()),
+            None => plans.push(plan(None, new.by_ref().take(size_max.max(1)).collect())),
+        }
+    }
+    plans
+}
+
+/// Pods on the host's network share an address.
+fn identity(endpoint: &Endpoint) -> (Option<String>, Option<String>) {
+    let pod = endpoint.target_ref.as_ref().and_then(|target| target.name.clone());
+    (endpoint.addresses.first().cloned(), pod)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Packs these endpoints into `slices`; returns how many slices were written or deleted.
+    fn writes(slices: &mut Vec<Arc<EndpointSlice>>, numbers: impl Iterator<Item = u32>) -> usize {
+        let endpoint =
+            |number| Endpoint { addresses: vec![format!("{number:04}")], ..Endpoint::default() };
+        let endpoints: Vec<_> = numbers.map(endpoint).collect();
+        let group = EndpointGroup {
+            family: String::new(),
+            ports: Vec::new(),
+            endpoints: endpoints.clone(),
+        };
+        let plans = pack(vec![group], slices, 100);
+        let count = slices.len() + plans.iter().filter(|plan| !plan.is_unchanged()).count();
+        let lists: Vec<_> = plans.into_iter().map(|plan| plan.content.endpoints).collect();
+        assert!(lists.iter().all(|list| list.len() <= 100));
+        let mut listed = lists.concat();
+        listed.sort_by_key(identity);
+        assert_eq!(listed, endpoints);
+        let slice =
+            |list| Arc::new(EndpointSlice { endpoints: Some(list), ..EndpointSlice::default() });
+        *slices = lists.into_iter().map(slice).collect();
+        count
+    }
+
+    #[test]
+    fn one_pod_of_a_thousand_changes_one_slice() {
+        let mut slices = Vec::new();
+        assert_eq!(writes(&mut slices, 0..1000), 10);
+        assert_eq!(writes(&mut slices, 0..1000), 0);
+        assert_eq!(writes(&mut slices, 1..1000), 1, "the oldest is lost");
+        assert_eq!(writes(&mut slices, 1..1001), 1, "a new one fills the gap");
+        assert_eq!(writes(&mut slices, (1..1002).filter(|it| *it != 500)), 1, "one is replaced");
+        assert_eq!(slices.len(), 10);
+    }
+
+    #[test]
+    fn the_empty_slice_of_a_service_is_kept_and_used_again() {
+        let mut slices = Vec::new();
+        for (count, written) in [(0, 1), (0, 0), (3, 1), (0, 1)] {
+            assert_eq!((writes(&mut slices, 0..count), slices.len()), (written, 1));
+        }
+    }
+}

@@ -1,0 +1,101 @@
+//! Gives each node its range of pod addresses (`spec.podCIDRs`).
+//!
+//! Invariant: a range stays reserved for its node after a write that failed, as the write may have
+//! been applied all the same.
+
+mod pool;
+
+use std::sync::Arc;
+
+use futures::FutureExt;
+use k8s_openapi::api::core::v1::Node;
+use kube::{Client, ResourceExt};
+use parking_lot::Mutex;
+use serde_json::json;
+
+use crate::network::ip_range::IpRange;
+use crate::runtime::ownership::is_being_deleted;
+use crate::runtime::requests::patch;
+use crate::runtime::wiring::{on_change, reconcile_keys};
+use crate::{Change, Context, Error, Informer, ObjectKey, Queue, Reconciled, Recorder};
+use pool::RangePool;
+
+/// Where the ranges of nodes come from.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct NodeRangeSettings {
+    /// For each family, the cluster's range and the prefix of a node's. Empty: nodes get none.
+    pub cluster: Vec<(IpRange, u32)>,
+    /// The ranges of Services, which no node gets.
+    pub services: Vec<IpRange>,
+}
+
+/// Runs until shutdown.
+pub async fn run(context: Context) {
+    if context.options.node_ranges.cluster.is_empty() {
+        return;
+    }
+    let it = Arc::new(NodeRanges {
+        client: context.client.clone(),
+        recorder: context.recorder("cidrAllocator"),
+        nodes: context.informer(),
+        pool: Mutex::new(RangePool::new(&context.options.node_ranges)),
+        queue: Queue::new(),
+    });
+    if !context.synced(&it.nodes).await {
+        return;
+    }
+    on_change(&it.nodes, &it, NodeRanges::node_changed);
+    reconcile_keys(&context, "node-ipam", 1, &it.queue, &it, |it, key| it.reconcile(key).boxed())
+        .await;
+}
+
+struct NodeRanges {
+    client: Client,
+    recorder: Recorder,
+    nodes: Informer<Node>,
+    pool: Mutex<RangePool>,
+    queue: Queue<ObjectKey>,
+}
+
+impl NodeRanges {
+    fn node_changed(&self, change: &Change<Node>) {
+        let node = &**change.object();
+        if matches!(change, Change::Deleted(_)) || ranges_of(node).is_empty() {
+            return self.queue.add(ObjectKey::of(node));
+        }
+        let ranges = ranges_of(node).iter().filter_map(|text| text.parse().ok());
+        self.pool.lock().assign(&node.name_any(), ranges.collect());
+    }
+
+    async fn reconcile(&self, key: &ObjectKey) -> Reconciled {
+        let (node, ranges) = {
+            // Order: locked first, so that the ranges of a node that appears now are not freed.
+            let mut pool = self.pool.lock();
+            let Some(node) = self.nodes.get(key) else {
+                pool.assign(&key.name, Vec::new());
+                return Ok(None);
+            };
+            if !ranges_of(&node).is_empty() || is_being_deleted(&node.metadata) {
+                return Ok(None);
+            }
+            (node, pool.allocate(&key.name))
+        };
+        let report = |reason| {
+            self.recorder.normal(&*node, reason, format!("Node {key} status is now: {reason}"))
+        };
+        let Some(ranges) = ranges else {
+            report("CIDRNotAvailable");
+            return Err(Error::Object("--cluster-cidr has no free range left".to_owned()));
+        };
+        let texts: Vec<_> = ranges.iter().map(IpRange::to_string).collect();
+        let change = json!({"spec": {"podCIDR": texts.first(), "podCIDRs": texts}});
+        patch(&self.client, &*node, change)
+            .await
+            .inspect_err(|_| report("CIDRAssignmentFailed"))?;
+        Ok(None)
+    }
+}
+
+fn ranges_of(node: &Node) -> &[String] {
+    node.spec.as_ref().and_then(|spec| spec.pod_cidrs.as_deref()).unwrap_or_default()
+}

@@ -1,0 +1,73 @@
+//! Tells kubelets how long they may cache Secrets and ConfigMaps: longer in a larger cluster.
+
+use std::sync::Arc;
+
+use futures::FutureExt;
+use k8s_openapi::api::core::v1::Node;
+use kube::{Client, ResourceExt};
+use parking_lot::Mutex;
+use serde_json::json;
+
+use crate::runtime::requests::patch;
+use crate::runtime::wiring::{queue_changes, reconcile_keys};
+use crate::{Context, Informer, ObjectKey, Queue, Reconciled};
+
+const TTL: &str = "node.alpha.kubernetes.io/ttl";
+/// Above so many nodes, so many seconds. *Source*: kube-controller-manager 1.37.
+const STEPS: [(usize, u32); 4] = [(2000, 300), (1000, 60), (500, 30), (100, 15)];
+
+/// Runs until shutdown. A node learns a new value at its next change, which spreads the writes.
+pub async fn run(context: Context) {
+    let (client, nodes) = (context.client.clone(), context.informer());
+    let it = Arc::new(TtlAnnotator { client, nodes, seconds: Mutex::new(0) });
+    if !context.synced(&it.nodes).await {
+        return;
+    }
+    let queue = Queue::new();
+    queue_changes(&it.nodes, &queue, |_| true);
+    reconcile_keys(&context, "ttl", 1, &queue, &it, |it, key| it.reconcile(key).boxed()).await;
+}
+
+struct TtlAnnotator {
+    client: Client,
+    nodes: Informer<Node>,
+    seconds: Mutex<u32>,
+}
+
+impl TtlAnnotator {
+    async fn reconcile(&self, key: &ObjectKey) -> Reconciled {
+        let seconds = ttl_seconds(self.nodes.count(), *self.seconds.lock());
+        *self.seconds.lock() = seconds;
+        let text = seconds.to_string();
+        if let Some(node) =
+            self.nodes.get(key).filter(|it| it.annotations().get(TTL) != Some(&text))
+        {
+            patch(&self.client, &*node, json!({"metadata": {"annotations": {TTL: text}}})).await?;
+        }
+        Ok(None)
+    }
+}
+
+/// A step that was reached is kept until the cluster is a tenth below it.
+fn ttl_seconds(nodes: usize, before: u32) -> u32 {
+    let holds = |&(size, seconds): &(usize, u32)| {
+        nodes > size || (before >= seconds && nodes * 10 >= size * 9)
+    };
+    STEPS.into_iter().find(holds).map_or(0, |(_, seconds)| seconds)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_time_does_not_swing_when_a_cluster_stays_near_a_step() {
+        let mut seconds = 0;
+        for (nodes, expected) in
+            [(100, 0), (101, 15), (90, 15), (89, 0), (95, 0), (3000, 300), (460, 30)]
+        {
+            seconds = ttl_seconds(nodes, seconds);
+            assert_eq!(seconds, expected, "{nodes}");
+        }
+    }
+}

@@ -1,0 +1,44 @@
+//! A controller that deletes objects when their time is over.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use jiff::Timestamp;
+
+use crate::runtime::ownership::is_being_deleted;
+use crate::runtime::requests::delete;
+use crate::runtime::wiring::reconcile_keys;
+use crate::{Context, Informed, ObjectKey, Queue};
+
+/// The wall clock may be set while a key waits.
+const WAIT_MAX: Duration = Duration::from_secs(3600);
+
+/// Runs until shutdown. Objects for which `expiry` returns none stay.
+pub(crate) async fn delete_expired<K: Informed>(
+    context: Context,
+    name: &'static str,
+    expiry: fn(&K) -> Option<Timestamp>,
+) {
+    let (objects, queue) = (context.informer::<K>(), Queue::new());
+    let target = queue.clone();
+    objects.subscribe(move |change| {
+        if expiry(change.object()).is_some() {
+            target.add(ObjectKey::of(&**change.object()));
+        }
+    });
+    let state = Arc::new((context.client.clone(), objects, expiry));
+    reconcile_keys(&context, name, 1, &queue, &state, |(client, objects, expiry), key| {
+        Box::pin(async move {
+            let object = objects.get(key).filter(|object| !is_being_deleted(object.meta()));
+            let Some((end, object)) = object.as_deref().and_then(expiry).zip(object) else {
+                return Ok(None);
+            };
+            if let Ok(left) = Duration::try_from(end.duration_since(Timestamp::now())) {
+                return Ok(Some(left.min(WAIT_MAX)));
+            }
+            delete(client, &*object).await?;
+            Ok(None)
+        })
+    })
+    .await;
+}

@@ -1,0 +1,85 @@
+//! Connects informers, a queue of object keys and a controller's reconciling function.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+
+use crate::runtime::context::Context;
+use crate::runtime::error::Reconciled;
+use crate::runtime::informer::{Change, Informed, Informer};
+use crate::runtime::key::ObjectKey;
+use crate::runtime::queue::Queue;
+use crate::runtime::worker::work;
+
+/// Waits for the first state of several informers; false if shutdown came first.
+macro_rules! all_synced {
+    ($context:expr, $($informer:expr),+) => { $($context.synced(&$informer).await)&&+ };
+}
+pub(crate) use all_synced;
+
+/// Calls a method of `controller` for each change.
+pub(crate) fn on_change<K: Informed, C: Send + Sync + 'static>(
+    informer: &Informer<K>,
+    controller: &Arc<C>,
+    handler: fn(&C, &Change<K>),
+) {
+    let controller = controller.clone();
+    informer.subscribe(move |change| handler(&controller, change));
+}
+
+/// Queues the key of each object whose change `matters`.
+pub(crate) fn queue_changes<K: Informed>(
+    informer: &Informer<K>,
+    queue: &Queue<ObjectKey>,
+    matters: fn(&Change<K>) -> bool,
+) {
+    let queue = queue.clone();
+    informer.subscribe(move |change| {
+        if matters(change) {
+            queue.add(ObjectKey::of(&**change.object()));
+        }
+    });
+}
+
+/// Queues the keys of these objects.
+pub(crate) fn queue_all<K: Informed>(queue: &Queue<ObjectKey>, objects: Vec<Arc<K>>) {
+    objects.iter().for_each(|object| queue.add(ObjectKey::of(&**object)));
+}
+
+/// Calls `tick` after each `period`, until shutdown.
+pub(crate) async fn every(context: &Context, period: Duration, tick: impl Fn()) {
+    while context.shutdown.run_until_cancelled(tokio::time::sleep(period)).await.is_some() {
+        tick();
+    }
+}
+
+/// Reconciles the keys of `queue` until shutdown. `name` is the controller's name in the log.
+pub(crate) async fn reconcile_keys<C: Send + Sync + 'static>(
+    context: &Context,
+    name: &'static str,
+    workers: usize,
+    queue: &Queue<ObjectKey>,
+    controller: &Arc<C>,
+    reconcile: for<'a> fn(&'a C, &'a ObjectKey) -> BoxFuture<'a, Reconciled>,
+) {
+    let controller = controller.clone();
+    let boxed: BoxedReconciler = Arc::new(move |key| {
+        let controller = controller.clone();
+        Box::pin(async move { reconcile(&controller, &key).await })
+    });
+    work_boxed(context, name, workers, queue.clone(), boxed).await;
+}
+
+type BoxedReconciler = Arc<dyn Fn(ObjectKey) -> BoxFuture<'static, Reconciled> + Send + Sync>;
+
+/// Not generic, so that the binary holds one copy of the workers for all callers.
+fn work_boxed(
+    context: &Context,
+    name: &'static str,
+    workers: usize,
+    queue: Queue<ObjectKey>,
+    reconcile: BoxedReconciler,
+) -> BoxFuture<'static, ()> {
+    Box::pin(work(name, workers, queue, context.shutdown.clone(), move |key| reconcile(key)))
+}

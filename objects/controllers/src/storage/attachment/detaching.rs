@@ -1,0 +1,141 @@
+//! Takes a disk from a node when that is safe.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::Node;
+use k8s_openapi::api::storage::v1::VolumeAttachment;
+use kube::api::{Api, DeleteParams};
+use tokio::time::Instant;
+
+use super::{DiskAttacher, DiskDemand, DiskId, DiskStage, NodeDisks};
+use crate::runtime::error::ignore_not_found;
+use crate::runtime::ownership::is_being_deleted;
+use crate::{Error, ObjectKey};
+
+/// How long a node that is not ready has for unmounting. *Source*: kube-controller-manager 1.37.
+const UNMOUNT_TIMEOUT: Duration = Duration::from_secs(6 * 60);
+
+impl DiskAttacher {
+    /// Notes which disks no pod needs, and returns those that may be detached now.
+    pub(super) fn ready_to_detach(
+        &self,
+        key: &ObjectKey,
+        node: Option<&Node>,
+        demands: &BTreeMap<DiskId, DiskDemand>,
+        disks: &mut NodeDisks,
+    ) -> Vec<DiskId> {
+        let mut ready = Vec::new();
+        for (id, state) in disks.iter_mut().filter(|(_, it)| it.stage != DiskStage::Detaching) {
+            state.is_mounted = node.map_or(state.is_mounted, |node| is_mounted(node, id));
+            if demands.contains_key(id) {
+                state.unused_since = None;
+                continue;
+            }
+            let is_new = state.unused_since.is_none();
+            let waited = state.unused_since.get_or_insert_with(Instant::now).elapsed();
+            let is_overdue = self.forces_detach && waited >= UNMOUNT_TIMEOUT;
+            // The machine of a deleted node may still run.
+            let is_safe = node
+                .map_or(is_overdue || !state.is_mounted, |node| may_detach(node, id, is_overdue));
+            if is_safe {
+                ready.push(id.clone());
+            }
+            if is_new {
+                self.queue.add_after(key.clone(), UNMOUNT_TIMEOUT);
+            }
+        }
+        ready
+    }
+
+    /// Begins to detach `leaving`, and forgets the disks whose attachments are gone.
+    pub(super) async fn detach(
+        &self,
+        node: &str,
+        leaving: &[DiskId],
+        disks: &mut NodeDisks,
+    ) -> Result<(), Error> {
+        let mut detaching = Vec::new();
+        for (id, state) in disks.iter_mut() {
+            if leaving.contains(id) || state.stage == DiskStage::Detaching {
+                state.stage = DiskStage::Detaching;
+                detaching.push(id.clone());
+            }
+        }
+        let mut result = Ok(());
+        for id in detaching {
+            match self.remove_attachment(node, &id).await {
+                Ok(true) => {
+                    disks.remove(&id);
+                    self.release(node, &id);
+                }
+                Ok(false) => {}
+                Err(error) => result = Err(error),
+            }
+        }
+        result
+    }
+
+    /// Returns whether both the server and the informer are without the attachment.
+    async fn remove_attachment(&self, node: &str, id: &DiskId) -> Result<bool, Error> {
+        let Some(name) = id.attachment_name(node) else { return Ok(true) };
+        let cached = self.attachments.get(&ObjectKey::new("", &name));
+        if cached.as_ref().is_some_and(|attachment| is_being_deleted(&attachment.metadata)) {
+            return Ok(false);
+        }
+        let api = Api::<VolumeAttachment>::all(self.client.clone());
+        match (ignore_not_found(api.delete(&name, &DeleteParams::default()).await)?, cached) {
+            (None, None) => Ok(true),
+            (Some(_), None) => Err(Error::Behind(name)),
+            (_, Some(_)) => Ok(false),
+        }
+    }
+
+    fn release(&self, node: &str, id: &DiskId) {
+        let mut all = self.nodes_by_disk.lock();
+        let Some(nodes) = all.get_mut(id) else { return };
+        nodes.holding.remove(node);
+        nodes.waiting.iter().for_each(|other| self.queue.add(ObjectKey::new("", other)));
+        // A new pod of the same node may have waited for the detach.
+        self.queue.add(ObjectKey::new("", node));
+        if nodes.holding.is_empty() {
+            all.remove(id);
+        }
+    }
+}
+
+fn is_mounted(node: &Node, id: &DiskId) -> bool {
+    node.status.iter().flat_map(|status| &status.volumes_in_use).any(|names| names.contains(&id.0))
+}
+
+fn may_detach(node: &Node, id: &DiskId, is_overdue: bool) -> bool {
+    let mut taints = node.spec.iter().flat_map(|spec| spec.taints.iter().flatten());
+    let mut conditions = node.status.iter().flat_map(|status| status.conditions.iter().flatten());
+    !is_mounted(node, id)
+        || taints.any(|taint| taint.key == "node.kubernetes.io/out-of-service")
+        || (is_overdue && !conditions.any(|it| it.type_ == "Ready" && it.status == "True"))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_mounted_disk_is_taken_only_from_a_node_that_is_lost_or_out_of_service() {
+        let allows = |mounted: &str, ready: &str, taint: &str, is_overdue| {
+            let node = json!({
+                "spec": {"taints": [{"key": format!("node.kubernetes.io/{taint}")}]},
+                "status": {"volumesInUse": [mounted],
+                    "conditions": [{"type": "Ready", "status": ready}]},
+            });
+            may_detach(&serde_json::from_value(node).unwrap(), &DiskId("a".into()), is_overdue)
+        };
+        assert!(allows("b", "True", "unschedulable", false));
+        assert!(!allows("a", "True", "unschedulable", true));
+        assert!(!allows("a", "Unknown", "unreachable", false));
+        assert!(allows("a", "Unknown", "unreachable", true));
+        assert!(allows("a", "Unknown", "out-of-service", false));
+    }
+}

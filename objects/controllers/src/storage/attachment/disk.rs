@@ -1,0 +1,75 @@
+//! The volumes that must be attached to a node before a pod can mount them, and their names.
+//!
+//! Compat: kubelets compute the same names, and wait for them in the node's status.
+
+use credentials::digest::sha256_hex;
+use k8s_openapi::api::core::v1::{FCVolumeSource, PersistentVolume, Volume};
+use kube::ResourceExt;
+
+use crate::storage::fields::VolumeFields;
+use crate::storage::migration::MigratedVolume;
+
+const CSI: &str = "kubernetes.io/csi/";
+
+/// A disk as `status.volumesAttached` of a node names it.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(super) struct DiskId(pub(super) String);
+
+impl DiskId {
+    /// The driver, and its name for the disk. None for iSCSI and Fibre Channel, to which the node
+    /// connects by itself.
+    pub(super) fn csi(&self) -> Option<(&str, &str)> {
+        self.0.strip_prefix(CSI)?.split_once('^')
+    }
+
+    /// The name of the VolumeAttachment that asks the driver for this disk on a node.
+    pub(super) fn attachment_name(&self, node: &str) -> Option<String> {
+        let (driver, handle) = self.csi()?;
+        Some(format!("csi-{}", sha256_hex([handle, driver, node].concat().as_bytes())))
+    }
+
+    fn of_iscsi(portal: &str, target: &str, lun: i32) -> Self {
+        Self(format!("kubernetes.io/iscsi/{portal}:{target}:{lun}"))
+    }
+
+    fn of_fibre_channel(source: &FCVolumeSource) -> Option<Self> {
+        Some(Self(match (&source.target_wwns, source.lun) {
+            (Some(targets), Some(lun)) => format!("kubernetes.io/fc/[{}]:{lun}", targets.join(" ")),
+            _ => format!("kubernetes.io/fc/[{}]", source.wwids.as_ref()?.join(" ")),
+        }))
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct AttachableDisk {
+    pub(super) id: DiskId,
+    /// The name of the PersistentVolume, or of the volume in the pod.
+    pub(super) volume: String,
+    /// Whether only one node at a time may have it.
+    pub(super) is_exclusive: bool,
+}
+
+impl AttachableDisk {
+    pub(super) fn of_persistent(volume: &PersistentVolume) -> Option<Self> {
+        let spec = volume.spec.as_ref()?;
+        let id = match (&spec.csi, &spec.iscsi, &spec.fc) {
+            (Some(csi), ..) => DiskId(format!("{CSI}{}^{}", csi.driver, csi.volume_handle)),
+            (_, Some(iscsi), _) => DiskId::of_iscsi(&iscsi.target_portal, &iscsi.iqn, iscsi.lun),
+            (.., Some(source)) => DiskId::of_fibre_channel(source)?,
+            _ => {
+                let migrated = MigratedVolume::of(volume)?;
+                DiskId(format!("{CSI}{}^{}", migrated.driver, migrated.handle?))
+            }
+        };
+        let is_exclusive = !volume.access_modes().iter().any(|mode| mode.ends_with("Many"));
+        Some(Self { id, volume: volume.name_any(), is_exclusive })
+    }
+
+    pub(super) fn of_inline(volume: &Volume) -> Option<Self> {
+        let id = match &volume.iscsi {
+            Some(iscsi) => DiskId::of_iscsi(&iscsi.target_portal, &iscsi.iqn, iscsi.lun),
+            None => DiskId::of_fibre_channel(volume.fc.as_ref()?)?,
+        };
+        Some(Self { id, volume: volume.name.clone(), is_exclusive: false })
+    }
+}

@@ -1,0 +1,102 @@
+//! Which volume suits a claim.
+//!
+//! Must not know: the API.
+
+use std::sync::Arc;
+
+use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
+use kube::ResourceExt;
+
+use crate::runtime::ownership::is_being_deleted;
+use crate::runtime::selector::selects;
+use crate::storage::fields::{ClaimFields, VolumeFields};
+
+/// The best of `volumes` for a claim: the one with the fewest access modes, so that versatile
+/// volumes stay free; among those a reserved one, or else the smallest.
+pub(super) fn best_volume(
+    claim: &PersistentVolumeClaim,
+    volumes: Vec<Arc<PersistentVolume>>,
+) -> Option<Arc<PersistentVolume>> {
+    let selector = claim.spec.as_ref().and_then(|spec| spec.selector.as_ref());
+    let is_offered = |volume: &PersistentVolume| match volume.claim_key() {
+        Some(_) => volume.is_reserved_for(claim),
+        None => selector.is_none_or(|selector| selects(selector, volume.metadata.labels.as_ref())),
+    };
+    volumes
+        .into_iter()
+        .filter(|volume| is_offered(volume) && mismatch(volume, claim).is_none())
+        .min_by_key(|it| (it.access_modes().len(), it.claim_key().is_none(), it.size()))
+}
+
+/// Why a volume cannot serve a claim, in Kubernetes' words. A reserved volume may be of any class.
+pub(super) fn mismatch(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> Option<String> {
+    if is_being_deleted(&volume.metadata) {
+        return Some(format!("the volume is marked for deletion {:?}", volume.name_any()));
+    }
+    let (offer, wish) = (volume.spec.as_ref(), claim.spec.as_ref());
+    let offered = offer.and_then(|spec| spec.volume_attributes_class_name.as_deref());
+    let wished = wish.and_then(|spec| spec.volume_attributes_class_name.as_deref());
+    let modes = wish.and_then(|spec| spec.access_modes.as_deref()).unwrap_or_default();
+    let same_class = volume.class() == claim.class().unwrap_or_default();
+    let checks = [
+        (volume.size() >= claim.requested_size(), "requested PV is too small"),
+        (same_class || volume.is_reserved_for(claim), "storageClassName does not match"),
+        (offered.unwrap_or("") == wished.unwrap_or(""), "volumeAttributesClassName does not match"),
+        (same_volume_mode(volume, claim), "incompatible volumeMode"),
+        (modes.iter().all(|mode| volume.access_modes().contains(mode)), "incompatible accessMode"),
+    ];
+    checks.into_iter().find(|(passes, _)| !passes).map(|(_, why)| why.to_owned())
+}
+
+pub(super) fn same_volume_mode(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> bool {
+    let offered = volume.spec.as_ref().and_then(|spec| spec.volume_mode.as_deref());
+    let wished = claim.spec.as_ref().and_then(|spec| spec.volume_mode.as_deref());
+    offered.unwrap_or("Filesystem") == wished.unwrap_or("Filesystem")
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    /// The size that a claim of 15Gi gets from 10Gi, 25Gi and one more volume.
+    fn choice(size: &str, mut spec: Value) -> String {
+        let plain =
+            |size: &str| json!({"capacity": {"storage": size}, "accessModes": ["ReadWriteOnce"]});
+        for (key, value) in plain(size).as_object().unwrap() {
+            spec.as_object_mut().unwrap().entry(key).or_insert(value.clone());
+        }
+        let volumes = [plain("10Gi"), spec, plain("25Gi")]
+            .map(|spec| Arc::new(serde_json::from_value(json!({"spec": spec})).unwrap()));
+        let claim = json!({"metadata": {"name": "c", "uid": "now"}, "spec": {
+            "accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "15Gi"}}}});
+        let claim = serde_json::from_value(claim).unwrap();
+        best_volume(&claim, volumes.into()).unwrap().size().to_string()
+    }
+
+    #[test]
+    fn a_claim_takes_the_smallest_volume_that_suits_it() {
+        assert_eq!(choice("1Ti", json!({})), "25Gi");
+        assert_eq!(choice("16G", json!({})), "25Gi");
+        assert_eq!(choice("15Gi", json!({})), "15Gi");
+        for other in [
+            json!({"storageClassName": "fast"}),
+            json!({"volumeMode": "Block"}),
+            json!({"volumeAttributesClassName": "gold"}),
+            json!({"accessModes": ["ReadOnlyMany"]}),
+            json!({"accessModes": ["ReadWriteOnce", "ReadWriteMany"]}),
+            json!({"claimRef": {"name": "d"}}),
+            json!({"claimRef": {"name": "c", "uid": "earlier"}}),
+        ] {
+            assert_eq!(choice("15Gi", other.clone()), "25Gi", "{other}");
+        }
+    }
+
+    #[test]
+    fn a_reserved_volume_wins_in_any_class_if_it_is_large_enough() {
+        let reserved = json!({"claimRef": {"name": "c"}, "storageClassName": "fast"});
+        assert_eq!(choice("1Ti", reserved.clone()), "1Ti");
+        assert_eq!(choice("1Gi", reserved), "25Gi");
+    }
+}

@@ -1,0 +1,154 @@
+//! Claims that no volume suits: the default class, and the annotations that provisioners act on.
+
+use std::cmp::Reverse;
+
+use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
+use k8s_openapi::api::storage::v1::StorageClass;
+use kube::ResourceExt;
+
+use super::VolumeBinder;
+use crate::runtime::ownership::is_being_deleted;
+use crate::runtime::pods::node_name;
+use crate::runtime::requests::update;
+use crate::storage::fields::{ClaimFields, VolumeFields};
+use crate::storage::migration::driver_for;
+use crate::{Error, ObjectKey};
+
+pub(super) const PROVISIONED_BY: &str = "pv.kubernetes.io/provisioned-by";
+pub(super) const MIGRATED_TO: &str = "pv.kubernetes.io/migrated-to";
+/// Keeps a volume of a built-in plugin until the binder has reclaimed it.
+pub(super) const BINDER_FINALIZER: &str = "kubernetes.io/pv-controller";
+/// The prefix of the plugins that no external provisioner serves.
+pub(super) const BUILT_IN: &str = "kubernetes.io/";
+const PROVISIONER_FINALIZER: &str = "external-provisioner.volume.kubernetes.io/finalizer";
+const PROVISIONER: [&str; 2] =
+    ["volume.kubernetes.io/storage-provisioner", "volume.beta.kubernetes.io/storage-provisioner"];
+/// The scheduler writes it when the first consumer has a node.
+const SELECTED_NODE: &str = "volume.kubernetes.io/selected-node";
+
+impl VolumeBinder {
+    /// Takes the next step towards a volume, or records what the claim waits for.
+    pub(super) async fn ask_for_volume(
+        &self,
+        mut claim: PersistentVolumeClaim,
+    ) -> Result<(), Error> {
+        if claim.class().is_none()
+            && let Some(default) = self.default_class()
+        {
+            claim.spec.get_or_insert_default().storage_class_name = Some(default);
+            update(&self.client, &claim).await?;
+            return Ok(());
+        }
+        let class = claim.class().unwrap_or_default();
+        if class.is_empty() {
+            let why = "no persistent volumes available for this claim and no storage class is set";
+            self.recorder.normal(&claim, "FailedBinding", why);
+        } else if self.waits_for_consumer(class) && !claim.annotations().contains_key(SELECTED_NODE)
+        {
+            self.report_wait_for_consumer(&claim);
+        } else if self.provisions {
+            match self.provisioner_of(class) {
+                Ok(provisioner) => self.hand_to(&provisioner, claim).await?,
+                Err(why) => self.recorder.warning(&claim, "ProvisioningFailed", why),
+            }
+        }
+        Ok(())
+    }
+
+    /// The newest of the default classes.
+    fn default_class(&self) -> Option<String> {
+        let defaults = self.classes.list().into_iter().filter(|class| is_default(class));
+        let newest = defaults.map(|it| (Reverse(it.creation_timestamp()), it.name_any())).min();
+        newest.map(|(_, name)| name)
+    }
+
+    fn report_wait_for_consumer(&self, claim: &PersistentVolumeClaim) {
+        let users = self.users_of(&ObjectKey::of(claim));
+        let unplaced = users.iter().filter(|pod| node_name(pod).is_none());
+        let names: Vec<_> = unplaced.map(|pod| pod.name_any()).collect();
+        if names.is_empty() {
+            let message = "waiting for first consumer to be created before binding";
+            return self.recorder.normal(claim, "WaitForFirstConsumer", message);
+        }
+        let noun = if names.len() == 1 { "pod" } else { "pods" };
+        let message = format!("waiting for {noun} {} to be scheduled", names.join(","));
+        self.recorder.normal(claim, "WaitForPodScheduled", message);
+    }
+
+    fn provisioner_of(&self, class: &str) -> Result<String, String> {
+        let missing = || format!("storageclass.storage.k8s.io {class:?} not found");
+        let class = self.classes.get(&ObjectKey::new("", class)).ok_or_else(missing)?;
+        let name = driver_for(&class.provisioner).unwrap_or(&class.provisioner);
+        match name.strip_prefix(BUILT_IN) {
+            None => Ok(name.to_owned()),
+            Some("host-path") => Err(format!(
+                "Failed to create provisioner: provisioning in volume plugin {name:?} is disabled"
+            )),
+            Some("nfs") => Err("no provisionable volume plugin matched".to_owned()),
+            Some(_) => Err(format!("no volume plugin matched name: {name}")),
+        }
+    }
+
+    async fn hand_to(
+        &self,
+        provisioner: &str,
+        mut claim: PersistentVolumeClaim,
+    ) -> Result<(), Error> {
+        if claim.annotations().get(PROVISIONER[0]).is_none_or(|named| named != provisioner) {
+            claim.annotations_mut().extend(PROVISIONER.map(|key| (key.into(), provisioner.into())));
+            update(&self.client, &claim).await?;
+        }
+        let message = format!(
+            "Waiting for a volume to be created either by the external provisioner '{provisioner}' \
+             or manually by the system administrator. If volume creation is delayed, please verify \
+             that the provisioner is running and correctly registered."
+        );
+        self.recorder.normal(&claim, "ExternalProvisioning", message);
+        Ok(())
+    }
+}
+
+pub(super) fn is_default(class: &StorageClass) -> bool {
+    let keys = [
+        "storageclass.kubernetes.io/is-default-class",
+        "storageclass.beta.kubernetes.io/is-default-class",
+    ];
+    keys.iter().any(|key| class.annotations().get(*key).is_some_and(|value| value == "true"))
+}
+
+/// The claim with the annotation that its provisioner needs; none if it is right already.
+pub(super) fn with_claim_marks(claim: &PersistentVolumeClaim) -> Option<PersistentVolumeClaim> {
+    let provisioner = PROVISIONER.iter().find_map(|key| claim.annotations().get(*key))?;
+    let mut marked = claim.clone();
+    name_successor(&mut marked, provisioner);
+    (marked.annotations() != claim.annotations()).then_some(marked)
+}
+
+/// The volume with the annotation and finalizers that its provisioner needs; none if they are right
+/// already.
+pub(super) fn with_volume_marks(volume: &PersistentVolume) -> Option<PersistentVolume> {
+    let provisioner = volume.annotations().get(PROVISIONED_BY)?;
+    let mut marked = volume.clone();
+    name_successor(&mut marked, provisioner);
+    let finalizers = marked.finalizers_mut();
+    if driver_for(provisioner).is_some() {
+        finalizers.retain(|name| name != BINDER_FINALIZER);
+    } else if provisioner.starts_with(BUILT_IN) {
+        let deletes = volume.reclaim_policy() == "Delete";
+        finalizers.retain(|it| it != PROVISIONER_FINALIZER && (deletes || it != BINDER_FINALIZER));
+        let is_missing = finalizers.iter().all(|name| name != BINDER_FINALIZER);
+        if deletes && is_missing && !is_being_deleted(&volume.metadata) {
+            finalizers.push(BINDER_FINALIZER.to_owned());
+        }
+    }
+    let differs =
+        marked.annotations() != volume.annotations() || marked.finalizers() != volume.finalizers();
+    differs.then_some(marked)
+}
+
+fn name_successor(object: &mut impl ResourceExt, provisioner: &str) {
+    match driver_for(provisioner) {
+        Some(driver) => object.annotations_mut().insert(MIGRATED_TO.into(), driver.into()),
+        None => object.annotations_mut().remove(MIGRATED_TO),
+    };
+}

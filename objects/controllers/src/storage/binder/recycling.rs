@@ -1,0 +1,118 @@
+//! The reclaim policy `Recycle`: a pod empties the volume, which is then available again.
+//!
+//! Invariants: the pod is created only after the server confirmed that the volume is still
+//! released; only the success of a pod that was made for this release frees the volume.
+
+use k8s_openapi::api::core::v1::{PersistentVolume, Pod};
+use kube::{Api, ResourceExt};
+use serde_json::json;
+
+use super::VolumeBinder;
+use crate::runtime::error::message_of;
+use crate::runtime::pods;
+use crate::runtime::requests::{create, delete};
+use crate::storage::fields::VolumeFields;
+use crate::{Change, Error, ObjectKey};
+
+const POD_PREFIX: &str = "recycler-for-";
+const FAILED: &str = "VolumeFailedRecycle";
+/// On the pod: the uid of the claim whose data it removes.
+const FORMER_CLAIM: &str = "engram/recycled-claim";
+/// Compat: kube-controller-manager's image, which clusters without internet have mirrored.
+const IMAGE: &str = "registry.k8s.io/build-image/debian-base:bookworm-v1.0.6";
+const SECONDS_PER_GIB: i128 = 30;
+
+impl VolumeBinder {
+    pub(super) fn recycler_changed(&self, change: &Change<Pod>) {
+        if let Change::Updated { old, new } = change
+            && pods::is_finished(new)
+            && !pods::is_finished(old)
+            && let Some(volume) = new.name_any().strip_prefix(POD_PREFIX)
+        {
+            self.volume_queue.add(ObjectKey::new("", volume));
+        }
+    }
+
+    pub(super) async fn recycle(&self, volume: &PersistentVolume) -> Result<(), Error> {
+        let claim = volume.claim_key().unwrap_or_default();
+        let users = self.users_of(&claim);
+        // If a new claim has the name, the pods mean that one.
+        if !users.is_empty() && self.claims.get(&claim).is_none() {
+            let names: Vec<_> = users.iter().map(|pod| ObjectKey::of(&**pod).to_string()).collect();
+            self.recorder.normal(
+                volume,
+                FAILED,
+                format!("Volume is used by pods: {}", names.join(",")),
+            );
+            return Ok(());
+        }
+        let Some(wanted) = recycler_pod(volume) else {
+            return self
+                .fail(volume, FAILED, "No recycler plugin found for the volume!".into())
+                .await;
+        };
+        let api = Api::<Pod>::namespaced(self.client.clone(), "default");
+        let Some(pod) = api.get_opt(&wanted.name_any()).await? else {
+            return self.start_recycler(volume, &wanted).await;
+        };
+        if pod.annotations().get(FORMER_CLAIM).map(String::as_str) != volume.claim_uid() {
+            return Ok(delete(&self.client, &pod).await?);
+        }
+        if !pods::is_finished(&pod) {
+            return Ok(());
+        }
+        delete(&self.client, &pod).await?;
+        if pods::phase(&pod) == "Succeeded" {
+            self.unbind(volume).await?;
+            self.recorder.normal(volume, "VolumeRecycled", "Volume recycled");
+            return Ok(());
+        }
+        let why = pod.status.and_then(|status| status.message);
+        let why = why.as_deref().unwrap_or("pod failed, pod.Status.Message unknown");
+        self.fail(volume, FAILED, format!("Recycle failed: failed to recycle volume: {why}")).await
+    }
+
+    async fn start_recycler(&self, volume: &PersistentVolume, pod: &Pod) -> Result<(), Error> {
+        let api = Api::<PersistentVolume>::all(self.client.clone());
+        let live = api.get_opt(&volume.name_any()).await?;
+        if live.and_then(|live| live.resource_version()) != volume.resource_version() {
+            return Err(Error::Behind(volume.name_any()));
+        }
+        let Err(error) = create(&self.client, pod).await else { return Ok(()) };
+        let why = message_of(&error);
+        let message = format!("Recycle failed: unexpected error creating recycler pod:  {why}");
+        self.fail(volume, FAILED, message).await
+    }
+}
+
+/// None for the types of volumes that cannot be recycled.
+fn recycler_pod(volume: &PersistentVolume) -> Option<Pod> {
+    let spec = volume.spec.as_ref()?;
+    let (kind, source, seconds_min) = match (&spec.host_path, &spec.nfs) {
+        (Some(host), _) => ("hostPath", json!({"path": host.path}), 60),
+        (_, Some(nfs)) => ("nfs", json!({"server": nfs.server, "path": nfs.path}), 300),
+        _ => return None,
+    };
+    let gib = (volume.size().amount().thousandths() / 1000) >> 30;
+    let seconds = i32::try_from(gib * SECONDS_PER_GIB).unwrap_or(i32::MAX).max(seconds_min);
+    let pod = json!({
+        "metadata": {
+            "name": format!("{POD_PREFIX}{}", volume.name_any()),
+            "namespace": "default",
+            "annotations": {FORMER_CLAIM: volume.claim_uid()},
+        },
+        "spec": {
+            "activeDeadlineSeconds": seconds,
+            "restartPolicy": "Never",
+            "volumes": [{"name": "vol", kind: source}],
+            "containers": [{
+                "name": "pv-recycler",
+                "image": IMAGE,
+                "command": ["find", "/scrub", "-mindepth", "1", "-delete"],
+                "volumeMounts": [{"name": "vol", "mountPath": "/scrub"}],
+            }],
+        },
+    });
+    // From text: reading a pod from a `Value` would put a second pod parser into the binary.
+    serde_json::from_str(&pod.to_string()).ok()
+}

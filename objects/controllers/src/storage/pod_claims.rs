@@ -1,0 +1,47 @@
+//! Which claims a pod names, and whether it still needs them.
+
+use k8s_openapi::api::core::v1::{ContainerStatus, Pod, Volume};
+use kube::ResourceExt;
+
+use crate::runtime::key::ObjectKey;
+use crate::runtime::ownership::is_being_deleted;
+use crate::runtime::pods;
+
+pub(super) fn volumes_of(pod: &Pod) -> &[Volume] {
+    pod.spec.as_ref().and_then(|spec| spec.volumes.as_deref()).unwrap_or_default()
+}
+
+/// The claim behind one of the pod's volumes.
+pub(super) fn claim_key(pod: &Pod, volume: &Volume) -> Option<ObjectKey> {
+    let name = match (&volume.persistent_volume_claim, &volume.ephemeral) {
+        (Some(claim), _) => claim.claim_name.clone(),
+        (None, Some(_)) => format!("{}-{}", pod.name_any(), volume.name),
+        (None, None) => return None,
+    };
+    Some(ObjectKey::new(pod.namespace().unwrap_or_default(), name))
+}
+
+/// The pod's claims as `namespace/name`, for lookups.
+pub(super) fn claim_names(pod: &Pod) -> Vec<String> {
+    volumes_of(pod).iter().filter_map(|volume| Some(claim_key(pod, volume)?.to_string())).collect()
+}
+
+/// Whether none of the pod's containers runs or will run.
+pub(super) fn has_stopped(pod: &Pod) -> bool {
+    pods::is_finished(pod) || (is_being_deleted(&pod.metadata) && !runs(pod))
+}
+
+fn runs(pod: &Pod) -> bool {
+    let Some(status) = &pod.status else { return false };
+    let lists = [
+        &status.init_container_statuses,
+        &status.container_statuses,
+        &status.ephemeral_container_statuses,
+    ];
+    lists.into_iter().flatten().flatten().any(may_run)
+}
+
+/// A container without a state may run: only what is said to wait or to have ended does not.
+fn may_run(container: &ContainerStatus) -> bool {
+    container.state.as_ref().is_none_or(|s| s.terminated.is_none() && s.waiting.is_none())
+}

@@ -1,0 +1,20 @@
+//! Digests in the names of objects, and signatures by a shared secret.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use ring::hmac;
+use serde_json::json;
+use sha2::{Digest as _, Sha256};
+
+/// SHA-256 in lower-case hexadecimal digits.
+pub fn sha256_hex(bytes: &[u8]) -> String {
+    format!("{:x}", Sha256::digest(bytes))
+}
+
+/// A JSON Web Signature by HS256 that leaves its content out. *Source*: RFC 7515, appendix F.
+pub fn detached_signature(content: &str, key_id: &str, secret: &str) -> String {
+    let header = URL_SAFE_NO_PAD.encode(json!({"alg": "HS256", "kid": key_id}).to_string());
+    let signed = format!("{header}.{}", URL_SAFE_NO_PAD.encode(content));
+    let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes()), signed.as_bytes());
+    format!("{header}..{}", URL_SAFE_NO_PAD.encode(tag))
+}
