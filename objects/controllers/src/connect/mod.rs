@@ -2,6 +2,7 @@
 //!
 //! Must not know: where the kubeconfig's text comes from.
 
+mod field_owners;
 mod transport;
 mod updates;
 

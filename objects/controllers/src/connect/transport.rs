@@ -11,8 +11,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http::{Request, Response, Uri};
+use http_body_util::combinators::BoxBody;
 use http_body_util::{BodyExt as _, Either};
-use hyper::body::Incoming;
+use hyper::body::Bytes;
 use hyper_util::client::legacy::Client as HttpClient;
 use hyper_util::client::legacy::connect::{Connect, HttpConnector};
 use hyper_util::rt::{TokioExecutor, TokioTimer};
@@ -22,6 +23,7 @@ use kube::{Client, Config};
 use tower::retry::RetryLayer;
 use tower::{BoxError, ServiceBuilder, service_fn};
 
+use super::field_owners::FieldOwnersFilter;
 use super::updates::Updates;
 
 /// How long a call may take, answer and all. A kube-apiserver gives up on one after a minute.
@@ -40,6 +42,7 @@ const _: () = assert!(IDLE_MAX.as_secs() < CALL_MAX.as_secs());
 /// A client by a configuration. Nothing is connected yet.
 pub(super) fn client(config: &Config) -> Result<Client, kube::Error> {
     let mut tcp = HttpConnector::new();
+    tcp.set_nodelay(true);
     tcp.enforce_http(false);
     tcp.set_connect_timeout(config.connect_timeout);
     tcp.set_keepalive(Some(PEER_ASKED_AFTER));
@@ -66,7 +69,7 @@ pub(super) fn client(config: &Config) -> Result<Client, kube::Error> {
 }
 
 /// An answer: of a watch as it comes, else whole.
-pub(super) type Answered = Response<Either<Incoming, Body>>;
+pub(super) type Answered = Response<Either<BoxBody<Bytes, hyper::Error>, Body>>;
 
 /// The answer to a request: whole, or, of a watch, as it comes.
 async fn answer<C>(http: HttpClient<C, Body>, request: Request<Body>) -> Result<Answered, BoxError>
@@ -77,7 +80,11 @@ where
     let answered = async {
         let response = http.request(request).await?;
         if is_watch && response.status().is_success() {
-            return Ok(response.map(Either::Left));
+            let (head, body) = response.into_parts();
+            let mut filter = FieldOwnersFilter::default();
+            let body =
+                body.map_frame(move |it| it.map_data(|data| Bytes::from(filter.pass(&data))));
+            return Ok(Response::from_parts(head, Either::Left(body.boxed())));
         }
         let (head, body) = response.into_parts();
         let body = body.collect().await?.to_bytes();

@@ -196,11 +196,11 @@ fn trimmed<K: Informed>(mut object: K) -> K {
     object
 }
 
-type Index = HashMap<String, HashSet<ObjectKey>>;
+type Index = HashMap<String, HashSet<Arc<ObjectKey>>>;
 
 /// The objects and the ways to find them.
 struct Store<K> {
-    objects: HashMap<ObjectKey, Arc<K>>,
+    objects: HashMap<Arc<ObjectKey>, Arc<K>>,
     by_namespace: Index,
     by_controller: Index,
     by_index: Index,
@@ -226,7 +226,14 @@ impl<K: Informed> Store<K> {
     fn insert(&mut self, object: K) -> Change<K> {
         let object = Arc::new(trimmed(object));
         let key = ObjectKey::of(&*object);
+        if let Some(slot) = self.objects.get_mut(&key)
+            && slot.index() == object.index()
+            && slot.meta().owner_references == object.meta().owner_references
+        {
+            return Change::Updated { old: std::mem::replace(slot, object.clone()), new: object };
+        }
         let old = self.remove(&key);
+        let key = Arc::new(key);
         index(&mut self.by_namespace, object.meta().namespace.as_deref(), &key);
         index(&mut self.by_controller, Some(&controller_or_nobody(object.meta())), &key);
         index(&mut self.by_index, object.index(), &key);
@@ -247,7 +254,7 @@ impl<K: Informed> Store<K> {
 
     fn replace(&mut self, state: Vec<K>) -> Vec<Change<K>> {
         let kept: HashSet<ObjectKey> = state.iter().map(ObjectKey::of).collect();
-        let gone: Vec<_> = self.objects.keys().filter(|k| !kept.contains(k)).cloned().collect();
+        let gone: Vec<_> = self.objects.keys().filter(|k| !kept.contains(&***k)).cloned().collect();
         let mut changes: Vec<_> =
             gone.iter().filter_map(|key| self.remove(key)).map(Change::Deleted).collect();
         changes.extend(state.into_iter().map(|object| self.insert(object)));
@@ -268,7 +275,7 @@ fn nobody_in(namespace: &str) -> String {
     format!("{namespace}/")
 }
 
-fn index(index: &mut Index, value: Option<&str>, key: &ObjectKey) {
+fn index(index: &mut Index, value: Option<&str>, key: &Arc<ObjectKey>) {
     if let Some(value) = value {
         index.entry(value.to_owned()).or_default().insert(key.clone());
     }

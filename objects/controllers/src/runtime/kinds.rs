@@ -25,6 +25,20 @@ use crate::access::bootstrap_tokens::is_bootstrap_token;
 use crate::runtime::informer::Informed;
 
 impl Informed for Pod {
+    /// A parsed list has room for four items, and a container or a volume takes kilobytes.
+    fn trim(&mut self) {
+        if let Some(spec) = &mut self.spec {
+            spec.containers.shrink_to_fit();
+            spec.init_containers.iter_mut().for_each(Vec::shrink_to_fit);
+            spec.volumes.iter_mut().for_each(Vec::shrink_to_fit);
+        }
+        if let Some(status) = &mut self.status {
+            status.container_statuses.iter_mut().for_each(Vec::shrink_to_fit);
+            status.conditions.iter_mut().for_each(Vec::shrink_to_fit);
+        }
+        self.metadata.owner_references.iter_mut().for_each(Vec::shrink_to_fit);
+    }
+
     /// Pods are found by their node; those without one by the empty string.
     fn index(&self) -> Option<&str> {
         Some(self.spec.as_ref().and_then(|s| s.node_name.as_deref()).unwrap_or_default())

@@ -151,6 +151,8 @@ struct News {
 struct EventKey {
     component: &'static str,
     object: [String; 4],
+    /// The container, in the events of a kubelet.
+    field_path: Option<String>,
     severity: Severity,
     reason: String,
     /// Empty for the event that stands for many alike.
@@ -183,6 +185,7 @@ impl Correlator {
         let mut key = EventKey {
             component: news.component,
             object: object.clone(),
+            field_path: news.about.field_path.clone(),
             severity: news.severity,
             reason: news.reason.clone(),
             message: String::new(),
