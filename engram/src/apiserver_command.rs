@@ -112,6 +112,7 @@ impl Told {
         };
         let version_min = given.last("tls-min-version").unwrap_or_default();
         options.tls = TlsLimits::read(version_min, &given.list("tls-cipher-suites"))?;
+        options.simulated_metrics = given.is_on("simulated-metrics", false);
         options.anonymous = given.is_on("anonymous-auth", true);
         let policies = given.last("authorization-policy-file").filter(|path| !path.is_empty());
         options.authorization =

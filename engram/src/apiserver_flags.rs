@@ -39,6 +39,7 @@ pub(crate) const HONOURED: &[Flag] = &[
     works("service-cluster-ip-range", "the range of service addresses (10.0.0.0/24)"),
     works("max-requests-inflight", "reads under way at most (400)"),
     works("max-mutating-requests-inflight", "writes under way at most (200)"),
+    works("simulated-metrics", "whether metrics.k8s.io is served, for simulated nodes").switch(),
     works("anonymous-auth", "whether requests without a credential are looked at (true)").switch(),
     works(
         "authorization-mode",

@@ -21,6 +21,7 @@ use crate::signing_flags::{self, SIGNING_FLAGS};
 const WRONG_FLAG: u8 = 1;
 /// How long work under way may hold the end up.
 const END_WITHIN: Duration = Duration::from_secs(2);
+const LEASE_MIN: Duration = Duration::from_secs(3);
 const USAGE: &str = "Usage: engram controllers --kubeconfig=FILE [flags]\n\n\
     Runs the controllers, the scheduler and simulated nodes against a Kubernetes API server.\n\
     Called by the name `kube-controller-manager`, it is the same, without nodes and scheduler\n\
@@ -35,6 +36,7 @@ const HONOURED: &[Flag] = &[
     works("controllers", "which ones run: *, name, -name (separated by commas)"),
     works("sim-nodes", "how many simulated nodes there are (3)"),
     works("leader-elect", "whether only the holder of a lease works").switch(),
+    works("leader-elect-lease-duration", "how long a silent holder keeps it (15s; at least 3s)"),
     works(
         "leader-elect-resource-name",
         "the name of the lease (engram-controllers; kube-controller-manager with \
@@ -72,7 +74,6 @@ const IGNORED: &[Flag] = &[
     ignored("kube-api-burst", TUNES),
     ignored("kube-api-content-type", TUNES),
     ignored("kube-api-qps", TUNES),
-    ignored("leader-elect-lease-duration", TUNES),
     ignored("leader-elect-renew-deadline", TUNES),
     ignored("leader-elect-resource-lock", TUNES),
     ignored("leader-elect-retry-period", TUNES),
@@ -169,6 +170,8 @@ impl Told {
         }
         options.sim_nodes = given.parsed("sim-nodes")?.unwrap_or(options.sim_nodes);
         options.leader_elect = given.is_on("leader-elect", true);
+        let lease = crate::node_flags::duration(&given, "leader-elect-lease-duration")?;
+        options.lease_duration = lease.map_or(options.lease_duration, |it| it.max(LEASE_MIN));
         let own_accounts = given.is_on("use-service-account-credentials", false);
         match given.last("leader-elect-resource-name") {
             Some(name) => options.lease_name = name.to_owned(),

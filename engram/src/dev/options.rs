@@ -89,6 +89,7 @@ impl Options {
         let folder = self.data_dir.join("kubernetes");
         let mut options = apiserver::serve::Options::new(address, folder);
         options.kubeconfig = Some(self.kubeconfig());
+        options.simulated_metrics = true;
         // Its own users may do everything; others what roles give them, as in any cluster.
         options.authorization = vec![AuthorizationMode::Node, AuthorizationMode::Rbac];
         options

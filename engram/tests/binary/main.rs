@@ -31,6 +31,7 @@ mod refused_calls;
 mod released;
 mod server;
 mod signing_requests;
+mod simulated_nodes;
 mod spans;
 mod start;
 mod storage;

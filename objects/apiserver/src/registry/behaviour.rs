@@ -7,9 +7,11 @@
 use async_trait::async_trait;
 use schema::Value;
 
+use super::options::{GetOptions, ListOptions};
 use super::request::{Answer, Creation, RequestContext, Target};
 use super::row::Resource;
 use super::serving::Registry;
+use crate::cache::Listed;
 use crate::status::Status;
 
 /// The behaviour of one kind.
@@ -86,6 +88,26 @@ pub trait Behaviour: Send + Sync {
 
     /// Gives back what `gone` has and the object that stays does not.
     async fn release(&self, _registry: &Registry, _gone: &Value, _stays: Option<&Value>) {}
+
+    /// A GET of one object.
+    async fn get(
+        &self,
+        registry: &Registry,
+        target: &Target,
+        options: &GetOptions,
+    ) -> Result<Answer, Status> {
+        registry.get_object(target, options).await
+    }
+
+    /// A GET of the collection.
+    async fn list(
+        &self,
+        registry: &Registry,
+        target: &Target,
+        options: &ListOptions,
+    ) -> Result<Listed, Status> {
+        registry.list_objects(target, options).await
+    }
 
     /// A POST to the resource or to a subresource.
     async fn create(&self, registry: &Registry, creation: Creation<'_>) -> Result<Answer, Status> {

@@ -258,7 +258,7 @@ impl Registry {
         match target.subresource.as_deref() {
             Some("scale") => self.get_scale(target, options).await,
             // Every other readable subresource is a view of the whole object.
-            _ => self.get_object(target, options).await,
+            _ => target.resource.behaviour.get(self, target, options).await,
         }
     }
 
@@ -269,7 +269,7 @@ impl Registry {
         target: &Target,
         options: &ListOptions,
     ) -> Result<Listed, Status> {
-        self.list_objects(target, options).await
+        target.resource.behaviour.list(self, target, options).await
     }
 
     /// A stream of the changes of a collection.

@@ -20,6 +20,7 @@ mod events;
 mod flowcontrol;
 #[cfg(test)]
 mod golden;
+pub(crate) mod metrics;
 mod networking;
 mod node;
 pub(crate) mod node_authorizer;
@@ -83,6 +84,8 @@ const ALL: &[Kind] = &[
     events::event::KIND,
     flowcontrol::flow_schema::KIND,
     flowcontrol::priority_level_configuration::KIND,
+    metrics::NODE,
+    metrics::POD,
     networking::ip_address::KIND,
     networking::ingress::KIND,
     networking::ingress_class::KIND,

@@ -57,6 +57,8 @@ pub struct Options {
     pub audit: Option<Arc<AuditLog>>,
     /// Whether the tokens count with which new nodes begin.
     pub bootstrap_tokens: bool,
+    /// Whether `metrics.k8s.io` is served, for simulated nodes and their pods.
+    pub simulated_metrics: bool,
     /// Admission plugins that do not run, by Kubernetes' names.
     pub plugins_off: Vec<String>,
     /// How admission plugins work.
@@ -103,6 +105,7 @@ impl Options {
             tokens: TokenOptions::default(),
             audit: None,
             bootstrap_tokens: false,
+            simulated_metrics: false,
             plugins_off: Vec::new(),
             admission: AdmissionConfiguration::default(),
             anonymous: true,
@@ -226,6 +229,9 @@ pub async fn serve(options: Options, storage: Arc<dyn Storage>) -> Result<Server
         ..RegistryOptions::default()
     };
     let registry = Registry::new(KINDS, Arc::clone(&storage), rows).map_err(ServeError::Option)?;
+    if options.simulated_metrics {
+        crate::resources::metrics::serve(&registry);
+    }
     let checks = token_checks(&registry, &issuer, options.bootstrap_tokens);
     let authenticator = authenticator.with_checks(checks, issuer.audiences().to_vec());
     let interval = options.compaction_interval;

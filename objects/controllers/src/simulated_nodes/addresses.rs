@@ -1,115 +1,83 @@
-//! Addresses of pods: each node has a range, each pod on it an address of its own.
+//! Addresses of simulated pods and nodes.
 //!
-//! Invariants: two pods that are there at the same time never have the same address; what the
-//! server already knows is kept over a restart; an address is free again when its pod is gone.
+//! Invariants: two that are there at the same time never get the same address; what the server
+//! already knows is kept over a restart; an address is free again when its owner is gone.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{HashMap, HashSet};
 use std::net::Ipv4Addr;
 
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::core::v1::Node;
 
-/// Addresses of all pods on simulated nodes.
+/// `node-N` has the Nth address of `10.128.0.0/16`.
+pub(super) const NUMBERED_NODES: Ipv4Addr = Ipv4Addr::new(10, 128, 0, 0);
+/// Where the addresses of all other nodes begin.
+pub(super) const ADDED_NODES: Ipv4Addr = Ipv4Addr::new(10, 128, 130, 0);
+/// `10.200.0.0/14` has room for the pods of 1,024 nodes.
+const PODS: Ipv4Addr = Ipv4Addr::new(10, 200, 0, 0);
+const RANGES: u32 = 1024;
+const PER_RANGE: u32 = 254;
+
+/// The addresses that are in use.
 #[derive(Debug, Default)]
 pub(super) struct Addresses {
-    nodes: BTreeMap<String, Range>,
+    by_uid: HashMap<String, Ipv4Addr>,
+    taken: HashSet<Ipv4Addr>,
+    /// The number that was given last, by range.
+    last: HashMap<Ipv4Addr, u32>,
 }
-
-#[derive(Debug, Default)]
-struct Range {
-    by_pod: HashMap<String, Ipv4Addr>,
-    taken: BTreeSet<Ipv4Addr>,
-    last: u32,
-}
-
-/// The addresses of one node: `10.200.0.0/14` has room for 1,024 nodes of 254.
-const FIRST: u32 = u32::from_be_bytes([10, 200, 0, 0]);
-const PER_NODE: u32 = 256;
-const NODES: u32 = 1024;
 
 impl Addresses {
-    /// Takes note of a pod as the watch tells it.
-    pub(super) fn note(&mut self, node: &str, pod: &Pod, gone: bool) {
-        let range = self.nodes.entry(node.to_owned()).or_default();
-        let uid = pod.metadata.uid.as_deref().unwrap_or_default();
-        if gone {
-            if let Some(address) = range.by_pod.remove(uid) {
-                range.taken.remove(&address);
-            }
-            return;
-        }
-        let told = pod.status.as_ref().and_then(|status| status.pod_ip.as_deref());
-        if let Some(address) = told.and_then(|ip| ip.parse().ok()) {
-            range.keep(uid, address);
-        }
-    }
-
-    /// The pod's address: the one it has, or a free one of its node that it has from now on.
-    pub(super) fn of(&mut self, node: &str, pod: &Pod) -> String {
-        let uid = pod.metadata.uid.as_deref().unwrap_or_default();
-        if pod.spec.as_ref().and_then(|spec| spec.host_network) == Some(true) {
-            return super::node::address(node).to_string();
-        }
-        let first = first_of(node);
-        let range = self.nodes.entry(node.to_owned()).or_default();
-        if let Some(address) = range.by_pod.get(uid) {
-            return address.to_string();
-        }
-        // After the last one given, so that an address rests before it is given again.
-        let numbers = (0..PER_NODE - 2).map(|step| 1 + (range.last + step) % (PER_NODE - 2));
-        let free = numbers.map(|number| (number, Ipv4Addr::from(first + number)));
-        let mut free = free.filter(|(_, address)| !range.taken.contains(address));
-        // A node takes at most 110 pods, so one is always free.
-        let (number, address) = free.next().unwrap_or((1, Ipv4Addr::from(first + 1)));
-        range.last = number;
-        range.keep(uid, address);
-        address.to_string()
-    }
-}
-
-impl Range {
-    fn keep(&mut self, uid: &str, address: Ipv4Addr) {
-        if let Some(old) = self.by_pod.insert(uid.to_owned(), address) {
-            self.taken.remove(&old);
-        }
+    /// Notes the address that the server has for an object.
+    pub(super) fn keep(&mut self, uid: &str, address: Ipv4Addr) {
+        self.release(uid);
+        self.by_uid.insert(uid.to_owned(), address);
         self.taken.insert(address);
     }
+
+    pub(super) fn release(&mut self, uid: &str) {
+        if let Some(address) = self.by_uid.remove(uid) {
+            self.taken.remove(&address);
+        }
+    }
+
+    /// The object's address: the one it has, or a free one of a range, or behind it if it is full.
+    pub(super) fn of(&mut self, uid: &str, range: Ipv4Addr) -> Ipv4Addr {
+        if let Some(address) = self.by_uid.get(uid) {
+            return *address;
+        }
+        let at = |number| Ipv4Addr::from(range.to_bits().wrapping_add(number));
+        // After the last one given, so that an address rests before it is given again.
+        let last = self.last.get(&range).copied().unwrap_or(0);
+        let mut numbers =
+            (0..PER_RANGE).map(|step| 1 + (last + step) % PER_RANGE).chain(PER_RANGE..);
+        let number = numbers.find(|it| !self.taken.contains(&at(*it))).unwrap_or_default();
+        self.last.insert(range, number);
+        self.keep(uid, at(number));
+        at(number)
+    }
 }
 
-fn first_of(node: &str) -> u32 {
-    FIRST + (super::node::number_of(node) % NODES) * PER_NODE
+/// The range of a node's pods: its `podCIDR` if that is a /24, else one by its address.
+pub(super) fn range_of(node: &Node, address: &str) -> Ipv4Addr {
+    let given =
+        node.spec.as_ref().and_then(|it| it.pod_cidr.as_ref()?.strip_suffix("/24")?.parse().ok());
+    let number = address.parse().map_or(0, Ipv4Addr::to_bits) % RANGES;
+    given.unwrap_or(Ipv4Addr::from(PODS.to_bits() + number * 256))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
-
-    fn pod(uid: &str, ip: Option<&str>) -> Pod {
-        let pod = json!({ "metadata": { "uid": uid }, "status": { "podIP": ip } });
-        serde_json::from_value(pod).expect("a pod")
-    }
 
     #[test]
-    fn pods_that_are_there_together_have_different_addresses() {
-        let mut addresses = Addresses::default();
-        let pods = (0..400).map(|number| (if number < 200 { "node-1" } else { "node-2" }, number));
-        let given: BTreeSet<String> = pods
-            .map(|(node, number)| addresses.of(node, &pod(&number.to_string(), None)))
-            .collect();
-        assert_eq!(given.len(), 400);
-    }
-
-    #[test]
-    fn an_address_is_kept_over_a_restart_and_free_when_its_pod_is_gone() {
-        let mut before = Addresses::default();
-        let ip = before.of("node-1", &pod("a", None));
-        let mut after = Addresses::default();
-        after.note("node-1", &pod("a", Some(&ip)), false);
-        assert_eq!(after.of("node-1", &pod("a", Some(&ip))), ip);
-        assert_ne!(after.of("node-1", &pod("b", None)), ip);
-        after.note("node-1", &pod("a", Some(&ip)), true);
-        let again: Vec<String> =
-            (0..253).map(|n| after.of("node-1", &pod(&format!("c{n}"), None))).collect();
-        assert!(again.contains(&ip));
+    fn no_address_is_given_twice_and_a_free_one_is_given_again() {
+        let range = range_of(&Node::default(), "10.128.0.2");
+        let (mut addresses, known) = (Addresses::default(), Ipv4Addr::new(10, 200, 2, 1));
+        addresses.keep("old", known);
+        let given: HashSet<_> = (0..600).map(|pod| addresses.of(&pod.to_string(), range)).collect();
+        assert!(given.len() == 600 && !given.contains(&known));
+        assert_eq!(addresses.of("old", range), known);
+        addresses.release("old");
+        assert_eq!(addresses.of("new", range), known);
     }
 }

@@ -1,30 +1,37 @@
-//! One simulated node: what it says of itself, and its heart.
+//! What simulated nodes say of themselves, and their heartbeats.
 //!
 //! Invariants: the Lease is renewed every ten seconds while the node is there, the status every
-//! five minutes; what a user set on the node (labels, taints, cordon) is left alone. A node that a
+//! five minutes; what a user set on the node (labels, taints, size) is left alone. A node that a
 //! user stopped (`kubectl annotate node node-1 engram.dev/kubelet=stopped`) says nothing, as one
 //! that lost its power.
 
-use std::collections::BTreeMap;
+use std::collections::{HashMap, HashSet};
 use std::net::Ipv4Addr;
-use std::time::Duration;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, ObjectMeta, OwnerReference};
-use kube::Api;
 use kube::api::{Patch, PatchParams, PostParams};
+use kube::{Api, ResourceExt as _};
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use values::time::text as time_text;
 
+use super::WORKERS;
+use super::addresses::{ADDED_NODES, Addresses, NUMBERED_NODES};
 use crate::runtime::context::Context;
 use crate::runtime::error::{self, Error, Reconciled};
-use crate::runtime::informer::Informer;
+use crate::runtime::informer::{Change, Informer};
 use crate::runtime::key::ObjectKey;
+use crate::runtime::queue::Queue;
+use crate::runtime::worker;
 
-/// Marks a node as simulated.
-const MARK: &str = "engram.dev/simulated";
+pub(super) const HOSTNAME: &str = "kubernetes.io/hostname";
+/// Marks a node as simulated: `true` on those of `--sim-nodes`, `added` on others.
+pub(super) const MARK: &str = "engram.dev/simulated";
 /// Stops a simulated node when it is `stopped`.
 const KUBELET: &str = "engram.dev/kubelet";
 /// *Source*: kubelet: a lease of 40 s, renewed every quarter of it.
@@ -34,86 +41,136 @@ const BEAT: Duration = Duration::from_secs(10);
 const STATUS_AGAIN: Duration = Duration::from_secs(300);
 const LEASES: &str = "kube-node-lease";
 
-/// The last number in a node's name.
-pub(super) fn number_of(node: &str) -> u32 {
-    node.rsplit('-').next().and_then(|number| number.parse().ok()).unwrap_or(0)
-}
-
-/// The node's own address, in `10.128.0.0/16`.
-pub(super) fn address(node: &str) -> Ipv4Addr {
-    Ipv4Addr::from(u32::from_be_bytes([10, 128, 0, 0]) + number_of(node) % 65_535)
+/// The N of `node-N`.
+fn number_of(node: &Node) -> Option<u32> {
+    node.metadata.name.as_ref()?.strip_prefix("node-")?.parse().ok()
 }
 
 /// The address that a node says it has.
-pub(super) fn address_of(node: &Node) -> String {
-    let addresses = node.status.as_ref().and_then(|status| status.addresses.as_ref());
-    let internal = addresses.into_iter().flatten().find(|it| it.type_ == "InternalIP");
-    internal.map(|it| it.address.clone()).unwrap_or_default()
+pub(super) fn address_of(node: &Node) -> Option<&str> {
+    let addresses = node.status.as_ref()?.addresses.as_ref()?;
+    addresses.iter().find(|it| it.type_ == "InternalIP").map(|it| it.address.as_str())
 }
 
-/// Whether the node is one of those that are simulated.
-pub(super) fn is_simulated(node: &Node) -> bool {
-    node.metadata.annotations.as_ref().is_some_and(|notes| notes.contains_key(MARK))
+/// Whether the node is simulated, and not left over from a start with more `--sim-nodes`.
+pub(super) fn is_ours(context: &Context, node: &Node) -> bool {
+    let is_counted = number_of(node).is_none_or(|it| it as usize <= context.options.sim_nodes);
+    node.annotations().get(MARK).is_some_and(|mark| is_counted || mark != "true")
 }
 
-/// Whether a user stopped the node.
-pub(super) fn is_stopped(node: &Node) -> bool {
-    let notes = node.metadata.annotations.as_ref();
-    notes.and_then(|notes| notes.get(KUBELET)).is_some_and(|state| state == "stopped")
+/// Whether it is ours, and no user has stopped it.
+pub(super) fn is_alive(context: &Context, node: &Node) -> bool {
+    is_ours(context, node) && node.annotations().get(KUBELET).is_none_or(|it| it != "stopped")
 }
 
-/// One beat; says when the next one is due, or nothing when the node, once `met`, was deleted.
-pub(super) async fn beat(
-    context: &Context,
-    nodes: &Informer<Node>,
-    number: usize,
-    met: bool,
-) -> Reconciled {
-    let name = super::name_of(number);
-    let api: Api<Node> = Api::all(context.client.clone());
-    let node = match nodes.get(&ObjectKey::new("", name.as_str())) {
-        Some(node) => node.as_ref().clone(),
-        None => match api.get_opt(&name).await? {
-            Some(node) => node,
-            None if met => return Ok(None),
-            None => register(&api, &name).await?,
-        },
-    };
-    if !is_simulated(&node) {
-        tracing::warn!(node = name, "is a real node, not simulated");
-        return Ok(None);
-    }
-    if is_stopped(&node) {
-        return Ok(Some(BEAT));
-    }
-    let now = Timestamp::now();
-    if is_due(&node, now) {
-        let patch = Patch::Strategic(json!({ "status": status(&name, &node, now) }));
-        let patched = api.patch_status(&name, &PatchParams::default(), &patch).await;
-        error::ignore_not_found(patched)?;
-    }
-    let leases: Api<Lease> = Api::namespaced(context.client.clone(), LEASES);
-    renew(&leases, &name, &node, now).await?;
-    Ok(Some(BEAT))
+struct Kubelets {
+    context: Context,
+    nodes: Informer<Node>,
+    queue: Queue<ObjectKey>,
+    /// The nodes of `--sim-nodes` that this process has neither registered nor found yet.
+    unregistered: Mutex<HashSet<ObjectKey>>,
+    last_beats: Mutex<HashMap<ObjectKey, Instant>>,
+    addresses: Mutex<Addresses>,
 }
 
-async fn register(api: &Api<Node>, name: &str) -> Result<Node, Error> {
-    let labels = BTreeMap::from([
-        ("kubernetes.io/hostname", name),
-        ("kubernetes.io/os", "linux"),
-        ("kubernetes.io/arch", "amd64"),
-        ("beta.kubernetes.io/os", "linux"),
-        ("beta.kubernetes.io/arch", "amd64"),
-    ]);
-    let node = json!({
-        "apiVersion": "v1",
-        "kind": "Node",
-        "metadata": { "name": name, "labels": labels, "annotations": { MARK: "true" } },
+/// Registers the numbered nodes, and keeps all simulated ones alive until shutdown.
+pub(super) async fn run(context: &Context) {
+    let numbered =
+        (1..=context.options.sim_nodes).map(|it| ObjectKey::new("", format!("node-{it}")));
+    let queue = Queue::new();
+    numbered.clone().for_each(|key| queue.add(key));
+    let kubelets = Arc::new(Kubelets {
+        context: context.clone(),
+        nodes: context.informer(),
+        queue: queue.clone(),
+        unregistered: Mutex::new(numbered.collect()),
+        last_beats: Mutex::default(),
+        addresses: Mutex::default(),
     });
-    let node: Node = serde_json::from_value(node).expect("the fields of a Node");
-    match api.create(&PostParams::default(), &node).await {
-        Err(error) if error::is_already_exists(&error) => Ok(api.get(name).await?),
-        other => Ok(other?),
+    let listener = Arc::clone(&kubelets);
+    kubelets.nodes.subscribe(move |change| listener.node_changed(change));
+    worker::work("simulated-nodes", WORKERS, queue, context.shutdown.clone(), move |key| {
+        let kubelets = Arc::clone(&kubelets);
+        async move { kubelets.beat(key).await }
+    })
+    .await;
+}
+
+impl Kubelets {
+    fn node_changed(&self, change: &Change<Node>) {
+        let node = change.object();
+        let (key, uid) = (ObjectKey::of(&**node), node.uid().unwrap_or_default());
+        if self.unregistered.lock().remove(&key) && !is_ours(&self.context, node) {
+            tracing::warn!(node = %key, "is a real node, not simulated");
+        }
+        if let Some(address) = address_of(node).and_then(|it| it.parse().ok()) {
+            self.addresses.lock().keep(&uid, address);
+        }
+        match change {
+            Change::Updated { old, .. } if is_alive(&self.context, old) => return,
+            Change::Deleted(_) => self.addresses.lock().release(&uid),
+            _ => {}
+        }
+        self.last_beats.lock().remove(&key);
+        self.queue.add(key);
+    }
+
+    async fn beat(&self, key: ObjectKey) -> Reconciled {
+        let api: Api<Node> = Api::all(self.context.client.clone());
+        let now = Timestamp::now();
+        if self.unregistered.lock().contains(&key) {
+            let mut node = Node::default();
+            node.metadata.name = Some(key.name.to_string());
+            let mut report = self.report(&node, now);
+            report["metadata"]["annotations"][MARK] = "true".into();
+            let node = serde_json::from_value(report).expect("the fields of a Node");
+            // The watch brings it back for its first beat.
+            return match api.create(&PostParams::default(), &node).await {
+                Err(error) if !error::is_already_exists(&error) => Err(error.into()),
+                _ => Ok(None),
+            };
+        }
+        let Some(node) = self.nodes.get(&key).filter(|it| is_alive(&self.context, it)) else {
+            return Ok(None);
+        };
+        if is_due(&node, now) || address_of(&node).is_none() {
+            let patch = Patch::Strategic(self.report(&node, now));
+            error::ignore_not_found(
+                api.patch_status(&key.name, &PatchParams::default(), &patch).await,
+            )?;
+        } else if self.last_beats.lock().get(&key).is_some_and(|last| last.elapsed() < BEAT) {
+            // A timer from before the node was stopped or replaced; the last beat has its own.
+            return Ok(None);
+        }
+        renew(&Api::namespaced(self.context.client.clone(), LEASES), &key.name, &node, now).await?;
+        self.last_beats.lock().insert(key, Instant::now());
+        Ok(Some(BEAT))
+    }
+
+    /// The node's status, and those of a kubelet's labels that it lacks.
+    fn report(&self, node: &Node, now: Timestamp) -> Value {
+        let name = node.name_any();
+        let address = match (address_of(node), number_of(node)) {
+            (Some(known), _) => known.to_owned(),
+            (_, Some(number)) => {
+                Ipv4Addr::from(NUMBERED_NODES.to_bits() + number % 65_535).to_string()
+            }
+            _ => self.addresses.lock().of(&node.uid().unwrap_or_default(), ADDED_NODES).to_string(),
+        };
+        let labels = [
+            (HOSTNAME, name.as_str()),
+            ("kubernetes.io/os", "linux"),
+            ("kubernetes.io/arch", "amd64"),
+        ];
+        let labels: Value = labels
+            .into_iter()
+            .filter(|(key, value)| !node.labels().contains_key(*key) && value.len() < 64)
+            .flat_map(|(key, value)| {
+                let beta = (key != HOSTNAME).then(|| (format!("beta.{key}"), value));
+                beta.into_iter().chain([(key.to_owned(), value)])
+            })
+            .collect();
+        json!({"metadata": {"name": name, "labels": labels}, "status": status(node, &address, now)})
     }
 }
 
@@ -125,25 +182,33 @@ fn is_due(node: &Node, now: Timestamp) -> bool {
     last.is_none_or(|last| now.duration_since(last).unsigned_abs() >= STATUS_AGAIN)
 }
 
-fn status(name: &str, node: &Node, now: Timestamp) -> Value {
-    let size = json!({
+fn status(node: &Node, address: &str, now: Timestamp) -> Value {
+    let name = &node.name_any();
+    let mut allocatable = json!({
         "cpu": "32", "memory": "256Gi", "pods": "110", "ephemeral-storage": "1Ti",
         "hugepages-1Gi": "0", "hugepages-2Mi": "0",
     });
+    let given = node.status.clone().unwrap_or_default();
+    for (resource, amount) in given.capacity.iter().chain(&given.allocatable).flatten() {
+        allocatable[resource] = json!(amount);
+    }
+    let mut capacity = allocatable.clone();
+    for (resource, amount) in given.capacity.iter().flatten() {
+        capacity[resource] = json!(amount);
+    }
+    // Pods are resized on it in every way that Kubernetes knows.
+    let features =
+        ["InPlacePodLevelResourcesVerticalScaling", "InPlacePodVerticalScalingInitContainers"];
     json!({
-        "capacity": size,
-        "allocatable": size,
+        "capacity": capacity,
+        "allocatable": allocatable,
         "addresses": [
-            { "type": "InternalIP", "address": address(name).to_string() },
+            { "type": "InternalIP", "address": address },
             { "type": "Hostname", "address": name },
         ],
         "conditions": conditions(node, now),
         "nodeInfo": node_info(name),
-        // Pods are resized on it in every way that Kubernetes knows.
-        "declaredFeatures": [
-            "InPlacePodLevelResourcesVerticalScaling",
-            "InPlacePodVerticalScalingInitContainers",
-        ],
+        "declaredFeatures": given.declared_features.unwrap_or(features.map(str::to_owned).into()),
         "phase": "Running",
     })
 }
@@ -225,7 +290,7 @@ mod tests {
         let heard = Timestamp::from_second(1_000_000 - seconds).expect("a time");
         let mut node: Node =
             serde_json::from_value(json!({ "metadata": { "name": "node-1" } })).expect("a node");
-        let mut status = status("node-1", &node, now);
+        let mut status = status(&node, "10.128.0.1", now);
         for condition in status["conditions"].as_array_mut().expect("a list") {
             condition["lastHeartbeatTime"] = json!(time_text(heard));
         }

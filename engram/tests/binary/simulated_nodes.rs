@@ -1,0 +1,85 @@
+//! Simulated nodes as kubectl users meet them: failing pods, resizes, metrics and node groups.
+
+use crate::kubernetes::Kubectl;
+use crate::support::{Process, free_ports};
+
+const SMALL_NODE: &str = "
+apiVersion: v1
+kind: Node
+metadata: {name: small, annotations: {engram.dev/simulated: added}}
+status: {allocatable: {cpu: '2'}}
+";
+
+/// A cluster with one node of two CPUs.
+async fn start() -> Option<(Kubectl, (Process, tempfile::TempDir))> {
+    let folder = tempfile::tempdir().expect("a folder");
+    let (dev, _) = Process::dev(folder.path(), free_ports(), &["--sim-nodes", "0"]).await;
+    let kubectl = Kubectl::find(&folder.path().join("kubeconfig"))?;
+    assert_eq!(kubectl.apply(SMALL_NODE).await.0, 0);
+    kubectl.until("get node small", " Ready").await;
+    kubectl.until_it("get node small -o jsonpath={.spec.taints}", "no taint", str::is_empty).await;
+    Some((kubectl, (dev, folder)))
+}
+
+/// The part of a pod that asks for so much CPU.
+fn asking(cpu: &str) -> serde_json::Value {
+    serde_json::json!({"spec": {"containers": [
+        {"name": "c", "image": "web", "resources": {"requests": {"cpu": cpu}}},
+    ]}})
+}
+
+#[tokio::test]
+async fn a_pod_that_cannot_run_says_why_and_can_be_debugged_and_mended() {
+    let Some((kubectl, _dev)) = start().await else { return };
+    let init = r#"{"spec":{"initContainers":[{"name":"i","image":"x","command":["false"]}]}}"#;
+    kubectl.ok(&format!("run held --image=web --overrides={init}")).await;
+    kubectl.ok("run web --image=web:missing").await;
+    kubectl.until("get pod held", "Init:CrashLoopBackOff").await;
+    kubectl.until("describe pod held", "Back-off restarting failed container i").await;
+    kubectl.until("get pod web", "ImagePullBackOff").await;
+    kubectl.ok("set image pod/web web=web:1").await;
+    kubectl
+        .until("get pod web -o jsonpath={.status.phase},{.status.observedGeneration}", "Running,2")
+        .await;
+    kubectl.ok("debug web --image=busybox --attach=false").await;
+    kubectl.until("get pod web -o jsonpath={.status.ephemeralContainerStatuses}", "running").await;
+}
+
+#[tokio::test]
+async fn a_resize_waits_for_room_and_top_shows_what_the_annotations_say() {
+    let Some((kubectl, _dev)) = start().await else { return };
+    for (name, usage) in [("a", "90%"), ("b", "nonsense")] {
+        let flags =
+            format!("--annotations=engram.dev/cpu-usage={usage} --overrides={}", asking("1"));
+        kubectl.ok(&format!("run {name} --image=web {flags}")).await;
+    }
+    kubectl.until("top node small", "901m").await;
+    let selected = kubectl.ok("top pods -l run=a --no-headers").await;
+    assert_eq!(Vec::from_iter(selected.split_whitespace()), ["a", "900m", "8Mi"]);
+    kubectl.until("top pod absent", "NotFound").await;
+    kubectl.until("top pod a --as=nobody", "Forbidden").await;
+
+    kubectl.ok(&format!("patch pod a --subresource=resize -p {}", asking("1500m"))).await;
+    let full = "enough resource: cpu, requested: 1500, used: 1000, capacity: 2000";
+    kubectl.until("get pod a -o jsonpath={.status.conditions}", full).await;
+    let granted = "get pod a -o jsonpath={.status.containerStatuses[0].resources.requests.cpu}";
+    assert_eq!(kubectl.ok(granted).await, "1");
+    kubectl.ok("delete pod b").await;
+    kubectl.until(granted, "1500m").await;
+    assert!(!kubectl.ok("get pod a -o yaml").await.contains("PodResizePending"));
+}
+
+#[tokio::test]
+async fn a_group_grows_for_pods_that_fit_up_to_its_limit_and_shrinks_when_idle() {
+    let Some((kubectl, _dev)) = start().await else { return };
+    for (name, cpu) in [("huge", "3"), ("a", "2"), ("b", "2"), ("c", "2"), ("d", "2")] {
+        kubectl.ok(&format!("run {name} --image=web --overrides={}", asking(cpu))).await;
+    }
+    kubectl.ok("annotate node small engram.dev/max-copies=2").await;
+    kubectl.until_it("get pods", "three that run", |it| it.matches("Running").count() == 3).await;
+    let nodes = "get nodes -o jsonpath={.items[*].metadata.name}";
+    assert_eq!(kubectl.ok(nodes).await, "small small-1 small-2");
+    kubectl.ok("delete pod d c b a").await;
+    kubectl.ok("annotate node small engram.dev/idle-seconds=0").await;
+    kubectl.until_it(nodes, "the model alone", |it| it == "small").await;
+}

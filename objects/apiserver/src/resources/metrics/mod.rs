@@ -1,0 +1,153 @@
+//! `metrics.k8s.io` for simulated nodes and their pods, which `kubectl top` and autoscalers read.
+//!
+//! Invariants: nothing is stored and no other server is asked, so the group is there whenever the
+//! API server is. Real nodes, stopped ones, and the pods of both have no metrics.
+
+mod usage;
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use schema::Value;
+use serde_json::json;
+
+use crate::cache::{Listed, Object};
+use crate::registry::{Answer, Behaviour, GetOptions, Kind, ListOptions, Registry, Target};
+use crate::status::Status;
+use crate::storage::Stored;
+use crate::tables::columns::{Column, NAME, Printer};
+use crate::tables::read::{items, text};
+use usage::ResourceUsage;
+
+const GROUP: &str = "metrics.k8s.io";
+
+/// What the server knows of NodeMetrics.
+pub(super) const NODE: Kind = Kind { name: "NodeMetrics", ..POD };
+/// What the server knows of PodMetrics.
+pub(super) const POD: Kind =
+    Kind { printer: COLUMNS, behaviour: &InventedMetrics, ..Kind::of(GROUP, "PodMetrics") };
+
+const COLUMNS: Printer = Printer::of(&[
+    NAME,
+    Column::string("cpu", "The CPU in use.", |object, _| total(object)["cpu"].take()),
+    Column::string("memory", "The memory in use.", |object, _| total(object)["memory"].take()),
+    Column::string("Window", "The time that was measured.", |object, _| object["window"].clone()),
+]);
+
+fn total(metrics: &Value) -> Value {
+    let parts = items(metrics, "containers").iter().chain([metrics]);
+    parts.map(|it| ResourceUsage::read(&it["usage"])).sum::<ResourceUsage>().to_json()
+}
+
+/// Adds the group to what a new registry serves.
+pub(crate) fn serve(registry: &Registry) {
+    let facts = ["v1", "v1beta1"].map(|it| include_str!("facts.txt").replace("VERSION", it));
+    let schema = schema::facts::parse_own(&facts.concat()).expect("the facts are valid");
+    registry.add(&Arc::new(schema)).expect("no built-in resource is in this group");
+}
+
+struct InventedMetrics;
+
+#[async_trait]
+impl Behaviour for InventedMetrics {
+    async fn get(
+        &self,
+        registry: &Registry,
+        target: &Target,
+        _: &GetOptions,
+    ) -> Result<Answer, Status> {
+        let row = &target.resource;
+        let found = self.list(registry, target, &ListOptions::default()).await?.items.pop();
+        let found = found.ok_or_else(|| Status::not_found(GROUP, row.plural(), &target.name))?;
+        Ok(Answer::object(found.json()))
+    }
+
+    async fn list(
+        &self,
+        registry: &Registry,
+        target: &Target,
+        options: &ListOptions,
+    ) -> Result<Listed, Status> {
+        let row = &target.resource;
+        let core = |plural| registry.resource("", "v1", plural).ok_or_else(Status::no_such_path);
+        let measured = Target { resource: core(row.plural())?, ..target.clone() };
+        let mut listed = registry.list_objects(&measured, options).await?;
+        let mut by_node: HashMap<String, Vec<Arc<Object>>> = HashMap::new();
+        if !row.namespaced() {
+            let all = Target { resource: core("pods")?, name: String::new(), ..target.clone() };
+            for pod in registry.list_objects(&all, &ListOptions::default()).await?.items {
+                by_node.entry(node_of(&pod).to_owned()).or_default().push(pod);
+            }
+        }
+        let nodes = core("nodes")?;
+        let mut reporting: HashMap<String, bool> = HashMap::new();
+        for object in std::mem::take(&mut listed.items) {
+            let node = if row.namespaced() { node_of(&object) } else { object.name() };
+            let reports = || registry.cache(&nodes).peek(None, node).is_some_and(|it| reports(&it));
+            if !*reporting.entry(node.to_owned()).or_insert_with(reports) {
+                continue;
+            }
+            let pods = by_node.get(node).map_or(&[][..], Vec::as_slice);
+            let metrics = if row.namespaced() { of_pod(&object) } else { Some(of_node(pods)) };
+            listed
+                .items
+                .extend(metrics.map(|it| complete(registry, target, &object, it)).transpose()?);
+        }
+        Ok(Listed { remaining: None, ..listed })
+    }
+}
+
+fn node_of(pod: &Object) -> &str {
+    pod.field("spec.nodeName").unwrap_or_default()
+}
+
+fn parsed(object: &Object) -> Value {
+    serde_json::from_slice(&object.json()).unwrap_or_default()
+}
+
+fn reports(node: &Object) -> bool {
+    let annotations = &parsed(node)["metadata"]["annotations"];
+    annotations["engram.dev/simulated"].is_string()
+        && annotations["engram.dev/kubelet"] != "stopped"
+}
+
+fn of_pod(pod: &Object) -> Option<Value> {
+    let pod = parsed(pod);
+    let containers: Vec<_> = usage::of_containers(&pod)
+        .map(
+            |(container, usage)| json!({"name": text(container, "name"), "usage": usage.to_json()}),
+        )
+        .collect();
+    (!containers.is_empty()).then(|| json!({"containers": containers}))
+}
+
+fn of_node(pods: &[Arc<Object>]) -> Value {
+    let of_pod = |pod: &Arc<Object>| usage::of_containers(&parsed(pod)).map(|(_, it)| it).sum();
+    json!({"usage": pods.iter().map(of_pod).sum::<ResourceUsage>().to_json()})
+}
+
+/// Makes a whole object of the metrics of a pod or node.
+fn complete(
+    registry: &Registry,
+    target: &Target,
+    measured: &Object,
+    mut metrics: Value,
+) -> Result<Arc<Object>, Status> {
+    let (row, now) = (&target.resource, registry.seams().now_text());
+    metrics["kind"] = json!(row.kind());
+    metrics["apiVersion"] = json!(row.facts.api_version());
+    metrics["metadata"] =
+        json!({"name": measured.name(), "labels": measured.labels(), "creationTimestamp": now});
+    if let Some(namespace) = measured.namespace() {
+        metrics["metadata"]["namespace"] = json!(namespace);
+    }
+    metrics["timestamp"] = json!(now);
+    // The autoscaler distrusts a new pod for one window.
+    metrics["window"] = json!("1s");
+    let (shape, revision) = (registry.cache(row).shape(), measured.revision());
+    let key = shape.key(measured.namespace(), measured.name());
+    let stored =
+        Stored { key, value: metrics.to_string().into(), revision, create_revision: revision };
+    Object::read(shape, &stored).map_err(Status::internal)
+}

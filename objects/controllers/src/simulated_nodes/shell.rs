@@ -1,0 +1,299 @@
+//! A small shell that runs nothing: it finds how long a script would take and how it would end.
+//!
+//! Invariant: it reads a script once, from left to right, and gives up at the first command that it
+//! would have to run and does not know. So there are no loops.
+
+use std::time::Duration;
+
+/// A longer script counts as unknown.
+const SCRIPT_BYTES_MAX: usize = 16 * 1024;
+/// A longer value of a variable counts as unknown.
+const VALUE_BYTES_MAX: usize = 256;
+/// Stands in a word for what only a real shell could fill in.
+const UNKNOWN: &str = "\0";
+
+/// Looks a variable up.
+pub(super) type Environment<'a> = &'a dyn Fn(&str) -> Option<String>;
+
+/// How a script ends.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum ScriptEnd {
+    Exit(i32),
+    Never,
+    /// It reaches something that this shell does not know.
+    Unknown,
+}
+
+/// What a command line would do.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct ScriptRun {
+    /// The time until its end, or until it reaches what is unknown.
+    pub(super) takes: Duration,
+    pub(super) end: ScriptEnd,
+    /// The files that it removes for good, and when.
+    pub(super) removed: Vec<(String, Duration)>,
+}
+
+/// Follows a command line, which may call a shell.
+pub(super) fn follow(words: &[&str], environment: Environment<'_>) -> ScriptRun {
+    let mut shell = Shell::default();
+    let result = match words {
+        [name, rest @ ..] if matches!(base_name(name), "sh" | "bash" | "ash" | "dash") => {
+            let options = rest.iter().take_while(|word| word.starts_with('-')).count();
+            let has = |letter| rest[..options].iter().any(|option| option.contains(letter));
+            shell.exits_on_error = has('e');
+            let script = rest.get(options).filter(|it| has('c') && it.len() <= SCRIPT_BYTES_MAX);
+            script.map_or(Err(ScriptEnd::Unknown), |it| shell.script(it, environment))
+        }
+        _ => shell.command(words),
+    };
+    let end = result.map_or_else(|end| end, ScriptEnd::Exit);
+    ScriptRun { takes: shell.elapsed, end, removed: shell.removed }
+}
+
+fn base_name(path: &str) -> &str {
+    path.rsplit('/').next().unwrap_or(path)
+}
+
+/// The status of a command, or the end of the whole script.
+type CommandStatus = Result<i32, ScriptEnd>;
+
+/// Where the shell is in an `if`.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Branch {
+    Condition,
+    Chosen,
+    /// Skipped; a later one may be chosen.
+    Open,
+    /// Skipped, as all later ones are.
+    Closed,
+}
+
+#[derive(Default)]
+struct Shell {
+    elapsed: Duration,
+    removed: Vec<(String, Duration)>,
+    exits_on_error: bool,
+    status: i32,
+    branches: Vec<Branch>,
+}
+
+impl Shell {
+    fn script(&mut self, mut rest: &str, environment: Environment<'_>) -> CommandStatus {
+        let mut before = ";";
+        while !rest.is_empty() {
+            let (words, after) = next_command(&mut rest, environment).ok_or(ScriptEnd::Unknown)?;
+            if words.is_empty() {
+                continue;
+            }
+            let is_due = before == ";" || (before == "&&") == (self.status == 0);
+            before = after;
+            let words = words.iter().map(String::as_str);
+            let words: Vec<_> = words.skip_while(|word| self.keyword(word, is_due)).collect();
+            if is_due && self.is_active() && !words.is_empty() {
+                self.status = self.command(&words)?;
+                let is_tested = after != ";" || self.branches.contains(&Branch::Condition);
+                if self.exits_on_error && self.status != 0 && !is_tested {
+                    break;
+                }
+            }
+        }
+        Ok(self.status)
+    }
+
+    fn is_active(&self) -> bool {
+        !matches!(self.branches.last(), Some(Branch::Open | Branch::Closed))
+    }
+
+    /// Follows a word of an `if`; returns whether it is one.
+    fn keyword(&mut self, word: &str, is_due: bool) -> bool {
+        if word == "if" {
+            let is_run = is_due && self.is_active();
+            self.branches.push(if is_run { Branch::Condition } else { Branch::Closed });
+            return true;
+        }
+        let Some(branch) = self.branches.last_mut() else { return false };
+        match (word, *branch) {
+            ("then", Branch::Condition) => {
+                let holds = std::mem::take(&mut self.status) == 0;
+                *branch = if holds { Branch::Chosen } else { Branch::Open };
+            }
+            ("elif", Branch::Open) => *branch = Branch::Condition,
+            ("else", Branch::Open) => *branch = Branch::Chosen,
+            ("then" | "elif" | "else", _) => *branch = Branch::Closed,
+            ("fi", _) => drop(self.branches.pop()),
+            _ => return false,
+        }
+        true
+    }
+
+    fn command(&mut self, words: &[&str]) -> CommandStatus {
+        let (name, arguments) = words.split_first().ok_or(ScriptEnd::Unknown)?;
+        match (base_name(name), arguments) {
+            ("pause", _) | ("sleep", ["infinity" | "inf"]) | ("tail", ["-f", ..]) => {
+                return Err(ScriptEnd::Never);
+            }
+            ("sleep", [time]) => {
+                self.elapsed =
+                    self.elapsed.saturating_add(duration(time).ok_or(ScriptEnd::Unknown)?);
+            }
+            ("exit", []) => return Err(ScriptEnd::Exit(self.status)),
+            ("exit", [code]) => {
+                return Err(code
+                    .parse()
+                    .map_or(ScriptEnd::Unknown, |it: i32| ScriptEnd::Exit(it & 255)));
+            }
+            ("exec", [program, ..]) if base_name(program) != "exec" => {
+                return Err(ScriptEnd::Exit(self.command(arguments)?));
+            }
+            ("false", _) => return Ok(1),
+            ("test", operands) | ("[", [operands @ .., "]"]) | ("[[", [operands @ .., "]]"]) => {
+                return compare(operands).map(|holds| i32::from(!holds)).ok_or(ScriptEnd::Unknown);
+            }
+            ("set", [options, ..]) if options.contains('e') => {
+                self.exits_on_error = options.starts_with('-');
+            }
+            ("rm", files) => {
+                let files = files.iter().filter(|it| !it.starts_with('-'));
+                self.removed.extend(files.map(|&file| (file.to_owned(), self.elapsed)));
+            }
+            ("touch", files) => self.removed.retain(|(file, _)| !files.contains(&file.as_str())),
+            ("true" | ":" | "echo" | "printf" | "date" | "hostname" | "set" | "trap", _) => {}
+            _ => return Err(ScriptEnd::Unknown),
+        }
+        Ok(0)
+    }
+}
+
+/// Takes the words of one command off a script, with the operator behind them: `;`, `&&` or `||`.
+/// None for pipes, subshells and jobs in the background.
+fn next_command(
+    rest: &mut &str,
+    environment: Environment<'_>,
+) -> Option<(Vec<String>, &'static str)> {
+    let (mut words, mut word, mut quote) = (Vec::new(), None::<String>, None);
+    let operator = loop {
+        let Some(letter) = take_letter(rest) else { break ";" };
+        match (letter, quote) {
+            _ if quote == Some(letter) => quote = None,
+            ('$', None | Some('"')) => {
+                *word.get_or_insert_default() += &variable(rest, environment)?
+            }
+            ('\\', None | Some('"')) => match take_letter(rest)? {
+                '\n' => {}
+                escaped => word.get_or_insert_default().push(escaped),
+            },
+            ('"' | '\'', None) => {
+                quote = Some(letter);
+                word.get_or_insert_default();
+            }
+            (' ' | '\t' | '\r', None) => words.extend(word.take()),
+            (';' | '\n', None) => break ";",
+            ('#', None) if word.is_none() => *rest = &rest[rest.find('\n').unwrap_or(rest.len())..],
+            ('&' | '|', None) if rest.starts_with(letter) => {
+                take_letter(rest);
+                break if letter == '&' { "&&" } else { "||" };
+            }
+            ('&', None) if word.as_ref().is_some_and(|it| it.ends_with('>')) => {}
+            ('&' | '|' | '(' | '{' | '`', None) => return None,
+            _ => word.get_or_insert_default().push(letter),
+        }
+    };
+    words.extend(word);
+    quote.is_none().then_some((words, operator))
+}
+
+fn take_letter(rest: &mut &str) -> Option<char> {
+    let letter = rest.chars().next()?;
+    *rest = &rest[letter.len_utf8()..];
+    Some(letter)
+}
+
+/// Takes what follows a `$`: `NAME`, `{NAME}`, or Kubernetes' `(NAME)`.
+fn variable(rest: &mut &str, environment: Environment<'_>) -> Option<String> {
+    let is_behind_name = |c: char| !c.is_ascii_alphanumeric() && c != '_';
+    let (name, after) = match rest.strip_prefix(['{', '(']) {
+        Some(inner) => inner.split_once(['}', ')'])?,
+        None => rest.split_at(rest.find(is_behind_name).unwrap_or(rest.len())),
+    };
+    *rest = after;
+    let value = environment(name).filter(|it| it.len() <= VALUE_BYTES_MAX);
+    Some(value.unwrap_or_else(|| UNKNOWN.to_owned()))
+}
+
+fn compare(operands: &[&str]) -> Option<bool> {
+    let &[left, operator, right] = operands else { return None };
+    let order = || Some(left.parse::<i64>().ok()?.cmp(&right.parse().ok()?));
+    Some(match operator {
+        _ if left.contains(UNKNOWN) || right.contains(UNKNOWN) => return None,
+        "=" | "==" => left == right,
+        "!=" => left != right,
+        "-eq" => order()?.is_eq(),
+        "-ne" => order()?.is_ne(),
+        "-lt" => order()?.is_lt(),
+        "-le" => order()?.is_le(),
+        "-gt" => order()?.is_gt(),
+        "-ge" => order()?.is_ge(),
+        _ => return None,
+    })
+}
+
+/// Seconds, with sleep's own suffixes.
+fn duration(text: &str) -> Option<Duration> {
+    let end = text.find(|c: char| c.is_ascii_alphabetic()).unwrap_or(text.len());
+    let (number, suffix) = text.split_at(end);
+    let unit = match suffix {
+        "" | "s" => 1.0,
+        "m" => 60.0,
+        "h" => 3600.0,
+        "d" => 86_400.0,
+        _ => return None,
+    };
+    let seconds: f64 = number.parse().ok()?;
+    Duration::try_from_secs_f64(seconds * unit).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn script(text: &str) -> ScriptRun {
+        follow(&["/bin/sh", "-c", text], &|name| (name == "N").then(|| "2".to_owned()))
+    }
+
+    #[test]
+    fn a_script_exits_as_it_does_in_a_real_shell() {
+        for text in [
+            "false && exit 3",
+            "false && exit 3 || exit 4",
+            "true || exit 3; false; exit",
+            "echo 'a; exit 1' \"$(date) && b\" >&2 # exit 2",
+            "set -e\nfalse || true\nfalse && true\nfalse\nexit 7",
+            "[ \"$N\" -gt 1 ] &&\n exit ${N}0",
+            "if [ $N = 1 ]; then exit 1; elif test $N = 2; then exit 300; else exit 3; fi",
+            "if false; then if true; then nginx; fi; fi",
+            "exec true; exit 1",
+        ] {
+            let real = std::process::Command::new("sh").args(["-c", text]).env("N", "2").output();
+            assert_eq!(
+                script(text).end,
+                ScriptEnd::Exit(real.unwrap().status.code().unwrap()),
+                "{text}"
+            );
+        }
+    }
+
+    #[test]
+    fn only_the_sleeps_that_run_take_time() {
+        assert_eq!(script("sleep 1m; false && sleep 9; sleep $N").takes.as_secs(), 62);
+    }
+
+    #[test]
+    fn what_only_a_real_shell_knows_is_unknown() {
+        for text in
+            ["nginx; exit 1", "sleep -1", "sleep 1e999", "exit $X", "true | a", "echo 'é", "${"]
+        {
+            assert_eq!(script(text).end, ScriptEnd::Unknown, "{text}");
+        }
+    }
+}
