@@ -242,5 +242,6 @@ pub(crate) fn bench(root: &Path, rest: &[String]) -> Result<bool> {
     arguments.extend(rest.iter().map(String::as_str));
     let stored = plain(root, &program("engram-harness"), &arguments)?;
     // Arguments are for the first table.
-    Ok(stored && (!rest.is_empty() || plain(root, &program("engram-kubernetes"), &["bench"])?))
+    let table = |name| plain(root, &program("engram-kubernetes"), &[name]);
+    Ok(stored && (!rest.is_empty() || (table("bench")? && table("bench-controllers")?)))
 }

@@ -187,6 +187,13 @@ impl Stream {
         (lines.lines.clone(), lines.ended)
     }
 
+    /// The same, and the stream forgets these lines.
+    #[must_use]
+    pub fn take(&self) -> (Vec<String>, bool) {
+        let mut lines = self.lines.lock().expect("no reader panics with the lock held");
+        (std::mem::take(&mut lines.lines), lines.ended)
+    }
+
     /// How many lines were delivered so far, and whether the server has ended the stream.
     #[must_use]
     pub fn count(&self) -> (usize, bool) {

@@ -10,6 +10,7 @@ pub mod bench;
 pub mod client;
 pub(crate) mod cluster;
 pub mod control_plane;
+pub mod controllers;
 pub mod diff;
 pub mod encrypted;
 pub mod job_handover;

@@ -7,6 +7,7 @@ use std::process::ExitCode;
 
 use anyhow::{Context, Result, bail};
 use clap::{Args, Parser, Subcommand, ValueEnum};
+use engram_kubernetes_harness::controllers::{self, ScenarioFlags, bench::BenchSizes};
 use engram_kubernetes_harness::diff::conversation::Conversation;
 use engram_kubernetes_harness::diff::steps::Scenario;
 use engram_kubernetes_harness::diff::{self, bad_input, report::Report};
@@ -56,6 +57,10 @@ enum Suite {
         #[command(flatten)]
         against: Against,
     },
+    /// Play the same scenarios with the real controllers and scheduler and with ours.
+    Controllers(ScenarioFlags),
+    /// Measure our controllers and scheduler beside the real ones.
+    BenchControllers(BenchSizes),
     /// Run the short walk in every combination of real parts and ours.
     Swap {
         /// Only the cells whose name contains this.
@@ -223,6 +228,8 @@ async fn run(suite: Suite) -> Result<()> {
         Suite::Kubectl { only, controllers, against } => {
             transcribe(&programs, only.as_deref(), controllers, &against).await
         }
+        Suite::Controllers(flags) => controllers::run(&programs, &flags).await,
+        Suite::BenchControllers(sizes) => controllers::bench::run(&programs, &sizes).await,
         Suite::Swap { only } => swap_cells(&programs, only.as_deref()).await,
         Suite::Walk { against, store } => walk_through(&programs, against, store).await,
         Suite::ControlPlane { maps, replicas, flag } => {

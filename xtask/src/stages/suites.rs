@@ -189,6 +189,20 @@ pub(crate) const SUITES: &[Suite] = &[
     short("Kubernetes recorded answers", Kubernetes, Runner::Kubernetes, &["record", "--check"]),
     suite("kubectl transcripts", Kubernetes, Runner::Kubernetes, None, &["kubectl"]),
     suite("swap cells", Kubernetes, Runner::Kubernetes, None, &["swap"]),
+    suite(
+        "controller scenarios",
+        Kubernetes,
+        Runner::Kubernetes,
+        Some(&["controllers", "--sample"]),
+        &["controllers", "--random", "100"],
+    ),
+    suite(
+        "controllers with faults",
+        Kubernetes,
+        Runner::Kubernetes,
+        None,
+        &["controllers", "--faults", "--random", "40"],
+    ),
     suite("walk", Kubernetes, Runner::Kubernetes, None, &["walk"]),
     suite("control plane", Kubernetes, Runner::Kubernetes, None, &["control-plane"]),
 ];

@@ -270,6 +270,7 @@ pub fn page() -> anyhow::Result<String> {
         page += &format!("| {what} | {how} |\n");
     }
     page += "\n";
+    page += &crate::controllers::accepted::section();
     page += &crate::served::section()?;
     Ok(page)
 }

@@ -1,0 +1,233 @@
+//! Measures our controllers and scheduler beside the real ones.
+//!
+//! Invariants: each side has the machine to itself, a new store and API server of ours, and the
+//! same simulated nodes in a process that is not counted. Progress is read from watches of a few
+//! objects, so that looking costs next to nothing.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use futures::future::try_join_all;
+use serde_json::{Value, json};
+
+use super::stage;
+use crate::client::Client;
+use crate::pause;
+use crate::process::{Process, Programs};
+use crate::sides::{Api, Side, Store};
+
+const PATIENCE: Duration = Duration::from_secs(600);
+const CLIENTS: usize = 32;
+const REPLICAS_MAX: usize = 100;
+const CHANGES: usize = 50;
+const DEPLOYMENTS: &str = "/apis/apps/v1/namespaces/default/deployments";
+const PODS: &str = "/api/v1/namespaces/default/pods";
+
+/// The sizes of the benchmark.
+#[derive(Debug, clap::Args)]
+pub struct BenchSizes {
+    /// Pods, in Deployments of a hundred.
+    #[arg(long, default_value_t = 5_000)]
+    pods: usize,
+    /// Simulated nodes.
+    #[arg(long, default_value_t = 500)]
+    nodes: usize,
+    /// Objects among which one change is measured: the pods, and ConfigMaps for the rest.
+    #[arg(long, default_value_t = 100_000)]
+    objects: usize,
+}
+
+/// What was measured, its value and its unit.
+type Measurement = (String, f64, &'static str);
+
+/// Measures both sides and prints the table.
+pub async fn run(programs: &Programs, sizes: &BenchSizes) -> Result<()> {
+    ensure!(sizes.pods > 1 && sizes.pods + CHANGES < sizes.nodes * 110, "a node takes 110 pods");
+    let measure = async |who| {
+        let mut rows = vec![scheduling(programs, sizes, who).await?];
+        rows.extend(workloads(programs, sizes, who).await?);
+        anyhow::Ok(rows)
+    };
+    let real = measure(Api::Real).await.context("the real ones")?;
+    let ours = measure(Api::Ours).await.context("ours")?;
+    println!("| {:<44} | {:>12} | {:>12} | {:>6} |", "", "real", "engram", "ratio");
+    for ((name, real, unit), (_, ours, _)) in real.iter().zip(&ours) {
+        let [left, right] = [real, ours].map(|value| format!("{value:.1} {unit}"));
+        println!("| {name:<44} | {left:>12} | {right:>12} | {:>6.2} |", ours / real);
+    }
+    let again = "engram-kubernetes bench-controllers";
+    programs::finish("controllers bench", real.len() as u64, 0, again)
+}
+
+/// A cluster with ready nodes, whose process is the last of the side, and without controllers.
+async fn start(programs: &Programs, nodes: usize) -> Result<(tempfile::TempDir, Side)> {
+    let folder = tempfile::tempdir()?;
+    let flags = ["--disable-admission-plugins=ServiceAccount,TaintNodesByCondition"];
+    let mut side =
+        Side::start(programs, folder.path(), "bench", Api::Ours, Store::Engram, &flags).await?;
+    stage::start_nodes(programs, &mut side, nodes)?;
+    let leases = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases?watch=true";
+    count_events(&side.client, leases, nodes, |event| event["type"] == "ADDED").await?;
+    Ok((folder, side))
+}
+
+/// The scheduler alone: it starts when all pods wait, and no node runs them.
+async fn scheduling(programs: &Programs, sizes: &BenchSizes, who: Api) -> Result<Measurement> {
+    let (_folder, mut side) = start(programs, sizes.nodes).await?;
+    side.processes.pop();
+    let pod = |number| json!({"metadata": {"name": format!("p{number}")}, "spec": pod_spec()});
+    create_all(&side.client, PODS, sizes.pods, &pod).await?;
+    let bound = format!("{PODS}?watch=true&fieldSelector=spec.nodeName!=");
+    let bound = side.client.watch(&bound, &[]).await?;
+    let _scheduler = stage::start_scheduler(programs, &side, who)?;
+    let reached = async |wanted: usize| {
+        let began = Instant::now();
+        while bound.count().0 < wanted {
+            ensure!(began.elapsed() < PATIENCE, "{} pods are bound", bound.count().0);
+            pause::pause(Duration::from_millis(2)).await;
+        }
+        Ok(Instant::now())
+    };
+    let (first, last) = (reached(1).await?, reached(sizes.pods).await?);
+    let rate = sizes.pods as f64 / (last - first).as_secs_f64();
+    Ok(("scheduler alone, pods (more is better)".to_owned(), rate, "/s"))
+}
+
+async fn workloads(programs: &Programs, sizes: &BenchSizes, who: Api) -> Result<Vec<Measurement>> {
+    let BenchSizes { pods, nodes, objects } = *sizes;
+    let (_folder, side) = start(programs, nodes).await?;
+    let client = &side.client;
+    let running = stage::start_controllers(programs, &side, who, "controllers", &[])?;
+    let memory = || running.iter().map(Process::resident_bytes).sum::<u64>() as f64 / 1_048_576.0;
+    create_all(client, DEPLOYMENTS, 1, &|_| deployment("one", "one", 0)).await?;
+    scale(client, 1).await?;
+    let mut rows = vec![(
+        "CPU for one more replica, no other pods".to_owned(),
+        change(client, &running).await?,
+        "ms",
+    )];
+
+    let (began, cpu) = (Instant::now(), cpu_ms(&running));
+    let count = pods.div_ceil(REPLICAS_MAX);
+    let one_of_many =
+        |at| deployment(&format!("d{at}"), "many", REPLICAS_MAX.min(pods - at * REPLICAS_MAX));
+    create_all(client, DEPLOYMENTS, count, &one_of_many).await?;
+    wait_ready(client, "many", count).await?;
+    rows.push((
+        format!("{pods} pods on {nodes} nodes to Ready"),
+        began.elapsed().as_secs_f64(),
+        "s",
+    ));
+    rows.push((
+        "  CPU of controllers and scheduler".to_owned(),
+        (cpu_ms(&running) - cpu) / 1e3,
+        "s",
+    ));
+    rows.push(("  their RSS".to_owned(), memory(), "MiB"));
+
+    let map = |number| json!({"metadata": {"name": format!("m{number}")}, "data": {"a": "b"}});
+    create_all(client, "/api/v1/namespaces/default/configmaps", objects.saturating_sub(pods), &map)
+        .await?;
+    rows.push((
+        format!("CPU for one more replica, {objects} objects"),
+        change(client, &running).await?,
+        "ms",
+    ));
+    rows.push(("  their RSS".to_owned(), memory(), "MiB"));
+    Ok(rows)
+}
+
+/// The CPU time for growing a Deployment by one replica, in milliseconds.
+async fn change(client: &Client, running: &[Process]) -> Result<f64> {
+    let before = cpu_ms(running);
+    for more in 1..=CHANGES {
+        scale(client, 1 + more).await?;
+    }
+    let each = (cpu_ms(running) - before) / CHANGES as f64;
+    scale(client, 1).await?;
+    Ok(each)
+}
+
+async fn scale(client: &Client, replicas: usize) -> Result<()> {
+    let patch = json!({"spec": {"replicas": replicas}});
+    let path = format!("{DEPLOYMENTS}/one");
+    send(client, "PATCH", &path, "application/merge-patch+json", &patch).await?;
+    wait_ready(client, "one", 1).await
+}
+
+async fn wait_ready(client: &Client, set: &str, count: usize) -> Result<()> {
+    let mut ready = std::collections::BTreeSet::new();
+    let target = format!("{DEPLOYMENTS}?watch=true&labelSelector=set={set}");
+    count_events(client, &target, count, |event| {
+        let object = &event["object"];
+        object["status"].is_object()
+            && object["status"]["readyReplicas"] == object["spec"]["replicas"]
+            && ready.insert(object["metadata"]["name"].to_string())
+    })
+    .await
+}
+
+/// Watches until so many events have counted.
+async fn count_events(
+    client: &Client,
+    target: &str,
+    wanted: usize,
+    mut counts: impl FnMut(&Value) -> bool,
+) -> Result<()> {
+    let stream = client.watch(target, &[]).await?;
+    let mut seen = 0;
+    pause::until(target, PATIENCE, async || {
+        let events =
+            stream.take().0.into_iter().flat_map(|line| serde_json::from_str::<Value>(&line));
+        seen += events.filter(&mut counts).count();
+        (seen >= wanted).then_some(()).ok_or_else(|| format!("{seen} of {wanted}"))
+    })
+    .await
+}
+
+fn pod_spec() -> Value {
+    let resources = json!({"requests": {"cpu": "100m", "memory": "128Mi"}});
+    json!({"containers": [{"name": "c", "image": "web:1", "resources": resources}]})
+}
+
+fn deployment(name: &str, set: &str, replicas: usize) -> Value {
+    json!({"metadata": {"name": name, "labels": {"set": set}}, "spec": {
+        "replicas": replicas,
+        "selector": {"matchLabels": {"app": name}},
+        "template": {"metadata": {"labels": {"app": name}}, "spec": pod_spec()},
+    }})
+}
+
+async fn create_all(
+    client: &Client,
+    path: &str,
+    count: usize,
+    object: &dyn Fn(usize) -> Value,
+) -> Result<()> {
+    let clients = (0..CLIENTS).map(async |first| {
+        let client = client.another();
+        for number in (first..count).step_by(CLIENTS) {
+            send(&client, "POST", path, "application/json", &object(number)).await?;
+        }
+        Ok(())
+    });
+    try_join_all(clients).await.map(drop)
+}
+
+async fn send(client: &Client, method: &str, path: &str, media: &str, body: &Value) -> Result<()> {
+    let answer =
+        client.ask(method, path, &[("Content-Type", media)], body.to_string().into()).await?;
+    ensure!(answer.status.is_success(), "{path}: {}", String::from_utf8_lossy(&answer.body));
+    Ok(())
+}
+
+/// The CPU time that the processes have used so far. *Source*: proc_pid_stat(5), in ticks of 10 ms.
+fn cpu_ms(processes: &[Process]) -> f64 {
+    let ticks = processes.iter().map(|process| {
+        let stat =
+            std::fs::read_to_string(format!("/proc/{}/stat", process.pid())).unwrap_or_default();
+        let fields = stat.rsplit(") ").next().unwrap_or_default().split(' ');
+        fields.skip(11).take(2).flat_map(str::parse::<f64>).sum::<f64>()
+    });
+    ticks.sum::<f64>() * 10.0
+}

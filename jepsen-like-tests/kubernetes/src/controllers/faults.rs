@@ -1,0 +1,84 @@
+//! Kills the leading controller process, the leader of the store, or both, while scenarios run.
+//!
+//! Invariant: each scenario holds one of its writes back until a fault is about to happen, so that
+//! the fault meets the work that this write causes.
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use rand::{Rng, SeedableRng};
+use rand_chacha::ChaCha8Rng;
+
+use super::stage;
+use crate::cluster::Cluster;
+use crate::pause;
+use crate::process::{Process, Programs};
+use crate::sides::{Api, Side};
+
+/// How long scenarios have to join the next fault.
+const GATHERING: Duration = Duration::from_secs(2);
+const ELECTION: [&str; 2] = ["--leader-elect=true", "--leader-elect-lease-duration=5s"];
+
+/// Where scenarios and the faults of their cluster meet.
+#[derive(Debug, Default)]
+pub(super) struct FaultClock {
+    is_wanted: Cell<bool>,
+    /// How many faults have begun.
+    pub(super) count: Cell<u64>,
+}
+
+impl FaultClock {
+    /// Returns just before the next fault.
+    pub(super) async fn next(&self) {
+        let seen = self.count.get();
+        self.is_wanted.set(true);
+        while self.count.get() == seen {
+            pause::pause(Duration::from_millis(5)).await;
+        }
+    }
+}
+
+/// Keeps two elected controller processes running, and causes the faults. Returns only an error.
+pub(super) async fn cause(
+    programs: &Programs,
+    store: &mut Cluster,
+    side: &Side,
+    clock: &FaultClock,
+    seed: u64,
+) -> Result<()> {
+    let mut random = ChaCha8Rng::seed_from_u64(seed);
+    let mut flags = stage::settings(programs, &side.folder, Api::Ours)?;
+    flags.extend(ELECTION.map(str::to_owned));
+    let mut running: Vec<Process> = Vec::new();
+    let mut started = 0;
+    loop {
+        for mut ended in running.extract_if(.., |it| it.ended().is_some()) {
+            // That is what a process must do when the store was away for too long.
+            ensure!(has_logged(&ended, "the leadership was lost"), "{:?}", ended.ended());
+        }
+        while running.len() < 2 {
+            started += 1;
+            let name = format!("elected-{started}");
+            running.extend(stage::start_controllers(programs, side, Api::Ours, &name, &flags)?);
+        }
+        let leader = running.iter().position(|it| has_logged(it, "leading"));
+        pause::pause(GATHERING).await;
+        let Some(leader) = leader.filter(|_| clock.is_wanted.get()) else { continue };
+        let Ok(member) = store.leader(programs).await else { continue };
+        clock.is_wanted.set(false);
+        let round = clock.count.replace(clock.count.get() + 1) % 3;
+        pause::pause(Duration::from_millis(random.random_range(10..120))).await;
+        if round != 1 {
+            running.remove(leader).kill()?;
+        }
+        if round != 2 {
+            store.members[member].kill()?;
+            store.restart(programs, member)?;
+        }
+    }
+}
+
+fn has_logged(process: &Process, words: &str) -> bool {
+    std::fs::read_to_string(process.log()).is_ok_and(|log| log.contains(words))
+}

@@ -1,0 +1,155 @@
+//! Masks what two correct runs do not have in common: uids, times, addresses, generated names, and
+//! the order of sets.
+
+use std::collections::HashMap;
+
+use serde_json::Value;
+
+use super::mirror::text;
+
+/// The letters of generated names and of the hashes of templates.
+const RANDOM_LETTERS: &str = "bcdfghjklmnpqrstvwxz2456789";
+/// Fields of which only the presence counts.
+const ARBITRARY: &[&str] = &["resourceVersion", "nodePort", "healthCheckNodePort"];
+/// Lists whose order means nothing.
+const SETS: &[&str] = &[
+    "active",
+    "addresses",
+    "conditions",
+    "endpoints",
+    "finalizers",
+    "notReadyAddresses",
+    "ports",
+    "reservedFor",
+    "subsets",
+    "taints",
+    "volumesAttached",
+];
+/// In a shape, `9` is any digit and `f` any hexadecimal one.
+const SHAPES: &[(&str, &str)] = &[
+    ("ffffffff-ffff-ffff-ffff-ffffffffffff", "<uid>"),
+    ("9999-99-99T99:99:99.999999Z", "<time>"),
+    ("9999-99-99T99:99:99", "<time>"),
+];
+/// Where the addresses of Services, nodes and pods come from.
+const RANGES: &[&str] = &["10.0.", "10.128.", "10.200.", "10.201.", "10.202.", "10.203."];
+
+/// The masks of one scenario on one side.
+#[derive(Debug, Default)]
+pub(super) struct Masks {
+    pub(super) hides_nodes: bool,
+    /// The number of the revision that each hash of a template stands for.
+    pub(super) revisions: HashMap<String, String>,
+}
+
+impl Masks {
+    /// Learns the hash of a ReplicaSet or ControllerRevision.
+    pub(super) fn learn(&mut self, object: &Value) {
+        let metadata = &object["metadata"];
+        let revision = match text(&object["kind"]) {
+            "ReplicaSet" => text(&metadata["annotations"]["deployment.kubernetes.io/revision"]),
+            "ControllerRevision" => &object["revision"].to_string(),
+            _ => return,
+        };
+        let hash = text(&metadata["name"]).rsplit('-').next().unwrap_or_default();
+        if looks_random(hash) {
+            let known = self.revisions.entry(hash.to_owned()).or_default();
+            // Two owners with one template share its hash.
+            *known = format!("<revision {revision}>").max(known.clone());
+        }
+    }
+
+    pub(super) fn object(&self, mut object: Value) -> Value {
+        // How many writes a spec took is up to chance; whether a status is of the last one is not.
+        let generation = object["metadata"]["generation"].take();
+        self.value("", object, &generation)
+    }
+
+    fn value(&self, field: &str, value: Value, generation: &Value) -> Value {
+        match value {
+            _ if ARBITRARY.contains(&field) => "<any>".into(),
+            _ if field == "observedGeneration" => {
+                if value == *generation { "<current>" } else { "<earlier>" }.into()
+            }
+            Value::String(hash) if field.ends_with("hash") => {
+                self.text(&format!("-{hash}"))[1..].into()
+            }
+            Value::String(text) => self.text(&text).into(),
+            Value::Array(items) => {
+                let masked = items.into_iter().map(|it| self.value("", it, generation));
+                let mut items: Vec<_> = masked.collect();
+                if SETS.contains(&field) {
+                    items.sort_by_cached_key(Value::to_string);
+                }
+                items.into()
+            }
+            Value::Object(members) => members
+                .into_iter()
+                .map(|(key, value)| (self.text(&key), self.value(&key, value, generation)))
+                .collect(),
+            other => other,
+        }
+    }
+
+    pub(super) fn text(&self, text: &str) -> String {
+        let (mut masked, mut rest) = (String::new(), text);
+        while let Some(first) = rest.chars().next() {
+            let (length, mask) = self
+                .mask_at(rest, masked.ends_with('-'))
+                .unwrap_or((first.len_utf8(), &rest[..first.len_utf8()]));
+            masked += mask;
+            rest = &rest[length..];
+        }
+        masked
+    }
+
+    /// How many bytes at the start of a text are masked, and by what.
+    fn mask_at(&self, text: &str, follows_dash: bool) -> Option<(usize, &str)> {
+        let run = |is_in: fn(char) -> bool| text.find(|c| !is_in(c)).unwrap_or(text.len());
+        if follows_dash {
+            let word = &text[..run(|c| c.is_ascii_alphanumeric())];
+            if looks_random(word) && !has_shape(text, SHAPES[0].0) {
+                return Some((word.len(), self.revisions.get(word).map_or("*", String::as_str)));
+            }
+        }
+        if let Some((shape, mask)) = SHAPES.iter().find(|(shape, _)| has_shape(text, shape)) {
+            return Some((shape.len(), mask));
+        }
+        if RANGES.iter().any(|range| text.starts_with(range)) {
+            return Some((run(|c| c.is_ascii_digit() || c == '.'), "<address>"));
+        }
+        (self.hides_nodes && has_shape(text, "node-9")).then_some(("node-9".len(), "<node>"))
+    }
+}
+
+/// Whether a word is a generated suffix, a hash, or the minute in the name of a CronJob's Job.
+fn looks_random(word: &str) -> bool {
+    let is_minute = word.len() == 8 && has_shape(word, "99999999");
+    is_minute || (5..=10).contains(&word.len()) && word.chars().all(|c| RANDOM_LETTERS.contains(c))
+}
+
+fn has_shape(text: &str, shape: &str) -> bool {
+    text.len() >= shape.len()
+        && shape.bytes().zip(text.bytes()).all(|(wanted, byte)| match wanted {
+            b'9' => byte.is_ascii_digit(),
+            b'f' => byte.is_ascii_hexdigit(),
+            _ => wanted == byte,
+        })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn chance_is_masked_and_ordinals_and_revisions_are_kept() {
+        let mut masks = Masks::default();
+        let metadata = json!({"name": "db-7c9d5f6b4"});
+        masks.learn(&json!({"kind": "ControllerRevision", "metadata": metadata, "revision": 2}));
+        assert_eq!(
+            masks.text("db-7c9d5f6b4-x2kqz and db-1 on node-2 at 10.200.1.7, not 192.0.2.1"),
+            "db-<revision 2>-* and db-1 on node-2 at <address>, not 192.0.2.1"
+        );
+    }
+}

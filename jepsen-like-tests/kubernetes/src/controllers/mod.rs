@@ -1,0 +1,129 @@
+//! The differential run for controllers: the same scenarios with the real kube-controller-manager
+//! and kube-scheduler and with ours, each on our API server with simulated nodes.
+//!
+//! Invariant: everything runs on the caller's thread, with which the started processes end.
+//!
+//! Must not know: how any controller works.
+
+pub(crate) mod accepted;
+pub mod bench;
+mod faults;
+mod mask;
+mod mirror;
+mod pair;
+mod path;
+mod player;
+mod random;
+mod script;
+mod snapshot;
+mod stage;
+
+use std::cell::RefCell;
+use std::path::PathBuf;
+
+use anyhow::{Context, Result, ensure};
+use futures::future::try_join_all;
+
+use crate::process::Programs;
+use script::Script;
+
+const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/scenarios");
+/// Another pair of clusters is worth its start for so many scenarios that are alone.
+const ALONE_PER_PAIR: usize = 12;
+
+/// Which scenarios are played, and how.
+#[derive(Debug, clap::Args)]
+pub struct ScenarioFlags {
+    /// Files of scenarios, in place of all in the folder `scenarios`.
+    #[arg(long)]
+    file: Vec<PathBuf>,
+    /// Only the scenarios whose name contains one of these.
+    #[arg(long)]
+    only: Vec<String>,
+    /// Only the scenarios that are marked as samples.
+    #[arg(long)]
+    sample: bool,
+    /// Random scenarios, besides the scripted ones.
+    #[arg(long, default_value_t = 0)]
+    random: u64,
+    /// What random scenarios and faults are drawn from.
+    #[arg(long, default_value_t = 1)]
+    seed: u64,
+    /// Run ours as two elected processes on three store members, and kill leaders meanwhile.
+    #[arg(long, conflicts_with = "against")]
+    faults: bool,
+    /// Ours, or the real ones once more, which shows what a scenario leaves to chance.
+    #[arg(long, default_value = "ours", value_parser = ["ours", "real"])]
+    against: String,
+    /// Print what the real controllers made, as it is compared.
+    #[arg(long)]
+    show: bool,
+    /// Seconds that a wait or a comparison may take.
+    #[arg(long, default_value_t = 90)]
+    patience: u64,
+    /// Scenarios that run at the same time in the cluster that they share.
+    #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u16).range(1..))]
+    side_by_side: u16,
+    /// The most pairs of clusters for scenarios that are alone.
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..))]
+    pairs: u16,
+    /// Keep the logs, in a new folder under this one.
+    #[arg(long, value_name = "FOLDER")]
+    keep: Option<PathBuf>,
+}
+
+/// Plays the scenarios and prints what differs.
+///
+/// *Errors*: a scenario failed, or a cluster did not start.
+pub async fn run(programs: &Programs, flags: &ScenarioFlags) -> Result<()> {
+    let mut scripts = read(&flags.file, flags.seed, flags.random)?;
+    scripts
+        .retain(|it| flags.only.is_empty() || flags.only.iter().any(|part| it.name.contains(part)));
+    scripts.retain(|it| it.is_sample || !flags.sample);
+    scripts.retain(|it| !(it.is_undisturbed && flags.faults));
+    ensure!(!scripts.is_empty(), "no scenario is selected");
+    let count = scripts.len() as u64;
+
+    let parent = std::path::absolute(flags.keep.clone().unwrap_or_else(std::env::temp_dir))?;
+    std::fs::create_dir_all(&parent)?;
+    let mut folder = tempfile::TempDir::with_prefix_in("scenarios-", parent)?;
+    folder.disable_cleanup(flags.keep.is_some());
+
+    let (alone, shared): (Vec<_>, Vec<_>) = scripts.into_iter().rev().partition(|it| it.is_alone);
+    let pairs = alone.len().div_ceil(ALONE_PER_PAIR).min(flags.pairs.into());
+    let (alone, shared) = (RefCell::new(alone), RefCell::new(shared));
+    let pairs = (0..=pairs).map(async |number| {
+        let folder = folder.path().join(format!("pair-{number}"));
+        pair::play_all(programs, &folder, flags, if number == 0 { &shared } else { &alone }).await
+    });
+    let failed: u64 = try_join_all(pairs).await?.into_iter().sum();
+    let again: Vec<_> = std::env::args().collect();
+    let suite = if flags.faults { "controllers with faults" } else { "controller scenarios" };
+    programs::finish(suite, count - failed, failed, &again.join(" "))
+}
+
+fn read(files: &[PathBuf], seed: u64, random: u64) -> Result<Vec<Script>> {
+    let mut files = files.to_vec();
+    if files.is_empty() {
+        files.extend(std::fs::read_dir(FOLDER).context(FOLDER)?.flatten().map(|it| it.path()));
+        files.retain(|file| file.extension().is_some_and(|it| it == "txt"));
+        files.sort();
+    }
+    let mut scripts = Vec::new();
+    for file in files {
+        let text = std::fs::read_to_string(&file).with_context(|| file.display().to_string())?;
+        script::read(&file.file_stem().unwrap_or_default().to_string_lossy(), &text, &mut scripts)?;
+    }
+    for number in 0..random {
+        script::read("random", &random::scenario(seed, number), &mut scripts)?;
+    }
+    Ok(scripts)
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn all_scenarios_can_be_read() {
+        assert!(super::read(&[], 1, 100).unwrap().len() > 100);
+    }
+}

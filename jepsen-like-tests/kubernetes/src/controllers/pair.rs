@@ -1,0 +1,232 @@
+//! Two clusters that play the same scenarios in step, and are compared.
+
+use std::cell::RefCell;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, bail, ensure};
+use futures::future::join_all;
+use rand::SeedableRng;
+use rand::seq::IteratorRandom;
+use rand_chacha::ChaCha8Rng;
+
+use super::accepted::{ACCEPTED, CHANCE};
+use super::faults::{self, FaultClock};
+use super::mirror::Mirror;
+use super::player::{PACE, Player};
+use super::script::{self, Script, ScriptStep};
+use super::snapshot::ClusterState;
+use super::{ScenarioFlags, stage};
+use crate::cluster::Cluster;
+use crate::pause;
+use crate::process::Programs;
+use crate::sides::{Api, Side, Store};
+
+/// For how long both sides must be equal and unchanged.
+const SETTLED: Duration = Duration::from_secs(1);
+const START_PATIENCE: Duration = Duration::from_secs(180);
+const LINES_SHOWN_MAX: usize = 40;
+
+/// Shows that the scheduler and the garbage collector are at work.
+const WARM_UP: &str = "== start
+create configmap owned {metadata: {ownerReferences: [{apiVersion: v1, kind: Pod, name: x, uid: x}]}}
+create pod first {spec: {containers: [{name: c, image: i}]}}
+wait pod first status.conditions[PodScheduled]
+wait 0 configmap owned
+delete pod first now
+";
+const SHARED_NODES: &str = "define LARGE {status: {allocatable: {pods: '1000'}}}
+node node-1 $LARGE
+node node-2 $LARGE
+node node-3 $LARGE
+";
+
+/// The real side first, then ours.
+struct ClusterPair<'a> {
+    flags: &'a ScenarioFlags,
+    sides: [Side; 2],
+    mirrors: [Mirror; 2],
+    faults: FaultClock,
+}
+
+/// Starts two clusters and plays scenarios from the end of a list until it is empty. All of them
+/// are alone, or none. Returns how many failed.
+pub(super) async fn play_all(
+    programs: &Programs,
+    folder: &Path,
+    flags: &ScenarioFlags,
+    waiting: &RefCell<Vec<Script>>,
+) -> Result<u64> {
+    let Some(are_alone) = waiting.borrow().last().map(|it| it.is_alone) else { return Ok(0) };
+    std::fs::create_dir_all(folder)?;
+    let start = async |name, who| {
+        let api = stage::API_FLAGS;
+        let mut side = Side::start(programs, folder, name, Api::Ours, Store::Etcd, api).await?;
+        let settings = stage::settings(programs, &side.folder, who)?;
+        let started = stage::start_controllers(programs, &side, who, "controllers", &settings)?;
+        side.processes.extend(started);
+        anyhow::Ok(side)
+    };
+    let mut store = None;
+    let other = async {
+        if !flags.faults {
+            return start("ours", if flags.against == "real" { Api::Real } else { Api::Ours })
+                .await;
+        }
+        let cluster =
+            Cluster::start(programs, folder, Api::Ours, Store::Engram, 1, stage::API_FLAGS);
+        store.insert(cluster.await?).sides.pop().context("no API server")
+    };
+    let mut sides: [Side; 2] = tokio::try_join!(start("real", Api::Real), other)?.into();
+    sides.iter_mut().try_for_each(|side| stage::start_nodes(programs, side, 0))?;
+    let [real, ours] = sides.each_ref().map(|side| Mirror::discover(&side.client));
+    let mirrors = tokio::try_join!(real, ours)?.into();
+    let pair = ClusterPair { flags, sides, mirrors, faults: FaultClock::default() };
+    let faults = async {
+        let Some(store) = &mut store else { return std::future::pending().await };
+        faults::cause(programs, store, &pair.sides[1], &pair.faults, flags.seed).await
+    };
+    let [real, ours] = [0, 1].map(|at| pair.mirrors[at].follow(&pair.sides[at].client));
+    let failed = tokio::select! {
+        failed = pair.play_all(waiting, are_alone) => failed,
+        ended = async { tokio::try_join!(real, ours, faults) } => ended.map(|_| 0),
+    };
+    failed.with_context(|| format!("{}\n{}", pair.sides[0].logs(), pair.sides[1].logs()))
+}
+
+impl ClusterPair<'_> {
+    async fn play_all(&self, waiting: &RefCell<Vec<Script>>, are_alone: bool) -> Result<u64> {
+        self.warm_up(are_alone).await.context("starting the clusters")?;
+        let next = || waiting.borrow_mut().pop();
+        let workers = (0..if are_alone { 1 } else { self.flags.side_by_side }).map(async |_| {
+            let mut failed = 0;
+            while let Some(script) = next() {
+                let began = Instant::now();
+                let players = self.players(&script, Duration::from_secs(self.flags.patience));
+                let played = self.play(&players).await;
+                let cleaned = both(&players, async |it| it.clean_up().await).await;
+                match played.and(cleaned.context("cleaning up")) {
+                    Ok(()) => println!("same: {} ({} s)", script.name, began.elapsed().as_secs()),
+                    Err(error) => {
+                        println!("FAILED: {}\n  {error:#}", script.name);
+                        failed += 1;
+                    }
+                }
+            }
+            failed
+        });
+        let failed = join_all(workers).await.into_iter().sum();
+        if self.flags.faults {
+            println!("{} faults in one cluster", self.faults.count.get());
+        }
+        Ok(failed)
+    }
+
+    fn players<'a>(&'a self, script: &'a Script, patience: Duration) -> [Player<'a>; 2] {
+        [0, 1].map(|at| Player::new(&self.sides[at].client, &self.mirrors[at], script, patience))
+    }
+
+    async fn warm_up(&self, are_alone: bool) -> Result<()> {
+        let mut scripts = Vec::new();
+        script::read(
+            "",
+            &[WARM_UP, if are_alone { "" } else { SHARED_NODES }].concat(),
+            &mut scripts,
+        )?;
+        scripts[0].namespace = "warm-up".to_owned();
+        pause::until("all objects are listed", START_PATIENCE, async || {
+            self.mirrors.iter().all(Mirror::is_complete).then_some(()).ok_or_else(String::new)
+        })
+        .await?;
+        both(&self.players(&scripts[0], START_PATIENCE), async |player| {
+            player.begin().await?;
+            for (line, step) in &player.script.steps {
+                player.take(step).await.with_context(|| line.clone())?;
+            }
+            Ok(())
+        })
+        .await
+    }
+
+    async fn play(&self, players: &[Player<'_>; 2]) -> Result<()> {
+        let script = players[0].script;
+        let seed =
+            script.name.bytes().fold(self.flags.seed, |sum, it| sum.rotate_left(5) ^ u64::from(it));
+        let is_write = |at: &usize| matches!(script.steps[*at].1, ScriptStep::Write { .. });
+        let writes = (0..script.steps.len()).filter(is_write);
+        let disturbed = writes.choose(&mut ChaCha8Rng::seed_from_u64(seed));
+        both(players, async |it| it.begin().await).await?;
+        for (at, (line, step)) in script.steps.iter().enumerate() {
+            if self.flags.faults && disturbed == Some(at) {
+                self.faults.next().await;
+            }
+            let taken = match step {
+                ScriptStep::Compare => self.compare(players).await,
+                ScriptStep::Event { .. } if self.flags.faults => players[0].take(step).await,
+                _ => both(players, async |it| it.take(step).await).await,
+            };
+            if self.flags.show && (taken.is_err() || matches!(step, ScriptStep::Compare)) {
+                println!("-- {}, step {}\n{}", script.name, at + 1, self.state(&players[0])?);
+            }
+            if let Err(error) = taken {
+                let lines = self.state(&players[1])?.differences(&self.state(&players[0])?);
+                let lines: Vec<_> = lines.into_iter().take(LINES_SHOWN_MAX).collect();
+                bail!("step {}, {line}: {error:#}\n    {}", at + 1, lines.join("\n    "));
+            }
+        }
+        Ok(())
+    }
+
+    async fn compare(&self, players: &[Player<'_>; 2]) -> Result<()> {
+        let began = Instant::now();
+        let mut equal: Option<(ClusterState, Instant)> = None;
+        let mut seen = None;
+        loop {
+            let namespaces = ["", "default", &players[0].script.namespace];
+            let changes = self.mirrors.each_ref().map(|it| it.changes(&namespaces));
+            if seen.replace(changes) != Some(changes) {
+                let (real, ours) = (self.state(&players[0])?, self.state(&players[1])?);
+                let since = equal.take().filter(|(before, _)| *before == real).map(|it| it.1);
+                equal = (real == ours).then(|| (real, since.unwrap_or_else(Instant::now)));
+            }
+            if equal.as_ref().is_some_and(|(_, since)| since.elapsed() >= SETTLED) {
+                return Ok(());
+            }
+            ensure!(began.elapsed() < players[0].patience, "the sides differ");
+            pause::pause(if equal.is_some() { SETTLED } else { PACE * 5 }).await;
+        }
+    }
+
+    fn state(&self, player: &Player<'_>) -> Result<ClusterState> {
+        let script = player.script;
+        let mut ignored = CHANCE.to_vec();
+        ignored.extend(ACCEPTED.iter().map(|(kind, place, _)| (*kind, *place)));
+        for (kind, place) in &script.ignored {
+            let is_of_events = kind == "event" || kind == "message";
+            ignored
+                .push((if is_of_events { kind } else { &player.mirror.kind(kind)?.kind }, place));
+        }
+        if self.flags.faults {
+            // A killed process takes the events with it that it has not sent.
+            ignored.push(("event", ""));
+        }
+        let mut state = ClusterState::of(player.objects(), &ignored, !script.is_alone);
+        if script.counts_pods {
+            let namespaces = player.mirror.namespaces();
+            let pods = namespaces.get(&script.namespace).and_then(|it| it.history.get("Pod"));
+            state.facts.insert(format!("{} pods were ever created", pods.map_or(0, |it| it.len())));
+        }
+        Ok(state)
+    }
+}
+
+/// Does the same on both sides at the same time.
+async fn both(
+    players: &[Player<'_>; 2],
+    act: impl AsyncFn(&Player<'_>) -> Result<()>,
+) -> Result<()> {
+    match tokio::join!(act(&players[0]), act(&players[1])) {
+        (Err(real), Err(ours)) => bail!("on both sides: real: {real:#}; ours: {ours:#}"),
+        (real, ours) => real.context("real").and(ours.context("ours")),
+    }
+}

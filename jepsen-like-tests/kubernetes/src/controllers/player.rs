@@ -1,0 +1,250 @@
+//! Takes the steps of one scenario on one cluster.
+//!
+//! Invariant: a wait is decided by a consistent read; the mirror only says when to read again.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, bail, ensure};
+use bytes::Bytes;
+use serde_json::{Value, json};
+
+use super::mirror::{Mirror, ServedKind, items, text};
+use super::script::{self, AT_ONCE, Expectation, ObjectWrite, Script, ScriptStep};
+use crate::client::Client;
+use crate::pause;
+
+const JSON: &str = "application/json";
+/// The least time between two reads of a wait.
+pub(super) const PACE: Duration = Duration::from_millis(100);
+
+/// One scenario on one cluster.
+pub(super) struct Player<'a> {
+    pub(super) mirror: &'a Mirror,
+    pub(super) script: &'a Script,
+    pub(super) patience: Duration,
+    client: Client,
+    /// The uids of what was outside of its namespace before it began.
+    earlier: BTreeSet<String>,
+}
+
+impl<'a> Player<'a> {
+    pub(super) fn new(
+        client: &Client,
+        mirror: &'a Mirror,
+        script: &'a Script,
+        patience: Duration,
+    ) -> Self {
+        let namespaces = mirror.namespaces();
+        let outside = ["", "default"].iter().filter_map(|name| namespaces.get(*name));
+        let earlier = outside.flat_map(|it| it.history.values().flatten()).cloned().collect();
+        Self { mirror, script, patience, client: client.another(), earlier }
+    }
+
+    /// Makes the namespace, and waits until controllers have seen it.
+    pub(super) async fn begin(&self) -> Result<()> {
+        self.create("namespace", &self.script.namespace, Value::Null).await?;
+        self.wait(&Expectation::parse("serviceaccount default")?).await
+    }
+
+    /// Takes a step; a comparison is the caller's.
+    pub(super) async fn take(&self, step: &ScriptStep) -> Result<()> {
+        match step {
+            ScriptStep::Write { kind, which, write, is_refused } => {
+                match self.write(kind, which, write).await {
+                    Ok(()) if *is_refused => bail!("it was not refused"),
+                    Err(error) if *is_refused && error.is::<RefusedWrite>() => Ok(()),
+                    other => other,
+                }
+            }
+            ScriptStep::Node { name, body } => {
+                let mut node = self.body(body).await?;
+                node["metadata"]["annotations"]["engram.dev/simulated"] = "added".into();
+                self.create("node", name, node).await?;
+                let ready = "status.conditions[Ready].status=True";
+                let untainted = "!spec.taints[node.kubernetes.io/not-ready]";
+                self.wait(&Expectation::parse(&format!("node {name} {ready} {untainted}"))?).await
+            }
+            ScriptStep::Wait(expectation) => self.wait(expectation).await,
+            ScriptStep::Event { reason, text: part } => {
+                self.until(&["default", &self.script.namespace], async || {
+                    let mut events = self.objects();
+                    events.retain(|it| it["kind"] == "Event" && it["reason"] == *reason);
+                    let messages: Vec<_> = events.iter().map(|it| text(&it["message"])).collect();
+                    ensure!(messages.iter().any(|it| it.contains(part)), "{messages:?}");
+                    Ok(())
+                })
+                .await
+            }
+            ScriptStep::Compare => Ok(()),
+        }
+    }
+
+    /// The objects and events that belong to the scenario.
+    pub(super) fn objects(&self) -> Vec<Value> {
+        let (namespaces, own) = (self.mirror.namespaces(), &self.script.namespace);
+        let all_in = |name: &str| namespaces.get(name).into_iter().flat_map(|it| &it.objects);
+        // Events of objects without a namespace are in `default`.
+        let events = all_in("default").filter(|(_, it)| {
+            it["kind"] == "Event" && !self.earlier.contains(text(&it["involvedObject"]["uid"]))
+        });
+        let outside = all_in("").chain(events).filter(|(uid, object)| {
+            !self.earlier.contains(*uid)
+                && (self.script.is_alone || object.to_string().contains(own))
+        });
+        all_in(own).chain(outside).map(|(_, object)| object.clone()).collect()
+    }
+
+    /// Removes what the scenario made, so that it costs nothing and the next finds nothing of it.
+    pub(super) async fn clean_up(&self) -> Result<()> {
+        let namespace = &self.script.namespace;
+        self.ask("DELETE", &format!("/api/v1/namespaces/{namespace}"), JSON, "").await?;
+        self.until(&["", namespace], async || {
+            let mut left = self.objects();
+            left.retain(|it| it["kind"] != "Event" && it["metadata"]["name"] != **namespace);
+            for object in &left {
+                let all = self.mirror.kind(text(&object["kind"]))?.path(namespace);
+                let path = format!("{all}/{}", text(&object["metadata"]["name"]));
+                self.ask("DELETE", &path, JSON, AT_ONCE).await?;
+                if !object["metadata"]["finalizers"].is_null() {
+                    let patch = r#"{"metadata":{"finalizers":null}}"#;
+                    self.ask("PATCH", &path, "application/merge-patch+json", patch).await?;
+                }
+            }
+            ensure!(left.is_empty(), "{} stays", left[0]);
+            Ok(())
+        })
+        .await
+    }
+
+    async fn write(&self, kind: &str, which: &str, write: &ObjectWrite) -> Result<()> {
+        let (kind, subresource) = kind.split_at(kind.find('/').unwrap_or(kind.len()));
+        let (method, media, mut body) = match write {
+            ObjectWrite::Create(body) => {
+                return self.create(kind, which, self.body(body).await?).await;
+            }
+            ObjectWrite::Patch(body) => match self.body(body).await? {
+                list @ Value::Array(_) => ("PATCH", "application/json-patch+json", list),
+                patch => ("PATCH", "application/strategic-merge-patch+json", patch),
+            },
+            ObjectWrite::Delete(options) => ("DELETE", JSON, serde_json::from_str(options)?),
+            ObjectWrite::Evict => {
+                ("POST", JSON, json!({"apiVersion": "policy/v1", "kind": "Eviction"}))
+            }
+        };
+        let kind = self.mirror.kind(kind)?;
+        let objects = self.select(kind, which).await?;
+        ensure!(!objects.is_empty(), "there is no {} {which}", kind.kind);
+        for object in objects {
+            let name = text(&object["metadata"]["name"]);
+            match write {
+                ObjectWrite::Evict => body["metadata"]["name"] = name.into(),
+                // A repeated request must not hit a successor of the same name.
+                ObjectWrite::Delete(_) => {
+                    body["preconditions"]["uid"] = object["metadata"]["uid"].clone()
+                }
+                _ => {}
+            }
+            let path = format!("{}/{name}{subresource}", kind.path(&self.script.namespace));
+            let (code, answer) = self.ask(method, &path, media, &body.to_string()).await?;
+            ensure!(code < 300 || (code == 404 && name != which), RefusedWrite(answer));
+        }
+        Ok(())
+    }
+
+    async fn create(&self, kind: &str, name: &str, mut object: Value) -> Result<()> {
+        let kind = self.mirror.kind(kind)?;
+        ensure!(!object.is_array(), "the body is a list");
+        object["apiVersion"] = kind.api_version.as_str().into();
+        object["kind"] = kind.kind.as_str().into();
+        object["metadata"]["name"] = name.into();
+        let path = kind.path(&self.script.namespace) + "?fieldValidation=Strict";
+        let (code, answer) = self.ask("POST", &path, JSON, &object.to_string()).await?;
+        ensure!(code < 300, RefusedWrite(answer));
+        Ok(())
+    }
+
+    async fn body(&self, yaml: &str) -> Result<Value> {
+        let mut yaml = if yaml.trim().is_empty() { "{}" } else { yaml }.to_owned();
+        while let Some((whole, kind, name, path)) = script::reference(&yaml) {
+            let objects = self.select(self.mirror.kind(kind)?, name).await?;
+            let found = objects.first().and_then(|object| path.texts(object).pop());
+            yaml = yaml.replace(whole, &found.with_context(|| format!("{whole} is missing"))?);
+        }
+        let body: Value = serde_saphyr::from_str(&yaml)?;
+        ensure!(body.is_object() || body.is_array(), "invalid body: {body}");
+        Ok(body)
+    }
+
+    async fn select(&self, kind: &ServedKind, which: &str) -> Result<Vec<Value>> {
+        let query = match which {
+            "*" => String::new(),
+            labels if labels.contains('=') => format!("?labelSelector={labels}"),
+            name => format!("?fieldSelector=metadata.name={name}"),
+        };
+        let namespace = &self.script.namespace;
+        let (code, list) = self.ask("GET", &(kind.path(namespace) + &query), JSON, "").await?;
+        ensure!(code == 200, "{}", list["message"]);
+        let may_be_foreign = which == "*" && !kind.is_namespaced && !self.script.is_alone;
+        let is_own = |it: &&Value| !may_be_foreign || it.to_string().contains(namespace);
+        Ok(items(&list["items"]).iter().filter(is_own).cloned().collect())
+    }
+
+    async fn wait(&self, expectation: &Expectation) -> Result<()> {
+        let Expectation { count, kind, which, tests } = expectation;
+        let kind = self.mirror.kind(kind)?;
+        let namespace = if kind.is_namespaced { self.script.namespace.as_str() } else { "" };
+        self.until(&[namespace], async || {
+            let objects = self.select(kind, which).await?;
+            let passing = objects.iter().filter(|it| tests.iter().all(|test| test.holds(it)));
+            let seen = objects.iter().map(|it| {
+                let values: Vec<_> =
+                    tests.iter().map(|test| test.path.texts(it).join(",")).collect();
+                (text(&it["metadata"]["name"]), values)
+            });
+            let wanted = count.unwrap_or(objects.len().max(1));
+            ensure!(passing.count() == wanted, "{:?}", seen.collect::<Vec<_>>());
+            Ok(())
+        })
+        .await
+    }
+
+    /// Looks again after each change in these namespaces, until the look succeeds.
+    async fn until(&self, namespaces: &[&str], look: impl AsyncFn() -> Result<()>) -> Result<()> {
+        let began = Instant::now();
+        loop {
+            let changes = self.mirror.changes(namespaces);
+            let Err(seen) = look().await else { return Ok(()) };
+            loop {
+                ensure!(began.elapsed() < self.patience, "timed out; last seen: {seen:#}");
+                pause::pause(PACE).await;
+                if self.mirror.changes(namespaces) != changes {
+                    break;
+                }
+            }
+        }
+    }
+
+    /// Sends a request, again while the server cannot reach its store.
+    async fn ask(&self, method: &str, path: &str, media: &str, body: &str) -> Result<(u16, Value)> {
+        let mut is_repeated = false;
+        pause::until(path, self.patience, async || {
+            let may_be_done = std::mem::replace(&mut is_repeated, true);
+            let (headers, body) = ([("Content-Type", media)], Bytes::from(body.to_owned()));
+            let answer = self.client.ask(method, path, &headers, body).await;
+            let answer = answer.map_err(|error| format!("{error:#}"))?;
+            let body: Value = serde_json::from_slice(&answer.body).unwrap_or_default();
+            match (method, answer.status.as_u16()) {
+                (_, 500..) | ("GET", 429) => Err(body.to_string()),
+                ("POST" | "DELETE", 404 | 409) if may_be_done => Ok((200, body)),
+                (_, code) => Ok((code, body)),
+            }
+        })
+        .await
+    }
+}
+
+/// The Status with which the server refused a write.
+#[derive(Debug, thiserror::Error)]
+#[error("refused: {}", text(&.0["message"]))]
+struct RefusedWrite(Value);

@@ -1,0 +1,216 @@
+//! Writes random scenarios: a workload with a Service and a budget is scaled, rolled, robbed of
+//! pods, owners and nodes, and run into a quota.
+//!
+//! Invariant: each move waits for the state that must follow from it, so that the real controllers
+//! always end in the same state, after the same number of pods.
+
+use rand::{Rng, SeedableRng};
+use rand_chacha::ChaCha8Rng;
+use serde_json::{Value, json};
+
+const KINDS: &[&str] =
+    &["deployment", "deployment", "statefulset", "replicaset", "replicationcontroller"];
+/// One scenario in so many has nodes of its own, and breaks them.
+const WITH_NODES: u64 = 8;
+const READY: &str = "status.conditions[Ready].status=True !metadata.deletionTimestamp";
+
+/// The text of one scenario.
+pub(super) fn scenario(seed: u64, number: u64) -> String {
+    let mut random = ChaCha8Rng::seed_from_u64(seed);
+    random.set_stream(number);
+    let (kind, replicas) = (KINDS[random.random_range(0..KINDS.len())], random.random_range(1..=4));
+    let mut story = Story { random, kind, replicas, version: 1, node: 1, lines: Vec::new() };
+    let has_nodes = number % WITH_NODES == WITH_NODES - 1;
+    story.add("count pods");
+    if has_nodes {
+        story.add("node n1");
+    }
+    story.create();
+    story.surround();
+    let mut moves = Vec::new();
+    for turn in 0..story.random.random_range(2..=4) {
+        moves.push(match story.random.random_range(0..8) {
+            _ if has_nodes && turn == 1 => story.break_node(),
+            0 | 1 if matches!(kind, "deployment" | "statefulset") => story.roll(),
+            2 => story.delete_pods(),
+            3 => story.delete_owner(),
+            4 => story.fill_quota(),
+            5 => story.run_job(turn),
+            _ => story.scale(),
+        });
+        story.add("compare");
+    }
+    format!("== #{number}, {kind}: {}\n{}", moves.join(", "), story.lines.join("\n"))
+}
+
+/// A scenario so far, and the state in which it leaves its workload.
+struct Story {
+    random: ChaCha8Rng,
+    kind: &'static str,
+    replicas: u32,
+    version: u32,
+    /// The number of the one node that works, where it has its own.
+    node: u32,
+    lines: Vec<String>,
+}
+
+impl Story {
+    fn add(&mut self, line: impl Into<String>) {
+        self.lines.push(line.into());
+    }
+
+    fn pick(&mut self, choices: &[&'static str]) -> &'static str {
+        choices[self.random.random_range(0..choices.len())]
+    }
+
+    fn template(&self) -> Value {
+        json!({"metadata": {"labels": {"app": "web"}}, "spec": {
+            "containers": [{"name": "c", "image": format!("web:{}", self.version)}],
+            "tolerations": [{
+                "key": "node.kubernetes.io/unreachable", "operator": "Exists",
+                "effect": "NoExecute", "tolerationSeconds": 1,
+            }],
+        }})
+    }
+
+    fn create(&mut self) {
+        let selector = json!({"matchLabels": {"app": "web"}});
+        let mut spec =
+            json!({"replicas": self.replicas, "selector": selector, "template": self.template()});
+        match (self.kind, self.random.random_range(0..4)) {
+            ("replicationcontroller", _) => spec["selector"] = json!({"app": "web"}),
+            ("statefulset", 0 | 1) => spec["podManagementPolicy"] = "Parallel".into(),
+            ("deployment", 3) => spec["strategy"]["type"] = "Recreate".into(),
+            ("deployment", surge) => {
+                spec["strategy"]["rollingUpdate"] =
+                    json!({"maxSurge": surge, "maxUnavailable": 2 - surge});
+            }
+            _ => {}
+        }
+        self.add(format!("create {} web {}", self.kind, json!({"spec": spec})));
+        self.settle();
+    }
+
+    fn surround(&mut self) {
+        if self.random.random() {
+            self.add("create service web {spec: {selector: {app: web}, ports: [{port: 80}]}}");
+        }
+        if self.random.random() {
+            let rule = self.pick(&["minAvailable: 1", "minAvailable: 50%", "maxUnavailable: 1"]);
+            self.add(format!(
+                "create pdb web {{spec: {{{rule}, selector: {{matchLabels: {{app: web}}}}}}}}"
+            ));
+            // The budget may or may not be looked at while pods or their owner are missing.
+            for reason in ["NoPods", "UnmanagedPods", "CalculateExpectedPodCountFailed"] {
+                self.add(format!("ignore event {reason}"));
+            }
+        }
+    }
+
+    fn settle(&mut self) {
+        let Self { kind, replicas, version, .. } = *self;
+        self.add(format!(
+            "wait {replicas} pod app=web {READY} spec.containers[c].image=web:{version}"
+        ));
+        self.add(format!("wait {replicas} pod app=web"));
+        self.add(format!(
+            "wait {kind} web status.replicas={replicas} status.readyReplicas={replicas}"
+        ));
+    }
+
+    fn set_replicas(&mut self, replicas: u32) {
+        self.replicas = replicas;
+        self.add(format!("patch {} web {{spec: {{replicas: {replicas}}}}}", self.kind));
+    }
+
+    fn scale(&mut self) -> &'static str {
+        if self.random.random_ratio(1, 4) {
+            self.set_replicas(0);
+            self.settle();
+        }
+        let replicas = (self.replicas + self.random.random_range(0..4)) % 5 + 1;
+        self.set_replicas(replicas);
+        self.settle();
+        "scale"
+    }
+
+    fn roll(&mut self) -> &'static str {
+        // Of three versions, so that some rolls go back to an old one.
+        self.version = (self.version + self.random.random_range(0..2)) % 3 + 1;
+        self.add(format!(
+            "patch {} web {}",
+            self.kind,
+            json!({"spec": {"template": self.template()}})
+        ));
+        // The size of each step depends on how many pods are ready at that moment.
+        self.add("ignore message ScalingReplicaSet");
+        self.settle();
+        "roll"
+    }
+
+    fn delete_pods(&mut self) -> &'static str {
+        let how = self.pick(&["", "now"]);
+        self.add(format!("delete pod app=web {how}"));
+        self.settle();
+        "delete pods"
+    }
+
+    fn delete_owner(&mut self) -> &'static str {
+        let (kind, how) = (self.kind, self.pick(&["", "foreground", "orphan"]));
+        self.add(format!("delete {kind} web {how}\nwait 0 {kind} web"));
+        if how != "orphan" {
+            self.add("wait 0 pod app=web\nwait 0 replicaset *\nwait 0 controllerrevision *");
+        }
+        self.create();
+        if how == "orphan" { "orphan and adopt" } else { "delete the owner" }
+    }
+
+    fn fill_quota(&mut self) -> &'static str {
+        let (before, most) = (self.replicas, self.replicas + 1);
+        self.add(format!("create quota few {{spec: {{hard: {{pods: '{most}'}}}}}}"));
+        self.add(format!("wait quota few status.used.pods={before}"));
+        self.set_replicas(most + 1);
+        self.add(format!("wait {most} pod app=web {READY}\nevent FailedCreate exceeded quota"));
+        self.add("compare\ndelete quota few");
+        // A change ends the pause after the failures.
+        self.set_replicas(most);
+        self.settle();
+        "fill a quota"
+    }
+
+    fn run_job(&mut self, turn: u32) -> &'static str {
+        let container = json!({"name": "c", "image": "work", "command": ["true"]});
+        let job = json!({"spec": {
+            "completions": self.random.random_range(1..=4),
+            "parallelism": self.random.random_range(1..=3),
+            "completionMode": self.pick(&["Indexed", "NonIndexed"]),
+            "template": {"spec": {"restartPolicy": "Never", "containers": [container]}},
+        }});
+        self.add(format!("create job work{turn} {job}"));
+        self.add(format!("wait job work{turn} status.conditions[Complete].status=True"));
+        "run a job"
+    }
+
+    fn break_node(&mut self) -> &'static str {
+        let (old, new, replicas) = (self.node, self.node + 1, self.replicas);
+        self.node = new;
+        self.add(format!("node n{new}"));
+        // Whether a countdown is also reported as cancelled depends on when its pod goes.
+        self.add("ignore message TaintManagerEviction");
+        let how = self.pick(&["taint a node", "drain a node", "lose a node"]);
+        let cordon = format!("patch node n{old} {{spec: {{unschedulable: true}}}}\ncompare");
+        self.add(match how {
+            "taint a node" => {
+                format!("{cordon}\npatch node n{old} {{spec: {{taints: [{{key: broken, effect: NoExecute}}]}}}}")
+            }
+            "drain a node" => format!("{cordon}\ndelete pod app=web"),
+            _ => format!(
+                "{cordon}\nstop n{old}\nwait {replicas} pod app=web metadata.deletionTimestamp\n\
+                 compare\nstart n{old}"
+            ),
+        });
+        self.add(format!("wait {replicas} pod app=web spec.nodeName=n{new}"));
+        self.settle();
+        how
+    }
+}

@@ -1,0 +1,208 @@
+//! Reads scenarios from text. `scenarios/README.md` describes the format.
+
+use anyhow::{Context, Result, bail, ensure};
+
+use super::path::{FieldPath, FieldTest};
+
+/// A scenario, with its definitions and its namespace filled in.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Script {
+    pub(super) name: String,
+    pub(super) namespace: String,
+    pub(super) is_sample: bool,
+    pub(super) is_alone: bool,
+    pub(super) is_undisturbed: bool,
+    pub(super) counts_pods: bool,
+    /// A kind and a path, or `event` or `message` and a reason.
+    pub(super) ignored: Vec<(String, String)>,
+    /// Each with its first line.
+    pub(super) steps: Vec<(String, ScriptStep)>,
+}
+
+/// One step.
+#[derive(Debug, Clone)]
+pub(super) enum ScriptStep {
+    Write { kind: String, which: String, write: ObjectWrite, is_refused: bool },
+    Node { name: String, body: String },
+    Wait(Expectation),
+    Event { reason: String, text: String },
+    Compare,
+}
+
+/// What a step does to an object.
+#[derive(Debug, Clone)]
+pub(super) enum ObjectWrite {
+    Create(String),
+    Patch(String),
+    /// With these DeleteOptions.
+    Delete(&'static str),
+    Evict,
+}
+
+/// What a `wait` waits for.
+#[derive(Debug, Clone)]
+pub(super) struct Expectation {
+    pub(super) count: Option<usize>,
+    pub(super) kind: String,
+    pub(super) which: String,
+    pub(super) tests: Vec<FieldTest>,
+}
+
+/// The DeleteOptions that leave no grace period.
+pub(super) const AT_ONCE: &str = r#"{"gracePeriodSeconds":0,"propagationPolicy":"Background"}"#;
+
+/// Adds the scenarios of a text to those that were read before.
+pub(super) fn read(area: &str, text: &str, scripts: &mut Vec<Script>) -> Result<()> {
+    let mut definitions: Vec<(String, String)> = Vec::new();
+    let mut of_file = Script::default();
+    let first = scripts.len();
+    for (line, mut statement) in statements(text) {
+        if let Some(name) = statement.strip_prefix("== ") {
+            let namespace = format!("ns{:04}", scripts.len());
+            scripts.push(Script { name: format!("{area}: {name}"), namespace, ..of_file.clone() });
+            continue;
+        }
+        for (name, text) in &definitions {
+            statement = substitute(&statement, name, text);
+        }
+        if let Some(definition) = statement.strip_prefix("define ") {
+            let (name, text) = word(definition);
+            definitions.insert(0, (format!("${name}"), text.to_owned()));
+            continue;
+        }
+        let script = scripts[first..].last_mut().unwrap_or(&mut of_file);
+        let statement = substitute(&statement, "$NS", &script.namespace);
+        script.add(&statement).with_context(|| format!("{area}, line {line}"))?;
+    }
+    ensure!(of_file.steps.is_empty(), "{area} has a step before its first scenario");
+    for script in &mut scripts[first..] {
+        if !matches!(script.steps.last(), Some((_, ScriptStep::Compare))) {
+            script.steps.push(("the end".to_owned(), ScriptStep::Compare));
+        }
+    }
+    Ok(())
+}
+
+/// Lines with their indented continuations, by the number of the first.
+fn statements(text: &str) -> Vec<(usize, String)> {
+    let mut statements: Vec<(usize, String)> = Vec::new();
+    for (number, line) in (1..).zip(text.lines()) {
+        match statements.last_mut() {
+            _ if line.trim().is_empty() || line.trim_start().starts_with('#') => {}
+            Some((_, last)) if line.starts_with(' ') => last.extend(["\n", line]),
+            _ => statements.push((number, line.to_owned())),
+        }
+    }
+    statements
+}
+
+/// Replaces `$NAME` where it is not the start of a longer name.
+fn substitute(text: &str, name: &str, value: &str) -> String {
+    let mut pieces = text.split(name);
+    let mut result = pieces.next().unwrap_or_default().to_owned();
+    for piece in pieces {
+        let goes_on = piece.starts_with(|c: char| c.is_ascii_alphanumeric() || c == '_');
+        result.extend([if goes_on { name } else { value }, piece]);
+    }
+    result
+}
+
+/// The first word, and the rest with its indentation if it starts on a new line.
+fn word(text: &str) -> (&str, &str) {
+    let text = text.trim_start();
+    let (first, rest) = text.split_at(text.find(char::is_whitespace).unwrap_or(text.len()));
+    (first, rest.trim_start_matches(' '))
+}
+
+impl Script {
+    fn add(&mut self, statement: &str) -> Result<()> {
+        match word(statement) {
+            ("sample", "") => self.is_sample = true,
+            ("alone", "") => self.is_alone = true,
+            ("undisturbed", "") => self.is_undisturbed = true,
+            ("count", "pods") => self.counts_pods = true,
+            ("ignore", rest) => {
+                let (kind, path) = word(rest);
+                self.ignored.push((kind.to_owned(), path.trim().to_owned()));
+            }
+            _ => {
+                let step = step(statement, false)?;
+                self.is_alone |= matches!(step, ScriptStep::Node { .. });
+                let line = statement.chars().take_while(|c| *c != '\n').take(160).collect();
+                self.steps.push((line, step));
+            }
+        }
+        Ok(())
+    }
+}
+
+fn step(statement: &str, is_refused: bool) -> Result<ScriptStep> {
+    let (verb, arguments) = word(statement);
+    let (first, after_first) = word(arguments);
+    let (second, rest) = word(after_first);
+    let write = |kind: &str, which: &str, write| {
+        ensure!(!which.is_empty(), "{verb} needs a name");
+        Ok(ScriptStep::Write { kind: kind.to_owned(), which: which.to_owned(), write, is_refused })
+    };
+    match verb {
+        "create" => write(first, second, ObjectWrite::Create(rest.to_owned())),
+        "patch" => write(first, second, ObjectWrite::Patch(rest.to_owned())),
+        "delete" => write(first, second, ObjectWrite::Delete(delete_options(rest)?)),
+        "evict" => write("pod/eviction", first, ObjectWrite::Evict),
+        _ if is_refused => bail!("{verb} cannot be refused"),
+        "refused" => step(arguments, true),
+        "stop" | "start" => {
+            let state = if verb == "stop" { "stopped" } else { "null" };
+            let patch = format!("metadata: {{annotations: {{engram.dev/kubelet: {state}}}}}");
+            write("node", first, ObjectWrite::Patch(patch))
+        }
+        "node" => Ok(ScriptStep::Node { name: first.to_owned(), body: after_first.to_owned() }),
+        "wait" => Expectation::parse(arguments).map(ScriptStep::Wait),
+        "event" => {
+            let quoted = after_first.strip_prefix('"').and_then(|it| it.strip_suffix('"'));
+            let text = quoted.unwrap_or(after_first).trim().to_owned();
+            Ok(ScriptStep::Event { reason: first.to_owned(), text })
+        }
+        "compare" => Ok(ScriptStep::Compare),
+        _ => bail!("unknown step {verb:?}"),
+    }
+}
+
+fn delete_options(word: &str) -> Result<&'static str> {
+    Ok(match word.trim() {
+        "" => r#"{"propagationPolicy":"Background"}"#,
+        "orphan" => r#"{"propagationPolicy":"Orphan"}"#,
+        "foreground" => r#"{"propagationPolicy":"Foreground"}"#,
+        "now" => AT_ONCE,
+        other => bail!("unknown way to delete: {other:?}"),
+    })
+}
+
+impl Expectation {
+    /// Reads what follows `wait`.
+    pub(super) fn parse(text: &str) -> Result<Self> {
+        let mut is_quoted = false;
+        let words = text.split(|c: char| {
+            is_quoted ^= c == '"';
+            c.is_whitespace() && !is_quoted
+        });
+        let words: Vec<_> =
+            words.filter(|it| !it.is_empty()).map(|it| it.replace('"', "")).collect();
+        let count = words.first().and_then(|it| it.parse().ok());
+        let [kind, which, tests @ ..] = &words[usize::from(count.is_some())..] else {
+            bail!("wait needs a kind and a name");
+        };
+        let tests = tests.iter().map(|it| FieldTest::parse(it)).collect::<Result<_>>()?;
+        Ok(Self { count, kind: kind.clone(), which: which.clone(), tests })
+    }
+}
+
+/// The first `${KIND NAME PATH}` of a body: its whole text, and the three parts.
+pub(super) fn reference(body: &str) -> Option<(&str, &str, &str, FieldPath)> {
+    body.match_indices("${").find_map(|(at, _)| {
+        let whole = &body[at..=at + body[at..].find('}')?];
+        let words: Vec<_> = whole[2..whole.len() - 1].split_whitespace().collect();
+        let [kind, name, path] = words[..] else { return None };
+        Some((whole, kind, name, FieldPath::parse(path)))
+    })
+}

@@ -1,0 +1,151 @@
+//! The objects and events of a scenario on one side in comparable form, and how two sides differ.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use serde_json::Value;
+
+use super::mask::Masks;
+use super::mirror::text;
+use super::path::FieldPath;
+
+/// The values of one object by their paths.
+type FlatObject = BTreeMap<String, String>;
+
+/// What is compared.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct ClusterState {
+    /// By kind and masked name, which several may share.
+    objects: BTreeMap<String, Vec<FlatObject>>,
+    /// One line for each event, and for whatever else both sides must have.
+    pub(super) facts: BTreeSet<String>,
+}
+
+impl ClusterState {
+    /// `ignored` has kinds with paths, and `event` or `message` with reasons.
+    pub(super) fn of(objects: Vec<Value>, ignored: &[(&str, &str)], hides_nodes: bool) -> Self {
+        let (events, objects): (Vec<_>, Vec<_>) =
+            objects.into_iter().partition(|it| it["kind"] == "Event");
+        let mut masks = Masks { hides_nodes, ..Masks::default() };
+        let lines = events.iter().filter_map(|event| event_line(event, ignored));
+        let mut state =
+            Self { facts: lines.map(|it| masks.text(&it)).collect(), ..Self::default() };
+        objects.iter().for_each(|object| masks.learn(object));
+        for mut object in objects {
+            let kind = text(&object["kind"]).to_owned();
+            if ignored.contains(&(&kind, "")) {
+                continue;
+            }
+            for (_, path) in ignored.iter().filter(|(of, _)| *of == kind) {
+                FieldPath::parse(path).remove(&mut object);
+            }
+            let name = format!("{kind} {}", masks.text(text(&object["metadata"]["name"])));
+            let mut flat = FlatObject::new();
+            flatten(String::new(), &masks.object(object), &mut flat);
+            state.objects.entry(name).or_default().push(flat);
+        }
+        state.objects.values_mut().for_each(|alike| alike.sort());
+        state
+    }
+
+    /// One line for each difference from the real side.
+    pub(super) fn differences(&self, real: &Self) -> BTreeSet<String> {
+        let mut lines = BTreeSet::new();
+        lines.extend(real.facts.difference(&self.facts).map(|it| format!("{it}: only real")));
+        lines.extend(self.facts.difference(&real.facts).map(|it| format!("{it}: only ours")));
+        for name in real.objects.keys().chain(self.objects.keys()) {
+            let [mut theirs, mut ours] =
+                [real, self].map(|side| side.objects.get(name).cloned().unwrap_or_default());
+            if theirs.len() != ours.len() {
+                lines.insert(format!("{name}: real has {}, ours {}", theirs.len(), ours.len()));
+            }
+            theirs.retain(|one| {
+                ours.iter().position(|it| it == one).map(|at| ours.remove(at)).is_none()
+            });
+            for (theirs, ours) in theirs.iter().zip(&ours) {
+                for path in theirs.keys().chain(ours.keys()) {
+                    let [a, b] = [theirs, ours].map(|it| it.get(path).map_or("-", String::as_str));
+                    if a != b {
+                        lines.insert(format!("{name} {path}: real {a}, ours {b}"));
+                    }
+                }
+            }
+        }
+        lines
+    }
+}
+
+impl fmt::Display for ClusterState {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for (name, alike) in &self.objects {
+            for equal in alike.chunk_by(|a, b| a == b) {
+                writeln!(f, "{} × {name}", equal.len())?;
+                equal[0].iter().try_for_each(|(path, value)| writeln!(f, "    {path}: {value}"))?;
+            }
+        }
+        self.facts.iter().try_for_each(|line| writeln!(f, "{line}"))
+    }
+}
+
+fn event_line(event: &Value, ignored: &[(&str, &str)]) -> Option<String> {
+    let source = event["source"]["component"].as_str().or(event["reportingComponent"].as_str());
+    let (source, reason) = (source.unwrap_or_default(), text(&event["reason"]));
+    let ignores = |what| ignored.contains(&(what, reason)) || ignored.contains(&(what, ""));
+    let message = text(&event["message"]).trim_start_matches("(combined from similar events): ");
+    if source == "kubelet" || ignores("event") || message.contains("the object has been modified") {
+        return None;
+    }
+    let names_node = reason == "Scheduled" && ignored.contains(&("Pod", "spec.nodeName"));
+    let message = if ignores("message") || names_node { "…" } else { message };
+    let [kind, name] = ["kind", "name"].map(|field| text(&event["involvedObject"][field]));
+    Some(format!(
+        "event of {kind} {name}: {} {reason} by {source}: {message}",
+        text(&event["type"])
+    ))
+}
+
+fn flatten(path: String, value: &Value, flat: &mut FlatObject) {
+    match value {
+        Value::Null => {}
+        Value::Object(members) => {
+            let dot = if path.is_empty() { "" } else { "." };
+            members.iter().for_each(|(key, it)| flatten(format!("{path}{dot}{key}"), it, flat));
+        }
+        Value::Array(items) => {
+            for (position, item) in items.iter().enumerate() {
+                let is_only = items.iter().filter(|it| it["type"] == item["type"]).count() == 1;
+                match item["type"].as_str().filter(|_| is_only && path.ends_with("conditions")) {
+                    Some(name) => flatten(format!("{path}[{name}]"), item, flat),
+                    None => flatten(format!("{path}[{position}]"), item, flat),
+                }
+            }
+        }
+        _ => drop(flat.insert(path, value.to_string())),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    fn state(pods: &[(&str, &str)]) -> ClusterState {
+        let pods = pods.iter().map(|(name, ready)| {
+            let conditions = json!([{"type": "Ready", "status": ready}]);
+            json!({"kind": "Pod", "metadata": {"name": name}, "status": {"conditions": conditions}})
+        });
+        ClusterState::of(pods.collect(), &[], true)
+    }
+
+    #[test]
+    fn a_doubled_pod_and_another_condition_are_differences_and_a_generated_name_is_none() {
+        let real = state(&[("web-bcdfg", "True")]);
+        let found = |pods| Vec::from_iter(state(pods).differences(&real));
+        assert_eq!(state(&[("web-x2kqz", "True")]), real);
+        assert_eq!(found(&[("web-x2kqz", "True"); 2]), ["Pod web-*: real has 1, ours 2"]);
+        assert_eq!(
+            found(&[("web-x2kqz", "False")]),
+            [r#"Pod web-* status.conditions[Ready].status: real "True", ours "False""#]
+        );
+    }
+}

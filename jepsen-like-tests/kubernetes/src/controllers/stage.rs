@@ -1,0 +1,109 @@
+//! Starts a cluster for scenarios: our API server, simulated nodes in a process of their own, and
+//! the real controllers or ours.
+//!
+//! Invariant: both kinds of controllers get the same settings. Ours work with their own service
+//! accounts, so a missing right shows as a difference.
+
+use std::path::Path;
+use std::sync::LazyLock;
+
+use anyhow::Result;
+
+use crate::process::{self, Process, Programs};
+use crate::sides::{Api, Side};
+
+/// The flags of the API server.
+pub(super) const API_FLAGS: &[&str] = &[
+    "--authorization-mode=Node,RBAC",
+    "--service-cluster-ip-range=10.0.0.0/20",
+    "--simulated-metrics",
+];
+
+/// The real programs serve no pages here, and do not hold their requests back.
+const REAL_FLAGS: &[&str] = &["--secure-port=0", "--kube-api-qps=2000", "--kube-api-burst=4000"];
+
+/// Shorter times than usual, so that a scenario takes seconds.
+const SETTINGS: &[&str] = &[
+    "--node-monitor-period=1s",
+    "--node-monitor-grace-period=20s",
+    "--node-eviction-rate=10",
+    "--horizontal-pod-autoscaler-sync-period=2s",
+    "--horizontal-pod-autoscaler-downscale-stabilization=5s",
+    "--horizontal-pod-autoscaler-cpu-initialization-period=0s",
+    "--horizontal-pod-autoscaler-initial-readiness-delay=0s",
+    "--pvclaimbinder-sync-period=2s",
+    "--allocate-node-cidrs",
+    "--cluster-cidr=10.200.0.0/14",
+];
+
+/// The certificate that both sides publish in each namespace.
+static ROOT_CA: LazyLock<String> = LazyLock::new(|| {
+    let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]);
+    made.expect("the name is valid").cert.pem()
+});
+
+/// The flags of the controllers in scenarios.
+pub(super) fn settings(programs: &Programs, folder: &Path, who: Api) -> Result<Vec<String>> {
+    let root_ca = folder.join("root-ca.crt");
+    std::fs::write(&root_ca, &*ROOT_CA)?;
+    let mut flags: Vec<String> = SETTINGS.iter().map(|&flag| flag.to_owned()).collect();
+    flags.push(format!("--root-ca-file={}", root_ca.display()));
+    if who == Api::Ours {
+        let help =
+            std::process::Command::new(&programs.engram).args(["controllers", "-h"]).output()?;
+        let help = String::from_utf8_lossy(&help.stdout);
+        flags.retain(|flag| help.contains(flag.split('=').next().unwrap_or_default()));
+        flags.push("--use-service-account-credentials".to_owned());
+    }
+    Ok(flags)
+}
+
+/// Starts the process of the simulated nodes, with so many that it registers itself.
+pub(super) fn start_nodes(programs: &Programs, side: &mut Side, count: usize) -> Result<()> {
+    let count = format!("--sim-nodes={count}");
+    let flags = ["--controllers=simulated-nodes", "--leader-elect=false", &count];
+    side.start_our_controllers(programs, &flags)
+}
+
+/// Starts all controllers and the scheduler, without an election unless `flags` ask for one.
+pub(super) fn start_controllers(
+    programs: &Programs,
+    side: &Side,
+    who: Api,
+    name: &str,
+    flags: &[String],
+) -> Result<Vec<Process>> {
+    if who == Api::Ours {
+        let first = ["controllers", "--controllers=*,-simulated-nodes"];
+        return Ok(vec![start(side, name, &programs.engram, &first, flags)?]);
+    }
+    let plugins = format!("--flex-volume-plugin-dir={}", side.folder.join("plugins").display());
+    let flags = [flags, &[plugins]].concat();
+    Ok(vec![
+        start(side, name, &programs.peer("kube-controller-manager"), REAL_FLAGS, &flags)?,
+        start_scheduler(programs, side, who)?,
+    ])
+}
+
+/// Starts a scheduler alone.
+pub(super) fn start_scheduler(programs: &Programs, side: &Side, who: Api) -> Result<Process> {
+    let ours = ["controllers", "--controllers=scheduler"];
+    match who {
+        Api::Ours => start(side, "scheduler", &programs.engram, &ours, &[]),
+        Api::Real => start(side, "scheduler", &programs.peer("kube-scheduler"), REAL_FLAGS, &[]),
+    }
+}
+
+fn start(
+    side: &Side,
+    name: &str,
+    program: &Path,
+    first: &[&str],
+    last: &[String],
+) -> Result<Process> {
+    let mut arguments: Vec<_> = first.iter().map(|&word| word.to_owned()).collect();
+    arguments.push(format!("--kubeconfig={}", side.kubeconfig.display()));
+    arguments.push("--leader-elect=false".to_owned());
+    arguments.extend_from_slice(last);
+    process::start(name, program, &arguments, &side.folder)
+}
