@@ -194,7 +194,7 @@ pub(crate) const SUITES: &[Suite] = &[
         Kubernetes,
         Runner::Kubernetes,
         Some(&["controllers", "--sample"]),
-        &["controllers", "--random", "100"],
+        &["controllers", "--random", "130"],
     ),
     suite(
         "controllers with faults",

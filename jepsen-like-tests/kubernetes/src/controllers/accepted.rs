@@ -18,6 +18,7 @@ pub(super) const CHANCE: &[(&str, &str)] = &[
     ("Endpoints", "metadata.annotations[endpoints.kubernetes.io/last-change-trigger-time]"),
     ("EndpointSlice", "metadata.annotations[endpoints.kubernetes.io/last-change-trigger-time]"),
     // Two writes raced.
+    ("event", "CIDRAssignmentFailed"),
     ("event", "FailedToCreateEndpoint"),
     ("event", "FailedToUpdateEndpoint"),
     ("event", "FailedToUpdateEndpointSlices"),

@@ -144,6 +144,8 @@ impl Story {
         ));
         // The size of each step depends on how many pods are ready at that moment.
         self.add("ignore message ScalingReplicaSet");
+        // The real controller keeps the old set's name in it if no pass sees the roll under way.
+        self.add("ignore deployment status.conditions[Progressing].message");
         self.settle();
         "roll"
     }
