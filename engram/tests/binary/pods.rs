@@ -14,6 +14,8 @@ async fn pods_are_debugged_replaced_and_ranked() {
     kubectl.ok("debug web --image=busybox --attach=false").await;
     let added = "get pod web -o jsonpath={.spec.ephemeralContainers[*].image}";
     assert_eq!(kubectl.ok(added).await, "busybox");
+    // The node's report would come between reading the pod and replacing it.
+    kubectl.until("get pod web -o jsonpath={.status.ephemeralContainerStatuses}", "running").await;
 
     let manifest = folder.path().join("web.yaml");
     let shown = kubectl.ok("get pod web -o yaml").await;

@@ -160,7 +160,7 @@ impl NodeGroups {
         mut rooms: Vec<NodeRoom>,
     ) -> Result<(), Error> {
         let api = Api::<Node>::all(self.context.client.clone());
-        let mut unused = (1..)
+        let mut unused = (1..=most)
             .map(|number| copy_of(model, number))
             .filter(|it| self.nodes.get(&ObjectKey::of(it)).is_none());
         // Chosen before the first write, after which the cache may show more than was counted.
