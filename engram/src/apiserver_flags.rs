@@ -3,6 +3,7 @@
 use crate::admission_flags::ADMISSION_FLAGS;
 use crate::audit_flags::AUDIT_FLAGS;
 use crate::component_flags::{Flag, ignored, not_enforced, refused, works};
+use crate::front_proxy_flags::FRONT_PROXY_FLAGS;
 use crate::token_flags::TOKEN_FLAGS;
 
 const LATER_AUTH: &str = "this way to authenticate comes later";
@@ -12,7 +13,6 @@ const ADMISSION: &str = "pods tolerate lost nodes for five minutes";
 const METRICS: &str = "the metrics are few";
 const SIGNED_HERE: &str = "tokens are signed with the key of a file";
 const KUBELET: &str = "kubelets are not talked to yet";
-const FRONT_PROXY: &str = "aggregated servers come later";
 const NO_WEBHOOK: &str = "no webhook is asked: use RBAC";
 const NO_MORE_CHECKS: &str = "no admission plugins are added to those that always run";
 const NO_AUDIT: &str = "requests are recorded in a file, not sent to a server";
@@ -104,16 +104,7 @@ pub(crate) const REFUSED: &[Flag] = &[
 pub(crate) const IGNORED: &[Flag] = &[
     ignored("default-not-ready-toleration-seconds", ADMISSION),
     ignored("default-unreachable-toleration-seconds", ADMISSION),
-    ignored("aggregator-reject-forwarding-redirect", FRONT_PROXY).switch(),
-    ignored("enable-aggregator-routing", FRONT_PROXY).switch(),
-    ignored("proxy-client-cert-file", FRONT_PROXY),
-    ignored("proxy-client-key-file", FRONT_PROXY),
-    ignored("requestheader-allowed-names", FRONT_PROXY),
-    ignored("requestheader-client-ca-file", FRONT_PROXY),
-    ignored("requestheader-extra-headers-prefix", FRONT_PROXY),
-    ignored("requestheader-group-headers", FRONT_PROXY),
-    ignored("requestheader-uid-headers", FRONT_PROXY),
-    ignored("requestheader-username-headers", FRONT_PROXY),
+    ignored("enable-aggregator-routing", "requests always go to an endpoint of a Service").switch(),
     ignored("allow-metric-labels", METRICS),
     ignored("allow-metric-labels-manifest", METRICS),
     ignored("disabled-metrics", METRICS),
@@ -176,8 +167,16 @@ pub(crate) const IGNORED: &[Flag] = &[
 ];
 
 /// All of it.
-pub(crate) const TABLES: [&[Flag]; 7] =
-    [HONOURED, ADMISSION_FLAGS, TOKEN_FLAGS, AUDIT_FLAGS, NOT_ENFORCED, REFUSED, IGNORED];
+pub(crate) const TABLES: [&[Flag]; 8] = [
+    HONOURED,
+    ADMISSION_FLAGS,
+    TOKEN_FLAGS,
+    AUDIT_FLAGS,
+    FRONT_PROXY_FLAGS,
+    NOT_ENFORCED,
+    REFUSED,
+    IGNORED,
+];
 
 #[cfg(test)]
 mod tests {

@@ -15,6 +15,7 @@ mod dev;
 mod dns;
 mod file_limit;
 mod founding;
+mod front_proxy_flags;
 mod help;
 mod log_file;
 mod logging;

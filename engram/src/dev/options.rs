@@ -90,6 +90,7 @@ impl Options {
         let mut options = apiserver::serve::Options::new(address, folder);
         options.kubeconfig = Some(self.kubeconfig());
         options.simulated_metrics = true;
+        options.front_proxy.generates = true;
         // Its own users may do everything; others what roles give them, as in any cluster.
         options.authorization = vec![AuthorizationMode::Node, AuthorizationMode::Rbac];
         options

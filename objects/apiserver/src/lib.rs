@@ -5,6 +5,7 @@
 //! of its kind, `cache` answers reads, `storage` keeps it. Must not know: how the store works.
 
 pub mod access;
+mod aggregation;
 pub mod audit;
 pub mod cache;
 mod calls;

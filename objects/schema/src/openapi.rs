@@ -22,6 +22,7 @@ use bytes::Bytes;
 use serde_json::{Map, json};
 
 pub(crate) use self::schemas::default_of;
+pub use self::v2_protobuf::document as v2_in_protobuf;
 use crate::Value;
 use crate::types::{Name, ResourceFacts, Schema};
 

@@ -1,4 +1,4 @@
-//! Who asks: by a client certificate, by a bearer token, or nobody known.
+//! Who asks: by the headers of a proxy, by a client certificate, by a bearer token, or nobody known.
 //!
 //! Invariants: a credential that is shown and wrong is refused, also where nobody need be known; a
 //! certificate that no CA of ours signed does not end the handshake, it is no credential.
@@ -9,7 +9,7 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
-
+use http::HeaderMap;
 use rustls::client::danger::HandshakeSignatureValid;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, UnixTime};
@@ -19,6 +19,7 @@ use rustls::{DigitallySignedStruct, DistinguishedName, Error, RootCertStore, Sig
 use sha2::{Digest as _, Sha256};
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 
+use super::front_proxy::RequestHeaders;
 use super::tokens::Tokens;
 use super::user::{CREDENTIAL_ID, User};
 
@@ -32,6 +33,8 @@ pub(crate) enum Shown {
     Certificate(User),
     /// One that is worth nothing.
     BadCertificate,
+    /// That of a proxy that may name users, and what it is worth in a request that names none.
+    FrontProxy(Box<Shown>),
 }
 
 /// A credential that is wrong.
@@ -64,6 +67,7 @@ pub(crate) struct Authenticator {
     /// Whether somebody without a credential is let in, as nobody known.
     anonymous: bool,
     verifier: Arc<dyn ClientCertVerifier>,
+    front_proxy: Option<(RequestHeaders, Arc<dyn ClientCertVerifier>)>,
 }
 
 impl Authenticator {
@@ -74,15 +78,24 @@ impl Authenticator {
         anonymous: bool,
         provider: &Arc<CryptoProvider>,
     ) -> Result<Self, Error> {
-        let mut roots = RootCertStore::empty();
-        for ca in client_cas {
-            roots.add(ca)?;
-        }
-        let builder =
-            WebPkiClientVerifier::builder_with_provider(Arc::new(roots), Arc::clone(provider));
-        let verifier = builder.build().map_err(|error| Error::General(error.to_string()))?;
+        let verifier = verifier_of(client_cas, provider)?;
         let (checks, audiences) = (Vec::new(), Vec::new());
-        Ok(Authenticator { tokens, checks, audiences, anonymous, verifier })
+        Ok(Authenticator { tokens, checks, audiences, anonymous, verifier, front_proxy: None })
+    }
+
+    /// The same, which believes the headers of proxies whose certificates these CAs signed.
+    pub(crate) fn with_front_proxy(
+        self,
+        headers: RequestHeaders,
+        cas: Vec<CertificateDer<'static>>,
+        provider: &Arc<CryptoProvider>,
+    ) -> Result<Self, Error> {
+        Ok(Authenticator { front_proxy: Some((headers, verifier_of(cas, provider)?)), ..self })
+    }
+
+    /// The headers in which proxies name users.
+    pub(crate) fn request_headers(&self) -> Option<&RequestHeaders> {
+        self.front_proxy.as_ref().map(|(headers, _)| headers)
     }
 
     /// The same with more sorts of tokens; `audiences` are the names of this server in them.
@@ -96,26 +109,41 @@ impl Authenticator {
 
     /// For the handshake: takes any certificate whose key the client has.
     pub(crate) fn handshake_verifier(&self) -> Arc<dyn ClientCertVerifier> {
-        Arc::new(AnyCertificate(Arc::clone(&self.verifier)))
+        // Go's clients show a certificate only to a server that names its CA.
+        let all = self.front_proxy.iter().map(|(_, verifier)| verifier).chain([&self.verifier]);
+        let cas = all.flat_map(|verifier| verifier.root_hint_subjects()).cloned().collect();
+        Arc::new(AnyCertificate(Arc::clone(&self.verifier), cas))
     }
 
     /// What a certificate is worth; asked once for each connection.
     pub(crate) fn shown(&self, chain: Option<&[CertificateDer<'_>]>) -> Shown {
         let Some([leaf, intermediates @ ..]) = chain else { return Shown::Nothing };
-        let verified = self.verifier.verify_client_cert(leaf, intermediates, UnixTime::now());
-        match verified.ok().and_then(|_| owner(leaf)) {
-            Some(user) => Shown::Certificate(user),
-            None => Shown::BadCertificate,
-        }
+        let owner_by = |verifier: &Arc<dyn ClientCertVerifier>| {
+            verifier.verify_client_cert(leaf, intermediates, UnixTime::now()).ok()?;
+            owner(leaf)
+        };
+        let shown = owner_by(&self.verifier).map_or(Shown::BadCertificate, Shown::Certificate);
+        let is_proxy = self.front_proxy.as_ref().is_some_and(|(headers, verifier)| {
+            let names = &headers.allowed_names;
+            owner_by(verifier).is_some_and(|it| names.is_empty() || names.contains(&it.name))
+        });
+        if is_proxy { Shown::FrontProxy(Box::new(shown)) } else { shown }
     }
 
     /// Who asks. *Errors*: a credential was shown, and none that was shown is good; or there is
     /// none, and there must be one.
     pub(crate) async fn user(
         &self,
-        shown: &Shown,
+        mut shown: &Shown,
+        headers: &HeaderMap,
         authorization: Option<&str>,
     ) -> Result<User, BadCredential> {
+        if let Shown::FrontProxy(otherwise) = shown {
+            match self.request_headers().and_then(|names| names.user(headers)) {
+                Some(user) => return Ok(user),
+                None => shown = otherwise,
+            }
+        }
         if let Shown::Certificate(user) = shown {
             return Ok(user.clone());
         }
@@ -169,6 +197,19 @@ impl Authenticator {
     }
 }
 
+fn verifier_of(
+    cas: Vec<CertificateDer<'static>>,
+    provider: &Arc<CryptoProvider>,
+) -> Result<Arc<dyn ClientCertVerifier>, Error> {
+    let mut roots = RootCertStore::empty();
+    for ca in cas {
+        roots.add(ca)?;
+    }
+    let builder =
+        WebPkiClientVerifier::builder_with_provider(Arc::new(roots), Arc::clone(provider));
+    builder.build().map_err(|error| Error::General(error.to_string()))
+}
+
 fn owner(leaf: &CertificateDer<'_>) -> Option<User> {
     let (_, certificate) = X509Certificate::from_der(leaf).ok()?;
     let subject = certificate.subject();
@@ -185,7 +226,7 @@ fn owner(leaf: &CertificateDer<'_>) -> Option<User> {
 
 /// Leaves the judgement of the chain for later, where there is a way to say what is wrong.
 #[derive(Debug)]
-struct AnyCertificate(Arc<dyn ClientCertVerifier>);
+struct AnyCertificate(Arc<dyn ClientCertVerifier>, Vec<DistinguishedName>);
 
 impl ClientCertVerifier for AnyCertificate {
     fn client_auth_mandatory(&self) -> bool {
@@ -193,7 +234,7 @@ impl ClientCertVerifier for AnyCertificate {
     }
 
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        self.0.root_hint_subjects()
+        &self.1
     }
 
     fn verify_client_cert(

@@ -11,6 +11,7 @@ pub(crate) mod action;
 mod attributes;
 pub(crate) mod authn;
 pub(crate) mod authz;
+pub(crate) mod front_proxy;
 pub(crate) mod impersonation;
 pub(crate) mod issuer;
 pub(crate) mod path;

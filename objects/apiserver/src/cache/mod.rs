@@ -19,6 +19,7 @@ mod fill;
 mod follow;
 mod limits;
 mod list;
+mod mirror;
 mod object;
 mod query;
 mod recent;
@@ -37,6 +38,7 @@ use std::sync::Arc;
 
 pub use error::CacheError;
 pub(crate) use follow::Followed;
+pub(crate) use mirror::{ByName, Mirror};
 pub use object::{
     Decode, Extract, Object, ObjectError, ReadObject, SelectableFields, Shape, StoredReader,
 };

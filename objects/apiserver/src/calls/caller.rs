@@ -4,6 +4,7 @@
 //! connection.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -13,6 +14,7 @@ use http_body_util::{BodyExt as _, Full, Limited};
 use hyper_util::client::legacy::Client;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use parking_lot::Mutex;
+use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 
 use super::line::LineMaker;
@@ -24,7 +26,7 @@ const SERVERS_MAX: usize = 200;
 const IDLE_MAX: usize = 25;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(90);
 
-type HttpsClient = Client<LineMaker, Full<Bytes>>;
+pub(super) type HttpsClient = Client<LineMaker, Full<Bytes>>;
 
 /// How long a call may take, and how many bytes its answer may have.
 #[derive(Debug, Clone, Copy)]
@@ -101,14 +103,7 @@ impl Caller {
         if let Some(client) = self.clients.lock().get(&key) {
             return Ok(client.clone());
         }
-        let server = ServerName::try_from(key.1.clone())
-            .map_err(|error| CallError::Setup(format!("{}: {error}", key.1)))?;
-        let maker = LineMaker { tls: trust::client_config(&key.0)?, server };
-        let client = Client::builder(TokioExecutor::new())
-            .pool_timer(TokioTimer::new())
-            .pool_idle_timeout(IDLE_TIMEOUT)
-            .pool_max_idle_per_host(IDLE_MAX)
-            .build(maker);
+        let client = https_client(trust::client_config(&key.0)?, &key.1)?;
         let mut clients = self.clients.lock();
         if clients.len() >= SERVERS_MAX {
             // Calls under way keep theirs; the others connect anew.
@@ -116,6 +111,17 @@ impl Caller {
         }
         Ok(clients.entry(key).or_insert(client).clone())
     }
+}
+
+/// A pool of connections to a server whose certificate has this name.
+pub(super) fn https_client(tls: Arc<ClientConfig>, name: &str) -> Result<HttpsClient, CallError> {
+    let server = ServerName::try_from(name.to_owned())
+        .map_err(|error| CallError::Setup(format!("{name}: {error}")))?;
+    Ok(Client::builder(TokioExecutor::new())
+        .pool_timer(TokioTimer::new())
+        .pool_idle_timeout(IDLE_TIMEOUT)
+        .pool_max_idle_per_host(IDLE_MAX)
+        .build(LineMaker { tls, server }))
 }
 
 #[cfg(test)]

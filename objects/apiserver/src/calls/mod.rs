@@ -1,7 +1,8 @@
 //! Calls that go out: to whoever a configuration names, by URL or by a Service.
 //!
 //! A [`Destination`] says where a call goes and whom to believe there, a [`Caller`] makes it over
-//! kept-alive connections and reads no more of the answer than it was told to.
+//! kept-alive connections and reads no more of the answer than it was told to. A [`Relay`] passes
+//! the requests of clients on.
 //!
 //! Invariants: a call reaches the host of its destination and nobody else; redirects are answers,
 //! they are not followed; the time and the size of an answer are bounded.
@@ -12,6 +13,7 @@ mod caller;
 mod destination;
 mod error;
 mod line;
+mod relay;
 #[cfg(test)]
 pub(crate) mod testing;
 mod trust;
@@ -19,3 +21,4 @@ mod trust;
 pub(crate) use caller::{CallAnswer, CallLimits, Caller};
 pub(crate) use destination::{Destination, FindEndpoint, ServicePort};
 pub(crate) use error::CallError;
+pub(crate) use relay::Relay;

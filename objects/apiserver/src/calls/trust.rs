@@ -2,9 +2,11 @@
 
 use std::sync::{Arc, OnceLock};
 
+use credentials::{ServerTrust, TrustedCertificates};
 use rustls::crypto::ring;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, RootCertStore};
 
 use super::CallError;
@@ -14,11 +16,33 @@ use super::CallError;
 ///
 /// *Errors*: the bundle holds no certificate.
 pub(super) fn client_config(ca_bundle: &[u8]) -> Result<Arc<ClientConfig>, CallError> {
-    let roots = if ca_bundle.is_empty() { of_machine() } else { of_bundle(ca_bundle)? };
-    let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
+    config(Some(ca_bundle), None)
+}
+
+/// The same with a client certificate; without a bundle, any server is believed.
+pub(super) fn config(
+    ca_bundle: Option<&[u8]>,
+    identity: Option<Arc<CertifiedKey>>,
+) -> Result<Arc<ClientConfig>, CallError> {
+    let provider = Arc::new(ring::default_provider());
+    let trust = match ca_bundle {
+        None => ServerTrust::anyone(Arc::clone(&provider)),
+        Some(pem) => {
+            let roots = if pem.is_empty() { of_machine() } else { of_bundle(pem)? };
+            let listed = CertificateDer::pem_slice_iter(pem).map_while(Result::ok).collect();
+            ServerTrust::of_cas(Arc::clone(&provider), roots, TrustedCertificates::new(listed))
+                .map_err(|error| CallError::Setup(error.to_string()))?
+        }
+    };
+    let builder = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
-        .map_err(|error| CallError::Setup(error.to_string()))?;
-    let mut config = builder.with_root_certificates(roots).with_no_client_auth();
+        .map_err(|error| CallError::Setup(error.to_string()))?
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(trust));
+    let mut config = match identity {
+        Some(key) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(key))),
+        None => builder.with_no_client_auth(),
+    };
     // Compat: one connection per call under way, so that calls spread over endpoints.
     config.alpn_protocols = vec![b"http/1.1".to_vec()];
     Ok(Arc::new(config))

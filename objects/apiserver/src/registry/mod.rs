@@ -42,6 +42,7 @@ mod shown;
 mod stages;
 pub(crate) mod state;
 pub(crate) mod strict;
+pub(crate) mod system_objects;
 pub(crate) mod update;
 mod versions;
 

@@ -4,8 +4,7 @@
 //! unless somebody reads it (`pretty`, YAML) or it is compressed.
 
 use std::collections::VecDeque;
-use std::convert::Infallible;
-use std::io::Write as _;
+use std::io::{self, Write as _};
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
@@ -25,7 +24,7 @@ use crate::status::Status;
 /// From which size on an answer is compressed, in bytes. Compat: kube-apiserver's.
 const COMPRESS_FROM_BYTES: u64 = 128 * 1024;
 
-type Chunks = Pin<Box<dyn Stream<Item = Bytes> + Send>>;
+type Chunks = Pin<Box<dyn Stream<Item = io::Result<Bytes>> + Send>>;
 
 enum Content {
     Pieces(VecDeque<Bytes>),
@@ -55,7 +54,7 @@ impl Body {
     /// The same; something is dropped when the stream is.
     pub(crate) fn keeping(self, kept: impl Send + 'static) -> Self {
         match self.0 {
-            Content::Stream(chunks) => Body::stream(chunks.map(move |bytes| {
+            Content::Stream(chunks) => Body::fallible(chunks.map(move |bytes| {
                 let _kept = &kept;
                 bytes
             })),
@@ -64,6 +63,11 @@ impl Body {
     }
 
     pub(crate) fn stream(chunks: impl Stream<Item = Bytes> + Send + 'static) -> Self {
+        Body::fallible(chunks.map(Ok))
+    }
+
+    /// A stream whose error breaks the answer off, so that the client does not take it for whole.
+    pub(crate) fn fallible(chunks: impl Stream<Item = io::Result<Bytes>> + Send + 'static) -> Self {
         Body(Content::Stream(Box::pin(chunks)))
     }
 }
@@ -76,20 +80,20 @@ impl From<Bytes> for Body {
 
 impl HttpBody for Body {
     type Data = Bytes;
-    type Error = Infallible;
+    type Error = io::Error;
 
     fn poll_frame(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
+    ) -> Poll<Option<io::Result<Frame<Bytes>>>> {
         let next = match &mut self.0 {
-            Content::Pieces(pieces) => pieces.pop_front(),
+            Content::Pieces(pieces) => pieces.pop_front().map(Ok),
             Content::Stream(chunks) => match chunks.as_mut().poll_next(context) {
                 Poll::Ready(next) => next,
                 Poll::Pending => return Poll::Pending,
             },
         };
-        Poll::Ready(next.map(|bytes| Ok(Frame::data(bytes))))
+        Poll::Ready(next.map(|bytes| bytes.map(Frame::data)))
     }
 
     fn is_end_stream(&self) -> bool {
@@ -149,6 +153,14 @@ pub(crate) fn of_no_request(text: &'static str) -> Answer {
 /// The plain text of a path that does not exist.
 pub(crate) fn no_such_page() -> Answer {
     text(StatusCode::NOT_FOUND, "404 page not found\n")
+}
+
+/// The answer to a request for which there is no room.
+pub(crate) fn too_many() -> Answer {
+    let words = "Too many requests, please try again later.\n";
+    let mut answer = text(StatusCode::TOO_MANY_REQUESTS, words);
+    answer.headers_mut().insert(http::header::RETRY_AFTER, HeaderValue::from_static("1"));
+    answer
 }
 
 /// A document in the form that was asked for.

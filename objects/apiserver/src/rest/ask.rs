@@ -5,11 +5,13 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use http::header::{ACCEPT, CONTENT_TYPE, USER_AGENT};
+use http::header::{ACCEPT, CONNECTION, CONTENT_TYPE, USER_AGENT};
 use http::{HeaderMap, Method, Uri, request};
+use hyper::upgrade::OnUpgrade;
 
 use super::negotiate::{self, Form, Offer, Refusal};
 use super::query::Query;
+use super::verbs;
 use crate::access::path::{BadEscape, Path};
 use crate::access::user::User;
 use crate::access::{Attributes, Selected, Verb};
@@ -35,6 +37,8 @@ pub(crate) struct Ask {
     pub(crate) peer: Option<IpAddr>,
     /// What is added to its record in the audit log, if there is one.
     pub(crate) annotations: Option<Annotations>,
+    /// The connection after an answer of 101, if the client asks for another protocol.
+    pub(crate) upgrade: Option<OnUpgrade>,
 }
 
 /// The other end of a connection, as requests carry it.
@@ -59,13 +63,20 @@ impl Ask {
         };
         let attributes = Attributes::new(user, &head.method, path, selected, &find);
         let peer = head.extensions.get::<Peer>().map(|peer| peer.0);
+        let is_meant = || header(&head.headers, CONNECTION).to_lowercase().contains("upgrade");
+        let upgrade = head.extensions.get::<OnUpgrade>().filter(|_| is_meant()).cloned();
         let request::Parts { method, headers, uri, .. } = head;
-        Ok(Ask { attributes, method, query, headers, uri, peer, annotations: None })
+        Ok(Ask { attributes, method, query, headers, uri, peer, annotations: None, upgrade })
     }
 
     /// Whether the answer goes on until somebody has enough of it.
     pub(crate) fn is_watch(&self) -> bool {
         self.attributes.verb == Some(Verb::Watch)
+    }
+
+    /// Whether it asks for a connection into something, which may last for any time.
+    pub(crate) fn is_connection(&self) -> bool {
+        matches!(&self.attributes.path, Path::Resource(path) if verbs::connects(path).is_some())
     }
 
     /// Whether it may change something.

@@ -113,7 +113,8 @@ async fn spoken(
             .timer(TokioTimer::new())
             // It runs while a connection is idle, too.
             .header_read_timeout(IDLE_TIMEOUT)
-            .serve_connection(stream, service);
+            .serve_connection(stream, service)
+            .with_upgrades();
         let mut connection = std::pin::pin!(connection);
         tokio::select! {
             ended = connection.as_mut() => return ended,

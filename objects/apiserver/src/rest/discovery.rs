@@ -1,8 +1,9 @@
 //! What there is to be asked for: the discovery documents, plain and aggregated.
 //!
-//! Invariants: everything comes from the rows that are served; the documents are made once, and
-//! their ETag is a hash of their bytes. Compat: kube-apiserver 1.37.
+//! Invariants: everything comes from the rows that are served and from the table of extensions; the
+//! documents are made once, and their ETag is a hash of their bytes. Compat: kube-apiserver 1.37.
 
+use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
 
@@ -10,6 +11,10 @@ use bytes::Bytes;
 use schema::types::{Name, ResourceFacts, SubresourceFacts};
 use serde_json::{Map, Value, json};
 use sha2::{Digest as _, Sha512};
+use values::versions;
+
+use crate::aggregation::priorities::{self, Priorities};
+use crate::aggregation::{Extension, Extensions};
 
 /// Every document, ready to be sent.
 #[derive(Debug)]
@@ -38,26 +43,27 @@ struct Group {
 struct Version {
     name: Name,
     resources: Vec<Arc<ResourceFacts>>,
+    /// The server that serves it in place of `resources`.
+    extension: Option<Extension>,
 }
 
 impl Discovery {
-    /// Of these rows, in their order: the first version of a group is the preferred one.
-    pub(crate) fn new<'a>(rows: impl Iterator<Item = &'a Arc<ResourceFacts>>) -> Self {
-        let mut groups: Vec<Group> = Vec::new();
-        let mut by_name: HashMap<Name, usize> = HashMap::new();
+    /// Of these rows and extensions, by priority: the first version of a group is preferred.
+    pub(crate) fn new<'a>(
+        rows: impl Iterator<Item = &'a Arc<ResourceFacts>>,
+        extensions: &Extensions,
+    ) -> Self {
+        let mut groups = HashMap::new();
         for row in rows {
-            let index = *by_name.entry(row.group.clone()).or_insert_with(|| {
-                groups.push(Group { name: row.group.clone(), versions: Vec::new() });
-                groups.len() - 1
-            });
-            let group = &mut groups[index];
-            match group.versions.iter_mut().find(|version| version.name == row.version) {
-                Some(version) => version.resources.push(Arc::clone(row)),
-                None => group
-                    .versions
-                    .push(Version { name: row.version.clone(), resources: vec![Arc::clone(row)] }),
-            }
+            version_in(&mut groups, &row.group, &row.version).resources.push(Arc::clone(row));
         }
+        for extension in extensions.values() {
+            let (group, version) = (&extension.server.group, &extension.server.version);
+            version_in(&mut groups, group, version).extension = Some(extension.clone());
+        }
+        let mut groups: Vec<Group> = groups.into_iter().map(Group::new).collect();
+        groups.sort_by_cached_key(|group| (Reverse(group.priority()), group.name.clone()));
+        let by_name = groups.iter().map(|group| group.name.clone()).zip(0..).collect();
         Discovery { groups, by_name, core: OnceLock::new(), named: OnceLock::new() }
     }
 
@@ -151,7 +157,39 @@ impl Discovery {
     }
 }
 
+impl Version {
+    fn priorities(&self, group: &str) -> Priorities {
+        let local = || priorities::of_local(group, &self.name);
+        self.extension.as_ref().map_or_else(local, |extension| extension.priorities)
+    }
+}
+
+/// Finds a version of a group, or adds it.
+fn version_in<'a>(
+    groups: &'a mut HashMap<Name, Vec<Version>>,
+    group: &str,
+    name: &str,
+) -> &'a mut Version {
+    let versions = groups.entry(group.into()).or_default();
+    let index = versions.iter().position(|version| version.name == name).unwrap_or_else(|| {
+        versions.push(Version { name: name.into(), resources: Vec::new(), extension: None });
+        versions.len() - 1
+    });
+    &mut versions[index]
+}
+
 impl Group {
+    fn new((name, mut versions): (Name, Vec<Version>)) -> Self {
+        versions.sort_by_cached_key(|version| {
+            Reverse((version.priorities(&name).version, versions::priority(&version.name)))
+        });
+        Group { name, versions }
+    }
+
+    fn priority(&self) -> Option<i64> {
+        self.versions.iter().map(|version| version.priorities(&self.name).group).max()
+    }
+
     /// `apps/v1`, and `v1` of the core group.
     fn with(&self, version: &str) -> String {
         if self.name.is_empty() { version.to_owned() } else { format!("{}/{version}", self.name) }
@@ -228,6 +266,15 @@ fn aggregated<'a>(groups: impl Iterator<Item = &'a Group>) -> Tagged {
 
 fn aggregated_group(group: &Group) -> Value {
     let version = |version: &Version| {
+        if let Some(extension) = &version.extension {
+            let resources = extension.findings.resources.as_ref();
+            let freshness = if resources.is_some() { "Current" } else { "Stale" };
+            let mut entry = json!({"version": version.name, "freshness": freshness});
+            if let Some(resources) = resources.filter(|resources| resources.get(0).is_some()) {
+                entry["resources"] = resources.clone();
+            }
+            return entry;
+        }
         let resources: Vec<Value> =
             version.resources.iter().map(|facts| aggregated_resource(facts)).collect();
         json!({"version": version.name, "resources": resources, "freshness": "Current"})

@@ -6,19 +6,27 @@
 use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwap;
-use schema::openapi::{Described, OpenApi};
+use bytes::Bytes;
+use schema::openapi::{Described, OpenApi, v2_in_protobuf};
 
 use super::discovery::Discovery;
+use crate::aggregation::{Aggregator, Extensions, open_api};
 use crate::registry::{Catalogue, Registry, Resource};
 
 /// The documents as they were made last.
 #[derive(Debug)]
-pub(crate) struct Documents(ArcSwap<OfOneMoment>);
+pub(crate) struct Documents {
+    last: ArcSwap<OfOneMoment>,
+    aggregator: Arc<Aggregator>,
+}
 
 /// The documents of one catalogue.
 #[derive(Debug)]
 pub(crate) struct OfOneMoment {
     catalogue: Arc<Catalogue>,
+    extensions: Arc<Extensions>,
+    /// The v2 document in JSON and in protobuf, if extensions add to it.
+    merged_v2: OnceLock<Option<(Bytes, Bytes)>>,
     discovery: OnceLock<Discovery>,
     open_api: OnceLock<Arc<OpenApi>>,
     /// The documents that were made before: those that would be the same are taken over.
@@ -26,21 +34,41 @@ pub(crate) struct OfOneMoment {
 }
 
 impl OfOneMoment {
-    fn new(catalogue: Arc<Catalogue>, before: Option<&Self>) -> Self {
+    fn new(catalogue: Arc<Catalogue>, extensions: Arc<Extensions>, before: Option<&Self>) -> Self {
         let made = before.and_then(|before| before.open_api.get().or(before.before.as_ref()));
         let (discovery, open_api, before) = (OnceLock::new(), OnceLock::new(), made.cloned());
-        Self { catalogue, discovery, open_api, before }
+        Self { catalogue, extensions, merged_v2: OnceLock::new(), discovery, open_api, before }
     }
 
     /// What there is to be asked for.
     pub(crate) fn discovery(&self) -> &Discovery {
         let rows = self.catalogue.resources().iter().map(|row| &row.facts);
-        self.discovery.get_or_init(|| Discovery::new(rows))
+        self.discovery.get_or_init(|| Discovery::new(rows, &self.extensions))
     }
 
     /// What it looks like.
     pub(crate) fn open_api(&self) -> &OpenApi {
         self.open_api.get_or_init(|| Arc::new(self.describe()))
+    }
+
+    /// `/openapi/v3`, with the documents of extensions.
+    pub(crate) fn open_api_index(&self) -> Bytes {
+        let ours = self.open_api().index().bytes;
+        open_api::merged_index(&ours, &self.extensions).map_or(ours, |it| it.to_string().into())
+    }
+
+    /// `/openapi/v2`, with the parts of extensions.
+    pub(crate) fn open_api_v2(&self, in_protobuf: bool) -> Bytes {
+        let ours = self.open_api();
+        let merged = self.merged_v2.get_or_init(|| {
+            let merged = open_api::merged_v2(&ours.document_v2().bytes, &self.extensions)?;
+            Some((merged.to_string().into(), v2_in_protobuf(&merged).into()))
+        });
+        match (merged, in_protobuf) {
+            (Some((bytes, _)), false) | (Some((_, bytes)), true) => bytes.clone(),
+            (None, false) => ours.document_v2().bytes,
+            (None, true) => ours.document_v2_protobuf(),
+        }
     }
 
     fn describe(&self) -> OpenApi {
@@ -56,18 +84,21 @@ impl OfOneMoment {
 
 impl Documents {
     /// Of what is served now.
-    pub(crate) fn new(registry: &Registry) -> Self {
-        Self(ArcSwap::from_pointee(OfOneMoment::new(registry.catalogue(), None)))
+    pub(crate) fn new(registry: &Registry, aggregator: Arc<Aggregator>) -> Self {
+        let first = OfOneMoment::new(registry.catalogue(), aggregator.extensions(), None);
+        Self { last: ArcSwap::from_pointee(first), aggregator }
     }
 
     /// The documents of what is served now.
     pub(crate) fn now(&self, registry: &Registry) -> Arc<OfOneMoment> {
-        let (known, catalogue) = (self.0.load_full(), registry.catalogue());
-        if Arc::ptr_eq(&known.catalogue, &catalogue) {
+        let (known, catalogue) = (self.last.load_full(), registry.catalogue());
+        let extensions = self.aggregator.extensions();
+        if Arc::ptr_eq(&known.catalogue, &catalogue) && Arc::ptr_eq(&known.extensions, &extensions)
+        {
             return known;
         }
-        let new = Arc::new(OfOneMoment::new(catalogue, Some(&known)));
-        self.0.store(Arc::clone(&new));
+        let new = Arc::new(OfOneMoment::new(catalogue, extensions, Some(&known)));
+        self.last.store(Arc::clone(&new));
         new
     }
 }
@@ -94,7 +125,7 @@ resource shop.example.com/v1 crontabs crontab CronTab namespaced verbs=get,list 
     async fn discovery_and_openapi_follow_what_is_served() {
         let (storage, options) = (Arc::new(MemoryStorage::new()), RegistryOptions::default());
         let registry = Registry::new(KINDS, storage, options).expect("no range of addresses");
-        let documents = Documents::new(&registry);
+        let documents = Documents::new(&registry, Arc::default());
         let told = || {
             let now = documents.now(&registry);
             let list = now.discovery().resource_list("shop.example.com", "v1");

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures::FutureExt as _;
-use http::header::{ACCEPT_ENCODING, AUTHORIZATION, CACHE_CONTROL, RETRY_AFTER};
+use http::header::{ACCEPT_ENCODING, AUTHORIZATION, CACHE_CONTROL};
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, Request, StatusCode};
 use http_body_util::BodyExt as _;
@@ -22,21 +22,25 @@ use super::health::Health;
 use super::limits::{REQUEST_TIMEOUT, Seats, UNREAD_BYTES_MAX, UNREAD_TIMEOUT};
 use super::metrics::{Counted, Labels, Metrics};
 use super::negotiate::Form;
-use super::{pages, recorded, verbs};
+use super::{body, pages, proxy, recorded, verbs};
 use crate::access::authn::{Authenticator, Shown};
 use crate::access::authz::Authorizers;
 use crate::access::impersonation;
 use crate::access::path::{self, Path};
 use crate::access::user::User;
+use crate::aggregation::Aggregator;
 use crate::audit::{AnswerFacts, AuditLog, Followed, Record};
 use crate::registry::Registry;
 use crate::status::Status;
+
+const TOO_LATE: &str = "request did not complete within the allotted timeout";
 
 /// What the door is made of.
 pub(crate) struct Door {
     pub(crate) registry: Arc<Registry>,
     pub(crate) authenticator: Authenticator,
     pub(crate) authorizers: Arc<Authorizers>,
+    pub(crate) aggregator: Arc<Aggregator>,
     /// What is told of the resources.
     pub(crate) documents: Documents,
     pub(crate) health: Health,
@@ -143,20 +147,33 @@ impl Door {
         }
         notes.labels = Labels::of(&ask.attributes);
         let body = Followed { body, frames: notes.record.as_ref().map(Record::follow) };
-        if ask.is_watch() {
-            return self.routed(&ask, body).await;
+        self.limited(&ask, body, &notes.id).await
+    }
+
+    /// Answers within the limits of number and time.
+    async fn limited<B>(self: &Arc<Self>, ask: &Ask, body: B, id: &str) -> Answer
+    where
+        B: http_body::Body<Data = Bytes> + Send,
+        B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
+    {
+        let extension = self.aggregator.route(&ask.attributes.path);
+        if ask.is_watch() && extension.is_none() {
+            return self.routed(ask, body).await;
         }
-        let Some(_seat) = self.seats.take(ask.writes()) else { return too_many() };
+        let Some(seat) = self.seats.take(ask.writes()) else { return answer::too_many() };
         let gauge = if ask.writes() { &self.metrics.mutating } else { &self.metrics.reading };
         let _counted = Counted::new(gauge);
-        let limit = timeout(&ask).unwrap_or(REQUEST_TIMEOUT);
-        match tokio::time::timeout(limit, self.routed(&ask, body)).await {
-            Ok(answer) => answer,
-            Err(_) => {
-                let why = "request did not complete within the allotted timeout";
-                answer::refusal(&Status::timeout(why, 0), ask.refusal_form())
-            }
-        }
+        let limit = timeout(ask).unwrap_or(REQUEST_TIMEOUT);
+        let answer = async {
+            let Some(extension) = extension else { return Ok(self.routed(ask, body).await) };
+            let body = body::read(body).await?;
+            // An extension server has a limit of its own: one that hangs takes nobody's seat.
+            drop(seat);
+            Ok(Box::pin(proxy::answer(self, ask, &extension, id, body)).await)
+        };
+        let late = |_| Err(Status::timeout(TOO_LATE, 0));
+        let answer = tokio::time::timeout(limit, answer).await.unwrap_or_else(late);
+        answer.unwrap_or_else(|status| answer::refusal(&status, ask.refusal_form()))
     }
 
     async fn routed<B>(self: &Arc<Self>, ask: &Ask, body: B) -> Answer
@@ -175,7 +192,7 @@ impl Door {
     async fn user(&self, headers: &HeaderMap, shown: &Shown) -> Result<User, Status> {
         let authorization = Some(ask::header(headers, AUTHORIZATION));
         let authorization = authorization.filter(|text| !text.is_empty());
-        let user = self.authenticator.user(shown, authorization).await;
+        let user = self.authenticator.user(shown, headers, authorization).await;
         user.map_err(|_| Status::unauthorized())
     }
 
@@ -251,13 +268,6 @@ fn audit_id(headers: &HeaderMap) -> String {
     let bits = (bits & !(0xf << 76) & !(0x3 << 62)) | (0x4 << 76) | (0x2 << 62);
     let hex = format!("{bits:032x}");
     [&hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..]].join("-")
-}
-
-fn too_many() -> Answer {
-    let text = "Too many requests, please try again later.\n";
-    let mut answer = answer::text(StatusCode::TOO_MANY_REQUESTS, text);
-    answer.headers_mut().insert(RETRY_AFTER, HeaderValue::from_static("1"));
-    answer
 }
 
 /// `timeout` of the query, as Go writes durations: no longer than ours.

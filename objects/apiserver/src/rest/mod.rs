@@ -3,6 +3,7 @@
 //! A request passes `connections` (TLS and HTTP), `door` (who asks, how many, how long), then
 //! `verbs` for resources or `pages` for the rest. `ask`, `query` and `negotiate` read its head,
 //! `body` its body; it leaves as an `answer`, shaped by `lists`, `watches` and `shapes`.
+//! `proxy` passes on what an extension server answers.
 //!
 //! Must not know: how the store works, what any single kind means.
 
@@ -20,6 +21,7 @@ mod lists;
 mod metrics;
 mod negotiate;
 mod pages;
+mod proxy;
 mod query;
 mod recorded;
 mod reviews;

@@ -4,12 +4,12 @@ use bytes::Bytes;
 use http::header::{ACCEPT, CACHE_CONTROL, CONTENT_TYPE, ETAG, IF_NONE_MATCH, LOCATION, VARY};
 use http::{HeaderValue, Method, StatusCode};
 use schema::Value;
-use schema::openapi::OpenApi;
 use serde_json::json;
 
 use super::answer::{self, Answer};
 use super::ask::Ask;
 use super::discovery::{Discovery, Tagged};
+use super::documents::OfOneMoment;
 use super::door::Door;
 use super::negotiate::{Offer, Shape};
 use crate::access::issuer::Issuer;
@@ -38,13 +38,14 @@ pub(crate) fn answer(door: &Door, ask: &Ask, segments: &[&str]) -> Result<Answer
         }
         ["metrics"] => {
             let mut page = door.metrics.page();
+            page += &door.aggregator.metrics();
             page.extend(door.audit.iter().map(|log| log.metrics()));
             page += &door.registry.plugin_metrics();
             Ok(answer::typed(StatusCode::OK, "text/plain; version=0.0.4", Bytes::from(page)))
         }
         [""] => paths(door, ask, documents.discovery()),
-        ["openapi", "v3", path @ ..] => open_api(ask, documents.open_api(), path),
-        ["openapi", "v2"] => Ok(open_api_v2(ask, documents.open_api())),
+        ["openapi", "v3", path @ ..] => open_api(ask, &documents, path),
+        ["openapi", "v2"] => Ok(open_api_v2(ask, &documents)),
         ["api"] => {
             let discovery = documents.discovery();
             let plain = || discovery.api_versions(&door.address);
@@ -173,21 +174,21 @@ fn paths(door: &Door, ask: &Ask, discovery: &Discovery) -> Result<Answer, Status
 }
 
 /// The old document. client-go asks for it in protobuf.
-fn open_api_v2(ask: &Ask, served: &OpenApi) -> Answer {
+fn open_api_v2(ask: &Ask, served: &OfOneMoment) -> Answer {
     const PROTOBUF: &str = "application/com.github.proto-openapi.spec.v2.v1.0+protobuf";
     if ask.header(ACCEPT).contains("proto-openapi.spec.v2") {
-        return answer::typed(StatusCode::OK, PROTOBUF, served.document_v2_protobuf());
+        return answer::typed(StatusCode::OK, PROTOBUF, served.open_api_v2(true));
     }
-    answer::typed(StatusCode::OK, "application/json", served.document_v2().bytes)
+    answer::typed(StatusCode::OK, "application/json", served.open_api_v2(false))
 }
 
-fn open_api(ask: &Ask, served: &OpenApi, path: &[&str]) -> Result<Answer, Status> {
+fn open_api(ask: &Ask, served: &OfOneMoment, path: &[&str]) -> Result<Answer, Status> {
     if path.iter().all(|segment| segment.is_empty()) {
-        let index = served.index();
+        let index = served.open_api_index();
         // Compat: the index says that it is text.
-        return Ok(answer::typed(StatusCode::OK, "text/plain; charset=utf-8", index.bytes));
+        return Ok(answer::typed(StatusCode::OK, "text/plain; charset=utf-8", index));
     }
-    let Some(document) = served.document(&path.join("/")) else {
+    let Some(document) = served.open_api().document(&path.join("/")) else {
         return Ok(answer::bare(StatusCode::NOT_FOUND));
     };
     let etag = format!("\"{}\"", document.hash);

@@ -151,7 +151,7 @@ fn unknown_patch() -> Status {
 }
 
 /// Subresources that reach into a node or a pod.
-fn connects(path: &ResourcePath) -> Option<&str> {
+pub(super) fn connects(path: &ResourcePath) -> Option<&str> {
     let first = path.subresource.as_deref()?.split('/').next()?;
     ["proxy", "exec", "attach", "portforward", "log"].into_iter().find(|name| *name == first)
 }

@@ -9,6 +9,7 @@
 mod authorization;
 pub(crate) mod bootstrap;
 mod encryption;
+mod front_proxy;
 pub mod kubeconfig;
 pub mod pki;
 pub(crate) mod private_file;
@@ -16,9 +17,11 @@ mod server;
 mod tls_limits;
 
 pub use crate::access::abac::AbacPolicies;
+pub use crate::access::front_proxy::RequestHeaders;
 pub use crate::access::issuer::{KeyFileError, TokenOptions};
 pub use crate::resources::admission_configuration::AdmissionConfiguration;
 pub use authorization::AuthorizationMode;
 pub use encryption::encrypted;
+pub use front_proxy::FrontProxyOptions;
 pub use server::{Options, ServeError, Server, in_process, serve};
 pub use tls_limits::TlsLimits;

@@ -4,6 +4,7 @@
 //! <cert-dir>/ca.crt, ca.key                  the CA, for ten years
 //! <cert-dir>/apiserver.crt, apiserver.key    what the server shows
 //! <cert-dir>/<file>.crt, <file>.key          what a client shows: CN is the user, O its groups
+//! <cert-dir>/front-proxy-ca.crt, .key        the CA of what is shown to extension servers
 //! <cert-dir>/sa.key                          what signs the tokens of service accounts
 //! ```
 //!
@@ -24,7 +25,6 @@ use x509_parser::prelude::{FromDer as _, GeneralName, ParsedExtension, X509Certi
 use super::private_file;
 use crate::access::user::User;
 
-const CA_NAME: &str = "engram-ca";
 const CA_YEARS: i16 = 10;
 const YEARS: i16 = 1;
 /// A certificate is made anew this long before its end, in seconds.
@@ -67,6 +67,8 @@ pub enum PkiError {
 #[derive(Debug)]
 pub struct Pki {
     folder: PathBuf,
+    /// The name of the CA's files.
+    ca_file: &'static str,
     ca: Pair,
     ca_key: KeyPair,
 }
@@ -74,20 +76,25 @@ pub struct Pki {
 impl Pki {
     /// Opens the folder; makes it and its CA when they are not there.
     pub fn open(folder: &Path) -> Result<Self, PkiError> {
+        Self::open_ca(folder, "ca")
+    }
+
+    /// The same with the CA whose files have this name.
+    pub(super) fn open_ca(folder: &Path, ca_file: &'static str) -> Result<Self, PkiError> {
         private_file::make_folder(folder).map_err(|source| at(folder, source))?;
-        let files = (folder.join("ca.crt"), folder.join("ca.key"));
+        let files = (folder.join(format!("{ca_file}.crt")), folder.join(format!("{ca_file}.key")));
         let ca = match read_pair(&files.0, &files.1)? {
             Some(ca) if still_good(&ca.certificate, &[]) => ca,
             _ => {
                 let key = KeyPair::generate()?;
-                let certificate = ca_params()?.self_signed(&key)?.pem();
+                let certificate = ca_params(ca_file)?.self_signed(&key)?.pem();
                 let ca = Pair { certificate, key: key.serialize_pem() };
                 write_pair(&files.0, &files.1, &ca)?;
                 ca
             }
         };
         let ca_key = KeyPair::from_pem(&ca.key)?;
-        Ok(Pki { folder: folder.to_owned(), ca, ca_key })
+        Ok(Pki { folder: folder.to_owned(), ca_file, ca, ca_key })
     }
 
     /// The CA's certificate, as PEM.
@@ -152,7 +159,7 @@ impl Pki {
         params.use_authority_key_identifier_extension = true;
         params.serial_number = Some(SerialNumber::from_slice(&rand::random::<[u8; 16]>()));
         let key = KeyPair::generate()?;
-        let ca = ca_params()?;
+        let ca = ca_params(self.ca_file)?;
         let issuer = Issuer::from_params(&ca, &self.ca_key);
         let certificate = params.signed_by(&key, &issuer)?.pem();
         let pair = Pair { certificate, key: key.serialize_pem() };
@@ -207,10 +214,10 @@ pub fn read(path: &Path) -> Result<String, PkiError> {
     std::fs::read_to_string(path).map_err(|source| at(path, source))
 }
 
-fn ca_params() -> Result<CertificateParams, rcgen::Error> {
+fn ca_params(file: &str) -> Result<CertificateParams, rcgen::Error> {
     let mut params = CertificateParams::new(Vec::new())?;
     params.distinguished_name = rcgen::DistinguishedName::new();
-    params.distinguished_name.push(DnType::CommonName, CA_NAME);
+    params.distinguished_name.push(DnType::CommonName, format!("engram-{file}"));
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     params.key_usages = vec![
         KeyUsagePurpose::DigitalSignature,

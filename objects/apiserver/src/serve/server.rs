@@ -17,6 +17,7 @@ use tower::ServiceExt as _;
 
 use super::authorization::{self, AuthorizationMode};
 use super::bootstrap::{self, Assumed};
+use super::front_proxy::FrontProxyOptions;
 use super::kubeconfig::Kubeconfig;
 use super::pki::{self, Pair, Pki, PkiError};
 use super::tls_limits::TlsLimits;
@@ -49,6 +50,8 @@ pub struct Options {
     pub serving: Option<(PathBuf, PathBuf)>,
     /// The CA that signs clients' certificates, besides the generated one.
     pub client_ca: Option<PathBuf>,
+    /// Extension servers and authenticating proxies.
+    pub front_proxy: FrontProxyOptions,
     /// Bearer tokens.
     pub token_file: Option<PathBuf>,
     /// Tokens of service accounts.
@@ -101,6 +104,7 @@ impl Options {
             cert_dir,
             serving: None,
             client_ca: None,
+            front_proxy: FrontProxyOptions::default(),
             token_file: None,
             tokens: TokenOptions::default(),
             audit: None,
@@ -197,6 +201,12 @@ impl Steps {
         [&self.store, &self.caches, &self.objects].into_iter().chain(&self.roles)
     }
 
+    async fn wait_done(&self) {
+        for step in self.all() {
+            step.wait_done().await;
+        }
+    }
+
     fn health(&self) -> Health {
         let mut checks: Vec<Arc<dyn Check>> = vec![Arc::new(Ping)];
         checks.extend(self.all().map(|step| Arc::clone(step) as Arc<dyn Check>));
@@ -241,8 +251,10 @@ pub async fn serve(options: Options, storage: Arc<dyn Storage>) -> Result<Server
     let steps = Steps::new(&options.authorization);
     let health = steps.health();
     let shutdown = CancellationToken::new();
+    let aggregator = identity.front_proxy.aggregator()?;
     let door = Arc::new(Door {
-        documents: Documents::new(&registry),
+        documents: Documents::new(&registry, Arc::clone(&aggregator)),
+        aggregator,
         authenticator,
         authorizers,
         health: health.clone(),
@@ -258,11 +270,12 @@ pub async fn serve(options: Options, storage: Arc<dyn Storage>) -> Result<Server
         service_ip: cidr.first().to_string(),
         port: address.port(),
         published: published(options.advertise, address),
-        client_ca: identity.ca.certificate.clone(),
+        client_ca: identity.client_cas.clone(),
+        request_headers: identity.front_proxy.headers.clone(),
     };
     let (of_objects, over) = (Arc::clone(&registry), shutdown.clone());
     let keeping = bootstrap::keep(of_objects, assumed, Arc::clone(&steps.objects), over);
-    let background = background(registry, steps.clone());
+    let background = background(Arc::clone(&door), steps.clone());
     let serving = rest::serve(listener, TlsAcceptor::from(tls), door, shutdown.clone());
     let store = ask_store(storage, Arc::clone(&steps.store));
     let serving = tokio::spawn(async move {
@@ -310,25 +323,32 @@ async fn forget(registry: Arc<Registry>, storage: Arc<dyn Storage>, interval: Op
 }
 
 /// What goes on while the server answers.
-async fn background(registry: Arc<Registry>, steps: Steps) {
+async fn background(door: Arc<Door>, steps: Steps) {
+    let (registry, aggregator) = (Arc::clone(&door.registry), Arc::clone(&door.aggregator));
+    let (ready, routed) = tokio::sync::oneshot::channel();
+    let extensions = apiregistration::extensions::keep(Arc::clone(&registry), aggregator, ready);
     let (ready, served) = tokio::sync::oneshot::channel();
     let definitions = apiextensions::serving::keep(Arc::clone(&registry), ready);
     let caches = async {
         registry.ready().await;
         // Order: what users defined is served before the server says that it is ready.
-        if served.await.is_ok() {
+        if served.await.is_ok() && routed.await.is_ok() {
             steps.caches.done();
         }
     };
-    let (of_roles, roles) = (Arc::clone(&registry), steps.roles);
+    let (of_roles, roles) = (Arc::clone(&registry), steps.roles.clone());
     let roles = async {
         caches.await;
         if let Some(step) = roles {
             bootstrap::roles::reconcile(of_roles, step).await;
         }
     };
-    let availability = apiregistration::availability::keep(Arc::clone(&registry));
-    tokio::join!(definitions, roles, availability);
+    // Order: no request needs these objects, so the start does not wait for their writes.
+    let after_start = async {
+        steps.wait_done().await;
+        apiregistration::local::keep(Arc::clone(&registry)).await;
+    };
+    tokio::join!(definitions, roles, extensions, after_start);
 }
 
 /// Asks the store now and then whether it is there.
@@ -377,9 +397,7 @@ impl Server {
 
     /// Waits until it is ready.
     pub async fn ready(&self) {
-        for step in self.steps.all() {
-            step.wait_done().await;
-        }
+        self.steps.wait_done().await;
     }
 
     /// What keeps it from being ready.
@@ -418,6 +436,9 @@ fn url_of(address: SocketAddr) -> String {
 #[derive(Debug)]
 struct Identity {
     ca: Pair,
+    /// All CAs of clients' certificates, as PEM.
+    client_cas: String,
+    front_proxy: FrontProxyOptions,
     token_key: String,
     serving: Pair,
     serving_path: String,
@@ -426,6 +447,9 @@ struct Identity {
 
 impl Identity {
     fn make(options: &Options, cidr: Cidr, address: SocketAddr) -> Result<Self, ServeError> {
+        // Beside the other certificates, because each new file waits for the disk.
+        let (front_proxy, folder) = (options.front_proxy.clone(), options.cert_dir.clone());
+        let front_proxy = std::thread::spawn(move || front_proxy.completed(&folder));
         let pki = Pki::open(&options.cert_dir)?;
         let (serving, serving_path) = match &options.serving {
             Some((certificate, key)) => {
@@ -452,7 +476,14 @@ impl Identity {
             write(&controllers, &options.cert_dir.join("controllers.kubeconfig"))?;
         }
         let token_key = pki.token_key()?;
-        Ok(Identity { ca, token_key, serving, serving_path, controllers })
+        let mut client_cas = ca.certificate.clone();
+        if let Some(path) = &options.client_ca {
+            let pem = pki::read(path)?;
+            pki::certificates(&pem, &path.display().to_string())?;
+            client_cas = format!("{client_cas}\n{pem}");
+        }
+        let front_proxy = front_proxy.join().expect("making certificates does not panic")?;
+        Ok(Identity { ca, client_cas, front_proxy, token_key, serving, serving_path, controllers })
     }
 
     fn authenticator(
@@ -464,12 +495,11 @@ impl Identity {
             Some(path) => Tokens::read(path)?,
             None => Tokens::default(),
         };
-        let mut cas = pki::certificates(&self.ca.certificate, "ca.crt")?;
-        if let Some(path) = &options.client_ca {
-            let shown = path.display().to_string();
-            cas.extend(pki::certificates(&pki::read(path)?, &shown)?);
-        }
-        Ok(Authenticator::new(tokens, cas, options.anonymous, provider)?)
+        let cas = pki::certificates(&self.client_cas, "ca.crt")?;
+        let authenticator = Authenticator::new(tokens, cas, options.anonymous, provider)?;
+        let Some(headers) = &self.front_proxy.headers else { return Ok(authenticator) };
+        let cas = pki::certificates(&headers.ca, "--requestheader-client-ca-file")?;
+        Ok(authenticator.with_front_proxy(headers.clone(), cas, provider)?)
     }
 
     fn tls(

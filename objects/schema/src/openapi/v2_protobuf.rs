@@ -7,8 +7,8 @@ use serde_json::Map;
 
 use crate::Value;
 
-/// The bytes of a document.
-pub(super) fn document(v2: &Value) -> Vec<u8> {
+/// An OpenAPI v2 document in protobuf.
+pub fn document(v2: &Value) -> Vec<u8> {
     let info = &v2["info"];
     let info = Message::default().text(1, &info["title"]).text(2, &info["version"]);
     let paths = named(2, &v2["paths"], path_item);

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::*;
 use crate::cache::WatchEvent;
-use crate::resources::apiregistration::availability;
+use crate::resources::apiregistration::extensions;
 
 const PATH: &str = "apiregistration.k8s.io/v1/apiservices";
 
@@ -33,7 +33,8 @@ async fn reason(api: &Api, wanted: &str) {
 #[tokio::test]
 async fn an_api_service_says_what_keeps_it_from_being_available() {
     let api = Api::new().await;
-    let keeping = tokio::spawn(availability::keep(Arc::clone(&api.registry)));
+    let (ready, _) = tokio::sync::oneshot::channel();
+    let keeping = tokio::spawn(extensions::keep(Arc::clone(&api.registry), Arc::default(), ready));
     let by = json!({"name": "metrics", "namespace": "default"});
     let spec = json!({"group": "a.example.com", "version": "v1", "groupPriorityMinimum": 100,
         "versionPriority": 100, "service": by});
@@ -49,8 +50,8 @@ async fn an_api_service_says_what_keeps_it_from_being_available() {
 
     let labels = json!({"kubernetes.io/service-name": "metrics"});
     let slice = json!({"metadata": {"name": "m", "labels": labels}, "addressType": "IPv4",
-        "ports": [{"name": "a", "port": 443}], "endpoints": [{"addresses": ["10.0.0.9"]}]});
+        "ports": [{"name": "a", "port": 443}], "endpoints": []});
     api.create("discovery.k8s.io/endpointslices", slice).await.expect("created");
-    reason(&api, "FailedDiscoveryCheck").await;
+    reason(&api, "MissingEndpoints").await;
     keeping.abort();
 }

@@ -39,14 +39,19 @@ fn be_available(service: &mut Value) {
     if !at(service, "spec.service").is_null() {
         return;
     }
-    let condition = json!({
+    let mut condition = local_condition();
+    condition["lastTransitionTime"] = service["metadata"]["creationTimestamp"].clone();
+    set(service, "status", json!({ "conditions": [condition] }));
+}
+
+/// The condition of an APIService that names no Service.
+pub(super) fn local_condition() -> Value {
+    json!({
         "type": "Available",
         "status": "True",
-        "lastTransitionTime": service["metadata"]["creationTimestamp"],
         "reason": "Local",
         "message": "Local APIServices are always available",
-    });
-    set(service, "status", json!({ "conditions": [condition] }));
+    })
 }
 
 fn service(object: &At, errors: &mut FieldErrors) {

@@ -1,110 +1,105 @@
-//! Whether those who serve other API groups can be reached, as their APIServices say it.
+//! Checks one extension server again and again, and keeps the condition `Available` true to it.
 //!
-//! Requests are not passed on to other API servers. So none of them is available; what stands in
-//! the way first is told in kube-aggregator's words.
+//! Order: requests are passed on and discovery lists the resources before the condition says so.
+//! Compat: reasons and messages are kube-aggregator's.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use schema::Value;
 use serde_json::json;
 use tokio::sync::Notify;
 
-use crate::access::user::{MASTERS, User};
-use crate::registry::names::time_text;
-use crate::registry::{Input, Registry, RequestContext, Target, UpdateOptions};
+use crate::aggregation::priorities::REGISTRATION_GROUP;
+use crate::aggregation::{Aggregator, Extension, ExtensionFindings, ExtensionServer};
+use crate::calls::ServicePort;
+use crate::registry::Registry;
+use crate::registry::system_objects::{SystemObjects, SystemWrite};
 use crate::status::quoted;
-use crate::tables::read::{condition, items, text};
+use crate::tables::read::{items, text};
 
-const SERVICE_LABEL: &str = "kubernetes.io/service-name";
+pub(super) const SERVICE_LABEL: &str = "kubernetes.io/service-name";
+/// Between two checks of a server that works.
+const INTERVAL: Duration = Duration::from_secs(30);
+/// After a failure; the time doubles from the first to the last.
+const RETRY_FIRST: Duration = Duration::from_millis(50);
+const RETRY_LAST: Duration = Duration::from_secs(10);
 
-/// Why somebody cannot be reached: a word, and a sentence.
+/// Why a server cannot be reached: a word, and a sentence.
 type Obstacle = (&'static str, String);
 
-/// Keeps the conditions true, for ever.
-pub(crate) async fn keep(registry: Arc<Registry>) {
-    let changed = Notify::new();
-    let rows = [
-        ("apiregistration.k8s.io", "apiservices"),
-        ("", "services"),
-        ("discovery.k8s.io", "endpointslices"),
-    ]
-    .map(|(group, plural)| registry.resource(group, "v1", plural));
-    let follow = rows.iter().flatten().map(|row| {
-        let changed = &changed;
-        registry.cache(row).follow(move |_| changed.notify_one())
-    });
-    let judge = async {
-        loop {
-            changed.notified().await;
-            judge_all(&registry).await;
-        }
-    };
-    tokio::join!(futures::future::join_all(follow), judge);
-}
-
-async fn judge_all(registry: &Registry) {
-    let row = registry.resource("apiregistration.k8s.io", "v1", "apiservices");
-    let Some(row) = row else { return };
-    let Ok(listed) = registry.cache(&row).list(Default::default()).await else { return };
-    for item in listed.items {
-        let Ok(mut service) = serde_json::from_slice::<Value>(&item.json()) else { continue };
-        if !service["spec"]["service"].is_object() {
-            continue;
-        }
-        let (reason, message) = obstacle(registry, &service["spec"]["service"]).await;
-        let told = condition(items(&service, "status.conditions"), "Available");
-        if told.is_some_and(|it| it["reason"] == reason && it["message"] == message) {
-            continue;
-        }
-        let condition = json!({
-            "type": "Available",
-            "status": "False",
-            "lastTransitionTime": time_text(registry.seams().clock.now()),
-            "reason": reason,
-            "message": message,
-        });
-        service["status"] = json!({ "conditions": [condition] });
-        let target = Target {
-            resource: Arc::clone(&row),
-            namespace: String::new(),
-            name: item.name().to_owned(),
-            subresource: Some("status".to_owned()),
+/// Runs for ever; `wake` asks for a check before its time.
+pub(super) async fn keep(
+    registry: Arc<Registry>,
+    aggregator: Arc<Aggregator>,
+    extension: Extension,
+    wake: Arc<Notify>,
+) {
+    let (registry, server) = (&*registry, &extension.server);
+    let mut findings = ExtensionFindings::clone(&extension.findings);
+    let mut retry = RETRY_FIRST;
+    loop {
+        let obstacle = obstacle(registry, server).await;
+        findings.is_available = obstacle.is_none();
+        findings.resources = match obstacle {
+            None => server.resources(registry).await,
+            Some(_) => None,
         };
-        let context = RequestContext {
-            user: Arc::new(User::named("system:apiserver", MASTERS)),
-            user_agent: "kube-apiserver".to_owned(),
-            is_admitted: true,
-            ..RequestContext::default()
+        aggregator.report(server, &findings);
+        let is_written = write_condition(registry, server, obstacle).await;
+        if findings.is_available {
+            findings.open_api = Arc::new(server.open_api(registry, &findings.open_api).await);
+            aggregator.report(server, &findings);
+        }
+        let pause;
+        (pause, retry) = match is_written && findings.resources.is_some() {
+            true => (INTERVAL, RETRY_FIRST),
+            false => (retry, RETRY_LAST.min(2 * retry)),
         };
-        let input = Input { value: service, ..Input::default() };
-        let updated = registry.update(&context, &target, input, &UpdateOptions::default()).await;
-        if let Err(status) = updated {
-            // Another server was faster, or it is gone: either is a change, and looked at again.
-            tracing::debug!(error = status.message, "an APIService was not judged");
+        if tokio::time::timeout(pause, wake.notified()).await.is_ok() {
+            retry = RETRY_FIRST;
         }
     }
 }
 
-async fn obstacle(registry: &Registry, by: &Value) -> Obstacle {
-    let (namespace, name) = (text(by, "namespace"), text(by, "name"));
+/// Returns whether the APIService has the condition now.
+async fn write_condition(
+    registry: &Registry,
+    server: &ExtensionServer,
+    obstacle: Option<Obstacle>,
+) -> bool {
+    let Some(objects) = SystemObjects::of(registry, REGISTRATION_GROUP, "apiservices") else {
+        return false;
+    };
+    // Not from the cache, which may still lack the condition of the check before.
+    let name = format!("{}.{}", server.version, server.group);
+    let Ok(Some(object)) = objects.cache().get(None, &name, None).await else { return false };
+    let Ok(object) = serde_json::from_slice(&object.json()) else { return false };
+    let status = if obstacle.is_some() { "False" } else { "True" };
+    let (reason, message) = obstacle.unwrap_or(("Passed", "all checks passed".to_owned()));
+    let condition =
+        json!({"type": "Available", "status": status, "reason": reason, "message": message});
+    let write = objects.with_condition(&object, condition).map(SystemWrite::UpdateStatus);
+    objects.write_all(Vec::from_iter(write)).await
+}
+
+async fn obstacle(registry: &Registry, server: &ExtensionServer) -> Option<Obstacle> {
+    let ServicePort { namespace, name, port } = server.relay.service();
     let place = quoted(namespace);
     let found = registry.named(("", "v1", "services"), namespace, name).await;
     let Ok(Some(service)) = found else {
-        return ("ServiceNotFound", format!("service/{name} in {place} is not present"));
+        return Some(("ServiceNotFound", format!("service/{name} in {place} is not present")));
     };
     if text(&service, "spec.type") == "ClusterIP" {
-        let Some(port) = items(&service, "spec.ports").iter().find(|it| it["port"] == by["port"])
-        else {
-            let port = &by["port"];
+        let Some(port) = items(&service, "spec.ports").iter().find(|it| it["port"] == *port) else {
             let words = format!("service/{name} in {place} is not listening on port {port}");
-            return ("ServicePortError", words);
+            return Some(("ServicePortError", words));
         };
         if let Some(obstacle) = without_endpoints(registry, namespace, name, port).await {
-            return obstacle;
+            return Some(obstacle);
         }
     }
-    let words = "requests are not passed on to other API servers".to_owned();
-    ("FailedDiscoveryCheck", words)
+    server.check(registry).await.err().map(|why| ("FailedDiscoveryCheck", why))
 }
 
 async fn without_endpoints(

@@ -1,4 +1,6 @@
 //! The kinds of the group `apiregistration.k8s.io`.
 
 pub(crate) mod api_service;
-pub(crate) mod availability;
+mod availability;
+pub(crate) mod extensions;
+pub(crate) mod local;

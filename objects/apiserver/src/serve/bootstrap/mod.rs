@@ -1,9 +1,10 @@
 //! Objects that everybody assumes to be there: made at the start when they are not.
 //!
-//! Invariants: nothing that is there is changed but the endpoints of `kubernetes`, so that any
-//! number of servers may do this at the same time, again and again; what was deleted comes back
-//! soon.
+//! Invariants: nothing that is there is changed but the endpoints of `kubernetes` and what
+//! extension servers are told, so that any number of servers may do this at the same time, again
+//! and again; what was deleted comes back soon.
 
+mod authentication;
 pub(crate) mod endpoints;
 pub(super) mod roles;
 
@@ -15,6 +16,7 @@ use schema::{Value, typed};
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
 
+use crate::access::front_proxy::RequestHeaders;
 use crate::access::user::{MASTERS, User};
 use crate::registry::{CreateOptions, GetOptions, Input, Registry, RequestContext, Target};
 use crate::rest::Step;
@@ -38,8 +40,9 @@ pub(crate) struct Assumed {
     pub(crate) port: u16,
     /// Where others reach this server; none when nobody but this machine can.
     pub(crate) published: Option<Ipv4Addr>,
-    /// The CA that signs clients' certificates, as PEM.
+    /// The CAs that sign clients' certificates, as PEM.
     pub(crate) client_ca: String,
+    pub(crate) request_headers: Option<RequestHeaders>,
 }
 
 /// Sees to it until the shutdown. The step is done when everything was there once.
@@ -81,7 +84,8 @@ async fn ensure(registry: &Registry, assumed: &Assumed) -> Result<(), Status> {
     futures::future::try_join_all(namespaces).await?;
     let others = objects(assumed).into_iter().chain([token_tracking(registry)]);
     let others = others.map(|object| one(registry, object));
-    futures::future::try_join_all(others).await?;
+    let others = futures::future::try_join_all(others);
+    tokio::try_join!(others, authentication::publish(registry, assumed))?;
     match assumed.published {
         Some(ip) => endpoints::announce(registry, ip, assumed.port).await,
         None => Ok(()),
@@ -175,19 +179,6 @@ fn objects(assumed: &Assumed) -> Vec<Wanted> {
             }),
         },
         Wanted { group: "", plural: "services", object: service(assumed) },
-        Wanted {
-            group: "",
-            plural: "configmaps",
-            object: json!({
-                "apiVersion": "v1",
-                "kind": "ConfigMap",
-                "metadata": {
-                    "name": "extension-apiserver-authentication",
-                    "namespace": "kube-system",
-                },
-                "data": {"client-ca-file": assumed.client_ca},
-            }),
-        },
         priority_class(
             "system-node-critical",
             2_000_001_000,

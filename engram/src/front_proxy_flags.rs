@@ -1,0 +1,61 @@
+//! The flags of `engram apiserver` about extension servers and authenticating proxies.
+
+use apiserver::serve::pki::Pair;
+use apiserver::serve::{FrontProxyOptions, RequestHeaders};
+
+use crate::component_flags::{Flag, Given, works};
+
+/// The flags.
+pub(crate) const FRONT_PROXY_FLAGS: &[Flag] = &[
+    works(
+        "proxy-client-cert-file",
+        "the certificate shown to extension servers; read at the start",
+    ),
+    works("proxy-client-key-file", "its key"),
+    works(
+        "aggregator-reject-forwarding-redirect",
+        "whether a redirect of an extension server is answered with 502 (true)",
+    )
+    .switch(),
+    works(
+        "requestheader-client-ca-file",
+        "the CA of proxies that may name users in headers; read at the start",
+    ),
+    works("requestheader-allowed-names", "the common names of such proxies; any if none is given"),
+    works("requestheader-username-headers", "headers with the user's name, as X-Remote-User"),
+    works("requestheader-uid-headers", "headers with the uid; X-Remote-Uid must be among them"),
+    works("requestheader-group-headers", "headers with groups, as X-Remote-Group"),
+    works("requestheader-extra-headers-prefix", "prefixes of extra values, as X-Remote-Extra-"),
+];
+
+/// *Errors*: what to tell the user.
+pub(crate) fn read(given: &Given) -> Result<FrontProxyOptions, String> {
+    let file = |flag: &str| {
+        let read =
+            |path| std::fs::read_to_string(path).map_err(|e| format!("--{flag}={path}: {e}"));
+        given.last(flag).filter(|path| !path.is_empty()).map(read).transpose()
+    };
+    let client = match (file("proxy-client-cert-file")?, file("proxy-client-key-file")?) {
+        (Some(certificate), Some(key)) => Some(Pair { certificate, key }),
+        (None, None) => None,
+        _ => {
+            return Err(
+                "--proxy-client-cert-file and --proxy-client-key-file belong together".into()
+            );
+        }
+    };
+    let uid = given.list("requestheader-uid-headers");
+    if !uid.is_empty() && !uid.iter().any(|name| name.eq_ignore_ascii_case("X-Remote-Uid")) {
+        return Err("--requestheader-uid-headers must contain X-Remote-Uid".to_owned());
+    }
+    let headers = file("requestheader-client-ca-file")?.map(|ca| RequestHeaders {
+        ca,
+        allowed_names: given.list("requestheader-allowed-names"),
+        user: given.list("requestheader-username-headers"),
+        uid,
+        group: given.list("requestheader-group-headers"),
+        extra_prefixes: given.list("requestheader-extra-headers-prefix"),
+    });
+    let forwards_redirects = !given.is_on("aggregator-reject-forwarding-redirect", true);
+    Ok(FrontProxyOptions { generates: false, client, headers, forwards_redirects })
+}

@@ -1,0 +1,88 @@
+//! The resources of an extension server, from its aggregated discovery or from the old list.
+//!
+//! Invariant: what is returned has the types of the discovery API. One invalid value would make the
+//! merged document unreadable for every client.
+
+use bytes::Bytes;
+use http::{Response, StatusCode};
+use schema::types::Schema;
+use schema::{Value, typed};
+use serde_json::json;
+
+use super::server::{ExtensionServer, JSON};
+use crate::calls::FindEndpoint;
+use crate::tables::read::{items, text};
+
+const AGGREGATED: &str = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList";
+
+impl ExtensionServer {
+    /// Its resources as aggregated discovery lists them; none if it does not tell them.
+    pub(crate) async fn resources(&self, services: &dyn FindEndpoint) -> Option<Value> {
+        let all = self.get(services, "/apis", AGGREGATED, None).await.and_then(parsed);
+        let version = match all.as_ref().and_then(|all| self.own_version(all)) {
+            Some(version) => version.clone(),
+            None => {
+                let list = parsed(self.get(services, &self.root(), JSON, None).await?)?;
+                json!({"resources": of_old_list(&of_type("meta/v1.APIResourceList", list)?)})
+            }
+        };
+        let version = of_type("apidiscovery/v2.APIVersionDiscovery", version)?;
+        let mut resources = items(&version, "resources").to_vec();
+        resources.iter_mut().for_each(fill_kind);
+        Some(resources.into())
+    }
+
+    fn own_version<'a>(&self, all: &'a Value) -> Option<&'a Value> {
+        let group =
+            items(all, "items").iter().find(|it| text(it, "metadata.name") == self.group)?;
+        items(group, "versions").iter().find(|it| text(it, "version") == self.version)
+    }
+}
+
+fn parsed(answer: Response<Bytes>) -> Option<Value> {
+    serde_json::from_slice(answer.body()).ok().filter(|_| answer.status() == StatusCode::OK)
+}
+
+fn of_type(name: &str, value: Value) -> Option<Value> {
+    let schema = Schema::builtin();
+    typed::normalize(schema, schema.named(name)?, value).ok()
+}
+
+/// Compat: old clients crash on a resource without `responseKind`.
+fn fill_kind(resource: &mut Value) {
+    if resource["responseKind"].is_null() {
+        resource["responseKind"] = json!({"group": "", "version": "", "kind": ""});
+    }
+    let subresources = resource.get_mut("subresources").and_then(Value::as_array_mut);
+    subresources.into_iter().flatten().for_each(fill_kind);
+}
+
+/// The old list has `a/b` beside `a`; the new one has it inside.
+fn of_old_list(list: &Value) -> Vec<Value> {
+    let mut resources: Vec<Value> = Vec::new();
+    let mut places = std::collections::HashMap::new();
+    let mut rows: Vec<&Value> = items(list, "resources").iter().collect();
+    rows.sort_by_key(|row| text(row, "name").contains('/'));
+    for row in rows {
+        let name = text(row, "name");
+        let (name, subresource) = name.split_once('/').unwrap_or((name, ""));
+        let place = *places.entry(name).or_insert_with(|| {
+            let scope = if row["namespaced"] == true { "Namespaced" } else { "Cluster" };
+            resources.push(json!({"resource": name, "scope": scope, "subresources": []}));
+            resources.len() - 1
+        });
+        let resource = &mut resources[place];
+        let kind = json!({"group": row["group"], "version": row["version"], "kind": row["kind"]});
+        if subresource.is_empty() {
+            resource["responseKind"] = kind;
+            resource["singularResource"] = row["singularName"].clone();
+            for field in ["verbs", "shortNames", "categories"] {
+                resource[field] = row[field].clone();
+            }
+        } else if let Some(all) = resource["subresources"].as_array_mut() {
+            let verbs = &row["verbs"];
+            all.push(json!({"subresource": subresource, "responseKind": kind, "verbs": verbs}));
+        }
+    }
+    resources
+}

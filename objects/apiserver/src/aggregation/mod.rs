@@ -1,0 +1,117 @@
+//! Extension servers: other API servers that serve a group version behind this one.
+//!
+//! The [`Aggregator`] is the table of them. An [`ExtensionServer`] is the way to one, and
+//! `discovery` and `open_api` read what it publishes. `priorities` orders all groups.
+//!
+//! Invariant: only requests for its own group version wait for an extension server. Discovery and
+//! OpenAPI are answered from what was fetched in the background.
+//!
+//! Must not know: the objects that register the servers; how requests are answered.
+
+mod discovery;
+pub(crate) mod open_api;
+pub(crate) mod priorities;
+mod server;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
+use rustls::sign::CertifiedKey;
+use schema::Value;
+
+use self::open_api::ExtensionOpenApi;
+use self::priorities::Priorities;
+pub(crate) use self::server::ExtensionServer;
+use crate::access::path::{self, Path};
+
+/// A group version that an extension server serves, and what is known of it.
+#[derive(Debug, Clone)]
+pub(crate) struct Extension {
+    pub(crate) server: Arc<ExtensionServer>,
+    pub(crate) priorities: Priorities,
+    pub(crate) findings: Arc<ExtensionFindings>,
+}
+
+/// The result of the last look at an extension server.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub(crate) struct ExtensionFindings {
+    pub(crate) is_available: bool,
+    /// Its resources as aggregated discovery lists them; none while they cannot be fetched.
+    pub(crate) resources: Option<Value>,
+    pub(crate) open_api: Arc<ExtensionOpenApi>,
+}
+
+/// All extensions at one moment, by `VERSION.GROUP`.
+pub(crate) type Extensions = BTreeMap<String, Extension>;
+
+/// See the module's page.
+#[derive(Debug, Default)]
+pub(crate) struct Aggregator {
+    extensions: ArcSwap<Extensions>,
+    /// The client certificate by which extension servers know this one.
+    pub(crate) identity: Option<Arc<CertifiedKey>>,
+    /// Whether their redirects reach clients.
+    pub(crate) forwards_redirects: bool,
+}
+
+impl Aggregator {
+    pub(crate) fn new(identity: Option<Arc<CertifiedKey>>, forwards_redirects: bool) -> Self {
+        Self { extensions: ArcSwap::default(), identity, forwards_redirects }
+    }
+
+    /// The table. It is the same `Arc` until something in it changes.
+    pub(crate) fn extensions(&self) -> Arc<Extensions> {
+        self.extensions.load_full()
+    }
+
+    /// The extension that answers a path; none if this server does.
+    pub(crate) fn route(&self, path: &Path) -> Option<Extension> {
+        let extensions = self.extensions.load();
+        let (group, version) = match path {
+            Path::Resource(path) => (path.group.as_str(), path.version.as_str()),
+            Path::Page(page) => match path::segments_of(page)[..] {
+                ["apis", group, version] | ["openapi", "v3", "apis", group, version] => {
+                    (group, version)
+                }
+                _ => return None,
+            },
+        };
+        let serves = |it: &&Extension| it.server.group == group && it.server.version == version;
+        extensions.values().find(serves).cloned()
+    }
+
+    /// Adds, replaces or removes an extension.
+    pub(crate) fn set(&self, name: &str, extension: Option<&Extension>) {
+        self.extensions.rcu(|old| {
+            let mut new = Extensions::clone(old);
+            new.remove(name);
+            new.extend(extension.map(|it| (name.to_owned(), it.clone())));
+            new
+        });
+    }
+
+    /// Notes what was found of a server, unless another one has taken its place.
+    pub(crate) fn report(&self, server: &Arc<ExtensionServer>, findings: &ExtensionFindings) {
+        self.extensions.rcu(|old| {
+            let mut new = Extensions::clone(old);
+            match new.values_mut().find(|it| Arc::ptr_eq(&it.server, server)) {
+                Some(it) if *it.findings != *findings => it.findings = Arc::new(findings.clone()),
+                _ => return Arc::clone(old),
+            }
+            Arc::new(new)
+        });
+    }
+
+    /// Its part of `/metrics`.
+    pub(crate) fn metrics(&self) -> String {
+        const NAME: &str = "aggregator_unavailable_apiservice";
+        let mut page =
+            format!("# HELP {NAME} 1 while an extension server is down.\n# TYPE {NAME} gauge\n");
+        for (name, extension) in self.extensions().iter() {
+            let is_down = u8::from(!extension.findings.is_available);
+            page += &format!("{NAME}{{name=\"{name}\"}} {is_down}\n");
+        }
+        page
+    }
+}

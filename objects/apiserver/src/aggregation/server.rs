@@ -1,0 +1,102 @@
+//! The way to one extension server, and the questions that this server asks it by itself.
+//!
+//! Invariant: each question is bounded in time, and its answer in size.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::FutureExt as _;
+use http::header::{ACCEPT, IF_NONE_MATCH};
+use http::{HeaderValue, Request, Response};
+use http_body_util::{BodyExt as _, Limited};
+use tokio::sync::Semaphore;
+
+use crate::access::front_proxy::name_user;
+use crate::access::user::{MASTERS, User};
+use crate::calls::{CallError, FindEndpoint, Relay};
+
+/// Compat: kube-apiserver's time for discovery.
+const QUESTION_TIMEOUT: Duration = Duration::from_secs(5);
+const DOCUMENT_BYTES_MAX: usize = 32 * 1024 * 1024;
+/// Checks at a time, each of a random endpoint: one broken replica does not fail the server.
+const CHECKS: usize = 5;
+/// Requests that may wait for the beginning of their answer; more are refused with 429.
+const WAITING_MAX: usize = 400;
+
+pub(super) const JSON: &str = "application/json";
+
+/// See the module's page.
+#[derive(Debug)]
+pub(crate) struct ExtensionServer {
+    pub(crate) group: String,
+    pub(crate) version: String,
+    pub(crate) relay: Relay,
+    /// One permit for each request that waits for the server.
+    pub(crate) waiting: Semaphore,
+}
+
+impl ExtensionServer {
+    pub(crate) fn new(group: &str, version: &str, relay: Relay) -> Self {
+        let waiting = Semaphore::new(WAITING_MAX);
+        Self { group: group.to_owned(), version: version.to_owned(), relay, waiting }
+    }
+
+    /// `/apis/GROUP/VERSION`
+    pub(crate) fn root(&self) -> String {
+        format!("/apis/{}/{}", self.group, self.version)
+    }
+
+    /// Asks for the root of the group version. *Errors*: what failed, in Kubernetes' words.
+    pub(crate) async fn check(&self, services: &dyn FindEndpoint) -> Result<(), String> {
+        let checks: Vec<_> = (0..CHECKS).map(|_| self.check_once(services).boxed()).collect();
+        // All of them run to their end, so that their connections can be used again.
+        let results = futures::future::join_all(checks).await;
+        results.into_iter().min().unwrap_or(Ok(()))
+    }
+
+    async fn check_once(&self, services: &dyn FindEndpoint) -> Result<(), String> {
+        let address = self.relay.address(services).await.map_err(|error| error.to_string())?;
+        let url = format!("https://{address}{}", self.root());
+        let why = match self.get_at(&address, &self.root(), JSON, None).await {
+            Ok(answer) if answer.status().is_success() => return Ok(()),
+            Ok(answer) => format!("bad status from {url}: {}", answer.status().as_u16()),
+            Err(error) => format!("Get \"{url}\": {error}"),
+        };
+        Err(format!("failing or missing response from {url}: {why}"))
+    }
+
+    /// Fetches a document; none if no whole answer came.
+    pub(super) async fn get(
+        &self,
+        services: &dyn FindEndpoint,
+        path: &str,
+        accept: &str,
+        etag: Option<&HeaderValue>,
+    ) -> Option<Response<Bytes>> {
+        let address = self.relay.address(services).await.ok()?;
+        let answer = self.get_at(&address, path, accept, etag).await;
+        answer.inspect_err(|error| tracing::debug!(%error, address, path, "not fetched")).ok()
+    }
+
+    async fn get_at(
+        &self,
+        address: &str,
+        path: &str,
+        accept: &str,
+        etag: Option<&HeaderValue>,
+    ) -> Result<Response<Bytes>, CallError> {
+        let invalid = |error: http::Error| CallError::Setup(error.to_string());
+        let request = Request::get(path).header(ACCEPT, accept).body(Bytes::new());
+        let mut request = request.map_err(invalid)?;
+        request.headers_mut().extend(etag.map(|etag| (IF_NONE_MATCH, etag.clone())));
+        let user = User::named("system:kube-aggregator", MASTERS);
+        name_user(&user, request.headers_mut()).map_err(invalid)?;
+        let call = async {
+            let (head, body) = self.relay.send(address, request).await?.into_parts();
+            let body = Limited::new(body, DOCUMENT_BYTES_MAX).collect().await;
+            let body = body.map_err(|error| CallError::Broken(error.to_string()))?;
+            Ok(Response::from_parts(head, body.to_bytes()))
+        };
+        tokio::time::timeout(QUESTION_TIMEOUT, call).await.map_err(|_| CallError::Timeout)?
+    }
+}

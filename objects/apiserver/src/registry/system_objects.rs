@@ -1,0 +1,125 @@
+//! The writes with which the server keeps objects of its own up to date.
+//!
+//! Invariant: an update or deletion names the version that was read, so several servers may keep
+//! the same objects. Webhooks are not asked.
+
+use std::sync::Arc;
+
+use schema::{Value, typed};
+
+use super::names::time_text;
+use super::{DeleteOptions, Input, Registry, RequestContext, Resource, Target, WriteOptions};
+use crate::access::user::{MASTERS, User};
+use crate::cache::Cache;
+use crate::status::Status;
+
+/// One write.
+#[derive(Debug, PartialEq)]
+pub(crate) enum SystemWrite {
+    Create(Value),
+    Update(Value),
+    UpdateStatus(Value),
+    Delete(Value),
+}
+
+/// The objects of one resource, as the server itself writes them.
+pub(crate) struct SystemObjects<'a> {
+    registry: &'a Registry,
+    row: Arc<Resource>,
+    /// The name in `managedFields`.
+    pub(crate) manager: &'static str,
+}
+
+impl<'a> SystemObjects<'a> {
+    /// Of a resource in version `v1`; none if it is not served.
+    pub(crate) fn of(registry: &'a Registry, group: &str, plural: &str) -> Option<Self> {
+        let row = registry.resource(group, "v1", plural)?;
+        Some(Self { registry, row, manager: "kube-apiserver" })
+    }
+
+    pub(crate) fn cache(&self) -> &Cache {
+        self.registry.cache(&self.row)
+    }
+
+    /// An object as the cache has it.
+    pub(crate) fn cached(&self, namespace: Option<&str>, name: &str) -> Option<Value> {
+        serde_json::from_slice(&self.cache().peek(namespace, name)?.json()).ok()
+    }
+
+    /// Makes all writes at the same time. Returns whether all succeeded.
+    pub(crate) async fn write_all(&self, writes: Vec<SystemWrite>) -> bool {
+        let results = futures::future::join_all(writes.into_iter().map(|it| self.write(it))).await;
+        let Some(status) = results.into_iter().find_map(Result::err) else { return true };
+        tracing::debug!(error = status.message, "a system object was not written");
+        false
+    }
+
+    /// *Errors*: those of the verb; a conflict when another writer was faster.
+    pub(crate) async fn write(&self, write: SystemWrite) -> Result<(), Status> {
+        let context = &RequestContext {
+            user: Arc::new(User::named("system:apiserver", MASTERS)),
+            user_agent: self.manager.to_owned(),
+            is_admitted: true,
+            ..RequestContext::default()
+        };
+        let (registry, options) = (self.registry, &WriteOptions::default());
+        let part = matches!(write, SystemWrite::UpdateStatus(_)).then_some("status");
+        let answer = match write {
+            SystemWrite::Create(object) => {
+                let target = Target { name: String::new(), ..self.target(&object, None) };
+                Box::pin(registry.create(context, &target, self.input(object)?, options)).await
+            }
+            SystemWrite::Update(object) | SystemWrite::UpdateStatus(object) => {
+                let target = self.target(&object, part);
+                Box::pin(registry.update(context, &target, self.input(object)?, options)).await
+            }
+            SystemWrite::Delete(object) => {
+                let mut options = DeleteOptions::default();
+                let version = object["metadata"]["resourceVersion"].as_str();
+                options.preconditions.resource_version = version.map(str::to_owned);
+                Box::pin(registry.delete(context, &self.target(&object, None), &options)).await
+            }
+        };
+        answer.map(drop)
+    }
+
+    /// The object with a condition in place of the one of its type; none if it has that already.
+    /// The time of the transition changes only with the condition's status.
+    pub(crate) fn with_condition(&self, object: &Value, mut condition: Value) -> Option<Value> {
+        let mut all = object["status"]["conditions"].as_array().cloned().unwrap_or_default();
+        let old = all.iter_mut().find(|old| old["type"] == condition["type"]);
+        condition["lastTransitionTime"] = match &old {
+            Some(old) if old["status"] == condition["status"] => old["lastTransitionTime"].clone(),
+            _ => time_text(self.registry.seams().clock.now()).into(),
+        };
+        match old {
+            Some(old) if *old == condition => return None,
+            Some(old) => *old = condition,
+            None => all.push(condition),
+        }
+        let mut object = object.clone();
+        object["status"]["conditions"] = all.into();
+        Some(object)
+    }
+
+    fn target(&self, object: &Value, subresource: Option<&str>) -> Target {
+        let text = |name: &str| object["metadata"][name].as_str().unwrap_or_default().to_owned();
+        Target {
+            resource: Arc::clone(&self.row),
+            namespace: text("namespace"),
+            name: text("name"),
+            subresource: subresource.map(str::to_owned),
+        }
+    }
+
+    fn with_type(&self, mut object: Value) -> Value {
+        object["apiVersion"] = self.row.facts.api_version().into();
+        object["kind"] = self.row.kind().into();
+        object
+    }
+
+    fn input(&self, object: Value) -> Result<Input, Status> {
+        let value = typed::normalize(&self.row.schema, self.row.type_id, self.with_type(object));
+        Ok(Input { value: value.map_err(Status::internal)?, ..Input::default() })
+    }
+}

@@ -1,0 +1,149 @@
+//! Keeps the aggregator's table equal to the APIServices that name a Service.
+//!
+//! Invariant: each of them is checked by a task of its own, so that a server that hangs delays no
+//! other's check.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use parking_lot::Mutex;
+use schema::Value;
+use tokio::sync::{Notify, oneshot};
+use tokio::task::JoinHandle;
+
+use super::availability::{self, SERVICE_LABEL};
+use crate::aggregation::priorities::{Priorities, REGISTRATION_GROUP};
+use crate::aggregation::{Aggregator, Extension, ExtensionFindings, ExtensionServer};
+use crate::cache::{Followed, Object};
+use crate::calls::{Relay, ServicePort};
+use crate::registry::Registry;
+use crate::registry::system_objects::SystemObjects;
+use crate::tables::read::{holds, integer, text};
+
+/// The task that checks one server; it ends when this is dropped.
+struct CheckTask {
+    uid: String,
+    spec: Value,
+    wake: Arc<Notify>,
+    task: JoinHandle<()>,
+}
+
+impl Drop for CheckTask {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+struct CheckTasks {
+    registry: Arc<Registry>,
+    aggregator: Arc<Aggregator>,
+    by_name: Mutex<HashMap<String, CheckTask>>,
+}
+
+/// Runs for ever. `ready` is sent when the table has the APIServices that were there at the start.
+pub(crate) async fn keep(
+    registry: Arc<Registry>,
+    aggregator: Arc<Aggregator>,
+    ready: oneshot::Sender<()>,
+) {
+    let [Some(registered), Some(services), Some(slices)] = [
+        (REGISTRATION_GROUP, "apiservices"),
+        ("", "services"),
+        ("discovery.k8s.io", "endpointslices"),
+    ]
+    .map(|(group, plural)| SystemObjects::of(&registry, group, plural)) else {
+        return;
+    };
+    let tasks =
+        CheckTasks { registry: Arc::clone(&registry), aggregator, by_name: Mutex::default() };
+    let mut ready = Some(ready);
+    tokio::join!(
+        registered.cache().follow(|change| {
+            tasks.follow(change);
+            ready.take().map(|ready| ready.send(()));
+        }),
+        services.cache().follow(|change| tasks.wake(&change, Object::name)),
+        slices.cache().follow(|change| tasks.wake(&change, service_of_slice)),
+    );
+}
+
+fn service_of_slice(slice: &Object) -> &str {
+    slice.labels().get(SERVICE_LABEL).map_or("", String::as_str)
+}
+
+impl CheckTasks {
+    fn follow(&self, change: Followed) {
+        match change {
+            Followed::Put(object) => self.put(&object),
+            Followed::Gone(object) => self.remove(object.name()),
+            Followed::All(objects) => {
+                let mut gone: Vec<String> = self.by_name.lock().keys().cloned().collect();
+                gone.retain(|name| objects.iter().all(|object| object.name() != name));
+                gone.iter().for_each(|name| self.remove(name));
+                objects.iter().for_each(|object| self.put(object));
+            }
+        }
+    }
+
+    fn put(&self, object: &Object) {
+        let value: Value = serde_json::from_slice(&object.json()).unwrap_or_default();
+        let (name, uid, spec) = (object.name(), object.uid(), &value["spec"]);
+        // Without these two groups nobody could take a wrong APIService back.
+        if spec["service"].is_null() || matches!(text(spec, "group"), "" | REGISTRATION_GROUP) {
+            return self.remove(name);
+        }
+        let mut tasks = self.by_name.lock();
+        if tasks.get(name).is_some_and(|task| task.uid == uid && task.spec == *spec) {
+            return;
+        }
+        let extension = self.extension(name, &value);
+        self.aggregator.set(name, Some(&extension));
+        let (registry, aggregator) = (Arc::clone(&self.registry), Arc::clone(&self.aggregator));
+        let wake = Arc::new(Notify::new());
+        let checks = availability::keep(registry, aggregator, extension, Arc::clone(&wake));
+        let task = tokio::spawn(checks);
+        tasks.insert(name.into(), CheckTask { uid: uid.into(), spec: spec.clone(), wake, task });
+    }
+
+    fn remove(&self, name: &str) {
+        if self.by_name.lock().remove(name).is_some() {
+            self.aggregator.set(name, None);
+        }
+    }
+
+    /// Until its first check it counts as it did before, or as its condition says.
+    fn extension(&self, name: &str, object: &Value) -> Extension {
+        let spec = &object["spec"];
+        let service = ServicePort {
+            namespace: text(spec, "service.namespace").to_owned(),
+            name: text(spec, "service.name").to_owned(),
+            port: u16::try_from(integer(spec, "service.port")).unwrap_or(443),
+        };
+        let bundle = STANDARD.decode(text(spec, "caBundle")).unwrap_or_default();
+        let bundle = (spec["insecureSkipTLSVerify"] != true).then_some(&bundle[..]);
+        let relay = Relay::new(service, bundle, self.aggregator.identity.clone());
+        let server = ExtensionServer::new(text(spec, "group"), text(spec, "version"), relay);
+        let before = self.aggregator.extensions().get(name).map(|it| Arc::clone(&it.findings));
+        let is_available = holds(object, "Available");
+        let stated = || Arc::new(ExtensionFindings { is_available, ..Default::default() });
+        let priorities = Priorities {
+            group: integer(spec, "groupPriorityMinimum"),
+            version: integer(spec, "versionPriority"),
+        };
+        Extension { server: Arc::new(server), priorities, findings: before.unwrap_or_else(stated) }
+    }
+
+    /// Has the servers checked at once whose Service or endpoints changed.
+    fn wake(&self, change: &Followed, service_of: fn(&Object) -> &str) {
+        let concerns = |task: &&CheckTask| match change {
+            Followed::All(_) => true,
+            Followed::Put(object) | Followed::Gone(object) => {
+                object.namespace() == Some(text(&task.spec, "service.namespace"))
+                    && service_of(object) == text(&task.spec, "service.name")
+            }
+        };
+        self.by_name.lock().values().filter(concerns).for_each(|task| task.wake.notify_one());
+    }
+}

@@ -1,0 +1,114 @@
+//! The APIServices of the group versions that this server serves itself.
+//!
+//! Invariant: the spec of an APIService without the label of automatic management is never changed,
+//! and such an object is never deleted.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use schema::Value;
+use serde::Deserialize;
+use serde_json::json;
+use tokio::sync::Notify;
+
+use super::api_service::local_condition;
+use crate::aggregation::priorities::{BUILT_IN, CUSTOM, REGISTRATION_GROUP};
+use crate::cache::{ByName, Mirror};
+use crate::registry::Registry;
+use crate::registry::system_objects::{SystemObjects, SystemWrite};
+
+/// `onstart` for built-in groups, `true` for those of custom resources.
+const MANAGED_LABEL: &str = "kube-aggregator.kubernetes.io/automanaged";
+/// Between two rounds, so that a thousand new definitions need few of them.
+const PAUSE: Duration = Duration::from_millis(200);
+
+/// The little that is read of a CustomResourceDefinition.
+#[derive(Deserialize)]
+struct DefinitionOutline {
+    spec: GroupOutline,
+}
+
+#[derive(Deserialize)]
+struct GroupOutline {
+    group: String,
+    versions: Vec<VersionOutline>,
+}
+
+#[derive(Deserialize)]
+struct VersionOutline {
+    name: String,
+    served: bool,
+}
+
+/// Runs for ever.
+pub(crate) async fn keep(registry: Arc<Registry>) {
+    let (Some(objects), Some(definitions)) = (
+        SystemObjects::of(&registry, REGISTRATION_GROUP, "apiservices"),
+        SystemObjects::of(&registry, "apiextensions.k8s.io", "customresourcedefinitions"),
+    ) else {
+        return;
+    };
+    let (existing, defined, changed) = (Mirror::new(), Mirror::new(), Notify::new());
+    let rounds = async {
+        loop {
+            changed.notified().await;
+            let (Some(existing), Some(defined)) = (existing.now(), defined.now()) else { continue };
+            if !objects.write_all(writes(&objects, &existing, wanted(&defined))).await {
+                changed.notify_one();
+            }
+            tokio::time::sleep(PAUSE).await;
+        }
+    };
+    tokio::join!(
+        existing.follow(objects.cache(), &changed),
+        defined.follow(definitions.cache(), &changed),
+        rounds,
+    );
+}
+
+fn wanted(definitions: &ByName<DefinitionOutline>) -> BTreeMap<String, Value> {
+    let mut wanted = BTreeMap::new();
+    let mut add = |label: &str, (group, version, of_group, of_version): (&str, &str, i64, i64)| {
+        wanted.entry(format!("{version}.{group}")).or_insert_with_key(|name: &String| {
+            json!({
+                "metadata": {"name": name, "labels": {MANAGED_LABEL: label}},
+                "spec": {
+                    "group": group, "groupPriorityMinimum": of_group,
+                    "version": version, "versionPriority": of_version,
+                },
+            })
+        });
+    };
+    BUILT_IN.iter().for_each(|row| add("onstart", *row));
+    for spec in definitions.values().map(|definition| &definition.spec) {
+        for version in spec.versions.iter().filter(|version| version.served) {
+            add("true", (&spec.group, &version.name, CUSTOM.group, CUSTOM.version));
+        }
+    }
+    wanted
+}
+
+fn writes(
+    objects: &SystemObjects<'_>,
+    existing: &ByName<Value>,
+    mut wanted: BTreeMap<String, Value>,
+) -> Vec<SystemWrite> {
+    let mut writes = Vec::new();
+    for (name, object) in existing {
+        let is_managed = object["metadata"]["labels"][MANAGED_LABEL] == "true";
+        writes.extend(match wanted.remove(name) {
+            None if is_managed => Some(SystemWrite::Delete(Value::clone(object))),
+            Some(mut wanted) if is_managed && wanted["spec"] != object["spec"] => {
+                wanted["metadata"] = object["metadata"].clone();
+                Some(SystemWrite::Update(wanted))
+            }
+            _ if object["spec"]["service"].is_null() => {
+                objects.with_condition(object, local_condition()).map(SystemWrite::UpdateStatus)
+            }
+            _ => None,
+        });
+    }
+    writes.extend(wanted.into_values().map(SystemWrite::Create));
+    writes
+}

@@ -1,0 +1,56 @@
+//! The server as a proxy in front of extension servers, and behind the proxies of others.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use rustls::crypto::ring;
+use rustls::sign::CertifiedKey;
+
+use super::ServeError;
+use super::pki::{self, Pair, Pki, PkiError};
+use crate::access::front_proxy::RequestHeaders;
+use crate::access::user::User;
+use crate::aggregation::Aggregator;
+
+/// Compat: the name of kubeadm's files and certificate.
+const CLIENT: &str = "front-proxy-client";
+
+/// See the module's page.
+#[derive(Debug, Clone, Default)]
+pub struct FrontProxyOptions {
+    /// Whether a CA and a client certificate in the certificate folder take the place of `client`
+    /// and `headers`. They are made when they are missing.
+    pub generates: bool,
+    /// The certificate that is shown to extension servers.
+    pub client: Option<Pair>,
+    /// Which proxies may name users in headers; extension servers are told the same.
+    pub headers: Option<RequestHeaders>,
+    /// Whether redirects of extension servers reach clients.
+    pub forwards_redirects: bool,
+}
+
+impl FrontProxyOptions {
+    /// The same with what `generates` asks for.
+    pub(super) fn completed(&self, cert_dir: &Path) -> Result<Self, PkiError> {
+        if !self.generates {
+            return Ok(self.clone());
+        }
+        // Not the CA of users, which signs any approved request: its certificates name nobody else.
+        let pki = Pki::open_ca(cert_dir, "front-proxy-ca")?;
+        let client = pki.client(CLIENT, &User { name: CLIENT.to_owned(), ..User::default() })?;
+        let (ca, allowed_names) = (pki.ca_certificate().to_owned(), vec![CLIENT.to_owned()]);
+        let headers = RequestHeaders { ca, allowed_names, ..RequestHeaders::standard() };
+        Ok(Self { client: Some(client), headers: Some(headers), ..self.clone() })
+    }
+
+    /// *Errors*: the client certificate or its key is invalid, or they do not belong together.
+    pub(super) fn aggregator(&self) -> Result<Arc<Aggregator>, ServeError> {
+        let mut identity = None;
+        if let Some(Pair { certificate, key }) = &self.client {
+            let chain = pki::certificates(certificate, "--proxy-client-cert-file")?;
+            let key = pki::private_key(key, "--proxy-client-key-file")?;
+            identity = Some(CertifiedKey::from_der(chain, key, &ring::default_provider())?);
+        }
+        Ok(Arc::new(Aggregator::new(identity.map(Arc::new), self.forwards_redirects)))
+    }
+}
