@@ -129,6 +129,7 @@ impl Told {
         if let Some(range) = given.last("service-cluster-ip-range") {
             options.service_cidr = range.to_owned();
         }
+        options.fairness = given.is_on("enable-priority-and-fairness", true);
         options.reads_max = given.parsed("max-requests-inflight")?.unwrap_or(options.reads_max);
         let writes_max = given.parsed("max-mutating-requests-inflight")?;
         options.writes_max = writes_max.unwrap_or(options.writes_max);

@@ -37,6 +37,11 @@ pub(crate) const HONOURED: &[Flag] = &[
     works("client-ca-file", "a CA that signs clients' certificates, besides the generated one"),
     works("token-auth-file", "bearer tokens: token,user,uid,\"group1,group2\""),
     works("service-cluster-ip-range", "the range of service addresses (10.0.0.0/24)"),
+    works(
+        "enable-priority-and-fairness",
+        "whether priority levels share the sum of the next two limits, with queues (true)",
+    )
+    .switch(),
     works("max-requests-inflight", "reads under way at most (400)"),
     works("max-mutating-requests-inflight", "writes under way at most (200)"),
     works("simulated-metrics", "whether metrics.k8s.io is served, for simulated nodes").switch(),
@@ -131,7 +136,6 @@ pub(crate) const IGNORED: &[Flag] = &[
     ignored("emulated-version", NOT_HERE),
     ignored("enable-garbage-collector", NOT_HERE).switch(),
     ignored("enable-logs-handler", NOT_HERE).switch(),
-    ignored("enable-priority-and-fairness", NOT_HERE).switch(),
     ignored("endpoint-reconciler-type", NOT_HERE),
     ignored("etcd-count-metric-poll-period", NOT_HERE),
     ignored("etcd-db-metric-poll-interval", NOT_HERE),

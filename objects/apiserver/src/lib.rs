@@ -10,6 +10,7 @@ pub mod audit;
 pub mod cache;
 mod calls;
 pub mod encryption;
+mod fairness;
 pub mod registry;
 pub mod resources;
 pub mod rest;

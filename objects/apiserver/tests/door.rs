@@ -239,7 +239,7 @@ async fn forms_that_are_not_served_are_refused() {
     let path = "/api/v1/namespaces/default";
     let accept =
         async |path: &str, text: &str| server.ask("GET", path, &[("accept", text)], "").await;
-    for text in ["text/plain", "application/vnd.kubernetes.protobuf", "application/cbor"] {
+    for text in ["text/plain", "application/cbor"] {
         let answer = accept(path, text).await;
         assert_eq!((answer.code, answer.json()["reason"].as_str()), (406, Some("NotAcceptable")));
     }
@@ -667,7 +667,7 @@ async fn the_objects_that_everybody_assumes_are_there() {
 
 #[tokio::test]
 async fn more_writes_than_seats_are_sent_away_and_reads_go_on() {
-    let server = Started::new(|options| options.writes_max = 0).await;
+    let server = Started::new(|options| (options.fairness, options.writes_max) = (false, 0)).await;
     let path = "/api/v1/namespaces/default/configmaps";
     let answer = server.ask("POST", path, &[JSON], r#"{"metadata":{"name":"a"}}"#).await;
     assert_eq!((answer.code, answer.header("retry-after")), (429, "1"));

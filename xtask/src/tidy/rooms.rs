@@ -373,7 +373,10 @@ pub(crate) const CRATES: &[(&str, Owner)] = &[
     // Requests and answers by their descriptors: the gateway, and the conversations held with it.
     ("prost-reflect", Rooms(&["server", "harness"])),
     ("tonic-reflection", Rooms(&["server"])),
-    ("tokio-tungstenite", RoomsAndTests(&["harness"], &["server"])),
+    (
+        "tokio-tungstenite",
+        RoomsAndTests(&["apiserver", "harness", "kubernetes_harness"], &["server"]),
+    ),
     ("prost-build", Rooms(&["proto"])),
     ("protox", RoomsAndTests(&["proto", "services"], &["server"])),
     ("tonic-prost-build", Rooms(&["services"])),

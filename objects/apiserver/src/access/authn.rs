@@ -1,4 +1,4 @@
-//! Who asks: by the headers of a proxy, by a client certificate, by a bearer token, or nobody known.
+//! Who asks: by the headers of a proxy, a client certificate or a bearer token; or nobody known.
 //!
 //! Invariants: a credential that is shown and wrong is refused, also where nobody need be known; a
 //! certificate that no CA of ours signed does not end the handshake, it is no credential.

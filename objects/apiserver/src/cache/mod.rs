@@ -39,6 +39,7 @@ use std::sync::Arc;
 pub use error::CacheError;
 pub(crate) use follow::Followed;
 pub(crate) use mirror::{ByName, Mirror};
+pub(crate) use object::EncodedPart;
 pub use object::{
     Decode, Extract, Object, ObjectError, ReadObject, SelectableFields, Shape, StoredReader,
 };
@@ -183,6 +184,18 @@ impl Cache {
     #[must_use]
     pub fn count(&self) -> usize {
         self.shared.look(|state| state.snapshot.len())
+    }
+
+    /// About how many bytes so many objects of a namespace have; of all, if it is empty.
+    pub(crate) fn estimate_bytes(&self, namespace: &str, count_max: usize) -> usize {
+        const SAMPLE: usize = 16;
+        let prefix = if namespace.is_empty() { String::new() } else { format!("{namespace}/") };
+        let snapshot = self.shared.look(|state| state.snapshot.clone());
+        let (from, to) = snapshot.range(&prefix);
+        let count = snapshot.distance(from, to).min(count_max);
+        let sampled = count.clamp(1, SAMPLE);
+        let bytes: usize = snapshot.between(from, to).take(sampled).map(|it| it.body().len()).sum();
+        bytes / sampled * count
     }
 
     /// Whether the cache has been filled.

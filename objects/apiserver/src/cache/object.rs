@@ -13,7 +13,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::Range;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 use serde::Deserialize;
@@ -99,7 +99,18 @@ pub struct Object {
     uid: Box<str>,
     labels: BTreeMap<String, String>,
     fields: SelectableFields,
+    /// One slot for each [`EncodedPart`]; boxed, because most objects never need them.
+    encoded: OnceLock<Box<[EncodedSlot; 2]>>,
 }
+
+/// What of an object is kept in a second encoding.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum EncodedPart {
+    Whole,
+    Metadata,
+}
+
+type EncodedSlot = OnceLock<Box<[u8]>>;
 
 #[derive(Deserialize, Default)]
 struct Metadata {
@@ -177,6 +188,7 @@ impl Object {
             uid: index.uid.into(),
             labels: index.labels.unwrap_or_default(),
             fields,
+            encoded: OnceLock::new(),
         })
     }
 
@@ -199,6 +211,7 @@ impl Object {
             uid: self.uid.clone(),
             labels: self.labels.clone(),
             fields: self.fields.clone(),
+            encoded: OnceLock::new(),
         }
     }
 
@@ -265,6 +278,11 @@ impl Object {
     #[must_use]
     pub fn json_as(&self, kind: &str, api_version: &str) -> Bytes {
         self.joined(&format!("{kind:?}"), &format!("{api_version:?}"))
+    }
+
+    /// Where the first reader that needs a part in protobuf leaves it for all others.
+    pub(crate) fn encoded(&self, part: EncodedPart) -> &EncodedSlot {
+        &self.encoded.get_or_init(Box::default)[part as usize]
     }
 
     fn joined(&self, kind: &str, api_version: &str) -> Bytes {

@@ -8,7 +8,10 @@ use std::sync::Arc;
 use schema::{Value, typed};
 
 use super::names::time_text;
-use super::{DeleteOptions, Input, Registry, RequestContext, Resource, Target, WriteOptions};
+use super::{
+    DeleteOptions, Input, PatchKind, PatchOptions, Registry, RequestContext, Resource, Target,
+    WriteOptions,
+};
 use crate::access::user::{MASTERS, User};
 use crate::cache::Cache;
 use crate::status::Status;
@@ -19,6 +22,8 @@ pub(crate) enum SystemWrite {
     Create(Value),
     Update(Value),
     UpdateStatus(Value),
+    /// Server-side apply, with force.
+    ApplyStatus(Value),
     Delete(Value),
 }
 
@@ -27,7 +32,7 @@ pub(crate) struct SystemObjects<'a> {
     registry: &'a Registry,
     row: Arc<Resource>,
     /// The name in `managedFields`.
-    pub(crate) manager: &'static str,
+    manager: &'static str,
 }
 
 impl<'a> SystemObjects<'a> {
@@ -35,6 +40,11 @@ impl<'a> SystemObjects<'a> {
     pub(crate) fn of(registry: &'a Registry, group: &str, plural: &str) -> Option<Self> {
         let row = registry.resource(group, "v1", plural)?;
         Some(Self { registry, row, manager: "kube-apiserver" })
+    }
+
+    /// The same with another name in `managedFields`.
+    pub(crate) fn by(self, manager: &'static str) -> Self {
+        Self { manager, ..self }
     }
 
     pub(crate) fn cache(&self) -> &Cache {
@@ -72,6 +82,14 @@ impl<'a> SystemObjects<'a> {
             SystemWrite::Update(object) | SystemWrite::UpdateStatus(object) => {
                 let target = self.target(&object, part);
                 Box::pin(registry.update(context, &target, self.input(object)?, options)).await
+            }
+            SystemWrite::ApplyStatus(object) => {
+                let query = [("fieldManager", self.manager), ("force", "true")];
+                let query = query.map(|(name, value)| (name.to_owned(), value.to_owned()));
+                let options = PatchOptions::from_query(&query, true)?;
+                let target = self.target(&object, Some("status"));
+                let (kind, patch) = (PatchKind::ApplyYaml, self.with_type(object).to_string());
+                Box::pin(registry.patch(context, &target, kind, patch.as_bytes(), &options)).await
             }
             SystemWrite::Delete(object) => {
                 let mut options = DeleteOptions::default();

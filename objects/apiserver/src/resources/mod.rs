@@ -17,7 +17,7 @@ mod core;
 mod default_class;
 mod discovery;
 mod events;
-mod flowcontrol;
+pub(crate) mod flowcontrol;
 #[cfg(test)]
 mod golden;
 pub(crate) mod metrics;

@@ -18,7 +18,7 @@ use http_body::{Body as HttpBody, Frame, SizeHint};
 use schema::Value;
 
 use super::negotiate::{Encoding, Form};
-use super::yaml;
+use super::{protobuf, yaml};
 use crate::status::Status;
 
 /// From which size on an answer is compressed, in bytes. Compat: kube-apiserver's.
@@ -165,7 +165,13 @@ pub(crate) fn too_many() -> Answer {
 
 /// A document in the form that was asked for.
 pub(crate) fn document(code: StatusCode, form: Form, value: &Value) -> Answer {
-    typed(code, form.content_type(), Bytes::from(written(form, value)))
+    let text = match form.encoding {
+        Encoding::Protobuf => return in_protobuf(code, form, value, value.to_string().into()),
+        Encoding::Yaml => yaml::print(value),
+        Encoding::Json if form.pretty => format!("{value:#}"),
+        Encoding::Json => value.to_string(),
+    };
+    typed(code, form.content_type(), Bytes::from(text))
 }
 
 /// A document that is JSON already.
@@ -174,6 +180,7 @@ pub(crate) fn json(code: StatusCode, form: Form, json: Bytes) -> Answer {
         return typed(code, form.content_type(), json);
     }
     match serde_json::from_slice::<Value>(&json) {
+        Ok(value) if form.encoding == Encoding::Protobuf => in_protobuf(code, form, &value, json),
         Ok(value) => document(code, form, &value),
         // What was stored is no JSON: whoever asks shall see it.
         Err(_) => typed(code, form.content_type(), json),
@@ -200,12 +207,18 @@ pub(crate) fn refusal_of_access(status: &Status, form: Form) -> Answer {
     answer
 }
 
-fn written(form: Form, value: &Value) -> String {
-    match form.encoding {
-        Encoding::Yaml => yaml::print(value),
-        Encoding::Json if form.pretty => format!("{value:#}"),
-        Encoding::Json => value.to_string(),
-    }
+/// The JSON of an answer that is sent in protobuf, for the audit log.
+#[derive(Debug, Clone)]
+pub(crate) struct AuditedJson(pub(crate) Bytes);
+
+/// Compat: what has no form in protobuf, such as the list of paths, is sent as JSON.
+fn in_protobuf(code: StatusCode, form: Form, value: &Value, json: Bytes) -> Answer {
+    let Ok(bytes) = protobuf::document(value) else {
+        return typed(code, Form::PLAIN.content_type(), json);
+    };
+    let mut answer = typed(code, form.content_type(), bytes);
+    answer.extensions_mut().insert(AuditedJson(json));
+    answer
 }
 
 /// Adds a header whose value may be anything that a client or an object said.

@@ -96,12 +96,12 @@ impl Ask {
 
     /// The form of the answer. *Errors*: 406, in the words of the real one.
     pub(crate) fn form(&self, offer: Offer) -> Result<Form, Status> {
-        self.choose(offer).map_err(|refusal| no_form(refusal, offer))
+        self.choose(offer, true).map_err(|refusal| no_form(refusal, offer))
     }
 
-    /// The same, for whom it matters why there is none.
-    pub(crate) fn choose(&self, offer: Offer) -> Result<Form, Refusal> {
-        negotiate::choose(self.header(ACCEPT), offer, self.pretty())
+    /// The same with the reason why there is none. Only built-in kinds have `has_messages`.
+    pub(crate) fn choose(&self, offer: Offer, has_messages: bool) -> Result<Form, Refusal> {
+        negotiate::choose_among(self.header(ACCEPT), offer, self.pretty(), has_messages)
     }
 
     /// The form of a refusal: what was asked for where that is possible, else JSON.

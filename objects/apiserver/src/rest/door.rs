@@ -19,10 +19,11 @@ use super::answer::{self, Answer};
 use super::ask::{self, Ask};
 use super::documents::Documents;
 use super::health::Health;
-use super::limits::{REQUEST_TIMEOUT, Seats, UNREAD_BYTES_MAX, UNREAD_TIMEOUT};
+use super::limits::{REQUEST_TIMEOUT, UNREAD_BYTES_MAX, UNREAD_TIMEOUT};
 use super::metrics::{Counted, Labels, Metrics};
 use super::negotiate::Form;
-use super::{body, pages, proxy, recorded, verbs};
+use super::seats::{self, Seats};
+use super::{body, pages, proxy, recorded, verbs, websocket};
 use crate::access::authn::{Authenticator, Shown};
 use crate::access::authz::Authorizers;
 use crate::access::impersonation;
@@ -30,6 +31,7 @@ use crate::access::path::{self, Path};
 use crate::access::user::User;
 use crate::aggregation::Aggregator;
 use crate::audit::{AnswerFacts, AuditLog, Followed, Record};
+use crate::fairness::RequestClass;
 use crate::registry::Registry;
 use crate::status::Status;
 
@@ -84,7 +86,7 @@ impl Door {
         let mut notes = Notes { id: audit_id(request.headers()), ..Notes::default() };
         let answered = AssertUnwindSafe(self.filtered(request, shown, &mut notes));
         let answered = answered.catch_unwind().await;
-        let Notes { id, labels, record } = notes;
+        let Notes { id, labels, record, class } = notes;
         let mut answer = match answered {
             Ok(answer) => recorded::end(record, answer).await,
             Err(_) => {
@@ -98,6 +100,9 @@ impl Door {
         };
         if answer.extensions_mut().remove::<answer::Bare>().is_none() {
             stamp(answer.headers_mut(), &id);
+        }
+        if let Some(class) = class {
+            seats::name_class(&class, answer.headers_mut());
         }
         self.metrics.answered(labels, answer.status().as_u16(), began.elapsed());
         answer::compressed(answer, &accept_encoding).await
@@ -114,9 +119,9 @@ impl Door {
         B: http_body::Body<Data = Bytes> + Send + Unpin,
         B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
     {
-        let (head, body) = request.into_parts();
+        let (mut head, body) = request.into_parts();
         let plain = ask::refusal_form(&head.headers, None);
-        let user = match self.user(&head.headers, shown).await {
+        let user = match self.user(&mut head.headers, shown).await {
             Ok(user) => Arc::new(user),
             Err(status) => return self.unknown(head, &status, plain, notes),
         };
@@ -142,28 +147,38 @@ impl Door {
             let reason = if is_same { &verdict.reason[..] } else { "" };
             record.decided(authorized.is_ok(), reason);
         }
+        notes.class = self.seats.classify(&ask);
         if let Err(status) = authorized {
             return answer::refusal_of_access(&status, ask.refusal_form());
         }
         notes.labels = Labels::of(&ask.attributes);
         let body = Followed { body, frames: notes.record.as_ref().map(Record::follow) };
-        self.limited(&ask, body, &notes.id).await
+        self.limited(&ask, body, notes.class.as_deref(), &notes.id).await
     }
 
     /// Answers within the limits of number and time.
-    async fn limited<B>(self: &Arc<Self>, ask: &Ask, body: B, id: &str) -> Answer
+    async fn limited<B>(
+        self: &Arc<Self>,
+        ask: &Ask,
+        body: B,
+        class: Option<&RequestClass>,
+        id: &str,
+    ) -> Answer
     where
         B: http_body::Body<Data = Bytes> + Send,
         B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
     {
+        let limit = timeout(ask).unwrap_or(REQUEST_TIMEOUT);
+        let deadline = tokio::time::Instant::now() + limit;
+        // Compat: a request waits for a quarter of its time at most.
+        let seat = self.seats.take(class, &self.registry, ask, limit / 4).await;
+        let Some(seat) = seat else { return answer::too_many() };
         let extension = self.aggregator.route(&ask.attributes.path);
         if ask.is_watch() && extension.is_none() {
             return self.routed(ask, body).await;
         }
-        let Some(seat) = self.seats.take(ask.writes()) else { return answer::too_many() };
         let gauge = if ask.writes() { &self.metrics.mutating } else { &self.metrics.reading };
         let _counted = Counted::new(gauge);
-        let limit = timeout(ask).unwrap_or(REQUEST_TIMEOUT);
         let answer = async {
             let Some(extension) = extension else { return Ok(self.routed(ask, body).await) };
             let body = body::read(body).await?;
@@ -172,7 +187,7 @@ impl Door {
             Ok(Box::pin(proxy::answer(self, ask, &extension, id, body)).await)
         };
         let late = |_| Err(Status::timeout(TOO_LATE, 0));
-        let answer = tokio::time::timeout(limit, answer).await.unwrap_or_else(late);
+        let answer = tokio::time::timeout_at(deadline, answer).await.unwrap_or_else(late);
         answer.unwrap_or_else(|status| answer::refusal(&status, ask.refusal_form()))
     }
 
@@ -189,7 +204,8 @@ impl Door {
     }
 
     /// Who asks. *Errors*: 401.
-    async fn user(&self, headers: &HeaderMap, shown: &Shown) -> Result<User, Status> {
+    async fn user(&self, headers: &mut HeaderMap, shown: &Shown) -> Result<User, Status> {
+        websocket::move_token(headers)?;
         let authorization = Some(ask::header(headers, AUTHORIZATION));
         let authorization = authorization.filter(|text| !text.is_empty());
         let user = self.authenticator.user(shown, headers, authorization).await;
@@ -225,6 +241,7 @@ struct Notes {
     id: String,
     labels: Labels,
     record: Option<Record>,
+    class: Option<Arc<RequestClass>>,
 }
 
 /// Reads what is left of a request that was answered early: so much, and for so long.

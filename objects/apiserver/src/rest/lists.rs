@@ -4,8 +4,9 @@ use http::StatusCode;
 use schema::Value;
 use serde_json::json;
 
-use super::answer::{self, Answer};
+use super::answer::{self, Answer, AuditedJson};
 use super::negotiate::{Form, Shape};
+use super::protobuf::CachedEncoder;
 use super::shapes::Shaper;
 use super::verbs::Asked;
 use crate::cache::Listed;
@@ -34,6 +35,21 @@ pub(crate) fn answer(asked: &Asked<'_>, listed: &Listed, form: Form) -> Result<A
     }
     let document = Shaper::new(asked)?.list(items.iter(), &metadata, form)?;
     Ok(answer::document(StatusCode::OK, form, &document))
+}
+
+/// The answer of a list, from the messages that the cache keeps.
+pub(super) async fn in_protobuf(
+    asked: &Asked<'_>,
+    encoder: &CachedEncoder,
+    listed: &Listed,
+    form: Form,
+) -> Result<Answer, Status> {
+    let bytes = encoder.list(&metadata(listed), &listed.items).await?;
+    let mut answer = answer::typed(StatusCode::OK, form.content_type(), bytes);
+    if asked.ask.annotations.is_some() && form.shape == Shape::Object {
+        answer.extensions_mut().insert(AuditedJson(asked.resource().list(listed)));
+    }
+    Ok(answer)
 }
 
 fn metadata(listed: &Listed) -> Value {

@@ -1,7 +1,7 @@
 //! In which form the client wants its answer.
 //!
-//! Invariants: a media-type parameter that we do not know never spoils a clause; a form that comes
-//! later (protobuf answers) is passed over as long as another clause can be served.
+//! Invariants: a media-type parameter that we do not know never spoils a clause; a form that does
+//! not exist (a Table in protobuf) is passed over as long as another clause can be served.
 
 /// How bytes are written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -10,6 +10,8 @@ pub(crate) enum Encoding {
     Json,
     /// As kubectl prints it.
     Yaml,
+    /// For built-in kinds, and for the metadata of any.
+    Protobuf,
 }
 
 /// What the objects are made into.
@@ -45,6 +47,7 @@ impl Form {
         match self.encoding {
             Encoding::Json => "application/json",
             Encoding::Yaml => "application/yaml",
+            Encoding::Protobuf => PROTOBUF,
         }
     }
 }
@@ -81,6 +84,16 @@ const PROTOBUF: &str = "application/vnd.kubernetes.protobuf";
 
 /// Picks the form of an answer. `pretty` is what the query and the client's name suggest.
 pub(crate) fn choose(accept: &str, offer: Offer, pretty: Option<bool>) -> Result<Form, Refusal> {
+    choose_among(accept, offer, pretty, true)
+}
+
+/// The same, where `has_messages` says whether whole objects have a form in protobuf.
+pub(crate) fn choose_among(
+    accept: &str,
+    offer: Offer,
+    pretty: Option<bool>,
+    has_messages: bool,
+) -> Result<Form, Refusal> {
     if accept.trim().is_empty() {
         return Ok(Form { pretty: pretty.unwrap_or(false), ..Form::PLAIN });
     }
@@ -91,13 +104,19 @@ pub(crate) fn choose(accept: &str, offer: Offer, pretty: Option<bool>) -> Result
         let encoding = match clause.media {
             "*/*" | JSON => Encoding::Json,
             YAML if !matches!(offer, Offer::Watch | Offer::Json) => Encoding::Yaml,
-            YAML | PROTOBUF if offer != Offer::Json => {
+            PROTOBUF if offer != Offer::Json => Encoding::Protobuf,
+            YAML if offer != Offer::Json => {
                 refusal = Refusal::UnknownShape;
                 continue;
             }
             _ => continue,
         };
-        let Some(shape) = clause.shape(offer) else {
+        let exists = |shape: &Shape| match (encoding, shape) {
+            (Encoding::Protobuf, Shape::Table(_)) => false,
+            (Encoding::Protobuf, Shape::Object) => has_messages,
+            _ => true,
+        };
+        let Some(shape) = clause.shape(offer).filter(exists) else {
             refusal = Refusal::UnknownShape;
             continue;
         };
@@ -187,8 +206,11 @@ mod tests {
             ("application/json;foo=bar", object(Encoding::Json)),
             ("application/yaml", object(Encoding::Yaml)),
             ("application/json;q=0.5, application/yaml", object(Encoding::Yaml)),
-            ("application/vnd.kubernetes.protobuf,application/json", object(Encoding::Json)),
-            ("application/vnd.kubernetes.protobuf", Err(Refusal::UnknownShape)),
+            ("application/vnd.kubernetes.protobuf,application/json", object(Encoding::Protobuf)),
+            (
+                "application/vnd.kubernetes.protobuf;as=Table;g=meta.k8s.io;v=v1",
+                Err(Refusal::UnknownShape),
+            ),
             ("text/plain", Err(Refusal::UnknownType)),
             ("application/*", Err(Refusal::UnknownType)),
             ("application/json;as=Foo;g=meta.k8s.io;v=v1", Err(Refusal::UnknownShape)),

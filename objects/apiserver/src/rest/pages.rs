@@ -39,6 +39,7 @@ pub(crate) fn answer(door: &Door, ask: &Ask, segments: &[&str]) -> Result<Answer
         ["metrics"] => {
             let mut page = door.metrics.page();
             page += &door.aggregator.metrics();
+            page.extend(door.seats.fairness().map(|fairness| fairness.metrics()));
             page.extend(door.audit.iter().map(|log| log.metrics()));
             page += &door.registry.plugin_metrics();
             Ok(answer::typed(StatusCode::OK, "text/plain; version=0.0.4", Bytes::from(page)))

@@ -8,7 +8,7 @@ use std::io;
 
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
-use http::header::{CONNECTION, HOST, LOCATION, UPGRADE};
+use http::header::{CONNECTION, LOCATION, UPGRADE};
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode};
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
@@ -62,7 +62,8 @@ async fn exchange(
     }
     let relay = &extension.server.relay;
     let address = relay.address(&*door.registry).await.map_err(|_| UNAVAILABLE)?;
-    let request = request(door, ask, audit_id, body).map_err(|error| error.to_string())?;
+    let request =
+        request(door, ask, &address, audit_id, body).map_err(|error| error.to_string())?;
     let sent = relay.send(&address, request).await;
     let mut response = sent.map_err(|error| format!("error trying to reach service: {error}"))?;
     let code = response.status();
@@ -90,6 +91,7 @@ async fn exchange(
 fn request(
     door: &Door,
     ask: &Ask,
+    address: &str,
     audit_id: &str,
     body: Bytes,
 ) -> Result<Request<Bytes>, http::Error> {
@@ -101,14 +103,13 @@ fn request(
             || configured.is_some_and(|configured| configured.contains(name))
     });
     name_user(&ask.attributes.user, &mut headers)?;
-    let host = ask.uri.authority().map_or(ask.header(HOST), |it| it.as_str());
     let earlier = ask.headers.get_all("x-forwarded-for").iter().flat_map(HeaderValue::to_str);
     let peer = ask.peer.map(|peer| peer.to_string());
     let way = earlier.chain(peer.as_deref()).collect::<Vec<_>>().join(", ");
     let mut own = vec![
         ("audit-id", audit_id),
         ("x-forwarded-for", &way),
-        ("x-forwarded-host", host),
+        ("x-forwarded-host", address),
         ("x-forwarded-proto", "https"),
         ("x-forwarded-uri", ask.uri.path()),
     ];

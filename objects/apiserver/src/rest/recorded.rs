@@ -2,7 +2,7 @@
 
 use http::header::CONTENT_TYPE;
 
-use super::answer::Answer;
+use super::answer::{Answer, AuditedJson};
 use super::ask::Ask;
 use crate::access::path::Path;
 use crate::access::user::User;
@@ -40,7 +40,8 @@ pub(super) async fn end(record: Option<Record>, answer: Answer) -> Answer {
     let is_json = media.is_some_and(|media| media.starts_with("application/json"));
     match answer.body().pieces_so_far() {
         Some(pieces) => {
-            let json = if is_json { pieces } else { Vec::new() };
+            let beside = answer.extensions().get::<AuditedJson>().map(|json| json.0.clone());
+            let json = if is_json { pieces } else { Vec::from_iter(beside) };
             record.completed(&AnswerFacts { code, json }).await;
             answer
         }

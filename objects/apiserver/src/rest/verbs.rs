@@ -15,7 +15,8 @@ use super::answer::{self, Answer};
 use super::ask::{self, Ask};
 use super::body::{self, Media};
 use super::door::Door;
-use super::negotiate::{Form, Offer, Refusal};
+use super::negotiate::{Encoding, Form, Offer, Refusal};
+use super::protobuf::CachedEncoder;
 use super::shapes::Shaper;
 use super::warnings::{warn, warn_of_version};
 use super::{lists, reviews, token_review, watches};
@@ -111,11 +112,7 @@ where
 {
     let path = named.path;
     let offer = if verb == Verb::Watch { Offer::Watch } else { Offer::Objects };
-    let form =
-        ask.choose(offer).map_err(|refusal| match (refusal, ask::no_form(refusal, offer)) {
-            (Refusal::UnknownType, status) => Refused::ByRouter(status),
-            (Refusal::UnknownShape, status) => Refused::ByResource(status),
-        })?;
+    let form = form_for(door, ask, path, offer)?;
     if verb == Verb::Watch {
         return Ok(watches::answer(door, ask, &asked(door, ask, named)?, form).await?);
     }
@@ -135,6 +132,26 @@ where
         return Ok(asked.patch(kind, body, form).await?);
     }
     Ok(asked.answer(verb, body, form).await?)
+}
+
+/// The form of the answer. Custom resources have none in protobuf.
+fn form_for(door: &Door, ask: &Ask, path: &ResourcePath, offer: Offer) -> Result<Form, Refused> {
+    let is_custom = || {
+        let row = door.registry.resource(&path.group, &path.version, &path.resource);
+        row.is_some_and(|row| row.custom.is_some())
+    };
+    let choose = |offer| match ask.choose(offer, true) {
+        Ok(form) if form.encoding == Encoding::Protobuf && is_custom() => ask.choose(offer, false),
+        form => form,
+    };
+    choose(offer).map_err(|refusal| match refusal {
+        Refusal::UnknownType => Refused::ByRouter(ask::no_form(refusal, offer)),
+        // Compat: a watch is refused as a list would be, before streams are looked at.
+        Refusal::UnknownShape => {
+            let offer = choose(Offer::Objects).map_or(Offer::Objects, |_| offer);
+            Refused::ByResource(ask::no_form(refusal, offer))
+        }
+    })
 }
 
 /// The kind of patch that a body is, by its media type.
@@ -223,7 +240,10 @@ impl Asked<'_> {
             Verb::List => {
                 let options = ListOptions::from_query(pairs)?;
                 let listed = registry.list(context, target, &options).await?;
-                lists::answer(self, &listed, form)
+                match CachedEncoder::new(self, form, true) {
+                    Some(encoder) => lists::in_protobuf(self, &encoder, &listed, form).await,
+                    None => lists::answer(self, &listed, form),
+                }
             }
             Verb::Get => {
                 let options = GetOptions::from_query(pairs)?;

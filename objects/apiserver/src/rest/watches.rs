@@ -1,4 +1,4 @@
-//! Watches: one JSON event per line, for as long as somebody reads.
+//! Watches: one JSON event per line or one protobuf event per frame, while somebody reads.
 //!
 //! Invariants: events that are ready together leave together; the line of an event is made once for
 //! all watchers; a watch ends when its time is up or when the server stops, and never holds up
@@ -7,8 +7,7 @@
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use futures::FutureExt as _;
-use futures::stream;
+use futures::{FutureExt as _, StreamExt as _, stream};
 use http::StatusCode;
 use schema::Value;
 use schema::typed::normalize;
@@ -18,9 +17,11 @@ use super::answer::{self, Answer, Body};
 use super::ask::Ask;
 use super::door::Door;
 use super::metrics::WatchCounted;
-use super::negotiate::{Form, Shape};
+use super::negotiate::{Encoding, Form, Shape};
+use super::protobuf::{self, CachedEncoder};
 use super::shapes::Shaper;
 use super::verbs::Asked;
+use super::websocket;
 use crate::cache::{WatchEvent, WatchedObject, Watcher};
 use crate::registry::{self, ListOptions, Resource};
 use crate::status::{Reason, Status};
@@ -41,10 +42,14 @@ pub(crate) async fn answer(
     // The legacy path says so without the parameter.
     pairs.insert(0, ("watch".to_owned(), "true".to_owned()));
     let options = ListOptions::from_query(&pairs)?;
+    let media = match form.encoding {
+        Encoding::Protobuf => "application/vnd.kubernetes.protobuf;stream=watch",
+        _ => "application/json",
+    };
     if options.timeout_seconds.is_some_and(|seconds| seconds < 0) {
         // Compat: it opens, and its time is up at once.
-        let line = error_line(&Status::plain(500, Reason::InternalError, DEADLINE));
-        return Ok(answer::typed(StatusCode::OK, "application/json", line));
+        let line = error_line(form, &Status::plain(500, Reason::InternalError, DEADLINE));
+        return Ok(answer::typed(StatusCode::OK, media, line));
     }
     let watcher = asked.door.registry.watch(&asked.context, &asked.target, &options).await?;
     let lines = Lines {
@@ -54,7 +59,11 @@ pub(crate) async fn answer(
         over: false,
         _counted: door.metrics.watch_begins(),
     };
-    Ok(answer::typed(StatusCode::OK, "application/json", Body::stream(lines.stream())))
+    if let Some(upgrade) = ask.upgrade.clone().filter(|_| websocket::is_asked(&ask.headers)) {
+        let events = stream::unfold(lines, |mut lines| async { Some((lines.one().await?, lines)) });
+        return Ok(websocket::answer(ask, upgrade, form.encoding, events.boxed()));
+    }
+    Ok(answer::typed(StatusCode::OK, media, Body::stream(lines.stream())))
 }
 
 struct Lines {
@@ -73,8 +82,8 @@ impl Lines {
         })
     }
 
-    /// Waits for an event and takes along what else is there.
-    async fn batch(&mut self) -> Option<Bytes> {
+    /// Waits for an event.
+    async fn one(&mut self) -> Option<Bytes> {
         if self.over {
             return None;
         }
@@ -82,7 +91,12 @@ impl Lines {
             () = self.door.shutdown.cancelled() => return None,
             event = self.watcher.next() => event?,
         };
-        let first = self.line(first);
+        Some(self.line(first))
+    }
+
+    /// Waits for an event and takes along what else is there.
+    async fn batch(&mut self) -> Option<Bytes> {
+        let first = self.one().await?;
         let mut second = match self.watcher.next().now_or_never() {
             Some(Some(event)) if !self.over => Some(event),
             Some(None) => {
@@ -115,7 +129,7 @@ impl Lines {
             Ok(line) => line,
             Err(status) => {
                 self.over = true;
-                error_line(&status)
+                error_line(self.writer.form, &status)
             }
         }
     }
@@ -124,6 +138,8 @@ impl Lines {
 /// Writes events as lines in the shape that was asked for.
 struct Writer {
     shaper: Shaper,
+    /// For protobuf of the objects as they are cached.
+    encoder: Option<CachedEncoder>,
     resource: Arc<Resource>,
     form: Form,
     /// Whether the columns have been told.
@@ -133,7 +149,8 @@ struct Writer {
 impl Writer {
     fn new(asked: &Asked<'_>, form: Form) -> Result<Self, Status> {
         let resource = Arc::clone(&asked.target.resource);
-        Ok(Writer { shaper: Shaper::new(asked)?, resource, form, told: false })
+        let encoder = CachedEncoder::new(asked, form, false);
+        Ok(Writer { shaper: Shaper::new(asked)?, encoder, resource, form, told: false })
     }
 
     fn line(&mut self, event: WatchEvent) -> Result<Bytes, Status> {
@@ -150,12 +167,15 @@ impl Writer {
     }
 
     fn changed(&mut self, word: &str, watched: &WatchedObject) -> Result<Bytes, Status> {
+        if let Some(encoder) = &self.encoder {
+            return Ok(protobuf::event(word, &encoder.object(watched.object())?));
+        }
         if self.form.shape == Shape::Object {
             if self.resource.is_stored_version() {
                 return Ok(watched.line());
             }
             let object = self.resource.presented(watched.object());
-            return Ok(line_of(word, &object));
+            return event_of(self.form, word, &object);
         }
         let object = self.resource.presented(watched.object());
         let object: Value = serde_json::from_slice(&object).map_err(Status::internal)?;
@@ -166,7 +186,7 @@ impl Writer {
         let told = std::mem::replace(&mut self.told, true);
         let headers = if told { Headers::Hidden } else { Headers::Shown };
         let shaped = self.shaper.single(object, self.form, headers)?;
-        Ok(line_of(word, shaped.to_string().as_bytes()))
+        event_of(self.form, word, shaped.to_string().as_bytes())
     }
 
     fn bookmark(&mut self, revision: &str, end: bool) -> Result<Bytes, Status> {
@@ -200,8 +220,17 @@ impl Writer {
         } else {
             object = self.shaper.single(&object, self.form, Headers::Hidden)?;
         }
-        Ok(line_of("BOOKMARK", object.to_string().as_bytes()))
+        event_of(self.form, "BOOKMARK", object.to_string().as_bytes())
     }
+}
+
+/// An event in the encoding that was asked for, of an object in JSON.
+fn event_of(form: Form, word: &str, object: &[u8]) -> Result<Bytes, Status> {
+    if form.encoding != Encoding::Protobuf {
+        return Ok(line_of(word, object));
+    }
+    let object = serde_json::from_slice(object).map_err(Status::internal)?;
+    Ok(protobuf::event(word, &protobuf::document(&object)?))
 }
 
 fn line_of(word: &str, object: &[u8]) -> Bytes {
@@ -214,6 +243,6 @@ fn line_of(word: &str, object: &[u8]) -> Bytes {
     line.freeze()
 }
 
-fn error_line(status: &Status) -> Bytes {
-    line_of("ERROR", &status.to_json())
+fn error_line(form: Form, status: &Status) -> Bytes {
+    event_of(form, "ERROR", &status.to_json()).expect("a Status has every encoding")
 }

@@ -31,7 +31,7 @@ use crate::registry::{Cidr, Registry, RegistryOptions};
 use crate::resources::admission_configuration::AdmissionConfiguration;
 use crate::resources::{
     AccountTokenCheck, BootstrapTokenCheck, KINDS, LegacyTokenCheck, admission, apiextensions,
-    apiregistration,
+    apiregistration, flowcontrol,
 };
 use crate::rest::{self, Check, Documents, Door, Health, Metrics, Ping, Seats, Step};
 use crate::storage::{Compactor, GrpcService, ServiceError, Storage};
@@ -85,6 +85,8 @@ pub struct Options {
     /// Where the administrator's kubeconfig is written; that of the controllers is written into
     /// the certificate folder then.
     pub kubeconfig: Option<PathBuf>,
+    /// Whether priority levels share the sum of the next two, and requests wait in queues.
+    pub fairness: bool,
     /// Reads and writes under way at most.
     pub reads_max: usize,
     /// See `reads_max`.
@@ -121,6 +123,7 @@ impl Options {
             advertise: None,
             names: Vec::new(),
             kubeconfig: None,
+            fairness: true,
             reads_max: 400,
             writes_max: 200,
             compaction_interval: Some(COMPACTION_INTERVAL),
@@ -220,6 +223,7 @@ impl Steps {
 /// *Errors*: certificates, files, the port. An unreachable store is none: the server waits for it.
 pub async fn serve(options: Options, storage: Arc<dyn Storage>) -> Result<Server, ServeError> {
     let cidr = Cidr::parse(&options.service_cidr).map_err(ServeError::Option)?;
+    let seats = seats(&options)?;
     // Order: the port first, so that a second server changes nothing.
     let listener = rest::listen(options.address)
         .map_err(|source| ServeError::Listen { address: options.address, source })?;
@@ -260,19 +264,12 @@ pub async fn serve(options: Options, storage: Arc<dyn Storage>) -> Result<Server
         health: health.clone(),
         metrics: Metrics::new(),
         audit: options.audit,
-        seats: Seats::new(options.reads_max, options.writes_max),
+        seats,
         address: advertised(options.advertise, address),
         shutdown: shutdown.clone(),
         registry: Arc::clone(&registry),
     });
-    let assumed = Assumed {
-        service_cidr: cidr.to_string(),
-        service_ip: cidr.first().to_string(),
-        port: address.port(),
-        published: published(options.advertise, address),
-        client_ca: identity.client_cas.clone(),
-        request_headers: identity.front_proxy.headers.clone(),
-    };
+    let assumed = identity.assumed(cidr, options.advertise, address);
     let (of_objects, over) = (Arc::clone(&registry), shutdown.clone());
     let keeping = bootstrap::keep(of_objects, assumed, Arc::clone(&steps.objects), over);
     let background = background(Arc::clone(&door), steps.clone());
@@ -290,6 +287,17 @@ pub async fn serve(options: Options, storage: Arc<dyn Storage>) -> Result<Server
         }
     });
     Ok(Server { address, identity, health, steps, shutdown, serving })
+}
+
+fn seats(options: &Options) -> Result<Seats, ServeError> {
+    match options.reads_max.saturating_add(options.writes_max) {
+        _ if !options.fairness => Ok(Seats::plain(options.reads_max, options.writes_max)),
+        0 => Err(ServeError::Option(
+            "--max-requests-inflight and --max-mutating-requests-inflight must add up to something \
+             positive".to_owned(),
+        )),
+        seats => Ok(Seats::Fair(flowcontrol::upkeep::with_defaults(seats))),
+    }
 }
 
 /// The sorts of tokens whose owners stand in objects, the most usual first.
@@ -346,7 +354,8 @@ async fn background(door: Arc<Door>, steps: Steps) {
     // Order: no request needs these objects, so the start does not wait for their writes.
     let after_start = async {
         steps.wait_done().await;
-        apiregistration::local::keep(Arc::clone(&registry)).await;
+        let fairness = flowcontrol::upkeep::keep(&registry, door.seats.fairness());
+        tokio::join!(fairness, apiregistration::local::keep(Arc::clone(&registry)));
     };
     tokio::join!(definitions, roles, extensions, after_start);
 }
@@ -484,6 +493,17 @@ impl Identity {
         }
         let front_proxy = front_proxy.join().expect("making certificates does not panic")?;
         Ok(Identity { ca, client_cas, front_proxy, token_key, serving, serving_path, controllers })
+    }
+
+    fn assumed(&self, cidr: Cidr, advertise: Option<IpAddr>, address: SocketAddr) -> Assumed {
+        Assumed {
+            service_cidr: cidr.to_string(),
+            service_ip: cidr.first().to_string(),
+            port: address.port(),
+            published: published(advertise, address),
+            client_ca: self.client_cas.clone(),
+            request_headers: self.front_proxy.headers.clone(),
+        }
     }
 
     fn authenticator(

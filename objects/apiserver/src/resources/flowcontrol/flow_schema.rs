@@ -4,13 +4,17 @@ use std::cmp::Ordering;
 
 use schema::Value;
 use serde_json::json;
+use values::formats;
 
+use super::defaults::{EXEMPT, SCHEMAS};
+use super::validation;
 use crate::registry::kind::{GENERIC, Hooks, Kind};
 use crate::registry::rules::{Generation, Rule, StatusMetadata};
 use crate::status::{BadValue, FieldErrors};
 use crate::tables::columns::{AGE, Column, NAME, Printer};
 use crate::tables::read::{at, condition, integer, items, text};
 use crate::validation::at::At;
+use crate::validation::checks;
 use crate::validation::edit::{self, fill_zero, make};
 use crate::validation::metadata::NameRule;
 
@@ -24,8 +28,8 @@ pub(crate) const KIND: Kind = Kind {
             }
         },
         prepare_status: |new, old| edit::take_from(new, old, "spec"),
-        create: |it, errors| schema(&it.at("spec"), errors),
-        update: |it, _, errors| schema(&it.at("spec"), errors),
+        create: schema,
+        update: |it, _, errors| schema(it, errors),
         ..GENERIC
     },
     rule: Rule {
@@ -37,13 +41,17 @@ pub(crate) const KIND: Kind = Kind {
     ..Kind::of("flowcontrol.apiserver.k8s.io", "FlowSchema")
 };
 
-fn schema(spec: &At, errors: &mut FieldErrors) {
+fn schema(object: &At, errors: &mut FieldErrors) {
+    let spec = object.at("spec");
     let precedence = spec.at("matchingPrecedence");
     if precedence.int() <= 0 {
         precedence.invalid(errors, "must be a positive value");
     }
     if precedence.int() > 10_000 {
         precedence.invalid(errors, "must not be greater than 10000");
+    }
+    if precedence.int() == 1 && object.text_of("metadata.name") != EXEMPT {
+        precedence.invalid(errors, "only the schema named 'exempt' may have matchingPrecedence 1");
     }
     let method = spec.at("distinguisherMethod.type");
     if spec.has("distinguisherMethod") && !matches!(method.text(), "ByNamespace" | "ByUser") {
@@ -54,6 +62,7 @@ fn schema(spec: &At, errors: &mut FieldErrors) {
     if level.is_empty() {
         level.required(errors, "must reference a priority level");
     }
+    checks::optional_format(&level, errors, formats::dns_subdomain);
     for rule in spec.at("rules").items() {
         if rule.at("subjects").is_empty() {
             let words = "subjects must contain at least one value";
@@ -63,7 +72,9 @@ fn schema(spec: &At, errors: &mut FieldErrors) {
             let words = "at least one of resourceRules and nonResourceRules has to be non-empty";
             rule.required(errors, words);
         }
+        validation::rule(&rule, errors);
     }
+    validation::mandatory(object, &SCHEMAS, errors);
 }
 
 const COLUMNS: Printer = Printer {

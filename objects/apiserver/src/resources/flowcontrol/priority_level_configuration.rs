@@ -3,6 +3,8 @@
 use schema::Value;
 use serde_json::json;
 
+use super::defaults::LEVELS;
+use super::validation;
 use crate::registry::kind::{GENERIC, Hooks, Kind};
 use crate::registry::rules::{Generation, Rule, StatusMetadata};
 use crate::status::FieldErrors;
@@ -57,10 +59,14 @@ fn level(object: &At, errors: &mut FieldErrors) {
     if known && (kind.text() == "Exempt") != exempt {
         kind.invalid(errors, "must be 'Exempt' if and only if `name` is 'exempt'");
     }
+    if kind.text() == "Limited" && spec.has("exempt") {
+        spec.at("exempt").forbidden(errors, "");
+    }
     match kind.text() {
         "Limited" if !limited.is_set() => limited.required(errors, ""),
         "Limited" => self::limited(&limited, errors),
         "Exempt" => {
+            shares(&spec.at("exempt"), errors);
             if limited.is_set() {
                 limited.forbidden(errors, "must be nil if the type is not Limited");
             }
@@ -82,22 +88,50 @@ fn level(object: &At, errors: &mut FieldErrors) {
             }
         }
     }
+    validation::mandatory(object, &LEVELS, errors);
 }
 
 fn limited(limited: &At, errors: &mut FieldErrors) {
-    let shares = limited.at("nominalConcurrencyShares");
-    if shares.int() < 0 {
-        shares.invalid(errors, "must be a non-negative integer");
-    }
+    shares(limited, errors);
     let response = limited.at("limitResponse");
     let (kind, queuing) = (response.at("type"), response.at("queuing"));
     checks::required_one_of(&kind, errors, &["Queue", "Reject"]);
     match (kind.text(), queuing.is_set()) {
         ("Queue", false) => queuing.required(errors, ""),
-        ("Queue", true) | (_, false) => {}
+        ("Queue", true) => queues(&queuing, errors),
+        (_, false) => {}
         _ => queuing.forbidden(errors, ""),
     }
-    checks::in_range(&limited.at("lendablePercent"), errors, 0, 100);
+    let borrowing = limited.at("borrowingLimitPercent");
+    if borrowing.int() < 0 {
+        borrowing.invalid(errors, "if specified, must be a non-negative integer");
+    }
+}
+
+fn shares(part: &At, errors: &mut FieldErrors) {
+    let shares = part.at("nominalConcurrencyShares");
+    if shares.int() < 0 {
+        shares.invalid(errors, "must be a non-negative integer");
+    }
+    checks::in_range(&part.at("lendablePercent"), errors, 0, 100);
+}
+
+fn queues(queuing: &At, errors: &mut FieldErrors) {
+    let numbers = ["queueLengthLimit", "queues", "handSize"].map(|field| queuing.at(field));
+    for number in numbers.iter().filter(|number| number.int() <= 0) {
+        number.invalid(errors, "must be positive");
+    }
+    let [_, queues, hand] = numbers;
+    let (count, size) = (queues.int(), hand.int());
+    if count > 10_000_000 {
+        queues.invalid(errors, "must not be greater than 10000000");
+    }
+    if size > count.max(0) {
+        hand.invalid(errors, format!("should not be greater than queues ({count})"));
+    } else if (count as f64).log2() * size as f64 > 60.0 {
+        let bits = format!("required entropy bits of deckSize {count} and handSize {size}");
+        hand.invalid(errors, format!("{bits} should not be greater than 60"));
+    }
 }
 
 const COLUMNS: Printer = Printer::of(&[

@@ -1,0 +1,98 @@
+//! Which requests a schema matches.
+
+use serde::Deserialize;
+
+use crate::access::action::{ActedOn, Action, ActionObject};
+use crate::access::user::{SERVICE_ACCOUNT, User};
+
+/// Matches a request if one of its subjects and one of its rules do.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(super) struct FlowRule {
+    subjects: Vec<FlowSubject>,
+    resource_rules: Vec<RequestPattern>,
+    non_resource_rules: Vec<RequestPattern>,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct FlowSubject {
+    user: Option<SubjectName>,
+    group: Option<SubjectName>,
+    service_account: Option<SubjectName>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+struct SubjectName {
+    name: String,
+    namespace: String,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct RequestPattern {
+    verbs: Vec<String>,
+    api_groups: Vec<String>,
+    resources: Vec<String>,
+    /// Stored as null when there are none.
+    namespaces: Option<Vec<String>>,
+    cluster_scope: bool,
+    #[serde(rename = "nonResourceURLs")]
+    paths: Vec<String>,
+}
+
+impl FlowRule {
+    pub(super) fn matches(&self, action: &Action<'_>) -> bool {
+        let has_verb = |pattern: &&RequestPattern| contains(&pattern.verbs, action.verb);
+        self.subjects.iter().any(|subject| subject.matches(action.user))
+            && match &action.object {
+                ActionObject::Resource(objects) => {
+                    self.resource_rules.iter().filter(has_verb).any(|it| it.has_objects(objects))
+                }
+                ActionObject::Page(path) => {
+                    self.non_resource_rules.iter().filter(has_verb).any(|it| it.has_path(path))
+                }
+            }
+    }
+}
+
+impl FlowSubject {
+    fn matches(&self, user: &User) -> bool {
+        let is_account = |it: &SubjectName| {
+            let account = user.name.strip_prefix(SERVICE_ACCOUNT).and_then(|it| it.split_once(':'));
+            account.is_some_and(|(namespace, name)| namespace == it.namespace && is(&it.name, name))
+        };
+        self.user.as_ref().is_some_and(|it| is(&it.name, &user.name))
+            || self.group.as_ref().is_some_and(|it| it.name == "*" || user.is_in(&it.name))
+            || self.service_account.as_ref().is_some_and(is_account)
+    }
+}
+
+impl RequestPattern {
+    fn has_objects(&self, objects: &ActedOn<'_>) -> bool {
+        let asked = (objects.resource, objects.subresource);
+        let is_asked = |it: &String| it == "*" || it.split_once('/').unwrap_or((it, "")) == asked;
+        let in_scope = match objects.namespace {
+            "" => self.cluster_scope,
+            namespace => contains(self.namespaces.as_deref().unwrap_or_default(), namespace),
+        };
+        in_scope && contains(&self.api_groups, objects.group) && self.resources.iter().any(is_asked)
+    }
+
+    /// Compat: a path matches everything under it too, with or without `/*`.
+    fn has_path(&self, path: &str) -> bool {
+        self.paths.iter().any(|pattern| {
+            let rest = path.strip_prefix(pattern.trim_end_matches(['*', '/']));
+            is(pattern, path) || rest.is_some_and(|rest| rest.starts_with('/'))
+        })
+    }
+}
+
+fn is(pattern: &str, text: &str) -> bool {
+    pattern == "*" || pattern == text
+}
+
+fn contains(patterns: &[String], text: &str) -> bool {
+    patterns.iter().any(|pattern| is(pattern, text))
+}

@@ -1,0 +1,174 @@
+//! Gives the stored schemas and levels to the running server, keeps the default ones in the store,
+//! and marks schemas whose level is missing.
+//!
+//! Invariant: a default object that is missing counts as if it were there. So the server works
+//! before they are written, and deleting one never locks anybody out.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use schema::Value;
+use serde_json::json;
+use tokio::sync::Notify;
+use tokio::time::MissedTickBehavior;
+
+use super::defaults::{self, AUTO_UPDATE, LEVELS, MANDATORY, SCHEMAS};
+use crate::cache::{ByName, Mirror};
+use crate::fairness::Fairness;
+use crate::registry::Registry;
+use crate::registry::system_objects::{SystemObjects, SystemWrite};
+use crate::status::quoted;
+use crate::tables::read::text;
+
+const GROUP: &str = "flowcontrol.apiserver.k8s.io";
+/// Compat: the managers of the default objects, and of the condition `Dangling`.
+const PRODUCER: &str = "api-priority-and-fairness-config-producer-v1";
+const CONSUMER: &str = "api-priority-and-fairness-config-consumer-v1";
+/// How often the defaults are restored. Not at each change: servers of two releases would fight.
+const RESTORE_INTERVAL: Duration = Duration::from_secs(10);
+const LENDING_INTERVAL: Duration = Duration::from_secs(1);
+/// Between two looks at changed objects.
+const PAUSE: Duration = Duration::from_millis(50);
+
+/// Priority and fairness by the default objects, for a server with so many seats.
+pub(crate) fn with_defaults(seats: usize) -> Fairness {
+    let fairness = Fairness::new(seats);
+    fairness.configure(&SCHEMAS, &LEVELS);
+    fairness
+}
+
+/// Runs for ever. Without `fairness` it only keeps the default objects.
+pub(crate) async fn keep(registry: &Registry, fairness: Option<&Fairness>) {
+    let objects = |plural, manager| Some(SystemObjects::of(registry, GROUP, plural)?.by(manager));
+    let (Some(schema_objects), Some(level_objects), Some(statuses)) = (
+        objects("flowschemas", PRODUCER),
+        objects("prioritylevelconfigurations", PRODUCER),
+        objects("flowschemas", CONSUMER),
+    ) else {
+        return;
+    };
+    let (schemas, levels, changed) = (Mirror::new(), Mirror::new(), Notify::new());
+    let restore = async {
+        loop {
+            let mut pause = PAUSE;
+            if let (Some(schemas), Some(levels)) = (schemas.now(), levels.now()) {
+                level_objects.write_all(restoring(&levels, &LEVELS)).await;
+                schema_objects.write_all(restoring(&schemas, &SCHEMAS)).await;
+                pause = RESTORE_INTERVAL;
+            }
+            tokio::time::sleep(pause).await;
+        }
+    };
+    let configure = async {
+        let Some(fairness) = fairness else { return };
+        loop {
+            changed.notified().await;
+            let (Some(schemas), Some(levels)) = (schemas.now(), levels.now()) else { continue };
+            let levels = completed(levels, &LEVELS);
+            let writes =
+                schemas.values().filter_map(|it| dangling(&statuses, it, &levels)).collect();
+            // Order: clients take the condition as the sign that their schema counts.
+            fairness.configure(&completed(schemas, &SCHEMAS), &levels);
+            if !statuses.write_all(writes).await {
+                changed.notify_one();
+            }
+            tokio::time::sleep(PAUSE).await;
+        }
+    };
+    tokio::join!(
+        schemas.follow(schema_objects.cache(), &changed),
+        levels.follow(level_objects.cache(), &changed),
+        restore,
+        configure,
+        lend(fairness),
+    );
+}
+
+async fn lend(fairness: Option<&Fairness>) {
+    let Some(fairness) = fairness else { return };
+    let mut pulse = tokio::time::interval(LENDING_INTERVAL);
+    pulse.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        pulse.tick().await;
+        fairness.rebalance();
+    }
+}
+
+fn completed(mut stored: ByName<Value>, defaults: &ByName<Value>) -> ByName<Value> {
+    for (name, default) in defaults {
+        stored.entry(name.clone()).or_insert_with(|| Arc::clone(default));
+    }
+    stored
+}
+
+fn restoring(stored: &ByName<Value>, defaults: &ByName<Value>) -> Vec<SystemWrite> {
+    let missing = defaults.iter().filter(|(name, _)| !stored.contains_key(*name));
+    let mut writes: Vec<_> = missing.map(|(_, it)| SystemWrite::Create(Value::clone(it))).collect();
+    for (name, old) in stored {
+        let mut new = Value::clone(old);
+        let stated = match old["metadata"]["annotations"][AUTO_UPDATE].as_str() {
+            Some("1" | "t" | "T" | "true" | "True" | "TRUE") => Some(true),
+            Some("0" | "f" | "F" | "false" | "False" | "FALSE") => Some(false),
+            _ => None,
+        };
+        let Some(default) = defaults.get(name) else {
+            // A default of another release.
+            writes.extend((stated == Some(true)).then_some(SystemWrite::Delete(new)));
+            continue;
+        };
+        let is_unchanged = old["metadata"]["generation"] == 1;
+        let is_managed = MANDATORY.contains(&name.as_str()) || stated.unwrap_or(is_unchanged);
+        if is_managed {
+            new["spec"] = defaults::spec_for(default, old);
+        }
+        if stated != Some(is_managed) {
+            new["metadata"]["annotations"][AUTO_UPDATE] = is_managed.to_string().into();
+        }
+        writes.extend((new != **old).then_some(SystemWrite::Update(new)));
+    }
+    writes
+}
+
+/// The write that makes the condition of a schema true to the levels, if it is not.
+fn dangling(
+    objects: &SystemObjects<'_>,
+    schema: &Value,
+    levels: &ByName<Value>,
+) -> Option<SystemWrite> {
+    let level = text(schema, "spec.priorityLevelConfiguration.name");
+    let (status, reason, end) = match levels.contains_key(level) {
+        true => ("False", "Found", "and it exists"),
+        false => ("True", "NotFound", "but there is no such object"),
+    };
+    let message = format!(
+        "This FlowSchema references the PriorityLevelConfiguration object named {} {end}",
+        quoted(level)
+    );
+    let condition =
+        json!({"type": "Dangling", "status": status, "reason": reason, "message": message});
+    let mut status = objects.with_condition(schema, condition)?["status"].take();
+    status["conditions"].as_array_mut()?.retain(|condition| condition["type"] == "Dangling");
+    let metadata = json!({"name": schema["metadata"]["name"]});
+    Some(SystemWrite::ApplyStatus(json!({"metadata": metadata, "status": status})))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn defaults_are_restored_unless_an_administrator_took_them_over() {
+        let after = |name: &str, annotation: &str| {
+            let mut object = Value::clone(&LEVELS["system"]);
+            object["spec"]["limited"]["lendablePercent"] = 1.into();
+            object["metadata"]["annotations"][AUTO_UPDATE] = annotation.into();
+            restoring(&completed([(name.to_owned(), Arc::new(object))].into(), &LEVELS), &LEVELS)
+        };
+        assert_eq!(after("system", "true"), [SystemWrite::Update(Value::clone(&LEVELS["system"]))]);
+        assert_eq!(after("system", "false"), []);
+        assert!(matches!(after("catch-all", "false")[..], [SystemWrite::Update(_)]));
+        assert!(matches!(after("of-another-release", "true")[..], [SystemWrite::Delete(_)]));
+        assert_eq!(after("of-a-user", ""), []);
+        assert_eq!(restoring(&ByName::new(), &LEVELS).len(), 8);
+    }
+}

@@ -1,0 +1,194 @@
+//! Answers in protobuf: objects, lists and watch events, put together from encoded messages.
+//!
+//! ```text
+//! object  "k8s\0"  1: {1: apiVersion, 2: kind}  2: message  3: ""  4: ""
+//! list    an object whose message is  1: metadata  2: item  2: item …
+//! event   length (4 bytes, big-endian)  1: type  2: {1: object}
+//! ```
+//!
+//! Invariant: a cached object is encoded when a list or a watch first needs it, and only once.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint};
+use schema::Value;
+use schema::protobuf::{MAGIC, encode_message};
+use schema::types::{Schema, TypeId};
+
+use super::negotiate::{Encoding, Form, Shape};
+use super::shapes::Shaper;
+use super::verbs::Asked;
+use crate::cache::{EncodedPart, Object};
+use crate::registry::Resource;
+use crate::status::Status;
+use crate::tables::Headers;
+
+/// The bytes before each event of a stream.
+pub(super) const LENGTH_BYTES: usize = 4;
+const METADATA: &str = "PartialObjectMetadata";
+const META_V1: &str = "meta.k8s.io/v1";
+const META_V1_BETA: &str = "meta.k8s.io/v1beta1";
+
+/// Any document of a built-in kind. *Errors*: it is of no such kind.
+pub(super) fn document(value: &Value) -> Result<Bytes, Status> {
+    let api_version = value["apiVersion"].as_str().unwrap_or_default();
+    let kind = value["kind"].as_str().unwrap_or_default();
+    let head = TypeHead { api_version: api_version.to_owned(), kind: kind.to_owned() };
+    if api_version == META_V1_BETA && kind != METADATA {
+        let item = type_of(META_V1, METADATA)?;
+        let items = value["items"].as_array().into_iter().flatten().map(|it| message(item, it));
+        return head.list(&value["metadata"], &items.collect::<Result<Vec<_>, _>>()?);
+    }
+    Ok(head.object(&message(type_of(api_version, kind)?, value)?))
+}
+
+/// An event of a watch around an encoded object.
+pub(super) fn event(word: &str, object: &[u8]) -> Bytes {
+    let length = field_bytes(word.len()) + field_bytes(field_bytes(object.len()));
+    let mut out = Vec::with_capacity(LENGTH_BYTES + length);
+    out.extend(u32::try_from(length).unwrap_or(u32::MAX).to_be_bytes());
+    put_field(&mut out, 1, word.as_bytes());
+    put_length(&mut out, 2, field_bytes(object.len()));
+    put_field(&mut out, 1, object);
+    out.into()
+}
+
+/// Encodes the cached objects of one request, whole or as metadata.
+pub(super) struct CachedEncoder {
+    resource: Arc<Resource>,
+    shaper: Shaper,
+    part: EncodedPart,
+    head: TypeHead,
+}
+
+impl CachedEncoder {
+    /// For a list or for single objects. None where the cached form is not what is asked for.
+    pub(super) fn new(asked: &Asked<'_>, form: Form, is_list: bool) -> Option<Self> {
+        let resource = &asked.target.resource;
+        if form.encoding != Encoding::Protobuf || !resource.is_stored_version() {
+            return None;
+        }
+        let (part, api_version, kind) = match (form.shape, is_list) {
+            (Shape::Object, _) => {
+                (EncodedPart::Whole, resource.facts.api_version(), resource.kind())
+            }
+            (Shape::Metadata(version), false) | (Shape::MetadataList(version), true) => {
+                (EncodedPart::Metadata, version.to_owned(), METADATA)
+            }
+            _ => return None,
+        };
+        let kind = if is_list { format!("{kind}List") } else { kind.to_owned() };
+        let (resource, shaper) = (Arc::clone(resource), Shaper::new(asked).ok()?);
+        Some(Self { resource, shaper, part, head: TypeHead { api_version, kind } })
+    }
+
+    pub(super) fn object(&self, object: &Object) -> Result<Bytes, Status> {
+        Ok(self.head.object(self.message(object)?))
+    }
+
+    pub(super) async fn list(
+        &self,
+        metadata: &Value,
+        items: &[Arc<Object>],
+    ) -> Result<Bytes, Status> {
+        let mut messages = Vec::with_capacity(items.len());
+        for item in items {
+            // The first list of a large resource takes long: other requests go on meanwhile.
+            tokio::task::coop::consume_budget().await;
+            messages.push(self.message(item)?);
+        }
+        self.head.list(metadata, &messages)
+    }
+
+    fn message<'a>(&self, object: &'a Object) -> Result<&'a [u8], Status> {
+        let slot = object.encoded(self.part);
+        if let Some(message) = slot.get() {
+            return Ok(message);
+        }
+        let value: Value = serde_json::from_slice(&object.json()).map_err(Status::internal)?;
+        let message = match self.part {
+            EncodedPart::Whole => {
+                encode_message(&self.resource.schema, self.resource.type_id, &value)
+                    .map_err(Status::internal)?
+            }
+            EncodedPart::Metadata => {
+                let form = Form { shape: Shape::Metadata(META_V1), ..Form::PLAIN };
+                let metadata = self.shaper.single(&value, form, Headers::Hidden)?;
+                message(type_of(META_V1, METADATA)?, &metadata)?
+            }
+        };
+        Ok(slot.get_or_init(|| message[..].into()))
+    }
+}
+
+/// What an envelope says of its message.
+struct TypeHead {
+    api_version: String,
+    kind: String,
+}
+
+impl TypeHead {
+    fn object(&self, message: &[u8]) -> Bytes {
+        self.envelope(message.len(), &|out| out.extend_from_slice(message))
+    }
+
+    fn list(&self, metadata: &Value, items: &[impl AsRef<[u8]>]) -> Result<Bytes, Status> {
+        let list_meta = Schema::builtin().named("meta/v1.ListMeta").expect("a built-in type");
+        let metadata = message(list_meta, metadata)?;
+        // Compat: one old list has its two fields the other way round.
+        let (of_metadata, of_items) =
+            if self.api_version == META_V1_BETA { (2, 1) } else { (1, 2) };
+        let length: usize = items.iter().map(|item| field_bytes(item.as_ref().len())).sum();
+        Ok(self.envelope(field_bytes(metadata.len()) + length, &|out| {
+            put_field(out, of_metadata, &metadata);
+            items.iter().for_each(|item| put_field(out, of_items, item.as_ref()));
+        }))
+    }
+
+    fn envelope(&self, length: usize, put_message: &dyn Fn(&mut Vec<u8>)) -> Bytes {
+        let head = field_bytes(self.api_version.len()) + field_bytes(self.kind.len());
+        let fields: usize = [head, length, 0, 0].into_iter().map(field_bytes).sum();
+        let mut out = Vec::with_capacity(MAGIC.len() + fields);
+        out.extend(MAGIC);
+        put_length(&mut out, 1, head);
+        put_field(&mut out, 1, self.api_version.as_bytes());
+        put_field(&mut out, 2, self.kind.as_bytes());
+        put_length(&mut out, 2, length);
+        put_message(&mut out);
+        put_field(&mut out, 3, b"");
+        put_field(&mut out, 4, b"");
+        out.into()
+    }
+}
+
+fn type_of(api_version: &str, kind: &str) -> Result<TypeId, Status> {
+    let api_version = match api_version {
+        // Compat: the discovery documents of the core group name no version.
+        "" => "v1",
+        META_V1_BETA => META_V1,
+        other => other,
+    };
+    let (group, version) = api_version.split_once('/').unwrap_or(("", api_version));
+    let found = Schema::builtin().kind(group, version, kind);
+    found.ok_or_else(|| Status::internal(format!("{api_version} {kind} has no form in protobuf")))
+}
+
+fn message(id: TypeId, value: &Value) -> Result<Bytes, Status> {
+    encode_message(Schema::builtin(), id, value).map_err(Status::internal)
+}
+
+/// The size of a field with so many bytes and a number below 16.
+fn field_bytes(length: usize) -> usize {
+    1 + encoded_len_varint(length as u64) + length
+}
+
+fn put_length(out: &mut Vec<u8>, number: u32, length: usize) {
+    encode_key(number, WireType::LengthDelimited, out);
+    encode_varint(length as u64, out);
+}
+
+fn put_field(out: &mut Vec<u8>, number: u32, bytes: &[u8]) {
+    put_length(out, number, bytes.len());
+    out.extend_from_slice(bytes);
+}

@@ -1,0 +1,96 @@
+//! Whether a request may run now: by priority and fairness, or by two plain limits.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use http::{HeaderMap, HeaderName};
+use tokio::sync::{Semaphore, SemaphorePermit};
+
+use super::ask::Ask;
+use crate::access::Verb;
+use crate::access::action::ActionObject;
+use crate::fairness::{Fairness, RequestClass, Ticket};
+use crate::registry::Registry;
+
+/// A list takes one seat for each so many bytes of its answer. Compat: kube-apiserver's number.
+const BYTES_PER_SEAT: usize = 100_000;
+const SCHEMA_UID: HeaderName = HeaderName::from_static("x-kubernetes-pf-flowschema-uid");
+const LEVEL_UID: HeaderName = HeaderName::from_static("x-kubernetes-pf-prioritylevel-uid");
+
+/// The seats of requests under way.
+#[derive(Debug)]
+pub(crate) enum Seats {
+    Fair(Fairness),
+    /// Nobody waits, and watches are not counted.
+    Plain {
+        reads: Semaphore,
+        writes: Semaphore,
+    },
+}
+
+/// What a request holds while it runs.
+#[derive(Default)]
+pub(super) struct Seat<'a> {
+    _ticket: Option<Ticket<'a>>,
+    _permit: Option<SemaphorePermit<'a>>,
+}
+
+impl Seats {
+    /// So many requests at a time.
+    pub(crate) fn plain(reads_max: usize, writes_max: usize) -> Self {
+        let seats = |count: usize| Semaphore::new(count.min(Semaphore::MAX_PERMITS));
+        Seats::Plain { reads: seats(reads_max), writes: seats(writes_max) }
+    }
+
+    pub(crate) fn fairness(&self) -> Option<&Fairness> {
+        match self {
+            Seats::Fair(fairness) => Some(fairness),
+            Seats::Plain { .. } => None,
+        }
+    }
+
+    /// The class of a request. Connections into pods and nodes have none, and take no seat.
+    pub(super) fn classify(&self, ask: &Ask) -> Option<Arc<RequestClass>> {
+        self.fairness().filter(|_| !ask.is_connection())?.classify(&ask.attributes.action())
+    }
+
+    /// Takes a seat; none if there is none within the time.
+    pub(super) async fn take<'a>(
+        &'a self,
+        class: Option<&'a RequestClass>,
+        registry: &Registry,
+        ask: &Ask,
+        patience: Duration,
+    ) -> Option<Seat<'a>> {
+        Some(match (self, class) {
+            (_, Some(class)) => {
+                let seats = list_bytes(registry, ask).unwrap_or(0).div_ceil(BYTES_PER_SEAT);
+                let ticket = class.admit(&ask.attributes.action(), seats as u64, patience).await?;
+                Seat { _ticket: Some(ticket), _permit: None }
+            }
+            (Seats::Plain { reads, writes }, _) if !ask.is_watch() => {
+                let permit = if ask.writes() { writes } else { reads }.try_acquire().ok()?;
+                Seat { _ticket: None, _permit: Some(permit) }
+            }
+            _ => Seat::default(),
+        })
+    }
+}
+
+/// Tells the client which schema and level its request was given to.
+pub(super) fn name_class(class: &RequestClass, headers: &mut HeaderMap) {
+    let [schema, level] = class.uids.clone();
+    headers.insert(SCHEMA_UID, schema);
+    headers.insert(LEVEL_UID, level);
+}
+
+/// About how large the answer to a list is; none for other requests.
+fn list_bytes(registry: &Registry, ask: &Ask) -> Option<usize> {
+    let facts =
+        ask.attributes.facts.as_ref().filter(|_| ask.attributes.verb == Some(Verb::List))?;
+    let ActionObject::Resource(objects) = ask.attributes.action().object else { return None };
+    let limit = ask.query.first("limit").and_then(|limit| limit.parse().ok());
+    let limit = if objects.name.is_empty() { limit.filter(|limit| *limit > 0) } else { Some(1) };
+    let row = registry.resource(&facts.group, &facts.version, &facts.plural)?;
+    Some(registry.cache(&row).estimate_bytes(objects.namespace, limit.unwrap_or(usize::MAX)))
+}

@@ -1,0 +1,134 @@
+//! Watches over WebSocket: one event in each message, text for JSON and binary for protobuf.
+//!
+//! Invariant: what the client sends is read and dropped, in messages of bounded size.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use bytes::Bytes;
+use futures::stream::BoxStream;
+use futures::{SinkExt as _, StreamExt as _};
+use http::header::{
+    AUTHORIZATION, CONNECTION, ORIGIN, SEC_WEBSOCKET_ACCEPT, SEC_WEBSOCKET_KEY,
+    SEC_WEBSOCKET_PROTOCOL, SEC_WEBSOCKET_VERSION, UPGRADE,
+};
+use http::{HeaderMap, HeaderValue, StatusCode};
+use hyper::upgrade::OnUpgrade;
+use hyper_util::rt::TokioIo;
+use tokio::time::timeout;
+use tokio_tungstenite::WebSocketStream;
+use tokio_tungstenite::tungstenite::Message;
+use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
+use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
+use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Role, WebSocketConfig};
+
+use super::answer::{self, Answer};
+use super::ask::{self, Ask};
+use super::limits::{REQUEST_TIMEOUT, UNREAD_TIMEOUT};
+use super::negotiate::Encoding;
+use super::protobuf::LENGTH_BYTES;
+use crate::status::Status;
+
+/// Browsers cannot set headers, so they send their token as the name of a subprotocol.
+const TOKEN_PROTOCOL: &str = "base64url.bearer.authorization.k8s.io.";
+const VERSION: &str = "13";
+const READ_BUFFER_BYTES: usize = 1024;
+const RECEIVED_BYTES_MAX: usize = 64 * 1024;
+/// Above the largest event. It bounds the answers to pings that a client does not read.
+const UNSENT_BYTES_MAX: usize = 16 * 1024 * 1024;
+
+/// Whether a request asks for a WebSocket.
+pub(super) fn is_asked(headers: &HeaderMap) -> bool {
+    ask::header(headers, UPGRADE).eq_ignore_ascii_case("websocket")
+}
+
+/// Moves a token from the subprotocols to `Authorization`, so that it is never echoed or passed on.
+///
+/// *Errors*: 401 for several tokens, an invalid one, or one without another subprotocol.
+pub(super) fn move_token(headers: &mut HeaderMap) -> Result<(), Status> {
+    if !is_asked(headers) {
+        return Ok(());
+    }
+    let (tokens, others): (Vec<&str>, Vec<&str>) =
+        protocols(headers).partition(|name| name.starts_with(TOKEN_PROTOCOL));
+    let token = match tokens[..] {
+        [] => return Ok(()),
+        [token] if !others.is_empty() => {
+            URL_SAFE_NO_PAD.decode(&token[TOKEN_PROTOCOL.len()..]).ok()
+        }
+        _ => None,
+    };
+    let bearer = token.map(|token| HeaderValue::try_from([&b"Bearer "[..], &token].concat()));
+    let (Some(Ok(bearer)), Ok(others)) = (bearer, HeaderValue::try_from(others.join(","))) else {
+        return Err(Status::unauthorized());
+    };
+    headers.insert(SEC_WEBSOCKET_PROTOCOL, others);
+    headers.entry(AUTHORIZATION).or_insert(bearer);
+    Ok(())
+}
+
+fn protocols(headers: &HeaderMap) -> impl Iterator<Item = &str> {
+    let lists = headers.get_all(SEC_WEBSOCKET_PROTOCOL).iter().flat_map(HeaderValue::to_str);
+    lists.flat_map(|list| list.split(',')).map(str::trim)
+}
+
+/// Answers the handshake, and sends the events after it.
+pub(super) fn answer(
+    ask: &Ask,
+    upgrade: OnUpgrade,
+    encoding: Encoding,
+    events: BoxStream<'static, Bytes>,
+) -> Answer {
+    let key = ask.header(SEC_WEBSOCKET_KEY);
+    if key.is_empty() {
+        return answer::text(StatusCode::BAD_REQUEST, "mismatch challenge/response");
+    }
+    if ask.header(SEC_WEBSOCKET_VERSION) != VERSION {
+        let mut answer = answer::text(StatusCode::BAD_REQUEST, "missing or bad WebSocket Version");
+        answer::header(&mut answer, SEC_WEBSOCKET_VERSION, VERSION);
+        return answer;
+    }
+    // Compat: any origin will do, but there must be one.
+    if ask.header(ORIGIN).is_empty() {
+        return answer::bare(StatusCode::FORBIDDEN);
+    }
+    let mut answer = answer::bare(StatusCode::SWITCHING_PROTOCOLS);
+    answer::header(&mut answer, CONNECTION, "Upgrade");
+    answer::header(&mut answer, UPGRADE, "websocket");
+    answer::header(&mut answer, SEC_WEBSOCKET_ACCEPT, &derive_accept_key(key.as_bytes()));
+    if let Some(protocol) = protocols(&ask.headers).next() {
+        answer::header(&mut answer, SEC_WEBSOCKET_PROTOCOL, protocol);
+    }
+    tokio::spawn(send(upgrade, encoding, events));
+    answer
+}
+
+async fn send(upgrade: OnUpgrade, encoding: Encoding, mut events: BoxStream<'static, Bytes>) {
+    let Ok(connection) = upgrade.await else { return };
+    let limits = WebSocketConfig::default()
+        .read_buffer_size(READ_BUFFER_BYTES)
+        .max_write_buffer_size(UNSENT_BYTES_MAX)
+        .max_frame_size(Some(RECEIVED_BYTES_MAX))
+        .max_message_size(Some(RECEIVED_BYTES_MAX));
+    let connection = TokioIo::new(connection);
+    let mut socket = WebSocketStream::from_raw_socket(connection, Role::Server, Some(limits)).await;
+    loop {
+        let event = tokio::select! {
+            event = events.next() => event,
+            received = socket.next() => match received {
+                Some(Ok(_)) => continue,
+                _ => return,
+            },
+        };
+        let message = event.and_then(|event| match encoding {
+            Encoding::Protobuf => Some(Message::Binary(event.slice(LENGTH_BYTES..))),
+            _ => event.try_into().ok().map(Message::Text),
+        });
+        let Some(message) = message else { break };
+        if !matches!(timeout(REQUEST_TIMEOUT, socket.send(message)).await, Ok(Ok(()))) {
+            return;
+        }
+    }
+    let close = CloseFrame { code: CloseCode::Normal, reason: "".into() };
+    // A client that is gone misses nothing by a failure here.
+    drop(timeout(UNREAD_TIMEOUT, socket.close(Some(close))).await);
+}
