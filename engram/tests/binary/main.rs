@@ -18,6 +18,7 @@ mod distant_members;
 mod domain;
 mod encryption;
 mod end;
+mod extension_servers;
 mod kubernetes;
 mod limits_and_quotas;
 mod line;

@@ -11,6 +11,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use credentials::ServerTrust;
 use http::{HeaderMap, Request, StatusCode};
@@ -128,7 +130,9 @@ impl Client {
             .with_context(|| format!("no answer to {target}"))??;
         let (head, body) = answer.into_parts();
         let lines = Arc::new(Mutex::new(Lines::default()));
-        let reader = tokio::spawn(read_lines(sender, body, Arc::clone(&lines)));
+        let media = head.headers.get("content-type").and_then(|media| media.to_str().ok());
+        let is_binary = media.is_some_and(|media| media.contains("protobuf"));
+        let reader = tokio::spawn(read_lines(sender, body, is_binary, Arc::clone(&lines)));
         Ok(Stream { status: head.status, headers: head.headers, lines, reader })
     }
 
@@ -208,9 +212,11 @@ impl Drop for Stream {
     }
 }
 
+/// A binary stream has a length before each frame; its lines are the frames in base64.
 async fn read_lines(
     sender: SendRequest<Full<Bytes>>,
     mut body: Incoming,
+    is_binary: bool,
     lines: Arc<Mutex<Lines>>,
 ) {
     let mut rest = Vec::new();
@@ -218,13 +224,23 @@ async fn read_lines(
         let Ok(data) = frame.into_data() else { continue };
         rest.extend_from_slice(&data);
         let mut lines = lines.lock().expect("no reader panics with the lock held");
-        while let Some(end) = rest.iter().position(|byte| *byte == b'\n') {
+        while is_binary
+            && let Some((length, after)) = rest.split_first_chunk()
+            && let Some((frame, after)) =
+                after.split_at_checked(u32::from_be_bytes(*length) as usize)
+        {
+            lines.lines.push(STANDARD.encode(frame));
+            rest = after.to_vec();
+        }
+        while !is_binary && let Some(end) = rest.iter().position(|byte| *byte == b'\n') {
             let line: Vec<u8> = rest.drain(..=end).collect();
             lines.lines.push(String::from_utf8_lossy(&line[..end]).into_owned());
         }
     }
     let mut lines = lines.lock().expect("no reader panics with the lock held");
-    if !rest.is_empty() {
+    if is_binary && !rest.is_empty() {
+        lines.lines.push(STANDARD.encode(rest));
+    } else if !rest.is_empty() {
         lines.lines.push(String::from_utf8_lossy(&rest).into_owned());
     }
     lines.ended = true;

@@ -12,6 +12,7 @@ pub(crate) mod cluster;
 pub mod control_plane;
 pub mod controllers;
 pub mod diff;
+pub mod door;
 pub mod encrypted;
 pub mod job_handover;
 pub mod kubectl;

@@ -14,7 +14,7 @@ use engram_kubernetes_harness::diff::{self, bad_input, report::Report};
 use engram_kubernetes_harness::process::{self, Programs};
 use engram_kubernetes_harness::sides::{Api, Side, Store, WITH_WEBHOOKS};
 use engram_kubernetes_harness::{
-    bench, control_plane, encrypted, job_handover, kubectl, record, swap, walk,
+    bench, control_plane, door, encrypted, job_handover, kubectl, record, swap, walk,
 };
 use programs::finish;
 
@@ -40,11 +40,20 @@ enum Suite {
         /// in each line.
         #[arg(long, value_name = "FILE")]
         manifests: Option<PathBuf>,
+        /// Ask for protobuf wherever JSON is asked for.
+        #[arg(long)]
+        protobuf: bool,
         /// Only the scenarios whose name contains this.
         #[arg(long)]
         only: Option<String>,
         #[command(flatten)]
         against: Against,
+    },
+    /// Compare extension servers, protobuf, WebSocket, and priority and fairness on both.
+    Door {
+        /// What the random schemas and requests are drawn from.
+        #[arg(long, default_value_t = 1)]
+        seed: u64,
     },
     /// Run the same kubectl command lines against both.
     Kubectl {
@@ -209,8 +218,8 @@ async fn run(suite: Suite) -> Result<()> {
     let programs = process::find()?;
     match suite {
         Suite::Page => Ok(()),
-        Suite::Diff { seed, random, manifests, only, against } => {
-            let (mut scenarios, again) = match &manifests {
+        Suite::Diff { seed, random, manifests, protobuf, only, against } => {
+            let (mut scenarios, mut again) = match &manifests {
                 Some(file) => {
                     (diff::manifests::of_file(file)?, format!("--manifests {}", file.display()))
                 }
@@ -219,12 +228,17 @@ async fn run(suite: Suite) -> Result<()> {
                 }
             };
             scenarios.retain(|it| only.as_ref().is_none_or(|only| it.name.contains(only)));
+            if protobuf {
+                scenarios.iter_mut().for_each(diff::protobuf::ask_for_it);
+                again += " --protobuf";
+            }
             let is_whole = only.is_none() && manifests.is_none() && random > 0;
             let folder = tempfile::tempdir()?;
             let (theirs, ours) = pair(&programs, folder.path(), &against, &[]).await?;
             let held = Conversation::new(&theirs.client, &ours.client);
             converse(held, &ours, &scenarios, &format!("diff {again}"), is_whole, &against).await
         }
+        Suite::Door { seed } => door::run(&programs, seed).await,
         Suite::Kubectl { only, controllers, against } => {
             transcribe(&programs, only.as_deref(), controllers, &against).await
         }

@@ -111,7 +111,7 @@ fn asked(scenarios: &[Scenario]) -> Vec<String> {
         Act::Ask(request) => Some(path(&request.target)),
         Act::Open { target, .. } => Some(path(target)),
         Act::Webhook(WebhookAct::Configure(resource, ..)) => Some(webhooks::path_of(resource)),
-        Act::Wait { .. } | Act::Close | Act::Webhook(_) => None,
+        Act::Wait { .. } | Act::Settle { .. } | Act::Close | Act::Webhook(_) => None,
     })
     .collect()
 }

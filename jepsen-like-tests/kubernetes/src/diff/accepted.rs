@@ -43,12 +43,6 @@ pub const ACCEPTED: &[Accepted] = &[
     },
     Accepted {
         asked: "*",
-        place: "header.x-kubernetes-pf-flowschema-uid",
-        values: Some("is there | nothing"),
-        reason: "flow control by FlowSchemas comes later; requests under way are limited in number",
-    },
-    Accepted {
-        asked: "*",
         place: "*columnDefinitions[].description",
         values: None,
         reason: "what a Table says of its columns is in our words; names, types, formats and priorities are theirs",
@@ -224,10 +218,25 @@ pub const NOT_ASKED: &[(&str, &str)] = &[
         "custom resources in protobuf",
         "a body is refused with 400, where the real one breaks the connection",
     ),
-    ("the APIServices of groups that users define", "missing: such groups are served without them"),
     (
-        "API servers of others, by their APIService",
-        "requests are not passed on to them; the condition `Available` says so",
+        "APIServices without a Service",
+        "they change neither what discovery lists nor its order; those of built-in groups come back when deleted, and `batch/v1beta1` has none",
+    ),
+    (
+        "requests for extension servers",
+        "sent over HTTP/1.1 with bodies of 3 MiB at most; they give their seat back, and 400 may wait for one server; the core group and `apiregistration.k8s.io` are never passed on",
+    ),
+    (
+        "OpenAPI of extension servers",
+        "v3 is not made for a server that has only v2; of two v2 definitions with one name the first stays, where the real one renames the second",
+    ),
+    (
+        "seats of priority levels",
+        "lent anew each second, not each ten; a watch takes one until it is open, a write one whatever its watchers; `Retry-After` is always 1; `/debug/api_priority_and_fairness` is missing",
+    ),
+    (
+        "a changed mandatory FlowSchema or priority level",
+        "refused alike; the message quotes the spec by its names in JSON",
     ),
     (
         "a PodCertificateRequest for a key of the curve P-521",

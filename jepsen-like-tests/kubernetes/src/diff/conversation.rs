@@ -16,6 +16,7 @@ use serde_json::{Value, json};
 use super::compare::{Place, compare};
 use super::mask::{mask, mask_text};
 use super::memory::{Memory, object_path};
+use super::protobuf;
 use super::report::{Difference, Report};
 use super::steps::{Act, Request, Scenario};
 use crate::client::{Answer, Client, Stream};
@@ -43,6 +44,9 @@ const MADE_BY_SERVERS: &[&str] = &[
     "/api/v1/endpoints",
     "/api/v1/configmaps",
     "/apis/discovery.k8s.io/v1/endpointslices",
+    "/apis/apiregistration.k8s.io/v1/apiservices",
+    "/apis/flowcontrol.apiserver.k8s.io/v1/flowschemas",
+    "/apis/flowcontrol.apiserver.k8s.io/v1/prioritylevelconfigurations",
     "/apis/coordination.k8s.io/v1/leases",
     "/apis/scheduling.k8s.io/v1/priorityclasses",
     "/apis/rbac.authorization.k8s.io/v1/clusterroles",
@@ -112,6 +116,11 @@ impl<'a> Conversation<'a> {
         Ok(held)
     }
 
+    /// Lets a placeholder stand for the same text on both sides.
+    pub fn give(&mut self, name: &'static str, text: &str) {
+        self.sides.iter_mut().for_each(|side| side.memory.give(name, text.to_owned()));
+    }
+
     /// Takes in what the servers made by themselves: in what order they did so is their own.
     pub async fn begin(&mut self) -> Result<()> {
         for side in &mut self.sides {
@@ -136,6 +145,7 @@ impl<'a> Conversation<'a> {
                     self.open(&scenario.name, name, target, accept).await?;
                 }
                 Act::Wait { status, text, target } => self.wait(*status, text, target).await?,
+                Act::Settle { condition, target } => self.settle(condition, target).await?,
                 Act::Close => self.close(&scenario.name).await?,
                 Act::Webhook(act) => self.webhooks(&scenario.name, act).await?,
             }
@@ -226,6 +236,16 @@ impl<'a> Conversation<'a> {
             }
         }
         Ok(())
+    }
+
+    /// Waits for a condition of an object, unless a side refused to make it.
+    async fn settle(&self, condition: &str, target: &str) -> Result<()> {
+        for side in &self.sides {
+            if side.client.ask("GET", target, &[], Bytes::new()).await?.status != 200 {
+                return Ok(());
+            }
+        }
+        self.wait(200, &format!("\"type\":\"{condition}\""), target).await
     }
 
     /// Waits until the streams agree in number and are quiet, and compares them.
@@ -323,7 +343,7 @@ impl Speaker<'_> {
         } else if content_type.contains("json") {
             serde_json::from_str(&text).ok()
         } else {
-            None
+            protobuf::object(&answer.body)
         };
         let Some(mut body) = parsed else {
             return if answer.body.iter().all(|byte| *byte < 128) {
@@ -342,7 +362,7 @@ impl Speaker<'_> {
         let (lines, ended) = stream.seen();
         let mut events = Vec::new();
         for line in lines {
-            let Ok(mut event) = serde_json::from_str::<Value>(&line) else {
+            let Some(mut event) = protobuf::line(&line) else {
                 events.push(Value::String(line));
                 continue;
             };

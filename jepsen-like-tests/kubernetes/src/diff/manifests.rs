@@ -1,7 +1,7 @@
 //! Objects of one's own, from a file: each is made, read, changed, replaced and deleted on both
 //! sides.
 //!
-//! Must not know: what a kind means.
+//! Invariant: an APIService names a Service that does not exist, so that no server dials anything.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -11,7 +11,10 @@ use schema::types::{ResourceFacts, Schema};
 use serde_json::{Value, json};
 
 use super::lifecycle::create_namespace;
-use super::steps::{MERGE, Scenario, TABLE};
+use super::steps::{Act, MERGE, Scenario, TABLE};
+
+/// Kinds to which a server adds a condition soon after they are made.
+const CONDITIONS: [(&str, &str); 2] = [("APIService", "Available"), ("FlowSchema", "Dangling")];
 
 /// The conversations about the objects of a file: one as JSON in each line, or `{"doc": object}`.
 /// Those of kinds that are not served are counted on standard error.
@@ -49,6 +52,11 @@ fn scenario(number: usize, facts: &ResourceFacts, mut object: Value) -> Scenario
         create_namespace(&mut to, &namespace);
         object["metadata"]["namespace"] = namespace.clone().into();
     }
+    if facts.kind == "APIService"
+        && let Some(of_service) = object.pointer_mut("/spec/service/namespace")
+    {
+        *of_service = namespace.clone().into();
+    }
     let root = if facts.group.is_empty() { "/api" } else { "/apis" };
     let place = if facts.namespaced { format!("namespaces/{namespace}/") } else { String::new() };
     let all = format!("{root}/{}/{place}{}", facts.api_version(), facts.plural);
@@ -57,6 +65,9 @@ fn scenario(number: usize, facts: &ResourceFacts, mut object: Value) -> Scenario
         return to;
     }
     let one = format!("{all}/{name}");
+    if let Some((_, condition)) = CONDITIONS.iter().find(|(kind, _)| facts.kind == *kind) {
+        to.acts.push(Act::Settle { condition, target: one.clone() });
+    }
     to.get(&one);
     to.get_as(&one, TABLE);
     to.patch(&one, MERGE, &json!({"metadata": {"labels": {"changed": "yes"}}}));

@@ -66,6 +66,13 @@ pub enum Act {
         /// Path and query.
         target: &'static str,
     },
+    /// Wait until the servers have given an object its condition, if the object is there.
+    Settle {
+        /// The type of the condition.
+        condition: &'static str,
+        /// The path of the object.
+        target: String,
+    },
     /// Wait until the open watches have said the same or are quiet, and compare them.
     Close,
     /// Something about webhooks.

@@ -22,7 +22,7 @@ pub fn bad_input() -> Result<Vec<Scenario>> {
     parse(include_str!("bad_input.txt")).context("bad_input.txt")
 }
 
-pub(super) fn parse(text: &'static str) -> Result<Vec<Scenario>> {
+pub(crate) fn parse(text: &'static str) -> Result<Vec<Scenario>> {
     let mut scenarios: Vec<Scenario> = Vec::new();
     for line in text.lines().filter(|line| !line.starts_with('#') && !line.is_empty()) {
         if let Some(name) = line.strip_prefix("== ") {

@@ -1,0 +1,53 @@
+//! A second API server behind `engram dev`, which knows users by the headers of the first.
+
+use crate::kubernetes::{ApiServer, Kubectl};
+use crate::support::{Process, free_ports};
+
+const TREES: &str = "{apiVersion: apiextensions.k8s.io/v1, kind: CustomResourceDefinition, \
+    metadata: {name: trees.garden.test}, spec: {group: garden.test, scope: Cluster, \
+    names: {plural: trees, kind: Tree}, versions: [{name: v1, served: true, storage: true, \
+    schema: {openAPIV3Schema: {type: object, description: It grows.}}}]}}";
+
+#[tokio::test]
+async fn kubectl_reaches_an_extension_server_as_its_user_and_outlives_it() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let port = free_ports();
+    let (_dev, _) = Process::dev(folder.path(), port, &[]).await;
+    let Some(front) = Kubectl::find(&folder.path().join("kubeconfig")) else { return };
+    let published = "get configmap -n kube-system extension-apiserver-authentication \
+                     -o jsonpath={.data.requestheader-client-ca-file}";
+    let ca = folder.path().join("published-ca.crt");
+    std::fs::write(&ca, front.ok(published).await).expect("written");
+    let flags = [
+        &format!("--requestheader-client-ca-file={}", ca.display()),
+        "--requestheader-username-headers=X-Remote-User",
+        "--requestheader-group-headers=X-Remote-Group",
+        "--authorization-mode=RBAC",
+        "--etcd-prefix=/garden",
+    ];
+    let (flags, own_port) = (flags.map(str::to_owned), port + 100);
+    let garden = ApiServer::start_with(folder.path(), "garden", port, own_port, &flags).await;
+    let behind = Kubectl::find(&garden.kubeconfig).expect("found before");
+    assert_eq!(behind.apply(TREES).await.0, 0);
+
+    front.ok("create service externalname garden --external-name=localhost").await;
+    let registration = format!(
+        "{{apiVersion: apiregistration.k8s.io/v1, kind: APIService, \
+         metadata: {{name: v1.garden.test}}, spec: {{group: garden.test, version: v1, \
+         groupPriorityMinimum: 100, versionPriority: 100, insecureSkipTLSVerify: true, \
+         service: {{namespace: default, name: garden, port: {own_port}}}}}}}"
+    );
+    assert_eq!(front.apply(&registration).await.0, 0);
+    front.until("get apiservice v1.garden.test", "True").await;
+    front.until("get trees", "No resources found").await;
+    let oak = front.apply("{apiVersion: garden.test/v1, kind: Tree, metadata: {name: oak}}").await;
+    assert_eq!(oak.0, 0, "{oak:?}");
+    behind.ok("get tree oak").await;
+    front.ok("create clusterrolebinding ann --clusterrole=cluster-admin --user=ann").await;
+    front.until("auth can-i list trees --as=ann", "yes").await;
+    front.until("get trees --as=ann", "User \"ann\" cannot list").await;
+
+    drop(garden);
+    front.until("get trees", "ServiceUnavailable").await;
+    front.ok("get namespaces").await;
+}

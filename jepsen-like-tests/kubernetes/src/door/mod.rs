@@ -1,0 +1,131 @@
+//! What stands before the registry, on both servers: extension servers, users in headers, protobuf,
+//! WebSocket, priority and fairness.
+//!
+//! `door.txt` has what plain requests can say. The probes do the rest: each acts on one server,
+//! checks what must hold there and returns what it saw, which must be equal on both.
+//!
+//! Invariant: every Service that an APIService names is `localhost`, or has no endpoints.
+
+mod extension_server;
+mod fairness;
+mod proxying;
+mod sockets;
+
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, bail};
+use bytes::Bytes;
+use serde_json::Value;
+
+use self::extension_server::SampleServer;
+use self::sockets::Certificates;
+use crate::client::Client;
+use crate::diff::compare::compare;
+use crate::diff::conversation::Conversation;
+use crate::diff::{protobuf, topics};
+use crate::pause;
+use crate::process::Programs;
+use crate::sides::{Api, Side, Store};
+
+const PATIENCE: Duration = Duration::from_secs(90);
+const PROBES: [&str; 8] = [
+    "users in headers",
+    "proxy",
+    "discovery",
+    "OpenAPI",
+    "a server hangs",
+    "WebSocket",
+    "queues",
+    "classes",
+];
+
+/// Runs everything, and prints what differs. *Errors*: something does.
+pub async fn run(programs: &Programs, seed: u64) -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let certificates = Certificates::new()?;
+    let (theirs, ours) = start(programs, folder.path(), &certificates).await?;
+    let new = SampleServer::start(&certificates, true).await?;
+    let old = SampleServer::start(&certificates, false).await?;
+    let mut held = Conversation::new(&theirs.client, &ours.client);
+    held.give("ca", &certificates.ca_bundle());
+    held.give("new", &format!("\"port\":{}", new.port));
+    held.give("old", &format!("\"port\":{}", old.port));
+    held.begin().await?;
+    let mut results = Vec::new();
+    for mut scenario in topics::parse(include_str!("door.txt"))? {
+        if scenario.name.contains("protobuf") {
+            protobuf::ask_for_it(&mut scenario);
+        }
+        let before = held.report.unaccepted();
+        let result = held.hold(&scenario).await;
+        let result = result.inspect_err(|error| println!("{}: {error:#}", scenario.name));
+        results.push(result.is_ok() && held.report.unaccepted() == before);
+    }
+    print!("{}", held.report.text(usize::MAX));
+    for name in PROBES {
+        let [real, other] = [&theirs, &ours].map(|it| probe(name, &it.client, &certificates, seed));
+        let result = agree(tokio::join!(real, other));
+        results.push(result.inspect_err(|error| println!("{name}: {error:#}")).is_ok());
+    }
+    let count = |wanted: bool| results.iter().filter(|result| **result == wanted).count() as u64;
+    let again = format!("engram-kubernetes door --seed {seed}");
+    programs::finish("Kubernetes door", count(true), count(false), &again)
+}
+
+/// Starts both servers, and waits for the objects that they make after they are ready.
+async fn start(
+    programs: &Programs,
+    folder: &Path,
+    certificates: &Certificates,
+) -> Result<(Side, Side)> {
+    let flags = certificates.flags(folder)?;
+    let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
+    let (theirs, ours) = tokio::try_join!(
+        Side::start(programs, folder, "real", Api::Real, Store::Etcd, &flags),
+        Side::start(programs, folder, "ours", Api::Ours, Store::Engram, &flags),
+    )?;
+    for client in [&theirs.client, &ours.client] {
+        page_with(client, fairness::SCHEMAS, "and it exists", 11).await?;
+        page_with(client, "/apis/apiregistration.k8s.io/v1/apiservices", "onstart", 22).await?;
+    }
+    Ok((theirs, ours))
+}
+
+async fn probe(
+    name: &str,
+    client: &Client,
+    certificates: &Certificates,
+    seed: u64,
+) -> Result<Value> {
+    match name {
+        "users in headers" => proxying::users_in_headers(client, certificates).await,
+        "proxy" => proxying::headers_and_upgrades(client).await,
+        "discovery" => proxying::discovery(client).await,
+        "OpenAPI" => proxying::open_api(client).await,
+        "a server hangs" => proxying::hanging(client).await,
+        "WebSocket" => sockets::watches(client).await,
+        "queues" => fairness::queues(client).await,
+        _ => fairness::classes(client, seed).await,
+    }
+}
+
+fn agree((theirs, ours): (Result<Value>, Result<Value>)) -> Result<()> {
+    match &compare(&theirs.context("the real one")?, &ours.context("ours")?)[..] {
+        [] => Ok(()),
+        places => bail!("{} differences: {:?}", places.len(), &places[..places.len().min(8)]),
+    }
+}
+
+/// Asks for a page until it has a text so many times, and returns it.
+async fn page_with(client: &Client, path: &str, text: &str, times: usize) -> Result<String> {
+    let look = async || {
+        let answer = client.ask("GET", path, &[], Bytes::new()).await;
+        let page = String::from_utf8_lossy(&answer.map_err(|it| it.to_string())?.body).into_owned();
+        match page.matches(text).count() {
+            count if count >= times => Ok(page),
+            count => Err(format!("{count} times")),
+        }
+    };
+    pause::until(&format!("{path} has {text:?} {times} times"), PATIENCE, look).await
+}

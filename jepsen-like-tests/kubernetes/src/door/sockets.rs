@@ -1,0 +1,186 @@
+//! Connections that the plain client cannot make: with a certificate, half sent, or upgraded.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use anyhow::{Context as _, Result, ensure};
+use base64::Engine as _;
+use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
+use credentials::ServerTrust;
+use futures::StreamExt as _;
+use rcgen::{BasicConstraints, Certificate, CertificateParams, DnType, IsCa, Issuer, KeyPair};
+use rustls::ClientConfig;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use serde_json::{Value, json};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
+use tokio_tungstenite::tungstenite::client::IntoClientRequest as _;
+use tokio_tungstenite::tungstenite::{Error, Message};
+use tokio_tungstenite::{WebSocketStream, client_async};
+
+use super::PATIENCE;
+use crate::client::Client;
+use crate::diff::protobuf;
+use crate::sides::TOKEN;
+
+pub(super) type TlsSocket = TlsStream<TcpStream>;
+pub(super) type KeyedChain = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
+
+/// A CA for one run.
+pub(super) struct Certificates {
+    pub(super) ca: Certificate,
+    issuer: Issuer<'static, KeyPair>,
+}
+
+impl Certificates {
+    pub(super) fn new() -> Result<Self> {
+        let (mut params, key) = (CertificateParams::default(), KeyPair::generate()?);
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        Ok(Self { ca: params.self_signed(&key)?, issuer: Issuer::new(params, key) })
+    }
+
+    pub(super) fn ca_bundle(&self) -> String {
+        STANDARD.encode(self.ca.pem())
+    }
+
+    /// A certificate for a client or server of this name.
+    pub(super) fn chain(&self, name: &str) -> Result<KeyedChain> {
+        let (certificate, key) = self.sign(name)?;
+        Ok((vec![certificate.der().clone()], PrivateKeyDer::Pkcs8(key.serialize_der().into())))
+    }
+
+    /// The flags of an API server that is the proxy `front` and believes proxies of that name.
+    pub(super) fn flags(&self, folder: &Path) -> Result<Vec<String>> {
+        let (certificate, key) = self.sign("front")?;
+        let file = |flag: &str, pem: String| -> Result<String> {
+            std::fs::write(folder.join(flag), pem)?;
+            Ok(format!("--{flag}={}", folder.join(flag).display()))
+        };
+        Ok(vec![
+            file("proxy-client-cert-file", certificate.pem())?,
+            file("proxy-client-key-file", key.serialize_pem())?,
+            file("requestheader-client-ca-file", self.ca.pem())?,
+            file("client-ca-file", Self::new()?.ca.pem())?,
+            "--requestheader-allowed-names=front".to_owned(),
+            "--requestheader-username-headers=X-Remote-User,X-Login".to_owned(),
+            "--requestheader-uid-headers=X-Remote-Uid".to_owned(),
+            "--requestheader-group-headers=X-Remote-Group".to_owned(),
+            "--requestheader-extra-headers-prefix=X-Remote-Extra-".to_owned(),
+            "--anonymous-auth=false".to_owned(),
+        ])
+    }
+
+    fn sign(&self, name: &str) -> Result<(Certificate, KeyPair)> {
+        let (mut params, key) = (CertificateParams::new([name.to_owned()])?, KeyPair::generate()?);
+        params.distinguished_name.push(DnType::CommonName, name);
+        Ok((params.signed_by(&key, &self.issuer)?, key))
+    }
+}
+
+async fn connect(client: &Client, identity: Option<KeyedChain>) -> Result<TlsSocket> {
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let tls = ClientConfig::builder_with_provider(Arc::clone(&provider))
+        .with_safe_default_protocol_versions()?
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(ServerTrust::anyone(provider)));
+    let tls = match identity {
+        Some((chain, key)) => tls.with_client_auth_cert(chain, key)?,
+        None => tls.with_no_client_auth(),
+    };
+    let tcp = TcpStream::connect(("127.0.0.1", client.port())).await?;
+    Ok(TlsConnector::from(Arc::new(tls)).connect("localhost".try_into()?, tcp).await?)
+}
+
+/// Sends the head of a request that asks who the user is. It runs until [`end_review`].
+pub(super) async fn begin_review(
+    client: &Client,
+    identity: Option<KeyedChain>,
+    headers: &str,
+) -> Result<TlsSocket> {
+    let mut socket = connect(client, identity).await?;
+    let head = format!(
+        "POST /apis/authentication.k8s.io/v1/selfsubjectreviews HTTP/1.0\r\n\
+         Content-Type: application/json\r\nContent-Length: 2\r\n{headers}\r\n\r\n"
+    );
+    socket.write_all(head.as_bytes()).await?;
+    socket.flush().await?;
+    Ok(socket)
+}
+
+/// Sends the body, and returns the status code and the user.
+pub(super) async fn end_review(mut socket: TlsSocket) -> Result<Value> {
+    let mut answer = Vec::new();
+    // A server that refuses may close early and without a word of TLS; its answer is what counts.
+    drop(socket.write_all(b"{}").await);
+    drop(timeout(PATIENCE, socket.read_to_end(&mut answer)).await?);
+    let answer = String::from_utf8(answer)?;
+    let (head, body) = answer.split_once("\r\n\r\n").context("no answer")?;
+    let body: Value = serde_json::from_str(body).unwrap_or_default();
+    Ok(json!({"code": head.split(' ').nth(1), "user": body["status"]["userInfo"]}))
+}
+
+/// A WebSocket, or the status code that refuses it.
+pub(super) async fn websocket(
+    client: &Client,
+    path: &str,
+    headers: &[(&'static str, &str)],
+) -> Result<Result<WebSocketStream<TlsSocket>, u16>> {
+    let mut request = format!("wss://localhost{path}").into_client_request()?;
+    for (name, value) in headers {
+        request.headers_mut().insert(*name, value.parse()?);
+    }
+    match timeout(PATIENCE, client_async(request, connect(client, None).await?)).await? {
+        Ok((socket, _)) => Ok(Ok(socket)),
+        Err(Error::Http(answer)) => Ok(Err(answer.status().as_u16())),
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Watches over WebSocket, with valid and invalid handshakes.
+pub(super) async fn watches(client: &Client) -> Result<Value> {
+    let bearer = format!("Bearer {TOKEN}");
+    let (known, origin) = (("authorization", &*bearer), ("origin", "https://localhost"));
+    let token = format!("base64url.bearer.authorization.k8s.io.{}", URL_SAFE_NO_PAD.encode(TOKEN));
+    let [valid, invalid, twice] =
+        ["", "!", &format!(",{token}")].map(|it| format!("chat,{token}{it}"));
+    let protocol = "sec-websocket-protocol";
+    let cases: [&[(&str, &str)]; 8] = [
+        &[known, origin],
+        &[known, origin, ("accept", "application/vnd.kubernetes.protobuf")],
+        &[origin, (protocol, &valid)],
+        &[origin, (protocol, &invalid)],
+        &[origin, (protocol, &twice)],
+        &[origin, (protocol, &token)],
+        &[known, origin, ("sec-websocket-version", "8")],
+        &[known],
+    ];
+    let seen = futures::future::try_join_all(cases.map(|headers| watch(client, headers))).await?;
+    ensure!(seen[..3].iter().all(|messages| messages[1]["name"] == "b"), "{seen:?}");
+    Ok(seen.into())
+}
+
+/// The first two messages of a watch, and the answer to closing it.
+async fn watch(client: &Client, headers: &[(&'static str, &str)]) -> Result<Value> {
+    let path = "/api/v1/namespaces/default/configmaps?watch=1&labelSelector=in%3Dprotobuf";
+    let mut socket = match websocket(client, path, headers).await? {
+        Ok(socket) => socket,
+        Err(code) => return Ok(code.into()),
+    };
+    let mut seen = Vec::new();
+    while let Some(Ok(message)) = timeout(PATIENCE, socket.next()).await? {
+        let event = match &message {
+            Message::Text(text) => serde_json::from_str(text)?,
+            Message::Binary(bytes) => protobuf::event(bytes).context("no event")?,
+            _ => Value::Null,
+        };
+        let name = &event["object"]["metadata"]["name"];
+        seen.push(json!({"text": message.is_text(), "type": event["type"], "name": name}));
+        if seen.len() == 2 {
+            socket.close(None).await?;
+        }
+    }
+    Ok(seen.into())
+}
