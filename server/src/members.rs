@@ -56,13 +56,25 @@ pub(crate) fn list(member: &Member) -> Vec<pb::Member> {
         let said = said.remove(&known.id.0).unwrap_or_default();
         pb::Member {
             id: known.id.0,
-            name: said.name,
+            name: if said.name.is_empty() { founder_name(member, known.id) } else { said.name },
             peer_urls: known.peer_urls,
             client_urls: said.client_urls,
             is_learner: known.is_learner,
         }
     });
     members.collect()
+}
+
+/// The name that `--initial-cluster` gives a founding member; empty for all others.
+///
+/// Compat: etcd lists founders by name before they have started.
+fn founder_name(member: &Member, id: MemberId) -> String {
+    let config = member.config();
+    let founder = config.initial_cluster.members.iter().find(|founder| {
+        let urls: Vec<_> = founder.peer_urls.iter().map(|url| url.text.clone()).collect();
+        raft::static_member_id(&urls, &config.initial_cluster_token) == id
+    });
+    founder.map(|founder| founder.name.clone()).unwrap_or_default()
 }
 
 fn said(member: &Member) -> HashMap<u64, MemberAttributes> {

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use proto::etcdserverpb as pb;
 use rustix::process::Signal;
+use services::etcdserverpb::cluster_client::ClusterClient;
 use services::etcdserverpb::maintenance_client::MaintenanceClient;
 use tonic::transport::Channel;
 
@@ -26,7 +27,34 @@ pub(crate) async fn quorum(folder: &Path, size: usize) -> Vec<Process> {
         let (data_dir, cluster) = (folder.join(format!("n{at}")), cluster.as_str());
         async move { Process::member(&data_dir, *port, &format!("n{at}"), cluster).await }
     });
-    futures::future::join_all(starts).await
+    let members = futures::future::join_all(starts).await;
+    // A member is ready when it has applied its own client URLs; the others do so a moment later.
+    let began = Instant::now();
+    for member in &members {
+        while member_list(member).await.iter().any(|known| known.client_urls.is_empty()) {
+            assert!(began.elapsed() < PATIENCE, "a member's client URLs stay unknown");
+        }
+    }
+    members
+}
+
+async fn member_list(member: &Process) -> Vec<pb::Member> {
+    let mut client = ClusterClient::new(member.channel().await);
+    client.member_list(pb::MemberListRequest::default()).await.expect("a list").into_inner().members
+}
+
+#[tokio::test]
+async fn a_founder_that_never_started_is_listed_by_name() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let ports = [free_ports(), free_ports(), free_ports()];
+    let cluster = [0, 1, 2].map(|at| format!("n{at}=http://127.0.0.1:{}", ports[at] + 1)).join(",");
+    let start = async |at: usize, name| {
+        Process::member(&folder.path().join(name), ports[at], name, &cluster).await
+    };
+    let (first, _second) = tokio::join!(start(0, "n0"), start(1, "n1"));
+    let mut names: Vec<_> = member_list(&first).await.into_iter().map(|known| known.name).collect();
+    names.sort();
+    assert_eq!(names, ["n0", "n1", "n2"]);
 }
 
 /// Where the member that leads is.
