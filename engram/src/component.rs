@@ -47,6 +47,7 @@ impl Component {
         for warning in &self.warnings {
             tracing::warn!("{warning}");
         }
+        crate::file_limit::raise();
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(WORKERS)
             .thread_name(self.name)
