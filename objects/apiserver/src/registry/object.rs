@@ -14,11 +14,10 @@ pub(crate) fn metadata_mut(object: &mut Value) -> &mut Map<String, Value> {
         *object = Value::Object(Map::new());
     }
     let top = object.as_object_mut().expect("made an object just above");
-    let metadata = top.entry("metadata").or_insert_with(|| Value::Object(Map::new()));
-    if !metadata.is_object() {
-        *metadata = Value::Object(Map::new());
+    if !top.get("metadata").is_some_and(Value::is_object) {
+        top.insert("metadata".to_owned(), Value::Object(Map::new()));
     }
-    metadata.as_object_mut().expect("made an object just above")
+    top.get_mut("metadata").and_then(Value::as_object_mut).expect("made an object just above")
 }
 
 /// A text of the metadata; empty if absent.
@@ -104,9 +103,9 @@ pub(crate) fn to_stored(object: &mut Value) {
 pub(crate) fn answer(object: &Value, kind: &str, api_version: &str, revision: Revision) -> Bytes {
     let mut out = Vec::with_capacity(1024);
     out.extend_from_slice(b"{\"kind\":");
-    put(&mut out, &Value::from(kind));
+    put(&mut out, kind);
     out.extend_from_slice(b",\"apiVersion\":");
-    put(&mut out, &Value::from(api_version));
+    put(&mut out, api_version);
     out.extend_from_slice(b",\"metadata\":{");
     let mut first = true;
     if revision != Revision::NONE {
@@ -137,12 +136,12 @@ fn put_members<'a>(
             out.push(b',');
         }
         first = false;
-        put(out, &Value::from(key.as_str()));
+        put(out, key);
         out.push(b':');
         put(out, value);
     }
 }
 
-fn put(out: &mut Vec<u8>, value: &Value) {
+fn put(out: &mut Vec<u8>, value: &(impl serde::Serialize + ?Sized)) {
     serde_json::to_writer(out, value).expect("a value tree always serialises");
 }

@@ -86,9 +86,7 @@ const SYSTEM_METADATA: [&str; 5] =
 
 /// Drops what a client says of a new object that only the server can say.
 pub(crate) fn drop_system_metadata(object: &mut Value) {
-    for field in SYSTEM_METADATA {
-        object::set(object, field, Value::Null);
-    }
+    object::metadata_mut(object).retain(|field, _| !SYSTEM_METADATA.contains(&field.as_str()));
 }
 
 /// Gives a new object its uid, its time and, where it is asked to be generated, its name.

@@ -7,6 +7,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use http::{Request, Response};
+use hyper_util::client::legacy::connect::HttpConnector;
+use hyper_util::rt::TokioIo;
+use services::gathered::Gathered;
 use tonic::body::Body;
 use tonic::transport::{Channel, Endpoint};
 use tower::ServiceExt as _;
@@ -104,14 +107,17 @@ fn connect(text: &str) -> Result<GrpcService, StorageError> {
     if endpoint.uri().host().is_none_or(str::is_empty) {
         return Err(bad("it has no host"));
     }
+    let mut tcp = HttpConnector::new();
+    tcp.set_nodelay(true);
+    tcp.set_connect_timeout(Some(CONNECT_TIMEOUT));
     let channel: Channel = endpoint
-        .connect_timeout(CONNECT_TIMEOUT)
-        .tcp_nodelay(true)
         .http2_keep_alive_interval(KEEPALIVE_INTERVAL)
         .keep_alive_timeout(KEEPALIVE_TIMEOUT)
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-        .connect_lazy();
+        .connect_with_connector_lazy(
+            tcp.map_response(|stream| TokioIo::new(Gathered::requests(stream.into_inner()))),
+        );
     Ok(BoxCloneSyncService::new(channel.map_err(ServiceError::new)))
 }
 
