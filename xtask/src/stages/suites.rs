@@ -16,6 +16,8 @@ enum Runner {
     Harness,
     /// `engram-kubernetes`, beside the real Kubernetes programs.
     Kubernetes,
+    /// A script of the repository, named by the first argument.
+    Script,
     /// This program.
     Xtask,
     /// A program of the workspace by cargo, with the checks of a development build.
@@ -211,6 +213,13 @@ pub(crate) const SUITES: &[Suite] = &[
         None,
         &["controllers", "--faults", "--random", "40"],
     ),
+    suite(
+        "real kubelet",
+        Kubernetes,
+        Runner::Script,
+        None,
+        &["jepsen-like-tests/kubernetes/kubelet.sh"],
+    ),
     suite("walk", Kubernetes, Runner::Kubernetes, None, &["walk"]),
     suite("control plane", Kubernetes, Runner::Kubernetes, None, &["control-plane"]),
 ];
@@ -223,6 +232,7 @@ impl Suite {
         let program = match self.runner {
             Runner::Harness => built(target, "engram-harness"),
             Runner::Kubernetes => built(target, "engram-kubernetes"),
+            Runner::Script => PathBuf::from("env"),
             Runner::Xtask => std::env::current_exe().context("finding xtask itself")?,
             Runner::Package(package) => {
                 let run = ["run", "--quiet", "--locked", "-p", package, "--"];
