@@ -11,7 +11,6 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
 use proto::etcdserverpb::PutRequest;
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use services::etcdserverpb::kv_client::KvClient;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -111,11 +110,7 @@ pub async fn run(programs: &Programs, folder: &Path, connections: usize) -> Resu
 
 /// As many as this process may open files for.
 fn allowed(wanted: usize) -> usize {
-    let limit = getrlimit(Resource::Nofile);
-    let raised = Rlimit { current: limit.maximum, maximum: limit.maximum };
-    // What cannot be raised is used as it is.
-    let _ = setrlimit(Resource::Nofile, raised);
-    let files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+    let files = programs::raise_file_limit();
     let each = usize::try_from(files.saturating_sub(FILES_RESERVED) / 2).unwrap_or(usize::MAX);
     if each < wanted {
         println!("silent: only {each} of each kind, since {files} files may be open");

@@ -7,12 +7,14 @@
 //!
 //! Must not know: how either server works.
 
+mod large;
+
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use bytes::Bytes;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::client::Client;
 use crate::pause;
@@ -35,6 +37,8 @@ pub struct Plan {
     pub watchers: usize,
     /// Replicas of the Deployment; 0 leaves that row out.
     pub replicas: usize,
+    /// The size of the large cluster, in percent of the whole; 0 leaves its rows out.
+    pub large_percent: usize,
 }
 
 /// One figure of one side.
@@ -56,6 +60,7 @@ pub struct Row {
 
 /// Measures both sides and prints the table.
 pub async fn run(programs: &Programs, folder: &Path, plan: Plan) -> Result<Vec<Row>> {
+    programs::raise_file_limit();
     let real = measure(programs, folder, Api::Real, plan).await.context("the real one")?;
     let ours = measure(programs, folder, Api::Ours, plan).await.context("ours")?;
     println!("| {:<44} | {:>12} | {:>12} | {:>6} |", "", "real", "engram", "ratio");
@@ -114,6 +119,11 @@ async fn measure(programs: &Programs, folder: &Path, api: Api, plan: Plan) -> Re
         add(format!("Deployment of {} replicas to Ready", plan.replicas), millis(took), "ms");
         add("RSS then, API server and store".to_owned(), resident(&side), "MiB");
     }
+    drop(side);
+    if plan.large_percent > 0 {
+        let folder = folder.join(name);
+        figures.extend(large::measure(programs, &folder, (api, store), plan.large_percent).await?);
+    }
     Ok(figures)
 }
 
@@ -128,11 +138,7 @@ async fn worker(admin: &Client) -> Result<Client> {
         "subjects": [{"apiGroup": group, "kind": "User", "name": "worker"}],
     });
     let path = format!("/apis/{group}/v1/clusterrolebindings");
-    let headers = [("Content-Type", "application/json")];
-    let made = admin.ask("POST", &path, &headers, Bytes::from(binding.to_string())).await?;
-    if made.status != 201 {
-        bail!("{}: {}", made.status, String::from_utf8_lossy(&made.body));
-    }
+    post(admin, &path, &binding).await?;
     let worker = Client::new(admin.port(), WORKER_TOKEN)?;
     pause::until("the worker has its rights", Duration::from_secs(10), async || {
         count(&worker, &format!("{MAPS}?limit=1")).await.map_err(|error| error.to_string())
@@ -162,11 +168,7 @@ async fn guard(client: &Client) -> Result<WebhookServer> {
     let body = json!({"apiVersion": format!("{group}/v1"), "kind": "ValidatingWebhookConfiguration",
         "metadata": {"name": "bench"}, "webhooks": [webhook]});
     let path = format!("/apis/{group}/v1/validatingwebhookconfigurations");
-    let headers = [("Content-Type", "application/json")];
-    let made = client.ask("POST", &path, &headers, Bytes::from(body.to_string())).await?;
-    if made.status != 201 {
-        bail!("{}: {}", made.status, String::from_utf8_lossy(&made.body));
-    }
+    post(client, &path, &body).await?;
     let mut probe = 0;
     pause::until("the webhook is asked", Duration::from_secs(10), async || {
         probe += 1;
@@ -226,8 +228,12 @@ async fn create(client: &Client, set: &str, item: usize) -> Result<()> {
     let metadata = json!({"name": format!("{set}-{item:06}"), "labels": {"set": set}});
     let data = json!({"text": "x".repeat(200)});
     let body = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": data});
+    post(client, MAPS, &body).await
+}
+
+async fn post(client: &Client, path: &str, body: &Value) -> Result<()> {
     let headers = [("Content-Type", "application/json"), ("Accept", "application/json")];
-    let answer = client.ask("POST", MAPS, &headers, Bytes::from(body.to_string())).await?;
+    let answer = client.ask("POST", path, &headers, Bytes::from(body.to_string())).await?;
     if answer.status != 201 {
         bail!("{}: {}", answer.status, String::from_utf8_lossy(&answer.body));
     }
@@ -273,7 +279,7 @@ async fn watchers(client: &Client, watchers: usize) -> Result<Duration> {
         let behind = streams.iter().filter(|stream| stream.count().0 < WRITES).count();
         if behind == 0 { Ok(began.elapsed()) } else { Err(format!("{behind} are behind")) }
     };
-    pause::until("every watcher has seen every write", Duration::from_secs(60), all).await
+    pause::until("every watcher has seen every write", Duration::from_secs(180), all).await
 }
 
 /// Fewer than a node takes (110), so that all fit.

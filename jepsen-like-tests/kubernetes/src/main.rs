@@ -114,6 +114,9 @@ enum Suite {
         /// Replicas of the Deployment.
         #[arg(long, default_value_t = 500)]
         replicas: usize,
+        /// Percent of 10,000 watches, 150,000 objects and 1,000 definitions; 0 leaves them out.
+        #[arg(long, default_value_t = 100)]
+        large_percent: usize,
     },
     /// Record anew what the real kube-apiserver answers to the cases of the kinds.
     Record {
@@ -252,8 +255,8 @@ async fn run(suite: Suite) -> Result<()> {
             let walked = control_plane::run(&programs, folder.path(), &plan).await?;
             judge("control plane", &walked, "engram-kubernetes control-plane")
         }
-        Suite::Bench { created, clients, listed, watchers, replicas } => {
-            let plan = bench::Plan { created, clients, listed, watchers, replicas };
+        Suite::Bench { created, clients, listed, watchers, replicas, large_percent } => {
+            let plan = bench::Plan { created, clients, listed, watchers, replicas, large_percent };
             let folder = tempfile::tempdir()?;
             let rows = bench::run(&programs, folder.path(), plan).await?;
             finish("Kubernetes bench", rows.len() as u64, 0, "engram-kubernetes bench")

@@ -84,6 +84,15 @@ pub fn kubectl() -> Option<PathBuf> {
     found
 }
 
+/// Lets this process open as many files as the system allows; returns how many that is.
+pub fn raise_file_limit() -> u64 {
+    use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+    let maximum = getrlimit(Resource::Nofile).maximum;
+    // What cannot be raised is used as it is.
+    let _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
+    getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX)
+}
+
 fn all_there(peers: &Path, wanted: &[&str]) -> Result<()> {
     for name in wanted {
         let path = peers.join(name);
