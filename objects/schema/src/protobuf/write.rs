@@ -159,7 +159,9 @@ impl<'schema> Write<'schema> {
             Shape::IntOrString => self.int_or_string(value)?,
             Shape::Raw(_) => {
                 if !value.is_null() {
-                    self.out.bytes_field(FIRST, value.to_string().as_bytes());
+                    // Compat: Go's controllers compare a revision's bytes with their own encoding.
+                    let json = values::quote::html_safe(&value.to_string());
+                    self.out.bytes_field(FIRST, json.as_bytes());
                 }
             }
             Shape::Object(id) => self.message(*id, value)?,
