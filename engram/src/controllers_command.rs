@@ -10,6 +10,7 @@ use anyhow::{Context as _, Result};
 use controllers::{AnonymousClient, Client, Options, connect};
 use tokio_util::sync::CancellationToken;
 
+use crate::autoscaler_flags::{AUTOSCALER_FLAGS, autoscaler};
 use crate::cluster_flags::{self, CLUSTER_FLAGS};
 use crate::component::Component;
 use crate::component_flags::{self, Flag, Given, ignored, works};
@@ -87,8 +88,8 @@ const IGNORED: &[Flag] = &[
 ];
 
 /// All of it.
-pub(crate) const TABLES: [&[Flag]; 5] =
-    [HONOURED, NODE_FLAGS, CLUSTER_FLAGS, SIGNING_FLAGS, IGNORED];
+pub(crate) const TABLES: [&[Flag]; 6] =
+    [HONOURED, AUTOSCALER_FLAGS, NODE_FLAGS, CLUSTER_FLAGS, SIGNING_FLAGS, IGNORED];
 
 /// By which name the program was called.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -168,6 +169,7 @@ impl Told {
         if !selected.is_empty() {
             options.select(&selected).map_err(|error| format!("--controllers: {error}"))?;
         }
+        options.autoscaler = autoscaler(&given)?;
         options.sim_nodes = given.parsed("sim-nodes")?.unwrap_or(options.sim_nodes);
         options.leader_elect = given.is_on("leader-elect", true);
         let lease = crate::node_flags::duration(&given, "leader-elect-lease-duration")?;

@@ -6,6 +6,7 @@ mod apiserver_command;
 mod apiserver_flags;
 mod audit_flags;
 mod authorization_modes;
+mod autoscaler_flags;
 mod cluster_flags;
 mod component;
 mod component_flags;

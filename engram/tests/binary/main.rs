@@ -42,3 +42,4 @@ mod tls;
 mod tls_misfits;
 mod tls_users;
 mod volumes_and_ranges;
+mod workloads;

@@ -10,6 +10,7 @@
 
 pub mod access;
 pub mod apps;
+pub mod autoscaling;
 pub mod batch;
 pub mod connect;
 pub mod core;

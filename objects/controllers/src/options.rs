@@ -6,6 +6,7 @@ use std::time::Duration;
 use credentials::SigningKey;
 
 use crate::access::certificates::Signers;
+use crate::autoscaling::AutoscalerSettings;
 use crate::names;
 use crate::node::lifecycle::NodeLifecycleSettings;
 use crate::node::ranges::NodeRangeSettings;
@@ -47,6 +48,8 @@ pub struct Options {
     pub node_ranges: NodeRangeSettings,
     /// How volumes are provisioned and detached.
     pub volumes: VolumeSettings,
+    /// How the horizontal autoscaler works.
+    pub autoscaler: AutoscalerSettings,
     /// How many finished pods are kept in all namespaces together; 0 for all of them.
     pub finished_pods_max: usize,
     /// When a node counts as lost, and how fast lost nodes lose their pods.
@@ -71,6 +74,7 @@ impl Default for Options {
             slice_endpoints_max: 100,
             node_ranges: NodeRangeSettings::default(),
             volumes: VolumeSettings::default(),
+            autoscaler: AutoscalerSettings::default(),
             finished_pods_max: 12_500,
             node_lifecycle: NodeLifecycleSettings::default(),
         }

@@ -73,10 +73,17 @@ pub static CONTROLLERS: &[Controller] = &[
         .account("root-ca-cert-publisher"),
     row!("serviceaccount-controller", access::service_accounts::run)
         .account("service-account-controller"),
+    row!("daemonset-controller", apps::daemonset::run).account("daemon-set-controller"),
     row!("deployment-controller", apps::deployment::run),
     row!("replicaset-controller", apps::replicaset::run),
+    row!("replicationcontroller-controller", apps::replicaset::run_replication_controllers)
+        .account("replication-controller"),
+    row!("statefulset-controller", apps::statefulset::run),
+    row!("horizontal-pod-autoscaler-controller", autoscaling::run)
+        .account("horizontal-pod-autoscaler"),
     row!("cronjob-controller", batch::cronjob::run),
     row!("job-controller", batch::job::run),
+    row!("ttl-after-finished-controller", batch::ttl_after_finished::run),
     row!("garbage-collector-controller", core::garbage::run).account("generic-garbage-collector"),
     row!("namespace-controller", core::namespace::run),
     row!("pod-garbage-collector-controller", core::pod_collector::run)

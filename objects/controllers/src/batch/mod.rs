@@ -2,3 +2,4 @@
 
 pub mod cronjob;
 pub mod job;
+pub mod ttl_after_finished;

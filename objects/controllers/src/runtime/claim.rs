@@ -85,6 +85,25 @@ where
         + Debug,
     K: Informed + Resource<Scope = NamespaceResourceScope>,
 {
+    claim_eligible(client, owner, selector, informer, finalizer, &|_| true).await
+}
+
+/// As [`claim_tracked`]; an object that is not eligible counts as not selected.
+pub(crate) async fn claim_eligible<O, K>(
+    client: &Client,
+    owner: &O,
+    selector: &LabelSelector,
+    informer: &Informer<K>,
+    finalizer: Option<&str>,
+    is_eligible: &(dyn Fn(&K) -> bool + Sync),
+) -> Result<Vec<Arc<K>>, Error>
+where
+    O: Resource<DynamicType = (), Scope = NamespaceResourceScope>
+        + Clone
+        + DeserializeOwned
+        + Debug,
+    K: Informed + Resource<Scope = NamespaceResourceScope>,
+{
     let meta = owner.meta();
     let namespace = meta.namespace.as_deref().unwrap_or_default();
     let mut candidates = informer.controlled_by(meta.uid.as_deref().unwrap_or_default());
@@ -94,11 +113,14 @@ where
     for object in candidates {
         let result = match claim(owner, selector, &*object) {
             Claim::Ignore => continue,
-            Claim::Keep => {
+            Claim::Adopt if !is_eligible(&object) => continue,
+            Claim::Keep if is_eligible(&object) => {
                 mine.push(object);
                 continue;
             }
-            Claim::Release => release(&api, owner, &*object, finalizer).await.map(|()| None),
+            Claim::Keep | Claim::Release => {
+                release(&api, owner, &*object, finalizer).await.map(|()| None)
+            }
             Claim::Adopt => {
                 if alive.is_none() {
                     alive = Some(is_alive(client, owner).await?);

@@ -33,6 +33,15 @@ pub enum Error {
 }
 
 impl Error {
+    /// The text for an event or a condition: of a refusal, only the API server's own words.
+    pub fn message(&self) -> String {
+        match self {
+            Self::Api(error) => message_of(error),
+            Self::Partly { first, .. } => first.clone(),
+            other => other.to_string(),
+        }
+    }
+
     /// Whether somebody else's write came first: expected under concurrency, healed by a retry.
     pub fn is_conflict(&self) -> bool {
         matches!(self, Self::Api(e) if is_conflict(e)) || matches!(self, Self::Behind(_))

@@ -1,6 +1,9 @@
 //! The kinds that informers hold, and what of them is not kept.
 
-use k8s_openapi::api::apps::v1::{DaemonSet, Deployment, ReplicaSet, StatefulSet};
+use k8s_openapi::api::apps::v1::{
+    ControllerRevision, DaemonSet, Deployment, ReplicaSet, StatefulSet,
+};
+use k8s_openapi::api::autoscaling::v2::HorizontalPodAutoscaler;
 use k8s_openapi::api::batch::v1::{CronJob, Job};
 use k8s_openapi::api::certificates::v1::{
     CertificateSigningRequest, ClusterTrustBundle, PodCertificateRequest,
@@ -73,12 +76,14 @@ informed!(
     CertificateSigningRequest,
     ClusterRole,
     ClusterTrustBundle,
+    ControllerRevision,
     CronJob,
     DaemonSet,
     Deployment,
     DeviceClass,
     EndpointSlice,
     Endpoints,
+    HorizontalPodAutoscaler,
     IPAddress,
     Job,
     Lease,

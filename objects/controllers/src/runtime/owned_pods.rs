@@ -215,7 +215,7 @@ impl OwnedPods {
 
 /// Calls `one` for the items in batches of 1, 2, 4 … until all are done or a batch had a failure;
 /// how many succeeded, and the first failure.
-async fn slow_start<T, F, R, E>(items: Vec<T>, one: F) -> (usize, Result<(), E>)
+pub(crate) async fn slow_start<T, F, R, E>(items: Vec<T>, one: F) -> (usize, Result<(), E>)
 where
     F: Fn(T) -> R,
     R: Future<Output = Result<(), E>>,

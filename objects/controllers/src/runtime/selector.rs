@@ -33,6 +33,22 @@ pub fn is_empty(selector: &LabelSelector) -> bool {
         && selector.match_expressions.as_ref().is_none_or(Vec::is_empty)
 }
 
+/// Compat: messages show a selector as Go prints its structure.
+pub(crate) fn as_go_prints(selector: Option<&LabelSelector>) -> String {
+    let Some(selector) = selector else { return "nil".to_owned() };
+    let mut text = "&LabelSelector{MatchLabels:map[string]string{".to_owned();
+    for (key, value) in selector.match_labels.iter().flatten() {
+        text += &format!("{key}: {value},");
+    }
+    text += "},MatchExpressions:[]LabelSelectorRequirement{";
+    for rule in selector.match_expressions.iter().flatten() {
+        let values = rule.values.as_deref().unwrap_or_default().join(" ");
+        let fields = format!("Key:{},Operator:{},Values:[{values}],", rule.key, rule.operator);
+        text += &format!("LabelSelectorRequirement{{{fields}}},");
+    }
+    text + "},}"
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -76,7 +76,7 @@ impl Budget {
 }
 
 /// A number, or a percentage of `desired`. What does not parse is 0.
-fn resolve(value: Option<&IntOrString>, desired: i32, up: bool) -> i32 {
+pub(crate) fn resolve(value: Option<&IntOrString>, desired: i32, up: bool) -> i32 {
     let scaled = match value {
         None => return 0,
         Some(IntOrString::Int(number)) => return (*number).max(0),

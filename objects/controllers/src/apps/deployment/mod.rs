@@ -17,9 +17,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{Deployment, DeploymentStatus, ReplicaSet};
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
-use kube::api::{Api, Patch, PatchParams};
 use kube::{Client, Resource, ResourceExt};
-use serde_json::json;
 
 use crate::runtime::claim::claim_all;
 use crate::runtime::context::Context;
@@ -29,6 +27,7 @@ use crate::runtime::key::ObjectKey;
 use crate::runtime::ownership::{controller_of, is_being_deleted};
 use crate::runtime::queue::Queue;
 use crate::runtime::recorder::Recorder;
+use crate::runtime::requests;
 use crate::runtime::selector::{is_empty, selects};
 use crate::runtime::worker::work;
 use crate::runtime::written::Written;
@@ -225,16 +224,12 @@ impl Deployments {
         if same && number.is_none() {
             return Ok(());
         }
-        let mut patch = json!({
-            "metadata": {"uid": meta.uid, "resourceVersion": meta.resource_version},
-            "status": view.status,
-        });
-        if let Some(number) = number {
-            patch["metadata"]["annotations"] = json!({revision::REVISION: number});
-        }
-        let api = Api::<Deployment>::namespaced(self.client.clone(), &view.key.namespace);
-        let params = PatchParams::default();
-        let write = api.patch_status(&view.key.name, &params, &Patch::Merge(patch)).await;
+        let mut changed =
+            Deployment { status: Some(view.status.clone()), ..Deployment::clone(&view.deployment) };
+        changed
+            .annotations_mut()
+            .extend(number.map(|it| (revision::REVISION.to_owned(), it.clone())));
+        let write = requests::update_status(&self.client, &changed).await;
         if let Some(written) = ignore_not_found(write)? {
             self.own.wrote(&view.key, &written);
         }

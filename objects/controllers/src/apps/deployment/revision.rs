@@ -80,7 +80,10 @@ fn prune(value: &mut Value) {
     match value {
         Value::Object(map) => {
             map.values_mut().for_each(prune);
-            map.retain(|_, v| !is_nothing(v));
+            // An empty selector selects everything, and a missing one does not.
+            map.retain(|key, v| {
+                !is_nothing(v) || key == "labelSelector" || key == "namespaceSelector"
+            });
         }
         Value::Array(items) => items.iter_mut().for_each(prune),
         _ => {}

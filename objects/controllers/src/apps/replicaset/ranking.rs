@@ -3,7 +3,7 @@
 //! Compat: the order of Kubernetes: without a node, pending, not ready, cheaper by annotation, on a
 //! node with more of its kin, ready for a shorter time, restarted more often, younger. Times are
 //! compared by the magnitude of their age, so that pods of about the same age go in no special
-//! order. One rule is left out: sidecars' restarts.
+//! order.
 
 use std::cmp::{Ordering, Reverse};
 use std::collections::HashMap;
@@ -40,6 +40,7 @@ struct Rank {
     crowd: Reverse<usize>,
     ready_age: u32,
     restarts: Reverse<i32>,
+    sidecar_restarts: Reverse<i32>,
     age: u32,
     uid: String,
 }
@@ -61,6 +62,7 @@ impl Rank {
             crowd: Reverse(crowds.get(node.unwrap_or_default()).copied().unwrap_or_default()),
             ready_age: ready.map_or(0, |since| magnitude(now, since)),
             restarts: Reverse(restarts(pod)),
+            sidecar_restarts: Reverse(sidecar_restarts(pod)),
             age: magnitude(now, created),
             uid: pod.metadata.uid.clone().unwrap_or_default(),
         }
@@ -76,6 +78,15 @@ fn deletion_cost(pod: &Pod) -> i32 {
 fn restarts(pod: &Pod) -> i32 {
     let containers = pod.status.as_ref().and_then(|s| s.container_statuses.as_deref());
     containers.unwrap_or_default().iter().map(|c| c.restart_count).max().unwrap_or_default()
+}
+
+fn sidecar_restarts(pod: &Pod) -> i32 {
+    let is_sidecar = |name: &str| {
+        let mut containers = pod.spec.iter().flat_map(|spec| spec.init_containers.iter().flatten());
+        containers.any(|it| it.name == name && it.restart_policy.as_deref() == Some("Always"))
+    };
+    let statuses = pod.status.iter().flat_map(|it| it.init_container_statuses.iter().flatten());
+    statuses.filter(|it| is_sidecar(&it.name)).map(|it| it.restart_count).max().unwrap_or_default()
 }
 
 /// The magnitude of an age: how often it doubles a nanosecond; 0 for what lies in the future.

@@ -7,6 +7,7 @@ use k8s_openapi::api::apps::v1::{ReplicaSet, ReplicaSetCondition, ReplicaSetStat
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
+use crate::apps::workload::Availability;
 use crate::runtime::pods;
 use crate::runtime::selector::Labels;
 
@@ -21,17 +22,15 @@ pub(super) fn of(
     now: Timestamp,
 ) -> ReplicaSetStatus {
     let spec = set.spec.clone();
-    let min_ready = spec.min_ready_seconds.unwrap_or_default();
+    let availability = Availability::at(now, spec.min_ready_seconds);
     let labels = spec.template.and_then(|t| t.metadata).and_then(|m| m.labels).unwrap_or_default();
-    let is_available =
-        |pod: &Pod| pods::until_available(pod, min_ready, now).is_some_and(|wait| wait.is_zero());
     let before = set.status.clone().unwrap_or_default();
     let too_few = active.len() < usize::try_from(spec.replicas.unwrap_or(1)).unwrap_or_default();
     ReplicaSetStatus {
         replicas: count(active, |_| true),
         fully_labeled_replicas: Some(count(active, |pod| has_all(pod, &labels))),
         ready_replicas: Some(count(active, pods::is_ready)),
-        available_replicas: Some(count(active, is_available)),
+        available_replicas: Some(count(active, |pod| availability.includes(pod))),
         terminating_replicas: Some(i32::try_from(terminating).unwrap_or(i32::MAX)),
         observed_generation: set.metadata.generation,
         conditions: conditions(before.conditions, failure, too_few, now),

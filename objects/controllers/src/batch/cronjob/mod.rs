@@ -83,12 +83,13 @@ impl CronJobs {
     }
 
     async fn reconcile(&self, key: &ObjectKey) -> Reconciled {
+        // Order: before it is read, or the copy could be older than the one that was checked.
+        let unseen = self.own.unseen(key, |k| self.cron_jobs.get(k));
         let Some(cron_job) = self.cron_jobs.get(key) else {
             self.own.forget(key);
             self.written.forget(key);
             return Ok(None);
         };
-        let unseen = self.own.unseen(key, |k| self.cron_jobs.get(k));
         if let Some(object) = unseen.or_else(|| self.written.unseen(key, |k| self.jobs.get(k))) {
             return Err(Error::Behind(object.to_string()));
         }
@@ -110,7 +111,15 @@ impl CronJobs {
         for job in jobs {
             let is_listed = active.iter().any(|r| r.uid == job.metadata.uid);
             match finished(job) {
-                None if !is_listed => active.push(reference_to(&**job)),
+                // A Job that was started by hand neither blocks the schedule nor is replaced by it.
+                None if !is_listed => {
+                    let news = "Saw a job that the controller did not create or forgot";
+                    self.recorder.warning(
+                        cron_job,
+                        "UnexpectedJob",
+                        format!("{news}: {}", job.name_any()),
+                    );
+                }
                 Some(how) => {
                     if is_listed {
                         let name = job.name_any();
@@ -162,7 +171,7 @@ impl CronJobs {
         match due::due(cron_job, &schedule, &zone, now) {
             Due::Not => {}
             Due::TooLate(at) => {
-                let at = at.strftime("%a, %d %b %Y %H:%M:%S UTC");
+                let at = at.strftime("%a, %d %b %Y %H:%M:%S +0000");
                 let message = format!("Missed scheduled time to start a job: {at}");
                 self.recorder.warning(cron_job, "MissSchedule", message);
             }

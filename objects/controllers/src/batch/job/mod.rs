@@ -5,8 +5,7 @@
 //!
 //! Invariants: nothing is decided while own writes to the Job are unseen, and no pods are created
 //! or deleted while own creations or deletions are. A pod loses its finalizer only after the status
-//! that speaks of it is written. A Job that has ended is never touched again, but for its deletion
-//! after `ttlSecondsAfterFinished`.
+//! that speaks of it is written. A Job that has ended is never touched again.
 //!
 //! Compat: labels, annotations, the finalizer and the status are those of kube-controller-manager:
 //! either may go on with a Job that the other began.
@@ -33,7 +32,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::{Job, JobStatus};
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
-use kube::api::{Api, DeleteParams, Patch, PatchParams, Preconditions};
+use kube::api::{Api, Patch, PatchParams};
 use kube::{Resource, ResourceExt};
 use serde_json::json;
 
@@ -52,6 +51,7 @@ use calls::{Precondition, add_finalizer, remove_finalizer};
 use memory::JobMemory;
 use orphans::Orphans;
 use plan::PodChanges;
+pub(super) use status::end_of;
 use status::{JobProgress, has_ended};
 use view::{JobView, has_finalizer};
 
@@ -129,7 +129,7 @@ impl Jobs {
             return Ok(None);
         };
         if has_ended(&job) {
-            return self.expire(&job, Timestamp::now()).await;
+            return Ok(None);
         }
         if self.memory.is_ahead_of(&job) {
             return Err(Error::Behind(key.to_string()));
@@ -268,29 +268,5 @@ impl Jobs {
             let reason = end.reason.clone().unwrap_or_default();
             recorder.warning(job, &reason, end.message.clone().unwrap_or_default());
         }
-    }
-
-    /// Deletes a Job that has ended when its time is over.
-    async fn expire(&self, job: &Job, now: Timestamp) -> Reconciled {
-        let ttl = job.spec.as_ref().and_then(|spec| spec.ttl_seconds_after_finished);
-        let end = job.status.as_ref().and_then(status::end_of);
-        let (Some(ttl), Some(end)) = (ttl, end) else { return Ok(None) };
-        if is_being_deleted(job.meta()) {
-            return Ok(None);
-        }
-        let ended = end.last_transition_time.as_ref().map_or(Timestamp::UNIX_EPOCH, |time| time.0);
-        let ttl = Duration::from_secs(u64::try_from(ttl).unwrap_or_default());
-        let age = now.duration_since(ended).max(jiff::SignedDuration::ZERO).unsigned_abs();
-        if age < ttl {
-            return Ok(Some(ttl - age));
-        }
-        let params = DeleteParams::foreground().preconditions(Preconditions {
-            uid: job.meta().uid.clone(),
-            resource_version: job.meta().resource_version.clone(),
-        });
-        let namespace = job.namespace().unwrap_or_default();
-        let api = Api::<Job>::namespaced(self.own.client.clone(), &namespace);
-        ignore_not_found(api.delete(&job.name_any(), &params).await)?;
-        Ok(None)
     }
 }

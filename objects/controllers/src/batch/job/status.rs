@@ -203,7 +203,7 @@ pub(super) fn holds(status: &JobStatus, type_: &str) -> bool {
 }
 
 /// The condition by which the Job has ended, if it has.
-pub(super) fn end_of(status: &JobStatus) -> Option<&JobCondition> {
+pub(crate) fn end_of(status: &JobStatus) -> Option<&JobCondition> {
     ["Complete", "Failed"]
         .into_iter()
         .find_map(|type_| condition(status, type_).filter(|condition| condition.status == "True"))

@@ -10,7 +10,7 @@ mod budget;
 mod scale;
 mod stale_conditions;
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use jiff::Timestamp;
@@ -24,9 +24,10 @@ use crate::runtime::context::Context;
 use crate::runtime::error::{Error, Reconciled, ignore_not_found};
 use crate::runtime::informer::{Change, Informed, Informer};
 use crate::runtime::key::ObjectKey;
+use crate::runtime::pods_by_label::PodsByLabel;
 use crate::runtime::queue::Queue;
 use crate::runtime::recorder::Recorder;
-use crate::runtime::selector::{Labels, selects};
+use crate::runtime::selector::{Labels, as_go_prints, selects};
 use crate::runtime::worker::work;
 
 use budget::{DisruptedPods, PodNumbers};
@@ -43,6 +44,7 @@ pub async fn run(context: Context) {
         recorder: context.recorder("controllermanager"),
         budgets: context.informer(),
         pods: context.informer(),
+        pods_by_label: OnceLock::new(),
         owners: PodOwners::new(&context),
         queue: Queue::paced(PACE),
     });
@@ -54,8 +56,6 @@ pub async fn run(context: Context) {
     }
     let queue = controller.queue.clone();
     controller.budgets.subscribe(move |change| queue.add(ObjectKey::of(&**change.object())));
-    let to = controller.clone();
-    controller.pods.subscribe(move |change| to.pod_changed(change));
     let owners = &controller.owners;
     controller.follow_scale(&owners.deployments, |it| it.spec.replicas);
     controller.follow_scale(&owners.replica_sets, |it| it.spec.replicas);
@@ -75,6 +75,7 @@ struct Disruption {
     recorder: Recorder,
     budgets: Informer<PodDisruptionBudget>,
     pods: Informer<Pod>,
+    pods_by_label: OnceLock<PodsByLabel>,
     owners: PodOwners,
     queue: Queue<ObjectKey>,
 }
@@ -129,10 +130,22 @@ impl Disruption {
         });
     }
 
-    async fn reconcile(&self, key: &ObjectKey) -> Reconciled {
+    /// The first call starts to follow the pods: a cluster without budgets pays for no index.
+    fn pods_of(self: &Arc<Self>, budget: &PodDisruptionBudget) -> Vec<Arc<Pod>> {
+        let index = self.pods_by_label.get_or_init(|| {
+            // Order: the index must show a change before the budget is queued for it.
+            let (index, to) = (PodsByLabel::new(&self.pods), self.clone());
+            self.pods.subscribe(move |change| to.pod_changed(change));
+            index
+        });
+        let parse = |it| values::selector::LabelSelector::from_object(&serde_json::json!(it)).ok();
+        let Some(selector) = selector(budget).and_then(parse) else { return Vec::new() };
+        index.select(&budget.namespace().unwrap_or_default(), &selector)
+    }
+
+    async fn reconcile(self: &Arc<Self>, key: &ObjectKey) -> Reconciled {
         let Some(budget) = self.budgets.get(key) else { return Ok(None) };
-        let mut pods = self.pods.in_namespace(&key.namespace);
-        pods.retain(|pod| guards(selector(&budget), pod.metadata.labels.as_ref()));
+        let pods = self.pods_of(&budget);
         if pods.is_empty() {
             self.recorder.normal(&*budget, "NoPods", "No matching pods found");
         }
@@ -160,9 +173,13 @@ impl Disruption {
         let count = if budget::goes_by_scale(&spec) {
             let wanted = self.owners.wanted_replicas(pods).await?;
             if wanted.misses_pods {
-                let message = "Some pods that this PodDisruptionBudget selects have no \
-                               controller, so the expected number of pods is not known. To count \
-                               them, set .spec.minAvailable to a number.";
+                let message = format!(
+                    "Pods selected by this PodDisruptionBudget (selector: {}) were found to be \
+                     unmanaged. As a result, the status of the PDB cannot be calculated \
+                     correctly, which may result in undefined behavior. To account for these pods \
+                     please set \".spec.minAvailable\" field of the PDB to an integer value.",
+                    as_go_prints(selector(budget))
+                );
                 self.recorder.warning(budget, "UnmanagedPods", message);
             }
             wanted.count
@@ -174,9 +191,10 @@ impl Disruption {
 
     /// Forbids evictions until the numbers are known again.
     async fn fail(&self, budget: &PodDisruptionBudget, error: Error, now: Timestamp) -> Reconciled {
-        let message = format!("Failed to calculate the number of expected pods: {error}");
+        let why = error.message();
+        let message = format!("Failed to calculate the number of expected pods: {why}");
         self.recorder.warning(budget, "CalculateExpectedPodCountFailed", message);
-        let status = budget::failed_status(budget, error.to_string(), now);
+        let status = budget::failed_status(budget, why, now);
         self.write_status(budget, status).await?;
         match error {
             // The next change of a pod, an owner or the budget may mend it, and nothing else does.

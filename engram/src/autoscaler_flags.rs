@@ -1,0 +1,65 @@
+//! The flags of kube-controller-manager for the horizontal pod autoscaler.
+
+use controllers::autoscaling::AutoscalerSettings;
+
+use crate::component_flags::{Flag, Given, works};
+use crate::node_flags::duration;
+
+const PERIOD: &str = "horizontal-pod-autoscaler-sync-period";
+const WORKERS: &str = "concurrent-horizontal-pod-autoscaler-syncs";
+const STABILIZATION: &str = "horizontal-pod-autoscaler-downscale-stabilization";
+const TOLERANCE: &str = "horizontal-pod-autoscaler-tolerance";
+const INITIALIZATION: &str = "horizontal-pod-autoscaler-cpu-initialization-period";
+const READINESS: &str = "horizontal-pod-autoscaler-initial-readiness-delay";
+
+/// Every one of them.
+pub(crate) const AUTOSCALER_FLAGS: &[Flag] = &[
+    works(PERIOD, "how often each autoscaler reads its metrics (15s)"),
+    works(WORKERS, "how many autoscalers do so at the same time (5)"),
+    works(STABILIZATION, "how long the load must stay low before pods are removed (5m)"),
+    works(TOLERANCE, "the part by which a metric may miss its target (0.1)"),
+    works(INITIALIZATION, "how long after its start a pod's CPU counts only if it is ready (5m)"),
+    works(READINESS, "a pod that turned unready this soon after its start was never ready (30s)"),
+];
+
+/// Reads them. *Errors*: what to tell the user.
+pub(crate) fn autoscaler(given: &Given) -> Result<AutoscalerSettings, String> {
+    let usual = AutoscalerSettings::default();
+    let settings = AutoscalerSettings {
+        sync_period: duration(given, PERIOD)?.unwrap_or(usual.sync_period),
+        workers: given.parsed(WORKERS)?.unwrap_or(usual.workers),
+        downscale_stabilization: duration(given, STABILIZATION)?
+            .unwrap_or(usual.downscale_stabilization),
+        tolerance: given.parsed(TOLERANCE)?.unwrap_or(usual.tolerance),
+        cpu_initialization_period: duration(given, INITIALIZATION)?
+            .unwrap_or(usual.cpu_initialization_period),
+        initial_readiness_delay: duration(given, READINESS)?
+            .unwrap_or(usual.initial_readiness_delay),
+    };
+    if settings.sync_period.is_zero() {
+        Err(format!("--{PERIOD} must be longer than 0s"))
+    } else if settings.workers == 0 {
+        Err(format!("--{WORKERS} must be greater than 0"))
+    } else if !(0.0..).contains(&settings.tolerance) {
+        Err(format!("--{TOLERANCE} must be 0 or more"))
+    } else {
+        Ok(settings)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_flags_of_the_autoscaler_are_read_and_invalid_values_refused() {
+        let read = |flag: &str, value: &str| {
+            autoscaler(&Given::read(&[format!("--{flag}={value}")], &[AUTOSCALER_FLAGS])?)
+        };
+        assert_eq!(read(PERIOD, "1m").map(|it| it.sync_period.as_secs()), Ok(60));
+        for (flag, value) in [(PERIOD, "0"), (WORKERS, "0"), (TOLERANCE, "-1"), (TOLERANCE, "NaN")]
+        {
+            assert!(read(flag, value).is_err(), "{flag}={value}");
+        }
+    }
+}

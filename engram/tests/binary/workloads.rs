@@ -1,0 +1,114 @@
+//! StatefulSets, DaemonSets and Jobs as kubectl shows them, each controller under its own role.
+
+use std::path::Path;
+
+use crate::kubernetes::{ApiServer, Kubectl};
+use crate::support::{Process, engram, free_ports};
+
+/// The variable has the characters that Go escapes in JSON.
+const POD: &str = "{metadata: {labels: {app: NAME}}, spec: {containers: [{name: c, image: 'a:1', \
+                   env: [{name: E, value: '<&>'}]}]}}";
+const SETS: [&str; 2] = ["statefulset/db", "daemonset/agent"];
+
+async fn create(kubectl: &Kubectl, kind: &str, name: &str, more: &str) {
+    let manifest = format!(
+        "{{apiVersion: apps/v1, kind: {kind}, metadata: {{name: NAME}}, spec: {{selector: \
+         {{matchLabels: {{app: NAME}}}}, template: {POD}, {more}}}}}"
+    );
+    let (code, text) = kubectl.apply(&manifest.replace("NAME", name)).await;
+    assert_eq!(code, 0, "{text}");
+}
+
+async fn create_sets(kubectl: &Kubectl) {
+    kubectl.until_it("get nodes", "three", |text| text.matches(" Ready ").count() == 3).await;
+    create(kubectl, "StatefulSet", "db", "replicas: 2").await;
+    create(kubectl, "DaemonSet", "agent", "").await;
+    kubectl.until("get daemonset agent -o jsonpath={.status.numberReady}", "3").await;
+    kubectl.ok("rollout status statefulset/db").await;
+}
+
+/// Runs a line for both sets, which stand in the place of `SET`, and waits for their rollouts.
+async fn change_sets(kubectl: &Kubectl, line: &str) {
+    for set in SETS {
+        kubectl.ok(&line.replace("SET", set)).await;
+        kubectl.ok(&format!("rollout status {set}")).await;
+    }
+}
+
+#[tokio::test]
+async fn kubectl_undoes_the_update_of_a_stateful_set_and_of_a_daemon_set() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let (_dev, _) = Process::dev(folder.path(), free_ports(), &[]).await;
+    let Some(kubectl) = Kubectl::find(&folder.path().join("kubeconfig")) else { return };
+    create_sets(&kubectl).await;
+    let images = "get pods -o jsonpath={.items[*].spec.containers[0].image}";
+    change_sets(&kubectl, "set image SET c=a:2").await;
+    kubectl.until(images, "a:2 a:2 a:2 a:2 a:2").await;
+    change_sets(&kubectl, "rollout undo SET").await;
+    kubectl.until(images, "a:1 a:1 a:1 a:1 a:1").await;
+    for set in SETS {
+        kubectl.until(&format!("rollout history {set} --revision=2"), "a:2").await;
+        let text = kubectl.ok(&format!("rollout undo {set} --to-revision=3")).await;
+        assert!(text.contains("already matches revision 3"), "{text}");
+    }
+}
+
+#[tokio::test]
+async fn claims_and_finished_jobs_are_deleted_when_their_owners_ask_for_it() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let (_dev, _) = Process::dev(folder.path(), free_ports(), &[]).await;
+    let Some(kubectl) = Kubectl::find(&folder.path().join("kubeconfig")) else { return };
+    kubectl.ok("create job once --image=a -- true").await;
+    kubectl.ok(r#"patch job once -p {"spec":{"ttlSecondsAfterFinished":0}}"#).await;
+    kubectl.until("get jobs", "No resources").await;
+    let spec = "replicas: 2, podManagementPolicy: Parallel, persistentVolumeClaimRetentionPolicy: \
+                {whenDeleted: Delete, whenScaled: Delete}, volumeClaimTemplates: [{metadata: \
+                {name: data}, spec: {accessModes: [ReadWriteOnce], resources: {requests: \
+                {storage: 1Gi}}}}]";
+    create(&kubectl, "StatefulSet", "db", spec).await;
+    let claims = "get pvc -o jsonpath=({.items[*].metadata.name})";
+    kubectl.until(claims, "(data-db-0 data-db-1)").await;
+    kubectl.ok("scale statefulset/db --replicas=1").await;
+    kubectl.until(claims, "(data-db-0)").await;
+    kubectl.ok("delete statefulset/db").await;
+    kubectl.until(claims, "()").await;
+}
+
+#[tokio::test]
+async fn a_take_over_to_or_from_the_real_controllers_restarts_no_pod() {
+    let Some(peers) = programs::peers_with(&["kube-controller-manager"]) else { return };
+    let (folder, port) = (tempfile::tempdir().expect("a folder"), free_ports());
+    let (_store, _) = Process::dev(&folder.path().join("store"), port, &["--no-kubernetes"]).await;
+    let api = ApiServer::start(folder.path(), "api", port, port + 100).await;
+    let Some(kubectl) = Kubectl::find(&api.kubeconfig) else { return };
+    let start = |name: &str, program: &Path, words: [&str; 2]| {
+        let mut command = programs::with_this_thread(program);
+        command.args(words).args(["--leader-elect=false", "--kubeconfig"]).arg(&api.kubeconfig);
+        programs::Process::start(name, command, &folder.path().join(name)).expect("it starts")
+    };
+    let these = "--controllers=statefulset-controller,daemonset-controller";
+    let others = "--controllers=*,-statefulset-controller,-daemonset-controller";
+    let _others = start("others", engram(), ["controllers", others]);
+    let ours = start("ours", engram(), ["controllers", these]);
+    create_sets(&kubectl).await;
+    let identities = "get pods,controllerrevisions -o jsonpath={.items[*].metadata.uid}";
+    // A new generation shows when the new controller has seen the set.
+    let touch =
+        |limit: u8| format!(r#"patch SET -p {{"spec":{{"revisionHistoryLimit":{limit}}}}}"#);
+
+    drop(ours);
+    let before = kubectl.ok(identities).await;
+    let real = start("real", &peers.join("kube-controller-manager"), ["--secure-port=0", these]);
+    change_sets(&kubectl, &touch(8)).await;
+    assert_eq!(kubectl.ok(identities).await, before);
+    change_sets(&kubectl, "set image SET c=a:2").await;
+    let are_settled =
+        |text: &str| text.lines().count() == 5 && text.matches("Running").count() == 5;
+    kubectl.until_it("get pods --no-headers", "five running pods", are_settled).await;
+
+    drop(real);
+    let before = kubectl.ok(identities).await;
+    let _ours = start("ours", engram(), ["controllers", these]);
+    change_sets(&kubectl, &touch(9)).await;
+    assert_eq!(kubectl.ok(identities).await, before);
+}

@@ -1,0 +1,183 @@
+//! DaemonSets: one pod on each node that the template fits.
+//!
+//! Invariants: nothing is created or deleted until the cache shows the earlier creations and
+//! deletions. The scheduler binds the pods; each has an affinity to its one node. A change of a
+//! node queues only those sets whose fit it changes.
+
+mod plan;
+mod restarts;
+mod template;
+
+use std::collections::HashSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use jiff::Timestamp;
+use k8s_openapi::api::apps::v1::{ControllerRevision, DaemonSet, DaemonSetStatus};
+use k8s_openapi::api::core::v1::{Node, Pod};
+use kube::ResourceExt;
+use tokio::time::Instant;
+
+use super::history::{OwnerRevisions, REVISION_LABEL, TemplateHistory};
+use super::workload::{self, Availability, RECHECK, label, unless_zero};
+use crate::runtime::claim::claim_all;
+use crate::runtime::context::Context;
+use crate::runtime::error::{Error, Reconciled, ignore_not_found};
+use crate::runtime::informer::{Change, Informer};
+use crate::runtime::key::ObjectKey;
+use crate::runtime::owned_pods::OwnedPods;
+use crate::runtime::ownership::is_being_deleted;
+use crate::runtime::wiring::{all_synced, on_change, reconcile_keys};
+use crate::runtime::{pods, requests};
+
+use plan::DaemonLayout;
+use restarts::RestartDelays;
+use template::{DaemonTemplate, NodeFit, taints, target_node};
+
+/// The most pods that are created, and the most that are deleted, for one set at a time.
+const BURST: usize = 250;
+
+/// Runs until shutdown.
+pub async fn run(context: Context) {
+    let own = workload::follow::<DaemonSet>(&context, "daemonset-controller");
+    let queue = own.queue.clone();
+    let controller = Arc::new(DaemonSets {
+        sets: context.informer(),
+        pods: context.informer(),
+        nodes: context.informer(),
+        history: TemplateHistory::new::<DaemonSet>(&context, queue.clone(), REVISION_LABEL),
+        restarts: RestartDelays::default(),
+        own,
+    });
+    let DaemonSets { sets, pods, nodes, history, .. } = &*controller;
+    if !all_synced!(context, sets, pods, nodes, history.revisions) {
+        return;
+    }
+    on_change(nodes, &controller, DaemonSets::node_changed);
+    let workers = context.options.workers;
+    reconcile_keys(&context, "daemonset", workers, &queue, &controller, |it, key| {
+        Box::pin(it.reconcile(key))
+    })
+    .await;
+}
+
+struct DaemonSets {
+    sets: Informer<DaemonSet>,
+    pods: Informer<Pod>,
+    nodes: Informer<Node>,
+    history: TemplateHistory,
+    restarts: RestartDelays,
+    own: Arc<OwnedPods>,
+}
+
+impl DaemonSets {
+    fn node_changed(&self, change: &Change<Node>) {
+        let old = if let Change::Updated { old, .. } = change { Some(old) } else { None };
+        let node = change.object();
+        if old.is_some_and(|old| old.labels() == node.labels() && taints(old) == taints(node)) {
+            return;
+        }
+        for set in self.sets.list() {
+            let template = DaemonTemplate::new(&set, "");
+            if old.map_or(NodeFit::Unfit, |old| template.fit(old)) != template.fit(node) {
+                self.own.queue.add(ObjectKey::of(&*set));
+            }
+        }
+    }
+
+    async fn reconcile(&self, key: &ObjectKey) -> Reconciled {
+        let Some(set) = self.sets.get(key).filter(|set| !is_being_deleted(&set.metadata)) else {
+            self.own.expectations.forget(key);
+            self.history.forget(key);
+            self.restarts.forget(key);
+            return Ok(None);
+        };
+        let mut status = set.status.clone().unwrap_or_default();
+        let collisions = status.collision_count.unwrap_or_default();
+        let revisions = self.history.record(&*set, &set.spec.template, collisions).await?;
+        status.collision_count = unless_zero(revisions.collisions).or(status.collision_count);
+        // Order: before the pods are read, so that they include everything that was expected.
+        let may_act = self.own.expectations.met(key);
+        let pods = claim_all(&self.own.client, &*set, &set.spec.selector, &self.pods).await?;
+        let (template, nodes) =
+            (DaemonTemplate::new(&set, hash_of(&revisions.newest)), self.nodes.list());
+        let availability = Availability::at(Timestamp::now(), set.spec.min_ready_seconds);
+        let layout = DaemonLayout::new(&template, &nodes, &pods, availability);
+        let mut outcome = Ok(Some(RECHECK));
+        if may_act {
+            outcome = self.act(&template, &layout).await;
+            status.observed_generation = set.metadata.generation;
+            self.shorten_history(&set, &pods, &revisions).await?;
+        }
+        self.write_status(&set, layout.status(status)).await?;
+        Ok(outcome?.into_iter().chain(availability.next_change(&pods)).min())
+    }
+
+    async fn act(&self, template: &DaemonTemplate<'_>, layout: &DaemonLayout<'_>) -> Reconciled {
+        let (set, key) = (template.set, ObjectKey::of(template.set));
+        let (mut plan, mut delays) = (layout.upkeep(), Vec::new());
+        for pod in layout.finished() {
+            match self.delay_replacement(set, &pod) {
+                Some(delay) => delays.push(delay),
+                None => plan.delete.push(pod),
+            }
+        }
+        if plan.create.is_empty() && plan.delete.is_empty() {
+            plan = layout.update();
+        }
+        plan.delete.truncate(BURST);
+        let new = plan.create.iter().take(BURST).map(|node| template.pod_for(node)).collect();
+        let created = self.own.create(&key, set, new).await;
+        self.own.delete(&key, set, &plan.delete).await?;
+        created.map(|()| delays.into_iter().min())
+    }
+
+    /// How much longer a finished pod stays. If it goes now, an event says why.
+    fn delay_replacement(&self, set: &DaemonSet, pod: &Pod) -> Option<Duration> {
+        let node = target_node(pod).unwrap_or_default();
+        let found = format!("daemon pod {} on node {node}", ObjectKey::of(pod));
+        if pods::phase(pod) == "Succeeded" {
+            let message = format!("Found succeeded {found}, will try to delete it");
+            self.own.recorder.normal(set, "SucceededDaemonPod", message);
+            return None;
+        }
+        let delay = self.restarts.try_restart(set, node, Instant::now()).err();
+        if delay.is_none() {
+            let message = format!("Found failed {found}, will try to kill it");
+            self.own.recorder.warning(set, "FailedDaemonPod", message);
+        }
+        delay
+    }
+
+    /// Revisions that pods still use count against the limit, but are kept.
+    async fn shorten_history(
+        &self,
+        set: &DaemonSet,
+        pods: &[Arc<Pod>],
+        revisions: &OwnerRevisions,
+    ) -> Result<(), Error> {
+        let limit = usize::try_from(set.spec.revision_history_limit.unwrap_or(10)).unwrap_or(0);
+        let used: HashSet<_> =
+            pods.iter().map(|pod| label(&pod.metadata, REVISION_LABEL)).collect();
+        let mut unused = revisions.older.clone();
+        unused.retain(|revision| !used.contains(hash_of(revision)));
+        unused.truncate(revisions.older.len().saturating_sub(limit));
+        self.history.delete(&unused).await
+    }
+
+    async fn write_status(&self, set: &DaemonSet, status: DaemonSetStatus) -> Result<(), Error> {
+        if set.status.as_ref() != Some(&status) {
+            let set = DaemonSet { status: Some(status), ..set.clone() };
+            ignore_not_found(requests::update_status(&self.own.client, &set).await)?;
+        }
+        Ok(())
+    }
+}
+
+/// The label value of the pods of this revision.
+fn hash_of(revision: &ControllerRevision) -> &str {
+    match label(&revision.metadata, REVISION_LABEL) {
+        "" => revision.metadata.name.as_deref().unwrap_or_default(),
+        hash => hash,
+    }
+}

@@ -1,0 +1,229 @@
+//! The volume claims of a StatefulSet's pods, and the owners by which the retention policy works.
+//!
+//! With `whenDeleted: Delete` the set owns a claim. With `whenScaled: Delete` a surplus pod does.
+//! Invariant: a claim that another controller manages gets neither owner.
+
+use std::sync::Arc;
+
+use k8s_openapi::api::apps::v1::StatefulSet;
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
+use kube::{Api, ResourceExt};
+
+use super::StatefulSets;
+use super::identity::{claim_name, claim_templates, ordinal, ordinals};
+use crate::runtime::error::{Error, ignore_not_found, is_already_exists, message_of};
+use crate::runtime::key::ObjectKey;
+use crate::runtime::ownership::{controller_reference, is_being_deleted};
+use crate::runtime::requests;
+
+impl StatefulSets {
+    /// Whether an earlier pod of this name owns one of the claims, which is thus about to go.
+    pub(super) async fn has_expiring_claim(
+        &self,
+        set: &StatefulSet,
+        pod: &Pod,
+    ) -> Result<bool, Error> {
+        if !RetentionPolicy::of(set).delete_when_scaled {
+            return Ok(false);
+        }
+        let reference = controller_reference(pod);
+        for template in claim_templates(set) {
+            // The cache may not show that owner yet.
+            let claim = self.stored_claim(&claim_key(template, pod)).await?;
+            let mut owners = claim.iter().flat_map(|claim| claim.owner_references());
+            if owners.any(|owner| has_same_name(owner, &reference)) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Creates those claims of the pod that are missing.
+    pub(super) async fn create_claims(&self, set: &StatefulSet, pod: &Pod) -> Result<(), Error> {
+        let mut failures = Vec::new();
+        for template in claim_templates(set) {
+            let key = claim_key(template, pod);
+            match self.claim(&key).await? {
+                Some(claim) if is_being_deleted(&claim.metadata) => {
+                    failures.push(format!("pvc {} is being deleted", key.name))
+                }
+                Some(_) => {}
+                None => failures.extend(self.create_claim(set, pod, template).await.err()),
+            }
+        }
+        match failures.len() {
+            0 => Ok(()),
+            1 => Err(Error::Object(failures.concat())),
+            _ => Err(Error::Object(format!("[{}]", failures.join(", ")))),
+        }
+    }
+
+    async fn create_claim(
+        &self,
+        set: &StatefulSet,
+        pod: &Pod,
+        template: &PersistentVolumeClaim,
+    ) -> Result<(), String> {
+        let (mut claim, name) = (template.clone(), claim_name(template, pod));
+        claim.metadata.name = Some(name.clone());
+        claim.metadata.namespace = set.namespace();
+        claim.labels_mut().extend(set.spec.selector.match_labels.clone().unwrap_or_default());
+        claim.metadata.owner_references =
+            Some(ClaimOwners::of(set, pod, claim.owner_references()).references);
+        let member = format!("Pod {} in StatefulSet {}", pod.name_any(), set.name_any());
+        let recorder = &self.own.recorder;
+        match requests::create(&self.own.client, &claim).await {
+            Ok(_) => recorder.normal(
+                set,
+                "SuccessfulCreate",
+                format!("Create Claim {name} {member} success"),
+            ),
+            Err(error) if is_already_exists(&error) => {}
+            Err(error) => {
+                let why = message_of(&error);
+                let message = format!("Create Claim {name} for {member} failed error: {why}");
+                recorder.warning(set, "FailedCreate", message);
+                return Err(format!("failed to create PVC {name}: {why}"));
+            }
+        }
+        Ok(())
+    }
+
+    /// Gives the pod's claims the owners that the policy asks for. Returns whether any changed.
+    pub(super) async fn set_claim_owners(
+        &self,
+        set: &StatefulSet,
+        pod: &Pod,
+    ) -> Result<bool, Error> {
+        let mut changed = false;
+        for template in claim_templates(set) {
+            let Some(claim) = self.claim(&claim_key(template, pod)).await? else { continue };
+            let owners = ClaimOwners::of(set, pod, claim.owner_references());
+            let differs = owners.references != claim.owner_references();
+            if owners.has_conflict && (differs || pod.metadata.uid.is_none()) {
+                // Compat: Kubernetes' spelling.
+                let message = format!(
+                    "PersistentVolumeClaim {} has a conflicting OwnerReference that acts as a \
+                     manging controller, the retention policy is ignored for this claim",
+                    claim.name_any()
+                );
+                self.own.recorder.warning(set, "ConflictingController", message);
+            }
+            if differs {
+                let mut claim = Arc::unwrap_or_clone(claim);
+                claim.metadata.owner_references = Some(owners.references);
+                requests::update(&self.own.client, &claim).await?;
+                changed = true;
+            }
+        }
+        Ok(changed)
+    }
+
+    /// Asks the server for a claim that the cache lacks: it may have been created a moment ago.
+    async fn claim(&self, key: &ObjectKey) -> Result<Option<Arc<PersistentVolumeClaim>>, Error> {
+        match self.claims.get(key) {
+            None => self.stored_claim(key).await,
+            cached => Ok(cached),
+        }
+    }
+
+    async fn stored_claim(
+        &self,
+        key: &ObjectKey,
+    ) -> Result<Option<Arc<PersistentVolumeClaim>>, Error> {
+        let api = Api::<PersistentVolumeClaim>::namespaced(self.own.client.clone(), &key.namespace);
+        Ok(ignore_not_found(api.get(&key.name).await)?.map(Arc::new))
+    }
+}
+
+struct RetentionPolicy {
+    delete_with_set: bool,
+    delete_when_scaled: bool,
+}
+
+impl RetentionPolicy {
+    fn of(set: &StatefulSet) -> Self {
+        let policy = set.spec.persistent_volume_claim_retention_policy.as_ref();
+        Self {
+            delete_with_set: policy.and_then(|it| it.when_deleted.as_deref()) == Some("Delete"),
+            delete_when_scaled: policy.and_then(|it| it.when_scaled.as_deref()) == Some("Delete"),
+        }
+    }
+}
+
+/// The owners that a claim should have.
+struct ClaimOwners {
+    references: Vec<OwnerReference>,
+    /// Whether another owner keeps the policy from working.
+    has_conflict: bool,
+}
+
+impl ClaimOwners {
+    fn of(set: &StatefulSet, pod: &Pod, present: &[OwnerReference]) -> Self {
+        let policy = RetentionPolicy::of(set);
+        let deletes = policy.delete_with_set || policy.delete_when_scaled;
+        let (by_set, by_pod) = (controller_reference(set), controller_reference(pod));
+        let ours = |owner: &OwnerReference| {
+            [&by_set, &by_pod].into_iter().find(|ours| has_same_name(ours, owner))
+        };
+        let mut references = present.to_vec();
+        if present.iter().any(|owner| ours(owner).is_some_and(|ours| ours.uid != owner.uid)) {
+            // An earlier set or pod of this name owns it: the garbage collector decides.
+            return Self { references, has_conflict: deletes };
+        }
+        let is_foreign =
+            present.iter().any(|owner| ours(owner).is_none() && owner.controller == Some(true));
+        let is_surplus = ordinal(set, pod).is_some_and(|number| !ordinals(set).contains(&number));
+        let wanted = if is_foreign {
+            None
+        } else if is_surplus && policy.delete_when_scaled {
+            Some(&by_pod)
+        } else {
+            policy.delete_with_set.then_some(&by_set)
+        };
+        references.retain(|owner| ours(owner).is_none() || Some(owner) == wanted);
+        references.extend(wanted.filter(|wanted| !present.contains(wanted)).cloned());
+        Self { references, has_conflict: deletes && is_foreign }
+    }
+}
+
+fn claim_key(template: &PersistentVolumeClaim, pod: &Pod) -> ObjectKey {
+    ObjectKey::new(pod.namespace().unwrap_or_default(), claim_name(template, pod))
+}
+
+fn has_same_name(a: &OwnerReference, b: &OwnerReference) -> bool {
+    (&a.api_version, &a.kind, &a.name) == (&b.api_version, &b.kind, &b.name)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::apps::workload::test_pod;
+
+    /// The uids that own a claim of `pod` in a set of one, if the pod `owner` owned it before.
+    fn owners(when_deleted: &str, when_scaled: &str, pod: &str, owner: &str) -> String {
+        let policy = json!({"whenDeleted": when_deleted, "whenScaled": when_scaled});
+        let set = json!({"metadata": {"name": "db", "uid": "db"},
+            "spec": {"replicas": 1, "persistentVolumeClaimRetentionPolicy": policy}});
+        let (set, pod) = (serde_json::from_value(set).unwrap(), test_pod(pod, "", ""));
+        let before = [controller_reference(&*test_pod(owner, "", ""))];
+        ClaimOwners::of(&set, &pod, &before).references.into_iter().map(|it| it.uid).collect()
+    }
+
+    #[test]
+    fn only_a_surplus_pod_takes_its_claim_with_it() {
+        assert_eq!(owners("Delete", "Delete", "db-1", "db-1"), "db-1");
+        assert_eq!(owners("Delete", "Delete", "db-0", "db-0"), "db");
+        assert_eq!(owners("Retain", "Delete", "db-0", "db-0"), "");
+        assert_eq!(owners("Delete", "Retain", "db-1", "db-1"), "db");
+        assert_eq!(owners("Retain", "Retain", "db-1", "db-1"), "");
+    }
+
+    #[test]
+    fn a_claim_of_another_controller_is_left_alone() {
+        assert_eq!(owners("Delete", "Delete", "db-1", "backup"), "backup");
+    }
+}

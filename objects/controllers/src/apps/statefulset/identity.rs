@@ -1,0 +1,103 @@
+//! What makes a pod one particular member of a StatefulSet: its name, labels, host name and claims.
+
+use std::ops::Range;
+
+use k8s_openapi::api::apps::v1::StatefulSet;
+use k8s_openapi::api::core::v1::{
+    PersistentVolumeClaim, PersistentVolumeClaimVolumeSource, Pod, PodTemplateSpec, Volume,
+};
+use kube::ResourceExt;
+use serde_json::{Value, json};
+
+use crate::apps::history::REVISION_LABEL;
+use crate::apps::workload::label;
+use crate::runtime::ownership::controller_reference;
+use crate::runtime::pods;
+
+const NAME_LABEL: &str = "statefulset.kubernetes.io/pod-name";
+const INDEX_LABEL: &str = "apps.kubernetes.io/pod-index";
+
+/// The ordinals that should have a pod.
+pub(super) fn ordinals(set: &StatefulSet) -> Range<i64> {
+    let start = i64::from(set.spec.ordinals.as_ref().and_then(|it| it.start).unwrap_or(0));
+    start..start + i64::from(set.spec.replicas.unwrap_or(1))
+}
+
+/// The number in the pod's name; none if the set gives no pod such a name.
+pub(super) fn ordinal(set: &StatefulSet, pod: &Pod) -> Option<i64> {
+    let (prefix, digits) = pod.metadata.name.as_ref()?.rsplit_once('-')?;
+    let is_padded = digits.len() > 1 && digits.starts_with('0');
+    digits.parse().ok().filter(|_| !is_padded && set.metadata.name.as_deref() == Some(prefix))
+}
+
+pub(super) fn new_pod(
+    set: &StatefulSet,
+    ordinal: i64,
+    template: &PodTemplateSpec,
+    revision: &str,
+) -> Pod {
+    let name = format!("{}-{ordinal}", set.name_any());
+    let mut pod = pods::from_template(set, controller_reference(set), template);
+    pod.metadata.name = Some(name.clone());
+    pod.labels_mut().extend([
+        (NAME_LABEL.to_owned(), name.clone()),
+        (INDEX_LABEL.to_owned(), ordinal.to_string()),
+        (REVISION_LABEL.to_owned(), revision.to_owned()),
+    ]);
+    let volumes = volumes_with_claims(set, &pod);
+    let spec = pod.spec.get_or_insert_default();
+    spec.volumes = Some(volumes);
+    spec.hostname = Some(name);
+    spec.subdomain = set.spec.service_name.clone();
+    pod
+}
+
+/// The merge patch that restores the identity of an adopted or edited pod, if it needs one. The
+/// server refuses a change of volumes, and the event about that tells the user to delete the pod.
+pub(super) fn repair(set: &StatefulSet, pod: &Pod) -> Option<Value> {
+    let has_claims = claim_templates(set).iter().all(|template| {
+        let volume = volumes(pod).iter().find(|volume| volume.name == template.name_any());
+        let source = volume.and_then(|volume| volume.persistent_volume_claim.as_ref());
+        source.is_some_and(|source| source.claim_name == claim_name(template, pod))
+    });
+    if has_claims && label(&pod.metadata, NAME_LABEL) == pod.name_any() {
+        return None;
+    }
+    let labels = json!({NAME_LABEL: pod.name_any(), INDEX_LABEL: ordinal(set, pod)?.to_string()});
+    let mut patch = json!({"metadata": {"uid": pod.uid(), "labels": labels}});
+    if !has_claims {
+        patch["spec"] = json!({"volumes": volumes_with_claims(set, pod)});
+    }
+    Some(patch)
+}
+
+pub(super) fn claim_templates(set: &StatefulSet) -> &[PersistentVolumeClaim] {
+    set.spec.volume_claim_templates.as_deref().unwrap_or_default()
+}
+
+pub(super) fn claim_name(template: &PersistentVolumeClaim, pod: &Pod) -> String {
+    format!("{}-{}", template.name_any(), pod.name_any())
+}
+
+fn volumes(pod: &Pod) -> &[Volume] {
+    pod.spec.as_ref().and_then(|spec| spec.volumes.as_deref()).unwrap_or_default()
+}
+
+/// A claim template replaces the pod's volume of the same name.
+fn volumes_with_claims(set: &StatefulSet, pod: &Pod) -> Vec<Volume> {
+    let claims = claim_templates(set).iter().map(|template| Volume {
+        name: template.name_any(),
+        persistent_volume_claim: Some(PersistentVolumeClaimVolumeSource {
+            claim_name: claim_name(template, pod),
+            read_only: None,
+        }),
+        ..Volume::default()
+    });
+    let mut all: Vec<Volume> = Vec::new();
+    for volume in claims.chain(volumes(pod).iter().cloned()) {
+        if all.iter().all(|earlier| earlier.name != volume.name) {
+            all.push(volume);
+        }
+    }
+    all
+}

@@ -1,0 +1,197 @@
+//! StatefulSets: numbered pods that keep their names and their volume claims.
+//!
+//! Invariants: nothing is decided until the cache shows the controller's earlier writes. A pod's
+//! claims exist before the pod does, and have the owner that the retention policy asks for before a
+//! scale-down deletes the pod. The controller never deletes a claim: the garbage collector does.
+
+mod claims;
+mod identity;
+mod plan;
+mod writes;
+
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use jiff::Timestamp;
+use k8s_openapi::api::apps::v1::{StatefulSet, StatefulSetStatus};
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
+use kube::ResourceExt;
+
+use super::history::{OwnerRevisions, REVISION_LABEL, TemplateHistory, template_of};
+use super::workload::{self, Availability, RECHECK, label};
+use crate::runtime::claim::claim_eligible;
+use crate::runtime::context::Context;
+use crate::runtime::error::{Error, Reconciled, ignore_not_found};
+use crate::runtime::informer::{Change, Informer};
+use crate::runtime::key::ObjectKey;
+use crate::runtime::owned_pods::{OwnedPods, slow_start};
+use crate::runtime::ownership::is_being_deleted;
+use crate::runtime::requests;
+use crate::runtime::wiring::{all_synced, on_change, reconcile_keys};
+use crate::runtime::written::Written;
+
+use plan::{NumberedPods, StatefulPlan};
+
+/// Runs until shutdown.
+pub async fn run(context: Context) {
+    let own = workload::follow::<StatefulSet>(&context, "statefulset-controller");
+    let queue = own.queue.clone();
+    let controller = Arc::new(StatefulSets {
+        sets: context.informer(),
+        pods: context.informer(),
+        claims: context.informer(),
+        history: TemplateHistory::new::<StatefulSet>(
+            &context,
+            queue.clone(),
+            "controller.kubernetes.io/hash",
+        ),
+        statuses: Written::default(),
+        own,
+    });
+    let StatefulSets { sets, pods, claims, history, .. } = &*controller;
+    if !all_synced!(context, sets, pods, claims, history.revisions) {
+        return;
+    }
+    on_change(claims, &controller, StatefulSets::claim_changed);
+    let workers = context.options.workers;
+    reconcile_keys(&context, "statefulset", workers, &queue, &controller, |it, key| {
+        Box::pin(it.reconcile(key))
+    })
+    .await;
+}
+
+struct StatefulSets {
+    sets: Informer<StatefulSet>,
+    pods: Informer<Pod>,
+    claims: Informer<PersistentVolumeClaim>,
+    history: TemplateHistory,
+    statuses: Written,
+    own: Arc<OwnedPods>,
+}
+
+impl StatefulSets {
+    /// A set may be waiting for an old claim to go. Claims are named `TEMPLATE-SET-ORDINAL`, and
+    /// both names may contain dashes.
+    fn claim_changed(&self, change: &Change<PersistentVolumeClaim>) {
+        let Change::Deleted(claim) = change else { return };
+        let claim = ObjectKey::of(&**claim);
+        let Some((names, _)) = claim.name.rsplit_once('-') else { return };
+        for (dash, _) in names.match_indices('-') {
+            self.own.queue.add(ObjectKey::new(&claim.namespace, &names[dash + 1..]));
+        }
+    }
+
+    async fn reconcile(&self, key: &ObjectKey) -> Reconciled {
+        // Order: before the set is read, or the copy could be older than the one that was checked.
+        let is_behind = self.statuses.unseen(key, |key| self.sets.get(key)).is_some();
+        let Some(set) = self.sets.get(key) else {
+            self.own.expectations.forget(key);
+            self.statuses.forget(key);
+            self.history.forget(key);
+            return Ok(None);
+        };
+        if is_behind || !self.own.expectations.met(key) {
+            return Ok(Some(RECHECK));
+        }
+        let is_member = |pod: &Pod| identity::ordinal(&set, pod).is_some();
+        let (client, spec) = (&self.own.client, &set.spec);
+        let pods =
+            claim_eligible(client, &*set, &spec.selector, &self.pods, None, &is_member).await?;
+        let availability = Availability::at(Timestamp::now(), spec.min_ready_seconds);
+        let numbered = NumberedPods::new(&set, &pods, availability);
+        let mut status = set.status.clone().unwrap_or_default();
+        if is_being_deleted(&set.metadata) {
+            return self.write_status(&set, numbered.status(status, &[])).await.map(|()| None);
+        }
+        let collisions = status.collision_count.unwrap_or_default();
+        let revisions = self.history.record(&*set, &spec.template, collisions).await?;
+        status.collision_count = Some(revisions.collisions);
+        status.update_revision = revisions.newest.metadata.name.clone();
+        if !revisions.older.iter().any(|it| it.metadata.name == status.current_revision) {
+            status.current_revision = status.update_revision.clone();
+        }
+        let plan = numbered.plan(&revisions.newest.name_any());
+        let outcome = self.execute(&set, &plan, &revisions).await;
+        let deleted = if outcome.is_ok() { &plan.delete[..] } else { &[] };
+        self.write_status(&set, numbered.status(status, deleted)).await?;
+        self.shorten_history(&set, &pods, revisions).await?;
+        outcome.map(|()| availability.next_change(&pods))
+    }
+
+    async fn execute(
+        &self,
+        set: &StatefulSet,
+        plan: &StatefulPlan,
+        revisions: &OwnerRevisions,
+    ) -> Result<(), Error> {
+        self.delete_pods(set, &plan.finished).await?;
+        for pod in &plan.pending {
+            self.create_claims(set, pod).await?;
+            self.set_claim_owners(set, pod).await?;
+        }
+        for pod in &plan.repair {
+            self.repair_pod(set, pod).await?;
+        }
+        let new = new_pods(set, &plan.create, revisions)?;
+        slow_start(new, |pod| self.create_pod(set, pod)).await.1?;
+        for pod in &plan.surplus {
+            self.set_claim_owners(set, pod).await?;
+        }
+        self.delete_pods(set, &plan.delete).await
+    }
+
+    async fn write_status(
+        &self,
+        set: &StatefulSet,
+        status: StatefulSetStatus,
+    ) -> Result<(), Error> {
+        if set.status.as_ref() != Some(&status) {
+            let set = StatefulSet { status: Some(status), ..set.clone() };
+            if let Some(stored) =
+                ignore_not_found(requests::update_status(&self.own.client, &set).await)?
+            {
+                self.statuses.wrote(&ObjectKey::of(&set), &stored);
+            }
+        }
+        Ok(())
+    }
+
+    /// Revisions in use do not count against the limit. A negative limit keeps all.
+    async fn shorten_history(
+        &self,
+        set: &StatefulSet,
+        pods: &[Arc<Pod>],
+        revisions: OwnerRevisions,
+    ) -> Result<(), Error> {
+        let limit = usize::try_from(set.spec.revision_history_limit.unwrap_or(10));
+        let mut used: HashSet<_> =
+            pods.iter().map(|pod| label(&pod.metadata, REVISION_LABEL)).collect();
+        used.extend(current_revision(set));
+        let mut unused = revisions.older;
+        unused.retain(|revision| !used.contains(revision.name_any().as_str()));
+        unused.truncate(unused.len().saturating_sub(limit.unwrap_or(usize::MAX)));
+        self.history.delete(&unused).await
+    }
+}
+
+/// The revision that all pods had when the last update was complete.
+fn current_revision(set: &StatefulSet) -> Option<&str> {
+    set.status.as_ref()?.current_revision.as_deref()
+}
+
+fn new_pods(
+    set: &StatefulSet,
+    ordinals: &[i64],
+    revisions: &OwnerRevisions,
+) -> Result<Vec<Pod>, Error> {
+    let current =
+        revisions.older.iter().find(|it| it.metadata.name.as_deref() == current_revision(set));
+    let new_pod = |&ordinal: &i64| {
+        let current = current.filter(|_| plan::stays_on_current_revision(set, ordinal));
+        let revision = current.unwrap_or(&revisions.newest);
+        let name = revision.name_any();
+        let invalid = || Error::Object(format!("revision {name} has no pod template"));
+        Ok(identity::new_pod(set, ordinal, &template_of(revision).ok_or_else(invalid)?, &name))
+    };
+    ordinals.iter().map(new_pod).collect()
+}

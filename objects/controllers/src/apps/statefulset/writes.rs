@@ -1,0 +1,98 @@
+//! Creates, repairs and deletes the pods of a StatefulSet, with an event for each.
+
+use std::sync::Arc;
+
+use k8s_openapi::api::apps::v1::StatefulSet;
+use k8s_openapi::api::core::v1::Pod;
+use kube::ResourceExt;
+use kube::api::{Api, DeleteParams, Preconditions};
+
+use super::{StatefulSets, identity};
+use crate::runtime::error::{
+    Error, is_already_exists, is_conflict, is_namespace_terminating, is_not_found,
+};
+use crate::runtime::key::ObjectKey;
+use crate::runtime::owned_pods::slow_start;
+use crate::runtime::requests;
+
+impl StatefulSets {
+    pub(super) async fn create_pod(&self, set: &StatefulSet, pod: Pod) -> Result<(), Error> {
+        if self.has_expiring_claim(set, &pod).await? {
+            // The deletion of the claim queues the set again.
+            return Ok(());
+        }
+        if let Err(error) = self.create_claims(set, &pod).await {
+            return self.report(set, "Create", &pod, Err(error));
+        }
+        self.set_claim_owners(set, &pod).await?;
+        let key = ObjectKey::of(set);
+        self.own.expectations.expect_creations(&key, 1);
+        let result = requests::create(&self.own.client, &pod).await.map(drop);
+        if result.is_err() {
+            self.own.expectations.creation_seen(&key);
+        }
+        match result {
+            Err(error) if is_already_exists(&error) => Err(error.into()),
+            Err(error) if is_namespace_terminating(&error) => Ok(()),
+            result => self.report(set, "Create", &pod, result.map_err(Error::from)),
+        }
+    }
+
+    pub(super) async fn repair_pod(&self, set: &StatefulSet, pod: &Pod) -> Result<(), Error> {
+        let result = match (self.set_claim_owners(set, pod).await, identity::repair(set, pod)) {
+            (Ok(false), None) => return Ok(()),
+            (Ok(_), Some(patch)) => {
+                requests::patch(&self.own.client, pod, patch).await.map_err(Error::from)
+            }
+            (result, _) => result.map(drop),
+        };
+        self.report(set, "Update", pod, result)
+    }
+
+    pub(super) async fn delete_pods(
+        &self,
+        set: &StatefulSet,
+        pods: &[Arc<Pod>],
+    ) -> Result<(), Error> {
+        slow_start(pods.to_vec(), |pod| self.delete_pod(set, pod)).await.1
+    }
+
+    async fn delete_pod(&self, set: &StatefulSet, pod: Arc<Pod>) -> Result<(), Error> {
+        let key = ObjectKey::of(set);
+        self.own.expectations.expect_deletions(&key, pod.uid());
+        let same_pod = Preconditions { uid: pod.uid(), resource_version: None };
+        let api = Api::<Pod>::namespaced(self.own.client.clone(), &key.namespace);
+        let result =
+            api.delete(&pod.name_any(), &DeleteParams::default().preconditions(same_pod)).await;
+        // If somebody else deleted it first, the change that is expected has passed already.
+        let cached = self.pods.get(&ObjectKey::of(&*pod));
+        if result.is_err() || cached.is_none_or(|pod| pod.metadata.deletion_timestamp.is_some()) {
+            self.own.expectations.deletion_seen(&key, &pod.uid().unwrap_or_default());
+        }
+        match result {
+            Err(error) if is_not_found(&error) || is_conflict(&error) => Ok(()),
+            result => self.report(set, "Delete", &pod, result.map(drop).map_err(Error::from)),
+        }
+    }
+
+    /// Records the result as an event and returns it.
+    fn report(
+        &self,
+        set: &StatefulSet,
+        verb: &str,
+        pod: &Pod,
+        result: Result<(), Error>,
+    ) -> Result<(), Error> {
+        let action = format!("{verb} Pod {} in StatefulSet {}", pod.name_any(), set.name_any());
+        let recorder = &self.own.recorder;
+        match &result {
+            Ok(()) => recorder.normal(set, &format!("Successful{verb}"), action + " successful"),
+            Err(error) if error.is_conflict() => {}
+            Err(error) => {
+                let message = format!("{action} failed error: {}", error.message());
+                recorder.warning(set, &format!("Failed{verb}"), message);
+            }
+        }
+        result
+    }
+}

@@ -1,0 +1,170 @@
+//! What the kinds that own pods by a selector share: finding the owner of a pod, and counting.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+use std::time::Duration;
+
+use jiff::Timestamp;
+use k8s_openapi::NamespaceResourceScope;
+use k8s_openapi::api::apps::v1::{DaemonSet, ReplicaSet, StatefulSet};
+use k8s_openapi::api::core::v1::{Pod, ReplicationController};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta};
+use kube::Resource;
+use serde::Serialize;
+
+use crate::runtime::context::Context;
+use crate::runtime::informer::{Change, Informed, Informer};
+use crate::runtime::key::ObjectKey;
+use crate::runtime::owned_pods::{OwnedPods, PodOwners};
+use crate::runtime::ownership::controller_of;
+use crate::runtime::pods;
+use crate::runtime::selector::{is_empty, selects};
+
+/// An owner that waits for its own writes checks again after this long, in case a broken watch
+/// skipped them.
+pub(super) const RECHECK: Duration = Duration::from_secs(60);
+
+/// A kind that owns the pods which it selects.
+pub(super) trait Workload:
+    Informed + Resource<Scope = NamespaceResourceScope> + Serialize
+{
+    fn selector(&self) -> Cow<'_, LabelSelector>;
+}
+
+macro_rules! workloads {
+    ($($kind:ty),*) => {$(
+        impl Workload for $kind {
+            fn selector(&self) -> Cow<'_, LabelSelector> {
+                Cow::Borrowed(&self.spec.selector)
+            }
+        }
+    )*};
+}
+
+workloads!(DaemonSet, ReplicaSet, StatefulSet);
+
+impl Workload for ReplicationController {
+    fn selector(&self) -> Cow<'_, LabelSelector> {
+        let match_labels = self.spec.as_ref().and_then(|spec| spec.selector.clone());
+        Cow::Owned(LabelSelector { match_labels, match_expressions: None })
+    }
+}
+
+impl<K: Workload> PodOwners for Informer<K> {
+    fn owner_of(&self, pod: &Pod) -> Option<ObjectKey> {
+        owner_key(self, &pod.metadata)
+    }
+
+    fn adopters_of(&self, pod: &Pod) -> Vec<ObjectKey> {
+        adopter_keys(self, &pod.metadata)
+    }
+}
+
+/// The key of the object's managing owner, unless a newer owner has taken that name. The owner may
+/// not be in the cache yet when its first pods are.
+pub(super) fn owner_key<K: Workload>(
+    owners: &Informer<K>,
+    object: &ObjectMeta,
+) -> Option<ObjectKey> {
+    let owner = controller_of(object).filter(|owner| owner.kind == K::kind(&()))?;
+    let key = ObjectKey::new(object.namespace.clone().unwrap_or_default(), &owner.name);
+    let known = owners.get(&key);
+    known.is_none_or(|known| known.meta().uid.as_ref() == Some(&owner.uid)).then_some(key)
+}
+
+/// The keys of the owners that select the object.
+pub(super) fn adopter_keys<K: Workload>(
+    owners: &Informer<K>,
+    object: &ObjectMeta,
+) -> Vec<ObjectKey> {
+    let mut owners = owners.in_namespace(object.namespace.as_deref().unwrap_or_default());
+    owners.retain(|owner| {
+        let selector = owner.selector();
+        !is_empty(&selector) && selects(&selector, object.labels.as_ref())
+    });
+    owners.iter().map(|owner| ObjectKey::of(&**owner)).collect()
+}
+
+/// Queues each owner of this kind when it or one of its pods changes. `component` is the source of
+/// the events.
+pub(super) fn follow<K: Workload>(context: &Context, component: &'static str) -> Arc<OwnedPods> {
+    let own = Arc::new(OwnedPods::new(context.client.clone(), context.recorder(component)));
+    let (owners, target) = (context.informer::<K>(), own.clone());
+    owners.subscribe(move |change| {
+        let key = ObjectKey::of(&**change.object());
+        // A new owner of the same name must not wait for the pods of the old one.
+        if !matches!(change, Change::Updated { old, new } if old.meta().uid == new.meta().uid) {
+            target.expectations.forget(&key);
+        }
+        target.queue.add(key);
+    });
+    let target = own.clone();
+    context.informer::<Pod>().subscribe(move |change| target.changed(&owners, change));
+    own
+}
+
+/// Decides which pods have been ready for `minReadySeconds` at one moment.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Availability {
+    min_ready_seconds: i32,
+    now: Timestamp,
+}
+
+impl Availability {
+    pub(super) fn at(now: Timestamp, min_ready_seconds: Option<i32>) -> Self {
+        Self { min_ready_seconds: min_ready_seconds.unwrap_or_default(), now }
+    }
+
+    pub(super) fn includes(self, pod: &Pod) -> bool {
+        self.wait(pod).is_some_and(|wait| wait.is_zero())
+    }
+
+    /// The time until the next of these pods becomes available by waiting.
+    pub(super) fn next_change(self, pods: &[Arc<Pod>]) -> Option<Duration> {
+        pods.iter().filter_map(|pod| self.wait(pod)).filter(|wait| !wait.is_zero()).min()
+    }
+
+    fn wait(self, pod: &Pod) -> Option<Duration> {
+        match self.min_ready_seconds {
+            // The clock of the pod's node may be ahead of ours.
+            0 => pods::is_ready(pod).then_some(Duration::ZERO),
+            seconds => pods::until_available(pod, seconds, self.now),
+        }
+    }
+}
+
+/// The number of items, in the type that a status has for it.
+pub(super) fn count(items: impl Iterator) -> i32 {
+    i32::try_from(items.count()).unwrap_or(i32::MAX)
+}
+
+/// A count as the server returns it in a field that omits zero.
+pub(super) fn unless_zero(count: i32) -> Option<i32> {
+    (count != 0).then_some(count)
+}
+
+/// The value of a label; empty if it is missing.
+pub(super) fn label<'a>(object: &'a ObjectMeta, key: &str) -> &'a str {
+    object.labels.as_ref().and_then(|labels| labels.get(key)).map_or("", String::as_str)
+}
+
+/// A pod for tests. Each letter of `state` is a fact: `n` the new revision (else the old one),
+/// `r` ready, `t` terminating, `f` failed.
+#[cfg(test)]
+pub(super) fn test_pod(name: &str, node: &str, state: &str) -> Arc<Pod> {
+    let pick = |letter, yes, no| if state.contains(letter) { yes } else { no };
+    let pod = serde_json::json!({
+        "metadata": {
+            "name": name,
+            "uid": name,
+            "labels": {super::history::REVISION_LABEL: pick('n', "new", "old")},
+            "deletionTimestamp": state.contains('t').then_some("2026-01-01T00:00:00Z"),
+        },
+        "spec": {"nodeName": node},
+        "status": {
+            "phase": pick('f', "Failed", "Running"),
+            "conditions": [{"type": "Ready", "status": pick('r', "True", "False")}],
+        },
+    });
+    Arc::new(serde_json::from_value(pod).expect("a pod"))
+}

@@ -1,0 +1,285 @@
+//! One evaluation of an autoscaler: reads the scale, decides on a size, writes it, and explains
+//! each step in conditions and events. *Source* of their words: kube-controller-manager 1.37.
+
+use std::sync::Arc;
+
+use jiff::Timestamp;
+use k8s_openapi::api::autoscaling::v1::Scale;
+use k8s_openapi::api::autoscaling::v2::{
+    HorizontalPodAutoscaler, HorizontalPodAutoscalerCondition, HorizontalPodAutoscalerStatus,
+    MetricSpec,
+};
+use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use tokio::time::Instant;
+use values::selector::LabelSelector;
+
+use super::behavior::ScalingHistory;
+use super::estimate::Estimator;
+use super::proposal::{MetricProposal, ScaleTarget};
+use super::{Autoscalers, CONFLICTS_MAX};
+use crate::runtime::error::{is_conflict, message_of};
+use crate::runtime::key::ObjectKey;
+
+const ABLE: &str = "AbleToScale";
+const ACTIVE: &str = "ScalingActive";
+const LIMITED: &str = "ScalingLimited";
+const AT_ZERO: &str = "ScaledToZero";
+const ABOVE_MAX: &str = "Current number of replicas above Spec.MaxReplicas";
+const BELOW_MIN: &str = "Current number of replicas below Spec.MinReplicas";
+
+pub(super) struct AutoscalerEvaluation<'a> {
+    controller: &'a Autoscalers,
+    autoscaler: &'a HorizontalPodAutoscaler,
+    key: ObjectKey,
+    status: HorizontalPodAutoscalerStatus,
+}
+
+impl<'a> AutoscalerEvaluation<'a> {
+    pub(super) fn new(
+        controller: &'a Autoscalers,
+        autoscaler: &'a HorizontalPodAutoscaler,
+    ) -> Self {
+        let status = autoscaler.status.clone().unwrap_or_default();
+        Self { controller, autoscaler, key: ObjectKey::of(autoscaler), status }
+    }
+
+    /// Returns the autoscaler's new status.
+    pub(super) async fn run(mut self) -> HorizontalPodAutoscalerStatus {
+        let (path, scale) = match self.read_scale().await {
+            Ok(found) => found,
+            Err(why) => {
+                self.warn("FailedGetScale", &why);
+                let message = "the HPA controller was unable to get the target's current scale";
+                self.set(ABLE, false, "FailedGetScale", &format!("{message}: {why}"));
+                return self.status;
+            }
+        };
+        let message = "the HPA controller was able to get the target's current scale";
+        self.set(ABLE, true, "SucceededGetScale", message);
+        let current = replicas(&scale);
+        self.with_history(|history| history.start(current, Instant::now()));
+        self.status.observed_generation = self.autoscaler.metadata.generation;
+        self.status.current_replicas = Some(current).filter(|count| *count != 0);
+        self.status.current_metrics = None;
+        match self.decide(&scale).await {
+            Err(why) => self.warn("FailedComputeMetricsReplicas", &why),
+            Ok((size, _)) if size == current => self.status.desired_replicas = size,
+            Ok((size, reason)) => self.rescale(&path, scale, size, &reason).await,
+        }
+        self.status
+    }
+
+    async fn read_scale(&self) -> Result<(String, Scale), String> {
+        let sources = &self.controller.sources;
+        let path =
+            sources.scale_path(&self.key.namespace, &self.autoscaler.spec.scale_target_ref).await?;
+        let scale = sources.get(&path).await.map_err(|error| message_of(&error))?;
+        Ok((path, scale))
+    }
+
+    /// The size that the target should have, and the reason for the event.
+    async fn decide(&mut self, scale: &Scale) -> Result<(i32, String), String> {
+        let (spec, current) = (&self.autoscaler.spec, replicas(scale));
+        let min = spec.min_replicas.unwrap_or(1);
+        if current == 0 && !self.may_leave_zero() {
+            let message = "scaling is disabled since the replica count of the target is zero";
+            self.set(ACTIVE, false, "ScalingDisabled", message);
+            return Ok((0, String::new()));
+        } else if current > spec.max_replicas {
+            return Ok((spec.max_replicas, ABOVE_MAX.to_owned()));
+        } else if (1..min).contains(&current) {
+            return Ok((min, BELOW_MIN.to_owned()));
+        }
+        let proposal = self.highest_proposal(scale).await?;
+        let window = self.controller.settings.downscale_stabilization;
+        let step = self.with_history(|history| {
+            history.next_step(spec, window, current, proposal.replicas, Instant::now())
+        });
+        self.set(ABLE, true, step.stabilization.reason, step.stabilization.message);
+        self.set(LIMITED, step.is_limited(), step.limit.reason, step.limit.message);
+        let reason = if proposal.replicas > current {
+            format!("{} above target", proposal.description)
+        } else if proposal.replicas < current {
+            "All metrics below target".to_owned()
+        } else if current < min {
+            BELOW_MIN.to_owned()
+        } else {
+            String::new()
+        };
+        Ok((step.replicas.max(min), reason))
+    }
+
+    fn may_leave_zero(&self) -> bool {
+        let mut conditions = self.status.conditions.iter().flatten();
+        let needs_no_pods = |metric: &MetricSpec| matches!(&*metric.type_, "Object" | "External");
+        conditions.any(|condition| condition.type_ == AT_ZERO && condition.status == "True")
+            && (self.autoscaler.spec.min_replicas != Some(0)
+                || self.metrics().iter().any(needs_no_pods))
+    }
+
+    async fn highest_proposal(&mut self, scale: &Scale) -> Result<MetricProposal, String> {
+        let observed = scale.status.clone().unwrap_or_default();
+        let (selector, pods) = self.select_pods(&observed.selector.unwrap_or_default())?;
+        let settings = &self.controller.settings;
+        let target = ScaleTarget {
+            sources: &self.controller.sources,
+            settings,
+            namespace: &self.key.namespace,
+            selector: selector.to_string(),
+            pods,
+            existing: observed.replicas,
+            estimator: Estimator::new(&self.autoscaler.spec, settings.tolerance, replicas(scale)),
+        };
+        let (mut highest, mut failures) = (None::<MetricProposal>, Vec::new());
+        for metric in self.metrics() {
+            let result = target.propose(metric).await;
+            let status = result.as_ref().map(|it| it.status.clone()).unwrap_or_default();
+            self.status.current_metrics.get_or_insert_default().push(status);
+            match result {
+                Ok(new) => {
+                    highest = highest.filter(|it| it.replicas >= new.replicas.max(1)).or(Some(new))
+                }
+                Err(failure) => {
+                    self.warn(&failure.reason, &failure.cause);
+                    failures.push(failure);
+                }
+            }
+        }
+        if let Some(highest) =
+            highest.filter(|it| failures.is_empty() || it.replicas >= replicas(scale))
+        {
+            let message = "the HPA was able to successfully calculate a replica count from";
+            self.set(
+                ACTIVE,
+                true,
+                "ValidMetricFound",
+                &format!("{message} {}", highest.description),
+            );
+            return Ok(highest);
+        }
+        let first = failures.first().ok_or("the autoscaler has no metrics")?;
+        let message = format!("the HPA was unable to compute the replica count: {}", first.cause);
+        self.set(ACTIVE, false, &first.reason, &message);
+        let counts = format!("{} invalid out of {}", failures.len(), self.metrics().len());
+        Err(format!(
+            "invalid metrics ({counts}), first error is: {}: {}",
+            first.context, first.cause
+        ))
+    }
+
+    fn select_pods(&mut self, text: &str) -> Result<(LabelSelector, Vec<Arc<Pod>>), String> {
+        if text.is_empty() {
+            let why = "selector is required";
+            self.warn("SelectorRequired", why);
+            self.set(
+                ACTIVE,
+                false,
+                "InvalidSelector",
+                "the HPA target's scale is missing a selector",
+            );
+            return Err(why.to_owned());
+        }
+        let selector = LabelSelector::parse(text).map_err(|error| {
+            let why = "couldn't convert selector into a corresponding internal selector object";
+            self.deactivate("InvalidSelector", format!("{why}: {}", error.0))
+        })?;
+        let pods = self.controller.exclusive_pods(&self.key, &selector).map_err(|rival| {
+            let (first, second) = ((&self.key).min(&rival), (&self.key).max(&rival));
+            let why = format!("are controlled by more than one HPA (e.g. [{first} {second}])");
+            self.deactivate("AmbiguousSelector", format!("pods by selector {text} {why}"))
+        })?;
+        Ok((selector, pods))
+    }
+
+    async fn rescale(&mut self, path: &str, scale: Scale, size: i32, reason: &str) {
+        let (before, news) = (replicas(&scale), format!("New size: {size}; reason: {reason}"));
+        if let Err(error) = self.write_scale(path, scale, size).await {
+            let why = message_of(&error);
+            self.warn("FailedRescale", &format!("{news}; error: {why}"));
+            let message =
+                format!("the HPA controller was unable to update the target scale: {why}");
+            return self.set(ABLE, false, "FailedUpdateScale", &message);
+        }
+        self.controller.recorder.normal(self.autoscaler, "SuccessfulRescale", news);
+        let message = format!("the HPA controller was able to update the target scale to {size}");
+        self.set(ABLE, true, "SucceededRescale", &message);
+        let (reason, message) = match size {
+            0 => (AT_ZERO, "the HPA controller scaled the workload to zero"),
+            _ => ("NotScaledToZero", "the HPA controller did not scale the workload to zero"),
+        };
+        self.set(AT_ZERO, size == 0, reason, message);
+        if self.autoscaler.spec.behavior.is_some() {
+            self.with_history(|history| history.record_change(before, size, Instant::now()));
+        }
+        self.status.desired_replicas = size;
+        self.status.last_scale_time = Some(Time(Timestamp::now()));
+    }
+
+    /// Each change of the target's status is a conflict, so those are retried; a change of its
+    /// size is not, because the decision was made for the old one.
+    async fn write_scale(
+        &self,
+        path: &str,
+        mut scale: Scale,
+        size: i32,
+    ) -> Result<(), kube::Error> {
+        let (sources, before, mut conflicts) = (&self.controller.sources, replicas(&scale), 0);
+        loop {
+            scale.spec.get_or_insert_default().replicas = Some(size);
+            let conflict = match sources.put_scale(path, &scale).await {
+                Err(error) if is_conflict(&error) && conflicts < CONFLICTS_MAX => error,
+                result => return result,
+            };
+            conflicts += 1;
+            scale = sources.get(path).await?;
+            if replicas(&scale) != before {
+                return Err(conflict);
+            }
+        }
+    }
+
+    fn metrics(&self) -> &'a [MetricSpec] {
+        self.autoscaler.spec.metrics.as_deref().unwrap_or_default()
+    }
+
+    fn with_history<T>(&self, action: impl FnOnce(&mut ScalingHistory) -> T) -> T {
+        action(self.controller.histories.lock().entry(self.key.clone()).or_default())
+    }
+
+    /// Reports why no size can be computed, and returns that message.
+    fn deactivate(&mut self, reason: &str, message: String) -> String {
+        self.warn(reason, &message);
+        self.set(ACTIVE, false, reason, &message);
+        message
+    }
+
+    fn warn(&self, reason: &str, message: &str) {
+        self.controller.recorder.warning(self.autoscaler, reason, message);
+    }
+
+    fn set(&mut self, type_: &str, holds: bool, reason: &str, message: &str) {
+        let status = if holds { "True" } else { "False" };
+        let mut stored =
+            self.autoscaler.status.iter().flat_map(|it| it.conditions.iter().flatten());
+        let unchanged = stored.find(|it| it.type_ == type_ && it.status == status);
+        let since = unchanged.and_then(|it| it.last_transition_time.clone());
+        let condition = HorizontalPodAutoscalerCondition {
+            type_: type_.to_owned(),
+            status: status.to_owned(),
+            reason: Some(reason.to_owned()),
+            message: Some(message.to_owned()),
+            last_transition_time: since.or_else(|| Some(Time(Timestamp::now()))),
+            observed_generation: None,
+        };
+        let conditions = self.status.conditions.get_or_insert_default();
+        match conditions.iter_mut().find(|it| it.type_ == type_) {
+            Some(old) => *old = condition,
+            None => conditions.push(condition),
+        }
+    }
+}
+
+fn replicas(scale: &Scale) -> i32 {
+    scale.spec.as_ref().and_then(|spec| spec.replicas).unwrap_or(0).max(0)
+}

@@ -1,0 +1,161 @@
+//! The horizontal pod autoscaler: scales any kind that has a `scale` by its metrics.
+//!
+//! Metrics cannot be watched, so each autoscaler is evaluated once per period, and at once when its
+//! spec changes. A failure is reported in its status and waits for the next period.
+//!
+//! Invariants: nothing is scaled down while one of the metrics is missing. A target that a user
+//! scaled to zero stays there. Recent recommendations are kept in memory only; after a restart the
+//! present size counts as one, so a restart delays a scale-down and never hastens it.
+
+mod behavior;
+mod estimate;
+mod evaluation;
+mod proposal;
+mod samples;
+mod settings;
+mod sources;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::{Arc, OnceLock};
+
+use k8s_openapi::api::autoscaling::v2::{HorizontalPodAutoscaler, HorizontalPodAutoscalerStatus};
+use k8s_openapi::api::core::v1::Pod;
+use kube::{Api, Client, ResourceExt};
+use parking_lot::Mutex;
+use values::selector::LabelSelector;
+
+use crate::runtime::context::Context;
+use crate::runtime::error::{Reconciled, is_conflict, is_not_found, message_of};
+use crate::runtime::informer::{Change, Informer};
+use crate::runtime::key::ObjectKey;
+use crate::runtime::pods_by_label::PodsByLabel;
+use crate::runtime::queue::Queue;
+use crate::runtime::recorder::Recorder;
+use crate::runtime::requests;
+use crate::runtime::wiring::{all_synced, every, queue_all, queue_changes, reconcile_keys};
+use crate::runtime::written::Written;
+
+use behavior::ScalingHistory;
+use evaluation::AutoscalerEvaluation;
+pub use settings::AutoscalerSettings;
+use sources::MetricSources;
+
+/// How often a write is repeated because somebody else changed the object first.
+const CONFLICTS_MAX: usize = 5;
+
+/// Runs until shutdown.
+pub async fn run(context: Context) {
+    let controller = Arc::new(Autoscalers::new(&context));
+    if !all_synced!(context, controller.autoscalers, controller.pods) {
+        return;
+    }
+    let (queue, settings) = (Queue::new(), controller.settings);
+    queue_changes(
+        &controller.autoscalers,
+        &queue,
+        |change| !matches!(change, Change::Updated { old, new } if old.spec == new.spec),
+    );
+    let ticks =
+        every(&context, settings.sync_period, || queue_all(&queue, controller.autoscalers.list()));
+    let workers =
+        reconcile_keys(&context, "autoscaler", settings.workers, &queue, &controller, |it, key| {
+            Box::pin(it.reconcile(key))
+        });
+    tokio::join!(ticks, workers);
+}
+
+struct Autoscalers {
+    client: Client,
+    recorder: Recorder,
+    settings: AutoscalerSettings,
+    autoscalers: Informer<HorizontalPodAutoscaler>,
+    pods: Informer<Pod>,
+    /// Built for the first autoscaler: a cluster without any does not pay for it.
+    pods_by_label: OnceLock<PodsByLabel>,
+    sources: MetricSources,
+    statuses: Written,
+    histories: Mutex<HashMap<ObjectKey, ScalingHistory>>,
+    /// The selector of each autoscaler's target, as it was last read.
+    selectors: Mutex<BTreeMap<ObjectKey, LabelSelector>>,
+}
+
+impl Autoscalers {
+    fn new(context: &Context) -> Self {
+        Self {
+            client: context.client.clone(),
+            recorder: context.recorder("horizontal-pod-autoscaler"),
+            settings: context.options.autoscaler,
+            autoscalers: context.informer(),
+            pods: context.informer(),
+            pods_by_label: OnceLock::new(),
+            sources: MetricSources::new(context.client.clone()),
+            statuses: Written::default(),
+            histories: Mutex::default(),
+            selectors: Mutex::default(),
+        }
+    }
+
+    async fn reconcile(&self, key: &ObjectKey) -> Reconciled {
+        let is_behind = self.statuses.unseen(key, |key| self.autoscalers.get(key)).is_some();
+        let Some(autoscaler) = self.autoscalers.get(key) else {
+            self.statuses.forget(key);
+            self.histories.lock().remove(key);
+            self.selectors.lock().remove(key);
+            return Ok(None);
+        };
+        if is_behind {
+            return Err(crate::Error::Behind(key.to_string()));
+        }
+        let status = AutoscalerEvaluation::new(self, &autoscaler).run().await;
+        if autoscaler.status.as_ref() != Some(&status)
+            && let Err(error) = self.write_status(&autoscaler, status).await
+            && !is_not_found(&error)
+        {
+            self.recorder.warning(&*autoscaler, "FailedUpdateStatus", message_of(&error));
+        }
+        Ok(None)
+    }
+
+    /// A conflict must not lose the status: only it records who scaled the target to zero.
+    async fn write_status(
+        &self,
+        autoscaler: &HorizontalPodAutoscaler,
+        status: HorizontalPodAutoscalerStatus,
+    ) -> Result<(), kube::Error> {
+        let key = ObjectKey::of(autoscaler);
+        let api = Api::<HorizontalPodAutoscaler>::namespaced(self.client.clone(), &key.namespace);
+        let mut changed = HorizontalPodAutoscaler { status: Some(status), ..autoscaler.clone() };
+        let mut conflicts = 0;
+        loop {
+            match requests::update_status(&self.client, &changed).await {
+                Err(error) if is_conflict(&error) && conflicts < CONFLICTS_MAX => conflicts += 1,
+                result => return result.map(|stored| self.statuses.wrote(&key, &stored)),
+            }
+            changed.metadata = api.get(&key.name).await?.metadata;
+            if changed.uid() != autoscaler.uid() {
+                return Ok(());
+            }
+        }
+    }
+
+    /// The pods of an autoscaler's target, or the key of another autoscaler that has some of them.
+    fn exclusive_pods(
+        &self,
+        key: &ObjectKey,
+        selector: &LabelSelector,
+    ) -> Result<Vec<Arc<Pod>>, ObjectKey> {
+        let index = self.pods_by_label.get_or_init(|| PodsByLabel::new(&self.pods));
+        let pods = index.select(&key.namespace, selector);
+        let mut selectors = self.selectors.lock();
+        selectors.insert(key.clone(), selector.clone());
+        let rival = selectors
+            .range(ObjectKey::new(&key.namespace, "")..)
+            .take_while(|(other, _)| other.namespace == key.namespace)
+            .find(|(other, theirs)| {
+                *other != key && pods.iter().any(|pod| theirs.matches(pod.labels()))
+            });
+        rival.map_or(Ok(pods), |(other, _)| Err(other.clone()))
+    }
+}

@@ -1,0 +1,264 @@
+//! The autoscaler's requests: the scale of any kind, and the three metrics APIs.
+//!
+//! Invariant: a value that is missing or invalid is never taken for zero. Errors are the texts for
+//! the autoscaler's status. *Units*: values are thousandths.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::api::autoscaling::v1::Scale;
+use k8s_openapi::api::autoscaling::v2::{CrossVersionObjectReference, MetricIdentifier};
+use kube::Client;
+use parking_lot::Mutex;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+use tokio::time::Instant;
+use values::quantity::Amount;
+use values::selector::LabelSelector;
+
+use super::samples::{PodSample, saturate};
+use crate::runtime::error::{ignore_not_found, message_of, reason_of, status_of};
+
+const CUSTOM_GROUP: &str = "custom.metrics.k8s.io";
+/// A discovery document is read again after this long: kinds and adapters come and go.
+const DISCOVERY_LIFETIME: Duration = Duration::from_secs(30);
+
+pub(super) struct MetricSources {
+    client: Client,
+    /// Discovery documents by their paths.
+    discovery: Mutex<HashMap<String, (Instant, Arc<Value>)>>,
+}
+
+/// The samples of one metric by the names of the pods.
+type PodSamples = Result<HashMap<String, PodSample>, String>;
+
+impl MetricSources {
+    pub(super) fn new(client: Client) -> Self {
+        Self { client, discovery: Mutex::default() }
+    }
+
+    pub(super) async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, kube::Error> {
+        let request = http::Request::get(path).body(Vec::new());
+        self.client.request(request.map_err(kube::Error::HttpError)?).await
+    }
+
+    pub(super) async fn put_scale(&self, path: &str, scale: &Scale) -> Result<(), kube::Error> {
+        let request = http::Request::put(path).header("content-type", "application/json");
+        let request = request.body(serde_json::to_vec(scale).map_err(kube::Error::SerdeError)?);
+        self.client.request_text(request.map_err(kube::Error::HttpError)?).await.map(drop)
+    }
+
+    pub(super) async fn scale_path(
+        &self,
+        namespace: &str,
+        target: &CrossVersionObjectReference,
+    ) -> Result<String, String> {
+        let (root, plural) = self.find_kind(target).await?;
+        Ok(format!("{root}/namespaces/{namespace}/{plural}/{}/scale", encode(&target.name)))
+    }
+
+    /// What the selected pods, or one container of each, use of a resource.
+    pub(super) async fn resource(
+        &self,
+        namespace: &str,
+        selector: &str,
+        resource: &str,
+        container: Option<&str>,
+    ) -> PodSamples {
+        let pods = format!("/apis/metrics.k8s.io/v1beta1/namespaces/{namespace}/pods");
+        let path = format!("{pods}?labelSelector={}", encode(selector));
+        let items = self.items("resource", &path, "pods.metrics.k8s.io").await?;
+        Ok(items.iter().filter_map(|item| resource_sample(item, resource, container)).collect())
+    }
+
+    pub(super) async fn of_pods(
+        &self,
+        namespace: &str,
+        selector: &str,
+        metric: &MetricIdentifier,
+    ) -> PodSamples {
+        let (root, series) = (self.custom_root().await?, series(metric, "metricLabelSelector")?);
+        let path = format!(
+            "{root}/namespaces/{namespace}/pods/%2A/{series}&labelSelector={}",
+            encode(selector)
+        );
+        let items = self.items("custom", &path, &format!("pods.{CUSTOM_GROUP} *")).await?;
+        let sample = |item: &Value| {
+            let sample = PodSample { value: amount(&item["value"])?, cpu_since: None };
+            Some((item["describedObject"]["name"].as_str()?.to_owned(), sample))
+        };
+        Ok(items.iter().filter_map(sample).collect())
+    }
+
+    pub(super) async fn of_object(
+        &self,
+        namespace: &str,
+        object: &CrossVersionObjectReference,
+        metric: &MetricIdentifier,
+    ) -> Result<i64, String> {
+        let (root, series) = (self.custom_root().await?, series(metric, "metricLabelSelector")?);
+        let (_, plural) = self.find_kind(object).await.map_err(|why| unfetched("custom", &why))?;
+        let place = match (group_of(object), plural.as_str()) {
+            // Whatever name is given: an autoscaler may read only its own namespace.
+            ("", "namespaces") => "metrics".to_owned(),
+            ("", _) => format!("{plural}/{}", encode(&object.name)),
+            (group, _) => format!("{plural}.{group}/{}", encode(&object.name)),
+        };
+        let path = format!("{root}/namespaces/{namespace}/{place}/{series}");
+        let items = self
+            .items("custom", &path, &format!("{plural}.{CUSTOM_GROUP} {}", object.name))
+            .await?;
+        if items.len() > 1 {
+            let why = format!("returned {} results when we asked for exactly one", items.len());
+            return Err(unfetched("custom", &format!("the custom metrics API server {why}")));
+        }
+        total("custom", &items)
+    }
+
+    /// The sum of all series that the metric's selector matches.
+    pub(super) async fn external(
+        &self,
+        namespace: &str,
+        metric: &MetricIdentifier,
+    ) -> Result<i64, String> {
+        let (group, series) = ("external.metrics.k8s.io", series(metric, "labelSelector")?);
+        let path = format!("/apis/{group}/v1beta1/namespaces/{namespace}/{series}");
+        total(
+            "external",
+            &self.items("external", &path, &format!("{}.{group}", metric.name)).await?,
+        )
+    }
+
+    /// The items of a list of metrics: at least one. `subject` names the request in an error.
+    async fn items(&self, api: &str, path: &str, subject: &str) -> Result<Vec<Value>, String> {
+        let mut list: Value =
+            self.get(path).await.map_err(|error| unfetched(api, &explain(&error, subject)))?;
+        match list.get_mut("items").map(Value::take) {
+            Some(Value::Array(items)) if !items.is_empty() => Ok(items),
+            _ => Err(format!("no metrics returned from {api} metrics API")),
+        }
+    }
+
+    async fn custom_root(&self) -> Result<String, String> {
+        let roots =
+            self.version_roots(CUSTOM_GROUP).await.map_err(|why| unfetched("custom", &why))?;
+        let missing =
+            || unfetched("custom", &format!("no custom metrics API ({CUSTOM_GROUP}) registered"));
+        roots.into_iter().next().ok_or_else(missing)
+    }
+
+    /// The path of a version that serves the kind, and the kind's plural. The version in the
+    /// reference is ignored: it may have been removed since the autoscaler was written.
+    async fn find_kind(
+        &self,
+        object: &CrossVersionObjectReference,
+    ) -> Result<(String, String), String> {
+        let (group, kind) = (group_of(object), &object.kind);
+        for root in self.version_roots(group).await? {
+            let document = self.discover(&root).await?;
+            let of_kind = elements(&document["resources"]).filter(|it| it["kind"] == *kind);
+            if let Some(plural) =
+                of_kind.filter_map(|it| it["name"].as_str()).find(|name| !name.contains('/'))
+            {
+                return Ok((root, plural.to_owned()));
+            }
+        }
+        Err(format!("no matches for kind {kind:?} in group {group:?}"))
+    }
+
+    /// The paths of a group's versions, the preferred one first.
+    async fn version_roots(&self, group: &str) -> Result<Vec<String>, String> {
+        if group.is_empty() {
+            return Ok(vec!["/api/v1".to_owned()]);
+        }
+        let document = self.discover(&format!("/apis/{}", encode(group))).await?;
+        let versions = elements(&document["versions"]).filter_map(|it| it["groupVersion"].as_str());
+        Ok(versions.map(|version| format!("/apis/{version}")).collect())
+    }
+
+    /// A discovery document; null if the server has none at this path.
+    async fn discover(&self, path: &str) -> Result<Arc<Value>, String> {
+        let cached = self.discovery.lock().get(path).cloned();
+        if let Some((_, document)) = cached.filter(|(at, _)| at.elapsed() < DISCOVERY_LIFETIME) {
+            return Ok(document);
+        }
+        let found =
+            ignore_not_found(self.get::<Value>(path).await).map_err(|it| message_of(&it))?;
+        let Some(document) = found.map(Arc::new) else { return Ok(Arc::default()) };
+        self.discovery.lock().insert(path.to_owned(), (Instant::now(), document.clone()));
+        Ok(document)
+    }
+}
+
+fn resource_sample(
+    item: &Value,
+    resource: &str,
+    container: Option<&str>,
+) -> Option<(String, PodSample)> {
+    let containers =
+        elements(&item["containers"]).filter(|it| container.is_none_or(|name| it["name"] == name));
+    let value = sum(containers.map(|it| &it["usage"][resource]))?;
+    let start = || {
+        let window = values::duration::parse(item["window"].as_str().unwrap_or("0")).ok()?;
+        let end: Timestamp = item["timestamp"].as_str()?.parse().ok()?;
+        end.checked_sub(SignedDuration::from_nanos(window)).ok()
+    };
+    let cpu_since = (resource == "cpu").then(|| start().unwrap_or(Timestamp::MIN));
+    Some((item["metadata"]["name"].as_str()?.to_owned(), PodSample { value, cpu_since }))
+}
+
+fn total(api: &str, items: &[Value]) -> Result<i64, String> {
+    sum(items.iter().map(|item| &item["value"]))
+        .ok_or_else(|| unfetched(api, "a value is not a quantity"))
+}
+
+/// Returns none if there are no quantities, or one of them is invalid.
+fn sum<'a>(quantities: impl Iterator<Item = &'a Value>) -> Option<i64> {
+    quantities.map(amount).reduce(|sum, one| Some(sum?.saturating_add(one?)))?
+}
+
+fn amount(quantity: &Value) -> Option<i64> {
+    Amount::of_json(quantity).filter(|_| !quantity.is_null()).map(saturate)
+}
+
+fn elements(list: &Value) -> std::slice::Iter<'_, Value> {
+    list.as_array().map(Vec::as_slice).unwrap_or_default().iter()
+}
+
+fn group_of(object: &CrossVersionObjectReference) -> &str {
+    object.api_version.as_ref().and_then(|it| it.split_once('/')).map_or("", |(group, _)| group)
+}
+
+/// The end of a metric's path: its name, and its selector as this query parameter.
+fn series(metric: &MetricIdentifier, parameter: &str) -> Result<String, String> {
+    let selector = json!(metric.selector.clone().unwrap_or_default());
+    let selector = LabelSelector::from_object(&selector).map_err(|error| error.0)?;
+    Ok(format!("{}?{parameter}={}", encode(&metric.name), encode(&selector.to_string())))
+}
+
+/// Escapes a segment of a path or the value of a query parameter.
+fn encode(text: &str) -> String {
+    let escape = |byte: u8| match byte.is_ascii_alphanumeric() || b"-._".contains(&byte) {
+        true => char::from(byte).to_string(),
+        false => format!("%{byte:02X}"),
+    };
+    text.bytes().map(escape).collect()
+}
+
+fn unfetched(api: &str, why: &str) -> String {
+    format!("unable to fetch metrics from {api} metrics API: {why}")
+}
+
+/// Compat: the words that people search for when an adapter is missing or down. The server answers
+/// with plain text then, and not with a Status.
+fn explain(error: &kube::Error, subject: &str) -> String {
+    let words = match (status_of(error), reason_of(error)) {
+        (_, "NotFound" | "ServiceUnavailable") => return message_of(error),
+        (Some(404), _) => "the server could not find the requested resource",
+        (Some(503), _) => "the server is currently unable to handle the request",
+        _ => return message_of(error),
+    };
+    format!("{words} (get {subject})")
+}

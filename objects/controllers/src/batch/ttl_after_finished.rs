@@ -1,0 +1,59 @@
+//! Deletes a finished Job, with its pods, when its `ttlSecondsAfterFinished` have passed.
+//!
+//! Invariant: the deletion names the version of the Job that was read, so a TTL that was raised in
+//! the meantime is honoured.
+
+use std::sync::Arc;
+
+use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::api::batch::v1::Job;
+use kube::api::{Api, DeleteParams, Preconditions};
+use kube::{Client, ResourceExt};
+
+use super::job::end_of;
+use crate::runtime::context::Context;
+use crate::runtime::error::{Reconciled, ignore_not_found};
+use crate::runtime::informer::Informer;
+use crate::runtime::key::ObjectKey;
+use crate::runtime::ownership::is_being_deleted;
+use crate::runtime::queue::Queue;
+use crate::runtime::wiring::{queue_changes, reconcile_keys};
+
+/// Runs until shutdown.
+pub async fn run(context: Context) {
+    let controller =
+        Arc::new(JobExpiry { client: context.client.clone(), jobs: context.informer() });
+    let (queue, workers) = (Queue::new(), context.options.workers);
+    queue_changes(&controller.jobs, &queue, |change| expiry(change.object()).is_some());
+    reconcile_keys(&context, "ttl-after-finished", workers, &queue, &controller, |it, key| {
+        Box::pin(it.reconcile(key))
+    })
+    .await;
+}
+
+struct JobExpiry {
+    client: Client,
+    jobs: Informer<Job>,
+}
+
+impl JobExpiry {
+    async fn reconcile(&self, key: &ObjectKey) -> Reconciled {
+        let Some(job) = self.jobs.get(key) else { return Ok(None) };
+        let Some(expiry) = expiry(&job) else { return Ok(None) };
+        let left = expiry.duration_since(Timestamp::now());
+        if left.is_positive() {
+            return Ok(Some(left.unsigned_abs()));
+        }
+        let unchanged = Preconditions { uid: job.uid(), resource_version: job.resource_version() };
+        let params = DeleteParams::foreground().preconditions(unchanged);
+        let api = Api::<Job>::namespaced(self.client.clone(), &key.namespace);
+        ignore_not_found(api.delete(&key.name, &params).await)?;
+        Ok(None)
+    }
+}
+
+fn expiry(job: &Job) -> Option<Timestamp> {
+    let ttl = SignedDuration::from_secs(job.spec.as_ref()?.ttl_seconds_after_finished?.into());
+    let end = end_of(job.status.as_ref()?)?.last_transition_time.as_ref()?;
+    end.0.checked_add(ttl).ok().filter(|_| !is_being_deleted(&job.metadata))
+}

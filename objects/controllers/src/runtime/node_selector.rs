@@ -1,0 +1,26 @@
+//! Node selectors, as pods, volumes and devices carry them.
+
+use k8s_openapi::api::core::v1::{Node, NodeSelector, NodeSelectorRequirement, NodeSelectorTerm};
+use kube::ResourceExt;
+use values::selector::Operator;
+
+/// Whether one of the terms selects the node.
+pub fn selects_node(selector: &NodeSelector, node: &Node) -> bool {
+    selector.node_selector_terms.iter().any(|term| term_selects_node(term, node))
+}
+
+/// Whether the node meets all requirements of the term. An empty term selects no node.
+pub fn term_selects_node(term: &NodeSelectorTerm, node: &Node) -> bool {
+    let labels = term.match_expressions.as_deref().unwrap_or_default();
+    let fields = term.match_fields.as_deref().unwrap_or_default();
+    !(labels.is_empty() && fields.is_empty())
+        && labels.iter().all(|label| is_met(label, node.labels().get(&label.key)))
+        // The API allows no field but `metadata.name`.
+        && fields.iter().all(|field| is_met(field, node.metadata.name.as_ref()))
+}
+
+fn is_met(requirement: &NodeSelectorRequirement, value: Option<&String>) -> bool {
+    let values = requirement.values.as_deref().unwrap_or_default();
+    Operator::of_nodes(&requirement.operator)
+        .is_some_and(|operator| operator.holds(value.map(String::as_str), values))
+}
