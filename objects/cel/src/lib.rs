@@ -24,6 +24,7 @@
 
 mod check;
 pub mod definition;
+pub mod device;
 mod environment;
 mod estimate;
 mod library;

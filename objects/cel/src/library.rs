@@ -13,7 +13,7 @@ mod operators;
 mod optional;
 mod quantity;
 pub(crate) mod regex;
-mod semver;
+pub(crate) mod semver;
 pub(crate) mod string_format;
 mod strings;
 pub(crate) mod time;

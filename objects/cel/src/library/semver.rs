@@ -108,7 +108,7 @@ fn without_zeros(part: &str) -> String {
     }
 }
 
-fn parse(text: &str) -> Result<Version, String> {
+pub(crate) fn parse(text: &str) -> Result<Version, String> {
     if text.is_empty() {
         return Err("Version string empty".to_owned());
     }

@@ -183,6 +183,6 @@ fn query<'a>(arguments: &Arguments<'_, 'a>) -> Outcome<'a> {
         let key = Text::Shared(key.into());
         (Key::Text(key.clone()), (Value::String(key), Value::list(values)))
     });
-    let made = Entries { object_name: None, entries: entries.collect() };
+    let made = Entries { entries: entries.collect(), ..Entries::default() };
     Ok(Value::Map(Map::Made(Arc::new(made))))
 }

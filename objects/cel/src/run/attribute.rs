@@ -108,7 +108,7 @@ impl<'a> Run<'a, '_> {
 fn taken<'a>(of: &Value<'a>, key: &Value<'a>, optional: bool) -> Found<'a> {
     let missing = |message: String| if optional { Ok(None) } else { Err(Failure::error(message)) };
     match of {
-        Value::Map(map) => match map.get(key) {
+        Value::Map(map) => match map.get(key).or_else(|| map.fallback()) {
             Some(found) => Ok(Some(found)),
             None => missing(format!("no such key: {key}")),
         },

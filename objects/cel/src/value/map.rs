@@ -42,6 +42,8 @@ pub struct Entries<'a> {
     pub(crate) object_name: Option<Arc<str>>,
     /// Keys as they were written, with their values.
     pub(crate) entries: BTreeMap<Key<'a>, (Value<'a>, Value<'a>)>,
+    /// What selecting a missing key gives, if that is no error.
+    pub(crate) fallback: Option<Value<'a>>,
 }
 
 /// A key by what it is equal to: `1`, `1u` and `1.0` are one key.
@@ -138,6 +140,11 @@ impl<'a> Map<'a> {
         }
     }
 
+    /// What selecting a missing key gives, if that is no error.
+    pub(crate) fn fallback(&self) -> Option<Value<'a>> {
+        if let Map::Made(made) = self { made.fallback.clone() } else { None }
+    }
+
     /// The entries, in an order that stays the same.
     pub fn iter(&self) -> Box<dyn Iterator<Item = (Value<'a>, Value<'a>)> + '_> {
         match self {
@@ -156,7 +163,7 @@ impl<'a> Map<'a> {
             Map::Made(made) => made,
             Map::Json(_) => {
                 let entries = self.iter().filter_map(|(k, v)| Some((Key::of(&k)?, (k, v))));
-                Arc::new(Entries { object_name: None, entries: entries.collect() })
+                Arc::new(Entries { entries: entries.collect(), ..Entries::default() })
             }
         };
         let place = Key::of(&key)?;
