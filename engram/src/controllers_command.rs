@@ -7,6 +7,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
+use controllers::scheduler::SchedulerConfig;
 use controllers::{AnonymousClient, Client, Options, connect};
 use tokio_util::sync::CancellationToken;
 
@@ -34,6 +35,7 @@ const SERVES: &str = "it serves no pages yet";
 const HONOURED: &[Flag] = &[
     works("kubeconfig", "how to reach the API server, and as whom"),
     works("master", "its address, in place of the one in the kubeconfig"),
+    works("scheduler-config", "a KubeSchedulerConfiguration: profiles, plugins and extenders"),
     works("controllers", "which ones run: *, name, -name (separated by commas)"),
     works("sim-nodes", "how many simulated nodes there are (3)"),
     works("leader-elect", "whether only the holder of a lease works").switch(),
@@ -193,6 +195,10 @@ impl Told {
         options.root_ca_pem = given.last("root-ca-file").map(read).transpose()?;
         cluster_flags::read(&given, &mut options)?;
         signing_flags::read(&given, &mut options, read)?;
+        if let Some(path) = given.last("scheduler-config") {
+            options.scheduler = SchedulerConfig::parse(&read(path)?)
+                .map_err(|error| format!("--scheduler-config: {path}: {error}"))?;
+        }
         let kubeconfig = given.last("kubeconfig").map(read).transpose()?;
         let master = given.last("master").map(str::to_owned);
         if kubeconfig.is_none() && master.is_none() {

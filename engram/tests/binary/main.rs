@@ -30,6 +30,7 @@ mod pods;
 mod quorum;
 mod refused_calls;
 mod released;
+mod scheduler;
 mod server;
 mod signing_requests;
 mod simulated_nodes;

@@ -19,6 +19,7 @@ pub mod network;
 pub mod node;
 pub mod options;
 pub mod policy;
+pub mod resource;
 pub mod run;
 pub mod runtime;
 pub mod scheduler;

@@ -12,6 +12,7 @@ use crate::node::lifecycle::NodeLifecycleSettings;
 use crate::node::ranges::NodeRangeSettings;
 use crate::runtime::accounts::AnonymousClient;
 use crate::runtime::leader;
+use crate::scheduler::SchedulerConfig;
 use crate::storage::VolumeSettings;
 
 /// What runs, and how. [`Options::default`] is all of it in one process, with a few nodes.
@@ -19,6 +20,8 @@ use crate::storage::VolumeSettings;
 pub struct Options {
     /// The names of the controllers that run.
     pub controllers: BTreeSet<&'static str>,
+    /// The scheduler's profiles and extenders.
+    pub scheduler: SchedulerConfig,
     /// How many simulated nodes there are; 0 for none.
     pub sim_nodes: usize,
     /// How many keys of one kind are worked on at the same time.
@@ -60,6 +63,7 @@ impl Default for Options {
     fn default() -> Self {
         Self {
             controllers: names::defaults().collect(),
+            scheduler: SchedulerConfig::default(),
             sim_nodes: 3,
             workers: 5,
             leader_elect: false,

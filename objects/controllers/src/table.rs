@@ -100,6 +100,9 @@ pub static CONTROLLERS: &[Controller] = &[
     row!("taint-eviction-controller", node::taint_eviction::run).account("node-controller"),
     row!("ttl-controller", node::ttl::run),
     row!("disruption-controller", policy::disruption::run),
+    row!("resourceclaim-controller", resource::claim_controller::run)
+        .account("resource-claim-controller"),
+    row!("device-taint-eviction-controller", resource::taint_eviction::run),
     row!("scheduler", scheduler::run).account("engram-scheduler"),
     row!("simulated-nodes", simulated_nodes::run).account("engram-simulated-nodes"),
     row!("persistentvolume-attach-detach-controller", storage::attachment::run)

@@ -149,7 +149,7 @@ pub(crate) const ROOMS: &[Room] = &[
         package: "engram-controllers",
         folder: "objects/controllers",
         is: "reconcilers, scheduler and simulated nodes: clients of the REST API alone",
-        uses: &["values", "credentials"],
+        uses: &["values", "cel_rules", "credentials"],
         tests_use: &["programs"],
     },
     Room {
@@ -264,7 +264,10 @@ pub(crate) const CRATES: &[(&str, Owner)] = &[
     ("clap", Rooms(&["engram", "cluster_tools", "harness", "sim", "kubernetes_harness", "fuzz"])),
     ("kube", Rooms(&["controllers"])),
     ("k8s-openapi", Rooms(&["controllers"])),
-    ("serde-saphyr", Rooms(&["schema", "kubernetes_harness", "server", "cluster_tools"])),
+    (
+        "serde-saphyr",
+        Rooms(&["schema", "controllers", "kubernetes_harness", "server", "cluster_tools"]),
+    ),
     ("granit-parser", Rooms(&["schema"])),
     ("regex", Rooms(&["schema", "cel_rules"])),
     (

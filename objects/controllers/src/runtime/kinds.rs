@@ -17,10 +17,12 @@ use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::api::networking::v1::{IPAddress, ServiceCIDR};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::api::rbac::v1::ClusterRole;
-use k8s_openapi::api::resource::v1::{DeviceClass, ResourceClaim};
+use k8s_openapi::api::resource::v1::{
+    DeviceClass, DeviceTaintRule, ResourceClaim, ResourceClaimTemplate, ResourceSlice,
+};
 use k8s_openapi::api::scheduling::v1::PriorityClass;
 use k8s_openapi::api::storage::v1::{
-    CSIDriver, StorageClass, VolumeAttachment, VolumeAttributesClass,
+    CSIDriver, CSINode, CSIStorageCapacity, StorageClass, VolumeAttachment, VolumeAttributesClass,
 };
 
 use crate::access::account_tokens::is_token;
@@ -67,12 +69,25 @@ impl Informed for Secret {
     }
 }
 
+impl Informed for CSIStorageCapacity {
+    fn index(&self) -> Option<&str> {
+        Some(&self.storage_class_name)
+    }
+}
+
+impl Informed for ResourceSlice {
+    fn index(&self) -> Option<&str> {
+        Some(&self.spec.pool.name)
+    }
+}
+
 macro_rules! informed {
     ($($kind:ty),* $(,)?) => { $(impl Informed for $kind {})* };
 }
 
 informed!(
     CSIDriver,
+    CSINode,
     CertificateSigningRequest,
     ClusterRole,
     ClusterTrustBundle,
@@ -81,6 +96,7 @@ informed!(
     DaemonSet,
     Deployment,
     DeviceClass,
+    DeviceTaintRule,
     EndpointSlice,
     Endpoints,
     HorizontalPodAutoscaler,
@@ -97,6 +113,7 @@ informed!(
     ReplicaSet,
     ReplicationController,
     ResourceClaim,
+    ResourceClaimTemplate,
     ResourceQuota,
     Service,
     ServiceAccount,

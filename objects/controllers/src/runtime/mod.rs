@@ -4,6 +4,7 @@ pub mod accounts;
 pub mod claim;
 pub mod context;
 pub mod discovery;
+pub(crate) mod disrupt;
 pub mod error;
 pub mod expectations;
 pub(crate) mod expiry;

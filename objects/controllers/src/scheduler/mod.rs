@@ -1,237 +1,215 @@
 //! The scheduler: gives every pod that has no node the node that suits it best.
 //!
-//! Invariants: one pod is decided at a time, on an account of the cluster that holds what was
-//! decided before, seen back or not; a node is only ever given what still fits on it. A pod that
-//! fits nowhere says why in its status, and is looked at again when the cluster changed. Order of
-//! the filters and words of the refusals are kube-scheduler's.
+//! One loop owns the `queue` and the `snapshot`. It applies what the `watches` have sent
+//! (`inputs`), pops a pod and decides (`cycle`, `plugins`). Tasks write the outcome (`binding`,
+//! `failure`) while the loop goes on, and report back to it.
+//!
+//! Invariants: each decision sees all earlier ones, written or not. At most one task works on a
+//! pod's attempt, and the next attempt begins after it has reported.
 //!
 //! Must not know: who made the pod, or what its node will do with it.
 
-mod account;
-mod demand;
-mod filters;
-mod scores;
-mod verdict;
+mod binding;
+mod config;
+mod cycle;
+mod events;
+mod extender;
+mod failure;
+mod inputs;
+mod plugins;
+mod queue;
+mod rejection;
+mod snapshot;
+#[cfg(test)]
+mod tests;
+mod watches;
+mod writer;
 
-use std::collections::BTreeSet;
+use std::collections::HashMap;
 use std::sync::Arc;
 
-use k8s_openapi::api::core::v1::{Binding, Node, ObjectReference, Pod};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use kube::api::{Patch, PatchParams, PostParams};
-use kube::{Api, Client};
-use parking_lot::Mutex;
-use serde_json::{Value, json};
+use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
+use crate::resource::inventory::DeviceInventory;
 use crate::runtime::context::Context;
-use crate::runtime::error::{self, Error, Reconciled};
-use crate::runtime::informer::{Change, Informer};
 use crate::runtime::key::ObjectKey;
-use crate::runtime::ownership::is_being_deleted;
-use crate::runtime::queue::Queue;
-use crate::runtime::recorder::Recorder;
-use crate::runtime::worker;
 
-use account::Account;
-use demand::Demand;
-use verdict::Verdict;
-
-/// The scheduler that pods ask for when they do not say.
-const NAME: &str = "default-scheduler";
+use binding::Placement;
+pub use config::SchedulerConfig;
+use cycle::{Cycle, SchedulingFailure};
+use failure::FailureReport;
+use plugins::dynamic_resources;
+use plugins::volume_binding::VolumeReservations;
+use queue::{PodQueue, Trigger};
+use snapshot::{PodInfo, Snapshot};
+use watches::SchedulerInput;
+use writer::SchedulerWriter;
 
 /// Schedules until shutdown.
 pub async fn run(context: Context) {
-    let scheduler = Arc::new(Scheduler::new(&context));
-    scheduler.listen();
-    if !context.synced(&scheduler.nodes).await || !context.synced(&scheduler.pods).await {
-        return;
+    for field in &context.options.scheduler.ignored_fields {
+        tracing::warn!(field, "this field of the scheduler's configuration has no effect");
     }
-    let (queue, shutdown) = (scheduler.queue.clone(), context.shutdown.clone());
-    // One worker: each decision sees the ones before it.
-    worker::work("scheduler", 1, queue, shutdown, move |key| {
-        let scheduler = Arc::clone(&scheduler);
-        async move { scheduler.schedule(&key).await }
-    })
-    .await;
+    let (runtime, stop) = (tokio::runtime::Handle::current(), context.shutdown.child_token());
+    let _stops_when_dropped = stop.clone().drop_guard();
+    // Decisions are computation, for devices up to seconds of it: they get a thread of their own.
+    let thread = tokio::task::spawn_blocking(move || {
+        runtime.block_on(async {
+            tokio::select! {
+                biased;
+                () = stop.cancelled() => {}
+                () = Scheduler::new(context).work() => {}
+            }
+        });
+    });
+    if let Err(error) = thread.await {
+        tracing::error!(%error, "the scheduler has stopped");
+    }
 }
 
 struct Scheduler {
-    client: Client,
-    context: Context,
-    pods: Informer<Pod>,
-    nodes: Informer<Node>,
-    account: Arc<Mutex<Account>>,
-    /// Pods that fitted nowhere, until the cluster changes.
-    unschedulable: Arc<Mutex<BTreeSet<ObjectKey>>>,
-    queue: Queue<ObjectKey>,
-    recorder: Recorder,
+    config: SchedulerConfig,
+    inbox: UnboundedReceiver<SchedulerInput>,
+    writer: Arc<SchedulerWriter>,
+    queue: PodQueue,
+    snapshot: Snapshot,
+    volumes: VolumeReservations,
+    devices: DeviceInventory,
+    /// Bindings under way that wait for volumes or devices, by the uid of the pod.
+    slow_bindings: HashMap<String, Arc<Placement>>,
+    search_start: usize,
 }
 
 impl Scheduler {
-    fn new(context: &Context) -> Self {
+    fn new(context: Context) -> Self {
+        let (sender, inbox) = unbounded_channel();
+        let config = context.options.scheduler.clone();
         Self {
-            client: context.client.clone(),
-            context: context.clone(),
-            pods: context.informer(),
-            nodes: context.informer(),
-            account: Arc::default(),
-            unschedulable: Arc::default(),
-            queue: Queue::new(),
-            recorder: context.recorder(NAME),
+            inbox,
+            writer: Arc::new(SchedulerWriter::new(context, sender)),
+            queue: PodQueue::new(config.backoff_first, config.backoff_max),
+            snapshot: Snapshot::default(),
+            volumes: VolumeReservations::default(),
+            devices: DeviceInventory::default(),
+            slow_bindings: HashMap::new(),
+            search_start: 0,
+            config,
         }
     }
 
-    fn listen(&self) {
-        let (queue, account) = (self.queue.clone(), Arc::clone(&self.account));
-        let waiting = Arc::clone(&self.unschedulable);
-        self.pods.subscribe(move |change| {
-            let pod = change.object();
-            let gone = matches!(change, Change::Deleted(_));
-            let made_room = account.lock().note(pod, gone);
-            if made_room {
-                wake(&waiting, &queue);
+    async fn work(mut self) {
+        self.writer.objects.synced().await;
+        self.apply_first_lists();
+        loop {
+            while let Ok(input) = self.inbox.try_recv() {
+                self.apply(input);
             }
-            if !gone && wants_a_node(pod) {
-                queue.add(ObjectKey::of(&**pod));
-            } else {
-                waiting.lock().remove(&ObjectKey::of(&**pod));
+            if let Some(pod) = self.queue.pop() {
+                self.schedule(pod).await;
+                // Lets `run` notice a shutdown.
+                tokio::task::yield_now().await;
+                continue;
             }
-        });
-        let (queue, waiting) = (self.queue.clone(), Arc::clone(&self.unschedulable));
-        self.nodes.subscribe(move |change| {
-            if may_take_more(change) {
-                wake(&waiting, &queue);
+            let input = match self.queue.next_timer() {
+                Some(due) => tokio::time::timeout_at(due, self.inbox.recv()).await.ok().flatten(),
+                None => self.inbox.recv().await,
+            };
+            if let Some(input) = input {
+                self.apply(input);
             }
-        });
+        }
     }
 
-    async fn schedule(&self, key: &ObjectKey) -> Reconciled {
-        let Some(pod) = self.pods.get(key).filter(|pod| wants_a_node(pod)) else {
-            return Ok(None);
+    async fn schedule(&mut self, pod: Arc<PodInfo>) {
+        match self.decide(&pod).await {
+            Ok(Some(placement)) => self.start_binding(Arc::new(placement)),
+            Ok(None) => self.queue.park(&pod.uid, &[Trigger::Devices]),
+            Err(failure) => self.fail(pod, failure),
+        }
+    }
+
+    /// `None` if the pod's ResourceClaims do not exist yet.
+    async fn decide(&mut self, pod: &Arc<PodInfo>) -> Result<Option<Placement>, SchedulingFailure> {
+        let profile = self.config.profiles.get(pod.scheduler_name());
+        let profile = profile.expect("only pods with a profile enter the queue");
+        let cycle = Cycle {
+            pod,
+            profile,
+            snapshot: &self.snapshot,
+            objects: &self.writer.objects,
+            volumes: &self.volumes,
+            devices: &self.devices,
+            extenders: self.config.extenders.iter().filter(|it| it.is_interested_in(pod)).collect(),
         };
-        let demand = Demand::of(&pod);
-        if self.account.lock().holds(&demand.uid) {
-            // Decided before; the watch has not told of it yet.
+        if profile.waits_for_claims && dynamic_resources::claims_of(&cycle).is_none() {
             return Ok(None);
         }
-        let nodes = self.nodes.list();
-        let verdict = {
-            let mut account = self.account.lock();
-            let verdict = verdict::decide(&pod, &demand, &nodes, &account);
-            if let Verdict::Node(node) = &verdict {
-                account.assume(node, &demand);
-            }
-            verdict
-        };
-        match verdict {
-            Verdict::Node(node) => self.bind(&pod, node, demand.uid),
-            Verdict::Nowhere(why) => {
-                self.unschedulable.lock().insert(key.clone());
-                self.refuse(&pod, &why).await?;
-            }
-        }
-        Ok(None)
+        let node = cycle.decide(&mut self.search_start).await?;
+        let placement = Placement::new(&cycle, pod.clone(), profile.clone(), node);
+        Ok(Some(placement.map_err(|rejection| rejection.text())?))
     }
 
-    /// Tells the API server beside the next decision: a round trip each would be all the time there
-    /// is.
-    fn bind(&self, pod: &Arc<Pod>, node: String, uid: String) {
-        let (client, pod) = (self.client.clone(), Arc::clone(pod));
-        let (account, queue) = (Arc::clone(&self.account), self.queue.clone());
-        let recorder = self.recorder.clone();
-        self.context.tasks.spawn(async move {
-            let key = ObjectKey::of(&*pod);
-            match send_binding(&client, &pod, &node).await {
-                Ok(()) => {
-                    let text = format!("Successfully assigned {key} to {node}");
-                    recorder.normal(&*pod, "Scheduled", text);
-                }
-                Err(error) => {
-                    account.lock().forget(&uid);
-                    if !error::is_not_found(&error) && !error::is_conflict(&error) {
-                        tracing::warn!(controller = "scheduler", %key, %error, "binding failed");
-                    }
-                    // The watch brings a pod that is gone, or bound by somebody else.
-                    queue.retry(key);
-                }
+    fn start_binding(&mut self, placement: Arc<Placement>) {
+        self.place(placement.pod.clone(), &placement.node);
+        for choice in &placement.volumes {
+            self.volumes.reserve(choice, &placement.node);
+        }
+        for (claim, allocation) in &placement.devices.claims {
+            if allocation.is_some() {
+                self.devices.set_pending(ObjectKey::of(&**claim), allocation.as_ref());
             }
+        }
+        if placement.is_slow() {
+            self.slow_bindings.insert(placement.pod.uid.clone(), placement.clone());
+        }
+        self.writer.spawn(|writer| async move {
+            let outcome = placement.write(&writer).await;
+            writer.tell(SchedulerInput::BindingEnd(placement, outcome));
         });
     }
 
-    async fn refuse(&self, pod: &Pod, why: &str) -> Result<(), Error> {
-        self.recorder.warning(pod, "FailedScheduling", why);
-        if already_says(pod, why) {
-            return Ok(());
+    fn end_binding(&mut self, placement: &Placement, outcome: Result<(), String>) {
+        let uid = &placement.pod.uid;
+        self.slow_bindings.remove(uid);
+        for choice in &placement.volumes {
+            self.volumes.release(choice);
+            self.queue.wake(Trigger::Storage);
         }
-        let key = ObjectKey::of(pod);
-        let pods: Api<Pod> = Api::namespaced(self.client.clone(), &key.namespace);
-        let patch = Patch::Strategic(refusal(why));
-        let patched = pods.patch_status(&key.name, &PatchParams::default(), &patch).await;
-        error::ignore_not_found(patched)?;
-        Ok(())
+        for (claim, _) in placement.devices.claims.iter().filter(|(_, new)| new.is_some()) {
+            self.devices.set_pending(ObjectKey::of(&**claim), None);
+            self.apply(SchedulerInput::ResourceClaim(ObjectKey::of(&**claim)));
+        }
+        if placement.abort.is_cancelled() {
+            // If the abort came too late, the preemptor has to choose its victims again.
+            self.queue.wake(Trigger::Room);
+        }
+        // A pod that has left the queue is gone, or bound after all.
+        if let (Err(error), Some(entry)) = (outcome, self.queue.entry(uid)) {
+            let pod = entry.pod.clone();
+            self.snapshot.remove(uid);
+            self.queue.wake(Trigger::Room);
+            self.fail(pod, error.into());
+        }
     }
-}
 
-fn refusal(why: &str) -> Value {
-    json!({ "status": { "conditions": [{
-        "type": "PodScheduled",
-        "status": "False",
-        "reason": "Unschedulable",
-        "message": why,
-        "lastTransitionTime": values::time::text(jiff::Timestamp::now()),
-    }] } })
-}
-
-fn already_says(pod: &Pod, why: &str) -> bool {
-    let conditions = pod.status.as_ref().and_then(|status| status.conditions.as_ref());
-    conditions.into_iter().flatten().any(|condition| {
-        condition.type_ == "PodScheduled"
-            && condition.status == "False"
-            && condition.message.as_deref() == Some(why)
-    })
-}
-
-async fn send_binding(client: &Client, pod: &Pod, node: &str) -> Result<(), kube::Error> {
-    let ObjectKey { namespace, name } = ObjectKey::of(pod);
-    let binding = Binding {
-        metadata: ObjectMeta {
-            name: Some(name.clone()),
-            namespace: Some(namespace.clone()),
-            // The server refuses another pod of the same name.
-            uid: pod.metadata.uid.clone(),
-            ..ObjectMeta::default()
-        },
-        target: ObjectReference {
-            api_version: Some("v1".to_owned()),
-            kind: Some("Node".to_owned()),
-            name: Some(node.to_owned()),
-            ..ObjectReference::default()
-        },
-    };
-    let pods: Api<Pod> = Api::namespaced(client.clone(), &namespace);
-    let params = PostParams::default();
-    pods.create_subresource::<_, Value>("binding", &name, &params, &binding).await.map(drop)
-}
-
-fn wake(waiting: &Mutex<BTreeSet<ObjectKey>>, queue: &Queue<ObjectKey>) {
-    for key in std::mem::take(&mut *waiting.lock()) {
-        queue.add(key);
+    fn fail(&mut self, pod: Arc<PodInfo>, mut failure: SchedulingFailure) {
+        let mut displaced = Vec::new();
+        if let Some(preemption) = failure.preemption.as_mut().filter(|it| !it.victims.is_empty()) {
+            let nominees =
+                self.snapshot.node(&preemption.node).into_iter().flat_map(|it| &it.nominees);
+            displaced.extend(nominees.filter(|other| other.priority < pod.priority).cloned());
+            // A victim that is not bound yet goes back to the queue and need not be deleted.
+            preemption.victims.retain(|victim| {
+                self.slow_bindings.get(&victim.uid).inspect(|it| it.abort.cancel()).is_none()
+            });
+        }
+        for other in &displaced {
+            self.nominate(other, None);
+        }
+        self.nominate(&pod, failure.preemption.as_ref().map(|it| it.node.as_str()));
+        let Some(entry) = self.queue.entry(&pod.uid) else { return };
+        let event_count = entry.series.count(&failure.message);
+        let report = FailureReport { pod, failure, displaced, event_count };
+        self.writer.spawn(|writer| report.write(writer));
     }
-}
-
-/// Whether a node's change could let a pod in that was refused: a heartbeat could not.
-fn may_take_more(change: &Change<Node>) -> bool {
-    let Change::Updated { old, new } = change else { return matches!(change, Change::Added(_)) };
-    let allocatable = |node: &Node| node.status.as_ref().and_then(|s| s.allocatable.clone());
-    old.spec != new.spec
-        || old.metadata.labels != new.metadata.labels
-        || allocatable(old) != allocatable(new)
-}
-
-fn wants_a_node(pod: &Pod) -> bool {
-    let Some(spec) = &pod.spec else { return false };
-    let ours = spec.scheduler_name.as_deref().unwrap_or(NAME) == NAME;
-    let gated = spec.scheduling_gates.as_ref().is_some_and(|gates| !gates.is_empty());
-    let placed = spec.node_name.as_deref().is_some_and(|node| !node.is_empty());
-    ours && !gated && !placed && !is_being_deleted(&pod.metadata) && !demand::is_over(pod)
 }

@@ -60,7 +60,7 @@ pub(crate) async fn a_pod_that_fits_nowhere_says_why_and_is_placed_when_it_fits(
             let why =
                 "0/3 nodes are available: 3 node(s) didn't match Pod's node affinity/selector.";
             (it.type_.as_str(), it.status.as_str()) == ("PodScheduled", "False")
-                && it.message.as_deref() == Some(why)
+                && it.message.as_ref().is_some_and(|message| message.starts_with(why))
         })
     };
     world.until("the refusal", refused).await;

@@ -22,9 +22,12 @@ use crate::status::{Reason, Status};
 use schema::{Value, roles, typed};
 use serde_json::json;
 
-/// Accounts in `kube-system`, and the ClusterRoles that they get.
-const OWN_ACCOUNTS: [(&str, &str); 2] =
-    [("engram-scheduler", "system:kube-scheduler"), ("engram-simulated-nodes", "system:node")];
+/// Bindings: their names, accounts in `kube-system`, and the ClusterRoles that these get.
+const OWN_ACCOUNTS: [(&str, &str, &str); 3] = [
+    ("engram-scheduler", "engram-scheduler", "system:kube-scheduler"),
+    ("engram-scheduler-volumes", "engram-scheduler", "system:volume-scheduler"),
+    ("engram-simulated-nodes", "engram-simulated-nodes", "system:node"),
+];
 const AUTO_UPDATE: &str = "rbac.authorization.kubernetes.io/autoupdate";
 
 /// What has to be done with an object that is there.
@@ -40,7 +43,7 @@ enum Change {
 /// Tries until all are as they should be. The step is done then.
 pub(in crate::serve) async fn reconcile(registry: Arc<Registry>, step: Arc<Step>) {
     loop {
-        let own = OWN_ACCOUNTS.map(|(account, role)| binding(account, role));
+        let own = OWN_ACCOUNTS.map(|(name, account, role)| binding(name, account, role));
         let objects = roles::builtin().into_iter().chain(own).map(|object| one(&registry, object));
         match futures::future::try_join_all(objects).await {
             Ok(_) => return step.done(),
@@ -52,11 +55,11 @@ pub(in crate::serve) async fn reconcile(registry: Arc<Registry>, step: Arc<Step>
     }
 }
 
-fn binding(account: &str, role: &str) -> Value {
+fn binding(name: &str, account: &str, role: &str) -> Value {
     json!({
         "apiVersion": "rbac.authorization.k8s.io/v1",
         "kind": "ClusterRoleBinding",
-        "metadata": {"name": account, "annotations": {AUTO_UPDATE: "true"}},
+        "metadata": {"name": name, "annotations": {AUTO_UPDATE: "true"}},
         "roleRef": {"apiGroup": "rbac.authorization.k8s.io", "kind": "ClusterRole", "name": role},
         "subjects": [{"kind": "ServiceAccount", "namespace": "kube-system", "name": account}],
     })

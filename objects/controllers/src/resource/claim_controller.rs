@@ -1,0 +1,296 @@
+//! Creates the ResourceClaims of pods from templates, and frees claims when their pods have ended.
+//!
+//! Invariants: a pod's entry gets one claim, however far the cache is behind. A reservation ends
+//! only when its pod is finished, or the API server itself says that the pod is gone.
+//!
+//! Must not know: how devices are chosen.
+
+use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
+
+use k8s_openapi::api::core::v1::{Pod, PodResourceClaim};
+use k8s_openapi::api::resource::v1::{ResourceClaim, ResourceClaimTemplate};
+use kube::api::{Api, DeleteParams, Patch, PatchParams, PostParams, Preconditions};
+use kube::{Client, ResourceExt};
+use parking_lot::Mutex;
+use serde_json::{Value, json};
+
+use super::claims;
+use crate::runtime::context::Context;
+use crate::runtime::error::{Error, Reconciled, ignore_not_found, message_of};
+use crate::runtime::informer::{Change, Informer};
+use crate::runtime::key::ObjectKey;
+use crate::runtime::ownership::{controller_of, is_being_deleted, is_controlled_by};
+use crate::runtime::pods;
+use crate::runtime::queue::Queue;
+use crate::runtime::recorder::Recorder;
+use crate::runtime::worker::work;
+
+const NAME: &str = "resourceclaim-controller";
+/// Says for which entry of its pod a claim was created.
+const ENTRY_ANNOTATION: &str = "resource.kubernetes.io/pod-claim-name";
+const NAME_PREFIX_BYTES_MAX: usize = 57;
+
+/// Runs until shutdown.
+pub async fn run(context: Context) {
+    let it = Arc::new(ResourceClaimController {
+        client: context.client.clone(),
+        pods: context.informer(),
+        claims: context.informer(),
+        templates: context.informer(),
+        pod_queue: Queue::new(),
+        claim_queue: Queue::new(),
+        references: Mutex::default(),
+        created: Mutex::default(),
+        recorder: context.recorder("resource_claim"),
+    });
+    if !(context.synced(&it.pods).await
+        && context.synced(&it.claims).await
+        && context.synced(&it.templates).await)
+    {
+        return;
+    }
+    let to = it.clone();
+    it.pods.subscribe(move |change| to.pod_changed(change));
+    let to = it.clone();
+    it.templates.subscribe(move |change| to.wake_users(&ObjectKey::of(&**change.object())));
+    let to = it.clone();
+    it.claims.subscribe(move |change| {
+        let key = ObjectKey::of(&**change.object());
+        to.wake_users(&key);
+        to.claim_queue.add(key);
+    });
+    let (workers, to) = (context.options.workers, it.clone());
+    let of_pods = work(NAME, workers, it.pod_queue.clone(), context.shutdown.clone(), move |key| {
+        let to = to.clone();
+        async move { to.provide(&key).await }
+    });
+    let of_claims = work(NAME, workers, it.claim_queue.clone(), context.shutdown, move |key| {
+        let to = it.clone();
+        async move { to.release(&key).await }
+    });
+    tokio::join!(of_pods, of_claims);
+}
+
+struct ResourceClaimController {
+    client: Client,
+    pods: Informer<Pod>,
+    claims: Informer<ResourceClaim>,
+    templates: Informer<ResourceClaimTemplate>,
+    pod_queue: Queue<ObjectKey>,
+    claim_queue: Queue<ObjectKey>,
+    /// A claim or template, and the name of a pod that refers to it.
+    references: Mutex<BTreeSet<(ObjectKey, String)>>,
+    /// The names of the claims that this process created, by pod and entry.
+    created: Mutex<HashMap<ObjectKey, HashMap<String, String>>>,
+    recorder: Recorder,
+}
+
+impl ResourceClaimController {
+    fn pod_changed(&self, change: &Change<Pod>) {
+        if let Change::Updated { old, .. } | Change::Deleted(old) = change {
+            for key in references_of(old) {
+                self.references.lock().remove(&(key.clone(), old.name_any()));
+                self.claim_queue.add(key);
+            }
+        }
+        let pod = change.object();
+        for key in references_of(pod) {
+            if !matches!(change, Change::Deleted(_)) {
+                self.references.lock().insert((key.clone(), pod.name_any()));
+            }
+            self.claim_queue.add(key);
+            self.pod_queue.add(ObjectKey::of(&**pod));
+        }
+    }
+
+    fn wake_users(&self, key: &ObjectKey) {
+        let references = self.references.lock();
+        let from = references.range((key.clone(), String::new())..);
+        for (_, pod) in from.take_while(|(other, _)| other == key) {
+            self.pod_queue.add(ObjectKey::new(&key.namespace, pod));
+        }
+    }
+
+    async fn provide(&self, key: &ObjectKey) -> Reconciled {
+        let Some(pod) = self.pods.get(key).filter(|pod| pods::is_active(pod)) else {
+            self.created.lock().remove(key);
+            return Ok(None);
+        };
+        let mut statuses = Vec::new();
+        for entry in claims::entries(&pod) {
+            if entry.resource_claim_name.is_some() || claims::is_unneeded(&pod, entry) {
+                continue;
+            }
+            let name = match self.find(&pod, entry).await? {
+                Some(name) => name,
+                None => self.create(&pod, entry).await.map_err(|why| {
+                    let message = format!("PodResourceClaim {}: {why}", entry.name);
+                    self.recorder.warning(&*pod, "FailedResourceClaimCreation", &message);
+                    Error::Object(message)
+                })?,
+            };
+            if claims::key_of(&pod, entry).is_none_or(|known| known.name != name) {
+                statuses.push(json!({ "name": entry.name, "resourceClaimName": name }));
+            }
+        }
+        if !statuses.is_empty() {
+            statuses.sort_by(|one, other| one["name"].as_str().cmp(&other["name"].as_str()));
+            let patch = Patch::Strategic(json!({
+                "metadata": { "uid": pod.uid() },
+                "status": { "resourceClaimStatuses": statuses },
+            }));
+            let api = Api::<Pod>::namespaced(self.client.clone(), &key.namespace);
+            api.patch_status(&key.name, &PatchParams::default(), &patch).await?;
+        } else if pods::node_name(&pod).is_some() {
+            self.reserve(&pod).await?;
+        }
+        Ok(None)
+    }
+
+    /// The name of the claim that an entry with a template already has.
+    async fn find(&self, pod: &Pod, entry: &PodResourceClaim) -> Result<Option<String>, Error> {
+        let key = ObjectKey::of(pod);
+        let owned = self.claims.controlled_by(&pod.uid().unwrap_or_default());
+        let created = self.created.lock().get(&key).and_then(|it| it.get(&entry.name).cloned());
+        let in_status = claims::key_of(pod, entry).map(|key| key.name);
+        for name in in_status.into_iter().chain(created) {
+            if owned.iter().any(|claim| claim.name_any() == name) {
+                return Ok(Some(name));
+            }
+            let stored = self.api(&key).get_opt(&name).await?;
+            if stored.is_some_and(|claim| is_controlled_by(&claim.metadata, pod)) {
+                return Ok(Some(name));
+            }
+        }
+        let found =
+            owned.iter().find(|it| it.annotations().get(ENTRY_ANNOTATION) == Some(&entry.name));
+        Ok(found.map(|claim| claim.name_any()))
+    }
+
+    async fn create(&self, pod: &Pod, entry: &PodResourceClaim) -> Result<String, String> {
+        let key = ObjectKey::of(pod);
+        let name = entry.resource_claim_template_name.as_deref().unwrap_or_default();
+        let Some(template) = self.templates.get(&ObjectKey::new(&key.namespace, name)) else {
+            let kind = "resourceclaimtemplate.resource.k8s.io";
+            return Err(format!("resource claim template {name:?}: {kind} {name:?} not found"));
+        };
+        let template = template.spec.clone().unwrap_or_default();
+        let given = template.metadata.unwrap_or_default();
+        let mut metadata = claims::owned_by(pod, name_prefix(&key.name, &entry.name));
+        (metadata.labels, metadata.annotations) = (given.labels, given.annotations);
+        let mut claim = ResourceClaim { metadata, spec: template.spec, status: None };
+        claim.annotations_mut().insert(ENTRY_ANNOTATION.to_owned(), entry.name.clone());
+        let created = self.api(&key).create(&PostParams::default(), &claim).await;
+        let name = created
+            .map_err(|why| format!("create ResourceClaim : {}", message_of(&why)))?
+            .name_any();
+        self.created.lock().entry(key).or_default().insert(entry.name.clone(), name.clone());
+        Ok(name)
+    }
+
+    /// Reserves allocated claims for a pod that got its node without the scheduler.
+    async fn reserve(&self, pod: &Pod) -> Result<(), Error> {
+        for entry in claims::entries(pod) {
+            if let Some(claim) = claims::key_of(pod, entry).and_then(|key| self.claims.get(&key))
+                && claims::allocation(&claim).is_some()
+                && !claims::is_reserved_for(&claim, pod)
+                && claims::consumers(&claim).len() < claims::CONSUMERS_MAX
+            {
+                let all = [claims::consumers(&claim), &[claims::consumer(pod)]].concat();
+                self.patch(&claim, json!({ "status": { "reservedFor": all } })).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn release(&self, key: &ObjectKey) -> Reconciled {
+        let Some(mut claim) = self.claims.get(key) else { return Ok(None) };
+        let mut remaining = Vec::new();
+        for consumer in claims::consumers(&claim) {
+            match claims::pod_key(&claim, consumer) {
+                Some(pod) if self.has_ended(&pod, &consumer.uid).await? => {}
+                _ => remaining.push(consumer.clone()),
+            }
+        }
+        let shrinks = remaining.len() < claims::consumers(&claim).len();
+        let is_deleted = is_being_deleted(&claim.metadata);
+        // Without the finalizer, the allocation is not the scheduler's and stays.
+        if remaining.is_empty() && claims::has_finalizer(&claim) && (shrinks || is_deleted) {
+            let status = json!({ "reservedFor": null, "allocation": null, "devices": null });
+            claim = self.patch(&claim, json!({ "status": status })).await?;
+            let others: Vec<_> =
+                claim.finalizers().iter().filter(|it| *it != claims::FINALIZER).collect();
+            self.patch(&claim, json!({ "metadata": { "finalizers": others } })).await?;
+        } else if shrinks {
+            self.patch(&claim, json!({ "status": { "reservedFor": remaining } })).await?;
+        }
+        // The claims of a deleted pod are left to the garbage collector.
+        if let Some(owner) =
+            controller_of(&claim.metadata).filter(|_| remaining.is_empty() && !is_deleted)
+            && let Some(pod) = self.pods.get(&ObjectKey::new(&key.namespace, &owner.name))
+            && is_controlled_by(&claim.metadata, &*pod)
+            && will_not_run(&pod)
+        {
+            let uid = Preconditions { uid: claim.uid(), resource_version: None };
+            let params = DeleteParams::default().preconditions(uid);
+            ignore_not_found(self.api(key).delete(&key.name, &params).await)?;
+        }
+        Ok(None)
+    }
+
+    async fn has_ended(&self, key: &ObjectKey, uid: &str) -> Result<bool, Error> {
+        let is_it = |pod: &Pod| pod.metadata.uid.as_deref() == Some(uid);
+        if let Some(pod) = self.pods.get(key).filter(|pod| is_it(pod)) {
+            return Ok(will_not_run(&pod));
+        }
+        let api = Api::<Pod>::namespaced(self.client.clone(), &key.namespace);
+        Ok(api.get_opt(&key.name).await?.is_none_or(|pod| !is_it(&pod)))
+    }
+
+    /// A merge patch for this very version of the claim, or of its status if the patch has one.
+    async fn patch(
+        &self,
+        claim: &ResourceClaim,
+        mut patch: Value,
+    ) -> Result<Arc<ResourceClaim>, Error> {
+        let (key, params) = (ObjectKey::of(claim), PatchParams::default());
+        patch["metadata"]["resourceVersion"] = json!(claim.resource_version());
+        Ok(Arc::new(match patch.get("status") {
+            Some(_) => {
+                self.api(&key).patch_status(&key.name, &params, &Patch::Merge(patch)).await?
+            }
+            None => self.api(&key).patch(&key.name, &params, &Patch::Merge(patch)).await?,
+        }))
+    }
+
+    fn api(&self, key: &ObjectKey) -> Api<ResourceClaim> {
+        Api::namespaced(self.client.clone(), &key.namespace)
+    }
+}
+
+fn will_not_run(pod: &Pod) -> bool {
+    pods::is_finished(pod) || (is_being_deleted(&pod.metadata) && pods::node_name(pod).is_none())
+}
+
+/// The pod's claims, and the templates of those that it does not have yet.
+fn references_of(pod: &Pod) -> Vec<ObjectKey> {
+    let key = |name: &String| ObjectKey::new(pod.namespace().unwrap_or_default(), name);
+    let extended = pod.status.as_ref().and_then(|it| it.extended_resource_claim_status.as_ref());
+    let of_entries = claims::entries(pod).iter().filter_map(|entry| {
+        claims::key_of(pod, entry).or_else(|| entry.resource_claim_template_name.as_ref().map(key))
+    });
+    of_entries.chain(extended.map(|status| key(&status.resource_claim_name))).collect()
+}
+
+/// If the two names are too long together, each loses the same share.
+fn name_prefix(pod: &str, entry: &str) -> String {
+    let whole = format!("{pod}-{entry}-");
+    if whole.len() <= NAME_PREFIX_BYTES_MAX {
+        return whole;
+    }
+    let cut = |name: &str| -> String {
+        name.chars().take(name.len() * NAME_PREFIX_BYTES_MAX / whole.len()).collect()
+    };
+    format!("{}-{}", cut(pod).trim_end_matches('.'), cut(entry))
+}

@@ -1,0 +1,113 @@
+//! What a ResourceClaim says, and which claims a pod has.
+
+use std::time::Duration;
+
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::{Pod, PodResourceClaim, PodResourceClaimStatus};
+use k8s_openapi::api::resource::v1::{
+    AllocationResult, DeviceRequestAllocationResult, ResourceClaim, ResourceClaimConsumerReference,
+};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
+use kube::ResourceExt;
+
+use crate::runtime::key::ObjectKey;
+use crate::runtime::ownership::controller_reference;
+
+/// Keeps a claim while the scheduler's allocation is in it.
+pub(crate) const FINALIZER: &str = "resource.kubernetes.io/delete-protection";
+/// The API's limit for `status.reservedFor`.
+pub(crate) const CONSUMERS_MAX: usize = 256;
+
+pub(crate) fn entries(pod: &Pod) -> &[PodResourceClaim] {
+    pod.spec.as_ref().and_then(|spec| spec.resource_claims.as_deref()).unwrap_or_default()
+}
+
+/// The claim of an entry; for a template, `None` until the pod's status names it.
+pub(crate) fn key_of(pod: &Pod, entry: &PodResourceClaim) -> Option<ObjectKey> {
+    let generated = || status_of(pod, entry)?.resource_claim_name.as_ref();
+    Some(ObjectKey::new(pod.namespace()?, entry.resource_claim_name.as_ref().or_else(generated)?))
+}
+
+/// Whether the pod's status says that the entry needs no claim.
+pub(crate) fn is_unneeded(pod: &Pod, entry: &PodResourceClaim) -> bool {
+    status_of(pod, entry).is_some() && key_of(pod, entry).is_none()
+}
+
+fn status_of<'a>(pod: &'a Pod, entry: &PodResourceClaim) -> Option<&'a PodResourceClaimStatus> {
+    pod.status.as_ref()?.resource_claim_statuses.iter().flatten().find(|it| it.name == entry.name)
+}
+
+/// The metadata of a claim that belongs to a pod.
+pub(super) fn owned_by(pod: &Pod, name_prefix: String) -> ObjectMeta {
+    let owner = OwnerReference { block_owner_deletion: None, ..controller_reference(pod) };
+    ObjectMeta {
+        generate_name: Some(name_prefix),
+        namespace: pod.namespace(),
+        owner_references: Some(vec![owner]),
+        ..ObjectMeta::default()
+    }
+}
+
+pub(crate) fn has_finalizer(claim: &ResourceClaim) -> bool {
+    claim.finalizers().iter().any(|finalizer| finalizer == FINALIZER)
+}
+
+pub(crate) fn allocation(claim: &ResourceClaim) -> Option<&AllocationResult> {
+    claim.status.as_ref()?.allocation.as_ref()
+}
+
+pub(crate) fn results(allocation: Option<&AllocationResult>) -> &[DeviceRequestAllocationResult] {
+    allocation.and_then(|it| it.devices.as_ref()?.results.as_deref()).unwrap_or_default()
+}
+
+pub(crate) fn consumers(claim: &ResourceClaim) -> &[ResourceClaimConsumerReference] {
+    claim.status.as_ref().and_then(|status| status.reserved_for.as_deref()).unwrap_or_default()
+}
+
+pub(crate) fn consumer(pod: &Pod) -> ResourceClaimConsumerReference {
+    let (name, uid) = (pod.name_any(), pod.uid().unwrap_or_default());
+    ResourceClaimConsumerReference { api_group: None, resource: "pods".to_owned(), name, uid }
+}
+
+/// The pod that a consumer is, if it is one.
+pub(super) fn pod_key(
+    claim: &ResourceClaim,
+    consumer: &ResourceClaimConsumerReference,
+) -> Option<ObjectKey> {
+    let is_pod =
+        consumer.resource == "pods" && consumer.api_group.as_ref().is_none_or(String::is_empty);
+    claim.namespace().filter(|_| is_pod).map(|namespace| ObjectKey::new(namespace, &consumer.name))
+}
+
+pub(crate) fn is_reserved_for(claim: &ResourceClaim, pod: &Pod) -> bool {
+    consumers(claim).iter().any(|consumer| Some(&consumer.uid) == pod.metadata.uid.as_ref())
+}
+
+/// Whether the drivers have set all binding conditions of the allocated devices.
+///
+/// *Errors*: a driver reports a failure, or has taken longer than `timeout`.
+pub(crate) fn devices_are_ready(claim: &ResourceClaim, timeout: Duration) -> Result<bool, String> {
+    let mut are_ready = true;
+    for result in results(allocation(claim)) {
+        let status = claim.status.iter().flat_map(|it| it.devices.iter().flatten()).find(|it| {
+            (&it.driver, &it.pool, &it.device, &it.share_id)
+                == (&result.driver, &result.pool, &result.device, &result.share_id)
+        });
+        let conditions = status.and_then(|it| it.conditions.as_deref()).unwrap_or_default();
+        let find =
+            |name: &String| conditions.iter().find(|it| it.type_ == *name && it.status == "True");
+        if let Some(failure) = result.binding_failure_conditions.iter().flatten().find_map(find) {
+            let (name, reason, message) = (claim.name_any(), &failure.reason, &failure.message);
+            return Err(format!(
+                "device binding failed: claim={name}, reason={reason}, message={message:?}"
+            ));
+        }
+        are_ready &= result.binding_conditions.iter().flatten().all(|name| find(name).is_some());
+    }
+    let since = allocation(claim).and_then(|it| it.allocation_timestamp.as_ref());
+    let deadline = since.and_then(|since| since.0.checked_add(timeout).ok());
+    if !are_ready && deadline.is_some_and(|deadline| deadline < Timestamp::now()) {
+        return Err(format!("device binding timeout: claim={}", claim.name_any()));
+    }
+    Ok(are_ready)
+}

@@ -1,0 +1,206 @@
+//! Deletes pods whose devices have a NoExecute taint that is not tolerated, or no longer.
+//!
+//! Invariant: the time of an eviction follows from the taint's `timeAdded`, so a restart does not
+//! move it.
+
+mod rule_status;
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::resource::v1::{
+    DeviceRequestAllocationResult, DeviceTaint, DeviceTaintRule, ResourceClaim, ResourceSlice,
+};
+use kube::{Client, ResourceExt};
+use parking_lot::Mutex;
+use serde_json::json;
+
+use super::claims;
+use super::pool::DeviceId;
+use super::taints::{rule_selects, tolerates};
+use crate::runtime::context::Context;
+use crate::runtime::disrupt::delete_with_condition;
+use crate::runtime::error::Reconciled;
+use crate::runtime::informer::{Change, Informer};
+use crate::runtime::key::ObjectKey;
+use crate::runtime::ownership::is_being_deleted;
+use crate::runtime::pods;
+use crate::runtime::queue::Queue;
+use crate::runtime::recorder::Recorder;
+use crate::runtime::worker::work;
+
+const NAME: &str = "device-taint-eviction-controller";
+const EVENT: &str = "DeviceTaintManagerEviction";
+const NO_EXECUTE: &str = "NoExecute";
+/// How long changes of pods are gathered for one write of a rule's status.
+const STATUS_DELAY: Duration = Duration::from_secs(1);
+/// Taints go by the wall clock, which may jump, and timers do not.
+const WAIT_MAX: Duration = Duration::from_secs(600);
+
+/// Runs until shutdown.
+pub async fn run(context: Context) {
+    let it = Arc::new(DeviceEviction {
+        client: context.client.clone(),
+        pods: context.informer(),
+        claims: context.informer(),
+        slices: context.informer(),
+        rules: context.informer(),
+        queue: Queue::new(),
+        doomed: Mutex::default(),
+        evictions: Mutex::default(),
+        recorder: context.recorder(NAME),
+    });
+    if !(context.synced(&it.pods).await
+        && context.synced(&it.claims).await
+        && context.synced(&it.slices).await
+        && context.synced(&it.rules).await)
+    {
+        return;
+    }
+    it.listen();
+    work(NAME, context.options.workers, it.queue.clone(), context.shutdown, move |key| {
+        let it = it.clone();
+        async move {
+            if key.namespace.is_empty() { it.report(&key).await } else { it.reconcile(&key).await }
+        }
+    })
+    .await;
+}
+
+struct DeviceEviction {
+    client: Client,
+    pods: Informer<Pod>,
+    claims: Informer<ResourceClaim>,
+    slices: Informer<ResourceSlice>,
+    rules: Informer<DeviceTaintRule>,
+    /// Pods, and rules, which have no namespace.
+    queue: Queue<ObjectKey>,
+    /// The pods that are to be evicted; with the uid once that is done.
+    doomed: Mutex<HashMap<ObjectKey, Option<String>>>,
+    /// How many pods each rule has evicted, by its uid.
+    evictions: Mutex<HashMap<Option<String>, usize>>,
+    recorder: Recorder,
+}
+
+impl DeviceEviction {
+    fn listen(self: &Arc<Self>) {
+        let to = self.clone();
+        self.pods.subscribe(move |change| {
+            if !claims::entries(change.object()).is_empty() {
+                to.queue.add(ObjectKey::of(&**change.object()));
+            }
+        });
+        let to = self.clone();
+        self.claims.subscribe(move |change| to.check_users(change.object()));
+        let to = self.clone();
+        self.slices.subscribe(move |change| {
+            let had_taints = matches!(change, Change::Updated { old, .. } if has_taints(old));
+            if had_taints || has_taints(change.object()) {
+                to.claims.list().iter().for_each(|claim| to.check_users(claim));
+            }
+        });
+        let to = self.clone();
+        self.rules.subscribe(move |change| {
+            match change {
+                Change::Updated { old, new } if old.spec == new.spec && old.uid() == new.uid() => {
+                    return;
+                }
+                Change::Deleted(rule) => drop(to.evictions.lock().remove(&rule.uid())),
+                _ => to.queue.add(ObjectKey::of(&**change.object())),
+            }
+            to.claims.list().iter().for_each(|claim| to.check_users(claim));
+        });
+    }
+
+    fn check_users(&self, claim: &ResourceClaim) {
+        for key in claims::consumers(claim).iter().filter_map(|it| claims::pod_key(claim, it)) {
+            self.queue.add(key);
+        }
+    }
+
+    async fn reconcile(&self, key: &ObjectKey) -> Reconciled {
+        let pod = self.pods.get(key).filter(|pod| !is_being_deleted(&pod.metadata));
+        let devices = pod.as_ref().map(|pod| self.devices_of(pod)).unwrap_or_default();
+        let mut rules = self.rules.list();
+        rules.retain(|rule| rule.spec.taint.effect == NO_EXECUTE);
+        let by_rules = rules.iter().filter_map(|rule| deadline_by_rule(rule, &devices));
+        let due = by_rules.chain(devices.iter().filter_map(|it| self.deadline_by_driver(it))).min();
+        let was_doomed = self.doomed.lock().get(key).cloned();
+        if was_doomed.is_some() != due.is_some() {
+            rules.iter().for_each(|it| self.queue.add_after(ObjectKey::of(&**it), STATUS_DELAY));
+        }
+        let (Some(pod), Some(due)) = (&pod, due) else {
+            if let (Some(None), Some(pod)) = (self.doomed.lock().remove(key), &pod) {
+                self.recorder.normal(&**pod, EVENT, "Cancelling deletion");
+            }
+            return Ok(None);
+        };
+        if was_doomed == Some(pod.uid()) {
+            return Ok(None);
+        }
+        self.doomed.lock().insert(key.clone(), None);
+        let left = due.duration_since(Timestamp::now());
+        if left.is_positive() {
+            return Ok(Some(left.unsigned_abs().min(WAIT_MAX)));
+        }
+        self.recorder.normal(&**pod, EVENT, "Marking for deletion");
+        let cause = json!({
+            "reason": "DeletionByDeviceTaintManager",
+            "message": "Device Taint manager: deleting due to NoExecute taint",
+        });
+        delete_with_condition(&self.client, pod, cause).await?;
+        self.doomed.lock().insert(key.clone(), pod.uid());
+        for rule in rules.iter().filter(|rule| deadline_by_rule(rule, &devices).is_some()) {
+            *self.evictions.lock().entry(rule.uid()).or_default() += 1;
+        }
+        Ok(None)
+    }
+
+    /// The devices of the claims that are reserved for a pod with a node.
+    fn devices_of(&self, pod: &Pod) -> Vec<DeviceRequestAllocationResult> {
+        let keys = claims::entries(pod).iter().filter_map(|entry| claims::key_of(pod, entry));
+        keys.filter_map(|key| self.claims.get(&key))
+            .filter(|claim| pods::node_name(pod).is_some() && claims::is_reserved_for(claim, pod))
+            .flat_map(|claim| claims::results(claims::allocation(&claim)).to_vec())
+            .collect()
+    }
+
+    fn deadline_by_driver(&self, device: &DeviceRequestAllocationResult) -> Option<Timestamp> {
+        let mut slices = self.slices.indexed(&device.pool);
+        slices.retain(|slice| slice.spec.driver == device.driver);
+        let newest = slices.iter().map(|slice| slice.spec.pool.generation).max()?;
+        let current = slices.iter().filter(|slice| slice.spec.pool.generation == newest);
+        let mut published = current.flat_map(|slice| slice.spec.devices.iter().flatten());
+        let taints = published.find(|it| it.name == device.device)?.taints.iter().flatten();
+        taints.filter(|it| it.effect == NO_EXECUTE).filter_map(|it| deadline(it, device)).min()
+    }
+}
+
+fn has_taints(slice: &ResourceSlice) -> bool {
+    let mut taints = slice.spec.devices.iter().flatten().flat_map(|it| it.taints.iter().flatten());
+    taints.any(|taint| taint.effect == NO_EXECUTE)
+}
+
+/// When the rule evicts a pod with these devices, or would if its effect were NoExecute.
+fn deadline_by_rule(
+    rule: &DeviceTaintRule,
+    devices: &[DeviceRequestAllocationResult],
+) -> Option<Timestamp> {
+    let taint = DeviceTaint { effect: NO_EXECUTE.to_owned(), ..rule.spec.taint.clone() };
+    let selected = devices.iter().filter(|device| rule_selects(rule, &DeviceId::of(device)));
+    selected.filter_map(|device| deadline(&taint, device)).min()
+}
+
+/// `None` if the taint is tolerated for ever.
+fn deadline(taint: &DeviceTaint, device: &DeviceRequestAllocationResult) -> Option<Timestamp> {
+    let tolerations = device.tolerations.iter().flatten();
+    // Compat: a toleration without an effect allows the allocation, but does not stop the eviction.
+    let matching =
+        tolerations.filter(|it| it.effect.as_deref() == Some(NO_EXECUTE) && tolerates(it, taint));
+    let seconds = matching.map(|it| it.toleration_seconds).min().unwrap_or(Some(0))?;
+    let since = taint.time_added.as_ref().map_or(Timestamp::UNIX_EPOCH, |time| time.0);
+    since.checked_add(Duration::from_secs(seconds.try_into().unwrap_or(0))).ok()
+}

@@ -1,0 +1,120 @@
+//! Writes a decision: first the pod's volumes and devices, then its binding (`DefaultBinder`).
+//!
+//! Invariant: a pod is bound only after the caches show its volumes and devices as taken, so the
+//! scheduler can drop its reservations then.
+
+mod devices;
+mod volumes;
+
+use std::sync::Arc;
+
+use kube::api::PostParams;
+use kube::core::Request;
+use serde_json::json;
+use tokio_util::sync::CancellationToken;
+
+use super::config::SchedulerProfile;
+use super::cycle::Cycle;
+use super::events::PodEvent;
+use super::plugins::dynamic_resources::{DeviceNeeds, DevicePlan};
+use super::plugins::volume_binding::{VolumeChoice, VolumeNeeds};
+use super::rejection::Rejection;
+use super::snapshot::{NodeInfo, PodInfo};
+use super::writer::SchedulerWriter;
+use crate::runtime::error::message_of;
+use crate::runtime::key::ObjectKey;
+
+pub(super) use devices::free_claim;
+
+/// A pod, its node, and what it gets there.
+#[derive(Debug)]
+pub(super) struct Placement {
+    pub(super) pod: Arc<PodInfo>,
+    pub(super) node: String,
+    pub(super) volumes: Vec<VolumeChoice>,
+    pub(super) devices: DevicePlan,
+    /// Ends the wait for volumes and devices, when the pod is deleted or preempted.
+    pub(super) abort: CancellationToken,
+    profile: Arc<SchedulerProfile>,
+}
+
+impl Placement {
+    /// Fails only if a claim or volume changed after the filters ran.
+    pub(super) fn new(
+        cycle: &Cycle<'_>,
+        pod: Arc<PodInfo>,
+        profile: Arc<SchedulerProfile>,
+        node: &NodeInfo,
+    ) -> Result<Self, Rejection> {
+        let (mut volumes, mut devices) = (Vec::new(), DevicePlan::default());
+        if profile.filters_by("VolumeBinding") {
+            volumes = VolumeNeeds::of(cycle)?.choose(node)?;
+        }
+        if profile.filters_by("DynamicResources") {
+            devices = DeviceNeeds::of(cycle)?.choose(cycle, node)?;
+        }
+        let abort = CancellationToken::new();
+        Ok(Self { pod, node: node.name.clone(), volumes, devices, abort, profile })
+    }
+
+    /// Whether there is more to write than the binding.
+    pub(super) fn is_slow(&self) -> bool {
+        !self.volumes.is_empty() || !self.devices.claims.is_empty()
+    }
+
+    pub(super) async fn write(&self, writer: &SchedulerWriter) -> Result<(), String> {
+        if self.is_slow() {
+            Box::pin(self.prepare(writer)).await?;
+        }
+        let place = writer.calls.acquire().await;
+        // Boxed, so that the many tasks that wait for a place stay small.
+        Box::pin(self.bind(writer)).await?;
+        drop(place);
+        let note = format!("Successfully assigned {} to {}", self.pod.key, self.node);
+        writer.events.record(PodEvent::new(&self.pod, "Scheduled", "Binding", note));
+        Ok(())
+    }
+
+    async fn prepare(&self, writer: &SchedulerWriter) -> Result<(), String> {
+        writer.write_nomination(&self.pod, Some(&self.node)).await;
+        let failed = |plugin, error| format!("running PreBind plugin {plugin:?}: {error}");
+        volumes::bind(writer, self).await.map_err(|error| failed("VolumeBinding", error))?;
+        if let Err(error) = devices::reserve(writer, self).await {
+            devices::unreserve(writer, self).await;
+            return Err(failed("DynamicResources", error));
+        }
+        Ok(())
+    }
+
+    async fn unless_aborted(
+        &self,
+        wait: impl Future<Output = Result<(), String>>,
+    ) -> Result<(), String> {
+        let outcome = self.abort.run_until_cancelled(wait).await;
+        outcome.unwrap_or_else(|| Err("preempted by DefaultPreemption".to_owned()))
+    }
+
+    async fn bind(&self, writer: &SchedulerWriter) -> Result<(), String> {
+        let mut extenders = writer.context.options.scheduler.extenders.iter();
+        if let Some(extender) = extenders.find(|it| it.binds() && it.is_interested_in(&self.pod)) {
+            match extender.bind(&self.pod, &self.node).await {
+                Ok(()) => return Ok(()),
+                Err(error) => extender.fail_unless_ignorable(error)?,
+            }
+        }
+        let ObjectKey { namespace, name } = &self.pod.key;
+        let binding = json!({
+            "apiVersion": "v1",
+            "kind": "Binding",
+            // With the uid, the server refuses to bind another pod of the same name.
+            "metadata": { "name": name, "namespace": namespace, "uid": self.pod.uid },
+            "target": { "kind": "Node", "name": self.node },
+        });
+        let request = Request::new(format!("/api/v1/namespaces/{namespace}/pods"))
+            .create_subresource("binding", name, &PostParams::default(), binding.to_string().into())
+            .map_err(|error| error.to_string())?;
+        let outcome = writer.context.client.request_text(request).await.map(drop);
+        outcome
+            .map_err(|why| format!("running Bind plugin \"DefaultBinder\": {}", message_of(&why)))
+    }
+}

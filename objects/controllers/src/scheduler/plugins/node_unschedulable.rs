@@ -1,0 +1,16 @@
+//! `NodeUnschedulable`: a cordoned node takes only pods that tolerate it.
+
+use k8s_openapi::api::core::v1::Taint;
+
+use super::{Cycle, PreFilter, per_node, unsuitable_if};
+
+pub(super) fn filter<'a>(cycle: &'a Cycle<'a>) -> PreFilter<'a> {
+    let key = "node.kubernetes.io/unschedulable".to_owned();
+    if cycle.pod.tolerates(&Taint { key, effect: "NoSchedule".to_owned(), ..Taint::default() }) {
+        return Ok(None);
+    }
+    per_node(|view| {
+        let cordon = view.node.object.spec.as_ref().and_then(|spec| spec.unschedulable);
+        unsuitable_if(cordon == Some(true), "node(s) were unschedulable")
+    })
+}

@@ -1,0 +1,40 @@
+//! `VolumeZone`: a volume with labels of a zone or region is usable only there.
+
+use kube::ResourceExt;
+
+use super::volume_binding::{find_claim, volume_key};
+use super::{Cycle, PreFilter, Rejection, per_node, unsuitable_if};
+
+const ZONE: &str = "topology.kubernetes.io/zone";
+const REGION: &str = "topology.kubernetes.io/region";
+/// Each label, and the one that a node may have in its place.
+const LABELS: [(&str, &str); 4] = [
+    ("failure-domain.beta.kubernetes.io/zone", ZONE),
+    ("failure-domain.beta.kubernetes.io/region", REGION),
+    (ZONE, ZONE),
+    (REGION, REGION),
+];
+
+pub(super) fn filter<'a>(cycle: &'a Cycle<'a>) -> PreFilter<'a> {
+    let mut needs = Vec::new();
+    for claim in cycle.pod.named_claims() {
+        let Some(key) = volume_key(&*find_claim(cycle, &claim)?) else { continue };
+        let missing = || Rejection::unsuitable(format!("persistentvolume \"{key}\" not found"));
+        let volume = cycle.objects.volumes.get(&key).ok_or_else(missing)?;
+        for (label, successor) in LABELS {
+            let places = volume.labels().get(label).filter(|places| !places.is_empty());
+            needs.extend(places.map(|places| (label, successor, places.clone())));
+        }
+    }
+    if needs.is_empty() {
+        return Ok(None);
+    }
+    per_node(move |view| {
+        let has_zones = LABELS.iter().any(|(label, _)| view.node.label(label).is_some());
+        let reaches_all = needs.iter().all(|(label, successor, places)| {
+            let here = view.node.label(label).or_else(|| view.node.label(successor));
+            places.split("__").any(|place| Some(place) == here)
+        });
+        unsuitable_if(has_zones && !reaches_all, "node(s) had no available volume zone")
+    })
+}
