@@ -126,7 +126,7 @@ impl Checker<'_> {
             return Some((of_type.clone(), Reference::Variable));
         }
         let named = functions::type_named(name)
-            .or_else(|| self.environment.named.contains(name).then(|| Type::object(name)))?;
+            .or_else(|| self.environment.has_named_type(name).then(|| Type::object(name)))?;
         Some((Type::Type(Some(named.clone().into())), Reference::TypeName(named)))
     }
 
@@ -194,13 +194,8 @@ impl Checker<'_> {
     }
 
     fn object_field(&mut self, id: Id, name: &str, field: &str) -> Type {
-        let Some(object) = self.environment.objects.get(name) else {
-            return self.report(id, format!("undefined field '{field}'"));
-        };
-        match object.field(field) {
-            Some(found) => found.shape.cel_type(),
-            None => self.report(id, format!("undefined field '{field}'")),
-        }
+        let found = self.environment.field_type(name, field);
+        found.unwrap_or_else(|| self.report(id, format!("undefined field '{field}'")))
     }
 
     fn call(&mut self, id: Id, call: &mut Call) -> Type {
@@ -347,7 +342,7 @@ impl Checker<'_> {
 
     fn object(&mut self, id: Id, object: &mut Struct) -> Type {
         let name = object.name.trim_start_matches('.').to_owned();
-        if !self.environment.named.contains(name.as_str()) {
+        if !self.environment.has_named_type(&name) {
             if functions::type_named(&name).is_some() {
                 return self.report(id, format!("'{name}' is not a message type"));
             }

@@ -6,6 +6,14 @@ use std::sync::Arc;
 use crate::check::types::Type;
 use crate::shape::{Kind, ObjectShape, Shape};
 
+/// The name and the type of the variable that holds the variables of an admission policy.
+pub(crate) const VARIABLES: &str = "variables";
+pub(crate) const VARIABLES_TYPE: &str = "kubernetes.variables";
+/// The type of one operation of a JSON patch.
+pub(crate) const JSON_PATCH: &str = "JSONPatch";
+/// The type of an apply configuration.
+pub(crate) const OBJECT: &str = "Object";
+
 /// The declarations that an expression is compiled with.
 #[derive(Clone, Debug, Default)]
 pub struct Environment {
@@ -18,6 +26,8 @@ pub struct Environment {
     pub(crate) sizes: Option<Arc<Shape>>,
     pub(crate) binds: bool,
     pub(crate) patches: bool,
+    /// The types of the fields of `variables`, which admission policies define.
+    pub(crate) policy_variables: HashMap<String, Type>,
 }
 
 impl Environment {
@@ -59,7 +69,7 @@ impl Environment {
         self
     }
 
-    /// Adds `jsonpatch.escapeKey`, which mutating admission policies have.
+    /// Adds what mutating admission policies have: `jsonpatch.escapeKey`, `JSONPatch` and `Object`.
     #[must_use]
     pub fn with_patches(mut self) -> Environment {
         self.patches = true;
@@ -73,6 +83,24 @@ impl Environment {
         self.know_objects(shape);
         self.named.extend(self.objects.keys().filter(|name| !before.contains(*name)).cloned());
         self
+    }
+
+    /// Whether expressions may name this type and make objects of it.
+    pub(crate) fn has_named_type(&self, name: &str) -> bool {
+        self.named.contains(name) || (self.patches && (name == JSON_PATCH || is_object_part(name)))
+    }
+
+    /// The type of an object's field; none if it has no such field.
+    pub(crate) fn field_type(&self, object: &str, field: &str) -> Option<Type> {
+        if let Some(known) = self.objects.get(object) {
+            return known.field(field).map(|found| found.shape.cel_type());
+        }
+        match (object, field) {
+            (VARIABLES_TYPE, _) => self.policy_variables.get(field).cloned(),
+            (JSON_PATCH, "op" | "path" | "from") => Some(Type::String),
+            (JSON_PATCH, "value") => Some(Type::Dyn),
+            _ => is_object_part(object).then_some(Type::Dyn),
+        }
     }
 
     fn variable_of_type(mut self, name: &str, of_type: Type, shape: &Arc<Shape>) -> Environment {
@@ -90,4 +118,9 @@ impl Environment {
             shapes.extend(shape.inner());
         }
     }
+}
+
+/// Whether a type is `Object` or a part of it, such as `Object.spec`. These have any field.
+pub(crate) fn is_object_part(name: &str) -> bool {
+    name.split('.').next() == Some(OBJECT)
 }

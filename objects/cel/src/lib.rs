@@ -22,6 +22,7 @@
 //! Invariants: no text and no value make it panic; recursion is bounded; an evaluation ends within
 //! its budget. Pure: no clock, no files, no sockets. Must not know: HTTP, storage, kinds.
 
+pub mod admission;
 mod check;
 pub mod definition;
 pub mod device;

@@ -14,7 +14,7 @@ use crate::value::{Value, read};
 /// An expression that was compiled: it can be evaluated by many threads at once.
 #[derive(Debug)]
 pub struct Program {
-    plan: Node,
+    pub(crate) plan: Node,
     result: Type,
     cost: Range,
     /// The variables that it names.
@@ -124,7 +124,7 @@ impl Program {
     /// *Units*: cost as Kubernetes counts it; see [`crate::limits`].
     #[must_use]
     pub fn evaluate<'a>(&'a self, bindings: &Bindings<'a>, cost_max: u64) -> Evaluation<'a> {
-        let (outcome, cost) = crate::run::evaluate(&self.plan, bindings, cost_max);
+        let (outcome, cost) = crate::run::evaluate(&self.plan, bindings, None, cost_max);
         Evaluation { outcome, cost }
     }
 }

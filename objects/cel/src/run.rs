@@ -18,9 +18,13 @@ use crate::value::{Entries, Key, List, Map, Text, Value, equal};
 /// What a step gives.
 pub(crate) type Outcome<'a> = Result<Value<'a>, Failure>;
 
+/// Returns the variables of an admission policy as a map: with the named one, or with all.
+pub(crate) type VariableLookup<'a, 'b> = &'b dyn Fn(Option<&str>) -> Outcome<'a>;
+
 /// One evaluation.
 pub(crate) struct Run<'a, 'b> {
     bindings: &'b Bindings<'a>,
+    lookup: Option<VariableLookup<'a, 'b>>,
     /// The variables of the comprehensions around the step, by their places.
     locals: Vec<Local<'a>>,
     cost: u64,
@@ -39,9 +43,10 @@ enum Local<'a> {
 pub(crate) fn evaluate<'a>(
     plan: &'a Node,
     bindings: &Bindings<'a>,
+    lookup: Option<VariableLookup<'a, '_>>,
     cost_max: u64,
 ) -> (Outcome<'a>, u64) {
-    let mut run = Run { bindings, locals: Vec::new(), cost: 0, cost_max };
+    let mut run = Run { bindings, lookup, locals: Vec::new(), cost: 0, cost_max };
     let outcome = run.node(plan);
     (outcome, run.cost)
 }
@@ -49,7 +54,8 @@ pub(crate) fn evaluate<'a>(
 /// The value of a list or a map of constants, none where it has an error.
 pub(crate) fn constant_value(node: &Node) -> Option<Value<'static>> {
     let bindings = Bindings::default();
-    let mut run = Run { bindings: &bindings, locals: Vec::new(), cost: 0, cost_max: u64::MAX };
+    let mut run =
+        Run { bindings: &bindings, lookup: None, locals: Vec::new(), cost: 0, cost_max: u64::MAX };
     match node {
         Node::List(elements) => {
             let values = elements.iter().map(|(element, optional)| match element {

@@ -139,18 +139,6 @@ pub const ACCEPTED: &[Accepted] = &[
         reason: "the real one first patches what its cache has, which may be older, and tells of \
                  that try too",
     },
-    Accepted {
-        asked: "WEBHOOK",
-        place: "questions[].review.request.name",
-        values: Some("nothing | *"),
-        reason: "webhooks are told the name of each object of a collection that is deleted",
-    },
-    Accepted {
-        asked: "WEBHOOK",
-        place: "questions[].review.request.object.metadata.resourceVersion",
-        values: Some("nothing | *"),
-        reason: "an update that names no version is shown with the one that it replaces",
-    },
 ];
 
 /// What differs where the conversations do not ask: what, and how.
@@ -207,8 +195,8 @@ pub const NOT_ASKED: &[(&str, &str)] = &[
         "refused as too large; the real one stores it without `managedFields`",
     ),
     (
-        "expressions in CEL of webhooks and policies",
-        "not compiled; one that is a single name must be that of a variable",
+        "the order of admission policies",
+        "by the names of policies, then of bindings, where the real one has none",
     ),
     (
         "conversion webhooks of a CustomResourceDefinition",

@@ -14,6 +14,7 @@
 //!
 //! Must not know: HTTP; how a kind looks; how selectors are written.
 
+mod contents;
 mod error;
 mod fill;
 mod follow;
@@ -36,6 +37,7 @@ mod tests;
 
 use std::sync::Arc;
 
+pub(crate) use contents::ContentsVersion;
 pub use error::CacheError;
 pub(crate) use follow::Followed;
 pub(crate) use mirror::{ByName, Mirror};

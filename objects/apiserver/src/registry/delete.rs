@@ -129,7 +129,7 @@ impl Registry {
         step: &DeletionStep,
         dry_run: bool,
     ) -> Result<(), Status> {
-        if context.is_admitted {
+        if !self.has_rules_for(context) {
             return Ok(());
         }
         let mut old = current.value.clone();
@@ -190,6 +190,7 @@ impl Registry {
         // Compat: those of an empty namespace are looked for there.
         let nowhere = target.lacks_namespace();
         each.iter_mut().filter(|_| nowhere).for_each(|one| one.namespace.clear());
+        let context = &RequestContext { omits_name: true, ..context.clone() };
         // Compat: one after the other, in the order of the list.
         for one in &each {
             self.delete_one(context, one, options).await?;

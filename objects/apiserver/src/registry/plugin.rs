@@ -80,7 +80,8 @@ impl MutationRounds {
         }
     }
 
-    fn changed(&mut self) {
+    /// Notes a change: those who want to see later changes are asked again.
+    pub(crate) fn changed(&mut self) {
         self.is_changed = true;
         self.again.append(&mut self.waiting);
     }
@@ -123,6 +124,12 @@ pub trait Plugin: Debug + Send + Sync {
         _old: Option<&Value>,
     ) -> Result<(), Status> {
         Ok(())
+    }
+
+    /// Whether users have configured rules for it, such as webhooks or policies. Only then are
+    /// [`Plugin::mutate`] and [`Plugin::review`] called.
+    fn has_rules(&self, _registry: &Registry) -> bool {
+        false
     }
 
     /// Changes an object that the plugins and its own kind have filled in, as others want it who
@@ -208,10 +215,17 @@ impl Registry {
         Ok(())
     }
 
+    /// Whether any webhook or policy may have to see a request.
+    pub(super) fn has_rules_for(&self, context: &RequestContext) -> bool {
+        !context.is_admitted && self.plugins().iter().any(|plugin| plugin.has_rules(self))
+    }
+
     /// Lets others change an object, in one round.
     pub(super) async fn mutate(&self, mutation: &mut Mutation<'_>) -> Result<(), Status> {
         for plugin in self.plugins() {
-            plugin.mutate(self, mutation).await?;
+            if plugin.has_rules(self) {
+                plugin.mutate(self, mutation).await?;
+            }
         }
         Ok(())
     }
@@ -226,7 +240,9 @@ impl Registry {
             return Ok(());
         }
         for plugin in self.plugins() {
-            plugin.review(self, admission, dry_run).await?;
+            if plugin.has_rules(self) {
+                plugin.review(self, admission, dry_run).await?;
+            }
         }
         Ok(())
     }

@@ -34,6 +34,10 @@ pub struct RequestContext {
     /// Whether nobody outside of the server is asked: for its own writes, and for what a request
     /// entails that was admitted as a whole.
     pub(crate) is_admitted: bool,
+    /// Whether it deletes a collection. Compat: webhooks and policies are then told no name.
+    pub(crate) omits_name: bool,
+    /// Whether it is an update without a resourceVersion. Compat: mutations see none either.
+    pub(crate) omits_version: bool,
 }
 
 /// Texts for `Warning` headers that a request was given on its way; clones share them.

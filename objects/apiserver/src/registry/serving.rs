@@ -291,6 +291,10 @@ impl Registry {
         options: &UpdateOptions,
     ) -> Result<Answer, Status> {
         target.check_namespace()?;
+        let omits_version = super::object::text(&input.value, "resourceVersion").is_empty();
+        let marked = (omits_version && self.has_rules_for(context))
+            .then(|| RequestContext { omits_version, ..context.clone() });
+        let context = marked.as_ref().unwrap_or(context);
         match target.subresource.as_deref() {
             Some("scale") => self.put_scale(context, target, input, options).await,
             other => {

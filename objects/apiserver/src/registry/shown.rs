@@ -89,6 +89,9 @@ impl Registry {
             changed = self.stored_version(row, changed)?;
             (row.hooks.default)(&mut changed);
         }
+        if object::text(&changed, "resourceVersion").is_empty() {
+            object::keep(&mut changed, new, "resourceVersion");
+        }
         *new = changed;
         let since = "duplicate entries after mutating admission happens;";
         Ok(double.map(|text| text.replace("duplicate entries;", since)).into_iter().collect())

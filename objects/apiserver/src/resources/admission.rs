@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use super::admission_configuration::AdmissionConfiguration;
-use super::admission_webhooks::AdmissionWebhooks;
+use super::admission_policies::{MutatingPolicies, ValidatingPolicies};
+use super::admission_webhooks;
 use super::core::limit_ranger::LimitRanger;
 use super::core::quota_charges::QuotaCharges;
 use super::pod_security::{self, PodSecurity};
@@ -14,11 +15,14 @@ pub(crate) fn plugins(
     off: &[String],
     configuration: &AdmissionConfiguration,
 ) -> Vec<Arc<dyn Plugin>> {
-    let all: [(&str, Arc<dyn Plugin>); 4] = [
+    let (mutating_webhooks, validating_webhooks) = admission_webhooks::plugins();
+    let all: [(&str, Arc<dyn Plugin>); _] = [
         ("LimitRanger", Arc::new(LimitRanger)),
         (pod_security::NAME, Arc::new(PodSecurity(configuration.pod_security.clone()))),
-        // Each of the two has a name of its own.
-        ("", Arc::new(AdmissionWebhooks::new(off))),
+        ("MutatingAdmissionPolicy", Arc::new(MutatingPolicies::new())),
+        ("MutatingAdmissionWebhook", Arc::new(mutating_webhooks)),
+        ("ValidatingAdmissionPolicy", Arc::new(ValidatingPolicies::new())),
+        ("ValidatingAdmissionWebhook", Arc::new(validating_webhooks)),
         ("ResourceQuota", Arc::new(QuotaCharges::new())),
     ];
     let runs = |name: &str| !off.iter().any(|off| off == name);

@@ -4,6 +4,8 @@
 
 pub(crate) mod admission;
 pub(crate) mod admission_configuration;
+mod admission_policies;
+mod admission_request;
 mod admission_webhooks;
 mod admissionregistration;
 pub(crate) mod apiextensions;

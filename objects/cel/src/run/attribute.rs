@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::{Local, Outcome, Run};
+use crate::environment::VARIABLES;
 use crate::plan::{Attribute, Root, Step, StepKey};
 use crate::program::Failure;
 use crate::value::Value;
@@ -25,7 +26,15 @@ impl<'a> Run<'a, '_> {
     }
 
     fn attribute(&mut self, attribute: &'a Attribute) -> Outcome<'a> {
-        let root = self.root(&attribute.root)?;
+        let root = match (&attribute.root, self.lookup) {
+            (Root::Global(name), Some(lookup)) if name == VARIABLES => {
+                match attribute.steps.first().map(|step| &step.key) {
+                    Some(StepKey::Constant(field)) => lookup(field.as_str())?,
+                    _ => lookup(None)?,
+                }
+            }
+            (root, _) => self.root(root)?,
+        };
         self.steps(root, attribute)
     }
 

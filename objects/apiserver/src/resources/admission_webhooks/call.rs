@@ -2,14 +2,16 @@
 
 use std::time::Instant;
 
+use cel_rules::admission::PolicyVariables;
 use schema::Value;
 
 use super::metrics::{CallLabels, WebhookMetrics};
-use super::request::AdmissionRequest;
 use super::review::{self, ReviewAnswer};
 use super::webhook::Webhook;
 use crate::calls::{CallAnswer, CallError, CallLimits, Caller};
 use crate::registry::Resource;
+use crate::resources::admission_request::AdmissionRequest;
+use crate::resources::admission_request::view::RequestView;
 use crate::status::{Cause, Details, Reason, Status, quoted};
 
 /// The size of an answer, in bytes: as large as a client's own request may be.
@@ -51,6 +53,33 @@ pub(super) struct WebhookCaller {
 }
 
 impl WebhookCaller {
+    /// Whether the match conditions of a webhook let it be asked.
+    ///
+    /// *Errors*: 403, if they cannot be evaluated and its failure policy is `Fail`.
+    pub(super) fn check_conditions(
+        &self,
+        phase: &'static str,
+        request: &AdmissionRequest<'_>,
+        webhook: &Webhook,
+        row: &Resource,
+        objects: &[Value; 2],
+    ) -> Result<bool, Status> {
+        if webhook.conditions.is_empty() {
+            return Ok(true);
+        }
+        let (view, none) = (RequestView::new(request, row), PolicyVariables::default());
+        let matches = view.meets(&webhook.conditions, view.values(objects), &none);
+        if matches != Ok(true) {
+            let labels = CallLabels { name: &webhook.name, phase, operation: request.operation() };
+            self.metrics.not_matched(labels, matches.is_err());
+        }
+        let asked = &request.target().resource;
+        matches.or_else(|why| match webhook.is_optional {
+            true => Ok(false),
+            false => Err(Status::forbidden(asked.group(), asked.plural(), request.name(), &why)),
+        })
+    }
+
     /// Asks a webhook about the objects of a request in the version of a row.
     pub(super) async fn ask(
         &self,

@@ -1,69 +1,81 @@
 //! The admission plugins MutatingAdmissionWebhook and ValidatingAdmissionWebhook: programs beside
 //! the server change what is written, or refuse it.
 //!
-//! `webhook` is one of a configuration, `known` finds those that are configured, `request` says
-//! which are asked about what, `review` puts the question and reads the answer, `call` does both
-//! over the network, `mutating` and `validating` act on it.
+//! `webhook` is one of a configuration, `review` puts the question and reads the answer, `call` does
+//! both over the network, `mutating` and `validating` act on it.
 //!
 //! Invariants: configurations of webhooks and policies are never shown to a webhook, so that a
 //! broken one can be taken away; a webhook that does not answer costs its own time and nothing of
 //! the requests beside it.
 
 mod call;
-mod known;
 mod metrics;
 mod mutating;
-mod request;
 mod review;
 #[cfg(test)]
 mod tests;
 mod validating;
 mod webhook;
 
+use std::sync::Arc;
+
 use async_trait::async_trait;
 
 use self::call::WebhookCaller;
-use self::known::KnownWebhooks;
-use self::request::AdmissionRequest;
 use self::webhook::Webhook;
+use super::admission_request::configured::Configurations;
+use super::admission_request::{AdmissionRequest, GROUP};
+use crate::registry::Registry;
 use crate::registry::plugin::{Admission, Mutation, Plugin};
-use crate::registry::{Registry, refusals};
-use crate::status::{Status, quoted};
+use crate::status::Status;
 
-/// The names by which the two are switched off.
-const NAMES: [&str; 2] = ["MutatingAdmissionWebhook", "ValidatingAdmissionWebhook"];
-
-/// Both plugins: they share connections and counters.
+/// The plugin MutatingAdmissionWebhook.
 #[derive(Debug)]
-pub(super) struct AdmissionWebhooks {
-    /// None where the plugin is off.
-    mutating: Option<KnownWebhooks>,
-    validating: Option<KnownWebhooks>,
-    calls: WebhookCaller,
+pub(super) struct MutatingWebhooks {
+    known: KnownWebhooks,
+    calls: Arc<WebhookCaller>,
 }
 
-impl AdmissionWebhooks {
-    /// Both, but for those that are named.
-    pub(super) fn new(off: &[String]) -> Self {
-        let runs = |name: &str| off.iter().all(|off| off != name);
-        let [mutating, validating] = NAMES.map(runs);
-        Self {
-            mutating: mutating.then(|| KnownWebhooks::of("mutatingwebhookconfigurations")),
-            validating: validating.then(|| KnownWebhooks::of("validatingwebhookconfigurations")),
-            calls: WebhookCaller::default(),
-        }
+/// The plugin ValidatingAdmissionWebhook.
+#[derive(Debug)]
+pub(super) struct ValidatingWebhooks {
+    known: KnownWebhooks,
+    calls: Arc<WebhookCaller>,
+}
+
+/// Both plugins: they share connections and counters.
+pub(super) fn plugins() -> (MutatingWebhooks, ValidatingWebhooks) {
+    let known = |plural| KnownWebhooks(Configurations::of(plural, Webhook::all));
+    let calls = Arc::<WebhookCaller>::default();
+    (
+        MutatingWebhooks { known: known("mutatingwebhookconfigurations"), calls: calls.clone() },
+        ValidatingWebhooks { known: known("validatingwebhookconfigurations"), calls },
+    )
+}
+
+/// The webhooks of one kind of configuration.
+#[derive(Debug)]
+struct KnownWebhooks(Configurations<Vec<Arc<Webhook>>>);
+
+impl KnownWebhooks {
+    /// Returns them in the order in which they are asked.
+    async fn all(&self, registry: &Registry) -> Result<Vec<Arc<Webhook>>, Status> {
+        let configurations = self.0.all(registry).await?;
+        Ok(configurations.iter().flat_map(|webhooks| webhooks.iter().cloned()).collect())
     }
 }
 
 #[async_trait]
-impl Plugin for AdmissionWebhooks {
+impl Plugin for MutatingWebhooks {
+    fn has_rules(&self, registry: &Registry) -> bool {
+        self.known.0.may_exist(registry)
+    }
+
     async fn mutate(&self, registry: &Registry, mutation: &mut Mutation<'_>) -> Result<(), Status> {
-        match &self.mutating {
-            Some(known) if AdmissionRequest::concerns(&mutation.target.resource) => {
-                self.calls.mutate(known, registry, mutation).await
-            }
-            _ => Ok(()),
+        if mutation.target.resource.group() == GROUP {
+            return Ok(());
         }
+        self.calls.mutate(&self.known, registry, mutation).await
     }
 
     async fn review(
@@ -72,38 +84,40 @@ impl Plugin for AdmissionWebhooks {
         admission: Admission<'_>,
         dry_run: bool,
     ) -> Result<(), Status> {
-        if !AdmissionRequest::concerns(&admission.target.resource) {
+        if admission.new.is_some() || admission.target.resource.group() == GROUP {
             return Ok(());
         }
-        let request = AdmissionRequest { registry, admission, dry_run };
-        if let (None, Some(known)) = (admission.new, &self.mutating) {
-            self.calls.ask_of_deletion(known, &request).await?;
+        let request = AdmissionRequest::of_review(registry, admission, dry_run);
+        self.calls.ask_of_deletion(&self.known, &request).await
+    }
+
+    /// The validating plugin shows the shared counters, unless it is switched off.
+    fn metrics(&self) -> String {
+        let is_alone = Arc::strong_count(&self.calls) == 1;
+        if is_alone { self.calls.metrics.page() } else { String::new() }
+    }
+}
+
+#[async_trait]
+impl Plugin for ValidatingWebhooks {
+    fn has_rules(&self, registry: &Registry) -> bool {
+        self.known.0.may_exist(registry)
+    }
+
+    async fn review(
+        &self,
+        registry: &Registry,
+        admission: Admission<'_>,
+        dry_run: bool,
+    ) -> Result<(), Status> {
+        if admission.target.resource.group() == GROUP {
+            return Ok(());
         }
-        match &self.validating {
-            Some(known) => self.calls.validate(known, &request).await,
-            None => Ok(()),
-        }
+        let request = AdmissionRequest::of_review(registry, admission, dry_run);
+        self.calls.validate(&self.known, &request).await
     }
 
     fn metrics(&self) -> String {
         self.calls.metrics.page()
     }
-}
-
-/// Whether the match conditions of a webhook let it be asked.
-///
-/// They are not evaluated yet. That counts as a condition that fails: what is refused for it is
-/// what the webhook's failure policy refuses, and the client is told either way.
-fn check_conditions(request: &AdmissionRequest<'_>, webhook: &Webhook) -> Result<bool, Status> {
-    if !webhook.has_conditions {
-        return Ok(true);
-    }
-    let name = quoted(&webhook.name);
-    let why = format!("admission webhook {name}: matchConditions are not evaluated yet");
-    if webhook.is_optional {
-        request.context().told.add(&[format!("{why}; it was not asked")]);
-        return Ok(false);
-    }
-    let object = request.admission.new.or(request.admission.old).unwrap_or_default();
-    Err(refusals::of_admission(&request.target().resource, object, &why))
 }

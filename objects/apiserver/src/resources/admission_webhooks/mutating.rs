@@ -9,14 +9,13 @@ use schema::decode::{self, Limits};
 use schema::patch::{self, PatchError};
 use serde_json::json;
 
+use super::KnownWebhooks;
 use super::call::{CallFailure, WebhookCaller};
-use super::check_conditions;
-use super::known::KnownWebhooks;
-use super::request::AdmissionRequest;
 use super::review::ReviewAnswer;
 use super::webhook::Webhook;
-use crate::registry::plugin::{Admission, Mutation};
+use crate::registry::plugin::Mutation;
 use crate::registry::{Registry, RequestContext, Resource};
+use crate::resources::admission_request::AdmissionRequest;
 use crate::status::{Status, quoted};
 
 const MUTATION: &str = "mutation.webhook.admission.k8s.io";
@@ -75,9 +74,8 @@ impl WebhookCaller {
             if !mutation.rounds.includes(&webhook.id) {
                 continue;
             }
-            let Mutation { context, target, old, dry_run, .. } = *mutation;
-            let admission = Admission { context, target, new: Some(&*mutation.new), old };
-            let request = AdmissionRequest { registry, admission, dry_run };
+            let Mutation { context, target, .. } = *mutation;
+            let request = AdmissionRequest::of_mutation(registry, mutation);
             let place = format!("round_{}_index_{at}", mutation.rounds.number());
             let note = AuditNote { context, webhook, place };
             let Some((row, changed)) = self.changed_by(&request, &note).await? else { continue };
@@ -112,11 +110,12 @@ impl WebhookCaller {
         note: &AuditNote<'_>,
     ) -> Result<Option<(Arc<Resource>, Option<Value>)>, Status> {
         let webhook = note.webhook;
-        let Some(row) = request.version_for(webhook).await? else { return Ok(None) };
-        if !check_conditions(request, webhook)? {
+        let Some(row) = request.version_for(&webhook.filter).await? else { return Ok(None) };
+        let objects = request.shown(&row)?;
+        if !self.check_conditions("admit", request, webhook, &row, &objects)? {
             return Ok(None);
         }
-        let [new, old] = request.shown(&row)?;
+        let [new, old] = objects;
         let began = Instant::now();
         let answer = self.ask(request, webhook, &row, [&new, &old], true).await;
         let patched = answer.and_then(|answer| patched(request, &row, note, &new, &answer));

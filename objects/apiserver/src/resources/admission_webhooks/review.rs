@@ -9,9 +9,9 @@ use schema::Value;
 use schema::decode::{self, Limits};
 use serde_json::json;
 
-use super::request::AdmissionRequest;
 use super::webhook::ReviewVersion;
 use crate::registry::Resource;
+use crate::resources::admission_request::AdmissionRequest;
 use crate::status::quoted;
 
 const KIND: &str = "AdmissionReview";
@@ -40,54 +40,13 @@ pub(super) fn question(
     uid: &str,
     [new, old]: [&Value; 2],
 ) -> Bytes {
-    let asked = &request.target().resource;
-    let subresource = request.target().subresource.as_deref();
-    let mut question = json!({
-        "uid": uid,
-        "kind": kind(row, subresource),
-        "resource": resource(row),
-        "requestKind": kind(asked, subresource),
-        "requestResource": resource(asked),
-        "operation": request.operation(),
-        "userInfo": request.context().user.to_json(),
-        "object": new,
-        "oldObject": old,
-        "dryRun": request.dry_run,
-        "options": options(request),
-    });
-    let texts = [
-        ("subResource", subresource.unwrap_or_default()),
-        ("requestSubResource", subresource.unwrap_or_default()),
-        ("name", request.name()),
-        ("namespace", request.namespace()),
-    ];
-    for (name, text) in texts.into_iter().filter(|(_, text)| !text.is_empty()) {
-        question[name] = text.into();
-    }
+    let mut question = request.attributes(row);
+    question["uid"] = uid.into();
+    question["object"] = new.clone();
+    question["oldObject"] = old.clone();
     let api_version = version.api_version();
     let review = json!({"kind": KIND, "apiVersion": api_version, "request": question});
     Bytes::from(review.to_string())
-}
-
-fn kind(row: &Resource, subresource: Option<&str>) -> Value {
-    let Some(body) = row.body_type(subresource) else { return Value::Null };
-    json!({"group": body.group, "version": body.version, "kind": body.kind})
-}
-
-fn resource(row: &Resource) -> Value {
-    json!({"group": row.group(), "version": row.facts.version, "resource": row.plural()})
-}
-
-fn options(request: &AdmissionRequest<'_>) -> Value {
-    let kind = match request.operation() {
-        "CREATE" => "CreateOptions",
-        "UPDATE" => "UpdateOptions",
-        _ => "DeleteOptions",
-    };
-    let mut options = request.context().options.as_ref().clone();
-    options["kind"] = kind.into();
-    options["apiVersion"] = "meta.k8s.io/v1".into();
-    options
 }
 
 /// Reads an answer.

@@ -438,18 +438,16 @@ async fn a_dry_run_is_shown_only_to_those_without_side_effects() {
 }
 
 #[tokio::test]
-async fn match_conditions_count_as_failed_and_the_client_is_told() {
+async fn a_webhook_is_asked_only_where_its_match_conditions_hold() {
     let api = Api::answering(|_, _| allowed()).await;
-    let conditions = json!([{"name": "a", "expression": "true"}]);
-    let optional = json!({"matchConditions": conditions, "failurePolicy": "Ignore"});
-    api.configure(VALIDATING, "o", optional).await;
-    api.create("configmaps", map("a")).await.expect("created");
-    let why = "admission webhook \"o.example.com\": matchConditions are not evaluated yet";
-    assert_eq!(api.context.told.all().last(), Some(&format!("{why}; it was not asked")));
-    api.configure(VALIDATING, "f", json!({"matchConditions": conditions})).await;
-    let (code, text) = words(api.create("configmaps", map("b")).await);
-    assert!(code == 403 && text.ends_with("matchConditions are not evaluated yet"), "{text}");
+    let conditions = json!([{"name": "a", "expression": "object.metadata.name == 'a'"}]);
+    api.configure(VALIDATING, "v", json!({"matchConditions": conditions})).await;
+    api.create("configmaps", map("b")).await.expect("created");
     assert!(api.asked().is_empty());
+    api.create("configmaps", map("a")).await.expect("created");
+    assert_eq!(api.asked(), ["/v"]);
+    let page = api.registry.plugin_metrics();
+    assert_eq!(page.matches("match_condition_exclusions_total{").count(), 1, "{page}");
 }
 
 #[tokio::test]

@@ -8,12 +8,11 @@ use std::time::Instant;
 use futures::future::join_all;
 use schema::Value;
 
+use super::KnownWebhooks;
 use super::call::WebhookCaller;
-use super::check_conditions;
-use super::known::KnownWebhooks;
-use super::request::AdmissionRequest;
 use super::webhook::Webhook;
 use crate::registry::Resource;
+use crate::resources::admission_request::AdmissionRequest;
 use crate::status::Status;
 
 const FAILED_OPEN: &str = "failed-open.validating.webhook.admission.k8s.io";
@@ -30,14 +29,14 @@ impl WebhookCaller {
         let mut asked: Vec<(Arc<Webhook>, Arc<Resource>)> = Vec::new();
         let mut shown: HashMap<String, [Value; 2]> = HashMap::new();
         for webhook in known.all(request.registry).await? {
-            let Some(row) = request.version_for(&webhook).await? else { continue };
-            if !check_conditions(request, &webhook)? {
-                continue;
-            }
+            let Some(row) = request.version_for(&webhook.filter).await? else { continue };
             if let Entry::Vacant(version) = shown.entry(row.facts.api_version()) {
                 version.insert(request.shown(&row)?);
             }
-            asked.push((webhook, row));
+            let objects = &shown[&row.facts.api_version()];
+            if self.check_conditions("validate", request, &webhook, &row, objects)? {
+                asked.push((webhook, row));
+            }
         }
         let calls = asked.iter().enumerate().map(async |(at, (webhook, row))| {
             let [new, old] = &shown[&row.facts.api_version()];

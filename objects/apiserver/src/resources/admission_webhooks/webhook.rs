@@ -6,12 +6,14 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use cel_rules::admission::{AdmissionCompiler, Expression};
 use schema::Value;
 use tokio::sync::Semaphore;
 
 use crate::calls::{CallError, Destination, ServicePort};
-use crate::selector::{LabelSelector, SelectorError};
-use crate::tables::read::{items, text, text_or, texts};
+use crate::resources::admission_request::filter::RequestFilter;
+use crate::resources::admission_request::view::compile_conditions;
+use crate::tables::read::{items, text, texts};
 
 /// How many requests may wait for one webhook at a time. The others are refused: they would take
 /// the seats of requests that have nothing to do with it.
@@ -46,17 +48,6 @@ impl ReviewVersion {
     }
 }
 
-/// Which requests a webhook is asked about; `*` stands for all of a list.
-#[derive(Debug)]
-pub(super) struct WebhookRule {
-    pub(super) operations: Vec<String>,
-    pub(super) groups: Vec<String>,
-    pub(super) versions: Vec<String>,
-    /// Resource and subresource.
-    pub(super) resources: Vec<(String, String)>,
-    pub(super) scope: String,
-}
-
 /// See the module's page.
 #[derive(Debug)]
 pub(super) struct Webhook {
@@ -65,11 +56,7 @@ pub(super) struct Webhook {
     pub(super) configuration: String,
     pub(super) name: String,
     pub(super) destination: Result<Destination, CallError>,
-    pub(super) rules: Vec<WebhookRule>,
-    /// Whether it is asked about other versions of its resources too.
-    pub(super) takes_equivalents: bool,
-    pub(super) namespaces: Result<LabelSelector, SelectorError>,
-    pub(super) objects: Result<LabelSelector, SelectorError>,
+    pub(super) filter: RequestFilter,
     /// Whether a request passes if it cannot be asked.
     pub(super) is_optional: bool,
     pub(super) timeout: Duration,
@@ -78,7 +65,7 @@ pub(super) struct Webhook {
     pub(super) takes_dry_runs: bool,
     /// Whether it wants to see what others change after it.
     pub(super) wants_again: bool,
-    pub(super) has_conditions: bool,
+    pub(super) conditions: Vec<Expression>,
     /// One for each call that may be under way.
     pub(super) permits: Arc<Semaphore>,
 }
@@ -98,35 +85,15 @@ impl Webhook {
             id: format!("{configuration}/{name}/{at}"),
             configuration: configuration.to_owned(),
             destination: destination(&webhook["clientConfig"]),
-            rules: items(webhook, "rules").iter().map(WebhookRule::read).collect(),
-            takes_equivalents: text(webhook, "matchPolicy") != "Exact",
-            namespaces: LabelSelector::from_object(&webhook["namespaceSelector"]),
-            objects: LabelSelector::from_object(&webhook["objectSelector"]),
+            filter: RequestFilter::of_webhook(webhook),
             is_optional: text(webhook, "failurePolicy") == "Ignore",
             timeout: Duration::from_secs(seconds),
             review: ReviewVersion::first(&texts(webhook, "admissionReviewVersions")),
             takes_dry_runs: ["None", "NoneOnDryRun"].contains(&text(webhook, "sideEffects")),
             wants_again: text(webhook, "reinvocationPolicy") == "IfNeeded",
-            has_conditions: !items(webhook, "matchConditions").is_empty(),
+            conditions: compile_conditions(webhook, &mut AdmissionCompiler::new(false)),
             permits: Arc::new(Semaphore::new(CALLS_MAX)),
             name,
-        }
-    }
-}
-
-impl WebhookRule {
-    fn read(rule: &Value) -> Self {
-        let list = |field: &str| texts(rule, field).into_iter().map(str::to_owned).collect();
-        let resources = texts(rule, "resources").into_iter().map(|text| {
-            let (resource, subresource) = text.split_once('/').unwrap_or((text, ""));
-            (resource.to_owned(), subresource.to_owned())
-        });
-        Self {
-            operations: list("operations"),
-            groups: list("apiGroups"),
-            versions: list("apiVersions"),
-            resources: resources.collect(),
-            scope: text_or(rule, "scope", "*").to_owned(),
         }
     }
 }

@@ -1,33 +1,12 @@
-//! What is checked of expressions in CEL: they are there, and one that is a single name is that of
-//! a variable. They are not compiled.
+//! Expressions in CEL are compiled when they are written.
 
+use cel_rules::admission::{AdmissionCompiler, Expression, ExpressionFault, Purpose};
 use values::formats;
 
-use crate::status::FieldErrors;
+use crate::status::{FieldErrors, FieldPath};
 use crate::validation::at::At;
 use crate::validation::checks;
 
-/// What expressions about a request may speak of.
-const VARIABLES: [&str; 7] =
-    ["object", "oldObject", "request", "authorizer", "params", "namespaceObject", "variables"];
-/// Names that CEL itself knows.
-const OF_CEL: [&str; 15] = [
-    "true",
-    "false",
-    "null",
-    "bool",
-    "int",
-    "uint",
-    "double",
-    "string",
-    "bytes",
-    "list",
-    "map",
-    "type",
-    "null_type",
-    "optional_type",
-    "dyn",
-];
 /// Words that can be no name. *Source*: CEL's language definition.
 const RESERVED: [&str; 21] = [
     "true",
@@ -54,13 +33,14 @@ const RESERVED: [&str; 21] = [
 ];
 
 /// Conditions under which a webhook or a policy looks at a request.
-pub(super) fn match_conditions(list: &At, errors: &mut FieldErrors) {
+pub(super) fn match_conditions(list: &At, has_params: bool, errors: &mut FieldErrors) {
     const MATCH_CONDITIONS_MAX: usize = 64;
     if list.len() > MATCH_CONDITIONS_MAX {
         list.too_many(errors, MATCH_CONDITIONS_MAX);
     }
+    let mut compiler = AdmissionCompiler::new(has_params);
     for condition in list.items() {
-        expression(&condition.at("expression"), "", errors);
+        trimmed_expression(&condition.at("expression"), Purpose::Condition, &mut compiler, errors);
         let name = condition.at("name");
         if checks::required(&name, errors) {
             checks::format(&name, errors, formats::qualified_name);
@@ -71,23 +51,35 @@ pub(super) fn match_conditions(list: &At, errors: &mut FieldErrors) {
     });
 }
 
-/// An expression that has to be there; `missing` says what is wrong when it is not.
-pub(super) fn expression(at: &At, missing: &str, errors: &mut FieldErrors) {
-    let text = at.text().trim();
-    if text.is_empty() {
-        return at.required(errors, missing);
-    }
-    if is_name(text) && !VARIABLES.contains(&text) && !OF_CEL.contains(&text) {
-        let words = format!(
-            "compilation failed: ERROR: <input>:1:1: undeclared reference to '{text}' (in \
-             container '')\n | {text}\n | ^"
-        );
-        at.invalid_as(errors, text, words);
+/// A required expression that is compiled and quoted without the space around it.
+pub(super) fn trimmed_expression(
+    at: &At,
+    purpose: Purpose,
+    compiler: &mut AdmissionCompiler,
+    errors: &mut FieldErrors,
+) {
+    match at.text().trim() {
+        "" => at.required(errors, ""),
+        text => report(at, &compiler.compile(text, purpose), errors),
     }
 }
 
-/// Names for expressions that others may use.
-pub(super) fn variables(list: &At, errors: &mut FieldErrors) {
+/// Reports why an expression is invalid, if it is.
+pub(super) fn report(at: &At, expression: &Expression, errors: &mut FieldErrors) {
+    match &expression.program {
+        Ok(_) => {}
+        Err(_) if expression.text.trim().is_empty() => {
+            at.required(errors, "expression is not specified")
+        }
+        Err(fault @ ExpressionFault::Constant(_)) => {
+            errors.internal(&FieldPath::new(&at.path()), fault.to_string());
+        }
+        Err(fault) => at.invalid_as(errors, expression.text.as_str(), fault.to_string()),
+    }
+}
+
+/// Names for expressions that others may use; the compiler knows them afterwards.
+pub(super) fn variables(list: &At, compiler: &mut AdmissionCompiler, errors: &mut FieldErrors) {
     for variable in list.items() {
         let name = variable.at("name");
         if name.text().trim().is_empty() {
@@ -95,7 +87,8 @@ pub(super) fn variables(list: &At, errors: &mut FieldErrors) {
         } else if !is_name(name.text()) || RESERVED.contains(&name.text()) {
             name.invalid(errors, "must be a valid CEL identifier");
         }
-        expression(&variable.at("expression"), "expression is not specified", errors);
+        let expression = variable.at("expression");
+        report(&expression, compiler.define(name.text(), expression.text()), errors);
     }
 }
 

@@ -5,8 +5,22 @@ mod matching;
 pub(crate) mod mutating_admission_policy;
 pub(crate) mod mutating_admission_policy_binding;
 pub(crate) mod mutating_webhook_configuration;
+mod parameter_access;
 mod parameters;
 pub(crate) mod validating_admission_policy;
 pub(crate) mod validating_admission_policy_binding;
 pub(crate) mod validating_webhook_configuration;
 pub(in crate::resources) mod webhooks;
+
+use crate::status::FieldErrors;
+use crate::validation::at::At;
+
+/// Refuses the names that Kubernetes keeps for configurations in files.
+fn reserved_name(object: &At, errors: &mut FieldErrors) {
+    let name = object.at("metadata.name");
+    if name.text().ends_with(".static.k8s.io") {
+        let words = "names ending with \".static.k8s.io\" are reserved for static manifest-based \
+                     configurations and cannot be managed via the API";
+        name.invalid(errors, words);
+    }
+}

@@ -1,8 +1,9 @@
 //! MutatingAdmissionPolicy: expressions that change what is written.
 
+use cel_rules::admission::{AdmissionCompiler, Purpose};
 use serde_json::json;
 
-use super::expressions::expression;
+use super::expressions::trimmed_expression;
 use super::matching::only_writes;
 use super::validating_admission_policy::{PARAM_KIND, common, default_policy};
 use crate::registry::kind::{Hooks, Kind, NAMED};
@@ -18,30 +19,35 @@ pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         known_finalizers: false,
         default: default_policy,
-        create: |policy, errors| self::policy(&policy.at("spec"), errors),
-        update: |policy, _, errors| self::policy(&policy.at("spec"), errors),
+        create: |new, errors| {
+            policy(&new.at("spec"), None, errors);
+            super::reserved_name(new, errors);
+        },
+        update: |new, old, errors| policy(&new.at("spec"), Some(old), errors),
         ..NAMED
     },
     rule: Rule { unconditional_update: false, generation: Generation::Content, ..Rule::BASE },
     printer: COLUMNS,
+    behaviour: &super::parameter_access::PolicyAccess,
     ..Kind::of("admissionregistration.k8s.io", "MutatingAdmissionPolicy")
 };
 
-fn policy(spec: &At, errors: &mut FieldErrors) {
-    common(spec, errors);
+fn policy(spec: &At, old: Option<&At>, errors: &mut FieldErrors) {
+    let mut compiler = common(spec, old, errors);
+    compiler.declare_variables();
     only_writes(&spec.at("matchConstraints"), errors);
     let mutations = spec.at("mutations");
     if mutations.is_empty() {
         mutations.required(errors, "mutations must contain at least one item");
     }
     for mutation in mutations.items() {
-        self::mutation(&mutation, errors);
+        self::mutation(&mutation, &mut compiler, errors);
     }
     checks::required_one_of(&spec.at("reinvocationPolicy"), errors, &["IfNeeded", "Never"]);
 }
 
 /// A change is a patch of one of two types.
-fn mutation(mutation: &At, errors: &mut FieldErrors) {
+fn mutation(mutation: &At, compiler: &mut AdmissionCompiler, errors: &mut FieldErrors) {
     const TYPES: [(&str, &str); 2] =
         [("ApplyConfiguration", "applyConfiguration"), ("JSONPatch", "jsonPatch")];
     let patch_type = mutation.at("patchType");
@@ -50,12 +56,14 @@ fn mutation(mutation: &At, errors: &mut FieldErrors) {
     if !TYPES.iter().any(|(name, _)| *name == wanted) {
         return;
     }
+    let purpose =
+        if wanted == "JSONPatch" { Purpose::JsonPatch } else { Purpose::ApplyConfiguration };
     let mut types = TYPES;
     types.sort_by_key(|(name, _)| *name != wanted);
     for (name, field) in types {
         let patch = mutation.at(field);
         match (name == wanted, patch.is_set()) {
-            (true, true) => expression(&patch.at("expression"), "", errors),
+            (true, true) => trimmed_expression(&patch.at("expression"), purpose, compiler, errors),
             (true, false) => {
                 let words = format!("must be specified when patchType is {wanted}");
                 patch.required(errors, words);

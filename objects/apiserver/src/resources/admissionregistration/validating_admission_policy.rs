@@ -1,10 +1,11 @@
 //! ValidatingAdmissionPolicy: expressions that refuse writes.
 
+use cel_rules::admission::{AdmissionCompiler, Purpose};
 use schema::Value;
 use serde_json::json;
 use values::formats;
 
-use super::expressions::{expression, match_conditions, variables};
+use super::expressions::{match_conditions, report, variables};
 use super::matching::{default_match_resources, match_resources};
 use super::parameters;
 use crate::registry::kind::{Hooks, Kind, NAMED};
@@ -22,8 +23,11 @@ pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         known_finalizers: false,
         default: default_policy,
-        create: policy,
-        update: |new, _, errors| policy(new, errors),
+        create: |new, errors| {
+            policy(new, None, errors);
+            super::reserved_name(new, errors);
+        },
+        update: |new, old, errors| policy(new, Some(old), errors),
         status: |new, _, errors| status(&new.at("status"), errors),
         ..NAMED
     },
@@ -34,6 +38,7 @@ pub(crate) const KIND: Kind = Kind {
         ..Rule::BASE
     },
     printer: COLUMNS,
+    behaviour: &super::parameter_access::PolicyAccess,
     ..Kind::of("admissionregistration.k8s.io", "ValidatingAdmissionPolicy")
 };
 
@@ -45,7 +50,8 @@ pub(super) fn default_policy(policy: &mut Value) {
 }
 
 /// What both kinds of policies have: when, and for which requests.
-pub(super) fn common(spec: &At, errors: &mut FieldErrors) {
+/// Returns a compiler that knows the policy's variables.
+pub(super) fn common(spec: &At, old: Option<&At>, errors: &mut FieldErrors) -> AdmissionCompiler {
     checks::required_one_of(&spec.at("failurePolicy"), errors, &["Fail", "Ignore"]);
     if spec.has("paramKind") {
         parameters::kind(&spec.at("paramKind"), errors);
@@ -57,14 +63,20 @@ pub(super) fn common(spec: &At, errors: &mut FieldErrors) {
     } else {
         constraints.required(errors, "");
     }
-    match_conditions(&spec.at("matchConditions"), errors);
-    variables(&spec.at("variables"), errors);
+    let is_kept = |field| old.is_some_and(|old| old.value["spec"][field] == spec.value[field]);
+    if !(is_kept("paramKind") && is_kept("matchConditions")) {
+        match_conditions(&spec.at("matchConditions"), spec.has("paramKind"), errors);
+    }
+    let mut compiler = AdmissionCompiler::new(spec.has("paramKind"));
+    variables(&spec.at("variables"), &mut compiler, errors);
+    compiler
 }
 
-fn policy(policy: &At, errors: &mut FieldErrors) {
+fn policy(policy: &At, old: Option<&At>, errors: &mut FieldErrors) {
+    const VALUE_BYTES_MAX: usize = 5 * 1024;
     const ANNOTATIONS_MAX: usize = 20;
     let spec = policy.at("spec");
-    common(&spec, errors);
+    let mut compiler = common(&spec, old, errors);
     let (validations, annotations) = (spec.at("validations"), spec.at("auditAnnotations"));
     if validations.is_empty() && annotations.is_empty() {
         let words = "validations or auditAnnotations must contain at least one item";
@@ -72,7 +84,7 @@ fn policy(policy: &At, errors: &mut FieldErrors) {
         annotations.required(errors, words);
     }
     for validation in validations.items() {
-        self::validation(&validation, errors);
+        self::validation(&validation, &mut compiler, errors);
     }
     if annotations.len() > ANNOTATIONS_MAX {
         annotations.invalid(errors, "must not have more than 20 auditAnnotations");
@@ -84,7 +96,14 @@ fn policy(policy: &At, errors: &mut FieldErrors) {
             key.invalid_as(errors, name.as_str(), fault);
         }
         let value = annotation.at("valueExpression");
-        expression(&value, "valueExpression is not specified", errors);
+        match value.text().trim() {
+            "" => value.required(errors, "valueExpression is not specified"),
+            text if text.len() > VALUE_BYTES_MAX => {
+                value
+                    .required(errors, format!("must not exceed {VALUE_BYTES_MAX} bytes in length"));
+            }
+            text => report(&value, &compiler.compile(text, Purpose::Annotation), errors),
+        }
     }
     let keys = annotations.items().map(|it| it.text_of("key"));
     checks::unique(keys, errors, |index, errors, key| {
@@ -92,8 +111,12 @@ fn policy(policy: &At, errors: &mut FieldErrors) {
     });
 }
 
-fn validation(rule: &At, errors: &mut FieldErrors) {
-    expression(&rule.at("expression"), "expression is not specified", errors);
+fn validation(rule: &At, compiler: &mut AdmissionCompiler, errors: &mut FieldErrors) {
+    let (expression, message) = (rule.at("expression"), rule.at("messageExpression"));
+    report(&expression, &compiler.compile(expression.text(), Purpose::Condition), errors);
+    if !message.text().trim().is_empty() {
+        report(&message, &compiler.compile(message.text(), Purpose::Message), errors);
+    }
     for text in ["messageExpression", "message"].map(|field| rule.at(field)) {
         if !text.is_empty() && text.text().trim().is_empty() {
             text.invalid(errors, "must be non-empty if specified");

@@ -23,12 +23,16 @@ pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         known_finalizers: false,
         default: default_binding,
-        create: |binding, errors| self::binding(&binding.at("spec"), errors),
+        create: |binding, errors| {
+            self::binding(&binding.at("spec"), errors);
+            super::reserved_name(binding, errors);
+        },
         update: |binding, _, errors| self::binding(&binding.at("spec"), errors),
         ..NAMED
     },
     rule: Rule { unconditional_update: false, generation: Generation::Content, ..Rule::BASE },
     printer: COLUMNS,
+    behaviour: &super::parameter_access::BindingAccess { policies: "validatingadmissionpolicies" },
     ..Kind::of("admissionregistration.k8s.io", "ValidatingAdmissionPolicyBinding")
 };
 

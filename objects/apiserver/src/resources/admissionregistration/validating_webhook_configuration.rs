@@ -12,8 +12,11 @@ pub(crate) const KIND: Kind = Kind {
         name: NameRule::Subdomain,
         known_finalizers: false,
         default: |object| each(object, "webhooks", default_webhook),
-        create: |object, errors| webhooks(object, errors),
-        update: |object, _, errors| webhooks(object, errors),
+        create: |object, errors| {
+            webhooks(object, None, errors);
+            super::reserved_name(object, errors);
+        },
+        update: |object, old, errors| webhooks(object, Some(old), errors),
         ..GENERIC
     },
     rule: Rule {

@@ -10,7 +10,7 @@ use super::expressions::match_conditions;
 use super::matching;
 use crate::status::FieldErrors;
 use crate::tables::columns::{AGE, Column, NAME, Printer};
-use crate::tables::read::count;
+use crate::tables::read::{count, items};
 use crate::validation::at::At;
 use crate::validation::checks;
 use crate::validation::edit::{each, fill, with};
@@ -26,14 +26,21 @@ pub(super) fn default_webhook(webhook: &mut Value) {
     with(webhook, "clientConfig.service", |service| fill(service, "port", 443));
 }
 
-pub(super) fn webhooks(object: &At, errors: &mut FieldErrors) {
+pub(super) fn webhooks(object: &At, old: Option<&At>, errors: &mut FieldErrors) {
+    fn conditions(object: &Value) -> impl Iterator<Item = &Value> {
+        items(object, "webhooks").iter().map(|webhook| &webhook["matchConditions"])
+    }
+    let keeps_conditions =
+        old.is_some_and(|old| conditions(old.value).eq(conditions(object.value)));
     let list = object.at("webhooks");
     for webhook in list.items() {
         qualified(&webhook.at("name"), errors);
         for rule in webhook.at("rules").items() {
             matching::rule(&rule, errors);
         }
-        match_conditions(&webhook.at("matchConditions"), errors);
+        if !keeps_conditions {
+            match_conditions(&webhook.at("matchConditions"), false, errors);
+        }
         checks::optional_one_of(&webhook.at("failurePolicy"), errors, &["Fail", "Ignore"]);
         checks::optional_one_of(&webhook.at("matchPolicy"), errors, &["Equivalent", "Exact"]);
         let effects = webhook.at("sideEffects");

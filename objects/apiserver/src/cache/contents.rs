@@ -1,0 +1,36 @@
+//! All objects of a cache at once, for readers in the server that look on every request.
+
+use std::sync::Arc;
+
+use super::state::State;
+use super::{Cache, CacheError, Object};
+
+/// Changes when a cache's objects change, but not when the store moves on without them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct ContentsVersion(u64, u64);
+
+impl ContentsVersion {
+    fn of(state: &State) -> Self {
+        Self(state.life, state.recent.end())
+    }
+}
+
+impl Cache {
+    /// Whether it is filled and has no object.
+    pub(crate) fn is_known_empty(&self) -> bool {
+        self.shared.look(|state| state.ready && state.snapshot.len() == 0)
+    }
+
+    pub(crate) fn contents_version(&self) -> ContentsVersion {
+        self.shared.look(ContentsVersion::of)
+    }
+
+    /// Returns all objects in the order of their keys. *Errors*: it is not filled in time.
+    pub(crate) async fn contents(&self) -> Result<(ContentsVersion, Vec<Arc<Object>>), CacheError> {
+        self.ready().await?;
+        let (version, snapshot) =
+            self.shared.look(|state| (ContentsVersion::of(state), state.snapshot.clone()));
+        let (from, to) = snapshot.range("");
+        Ok((version, snapshot.between(from, to).cloned().collect()))
+    }
+}

@@ -1,0 +1,129 @@
+//! Finds the objects that a binding gives its policy as `params`.
+
+use std::sync::Arc;
+
+use schema::Value;
+
+use crate::cache::{Cache, CacheError, Object};
+use crate::registry::{Registry, Resource};
+use crate::selector::LabelSelector;
+use crate::storage::Revision;
+use crate::tables::read::text;
+
+/// A policy's `paramKind`.
+#[derive(Debug)]
+pub(crate) struct ParameterKind {
+    pub(crate) group: String,
+    pub(crate) version: String,
+    pub(crate) kind: String,
+}
+
+impl ParameterKind {
+    /// None for a policy without parameters.
+    pub(crate) fn of_policy(policy: &Value) -> Option<Self> {
+        let value = policy["spec"].get("paramKind")?;
+        let api_version = text(value, "apiVersion");
+        let (group, version) = api_version.split_once('/').unwrap_or(("", api_version));
+        let [group, version, kind] = [group, version, text(value, "kind")].map(str::to_owned);
+        Some(Self { group, version, kind })
+    }
+
+    /// Returns the resource of this kind. *Errors*: none is served.
+    pub(crate) fn resolve(&self, registry: &Registry) -> Result<Arc<Resource>, String> {
+        let Self { group, version, kind } = self;
+        let catalogue = registry.catalogue();
+        let found = catalogue.resources().iter().find(|row| {
+            row.kind() == kind && row.group() == group && row.facts.version == version.as_str()
+        });
+        found.cloned().ok_or_else(|| {
+            format!(
+                "failed to find resource referenced by paramKind: '{group}/{version}, Kind={kind}'"
+            )
+        })
+    }
+}
+
+/// A binding's `paramRef`.
+#[derive(Debug)]
+pub(super) struct ParameterReference {
+    /// Empty for the namespace of the request.
+    namespace: String,
+    /// Empty where the selector decides.
+    name: String,
+    selector: LabelSelector,
+    is_required: bool,
+}
+
+impl ParameterReference {
+    pub(super) fn read(reference: &Value) -> Self {
+        let selector = LabelSelector::from_object(&reference["selector"]);
+        Self {
+            namespace: text(reference, "namespace").to_owned(),
+            name: text(reference, "name").to_owned(),
+            selector: selector.unwrap_or_else(|_| LabelSelector::nothing()),
+            is_required: reference["parameterNotFoundAction"] == "Deny",
+        }
+    }
+
+    /// Returns the parameters for a request in a namespace, in the version of their row.
+    ///
+    /// *Errors*: the reference does not fit the kind's scope, or required ones are missing.
+    pub(super) async fn find(
+        &self,
+        registry: &Registry,
+        row: &Resource,
+        request_namespace: &str,
+    ) -> Result<Vec<Value>, String> {
+        let namespace = self.namespace_for(row, request_namespace)?;
+        let objects = self.select(registry.cache(row), namespace).await;
+        let mut found = Vec::new();
+        for object in objects.map_err(|error| error.to_string())? {
+            let stored = serde_json::from_slice(&object.json()).map_err(|it| it.to_string())?;
+            let served = registry.served(row, stored, Revision::NONE);
+            found.push(served.map_err(|status| status.message)?);
+        }
+        if found.is_empty() && self.is_required {
+            let why = "no params found for policy binding with `Deny` parameterNotFoundAction";
+            return Err(why.to_owned());
+        }
+        Ok(found)
+    }
+
+    fn namespace_for<'a>(
+        &'a self,
+        row: &Resource,
+        of_request: &'a str,
+    ) -> Result<Option<&'a str>, &'static str> {
+        match (row.namespaced(), self.namespace.as_str(), of_request) {
+            (false, "", _) => Ok(None),
+            (false, ..) => {
+                Err("paramRef.namespace must not be provided for a cluster-scoped `paramKind`")
+            }
+            (true, "", "") => {
+                Err("cannot use namespaced paramRef in policy binding that matches cluster-scoped \
+                 resources")
+            }
+            (true, "", namespace) | (true, namespace, _) => Ok(Some(namespace)),
+        }
+    }
+
+    async fn select(
+        &self,
+        cache: &Cache,
+        namespace: Option<&str>,
+    ) -> Result<Vec<Arc<Object>>, CacheError> {
+        if !self.name.is_empty() {
+            // One that was just created may not be cached yet.
+            return Ok(match cache.peek(namespace, &self.name) {
+                Some(object) => vec![object],
+                None => Vec::from_iter(cache.get(namespace, &self.name, None).await?),
+            });
+        }
+        let mut objects = match namespace {
+            Some(namespace) => cache.in_namespace(namespace).await?,
+            None => cache.contents().await?.1,
+        };
+        objects.retain(|object| self.selector.matches(object.labels()));
+        Ok(objects)
+    }
+}

@@ -1,0 +1,99 @@
+//! Applies the value of a mutation to an object.
+
+use schema::apply::{self, Form, Layout};
+use schema::patch::{self, PatchError};
+use schema::{Value, typed};
+
+use crate::registry::{Resource, Target, strict};
+use crate::status::Status;
+
+/// Why a mutation is not applied.
+pub(super) enum MutationError {
+    /// The failure policy decides.
+    Policy(String),
+    /// The request fails whatever the failure policy is.
+    Request(Status),
+}
+
+impl From<String> for MutationError {
+    fn from(why: String) -> Self {
+        Self::Policy(why)
+    }
+}
+
+impl From<Status> for MutationError {
+    fn from(status: Status) -> Self {
+        Self::Request(status)
+    }
+}
+
+/// Applies a JSON patch to an object in the version of a row. A failed `test` leaves it as it is.
+pub(super) fn json_patch(
+    target: &Target,
+    row: &Resource,
+    object: &Value,
+    operations: &Value,
+) -> Result<Value, MutationError> {
+    let patched = match patch::json_patch(object, operations.to_string().as_bytes()) {
+        Ok(patched) => patched,
+        Err(error) if error.cause.ends_with(": test failed") => return Ok(object.clone()),
+        Err(PatchError { message, cause, .. }) => {
+            let why = if cause.is_empty() { message } else { cause };
+            return Err(format!("JSON Patch: {why}").into());
+        }
+    };
+    let body = row.body_type(target.subresource.as_deref()).ok_or_else(Status::no_such_path)?;
+    if row.rules_of(&body).is_none() {
+        let unknown = typed::unknown_fields(&row.schema, body.type_id, &patched);
+        if !unknown.is_empty() {
+            return Err(Status::internal(strict::sentence(&unknown)).into());
+        }
+    }
+    Ok(patched)
+}
+
+/// Merges an apply configuration into an object, as server-side apply does but without owners.
+pub(super) fn apply_configuration(
+    target: &Target,
+    row: &Resource,
+    object: &Value,
+    mut configuration: Value,
+) -> Result<Value, MutationError> {
+    let failed = |why: String| MutationError::Policy(format!("error applying patch: {why}"));
+    let layout = match row.body_type(target.subresource.as_deref()) {
+        Some(body) if body.kind != row.kind() => Layout::Type(&row.schema, body.type_id),
+        _ => row.layout(),
+    };
+    if let Some(members) = configuration.as_object_mut() {
+        members.retain(|name, _| name != "apiVersion" && name != "kind");
+    }
+    if let Some(fault) = apply::fault(layout, &configuration) {
+        return Err(failed(format!("failed to convert patch object to typed object: {fault}")));
+    }
+    let mut atomic = Vec::new();
+    find_atomic(layout, &configuration, "", &mut atomic);
+    if !atomic.is_empty() {
+        let why = "invalid ApplyConfiguration: may not mutate atomic arrays, maps or structs";
+        return Err(failed(format!("{why}: {}", atomic.join(", "))));
+    }
+    let mut merged = object.clone();
+    let done = apply::merge(layout, &mut merged, &configuration);
+    done.map_err(|why| failed(format!("failed to merge patch: {why}")))?;
+    Ok(merged)
+}
+
+/// Collects the paths of lists and maps that a merge would replace whole, dropping what the client
+/// sent there. Compat: only fields that the schema names are looked into.
+fn find_atomic(layout: Layout<'_>, value: &Value, path: &str, found: &mut Vec<String>) {
+    if (value.is_object() || value.is_array()) && layout.form(value) == Form::Whole {
+        found.push(path.to_owned());
+    }
+    for (name, member) in value.as_object().into_iter().flatten() {
+        if let Some((inside, true)) = layout.member(name) {
+            find_atomic(inside, member, &format!("{path}.{name}"), found);
+        }
+    }
+    for (index, item) in value.as_array().into_iter().flatten().enumerate() {
+        find_atomic(layout.element(), item, &format!("{path}[{index}]"), found);
+    }
+}

@@ -1,0 +1,119 @@
+//! Policies and bindings of both kinds, with their expressions compiled.
+
+use cel_rules::admission::{AdmissionCompiler, Expression, PolicyVariables, Purpose};
+use schema::Value;
+
+use super::parameters::{ParameterKind, ParameterReference};
+use crate::resources::admission_request::filter::RequestFilter;
+use crate::resources::admission_request::view::compile_conditions;
+use crate::status::Reason;
+use crate::tables::read::{items, text, texts};
+
+/// A policy. A validating one has no mutations, a mutating one has nothing else.
+#[derive(Debug)]
+pub(super) struct AdmissionPolicy {
+    pub(super) name: String,
+    pub(super) filter: RequestFilter,
+    pub(super) parameter_kind: Option<ParameterKind>,
+    /// Whether a request passes if the policy cannot be evaluated.
+    pub(super) ignores_errors: bool,
+    pub(super) conditions: Vec<Expression>,
+    pub(super) variables: PolicyVariables,
+    pub(super) validations: Vec<PolicyValidation>,
+    /// Audit annotations, with their keys.
+    pub(super) annotations: Vec<(String, Expression)>,
+    pub(super) mutations: Vec<(Purpose, Expression)>,
+    /// Whether it runs again in the second round of mutations.
+    pub(super) wants_again: bool,
+}
+
+/// One rule of a validating policy.
+#[derive(Debug)]
+pub(super) struct PolicyValidation {
+    pub(super) expression: Expression,
+    pub(super) message_expression: Option<Expression>,
+    /// The message where no expression gives one.
+    pub(super) message: String,
+    pub(super) reason: Reason,
+}
+
+/// Puts a policy into force.
+#[derive(Debug)]
+pub(super) struct PolicyBinding {
+    pub(super) name: String,
+    pub(super) policy: String,
+    pub(super) filter: Option<RequestFilter>,
+    pub(super) parameters: Option<ParameterReference>,
+    /// `Deny`, `Warn` and `Audit`.
+    pub(super) actions: Vec<String>,
+}
+
+impl AdmissionPolicy {
+    pub(super) fn read(policy: &Value) -> Self {
+        let spec = &policy["spec"];
+        let parameter_kind = ParameterKind::of_policy(policy);
+        let mut compiler = AdmissionCompiler::new(parameter_kind.is_some());
+        compiler.declare_variables();
+        for variable in items(spec, "variables") {
+            compiler.define(text(variable, "name"), text(variable, "expression"));
+        }
+        let [validations, annotations, mutations] =
+            ["validations", "auditAnnotations", "mutations"].map(|field| items(spec, field).iter());
+        Self {
+            name: text(policy, "metadata.name").to_owned(),
+            filter: RequestFilter::of_policy(&spec["matchConstraints"]),
+            parameter_kind,
+            ignores_errors: spec["failurePolicy"] == "Ignore",
+            conditions: compile_conditions(spec, &mut compiler),
+            validations: validations.map(|it| validation(it, &mut compiler)).collect(),
+            annotations: annotations.map(|it| annotation(it, &mut compiler)).collect(),
+            mutations: mutations.map(|it| mutation(it, &mut compiler)).collect(),
+            variables: compiler.into_variables(),
+            wants_again: spec["reinvocationPolicy"] == "IfNeeded",
+        }
+    }
+}
+
+fn validation(rule: &Value, compiler: &mut AdmissionCompiler) -> PolicyValidation {
+    let (expression, message) = (text(rule, "expression"), text(rule, "messageExpression"));
+    PolicyValidation {
+        expression: compiler.compile(expression, Purpose::Condition),
+        message_expression: (!message.is_empty())
+            .then(|| compiler.compile(message, Purpose::Message)),
+        message: match text(rule, "message").trim() {
+            "" => format!("failed expression: {}", expression.trim()),
+            message => message.to_owned(),
+        },
+        reason: match text(rule, "reason") {
+            "Forbidden" => Reason::Forbidden,
+            "RequestEntityTooLarge" => Reason::RequestEntityTooLarge,
+            _ => Reason::Invalid,
+        },
+    }
+}
+
+fn annotation(annotation: &Value, compiler: &mut AdmissionCompiler) -> (String, Expression) {
+    let value = compiler.compile(text(annotation, "valueExpression"), Purpose::Annotation);
+    (text(annotation, "key").to_owned(), value)
+}
+
+fn mutation(mutation: &Value, compiler: &mut AdmissionCompiler) -> (Purpose, Expression) {
+    let (purpose, field) = match text(mutation, "patchType") {
+        "JSONPatch" => (Purpose::JsonPatch, "jsonPatch.expression"),
+        _ => (Purpose::ApplyConfiguration, "applyConfiguration.expression"),
+    };
+    (purpose, compiler.compile(text(mutation, field), purpose))
+}
+
+impl PolicyBinding {
+    pub(super) fn read(binding: &Value) -> Self {
+        let spec = &binding["spec"];
+        Self {
+            name: text(binding, "metadata.name").to_owned(),
+            policy: text(spec, "policyName").to_owned(),
+            filter: spec.get("matchResources").map(RequestFilter::of_policy),
+            parameters: spec.get("paramRef").map(ParameterReference::read),
+            actions: texts(spec, "validationActions").into_iter().map(str::to_owned).collect(),
+        }
+    }
+}

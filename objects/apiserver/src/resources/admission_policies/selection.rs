@@ -1,0 +1,146 @@
+//! Finds the policies that apply to a request, with their bindings and parameters.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use schema::Value;
+
+use super::policy::{AdmissionPolicy, PolicyBinding};
+use crate::registry::{Registry, Resource};
+use crate::resources::admission_request::configured::Configurations;
+use crate::resources::admission_request::{AdmissionRequest, GROUP};
+use crate::status::{Reason, Status};
+
+/// The policies of one kind, and their bindings.
+#[derive(Debug)]
+pub(super) struct PolicySource {
+    policies: Configurations<AdmissionPolicy>,
+    bindings: Configurations<PolicyBinding>,
+}
+
+/// One evaluation of a policy: for one binding and one parameter.
+pub(super) struct Invocation {
+    pub(super) policy: Arc<AdmissionPolicy>,
+    pub(super) binding: Arc<PolicyBinding>,
+    /// The version in which the policy sees the objects.
+    pub(super) row: Arc<Resource>,
+    /// Null for none.
+    pub(super) params: Value,
+}
+
+/// Why a policy denies a request.
+pub(super) struct PolicyDenial {
+    pub(super) policy: String,
+    /// None if the policy itself is misconfigured.
+    pub(super) binding: Option<String>,
+    pub(super) message: String,
+    /// None for an error of configuration.
+    pub(super) reason: Option<Reason>,
+}
+
+/// What policies have to do with a request.
+#[derive(Default)]
+pub(super) struct PolicySelection {
+    pub(super) invocations: Vec<Invocation>,
+    /// Of those that are misconfigured and do not ignore errors.
+    pub(super) denials: Vec<PolicyDenial>,
+}
+
+impl Invocation {
+    pub(super) fn denial(&self, message: String, reason: Reason) -> PolicyDenial {
+        let (policy, binding) = (self.policy.name.clone(), Some(self.binding.name.clone()));
+        PolicyDenial { policy, binding, message, reason: Some(reason) }
+    }
+}
+
+impl PolicySource {
+    /// By the resources of policies and bindings.
+    pub(super) fn of(policies: &'static str, bindings: &'static str) -> Self {
+        Self {
+            policies: Configurations::of(policies, AdmissionPolicy::read),
+            bindings: Configurations::of(bindings, PolicyBinding::read),
+        }
+    }
+
+    pub(super) fn may_have_bindings(&self, registry: &Registry) -> bool {
+        self.bindings.may_exist(registry)
+    }
+
+    /// *Errors*: the policies are not known yet.
+    pub(super) async fn select(
+        &self,
+        request: &AdmissionRequest<'_>,
+    ) -> Result<PolicySelection, Status> {
+        let mut selection = PolicySelection::default();
+        let asked = &request.target().resource;
+        if asked.group() == GROUP && asked.kind().contains("AdmissionPolicy") {
+            return Ok(selection);
+        }
+        let policies = self.policies.all(request.registry).await?;
+        let bindings = self.bindings.all(request.registry).await?;
+        let mut by_policy: BTreeMap<&str, Vec<&Arc<PolicyBinding>>> = BTreeMap::new();
+        for binding in bindings.iter() {
+            by_policy.entry(&binding.policy).or_default().push(binding);
+        }
+        for (name, bindings) in by_policy {
+            let Some(policy) = policies.get(name) else { continue };
+            if let Err(why) = selection.add(request, policy, &bindings).await {
+                selection.misconfigured(policy, None, &why);
+            }
+        }
+        Ok(selection)
+    }
+}
+
+impl PolicySelection {
+    /// Adds the invocations of one policy. *Errors*: it is misconfigured.
+    async fn add(
+        &mut self,
+        request: &AdmissionRequest<'_>,
+        policy: &Arc<AdmissionPolicy>,
+        bindings: &[&Arc<PolicyBinding>],
+    ) -> Result<(), String> {
+        let version = request.version_for(&policy.filter).await;
+        let Some(row) = version.map_err(|status| status.message)? else { return Ok(()) };
+        let kind = policy.parameter_kind.as_ref();
+        let parameter_row = kind.map(|kind| kind.resolve(request.registry)).transpose()?;
+        for &binding in bindings {
+            match parameters(request, binding, parameter_row.as_deref()).await {
+                Ok(all) => self.invocations.extend(all.into_iter().map(|params| Invocation {
+                    policy: Arc::clone(policy),
+                    binding: Arc::clone(binding),
+                    row: Arc::clone(&row),
+                    params,
+                })),
+                Err(why) => self.misconfigured(policy, Some(binding.name.clone()), &why),
+            }
+        }
+        Ok(())
+    }
+
+    fn misconfigured(&mut self, policy: &AdmissionPolicy, binding: Option<String>, why: &str) {
+        if !policy.ignores_errors {
+            let what = if binding.is_some() { "binding" } else { "policy" };
+            let message = format!("failed to configure {what}: {why}");
+            let policy = policy.name.clone();
+            self.denials.push(PolicyDenial { policy, binding, message, reason: None });
+        }
+    }
+}
+
+/// One value of `params` for each evaluation; none if the binding does not select the request.
+async fn parameters(
+    request: &AdmissionRequest<'_>,
+    binding: &PolicyBinding,
+    row: Option<&Resource>,
+) -> Result<Vec<Value>, String> {
+    if let Some(filter) = &binding.filter
+        && request.version_for(filter).await.map_err(|status| status.message)?.is_none()
+    {
+        return Ok(Vec::new());
+    }
+    match binding.parameters.as_ref().zip(row) {
+        Some((reference, row)) => reference.find(request.registry, row, request.namespace()).await,
+        None => Ok(vec![Value::Null]),
+    }
+}

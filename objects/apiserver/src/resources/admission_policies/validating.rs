@@ -1,0 +1,179 @@
+//! The plugin ValidatingAdmissionPolicy: denies, warns and audits as the bindings say.
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::time::{Duration, Instant};
+
+use async_trait::async_trait;
+use cel_rules::admission::RequestValues;
+use serde_json::json;
+
+use super::metrics::PolicyMetrics;
+use super::selection::{Invocation, PolicyDenial, PolicySelection, PolicySource};
+use super::validation::{PolicyFindings, PolicyViolation, validate};
+use crate::registry::{Admission, Plugin, Registry};
+use crate::resources::admission_request::AdmissionRequest;
+use crate::resources::admission_request::view::RequestView;
+use crate::status::{Reason, Status};
+
+/// The audit annotation that lists violations, and how many it lists.
+const VIOLATIONS: &str = "validation.policy.admission.k8s.io/validation_failure";
+const VIOLATIONS_MAX: usize = 50;
+
+/// See the module's page.
+#[derive(Debug)]
+pub(crate) struct ValidatingPolicies {
+    source: PolicySource,
+    metrics: PolicyMetrics,
+}
+
+/// What all policies together do with a request.
+#[derive(Default)]
+struct Enforcement {
+    denials: Vec<PolicyDenial>,
+    warnings: Vec<String>,
+    /// Violations for the audit log, as JSON.
+    audited: Vec<String>,
+    /// The distinct values of each audit annotation.
+    annotations: BTreeMap<String, Vec<String>>,
+}
+
+#[async_trait]
+impl Plugin for ValidatingPolicies {
+    fn has_rules(&self, registry: &Registry) -> bool {
+        self.source.may_have_bindings(registry)
+    }
+
+    async fn review(
+        &self,
+        registry: &Registry,
+        admission: Admission<'_>,
+        dry_run: bool,
+    ) -> Result<(), Status> {
+        let request = AdmissionRequest::of_review(registry, admission, dry_run);
+        let PolicySelection { invocations, denials } = self.source.select(&request).await?;
+        let mut enforcement = Enforcement { denials, ..Enforcement::default() };
+        if invocations.is_empty() {
+            return enforcement.finish(&request);
+        }
+        let namespace = &request.namespace_object().await?;
+        let mut versions = BTreeMap::new();
+        for invocation in &invocations {
+            let Invocation { policy, row, params, .. } = invocation;
+            let (objects, view) = match versions.entry(row.facts.api_version()) {
+                Entry::Occupied(known) => known.into_mut(),
+                Entry::Vacant(new) => {
+                    new.insert((request.shown(row)?, RequestView::new(&request, row)))
+                }
+            };
+            let began = Instant::now();
+            let values = RequestValues { params, namespace, ..view.values(objects) };
+            let findings = validate(policy, view, values);
+            self.enforce(invocation, findings, began.elapsed(), &mut enforcement);
+            super::yield_if_slow(began).await;
+        }
+        enforcement.finish(&request)
+    }
+
+    fn metrics(&self) -> String {
+        self.metrics.page()
+    }
+}
+
+impl ValidatingPolicies {
+    pub(crate) fn new() -> Self {
+        Self {
+            source: PolicySource::of(
+                "validatingadmissionpolicies",
+                "validatingadmissionpolicybindings",
+            ),
+            metrics: PolicyMetrics::new("apiserver_validating_admission_policy"),
+        }
+    }
+
+    fn enforce(
+        &self,
+        invocation: &Invocation,
+        findings: PolicyFindings,
+        took: Duration,
+        enforcement: &mut Enforcement,
+    ) {
+        let Invocation { policy, binding, .. } = invocation;
+        let count = |action: &str, message: &str| {
+            self.metrics.count(invocation, Some(action), Some(message), took);
+        };
+        for violation in &findings.violations {
+            if violation.is_error && policy.ignores_errors {
+                count("Allow", &violation.message);
+                continue;
+            }
+            for action in &binding.actions {
+                count(action, &violation.message);
+                enforcement.add(action, invocation, violation);
+            }
+        }
+        for (key, value) in findings.annotations {
+            match value {
+                Ok(value) => {
+                    let values = enforcement.annotations.entry(key).or_default();
+                    if !values.contains(&value) {
+                        values.push(value);
+                    }
+                }
+                Err(_) if policy.ignores_errors => {}
+                // Compat: whatever the binding's actions are.
+                Err(why) => {
+                    count("Deny", &why);
+                    enforcement.denials.push(invocation.denial(why, Reason::Invalid));
+                }
+            }
+        }
+    }
+}
+
+impl Enforcement {
+    fn add(&mut self, action: &str, invocation: &Invocation, violation: &PolicyViolation) {
+        let (policy, binding) = (&invocation.policy.name, &invocation.binding.name);
+        let PolicyViolation { index, message, reason, .. } = violation;
+        match action {
+            "Deny" => self.denials.push(invocation.denial(message.clone(), *reason)),
+            "Warn" => self.warnings.push(format!(
+                "Validation failed for ValidatingAdmissionPolicy '{policy}' with binding \
+                 '{binding}': {message}"
+            )),
+            _ if self.audited.len() < VIOLATIONS_MAX => {
+                let (message, actions) = (json!(message), json!(invocation.binding.actions));
+                self.audited.push(format!(
+                    "{{\"message\":{message},\"policy\":\"{policy}\",\"binding\":\"{binding}\",\
+                     \"expressionIndex\":{index},\"validationActions\":{actions}}}"
+                ));
+            }
+            _ => {}
+        }
+    }
+
+    /// Tells the client and the audit log. *Errors*: the first denial.
+    fn finish(self, request: &AdmissionRequest<'_>) -> Result<(), Status> {
+        request.context().told.add(&self.warnings);
+        if let Some(annotations) = &request.context().annotations {
+            for (key, values) in self.annotations {
+                annotations.add(key, values.join(", "));
+            }
+            if !self.audited.is_empty() {
+                annotations.add(VIOLATIONS.to_owned(), format!("[{}]", self.audited.join(",")));
+            }
+        }
+        let Some(PolicyDenial { policy, binding, message, reason }) = self.denials.first() else {
+            return Ok(());
+        };
+        let with = binding.as_ref().map(|it| format!(" with binding '{it}'")).unwrap_or_default();
+        let why = format!("ValidatingAdmissionPolicy '{policy}'{with} denied request: {message}");
+        let reason = reason.unwrap_or(Reason::Invalid);
+        let code = match reason {
+            Reason::Forbidden => 403,
+            Reason::RequestEntityTooLarge => 413,
+            _ => 422,
+        };
+        Err(Status { code, reason, ..request.forbidden(&why) }.with_cause("", why, ""))
+    }
+}

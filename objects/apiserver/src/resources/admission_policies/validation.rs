@@ -1,0 +1,119 @@
+//! Evaluates a validating policy once. Must not know: what a binding does with a violation.
+
+use cel_rules::admission::{BudgetExceeded, Evaluator, RequestValues};
+use cel_rules::limits::{MESSAGE_BYTES_MAX, OBJECT_COST_MAX};
+
+use super::policy::{AdmissionPolicy, PolicyValidation};
+use crate::resources::admission_request::view::RequestView;
+use crate::status::Reason;
+
+/// Longer values of audit annotations are cut.
+const ANNOTATION_BYTES_MAX: usize = 10 * 1024;
+
+/// What a policy says of a request.
+#[derive(Default)]
+pub(super) struct PolicyFindings {
+    pub(super) violations: Vec<PolicyViolation>,
+    pub(super) annotations: Vec<AuditValue>,
+}
+
+/// The key of an audit annotation with its value, or with the error of its expression.
+type AuditValue = (String, Result<String, String>);
+
+/// A validation that is false or cannot be evaluated.
+pub(super) struct PolicyViolation {
+    /// Its place among the policy's validations.
+    pub(super) index: usize,
+    pub(super) message: String,
+    pub(super) reason: Reason,
+    /// Whether it cannot be evaluated, so that the failure policy decides.
+    pub(super) is_error: bool,
+}
+
+impl PolicyViolation {
+    fn error(index: usize, message: String) -> Self {
+        Self { index, message, reason: Reason::Invalid, is_error: true }
+    }
+}
+
+/// Evaluates match conditions, validations, messages and audit annotations.
+pub(super) fn validate(
+    policy: &AdmissionPolicy,
+    view: &RequestView,
+    values: RequestValues<'_>,
+) -> PolicyFindings {
+    let evaluate = || -> Result<_, BudgetExceeded> {
+        let violations = violations(policy, view, values)?;
+        Ok(PolicyFindings { violations, annotations: annotations(policy, values)? })
+    };
+    let findings = match view.meets(&policy.conditions, values, &policy.variables) {
+        Ok(true) => evaluate().map_err(|error| error.to_string()),
+        Ok(false) => Ok(PolicyFindings::default()),
+        Err(why) => Err(why),
+    };
+    findings.unwrap_or_else(|why| PolicyFindings {
+        violations: vec![PolicyViolation::error(0, why)],
+        annotations: Vec::new(),
+    })
+}
+
+fn violations<'a>(
+    policy: &'a AdmissionPolicy,
+    view: &RequestView,
+    values: RequestValues<'a>,
+) -> Result<Vec<PolicyViolation>, BudgetExceeded> {
+    let rules = &policy.validations;
+    let mut evaluator = view.evaluator(values, &policy.variables, OBJECT_COST_MAX);
+    let results = rules.iter().map(|rule| evaluator.evaluate(&rule.expression));
+    let results = results.collect::<Result<Vec<_>, _>>()?;
+    // Compat: the messages of validations that hold are charged to the budget too.
+    let mut evaluator = Evaluator::new(values, &policy.variables, evaluator.budget());
+    let messages: Result<Vec<_>, _> =
+        rules.iter().map(|rule| message(rule, &mut evaluator)).collect();
+    let mut violations = Vec::new();
+    for (index, (rule, result)) in rules.iter().zip(results).enumerate() {
+        violations.push(match (result, &messages) {
+            (Err(why), _) => PolicyViolation::error(index, why),
+            (_, Err(why)) => {
+                PolicyViolation::error(index, format!("failed messageExpression: {why}"))
+            }
+            (Ok(value), _) if value.as_bool() == Some(true) => continue,
+            (_, Ok(messages)) => {
+                let message = messages[index].as_ref().unwrap_or(&rule.message).clone();
+                PolicyViolation { index, message, reason: rule.reason, is_error: false }
+            }
+        });
+    }
+    Ok(violations)
+}
+
+/// The value of a rule's `messageExpression`, if that is one short line.
+fn message<'a>(
+    rule: &'a PolicyValidation,
+    evaluator: &mut Evaluator<'a>,
+) -> Result<Option<String>, BudgetExceeded> {
+    let Some(expression) = &rule.message_expression else { return Ok(None) };
+    let Ok(value) = evaluator.evaluate(expression)? else { return Ok(None) };
+    let text = value.as_str().unwrap_or_default().trim();
+    let fits = (1..=MESSAGE_BYTES_MAX).contains(&text.len()) && !text.contains('\n');
+    Ok(fits.then(|| text.to_owned()))
+}
+
+/// Compat: they have a budget of their own, and no authorizer.
+fn annotations<'a>(
+    policy: &'a AdmissionPolicy,
+    values: RequestValues<'a>,
+) -> Result<Vec<AuditValue>, BudgetExceeded> {
+    let mut evaluator = Evaluator::new(values, &policy.variables, OBJECT_COST_MAX);
+    let mut annotations = Vec::new();
+    for (key, expression) in &policy.annotations {
+        let text = evaluator.evaluate(expression)?.map(|value| {
+            let text = value.as_str().unwrap_or_default().trim();
+            text[..text.floor_char_boundary(ANNOTATION_BYTES_MAX)].to_owned()
+        });
+        if text.as_deref() != Ok("") {
+            annotations.push((format!("{}/{key}", policy.name), text));
+        }
+    }
+    Ok(annotations)
+}

@@ -1,0 +1,90 @@
+//! The configurations of one kind, read and compiled, in the order of their names.
+//!
+//! Invariants: an object is read once for each of its versions; while nothing changes, a request
+//! allocates nothing here.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock};
+
+use parking_lot::Mutex;
+use schema::Value;
+
+use super::GROUP;
+use crate::cache::ContentsVersion;
+use crate::registry::{Registry, Resource, refusals};
+use crate::status::Status;
+use crate::storage::Revision;
+
+/// See the module's page.
+#[derive(Debug)]
+pub(crate) struct Configurations<T> {
+    plural: &'static str,
+    read: fn(&Value) -> T,
+    row: OnceLock<Option<Arc<Resource>>>,
+    latest: Mutex<Arc<ConfigurationSet<T>>>,
+}
+
+/// The configurations at one moment.
+#[derive(Debug)]
+pub(crate) struct ConfigurationSet<T> {
+    version: Option<ContentsVersion>,
+    by_name: BTreeMap<String, (Revision, Arc<T>)>,
+}
+
+impl<T> ConfigurationSet<T> {
+    pub(crate) fn get(&self, name: &str) -> Option<&Arc<T>> {
+        self.by_name.get(name).map(|(_, read)| read)
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &Arc<T>> {
+        self.by_name.values().map(|(_, read)| read)
+    }
+}
+
+impl<T> Configurations<T> {
+    pub(crate) fn of(plural: &'static str, read: fn(&Value) -> T) -> Self {
+        let none = ConfigurationSet { version: None, by_name: BTreeMap::new() };
+        Self { plural, read, row: OnceLock::new(), latest: Mutex::new(Arc::new(none)) }
+    }
+
+    fn row(&self, registry: &Registry) -> Option<&Resource> {
+        self.row.get_or_init(|| registry.resource(GROUP, "v1", self.plural)).as_deref()
+    }
+
+    /// Whether there is one, or that is not known yet.
+    pub(crate) fn may_exist(&self, registry: &Registry) -> bool {
+        self.row(registry).is_some_and(|row| !registry.cache(row).is_known_empty())
+    }
+
+    /// Returns them as the cache has them. *Errors*: the cache is not filled yet.
+    pub(crate) async fn all(
+        &self,
+        registry: &Registry,
+    ) -> Result<Arc<ConfigurationSet<T>>, Status> {
+        let known = Arc::clone(&self.latest.lock());
+        let Some(row) = self.row(registry) else { return Ok(known) };
+        let cache = registry.cache(row);
+        if known.version == Some(cache.contents_version()) {
+            return Ok(known);
+        }
+        let contents = cache.contents().await;
+        let (version, objects) =
+            contents.map_err(|error| refusals::of_cache(row, "list", error))?;
+        let mut latest = self.latest.lock();
+        if latest.version < Some(version) {
+            let mut by_name = BTreeMap::new();
+            for object in objects {
+                let read = match latest.by_name.get(object.name()) {
+                    Some((revision, read)) if *revision == object.revision() => Arc::clone(read),
+                    _ => {
+                        let value = serde_json::from_slice(&object.json());
+                        Arc::new((self.read)(&value.map_err(Status::internal)?))
+                    }
+                };
+                by_name.insert(object.name().to_owned(), (object.revision(), read));
+            }
+            *latest = Arc::new(ConfigurationSet { version: Some(version), by_name });
+        }
+        Ok(Arc::clone(&latest))
+    }
+}

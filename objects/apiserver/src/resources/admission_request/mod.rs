@@ -1,0 +1,164 @@
+//! A request as webhooks and policies see it, and what both need to look at it.
+//!
+//! `configured` keeps their configurations, `filter` says which requests they select, `view` gives
+//! their expressions the values of a request, `series` counts.
+
+pub(super) mod configured;
+pub(super) mod filter;
+pub(super) mod series;
+pub(super) mod view;
+
+use schema::Value;
+use serde_json::json;
+
+use crate::registry::plugin::{Admission, Mutation};
+use crate::registry::{Registry, RequestContext, Resource, Target, object, refusals};
+use crate::status::Status;
+use crate::storage::Revision;
+
+/// The group of the configurations of webhooks and policies.
+pub(super) const GROUP: &str = "admissionregistration.k8s.io";
+
+/// See the module's page.
+#[derive(Clone, Copy)]
+pub(crate) struct AdmissionRequest<'a> {
+    pub(super) registry: &'a Registry,
+    pub(super) admission: Admission<'a>,
+    pub(super) dry_run: bool,
+    /// Whether the new object is shown without its resourceVersion.
+    hides_version: bool,
+}
+
+impl<'a> AdmissionRequest<'a> {
+    /// A request whose object is complete, or a deletion.
+    pub(super) fn of_review(
+        registry: &'a Registry,
+        admission: Admission<'a>,
+        dry_run: bool,
+    ) -> Self {
+        Self { registry, admission, dry_run, hides_version: false }
+    }
+
+    /// A request whose object may still be changed.
+    pub(super) fn of_mutation(registry: &'a Registry, mutation: &'a Mutation<'_>) -> Self {
+        let Mutation { context, target, old, dry_run, .. } = *mutation;
+        let admission = Admission { context, target, new: Some(&*mutation.new), old };
+        Self { registry, admission, dry_run, hides_version: context.omits_version }
+    }
+
+    pub(super) fn context(&self) -> &RequestContext {
+        self.admission.context
+    }
+
+    pub(super) fn target(&self) -> &Target {
+        self.admission.target
+    }
+
+    pub(super) fn operation(&self) -> &'static str {
+        match (self.admission.new, self.admission.old) {
+            (Some(_), None) => "CREATE",
+            (Some(_), Some(_)) => "UPDATE",
+            (None, _) => "DELETE",
+        }
+    }
+
+    /// The name of the object, once it has one.
+    pub(super) fn name(&self) -> &str {
+        let name = self.target().name.as_str();
+        if name.is_empty() || self.context().omits_name {
+            self.admission.new.map_or("", |new| object::text(new, "name"))
+        } else {
+            name
+        }
+    }
+
+    /// The namespace that the request is about; of a namespace, itself.
+    pub(super) fn namespace(&self) -> &str {
+        let target = self.target();
+        if target.resource.rule.is_namespace { self.name() } else { &target.namespace }
+    }
+
+    /// The new and the old object in a version; null where there is none.
+    pub(super) fn shown(&self, row: &Resource) -> Result<[Value; 2], Status> {
+        let Admission { target, new, old, .. } = self.admission;
+        // An update is of the version that it replaces.
+        let version = old.into_iter().chain(new).map(|it| object::text(it, "resourceVersion"));
+        let version = version.filter_map(|text| text.parse().ok()).next().map(Revision);
+        let old_version = version.unwrap_or(Revision::NONE);
+        let show = |object: Option<&Value>, revision: Revision| match object {
+            Some(object) => self.registry.shown(target, row, object, revision),
+            None => Ok(Value::Null),
+        };
+        let mut shown = [show(new, Revision::NONE)?, show(old, old_version)?];
+        if self.hides_version {
+            object::metadata_mut(&mut shown[0]).remove("resourceVersion");
+        }
+        Ok(shown)
+    }
+
+    /// The member `request` of an AdmissionReview in the version of a row, without uid and objects.
+    pub(super) fn attributes(&self, row: &Resource) -> Value {
+        let asked = &self.target().resource;
+        let subresource = self.target().subresource.as_deref();
+        let mut attributes = json!({
+            "kind": kind(row, subresource),
+            "resource": resource(row),
+            "requestKind": kind(asked, subresource),
+            "requestResource": resource(asked),
+            "operation": self.operation(),
+            "userInfo": self.context().user.to_json(),
+            "dryRun": self.dry_run,
+            "options": options(self),
+        });
+        let texts = [
+            ("subResource", subresource.unwrap_or_default()),
+            ("requestSubResource", subresource.unwrap_or_default()),
+            ("name", self.name()),
+            ("namespace", self.namespace()),
+        ];
+        for (name, text) in texts.into_iter().filter(|(_, text)| !text.is_empty()) {
+            attributes[name] = text.into();
+        }
+        attributes
+    }
+
+    /// The request's namespace; null for an object that is in none. *Errors*: it is missing.
+    pub(super) async fn namespace_object(&self) -> Result<Value, Status> {
+        let Target { resource, namespace, .. } = self.target();
+        if namespace.is_empty() || resource.rule.is_namespace {
+            return Ok(Value::Null);
+        }
+        let found = self.registry.named(("", "v1", "namespaces"), "", namespace).await?;
+        found.ok_or_else(|| Status::not_found("", "namespaces", namespace))
+    }
+
+    /// 403 for this request.
+    pub(super) fn forbidden(&self, why: &str) -> Status {
+        let row = &self.target().resource;
+        match self.name() {
+            "" => refusals::of_admission(row, self.admission.new.unwrap_or_default(), why),
+            name => Status::forbidden(row.group(), row.plural(), name, why),
+        }
+    }
+}
+
+fn kind(row: &Resource, subresource: Option<&str>) -> Value {
+    let Some(body) = row.body_type(subresource) else { return Value::Null };
+    json!({"group": body.group, "version": body.version, "kind": body.kind})
+}
+
+fn resource(row: &Resource) -> Value {
+    json!({"group": row.group(), "version": row.facts.version, "resource": row.plural()})
+}
+
+fn options(request: &AdmissionRequest<'_>) -> Value {
+    let kind = match request.operation() {
+        "CREATE" => "CreateOptions",
+        "UPDATE" => "UpdateOptions",
+        _ => "DeleteOptions",
+    };
+    let mut options = request.context().options.as_ref().clone();
+    options["kind"] = kind.into();
+    options["apiVersion"] = "meta.k8s.io/v1".into();
+    options
+}

@@ -1,0 +1,129 @@
+//! What expressions see of a request, and the match conditions that are evaluated on it.
+
+use std::sync::Arc;
+
+use cel_rules::admission::{
+    AdmissionCompiler, Evaluator, Expression, PolicyVariables, Purpose, RequestValues,
+};
+use cel_rules::authorizer::{Asker, Authorizer, Decision, Question};
+use cel_rules::limits::MATCH_CONDITIONS_COST_MAX;
+use schema::Value;
+
+use super::AdmissionRequest;
+use crate::access::action::{ActedOn, Action, ActionObject};
+use crate::access::authz::Authorizers;
+use crate::access::user::{SERVICE_ACCOUNT, User, service_account_groups};
+use crate::registry::Resource;
+use crate::selector::FieldSelector;
+use crate::status::aggregated;
+use crate::tables::read::{items, text};
+
+/// A request in one version.
+pub(crate) struct RequestView {
+    attributes: Value,
+    authorizer: Arc<dyn Authorizer>,
+    /// What the request is about, for `authorizer.requestResource`.
+    resource: Question,
+}
+
+/// Compiles the `matchConditions` of a webhook or of a policy's spec.
+pub(crate) fn compile_conditions(
+    owner: &Value,
+    compiler: &mut AdmissionCompiler,
+) -> Vec<Expression> {
+    let conditions = items(owner, "matchConditions").iter();
+    conditions.map(|it| compiler.compile(text(it, "expression"), Purpose::Condition)).collect()
+}
+
+impl RequestView {
+    pub(crate) fn new(request: &AdmissionRequest<'_>, row: &Resource) -> Self {
+        let (context, target) = (request.context(), request.target());
+        let (user, authorizers) = (Arc::clone(&context.user), context.authorizers.clone());
+        let resource = Question {
+            group: target.resource.group().to_owned(),
+            resource: target.resource.plural().to_owned(),
+            subresource: target.subresource.clone().unwrap_or_default(),
+            namespace: request.namespace().to_owned(),
+            name: request.name().to_owned(),
+            ..Question::default()
+        };
+        let authorizer = Arc::new(RequestAuthorizer { user, authorizers });
+        Self { attributes: request.attributes(row), authorizer, resource }
+    }
+
+    /// The values of the variables, without parameters and namespace.
+    pub(crate) fn values<'a>(&'a self, [object, old_object]: &'a [Value; 2]) -> RequestValues<'a> {
+        let (request, null) = (&self.attributes, &Value::Null);
+        RequestValues { object, old_object, request, params: null, namespace: null }
+    }
+
+    /// An evaluator whose expressions may ask the authorizer.
+    pub(crate) fn evaluator<'a>(
+        &self,
+        values: RequestValues<'a>,
+        variables: &'a PolicyVariables,
+        budget: u64,
+    ) -> Evaluator<'a> {
+        let evaluator = Evaluator::new(values, variables, budget);
+        evaluator.with_authorizer(Arc::clone(&self.authorizer), self.resource.clone())
+    }
+
+    /// Whether all match conditions hold. One that is false outweighs those that fail.
+    ///
+    /// *Errors*: why they cannot be evaluated; the failure policy decides.
+    pub(crate) fn meets(
+        &self,
+        conditions: &[Expression],
+        values: RequestValues<'_>,
+        variables: &PolicyVariables,
+    ) -> Result<bool, String> {
+        if conditions.is_empty() {
+            return Ok(true);
+        }
+        // Compat: conditions see no namespace, and the resource in the version of the request.
+        let original = &self.attributes["requestResource"];
+        let unconverted = (self.attributes["resource"] != *original).then(|| {
+            let mut attributes = self.attributes.clone();
+            attributes["resource"] = original.clone();
+            attributes
+        });
+        let request = unconverted.as_ref().unwrap_or(&self.attributes);
+        let values = RequestValues { request, namespace: &Value::Null, ..values };
+        let mut evaluator = self.evaluator(values, variables, MATCH_CONDITIONS_COST_MAX);
+        let (mut holds, mut errors) = (true, Vec::new());
+        for condition in conditions {
+            match evaluator.evaluate(condition).map_err(|error| error.to_string())? {
+                Ok(value) => holds &= value.as_bool() != Some(false),
+                Err(why) => errors.push(why),
+            }
+        }
+        aggregated(errors).filter(|_| holds).map_or(Ok(holds), Err)
+    }
+}
+
+/// Answers `authorizer.….check()` with the server's authorizers.
+struct RequestAuthorizer {
+    user: Arc<User>,
+    authorizers: Option<Arc<Authorizers>>,
+}
+
+impl Authorizer for RequestAuthorizer {
+    fn decide(&self, question: &Question) -> Decision {
+        let Some(authorizers) = &self.authorizers else { return Decision::default() };
+        let user = match &question.asker {
+            Asker::User => &*self.user,
+            Asker::ServiceAccount { namespace, name } => &User {
+                name: format!("{SERVICE_ACCOUNT}{namespace}:{name}"),
+                groups: service_account_groups(namespace),
+                ..User::default()
+            },
+        };
+        let Question { verb, group, resource, subresource, namespace, name, .. } = question;
+        let fields = &FieldSelector::terms_of(&question.field_selector).unwrap_or_default();
+        let objects = ActedOn { group, resource, subresource, namespace, name, fields };
+        let path = question.path.as_deref();
+        let object = path.map_or(ActionObject::Resource(objects), ActionObject::Page);
+        let verdict = authorizers.verdict(&Action { user, verb, object });
+        Decision { allowed: verdict.is_allowed, reason: verdict.reason, error: None }
+    }
+}

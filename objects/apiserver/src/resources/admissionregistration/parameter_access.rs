@@ -1,0 +1,124 @@
+//! The author of a policy or a binding must be allowed to read its parameters: a message of the
+//! policy could show them.
+
+use async_trait::async_trait;
+use schema::Value;
+
+use crate::access::action::{ActedOn, Action};
+use crate::access::user::{MASTERS, User};
+use crate::registry::{Behaviour, Registry, RequestContext, Target};
+use crate::resources::admission_policies::parameters::ParameterKind;
+use crate::resources::admission_request::GROUP;
+use crate::status::{FieldErrors, FieldPath, Status};
+use crate::tables::read::text;
+
+/// Checks a policy's `paramKind`.
+pub(super) struct PolicyAccess;
+
+/// Checks a binding's `paramRef`.
+pub(super) struct BindingAccess {
+    /// The resource of its policies.
+    pub(super) policies: &'static str,
+}
+
+#[async_trait]
+impl Behaviour for PolicyAccess {
+    async fn check(
+        &self,
+        registry: &Registry,
+        context: &RequestContext,
+        target: &Target,
+        new: &Value,
+        old: Option<&Value>,
+    ) -> Result<(), Status> {
+        let Some(kind) = ParameterKind::of_policy(new) else { return Ok(()) };
+        let row = kind.resolve(registry).ok();
+        let (group, resource) = (&kind.group, row.as_ref().map_or("*", |row| row.plural()));
+        let all = ActedOn { group, resource, namespace: "*", name: "*", ..ActedOn::default() };
+        if is_unchanged(new, old, "paramKind") || may(context, "get", all) {
+            return Ok(());
+        }
+        let why = format!(
+            "user {} must have \"get\" permission on all objects of the referenced paramKind \
+             (kind={}, apiVersion={})",
+            described(&context.user),
+            kind.kind,
+            text(new, "spec.paramKind.apiVersion"),
+        );
+        Err(registry.invalid(&target.resource, new, forbidden("paramKind", why)))
+    }
+}
+
+#[async_trait]
+impl Behaviour for BindingAccess {
+    async fn check(
+        &self,
+        registry: &Registry,
+        context: &RequestContext,
+        target: &Target,
+        new: &Value,
+        old: Option<&Value>,
+    ) -> Result<(), Status> {
+        let Some(reference) = new["spec"].get("paramRef") else { return Ok(()) };
+        if is_unchanged(new, old, "paramRef") && is_unchanged(new, old, "policyName") {
+            return Ok(());
+        }
+        let policy_name = text(new, "spec.policyName");
+        let policies = registry.resource(GROUP, "v1", self.policies);
+        let policies = policies.ok_or_else(Status::no_such_path)?;
+        let policy = registry.newest(&policies, "", policy_name).await?.map(|it| it.value);
+        let kind = policy.as_ref().and_then(ParameterKind::of_policy);
+        let row = kind.as_ref().and_then(|kind| kind.resolve(registry).ok());
+        // What is not known yet may turn out to be anything.
+        let objects = ActedOn {
+            group: kind.as_ref().map_or("*", |kind| &kind.group),
+            resource: row.as_ref().map_or("*", |row| row.plural()),
+            namespace: text(reference, "namespace"),
+            name: text(reference, "name"),
+            ..ActedOn::default()
+        };
+        let verb = if objects.name.is_empty() { "list" } else { "get" };
+        if may(context, verb, objects) {
+            return Ok(());
+        }
+        let lack = format!("user {} does not have \"{verb}\" permission", described(&context.user));
+        let unknown = |what: String| {
+            format!(
+                "unable to {what} to determine minimum required permissions and {lack} for all \
+                 groups, versions and resources"
+            )
+        };
+        let why = match (&policy, &kind, &row) {
+            (None, ..) => unknown(format!("get policy {policy_name}")),
+            (Some(policy), Some(kind), None) => {
+                let api_version = text(policy, "spec.paramKind.apiVersion");
+                unknown(format!("resolve paramKind &{{{api_version} {}}}", kind.kind))
+            }
+            _ => format!("{lack} on the object referenced by paramRef"),
+        };
+        Err(registry.invalid(&target.resource, new, forbidden("paramRef", why)))
+    }
+}
+
+fn is_unchanged(new: &Value, old: Option<&Value>, field: &str) -> bool {
+    old.is_some_and(|old| old["spec"][field] == new["spec"][field])
+}
+
+fn may(context: &RequestContext, verb: &str, objects: ActedOn<'_>) -> bool {
+    let action = Action::on(&context.user, verb, objects);
+    context.user.is_in(MASTERS) || context.authorizers.as_ref().is_some_and(|it| it.allow(&action))
+}
+
+fn forbidden(field: &str, why: String) -> FieldErrors {
+    let mut errors = FieldErrors::new();
+    errors.forbidden(&FieldPath::new("spec").child(field), why);
+    errors
+}
+
+/// Compat: a user as Go prints one.
+fn described(User { name, uid, groups, extra }: &User) -> String {
+    let extra = extra.iter().map(|(key, values)| format!("{key}:[{}]", values.join(" ")));
+    let mut extra: Vec<String> = extra.collect();
+    extra.sort();
+    format!("&{{{name} {uid} [{}] map[{}]}}", groups.join(" "), extra.join(" "))
+}

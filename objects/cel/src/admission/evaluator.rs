@@ -1,0 +1,181 @@
+//! Evaluates expressions for one request, within one budget.
+//!
+//! A variable is evaluated when it is first needed, and once. An expression that needs a variable
+//! without a value stops, and starts again when the variable has one: so a long chain of variables
+//! takes no more stack than one expression. Only the run that ends is charged to the budget.
+
+use std::cell::Cell;
+use std::sync::Arc;
+
+use serde_json::Value as Json;
+use values::quote::quoted;
+
+use super::compiler::{Expression, PolicyVariables};
+use crate::authorizer::{Authorizer, Question, authorizer_value, resource_check_value};
+use crate::limits::{CALL_COST_MAX, NESTING_MAX, OBJECT_COST_MAX};
+use crate::run::{self, Outcome};
+use crate::shape::ANY;
+use crate::value::{Entries, Key};
+use crate::{Bindings, Failure, List, Map, Program, Text, Value};
+
+/// The work that is not charged to the budget: runs that stopped, and checks of values.
+const OVERHEAD_MAX: u64 = 2 * OBJECT_COST_MAX;
+
+/// What expressions see of a request. What is missing is null.
+#[derive(Clone, Copy, Debug)]
+pub struct RequestValues<'a> {
+    /// `object`
+    pub object: &'a Json,
+    /// `oldObject`
+    pub old_object: &'a Json,
+    /// `request`
+    pub request: &'a Json,
+    /// `params`
+    pub params: &'a Json,
+    /// `namespaceObject`
+    pub namespace: &'a Json,
+}
+
+/// The expressions together cost more than their budget.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "validation failed due to running out of cost budget, no further validation rules will be run"
+)]
+pub struct BudgetExceeded;
+
+/// Evaluates expressions that share their variables and a budget.
+#[derive(Debug)]
+pub struct Evaluator<'a> {
+    bindings: Bindings<'a>,
+    variables: &'a PolicyVariables,
+    /// The values of the variables that were needed so far, by their places.
+    values: Vec<Option<Outcome<'a>>>,
+    budget: u64,
+    overhead: u64,
+}
+
+/// How a run of one program ends.
+enum RunEnd<'a> {
+    Done(Outcome<'a>),
+    /// It needs the variable at this place first.
+    Needs(usize),
+}
+
+impl<'a> Evaluator<'a> {
+    /// An evaluator without an authorizer. *Units*: cost, see [`crate::limits`].
+    #[must_use]
+    pub fn new(request: RequestValues<'a>, variables: &'a PolicyVariables, budget: u64) -> Self {
+        let bindings = Bindings::new()
+            .json("object", request.object, &ANY)
+            .json("oldObject", request.old_object, &ANY)
+            .json("request", request.request, &ANY)
+            .json("params", request.params, &ANY)
+            .json("namespaceObject", request.namespace, &ANY);
+        let values = vec![None; variables.list.len()];
+        Self { bindings, variables, values, budget, overhead: OVERHEAD_MAX }
+    }
+
+    /// Lets expressions ask an authorizer; `resource` is what the request is about.
+    #[must_use]
+    pub fn with_authorizer(self, authorizer: Arc<dyn Authorizer>, resource: Question) -> Self {
+        let check = resource_check_value(Arc::clone(&authorizer), resource);
+        let bindings = self.bindings.value("authorizer", authorizer_value(authorizer));
+        Self { bindings: bindings.value("authorizer.requestResource", check), ..self }
+    }
+
+    /// What is left of the budget.
+    #[must_use]
+    pub fn budget(&self) -> u64 {
+        self.budget
+    }
+
+    /// Returns the value of an expression, or the message that says why it has none.
+    ///
+    /// *Errors*: the budget is spent; nothing more should be evaluated.
+    pub fn evaluate(
+        &mut self,
+        expression: &'a Expression,
+    ) -> Result<Result<Value<'a>, String>, BudgetExceeded> {
+        let program = match &expression.program {
+            Ok(program) => program,
+            Err(fault) => return Ok(Err(format!("compilation error: {fault}"))),
+        };
+        let failed = |why| format!("expression '{}' resulted in error: {why}", expression.text);
+        loop {
+            match self.run(program, self.values.len())? {
+                RunEnd::Done(outcome) => return Ok(outcome.map_err(failed)),
+                RunEnd::Needs(place) => self.evaluate_variable(place)?,
+            }
+        }
+    }
+
+    /// Gives a variable its value, and before it those that it needs.
+    fn evaluate_variable(&mut self, place: usize) -> Result<(), BudgetExceeded> {
+        let (variables, mut waiting) = (self.variables, vec![place]);
+        while let Some(place) = waiting.pop() {
+            let (name, expression) = &variables.list[place];
+            let outcome = match &expression.program {
+                Err(fault) => Err(format!("compile: {fault}")),
+                Ok(program) => match self.run(program, place)? {
+                    RunEnd::Done(outcome) => outcome.map_err(|why| format!("evaluate: {why}")),
+                    RunEnd::Needs(earlier) => {
+                        waiting.extend([place, earlier]);
+                        continue;
+                    }
+                },
+            };
+            if let Ok(value) = &outcome {
+                self.check_size(value, 0)?;
+            }
+            self.values[place] = Some(outcome.map_err(|why| {
+                Failure::error(format!("composited variable {} fails to {why}", quoted(name)))
+            }));
+        }
+        Ok(())
+    }
+
+    /// Runs a program that sees the first `visible` variables.
+    fn run(&mut self, program: &'a Program, visible: usize) -> Result<RunEnd<'a>, BudgetExceeded> {
+        let (variables, needed) = (self.variables, Cell::new(None));
+        let lookup = |name: Option<&str>| -> Outcome<'a> {
+            let places = match name.map(|name| variables.places.get(name)) {
+                None => 0..visible,
+                Some(Some(&place)) if place < visible => place..place + 1,
+                Some(_) => 0..0,
+            };
+            let mut found = Entries::default();
+            for place in places {
+                let Some(value) = self.values[place].clone() else {
+                    needed.set(Some(place));
+                    // No operator makes up for this failure, so the run stops at once.
+                    return Err(Failure::TooExpensive);
+                };
+                let name = Text::Borrowed(&variables.list[place].0);
+                found.entries.insert(Key::Text(name.clone()), (Value::String(name), value?));
+            }
+            Ok(Value::Map(Map::Made(Arc::new(found))))
+        };
+        let (outcome, cost) =
+            run::evaluate(&program.plan, &self.bindings, Some(&lookup), CALL_COST_MAX);
+        let (account, end) = match needed.get() {
+            Some(place) => (&mut self.overhead, RunEnd::Needs(place)),
+            None => (&mut self.budget, RunEnd::Done(outcome)),
+        };
+        *account = account.checked_sub(cost).ok_or(BudgetExceeded)?;
+        Ok(end)
+    }
+
+    /// Variables that wrap or double each other cost little, but their values would be too deep or
+    /// too large to compare.
+    fn check_size(&mut self, value: &Value<'a>, depth: usize) -> Result<(), BudgetExceeded> {
+        self.overhead = self.overhead.checked_sub(1).ok_or(BudgetExceeded)?;
+        let mut check = |inner: &Value<'a>| self.check_size(inner, depth + 1);
+        match value {
+            _ if depth > NESTING_MAX => Err(BudgetExceeded),
+            Value::List(List::Made(elements)) => elements.iter().try_for_each(check),
+            Value::Map(Map::Made(made)) => made.entries.values().try_for_each(|it| check(&it.1)),
+            Value::Optional(Some(inner)) => check(inner),
+            _ => Ok(()),
+        }
+    }
+}

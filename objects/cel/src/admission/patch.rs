@@ -1,0 +1,87 @@
+//! The value of a mutation as JSON: an apply configuration, or the operations of a JSON patch.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use serde_json::Value as Json;
+use values::quote::quoted;
+
+use crate::environment::is_object_part;
+use crate::limits::REQUEST_BYTES_MAX;
+use crate::{Map, Value};
+
+/// As deep as the body of a request may be.
+const DEPTH_MAX: usize = 100;
+
+/// Returns the JSON of a value.
+///
+/// *Errors*: JSON cannot hold it, it is larger than a request may be, or the type of an object is
+/// not named after its place, as `Object.spec` is.
+pub fn patch_json(value: &Value<'_>) -> Result<Json, String> {
+    PatchWriter { bytes_left: REQUEST_BYTES_MAX }.json(value, None, 0)
+}
+
+struct PatchWriter {
+    bytes_left: u64,
+}
+
+impl PatchWriter {
+    fn spend(&mut self, bytes: usize) -> Result<(), String> {
+        let left = self.bytes_left.checked_sub(bytes as u64);
+        let too_large = || format!("the patch is larger than {REQUEST_BYTES_MAX} bytes");
+        self.bytes_left = left.ok_or_else(too_large)?;
+        Ok(())
+    }
+
+    /// `place` is the type that an object must have here; none outside of all objects.
+    fn json(
+        &mut self,
+        value: &Value<'_>,
+        place: Option<&str>,
+        depth: usize,
+    ) -> Result<Json, String> {
+        if depth > DEPTH_MAX {
+            return Err(format!("exceeded max depth of {DEPTH_MAX}"));
+        }
+        let json = match value {
+            Value::Null | Value::Optional(None) => Json::Null,
+            Value::Bool(value) => Json::from(*value),
+            Value::Int(value) => Json::from(*value),
+            Value::Uint(value) => Json::from(*value),
+            // Compat: Go writes 2.0 as 2, which a field for integers takes.
+            Value::Double(value) if value.fract() == 0.0 && value.abs() < 9e15 => {
+                Json::from(*value as i64)
+            }
+            Value::Double(value) if value.is_finite() => Json::from(*value),
+            Value::String(_) | Value::Duration(_) | Value::Timestamp(_) => value.to_string().into(),
+            Value::Bytes(bytes) => STANDARD.encode(bytes).into(),
+            Value::Optional(Some(inner)) => self.json(inner, place, depth + 1)?,
+            Value::List(list) => {
+                let elements = list.iter().map(|element| self.json(&element, place, depth + 1));
+                Json::Array(elements.collect::<Result<_, _>>()?)
+            }
+            Value::Map(map) => self.object(map, place, depth + 1)?,
+            other => return Err(format!("{other} cannot be converted to JSON")),
+        };
+        self.spend(2 + json.as_str().map_or(0, str::len))?;
+        Ok(json)
+    }
+
+    fn object(&mut self, map: &Map<'_>, place: Option<&str>, depth: usize) -> Result<Json, String> {
+        let name = map.object_name().filter(|name| is_object_part(name));
+        if let Some((name, place)) = name.zip(place).filter(|(name, place)| name != place) {
+            let (name, place) = (quoted(name), quoted(place));
+            return Err(format!(
+                "type mismatch: unexpected type name {name}, expected {place}, which matches field \
+                 name path from root Object type"
+            ));
+        }
+        let mut members = serde_json::Map::new();
+        for (key, value) in map.iter() {
+            let key = key.as_str().ok_or_else(|| format!("map key {key} is not a string"))?;
+            self.spend(key.len())?;
+            let inside = name.map(|name| format!("{name}.{key}"));
+            members.insert(key.to_owned(), self.json(&value, inside.as_deref().or(place), depth)?);
+        }
+        Ok(Json::Object(members))
+    }
+}

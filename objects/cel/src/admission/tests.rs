@@ -1,0 +1,54 @@
+//! Variables and patches at their limits. The comparison with kube-apiserver covers the rest.
+
+use serde_json::{Value as Json, json};
+
+use super::*;
+
+/// The JSON of an expression, where `v0` is `first` and each of `more` variables is made of the
+/// one before it, which `next` names as `$`.
+fn chain(first: &str, next: &str, more: usize, text: &str, budget: u64) -> Result<Json, String> {
+    let mut compiler = AdmissionCompiler::new(false);
+    compiler.define("v0", first);
+    for at in 0..more {
+        compiler.define(&format!("v{}", at + 1), &next.replace('$', &format!("variables.v{at}")));
+    }
+    let expression = compiler.compile(text, Purpose::Variable);
+    let (variables, null) = (compiler.into_variables(), &Json::Null);
+    let values = RequestValues {
+        object: null,
+        old_object: null,
+        request: null,
+        params: null,
+        namespace: null,
+    };
+    let value = Evaluator::new(values, &variables, budget).evaluate(&expression);
+    patch_json(&value.map_err(|error| error.to_string())??)
+}
+
+#[test]
+fn a_variable_is_charged_once_and_only_if_it_is_needed() {
+    let costly = "lists.range(100).all(x, x >= 0)";
+    assert_eq!(chain(costly, "", 0, "true || variables.v0", 10), Ok(json!(true)));
+    assert_eq!(chain(costly, "", 0, "variables.v0", 10), Err(BudgetExceeded.to_string()));
+    assert_eq!(chain(costly, "$ && $", 20, "variables.v20", 1_000), Ok(json!(true)));
+}
+
+#[test]
+fn a_long_chain_of_variables_does_not_overflow_the_stack() {
+    assert_eq!(chain("0", "$ + 1", 10_000, "variables.v10000", 100_000), Ok(json!(10_000)));
+    let deep = chain("0", "[$]", 1_000, "variables.v1000", 100_000);
+    assert_eq!(deep, Err(BudgetExceeded.to_string()));
+}
+
+#[test]
+fn a_variable_does_not_see_itself() {
+    let error = chain("dyn(variables).v0", "", 0, "variables.v0", 100).unwrap_err();
+    assert!(error.ends_with("fails to evaluate: no such key: v0"), "{error}");
+}
+
+#[test]
+fn a_patch_is_no_larger_than_a_request() {
+    let text = format!("'{}'", "x".repeat(1_000));
+    let error = chain(&text, "[$, $]", 13, "variables.v13", 1_000).unwrap_err();
+    assert_eq!(error, "the patch is larger than 3145728 bytes");
+}
