@@ -157,7 +157,7 @@ impl Told {
 }
 
 async fn serve_until_signal(
-    options: Options,
+    mut options: Options,
     endpoints: Vec<String>,
     store: EtcdOptions,
     encryption: Option<Encryption>,
@@ -171,6 +171,9 @@ async fn serve_until_signal(
         None => Arc::new(storage),
         Some(Encryption { configuration, follows }) => {
             let storage = serve::encrypted(Arc::new(storage), &prefix, configuration);
+            if storage.start().await || follows.is_some() {
+                options.kms_check = Some(storage.clone());
+            }
             if let Some(path) = follows {
                 tokio::spawn(storage.clone().follow(path));
             }

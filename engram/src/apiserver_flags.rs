@@ -63,7 +63,7 @@ pub(crate) const HONOURED: &[Flag] = &[
     ),
     works(
         "encryption-provider-config",
-        "what is encrypted in the store, by what and with which keys: aesgcm, aescbc, secretbox",
+        "what is encrypted in the store, by what and with which keys: aesgcm, aescbc, secretbox, kms",
     ),
     works(
         "encryption-provider-config-automatic-reload",

@@ -372,7 +372,7 @@ pub(crate) const CRATES: &[(&str, Owner)] = &[
     // Users, tokens, the JSON gateway, reflection.
     ("bcrypt", Rooms(&["server"])),
     ("jsonwebtoken", Rooms(&["server"])),
-    ("ring", Rooms(&["server", "credentials"])),
+    ("ring", Rooms(&["server", "credentials", "apiserver"])),
     // Requests and answers by their descriptors: the gateway, and the conversations held with it.
     ("prost-reflect", Rooms(&["server", "harness"])),
     ("tonic-reflection", Rooms(&["server"])),

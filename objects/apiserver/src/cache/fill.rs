@@ -91,7 +91,7 @@ async fn follow(shared: &Shared) -> StorageError {
             }
             Err(error) => error,
         };
-        if matches!(error, StorageError::Compacted { .. }) {
+        if matches!(error, StorageError::Compacted { .. } | StorageError::Unreadable(_)) {
             return error;
         }
         tracing::debug!(%error, prefix = shared.shape.prefix, "the watch is opened again");

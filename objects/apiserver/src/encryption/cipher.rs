@@ -20,7 +20,7 @@ pub(super) enum OpenError {
     #[error("the stored data was shorter than the required size")]
     TooShort,
     /// Another key sealed it, or it was changed, or it was moved here from another place.
-    #[error("message authentication failed")]
+    #[error("cipher: message authentication failed")]
     Authentication,
     #[error("the stored data is not a multiple of the block size")]
     Blocks,

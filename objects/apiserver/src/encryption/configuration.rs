@@ -3,7 +3,9 @@
 //! Compat: `EncryptionConfiguration` of `apiserver.config.k8s.io/v1`, with kube-apiserver's words
 //! for what is wrong in it. Invariant: an error never shows a key.
 
+use std::collections::HashSet;
 use std::path::Path;
+use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -11,6 +13,7 @@ use schema::Value;
 use schema::decode::{self, Limits};
 
 use super::cipher::Cipher;
+use super::kms::{KmsProvider, settings};
 use super::rules::{GroupResource, Provider, Rules};
 use crate::status::{BadValue, FieldErrors, quoted};
 use crate::validation::at::At;
@@ -96,6 +99,7 @@ fn at_least_one(at: &At, what: &str, errors: &mut FieldErrors) {
 
 fn entries(list: &At, errors: &mut FieldErrors) {
     at_least_one(list, "resources", errors);
+    let mut kms_names = HashSet::new();
     for entry in list.items() {
         let (resources, providers) = (entry.at("resources"), entry.at("providers"));
         at_least_one(&resources, &resources.path(), errors);
@@ -106,7 +110,7 @@ fn entries(list: &At, errors: &mut FieldErrors) {
             }
         }
         at_least_one(&providers, &providers.path(), errors);
-        providers.items().for_each(|provider| self::provider(&provider, errors));
+        providers.items().for_each(|provider| self::provider(&provider, &mut kms_names, errors));
     }
 }
 
@@ -154,7 +158,7 @@ fn fault_of_name(name: &str) -> Option<&'static str> {
     }
 }
 
-fn provider(provider: &At, errors: &mut FieldErrors) {
+fn provider(provider: &At, kms_names: &mut HashSet<String>, errors: &mut FieldErrors) {
     let given: Vec<&str> = PROVIDERS.into_iter().filter(|kind| provider.has(kind)).collect();
     match given[..] {
         [] => {
@@ -163,11 +167,7 @@ fn provider(provider: &At, errors: &mut FieldErrors) {
             provider.invalid_as(errors, BadValue::Omitted, words);
         }
         ["identity"] => {}
-        ["kms"] => {
-            let words =
-                "this server asks no key management service: use aesgcm, aescbc or secretbox";
-            provider.at("kms").forbidden(errors, words);
-        }
+        ["kms"] => settings::validate(&provider.at("kms"), kms_names, errors),
         [kind] => {
             let keys = provider.at(kind);
             let keys = keys.at("keys");
@@ -224,7 +224,7 @@ fn rules(value: &Value) -> Result<Rules, String> {
                 }
             }
             let place = format!("resources[{at}].providers");
-            let providers = providers(&entry["providers"], &place)?;
+            let providers = providers(&entry["providers"], &place, &mut rules)?;
             rules.providers.entry(resource).or_default().extend(providers);
         }
     }
@@ -235,7 +235,7 @@ fn written(resource: &GroupResource) -> String {
     format!("{}.{}", resource.resource, resource.group)
 }
 
-fn providers(list: &Value, place: &str) -> Result<Vec<Provider>, String> {
+fn providers(list: &Value, place: &str, rules: &mut Rules) -> Result<Vec<Provider>, String> {
     let mut providers = Vec::new();
     for (at, provider) in list.as_array().into_iter().flatten().enumerate() {
         check_members(provider, &format!("{place}[{at}]."), &PROVIDERS)?;
@@ -252,6 +252,13 @@ fn providers(list: &Value, place: &str) -> Result<Vec<Provider>, String> {
                 let name = key["name"].as_str().unwrap_or_default();
                 providers.push(Provider::sealing(kind, name, cipher));
             }
+        }
+        if let Some(kms) = provider.get("kms").filter(|kms| !kms.is_null()) {
+            check_members(kms, &format!("{place}[{at}].kms."), &settings::MEMBERS)?;
+            // The resources of one entry share their plugin.
+            let known = rules.plugins.entry(kms["name"].to_string());
+            let plugin = known.or_insert_with(|| Arc::new(KmsProvider::of(kms)));
+            providers.push(Provider::Kms(Arc::clone(plugin)));
         }
         if provider.get("identity").is_some() {
             providers.push(Provider::Identity);
@@ -308,8 +315,12 @@ mod tests {
             ),
             (
                 entry("secrets", "{kms: {name: a, endpoint: 'unix:///x'}}"),
-                "asks no key management service",
+                "only KMS v2 is supported",
             ),
+            (entry("secrets", "{kms: {name: 'a:b'}}"), "must not contain ':'"),
+            (entry("secrets", "{kms: {name: a}}, {kms: {name: a}}"), "names must be unique"),
+            (entry("secrets", "{kms: {endpoint: 'tcp://a'}}"), "only unix is supported"),
+            (entry("secrets", "{kms: {timeout: 0s}}"), "should be a positive value"),
         ] {
             assert!(found.contains(wanted), "{wanted}: {found}");
             assert!(!found.contains("MDEy") && !found.contains("hunter2"), "{found}");

@@ -11,6 +11,7 @@
 
 mod cipher;
 mod configuration;
+mod kms;
 mod rules;
 mod storage;
 

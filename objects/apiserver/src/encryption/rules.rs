@@ -1,8 +1,11 @@
 //! Which provider seals the objects of a resource, and which ones open them.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
 
 use super::cipher::Cipher;
+use super::kms::KmsProvider;
+use crate::status::aggregated;
 
 /// What values begin with that a provider sealed.
 const SEALED: &[u8] = b"k8s:enc:";
@@ -14,6 +17,8 @@ pub(super) enum Provider {
     Identity,
     /// Values are sealed, and begin with `mark`.
     Sealing { mark: String, cipher: Cipher },
+    /// Values are sealed with keys that a key management service protects.
+    Kms(Arc<KmsProvider>),
 }
 
 impl Provider {
@@ -23,15 +28,16 @@ impl Provider {
     }
 
     /// What it makes of a stored value; none if it was not this one that stored it.
-    fn open(&self, stored: &[u8], place: &str) -> Option<Result<Vec<u8>, String>> {
+    async fn open(&self, stored: &[u8], place: &str) -> Option<Result<Opened, String>> {
+        let opened = |value| Opened { value, is_stale: false };
         match self {
-            Self::Identity if stored.starts_with(SEALED) => {
-                Some(Err("identity transformer tried to read encrypted data".to_owned()))
-            }
-            Self::Identity => Some(Ok(stored.to_vec())),
+            Self::Identity => (!stored.starts_with(SEALED)).then(|| Ok(opened(stored.to_vec()))),
             Self::Sealing { mark, cipher } => {
                 let sealed = stored.strip_prefix(mark.as_bytes())?;
-                Some(cipher.open(sealed, place).map_err(|error| error.to_string()))
+                Some(cipher.open(sealed, place).map(opened).map_err(|error| error.to_string()))
+            }
+            Self::Kms(kms) => {
+                Some(kms.open(stored.strip_prefix(kms.mark.as_bytes())?, place).await)
             }
         }
     }
@@ -61,6 +67,8 @@ impl GroupResource {
 pub(super) struct Rules {
     /// The first of the providers seals; all of them open.
     pub(super) providers: HashMap<GroupResource, Vec<Provider>>,
+    /// The providers that have a plugin, by their names.
+    pub(super) plugins: BTreeMap<String, Arc<KmsProvider>>,
 }
 
 /// A value that was opened.
@@ -73,62 +81,87 @@ pub(super) struct Opened {
 }
 
 impl Rules {
+    /// The providers of a resource; empty if no rule names it.
     fn of(&self, resource: &GroupResource) -> &[Provider] {
         let of_group = GroupResource::all_of(&resource.group);
         let of_all = GroupResource::all_of("*");
         let found =
             [resource, &of_group, &of_all].into_iter().find_map(|it| self.providers.get(it));
-        found.map_or(&[Provider::Identity], Vec::as_slice)
+        found.map_or(&[], Vec::as_slice)
     }
 
-    /// What is stored for a value.
+    /// Connects to the KMS plugins.
+    pub(super) async fn start(&self) {
+        for plugin in self.plugins.values() {
+            plugin.start().await;
+        }
+    }
+
+    /// What is wrong with the KMS plugins, if something is.
+    pub(super) fn fault(&self) -> Option<String> {
+        aggregated(self.plugins.values().filter_map(|plugin| plugin.fault()))
+    }
+
+    /// What is stored for a value; none if that is the value itself.
+    ///
+    /// *Errors*: a KMS provider has no valid key.
     pub(super) fn seal(
         &self,
         resource: &GroupResource,
         value: &[u8],
         place: &str,
-    ) -> Option<Vec<u8>> {
-        let Some(Provider::Sealing { mark, cipher }) = self.of(resource).first() else {
-            return None;
-        };
-        let mut stored = Vec::with_capacity(mark.len() + value.len() + 64);
-        stored.extend_from_slice(mark.as_bytes());
-        cipher.seal(value, place, &mut stored);
-        Some(stored)
+    ) -> Result<Option<Vec<u8>>, String> {
+        match self.of(resource).first() {
+            None | Some(Provider::Identity) => Ok(None),
+            Some(Provider::Kms(kms)) => kms.seal(value, place).map(Some),
+            Some(Provider::Sealing { mark, cipher }) => {
+                let mut stored = Vec::with_capacity(mark.len() + value.len() + 64);
+                stored.extend_from_slice(mark.as_bytes());
+                cipher.seal(value, place, &mut stored);
+                Ok(Some(stored))
+            }
+        }
     }
 
     /// The value that is stored.
     ///
     /// *Errors*: no provider can open it; in kube-apiserver's words.
-    pub(super) fn open(
+    pub(super) async fn open(
         &self,
         resource: &GroupResource,
         stored: &[u8],
         place: &str,
     ) -> Result<Opened, String> {
-        let mut faults: Vec<String> = Vec::new();
-        for (at, provider) in self.of(resource).iter().enumerate() {
-            match provider.open(stored, place) {
-                Some(Ok(value)) => return Ok(Opened { value, is_stale: at != 0 }),
+        let (providers, mut faults) = (self.of(resource), Vec::new());
+        if providers.is_empty() {
+            let plain = Provider::Identity.open(stored, place).await;
+            return plain.ok_or("identity transformer tried to read encrypted data")?;
+        }
+        for (at, provider) in providers.iter().enumerate() {
+            match provider.open(stored, place).await {
+                Some(Ok(opened)) => {
+                    return Ok(Opened { is_stale: opened.is_stale || at != 0, ..opened });
+                }
                 // Another key may have the same name.
-                Some(Err(fault)) if !faults.contains(&fault) => faults.push(fault),
-                _ => {}
+                Some(Err(fault)) => faults.push(fault),
+                None => {}
             }
         }
-        match &faults[..] {
-            [] => Err("no matching prefix found".to_owned()),
-            [one] => Err(one.clone()),
-            more => Err(format!("[{}]", more.join(", "))),
-        }
+        Err(aggregated(faults).unwrap_or_else(|| "no matching prefix found".to_owned()))
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use futures::FutureExt as _;
+
     use super::*;
 
     fn rules(of: &str, providers: Vec<Provider>) -> Rules {
-        Rules { providers: HashMap::from([(GroupResource::read(of), providers)]) }
+        Rules {
+            providers: HashMap::from([(GroupResource::read(of), providers)]),
+            ..Rules::default()
+        }
     }
 
     fn key(name: &str, byte: u8) -> Provider {
@@ -139,9 +172,11 @@ mod tests {
     fn the_first_provider_seals_and_all_open() {
         let (secrets, place) = (GroupResource::read("secrets"), "/registry/secrets/a/b");
         let old = rules("secrets", vec![key("old", 1), Provider::Identity]);
-        let stored = old.seal(&secrets, b"{}", place).expect("sealed");
+        let stored = old.seal(&secrets, b"{}", place).expect("a key").expect("sealed");
         assert!(stored.starts_with(b"k8s:enc:aesgcm:v1:old:"));
-        let opened = |rules: &Rules, stored: &[u8]| rules.open(&secrets, stored, place);
+        let opened = |rules: &Rules, stored: &[u8]| {
+            rules.open(&secrets, stored, place).now_or_never().expect("no call")
+        };
         let current = |is_stale| Ok(Opened { value: b"{}".to_vec(), is_stale });
         assert_eq!(opened(&old, &stored), current(false));
         assert_eq!(opened(&old, b"{}"), current(true), "written before it was encrypted");
@@ -149,22 +184,29 @@ mod tests {
         assert_eq!(opened(&rotated, &stored), current(true));
         let off = rules("secrets", vec![Provider::Identity, key("old", 1)]);
         assert_eq!(opened(&off, &stored), current(true));
-        assert_eq!(off.seal(&secrets, b"{}", place), None);
+        assert_eq!(off.seal(&secrets, b"{}", place), Ok(None));
     }
 
     #[test]
     fn without_the_key_there_is_an_error_and_no_value() {
         let (secrets, place) = (GroupResource::read("secrets"), "/registry/secrets/a/b");
-        let stored = rules("*.*", vec![key("a", 1)]).seal(&secrets, b"{}", place).expect("sealed");
+        let stored = rules("*.*", vec![key("a", 1)])
+            .seal(&secrets, b"{}", place)
+            .expect("a key")
+            .expect("sealed");
         for (providers, fault) in [
             (vec![key("b", 1)], "no matching prefix found"),
-            (vec![key("a", 2)], "message authentication failed"),
-            (vec![Provider::Identity], "identity transformer tried to read encrypted data"),
+            (vec![key("a", 2)], "cipher: message authentication failed"),
+            (vec![Provider::Identity], "no matching prefix found"),
         ] {
-            let found = rules("*.", providers).open(&secrets, &stored, place);
+            let found = rules("*.", providers)
+                .open(&secrets, &stored, place)
+                .now_or_never()
+                .expect("no call");
             assert_eq!(found, Err(fault.to_owned()));
         }
-        let nothing = Rules::default().open(&secrets, &stored, place);
+        let nothing =
+            Rules::default().open(&secrets, &stored, place).now_or_never().expect("no call");
         assert!(nothing.is_err(), "no rule is no reason to show what is sealed");
     }
 }

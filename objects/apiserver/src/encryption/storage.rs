@@ -19,7 +19,7 @@ use crate::storage::{
 };
 
 /// How often the file of a storage that follows it is looked at.
-const LOOK_AGAIN: Duration = Duration::from_secs(10);
+const LOOK_AGAIN: Duration = Duration::from_secs(2);
 
 /// Where the objects of a resource are stored, when that is not told by the path.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -74,41 +74,53 @@ impl Seals {
         format!("{}{key}", self.prefix)
     }
 
-    fn seal(&self, key: &str, value: Bytes) -> Bytes {
+    fn seal(&self, key: &str, value: Bytes) -> Result<Bytes, StorageError> {
         let sealed = self.rules.load().rules.seal(&self.resource(key), &value, &self.path(key));
-        sealed.map_or(value, Bytes::from)
+        Ok(sealed.map_err(|reason| StorageError::NoKey { reason })?.map_or(value, Bytes::from))
     }
 
-    fn opened(&self, key: &str, value: &[u8]) -> Result<Opened, StorageError> {
-        let path = self.path(key);
-        let opened = self.rules.load().rules.open(&self.resource(key), value, &path);
-        opened.map_err(|reason| StorageError::Unreadable { path, reason })
+    async fn try_open(&self, key: &str, value: &[u8]) -> Result<Opened, String> {
+        self.rules.load_full().rules.open(&self.resource(key), value, &self.path(key)).await
     }
 
-    fn open(&self, key: &str, value: &[u8]) -> Result<Bytes, StorageError> {
-        self.opened(key, value).map(|opened| opened.value.into())
+    /// Opens a value in its place, and returns whether it is stale.
+    async fn open(&self, key: &str, value: &mut Bytes) -> Result<bool, StorageError> {
+        let opened = self.try_open(key, value).await;
+        let opened = opened.map_err(|why| StorageError::Unreadable(vec![(key.to_owned(), why)]))?;
+        *value = opened.value.into();
+        Ok(opened.is_stale)
     }
 
-    fn open_stored(&self, stored: Stored) -> Result<Stored, StorageError> {
-        Ok(Stored { value: self.open(&stored.key, &stored.value)?, ..stored })
-    }
-
-    fn open_written(&self, written: Written) -> Result<Written, StorageError> {
-        Ok(match written {
-            Written::Changed { current: Some(current), revision } => {
-                Written::Changed { current: Some(self.open_stored(current)?), revision }
+    /// *Errors*: names the values that cannot be opened, so that an operator can mend them all.
+    async fn open_page(&self, items: &mut [Stored]) -> Result<(), StorageError> {
+        let mut unreadable = Vec::new();
+        for stored in items {
+            match self.try_open(&stored.key, &stored.value).await {
+                Ok(opened) => stored.value = opened.value.into(),
+                Err(why) => unreadable.push((self.path(&stored.key), why)),
             }
-            other => other,
-        })
+            if unreadable.len() == StorageError::UNREADABLE_MAX {
+                break;
+            }
+        }
+        if unreadable.is_empty() { Ok(()) } else { Err(StorageError::Unreadable(unreadable)) }
     }
 
-    fn open_batch(&self, mut batch: Batch) -> Result<Batch, StorageError> {
+    async fn open_written(&self, mut written: Written) -> Result<Written, StorageError> {
+        if let Written::Changed { current: Some(current), .. } = &mut written {
+            self.open(&current.key, &mut current.value).await?;
+        }
+        Ok(written)
+    }
+
+    async fn open_batch(self, batch: Result<Batch, StorageError>) -> Result<Batch, StorageError> {
+        let mut batch = batch?;
         for change in &mut batch.changes {
             if !change.value.is_empty() {
-                change.value = self.open(&change.key, &change.value)?;
+                self.open(&change.key, &mut change.value).await?;
             }
             if let Some(previous) = &mut change.previous {
-                *previous = self.open(&change.key, previous)?;
+                self.open(&change.key, previous).await?;
             }
         }
         Ok(batch)
@@ -133,12 +145,26 @@ impl EncryptedStorage {
         EncryptedStorage { inner, seals }
     }
 
+    /// Connects to the KMS plugins of its configuration, and returns whether there are any. One that
+    /// does not answer is asked again.
+    pub async fn start(&self) -> bool {
+        let configuration = self.seals.rules.load_full();
+        configuration.rules.start().await;
+        !configuration.rules.plugins.is_empty()
+    }
+
+    /// What is wrong with its KMS plugins, if something is.
+    pub(crate) fn plugin_fault(&self) -> Option<String> {
+        self.seals.rules.load().rules.fault()
+    }
+
     /// Seals and opens by other rules from now on.
-    pub fn change(&self, configuration: EncryptionConfiguration) {
+    fn change(&self, configuration: EncryptionConfiguration) {
         self.seals.rules.store(Arc::new(configuration));
     }
 
-    /// Follows the file of its configuration. One that is not valid changes nothing.
+    /// Follows the file of its configuration. One that is not valid changes nothing; one with
+    /// KMS plugins counts once they are healthy.
     pub async fn follow(self, path: PathBuf) {
         let mut known = self.seals.rules.load().text.clone();
         loop {
@@ -150,6 +176,11 @@ impl EncryptedStorage {
             let path = path.display();
             match EncryptionConfiguration::parse(&text) {
                 Ok(configuration) => {
+                    configuration.rules.start().await;
+                    if let Some(error) = configuration.rules.fault() {
+                        tracing::error!(%path, error, "the new encryption configuration waits");
+                        continue;
+                    }
                     self.change(configuration);
                     tracing::info!(%path, "the encryption configuration changed");
                 }
@@ -165,15 +196,17 @@ impl EncryptedStorage {
 #[async_trait]
 impl Storage for EncryptedStorage {
     async fn get(&self, key: &str) -> Result<Got, StorageError> {
-        let got = self.inner.get(key).await?;
-        let stored = got.stored.map(|stored| self.seals.open_stored(stored)).transpose()?;
-        Ok(Got { stored, ..got })
+        let mut got = self.inner.get(key).await?;
+        if let Some(stored) = &mut got.stored {
+            self.seals.open(key, &mut stored.value).await?;
+        }
+        Ok(got)
     }
 
     async fn page(&self, page: Page<'_>) -> Result<PageAnswer, StorageError> {
-        let answer = self.inner.page(page).await?;
-        let items = answer.items.into_iter().map(|stored| self.seals.open_stored(stored));
-        Ok(PageAnswer { items: items.collect::<Result<_, _>>()?, ..answer })
+        let mut answer = self.inner.page(page).await?;
+        self.seals.open_page(&mut answer.items).await?;
+        Ok(answer)
     }
 
     async fn create(
@@ -182,8 +215,8 @@ impl Storage for EncryptedStorage {
         value: Bytes,
         ttl: Option<Duration>,
     ) -> Result<Written, StorageError> {
-        let written = self.inner.create(key, self.seals.seal(key, value), ttl).await?;
-        self.seals.open_written(written)
+        let written = self.inner.create(key, self.seals.seal(key, value)?, ttl).await?;
+        self.seals.open_written(written).await
     }
 
     async fn replace(
@@ -193,17 +226,17 @@ impl Storage for EncryptedStorage {
         value: Bytes,
         ttl: Option<Duration>,
     ) -> Result<Written, StorageError> {
-        let written = self.inner.replace(key, expected, self.seals.seal(key, value), ttl).await?;
-        self.seals.open_written(written)
+        let written = self.inner.replace(key, expected, self.seals.seal(key, value)?, ttl).await?;
+        self.seals.open_written(written).await
     }
 
     async fn delete_if(&self, key: &str, expected: Revision) -> Result<Written, StorageError> {
-        self.seals.open_written(self.inner.delete_if(key, expected).await?)
+        self.seals.open_written(self.inner.delete_if(key, expected).await?).await
     }
 
     async fn is_stale(&self, key: &str) -> Result<bool, StorageError> {
-        let Some(stored) = self.inner.get(key).await?.stored else { return Ok(false) };
-        self.seals.opened(key, &stored.value).map(|opened| opened.is_stale)
+        let Some(mut stored) = self.inner.get(key).await?.stored else { return Ok(false) };
+        self.seals.open(key, &mut stored.value).await
     }
 
     async fn watch(&self, watch: WatchFrom<'_>) -> Result<Watching, StorageError> {
@@ -211,7 +244,7 @@ impl Storage for EncryptedStorage {
         let tells_progress = watching.tells_progress();
         let (batches, request_progress) = watching.into_parts();
         let seals = self.seals.clone();
-        let opened = batches.map(move |batch| batch.and_then(|batch| seals.open_batch(batch)));
+        let opened = batches.then(move |batch| seals.clone().open_batch(batch));
         let watching = Watching::new(opened.boxed(), request_progress);
         Ok(if tells_progress { watching } else { watching.without_progress() })
     }
@@ -277,8 +310,7 @@ mod tests {
         storage.replace(key, there.revision, value, None).await.expect("written");
         assert!(raw().await.starts_with(b"k8s:enc:secretbox:v1:new:"));
         storage.change(configuration(OLD));
-        let error = storage.get(key).await.expect_err("the key is gone").to_string();
-        let words = "unable to transform key \"/registry/secrets/a/b\": no matching prefix found";
-        assert_eq!(error, words);
+        let unreadable = vec![(key.to_owned(), "no matching prefix found".to_owned())];
+        assert_eq!(storage.get(key).await.err(), Some(StorageError::Unreadable(unreadable)));
     }
 }

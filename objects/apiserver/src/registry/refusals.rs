@@ -19,7 +19,8 @@ pub(crate) fn of_storage(row: &Resource, verb: &str, error: &StorageError) -> St
         }
         StorageError::Overloaded { reason } => Status::too_many_requests(reason.clone(), 1),
         StorageError::TooLarge { reason } => Status::unknown(reason.clone()),
-        StorageError::Unreadable { .. } => Status::internal(error),
+        StorageError::Unreadable(values) => of_unreadable(row, verb, values),
+        StorageError::NoKey { .. } => Status::internal(error),
         StorageError::NoSpace => Status::unknown("etcdserver: mvcc: database space exceeded"),
         other => Status::unknown(other.to_string()),
     }
@@ -110,4 +111,37 @@ pub(crate) fn is_stored<T>(ended: &Result<T, Status>) -> Option<bool> {
         Err(refusal) if refusal.reason == Reason::Timeout => None,
         Err(_) => Some(false),
     }
+}
+
+/// Objects that no key opens. A list names each of them as a cause.
+fn of_unreadable(row: &Resource, verb: &str, values: &[(String, String)]) -> Status {
+    let sentence = |(key, why): &(String, String)| {
+        format!(
+            "StorageError: corrupt object, Code: 7, Key: {key}, ResourceVersion: 0, \
+             AdditionalErrorMsg: data from the storage is not transformable revision=0: {why}"
+        )
+    };
+    let first = values.first().map(sentence).unwrap_or_default();
+    if verb != "list" {
+        return Status::internal(first);
+    }
+    let resource = crate::status::qualified(row.group(), row.plural());
+    let mut message = format!("failed to read one or more {resource} from the storage: {first}");
+    if values.len() > 1 {
+        message += &format!(" (and {} more)", values.len() - 1);
+    }
+    let [name, group, kind] = [verb, row.group(), row.plural()].map(str::to_owned);
+    let mut status = Status {
+        own_reason: "StorageReadError".to_owned(),
+        details: Some(Box::new(Details { name, group, kind, ..Details::default() })),
+        ..Status::unknown(message)
+    };
+    for value in values {
+        status = status.with_cause("UnexpectedServerResponse", sentence(value), &value.0);
+    }
+    if values.len() == StorageError::UNREADABLE_MAX {
+        status =
+            status.with_cause("FieldValueTooMany", "too many errors, the list is truncated", "");
+    }
+    status
 }

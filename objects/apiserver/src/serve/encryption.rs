@@ -7,6 +7,7 @@ use schema::types::Schema;
 use crate::encryption::{EncryptedStorage, EncryptionConfiguration, StoreFolder};
 use crate::registry::Catalogue;
 use crate::resources::KINDS;
+use crate::rest::Check;
 use crate::storage::Storage;
 
 /// A storage whose objects are sealed as a configuration says; `prefix` is what its keys begin with
@@ -25,4 +26,19 @@ pub fn encrypted(
         resource: row.plural().to_owned(),
     });
     EncryptedStorage::new(storage, prefix, folders.collect(), configuration)
+}
+
+/// A server whose KMS plugin fails is not ready. Restarting it would not help, so it stays live.
+impl Check for EncryptedStorage {
+    fn name(&self) -> &'static str {
+        "kms-providers"
+    }
+
+    fn fault(&self) -> Option<String> {
+        self.plugin_fault()
+    }
+
+    fn is_vital(&self) -> bool {
+        false
+    }
 }

@@ -64,6 +64,8 @@ pub struct Options {
     pub simulated_metrics: bool,
     /// Admission plugins that do not run, by Kubernetes' names.
     pub plugins_off: Vec<String>,
+    /// The storage whose KMS plugins `/readyz` reports.
+    pub kms_check: Option<crate::encryption::EncryptedStorage>,
     /// How admission plugins work.
     pub admission: AdmissionConfiguration,
     /// Whether somebody who shows no credential may ask for health and version.
@@ -113,6 +115,7 @@ impl Options {
             bootstrap_tokens: false,
             simulated_metrics: false,
             plugins_off: Vec::new(),
+            kms_check: None,
             admission: AdmissionConfiguration::default(),
             anonymous: true,
             authorization: vec![AuthorizationMode::AlwaysAllow],
@@ -210,9 +213,10 @@ impl Steps {
         }
     }
 
-    fn health(&self) -> Health {
+    fn health(&self, options: &Options) -> Health {
         let mut checks: Vec<Arc<dyn Check>> = vec![Arc::new(Ping)];
         checks.extend(self.all().map(|step| Arc::clone(step) as Arc<dyn Check>));
+        checks.extend(options.kms_check.clone().map(|it| Arc::new(it) as Arc<dyn Check>));
         Health::new(checks)
     }
 }
@@ -253,7 +257,7 @@ pub async fn serve(options: Options, storage: Arc<dyn Storage>) -> Result<Server
     let (authorizers, following) =
         authorization::authorizers(&options.authorization, &registry, &options.policies);
     let steps = Steps::new(&options.authorization);
-    let health = steps.health();
+    let health = steps.health(&options);
     let shutdown = CancellationToken::new();
     let aggregator = identity.front_proxy.aggregator()?;
     let door = Arc::new(Door {

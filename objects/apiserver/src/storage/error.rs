@@ -48,11 +48,12 @@ pub enum StorageError {
         /// The store's words.
         reason: String,
     },
-    /// A stored value is sealed, and no key that is known opens it.
-    #[error("unable to transform key \"{path}\": {reason}")]
-    Unreadable {
-        /// The whole path in the store.
-        path: String,
+    /// Stored values are sealed, and no key that is known opens them: where each is, and why not.
+    #[error("stored values cannot be decrypted: {0:?}")]
+    Unreadable(Vec<(String, String)>),
+    /// A value must be sealed, and there is no key for it; nothing was written.
+    #[error("{reason}")]
+    NoKey {
         /// Why not.
         reason: String,
     },
@@ -65,6 +66,9 @@ pub enum StorageError {
 }
 
 impl StorageError {
+    /// How many unreadable values one error names.
+    pub(crate) const UNREADABLE_MAX: usize = 100;
+
     /// A failure of a read, or of a write that was certainly not made.
     pub(crate) fn unavailable(reason: impl Into<String>) -> Self {
         StorageError::Unavailable { reason: reason.into(), outcome: Outcome::NotApplied }

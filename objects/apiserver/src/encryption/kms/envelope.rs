@@ -1,0 +1,135 @@
+//! How a value is stored under KMS v2: sealed, with the encrypted secret that opens it.
+//!
+//! ```text
+//! k8s:enc:kms:v2:NAME: | Envelope, in protobuf
+//! its data:              32 random bytes | nonce, 12 bytes | AES-256-GCM of the value
+//! the key:               HKDF-Expand with SHA-256, of the seed and the 32 random bytes
+//! ```
+//!
+//! Compat: byte for byte kube-apiserver's. Before 1.29 the secret was the key itself, and there were
+//! no random bytes; such values are opened too.
+
+use std::collections::BTreeMap;
+
+use prost::Message;
+use ring::hkdf;
+use values::formats;
+
+use super::client::WrappedSecret;
+use crate::encryption::cipher::{Cipher, OpenError};
+
+/// The length of a seed, of the random bytes of a value, and of its key.
+pub(super) const SEED_BYTES: usize = 32;
+const FIELD_BYTES_MAX: usize = 1024;
+const ANNOTATIONS_BYTES_MAX: usize = 32 * 1024;
+
+#[derive(Message)]
+struct Envelope {
+    #[prost(bytes = "vec", tag = "1")]
+    data: Vec<u8>,
+    #[prost(string, tag = "2")]
+    key_id: String,
+    #[prost(bytes = "vec", tag = "3")]
+    ciphertext: Vec<u8>,
+    #[prost(btree_map = "string, bytes", tag = "4")]
+    annotations: BTreeMap<String, Vec<u8>>,
+    /// 0 for a key, 1 for a seed.
+    #[prost(int32, tag = "5")]
+    secret_type: i32,
+}
+
+/// A stored value, read but not opened.
+pub(super) struct SealedValue {
+    data: Vec<u8>,
+    pub(super) wrapped: WrappedSecret,
+    pub(super) has_seed: bool,
+}
+
+/// Seals a value for a place with a key of its own.
+pub(super) fn seal(seed: &[u8], wrapped: &WrappedSecret, value: &[u8], place: &str) -> Vec<u8> {
+    let mut data = rand::random::<[u8; SEED_BYTES]>().to_vec();
+    derive(seed, &data).seal(value, place, &mut data);
+    let WrappedSecret { ciphertext, key_id, annotations } = wrapped.clone();
+    Envelope { data, key_id, ciphertext, annotations, secret_type: 1 }.encode_to_vec()
+}
+
+impl SealedValue {
+    pub(super) fn read(stored: &[u8]) -> Result<Self, String> {
+        let Envelope { data, key_id, ciphertext, annotations, secret_type } =
+            Envelope::decode(stored).map_err(|error| error.to_string())?;
+        if !(0..=1).contains(&secret_type) {
+            return Err(format!("unknown encryptedDEKSourceType: {secret_type}"));
+        }
+        let wrapped = WrappedSecret { ciphertext, key_id, annotations };
+        check(&wrapped)?;
+        Ok(Self { data, wrapped, has_seed: secret_type == 1 })
+    }
+
+    /// Opens it with the secret that the plugin decrypted.
+    pub(super) fn open(&self, secret: &[u8], place: &str) -> Result<Vec<u8>, String> {
+        let opened = if self.has_seed {
+            let parts = self.data.split_at_checked(SEED_BYTES).ok_or(OpenError::TooShort);
+            parts.and_then(|(info, sealed)| derive(secret, info).open(sealed, place))
+        } else {
+            Cipher::gcm(secret).ok_or("invalid key size")?.open(&self.data, place)
+        };
+        opened.map_err(|error| error.to_string())
+    }
+}
+
+fn derive(seed: &[u8], info: &[u8]) -> Cipher {
+    let (seed, info) = (hkdf::Prk::new_less_safe(hkdf::HKDF_SHA256, seed), [info]);
+    let mut key = [0; SEED_BYTES];
+    let filled = seed.expand(&info, hkdf::HKDF_SHA256).and_then(|output| output.fill(&mut key));
+    filled.ok().and_then(|()| Cipher::gcm(&key)).expect("SHA-256 gives the 32 bytes of a key")
+}
+
+/// Refuses what kube-apiserver would not read back.
+pub(super) fn check(wrapped: &WrappedSecret) -> Result<(), String> {
+    let WrappedSecret { ciphertext, key_id, annotations } = wrapped;
+    for (what, bytes) in [("encrypted DEK source", ciphertext.len()), ("keyID", key_id.len())] {
+        if !(1..=FIELD_BYTES_MAX).contains(&bytes) {
+            return Err(format!("{what} is {bytes} bytes, and must be 1 to {FIELD_BYTES_MAX}"));
+        }
+    }
+    let mut bytes = 0;
+    for (name, value) in annotations {
+        let domain = name.strip_suffix('.').unwrap_or(name);
+        if !domain.contains('.') || !formats::dns_subdomain(domain).is_empty() {
+            return Err(format!("the annotation {name:?} is not a fully qualified domain name"));
+        }
+        bytes += name.len() + value.len();
+    }
+    if bytes > ANNOTATIONS_BYTES_MAX {
+        return Err(format!("annotations are {bytes} bytes, more than {ANNOTATIONS_BYTES_MAX}"));
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn wrapped() -> WrappedSecret {
+        WrappedSecret { ciphertext: vec![9], key_id: "k".into(), annotations: BTreeMap::new() }
+    }
+
+    #[test]
+    fn a_value_opens_only_whole_in_its_place_and_with_its_seed() {
+        let stored = seal(&[1; 32], &wrapped(), b"{}", "/a");
+        let open = |stored: &[u8], seed, place| SealedValue::read(stored)?.open(&[seed; 32], place);
+        assert_eq!(open(&stored, 1, "/a"), Ok(b"{}".to_vec()));
+        assert!(open(&stored, 2, "/a").is_err() && open(&stored, 1, "/b").is_err());
+        assert!((0..stored.len()).all(|end| open(&stored[..end], 1, "/a").is_err()));
+    }
+
+    #[test]
+    fn a_value_whose_secret_is_its_key_is_opened() {
+        let mut data = Vec::new();
+        Cipher::gcm(&[1; 32]).expect("a key").seal(b"{}", "/a", &mut data);
+        let WrappedSecret { ciphertext, key_id, annotations } = wrapped();
+        let stored = Envelope { data, key_id, ciphertext, annotations, secret_type: 0 };
+        let read = SealedValue::read(&stored.encode_to_vec()).expect("valid");
+        assert_eq!(read.open(&[1; 32], "/a"), Ok(b"{}".to_vec()));
+    }
+}

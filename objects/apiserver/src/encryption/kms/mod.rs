@@ -1,0 +1,193 @@
+//! The provider `kms`: a key management service holds the key, and a plugin speaks for it.
+//!
+//! The server draws a random seed, has the plugin encrypt it, and derives a key for each value from
+//! it. The encrypted seed is stored with the value. When the plugin reports another key, the server
+//! draws another seed.
+//!
+//! Invariants: a write never calls the plugin; reads call it once for each seed that they meet.
+
+mod client;
+mod envelope;
+pub(super) mod settings;
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::OnceCell;
+use tokio::time::Instant;
+
+use self::client::{KmsClient, WrappedSecret};
+use self::envelope::{SEED_BYTES, SealedValue};
+use super::rules::Opened;
+
+/// How often a healthy plugin is asked for its status.
+const PROBE_INTERVAL: Duration = Duration::from_secs(10);
+/// How soon a plugin is asked again after a failure.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a seed seals after the plugin last confirmed its key. Compat: kube-apiserver's.
+const SEED_LIFETIME: Duration = Duration::from_secs(180);
+/// How many decrypted secrets are kept. Each start of a server and each rotation makes one.
+const SECRETS_MAX: usize = 4096;
+
+/// One plugin, with the secrets that it has decrypted.
+pub(super) struct KmsProvider {
+    name: String,
+    /// What its stored values begin with.
+    pub(super) mark: String,
+    client: KmsClient,
+    /// The seed for writes, and when it expires.
+    seed: Mutex<Option<(Arc<WriteSeed>, Instant)>>,
+    secrets: Mutex<HashMap<WrappedSecret, Arc<Decryption>>>,
+    fault: Mutex<Option<String>>,
+}
+
+struct WriteSeed {
+    plain: [u8; SEED_BYTES],
+    wrapped: WrappedSecret,
+}
+
+/// A secret, or when and why the plugin did not give it. All readers wait for one call.
+type Decryption = OnceCell<Result<Vec<u8>, (Instant, String)>>;
+
+impl std::fmt::Debug for KmsProvider {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("KmsProvider").field("name", &self.name).finish_non_exhaustive()
+    }
+}
+
+impl KmsProvider {
+    fn new(name: &str, client: KmsClient) -> Self {
+        Self {
+            name: name.to_owned(),
+            mark: format!("k8s:enc:kms:v2:{name}:"),
+            client,
+            seed: Mutex::default(),
+            secrets: Mutex::default(),
+            fault: Mutex::default(),
+        }
+    }
+
+    /// Asks the plugin for its status now, and from then on until the provider is dropped.
+    pub(super) async fn start(self: &Arc<Self>) {
+        let mut pause = self.probe().await;
+        let provider = Arc::downgrade(self);
+        tokio::spawn(async move {
+            loop {
+                tokio::time::sleep(pause).await;
+                let Some(provider) = provider.upgrade() else { return };
+                pause = provider.probe().await;
+            }
+        });
+    }
+
+    /// Why the plugin is not healthy, if it is not.
+    pub(super) fn fault(&self) -> Option<String> {
+        let why = self.fault.lock().clone()?;
+        Some(format!("kmsv2 Provider {} is not healthy, error: {why}", self.name))
+    }
+
+    /// Returns how long to wait for the next probe.
+    async fn probe(&self) -> Duration {
+        let fault = self.renew_seed().await.err();
+        let before = std::mem::replace(&mut *self.fault.lock(), fault.clone());
+        let Some(error) = fault else { return PROBE_INTERVAL };
+        if before.as_ref() != Some(&error) {
+            tracing::error!(provider = self.name, error, "a KMS plugin is not healthy");
+        }
+        RETRY_INTERVAL
+    }
+
+    async fn renew_seed(&self) -> Result<(), String> {
+        let status = self.client.status().await?;
+        if !["v2", "v2beta1"].contains(&status.version.as_str()) {
+            return Err(format!("expected KMSv2 API version v2, got {}", status.version));
+        }
+        let known = self.seed.lock().clone();
+        let seed = match known {
+            Some((seed, _)) if seed.wrapped.key_id == status.key_id => seed,
+            _ => Arc::new(self.new_seed(&status.key_id).await?),
+        };
+        *self.seed.lock() = Some((seed, Instant::now() + SEED_LIFETIME));
+        match status.healthz.as_str() {
+            "ok" => Ok(()),
+            other => Err(format!("got unexpected healthz status: {other}")),
+        }
+    }
+
+    async fn new_seed(&self, key_id: &str) -> Result<WriteSeed, String> {
+        let plain: [u8; SEED_BYTES] = rand::random();
+        let wrapped = self.client.encrypt(&plain).await;
+        let wrapped = wrapped.map_err(|why| format!("failed to encrypt DEK, error: {why}"))?;
+        envelope::check(&wrapped)?;
+        if wrapped.key_id != key_id {
+            return Err("the plugin encrypts with another key than its status names".to_owned());
+        }
+        self.secrets.lock().insert(wrapped.clone(), Arc::new(OnceCell::from(Ok(plain.to_vec()))));
+        Ok(WriteSeed { plain, wrapped })
+    }
+
+    /// Returns what is stored for a value. *Errors*: the plugin has not confirmed its key lately.
+    pub(super) fn seal(&self, value: &[u8], place: &str) -> Result<Vec<u8>, String> {
+        let seed = self.seed.lock().clone().filter(|(_, expiry)| Instant::now() < *expiry);
+        let Some((seed, _)) = seed else {
+            let why = self.fault().unwrap_or_default();
+            return Err(format!("the KMS provider {} has no valid key: {why}", self.name));
+        };
+        Ok([self.mark.as_bytes(), &envelope::seal(&seed.plain, &seed.wrapped, value, place)]
+            .concat())
+    }
+
+    /// Opens what follows the mark. It is stale if the plugin has another key by now.
+    pub(super) async fn open(&self, stored: &[u8], place: &str) -> Result<Opened, String> {
+        let sealed = SealedValue::read(stored)?;
+        let decryption = self.decryption(&sealed.wrapped);
+        let decrypt = || async {
+            self.client.decrypt(sealed.wrapped.clone()).await.map_err(|why| (Instant::now(), why))
+        };
+        let secret = decryption.get_or_init(decrypt).await.as_ref();
+        let secret = secret.map_err(|(_, why)| format!("failed to decrypt DEK, error: {why}"))?;
+        let seed = self.seed.lock().clone();
+        let is_current = seed.is_some_and(|(it, _)| it.wrapped.key_id == sealed.wrapped.key_id);
+        Ok(Opened {
+            value: sealed.open(secret, place)?,
+            is_stale: !(is_current && sealed.has_seed),
+        })
+    }
+
+    fn decryption(&self, wrapped: &WrappedSecret) -> Arc<Decryption> {
+        let mut secrets = self.secrets.lock();
+        if let Some(known) = secrets.get(wrapped)
+            && !matches!(known.get(), Some(Err((at, _))) if at.elapsed() > RETRY_INTERVAL)
+        {
+            return Arc::clone(known);
+        }
+        if secrets.len() >= SECRETS_MAX {
+            secrets.clear();
+        }
+        let new = Arc::<Decryption>::default();
+        secrets.insert(wrapped.clone(), Arc::clone(&new));
+        new
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_plugin_that_hangs_is_unhealthy_and_its_seed_expires() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let path = folder.path().join("kms").display().to_string();
+        let _silent = tokio::net::UnixListener::bind(&path).expect("a socket");
+        let provider = KmsProvider::new("a", KmsClient::new(&path, Duration::from_secs(3)));
+        assert!(provider.seal(b"{}", "/a").is_err(), "there is no seed yet");
+        let seed = WriteSeed { plain: [1; SEED_BYTES], wrapped: WrappedSecret::default() };
+        *provider.seed.lock() = Some((Arc::new(seed), Instant::now() + SEED_LIFETIME));
+        provider.probe().await;
+        assert!(provider.fault().is_some() && provider.seal(b"{}", "/a").is_ok());
+        tokio::time::advance(SEED_LIFETIME).await;
+        assert!(provider.seal(b"{}", "/a").is_err());
+    }
+}

@@ -1,0 +1,62 @@
+//! What the encryption file says of a provider `kms`.
+
+use std::collections::HashSet;
+use std::time::Duration;
+
+use schema::Value;
+
+use super::{KmsClient, KmsProvider};
+use crate::status::{FieldErrors, quoted};
+use crate::validation::at::At;
+
+pub(crate) const MEMBERS: [&str; 5] = ["apiVersion", "name", "endpoint", "timeout", "cachesize"];
+/// Compat: kube-apiserver's.
+const TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Checks a provider; `names` are those of the providers before it.
+pub(crate) fn validate(kms: &At, names: &mut HashSet<String>, errors: &mut FieldErrors) {
+    let [version, name, endpoint, timeout, cache_size] = MEMBERS.map(|member| kms.at(member));
+    let text = name.text();
+    if text.is_empty() {
+        name.required(errors, "name is a mandatory field for a provider");
+    } else if text.contains(':') {
+        name.invalid(errors, format!("invalid KMS provider name {text}, must not contain ':'"));
+    } else if !names.insert(text.to_owned()) {
+        name.invalid(errors, format!("duplicate KMS provider name {text}, names must be unique"));
+    }
+    if timeout.is_set() && duration(timeout.text()).is_none() {
+        timeout.invalid(errors, "timeout should be a positive value");
+    }
+    let scheme = endpoint.text().split_once(':').unwrap_or_default().0;
+    if endpoint.is_empty() {
+        endpoint.invalid_as(errors, "", "endpoint is a mandatory field for a kms");
+    } else if scheme != "unix" {
+        let scheme = quoted(scheme);
+        let words = format!("unsupported scheme {scheme} for KMS provider, only unix is supported");
+        endpoint.invalid(errors, words);
+    }
+    if version.text() != "v2" {
+        version.invalid_as(
+            errors,
+            version.text(),
+            "only KMS v2 is supported: set apiVersion to v2",
+        );
+    } else if cache_size.is_set() {
+        cache_size.invalid(errors, "cachesize is not supported in v2");
+    }
+}
+
+fn duration(text: &str) -> Option<Duration> {
+    let nanos = values::duration::parse(text).ok().filter(|nanos| *nanos > 0)?;
+    Some(Duration::from_nanos(nanos.unsigned_abs()))
+}
+
+impl KmsProvider {
+    /// The provider of valid settings. It does not call its plugin before it is started.
+    pub(crate) fn of(kms: &Value) -> Self {
+        let text = |member: &str| kms[member].as_str().unwrap_or_default();
+        let path = text("endpoint").trim_start_matches("unix:");
+        let timeout = duration(text("timeout")).unwrap_or(TIMEOUT);
+        Self::new(text("name"), KmsClient::new(path.strip_prefix("//").unwrap_or(path), timeout))
+    }
+}
