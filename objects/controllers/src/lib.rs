@@ -9,11 +9,13 @@
 //! Must not know: the store, the wire of the API server, or which process it runs in.
 
 pub mod access;
+pub mod admission;
 pub mod apps;
 pub mod autoscaling;
 pub mod batch;
 pub mod connect;
 pub mod core;
+pub mod migration;
 mod names;
 pub mod network;
 pub mod node;

@@ -73,6 +73,7 @@ pub static CONTROLLERS: &[Controller] = &[
         .account("root-ca-cert-publisher"),
     row!("serviceaccount-controller", access::service_accounts::run)
         .account("service-account-controller"),
+    row!("validatingadmissionpolicy-status-controller", admission::run),
     row!("daemonset-controller", apps::daemonset::run).account("daemon-set-controller"),
     row!("deployment-controller", apps::deployment::run),
     row!("replicaset-controller", apps::replicaset::run),
@@ -89,6 +90,7 @@ pub static CONTROLLERS: &[Controller] = &[
     row!("pod-garbage-collector-controller", core::pod_collector::run)
         .account("pod-garbage-collector"),
     row!("resourcequota-controller", core::quota::run),
+    row!("storage-version-migrator-controller", migration::run),
     row!("endpointslice-controller", network::endpoints::run),
     row!("endpoints-controller", network::endpoints::run_legacy).account("endpoint-controller"),
     row!("endpointslice-mirroring-controller", network::mirroring::run)

@@ -478,6 +478,7 @@ pub(crate) const CRATES: &[(&str, Owner)] = &[
     (
         "sha2",
         Rooms(&[
+            "controllers",
             "raft",
             "store",
             "credentials",

@@ -1,0 +1,152 @@
+//! Checks the expressions of each ValidatingAdmissionPolicy against the schemas of the kinds that it
+//! names, and writes what it finds to `status.typeChecking`.
+//!
+//! Invariant: a policy is checked once for each generation. A warning does not keep it from running.
+
+mod shapes;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use cel_rules::Shape;
+use cel_rules::admission::{AdmissionCompiler, ExpressionFault, Purpose};
+use k8s_openapi::api::admissionregistration::v1::{
+    ValidatingAdmissionPolicy, ValidatingAdmissionPolicySpec,
+};
+use kube::api::{Api, Patch, PatchParams};
+use kube::{Client, ResourceExt};
+use serde_json::{Value, json};
+
+use self::shapes::{KindName, KindShapes};
+use crate::runtime::context::Context;
+use crate::runtime::error::{Error, Reconciled, ignore_not_found};
+use crate::runtime::informer::Informed;
+use crate::runtime::key::ObjectKey;
+use crate::runtime::queue::Queue;
+use crate::runtime::worker::work;
+
+const NAME: &str = "validatingadmissionpolicy-status";
+/// Compat: no more kinds are checked after one rule has named this many.
+const KINDS_MAX: usize = 10;
+
+impl Informed for ValidatingAdmissionPolicy {}
+
+/// Runs the controller until the shutdown.
+pub async fn run(context: Context) {
+    let policies = context.informer::<ValidatingAdmissionPolicy>();
+    if !context.synced(&policies).await {
+        return;
+    }
+    let (queue, client) = (Queue::<String>::new(), context.client.clone());
+    let changes = queue.clone();
+    policies.subscribe(move |change| changes.add(change.object().name_any()));
+    work(NAME, 1, queue, context.shutdown.clone(), move |name| {
+        reconcile(client.clone(), policies.get(&ObjectKey::new("", name)))
+    })
+    .await;
+}
+
+async fn reconcile(client: Client, policy: Option<Arc<ValidatingAdmissionPolicy>>) -> Reconciled {
+    let Some(policy) = policy else { return Ok(None) };
+    let generation = policy.metadata.generation;
+    let observed = policy.status.as_ref().and_then(|status| status.observed_generation);
+    let Some(spec) = policy.spec.as_ref().filter(|_| observed < generation) else {
+        return Ok(None);
+    };
+    let warnings = warnings(spec, compilers(client.clone(), spec).await?);
+    let checking =
+        if warnings.is_empty() { json!({}) } else { json!({"expressionWarnings": warnings}) };
+    let status = Patch::Apply(json!({
+        "apiVersion": "admissionregistration.k8s.io/v1",
+        "kind": "ValidatingAdmissionPolicy",
+        "metadata": {"name": policy.name_any(), "resourceVersion": policy.resource_version()},
+        "status": {"observedGeneration": generation, "typeChecking": checking},
+    }));
+    let (api, by) =
+        (Api::<ValidatingAdmissionPolicy>::all(client), PatchParams::apply(NAME).force());
+    ignore_not_found(api.patch_status(&policy.name_any(), &by, &status).await)?;
+    Ok(None)
+}
+
+/// One compiler for each kind that the policy names and that has a schema.
+async fn compilers(
+    client: Client,
+    spec: &ValidatingAdmissionPolicySpec,
+) -> Result<Vec<(KindName, AdmissionCompiler)>, Error> {
+    let mut shapes = KindShapes::new(client);
+    let mut params = None;
+    if let Some(kind) = &spec.param_kind {
+        let api_version = kind.api_version.as_deref().unwrap_or_default();
+        let (group, version) = api_version.split_once('/').unwrap_or(("", api_version));
+        let kind = KindName::new(group, version, kind.kind.as_deref().unwrap_or_default());
+        params = Some(shapes.shape(&kind).await?.unwrap_or_else(Shape::any));
+    }
+    let mut compilers = Vec::new();
+    for kind in named_kinds(&mut shapes, spec).await? {
+        let Some(shape) = shapes.shape(&kind).await? else { continue };
+        let mut compiler = AdmissionCompiler::new(false)
+            .with_shape("object", &shape)
+            .with_shape("oldObject", &shape);
+        if let Some(params) = &params {
+            compiler = compiler.with_shape("params", params);
+        }
+        for variable in spec.variables.iter().flatten() {
+            compiler.define(&variable.name, &variable.expression);
+        }
+        compilers.push((kind, compiler));
+    }
+    Ok(compilers)
+}
+
+/// The kinds that rules name without wildcards and subresources.
+async fn named_kinds(
+    shapes: &mut KindShapes,
+    spec: &ValidatingAdmissionPolicySpec,
+) -> Result<BTreeSet<KindName>, Error> {
+    // They become parts of paths, and a rule may have any text.
+    let plain = |names: &Option<Vec<String>>| -> BTreeSet<String> {
+        let is_plain =
+            |name: &&String| name.is_empty() || values::formats::dns_subdomain(name).is_empty();
+        names.iter().flatten().filter(is_plain).cloned().collect()
+    };
+    let mut kinds = BTreeSet::new();
+    let rules = spec.match_constraints.as_ref().and_then(|it| it.resource_rules.as_deref());
+    for rule in rules.unwrap_or_default() {
+        let full = kinds.len() + KINDS_MAX;
+        for group in plain(&rule.api_groups) {
+            for version in plain(&rule.api_versions) {
+                for resource in plain(&rule.resources) {
+                    kinds.extend(shapes.kind(&group, &version, &resource).await?);
+                    if kinds.len() == full {
+                        return Ok(kinds);
+                    }
+                }
+            }
+        }
+    }
+    Ok(kinds)
+}
+
+fn warnings(
+    spec: &ValidatingAdmissionPolicySpec,
+    mut compilers: Vec<(KindName, AdmissionCompiler)>,
+) -> Vec<Value> {
+    let mut warnings = Vec::new();
+    for (index, validation) in spec.validations.iter().flatten().enumerate() {
+        let message = validation.message_expression.iter().map(|it| ("messageExpression", it));
+        for (field, text) in [("expression", &validation.expression)].into_iter().chain(message) {
+            let faults = compilers.iter_mut().filter_map(|(kind, compiler)| {
+                match compiler.compile(text, Purpose::Variable).program {
+                    Err(ExpressionFault::Compilation(error)) => Some(format!("{kind}: {error}\n")),
+                    _ => None,
+                }
+            });
+            let warning = faults.collect::<Vec<_>>().join("\n");
+            if !warning.is_empty() {
+                let place = format!("spec.validations[{index}].{field}");
+                warnings.push(json!({"fieldRef": place, "warning": warning}));
+            }
+        }
+    }
+    warnings
+}

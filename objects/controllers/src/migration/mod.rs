@@ -1,0 +1,214 @@
+//! Carries out StorageVersionMigrations: each object of a resource is written once more, so that the
+//! API server stores it in its present version and with its present key.
+//!
+//! A migration takes four steps, and each ends with one write of its status: it starts to run, it
+//! notes a resource version, it rewrites the objects up to that version, it stops running.
+//!
+//! Invariants: the migrations of one resource run one after the other, the oldest first; a
+//! definition's `storedVersions` shrink only after a migration succeeded.
+
+mod definition;
+mod objects;
+
+use std::time::Duration;
+
+use jiff::Timestamp;
+use k8s_openapi::api::storagemigration::v1::StorageVersionMigration;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
+use kube::ResourceExt;
+use kube::api::{Api, PostParams};
+
+use self::definition::MigratedDefinition;
+use self::objects::{MigratedResource, RewriteProgress};
+use crate::runtime::context::Context;
+use crate::runtime::error::{Error, Reconciled, ignore_not_found, message_of, status_of};
+use crate::runtime::informer::{Informed, Informer};
+use crate::runtime::key::ObjectKey;
+use crate::runtime::queue::Queue;
+use crate::runtime::worker::work;
+
+const NAME: &str = "storage-version-migrator-controller";
+/// How long a resource may be missing, as its definition may be new. Compat: Kubernetes'.
+const DISCOVERY_SECONDS_MAX: i64 = 60;
+const DISCOVERY_INTERVAL: Duration = Duration::from_secs(1);
+
+impl Informed for StorageVersionMigration {}
+
+/// Runs the controller until the shutdown.
+pub async fn run(context: Context) {
+    let migrations = context.informer::<StorageVersionMigration>();
+    if !context.synced(&migrations).await {
+        return;
+    }
+    let queue = Queue::<String>::new();
+    let changes = queue.clone();
+    migrations.subscribe(move |change| changes.add(resource_of(change.object())));
+    let (workers, shutdown) = (context.options.workers, context.shutdown.clone());
+    let migrator = Migrator { context, migrations };
+    work(NAME, workers, queue, shutdown, move |resource| migrator.clone().reconcile(resource))
+        .await;
+}
+
+#[derive(Clone)]
+struct Migrator {
+    context: Context,
+    migrations: Informer<StorageVersionMigration>,
+}
+
+impl Migrator {
+    /// Takes the next step of the migration whose turn it is.
+    async fn reconcile(self, resource: String) -> Reconciled {
+        let open = self.migrations.list().into_iter().filter(|migration| {
+            resource_of(migration) == resource
+                && (is(migration, "Running") || !has_ended(migration))
+        });
+        let next =
+            open.min_by_key(|it| (!is(it, "Running"), it.creation_timestamp(), it.name_any()));
+        let Some(before) = next else { return Ok(None) };
+        let mut migration = (*before).clone();
+        let result = self.step(&resource, &mut migration).await;
+        if migration.status != before.status {
+            let api = Api::<StorageVersionMigration>::all(self.context.client.clone());
+            let (name, options) = (migration.name_any(), PostParams::default());
+            ignore_not_found(api.replace_status(&name, &options, &migration).await)?;
+        }
+        result
+    }
+
+    async fn step(&self, resource: &str, migration: &mut StorageVersionMigration) -> Reconciled {
+        let definition = MigratedDefinition::get(&self.context.client, resource).await?;
+        if !is(migration, "Running") {
+            if let Some(definition) = definition {
+                definition.begin(&migration.name_any()).await?;
+            }
+            set_running(migration, "");
+            return Ok(None);
+        }
+        if has_ended(migration) {
+            if let Some(definition) = definition {
+                definition.end(is(migration, "Succeeded")).await?;
+            }
+            set(migration, "Running", "False", "MigrationCompleted", "Migration completed");
+            return Ok(None);
+        }
+        let version = definition.as_ref().map(MigratedDefinition::storage_version);
+        let Some(found) = MigratedResource::find(&self.context.client, resource, version).await?
+        else {
+            let created = migration.creation_timestamp().map_or(0, |time| time.0.as_second());
+            if Timestamp::now().as_second() - created < DISCOVERY_SECONDS_MAX {
+                return Ok(Some(DISCOVERY_INTERVAL));
+            }
+            set_failed(migration, "resource does not exist in discovery");
+            return Ok(None);
+        };
+        if definition.is_some_and(|it| !it.is_stored_as(found.storage_version_hash())) {
+            return Err(Error::Behind(format!("{resource} has not its new storage version yet")));
+        }
+        self.migrate(&found, migration).await
+    }
+
+    async fn migrate(
+        &self,
+        resource: &MigratedResource,
+        migration: &mut StorageVersionMigration,
+    ) -> Reconciled {
+        if let Some(why) = resource.why_not_migratable() {
+            set_failed(migration, &why);
+            return Ok(None);
+        }
+        let (key, uid) = (ObjectKey::of(migration), migration.uid());
+        let noted = &mut migration.status.get_or_insert_default().resource_version;
+        let Some(checkpoint) = noted.as_deref() else {
+            *noted = Some(resource.latest_version().await?);
+            return Ok(None);
+        };
+        let Ok(checkpoint) = checkpoint.parse() else {
+            set_failed(migration, "status.resourceVersion is not a number");
+            return Ok(None);
+        };
+        let is_wanted = || {
+            let exists = self.migrations.get(&key).is_some_and(|it| it.uid() == uid);
+            exists && !self.context.shutdown.is_cancelled()
+        };
+        report(migration, resource.rewrite(checkpoint, &is_wanted).await?)
+    }
+}
+
+/// Notes how far a migration got. *Errors*: one that may pass, so that it is tried again.
+fn report(migration: &mut StorageVersionMigration, progress: RewriteProgress) -> Reconciled {
+    let RewriteProgress { left, total, error } = progress;
+    match error {
+        None if left > 0 => {}
+        None => {
+            let reason = "StorageVersionMigrationSucceeded";
+            set(migration, "Succeeded", "True", reason, "Migration completed");
+        }
+        Some(error) if matches!(status_of(&error), None | Some(401 | 429 | 500..)) => {
+            let why = message_of(&error);
+            let more = format!(", {left}/{total} objects not yet migrated; transient error: {why}");
+            set_running(migration, &more);
+            return Err(error.into());
+        }
+        Some(error) => {
+            let why = format!("migration encountered unhandled error: {}", message_of(&error));
+            set_failed(migration, &format!("{left}/{total} not yet migrated. {why}"));
+        }
+    }
+    Ok(None)
+}
+
+/// `resource.group`, which is also the name of its definition.
+fn resource_of(migration: &StorageVersionMigration) -> String {
+    let resource = migration.spec.as_ref().map(|spec| &spec.resource);
+    resource.map(|it| format!("{}.{}", it.resource, it.group)).unwrap_or_default()
+}
+
+fn is(migration: &StorageVersionMigration, kind: &str) -> bool {
+    let mut conditions = migration.status.iter().flat_map(|it| it.conditions.iter().flatten());
+    conditions.any(|condition| condition.type_ == kind && condition.status == "True")
+}
+
+fn has_ended(migration: &StorageVersionMigration) -> bool {
+    is(migration, "Succeeded") || is(migration, "Failed")
+}
+
+fn set_running(migration: &mut StorageVersionMigration, more: &str) {
+    set(
+        migration,
+        "Running",
+        "True",
+        "MigrationRunning",
+        &format!("The migration is running{more}"),
+    );
+}
+
+fn set_failed(migration: &mut StorageVersionMigration, message: &str) {
+    set(migration, "Failed", "True", "StorageVersionMigrationFailed", message);
+}
+
+fn set(
+    migration: &mut StorageVersionMigration,
+    kind: &str,
+    status: &str,
+    reason: &str,
+    message: &str,
+) {
+    let [type_, status, reason, message] = [kind, status, reason, message].map(str::to_owned);
+    let last_transition_time = Time(Timestamp::now());
+    let new = Condition {
+        type_,
+        status,
+        reason,
+        message,
+        last_transition_time,
+        observed_generation: None,
+    };
+    let conditions = migration.status.get_or_insert_default().conditions.get_or_insert_default();
+    match conditions.iter_mut().find(|old| old.type_ == kind) {
+        Some(old) if old.status == new.status => {
+            (old.reason, old.message) = (new.reason, new.message)
+        }
+        Some(old) => *old = new,
+        None => conditions.push(new),
+    }
+}
