@@ -21,6 +21,17 @@ pub struct Shape {
     pub(crate) elements_max: u64,
     /// The fewest bytes that it may take as JSON.
     pub(crate) bytes_min: u64,
+    pub(crate) fit: Fit,
+}
+
+/// Whether a value that does not have its shape is an error.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Fit {
+    /// It is not: the shape comes from no schema.
+    Unchecked,
+    /// It is, unless it is null.
+    Nullable,
+    Exact,
 }
 
 /// What a shape is.
@@ -70,7 +81,8 @@ pub(crate) struct Field {
 }
 
 /// Anything: what `dyn` values are read by.
-pub(crate) static ANY: Shape = Shape { kind: Kind::Any, elements_max: 0, bytes_min: 1 };
+pub(crate) static ANY: Shape =
+    Shape { kind: Kind::Any, elements_max: 0, bytes_min: 1, fit: Fit::Unchecked };
 
 impl Shape {
     /// Any value, read by what it turns out to be.
@@ -82,38 +94,38 @@ impl Shape {
     /// A text.
     #[must_use]
     pub fn string() -> Arc<Shape> {
-        Arc::new(Shape { kind: Kind::String, elements_max: 0, bytes_min: 2 })
+        Arc::new(Shape { kind: Kind::String, elements_max: 0, bytes_min: 2, fit: Fit::Unchecked })
     }
 
     /// A truth value.
     #[must_use]
     pub fn bool() -> Arc<Shape> {
-        Arc::new(Shape { kind: Kind::Bool, elements_max: 0, bytes_min: 4 })
+        Arc::new(Shape { kind: Kind::Bool, elements_max: 0, bytes_min: 4, fit: Fit::Unchecked })
     }
 
     /// An integer.
     #[must_use]
     pub fn int() -> Arc<Shape> {
-        Arc::new(Shape { kind: Kind::Int, elements_max: 0, bytes_min: 1 })
+        Arc::new(Shape { kind: Kind::Int, elements_max: 0, bytes_min: 1, fit: Fit::Unchecked })
     }
 
     /// A floating-point number.
     #[must_use]
     pub fn double() -> Arc<Shape> {
-        Arc::new(Shape { kind: Kind::Double, elements_max: 0, bytes_min: 1 })
+        Arc::new(Shape { kind: Kind::Double, elements_max: 0, bytes_min: 1, fit: Fit::Unchecked })
     }
 
     /// A list of at most so many of these.
     #[must_use]
     pub fn list(element: Arc<Shape>, elements_max: u64) -> Arc<Shape> {
         let kind = Kind::List(element, ListKind::Atomic);
-        Arc::new(Shape { kind, elements_max, bytes_min: 2 })
+        Arc::new(Shape { kind, elements_max, bytes_min: 2, fit: Fit::Unchecked })
     }
 
     /// A map from texts to at most so many of these.
     #[must_use]
     pub fn map(value: Arc<Shape>, elements_max: u64) -> Arc<Shape> {
-        Arc::new(Shape { kind: Kind::Map(value), elements_max, bytes_min: 2 })
+        Arc::new(Shape { kind: Kind::Map(value), elements_max, bytes_min: 2, fit: Fit::Unchecked })
     }
 
     /// An object with these fields, by their names in JSON, and the name of its type.
@@ -126,7 +138,12 @@ impl Shape {
             Some((field_name(json_name)?, Field { json_name: json_name.to_owned(), shape }))
         });
         let object = ObjectShape { name: name.into(), fields: fields.collect() };
-        Arc::new(Shape { kind: Kind::Object(Arc::new(object)), elements_max: 0, bytes_min: 2 })
+        Arc::new(Shape {
+            kind: Kind::Object(Arc::new(object)),
+            elements_max: 0,
+            bytes_min: 2,
+            fit: Fit::Unchecked,
+        })
     }
 
     /// The type that expressions see.

@@ -16,7 +16,7 @@ pub(crate) use equality::{compare, equal};
 pub use list::List;
 pub use map::Map;
 pub(crate) use map::{Entries, Key};
-pub(crate) use read::read;
+pub(crate) use read::{misfit, read};
 
 /// A value; JSON that it looks at lives for `'a`.
 #[derive(Clone, Debug)]

@@ -139,8 +139,7 @@ fn rules_of_custom_resources_hold_and_fail_as_upstream() {
             tally.note(&rule, result);
         }
     }
-    // Seven rows are of objects that their schemas refuse: the API server checks that before.
-    tally.finish("validation_test.go", 7);
+    tally.finish("validation_test.go", 0);
 }
 
 #[test]

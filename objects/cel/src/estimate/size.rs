@@ -24,7 +24,8 @@ pub(super) struct Entry {
 }
 
 /// The shape of a map's keys.
-pub(super) static KEY: Shape = Shape { kind: Kind::String, elements_max: 0, bytes_min: 2 };
+pub(super) static KEY: Shape =
+    Shape { kind: Kind::String, elements_max: 0, bytes_min: 2, fit: crate::shape::Fit::Unchecked };
 
 impl Range {
     /// Nothing is known.

@@ -6,7 +6,7 @@ use super::{Local, Outcome, Run};
 use crate::environment::VARIABLES;
 use crate::plan::{Attribute, Root, Step, StepKey};
 use crate::program::Failure;
-use crate::value::Value;
+use crate::value::{Value, misfit};
 
 /// What a step finds; none where an optional one finds nothing.
 type Found<'a> = Result<Option<Value<'a>>, Failure>;
@@ -108,6 +108,11 @@ impl<'a> Run<'a, '_> {
         let found = taken(of, &key, optional);
         if !matches!(found, Ok(None)) {
             self.charge(1)?;
+        }
+        if let Ok(Some(value)) = &found
+            && let Some(why) = misfit(of, &key, value)
+        {
+            return Err(Failure::error(format!("invalid data, {why}")));
         }
         found
     }

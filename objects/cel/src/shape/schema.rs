@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use serde_json::{Map, Value as Json};
 
-use super::{Field, Kind, ListKind, ObjectShape, Shape};
+use super::{Field, Fit, Kind, ListKind, ObjectShape, Shape};
 use crate::limits::REQUEST_BYTES_MAX;
 
 /// Bytes of a duration or a time in JSON: the longest, and the shortest of each.
@@ -38,7 +38,14 @@ fn flag(schema: &Json, key: &str) -> bool {
 }
 
 fn shape(schema: &Json, name: &str, is_resource: bool) -> Option<Shape> {
-    let simple = |kind, elements_max, bytes_min| Some(Shape { kind, elements_max, bytes_min });
+    let fit = if flag(schema, "nullable") { Fit::Nullable } else { Fit::Exact };
+    Some(Shape { fit, ..by_type(schema, name, is_resource)? })
+}
+
+fn by_type(schema: &Json, name: &str, is_resource: bool) -> Option<Shape> {
+    let simple = |kind, elements_max, bytes_min| {
+        Some(Shape { kind, elements_max, bytes_min, fit: Fit::Unchecked })
+    };
     if flag(schema, "x-kubernetes-int-or-string") {
         let longest = number(schema, "maxLength").map_or(TEXT_MAX, |max| max.saturating_mul(4));
         return simple(Kind::Any, longest, 1);
@@ -70,7 +77,12 @@ fn list(schema: &Json, name: &str) -> Option<Shape> {
         }
         _ => ListKind::Atomic,
     };
-    Some(Shape { kind: Kind::List(Arc::new(element), kind), elements_max, bytes_min: 2 })
+    Some(Shape {
+        kind: Kind::List(Arc::new(element), kind),
+        elements_max,
+        bytes_min: 2,
+        fit: Fit::Unchecked,
+    })
 }
 
 fn text(schema: &Json) -> Shape {
@@ -82,7 +94,7 @@ fn text(schema: &Json) -> Shape {
         Some("date-time") => (Kind::Timestamp, TIME_BYTES_MAX, TIME_BYTES_MIN),
         _ => (Kind::String, text_max(schema, length), 2),
     };
-    Shape { kind, elements_max, bytes_min }
+    Shape { kind, elements_max, bytes_min, fit: Fit::Unchecked }
 }
 
 /// The bytes of the longest text: a character may take four.
@@ -105,7 +117,12 @@ fn object(schema: &Json, name: &str, is_resource: bool) -> Option<Shape> {
         let value = shape(values, &format!("{name}.@elem"), false)?;
         let most = (REQUEST_BYTES_MAX - 2) / (value.bytes_min + 6);
         let elements_max = number(schema, "maxProperties").unwrap_or(most);
-        return Some(Shape { kind: Kind::Map(Arc::new(value)), elements_max, bytes_min: 2 });
+        return Some(Shape {
+            kind: Kind::Map(Arc::new(value)),
+            elements_max,
+            bytes_min: 2,
+            fit: Fit::Unchecked,
+        });
     }
     let required = schema.get("required").and_then(Json::as_array);
     let is_required = |field: &str| required.is_some_and(|all| all.iter().any(|one| one == field));
@@ -121,7 +138,12 @@ fn object(schema: &Json, name: &str, is_resource: bool) -> Option<Shape> {
         }
     }
     let object = ObjectShape { name: name.into(), fields };
-    Some(Shape { kind: Kind::Object(Arc::new(object)), elements_max: 0, bytes_min })
+    Some(Shape {
+        kind: Kind::Object(Arc::new(object)),
+        elements_max: 0,
+        bytes_min,
+        fit: Fit::Unchecked,
+    })
 }
 
 /// The fields of an object; a resource always has its name and its type.

@@ -7,12 +7,12 @@ use super::list::JsonList;
 use super::map::{FieldShapes, JsonMap};
 use super::{List, Map, Text, Value};
 use crate::library::time;
-use crate::shape::{ANY, Kind, ListKind, Shape};
+use crate::shape::{ANY, Fit, Kind, ListKind, Shape};
 
 const ATOMIC: &ListKind = &ListKind::Atomic;
 
-/// The value that a JSON value is. One that does not have the shape is read by what it is: a schema
-/// refuses such objects before any expression sees them.
+/// The value that a JSON value is. One that does not have the shape is read by what it is; see
+/// [`misfit`].
 pub(crate) fn read<'a>(json: &'a Json, shape: &'a Shape) -> Value<'a> {
     match (json, &shape.kind) {
         (Json::Null, _) => Value::Null,
@@ -43,6 +43,52 @@ pub(crate) fn read<'a>(json: &'a Json, shape: &'a Shape) -> Value<'a> {
             };
             Value::Map(Map::Json(JsonMap { fields, shape }))
         }
+    }
+}
+
+/// Why the value at a key of a list or map does not fit its schema, if it does not. That happens to
+/// objects that were stored before their schema changed.
+pub(crate) fn misfit(of: &Value<'_>, key: &Value<'_>, found: &Value<'_>) -> Option<String> {
+    let shape = match of {
+        Value::List(List::Json(list)) => list.shape,
+        Value::Map(Map::Json(map)) => match map.shape {
+            FieldShapes::Same(shape) => shape,
+            FieldShapes::Named(object) => &object.field(key.as_str()?)?.shape,
+        },
+        _ => return None,
+    };
+    let expected = |what: &str| format!("expected {what}, got {}", go_type(found));
+    let of_schema =
+        |what, name| format!("expected {what} for the provided schema with type={name}");
+    Some(match (&shape.kind, found) {
+        _ if shape.fit == Fit::Unchecked => return None,
+        (_, Value::Null) if shape.fit == Fit::Nullable => return None,
+        (_, Value::Null) => "got null for schema with nullable=false".to_owned(),
+        (Kind::Any | Kind::Int, Value::Int(_))
+        | (Kind::Any | Kind::String, Value::String(_))
+        | (Kind::Bool, Value::Bool(_))
+        | (Kind::Double, Value::Double(_))
+        | (Kind::List(..), Value::List(_))
+        | (Kind::Map(_) | Kind::Object(_), Value::Map(_))
+        | (Kind::Bytes | Kind::Duration | Kind::Timestamp, _) => return None,
+        (Kind::Any, _) => "expected XIntOrString value to be either a string or integer".to_owned(),
+        (Kind::List(..), _) => of_schema("an array", "array"),
+        (Kind::Map(_) | Kind::Object(_), _) => of_schema("a map", "object"),
+        (Kind::String, _) => expected("string"),
+        (Kind::Int, _) => expected("int"),
+        (Kind::Double, _) => expected("float"),
+        (Kind::Bool, _) => expected("bool"),
+    })
+}
+
+fn go_type(value: &Value<'_>) -> &'static str {
+    match value {
+        Value::Bool(_) => "bool",
+        Value::Int(_) => "int64",
+        Value::Double(_) => "float64",
+        Value::List(_) => "[]interface {}",
+        Value::Map(_) => "map[string]interface {}",
+        _ => "string",
     }
 }
 
