@@ -2,6 +2,9 @@
 //!
 //! Must not know: how either does it.
 
+mod kms;
+mod plugin;
+
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
@@ -13,11 +16,14 @@ use crate::process::{Programs, free_ports};
 use crate::sides::{Api, Side, Store, start_store_member};
 
 /// The providers that seal.
-pub const PROVIDERS: [&str; 3] = ["aesgcm", "aescbc", "secretbox"];
+pub const PROVIDERS: [&str; 4] = ["aesgcm", "aescbc", "secretbox", "kms"];
 const SECRETS: &str = "/api/v1/namespaces/default/secrets";
 
 /// Has both servers write a Secret and read the other's.
 pub async fn run(programs: &Programs, folder: &Path, provider: &str) -> Result<String> {
+    if provider == "kms" {
+        return kms::run(programs, folder).await;
+    }
     let file = folder.join("encryption.yaml");
     let key = json!({"name": "k1", "secret": "MDEyMzQ1Njc4OWFiY2RlZjAxMjM0NTY3ODlhYmNkZWY="});
     let configuration = json!({

@@ -131,6 +131,12 @@ enum Suite {
     Page,
     /// Hold conversations with both in which webhooks take part.
     Webhooks {
+        /// What the random policies are drawn from.
+        #[arg(long, default_value_t = 1)]
+        seed: u64,
+        /// How many random policies of each kind there are.
+        #[arg(long, default_value_t = 20)]
+        random: usize,
         /// Only the scenarios whose name contains this.
         #[arg(long)]
         only: Option<String>,
@@ -262,13 +268,8 @@ async fn run(suite: Suite) -> Result<()> {
             finish("Kubernetes bench", rows.len() as u64, 0, "engram-kubernetes bench")
         }
         Suite::Record { folder, check } => record_answers(&programs, &folder, check).await,
-        Suite::Webhooks { only, against } => {
-            let mut scenarios = diff::webhooks::all()?;
-            scenarios.retain(|it| only.as_ref().is_none_or(|only| it.name.contains(only)));
-            let folder = tempfile::tempdir()?;
-            let (theirs, ours) = pair(&programs, folder.path(), &against, &[WITH_WEBHOOKS]).await?;
-            let held = Conversation::with_webhooks(&theirs.client, &ours.client).await?;
-            converse(held, &ours, &scenarios, "webhooks", false, &against).await
+        Suite::Webhooks { seed, random, only, against } => {
+            admit(&programs, seed, random, only.as_deref(), &against).await
         }
         Suite::BadInput { only, against } => refuse(&programs, only.as_deref(), &against).await,
     }
@@ -476,4 +477,24 @@ fn show(report: &Report, against: &Against, whole: bool) -> Result<()> {
         }
     }
     Ok(())
+}
+
+/// Holds the conversations with webhooks and policies, then compares the audit logs.
+async fn admit(
+    programs: &Programs,
+    seed: u64,
+    random: usize,
+    only: Option<&str>,
+    against: &Against,
+) -> Result<()> {
+    let mut scenarios = [diff::webhooks::all()?, diff::policies::all(seed, random)?].concat();
+    scenarios.retain(|it| only.is_none_or(|only| it.name.contains(only)));
+    let folder = tempfile::tempdir()?;
+    let audit = diff::policies::audit::policy_flag(folder.path())?;
+    let flags = [WITH_WEBHOOKS, "--authorization-mode=RBAC", "--audit-log-path=-", &audit];
+    let (theirs, ours) = pair(programs, folder.path(), against, &flags).await?;
+    let held = Conversation::with_webhooks(&theirs.client, &ours.client).await?;
+    let again = format!("webhooks --seed {seed} --random {random}");
+    converse(held, &ours, &scenarios, &again, false, against).await?;
+    diff::policies::audit::compare(&theirs, &ours, only.is_none())
 }

@@ -78,7 +78,10 @@ impl Suites {
                 ("life and random", asked(&lives)),
                 ("topics", asked(&topics::all()?)),
                 ("bad input", asked(&bad)),
-                ("webhooks", asked(&webhooks::all()?)),
+                (
+                    "webhooks",
+                    asked(&[webhooks::all()?, crate::diff::policies::all(0, 0)?].concat()),
+                ),
             ],
             words,
         })

@@ -62,7 +62,7 @@ pub enum Accounts {
 }
 
 /// Admission plugins that are off in each run: those that are missing in ours, ServiceAccount, as
-/// no controller makes accounts here, and webhooks.
+/// no controller makes accounts here, webhooks and policies.
 const ADMISSION_OFF: &[&str] = &[
     "MutatingAdmissionPolicy",
     "MutatingAdmissionWebhook",
@@ -74,8 +74,7 @@ const ADMISSION_OFF: &[&str] = &[
 
 /// The flag of a run in which webhooks take part. In all others they are off: the configurations
 /// that are written there name servers that nobody may ask.
-pub const WITH_WEBHOOKS: &str = "--disable-admission-plugins=MutatingAdmissionPolicy,PodGroupProtection,ServiceAccount,\
-     ValidatingAdmissionPolicy";
+pub const WITH_WEBHOOKS: &str = "--disable-admission-plugins=PodGroupProtection,ServiceAccount";
 
 /// An API server and what is under it.
 #[derive(Debug)]

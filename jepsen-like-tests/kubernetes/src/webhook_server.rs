@@ -35,6 +35,8 @@ pub enum Reply {
     Raw(u16, String, String),
     /// None.
     Hang,
+    /// It labels the object at this path of the API server on this port, and allows if that worked.
+    CallBack(u16, String),
 }
 
 /// One question: the path with its query, and the body.
@@ -159,6 +161,10 @@ async fn answer(
             let uid = review["request"]["uid"].as_str().unwrap_or_default();
             (code, media, body.replace("<uid>", uid))
         }
+        Some(Reply::CallBack(port, object)) => {
+            let allowed = call_back(port, &object).await.unwrap_or(false);
+            (200, "application/json".to_owned(), reviewed(&review, json!({"allowed": allowed})))
+        }
         Some(Reply::Hang) => std::future::pending().await,
     };
     let answer = Response::builder().status(code).header("Content-Type", media);
@@ -172,4 +178,14 @@ fn reviewed(question: &Value, mut response: Value) -> String {
     }
     let (kind, api_version) = (&question["kind"], &question["apiVersion"]);
     json!({"kind": kind, "apiVersion": api_version, "response": response}).to_string()
+}
+
+/// Patches an object as the field manager `hook`, and returns whether that worked.
+async fn call_back(port: u16, object: &str) -> Result<bool> {
+    let client = crate::client::Client::new(port, crate::sides::TOKEN)?;
+    let patch = Bytes::from(json!({"metadata": {"labels": {"seen": "yes"}}}).to_string());
+    let headers = [("Content-Type", "application/merge-patch+json")];
+    let answer =
+        client.ask("PATCH", &format!("{object}?fieldManager=hook"), &headers, patch).await?;
+    Ok(answer.status.is_success())
 }

@@ -195,6 +195,16 @@ pub const NOT_ASKED: &[(&str, &str)] = &[
         "refused as too large; the real one stores it without `managedFields`",
     ),
     (
+        "webhooks and policies in files (`staticManifestsDir`)",
+        "not read; the server warns of it at the start",
+    ),
+    ("a policy's apply configuration for a Scale", "applied, where the real one finds no schema"),
+    ("KMS v1", "refused at the start, as there unless a feature gate is set"),
+    (
+        "an object that no key decrypts",
+        "cannot be deleted through the API; the 429 of a whole list does not name it",
+    ),
+    (
         "the order of admission policies",
         "by the names of policies, then of bindings, where the real one has none",
     ),

@@ -78,6 +78,8 @@ pub struct Conversation<'a> {
 pub(super) struct Speaker<'a> {
     pub(super) client: &'a Client,
     pub(super) memory: Memory,
+    /// Sends the requests while a scenario acts as another user.
+    pub(super) other_user: Option<Client>,
     webhooks: Option<WebhookServer>,
     streams: Vec<(String, String, Stream)>,
 }
@@ -89,6 +91,7 @@ impl<'a> Conversation<'a> {
         let speaker = |client: &'a Client| Speaker {
             client,
             memory: Memory::new(client.port()),
+            other_user: None,
             webhooks: None,
             streams: Vec::new(),
         };
@@ -313,7 +316,11 @@ impl Speaker<'_> {
         if !request.content_type.is_empty() {
             headers.push(("Content-Type", request.content_type));
         }
-        self.client.ask(request.method, &target, &headers, body).await
+        self.other_user
+            .as_ref()
+            .unwrap_or(self.client)
+            .ask(request.method, &target, &headers, body)
+            .await
     }
 
     /// What of an answer is compared, as one value.

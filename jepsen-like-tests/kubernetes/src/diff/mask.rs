@@ -37,7 +37,7 @@ pub const MASKS: &[(&str, &str)] = &[
     (
         "admission plugins",
         "those that are missing are switched off in the real one, and ServiceAccount in both, as \
-         no controller makes accounts there; webhooks take part in conversations of their own; all \
+         no controller makes accounts there; webhooks and policies have their own runs; all \
          others that kube-apiserver turns on by default \
          are on in both",
     ),

@@ -15,6 +15,7 @@ pub mod lifecycle;
 pub mod manifests;
 pub mod mask;
 pub mod memory;
+pub mod policies;
 pub mod protobuf;
 pub mod random;
 pub mod report;

@@ -36,7 +36,7 @@ pub(crate) fn parse(text: &'static str) -> Result<Vec<Scenario>> {
 }
 
 /// One line of a scenario.
-fn act(scenario: &mut Scenario, line: &'static str) -> Result<()> {
+pub(super) fn act(scenario: &mut Scenario, line: &'static str) -> Result<()> {
     if let Some(webhook) = super::webhooks::act(line)? {
         scenario.acts.push(Act::Webhook(webhook));
         return Ok(());

@@ -14,7 +14,9 @@ use super::conversation::Conversation;
 use super::mask::mask;
 use super::report::Difference;
 use super::steps::{JSON, Request, Scenario};
+use crate::client::Client;
 use crate::pause;
+use crate::sides::{TOKEN, WORKER_TOKEN};
 use crate::webhook_server::Reply;
 
 const GROUP: &str = "/apis/admissionregistration.k8s.io/v1";
@@ -34,6 +36,14 @@ pub enum WebhookAct {
     Forget(String, String),
     /// What was asked since the last time is compared.
     Asked,
+    /// The webhook at this path patches this object through the API before it answers.
+    CallBack(String, String),
+    /// Waits until all policies and bindings that were written are in force.
+    AwaitPolicies,
+    /// Waits until the policy of this name allows a ConfigMap.
+    AwaitAllowed(String),
+    /// The requests that follow carry this token.
+    ActAs(&'static str),
 }
 
 /// The scenarios in which webhooks take part.
@@ -54,6 +64,13 @@ pub(super) fn act(line: &str) -> Result<Option<WebhookAct>> {
     let words: Vec<&str> = line.splitn(4, ' ').collect();
     Ok(Some(match words.as_slice() {
         ["asked"] => WebhookAct::Asked,
+        ["settle"] => WebhookAct::AwaitPolicies,
+        ["settle", name] => WebhookAct::AwaitAllowed((*name).to_owned()),
+        ["user", "worker"] => WebhookAct::ActAs(WORKER_TOKEN),
+        ["user", "admin"] => WebhookAct::ActAs(TOKEN),
+        ["answer", path, "patching", object] => {
+            WebhookAct::CallBack((*path).to_owned(), (*object).to_owned())
+        }
         ["answer", path, "hang"] => WebhookAct::Answer((*path).to_owned(), Reply::Hang),
         ["answer", path, code, text] if code.parse::<u16>().is_ok() => {
             let (media, body) = text.split_once(' ').unwrap_or((text, ""));
@@ -101,6 +118,16 @@ impl Conversation<'_> {
                 self.wait_known(name, false).await
             }
             WebhookAct::Asked => self.compare_questions(scenario),
+            WebhookAct::CallBack(path, object) => self.sides.iter().try_for_each(|side| {
+                side.webhooks()?.answers(path, Reply::CallBack(side.client.port(), object.clone()));
+                Ok(())
+            }),
+            WebhookAct::AwaitPolicies => self.await_policies(scenario).await,
+            WebhookAct::AwaitAllowed(name) => self.await_answer(name, 201).await,
+            WebhookAct::ActAs(token) => self.sides.iter_mut().try_for_each(|side| {
+                side.other_user = Some(Client::new(side.client.port(), token)?);
+                Ok(())
+            }),
         }
     }
 

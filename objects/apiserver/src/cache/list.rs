@@ -210,6 +210,12 @@ fn refused(
             CacheError::continue_expired(token.encode())
         }
         StorageError::Compacted { .. } => CacheError::list_expired(),
+        // Compat: while the cache cannot be filled, only a plain page is answered by the store.
+        StorageError::Unreadable(_)
+            if (plan.limit == 0 || !plan.selects_all()) && !shared.look(|state| state.ready) =>
+        {
+            CacheError::NotReady
+        }
         StorageError::FutureRevision => CacheError::TooLargeResourceVersion {
             asked: revision,
             current: shared.passed(),

@@ -145,8 +145,8 @@ impl EncryptedStorage {
         EncryptedStorage { inner, seals }
     }
 
-    /// Connects to the KMS plugins of its configuration, and returns whether there are any. One that
-    /// does not answer is asked again.
+    /// Connects to the KMS plugins of its configuration, and returns whether there are any. One
+    /// that does not answer is asked again.
     pub async fn start(&self) -> bool {
         let configuration = self.seals.rules.load_full();
         configuration.rules.start().await;

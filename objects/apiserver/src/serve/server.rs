@@ -27,6 +27,7 @@ use crate::access::issuer::{Issuer, KeyFileError, TokenOptions};
 use crate::access::tokens::{Tokens, TokensError};
 use crate::access::user::{MASTERS, User};
 use crate::audit::AuditLog;
+use crate::encryption::EncryptedStorage;
 use crate::registry::{Cidr, Registry, RegistryOptions};
 use crate::resources::admission_configuration::AdmissionConfiguration;
 use crate::resources::{
@@ -65,7 +66,7 @@ pub struct Options {
     /// Admission plugins that do not run, by Kubernetes' names.
     pub plugins_off: Vec<String>,
     /// The storage whose KMS plugins `/readyz` reports.
-    pub kms_check: Option<crate::encryption::EncryptedStorage>,
+    pub kms_check: Option<EncryptedStorage>,
     /// How admission plugins work.
     pub admission: AdmissionConfiguration,
     /// Whether somebody who shows no credential may ask for health and version.
@@ -213,10 +214,10 @@ impl Steps {
         }
     }
 
-    fn health(&self, options: &Options) -> Health {
+    fn health(&self, kms_check: Option<EncryptedStorage>) -> Health {
         let mut checks: Vec<Arc<dyn Check>> = vec![Arc::new(Ping)];
         checks.extend(self.all().map(|step| Arc::clone(step) as Arc<dyn Check>));
-        checks.extend(options.kms_check.clone().map(|it| Arc::new(it) as Arc<dyn Check>));
+        checks.extend(kms_check.map(|it| Arc::new(it) as Arc<dyn Check>));
         Health::new(checks)
     }
 }
@@ -257,7 +258,7 @@ pub async fn serve(options: Options, storage: Arc<dyn Storage>) -> Result<Server
     let (authorizers, following) =
         authorization::authorizers(&options.authorization, &registry, &options.policies);
     let steps = Steps::new(&options.authorization);
-    let health = steps.health(&options);
+    let health = steps.health(options.kms_check);
     let shutdown = CancellationToken::new();
     let aggregator = identity.front_proxy.aggregator()?;
     let door = Arc::new(Door {

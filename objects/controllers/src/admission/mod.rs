@@ -1,7 +1,8 @@
-//! Checks the expressions of each ValidatingAdmissionPolicy against the schemas of the kinds that it
-//! names, and writes what it finds to `status.typeChecking`.
+//! Checks the expressions of each ValidatingAdmissionPolicy against the schemas of the kinds that
+//! it names, and writes what it finds to `status.typeChecking`.
 //!
-//! Invariant: a policy is checked once for each generation. A warning does not keep it from running.
+//! Invariant: a policy is checked once for each generation. A warning does not keep it from
+//! running.
 
 mod shapes;
 

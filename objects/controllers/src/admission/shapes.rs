@@ -84,8 +84,8 @@ impl KindShapes {
     }
 }
 
-/// A schema with the schemas that it refers to in their places. `open` are the references on the way
-/// here: a schema inside itself becomes an object without fields.
+/// A schema with the schemas that it refers to in their places. `open` are the references on the
+/// way here: a schema inside itself becomes an object without fields.
 fn inline<'a>(schema: &'a Value, all: &'a Value, open: &mut Vec<&'a str>) -> Value {
     if let Some(reference) = schema["$ref"].as_str().or(schema["allOf"][0]["$ref"].as_str()) {
         if open.contains(&reference) {

@@ -73,7 +73,8 @@ impl MigratedDefinition {
         self.apply(status).await
     }
 
-    /// The status to apply. It repeats `storedVersions`: an apply removes what its manager leaves out.
+    /// The status to apply. It repeats `storedVersions`: an apply removes what its manager leaves
+    /// out.
     fn status(&self, status: &str, reason: &str, message: &str) -> Value {
         let condition = json!({
             "type": CONDITION, "status": status, "reason": reason, "message": message,

@@ -1,5 +1,5 @@
-//! Carries out StorageVersionMigrations: each object of a resource is written once more, so that the
-//! API server stores it in its present version and with its present key.
+//! Carries out StorageVersionMigrations: each object of a resource is written once more, so that
+//! the API server stores it in its present version and with its present key.
 //!
 //! A migration takes four steps, and each ends with one write of its status: it starts to run, it
 //! notes a resource version, it rewrites the objects up to that version, it stops running.

@@ -105,10 +105,14 @@ fn done(
         "replace" => replace(document, path()?, operation.value.clone()),
         "test" => test(document, path()?, &operation.value),
         "move" => {
-            let value = remove(document, from()?)?;
+            let key = reach(document, op, "doc is missing from path", from()?)?;
+            let value = take(document, from()?, &format!("error in move for path: '{key}'"))?;
+            reach(document, op, "doc is missing destination path", path()?)?;
             add(document, path()?, value)
         }
         "copy" => {
+            reach(document, op, "doc is missing from path", from()?)?;
+            reach(document, op, "doc is missing destination path", path()?)?;
             let value = get(document, from()?)?.cloned();
             *copied_bytes += value.as_ref().map_or(0, |value| value.to_string().len());
             if *copied_bytes > JSON_PATCH_COPY_BYTES_MAX {
@@ -116,7 +120,7 @@ fn done(
             }
             add(document, path()?, value.unwrap_or_default())
         }
-        other => Err(format!("unknown operation {}", quoted(other))),
+        other => Err(format!("Unexpected kind: {other}")),
     }
 }
 
@@ -162,7 +166,18 @@ fn add(document: &mut Value, path: &str, value: Value) -> Result<(), String> {
 }
 
 fn remove(document: &mut Value, path: &str) -> Result<Value, String> {
-    let failed = |why: String| format!("error in remove for path: '{path}': {why}");
+    take(document, path, &format!("error in remove for path: '{path}'"))
+}
+
+/// Returns the last part of a path. *Errors*: its parent is missing.
+fn reach(document: &mut Value, op: &str, what: &str, path: &str) -> Result<String, String> {
+    let missing = |_| format!("{op} operation does not apply: {what}: {path}: missing value");
+    place(document, path).map(|(_, key)| key).map_err(missing)
+}
+
+/// Removes a value; errors begin with `context`.
+fn take(document: &mut Value, path: &str, context: &str) -> Result<Value, String> {
+    let failed = |why: String| format!("{context}: {why}");
     match place(document, path).map_err(|_| missing("remove", &quoted(path)))? {
         (Value::Object(object), key) => object.remove(&key).ok_or_else(|| {
             failed(format!("Unable to remove nonexistent key: {key}: missing value"))
@@ -197,7 +212,10 @@ fn replace(document: &mut Value, path: &str, value: Value) -> Result<(), String>
 fn test(document: &mut Value, path: &str, expected: &Value) -> Result<(), String> {
     let equal = match path {
         "" => document == expected,
-        path => get(document, path)?.unwrap_or(&Value::Null) == expected,
+        path => {
+            reach(document, "test", "is missing path", path)?;
+            get(document, path)?.unwrap_or(&Value::Null) == expected
+        }
     };
     if equal { Ok(()) } else { Err(format!("testing value {path} failed: test failed")) }
 }

@@ -6,8 +6,8 @@
 //! the key:               HKDF-Expand with SHA-256, of the seed and the 32 random bytes
 //! ```
 //!
-//! Compat: byte for byte kube-apiserver's. Before 1.29 the secret was the key itself, and there were
-//! no random bytes; such values are opened too.
+//! Compat: byte for byte kube-apiserver's. Before 1.29 the secret was the key itself, and there
+//! were no random bytes; such values are opened too.
 
 use std::collections::BTreeMap;
 

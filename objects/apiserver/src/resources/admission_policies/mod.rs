@@ -20,7 +20,8 @@ mod validation;
 pub(super) use mutating::MutatingPolicies;
 pub(super) use validating::ValidatingPolicies;
 
-/// Lets the other requests of this thread run after a costly evaluation, and lets this one time out.
+/// Lets the other requests of this thread run after a costly evaluation, and lets this one time
+/// out.
 async fn yield_if_slow(began: std::time::Instant) {
     if began.elapsed().as_millis() > 0 {
         tokio::task::yield_now().await;

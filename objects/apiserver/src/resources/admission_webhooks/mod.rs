@@ -1,8 +1,8 @@
 //! The admission plugins MutatingAdmissionWebhook and ValidatingAdmissionWebhook: programs beside
 //! the server change what is written, or refuse it.
 //!
-//! `webhook` is one of a configuration, `review` puts the question and reads the answer, `call` does
-//! both over the network, `mutating` and `validating` act on it.
+//! `webhook` is one of a configuration, `review` puts the question and reads the answer, `call`
+//! does both over the network, `mutating` and `validating` act on it.
 //!
 //! Invariants: configurations of webhooks and policies are never shown to a webhook, so that a
 //! broken one can be taken away; a webhook that does not answer costs its own time and nothing of

@@ -15,7 +15,7 @@ use crate::tables::read::text;
 /// Checks a policy's `paramKind`.
 pub(super) struct PolicyAccess;
 
-/// Checks a binding's `paramRef`.
+/// Checks a binding's `paramRef`. Compat: on every update, also one that keeps it.
 pub(super) struct BindingAccess {
     /// The resource of its policies.
     pub(super) policies: &'static str,
@@ -35,7 +35,8 @@ impl Behaviour for PolicyAccess {
         let row = kind.resolve(registry).ok();
         let (group, resource) = (&kind.group, row.as_ref().map_or("*", |row| row.plural()));
         let all = ActedOn { group, resource, namespace: "*", name: "*", ..ActedOn::default() };
-        if is_unchanged(new, old, "paramKind") || may(context, "get", all) {
+        let is_kept = old.is_some_and(|old| old["spec"]["paramKind"] == new["spec"]["paramKind"]);
+        if is_kept || may(context, "get", all) {
             return Ok(());
         }
         let why = format!(
@@ -57,12 +58,9 @@ impl Behaviour for BindingAccess {
         context: &RequestContext,
         target: &Target,
         new: &Value,
-        old: Option<&Value>,
+        _old: Option<&Value>,
     ) -> Result<(), Status> {
         let Some(reference) = new["spec"].get("paramRef") else { return Ok(()) };
-        if is_unchanged(new, old, "paramRef") && is_unchanged(new, old, "policyName") {
-            return Ok(());
-        }
         let policy_name = text(new, "spec.policyName");
         let policies = registry.resource(GROUP, "v1", self.policies);
         let policies = policies.ok_or_else(Status::no_such_path)?;
@@ -98,10 +96,6 @@ impl Behaviour for BindingAccess {
         };
         Err(registry.invalid(&target.resource, new, forbidden("paramRef", why)))
     }
-}
-
-fn is_unchanged(new: &Value, old: Option<&Value>, field: &str) -> bool {
-    old.is_some_and(|old| old["spec"][field] == new["spec"][field])
 }
 
 fn may(context: &RequestContext, verb: &str, objects: ActedOn<'_>) -> bool {

@@ -1,0 +1,85 @@
+//! StorageVersionMigrations rewrite what is stored in an old version.
+
+use serde_json::{Value, json};
+
+use crate::kubernetes::Kubectl;
+use crate::support::{Process, free_ports};
+
+fn definition(stored: &str) -> Value {
+    let versions = ["v1", "v2"].map(|name| {
+        let schema = json!({"openAPIV3Schema": {"type": "object"}});
+        json!({"name": name, "served": true, "storage": name == stored, "schema": schema})
+    });
+    json!({"apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition",
+        "metadata": {"name": "hats.shop.test"},
+        "spec": {"group": "shop.test", "scope": "Namespaced", "versions": versions,
+            "names": {"plural": "hats", "kind": "Hat"}}})
+}
+
+async fn apply(kubectl: &Kubectl, object: Value) {
+    let (code, text) = kubectl.apply(&object.to_string()).await;
+    assert_eq!(code, 0, "{text}");
+}
+
+/// Runs a migration to its end, and returns its conditions.
+async fn migrate(kubectl: &Kubectl, name: &str, group: &str, resource: &str) -> String {
+    let migration = json!({"apiVersion": "storagemigration.k8s.io/v1",
+        "kind": "StorageVersionMigration", "metadata": {"name": name},
+        "spec": {"resource": {"group": group, "resource": resource}}});
+    apply(kubectl, migration).await;
+    let get = format!("get storageversionmigration {name} -o jsonpath={{.status.conditions}}");
+    kubectl.until(&get, "MigrationCompleted").await;
+    kubectl.ok(&get).await
+}
+
+/// A policy that refuses every update of a hat.
+const FROZEN: &str = "
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata: {name: frozen}
+spec:
+  matchConstraints:
+    resourceRules: [{apiGroups: ['*'], apiVersions: ['*'], operations: [UPDATE], resources: [hats]}]
+  validations: [{expression: 'false'}]
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata: {name: frozen}
+spec: {policyName: frozen, validationActions: [Deny]}
+";
+
+#[tokio::test]
+async fn an_old_version_is_forgotten_only_when_all_objects_have_left_it() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let (dev, _) = Process::dev(folder.path(), free_ports(), &[]).await;
+    let Some(kubectl) = Kubectl::find(&folder.path().join("kubeconfig")) else { return };
+    apply(&kubectl, definition("v1")).await;
+    kubectl.until("get hats", "No resources found").await;
+    let hat = json!({"apiVersion": "shop.test/v1", "kind": "Hat", "metadata": {"name": "red"}});
+    apply(&kubectl, hat).await;
+    apply(&kubectl, definition("v2")).await;
+    let stored = async || {
+        let text = dev.get("/registry/shop.test/hats/default/red").await.expect("stored");
+        let hat: Value = serde_json::from_str(&text).expect("JSON");
+        let versions = kubectl.ok("get crd hats.shop.test -o jsonpath={.status.storedVersions[*]}");
+        format!("{} of {}", hat["apiVersion"], versions.await)
+    };
+
+    kubectl.apply(FROZEN).await;
+    let change = "label hat red a=b --dry-run=server";
+    kubectl.until(change, "denied request").await;
+    let conditions = migrate(&kubectl, "refused", "shop.test", "hats").await;
+    assert!(conditions.contains("1/1 not yet migrated"), "{conditions}");
+    assert_eq!(stored().await, "\"shop.test/v1\" of v1 v2");
+
+    kubectl.ok("delete validatingadmissionpolicybinding frozen").await;
+    kubectl.until(change, "labeled").await;
+    let conditions = migrate(&kubectl, "allowed", "shop.test", "hats").await;
+    assert!(conditions.contains("StorageVersionMigrationSucceeded"), "{conditions}");
+    assert_eq!(stored().await, "\"shop.test/v2\" of v2");
+
+    let conditions = migrate(&kubectl, "built-in", "", "namespaces").await;
+    assert!(conditions.contains("StorageVersionMigrationSucceeded"), "{conditions}");
+    let conditions = migrate(&kubectl, "unstored", "", "bindings").await;
+    assert!(conditions.contains("does not support discovery operations"), "{conditions}");
+}

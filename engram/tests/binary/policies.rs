@@ -1,0 +1,50 @@
+//! Admission policies, with the controller that checks their types.
+
+use crate::kubernetes::Kubectl;
+use crate::support::{Process, free_ports};
+
+const POLICY: &str = r#"
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata: {name: small}
+spec:
+  paramKind: {apiVersion: v1, kind: ConfigMap}
+  matchConstraints:
+    resourceRules:
+    - {apiGroups: [apps], apiVersions: [v1], operations: [CREATE], resources: [deployments]}
+  validations:
+  - {expression: "object.spec.replicas < 3", messageExpression: "string(params.colour)"}
+  - {expression: "object.spec.replicas != 'many'"}
+  - {expression: "object.spec.strategy.rollingUpdate.maxSurge != object.metadata.labels.app"}
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata: {name: all}
+spec: {policyName: small, validationActions: [Deny]}
+"#;
+
+#[tokio::test]
+async fn a_policy_is_enforced_counted_and_warned_of_its_types() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let (_dev, _) = Process::dev(folder.path(), free_ports(), &[]).await;
+    let Some(kubectl) = Kubectl::find(&folder.path().join("kubeconfig")) else { return };
+    let (code, text) = kubectl.apply(POLICY).await;
+    assert_eq!(code, 0, "{text}");
+    let create = "create deployment web --image=demo --dry-run=server";
+    kubectl.until(&format!("{create} --replicas=3"), "denied request: failed expression").await;
+    kubectl.ok(create).await;
+    let counter = "apiserver_validating_admission_policy_check_total{enforcement_action=\"deny\"";
+    kubectl.until("get --raw /metrics", counter).await;
+
+    let get = "get validatingadmissionpolicy small -o jsonpath=";
+    kubectl.until(&format!("{get}{{.status}}"), "\"observedGeneration\":1").await;
+    let places = kubectl.ok(&format!("{get}{{..fieldRef}}")).await;
+    assert_eq!(places, "spec.validations[0].messageExpression spec.validations[1].expression");
+    let warnings = kubectl.ok(&format!("{get}{{..warning}}")).await;
+    let first = "apps/v1, Kind=Deployment: ERROR: <input>:1:14: undefined field 'colour'\n";
+    assert!(warnings.starts_with(first) && warnings.contains("'(int, string)'"), "{warnings}");
+
+    kubectl.apply(&POLICY.replace("colour", "data.colour").replace("'many'", "9")).await;
+    let mended = r#"{"observedGeneration":2,"typeChecking":{}}"#;
+    kubectl.until(&format!("{get}{{.status}}"), mended).await;
+}

@@ -1,0 +1,46 @@
+//! Compares what policies add to the audit logs, which both servers write to their output.
+
+use std::path::Path;
+
+use anyhow::{Context as _, Result, ensure};
+use serde_json::{Value, json};
+
+use crate::sides::Side;
+
+/// Writes an audit policy for the creation of ConfigMaps, and returns its flag.
+pub fn policy_flag(folder: &Path) -> Result<String> {
+    let rule = json!({"level": "Metadata", "verbs": ["create"], "namespaces": ["default"],
+        "resources": [{"group": "", "resources": ["configmaps"]}]});
+    let policy = json!({"apiVersion": "audit.k8s.io/v1", "kind": "Policy",
+        "omitStages": ["RequestReceived"], "rules": [rule]});
+    let path = folder.join("audit-policy.json");
+    std::fs::write(&path, policy.to_string())?;
+    Ok(format!("--audit-policy-file={}", path.display()))
+}
+
+/// *Errors*: the annotations differ, or there are none though all scenarios were held.
+pub fn compare(theirs: &Side, ours: &Side, is_whole: bool) -> Result<()> {
+    let (theirs, ours) = (annotations(theirs)?, annotations(ours)?);
+    ensure!(!is_whole || !theirs.is_empty(), "no policy added anything to the audit log");
+    for at in 0..theirs.len().max(ours.len()) {
+        let (theirs, ours) = (theirs.get(at), ours.get(at));
+        ensure!(theirs == ours, "audit annotations differ:\nreal {theirs:?}\nours {ours:?}");
+    }
+    Ok(())
+}
+
+/// The annotations of policies, sorted. Those that are JSON are written anew, without Go's escapes.
+fn annotations(side: &Side) -> Result<Vec<String>> {
+    let log = std::fs::read_to_string(side.processes.last().context("no server")?.log())?;
+    let mut found = Vec::new();
+    for event in log.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok()) {
+        for (key, value) in event["annotations"].as_object().into_iter().flatten() {
+            if key.starts_with("validation.policy.") || !key.contains(".io/") {
+                let json = serde_json::from_str::<Value>(value.as_str().unwrap_or_default());
+                found.push(format!("{key}: {}", json.as_ref().unwrap_or(value)));
+            }
+        }
+    }
+    found.sort();
+    Ok(found)
+}

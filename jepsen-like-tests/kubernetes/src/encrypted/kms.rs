@@ -1,0 +1,116 @@
+//! Both servers on one store and one KMS plugin: reading each other's Secrets, a new key, a sick
+//! plugin, and a file that has lost the provider.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::SeqCst;
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use bytes::Bytes;
+use serde_json::{Value, json};
+
+use super::SECRETS;
+use super::plugin::KmsPlugin;
+use crate::cluster::etcdctl;
+use crate::diff::steps::{JSON, MERGE};
+use crate::pause;
+use crate::process::{Programs, free_ports};
+use crate::sides::{Api, Side, Store, start_api, start_store_member};
+
+const PATIENCE: Duration = Duration::from_secs(90);
+const SECRETS_PER_SERVER: usize = 10;
+
+pub(super) async fn run(programs: &Programs, folder: &Path) -> Result<String> {
+    let (plugin, socket) = (Arc::<KmsPlugin>::default(), folder.join("kms.sock"));
+    let serving = plugin.serve(&socket)?;
+    let (file, address) = (folder.join("encryption.yaml"), format!("unix://{}", socket.display()));
+    configure(&file, &json!({"kms": {"apiVersion": "v2", "name": "vault", "endpoint": address}}))?;
+    let flag = format!("--encryption-provider-config={}", file.display());
+    let flags = [&flag, "--encryption-provider-config-automatic-reload"];
+    let ports = free_ports(2)?;
+    let _store = start_store_member(programs, folder, Store::Engram, &[(ports[0], ports[1])], 0)?;
+    let endpoint = format!("http://127.0.0.1:{}", ports[0]);
+    let start = async |name, api| {
+        Side::join(programs, folder, name, api, Vec::new(), &endpoint, &flags).await
+    };
+    let (ours, real) = (start("ours", Api::Ours).await?, start("real", Api::Real).await?);
+    for number in 0..SECRETS_PER_SERVER {
+        hand_over(&ours, &real, number).await?;
+        hand_over(&real, &ours, number).await?;
+    }
+    let calls = plugin.cipher_calls.load(SeqCst);
+    ensure!(calls < SECRETS_PER_SERVER, "the plugin was called {calls} times");
+
+    // The plugin restarts with another key, and is sick at first.
+    drop(serving);
+    std::fs::remove_file(&socket)?;
+    hand_over(&ours, &real, SECRETS_PER_SERVER).await?;
+    plugin.key.store(1, SeqCst);
+    plugin.is_sick.store(true, SeqCst);
+    let _serving = plugin.serve(&socket)?;
+    await_code(&ours, "/readyz/kms-providers", 500).await?;
+    await_code(&ours, "/livez", 200).await?;
+    plugin.is_sick.store(false, SeqCst);
+    await_code(&ours, "/readyz", 200).await?;
+    let first = format!("{SECRETS}/ours-0");
+    ours.client.ask("PATCH", &first, &[("Content-Type", MERGE)], Bytes::from("{}")).await?;
+    let stored = ["get", "/registry/secrets/default/ours-0", "--endpoints", &endpoint];
+    let stored = etcdctl(programs, &stored).await?;
+    ensure!(stored.contains("k8s:enc:kms:v2:vault:") && stored.contains("key-1"), "{stored}");
+    await_code(&real, &first, 200).await?;
+
+    configure(&file, &json!({"identity": {}}))?;
+    await_code(&ours, &first, 500).await?;
+    let mut answers = Vec::new();
+    for (mut side, api) in [(real, Api::Real), (ours, Api::Ours)] {
+        // It never gets ready, as its cache of Secrets cannot be filled.
+        side.processes.clear();
+        side.processes.push(start_api(programs, &side.folder, api, &endpoint, side.port, &flags)?);
+        await_code(&side, &first, 500).await?;
+        let paths = [first.clone(), format!("{SECRETS}?limit=2")];
+        await_code(&side, SECRETS, 429).await?;
+        for path in paths {
+            answers.push(get(&side, &path).await?.to_string());
+        }
+    }
+    let (of_real, of_ours) = answers.split_at(answers.len() / 2);
+    ensure!(of_real == of_ours, "without the key: real {of_real:#?}, ours {of_ours:#?}");
+    Ok(format!("each reads what the other sealed, with {calls} calls of the plugin"))
+}
+
+fn configure(file: &Path, provider: &Value) -> Result<()> {
+    let configuration = json!({
+        "apiVersion": "apiserver.config.k8s.io/v1",
+        "kind": "EncryptionConfiguration",
+        "resources": [{"resources": ["secrets"], "providers": [provider]}],
+    });
+    Ok(std::fs::write(file, configuration.to_string())?)
+}
+
+/// One server writes a Secret, and the other reads it.
+async fn hand_over(writer: &Side, reader: &Side, number: usize) -> Result<()> {
+    let name = format!("{}-{number}", writer.name);
+    let secret = json!({"metadata": {"name": name}, "stringData": {"password": "open"}});
+    let body = Bytes::from(secret.to_string());
+    let answer = writer.client.ask("POST", SECRETS, &[("Content-Type", JSON)], body).await?;
+    ensure!(answer.status == 201, "{}: {answer:?}", writer.name);
+    let read = get(reader, &format!("{SECRETS}/{name}")).await?;
+    ensure!(read["data"]["password"] == "b3Blbg==", "{}: {read}", reader.name);
+    Ok(())
+}
+
+async fn get(side: &Side, path: &str) -> Result<Value> {
+    Ok(serde_json::from_slice(&side.client.ask("GET", path, &[], Bytes::new()).await?.body)?)
+}
+
+async fn await_code(side: &Side, path: &str, code: u16) -> Result<()> {
+    let what = format!("{} answers {path} with {code}", side.name);
+    let answered = pause::until(&what, PATIENCE, async || {
+        match side.client.ask("GET", path, &[], Bytes::new()).await {
+            Ok(answer) if answer.status == code => Ok(()),
+            other => Err(format!("{other:?}")),
+        }
+    });
+    answered.await
+}
