@@ -55,16 +55,13 @@ async fn reconcile(client: Client, policy: Option<Arc<ValidatingAdmissionPolicy>
         return Ok(None);
     };
     let warnings = warnings(spec, compilers(client.clone(), spec).await?);
-    let checking =
-        if warnings.is_empty() { json!({}) } else { json!({"expressionWarnings": warnings}) };
-    let status = Patch::Apply(json!({
-        "apiVersion": "admissionregistration.k8s.io/v1",
-        "kind": "ValidatingAdmissionPolicy",
-        "metadata": {"name": policy.name_any(), "resourceVersion": policy.resource_version()},
+    // An apply would remove `typeChecking` with its last warning, and it says that the check ran.
+    let checking = json!({"expressionWarnings": warnings});
+    let status = Patch::Merge(json!({
+        "metadata": {"resourceVersion": policy.resource_version()},
         "status": {"observedGeneration": generation, "typeChecking": checking},
     }));
-    let (api, by) =
-        (Api::<ValidatingAdmissionPolicy>::all(client), PatchParams::apply(NAME).force());
+    let (api, by) = (Api::<ValidatingAdmissionPolicy>::all(client), PatchParams::apply(NAME));
     ignore_not_found(api.patch_status(&policy.name_any(), &by, &status).await)?;
     Ok(None)
 }
