@@ -20,6 +20,28 @@ async fn claim(world: &World, name: &str, class: Option<&str>) {
     world.create_object::<PersistentVolumeClaim>(claim).await;
 }
 
+/// Creates the claim `data` and a volume, waits for the binder, and returns the volume's name.
+async fn bound_claim(world: &World) -> String {
+    let name = format!("{}-volume", world.namespace);
+    let volume = json!({"metadata": {"name": name}, "spec": {
+        "capacity": {"storage": "1Gi"},
+        "accessModes": ["ReadWriteOnce"],
+        "hostPath": {"path": "/tmp"},
+        "claimRef": {"namespace": world.namespace, "name": "data"},
+    }});
+    let volumes = Api::<PersistentVolume>::all(world.client.clone());
+    let volume = serde_json::from_value(volume).expect("a volume");
+    volumes.create(&PostParams::default(), &volume).await.expect("it is accepted");
+    claim(world, "data", None).await;
+    world
+        .until("the claim is bound", || async {
+            let data: PersistentVolumeClaim = world.get("data").await;
+            data.status.and_then(|status| status.phase).as_deref() == Some("Bound")
+        })
+        .await;
+    name
+}
+
 async fn is_gone(world: &World, name: &str) -> bool {
     let claims = world.api::<PersistentVolumeClaim>();
     claims.get_opt(name).await.expect("the server answers").is_none()
@@ -58,10 +80,7 @@ fn no_finalizers() -> Patch<Value> {
 }
 
 pub(crate) async fn a_bound_claim_shows_whether_a_pod_uses_it(world: World) {
-    claim(&world, "data", None).await;
-    let claims = world.api::<PersistentVolumeClaim>();
-    let bound = Patch::Merge(json!({"status": {"phase": "Bound"}}));
-    claims.patch_status("data", &PatchParams::default(), &bound).await.expect("patched");
+    bound_claim(&world).await;
     let unused = || async {
         let claim: PersistentVolumeClaim = world.get("data").await;
         let conditions = claim.status.and_then(|status| status.conditions).unwrap_or_default();
@@ -76,22 +95,13 @@ pub(crate) async fn a_bound_claim_shows_whether_a_pod_uses_it(world: World) {
 }
 
 pub(crate) async fn a_volume_stays_while_it_is_bound(world: World) {
-    let name = format!("{}-volume", world.namespace);
-    let volume = json!({"metadata": {"name": name}, "spec": {
-        "capacity": {"storage": "1Gi"},
-        "accessModes": ["ReadWriteOnce"],
-        "hostPath": {"path": "/tmp"},
-    }});
+    let name = bound_claim(&world).await;
     let volumes = Api::<PersistentVolume>::all(world.client.clone());
-    let volume = serde_json::from_value(volume).expect("a volume");
-    volumes.create(&PostParams::default(), &volume).await.expect("it is accepted");
-    let phase = |phase: &str| Patch::Merge(json!({"status": {"phase": phase}}));
-    let params = PatchParams::default();
-    volumes.patch_status(&name, &params, &phase("Bound")).await.expect("patched");
     volumes.delete(&name, &DeleteParams::default()).await.expect("it is there");
     let held = volumes.get(&name).await.expect("it is bound");
     assert_eq!(held.finalizers(), ["kubernetes.io/pv-protection"]);
-    volumes.patch_status(&name, &params, &phase("Released")).await.expect("patched");
+    let claims = world.api::<PersistentVolumeClaim>();
+    claims.delete("data", &DeleteParams::default()).await.expect("it is there");
     world
         .until("the volume goes", || async {
             volumes.get_opt(&name).await.expect("the server answers").is_none()

@@ -91,6 +91,10 @@ impl VolumeBinder {
                 let class = || claim.class().unwrap_or_default().to_owned();
                 Vec::from_iter((claim.phase() == "Pending").then(class))
             }),
+            // Order: a volume enters this lookup before it leaves the free ones.
+            volumes_by_claim: Lookup::new(&volumes, |volume| {
+                Vec::from_iter(volume.claim_key().map(|key| key.to_string()))
+            }),
             free_volumes: Lookup::new(&volumes, |volume| {
                 Vec::from_iter(volume.claim_key().is_none().then(|| volume.class().to_owned()))
             }),
@@ -100,9 +104,6 @@ impl VolumeBinder {
             }),
             claims_by_volume: Lookup::new(&claims, |claim| {
                 Vec::from_iter(claim.volume_key().map(|key| key.name))
-            }),
-            volumes_by_claim: Lookup::new(&volumes, |volume| {
-                Vec::from_iter(volume.claim_key().map(|key| key.to_string()))
             }),
             pods_by_claim: Lookup::new(&pods, pod_claims::claim_names),
             claims,
