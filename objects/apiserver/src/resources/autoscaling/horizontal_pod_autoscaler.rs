@@ -1,10 +1,11 @@
 //! HorizontalPodAutoscaler, in the version that is stored: how many replicas, by what is measured.
 
 use schema::Value;
-use serde_json::{Map, json};
+use serde_json::json;
 use values::formats;
 use values::quantity::Amount;
 
+use super::v1;
 use crate::registry::kind::{Conversion, GENERIC, Hooks, Kind};
 use crate::registry::rules::{Generation, Rule};
 use crate::resources::core::amounts;
@@ -21,7 +22,6 @@ pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         name: NameRule::Subdomain,
         default,
-        prepare_create: forget_old_status,
         prepare_status: |new, old| edit::take_from(new, old, "spec"),
         create: |object, errors| spec(&object.at("spec"), errors),
         update: |object, _, errors| spec(&object.at("spec"), errors),
@@ -35,20 +35,16 @@ pub(crate) const KIND: Kind = Kind {
     },
     rule: Rule { generation: Generation::Spec, stored: ("autoscaling", "v2"), ..Rule::BASE },
     printer: COLUMNS,
-    conversions: &[Conversion { version: "v1", to_stored: to_v2, from_stored: to_v1 }],
+    conversions: &[Conversion { version: "v1", to_stored: v1::to_v2, from_stored: v1::to_v1 }],
     ..Kind::of("autoscaling", "HorizontalPodAutoscaler")
 };
 
-/// *Units*: percent of what is asked for.
-const UTILIZATION_DEFAULT: i64 = 80;
-
 fn default(object: &mut Value) {
+    v1::drop_annotations(object);
     let Some(spec) = make(object, "spec") else { return };
     fill(spec, "minReplicas", 1);
     if edit::is_zero(spec.get("metrics")) {
-        let target = json!({ "type": "Utilization", "averageUtilization": UTILIZATION_DEFAULT });
-        let metric = json!({ "type": "Resource", "resource": { "name": "cpu", "target": target } });
-        edit::set(spec, "metrics", json!([metric]));
+        edit::set(spec, "metrics", json!([v1::cpu_metric(None)]));
     }
     edit::with(spec, "behavior", |behavior| {
         rules(
@@ -231,17 +227,6 @@ fn aimed_at(kind: &str, source: &At, errors: &mut FieldErrors) {
     }
 }
 
-/// `autoscaling/v1` keeps parts of the status in annotations, and a new object has no status.
-fn forget_old_status(autoscaler: &mut Value) {
-    edit::with(autoscaler, "metadata", |metadata| {
-        edit::with(metadata, "annotations", |annotations| {
-            for part in ["conditions", "current-metrics"] {
-                edit::remove(annotations, &format!("autoscaling.alpha.kubernetes.io/{part}"));
-            }
-        });
-    });
-}
-
 fn scaling_rules(rules: &At, errors: &mut FieldErrors) {
     let window = rules.at("stabilizationWindowSeconds");
     if window.int() < 0 {
@@ -342,51 +327,4 @@ fn metric_shown(spec: &Value, status: &Value) -> String {
 
 fn percent(value: &Value, otherwise: &str) -> String {
     value.as_i64().map_or_else(|| otherwise.to_owned(), |percent| format!("{percent}%"))
-}
-
-fn spec_and_status(object: &mut Map<String, Value>) -> [&mut Map<String, Value>; 2] {
-    for part in ["spec", "status"] {
-        if !object.get(part).is_some_and(Value::is_object) {
-            object.insert(part.to_owned(), json!({}));
-        }
-    }
-    let mut parts = object.iter_mut().filter(|(key, _)| *key == "spec" || *key == "status");
-    let mut next = || {
-        let (_, value) = parts.next().expect("both were made just above");
-        value.as_object_mut().expect("both are objects")
-    };
-    [next(), next()]
-}
-
-fn to_v2(object: &mut Map<String, Value>) {
-    let [spec, status] = spec_and_status(object);
-    if let Some(target) = spec.remove("targetCPUUtilizationPercentage") {
-        let metric = json!([{"type": "Resource", "resource": {"name": "cpu", "target":
-            {"type": "Utilization", "averageUtilization": target}}}]);
-        spec.insert("metrics".to_owned(), metric);
-    }
-    if let Some(current) = status.remove("currentCPUUtilizationPercentage") {
-        let metric = json!([{"type": "Resource", "resource": {"name": "cpu", "current":
-            {"averageUtilization": current}}}]);
-        status.insert("currentMetrics".to_owned(), metric);
-    }
-}
-
-/// Metrics other than the processor's, behaviors and conditions have no place in this version.
-fn to_v1(object: &mut Map<String, Value>) {
-    let cpu = |list: Option<Value>, field: &str| {
-        let list = list?;
-        let found = list.as_array()?.iter().find(|m| m["resource"]["name"] == "cpu")?;
-        let value = found["resource"][field]["averageUtilization"].clone();
-        (!value.is_null()).then_some(value)
-    };
-    let [spec, status] = spec_and_status(object);
-    if let Some(target) = cpu(spec.remove("metrics"), "target") {
-        spec.insert("targetCPUUtilizationPercentage".to_owned(), target);
-    }
-    spec.remove("behavior");
-    if let Some(current) = cpu(status.remove("currentMetrics"), "current") {
-        status.insert("currentCPUUtilizationPercentage".to_owned(), current);
-    }
-    status.remove("conditions");
 }

@@ -2,3 +2,5 @@
 
 pub(crate) mod horizontal_pod_autoscaler;
 pub(crate) mod scale;
+mod v1;
+mod v1_annotations;
