@@ -9,11 +9,13 @@
 //! not know: HTTP.
 
 mod custom;
+mod gnostic;
 mod operations;
 mod paths;
 mod schemas;
 mod v2;
 mod v2_protobuf;
+mod v3_protobuf;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -103,11 +105,12 @@ struct Slot {
     /// What the document tells of.
     rows: Vec<Described>,
     document: OnceLock<Document>,
+    protobuf: OnceLock<Bytes>,
 }
 
 impl Slot {
     fn new(subject: Subject) -> Self {
-        Self { subject, rows: Vec::new(), document: OnceLock::new() }
+        Self { subject, rows: Vec::new(), document: OnceLock::new(), protobuf: OnceLock::new() }
     }
 
     fn tells_the_same_as(&self, other: &Self) -> bool {
@@ -168,6 +171,12 @@ impl OpenApi {
         let (path, slot) = self.documents.get_key_value(path)?;
         let build = || Document::new(path, &build(slot));
         Some(slot.document.get_or_init(build).clone())
+    }
+
+    /// The same document in protobuf.
+    pub fn document_protobuf(&self, path: &str) -> Option<Bytes> {
+        let slot = self.documents.get(path)?;
+        Some(slot.protobuf.get_or_init(|| v3_protobuf::document(&build(slot)).into()).clone())
     }
 
     /// What `/openapi/v2` answers to those who take JSON, built on first use and shared.

@@ -192,6 +192,7 @@ fn open_api(ask: &Ask, served: &OfOneMoment, path: &[&str]) -> Result<Answer, St
     let Some(document) = served.open_api().document(&path.join("/")) else {
         return Ok(answer::bare(StatusCode::NOT_FOUND));
     };
+    let wants_protobuf = ask.header(ACCEPT).contains("proto-openapi.spec.v3");
     let etag = format!("\"{}\"", document.hash);
     let asked = ask.query.first("hash");
     let stale = asked.is_some_and(|hash| hash != document.hash);
@@ -199,6 +200,10 @@ fn open_api(ask: &Ask, served: &OfOneMoment, path: &[&str]) -> Result<Answer, St
         answer::typed(StatusCode::MOVED_PERMANENTLY, "application/json", Bytes::new())
     } else if ask.header(IF_NONE_MATCH) == etag {
         answer::typed(StatusCode::NOT_MODIFIED, "application/json", Bytes::new())
+    } else if wants_protobuf {
+        let media = "application/com.github.proto-openapi.spec.v3.v1.0+protobuf";
+        let bytes = served.document_protobuf(&path.join("/")).unwrap_or_default();
+        answer::typed(StatusCode::OK, media, bytes)
     } else {
         answer::typed(StatusCode::OK, "application/json", document.bytes)
     };

@@ -3,8 +3,7 @@
 //! *Source*: gnostic's `openapiv2/OpenAPIv2.proto`, whose numbers stand here beside the names that
 //! the document has in JSON. What `v2` never writes is left out. Must not know: the schema.
 
-use serde_json::Map;
-
+use super::gnostic::{Message, any, items, named, texts};
 use crate::Value;
 
 /// An OpenAPI v2 document in protobuf.
@@ -40,7 +39,7 @@ fn path_item(item: &Value) -> Message {
             message = message.part(tag, operation(&item[method]));
         }
     }
-    message.parameters(9, &item["parameters"]).extensions(10, item)
+    message.each(9, &item["parameters"], inline_parameter).extensions(10, item)
 }
 
 fn operation(it: &Value) -> Message {
@@ -58,7 +57,7 @@ fn operation(it: &Value) -> Message {
         .text(5, &it["operationId"])
         .with(texts(6, &it["produces"]))
         .with(texts(7, &it["consumes"]))
-        .parameters(8, &it["parameters"])
+        .each(8, &it["parameters"], inline_parameter)
         .part(9, named(1, &it["responses"], response))
         .with(texts(10, &it["schemes"]))
         .extensions(13, it)
@@ -91,7 +90,22 @@ fn schema(it: &Value) -> Message {
     let mut message = Message::default()
         .text(1, &it["$ref"])
         .text(2, &it["format"])
+        .text(3, &it["title"])
         .text(4, &it["description"])
+        .optional(5, &it["default"], any)
+        .double(6, &it["multipleOf"])
+        .double(7, &it["maximum"])
+        .flag(8, &it["exclusiveMaximum"])
+        .double(9, &it["minimum"])
+        .flag(10, &it["exclusiveMinimum"])
+        .count(11, &it["maxLength"])
+        .count(12, &it["minLength"])
+        .text(13, &it["pattern"])
+        .count(14, &it["maxItems"])
+        .count(15, &it["minItems"])
+        .flag(16, &it["uniqueItems"])
+        .count(17, &it["maxProperties"])
+        .count(18, &it["minProperties"])
         .with(texts(19, &it["required"]));
     for allowed in items(&it["enum"]) {
         message = message.part(20, any(allowed));
@@ -99,6 +113,9 @@ fn schema(it: &Value) -> Message {
     if it["additionalProperties"].is_object() {
         let inner = schema(&it["additionalProperties"]);
         message = message.part(21, Message::default().part(1, inner));
+    }
+    if it["additionalProperties"].is_boolean() {
+        message = message.part(21, Message::default().flag(2, &it["additionalProperties"]));
     }
     if it["type"].is_string() {
         message = message.part(22, Message::default().text(1, &it["type"]));
@@ -109,87 +126,10 @@ fn schema(it: &Value) -> Message {
     if it["properties"].is_object() {
         message = message.part(25, named(1, &it["properties"], schema));
     }
-    message.extensions(31, it)
+    message.optional(30, &it["example"], any).extensions(31, it)
 }
 
-/// A value of any form: gnostic's readers take its text, and JSON is YAML.
-fn any(value: &Value) -> Message {
-    Message::default().bytes(2, value.to_string().as_bytes())
-}
-
-/// The members of a map, each as its name and what is made of its value.
-fn named(tag: u32, map: &Value, of: impl Fn(&Value) -> Message) -> Message {
-    let members = map.as_object().into_iter().flatten();
-    members.fold(Message::default(), |message, (name, value)| {
-        message.part(tag, Message::default().bytes(1, name.as_bytes()).part(2, of(value)))
-    })
-}
-
-fn texts(tag: u32, list: &Value) -> Message {
-    items(list).iter().fold(Message::default(), |message, text| message.text(tag, text))
-}
-
-fn items(list: &Value) -> &[Value] {
-    list.as_array().map_or(&[], Vec::as_slice)
-}
-
-/// The fields of a message so far.
-#[derive(Default)]
-struct Message(Vec<u8>);
-
-impl Message {
-    fn number(&mut self, mut number: u64) {
-        while number > 0x7f {
-            self.0.push(number.to_le_bytes()[0] | 0x80);
-            number >>= 7;
-        }
-        self.0.push(number.to_le_bytes()[0]);
-    }
-
-    fn bytes(mut self, tag: u32, bytes: &[u8]) -> Self {
-        self.number(u64::from(tag << 3 | 2));
-        self.number(bytes.len() as u64);
-        self.0.extend_from_slice(bytes);
-        self
-    }
-
-    fn part(self, tag: u32, part: Self) -> Self {
-        self.bytes(tag, &part.0)
-    }
-
-    /// The fields of another part of the same message.
-    fn with(mut self, fields: Self) -> Self {
-        self.0.extend(fields.0);
-        self
-    }
-
-    fn text(self, tag: u32, value: &Value) -> Self {
-        match value.as_str() {
-            Some(text) => self.bytes(tag, text.as_bytes()),
-            None => self,
-        }
-    }
-
-    fn flag(mut self, tag: u32, value: &Value) -> Self {
-        if value == true {
-            self.number(u64::from(tag << 3));
-            self.0.push(1);
-        }
-        self
-    }
-
-    /// Parameters, where references to some could stand as well.
-    fn parameters(self, tag: u32, list: &Value) -> Self {
-        items(list)
-            .iter()
-            .fold(self, |message, it| message.part(tag, Self::default().part(1, parameter(it))))
-    }
-
-    fn extensions(self, tag: u32, object: &Value) -> Self {
-        let members = object.as_object().into_iter().flat_map(Map::iter);
-        members.filter(|(name, _)| name.starts_with("x-")).fold(self, |message, (name, value)| {
-            let named = Self::default().bytes(1, name.as_bytes()).part(2, any(value));
-            message.part(tag, named)
-        })
-    }
+/// A parameter, where a reference to one could stand as well.
+fn inline_parameter(it: &Value) -> Message {
+    Message::default().part(1, parameter(it))
 }
