@@ -8,7 +8,7 @@
 use std::sync::{Arc, OnceLock};
 
 use crate::facts::parse_own;
-use crate::types::{ByKind, Name, ResourceFacts, Schema};
+use crate::types::{ByKind, Name, ResourceFacts, Schema, TypeId};
 
 /// What the types know of any custom resource.
 const ANY: &str = "\
@@ -43,18 +43,23 @@ impl CustomVersion {
     }
 }
 
+/// The type that knows the kind, version and metadata of any object, and its schema.
+pub(crate) fn any_object() -> (&'static Schema, TypeId) {
+    static SHARED: OnceLock<(Schema, TypeId)> = OnceLock::new();
+    let (schema, id) = SHARED.get_or_init(|| {
+        let mut schema = parse_own(ANY).expect("a test reads it");
+        let id = schema.named("custom/v1.Object").expect("it stands in the text");
+        Arc::make_mut(&mut schema.types)[id.0 as usize].is_open = true;
+        (schema, id)
+    });
+    (schema, *id)
+}
+
 impl Schema {
     /// The schema of the versions of one custom resource.
     #[must_use]
     pub fn of_custom(versions: Vec<CustomVersion>) -> Self {
-        static SHARED: OnceLock<Schema> = OnceLock::new();
-        let shared = SHARED.get_or_init(|| {
-            let mut schema = parse_own(ANY).expect("a test reads it");
-            let id = schema.named("custom/v1.Object").expect("it stands in the text");
-            Arc::make_mut(&mut schema.types)[id.0 as usize].is_open = true;
-            schema
-        });
-        let any = shared.named("custom/v1.Object").expect("it stands in the text");
+        let (shared, any) = any_object();
         let mut kinds = shared.kinds.clone();
         for CustomVersion { facts, .. } in &versions {
             kinds.add(&facts.group, &facts.version, &facts.kind, any);

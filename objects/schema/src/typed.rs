@@ -44,12 +44,23 @@ pub struct TypeMismatch {
 /// as Go prints them.
 ///
 /// *Errors*: a value of the wrong type, in the words of Go's decoder; the input is lost.
-pub fn normalize(schema: &Schema, id: TypeId, mut value: Value) -> Result<Value, TypeMismatch> {
-    let walk = Walk { schema, added: Cell::new(0) };
+pub fn normalize(schema: &Schema, id: TypeId, value: Value) -> Result<Value, TypeMismatch> {
+    normalize_by(&Walk { schema, added: Cell::new(0), keeps_empty: false }, id, value)
+}
+
+/// The same for a value that a client sent and that is not stored yet: where Go always writes a
+/// list or a map, an empty one stays empty. Its sender owns it.
+///
+/// *Errors*: those of [`normalize`].
+pub fn normalize_sent(schema: &Schema, id: TypeId, value: Value) -> Result<Value, TypeMismatch> {
+    normalize_by(&Walk { schema, added: Cell::new(0), keeps_empty: true }, id, value)
+}
+
+fn normalize_by(walk: &Walk<'_>, id: TypeId, mut value: Value) -> Result<Value, TypeMismatch> {
     match walk.object(id, &mut value) {
         Ok(()) => Ok(value),
         Err(mismatch) => {
-            let expected = || schema.go_name(id);
+            let expected = || walk.schema.go_name(id);
             Err(TypeMismatch { message: mismatch.into_message(expected) })
         }
     }
@@ -150,6 +161,7 @@ type Outcome = Result<(), Mismatch>;
 struct Walk<'schema> {
     schema: &'schema Schema,
     added: Cell<usize>,
+    keeps_empty: bool,
 }
 
 impl Walk<'_> {
@@ -210,6 +222,7 @@ impl Walk<'_> {
     fn field(&self, field: &Field, value: &mut Value) -> Result<bool, Mismatch> {
         self.shape(&field.shape, value)?;
         Ok(match field.omit {
+            Omit::Never if self.keeps_empty => true,
             Omit::Never => {
                 if matches!(field.shape, Shape::List(_) | Shape::Map(_)) && is_empty(value) {
                     *value = Value::Null;

@@ -91,7 +91,12 @@ async fn follow(shared: &Shared) -> StorageError {
             }
             Err(error) => error,
         };
-        if matches!(error, StorageError::Compacted { .. } | StorageError::Unreadable(_)) {
+        if matches!(
+            error,
+            StorageError::Compacted { .. }
+                | StorageError::Unreadable(_)
+                | StorageError::Conversion(_)
+        ) {
             return error;
         }
         tracing::debug!(%error, prefix = shared.shape.prefix, "the watch is opened again");

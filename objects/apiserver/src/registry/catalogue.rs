@@ -1,14 +1,14 @@
 //! What is served at one moment: every row, found by its path.
 //!
-//! Invariants: a catalogue never changes; whoever began with one ends with it. Rows over one folder
-//! of the storage share one cache. Built-in resources come first, then others by group, version and
-//! name. Must not know: storage, nor how the rows are told to clients.
+//! Invariants: a catalogue never changes; whoever began with one ends with it. Built-in rows over
+//! one folder of the storage share one cache. Built-in resources come first, then others by group,
+//! version and name. Must not know: storage, nor how the rows are told to clients.
 
 use std::cmp::Reverse;
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
-use schema::types::{Name, Schema};
+use schema::types::Schema;
 use values::versions;
 
 use super::custom::CustomResource;
@@ -19,9 +19,8 @@ use super::row::{CacheSlot, Resource, Standing};
 #[derive(Debug, Default)]
 pub struct Catalogue {
     rows: Vec<Arc<Resource>>,
-    by_plural: HashMap<Name, Vec<Arc<Resource>>>,
-    /// Whether they have built-in resources.
-    groups: HashMap<Name, bool>,
+    /// The same and the versions of custom resources that are not served, sorted by [`name_of`].
+    by_name: Vec<Arc<Resource>>,
 }
 
 /// A path that something else has already.
@@ -30,16 +29,12 @@ pub struct Catalogue {
 pub struct PathTaken(pub String);
 
 impl Catalogue {
-    fn of(rows: Vec<Arc<Resource>>) -> Self {
-        let mut by_plural: HashMap<Name, Vec<Arc<Resource>>> = HashMap::new();
-        for row in &rows {
-            by_plural.entry(row.facts.plural.clone()).or_default().push(Arc::clone(row));
-        }
-        let mut groups: HashMap<Name, bool> = HashMap::new();
-        for row in &rows {
-            *groups.entry(row.facts.group.clone()).or_default() |= row.custom.is_none();
-        }
-        Self { rows, by_plural, groups }
+    /// With these rows in place of the served ones.
+    fn serving(&self, rows: Vec<Arc<Resource>>) -> Self {
+        let mut by_name = rows.clone();
+        by_name.extend(self.by_name.iter().filter(|row| !is_served(row)).cloned());
+        by_name.sort_by(|one, other| name_of(one).cmp(&name_of(other)));
+        Self { rows, by_name }
     }
 
     /// The resources of a schema alone.
@@ -49,7 +44,7 @@ impl Catalogue {
         Self::default().with(schema, kinds, Standing::BuiltIn)
     }
 
-    /// With the resources of one more schema behind the others.
+    /// With the resources of one more schema behind the other built-in ones.
     ///
     /// *Errors*: one of their paths is taken.
     pub(super) fn with(
@@ -66,20 +61,22 @@ impl Catalogue {
             }
             let Some(mut row) = Resource::new(schema, kinds, facts, standing) else { continue };
             row.slot = Arc::clone(slots.entry(row.folder.clone()).or_default());
-            rows.push(Arc::new(row));
+            rows.insert(rows.partition_point(|row| row.custom.is_none()), Arc::new(row));
         }
-        Ok(Self::of(rows))
+        Ok(self.serving(rows))
     }
 
     /// Without the resources of a schema, and those.
     pub(super) fn without(&self, schema: &Arc<Schema>) -> (Self, Vec<Arc<Resource>>) {
         let is_of_it = |row: &Arc<Resource>| Arc::ptr_eq(&row.schema, schema);
         let (gone, left) = self.rows.iter().cloned().partition(is_of_it);
-        (Self::of(left), gone)
+        (self.serving(left), gone)
     }
 
     /// Without the custom resources of these schemas, with others in their place; and those whose
     /// cache is no longer right. A path that is taken stays with who has it.
+    ///
+    /// The other rows cost a copy of their pointers: nothing is sorted anew.
     pub(super) fn exchange(
         &self,
         old: &[Arc<Schema>],
@@ -87,25 +84,45 @@ impl Catalogue {
     ) -> (Self, Vec<Arc<Resource>>) {
         let old: HashSet<*const Schema> = old.iter().map(Arc::as_ptr).collect();
         let is_old = |row: &Arc<Resource>| old.contains(&Arc::as_ptr(&row.schema));
-        let (mut gone, mut rows): (Vec<_>, Vec<_>) = self.rows.iter().cloned().partition(is_old);
+        let (mut gone, by_name): (Vec<_>, _) = self.by_name.iter().cloned().partition(is_old);
+        let rows = self.rows.iter().filter(|row| !is_old(row)).cloned().collect();
+        let mut next = Self { rows, by_name };
+        let mut kept: HashSet<*const CacheSlot> = HashSet::new();
         for custom in new {
-            let kept = kept_slot(&mut gone, custom);
             for (facts, rules) in custom.schema.resources().iter().zip(&custom.rules) {
-                let there = self.resource(&facts.group, &facts.version, &facts.plural);
-                if there.is_some_and(|row| !is_old(row)) {
+                let Some(mut row) = Resource::custom(&custom.schema, facts, rules) else {
                     continue;
+                };
+                let mut versions = self.versions(&facts.group, &facts.plural).iter();
+                match versions.find(|before| before.facts.version == facts.version) {
+                    Some(before) if !is_old(before) => continue,
+                    Some(before) if digest_of(before) == digest_of(&row) => {
+                        row.slot = Arc::clone(&before.slot);
+                        kept.insert(Arc::as_ptr(&row.slot));
+                    }
+                    _ => {}
                 }
-                let row = Resource::custom(&custom.schema, facts, rules, &custom.stored_version);
-                rows.extend(row.map(|row| Arc::new(Resource { slot: Arc::clone(&kept), ..row })));
+                next.insert(Arc::new(row));
             }
         }
-        rows.sort_by_cached_key(|row| {
-            row.custom.is_some().then(|| {
-                let version = Reverse(versions::priority(&row.facts.version));
-                (row.facts.group.clone(), version, row.facts.plural.clone())
-            })
-        });
-        (Self::of(rows), gone)
+        gone.retain(|row| !kept.contains(&Arc::as_ptr(&row.slot)));
+        (next, gone)
+    }
+
+    fn insert(&mut self, row: Arc<Resource>) {
+        let rank = |row: &Resource| {
+            let version = Reverse(versions::priority(&row.facts.version));
+            row.custom
+                .as_ref()
+                .map(|_| (row.facts.group.clone(), version, row.facts.plural.clone()))
+        };
+        if is_served(&row) {
+            let own = rank(&row);
+            let at = self.rows.partition_point(|other| rank(other) <= own);
+            self.rows.insert(at, Arc::clone(&row));
+        }
+        let at = self.by_name.partition_point(|other| name_of(other) <= name_of(&row));
+        self.by_name.insert(at, row);
     }
 
     /// Every row, in discovery order.
@@ -117,41 +134,44 @@ impl Catalogue {
     /// Whether there is such a group.
     #[must_use]
     pub fn has_group(&self, group: &str) -> bool {
-        self.groups.contains_key(group)
+        self.of_group(group).iter().any(|row| is_served(row))
     }
 
     /// Whether a group has built-in resources.
     #[must_use]
     pub fn is_built_in(&self, group: &str) -> bool {
-        self.groups.get(group) == Some(&true)
+        self.rows.iter().take_while(|row| row.custom.is_none()).any(|row| row.group() == group)
     }
 
     /// The row of a path.
     #[must_use]
     pub fn resource(&self, group: &str, version: &str, plural: &str) -> Option<&Arc<Resource>> {
-        let of_version =
-            |row: &&Arc<Resource>| row.facts.version == version && row.facts.group == group;
-        self.by_plural.get(plural)?.iter().find(of_version)
+        let mut versions = self.versions(group, plural).iter();
+        versions.find(|row| row.facts.version == version && is_served(row))
+    }
+
+    /// The rows of a resource, also of versions that are not served.
+    pub(crate) fn versions(&self, group: &str, plural: &str) -> &[Arc<Resource>] {
+        let start = self.by_name.partition_point(|row| name_of(row) < (group, plural));
+        let rest = &self.by_name[start..];
+        &rest[..rest.iter().take_while(|row| name_of(row) == (group, plural)).count()]
+    }
+
+    fn of_group(&self, group: &str) -> &[Arc<Resource>] {
+        let rest = &self.by_name[self.by_name.partition_point(|row| row.group() < group)..];
+        &rest[..rest.partition_point(|row| row.group() == group)]
     }
 }
 
-/// The cache of the resource as it was before, if it reads objects as they are read now; those rows
-/// are no longer among the ones whose cache ends.
-fn kept_slot(gone: &mut Vec<Arc<Resource>>, custom: &CustomResource) -> Arc<CacheSlot> {
-    let (Some(facts), Some(rules)) = (custom.schema.resources().first(), custom.rules.first())
-    else {
-        return Arc::default();
-    };
-    let is_before = |row: &Arc<Resource>| {
-        let stored = row.custom.as_ref().map(|rules| &rules.stored);
-        row.facts.plural == facts.plural
-            && row.facts.group == facts.group
-            && row.facts.namespaced == facts.namespaced
-            && stored.is_some_and(|stored| stored.reads_as(&rules.stored))
-    };
-    let slot = gone.iter().find(|row| is_before(row)).map(|row| Arc::clone(&row.slot));
-    if slot.is_some() {
-        gone.retain(|row| !is_before(row));
-    }
-    slot.unwrap_or_default()
+fn name_of(row: &Resource) -> (&str, &str) {
+    (row.group(), row.plural())
+}
+
+fn is_served(row: &Resource) -> bool {
+    row.custom.as_ref().is_none_or(|rules| rules.is_served)
+}
+
+/// Rows of one path with the same digest read stored objects alike, so the cache can stay.
+fn digest_of(row: &Resource) -> Option<[u8; 32]> {
+    row.custom.as_ref().map(|rules| rules.versions.digest)
 }

@@ -32,7 +32,7 @@ impl Registry {
         let has_version = version.is_ok_and(|version| version != 0);
         let (mut new, said) = self.convert(target, input.value)?;
         prepare::drop_system_metadata(&mut new);
-        self.track_new(context, target, options, &mut new);
+        self.track_new(context, target, options, &mut new).await;
         warnings.extend(said);
         context.told.add(&warnings);
         self.check_namespace_alive(row, &target.namespace, object::text(&new, "name")).await?;
@@ -73,7 +73,7 @@ impl Registry {
                     warnings.extend(early);
                     warnings.extend(stages::warnings(&change, &object, None));
                     warnings.extend(admitted);
-                    let bytes = self.answer_bytes(row, object, revision)?;
+                    let bytes = self.answer_bytes(row, row.read_back(object).await?, revision)?;
                     return Ok(Answer { code: 201, body: Body::Object(bytes), warnings });
                 }
                 Err(refusal) if !is_generated || refusal.reason != Reason::AlreadyExists => {
@@ -98,7 +98,12 @@ impl Registry {
         let (target, dry_run) = (change.target, change.dry_run);
         let admission = Admission { context, target, new: Some(new), old: None };
         let charges = self.charge(admission, dry_run).await?;
-        let stored = self.store_new(&target.resource, &target.namespace, new, dry_run).await;
+        let stored = loop {
+            match self.store_new(&target.resource, &target.namespace, new, dry_run).await {
+                Err(refusal) if refusals::is_too_large(&refusal) && object::drop_owners(new) => {}
+                stored => break stored,
+            }
+        };
         charges.settle(refusals::is_stored(&stored)).await;
         stored
     }
@@ -121,7 +126,7 @@ impl Registry {
             };
         }
         let bytes = serde_json::to_vec(new).map_err(Status::internal)?;
-        match self.storage().create(&key, bytes.into(), row.rule.ttl).await {
+        match self.storage_of(row).create(&key, bytes.into(), row.rule.ttl).await {
             Ok(Written::Done { revision }) => Ok(revision),
             Ok(Written::Changed { current, .. }) => {
                 let there = current.map(|stored| self.read_stored(row, &stored)).transpose()?;

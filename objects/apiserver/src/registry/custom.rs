@@ -5,9 +5,12 @@
 //! unknown is in it, and defaults are. Must not know: how a definition is written or kept.
 
 mod behaviour;
+mod conversions;
 mod reading;
 mod replicas;
+mod storage;
 mod validation;
+mod versions;
 
 use std::sync::Arc;
 
@@ -16,14 +19,17 @@ use schema::structural::StructuralSchema;
 use schema::types::{Name, Schema};
 
 pub(crate) use self::behaviour::{CUSTOM, CUSTOM_WITH_STATUS};
-pub(crate) use self::reading::StoredForm;
+pub(super) use self::storage::VersionStorage;
+pub(crate) use self::versions::{CustomVersions, VersionConverter};
 use crate::tables::CustomColumn;
 
 /// What the definition of a resource says of one version, besides what discovery tells.
 #[derive(Debug)]
 pub struct CustomRules {
+    /// The `apiVersion` of its objects.
+    pub(crate) api_version: String,
     /// What its objects are like.
-    pub(crate) schema: StructuralSchema,
+    pub(crate) schema: Arc<StructuralSchema>,
     /// What else they must be, in CEL; none where nothing else is asked.
     pub(crate) rules: Option<SchemaRules>,
     /// How they are shown, besides their names.
@@ -34,12 +40,19 @@ pub struct CustomRules {
     pub(crate) scale: Option<ScalePaths>,
     /// What every request to a deprecated version is told.
     pub(crate) deprecation: Option<String>,
-    /// Whether objects of this version are made by a webhook, which nobody calls.
-    pub(crate) needs_webhook: bool,
+    /// Whether clients can use this version. The server itself needs the others too.
+    pub(crate) is_served: bool,
     /// Whether the kind is being deleted, so that nothing is created.
     pub(crate) is_ending: bool,
-    /// How objects are stored.
-    pub(crate) stored: Arc<StoredForm>,
+    /// All versions of the resource.
+    pub(crate) versions: Arc<CustomVersions>,
+}
+
+impl CustomRules {
+    /// Whether objects are written to the store in this version.
+    pub(crate) fn is_stored(&self) -> bool {
+        self.api_version == self.versions.stored
+    }
 }
 
 /// Where the replicas of an object are found: members with dots between them.
@@ -53,13 +66,11 @@ pub(crate) struct ScalePaths {
     pub(crate) selector: String,
 }
 
-/// A custom resource in all versions that are served.
+/// A custom resource in all its versions.
 #[derive(Clone, Debug)]
 pub struct CustomResource {
     /// What has its kinds; one row for each version.
     pub(crate) schema: Arc<Schema>,
     /// The rules of each row.
     pub(crate) rules: Vec<Arc<CustomRules>>,
-    /// The version that objects are stored in.
-    pub(crate) stored_version: Name,
 }

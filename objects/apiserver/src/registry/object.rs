@@ -57,6 +57,11 @@ pub(crate) fn keep_top(object: &mut Value, old: &Value, field: &str) {
     };
 }
 
+/// Removes `managedFields`; returns whether the object had them.
+pub(crate) fn drop_owners(object: &mut Value) -> bool {
+    metadata_mut(object).remove("managedFields").is_some()
+}
+
 /// Whether a deletion of the object has begun.
 pub(crate) fn is_deleting(object: &Value) -> bool {
     !text(object, "deletionTimestamp").is_empty()

@@ -91,7 +91,7 @@ impl Registry {
         let author =
             Author::of(context, target, &options.write.field_manager, self.seams().now_text());
         let changed = self
-            .change(context, &change, |current| {
+            .change_or_drop_owners(context, &change, |current| {
                 let current = current.expect("a patch does not create");
                 let (mut new, said) = self.patched(patching, current)?;
                 self.track(row, &author, Some(&current.value), &mut new);
@@ -147,7 +147,7 @@ impl Registry {
             patching.has_empty_parts.store(has, Ordering::Relaxed);
         }
         fields::mark_reset(&mut left);
-        let new = match typed::normalize(schema, body.type_id, left) {
+        let new = match typed::normalize_sent(schema, body.type_id, left) {
             Ok(new) => new,
             Err(error) => {
                 let left = patching.left_of(schema, served()?)?;

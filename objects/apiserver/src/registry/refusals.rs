@@ -21,9 +21,16 @@ pub(crate) fn of_storage(row: &Resource, verb: &str, error: &StorageError) -> St
         StorageError::TooLarge { reason } => Status::unknown(reason.clone()),
         StorageError::Unreadable(values) => of_unreadable(row, verb, values),
         StorageError::NoKey { .. } => Status::internal(error),
+        StorageError::Conversion(_) if verb == "get" => Status::internal(error),
         StorageError::NoSpace => Status::unknown("etcdserver: mvcc: database space exceeded"),
         other => Status::unknown(other.to_string()),
     }
+}
+
+/// Whether the store refused a write for its size, in etcd's words or in those of gRPC.
+pub(crate) fn is_too_large(refusal: &Status) -> bool {
+    let words = ["etcdserver: request is too large", "message larger than max"];
+    refusal.code == 500 && words.iter().any(|words| refusal.message.contains(words))
 }
 
 /// 403 of an admission plugin, with the name that the object has or will begin with.

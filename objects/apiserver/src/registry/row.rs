@@ -44,7 +44,8 @@ pub struct Resource {
     pub parts: &'static [ObjectPart],
     /// What its kind does by looking at more than the written object.
     pub behaviour: &'static dyn Behaviour,
-    /// The group and version objects are stored in.
+    /// The group and version objects are stored in. For a custom resource they are the row's own:
+    /// its storage converts.
     pub stored: (Name, Name),
     /// The type of objects as they are stored.
     pub stored_type_id: TypeId,
@@ -52,7 +53,7 @@ pub struct Resource {
     pub folder: String,
     /// What judges its objects, if they are custom resources.
     pub(crate) custom: Option<Arc<CustomRules>>,
-    /// Shared by all rows over the folder.
+    /// Shared by all rows over the folder; each version of a custom resource has its own.
     pub(super) slot: Arc<CacheSlot>,
 }
 
@@ -94,12 +95,10 @@ impl Resource {
         schema: &Arc<Schema>,
         facts: &Arc<ResourceFacts>,
         rules: &Arc<CustomRules>,
-        stored_version: &Name,
     ) -> Option<Self> {
         let has_status = facts.subresource("status").is_some();
         let kind = if has_status { &CUSTOM_WITH_STATUS } else { &CUSTOM };
         let mut row = Self::of_kind(schema, kind, facts, Standing::Added)?;
-        row.stored.1 = stored_version.clone();
         row.custom = Some(Arc::clone(rules));
         Some(row)
     }
@@ -210,17 +209,6 @@ impl Resource {
             Some(rules) => Layout::Custom(&self.schema, self.type_id, &rules.schema),
             None => Layout::Type(&self.schema, self.type_id),
         }
-    }
-
-    /// Why nothing can be done with objects of this version, where that is so.
-    #[must_use]
-    pub fn why_unusable(&self) -> Option<String> {
-        let rules = self.custom.as_ref().filter(|rules| rules.needs_webhook)?;
-        let (kind, stored) = (self.kind(), &rules.stored.api_version);
-        Some(format!(
-            "conversion webhook for {stored}, Kind={kind} failed: webhooks are not called by this \
-             server; use {stored}"
-        ))
     }
 
     /// The rules by which a body is read that is a custom object, not its scale.

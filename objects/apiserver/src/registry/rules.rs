@@ -125,6 +125,8 @@ pub struct Rule {
     /// An annotation that the real one's internal form has as a field, and its zero value: tables
     /// and metadata alone, which are made from that form, are without it.
     pub internal_annotation: Option<(&'static str, &'static str)>,
+    /// A JSON pointer to the labels that an object without labels of its own gets.
+    pub default_labels: Option<&'static str>,
 }
 
 impl Rule {
@@ -151,5 +153,6 @@ impl Rule {
         scale: None,
         is_namespace: false,
         internal_annotation: None,
+        default_labels: None,
     };
 }

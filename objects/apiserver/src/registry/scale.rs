@@ -85,12 +85,13 @@ impl Registry {
             .change(context, &change(target, dry_run), |current| {
                 let current = current.expect("a scale does not create");
                 let mut live = scale_of(target, &current.value, current.revision);
-                let owners = fields::scale::of_object(&row, &current.value);
+                let owners = fields::scale::of_object(self, &target.resource, &row, &current.value);
                 object::set(&mut live, "managedFields", owners);
                 let (scale, said) = make(current, live)?;
                 let (mut object, _) = scaled(target, &scale, current)?;
                 let owners = &scale["metadata"]["managedFields"];
-                let owners = fields::scale::to_object(&target.resource, &current.value, owners);
+                let owners =
+                    fields::scale::to_object(self, &target.resource, &current.value, owners);
                 object::set(&mut object, "managedFields", owners);
                 Ok((object, said))
             })
@@ -155,19 +156,20 @@ pub(super) fn scale_of(target: &Target, object: &Value, revision: Revision) -> V
 }
 
 fn scale(metadata: &Value, revision: Revision, spec: Value, status: Value) -> Value {
-    json!({
+    let mut scale = json!({
         "apiVersion": API_VERSION,
         "kind": KIND,
         "metadata": {
             "name": metadata["name"],
-            "namespace": metadata["namespace"],
             "uid": metadata["uid"],
             "resourceVersion": revision.to_string(),
             "creationTimestamp": metadata["creationTimestamp"],
         },
         "spec": spec,
         "status": status,
-    })
+    });
+    object::set(&mut scale, "namespace", metadata["namespace"].clone());
+    scale
 }
 
 /// Compat: a patch that changes the uid is a conflict over the scale itself; an update is one over
@@ -195,10 +197,7 @@ fn scaled(target: &Target, scale: &Value, current: &Current) -> Result<Made, Sta
     }
     super::update::check_uid(target, object::text(scale, "uid"), Some(current))?;
     let mut object = current.value.clone();
-    match target.resource.custom.as_ref().and_then(|rules| rules.scale.as_ref()) {
-        Some(paths) => paths.write(&mut object, replicas),
-        None => object["spec"]["replicas"] = Value::from(replicas),
-    }
+    set_replicas(target, &mut object, replicas);
     let mut version = object::text(scale, "resourceVersion").to_owned();
     if version.is_empty() && target.resource.custom.is_some() {
         // Compat: whoever scales a custom object need not name the version that they read.
@@ -206,6 +205,14 @@ fn scaled(target: &Target, scale: &Value, current: &Current) -> Result<Made, Sta
     }
     object::set(&mut object, "resourceVersion", Value::from(version));
     Ok((object, Vec::new()))
+}
+
+/// Writes into an object how many replicas it wants.
+pub(super) fn set_replicas(target: &Target, object: &mut Value, replicas: i64) {
+    match target.resource.custom.as_ref().and_then(|rules| rules.scale.as_ref()) {
+        Some(paths) => paths.write(object, replicas),
+        None => object["spec"]["replicas"] = Value::from(replicas),
+    }
 }
 
 /// The selector of an object as text; empty for none.

@@ -11,7 +11,7 @@ use schema::types::Schema;
 
 use super::catalogue::{Catalogue, PathTaken};
 use super::cidr::Cidr;
-use super::custom::CustomResource;
+use super::custom::{CustomResource, VersionStorage};
 use super::fields::{self, Author};
 use super::kind::Kinds;
 use super::options::{
@@ -172,9 +172,9 @@ impl Registry {
                 namespaced: row.namespaced(),
                 fields: row.rule.extract,
                 decode: Some(decode),
-                reader: row.custom.as_ref().map(|rules| Arc::clone(&rules.stored) as _),
+                reader: row.custom.as_ref().map(|rules| Arc::clone(rules) as _),
             };
-            Cache::start(Arc::clone(&self.storage), shape)
+            Cache::start(self.storage_of(row), shape)
         })
     }
 
@@ -189,6 +189,15 @@ impl Registry {
 
     pub(crate) fn storage(&self) -> &dyn Storage {
         self.storage.as_ref()
+    }
+
+    /// The storage that has the objects of a row in the row's stored version.
+    pub(crate) fn storage_of(&self, row: &Resource) -> Arc<dyn Storage> {
+        let inner = Arc::clone(&self.storage);
+        match row.custom.as_ref().filter(|rules| rules.versions.are_several()) {
+            Some(rules) => Arc::new(VersionStorage { inner, rules: Arc::clone(rules) }),
+            None => inner,
+        }
     }
 
     pub(crate) fn seams(&self) -> &Seams {

@@ -1,6 +1,7 @@
 //! Objects as those see them who are asked about a request, and what they make of them.
 //!
 //! Invariant: whatever is taken back is decoded, defaulted and converted like a client's body.
+//! Callers of `shown` stand inside `Resource::with_conversions`.
 
 use schema::{Value, typed};
 
@@ -44,7 +45,10 @@ impl Registry {
         revision: Revision,
     ) -> Result<Value, Status> {
         match Form::of(target, row) {
-            Form::Whole => self.served(row, object.clone(), revision),
+            Form::Whole => {
+                let object = row.convert_custom(object.clone()).map_err(Status::internal)?;
+                self.served(row, object, revision)
+            }
             Form::Scale if revision == Revision::NONE => {
                 let own =
                     object::text(object, "resourceVersion").parse().map_or(revision, Revision);
@@ -65,13 +69,18 @@ impl Registry {
         changed: Value,
     ) -> Result<Value, Status> {
         let body = row.body_type(target.subresource.as_deref()).ok_or_else(Status::no_such_path)?;
-        typed::normalize(&row.schema, body.type_id, changed).map_err(Status::internal)
+        let changed = typed::normalize_sent(&row.schema, body.type_id, changed);
+        let mut changed = changed.map_err(Status::internal)?;
+        if let Some(rules) = row.rules_of(&body) {
+            rules.read(&mut changed).map_err(Status::internal)?;
+        }
+        Ok(changed)
     }
 
     /// Puts what was read in place of the object that was shown. Returns what is to be warned of.
     ///
     /// *Errors*: 400, it would be in another namespace.
-    pub(crate) fn take_back(
+    pub(crate) async fn take_back(
         &self,
         target: &Target,
         row: &Resource,
@@ -80,13 +89,17 @@ impl Registry {
     ) -> Result<Vec<String>, Status> {
         let form = Form::of(target, row);
         if matches!(form, Form::Scale) {
-            new["spec"]["replicas"] = changed["spec"]["replicas"].as_i64().unwrap_or(0).into();
+            scale::set_replicas(target, new, changed["spec"]["replicas"].as_i64().unwrap_or(0));
             return Ok(Vec::new());
         }
         let double = prepare::drop_double_owners(&mut changed);
         prepare::check_namespace(&target.resource, &target.namespace, &mut changed)?;
         if matches!(form, Form::Whole) {
             changed = self.stored_version(row, changed)?;
+            if row.custom.is_some() {
+                let convert = || target.resource.convert_custom(changed.clone());
+                changed = row.with_conversions(convert).await.map_err(Status::internal)?;
+            }
             (row.hooks.default)(&mut changed);
         }
         if object::text(&changed, "resourceVersion").is_empty() {

@@ -99,7 +99,7 @@ impl Registry {
         name: &str,
     ) -> Result<Option<Current>, Status> {
         let got = self
-            .storage()
+            .storage_of(row)
             .get(&row.key(namespace, name))
             .await
             .map_err(|error| refusals::of_storage(row, "get", &error))?;
@@ -177,7 +177,7 @@ impl Writing<'_> {
             if self.was_stale().await? {
                 return Ok(Attempt::Again);
             }
-            let is_stale = self.registry.storage().is_stale(&self.key).await;
+            let is_stale = self.registry.storage_of(self.row).is_stale(&self.key).await;
             if dry_run
                 || !is_stale.map_err(|error| refusals::of_storage(self.row, self.verb, &error))?
             {
@@ -192,7 +192,7 @@ impl Writing<'_> {
             return Ok(Attempt::Done(revision));
         }
         let bytes = Bytes::from(serde_json::to_vec(object).map_err(Status::internal)?);
-        let storage = self.registry.storage();
+        let storage = self.registry.storage_of(self.row);
         let written = match &self.current {
             Some(current) => storage.replace(&self.key, current.revision, bytes, ttl).await,
             None => storage.create(&self.key, bytes, ttl).await,
@@ -214,7 +214,8 @@ impl Writing<'_> {
             let stale = self.was_stale().await?;
             return Ok(if stale { Attempt::Again } else { Attempt::Done(revision) });
         }
-        let written = self.registry.storage().delete_if(&self.key, current.revision).await;
+        let written =
+            self.registry.storage_of(self.row).delete_if(&self.key, current.revision).await;
         self.settle(written, None).await
     }
 

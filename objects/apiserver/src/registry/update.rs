@@ -93,7 +93,7 @@ impl Registry {
         };
         let author = Author::of(context, target, &options.field_manager, self.seams().now_text());
         let changed = self
-            .change(context, &change, |current| {
+            .change_or_drop_owners(context, &change, |current| {
                 check_uid(target, &uid, current)?;
                 let mut new = new.clone();
                 self.track(row, &author, current.map(|current| &current.value), &mut new);
@@ -116,6 +116,31 @@ impl Registry {
         Ok(Answer { code, body: Body::Object(bytes), warnings: changed.warnings })
     }
 
+    /// Like `change`, but an object that is too large for the store is tried again without its
+    /// `managedFields`. An apply cannot do that: it needs them.
+    pub(super) async fn change_or_drop_owners(
+        &self,
+        context: &RequestContext,
+        change: &Change<'_>,
+        mut make: impl FnMut(Option<&Current>) -> Result<Made, Status> + Send,
+    ) -> Result<Changed, Status> {
+        let mut keeps_owners = true;
+        loop {
+            let changing = self.change(context, change, |current| {
+                let (mut new, warnings) = make(current)?;
+                if !keeps_owners {
+                    object::drop_owners(&mut new);
+                }
+                Ok((new, warnings))
+            });
+            match changing.await {
+                Err(refusal) if keeps_owners && refusals::is_too_large(&refusal) => {}
+                changed => return changed,
+            }
+            keeps_owners = false;
+        }
+    }
+
     /// Makes the new object from the present one and writes it, again and again until it is
     /// written, refused, or found written already.
     pub(crate) async fn change<F>(
@@ -132,13 +157,16 @@ impl Registry {
         let mut writing = self.writing(row, "update", &target.namespace, &target.name).await?;
         loop {
             match self.attempt(context, change, &mut writing, &mut make).await {
-                Ok(Some(changed)) => return Ok(changed),
-                Ok(None) => {}
-                Err(refusal) => {
-                    if !writing.was_stale().await? {
-                        return Err(refusal);
-                    }
+                Ok(Some(changed)) => {
+                    return Ok(Changed { object: row.read_back(changed.object).await?, ..changed });
                 }
+                Ok(None) => {}
+                Err(refusal) => match writing.was_stale().await {
+                    Ok(true) => {}
+                    // Of two failures of the server the client gets the first.
+                    Err(failure) if refusal.code != 500 => return Err(failure),
+                    _ => return Err(refusal),
+                },
             }
         }
     }
@@ -164,7 +192,7 @@ impl Registry {
         if old.is_none() {
             check_may_create(context, change.target)?;
         }
-        let (mut new, mut warnings) = make(current.as_deref())?;
+        let (mut new, mut warnings) = row.with_conversions(|| make(current.as_deref())).await?;
         context.told.add(&warnings);
         self.check_meant(change, &mut new, current.as_deref()).await?;
         let admission = Admission { context, target: change.target, new: Some(&new), old };

@@ -20,11 +20,6 @@ impl Resource {
     pub fn presented(&self, object: &Object) -> Bytes {
         let api_version = self.facts.api_version();
         let plain = object.json_as(self.kind(), &api_version);
-        if let Some(rules) = self.custom.as_ref().filter(|_| !self.is_stored_version()) {
-            let Ok(mut value) = serde_json::from_slice::<Value>(&plain) else { return plain };
-            rules.present(&mut value);
-            return object::answer(&value, self.kind(), &api_version, object.revision());
-        }
         let Some(conversion) = self.conversion else { return plain };
         match serde_json::from_slice::<Value>(&plain) {
             Ok(Value::Object(mut map)) => {
@@ -85,9 +80,6 @@ impl Registry {
             (conversion.to_stored)(map);
             self.normalize_stored(row, &mut object)?;
         }
-        if let Some(rules) = row.custom.as_ref().filter(|_| !row.is_stored_version()) {
-            rules.stored.schema.prune(&mut object);
-        }
         Ok(object)
     }
 
@@ -106,9 +98,6 @@ impl Registry {
                 object =
                     typed::normalize(&row.schema, row.type_id, object).map_err(Status::internal)?;
             }
-        }
-        if let Some(rules) = row.custom.as_ref().filter(|_| !row.is_stored_version()) {
-            rules.present(&mut object);
         }
         if revision != Revision::NONE {
             object::set(&mut object, "resourceVersion", Value::from(revision.to_string()));

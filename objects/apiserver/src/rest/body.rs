@@ -118,7 +118,7 @@ pub(crate) fn object(
     let has_empty_parts =
         wanted.counts_empty_parts && typed::has_empty_parts(schema, wanted.type_id, &value);
     fields::mark_reset(&mut value);
-    let mut value = typed::normalize(schema, wanted.type_id, value).map_err(|error| {
+    let mut value = typed::normalize_sent(schema, wanted.type_id, value).map_err(|error| {
         // Compat: the metadata of custom objects is read by itself.
         let said = error.message.replace("ObjectMeta.metadata.", "ObjectMeta.");
         let words: &dyn std::fmt::Display = if custom.is_some() { &said } else { &error };

@@ -197,9 +197,6 @@ fn asked<'a>(door: &'a Arc<Door>, ask: &'a Ask, named: &Named<'_>) -> Result<Ask
     let (facts, path) = (named.facts, named.path);
     let resource = door.registry.resource(&facts.group, &facts.version, &facts.plural);
     let resource = resource.ok_or_else(Status::no_such_path)?;
-    if let Some(why) = resource.why_unusable() {
-        return Err(Status::internal(why));
-    }
     let target = Target {
         resource,
         namespace: path.namespace.clone(),
@@ -397,7 +394,7 @@ where
     let media = Media::of(ask.content_type())?;
     let mut input = body::object(&resource.schema, &wanted, None, media, &bytes)?;
     let asked = asked(door, ask, named)?;
-    door.registry.track_new(&asked.context, &asked.target, &options, &mut input.value);
+    door.registry.track_new(&asked.context, &asked.target, &options, &mut input.value).await;
     let (user, namespace) = (&ask.attributes.user, &named.path.namespace);
     let value = match facts.plural.as_str() {
         "tokenreviews" => token_review::answer(door, input.value).await?,

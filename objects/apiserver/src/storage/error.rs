@@ -57,6 +57,9 @@ pub enum StorageError {
         /// Why not.
         reason: String,
     },
+    /// A value could not be converted to another version; nothing was written.
+    #[error("{0}")]
+    Conversion(String),
     /// The store refuses the request for good: no permission, or a defect of ours.
     #[error("the store refuses the request: {reason}")]
     Refused {

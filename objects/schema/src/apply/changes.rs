@@ -81,6 +81,10 @@ fn compare(layout: Layout<'_>, old: &Value, new: &Value) -> Result<(Fate, Change
     match (before, after) {
         (Form::Whole, Form::Whole) => Ok((Fate::Modified, Changes::default())),
         (Form::Members, Form::Members) => Ok((Fate::Same, members(layout, old, new)?)),
+        // Where no type is known, null counts as an object without members.
+        (Form::Members, _) | (_, Form::Members) if old.is_null() || new.is_null() => {
+            Ok((Fate::Same, members(layout, old, new)?))
+        }
         (before, after) if before == after => Ok((Fate::Same, items(layout, after, old, new)?)),
         // Something of another sort is there now.
         _ => {

@@ -113,6 +113,13 @@ impl<'s> Layout<'s> {
                     let known = Self::Type(schema, id).member(name);
                     known.or_else(|| Self::Structural(own).member(name))
                 }
+                Self::Structural(schema)
+                    if schema.is_embedded_resource()
+                        && matches!(name, "apiVersion" | "kind" | "metadata") =>
+                {
+                    let (types, id) = crate::custom::any_object();
+                    Self::Type(types, id).member(name)
+                }
                 Self::Structural(schema) => match schema.member(name) {
                     Some(inside) => Some((Self::Structural(inside), schema.names(name))),
                     None => schema.keeps_unknown_fields().then_some((Self::Free, false)),

@@ -1,43 +1,22 @@
-//! Objects as they are read: from a request, from the store, and in another version.
+//! Objects as they are read: from a request and from the store.
 
 use std::borrow::Cow;
 
 use bytes::Bytes;
 use schema::Value;
-use schema::structural::StructuralSchema;
-use schema::types::{ListType, Name};
 
 use super::CustomRules;
 use crate::cache::{ReadObject, StoredReader};
 use crate::registry::selectable;
 use crate::status::FieldError;
 
-/// How the objects of a custom resource are stored.
-#[derive(Debug)]
-pub(crate) struct StoredForm {
-    /// `apiVersion` of what is stored.
-    pub(crate) api_version: String,
-    /// The schema of the stored version.
-    pub(crate) schema: StructuralSchema,
-    /// The same as it is written in the definition: it tells whether something changed.
-    pub(crate) text: std::sync::Arc<str>,
-    /// The fields of all versions by which objects can be selected.
-    pub(crate) selectable: Vec<Name>,
-}
-
-impl StoredForm {
-    /// Whether what was read by the other form is the same by this one.
-    pub(crate) fn reads_as(&self, other: &Self) -> bool {
-        self.api_version == other.api_version
-            && self.text == other.text
-            && self.selectable == other.selectable
-    }
-}
-
 /// Objects may have been stored by an older schema: they are read by the present one.
-impl StoredReader for StoredForm {
+impl StoredReader for CustomRules {
     fn read(&self, json: &[u8]) -> Result<ReadObject, String> {
         let mut value: Value = serde_json::from_slice(json).map_err(|error| error.to_string())?;
+        if !value.is_object() {
+            return Err("it is no JSON object".to_owned());
+        }
         let is_same_version = value["apiVersion"] == self.api_version.as_str();
         let before = (is_same_version && !self.schema.has_defaults()).then(|| value.clone());
         if !is_same_version {
@@ -45,8 +24,8 @@ impl StoredReader for StoredForm {
         }
         self.schema.prune(&mut value);
         self.schema.drop_nulls(&mut value);
-        // Compat: an object of another version has the defaults of that one.
-        if is_same_version {
+        // With several versions, the storage added the defaults of the one it was written in.
+        if is_same_version && !self.versions.are_several() {
             self.schema.add_defaults(&mut value);
         }
         let fields = self.selectable.iter();
@@ -67,26 +46,20 @@ impl CustomRules {
     pub(crate) fn read(&self, value: &mut Value) -> Result<Vec<String>, String> {
         let mut unknown = self.schema.prune(value);
         self.schema.drop_nulls(value);
-        if self.schema.has_resources() {
-            let more = self.schema.normalize_resources(value);
-            unknown.extend(more.map_err(|fault| FieldError::from(fault).to_string())?);
-        }
-        self.schema.add_defaults(value);
+        unknown.extend(self.complete(value)?);
         Ok(unknown.into_iter().map(|path| format!("unknown field \"{path}\"")).collect())
     }
 
-    /// Brings an object of another version into the form of this one.
+    /// Reads the metadata of embedded objects, returns its unknown fields, and adds defaults.
     ///
-    /// Compat: what only this one knows gets no default.
-    pub(crate) fn present(&self, value: &mut Value) {
-        self.schema.prune(value);
-        self.schema.drop_nulls(value);
-    }
-
-    /// The keys of a list, by which server-side apply merges its elements.
-    #[must_use]
-    pub fn list_type(&self, path: &[&str]) -> Option<&ListType> {
-        let found = path.iter().try_fold(&self.schema, |schema, name| schema.member(name));
-        found.map(StructuralSchema::list_type)
+    /// Compat: the result of an apply gets this alone, so its nulls are validated, not dropped.
+    pub(crate) fn complete(&self, value: &mut Value) -> Result<Vec<String>, String> {
+        let mut unknown = Vec::new();
+        if self.schema.has_resources() {
+            let found = self.schema.normalize_resources(value);
+            unknown.extend(found.map_err(|fault| FieldError::from(fault).to_string())?);
+        }
+        self.schema.add_defaults(value);
+        Ok(unknown)
     }
 }

@@ -8,6 +8,11 @@ use super::ScalePaths;
 use crate::status::{FieldErrors, FieldPath, Status};
 
 impl ScalePaths {
+    /// The members that lead to the wanted replicas.
+    pub(crate) fn wanted_path(&self) -> Vec<&str> {
+        names(&self.wanted).collect()
+    }
+
     /// Spec and status of an object's scale. *Errors*: 500 for an object that does not say how many
     /// replicas it wants, if `must_say`.
     pub(crate) fn read(&self, object: &Value, must_say: bool) -> Result<(Value, Value), Status> {

@@ -7,7 +7,7 @@
 use schema::apply::{FieldSet, Layout, changes, fault, fields_of, merge, prune, with_named_fields};
 use schema::{Value, typed};
 
-use super::comparison::{VersionRow, zero};
+use super::comparison::{VersionRow, has_same_shape, zero};
 use super::last_applied;
 use super::owners::{Owners, Ownership};
 use super::track::{stand_in, take_nobodys};
@@ -110,7 +110,7 @@ impl Registry {
         let time = last.as_ref().and_then(|last| last.time.clone());
         owners.put(Ownership { owner: owner.clone(), fields, time });
         if let Some(last) = last {
-            new = self.without_unnamed(row, new, &owners, &last);
+            new = self.without_unnamed(row, new, &owners, &last).map_err(|why| failed(&why))?;
         }
         let comparisons = self
             .compare_shown(row, &author.door, &owners, &before, &new)
@@ -133,7 +133,7 @@ impl Registry {
         let mut new = typed::normalize(&row.schema, row.type_id, new)
             .map_err(|error| failed(&unconverted(row, patch, &error.message)))?;
         if let Some(rules) = &row.custom {
-            rules.read(&mut new).map_err(Status::bad_request)?;
+            rules.complete(&mut new).map_err(Status::bad_request)?;
         }
         object::set(&mut new, "managedFields", owners.into_value());
         Ok(new)
@@ -146,26 +146,26 @@ impl Registry {
         merged: Value,
         owners: &Owners,
         last: &Ownership,
-    ) -> Value {
+    ) -> Result<Value, String> {
         if last.fields.is_empty() {
-            return merged;
+            return Ok(merged);
         }
         let version = &last.owner.api_version;
-        let Some(old_row) = self.in_version(row, version) else { return merged };
+        let Some(old_row) = self.in_version(row, version) else { return Ok(merged) };
         let layout = old_row.layout();
-        let merged = self.reshaped(row, &old_row, merged);
+        let merged = self.reshaped(row, &old_row, merged)?;
         let named = with_named_fields(layout, &last.fields);
         let mut pruned = merged.clone();
         prune(layout, &mut pruned, &named);
         let mut pruned_row: Option<VersionRow<'_>> = None;
         for (version, owned) in owned_by_version(owners, version) {
             let Some(other) = self.in_version(row, &version) else { continue };
-            let all = self.reshaped(&old_row, &other, merged.clone());
-            let left = self.reshaped(pruned_row.as_ref().unwrap_or(&old_row), &other, pruned);
+            let all = self.reshaped(&old_row, &other, merged.clone())?;
+            let left = self.reshaped(pruned_row.as_ref().unwrap_or(&old_row), &other, pruned)?;
             pruned = keep_owned(&other, all, &left, &owned);
             pruned_row = Some(other);
         }
-        let left = self.reshaped(pruned_row.as_ref().unwrap_or(&old_row), &old_row, pruned);
+        let left = self.reshaped(pruned_row.as_ref().unwrap_or(&old_row), &old_row, pruned)?;
         // What was not the applier's stays, also where all around it went.
         let mut gone = all_fields(layout, &merged);
         gone.take(&all_fields(layout, &left));
@@ -174,19 +174,27 @@ impl Registry {
         self.reshaped(&old_row, row, merged)
     }
 
-    /// An object of one version in another. What cannot be converted stays as it is.
-    pub(super) fn reshaped(&self, from: &Resource, to: &Resource, object: Value) -> Value {
-        if from.conversion.is_none() && to.conversion.is_none()
-            || from.facts.api_version() == to.facts.api_version()
-        {
-            return object;
+    /// An object of one version in another. A built-in one that cannot be converted stays as it is.
+    ///
+    /// *Errors*: a conversion webhook failed.
+    pub(super) fn reshaped(
+        &self,
+        from: &Resource,
+        to: &Resource,
+        object: Value,
+    ) -> Result<Value, String> {
+        if has_same_shape(from, to) {
+            return Ok(object);
+        }
+        if to.has_converter() {
+            return to.convert_custom(object);
         }
         let revision = crate::storage::Revision::NONE;
         let there = typed::normalize(&from.schema, from.type_id, object.clone())
             .ok()
             .and_then(|object| self.stored_version(from, object).ok())
             .and_then(|stored| self.served(to, stored, revision).ok());
-        there.unwrap_or(object)
+        Ok(there.unwrap_or(object))
     }
 
     /// What client-side apply set and nobody has changed since; none if it did not make the object.

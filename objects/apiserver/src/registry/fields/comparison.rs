@@ -6,7 +6,7 @@ use std::borrow::Cow;
 use std::ops::Deref;
 use std::sync::Arc;
 
-use schema::apply::{Changes, Unnamed, changes};
+use schema::apply::{Changes, changes};
 use schema::{Value, typed};
 use serde_json::json;
 
@@ -60,10 +60,11 @@ impl Registry {
         owners: &Owners,
         old: Option<&Value>,
         new: &Value,
-    ) -> Result<Comparisons, Unnamed> {
+    ) -> Result<Comparisons, String> {
         let old = old.map_or_else(|| Cow::Owned(zero(row)), |old| self.stored_as(row, old));
         let mut new = self.stored_as(row, new);
         fill_internal_annotation(row, &mut new);
+        fill_default_labels(row, &mut new);
         self.compare_shown(row, door, owners, &old, &new)
     }
 
@@ -75,20 +76,22 @@ impl Registry {
         owners: &Owners,
         old: &Value,
         new: &Value,
-    ) -> Result<Comparisons, Unnamed> {
-        let own = Arc::new(changes_in(row, door, old, new)?);
+    ) -> Result<Comparisons, String> {
+        let own = Arc::new(changes_in(row, Some(door), old, new)?);
+        // Compat: a write of a whole custom object meets owners of the status in other versions.
+        let door = Some(door).filter(|door| row.custom.is_none() || !door.is_empty());
         let mut found = vec![(row.facts.api_version(), Arc::clone(&own))];
         for version in owners.iter().map(|it| &it.owner.api_version) {
             if found.iter().any(|(known, _)| known == version) {
                 continue;
             }
             let Some(other) = self.in_version(row, version) else { continue };
-            let changes = if other.conversion.is_none() && row.conversion.is_none() {
+            let changes = if door.is_some() && has_same_shape(row, &other) {
                 Arc::clone(&own)
             } else {
                 let [old, new] =
                     [old, new].map(|object| self.reshaped(row, &other, object.clone()));
-                Arc::new(changes_in(&other, door, &old, &new)?)
+                Arc::new(changes_in(&other, door, &old?, &new?)?)
             };
             found.push((version.clone(), changes));
         }
@@ -116,8 +119,24 @@ impl Registry {
             return Some(VersionRow::Own(row));
         }
         let (group, version) = api_version.split_once('/').unwrap_or(("", api_version));
-        let other = self.resource(group, version, row.plural()).filter(|_| group == row.group());
-        other.map(VersionRow::Other)
+        let catalogue = self.catalogue();
+        let mut others = catalogue.versions(row.group(), row.plural()).iter();
+        let other = others.find(|other| other.facts.version == version && group == row.group());
+        other.cloned().map(VersionRow::Other)
+    }
+}
+
+/// Whether an object differs in nothing but `apiVersion` between two versions.
+pub(super) fn has_same_shape(one: &Resource, other: &Resource) -> bool {
+    one.facts.version == other.facts.version
+        || one.conversion.is_none() && other.conversion.is_none() && !one.has_converter()
+}
+
+/// The writer owns the labels that an object without any is going to take from its template.
+fn fill_default_labels(row: &Resource, object: &mut Cow<'_, Value>) {
+    let labels = row.rule.default_labels.and_then(|pointer| object.pointer(pointer));
+    if let Some(labels) = labels.filter(|_| object["metadata"]["labels"].is_null()).cloned() {
+        object::set(object.to_mut(), "labels", labels);
     }
 }
 
@@ -134,9 +153,15 @@ fn fill_internal_annotation(row: &Resource, object: &mut Cow<'_, Value>) {
     }
 }
 
-fn changes_in(row: &Resource, door: &str, old: &Value, new: &Value) -> Result<Changes, Unnamed> {
-    let mut found = changes(row.layout(), old, new)?;
-    if let Some(mask) = mask(row, door) {
+/// With a door, without the fields that a write through it cannot change.
+fn changes_in(
+    row: &Resource,
+    door: Option<&str>,
+    old: &Value,
+    new: &Value,
+) -> Result<Changes, String> {
+    let mut found = changes(row.layout(), old, new).map_err(|why| why.to_string())?;
+    if let Some(mask) = door.and_then(|door| mask(row, door)) {
         found.keep(mask);
     }
     Ok(found)

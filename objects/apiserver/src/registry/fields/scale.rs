@@ -16,6 +16,7 @@ use crate::registry::kind::GENERIC;
 use crate::registry::request::Target;
 use crate::registry::row::Resource;
 use crate::registry::rules::Rule;
+use crate::registry::serving::Registry;
 use crate::status::Status;
 
 const REPLICAS: &[&str] = &["spec", "replicas"];
@@ -55,26 +56,42 @@ pub(crate) fn row_of(target: &Target, subresource: Option<&str>) -> Result<Arc<R
 }
 
 /// The owners of the scale of an object.
-pub(crate) fn of_object(scale: &Resource, object: &Value) -> Value {
+pub(crate) fn of_object(
+    registry: &Registry,
+    row: &Resource,
+    scale: &Resource,
+    object: &Value,
+) -> Value {
     let mut owners = Owners::default();
     for it in Owners::of(object).iter() {
-        if it.fields.has(REPLICAS) {
+        if owned_replicas(registry, row, it).is_some() {
             let api_version = scale.facts.api_version();
             let owner = Owner { api_version, ..it.owner.clone() };
-            owners.put(Ownership { owner, fields: replicas(), time: it.time.clone() });
+            owners.put(Ownership {
+                owner,
+                fields: FieldSet::of_path(REPLICAS),
+                time: it.time.clone(),
+            });
         }
     }
     owners.into_value()
 }
 
 /// The owners of an object whose scale has these owners now.
-pub(crate) fn to_object(row: &Resource, object: &Value, scale: &Value) -> Value {
+pub(crate) fn to_object(
+    registry: &Registry,
+    row: &Resource,
+    object: &Value,
+    scale: &Value,
+) -> Value {
     let mut of_scale = Owners::of_stored(scale.clone());
     let mut owners = Owners::default();
     for it in Owners::of(object).iter() {
         let mut it = it.clone();
-        if it.fields.has(REPLICAS) && of_scale.remove(&it.owner).is_none() {
-            it.fields.take(&replicas());
+        if let Some(replicas) = owned_replicas(registry, row, &it)
+            && of_scale.remove(&it.owner).is_none()
+        {
+            it.fields.take(&replicas);
         }
         if !it.fields.is_empty() {
             owners.push(it);
@@ -82,11 +99,23 @@ pub(crate) fn to_object(row: &Resource, object: &Value, scale: &Value) -> Value 
     }
     for it in of_scale.iter().filter(|it| it.fields.has(REPLICAS)) {
         let owner = Owner { api_version: row.facts.api_version(), ..it.owner.clone() };
-        owners.push(Ownership { owner, fields: replicas(), time: None });
+        owners.push(Ownership {
+            owner,
+            fields: FieldSet::of_path(&replicas_path(row)),
+            time: None,
+        });
     }
     owners.into_value()
 }
 
-fn replicas() -> FieldSet {
-    FieldSet::of_path(REPLICAS)
+/// The field of the replicas in an owner's version, if the owner has it.
+fn owned_replicas(registry: &Registry, row: &Resource, ownership: &Ownership) -> Option<FieldSet> {
+    let row = registry.in_version(row, &ownership.owner.api_version)?;
+    let path = replicas_path(&row);
+    ownership.fields.has(&path).then(|| FieldSet::of_path(&path))
+}
+
+fn replicas_path(row: &Resource) -> Vec<&str> {
+    let custom = row.custom.as_ref().and_then(|rules| rules.scale.as_ref());
+    custom.map_or_else(|| REPLICAS.to_vec(), |paths| paths.wanted_path())
 }

@@ -51,7 +51,7 @@ pub(crate) fn mark_reset(object: &mut Value) {
 
 impl Registry {
     /// Writes into an object that is sent to be created who owns its fields.
-    pub(crate) fn track_new(
+    pub(crate) async fn track_new(
         &self,
         context: &RequestContext,
         target: &Target,
@@ -59,7 +59,17 @@ impl Registry {
         new: &mut Value,
     ) {
         let author = Author::of(context, target, &options.field_manager, self.seams().now_text());
-        self.track(&target.resource, &author, None, new);
+        let row = &target.resource;
+        if !row.has_converter() {
+            return self.track(row, &author, None, new);
+        }
+        // The object may come with owners in other versions, from a backup for example.
+        let sent = new.clone();
+        let track = || {
+            new.clone_from(&sent);
+            self.track(row, &author, None, new);
+        };
+        row.with_conversions(track).await;
     }
 
     /// Writes into an object who owns its fields after a write: `new` replaces `old`, or is

@@ -84,7 +84,7 @@ impl PolicyRound<'_> {
             return Ok(());
         }
         let request = AdmissionRequest::of_mutation(self.registry, mutation);
-        let (mut objects, view) = (request.shown(row)?, RequestView::new(&request, row));
+        let (mut objects, view) = (request.shown(row).await?, RequestView::new(&request, row));
         let values = RequestValues { params, ..view.values(&objects) };
         let matches = view.meets(&policy.conditions, values, &policy.variables);
         if matches.map_err(|why| self.fail(invocation, why)) != Ok(true) {
@@ -103,10 +103,13 @@ impl PolicyRound<'_> {
             match patched {
                 Ok(patched) if patched == objects[0] => {}
                 Ok(patched) => {
-                    let said =
-                        self.registry.take_back(mutation.target, row, patched, mutation.new)?;
+                    let said = self
+                        .registry
+                        .take_back(mutation.target, row, patched, mutation.new)
+                        .await?;
                     mutation.context.told.add(&said);
-                    objects = AdmissionRequest::of_mutation(self.registry, mutation).shown(row)?;
+                    objects =
+                        AdmissionRequest::of_mutation(self.registry, mutation).shown(row).await?;
                     is_changed = true;
                 }
                 Err(MutationError::Policy(why)) => self.fail(invocation, why),

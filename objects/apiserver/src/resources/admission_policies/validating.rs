@@ -63,7 +63,7 @@ impl Plugin for ValidatingPolicies {
             let (objects, view) = match versions.entry(row.facts.api_version()) {
                 Entry::Occupied(known) => known.into_mut(),
                 Entry::Vacant(new) => {
-                    new.insert((request.shown(row)?, RequestView::new(&request, row)))
+                    new.insert((request.shown(row).await?, RequestView::new(&request, row)))
                 }
             };
             let began = Instant::now();

@@ -79,7 +79,7 @@ impl<'a> AdmissionRequest<'a> {
     }
 
     /// The new and the old object in a version; null where there is none.
-    pub(super) fn shown(&self, row: &Resource) -> Result<[Value; 2], Status> {
+    pub(super) async fn shown(&self, row: &Resource) -> Result<[Value; 2], Status> {
         let Admission { target, new, old, .. } = self.admission;
         // An update is of the version that it replaces.
         let version = old.into_iter().chain(new).map(|it| object::text(it, "resourceVersion"));
@@ -89,7 +89,8 @@ impl<'a> AdmissionRequest<'a> {
             Some(object) => self.registry.shown(target, row, object, revision),
             None => Ok(Value::Null),
         };
-        let mut shown = [show(new, Revision::NONE)?, show(old, old_version)?];
+        let both = || Ok::<_, Status>([show(new, Revision::NONE)?, show(old, old_version)?]);
+        let mut shown = row.with_conversions(both).await?;
         if self.hides_version {
             object::metadata_mut(&mut shown[0]).remove("resourceVersion");
         }

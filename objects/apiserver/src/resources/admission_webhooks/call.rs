@@ -184,7 +184,7 @@ fn no_client(error: &CallError) -> CallFailure {
 }
 
 /// What an answer with a code of its own says. Compat: the words of Kubernetes' Go client.
-fn told_by(answer: &CallAnswer) -> String {
+pub(crate) fn told_by(answer: &CallAnswer) -> String {
     let is_text = answer.media.is_empty() || answer.media.starts_with("text/");
     let text = String::from_utf8_lossy(&answer.body[..answer.body.len().min(2048)]);
     let text = if is_text { text.trim() } else { "unknown" };

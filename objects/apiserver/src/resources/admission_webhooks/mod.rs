@@ -22,7 +22,9 @@ use std::sync::Arc;
 use async_trait::async_trait;
 
 use self::call::WebhookCaller;
+pub(super) use self::call::told_by;
 use self::webhook::Webhook;
+pub(super) use self::webhook::destination;
 use super::admission_request::configured::Configurations;
 use super::admission_request::{AdmissionRequest, GROUP};
 use crate::registry::Registry;

@@ -81,7 +81,7 @@ impl WebhookCaller {
             let Some((row, changed)) = self.changed_by(&request, &note).await? else { continue };
             mutation.rounds.asked(&webhook.id, changed.is_some(), webhook.wants_again);
             if let Some(changed) = changed {
-                let said = registry.take_back(target, &row, changed, mutation.new)?;
+                let said = registry.take_back(target, &row, changed, mutation.new).await?;
                 context.told.add(&said);
             }
         }
@@ -111,7 +111,7 @@ impl WebhookCaller {
     ) -> Result<Option<(Arc<Resource>, Option<Value>)>, Status> {
         let webhook = note.webhook;
         let Some(row) = request.version_for(&webhook.filter).await? else { return Ok(None) };
-        let objects = request.shown(&row)?;
+        let objects = request.shown(&row).await?;
         if !self.check_conditions("admit", request, webhook, &row, &objects)? {
             return Ok(None);
         }

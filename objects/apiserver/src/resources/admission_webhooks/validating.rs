@@ -31,7 +31,7 @@ impl WebhookCaller {
         for webhook in known.all(request.registry).await? {
             let Some(row) = request.version_for(&webhook.filter).await? else { continue };
             if let Entry::Vacant(version) = shown.entry(row.facts.api_version()) {
-                version.insert(request.shown(&row)?);
+                version.insert(request.shown(&row).await?);
             }
             let objects = &shown[&row.facts.api_version()];
             if self.check_conditions("validate", request, &webhook, &row, objects)? {

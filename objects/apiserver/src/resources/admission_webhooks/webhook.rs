@@ -98,7 +98,7 @@ impl Webhook {
     }
 }
 
-fn destination(config: &Value) -> Result<Destination, CallError> {
+pub(crate) fn destination(config: &Value) -> Result<Destination, CallError> {
     let bundle = STANDARD.decode(text(config, "caBundle"));
     let bundle = Bytes::from(bundle.map_err(|error| CallError::Setup(error.to_string()))?);
     let service = &config["service"];

@@ -15,6 +15,8 @@ use crate::tables::read::{holds, text};
 
 /// When it is tried again after a failure.
 const AGAIN: Duration = Duration::from_secs(1);
+/// How long it waits for an object to change before it reads the definition again.
+const QUIET_MAX: Duration = Duration::from_secs(5);
 
 /// Deletes all objects of a definition, waits until they are gone, and lets the definition go.
 pub(super) async fn empty(registry: Arc<Registry>, name: String, uid: String) {
@@ -88,10 +90,9 @@ async fn say(
 async fn delete_all(registry: &Arc<Registry>, definition: &Value) -> Result<(), Status> {
     let (group, plural) = (text(definition, "spec.group"), text(definition, "spec.names.plural"));
     let catalogue = registry.catalogue();
-    let is_it = |row: &&Arc<Resource>| {
-        row.custom.is_some() && row.plural() == plural && row.group() == group
-    };
-    let Some(row) = catalogue.resources().iter().find(is_it) else { return Ok(()) };
+    // The stored version needs no conversion webhook, which may be gone already.
+    let is_stored = |row: &&Arc<Resource>| row.custom.as_ref().is_some_and(|it| it.is_stored());
+    let Some(row) = catalogue.versions(group, plural).iter().find(is_stored) else { return Ok(()) };
     let changed = Notify::new();
     let follow = registry.cache(row).follow(|_| changed.notify_one());
     let delete = async {
@@ -114,7 +115,10 @@ async fn delete_all(registry: &Arc<Registry>, definition: &Value) -> Result<(), 
                 let (options, list) = (DeleteOptions::default(), ListOptions::default());
                 registry.delete_collection(&context(), &target, &options, &list).await?;
             }
-            changed.notified().await;
+            // A change of the definition ends the cache that is followed here: begin anew.
+            if tokio::time::timeout(QUIET_MAX, changed.notified()).await.is_err() {
+                return Err(Status::modified(group, plural, ""));
+            }
         }
     };
     tokio::select! {

@@ -46,8 +46,8 @@ pub(super) fn judge(definition: &mut Value, taken: &TakenNames, now: &str) {
         let name = "KubernetesAPIApprovalPolicyConformant";
         set_condition(definition, (name, status, reason, &message), now);
     }
-    let ignored = without_effect(definition);
-    set_or_remove(definition, "PartlyWithoutEffect", "NotImplemented", ignored, now);
+    // An earlier release set this condition where a definition had a conversion webhook.
+    set_or_remove(definition, "PartlyWithoutEffect", "", None, now);
 }
 
 /// Sets a condition that holds as long as there is something to say.
@@ -96,14 +96,6 @@ fn structure(definition: &Value) -> Option<String> {
         }
     }
     errors.aggregate()
-}
-
-/// What a definition says that this server does not do.
-pub(super) fn without_effect(definition: &Value) -> Option<String> {
-    let is_converted = text(definition, "spec.conversion.strategy") == "Webhook";
-    is_converted.then(|| {
-        "conversion webhooks are not called: only the storage version can be used".to_owned()
-    })
 }
 
 /// Whether a group of Kubernetes itself was approved, with a reason and a message.

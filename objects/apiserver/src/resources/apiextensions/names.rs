@@ -17,6 +17,8 @@ pub(super) struct TakenNames {
     /// By group, then by name.
     resources: HashMap<String, Owners>,
     kinds: HashMap<String, Owners>,
+    /// The names of both sorts that each definition has.
+    by_definition: HashMap<String, Vec<String>>,
 }
 
 /// Definitions by a name that they have; two have one for a moment, when two servers accept it.
@@ -34,8 +36,10 @@ impl TakenNames {
     /// The names that a definition was accepted with are its own, and no others any more.
     pub(super) fn put(&mut self, definition: &str, group: &str, names: &Value) {
         self.remove(definition, group);
-        let take = |owners: &mut HashMap<String, Owners>, name: &str| {
+        let own = self.by_definition.entry(definition.to_owned()).or_default();
+        let mut take = |owners: &mut HashMap<String, Owners>, name: &str| {
             if !name.is_empty() {
+                own.push(name.to_owned());
                 let owners = owners.entry(group.to_owned()).or_default();
                 owners.entry(name.to_owned()).or_default().insert(definition.to_owned());
             }
@@ -51,12 +55,16 @@ impl TakenNames {
 
     /// The definition has no names any more.
     pub(super) fn remove(&mut self, definition: &str, group: &str) {
+        let own = self.by_definition.remove(definition).unwrap_or_default();
         for owners in [&mut self.resources, &mut self.kinds] {
             let Some(of_group) = owners.get_mut(group) else { continue };
-            of_group.retain(|_, owners| {
+            for name in &own {
+                let Some(owners) = of_group.get_mut(name) else { continue };
                 owners.remove(definition);
-                !owners.is_empty()
-            });
+                if owners.is_empty() {
+                    of_group.remove(name);
+                }
+            }
             if of_group.is_empty() {
                 owners.remove(group);
             }

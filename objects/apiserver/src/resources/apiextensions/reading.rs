@@ -1,5 +1,6 @@
 //! What is served for a definition.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use base64::Engine as _;
@@ -12,9 +13,10 @@ use schema::types::{Name, ResourceFacts, Schema, SubresourceFacts};
 use sha2::{Digest as _, Sha256};
 use values::versions::priority;
 
+use super::conversion::ConversionWebhook;
 use super::judgement::is_ending;
-use crate::registry::CustomResource;
-use crate::registry::custom::{CustomRules, ScalePaths, StoredForm};
+use crate::registry::custom::{CustomRules, CustomVersions, ScalePaths};
+use crate::registry::{CustomResource, Registry};
 use crate::tables::CustomColumn;
 use crate::tables::read::{items, text, texts};
 
@@ -26,26 +28,31 @@ const VERBS: [&str; 8] =
 ///
 /// *Errors*: a schema that cannot be read, or a definition without a stored version: both were
 /// stored before definitions were judged.
-pub(super) fn custom_resource(definition: &Value) -> Result<CustomResource, String> {
+pub(super) fn custom_resource(
+    registry: &Arc<Registry>,
+    definition: &Value,
+) -> Result<CustomResource, String> {
     let versions = items(definition, "spec.versions");
     let stored = versions.iter().find(|version| version["storage"] == true);
     let stored = stored.ok_or("it has no stored version")?;
-    let form = Arc::new(stored_form(definition, stored)?);
+    let all = Arc::new(all_versions(registry, definition, stored)?);
     let (mut rules, mut described) = (Vec::new(), Vec::new());
-    for version in versions.iter().filter(|version| version["served"] == true) {
+    for version in versions {
+        let (api_version, is_served) =
+            (api_version(definition, version), version["served"] == true);
         let schema = &version["schema"]["openAPIV3Schema"];
         let selectable = selectable(version);
         rules.push(Arc::new(CustomRules {
-            schema: StructuralSchema::read(schema)?,
-            rules: SchemaRules::compile(schema),
+            schema: Arc::clone(&all.schemas[&api_version]),
+            api_version,
+            rules: if is_served { SchemaRules::compile(schema) } else { None },
             columns: CustomColumn::all_of(items(version, "additionalPrinterColumns")),
             selectable: selectable.clone(),
             scale: scale(version),
             deprecation: deprecation(definition, version),
             is_ending: is_ending(definition),
-            needs_webhook: version["storage"] != true
-                && text(definition, "spec.conversion.strategy") == "Webhook",
-            stored: Arc::clone(&form),
+            is_served,
+            versions: Arc::clone(&all),
         }));
         described.push(CustomVersion {
             facts: facts(definition, version, text(stored, "name")),
@@ -54,25 +61,36 @@ pub(super) fn custom_resource(definition: &Value) -> Result<CustomResource, Stri
             selectable,
         });
     }
-    Ok(CustomResource {
-        schema: Arc::new(Schema::of_custom(described)),
-        rules,
-        stored_version: text(stored, "name").into(),
+    Ok(CustomResource { schema: Arc::new(Schema::of_custom(described)), rules })
+}
+
+fn all_versions(
+    registry: &Arc<Registry>,
+    definition: &Value,
+    stored: &Value,
+) -> Result<CustomVersions, String> {
+    let conversion = &definition["spec"]["conversion"];
+    let (mut schemas, mut digest) = (HashMap::new(), Sha256::new());
+    digest.update(text(definition, "metadata.uid"));
+    digest.update(conversion.to_string());
+    for version in items(definition, "spec.versions") {
+        let schema = StructuralSchema::read(&version["schema"]["openAPIV3Schema"])?;
+        schemas.insert(api_version(definition, version), Arc::new(schema));
+        for field in ["name", "served", "schema", "selectableFields"] {
+            digest.update(version[field].to_string());
+        }
+    }
+    let webhook = || ConversionWebhook::new(&conversion["webhook"], Arc::downgrade(registry));
+    Ok(CustomVersions {
+        schemas,
+        stored: api_version(definition, stored),
+        converter: (conversion["strategy"] == "Webhook").then(|| Box::new(webhook()) as _),
+        digest: digest.finalize().into(),
     })
 }
 
-fn stored_form(definition: &Value, stored: &Value) -> Result<StoredForm, String> {
-    let schema = &stored["schema"]["openAPIV3Schema"];
-    let all = items(definition, "spec.versions").iter().flat_map(selectable);
-    let mut selectable: Vec<Name> = all.collect();
-    selectable.sort_unstable();
-    selectable.dedup();
-    Ok(StoredForm {
-        api_version: format!("{}/{}", text(definition, "spec.group"), text(stored, "name")),
-        schema: StructuralSchema::read(schema)?,
-        text: schema.to_string().into(),
-        selectable,
-    })
+fn api_version(definition: &Value, version: &Value) -> String {
+    format!("{}/{}", text(definition, "spec.group"), text(version, "name"))
 }
 
 fn selectable(version: &Value) -> Vec<Name> {

@@ -149,11 +149,11 @@ impl Definitions {
             for object in objects {
                 judged.extend(self.put(&object, &mut exchange, &mut freed));
             }
-            let waits = |known: &&Known| known.has_conflict && freed.contains(&known.group);
-            objects = self.known.values().filter(waits).map(|it| Arc::clone(&it.object)).collect();
-            if objects.is_empty() {
+            if freed.is_empty() {
                 break;
             }
+            let waits = |known: &&Known| known.has_conflict && freed.contains(&known.group);
+            objects = self.known.values().filter(waits).map(|it| Arc::clone(&it.object)).collect();
             freed.clear();
         }
         if !exchange.old.is_empty() || !exchange.new.is_empty() {
@@ -199,7 +199,7 @@ impl Definitions {
         });
         known.object = Arc::clone(object);
         known.has_conflict = !holds(&after, "NamesAccepted");
-        serve(known, &after, exchange);
+        serve(&self.registry, known, &after, exchange);
         let is_held = object::finalizers(&after).contains(&judgement::FINALIZER);
         if object::is_deleting(&after) && is_held && !known.is_emptied {
             known.is_emptied = true;
@@ -240,7 +240,7 @@ struct Exchange {
 }
 
 /// Serves a definition, unless it is served as it is.
-fn serve(known: &mut Known, definition: &Value, exchange: &mut Exchange) {
+fn serve(registry: &Arc<Registry>, known: &mut Known, definition: &Value, exchange: &mut Exchange) {
     let mut digest = Sha256::new();
     for part in [&definition["spec"], &definition["status"]["acceptedNames"]] {
         digest.update(part.to_string());
@@ -255,7 +255,7 @@ fn serve(known: &mut Known, definition: &Value, exchange: &mut Exchange) {
     if !is_served {
         return;
     }
-    match reading::custom_resource(definition) {
+    match reading::custom_resource(registry, definition) {
         Ok(resource) => {
             known.served = Some((Arc::clone(&resource.schema), made_of));
             exchange.new.push(resource);

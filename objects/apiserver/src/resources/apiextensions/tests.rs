@@ -1,6 +1,8 @@
 //! Definitions over the storage in memory: served, refused names, emptied, there again after a
 //! restart.
 
+mod conversion;
+
 use std::sync::Arc;
 use std::time::Duration;
 

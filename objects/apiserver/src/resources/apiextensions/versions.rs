@@ -8,7 +8,6 @@ use schema::structural::{Place, StructuralSchema, checks as schemas, is_known_fo
 use values::formats;
 use values::quote::quoted;
 
-use super::judgement::without_effect;
 use crate::status::{BadValue, FieldErrors};
 use crate::tables::read::{items, text};
 use crate::validation::at::At;
@@ -271,9 +270,6 @@ pub(super) fn warnings(new: &Value, old: Option<&Value>) -> Vec<String> {
     let mut found = of_schemas(new);
     let before = old.map(of_schemas).unwrap_or_default();
     found.retain(|warning| !before.contains(warning));
-    found.extend(
-        without_effect(new).filter(|_| old.is_none_or(|old| without_effect(old).is_none())),
-    );
     found
 }
 

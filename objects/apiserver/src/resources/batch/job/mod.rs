@@ -44,6 +44,7 @@ pub(crate) const KIND: Kind = Kind {
              propagationPolicy=Background to remove them or set propagationPolicy=Orphan to \
              suppress this warning",
         ),
+        default_labels: Some(POD_LABELS),
         fields: FIELDS,
         extract: Some(selectable_fields),
         ..Rule::BASE
@@ -51,6 +52,8 @@ pub(crate) const KIND: Kind = Kind {
     printer: COLUMNS,
     ..Kind::of("batch", "Job")
 };
+
+const POD_LABELS: &str = "/spec/template/metadata/labels";
 
 const UID_LABELS: [&str; 2] = ["controller-uid", "batch.kubernetes.io/controller-uid"];
 
@@ -80,7 +83,7 @@ fn default(object: &mut Value) {
 
 /// A job without labels of its own has those of its pods.
 fn labels_of_pods(object: &mut Value) {
-    let labels = object.pointer("/spec/template/metadata/labels").cloned();
+    let labels = object.pointer(POD_LABELS).cloned();
     if let (Some(labels), Some(metadata)) = (labels, make(object, "metadata"))
         && metadata.get("labels").and_then(Value::as_object).is_none_or(|map| map.is_empty())
     {

@@ -1,0 +1,173 @@
+//! The store as one version of a custom resource sees it: every object has that version.
+//!
+//! Each version in use has its own cache on such a storage. So the verbs, selectors and watches
+//! know nothing of conversion, and a change is converted once for all readers.
+//!
+//! Invariant: a conversion that fails writes nothing and skips no change of a watch.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use futures::StreamExt as _;
+use schema::Value;
+
+use super::CustomRules;
+use crate::storage::{
+    Batch, CompactionRound, Got, Page, PageAnswer, Revision, Storage, StorageError, WatchFrom,
+    Watching, Written,
+};
+
+/// How much is converted in one call, unless a single object is larger.
+const BATCH_BYTES_MAX: usize = 1024 * 1024;
+
+/// See the module's page.
+#[derive(Clone)]
+pub(crate) struct VersionStorage {
+    pub(crate) inner: Arc<dyn Storage>,
+    pub(crate) rules: Arc<CustomRules>,
+}
+
+impl VersionStorage {
+    /// Converts stored values in place, batch by batch. The cache reports those that are no JSON.
+    async fn decode(&self, mut values: Vec<&mut Bytes>) -> Result<(), StorageError> {
+        let CustomRules { versions, api_version, .. } = &*self.rules;
+        while !values.is_empty() {
+            let mut bytes = 0;
+            let too_much = values.iter().position(|value| {
+                bytes += value.len();
+                bytes > BATCH_BYTES_MAX
+            });
+            let rest = values.split_off(too_much.unwrap_or(values.len()).max(1));
+            let mut objects: Vec<Value> = values.iter().map(|value| parse(value)).collect();
+            versions.decode(&mut objects, api_version).await.map_err(StorageError::Conversion)?;
+            for (value, object) in values.into_iter().zip(objects) {
+                if object.is_object() {
+                    *value = object.to_string().into();
+                }
+            }
+            values = rest;
+        }
+        Ok(())
+    }
+
+    async fn decode_written(&self, mut written: Written) -> Result<Written, StorageError> {
+        if let Written::Changed { current: Some(current), .. } = &mut written {
+            self.decode(vec![&mut current.value]).await?;
+        }
+        Ok(written)
+    }
+
+    async fn decode_batch(self, batch: Result<Batch, StorageError>) -> Result<Batch, StorageError> {
+        let mut batch = batch?;
+        // The cache has the previous values already.
+        batch.changes.iter_mut().for_each(|change| change.previous = None);
+        let values = batch.changes.iter_mut().map(|change| &mut change.value).collect();
+        self.decode(values).await?;
+        Ok(batch)
+    }
+
+    async fn encode(&self, value: Bytes) -> Result<Bytes, StorageError> {
+        if self.rules.is_stored() {
+            return Ok(value);
+        }
+        let (versions, mut object) = (&self.rules.versions, [parse(&value)]);
+        versions.convert(&mut object, &versions.stored).await.map_err(StorageError::Conversion)?;
+        Ok(object[0].to_string().into())
+    }
+}
+
+fn parse(value: &[u8]) -> Value {
+    serde_json::from_slice(value).unwrap_or_default()
+}
+
+#[async_trait]
+impl Storage for VersionStorage {
+    async fn get(&self, key: &str) -> Result<Got, StorageError> {
+        let mut got = self.inner.get(key).await?;
+        if let Some(stored) = &mut got.stored {
+            let revision = stored.revision;
+            // Compat: kube-apiserver's words, though the stored object is intact.
+            self.decode(vec![&mut stored.value]).await.map_err(|why| {
+                StorageError::Conversion(format!(
+                    "StorageError: corrupt object, Code: 7, Key: {key}, ResourceVersion: 0, \
+                     AdditionalErrorMsg: object not decodable revision={revision}: {why}"
+                ))
+            })?;
+        }
+        Ok(got)
+    }
+
+    async fn page(&self, page: Page<'_>) -> Result<PageAnswer, StorageError> {
+        let mut answer = self.inner.page(page).await?;
+        let values = answer.items.iter_mut().map(|stored| &mut stored.value).collect();
+        self.decode(values).await?;
+        Ok(answer)
+    }
+
+    async fn create(
+        &self,
+        key: &str,
+        value: Bytes,
+        ttl: Option<Duration>,
+    ) -> Result<Written, StorageError> {
+        let value = self.encode(value).await?;
+        self.decode_written(self.inner.create(key, value, ttl).await?).await
+    }
+
+    async fn replace(
+        &self,
+        key: &str,
+        expected: Revision,
+        value: Bytes,
+        ttl: Option<Duration>,
+    ) -> Result<Written, StorageError> {
+        let value = self.encode(value).await?;
+        // The stored version may have no place for what changed.
+        if !self.rules.is_stored()
+            && let Some(stored) = self.inner.get(key).await?.stored
+            && (stored.revision, &stored.value) == (expected, &value)
+            && !self.inner.is_stale(key).await?
+        {
+            return Ok(Written::Done { revision: expected });
+        }
+        self.decode_written(self.inner.replace(key, expected, value, ttl).await?).await
+    }
+
+    async fn delete_if(&self, key: &str, expected: Revision) -> Result<Written, StorageError> {
+        self.decode_written(self.inner.delete_if(key, expected).await?).await
+    }
+
+    /// A write without a change moves an object to the version that is stored now.
+    async fn is_stale(&self, key: &str) -> Result<bool, StorageError> {
+        let Some(stored) = self.inner.get(key).await?.stored else { return Ok(false) };
+        let has_other_version = parse(&stored.value)["apiVersion"] != self.rules.versions.stored;
+        Ok(has_other_version || self.inner.is_stale(key).await?)
+    }
+
+    async fn watch(&self, watch: WatchFrom<'_>) -> Result<Watching, StorageError> {
+        let watching = self.inner.watch(watch).await?;
+        let tells_progress = watching.tells_progress();
+        let (batches, request_progress) = watching.into_parts();
+        let storage = self.clone();
+        let batches = batches.then(move |batch| storage.clone().decode_batch(batch));
+        let watching = Watching::new(batches.boxed(), request_progress);
+        Ok(if tells_progress { watching } else { watching.without_progress() })
+    }
+
+    async fn current_revision(&self) -> Result<Revision, StorageError> {
+        self.inner.current_revision().await
+    }
+
+    async fn compact(&self, revision: Revision) -> Result<(), StorageError> {
+        self.inner.compact(revision).await
+    }
+
+    async fn compaction_round(
+        &self,
+        known: CompactionRound,
+    ) -> Result<CompactionRound, StorageError> {
+        self.inner.compaction_round(known).await
+    }
+}

@@ -1,0 +1,73 @@
+//! The versions of a custom resource, and how an object gets from one to another.
+//!
+//! Invariant: an object has the defaults of the version that it is stored in, and no field that the
+//! version it is read in does not know. Must not know: how a webhook is called.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use schema::Value;
+use schema::structural::StructuralSchema;
+
+/// Converts objects between versions whose shapes differ.
+#[async_trait]
+pub(crate) trait VersionConverter: std::fmt::Debug + Send + Sync {
+    /// Returns as many objects as it is given, in their order. None of the given ones has the
+    /// wanted version.
+    ///
+    /// *Errors*: the message for the client.
+    async fn convert(&self, objects: Vec<Value>, api_version: &str) -> Result<Vec<Value>, String>;
+}
+
+/// All versions of one definition, served or not.
+#[derive(Debug)]
+pub(crate) struct CustomVersions {
+    /// By `apiVersion`.
+    pub(crate) schemas: HashMap<String, Arc<StructuralSchema>>,
+    /// The `apiVersion` that objects are written in.
+    pub(crate) stored: String,
+    /// None where a conversion changes nothing but `apiVersion`.
+    pub(crate) converter: Option<Box<dyn VersionConverter>>,
+    /// A hash of all that decides how a stored object is read.
+    pub(crate) digest: [u8; 32],
+}
+
+impl CustomVersions {
+    pub(crate) fn are_several(&self) -> bool {
+        self.schemas.len() > 1
+    }
+
+    /// Converts objects that come from the store, each of the version that it was written in.
+    pub(crate) async fn decode(&self, objects: &mut [Value], wanted: &str) -> Result<(), String> {
+        for object in objects.iter_mut() {
+            let written_in = object["apiVersion"].as_str().unwrap_or_default();
+            if let Some(schema) = self.schemas.get(written_in) {
+                schema.prune(object);
+                schema.drop_nulls(object);
+                schema.add_defaults(object);
+            }
+        }
+        self.convert(objects, wanted).await
+    }
+
+    /// Converts the objects that have another version, with one call of the converter at most.
+    /// After an error the objects are lost.
+    pub(crate) async fn convert(&self, objects: &mut [Value], wanted: &str) -> Result<(), String> {
+        let mut others: Vec<&mut Value> =
+            objects.iter_mut().filter(|it| it.is_object() && it["apiVersion"] != wanted).collect();
+        if let Some(converter) = self.converter.as_ref().filter(|_| !others.is_empty()) {
+            let sent = others.iter_mut().map(|object| Value::take(object)).collect();
+            let converted = converter.convert(sent, wanted).await?;
+            others.iter_mut().zip(converted).for_each(|(place, object)| **place = object);
+        }
+        for object in others {
+            object["apiVersion"] = wanted.into();
+            if let Some(schema) = self.schemas.get(wanted) {
+                schema.prune(object);
+                schema.drop_nulls(object);
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,215 @@
+//! The conversion webhook of a definition: the call, and the checks of its answer.
+//!
+//! Invariant: of an object's metadata a webhook changes labels and annotations, and nothing else.
+//! Compat: the messages are kube-apiserver's.
+
+use std::sync::Weak;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use schema::Value;
+use schema::decode::{self, Limits};
+use serde_json::json;
+
+use crate::calls::{CallAnswer, CallError, CallLimits, Caller, Destination};
+use crate::registry::custom::VersionConverter;
+use crate::registry::{Registry, object};
+use crate::resources::admission_webhooks::{destination, told_by};
+use crate::status::{FieldErrors, quoted};
+use crate::tables::read::{text, texts};
+use crate::validation::at::At;
+use crate::validation::{checks, metadata};
+
+const KIND: &str = "ConversionReview";
+const V1: &str = "apiextensions.k8s.io/v1";
+const V1BETA1: &str = "apiextensions.k8s.io/v1beta1";
+/// The time is kube-apiserver's. An answer may be several times as large as the largest request.
+const LIMITS: CallLimits =
+    CallLimits { timeout: Duration::from_secs(30), answer_bytes_max: 16 * 1024 * 1024 };
+
+/// See the module's page.
+#[derive(Debug)]
+pub(super) struct ConversionWebhook {
+    /// Finds the endpoints of Services. It owns the row that owns this webhook.
+    registry: Weak<Registry>,
+    destination: Result<Destination, CallError>,
+    /// The `apiVersion` of reviews; none if the webhook knows none of ours.
+    review: Option<&'static str>,
+    caller: Caller,
+}
+
+impl ConversionWebhook {
+    /// Reads `spec.conversion.webhook` of a definition.
+    pub(super) fn new(webhook: &Value, registry: Weak<Registry>) -> Self {
+        let mut versions = texts(webhook, "conversionReviewVersions").into_iter();
+        let review = versions.find_map(|version| match version {
+            "v1" => Some(V1),
+            "v1beta1" => Some(V1BETA1),
+            _ => None,
+        });
+        let destination = destination(&webhook["clientConfig"]);
+        Self { registry, destination, review, caller: Caller::default() }
+    }
+
+    /// Returns the objects of a successful answer, unchecked.
+    async fn call(&self, objects: &[Value], wanted: &str) -> Result<Vec<Value>, String> {
+        let version = self.review.ok_or("no supported conversion review versions")?;
+        let to = self.destination.as_ref().map_err(CallError::to_string)?;
+        let registry = self.registry.upgrade().ok_or("the server is stopping")?;
+        let uid = registry.seams().uid();
+        let request = json!({"uid": uid, "desiredAPIVersion": wanted, "objects": objects});
+        // Compat: some webhooks fill in the empty response that they get.
+        let response = json!({"uid": "", "convertedObjects": null, "result": {"metadata": {}}});
+        let review =
+            json!({"kind": KIND, "apiVersion": version, "request": request, "response": response});
+        let query = format!("timeout={}s", LIMITS.timeout.as_secs());
+        let answer = self.caller.post(to, &*registry, &query, review.to_string().into(), LIMITS);
+        let answer = answer.await.map_err(|error| match error {
+            CallError::Setup(_) | CallError::Broken(_) | CallError::TooLarge(_) => {
+                error.to_string()
+            }
+            _ => format!("Post {}: {error}", quoted(&to.shown(&query))),
+        })?;
+        converted_objects(decode_answer(&answer)?, version, &uid)
+    }
+}
+
+#[async_trait]
+impl VersionConverter for ConversionWebhook {
+    async fn convert(&self, objects: Vec<Value>, wanted: &str) -> Result<Vec<Value>, String> {
+        let source = objects.first().map(type_text).unwrap_or_default();
+        let fail = |what: String| format!("conversion webhook for {source} {what}");
+        let answer = self.call(&objects, wanted).await;
+        let mut converted = answer.map_err(|why| fail(format!("failed: {why}")))?;
+        let (returned, expected) = (converted.len(), objects.len());
+        if returned != expected {
+            return Err(fail(format!("returned {returned} objects, expected {expected}")));
+        }
+        for (index, (sent, new)) in objects.into_iter().zip(&mut converted).enumerate() {
+            let invalid = |part: &str, why: String| fail(format!("returned invalid {part}: {why}"));
+            check_type(&sent, new, wanted)
+                .map_err(|why| invalid(&format!("object at index {index}"), why))?;
+            check_identity(&sent, new).map_err(|why| invalid("object", why))?;
+            restore_metadata(sent, new).map_err(|why| invalid("metadata", why))?;
+        }
+        Ok(converted)
+    }
+}
+
+/// `example.com/v1, Kind=Widget`.
+fn type_text(object: &Value) -> String {
+    let api_version = text(object, "apiVersion");
+    let slash = if api_version.contains('/') { "" } else { "/" };
+    format!("{slash}{api_version}, Kind={}", text(object, "kind"))
+}
+
+fn decode_answer(answer: &CallAnswer) -> Result<Value, String> {
+    let CallAnswer { code, media, body, .. } = answer;
+    if !(200..=206).contains(code) {
+        return Err(told_by(answer));
+    }
+    if body.is_empty() {
+        return Err(format!(
+            "0-length response with status code: {code} and content type: {media}"
+        ));
+    }
+    let read = if body.trim_ascii_start().starts_with(b"{") { decode::json } else { decode::yaml };
+    // An object stands three levels deep in its review.
+    let limits = Limits { depth_max: Limits::default().depth_max + 3, ..Limits::default() };
+    let review = read(body, limits).map_err(|error| error.in_body())?.value;
+    decode::type_meta(&review).map_err(|error| error.in_body())?;
+    Ok(review)
+}
+
+fn converted_objects(mut review: Value, version: &str, uid: &str) -> Result<Vec<Value>, String> {
+    // Compat: an answer in the old version need not name its type or the request.
+    let is_strict = version == V1;
+    let (expected, got) = (format!("{version}, Kind={KIND}"), type_text(&review));
+    if is_strict && expected != got {
+        return Err(format!("expected webhook response of {expected}, got {got}"));
+    }
+    let response = review.get_mut("response").filter(|response| response.is_object());
+    let response = response.ok_or("no response provided")?;
+    if is_strict && response["uid"] != uid {
+        let (expected, got) = (quoted(uid), quoted(text(response, "uid")));
+        return Err(format!("expected response.uid={expected}, got {got}"));
+    }
+    match (text(response, "result.status"), text(response, "result.message")) {
+        ("Success", _) => {}
+        (status, "") => {
+            return Err(format!("response.result.status was '{status}', not 'Success'"));
+        }
+        (_, message) => return Err(message.to_owned()),
+    }
+    Ok(response["convertedObjects"].as_array_mut().map(std::mem::take).unwrap_or_default())
+}
+
+fn check_type(sent: &Value, new: &Value, wanted: &str) -> Result<(), String> {
+    let fields = [("apiVersion", "groupVersion", wanted), ("kind", "kind", text(sent, "kind"))];
+    for (field, name, expected) in fields {
+        let received = text(new, field);
+        if received != expected {
+            return Err(format!("invalid {name} (expected {expected}, received {received})"));
+        }
+    }
+    Ok(())
+}
+
+fn check_identity(sent: &Value, new: &Value) -> Result<(), String> {
+    for (field, name) in [("name", "name"), ("namespace", "namespace"), ("uid", "UID")] {
+        let (before, after) = (object::text(sent, field), object::text(new, field));
+        if before != after {
+            return Err(format!("must have the same {name}: {before} != {after}"));
+        }
+    }
+    Ok(())
+}
+
+/// Gives a converted object the metadata that was sent, with the webhook's labels and annotations.
+fn restore_metadata(mut sent: Value, new: &mut Value) -> Result<(), String> {
+    let returned = new.get("metadata").filter(|metadata| metadata.is_object());
+    let returned = returned.ok_or("missing metadata in converted object")?;
+    for field in ["labels", "annotations"] {
+        let map = &returned[field];
+        if *map != sent["metadata"][field] {
+            check_map(field, map)?;
+            let filled = Some(map.clone()).filter(|map| *map != json!({}));
+            object::set(&mut sent, field, filled.unwrap_or_default());
+        }
+    }
+    new["metadata"] = sent["metadata"].take();
+    Ok(())
+}
+
+fn check_map(field: &str, map: &Value) -> Result<(), String> {
+    if !map.is_object() && !map.is_null() {
+        let found = go_type(map);
+        return Err(format!("invalid metadata.{field} of type {found} in converted object"));
+    }
+    let mut entries = map.as_object().into_iter().flatten();
+    if let Some((key, value)) = entries.find(|(_, value)| !value.is_string()) {
+        let found = go_type(value);
+        return Err(format!(
+            "metadata.{field}[{key}] must be a string, but is {found} in converted object"
+        ));
+    }
+    let (root, mut errors) = (At::root(map), FieldErrors::new());
+    match field {
+        "labels" => checks::labels(&root.at("metadata.labels").with(map), &mut errors),
+        // Compat: the path is in the singular.
+        _ => metadata::annotations(&root.at("metadata.annotation").with(map), &mut errors),
+    }
+    errors.aggregate().map_or(Ok(()), Err)
+}
+
+fn go_type(value: &Value) -> &'static str {
+    match value {
+        Value::Null => "<nil>",
+        Value::Bool(_) => "bool",
+        Value::Number(number) if number.is_i64() => "int64",
+        Value::Number(_) => "float64",
+        Value::String(_) => "string",
+        Value::Array(_) => "[]interface {}",
+        Value::Object(_) => "map[string]interface {}",
+    }
+}

@@ -1,0 +1,120 @@
+//! A definition whose versions a webhook converts: `size` of v1 is `count` of v2.
+
+use std::sync::atomic::Ordering;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+
+use super::*;
+use crate::cache::WatchEvent;
+use crate::calls::testing::{HttpsServer, Reply};
+use crate::registry::ListOptions;
+
+const V1: &str = "example.com/v1/tabs";
+const V2: &str = "example.com/v2/tabs";
+/// The webhook renames an object of this size.
+const RENAMED: i64 = 4;
+/// It never answers for an object of this size.
+const HANGS: i64 = 5;
+
+fn answer(_target: &str, body: Bytes) -> Reply {
+    let mut review: Value = serde_json::from_slice(&body).expect("JSON");
+    let mut request = review["request"].take();
+    let wanted = request["desiredAPIVersion"].take();
+    for object in request["objects"].as_array_mut().expect("a list") {
+        let size = object["size"].as_i64().or(object["count"].as_i64());
+        match size {
+            Some(RENAMED) => object["metadata"]["name"] = "other".into(),
+            Some(HANGS) => return Reply::Hang,
+            _ => {}
+        }
+        // The server prunes the one that the version does not have.
+        (object["size"], object["count"]) = (size.into(), size.into());
+        object["apiVersion"] = wanted.clone();
+    }
+    review["response"] = json!({"uid": request["uid"], "result": {"status": "Success"},
+        "convertedObjects": request["objects"]});
+    Reply::Json(review.to_string())
+}
+
+async fn with_webhook() -> (Server, HttpsServer) {
+    let (_, server) = with_default().await;
+    let webhook = HttpsServer::start("localhost", answer).await;
+    let mut tabs = definition("tabs", "Tab");
+    let schema = json!({"type": "object", "properties": {"count": {"type": "integer"}}});
+    let v2 = json!({"name": "v2", "served": true, "schema": {"openAPIV3Schema": schema}});
+    tabs["spec"]["versions"].as_array_mut().expect("a list").push(v2);
+    tabs["spec"]["conversion"] = json!({"strategy": "Webhook", "webhook": {
+        "conversionReviewVersions": ["v1"],
+        "clientConfig": {"url": webhook.url("/"), "caBundle": STANDARD.encode(&webhook.ca)},
+    }});
+    server.create(DEFINITIONS, tabs).await.expect("valid");
+    server.wait("tabs.example.com", is_established).await;
+    (server, webhook)
+}
+
+#[tokio::test]
+async fn a_list_is_converted_in_batches() {
+    let (server, webhook) = with_webhook().await;
+    for number in 0..20 {
+        let metadata =
+            json!({"name": format!("t{number}"), "annotations": {"a": "x".repeat(60_000)}});
+        server.create(V1, json!({"metadata": metadata, "size": 3})).await.expect("valid");
+    }
+    let (target, options) = (server.target(V2), ListOptions::default());
+    let cache = server.registry.cache(&target.resource);
+    let filled = async { while cache.ready().await.is_err() {} };
+    tokio::time::timeout(PATIENCE, filled).await.expect("the cache fills");
+    assert_eq!(webhook.asked.load(Ordering::SeqCst), 2, "1.2 MB in batches of 1 MiB");
+    let listed = server.registry.list(&context(), &target, &options).await.expect("converted");
+    assert_eq!(listed.items.len(), 20);
+    assert!(listed.items.iter().all(|item| item.json().ends_with(b"\"count\":3}")));
+}
+
+#[tokio::test]
+async fn a_conversion_that_changes_the_name_stores_nothing() {
+    let (server, _webhook) = with_webhook().await;
+    let refusal = server.create(V2, json!({"metadata": {"name": "a"}, "count": RENAMED})).await;
+    let wanted = "conversion webhook for example.com/v2, Kind=Tab returned invalid object: must \
+                  have the same name: a != other";
+    assert_eq!(refusal.expect_err("renamed").message, wanted);
+    assert_eq!(server.get(&format!("{V1} a")).await.expect_err("not stored").code, 404);
+}
+
+#[tokio::test]
+async fn a_conversion_that_hangs_ends_in_time() {
+    let (server, _webhook) = with_webhook().await;
+    tokio::time::pause();
+    let began = tokio::time::Instant::now();
+    let refusal = server.create(V2, json!({"metadata": {"name": "a"}, "count": HANGS})).await;
+    let refusal = refusal.expect_err("no answer").message;
+    assert!(refusal.ends_with("?timeout=30s\": context deadline exceeded"), "{refusal}");
+    assert_eq!(began.elapsed().as_secs(), 30);
+}
+
+#[tokio::test]
+async fn a_version_recovers_when_the_object_that_failed_is_mended() {
+    let (server, _webhook) = with_webhook().await;
+    let target = server.target(V2);
+    let cache = server.registry.cache(&target.resource);
+    while cache.ready().await.is_err() {}
+    let options = ListOptions::default();
+    let mut watcher = server.registry.watch(&context(), &target, &options).await.expect("open");
+    server.create(V1, json!({"metadata": {"name": "a"}, "size": RENAMED})).await.expect("valid");
+    server.merge(&format!("{V1} a"), json!({"size": 2})).await.expect("needs no conversion");
+    let event = tokio::time::timeout(PATIENCE, watcher.next()).await.expect("it is not stuck");
+    assert!(matches!(event, None | Some(WatchEvent::Error(_))), "a watch ends at a gap");
+    assert!(cache.peek(Some("default"), "a").expect("cached").json().ends_with(b"\"count\":2}"));
+}
+
+#[tokio::test]
+async fn a_definition_is_emptied_without_its_webhook() {
+    let (server, webhook) = with_webhook().await;
+    server.create(V2, json!({"metadata": {"name": "a"}, "count": 2})).await.expect("valid");
+    let key = server.target(V1).resource.key("default", "a");
+    webhook.stop().await;
+    server.delete(&format!("{DEFINITIONS} tabs.example.com")).await.expect("marked");
+    server.wait("tabs.example.com", |it| it.is_none()).await;
+    assert_eq!(server.registry.storage().get(&key).await.expect("memory").stored, None);
+}
