@@ -134,6 +134,11 @@ impl Ready {
             // Where Debian's packages cannot be had the script says so.
             Needs::Prometheus => run::step(root, "build/prometheus.sh", &[]),
             Needs::OldEtcd => run::step(root, "build/old-etcd.sh", &[]),
+            Needs::Ecosystem => {
+                let built = self.builds && run::step(root, "build/ecosystem.sh", &[])?;
+                ensure!(built || !self.builds, "Helm or an operator did not build");
+                Ok(built)
+            }
             Needs::Clients => {
                 let fetched = match self.clients.take() {
                     Some(under_way) => under_way?.wait()?,

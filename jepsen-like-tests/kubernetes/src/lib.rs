@@ -13,6 +13,7 @@ pub mod control_plane;
 pub mod controllers;
 pub mod diff;
 pub mod door;
+pub mod ecosystem;
 pub mod encrypted;
 pub mod job_handover;
 pub mod kubectl;

@@ -14,7 +14,7 @@ use engram_kubernetes_harness::diff::{self, bad_input, report::Report};
 use engram_kubernetes_harness::process::{self, Programs};
 use engram_kubernetes_harness::sides::{Api, Side, Store, WITH_WEBHOOKS};
 use engram_kubernetes_harness::{
-    bench, control_plane, door, encrypted, job_handover, kubectl, record, swap, walk,
+    bench, control_plane, door, ecosystem, encrypted, job_handover, kubectl, record, swap, walk,
 };
 use programs::finish;
 
@@ -70,6 +70,15 @@ enum Suite {
     Controllers(ScenarioFlags),
     /// Measure our controllers and scheduler beside the real ones.
     BenchControllers(BenchSizes),
+    /// Run Helm, operators and other projects; `build/ecosystem.sh` builds them.
+    Ecosystem {
+        /// Which API server.
+        #[arg(long, value_enum, default_value = "ours")]
+        against: Who,
+        /// Only the scripts whose name contains this.
+        #[arg(long, default_value = "")]
+        only: String,
+    },
     /// Run the short walk in every combination of real parts and ours.
     Swap {
         /// Only the cells whose name contains this.
@@ -192,6 +201,12 @@ enum Controllers {
     Ours,
 }
 
+impl Who {
+    fn api(self) -> Api {
+        if self == Who::Ours { Api::Ours } else { Api::Real }
+    }
+}
+
 impl Under {
     fn store(self) -> Store {
         match self {
@@ -244,7 +259,7 @@ async fn run(suite: Suite) -> Result<()> {
             let is_whole = only.is_none() && manifests.is_none() && random > 0;
             let folder = tempfile::tempdir()?;
             let (theirs, ours) = pair(&programs, folder.path(), &against, &[]).await?;
-            let held = Conversation::new(&theirs.client, &ours.client);
+            let held = Conversation::with_webhooks(&theirs.client, &ours.client).await?;
             converse(held, &ours, &scenarios, &format!("diff {again}"), is_whole, &against).await
         }
         Suite::Door { seed } => door::run(&programs, seed).await,
@@ -253,6 +268,7 @@ async fn run(suite: Suite) -> Result<()> {
         }
         Suite::Controllers(flags) => controllers::run(&programs, &flags).await,
         Suite::BenchControllers(sizes) => controllers::bench::run(&programs, &sizes).await,
+        Suite::Ecosystem { against, only } => ecosystem::run(&programs, against.api(), &only).await,
         Suite::Swap { only } => swap_cells(&programs, only.as_deref()).await,
         Suite::Walk { against, store } => walk_through(&programs, against, store).await,
         Suite::ControlPlane { maps, replicas, flag } => {
@@ -282,7 +298,7 @@ async fn pair(
     against: &Against,
     flags: &[&str],
 ) -> Result<(Side, Side)> {
-    let api = if against.against == Who::Ours { Api::Ours } else { Api::Real };
+    let api = against.against.api();
     let store = against.store.store();
     tokio::try_join!(
         Side::start(programs, folder, "real", Api::Real, Store::Etcd, flags),
@@ -439,7 +455,7 @@ async fn swap_cells(programs: &Programs, only: Option<&str>) -> Result<()> {
 
 async fn walk_through(programs: &Programs, against: Who, store: Under) -> Result<()> {
     let folder = tempfile::tempdir()?;
-    let api = if against == Who::Ours { Api::Ours } else { Api::Real };
+    let api = against.api();
     let walked = walk::run(programs, folder.path(), api, store.store()).await?;
     judge("walk", &walked, "engram-kubernetes walk")
 }

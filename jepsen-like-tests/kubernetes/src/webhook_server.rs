@@ -1,5 +1,5 @@
 //! An admission webhook of the suite's own: it answers as it was told to, and keeps what it was
-//! asked.
+//! asked. It also converts widgets.
 //!
 //! Invariant: both sides of a comparison have one each, with the same certificate, so that they can
 //! be configured with the same words.
@@ -25,6 +25,8 @@ use serde_json::{Value, json};
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 use tokio_rustls::TlsAcceptor;
+
+use crate::diff::widgets;
 
 /// What a webhook answers.
 #[derive(Debug, Clone, PartialEq)]
@@ -151,6 +153,12 @@ async fn answer(
         let mut told = told.lock().unwrap_or_else(PoisonError::into_inner);
         told.questions.push((target, review.clone()));
         told.replies.get(&path).cloned()
+    };
+    let converted = |edits| Some(Reply::Response(widgets::convert(&review["request"], &edits)));
+    let reply = match (review["kind"] == "ConversionReview", reply) {
+        (true, None) => converted(Value::Null),
+        (true, Some(Reply::Response(edits))) => converted(edits),
+        (_, reply) => reply,
     };
     let (code, media, body) = match reply {
         None => (200, "application/json".to_owned(), reviewed(&review, json!({"allowed": true}))),

@@ -35,6 +35,8 @@ pub(crate) enum Needs {
     Prometheus,
     /// What `build/old-etcd.sh` fetches.
     OldEtcd,
+    /// What `build/ecosystem.sh` builds.
+    Ecosystem,
     /// Any kubectl.
     Kubectl,
     /// The real Kubernetes programs, which only `make long` builds. Where they are, `make test`
@@ -115,7 +117,7 @@ const fn short(
     suite(name, needs, runner, Some(arguments), arguments)
 }
 
-use Needs::{Clients, Etcd, Kubectl, Kubernetes, OldEtcd, Prometheus};
+use Needs::{Clients, Ecosystem, Etcd, Kubectl, Kubernetes, OldEtcd, Prometheus};
 use Runner::{Harness, Package, Xtask};
 
 /// All of them, in the order they run in.
@@ -204,6 +206,7 @@ pub(crate) const SUITES: &[Suite] = &[
     ),
     short("Kubernetes recorded answers", Kubernetes, Runner::Kubernetes, &["record", "--check"]),
     suite("kubectl transcripts", Kubernetes, Runner::Kubernetes, None, &["kubectl"]),
+    suite("ecosystem", Ecosystem, Runner::Kubernetes, None, &["ecosystem"]),
     suite("swap cells", Kubernetes, Runner::Kubernetes, None, &["swap"]),
     suite(
         "controller scenarios",

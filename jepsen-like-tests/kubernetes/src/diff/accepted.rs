@@ -115,24 +115,6 @@ pub const ACCEPTED: &[Accepted] = &[
         reason: "an empty map of capacities is taken for an absent one",
     },
     Accepted {
-        asked: "* csinodes*",
-        place: "*managedFields[].fieldsV1.f:spec",
-        values: Some("an object | nothing"),
-        reason: "whoever sends an empty list where none is the same to Go does not own it",
-    },
-    Accepted {
-        asked: "PATCH csinodes",
-        place: "*message",
-        values: Some("*Invalid value: {*"),
-        reason: "the same, where a message quotes the object",
-    },
-    Accepted {
-        asked: "POST jobs",
-        place: "*managedFields[].fieldsV1.f:metadata",
-        values: Some("an object | nothing"),
-        reason: "nobody owns the labels that a Job takes from its pods",
-    },
-    Accepted {
         asked: "PATCH deployments",
         place: "header.warning",
         values: Some("*$setElementOrder/* | nothing"),
@@ -187,14 +169,6 @@ pub const NOT_ASKED: &[(&str, &str)] = &[
         "taken for an absent one, but where a generation counts it",
     ),
     (
-        "an apply in a version of another shape than the applier's last",
-        "what only that version had is taken out, where the real one may keep it",
-    ),
-    (
-        "an object that fits the store only without its owners",
-        "refused as too large; the real one stores it without `managedFields`",
-    ),
-    (
         "webhooks and policies in files (`staticManifestsDir`)",
         "not read; the server warns of it at the start",
     ),
@@ -209,8 +183,12 @@ pub const NOT_ASKED: &[(&str, &str)] = &[
         "by the names of policies, then of bindings, where the real one has none",
     ),
     (
-        "conversion webhooks of a CustomResourceDefinition",
-        "without effect; a warning and the condition `PartlyWithoutEffect` say so, and versions that only a webhook could make are refused",
+        "a request whose time is up while a conversion webhook hangs",
+        "504 with a whole Status in JSON; the real one sends it as text, without kind and version",
+    ),
+    (
+        "calls of a conversion webhook",
+        "up to 1 MiB of objects in one call, where the real one sends each alone; answers over 16 MiB are refused; no metrics count them",
     ),
     (
         "custom resources in protobuf",

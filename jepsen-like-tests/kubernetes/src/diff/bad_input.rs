@@ -10,7 +10,7 @@ use bytes::Bytes;
 use serde_json::{Value, json};
 
 use super::lifecycle::create_namespace;
-use super::steps::{JSON, JSON_PATCH, Scenario};
+use super::steps::{APPLY, JSON, JSON_PATCH, MERGE, Scenario};
 
 const NAMESPACE: &str = "bad-input";
 const PROTOBUF: &str = "application/vnd.kubernetes.protobuf";
@@ -110,6 +110,23 @@ fn bombs() -> Vec<Scenario> {
     ]
 }
 
+/// An object that fits into the store only without its `managedFields`, written in every way.
+pub(super) fn too_large_with_owners() -> Scenario {
+    let mut to = Scenario::new("too large with owners");
+    let mut large = map("large");
+    large["data"] = (0..3_500).map(|number| (format!("{number:0250}"), "v")).collect();
+    let all = "/api/v1/namespaces/default/configmaps";
+    let one = format!("{all}/large");
+    to.post(all, &large);
+    for (method, media) in [("PUT", JSON), ("PATCH", MERGE), ("PATCH", APPLY)] {
+        to.delete(&one);
+        to.post(all, &map("large"));
+        to.raw(method, format!("{one}?fieldManager=m"), JSON, media, large.to_string());
+    }
+    to.delete(&one);
+    to
+}
+
 fn patches() -> Vec<Scenario> {
     let many =
         (0..10_001).map(|n| json!({"op": "add", "path": format!("/data/n{n}"), "value": "x"}));
@@ -122,7 +139,14 @@ fn patches() -> Vec<Scenario> {
         scenario.patch(format!("{}/a", maps()), JSON_PATCH, &operations);
         scenario
     };
+    let mut annotated = map("a");
+    annotated["metadata"]["annotations"] = json!({"a": "x".repeat(1024 * 1024)});
+    let mut applied = Scenario::new("an annotation of 1 MiB, applied and merged");
+    for media in [APPLY, MERGE] {
+        applied.patch(format!("{}/a?fieldManager=kubectl", maps()), media, &annotated);
+    }
     vec![
+        applied,
         patch("a JSON patch of 10,001 operations", many.collect()),
         patch("a JSON patch that copies too much", growing.collect()),
     ]

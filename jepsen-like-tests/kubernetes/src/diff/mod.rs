@@ -22,6 +22,7 @@ pub mod report;
 pub mod steps;
 pub mod topics;
 pub mod webhooks;
+pub(crate) mod widgets;
 
 use anyhow::Result;
 
@@ -33,5 +34,9 @@ pub fn scenarios(seed: u64, random_requests: usize) -> Result<Vec<steps::Scenari
     let mut all = topics::all()?;
     all.extend(kinds.iter().map(lifecycle::of));
     all.extend(random::all(seed, random_requests, &kinds));
+    all.push(bad_input::too_large_with_owners());
+    if random_requests > 0 {
+        all.push(widgets::random(seed, random_requests / 4));
+    }
     Ok(all)
 }

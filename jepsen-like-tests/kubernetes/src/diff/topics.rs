@@ -41,6 +41,14 @@ pub(super) fn act(scenario: &mut Scenario, line: &'static str) -> Result<()> {
         scenario.acts.push(Act::Webhook(webhook));
         return Ok(());
     }
+    if let Some(strategy) = line.strip_prefix("define widgets ") {
+        super::widgets::define(scenario, strategy);
+        return Ok(());
+    }
+    if line == "undefine widgets" {
+        super::widgets::undefine(scenario);
+        return Ok(());
+    }
     if line == "close" {
         scenario.close();
         return Ok(());

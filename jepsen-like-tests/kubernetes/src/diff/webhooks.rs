@@ -50,7 +50,9 @@ pub enum WebhookAct {
 ///
 /// *Errors*: the file does not parse.
 pub fn all() -> Result<Vec<Scenario>> {
-    super::topics::parse(include_str!("webhooks.txt")).context("webhooks.txt")
+    let mut all = super::topics::parse(include_str!("webhooks.txt")).context("webhooks.txt")?;
+    all.extend(super::topics::parse(include_str!("conversions.txt")).context("conversions.txt")?);
+    Ok(all)
 }
 
 /// Where configurations of a resource are.

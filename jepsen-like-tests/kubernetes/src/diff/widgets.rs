@@ -1,0 +1,152 @@
+//! Widgets: a custom resource with two versions of different shapes. Here are its definition, its
+//! conversion webhook, and random writes by several managers in both versions.
+//!
+//! Invariant: what is drawn depends on the seed alone.
+
+use rand::{Rng, SeedableRng};
+use rand_chacha::ChaCha8Rng;
+use serde_json::{Value, json};
+
+use super::steps::{APPLY, MERGE, Scenario, version_of};
+
+const DEFINITIONS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
+const DEFINITION: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions/widgets.w.test";
+/// The versions, each with its name for the replicas. The first is stored.
+const VERSIONS: [(&str, &str); 2] = [("v1", "size"), ("v2", "count")];
+/// Random requests about one object.
+const REQUESTS: usize = 20;
+
+/// Defines widgets with a conversion strategy, and waits until they are served.
+pub(super) fn define(to: &mut Scenario, strategy: &str) {
+    let mut conversion = json!({"strategy": strategy});
+    if strategy == "Webhook" {
+        let config = json!({"url": "{{webhooks}}/convert", "caBundle": "{{ca}}"});
+        conversion["webhook"] = json!({"conversionReviewVersions": ["v1"], "clientConfig": config});
+    }
+    let spec = json!({
+        "group": "w.test", "scope": "Cluster", "names": {"plural": "widgets", "kind": "Widget"},
+        "conversion": conversion, "versions": VERSIONS.map(version),
+    });
+    to.post(DEFINITIONS, &json!({"metadata": {"name": "widgets.w.test"}, "spec": spec}));
+    to.wait(200, "InitialNamesAccepted", DEFINITION);
+    to.wait(200, "", "/apis/w.test/v1/widgets?resourceVersion=0");
+    to.wait(200, "", "/apis/w.test/v2/widgets?resourceVersion=0");
+}
+
+/// Deletes the definition, and waits until it is gone.
+pub(super) fn undefine(to: &mut Scenario) {
+    to.delete(DEFINITION);
+    to.wait(404, "", DEFINITION);
+    to.wait(404, "", "/apis/w.test");
+}
+
+fn version((name, replicas): (&str, &str)) -> Value {
+    let (text, number) = (json!({"type": "string"}), json!({"type": "integer", "maximum": 9}));
+    let part = json!({"type": "object", "required": ["name"], "properties": {
+        "name": text, "note": text, "weight": {"type": "integer", "default": 1},
+    }});
+    let spec = json!({
+        replicas: number,
+        "steps": {"type": "array", "items": text},
+        "tags": {"type": "array", "items": text, "x-kubernetes-list-type": "set"},
+        "parts": {"type": "array", "items": part, "x-kubernetes-list-type": "map",
+            "x-kubernetes-list-map-keys": ["name"]},
+        "notes": {"type": "object", "additionalProperties": text},
+        "pair": {"type": "object", "additionalProperties": text, "x-kubernetes-map-type": "atomic"},
+        "free": {"type": "object", "x-kubernetes-preserve-unknown-fields": true},
+        "inner": {"type": "object", "x-kubernetes-embedded-resource": true,
+            "properties": {"data": text}},
+    });
+    let path = format!(".spec.{replicas}");
+    json!({
+        "name": name, "served": true, "storage": name == VERSIONS[0].0,
+        "selectableFields": [{"jsonPath": path}],
+        "additionalPrinterColumns": [{"name": replicas, "type": "integer", "jsonPath": path}],
+        "subresources": {
+            "status": {},
+            "scale": {"specReplicasPath": path, "statusReplicasPath": ".status.ready"},
+        },
+        "schema": {"openAPIV3Schema": {"type": "object", "properties": {
+            "spec": {"type": "object", "properties": spec},
+            "status": {"type": "object", "properties": {"ready": number}},
+        }}},
+    })
+}
+
+/// The response to the request of a ConversionReview. `edits` has values by paths with dots, which
+/// are then written into it; `object` stands for the first converted object.
+pub(crate) fn convert(request: &Value, edits: &Value) -> Value {
+    let wanted = request["desiredAPIVersion"].as_str().unwrap_or_default();
+    let [(first, one), (_, other)] = VERSIONS;
+    let (from, to) = if wanted.ends_with(first) { (other, one) } else { (one, other) };
+    let mut objects = request["objects"].as_array().cloned().unwrap_or_default();
+    for object in &mut objects {
+        object["apiVersion"] = wanted.into();
+        let spec = object.get_mut("spec").and_then(Value::as_object_mut);
+        if let Some(replicas) = spec.and_then(|spec| spec.remove(from)) {
+            object["spec"][to] = replicas;
+        }
+    }
+    let mut response = json!({"result": {"status": "Success"}, "convertedObjects": objects});
+    for (path, value) in edits.as_object().into_iter().flatten() {
+        let place = path.split('.').fold(&mut response, |place, name| match name {
+            "object" => &mut place["convertedObjects"][0],
+            _ => &mut place[name],
+        });
+        place.clone_from(value);
+    }
+    response
+}
+
+/// A scenario of so many random requests.
+pub(super) fn random(seed: u64, requests: usize) -> Scenario {
+    let mut random = ChaCha8Rng::seed_from_u64(seed);
+    let mut to = Scenario::new(format!("random widgets {seed}"));
+    define(&mut to, "Webhook");
+    for number in 0..requests {
+        request(&mut random, &mut to, &format!("random-{}", number / REQUESTS));
+    }
+    undefine(&mut to);
+    to
+}
+
+fn request(random: &mut ChaCha8Rng, to: &mut Scenario, name: &str) {
+    let (version, replicas) = VERSIONS[random.random_range(0..2)];
+    let (count, manager) = (random.random_range(1..11), random.random_range(0..3));
+    let path = format!("/apis/w.test/{version}/widgets/{name}");
+    let target = |subresource: &str| format!("{path}{subresource}?fieldManager=m{manager}");
+    let force = format!("&force={}", random.random_bool(0.6));
+    let mut object = json!({
+        "apiVersion": format!("w.test/{version}"), "kind": "Widget", "metadata": {"name": name},
+        "spec": random_spec(random, replicas, count),
+    });
+    match random.random_range(0..10) {
+        0 => to.patch(target(""), MERGE, &object),
+        1 => {
+            to.get(&path);
+            object["metadata"]["resourceVersion"] = version_of(&path).into();
+            to.put(target(""), &object);
+        }
+        2 => {
+            object["status"] = json!({"ready": count});
+            to.patch(target("/status") + &force, APPLY, &object);
+        }
+        3 => to.patch(target("/scale"), MERGE, &json!({"spec": {"replicas": count}})),
+        _ => to.patch(target("") + &force, APPLY, &object),
+    }
+}
+
+/// Some of the fields, with few values, so that managers meet.
+fn random_spec(random: &mut ChaCha8Rng, replicas: &str, count: i32) -> Value {
+    let [key, value] = [["a", "b"], ["x", "y"]].map(|words| words[random.random_range(0..2)]);
+    let fields = [
+        (replicas, json!(count)),
+        ("steps", json!([key, value])),
+        ("tags", json!([value, key])),
+        ("parts", json!([{"name": value}, {"name": key, "note": value}])),
+        ("notes", json!({key: value})),
+        ("pair", json!({key: value})),
+        ("free", json!({key: {value: [count]}})),
+    ];
+    fields.into_iter().filter(|_| random.random_bool(0.4)).collect()
+}
