@@ -62,7 +62,7 @@ pub(super) async fn play_all(
     let start = async |name, who| {
         let api = stage::API_FLAGS;
         let mut side = Side::start(programs, folder, name, Api::Ours, Store::Etcd, api).await?;
-        let settings = stage::settings(programs, &side.folder, who)?;
+        let settings = stage::settings(&side.folder, who)?;
         let started = stage::start_controllers(programs, &side, who, "controllers", &settings)?;
         side.processes.extend(started);
         anyhow::Ok(side)

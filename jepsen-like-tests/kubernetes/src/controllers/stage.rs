@@ -43,16 +43,12 @@ static ROOT_CA: LazyLock<String> = LazyLock::new(|| {
 });
 
 /// The flags of the controllers in scenarios.
-pub(super) fn settings(programs: &Programs, folder: &Path, who: Api) -> Result<Vec<String>> {
+pub(super) fn settings(folder: &Path, who: Api) -> Result<Vec<String>> {
     let root_ca = folder.join("root-ca.crt");
     std::fs::write(&root_ca, &*ROOT_CA)?;
     let mut flags: Vec<String> = SETTINGS.iter().map(|&flag| flag.to_owned()).collect();
     flags.push(format!("--root-ca-file={}", root_ca.display()));
     if who == Api::Ours {
-        let help =
-            std::process::Command::new(&programs.engram).args(["controllers", "-h"]).output()?;
-        let help = String::from_utf8_lossy(&help.stdout);
-        flags.retain(|flag| help.contains(flag.split('=').next().unwrap_or_default()));
         flags.push("--use-service-account-credentials".to_owned());
     }
     Ok(flags)
