@@ -12,8 +12,8 @@ use super::metrics::PolicyMetrics;
 use super::selection::{Invocation, PolicyDenial, PolicySelection, PolicySource};
 use super::validation::{PolicyFindings, PolicyViolation, validate};
 use crate::registry::{Admission, Plugin, Registry};
-use crate::resources::admission_request::AdmissionRequest;
 use crate::resources::admission_request::view::RequestView;
+use crate::resources::admission_request::{AdmissionRequest, bounded_warnings};
 use crate::status::{Reason, Status};
 
 /// The audit annotation that lists violations, and how many it lists.
@@ -154,7 +154,7 @@ impl Enforcement {
 
     /// Tells the client and the audit log. *Errors*: the first denial.
     fn finish(self, request: &AdmissionRequest<'_>) -> Result<(), Status> {
-        request.context().told.add(&self.warnings);
+        request.context().told.add(&bounded_warnings(self.warnings.iter().map(String::as_str)));
         if let Some(annotations) = &request.context().annotations {
             for (key, values) in self.annotations {
                 annotations.add(key, values.join(", "));

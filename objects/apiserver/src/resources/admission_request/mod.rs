@@ -18,6 +18,9 @@ use crate::storage::Revision;
 
 /// The group of the configurations of webhooks and policies.
 pub(super) const GROUP: &str = "admissionregistration.k8s.io";
+/// Letters of warnings that are passed on whole, and of each one once there are more.
+const WARNINGS_CHARS_MAX: usize = 4096;
+const WARNING_CHARS_MAX: usize = 256;
 
 /// See the module's page.
 #[derive(Clone, Copy)]
@@ -162,4 +165,19 @@ fn options(request: &AdmissionRequest<'_>) -> Value {
     options["kind"] = kind.into();
     options["apiVersion"] = "meta.k8s.io/v1".into();
     options
+}
+
+/// Warnings as they are passed on: the headers of an answer have their limits.
+pub(super) fn bounded_warnings<'a>(warnings: impl Iterator<Item = &'a str>) -> Vec<String> {
+    let warnings: Vec<&str> = warnings.collect();
+    let all: usize = warnings.iter().map(|text| text.chars().count()).sum();
+    let each = if all > WARNINGS_CHARS_MAX { WARNING_CHARS_MAX } else { usize::MAX };
+    let mut left = WARNINGS_CHARS_MAX;
+    let cut = warnings.into_iter().map(|text| text.chars().take(each).collect::<String>());
+    let fits = |text: &String| {
+        let rest = left.checked_sub(text.chars().count());
+        left = rest.unwrap_or(0);
+        rest.is_some()
+    };
+    cut.take_while(fits).collect()
 }

@@ -11,13 +11,10 @@ use serde_json::json;
 
 use super::webhook::ReviewVersion;
 use crate::registry::Resource;
-use crate::resources::admission_request::AdmissionRequest;
+use crate::resources::admission_request::{AdmissionRequest, bounded_warnings};
 use crate::status::quoted;
 
 const KIND: &str = "AdmissionReview";
-/// Letters of warnings that are passed on whole, and of each one once there are more.
-const WARNINGS_CHARS_MAX: usize = 4096;
-const WARNING_CHARS_MAX: usize = 256;
 
 /// What a webhook says.
 #[derive(Debug, Default)]
@@ -137,7 +134,7 @@ impl Response<'_> {
             status: self.member("status", "v1.Status", Value::is_object)?.clone(),
             patch,
             patch_type: self.text("patchType")?,
-            warnings: bounded(warnings),
+            warnings: bounded_warnings(warnings),
             annotations: notes.collect(),
         })
     }
@@ -182,19 +179,4 @@ impl Response<'_> {
         };
         Err(fault.to_owned())
     }
-}
-
-/// Warnings as they are passed on: the headers of an answer have their limits.
-fn bounded<'a>(warnings: impl Iterator<Item = &'a str>) -> Vec<String> {
-    let warnings: Vec<&str> = warnings.collect();
-    let all: usize = warnings.iter().map(|text| text.chars().count()).sum();
-    let each = if all > WARNINGS_CHARS_MAX { WARNING_CHARS_MAX } else { usize::MAX };
-    let mut left = WARNINGS_CHARS_MAX;
-    let cut = warnings.into_iter().map(|text| text.chars().take(each).collect::<String>());
-    let fits = |text: &String| {
-        let rest = left.checked_sub(text.chars().count());
-        left = rest.unwrap_or(0);
-        rest.is_some()
-    };
-    cut.take_while(fits).collect()
 }
