@@ -202,7 +202,7 @@ fn open_api(ask: &Ask, served: &OfOneMoment, path: &[&str]) -> Result<Answer, St
         answer::typed(StatusCode::NOT_MODIFIED, "application/json", Bytes::new())
     } else if wants_protobuf {
         let media = "application/com.github.proto-openapi.spec.v3.v1.0+protobuf";
-        let bytes = served.document_protobuf(&path.join("/")).unwrap_or_default();
+        let bytes = served.open_api().document_protobuf(&path.join("/")).unwrap_or_default();
         answer::typed(StatusCode::OK, media, bytes)
     } else {
         answer::typed(StatusCode::OK, "application/json", document.bytes)
