@@ -1,5 +1,5 @@
-//! The rows of a large cluster: a steady flow through a webhook, many watches, a long list, and many
-//! definitions.
+//! The rows of a large cluster: a steady flow through a webhook, many watches, a long list, and
+//! many definitions.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
