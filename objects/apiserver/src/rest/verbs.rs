@@ -121,7 +121,7 @@ where
         return Err(no_connection(&asked(door, ask, named)?, sub).await.into());
     }
     if verb == Verb::Create && reviews::is_review(&facts.group, &facts.plural) {
-        return Ok(review(door, ask, named, body, form).await?);
+        return Ok(Box::pin(review(door, ask, named, body, form)).await?);
     }
     if facts.plural == "componentstatuses" && facts.group.is_empty() {
         return Ok(component_statuses(door, path, form)?);
@@ -231,6 +231,7 @@ impl Asked<'_> {
         let pairs = self.ask.query.pairs();
         let registry = &self.door.registry;
         let (context, target) = (&self.context, &self.target);
+        // The future of a write is large: without a box every caller above would copy it.
         match verb {
             // These are answered elsewhere.
             Verb::Watch | Verb::Patch => Err(Status::method_not_allowed()),
@@ -250,26 +251,31 @@ impl Asked<'_> {
                 let options = CreateOptions::for_create(pairs)?;
                 let input = self.input(body).await?;
                 let said = told(&input, options.field_validation);
-                let outcome = registry.create(context, target, input, &options).await;
+                let outcome = Box::pin(registry.create(context, target, input, &options)).await;
                 self.written(outcome, &said, form)
             }
             Verb::Update => {
                 let options = UpdateOptions::for_update(pairs)?;
                 let input = self.input(body).await?;
                 let said = told(&input, options.field_validation);
-                let outcome = registry.update(context, target, input, &options).await;
+                let outcome = Box::pin(registry.update(context, target, input, &options)).await;
                 self.written(outcome, &said, form)
             }
             Verb::Delete => {
                 let (options, context) = self.delete_options(body).await?;
                 let (said, context) = (self.said_of_delete(&options), &context);
-                self.written(registry.delete(context, target, &options).await, &said, form)
+                self.written(
+                    Box::pin(registry.delete(context, target, &options)).await,
+                    &said,
+                    form,
+                )
             }
             Verb::DeleteCollection => {
                 let list = ListOptions::from_query(pairs)?;
                 let (options, context) = self.delete_options(body).await?;
                 let (said, context) = (self.said_of_delete(&options), &context);
-                let gone = registry.delete_collection(context, target, &options, &list).await;
+                let gone =
+                    Box::pin(registry.delete_collection(context, target, &options, &list)).await;
                 self.written(gone, &said, form)
             }
         }
@@ -284,7 +290,8 @@ impl Asked<'_> {
         let apply = matches!(kind, PatchKind::ApplyYaml | PatchKind::ApplyCbor);
         let options = PatchOptions::from_query(self.ask.query.pairs(), apply)?;
         let registry = &self.door.registry;
-        let patched = registry.patch(&self.context, &self.target, kind, &bytes, &options).await;
+        let patched =
+            Box::pin(registry.patch(&self.context, &self.target, kind, &bytes, &options)).await;
         self.written(patched, &[], form)
     }
 
