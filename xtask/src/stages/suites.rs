@@ -195,7 +195,7 @@ pub(crate) const SUITES: &[Suite] = &[
         None,
         &["diff", "--protobuf", "--random", "2000"],
     ),
-    short("Kubernetes door", Kubernetes, Runner::Kubernetes, &["door"]),
+    suite("Kubernetes door", Kubernetes, Runner::Kubernetes, None, &["door"]),
     short("Kubernetes bad input", Kubernetes, Runner::Kubernetes, &["bad-input"]),
     suite(
         "Kubernetes webhooks",
