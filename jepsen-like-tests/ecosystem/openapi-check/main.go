@@ -5,14 +5,15 @@ package main
 import (
 	"context"
 	"encoding/json"
+	"fmt"
 	"io"
 	"log"
 	"net/http"
 	"os"
+	"reflect"
 
 	v2 "github.com/google/gnostic-models/openapiv2"
 	v3 "github.com/google/gnostic-models/openapiv3"
-	"github.com/google/go-cmp/cmp"
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 	"k8s.io/client-go/rest"
@@ -40,33 +41,46 @@ func main() {
 		}
 		got := wanted.ProtoReflect().New().Interface()
 		must(0, proto.Unmarshal(get(path, "com.github.proto-openapi.spec."+version+"@v1.0+protobuf"), got))
-		if difference := cmp.Diff(tree(wanted), tree(got)); difference != "" {
-			log.Fatalf("%s: -JSON +protobuf\n%.4000s", path, difference)
-		}
+		compare(path, tree(wanted), tree(got))
 	}
 }
 
 func tree(message proto.Message) (value any) {
 	must(0, json.Unmarshal(must(protojson.Marshal(message)), &value))
-	parseTexts(value)
 	return value
 }
 
-// parseTexts replaces the YAML in which gnostic keeps free values: there are many ways to write one.
-func parseTexts(value any) {
-	switch value := value.(type) {
+// compare ends the program at the first difference.
+func compare(place string, wanted, got any) {
+	members, isObject := got.(map[string]any)
+	items, _ := got.([]any)
+	switch wanted := wanted.(type) {
 	case []any:
-		for _, item := range value {
-			parseTexts(item)
+		if len(wanted) == len(items) {
+			for index := range wanted {
+				compare(fmt.Sprint(place, "/", index), wanted[index], items[index])
+			}
+			return
 		}
 	case map[string]any:
-		if text, isText := value["yaml"].(string); isText {
-			value["yaml"] = string(must(yaml.YAMLToJSON([]byte(text))))
-		}
-		for _, member := range value {
-			parseTexts(member)
+		if isObject && len(members) <= len(wanted) {
+			for name := range wanted {
+				compare(place+"/"+name, member(wanted, name), member(members, name))
+			}
+			return
 		}
 	}
+	if !reflect.DeepEqual(wanted, got) {
+		log.Fatalf("%s:\nJSON:     %.400s\nprotobuf: %.400s", place, fmt.Sprint(wanted), fmt.Sprint(got))
+	}
+}
+
+// member parses the YAML in which gnostic keeps free values: there are many ways to write one.
+func member(object map[string]any, name string) any {
+	if text, isText := object[name].(string); isText && name == "yaml" {
+		return string(must(yaml.YAMLToJSON([]byte(text))))
+	}
+	return object[name]
 }
 
 func must[T any](value T, err error) T {
