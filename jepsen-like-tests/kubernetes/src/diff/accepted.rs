@@ -186,6 +186,7 @@ pub const NOT_ASKED: &[(&str, &str)] = &[
         "a request whose time is up while a conversion webhook hangs",
         "504 with a whole Status in JSON; the real one sends it as text, without kind and version",
     ),
+    ("an apply that changes the scale of a custom object", "done, where the real one answers 500"),
     (
         "calls of a conversion webhook",
         "up to 1 MiB of objects in one call, where the real one sends each alone; answers over 16 MiB are refused; no metrics count them",
