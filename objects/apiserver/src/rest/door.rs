@@ -23,6 +23,7 @@ use super::limits::{REQUEST_TIMEOUT, UNREAD_BYTES_MAX, UNREAD_TIMEOUT};
 use super::metrics::{Counted, Labels, Metrics};
 use super::negotiate::Form;
 use super::seats::{self, Seats};
+use super::watch_turns::WatchTurns;
 use super::{body, pages, proxy, recorded, verbs, websocket};
 use crate::access::authn::{Authenticator, Shown};
 use crate::access::authz::Authorizers;
@@ -49,6 +50,7 @@ pub(crate) struct Door {
     pub(crate) metrics: Metrics,
     pub(crate) audit: Option<Arc<AuditLog>>,
     pub(crate) seats: Seats,
+    pub(crate) watch_turns: WatchTurns,
     /// `host:port`, as discovery tells it.
     pub(crate) address: String,
     /// Ends watches when the server stops.

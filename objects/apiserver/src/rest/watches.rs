@@ -97,6 +97,7 @@ impl Lines {
     /// Waits for an event and takes along what else is there.
     async fn batch(&mut self) -> Option<Bytes> {
         let first = self.one().await?;
+        self.door.watch_turns.wait().await;
         let mut second = match self.watcher.next().now_or_never() {
             Some(Some(event)) if !self.over => Some(event),
             Some(None) => {

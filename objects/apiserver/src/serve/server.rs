@@ -34,7 +34,7 @@ use crate::resources::{
     AccountTokenCheck, BootstrapTokenCheck, KINDS, LegacyTokenCheck, admission, apiextensions,
     apiregistration, flowcontrol,
 };
-use crate::rest::{self, Check, Documents, Door, Health, Metrics, Ping, Seats, Step};
+use crate::rest::{self, Check, Documents, Door, Health, Metrics, Ping, Seats, Step, WatchTurns};
 use crate::storage::{Compactor, GrpcService, ServiceError, Storage};
 
 /// How often the store is asked whether it is there, and how long it may take.
@@ -262,6 +262,7 @@ pub async fn serve(options: Options, storage: Arc<dyn Storage>) -> Result<Server
     let shutdown = CancellationToken::new();
     let aggregator = identity.front_proxy.aggregator()?;
     let door = Arc::new(Door {
+        watch_turns: WatchTurns::start(),
         documents: Documents::new(&registry, Arc::clone(&aggregator)),
         aggregator,
         authenticator,

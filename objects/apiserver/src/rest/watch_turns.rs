@@ -1,0 +1,60 @@
+//! Watches take turns at their sockets.
+//!
+//! One change can wake ten thousand watches. If all of them wrote at once, every other request
+//! would wait behind ten thousand system calls. In turns, other requests pass between them, and a
+//! watch whose turn comes late sends the later changes in the same call.
+//!
+//! Invariants: turns come in the order in which they were asked for; a watch holds nothing during
+//! its turn, so a client that does not read holds up nobody.
+
+use tokio::sync::{mpsc, oneshot};
+
+/// Watches that write before other tasks run again.
+const TURNS_AT_ONCE: usize = 32;
+
+/// The queue of watches that have something to send. Each open watch is in it at most once.
+pub(crate) struct WatchTurns(mpsc::UnboundedSender<oneshot::Sender<()>>);
+
+impl WatchTurns {
+    /// Starts the task that gives the turns; it ends when this value is dropped.
+    pub(crate) fn start() -> Self {
+        let (sender, mut queue) = mpsc::unbounded_channel::<oneshot::Sender<()>>();
+        tokio::spawn(async move {
+            let mut watches = Vec::new();
+            while queue.recv_many(&mut watches, TURNS_AT_ONCE).await > 0 {
+                for watch in watches.drain(..) {
+                    // The watch may have ended meanwhile.
+                    let _ = watch.send(());
+                }
+                tokio::task::yield_now().await;
+            }
+        });
+        Self(sender)
+    }
+
+    /// Waits for a turn.
+    pub(super) async fn wait(&self) {
+        let (sender, turn) = oneshot::channel();
+        if self.0.send(sender).is_ok() {
+            let _ = turn.await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt as _;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn others_run_between_the_turns_and_a_stalled_watch_holds_up_nobody() {
+        let turns = WatchTurns::start();
+        let mut watches: Vec<_> = (0..10_000).map(|_| turns.wait().boxed()).collect();
+        assert!(watches.iter_mut().all(|watch| watch.now_or_never().is_none()));
+        let mut last = watches.pop().expect("a watch");
+        watches.remove(0).await;
+        assert!((&mut last).now_or_never().is_none());
+        last.await;
+    }
+}
