@@ -7,7 +7,9 @@ object() { apply "{apiVersion: cert-manager.io/v1, kind: $1, metadata: {name: mi
 make_certificate
 start cert-manager-webhook -test.v -port "$WEBHOOK_PORT" -- --kubeconfig "$KUBECONFIG" \
   --tls-cert-file tls.crt --tls-private-key-file tls.key
+# The annotation tells the simulated node how the chart's Job ends.
 helm install cert-manager "$ECOSYSTEM/cert-manager/deploy/charts/cert-manager" -n cert-manager --create-namespace --wait \
+  --set 'startupapicheck.podAnnotations.engram\.dev/script=exit 0' \
   --set "crds.enabled=true,webhook.url.host=127.0.0.1:$WEBHOOK_PORT" >helm.log
 held "Helm installs the chart with its definitions"
 
