@@ -80,8 +80,8 @@ fn parameter(it: &Value) -> Message {
         .text(3, &it["description"])
         .text(4, &it["name"]);
     let (choice, message) = match place {
-        "path" => (4, message.text(5, &it["type"]).flag(20, &it["uniqueItems"])),
-        _ => (3, message.text(6, &it["type"]).flag(21, &it["uniqueItems"])),
+        "path" => (4, message.text(5, &it["type"]).flag(19, &it["uniqueItems"])),
+        _ => (3, message.text(6, &it["type"]).flag(20, &it["uniqueItems"])),
     };
     Message::default().part(2, Message::default().part(choice, message))
 }
