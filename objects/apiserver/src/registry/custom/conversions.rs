@@ -50,7 +50,7 @@ impl Resource {
             let missing = results.missing.take().filter(|_| results.known.len() < CONVERSIONS_MAX);
             let Some(request) = missing else { return outcome };
             let mut object = [request.0.clone()];
-            let converted = Box::pin(rules.versions.convert(&mut object, &request.1)).await;
+            let converted = Box::pin(rules.versions.reshape(&mut object, &request.1)).await;
             results.known.push((request, converted.map(|()| object[0].take())));
         }
     }

@@ -54,6 +54,15 @@ impl CustomVersions {
     /// Converts the objects that have another version, with one call of the converter at most.
     /// After an error the objects are lost.
     pub(crate) async fn convert(&self, objects: &mut [Value], wanted: &str) -> Result<(), String> {
+        self.reshape(objects, wanted).await?;
+        if let Some(schema) = self.schemas.get(wanted) {
+            objects.iter_mut().for_each(|object| schema.drop_nulls(object));
+        }
+        Ok(())
+    }
+
+    /// The same, but nulls stay: in the middle of an apply they stand for what was emptied.
+    pub(super) async fn reshape(&self, objects: &mut [Value], wanted: &str) -> Result<(), String> {
         let mut others: Vec<&mut Value> =
             objects.iter_mut().filter(|it| it.is_object() && it["apiVersion"] != wanted).collect();
         if let Some(converter) = self.converter.as_ref().filter(|_| !others.is_empty()) {
@@ -65,7 +74,6 @@ impl CustomVersions {
             object["apiVersion"] = wanted.into();
             if let Some(schema) = self.schemas.get(wanted) {
                 schema.prune(object);
-                schema.drop_nulls(object);
             }
         }
         Ok(())

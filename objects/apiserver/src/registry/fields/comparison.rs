@@ -6,7 +6,7 @@ use std::borrow::Cow;
 use std::ops::Deref;
 use std::sync::Arc;
 
-use schema::apply::{Changes, changes};
+use schema::apply::{Changes, changes, fault};
 use schema::{Value, typed};
 use serde_json::json;
 
@@ -65,7 +65,27 @@ impl Registry {
         let mut new = self.stored_as(row, new);
         fill_internal_annotation(row, &mut new);
         fill_default_labels(row, &mut new);
+        if row.custom.is_some() && !row.has_converter() {
+            self.check_versions_of_owners(row, owners, &new)?;
+        }
         self.compare_shown(row, door, owners, &old, &new)
+    }
+
+    /// Compat: an update changes no owners if the version of one lacks a field of the object.
+    fn check_versions_of_owners(
+        &self,
+        row: &Resource,
+        owners: &Owners,
+        new: &Value,
+    ) -> Result<(), String> {
+        for it in owners.iter() {
+            if let Some(VersionRow::Other(other)) = self.in_version(row, &it.owner.api_version)
+                && let Some(why) = fault(other.layout(), new)
+            {
+                return Err(why);
+            }
+        }
+        Ok(())
     }
 
     /// The same for states in the row's version.
