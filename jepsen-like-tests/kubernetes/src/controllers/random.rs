@@ -173,10 +173,11 @@ impl Story {
         self.add(format!("wait quota few status.used.pods={before}"));
         self.set_replicas(most + 1);
         self.add(format!("wait {most} pod app=web {READY}\nevent FailedCreate exceeded quota"));
-        self.add("compare\ndelete quota few");
-        // A change ends the pause after the failures.
+        self.add("compare");
+        // Order: without the quota, a retry could still create the pod that is one too many.
         self.set_replicas(most);
         self.settle();
+        self.add("compare\ndelete quota few");
         "fill a quota"
     }
 
