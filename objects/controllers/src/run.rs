@@ -43,7 +43,7 @@ async fn run_now(client: Client, options: Options, shutdown: CancellationToken) 
 }
 
 fn start(controller: &Controller, context: &Context) {
-    let mut context = context.clone();
+    let mut context = context.with_own_events();
     if let Some(account) = controller.account {
         context = context.by_account(account);
     }

@@ -40,6 +40,13 @@ impl Context {
         Self { client, informers, options: Arc::new(options), shutdown, tasks, events, accounts }
     }
 
+    /// The same with a queue of events of its own, so that a busy controller does not delay or
+    /// crowd out the events of the others.
+    pub(crate) fn with_own_events(&self) -> Self {
+        let events = EventSink::start(self.client.clone(), self.shutdown.clone(), &self.tasks);
+        Self { events, ..self.clone() }
+    }
+
     /// The same for a controller that works by this account.
     pub(crate) fn by_account(self, name: &'static str) -> Self {
         Self { client: self.client_of(name), ..self }

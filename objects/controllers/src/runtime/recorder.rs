@@ -107,7 +107,7 @@ pub fn reference_to<K: Resource<DynamicType = ()>>(object: &K) -> ObjectReferenc
     }
 }
 
-/// Where recorders send to; one task writes for all of them.
+/// Where the recorders of one controller send to; one task writes for them.
 #[derive(Debug, Clone)]
 pub struct EventSink {
     to: mpsc::Sender<News>,
