@@ -12,6 +12,7 @@ mod controllers_rights;
 mod costs;
 mod ctl;
 mod ctl_members;
+mod custom_kinds;
 mod dev;
 mod discovery;
 mod distant_members;

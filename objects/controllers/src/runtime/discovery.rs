@@ -1,7 +1,8 @@
 //! What resources the API server has, for controllers that work on all of them.
 //!
-//! Invariant: each stored resource is listed once, in its group's preferred version.
+//! Invariant: each stored resource is listed once, in the most stable version that has it.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use kube::api::{Api, PartialObjectMeta};
@@ -64,11 +65,13 @@ pub async fn discover(client: &Client) -> Result<Vec<Arc<ResourceType>>, kube::E
         Ok(found) => found,
         Err(_) => Discovery::new(client.clone()).run().await?,
     };
+    let mut seen = BTreeSet::new();
     let mut resources: Vec<_> = found
         .groups_alphabetical()
         .into_iter()
-        .flat_map(|group| group.recommended_resources())
+        .flat_map(|group| group.versions().flat_map(|version| group.versioned_resources(version)))
         .filter(|(api, _)| !api.plural.contains('/'))
+        .filter(|(api, _)| seen.insert((api.group.clone(), api.plural.clone())))
         .map(|(api, capabilities)| Arc::new(ResourceType::new(api, capabilities)))
         .collect();
     // Events are one resource under two groups.
