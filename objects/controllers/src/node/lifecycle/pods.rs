@@ -16,7 +16,7 @@ use crate::runtime::error::{Error, ignore_not_found};
 use crate::runtime::pods;
 use crate::runtime::recorder::Recorder;
 
-/// Why, in the condition and in the event.
+/// What the event says. Compat: the condition gets no reason.
 const REASON: &str = "NodeNotReady";
 const MESSAGE: &str = "Node is not ready";
 
@@ -30,7 +30,7 @@ pub(super) async fn mark_not_ready(
     let mut failures = Vec::new();
     for pod in &ready {
         let condition = json!({
-            "type": "Ready", "status": "False", "reason": REASON, "message": MESSAGE,
+            "type": "Ready", "status": "False",
             "lastTransitionTime": values::time::text(Timestamp::now()),
         });
         let patch = Patch::Strategic(json!({

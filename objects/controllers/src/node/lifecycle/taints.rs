@@ -70,7 +70,7 @@ pub(super) fn changed(node: &Node, eviction: EvictionTaint) -> Option<Vec<Taint>
     let mut taints: Vec<Taint> = kept.cloned().collect();
     for (key, effect) in due {
         if !taints.iter().any(|taint| same(taint, key, effect)) {
-            let time_added = (effect == "NoExecute").then(|| Time(Timestamp::now()));
+            let time_added = Some(Time(Timestamp::now()));
             let (key, effect) = (key.to_owned(), effect.to_owned());
             taints.push(Taint { key, effect, time_added, value: None });
         }
