@@ -354,7 +354,7 @@ intro\n<!-- run: until \"ready\" -->\n```sh\nmake run\n```\n\n```sh\nengram ctl 
         let root = tempfile::TempDir::new().expect("a temp folder");
         std::fs::write(root.path().join("README.md"), lines).expect("a temp file");
         std::fs::write(root.path().join("Makefile"), "test:\n\tfalse\n").expect("a temp file");
-        run(root.path()).expect("the page can be run")
+        run(root.path(), &[]).expect("the page can be run")
     }
 
     #[test]
