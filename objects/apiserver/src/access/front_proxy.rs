@@ -20,7 +20,7 @@ const EXTRA: &str = "X-Remote-Extra-";
 pub struct RequestHeaders {
     /// The CA that signs the certificates of proxies, as PEM.
     pub ca: String,
-    /// The common names of those certificates; any name if there are none.
+    /// The common names of those certificates; an empty list allows any name.
     pub allowed_names: Vec<String>,
     /// Headers with the user's name; the first that has a value counts.
     pub user: Vec<String>,

@@ -35,7 +35,7 @@ struct RequestPattern {
     verbs: Vec<String>,
     api_groups: Vec<String>,
     resources: Vec<String>,
-    /// Stored as null when there are none.
+    /// An empty list is stored as null.
     namespaces: Option<Vec<String>>,
     cluster_scope: bool,
     #[serde(rename = "nonResourceURLs")]

@@ -1,4 +1,4 @@
-//! Picks devices on one node for all requests of some claims, or finds that there are none.
+//! Picks devices on one node for all requests of some claims, or reports that no set fits.
 //!
 //! The search is depth first: requests in their order, alternatives by preference, devices as their
 //! pools list them. It tries each set of devices once, whatever its order.

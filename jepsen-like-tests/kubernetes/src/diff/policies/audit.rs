@@ -18,7 +18,7 @@ pub fn policy_flag(folder: &Path) -> Result<String> {
     Ok(format!("--audit-policy-file={}", path.display()))
 }
 
-/// *Errors*: the annotations differ, or there are none though all scenarios were held.
+/// *Errors*: the annotations differ, or are missing after all scenarios ran.
 pub fn compare(theirs: &Side, ours: &Side, is_whole: bool) -> Result<()> {
     let (theirs, ours) = (annotations(theirs)?, annotations(ours)?);
     ensure!(!is_whole || !theirs.is_empty(), "no policy added anything to the audit log");
