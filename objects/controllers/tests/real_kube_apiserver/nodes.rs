@@ -57,10 +57,11 @@ pub(crate) async fn a_pod_that_fits_nowhere_says_why_and_is_placed_when_it_fits(
         let status = world.get::<Pod>("choosy").await.status.unwrap_or_default();
         let conditions = status.conditions.unwrap_or_default();
         conditions.iter().any(|it| {
-            let why =
-                "0/3 nodes are available: 3 node(s) didn't match Pod's node affinity/selector.";
+            let why = "0/3 nodes are available: 3 node(s) didn't match Pod's node \
+                 affinity/selector. preemption: 0/3 nodes are available: 3 Preemption is not \
+                 helpful for scheduling.";
             (it.type_.as_str(), it.status.as_str()) == ("PodScheduled", "False")
-                && it.message.as_ref().is_some_and(|message| message.starts_with(why))
+                && it.message.as_deref() == Some(why)
         })
     };
     world.until("the refusal", refused).await;
