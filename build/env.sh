@@ -9,6 +9,8 @@ export ENGRAM_CACHE=${ENGRAM_CACHE:-$HOME/.cache/engram}
 if [ "${CI:-}" = true ]; then
   export CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-$ENGRAM_CACHE/target}
   export CARGO_INCREMENTAL=${CARGO_INCREMENTAL:-0}
+  # A panic names its line without debug information, and compiling is faster.
+  export CARGO_PROFILE_DEV_DEBUG=${CARGO_PROFILE_DEV_DEBUG:-false}
 fi
 export ENGRAM_TARGET_DIR=${CARGO_TARGET_DIR:-$engram_root/target}
 
