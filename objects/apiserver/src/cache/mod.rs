@@ -20,6 +20,7 @@ mod fill;
 mod follow;
 mod limits;
 mod list;
+mod list_json;
 mod mirror;
 mod object;
 mod query;
@@ -40,6 +41,7 @@ use std::sync::Arc;
 pub(crate) use contents::ContentsVersion;
 pub use error::CacheError;
 pub(crate) use follow::Followed;
+pub use list_json::ListJson;
 pub(crate) use mirror::{ByName, Mirror};
 pub(crate) use object::EncodedPart;
 pub use object::{

@@ -6,8 +6,6 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::{BufMut as _, Bytes, BytesMut};
-
 use super::{CacheError, Object};
 use crate::storage::Revision;
 
@@ -88,58 +86,6 @@ pub struct Listed {
     pub continue_token: Option<String>,
     /// How many are left; only known without a selector.
     pub remaining: Option<usize>,
-}
-
-impl Listed {
-    /// The JSON of the list: the objects' shared bytes in a row.
-    ///
-    /// `kind` is that of the list (`PodList`). As in the real server's typed lists, items carry no
-    /// kind and version.
-    #[must_use]
-    pub fn json(&self, kind: &str, api_version: &str) -> Bytes {
-        let head = self.head(kind, api_version);
-        let size = self.items.iter().map(|item| item.body().len() + 2).sum::<usize>();
-        let mut out = BytesMut::with_capacity(head.len() + size + 3);
-        out.put_slice(head.as_bytes());
-        for (at, item) in self.items.iter().enumerate() {
-            out.put_slice(if at == 0 { b"{" } else { b",{" });
-            out.put_slice(item.body());
-        }
-        out.put_slice(b"]}\n");
-        out.freeze()
-    }
-
-    /// The same for kinds without types: items say what they are, and where the list goes on is
-    /// said also if it does not.
-    #[must_use]
-    pub fn json_of_whole(&self, list_kind: &str, kind: &str, api_version: &str) -> Bytes {
-        let head = self.head(list_kind, api_version);
-        let head = match self.continue_token {
-            None => head.replacen("\"metadata\":{", "\"metadata\":{\"continue\":\"\",", 1),
-            Some(_) => head,
-        };
-        let mut out = BytesMut::from(head.as_bytes());
-        for (at, item) in self.items.iter().enumerate() {
-            out.put_slice(if at == 0 { b"" } else { b"," });
-            out.put_slice(&item.json_as(kind, api_version));
-        }
-        out.put_slice(b"]}\n");
-        out.freeze()
-    }
-
-    fn head(&self, kind: &str, api_version: &str) -> String {
-        let mut metadata = format!("\"resourceVersion\":\"{}\"", self.revision);
-        if let Some(token) = &self.continue_token {
-            metadata.push_str(&format!(",\"continue\":\"{token}\""));
-        }
-        if let Some(remaining) = self.remaining {
-            metadata.push_str(&format!(",\"remainingItemCount\":{remaining}"));
-        }
-        format!(
-            "{{\"kind\":\"{kind}\",\"apiVersion\":\"{api_version}\",\"metadata\":{{{metadata}}},\
-             \"items\":["
-        )
-    }
 }
 
 /// A watch. Invalid combinations are the caller's to refuse.

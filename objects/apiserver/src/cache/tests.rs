@@ -261,7 +261,8 @@ async fn a_list_is_json_in_which_items_carry_no_kind() {
     let cache = storage.cache().await;
     let listed = list(&cache, ListQuery { limit: 1, ..ListQuery::default() }).await;
     let json: serde_json::Value =
-        serde_json::from_slice(&listed.json("ThingList", "v1")).expect("JSON");
+        serde_json::from_slice(&super::ListJson::new(&listed, "ThingList", "v1", None).whole())
+            .expect("JSON");
     assert_eq!((&json["kind"], &json["apiVersion"]), (&"ThingList".into(), &"v1".into()));
     assert_eq!(json["metadata"]["resourceVersion"], listed.revision.to_string());
     assert_eq!(json["metadata"]["continue"].as_str(), listed.continue_token.as_deref());
@@ -270,7 +271,9 @@ async fn a_list_is_json_in_which_items_carry_no_kind() {
     assert_eq!(item["metadata"]["resourceVersion"], first.to_string());
     assert_eq!((item.get("kind"), &item["metadata"]["name"]), (None, &"x".into()));
     let none = Listed { items: Vec::new(), ..listed };
-    let json: serde_json::Value = serde_json::from_slice(&none.json("L", "v1")).expect("JSON");
+    let json: serde_json::Value =
+        serde_json::from_slice(&super::ListJson::new(&none, "L", "v1", None).whole())
+            .expect("JSON");
     assert_eq!(json["items"], serde_json::json!([]));
 }
 

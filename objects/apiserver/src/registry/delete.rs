@@ -176,8 +176,11 @@ impl Registry {
     ) -> Result<Answer, Status> {
         let row = &*target.resource;
         let listed = self.list(context, target, list).await?;
-        let answer =
-            if row.is_stored_version() { row.list(&listed) } else { presented_list(row, &listed)? };
+        let answer = if row.is_stored_version() {
+            row.list(&listed).whole()
+        } else {
+            presented_list(row, &listed)?
+        };
         let mut each = Vec::with_capacity(listed.items.len());
         for item in &listed.items {
             each.push(Target {

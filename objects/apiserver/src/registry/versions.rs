@@ -10,7 +10,7 @@ use schema::typed;
 use super::object;
 use super::row::Resource;
 use super::serving::Registry;
-use crate::cache::{Listed, Object};
+use crate::cache::{ListJson, Listed, Object};
 use crate::status::Status;
 use crate::storage::Revision;
 
@@ -37,12 +37,9 @@ impl Resource {
 
     /// The JSON of a list of objects, whose stored version is this one.
     #[must_use]
-    pub fn list(&self, listed: &Listed) -> Bytes {
-        let (list_kind, api_version) = (self.list_kind(), self.facts.api_version());
-        match self.custom {
-            Some(_) => listed.json_of_whole(&list_kind, self.kind(), &api_version),
-            None => listed.json(&list_kind, &api_version),
-        }
+    pub fn list(&self, listed: &Listed) -> ListJson {
+        let item_kind = self.custom.as_ref().map(|_| self.kind());
+        ListJson::new(listed, &self.list_kind(), &self.facts.api_version(), item_kind)
     }
 
     /// The warning of a deprecated version, as every request to it gets.

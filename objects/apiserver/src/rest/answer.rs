@@ -19,6 +19,7 @@ use schema::Value;
 
 use super::negotiate::{Encoding, Form};
 use super::{protobuf, yaml};
+use crate::cache::ListJson;
 use crate::status::Status;
 
 /// From which size on an answer is compressed, in bytes. Compat: kube-apiserver's.
@@ -28,6 +29,7 @@ type Chunks = Pin<Box<dyn Stream<Item = io::Result<Bytes>> + Send>>;
 
 enum Content {
     Pieces(VecDeque<Bytes>),
+    List(Box<ListJson>),
     Stream(Chunks),
 }
 
@@ -47,6 +49,7 @@ impl Body {
     pub(crate) fn pieces_so_far(&self) -> Option<Vec<Bytes>> {
         match &self.0 {
             Content::Pieces(pieces) => Some(pieces.iter().cloned().collect()),
+            Content::List(list) => Some(list.clone().collect()),
             Content::Stream(_) => None,
         }
     }
@@ -88,6 +91,7 @@ impl HttpBody for Body {
     ) -> Poll<Option<io::Result<Frame<Bytes>>>> {
         let next = match &mut self.0 {
             Content::Pieces(pieces) => pieces.pop_front().map(Ok),
+            Content::List(list) => list.next().map(Ok),
             Content::Stream(chunks) => match chunks.as_mut().poll_next(context) {
                 Poll::Ready(next) => next,
                 Poll::Pending => return Poll::Pending,
@@ -97,7 +101,7 @@ impl HttpBody for Body {
     }
 
     fn is_end_stream(&self) -> bool {
-        matches!(&self.0, Content::Pieces(pieces) if pieces.is_empty())
+        self.size_hint().exact() == Some(0)
     }
 
     fn size_hint(&self) -> SizeHint {
@@ -105,6 +109,7 @@ impl HttpBody for Body {
             Content::Pieces(pieces) => {
                 SizeHint::with_exact(pieces.iter().map(|piece| piece.len() as u64).sum())
             }
+            Content::List(list) => SizeHint::with_exact(list.bytes_left() as u64),
             Content::Stream(_) => SizeHint::default(),
         }
     }
@@ -187,6 +192,14 @@ pub(crate) fn json(code: StatusCode, form: Form, json: Bytes) -> Answer {
     }
 }
 
+/// A list of cached objects.
+pub(crate) fn list(form: Form, list: ListJson) -> Answer {
+    if form.encoding == Encoding::Json && !form.pretty {
+        return typed(StatusCode::OK, form.content_type(), Body(Content::List(Box::new(list))));
+    }
+    json(StatusCode::OK, form, list.whole())
+}
+
 /// A refusal.
 pub(crate) fn refusal(status: &Status, form: Form) -> Answer {
     let code = StatusCode::from_u16(status.code).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
@@ -234,8 +247,9 @@ pub(crate) async fn compressed(answer: Answer, accept_encoding: &str) -> Answer 
     let takes = accept_encoding.split(',').any(|one| one.trim().starts_with("gzip"));
     let large = answer.body().size_hint().lower() > COMPRESS_FROM_BYTES;
     let (mut head, body) = answer.into_parts();
-    let pieces = match body.0 {
-        Content::Pieces(pieces) if takes && large => pieces,
+    let pieces: Box<dyn Iterator<Item = Bytes> + Send> = match body.0 {
+        Content::Pieces(pieces) if takes && large => Box::new(pieces.into_iter()),
+        Content::List(list) if takes && large => list,
         other => return Response::from_parts(head, Body(other)),
     };
     // Compressing a list of ten thousand takes a while: not on the threads that serve.
@@ -249,7 +263,7 @@ pub(crate) async fn compressed(answer: Answer, accept_encoding: &str) -> Answer 
     Response::from_parts(head, bytes.into())
 }
 
-fn gzip(pieces: VecDeque<Bytes>) -> std::io::Result<Bytes> {
+fn gzip(pieces: impl Iterator<Item = Bytes>) -> std::io::Result<Bytes> {
     let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
     for piece in pieces {
         encoder.write_all(&piece)?;

@@ -16,8 +16,7 @@ use crate::status::Status;
 pub(crate) fn answer(asked: &Asked<'_>, listed: &Listed, form: Form) -> Result<Answer, Status> {
     let resource = asked.resource();
     if form.shape == Shape::Object && resource.is_stored_version() {
-        let json = resource.list(listed);
-        return Ok(answer::json(StatusCode::OK, form, json));
+        return Ok(answer::list(form, resource.list(listed)));
     }
     let items = listed.items.iter().map(|item| {
         serde_json::from_slice::<Value>(&resource.presented(item)).map_err(Status::internal)
@@ -47,7 +46,7 @@ pub(super) async fn in_protobuf(
     let bytes = encoder.list(&metadata(listed), &listed.items).await?;
     let mut answer = answer::typed(StatusCode::OK, form.content_type(), bytes);
     if asked.ask.annotations.is_some() && form.shape == Shape::Object {
-        answer.extensions_mut().insert(AuditedJson(asked.resource().list(listed)));
+        answer.extensions_mut().insert(AuditedJson(asked.resource().list(listed).whole()));
     }
     Ok(answer)
 }

@@ -1,0 +1,118 @@
+//! The JSON of a list, written piece by piece from the cached bytes of its objects.
+//!
+//! Invariant: a list on its way to a client holds one pointer for each object and no copy of it,
+//! however slowly the client reads. Must not know: HTTP.
+
+use std::sync::Arc;
+
+use bytes::{BufMut as _, Bytes, BytesMut};
+
+use super::{Listed, Object};
+
+/// A piece stays in the processor's cache until it is encrypted. A larger object is a piece alone.
+const PIECE_BYTES: usize = 64 * 1024;
+const TAIL: &str = "]}\n";
+
+/// An iterator over the pieces.
+#[derive(Debug, Clone)]
+pub struct ListJson {
+    /// Empty once it is written.
+    head: String,
+    /// What stands before the body of each item.
+    item_head: String,
+    items: std::vec::IntoIter<Arc<Object>>,
+    bytes_left: usize,
+}
+
+impl ListJson {
+    /// `kind` is that of the list (`PodList`).
+    ///
+    /// Compat: only the items of custom resources name their kind, `item_kind`; and only their
+    /// lists have `continue` even when it is empty.
+    #[must_use]
+    pub fn new(list: &Listed, kind: &str, api_version: &str, item_kind: Option<&str>) -> Self {
+        let mut metadata = format!("\"resourceVersion\":\"{}\"", list.revision);
+        match &list.continue_token {
+            Some(token) => metadata += &format!(",\"continue\":\"{token}\""),
+            None if item_kind.is_some() => metadata.insert_str(0, "\"continue\":\"\","),
+            None => {}
+        }
+        if let Some(remaining) = list.remaining {
+            metadata += &format!(",\"remainingItemCount\":{remaining}");
+        }
+        let opening = |kind: &str| format!("{{\"kind\":{kind:?},\"apiVersion\":{api_version:?},");
+        let head = format!("{}\"metadata\":{{{metadata}}},\"items\":[", opening(kind));
+        let item_head = item_kind.map_or_else(|| "{".to_owned(), opening);
+        let items: usize = list.items.iter().map(|item| item_head.len() + item.body().len()).sum();
+        let commas = list.items.len().saturating_sub(1);
+        let bytes_left = head.len() + items + commas + TAIL.len();
+        Self { head, item_head, items: list.items.clone().into_iter(), bytes_left }
+    }
+
+    /// The size of all pieces that are still to come.
+    #[must_use]
+    pub fn bytes_left(&self) -> usize {
+        self.bytes_left
+    }
+
+    /// All of it in one piece.
+    #[must_use]
+    pub fn whole(mut self) -> Bytes {
+        self.piece(usize::MAX).unwrap_or_default()
+    }
+
+    fn piece(&mut self, bytes_max: usize) -> Option<Bytes> {
+        if self.bytes_left == 0 {
+            return None;
+        }
+        let mut out = BytesMut::with_capacity(self.bytes_left.min(bytes_max));
+        out.put_slice(std::mem::take(&mut self.head).as_bytes());
+        while let Some(item) = self.items.next() {
+            out.put_slice(self.item_head.as_bytes());
+            out.put_slice(item.body());
+            let Some(next) = self.items.as_slice().first() else { break };
+            out.put_u8(b',');
+            if out.len() + self.item_head.len() + next.body().len() + TAIL.len() > bytes_max {
+                break;
+            }
+        }
+        if self.items.as_slice().is_empty() {
+            out.put_slice(TAIL.as_bytes());
+        }
+        self.bytes_left -= out.len();
+        Some(out.freeze())
+    }
+}
+
+impl Iterator for ListJson {
+    type Item = Bytes;
+
+    fn next(&mut self) -> Option<Bytes> {
+        self.piece(PIECE_BYTES)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cache::testing::object;
+    use crate::storage::Revision;
+
+    #[test]
+    fn small_pieces_add_up_to_the_announced_length_and_to_valid_json() {
+        for (count, item_kind) in [(0, None), (1, None), (3000, None), (3000, Some("Thing"))] {
+            let items = (0..count).map(|number| object(&format!("a/x{number}"), 7)).collect();
+            let revision = Revision::NONE;
+            let list = Listed { items, revision, continue_token: None, remaining: None };
+            let json = ListJson::new(&list, "ThingList", "v1", item_kind);
+            let pieces: Vec<Bytes> = json.clone().collect();
+            assert!(pieces.iter().all(|piece| piece.len() <= PIECE_BYTES));
+            let text = pieces.concat();
+            assert_eq!(text.len(), json.bytes_left());
+            assert_eq!(text, json.whole());
+            let parsed: serde_json::Value = serde_json::from_slice(&text).expect("JSON");
+            assert_eq!(parsed["items"].as_array().map(Vec::len), Some(count));
+            assert_eq!(parsed["items"][0]["kind"].as_str(), item_kind);
+        }
+    }
+}
