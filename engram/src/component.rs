@@ -11,7 +11,8 @@ use server::config::LogFormat;
 use crate::component_flags::Given;
 use crate::logging;
 
-const WORKERS: usize = 2;
+/// One worker for each processor; on a single one, a long task must not hold up all others.
+const WORKERS_MIN: usize = 2;
 /// How long what still runs in the blocking pool may hold the end up.
 const LAST_WORK: Duration = Duration::from_millis(100);
 
@@ -48,8 +49,9 @@ impl Component {
             tracing::warn!("{warning}");
         }
         crate::file_limit::raise();
+        let processors = std::thread::available_parallelism().map_or(1, usize::from);
         let runtime = tokio::runtime::Builder::new_multi_thread()
-            .worker_threads(WORKERS)
+            .worker_threads(processors.max(WORKERS_MIN))
             .thread_name(self.name)
             .enable_all()
             .build()
