@@ -20,7 +20,7 @@ cp "$ENGRAM_TARGET_DIR/$system/release/engram" "$ENGRAM_CACHE/profile/engram"
 
 export ENGRAM_BIN=$ENGRAM_CACHE/profile/engram LLVM_PROFILE_FILE=$raw/%m-%p.profraw
 bin/engram-harness bench --seconds=1
-bin/engram-kubernetes bench --replicas=200 --large-percent=10
+bin/engram-kubernetes bench --rounds=1 --replicas=200 --large-percent=10
 bin/engram-kubernetes kubectl
 "$merge" merge --sparse --output "$raw/all" "$raw"/*.profraw
 recorded=build/profile-$(rustc -vV | sed -n 's/^release: //p').gz

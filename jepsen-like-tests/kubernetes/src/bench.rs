@@ -27,6 +27,8 @@ use crate::workload::Deployment;
 /// How much.
 #[derive(Debug, Clone, Copy)]
 pub struct Plan {
+    /// How often each side is started and measured; a row is the median. Large rows run once.
+    pub rounds: std::num::NonZeroUsize,
     /// ConfigMaps that clients create at the same time.
     pub created: usize,
     /// Clients that create them.
@@ -61,8 +63,24 @@ pub struct Row {
 /// Measures both sides and prints the table.
 pub async fn run(programs: &Programs, folder: &Path, plan: Plan) -> Result<Vec<Row>> {
     programs::raise_file_limit();
-    let real = measure(programs, folder, Api::Real, plan).await.context("the real one")?;
-    let ours = measure(programs, folder, Api::Ours, plan).await.context("ours")?;
+    let mut rounds = [Vec::new(), Vec::new()];
+    for round in 0..plan.rounds.get() {
+        for (rounds, (name, api, store)) in rounds.iter_mut().zip(SIDES) {
+            let folder = folder.join(round.to_string());
+            std::fs::create_dir_all(&folder)?;
+            let side = Side::start(programs, &folder, name, api, store, &FLAGS).await?;
+            rounds.push(measure(programs, side, api, plan).await.context(name)?);
+        }
+    }
+    let mut figures = rounds.map(|rounds| medians(&rounds));
+    if plan.large_percent > 0 {
+        for (figures, (name, api, store)) in figures.iter_mut().zip(SIDES) {
+            let folder = folder.join(name);
+            let large = large::measure(programs, &folder, (api, store), plan.large_percent);
+            figures.extend(large.await.context(name)?);
+        }
+    }
+    let [real, ours] = figures;
     println!("| {:<44} | {:>12} | {:>12} | {:>6} |", "", "real", "engram", "ratio");
     let rows = real.iter().zip(&ours).map(|(real, ours)| {
         let ratio = ours.value / real.value;
@@ -76,12 +94,24 @@ pub async fn run(programs: &Programs, folder: &Path, plan: Plan) -> Result<Vec<R
 /// As clusters run them.
 const FLAGS: [&str; 2] = ["--authorization-mode=Node,RBAC", "--disable-admission-plugins="];
 
-async fn measure(programs: &Programs, folder: &Path, api: Api, plan: Plan) -> Result<Vec<Figure>> {
-    let (name, store) = match api {
-        Api::Real => ("real", Store::Etcd),
-        Api::Ours => ("engram", Store::Engram),
+const SIDES: [(&str, Api, Store); 2] =
+    [("real", Api::Real, Store::Etcd), ("engram", Api::Ours, Store::Engram)];
+
+/// The median of each row over the rounds.
+fn medians(rounds: &[Vec<Figure>]) -> Vec<Figure> {
+    let row = |(at, first): (usize, &Figure)| {
+        let value = median(rounds.iter().map(|round| round[at].value).collect());
+        Figure { value, ..first.clone() }
     };
-    let mut side = Side::start(programs, folder, name, api, store, &FLAGS).await?;
+    rounds[0].iter().enumerate().map(row).collect()
+}
+
+fn median(mut values: Vec<f64>) -> f64 {
+    values.sort_by(f64::total_cmp);
+    values[values.len() / 2]
+}
+
+async fn measure(programs: &Programs, mut side: Side, api: Api, plan: Plan) -> Result<Vec<Figure>> {
     side.client = worker(&side.client).await?;
     let mut figures = Vec::new();
     let mut add = |name: String, value: f64, unit| figures.push(Figure { name, value, unit });
@@ -99,14 +129,11 @@ async fn measure(programs: &Programs, folder: &Path, api: Api, plan: Plan) -> Re
     add("  of these, p99".to_owned(), millis(p99), "ms");
 
     fill(&side.client, "listed", plan.listed, plan.clients).await?;
+    let path = format!("{MAPS}?labelSelector=set%3Dlisted");
+    let took = list_millis(&side.client, &path, plan.listed).await?;
+    add(format!("list {} ConfigMaps", plan.listed), took, "ms");
     let began = Instant::now();
-    let listed = count(&side.client, &format!("{MAPS}?labelSelector=set%3Dlisted")).await?;
-    add(format!("list {} ConfigMaps", plan.listed), millis(began.elapsed()), "ms");
-    if listed != plan.listed {
-        bail!("{listed} of {} were listed", plan.listed);
-    }
-    let began = Instant::now();
-    pages(&side.client).await?;
+    pages(&side.client, plan.listed).await?;
     add("  the same in pages of 500".to_owned(), millis(began.elapsed()), "ms");
 
     let took = watchers(&side.client, plan.watchers).await?;
@@ -118,11 +145,6 @@ async fn measure(programs: &Programs, folder: &Path, api: Api, plan: Plan) -> Re
         let took = deployment(programs, &mut side, keepers, plan.replicas).await?;
         add(format!("Deployment of {} replicas to Ready", plan.replicas), millis(took), "ms");
         add("RSS then, API server and store".to_owned(), resident(&side), "MiB");
-    }
-    drop(side);
-    if plan.large_percent > 0 {
-        let folder = folder.join(name);
-        figures.extend(large::measure(programs, &folder, (api, store), plan.large_percent).await?);
     }
     Ok(figures)
 }
@@ -250,16 +272,40 @@ async fn count(client: &Client, path: &str) -> Result<usize> {
     Ok(text.matches("\"creationTimestamp\"").count())
 }
 
-async fn pages(client: &Client) -> Result<()> {
-    let mut token = String::new();
-    loop {
-        let path = format!("{MAPS}?labelSelector=set%3Dlisted&limit=500&continue={token}");
-        let list = crate::workload::get(client, &path).await?;
-        match list["metadata"]["continue"].as_str() {
-            Some(next) if !next.is_empty() => next.clone_into(&mut token),
-            _ => return Ok(()),
-        }
+/// Checks that a list is whole, then returns the median time of three more, which the client drops
+/// as they arrive: it shares the processors with the server.
+async fn list_millis(client: &Client, path: &str, objects: usize) -> Result<f64> {
+    let listed = count(client, path).await?;
+    if listed != objects {
+        bail!("{listed} of {objects} were listed");
     }
+    let mut took = Vec::new();
+    for _ in 0..3 {
+        let began = Instant::now();
+        client.download(path, |_| ()).await?;
+        took.push(millis(began.elapsed()));
+    }
+    Ok(median(took))
+}
+
+/// Both servers write a list's metadata before its items.
+const LIST_HEAD_BYTES: usize = 1024;
+
+async fn pages(client: &Client, objects: usize) -> Result<()> {
+    let mut token = String::new();
+    for page in 0..objects.div_ceil(500) {
+        if page > 0 && token.is_empty() {
+            bail!("the list ended after {page} pages");
+        }
+        let path = format!("{MAPS}?labelSelector=set%3Dlisted&limit=500&continue={token}");
+        let mut head: Vec<u8> = Vec::new();
+        let keep = |piece: &[u8]| head.extend(piece.iter().take(LIST_HEAD_BYTES - head.len()));
+        client.download(&path, keep).await?;
+        let head = String::from_utf8_lossy(&head);
+        let next = head.split('"').skip_while(|word| *word != "continue").nth(2);
+        next.unwrap_or_default().clone_into(&mut token);
+    }
+    Ok(())
 }
 
 /// Opens watchers, writes, and waits until each has seen every write.

@@ -121,6 +121,32 @@ impl Client {
         bail!("{method} {target}: no answer")
     }
 
+    /// Hands each piece of a successful answer to `read`, and keeps nothing of it.
+    pub async fn download(&self, target: &str, mut read: impl FnMut(&[u8])) -> Result<()> {
+        let mut kept = self.kept.lock().await;
+        let mut sender = match kept.take().filter(|sender| !sender.is_closed()) {
+            Some(sender) => sender,
+            None => self.connect().await?,
+        };
+        let request =
+            self.request("GET", target, &[("Accept", "application/json")], Bytes::new())?;
+        let whole = async {
+            sender.ready().await?;
+            let (head, mut body) = sender.send_request(request).await?.into_parts();
+            while let Some(frame) = body.frame().await {
+                read(&frame?.into_data().unwrap_or_default());
+            }
+            Ok::<_, hyper::Error>(head.status)
+        };
+        let status = tokio::time::timeout(ANSWER_DEADLINE, whole).await;
+        let status = status.with_context(|| format!("no answer to {target}"))??;
+        if status != StatusCode::OK {
+            bail!("GET {target}: {status}");
+        }
+        *kept = Some(sender);
+        Ok(())
+    }
+
     /// Opens a stream and reads its lines in the background.
     pub async fn watch(&self, target: &str, headers: &[(&str, &str)]) -> Result<Stream> {
         let mut sender = self.connect().await?;

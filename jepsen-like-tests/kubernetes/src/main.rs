@@ -108,6 +108,9 @@ enum Suite {
     },
     /// Measure beside the real kube-apiserver on the real etcd.
     Bench {
+        /// Rounds, in which the sides take turns; a row is their median.
+        #[arg(long, default_value = "5")]
+        rounds: std::num::NonZeroUsize,
         /// ConfigMaps created at the same time.
         #[arg(long, default_value_t = 1_000)]
         created: usize,
@@ -277,8 +280,9 @@ async fn run(suite: Suite) -> Result<()> {
             let walked = control_plane::run(&programs, folder.path(), &plan).await?;
             judge("control plane", &walked, "engram-kubernetes control-plane")
         }
-        Suite::Bench { created, clients, listed, watchers, replicas, large_percent } => {
-            let plan = bench::Plan { created, clients, listed, watchers, replicas, large_percent };
+        Suite::Bench { rounds, created, clients, listed, watchers, replicas, large_percent } => {
+            let plan =
+                bench::Plan { rounds, created, clients, listed, watchers, replicas, large_percent };
             let folder = tempfile::tempdir()?;
             let rows = bench::run(&programs, folder.path(), plan).await?;
             finish("Kubernetes bench", rows.len() as u64, 0, "engram-kubernetes bench")

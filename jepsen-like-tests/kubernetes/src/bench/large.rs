@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use tokio::net::TcpStream;
 
 use super::{FLAGS, Figure, GUARDED, MAPS, WRITES};
-use super::{count, create, guard, millis, post, resident, watchers, worker};
+use super::{count, create, guard, list_millis, millis, post, resident, watchers, worker};
 use crate::client::Client;
 use crate::pause;
 use crate::process::{Programs, free_ports};
@@ -60,7 +60,7 @@ pub(super) async fn measure(
 
     let (side, store_port) = start(programs, &folder.join("list"), api, store).await?;
     store_copies(&side.client, store_port, objects).await?;
-    add(format!("list {objects} ConfigMaps"), millis(list(&side.client, objects).await?), "ms");
+    add(format!("list {objects} ConfigMaps"), list(&side.client, objects).await?, "ms");
     add(memory(), resident(&side), "MiB");
     drop(side);
 
@@ -135,15 +135,12 @@ async fn store_copies(client: &Client, store_port: u16, objects: usize) -> Resul
     Ok(())
 }
 
-/// How long a list takes once the cache has all objects.
-async fn list(client: &Client, objects: usize) -> Result<Duration> {
+/// How many milliseconds a list takes once the cache has all objects.
+async fn list(client: &Client, objects: usize) -> Result<f64> {
     let last = format!("{MAPS}/many-{:06}?resourceVersion=0", objects - 1);
     let is_cached = async || count(client, &last).await.map_err(|error| error.to_string());
     pause::until("the last object is cached", PATIENCE, is_cached).await?;
-    let began = Instant::now();
-    let listed = count(client, MAPS).await?;
-    ensure!(listed == objects, "{listed} of {objects} were listed");
-    Ok(began.elapsed())
+    list_millis(client, MAPS, objects).await
 }
 
 /// Creates one group's share of the definitions, then waits until each of its kinds can be listed.
