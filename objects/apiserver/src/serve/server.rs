@@ -19,6 +19,7 @@ use super::authorization::{self, AuthorizationMode};
 use super::bootstrap::{self, Assumed};
 use super::front_proxy::FrontProxyOptions;
 use super::kubeconfig::Kubeconfig;
+use super::kubelets::KubeletOptions;
 use super::pki::{self, Pair, Pki, PkiError};
 use super::tls_limits::TlsLimits;
 use crate::access::abac::AbacPolicies;
@@ -53,6 +54,8 @@ pub struct Options {
     pub client_ca: Option<PathBuf>,
     /// Extension servers and authenticating proxies.
     pub front_proxy: FrontProxyOptions,
+    /// How kubelets are reached.
+    pub kubelets: KubeletOptions,
     /// Bearer tokens.
     pub token_file: Option<PathBuf>,
     /// Tokens of service accounts.
@@ -110,6 +113,7 @@ impl Options {
             serving: None,
             client_ca: None,
             front_proxy: FrontProxyOptions::default(),
+            kubelets: KubeletOptions::default(),
             token_file: None,
             tokens: TokenOptions::default(),
             audit: None,
