@@ -10,8 +10,6 @@ set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 profile=quick
 case ${1:-} in quick | release) profile=$1 && shift ;; esac
-# What cargo sets for a program that it runs, such as `cargo xtask`, would make some build scripts run anew.
-unset "${!CARGO_PKG_@}" CARGO_MANIFEST_DIR CARGO_MANIFEST_PATH
 
 output=$ENGRAM_TARGET_DIR/$profile
 build=(cargo build --profile "$profile" --locked)

@@ -92,7 +92,7 @@ fn cargo_test() -> Stage {
 }
 
 fn run_suite(root: &Path, suite: &Suite, extent: Extent, ready: &mut Ready, report: &mut Report) {
-    let stage = match suite.stage(&target(root), extent) {
+    let stage = match suite.stage(root, &target(root), extent) {
         Ok(Some(stage)) => stage,
         Ok(None) => return,
         Err(error) => return report.add(suite.name, Err(error)),

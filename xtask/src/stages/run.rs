@@ -5,6 +5,7 @@
 //! is shown at once.
 
 use std::collections::VecDeque;
+use std::ffi::OsStr;
 use std::fs::File;
 use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
@@ -36,15 +37,28 @@ impl Stage {
     }
 }
 
+/// A command without the variables that cargo set for xtask itself: build scripts that watch them
+/// would run again, and everything that depends on them would be compiled again.
+fn command_for(program: impl AsRef<OsStr>) -> Command {
+    let mut command = Command::new(program);
+    for (name, _) in std::env::vars_os() {
+        let text = name.to_string_lossy();
+        if text.starts_with("CARGO_PKG_") || text.starts_with("CARGO_MANIFEST_") {
+            command.env_remove(name);
+        }
+    }
+    command
+}
+
 /// Runs a program to its end with its output on ours; `true` when it succeeded.
 pub(crate) fn plain(root: &Path, program: &str, arguments: &[&str]) -> Result<bool> {
-    let status = Command::new(program).args(arguments).current_dir(root).status();
+    let status = command_for(program).args(arguments).current_dir(root).status();
     Ok(status.with_context(|| format!("running {program}"))?.success())
 }
 
 /// Whether a program succeeds, whatever it says.
 pub(crate) fn quiet(root: &Path, program: &str, arguments: &[&str]) -> bool {
-    let mut command = Command::new(program);
+    let mut command = command_for(program);
     command.args(arguments).current_dir(root).stdout(Stdio::null()).stderr(Stdio::null());
     command.status().is_ok_and(|status| status.success())
 }
@@ -57,14 +71,14 @@ pub(crate) fn with_env(
     name: &str,
     value: &str,
 ) -> Result<bool> {
-    let mut command = Command::new(program);
+    let mut command = command_for(program);
     let status = command.args(arguments).current_dir(root).env(name, value).status();
     Ok(status.with_context(|| format!("running {program}"))?.success())
 }
 
 /// Runs a program and gives what it prints. *Errors*: also when it fails.
 pub(crate) fn printed(root: &Path, program: &str, arguments: &[&str]) -> Result<Vec<u8>> {
-    let mut command = Command::new(program);
+    let mut command = command_for(program);
     command.args(arguments).current_dir(root).stderr(Stdio::inherit());
     let output = command.output().with_context(|| format!("running {program}"))?;
     ensure!(output.status.success(), "{program} {arguments:?} failed");
@@ -95,7 +109,7 @@ const FAILURES_MAX: usize = 8;
 pub(crate) fn counted(root: &Path, target: &Path, stage: &Stage) -> Result<Outcome> {
     let started = Instant::now();
     println!("\n== {}", stage.name);
-    let mut child = Command::new(&stage.program)
+    let mut child = command_for(&stage.program)
         .args(&stage.arguments)
         .current_dir(root)
         .env("CARGO_TERM_COLOR", "never")

@@ -5,9 +5,9 @@
 
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 
-use super::run::Stage;
+use super::run::{Stage, plain};
 
 /// Who runs a suite.
 #[derive(Clone, Copy)]
@@ -235,7 +235,12 @@ pub(crate) const SUITES: &[Suite] = &[
 
 impl Suite {
     /// The stage to run; none where this extent leaves the suite out.
-    pub(crate) fn stage(&self, target: &Path, extent: Extent) -> Result<Option<Stage>> {
+    pub(crate) fn stage(
+        &self,
+        root: &Path,
+        target: &Path,
+        extent: Extent,
+    ) -> Result<Option<Stage>> {
         let arguments = if extent == Extent::Whole { Some(self.whole) } else { self.sample };
         let Some(arguments) = arguments else { return Ok(None) };
         let program = match self.runner {
@@ -243,9 +248,12 @@ impl Suite {
             Runner::Kubernetes => built(target, "engram-kubernetes"),
             Runner::Script => PathBuf::from("env"),
             Runner::Xtask => std::env::current_exe().context("finding xtask itself")?,
-            Runner::Package(package) => {
-                let run = ["run", "--quiet", "--locked", "-p", package, "--"];
-                return Ok(Some(Stage::cargo(self.name, &[&run, arguments].concat())));
+            Runner::Package(program) => {
+                // With the features of `cargo test`, so that what it compiled serves here too.
+                let build =
+                    ["build", "--quiet", "--locked", "--workspace", "--tests", "--bin", program];
+                ensure!(plain(root, "cargo", &build)?, "{program} did not build");
+                target.join("debug").join(program)
             }
         };
         Ok(Some(Stage::program(self.name, &program, arguments)))
