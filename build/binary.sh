@@ -23,6 +23,8 @@ if [ "$profile" = release ]; then
       gzip -dc "$recorded" >"$counts.$$" && mv "$counts.$$" "$counts"
     fi
     build+=(--target "$system" --config "build.rustflags=[\"-Cprofile-use=$counts\"]")
+    # Rust links with lld on this system, which can keep one copy of functions that have the same code.
+    build+=(--config 'build.rustflags=["-Clink-arg=-Wl,--icf=all"]')
     output=$ENGRAM_TARGET_DIR/$system/release
   else
     printf 'build: no profile for %s and this system: the binary will be slower\n' "$(rustc -V)" >&2
