@@ -6,6 +6,7 @@
 
 pub(crate) mod commands;
 mod proofs;
+mod sandbox;
 
 use std::path::{Component, Path, PathBuf};
 

@@ -25,6 +25,7 @@ cargo xtask <command>
   facts           write the facts of Kubernetes anew; needs Go
   wrap [FOLDER]   wrap the comments that are too wide
   readme [PAGE]   run the command blocks of the documents against bin/engram
+                  (--sandbox: of the pages that start containers)
   sim [SEED]      the simulated cluster
   planted [--unit-tests] [BUG...]
                   bugs in a copy of the source: the simulation finds them, unit tests do not

@@ -8,6 +8,9 @@
 //! - `<!-- run: until "text" -->` in the background, until it prints that text; stopped at the
 //!   page's end;
 //! - `<!-- run: dry -->` only make targets, asked for with `make -n`.
+//!
+//! `<!-- run: unseen COMMAND -->` is a block that readers do not see. A page that has the line
+//! `<!-- run: sandbox -->` starts containers: [`super::sandbox`] says how it runs.
 
 use std::io::{BufRead, BufReader, Read};
 use std::os::unix::process::CommandExt;
@@ -17,6 +20,8 @@ use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
+
+use super::sandbox;
 
 /// How long a block may take, and a background one until it says its text.
 const BLOCK_TIME_MAX: Duration = Duration::from_secs(120);
@@ -41,11 +46,22 @@ struct Block {
 /// Runs every block of every page, or of the pages whose path has one of these words; the last line
 /// is the suite's.
 pub(crate) fn run(root: &Path, words: &[String]) -> Result<bool> {
+    let (flags, words): (Vec<&str>, Vec<&str>) =
+        words.iter().map(String::as_str).partition(|word| word.starts_with("--"));
+    let mut pages = super::pages(root)?;
+    pages.retain(|(path, _)| words.is_empty() || words.iter().any(|word| path.contains(word)));
+    let (with_containers, plain): (Vec<_>, Vec<_>) =
+        pages.into_iter().partition(|(_, text)| text.lines().any(|line| line == sandbox::MARK));
+    match flags[..] {
+        [] => {}
+        ["--sandbox"] => return sandbox::run(root, &with_containers),
+        [sandbox::INSIDE] => return run_in_sandbox(root, &with_containers),
+        _ => bail!("`readme` has one flag: --sandbox"),
+    }
     let (mut passed, mut failed) = (0, 0);
-    for (path, text) in super::pages(root)? {
+    for (path, text) in plain {
         let blocks = blocks(&text).with_context(|| path.clone())?;
-        let is_wanted = words.is_empty() || words.iter().any(|word| path.contains(word));
-        if blocks.is_empty() || !is_wanted {
+        if blocks.is_empty() {
             continue;
         }
         let mut page = Page::new(root)?;
@@ -59,8 +75,29 @@ pub(crate) fn run(root: &Path, words: &[String]) -> Result<bool> {
             }
         }
     }
+    if !with_containers.is_empty() {
+        let count = with_containers.len();
+        println!("NOT RUN: {count} pages that start containers: `make long PART=pages` runs them");
+    }
     println!("suite documents: {passed} passed, {failed} failed");
     Ok(failed == 0 && passed > 0)
+}
+
+/// Stops at the first failure: the blocks after it would each wait for minutes in vain.
+fn run_in_sandbox(root: &Path, pages: &[(String, String)]) -> Result<bool> {
+    for (path, text) in pages {
+        let mut page = Page::new(root)?;
+        (page.client_port, page.kube_port, page.is_in_sandbox) = (2379, 6443, true);
+        sandbox::furnish(root, &page.folder)?;
+        for block in blocks(text)? {
+            if let Err(error) = page.run(&block) {
+                println!("FAILED {path}:{}: {error:#}", block.line);
+                page.command("describe_cluster")?.stdout(Stdio::inherit()).status()?;
+                return Ok(false);
+            }
+        }
+    }
+    Ok(!pages.is_empty())
 }
 
 /// The command blocks of a page.
@@ -73,7 +110,11 @@ fn blocks(text: &str) -> Result<Vec<Block>> {
         let indent = line.len() - line.trim_start().len();
         let line = line.trim();
         if let Some(says) = line.strip_prefix("<!-- run: ").and_then(|s| s.strip_suffix(" -->")) {
-            mode = mode_of(says).with_context(|| format!("line {}", number + 1))?;
+            if let Some(commands) = says.strip_prefix("unseen ").map(str::to_owned) {
+                blocks.push(Block { line: number + 1, mode: Mode::Whole, commands, prints: None });
+            } else if line != sandbox::MARK {
+                mode = mode_of(says).with_context(|| format!("line {}", number + 1))?;
+            }
         } else if let Some(kind) = line.strip_prefix("```") {
             let body: Vec<&str> = lines
                 .by_ref()
@@ -115,16 +156,20 @@ struct Page {
     /// The next one is free as well: it is the peer port.
     client_port: u16,
     kube_port: u16,
+    is_in_sandbox: bool,
     background: Vec<Child>,
 }
 
 impl Page {
     fn new(root: &Path) -> Result<Self> {
         let client_port = programs::free_port_with(&[1])?;
-        let folder = std::env::temp_dir().join(format!("engram-documents-{client_port}"));
+        // Sandboxes share the temporary folder, but neither ports nor process ids.
+        let nanoseconds = std::time::UNIX_EPOCH.elapsed()?.subsec_nanos();
+        let folder = std::env::temp_dir().join(format!("engram-page-{client_port}-{nanoseconds}"));
         std::fs::create_dir_all(&folder)?;
         let kube_port = programs::free_ports(1)?[0];
-        Ok(Self { root: root.to_owned(), folder, client_port, kube_port, background: Vec::new() })
+        let (root, background) = (root.to_owned(), Vec::new());
+        Ok(Self { root, folder, client_port, kube_port, is_in_sandbox: false, background })
     }
 
     /// What is written in a page, with this run's ports.
@@ -151,12 +196,13 @@ impl Page {
         let mut command = self.command(&block.commands)?;
         let mut child = command.spawn().context("starting bash")?;
         let output = Output::of(&mut child)?;
+        let time_max = if self.is_in_sandbox { sandbox::BLOCK_TIME_MAX } else { BLOCK_TIME_MAX };
         let printed = if let Mode::Until(text) = &block.mode {
             let text = self.with_ports(text);
             self.background.push(child);
-            output.until(&text)?
+            output.until(&text, time_max)?
         } else {
-            let printed = output.whole(&child)?;
+            let printed = output.whole(&child, time_max)?;
             let status = child.wait()?;
             ensure!(status.success(), "ended with {status} and printed:\n{printed}");
             printed
@@ -179,11 +225,14 @@ impl Page {
         let data = data.display();
         let dev = format!("--client-port {etcd} --kube-port {kube} --data-dir {data}");
         let make = format!("make --no-print-directory -C {} run ARGS='{dev}'", self.root.display());
-        let commands = self
-            .with_ports(commands)
-            .replace("make run", &make)
-            .replace("bin/engram dev", &format!("bin/engram dev {dev}"))
-            .replace("bin/engram", &bin.join("engram").display().to_string());
+        let commands = if self.is_in_sandbox {
+            format!("{}\n{commands}", sandbox::PRELUDE)
+        } else {
+            self.with_ports(commands)
+                .replace("make run", &make)
+                .replace("bin/engram dev", &format!("bin/engram dev {dev}"))
+                .replace("bin/engram", &bin.join("engram").display().to_string())
+        };
         let mut command = Command::new("bash");
         command
             .args(["-euo", "pipefail", "-c", &format!("exec 2>&1\n{commands}")])
@@ -262,9 +311,9 @@ impl Output {
     }
 
     /// Everything up to the line with `text`.
-    fn until(self, text: &str) -> Result<String> {
+    fn until(self, text: &str, time_max: Duration) -> Result<String> {
         let mut printed = String::new();
-        let deadline = Instant::now() + BLOCK_TIME_MAX;
+        let deadline = Instant::now() + time_max;
         while !printed.contains(text) {
             match self.0.recv_timeout(deadline.saturating_duration_since(Instant::now())) {
                 Ok(line) => printed += &line,
@@ -275,9 +324,9 @@ impl Output {
     }
 
     /// Everything.
-    fn whole(self, child: &Child) -> Result<String> {
+    fn whole(self, child: &Child, time_max: Duration) -> Result<String> {
         let mut printed = String::new();
-        let deadline = Instant::now() + BLOCK_TIME_MAX;
+        let deadline = Instant::now() + time_max;
         loop {
             match self.0.recv_timeout(deadline.saturating_duration_since(Instant::now())) {
                 Ok(line) => printed += &line,
@@ -285,7 +334,7 @@ impl Output {
                 Err(RecvTimeoutError::Timeout) => {
                     let group = format!("-{}", child.id());
                     let _ = Command::new("kill").args(["-KILL", "--", &group]).status();
-                    bail!("did not end in {BLOCK_TIME_MAX:?}; it printed:\n{printed}");
+                    bail!("did not end in {time_max:?}; it printed:\n{printed}");
                 }
             }
         }
@@ -367,7 +416,13 @@ intro\n<!-- run: until \"ready\" -->\n```sh\nmake run\n```\n\n```sh\nengram ctl 
     }
 
     #[test]
+    fn a_page_that_starts_containers_does_not_run_outside_a_sandbox() {
+        assert!(!page_passes("<!-- run: sandbox -->\n```sh\ntrue\n```\n"));
+    }
+
+    #[test]
     fn a_page_fails_when_they_do_not() {
+        assert!(!page_passes("<!-- run: unseen false -->\n```sh\ntrue\n```\n"));
         assert!(!page_passes("```sh\nfalse\n```\n"));
         assert!(!page_passes("```sh\necho a\n```\n```text\nb\n```\n"));
         assert!(!page_passes("<!-- run: until \"ready\" -->\n```sh\necho never\n```\n"));

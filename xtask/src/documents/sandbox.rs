@@ -1,0 +1,42 @@
+//! Runs the pages that start containers, each in namespaces of its own.
+//!
+//! Their blocks run as written, with the usual ports, in a folder that has the repository's `bin`,
+//! `docs` and `jepsen-like-tests`, after `jepsen-like-tests/cluster/page.sh`.
+
+use std::path::Path;
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result};
+
+/// The line by which a page asks for a sandbox.
+pub(super) const MARK: &str = "<!-- run: sandbox -->";
+/// The flag with which this program calls itself in the sandbox.
+pub(super) const INSIDE: &str = "--inside-sandbox";
+pub(super) const PRELUDE: &str = ". jepsen-like-tests/cluster/page.sh";
+/// A block may wait for a lost node or for the autoscaler.
+pub(super) const BLOCK_TIME_MAX: Duration = Duration::from_secs(480);
+
+/// Runs the pages one after the other; the last line is the suite's.
+pub(super) fn run(root: &Path, pages: &[(String, String)]) -> Result<bool> {
+    let mut failed = 0;
+    for (path, _) in pages {
+        let start = Instant::now();
+        let mut sandbox = Command::new(root.join("jepsen-like-tests/cluster/sandbox.sh"));
+        sandbox.arg(std::env::current_exe()?).args(["readme", INSIDE, path]).current_dir(root);
+        let passes = sandbox.status().context("starting the sandbox")?.success();
+        let verdict = if passes { "ok" } else { "FAILED" };
+        println!("{verdict}: {path} ({} s)", start.elapsed().as_secs());
+        failed += usize::from(!passes);
+    }
+    println!("suite pages with containers: {} passed, {failed} failed", pages.len() - failed);
+    Ok(failed == 0 && !pages.is_empty())
+}
+
+/// Makes a page's folder look like the repository's root.
+pub(super) fn furnish(root: &Path, folder: &Path) -> Result<()> {
+    for name in ["bin", "docs", "jepsen-like-tests"] {
+        std::os::unix::fs::symlink(root.join(name), folder.join(name))?;
+    }
+    Ok(())
+}
