@@ -11,7 +11,7 @@ use std::time::Instant;
 use anyhow::{Context as _, Result};
 use apiserver::encryption::EncryptionConfiguration;
 use apiserver::serve::{self, AbacPolicies, Options, TlsLimits};
-use apiserver::storage::{EtcdOptions, EtcdStorage, Storage};
+use apiserver::storage::{EtcdOptions, EtcdStorage, EtcdTls, Storage};
 use server::config::go_duration;
 
 use crate::apiserver_flags::TABLES;
@@ -146,14 +146,25 @@ impl Told {
             options.advertise = machine::address();
         }
         options.names = given.last("external-hostname").map(str::to_owned).into_iter().collect();
-        let mut store = EtcdOptions::default();
-        if let Some(prefix) = given.last("etcd-prefix") {
-            store.prefix = prefix.to_owned();
-        }
+        let store = store_options(&given)?;
         let encryption = Encryption::read(&given)?;
         let component = Component::read("apiserver", given)?;
         Ok(Told { options, endpoints, store, encryption, component })
     }
+}
+
+fn store_options(given: &Given) -> Result<EtcdOptions, String> {
+    let file = |flag: &str| given.last(flag).filter(|path| !path.is_empty()).map(PathBuf::from);
+    let (certificate, key) = (file("etcd-certfile"), file("etcd-keyfile"));
+    if certificate.is_some() != key.is_some() {
+        return Err("--etcd-certfile and --etcd-keyfile belong together".to_owned());
+    }
+    let tls = EtcdTls { ca: file("etcd-cafile"), client: certificate.zip(key) };
+    let mut store = EtcdOptions { tls, ..EtcdOptions::default() };
+    if let Some(prefix) = given.last("etcd-prefix") {
+        store.prefix = prefix.to_owned();
+    }
+    Ok(store)
 }
 
 async fn serve_until_signal(

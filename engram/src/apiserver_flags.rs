@@ -16,11 +16,13 @@ const KUBELET: &str = "kubelets are not talked to yet";
 const NO_WEBHOOK: &str = "no webhook is asked: use RBAC";
 const NO_MORE_CHECKS: &str = "no admission plugins are added to those that always run";
 const NO_AUDIT: &str = "requests are recorded in a file, not sent to a server";
-const STORE_TLS: &str = "the store is reached without TLS so far";
 
 /// What works.
 pub(crate) const HONOURED: &[Flag] = &[
-    works("etcd-servers", "where the store is: scheme://host:port, separated by commas"),
+    works("etcd-servers", "the store: http(s)://host:port or unix://path, separated by commas"),
+    works("etcd-cafile", "the CAs of the store's certificate (those of the machine)"),
+    works("etcd-certfile", "the certificate shown to the store; read for each connection"),
+    works("etcd-keyfile", "its key"),
     works("etcd-prefix", "what all keys begin with (/registry)"),
     works("etcd-compaction-interval", "how often history is forgotten (5m0s); 0 for never"),
     works("bind-address", "the address to listen on (0.0.0.0)"),
@@ -84,9 +86,6 @@ pub(crate) const NOT_ENFORCED: &[Flag] = &[
 
 /// What would not be what its user relies on.
 pub(crate) const REFUSED: &[Flag] = &[
-    refused("etcd-cafile", STORE_TLS),
-    refused("etcd-certfile", STORE_TLS),
-    refused("etcd-keyfile", STORE_TLS),
     refused("etcd-servers-overrides", "all resources live in one store"),
     refused("authentication-config", LATER_AUTH),
     refused("authentication-token-webhook-config-file", LATER_AUTH),

@@ -40,6 +40,7 @@ mod simulated_nodes;
 mod spans;
 mod start;
 mod storage;
+mod store_tls;
 mod support;
 mod take_over;
 mod tls;

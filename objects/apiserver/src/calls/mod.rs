@@ -16,7 +16,7 @@ mod line;
 mod relay;
 #[cfg(test)]
 pub(crate) mod testing;
-mod trust;
+pub(crate) mod trust;
 
 pub(crate) use caller::{CallAnswer, CallLimits, Caller};
 pub(crate) use destination::{Destination, FindEndpoint, ServicePort};

@@ -20,7 +20,7 @@ pub(super) fn client_config(ca_bundle: &[u8]) -> Result<Arc<ClientConfig>, CallE
 }
 
 /// The same with a client certificate; without a bundle, any server is believed.
-pub(super) fn config(
+pub(crate) fn config(
     ca_bundle: Option<&[u8]>,
     identity: Option<Arc<CertifiedKey>>,
 ) -> Result<Arc<ClientConfig>, CallError> {

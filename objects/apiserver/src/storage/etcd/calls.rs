@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use proto::etcdserverpb::{
     CompactionRequest, CompactionResponse, LeaseGrantRequest, LeaseGrantResponse, RangeRequest,
     RangeResponse, TxnRequest, TxnResponse,
@@ -25,6 +26,8 @@ use crate::storage::{Outcome, Revision, StorageError};
 
 /// The pause before another try, once all endpoints were tried.
 const PAUSE: Duration = Duration::from_millis(50);
+/// The least time between two warnings about a store that cannot be reached.
+const WARNING_INTERVAL: Duration = Duration::from_secs(5);
 /// Values and pages may be large: etcd answers as much as it is asked for.
 const ANSWER_BYTES_MAX: usize = 1 << 30;
 
@@ -44,11 +47,12 @@ enum Nature {
 pub(super) struct Calls {
     endpoints: Endpoints,
     deadline: Duration,
+    last_warning: Mutex<Option<Instant>>,
 }
 
 impl Calls {
     pub(super) fn new(endpoints: Endpoints, deadline: Duration) -> Self {
-        Calls { endpoints, deadline }
+        Calls { endpoints, deadline, last_warning: Mutex::new(None) }
     }
 
     pub(super) async fn range(&self, request: RangeRequest) -> Result<RangeResponse, StorageError> {
@@ -96,6 +100,15 @@ impl Calls {
         self.endpoints.failed(picked);
     }
 
+    /// Callers often give up before the last try, and would never learn of a rejected certificate.
+    fn warn(&self, reason: &str) {
+        let (now, mut last) = (Instant::now(), self.last_warning.lock());
+        if last.is_none_or(|last| now >= last + WARNING_INTERVAL) {
+            *last = Some(now);
+            tracing::warn!(error = reason, "cannot reach the store");
+        }
+    }
+
     async fn call<T>(
         &self,
         nature: Nature,
@@ -117,7 +130,8 @@ impl Calls {
             let error = error(&status, nature);
             let transient =
                 matches!(error, StorageError::Unavailable { .. } | StorageError::Overloaded { .. });
-            if matches!(error, StorageError::Unavailable { .. }) {
+            if let StorageError::Unavailable { reason, .. } = &error {
+                self.warn(reason);
                 self.endpoints.failed(&picked);
             }
             if !transient || !error.may_retry() || Instant::now() + PAUSE >= end {

@@ -2,12 +2,11 @@
 //!
 //! Must not know: what is sent.
 
-use std::str::FromStr as _;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use http::{Request, Response};
-use hyper_util::client::legacy::connect::HttpConnector;
+use futures::FutureExt as _;
+use http::{Request, Response, Uri};
 use hyper_util::rt::TokioIo;
 use services::gathered::Gathered;
 use tonic::body::Body;
@@ -15,6 +14,7 @@ use tonic::transport::{Channel, Endpoint};
 use tower::ServiceExt as _;
 use tower::util::BoxCloneSyncService;
 
+use super::dial::{EtcdTls, StoreDialer};
 use crate::storage::StorageError;
 
 /// A gRPC service: a channel to a server, or a server's services themselves.
@@ -32,8 +32,6 @@ impl ServiceError {
     }
 }
 
-/// How long connecting may take before the next endpoint is tried.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often a connection with open calls is asked whether it is still there, and how long it may
 /// take to answer: a store that was cut off without a word is given up after their sum. Without
 /// open calls it is not asked: etcd ends connections that ask without a reason.
@@ -61,8 +59,14 @@ impl Endpoints {
         Endpoints { all: vec![service], preferred: AtomicUsize::new(0) }
     }
 
-    pub(super) fn remote(endpoints: &[String]) -> Result<Self, StorageError> {
-        let all = endpoints.iter().map(|text| connect(text)).collect::<Result<Vec<_>, _>>()?;
+    pub(super) fn remote(endpoints: &[String], tls: &EtcdTls) -> Result<Self, StorageError> {
+        if tls.has_files() {
+            tls.config().map_err(refused)?;
+        }
+        let all = endpoints
+            .iter()
+            .map(|text| connect(text.trim(), tls))
+            .collect::<Result<Vec<_>, _>>()?;
         if all.is_empty() {
             return Err(refused("no endpoint of the store was given".to_owned()));
         }
@@ -90,34 +94,22 @@ fn refused(reason: String) -> StorageError {
     StorageError::Refused { reason }
 }
 
-fn connect(text: &str) -> Result<GrpcService, StorageError> {
-    let text = text.trim();
-    if text.starts_with("https://") {
-        return Err(refused(format!(
-            "the endpoint {text:?} wants TLS, which is not supported towards the store yet: use \
-             http://"
-        )));
+fn connect(text: &str, tls: &EtcdTls) -> Result<GrpcService, StorageError> {
+    let (dialer, uri) = StoreDialer::parse(text, tls)
+        .map_err(|why| refused(format!("the endpoint {text:?} cannot be used: {why}")))?;
+    if tls.has_files() && matches!(dialer, StoreDialer::Tcp) {
+        tracing::warn!(endpoint = text, "the store is reached without TLS: its URL says http");
     }
-    let url = if text.contains("://") { text.to_owned() } else { format!("http://{text}") };
-    let bad = |why: &str| refused(format!("the endpoint {text:?} cannot be used: {why}"));
-    if !url.starts_with("http://") {
-        return Err(bad("only http:// is known"));
-    }
-    let endpoint = Endpoint::from_str(&url).map_err(|error| bad(&error.to_string()))?;
-    if endpoint.uri().host().is_none_or(str::is_empty) {
-        return Err(bad("it has no host"));
-    }
-    let mut tcp = HttpConnector::new();
-    tcp.set_nodelay(true);
-    tcp.set_connect_timeout(Some(CONNECT_TIMEOUT));
-    let channel: Channel = endpoint
+    let connector = tower::service_fn(move |uri: Uri| {
+        let dialling = dialer.clone().dial(uri).boxed();
+        async move { dialling.await.map(Gathered::requests).map(TokioIo::new) }
+    });
+    let channel: Channel = Endpoint::from(uri)
         .http2_keep_alive_interval(KEEPALIVE_INTERVAL)
         .keep_alive_timeout(KEEPALIVE_TIMEOUT)
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-        .connect_with_connector_lazy(
-            tcp.map_response(|stream| TokioIo::new(Gathered::requests(stream.into_inner()))),
-        );
+        .connect_with_connector_lazy(connector);
     Ok(BoxCloneSyncService::new(channel.map_err(ServiceError::new)))
 }
 
@@ -125,27 +117,32 @@ fn connect(text: &str) -> Result<GrpcService, StorageError> {
 mod tests {
     use super::*;
 
+    fn remote(texts: &[String]) -> Result<Endpoints, StorageError> {
+        Endpoints::remote(texts, &EtcdTls::default())
+    }
+
     #[tokio::test]
     async fn endpoints_that_cannot_be_used_are_refused_with_the_reason() {
         let rows = [
-            ("https://a:1", "wants TLS"),
-            ("unix:///x", "only http:// is known"),
+            ("https://a", "it has no port"),
+            ("unix://", "it has no path"),
+            ("ftp://a:1", "must be http, https or unix"),
             ("http://", "cannot be used"),
             ("http://a b", "cannot be used"),
         ];
         for (text, reason) in rows {
-            let refusal = Endpoints::remote(&[text.to_owned()]).err().expect("refused");
+            let refusal = remote(&[text.to_owned()]).err().expect("refused");
             assert!(refusal.to_string().contains(reason), "{text}: {refusal}");
         }
-        assert!(Endpoints::remote(&[]).is_err());
-        let two = Endpoints::remote(&["127.0.0.1:1".to_owned(), "http://b:2".to_owned()]);
+        assert!(remote(&[]).is_err());
+        let two = remote(&["127.0.0.1:1".to_owned(), "http://b:2".to_owned()]);
         assert_eq!(two.expect("both are fine").len(), 2);
     }
 
     #[tokio::test]
     async fn a_failed_endpoint_is_left_once_however_many_calls_failed_on_it() {
         let texts = ["http://a:1".to_owned(), "http://b:1".to_owned()];
-        let endpoints = Endpoints::remote(&texts).expect("fine");
+        let endpoints = remote(&texts).expect("fine");
         let (first, second) = (endpoints.pick(), endpoints.pick());
         endpoints.failed(&first);
         endpoints.failed(&second);

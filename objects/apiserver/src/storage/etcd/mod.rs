@@ -10,6 +10,7 @@
 //! Must not know: how the store works, Kubernetes.
 
 mod calls;
+mod dial;
 mod endpoints;
 mod leases;
 mod messages;
@@ -23,6 +24,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use proto::etcdserverpb::{CompactionRequest, RangeRequest, TxnRequest};
 
+pub use dial::EtcdTls;
 pub use endpoints::{GrpcService, ServiceError};
 
 use self::calls::Calls;
@@ -43,11 +45,17 @@ pub struct EtcdOptions {
     pub prefix: String,
     /// The most time a call may take, all endpoints together.
     pub deadline: Duration,
+    /// The files for `https` endpoints.
+    pub tls: EtcdTls,
 }
 
 impl Default for EtcdOptions {
     fn default() -> Self {
-        EtcdOptions { prefix: "/registry".to_owned(), deadline: Duration::from_secs(10) }
+        EtcdOptions {
+            prefix: "/registry".to_owned(),
+            deadline: Duration::from_secs(10),
+            tls: EtcdTls::default(),
+        }
     }
 }
 
@@ -63,12 +71,12 @@ struct Inner {
 }
 
 impl EtcdStorage {
-    /// Over remote endpoints, given as `http://host:port`; a plain `host:port` is one as well.
-    /// Nothing is connected yet.
+    /// Over remote endpoints: `http://host:port`, `https://host:port`, `host:port` or
+    /// `unix://path`. Nothing is connected yet.
     ///
-    /// *Errors*: no endpoint, one that cannot be read, or one with `https`.
+    /// *Errors*: no endpoint, an invalid one, or an invalid TLS file.
     pub fn remote(endpoints: &[String], options: EtcdOptions) -> Result<Self, StorageError> {
-        Ok(Self::over(Endpoints::remote(endpoints)?, options))
+        Ok(Self::over(Endpoints::remote(endpoints, &options.tls)?, options))
     }
 
     /// Over the services of a store in this process.

@@ -1,0 +1,115 @@
+//! The API server over a store that asks for client certificates.
+
+use std::path::{Path, PathBuf};
+
+use tempfile::TempDir;
+
+use crate::certificates::{Ca, Says};
+use crate::kubernetes::Kubectl;
+use crate::support::{Process, command, engram, free_ports, run};
+use crate::tls::{engram_server, flags, server_flags, started};
+
+/// The certificates of a store and of its client.
+struct StoreCertificates {
+    folder: TempDir,
+    ca: Ca,
+    port: u16,
+}
+
+impl StoreCertificates {
+    fn new() -> Self {
+        let folder = tempfile::tempdir().expect("a folder");
+        let ca = Ca::new(folder.path(), "ca");
+        ca.sign("client", &Says::local("kube-apiserver-etcd-client", 2));
+        Self { folder, ca, port: free_ports() }
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.folder.path().join(name)
+    }
+
+    fn store_flags(&self, hosts: &'static [&'static str]) -> Vec<String> {
+        let server = self.ca.sign("server", &Says { hosts, ..Says::local("store", 1) });
+        let (server, ca) = (server_flags(&server), self.ca.file());
+        let more = format!("{server} --client-cert-auth --trusted-ca-file {}", ca.display());
+        flags(&self.path("data"), "https", self.port, &more)
+    }
+
+    /// Of two equal flags the last one counts.
+    fn apiserver_line(&self, more: &str) -> String {
+        let (folder, port) = (self.folder.path().display(), self.port);
+        format!(
+            "apiserver --bind-address=127.0.0.1 --secure-port={} --cert-dir={folder}/api \
+             --etcd-servers=https://127.0.0.1:{port} --etcd-cafile={folder}/ca/ca.pem \
+             --etcd-certfile={folder}/ca/client.pem --etcd-keyfile={folder}/ca/client-key.pem \
+             {more}",
+            port + 300
+        )
+    }
+
+    /// An API server that has logged this text.
+    async fn apiserver(&self, more: &str, logs: &str) -> Process {
+        let line = self.apiserver_line(more);
+        let words: Vec<&str> = line.split_whitespace().collect();
+        let child = command(engram(), &words).spawn().expect("it starts");
+        Process::said(child, self.port + 300, logs).await
+    }
+
+    async fn assert_objects_are_stored(&self) {
+        let Some(kubectl) = Kubectl::find(&self.path("api/admin.kubeconfig")) else { return };
+        kubectl.until_it("get --raw /readyz", "ok", |text| text == "ok").await;
+        kubectl.ok("create configmap greeting --from-literal=word=hello").await;
+        kubectl.until("get configmaps -o yaml", "word: hello").await;
+    }
+}
+
+fn flag(name: &str, file: &Path) -> String {
+    format!("--etcd-{name}={}", file.display())
+}
+
+#[tokio::test]
+async fn objects_are_stored_in_the_real_etcd_over_tls() {
+    let Some(peers) = programs::peers_with(&["etcd"]) else { return };
+    let it = StoreCertificates::new();
+    let _store = started(&peers.join("etcd"), it.store_flags(&["127.0.0.1"]), it.port).await;
+    let _server = it.apiserver("", "ready to serve").await;
+    it.assert_objects_are_stored().await;
+}
+
+#[tokio::test]
+async fn an_expired_client_certificate_is_replaced_without_a_restart() {
+    let it = StoreCertificates::new();
+    it.ca.sign("client", &Says { expired: true, ..Says::local("client", 3) });
+    let _store = engram_server(it.store_flags(&["127.0.0.1"]), it.port).await;
+    let _server = it.apiserver("", "cannot reach the store").await;
+    it.ca.sign("client", &Says::local("client", 4));
+    it.assert_objects_are_stored().await;
+}
+
+#[tokio::test]
+async fn a_store_with_another_name_or_ca_is_rejected_and_the_log_says_why() {
+    let it = StoreCertificates::new();
+    let _store = engram_server(it.store_flags(&["other.example"]), it.port).await;
+    it.apiserver("", "not valid for name").await.kill().await;
+    let other = Ca::new(it.folder.path(), "other");
+    it.apiserver(&flag("cafile", &other.file()), "UnknownIssuer").await;
+}
+
+#[tokio::test]
+async fn invalid_files_end_the_start_with_their_names() {
+    let it = StoreCertificates::new();
+    std::fs::write(it.path("empty"), "").expect("written");
+    let other = it.ca.sign("other", &Says::local("other", 3));
+    let rows = [
+        (flag("cafile", &it.path("missing")), "missing: No such file"),
+        (flag("cafile", &it.path("empty")), "empty holds no PEM certificate"),
+        (flag("keyfile", &it.path("empty")), "empty holds no PEM private key"),
+        (flag("keyfile", &other.key), "other-key.pem as the key of"),
+        ("--etcd-keyfile=".to_owned(), "--etcd-certfile and --etcd-keyfile belong together"),
+    ];
+    for (more, wanted) in rows {
+        let line = it.apiserver_line(&more);
+        let (code, _, error) = run(&line.split_whitespace().collect::<Vec<_>>()).await;
+        assert!(code == 1 && error.contains(wanted), "{more}: {code} {error}");
+    }
+}
