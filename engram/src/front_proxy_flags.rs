@@ -26,6 +26,12 @@ pub(crate) const FRONT_PROXY_FLAGS: &[Flag] = &[
     works("requestheader-uid-headers", "headers with the uid; X-Remote-Uid must be among them"),
     works("requestheader-group-headers", "headers with groups, as X-Remote-Group"),
     works("requestheader-extra-headers-prefix", "prefixes of extra values, as X-Remote-Extra-"),
+    works(
+        "generate-front-proxy-certs",
+        "whether a CA and a certificate in --cert-dir replace the --proxy-client and \
+         --requestheader flags (false)",
+    )
+    .switch(),
 ];
 
 /// *Errors*: what to tell the user.
@@ -57,5 +63,10 @@ pub(crate) fn read(given: &Given) -> Result<FrontProxyOptions, String> {
         extra_prefixes: given.list("requestheader-extra-headers-prefix"),
     });
     let forwards_redirects = !given.is_on("aggregator-reject-forwarding-redirect", true);
-    Ok(FrontProxyOptions { generates: false, client, headers, forwards_redirects })
+    let generates = given.is_on("generate-front-proxy-certs", false);
+    if generates && (client.is_some() || headers.is_some()) {
+        let files = "--proxy-client-cert-file or --requestheader-client-ca-file";
+        return Err(format!("--generate-front-proxy-certs cannot be used with {files}"));
+    }
+    Ok(FrontProxyOptions { generates, client, headers, forwards_redirects })
 }
