@@ -23,6 +23,8 @@ use crate::signing_flags::{self, SIGNING_FLAGS};
 const WRONG_FLAG: u8 = 1;
 /// How long work under way may hold the end up.
 const END_WITHIN: Duration = Duration::from_secs(2);
+/// How often an API server that does not answer at the start is asked again.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 const LEASE_MIN: Duration = Duration::from_secs(3);
 const USAGE: &str = "Usage: engram controllers --kubeconfig=FILE [flags]\n\n\
     Runs the controllers, the scheduler and simulated nodes against a Kubernetes API server.\n\
@@ -213,6 +215,7 @@ async fn run_until_signal(client: Client, options: Options) -> Result<()> {
     let mut signals = EndSignals::new().context("cannot listen for signals")?;
     let names: Vec<_> = options.controllers.iter().copied().collect();
     tracing::info!(controllers = names.join(","), nodes = options.sim_nodes, "starting");
+    tokio::spawn(notify_when_connected(client.clone()));
     let shutdown = CancellationToken::new();
     let mut running = std::pin::pin!(controllers::run(client, options, shutdown.clone()));
     let signal = tokio::select! {
@@ -225,6 +228,18 @@ async fn run_until_signal(client: Client, options: Options) -> Result<()> {
     drop(tokio::time::timeout(END_WITHIN, running).await);
     tracing::info!("stopped");
     Ok(())
+}
+
+/// Readiness does not wait for the lease: a standby would never finish starting.
+async fn notify_when_connected(client: Client) {
+    let mut pulse = tokio::time::interval(RETRY_INTERVAL);
+    loop {
+        pulse.tick().await;
+        match client.apiserver_version().await {
+            Ok(_) => return crate::notify::ready(),
+            Err(error) => tracing::warn!(%error, "waiting for the API server"),
+        }
+    }
 }
 
 #[cfg(test)]
