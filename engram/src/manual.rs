@@ -10,7 +10,7 @@ use clap::{Arg, ArgAction, Command, CommandFactory as _};
 use cluster_tools::{ToolError, manual};
 
 use crate::component_flags::{Flag as ComponentFlag, Treatment as ComponentTreatment};
-use crate::{apiserver_flags, dev, help};
+use crate::{apiserver_flags, controllers_command, dev, help};
 
 /// Prints the completion script of the shell named.
 pub(crate) fn completions(mut words: impl Iterator<Item = OsString>) -> ExitCode {
@@ -66,6 +66,7 @@ fn failed(error: &ToolError) -> ExitCode {
 fn tree() -> Command {
     let named = |name: &'static str, command: Command| command.name(name).display_name(name);
     let shell = Arg::new("SHELL").required(true).value_parser(manual::SHELLS);
+    let controller_flags = controllers_command::TABLES.into_iter().flatten();
     Command::new("engram")
         .about("A replicated, watchable key-value store that any etcd v3 client can use, and a Kubernetes API over it")
         .subcommand(named("dev", dev::Options::command()))
@@ -77,7 +78,8 @@ fn tree() -> Command {
         )
         .subcommand(
             Command::new("controllers")
-                .about("Run controllers, scheduler and simulated nodes against a Kubernetes API"),
+                .about("Run controllers, scheduler and simulated nodes against a Kubernetes API")
+                .args(controller_flags.filter_map(of_component)),
         )
         .subcommand(named("ctl", cluster_tools::ctl::command()))
         .subcommand(named("util", cluster_tools::util::command()))
