@@ -11,6 +11,7 @@ pub mod formats;
 pub mod quantity;
 pub mod quote;
 pub mod selector;
+pub mod shell;
 pub mod time;
 pub mod usage;
 pub mod versions;

@@ -10,12 +10,12 @@ use k8s_openapi::api::core::v1::{
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt as _;
+use values::shell::{ScriptEnd, ScriptRun};
 
 use super::life::{Circumstances, Effects};
 use super::probes::Prober;
 use super::program::{self, after, whole_seconds};
 use super::resize;
-use super::shell::{ScriptEnd, ScriptRun};
 use crate::runtime::recorder::Severity::{self, Normal, Warning};
 
 /// The exit code of a container that was killed.

@@ -18,7 +18,6 @@ mod probes;
 mod program;
 mod resize;
 mod room;
-mod shell;
 mod status;
 #[cfg(test)]
 mod tests;

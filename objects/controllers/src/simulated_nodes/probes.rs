@@ -6,9 +6,9 @@
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Container, Pod, Probe};
 use kube::ResourceExt as _;
+use values::shell::{ScriptEnd, ScriptRun};
 
 use super::program::{self, after, whole_seconds};
-use super::shell::{ScriptEnd, ScriptRun};
 
 /// Names the probes of a pod that fail: `readiness`, `liveness`, `startup`.
 pub(super) const FAILING: &str = "engram.dev/failing-probes";

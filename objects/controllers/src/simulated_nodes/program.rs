@@ -4,10 +4,9 @@
 use std::time::Duration;
 
 use jiff::{SignedDuration, Timestamp};
-use k8s_openapi::api::core::v1::{Container, Pod};
+use k8s_openapi::api::core::v1::{Container, EnvVar, Pod};
 use kube::ResourceExt as _;
-
-use super::shell::{self, ScriptEnd, ScriptRun};
+use values::shell::{self, ScriptEnd, ScriptRun};
 
 /// A pod's script for those of its containers whose command is unknown.
 const SCRIPT: &str = "engram.dev/script";
@@ -21,7 +20,7 @@ pub(super) fn follow<'a>(
     words: impl IntoIterator<Item = &'a String>,
 ) -> ScriptRun {
     let words: Vec<&str> = words.into_iter().map(String::as_str).collect();
-    shell::follow(&words, &|name| variable(pod, container, name))
+    shell::follow(&words, &environment(pod, container))
 }
 
 /// What the container's own command does.
@@ -37,7 +36,7 @@ pub(super) fn of(pod: &Pod, container: &Container) -> ScriptRun {
 /// What the pod's annotation says in place of an unknown command.
 pub(super) fn stand_in(pod: &Pod, container: &Container) -> Option<ScriptRun> {
     let script = pod.annotations().get(SCRIPT)?;
-    Some(shell::follow(&["sh", "-c", script], &|name| variable(pod, container, name)))
+    Some(shell::follow(&["sh", "-c", script], &environment(pod, container)))
 }
 
 /// How many seconds the container's `preStop` hook takes.
@@ -73,21 +72,25 @@ pub(super) fn after(time: Timestamp, seconds: i64) -> Timestamp {
     time.checked_add(SignedDuration::from_secs(seconds)).unwrap_or(Timestamp::MAX)
 }
 
-fn variable(pod: &Pod, container: &Container, name: &str) -> Option<String> {
-    let Some(variable) = container.env.iter().flatten().rfind(|it| it.name == name) else {
-        let hostname = pod.spec.as_ref().and_then(|spec| spec.hostname.clone());
-        return (name == "HOSTNAME").then(|| hostname.unwrap_or_else(|| pod.name_any()));
-    };
+fn environment<'a>(pod: &'a Pod, container: &'a Container) -> Vec<(&'a str, &'a str)> {
+    let hostname = pod.spec.as_ref().and_then(|spec| spec.hostname.as_deref());
+    let hostname = hostname.or(pod.metadata.name.as_deref()).unwrap_or_default();
+    let own = container.env.iter().flatten();
+    let own = own.filter_map(|it| Some((it.name.as_str(), value_of(pod, it)?)));
+    [("HOSTNAME", hostname)].into_iter().chain(own).collect()
+}
+
+fn value_of<'a>(pod: &'a Pod, variable: &'a EnvVar) -> Option<&'a str> {
     let Some(source) = &variable.value_from else {
-        return Some(variable.value.clone().unwrap_or_default());
+        return Some(variable.value.as_deref().unwrap_or_default());
     };
     let path = source.field_ref.as_ref()?.field_path.trim_end_matches("']");
     match path.split_once("['").unwrap_or((path, "")) {
-        ("metadata.labels", key) => pod.labels().get(key).cloned(),
-        ("metadata.annotations", key) => pod.annotations().get(key).cloned(),
-        ("metadata.name", _) => pod.metadata.name.clone(),
-        ("metadata.namespace", _) => pod.namespace(),
-        ("spec.nodeName", _) => pod.spec.as_ref()?.node_name.clone(),
+        ("metadata.labels", key) => pod.labels().get(key).map(String::as_str),
+        ("metadata.annotations", key) => pod.annotations().get(key).map(String::as_str),
+        ("metadata.name", _) => pod.metadata.name.as_deref(),
+        ("metadata.namespace", _) => pod.metadata.namespace.as_deref(),
+        ("spec.nodeName", _) => pod.spec.as_ref()?.node_name.as_deref(),
         _ => None,
     }
 }

@@ -1,9 +1,15 @@
-//! A small shell that runs nothing: it finds how long a script would take and how it would end.
+//! The small shell of simulated nodes. It runs nothing: it finds how long a script would take, what
+//! it would print and how it would end.
 //!
 //! Invariant: it reads a script once, from left to right, and gives up at the first command that it
 //! would have to run and does not know. So there are no loops.
 
+mod output;
+
 use std::time::Duration;
+
+use self::output::OutputTarget;
+pub use self::output::ScriptOutput;
 
 /// A longer script counts as unknown.
 const SCRIPT_BYTES_MAX: usize = 16 * 1024;
@@ -11,14 +17,22 @@ const SCRIPT_BYTES_MAX: usize = 16 * 1024;
 const VALUE_BYTES_MAX: usize = 256;
 /// Stands in a word for what only a real shell could fill in.
 const UNKNOWN: &str = "\0";
+/// Stands for a `>` outside quotes.
+const REDIRECT: char = '\u{1}';
+/// Stands for the time at which a text is printed.
+const DATE: char = '\u{2}';
+/// A script that has printed more counts as unknown from there on.
+const OUTPUT_BYTES_MAX: usize = 256 * 1024;
 
-/// Looks a variable up.
-pub(super) type Environment<'a> = &'a dyn Fn(&str) -> Option<String>;
+/// The names and values of variables; a later one hides an earlier one.
+pub type Environment<'a> = &'a [(&'a str, &'a str)];
 
 /// How a script ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum ScriptEnd {
+pub enum ScriptEnd {
+    /// With this code.
     Exit(i32),
+    /// It runs until it is stopped.
     Never,
     /// It reaches something that this shell does not know.
     Unknown,
@@ -26,29 +40,36 @@ pub(super) enum ScriptEnd {
 
 /// What a command line would do.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct ScriptRun {
+pub struct ScriptRun {
     /// The time until its end, or until it reaches what is unknown.
-    pub(super) takes: Duration,
-    pub(super) end: ScriptEnd,
+    pub takes: Duration,
+    /// How it ends.
+    pub end: ScriptEnd,
+    /// What it prints, in order.
+    pub output: Vec<ScriptOutput>,
     /// The files that it removes for good, and when.
-    pub(super) removed: Vec<(String, Duration)>,
+    pub removed: Vec<(String, Duration)>,
 }
 
 /// Follows a command line, which may call a shell.
-pub(super) fn follow(words: &[&str], environment: Environment<'_>) -> ScriptRun {
-    let mut shell = Shell::default();
+pub fn follow(words: &[&str], environment: Environment<'_>) -> ScriptRun {
+    let mut shell = Shell { environment, ..Shell::default() };
     let result = match words {
         [name, rest @ ..] if matches!(base_name(name), "sh" | "bash" | "ash" | "dash") => {
             let options = rest.iter().take_while(|word| word.starts_with('-')).count();
             let has = |letter| rest[..options].iter().any(|option| option.contains(letter));
             shell.exits_on_error = has('e');
             let script = rest.get(options).filter(|it| has('c') && it.len() <= SCRIPT_BYTES_MAX);
-            script.map_or(Err(ScriptEnd::Unknown), |it| shell.script(it, environment))
+            script.map_or(Err(ScriptEnd::Unknown), |it| shell.script(it))
         }
         _ => shell.command(words),
     };
     let end = result.map_or_else(|end| end, ScriptEnd::Exit);
-    ScriptRun { takes: shell.elapsed, end, removed: shell.removed }
+    ScriptRun { takes: shell.elapsed, end, output: shell.output, removed: shell.removed }
+}
+
+fn look_up<'a>(environment: Environment<'a>, name: &str) -> Option<&'a str> {
+    environment.iter().rfind(|it| it.0 == name).map(|it| it.1)
 }
 
 fn base_name(path: &str) -> &str {
@@ -70,7 +91,11 @@ enum Branch {
 }
 
 #[derive(Default)]
-struct Shell {
+struct Shell<'a> {
+    environment: Environment<'a>,
+    output: Vec<ScriptOutput>,
+    output_bytes: usize,
+    target: OutputTarget,
     elapsed: Duration,
     removed: Vec<(String, Duration)>,
     exits_on_error: bool,
@@ -78,11 +103,12 @@ struct Shell {
     branches: Vec<Branch>,
 }
 
-impl Shell {
-    fn script(&mut self, mut rest: &str, environment: Environment<'_>) -> CommandStatus {
+impl Shell<'_> {
+    fn script(&mut self, mut rest: &str) -> CommandStatus {
         let mut before = ";";
         while !rest.is_empty() {
-            let (words, after) = next_command(&mut rest, environment).ok_or(ScriptEnd::Unknown)?;
+            let (words, after) =
+                next_command(&mut rest, self.environment).ok_or(ScriptEnd::Unknown)?;
             if words.is_empty() {
                 continue;
             }
@@ -91,6 +117,8 @@ impl Shell {
             let words = words.iter().map(String::as_str);
             let words: Vec<_> = words.skip_while(|word| self.keyword(word, is_due)).collect();
             if is_due && self.is_active() && !words.is_empty() {
+                let (words, target) = output::without_redirections(words);
+                self.target = target;
                 self.status = self.command(&words)?;
                 let is_tested = after != ";" || self.branches.contains(&Branch::Condition);
                 if self.exits_on_error && self.status != 0 && !is_tested {
@@ -158,8 +186,17 @@ impl Shell {
                 self.removed.extend(files.map(|&file| (file.to_owned(), self.elapsed)));
             }
             ("touch", files) => self.removed.retain(|(file, _)| !files.contains(&file.as_str())),
-            ("true" | ":" | "echo" | "printf" | "date" | "hostname" | "set" | "trap", _) => {}
-            _ => return Err(ScriptEnd::Unknown),
+            ("true" | ":" | "set" | "trap", _) => {}
+            _ if self.output_bytes > OUTPUT_BYTES_MAX => return Err(ScriptEnd::Unknown),
+            (name, _) => {
+                let text =
+                    output::of(name, arguments, self.environment).ok_or(ScriptEnd::Unknown)?;
+                self.output_bytes += text.len();
+                if self.target != OutputTarget::File {
+                    let is_error = self.target == OutputTarget::Stderr;
+                    self.output.push(ScriptOutput { after: self.elapsed, is_error, text });
+                }
+            }
         }
         Ok(0)
     }
@@ -181,6 +218,9 @@ fn next_command(
             }
             ('\\', None | Some('"')) => match take_letter(rest)? {
                 '\n' => {}
+                plain if quote.is_some() && !"$`\"\\".contains(plain) => {
+                    word.get_or_insert_default().extend(['\\', plain]);
+                }
                 escaped => word.get_or_insert_default().push(escaped),
             },
             ('"' | '\'', None) => {
@@ -194,7 +234,15 @@ fn next_command(
                 take_letter(rest);
                 break if letter == '&' { "&&" } else { "||" };
             }
-            ('&', None) if word.as_ref().is_some_and(|it| it.ends_with('>')) => {}
+            ('&', None) if word.as_ref().is_some_and(|it| it.ends_with(REDIRECT)) => {
+                word.get_or_insert_default().push(letter);
+            }
+            ('>', None) => {
+                words.extend(
+                    word.take_if(|it| !matches!(it.as_str(), "1" | "2") && !it.ends_with(REDIRECT)),
+                );
+                word.get_or_insert_default().push(REDIRECT);
+            }
             ('&' | '|' | '(' | '{' | '`', None) => return None,
             _ => word.get_or_insert_default().push(letter),
         }
@@ -216,9 +264,15 @@ fn variable(rest: &mut &str, environment: Environment<'_>) -> Option<String> {
         Some(inner) => inner.split_once(['}', ')'])?,
         None => rest.split_at(rest.find(is_behind_name).unwrap_or(rest.len())),
     };
+    let written = &rest[..rest.len() - after.len()];
+    let name = if written == "(hostname)" { "HOSTNAME" } else { name };
+    let value = match look_up(environment, name) {
+        Some(value) if value.len() <= VALUE_BYTES_MAX => value.to_owned(),
+        _ if written == "(date)" => format!("{UNKNOWN}{DATE}"),
+        _ => format!("{UNKNOWN}${written}"),
+    };
     *rest = after;
-    let value = environment(name).filter(|it| it.len() <= VALUE_BYTES_MAX);
-    Some(value.unwrap_or_else(|| UNKNOWN.to_owned()))
+    Some(value)
 }
 
 fn compare(operands: &[&str]) -> Option<bool> {
@@ -258,7 +312,7 @@ mod tests {
     use super::*;
 
     fn script(text: &str) -> ScriptRun {
-        follow(&["/bin/sh", "-c", text], &|name| (name == "N").then(|| "2".to_owned()))
+        follow(&["/bin/sh", "-c", text], &[("N", "2")])
     }
 
     #[test]
@@ -280,6 +334,23 @@ mod tests {
                 ScriptEnd::Exit(real.unwrap().status.code().unwrap()),
                 "{text}"
             );
+        }
+    }
+
+    #[test]
+    fn a_script_prints_what_it_does_in_a_real_shell() {
+        for text in [
+            "echo a  'b  c' \"$N\"; echo -n d; false && echo e; printenv N",
+            "echo a >&2; echo b>/dev/null; echo c >> /dev/null; echo '>' d 2>&1; echo e 1>&2",
+            "printf \"%s=%d\\n\" a $N",
+        ] {
+            let real = std::process::Command::new("sh").args(["-c", text]).env("N", "2").output();
+            let real = real.expect("a shell");
+            for (is_error, real) in [(false, real.stdout), (true, real.stderr)] {
+                let ours = script(text).output.into_iter().filter(|it| it.is_error == is_error);
+                let ours: String = ours.map(|it| it.text(jiff::Timestamp::UNIX_EPOCH)).collect();
+                assert_eq!(ours, String::from_utf8_lossy(&real), "{text}");
+            }
         }
     }
 
