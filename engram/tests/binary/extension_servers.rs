@@ -49,5 +49,16 @@ async fn kubectl_reaches_an_extension_server_as_its_user_and_outlives_it() {
 
     drop(garden);
     front.until("get trees", "ServiceUnavailable").await;
-    front.ok("get namespaces").await;
+
+    // Nobody knows what the server that is down keeps in a namespace.
+    front.ok("delete service garden").await;
+    front.until("api-resources", "stale GroupVersion discovery").await;
+    front.ok("create namespace bed").await;
+    front.ok("create configmap seed -n bed").await;
+    front.ok("delete namespace bed --wait=false").await;
+    front.until("get namespace bed -o json", "Discovery failed for some groups, 1 failing").await;
+    front.until("get configmap seed -n bed", "NotFound").await;
+    assert!(front.ok("get namespace bed").await.contains("Terminating"));
+    front.ok("delete apiservice v1.garden.test").await;
+    front.until("get namespace bed", "NotFound").await;
 }

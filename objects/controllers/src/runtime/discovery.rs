@@ -79,6 +79,23 @@ pub async fn discover(client: &Client) -> Result<Vec<Arc<ResourceType>>, kube::E
     Ok(resources)
 }
 
+/// The API versions whose resources are unknown, because their extension server does not answer.
+///
+/// # Errors
+/// The server was not reached.
+pub async fn stale_versions(client: &Client) -> Result<BTreeSet<String>, kube::Error> {
+    let mut stale = BTreeSet::new();
+    for group in client.list_api_groups_aggregated().await?.items {
+        let name = group.metadata.and_then(|it| it.name).unwrap_or_default();
+        for version in group.versions {
+            if version.freshness.as_deref() == Some("Stale") {
+                stale.insert(format!("{name}/{}", version.version.unwrap_or_default()));
+            }
+        }
+    }
+    Ok(stale)
+}
+
 #[cfg(test)]
 impl ResourceType {
     pub(crate) fn for_tests(api_version: &str, kind: &str) -> Self {

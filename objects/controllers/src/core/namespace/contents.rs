@@ -6,7 +6,7 @@ use std::sync::Arc;
 use kube::api::{DeleteParams, ListParams};
 use kube::{Client, ResourceExt};
 
-use crate::runtime::discovery::{ResourceType, discover};
+use crate::runtime::discovery::{ResourceType, discover, stale_versions};
 use crate::runtime::error::{ignore_not_found, is_not_found, message_of, status_of};
 
 /// What a round of deleting left behind.
@@ -32,6 +32,8 @@ impl Left {
 /// Deletes all contents of a namespace, and nothing but the pods while there are pods.
 pub(super) async fn delete(client: &Client, namespace: &str) -> Left {
     let mut left = Left::default();
+    // Order: a server that goes or comes back meanwhile is stale before or after the discovery.
+    let before = discovery_failure(client).await;
     let resources = match discover(client).await {
         Ok(resources) => resources,
         Err(error) => {
@@ -40,19 +42,36 @@ pub(super) async fn delete(client: &Client, namespace: &str) -> Left {
             return left;
         }
     };
+    left.undiscovered = before.or(discovery_failure(client).await);
     let deletable = resources.into_iter().filter(|r| r.namespaced && r.can(&["delete"]));
     let (pods, others): (Vec<_>, Vec<_>) =
         deletable.partition(|r| r.api.group.is_empty() && r.api.plural == "pods");
     for resource in &pods {
         delete_all(client, namespace, resource, &mut left).await;
     }
-    if !left.is_empty() {
+    if !left.objects.is_empty() || !left.errors.is_empty() {
         return left;
     }
     for resource in &others {
         delete_all(client, namespace, resource, &mut left).await;
     }
     left
+}
+
+/// Why some resources are unknown, in Kubernetes' words.
+async fn discovery_failure(client: &Client) -> Option<String> {
+    let stale = match stale_versions(client).await {
+        Ok(stale) if stale.is_empty() => return None,
+        Ok(stale) => stale,
+        Err(error) => return Some(message_of(&error)),
+    };
+    let causes = stale.iter().map(|it| format!("{it}: stale GroupVersion discovery: {it}"));
+    Some(format!(
+        "Discovery failed for some groups, {} failing: unable to retrieve the complete list of \
+         server APIs: {}",
+        stale.len(),
+        causes.collect::<Vec<_>>().join(", ")
+    ))
 }
 
 async fn delete_all(
