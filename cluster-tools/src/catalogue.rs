@@ -22,8 +22,8 @@ macro_rules! catalogue {
         }
 
         /// Every error, in the order of their ids.
-        pub const TABLE: &[Entry] = &[
-            $(Entry {
+        pub const TABLE: &[CatalogueEntry] = &[
+            $(CatalogueEntry {
                 name: Id::$name,
                 id: $id,
                 exit_code: $exit_code,
@@ -37,7 +37,7 @@ macro_rules! catalogue {
 
 /// One error as it is explained.
 #[derive(Debug)]
-pub struct Entry {
+pub struct CatalogueEntry {
     /// Its name in the code.
     pub name: Id,
     /// What scripts and pages call it.
@@ -183,7 +183,7 @@ catalogue! {
 
 /// The entry of an error.
 #[must_use]
-pub fn entry(id: Id) -> &'static Entry {
+pub fn entry(id: Id) -> &'static CatalogueEntry {
     TABLE.iter().find(|entry| entry.name == id).unwrap_or(&TABLE[0])
 }
 

@@ -5,13 +5,13 @@
 use tonic::transport::Channel;
 
 use crate::ToolError;
-use crate::wire::Dialing;
+use crate::wire::DialOptions;
 
 /// The channel to the first endpoint that answers.
 ///
 /// *Errors*: `Connection` with the last endpoint's reason when none does.
 pub async fn connect(endpoints: &[String]) -> Result<Channel, ToolError> {
-    let dialing = Dialing::default();
+    let dialing = DialOptions::default();
     let mut last = ToolError::Usage("no endpoint given".to_owned());
     for endpoint in endpoints {
         match dialing.channel(endpoint).await {

@@ -3,7 +3,7 @@
 //! Invariant: every error has an entry in [`crate::catalogue`]: a stable id, a cause and a next
 //! step. Exit codes are etcdctl's (pkg/cobrautl): scripts that test them keep working.
 
-use crate::catalogue::{self, Entry, Id};
+use crate::catalogue::{self, CatalogueEntry, Id};
 
 /// The end of a failed command.
 #[derive(Debug, thiserror::Error)]
@@ -52,7 +52,7 @@ impl ToolError {
 
     /// The entry of the catalogue that explains this error.
     #[must_use]
-    pub fn entry(&self) -> &'static Entry {
+    pub fn entry(&self) -> &'static CatalogueEntry {
         catalogue::entry(match self {
             Self::Usage(_) => Id::Usage,
             Self::Connection { reason, .. } => catalogue::of_connection(reason),

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use apiserver::serve::{AdmissionConfiguration, Options};
 
-use crate::component_flags::{Flag, Given, works};
+use crate::component_flags::{Flag, GivenFlags, works};
 
 /// The flags.
 pub(crate) const ADMISSION_FLAGS: &[Flag] = &[
@@ -54,7 +54,7 @@ const ON: &[&str] = &[
 /// Reads them. What is asked for and missing, or cannot be had, becomes a warning.
 ///
 /// *Errors*: what is wrong in the file.
-pub(crate) fn read(given: &mut Given, options: &mut Options) -> Result<(), String> {
+pub(crate) fn read(given: &mut GivenFlags, options: &mut Options) -> Result<(), String> {
     for name in given.list("enable-admission-plugins") {
         if name == "NodeRestriction" {
             options.node_restriction = true;
@@ -88,7 +88,7 @@ mod tests {
         let words = "--enable-admission-plugins=NodeRestriction,PodSecurity,AlwaysPullImages \
                      --disable-admission-plugins=Priority,NamespaceLifecycle,AlwaysPullImages";
         let words: Vec<String> = words.split_whitespace().map(str::to_owned).collect();
-        let mut given = Given::read(&words, &[ADMISSION_FLAGS]).expect("valid");
+        let mut given = GivenFlags::read(&words, &[ADMISSION_FLAGS]).expect("valid");
         let mut options = Options::new(([127, 0, 0, 1], 0).into(), "x".into());
         read(&mut given, &mut options).expect("there is no file");
         assert!(options.node_restriction);

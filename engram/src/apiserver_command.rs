@@ -17,7 +17,7 @@ use server::config::go_duration;
 use crate::apiserver_flags::TABLES;
 use crate::authorization_modes;
 use crate::component::Component;
-use crate::component_flags::{self, Given};
+use crate::component_flags::{self, GivenFlags};
 use crate::signals::EndSignals;
 use crate::{admission_flags, audit_flags, front_proxy_flags, help, machine, notify, token_flags};
 
@@ -28,7 +28,7 @@ const USAGE: &str = "Usage: engram apiserver --etcd-servers=http://127.0.0.1:237
 
 /// What is to be served, and over what.
 #[derive(Debug)]
-struct Told {
+struct ApiServerSetup {
     options: Options,
     endpoints: Vec<String>,
     store: EtcdOptions,
@@ -45,7 +45,7 @@ struct Encryption {
 }
 
 impl Encryption {
-    fn read(given: &Given) -> Result<Option<Self>, String> {
+    fn read(given: &GivenFlags) -> Result<Option<Self>, String> {
         let reload = "encryption-provider-config-automatic-reload";
         let path = given.last("encryption-provider-config").filter(|path| !path.is_empty());
         let Some(path) = path.map(PathBuf::from) else {
@@ -72,14 +72,14 @@ pub(crate) fn run(words: impl Iterator<Item = OsString>) -> ExitCode {
             _ => {}
         }
     }
-    let told = match Told::read(&words) {
+    let told = match ApiServerSetup::read(&words) {
         Ok(told) => told,
         Err(error) => {
             help::complain(&error);
             return ExitCode::from(WRONG_FLAG);
         }
     };
-    let Told { options, endpoints, store, encryption, component } = told;
+    let ApiServerSetup { options, endpoints, store, encryption, component } = told;
     match component.live(serve_until_signal(options, endpoints, store, encryption)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
@@ -90,9 +90,9 @@ pub(crate) fn run(words: impl Iterator<Item = OsString>) -> ExitCode {
     }
 }
 
-impl Told {
+impl ApiServerSetup {
     fn read(words: &[String]) -> Result<Self, String> {
-        let mut given = Given::read(words, &TABLES)?;
+        let mut given = GivenFlags::read(words, &TABLES)?;
         let endpoints = given.list("etcd-servers");
         if endpoints.is_empty() {
             return Err("--etcd-servers must be specified".to_owned());
@@ -149,11 +149,11 @@ impl Told {
         let store = store_options(&given)?;
         let encryption = Encryption::read(&given)?;
         let component = Component::read("apiserver", given)?;
-        Ok(Told { options, endpoints, store, encryption, component })
+        Ok(ApiServerSetup { options, endpoints, store, encryption, component })
     }
 }
 
-fn store_options(given: &Given) -> Result<EtcdOptions, String> {
+fn store_options(given: &GivenFlags) -> Result<EtcdOptions, String> {
     let file = |flag: &str| given.last(flag).filter(|path| !path.is_empty()).map(PathBuf::from);
     let (certificate, key) = (file("etcd-certfile"), file("etcd-keyfile"));
     if certificate.is_some() != key.is_some() {
@@ -220,9 +220,9 @@ async fn serve_until_signal(
 mod tests {
     use super::*;
 
-    fn told(line: &str) -> Result<Told, String> {
+    fn told(line: &str) -> Result<ApiServerSetup, String> {
         let words: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
-        Told::read(&words)
+        ApiServerSetup::read(&words)
     }
 
     #[test]

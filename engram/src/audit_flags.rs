@@ -7,7 +7,7 @@ use std::sync::Arc;
 use apiserver::audit::{AuditLog, AuditMode, AuditPolicy};
 use server::config::LogRotation;
 
-use crate::component_flags::{Flag, Given, works};
+use crate::component_flags::{Flag, GivenFlags, works};
 use crate::log_file::LogFile;
 
 /// The flags.
@@ -37,7 +37,7 @@ pub(crate) const AUDIT_FLAGS: &[Flag] = &[
 const MEGABYTE: u64 = 1024 * 1024;
 
 /// Opens the log that the flags describe. *Errors*: what to tell the user.
-pub(crate) fn open(given: &mut Given) -> Result<Option<Arc<AuditLog>>, String> {
+pub(crate) fn open(given: &mut GivenFlags) -> Result<Option<Arc<AuditLog>>, String> {
     for (name, only) in [("audit-log-format", "json"), ("audit-log-version", "audit.k8s.io/v1")] {
         if let Some(other) = given.last(name).filter(|value| *value != only) {
             return Err(format!("invalid argument {other:?} for --{name}: only {only} is written"));
@@ -79,7 +79,7 @@ pub(crate) fn open(given: &mut Given) -> Result<Option<Arc<AuditLog>>, String> {
     log.map(|log| Some(Arc::new(log))).map_err(|error| format!("--audit-log-path={path}: {error}"))
 }
 
-fn rotation(given: &Given) -> Result<LogRotation, String> {
+fn rotation(given: &GivenFlags) -> Result<LogRotation, String> {
     let megabytes = given.parsed::<u64>("audit-log-maxsize")?.unwrap_or(100);
     Ok(LogRotation {
         bytes_max: if megabytes > 0 { megabytes.saturating_mul(MEGABYTE) } else { u64::MAX },
@@ -96,7 +96,7 @@ mod tests {
 
     fn opened(line: &str) -> Result<(bool, Vec<String>), String> {
         let words: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
-        let mut given = Given::read(&words, &[AUDIT_FLAGS])?;
+        let mut given = GivenFlags::read(&words, &[AUDIT_FLAGS])?;
         let log = open(&mut given)?;
         Ok((log.is_some(), given.warnings))
     }

@@ -2,7 +2,7 @@
 
 use controllers::autoscaling::AutoscalerSettings;
 
-use crate::component_flags::{Flag, Given, works};
+use crate::component_flags::{Flag, GivenFlags, works};
 use crate::node_flags::duration;
 
 const PERIOD: &str = "horizontal-pod-autoscaler-sync-period";
@@ -23,7 +23,7 @@ pub(crate) const AUTOSCALER_FLAGS: &[Flag] = &[
 ];
 
 /// Reads them. *Errors*: what to tell the user.
-pub(crate) fn autoscaler(given: &Given) -> Result<AutoscalerSettings, String> {
+pub(crate) fn autoscaler(given: &GivenFlags) -> Result<AutoscalerSettings, String> {
     let usual = AutoscalerSettings::default();
     let settings = AutoscalerSettings {
         sync_period: duration(given, PERIOD)?.unwrap_or(usual.sync_period),
@@ -54,7 +54,7 @@ mod tests {
     #[test]
     fn the_flags_of_the_autoscaler_are_read_and_invalid_values_refused() {
         let read = |flag: &str, value: &str| {
-            autoscaler(&Given::read(&[format!("--{flag}={value}")], &[AUTOSCALER_FLAGS])?)
+            autoscaler(&GivenFlags::read(&[format!("--{flag}={value}")], &[AUTOSCALER_FLAGS])?)
         };
         assert_eq!(read(PERIOD, "1m").map(|it| it.sync_period.as_secs()), Ok(60));
         for (flag, value) in [(PERIOD, "0"), (WORKERS, "0"), (TOLERANCE, "-1"), (TOLERANCE, "NaN")]

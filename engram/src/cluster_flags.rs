@@ -4,7 +4,7 @@ use controllers::Options;
 use controllers::network::ip_range::IpRange;
 use controllers::node::ranges::NodeRangeSettings;
 
-use crate::component_flags::{Flag, Given, works};
+use crate::component_flags::{Flag, GivenFlags, works};
 use crate::node_flags::duration;
 
 const TOKEN_PERIOD: &str = "legacy-service-account-token-clean-up-period";
@@ -27,7 +27,7 @@ pub(crate) const CLUSTER_FLAGS: &[Flag] = &[
 ];
 
 /// Reads them. *Errors*: what to tell the user.
-pub(crate) fn read(given: &Given, options: &mut Options) -> Result<(), String> {
+pub(crate) fn read(given: &GivenFlags, options: &mut Options) -> Result<(), String> {
     if given.is_on("allocate-node-cidrs", false)
         && options.controllers.contains("node-ipam-controller")
     {
@@ -52,7 +52,7 @@ pub(crate) fn read(given: &Given, options: &mut Options) -> Result<(), String> {
     Ok(())
 }
 
-fn node_ranges(given: &Given) -> Result<NodeRangeSettings, String> {
+fn node_ranges(given: &GivenFlags) -> Result<NodeRangeSettings, String> {
     if given.last("cidr-allocator-type").is_some_and(|name| name != "RangeAllocator") {
         return Err("--cidr-allocator-type must be RangeAllocator".to_owned());
     }
@@ -81,7 +81,7 @@ fn node_ranges(given: &Given) -> Result<NodeRangeSettings, String> {
     Ok(NodeRangeSettings { cluster: cluster.collect::<Result<_, _>>()?, services })
 }
 
-fn ranges(given: &Given, flag: &str) -> Result<Vec<IpRange>, String> {
+fn ranges(given: &GivenFlags, flag: &str) -> Result<Vec<IpRange>, String> {
     let texts = given.last(flag).unwrap_or_default().split_terminator(',');
     let ranges: Result<Vec<IpRange>, _> = texts.map(str::parse).collect();
     let ranges = ranges.map_err(|error| format!("--{flag}: {error}"))?;
@@ -99,7 +99,7 @@ mod tests {
     fn prefixes(line: &str) -> Result<Vec<u32>, String> {
         let words = line.split(' ').chain(["--allocate-node-cidrs"]).map(str::to_owned);
         let mut options = Options::default();
-        read(&Given::read(&words.collect::<Vec<_>>(), &[CLUSTER_FLAGS])?, &mut options)?;
+        read(&GivenFlags::read(&words.collect::<Vec<_>>(), &[CLUSTER_FLAGS])?, &mut options)?;
         Ok(options.node_ranges.cluster.iter().map(|(_, prefix)| *prefix).collect())
     }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result};
 use server::config::LogFormat;
 
-use crate::component_flags::Given;
+use crate::component_flags::GivenFlags;
 use crate::logging;
 
 /// One worker for each processor; on a single one, a long task must not hold up all others.
@@ -29,7 +29,7 @@ pub(crate) struct Component {
 
 impl Component {
     /// Reads what all components are told. *Errors*: what to tell the user.
-    pub(crate) fn read(name: &'static str, given: Given) -> Result<Self, String> {
+    pub(crate) fn read(name: &'static str, given: GivenFlags) -> Result<Self, String> {
         let format = match given.last("logging-format") {
             Some("json") => LogFormat::Json,
             None | Some("text") => LogFormat::Console,

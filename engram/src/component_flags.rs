@@ -69,16 +69,16 @@ impl Flag {
 
 /// The flags that were given.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Given {
+pub(crate) struct GivenFlags {
     values: BTreeMap<&'static str, Vec<String>>,
     /// What to tell the user.
     pub(crate) warnings: Vec<String>,
 }
 
-impl Given {
+impl GivenFlags {
     /// Reads `--name=value`, `--name value` and `--switch`. *Errors*: what to tell the user.
     pub(crate) fn read(words: &[String], tables: &[&'static [Flag]]) -> Result<Self, String> {
-        let mut given = Given::default();
+        let mut given = GivenFlags::default();
         let mut words = words.iter();
         while let Some(word) = words.next() {
             let stripped = word.strip_prefix("--").or_else(|| word.strip_prefix('-'));
@@ -239,9 +239,9 @@ mod tests {
         not_enforced("alarm", "false", "nobody is called").switch(),
     ];
 
-    fn read(line: &str) -> Result<Given, String> {
+    fn read(line: &str) -> Result<GivenFlags, String> {
         let words: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
-        Given::read(&words, &[TABLE])
+        GivenFlags::read(&words, &[TABLE])
     }
 
     #[test]

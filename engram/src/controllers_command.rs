@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 use crate::autoscaler_flags::{AUTOSCALER_FLAGS, autoscaler};
 use crate::cluster_flags::{self, CLUSTER_FLAGS};
 use crate::component::Component;
-use crate::component_flags::{self, Flag, Given, ignored, works};
+use crate::component_flags::{self, Flag, GivenFlags, ignored, works};
 use crate::help;
 use crate::node_flags::{NODE_FLAGS, node_lifecycle};
 use crate::signals::EndSignals;
@@ -105,7 +105,7 @@ pub(crate) enum CalledAs {
 }
 
 #[derive(Debug)]
-struct Told {
+struct ControllersSetup {
     options: Options,
     kubeconfig: Option<String>,
     master: Option<String>,
@@ -119,7 +119,7 @@ pub(crate) fn run(words: impl Iterator<Item = OsString>, called: CalledAs) -> Ex
     if words.iter().any(|word| word == "--help" || word == "-h") {
         return help::say(&component_flags::help(USAGE, &TABLES));
     }
-    let told = match Told::read(&words, called) {
+    let told = match ControllersSetup::read(&words, called) {
         Ok(told) => told,
         Err(error) => {
             help::complain(&error);
@@ -135,8 +135,8 @@ pub(crate) fn run(words: impl Iterator<Item = OsString>, called: CalledAs) -> Ex
     }
 }
 
-fn live(told: Told) -> Result<()> {
-    let Told { mut options, kubeconfig, master, own_accounts, component } = told;
+fn live(told: ControllersSetup) -> Result<()> {
+    let ControllersSetup { mut options, kubeconfig, master, own_accounts, component } = told;
     component.live(async {
         let master = master.as_deref();
         let (client, anonymous) = match &kubeconfig {
@@ -154,9 +154,9 @@ fn live(told: Told) -> Result<()> {
     })
 }
 
-impl Told {
+impl ControllersSetup {
     fn read(words: &[String], called: CalledAs) -> Result<Self, String> {
-        let given = Given::read(words, &TABLES)?;
+        let given = GivenFlags::read(words, &TABLES)?;
         let mut options = Options::default();
         let mut selected = given.list("controllers");
         if called == CalledAs::ControllerManager {
@@ -207,7 +207,7 @@ impl Told {
             return Err("--kubeconfig or --master must be specified".to_owned());
         }
         let component = Component::read("controllers", given)?;
-        Ok(Told { options, kubeconfig, master, own_accounts, component })
+        Ok(ControllersSetup { options, kubeconfig, master, own_accounts, component })
     }
 }
 
@@ -246,9 +246,9 @@ async fn notify_when_connected(client: Client) {
 mod tests {
     use super::*;
 
-    fn told(line: &str, called: CalledAs) -> Result<Told, String> {
+    fn told(line: &str, called: CalledAs) -> Result<ControllersSetup, String> {
         let words: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
-        Told::read(&words, called)
+        ControllersSetup::read(&words, called)
     }
 
     #[test]

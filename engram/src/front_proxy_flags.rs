@@ -1,9 +1,9 @@
 //! The flags of `engram apiserver` about extension servers and authenticating proxies.
 
-use apiserver::serve::pki::Pair;
+use apiserver::serve::pki::PemPair;
 use apiserver::serve::{FrontProxyOptions, RequestHeaders};
 
-use crate::component_flags::{Flag, Given, works};
+use crate::component_flags::{Flag, GivenFlags, works};
 
 /// The flags.
 pub(crate) const FRONT_PROXY_FLAGS: &[Flag] = &[
@@ -35,14 +35,14 @@ pub(crate) const FRONT_PROXY_FLAGS: &[Flag] = &[
 ];
 
 /// *Errors*: what to tell the user.
-pub(crate) fn read(given: &Given) -> Result<FrontProxyOptions, String> {
+pub(crate) fn read(given: &GivenFlags) -> Result<FrontProxyOptions, String> {
     let file = |flag: &str| {
         let read =
             |path| std::fs::read_to_string(path).map_err(|e| format!("--{flag}={path}: {e}"));
         given.last(flag).filter(|path| !path.is_empty()).map(read).transpose()
     };
     let client = match (file("proxy-client-cert-file")?, file("proxy-client-key-file")?) {
-        (Some(certificate), Some(key)) => Some(Pair { certificate, key }),
+        (Some(certificate), Some(key)) => Some(PemPair { certificate, key }),
         (None, None) => None,
         _ => {
             return Err(

@@ -46,7 +46,7 @@ pub(crate) fn start_rotated(
         _ => "openraft=error,openraft::raft=off",
     };
     let filter = format!("{level},{openraft},h2=warn,hyper=warn,tower=warn,rustls=error");
-    let lines = Lines { format, said: Mutex::default() };
+    let lines = LineFormatter { format, said: Mutex::default() };
     tracing_subscriber::fmt()
         .with_env_filter(EnvFilter::new(filter))
         .with_ansi(false)
@@ -80,14 +80,14 @@ fn writer(outputs: &[String], rotation: Option<LogRotation>) -> Result<BoxMakeWr
 }
 
 /// `{"level":"info","ts":"…","caller":"…","msg":"…", fields}`, or the same parted by tabs.
-struct Lines {
+struct LineFormatter {
     format: LogFormat,
-    said: Mutex<HashMap<Identifier, Said>>,
+    said: Mutex<HashMap<Identifier, MessageCount>>,
 }
 
 /// How often one message was said in one second.
 #[derive(Default)]
-struct Said {
+struct MessageCount {
     second: u64,
     times: u64,
 }
@@ -96,7 +96,7 @@ struct Said {
 const SAID_FIRST: u64 = 100;
 const SAID_THEN_EACH: u64 = 100;
 
-impl Lines {
+impl LineFormatter {
     /// Whether a message is one too many in this second.
     fn is_left_out(&self, metadata: &Metadata<'_>) -> bool {
         let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
@@ -104,14 +104,14 @@ impl Lines {
         let Ok(mut said) = self.said.lock() else { return false };
         let said = said.entry(metadata.callsite()).or_default();
         if said.second != second {
-            *said = Said { second, times: 0 };
+            *said = MessageCount { second, times: 0 };
         }
         said.times += 1;
         said.times > SAID_FIRST && !(said.times - SAID_FIRST).is_multiple_of(SAID_THEN_EACH)
     }
 }
 
-impl<S, N> FormatEvent<S, N> for Lines
+impl<S, N> FormatEvent<S, N> for LineFormatter
 where
     S: Subscriber + for<'a> LookupSpan<'a>,
     N: for<'a> FormatFields<'a> + 'static,
@@ -126,7 +126,7 @@ where
         if self.is_left_out(metadata) {
             return Ok(());
         }
-        let mut line = Line { message: String::new(), fields: Vec::new() };
+        let mut line = LogLine { message: String::new(), fields: Vec::new() };
         event.record(&mut line);
         let head = [
             ("level", level(*metadata.level()).to_owned()),
@@ -194,7 +194,7 @@ fn spaced(value: &Value) -> String {
     }
 }
 
-struct Line {
+struct LogLine {
     message: String,
     /// In the order of the code, which is etcd's where it says the same.
     fields: Vec<(String, Value)>,
@@ -203,7 +203,7 @@ struct Line {
 /// A field of this name holds others: a list of names and values, as JSON.
 const PAIRS: &str = "pairs";
 
-impl Line {
+impl LogLine {
     fn set(&mut self, field: &Field, value: impl Into<Value>) {
         match (field.name(), value.into()) {
             ("message", Value::String(text)) => self.message = text,
@@ -217,7 +217,7 @@ impl Line {
     }
 }
 
-impl Visit for Line {
+impl Visit for LogLine {
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
         let text = format!("{value:?}");
         // A list of texts is shown as JSON would; what only looks like one stays a text.

@@ -94,12 +94,12 @@ fn tree() -> Command {
 }
 
 fn server() -> Command {
-    use server::config::{FLAGS, Kind, Treatment};
+    use server::config::{FLAGS, FlagKind, Treatment};
     let flags = FLAGS.iter().filter_map(|flag| {
         let Treatment::Honoured(what) = flag.treatment else { return None };
         let argument = Arg::new(flag.name).long(flag.name).help(what);
         Some(match flag.kind {
-            Kind::Bool => argument.action(ArgAction::SetTrue),
+            FlagKind::Bool => argument.action(ArgAction::SetTrue),
             _ => argument.action(ArgAction::Set),
         })
     });

@@ -5,7 +5,7 @@ use std::time::Duration;
 use controllers::node::lifecycle::NodeLifecycleSettings;
 use server::config::go_duration;
 
-use crate::component_flags::{Flag, Given, works};
+use crate::component_flags::{Flag, GivenFlags, works};
 
 /// Every one of them.
 pub(crate) const NODE_FLAGS: &[Flag] = &[
@@ -22,7 +22,7 @@ pub(crate) const NODE_FLAGS: &[Flag] = &[
 ];
 
 /// Reads them. *Errors*: what to tell the user.
-pub(crate) fn node_lifecycle(given: &Given) -> Result<NodeLifecycleSettings, String> {
+pub(crate) fn node_lifecycle(given: &GivenFlags) -> Result<NodeLifecycleSettings, String> {
     let usual = NodeLifecycleSettings::default();
     let settings = NodeLifecycleSettings {
         monitor_period: duration(given, "node-monitor-period")?.unwrap_or(usual.monitor_period),
@@ -46,7 +46,7 @@ pub(crate) fn node_lifecycle(given: &Given) -> Result<NodeLifecycleSettings, Str
     Ok(settings)
 }
 
-pub(crate) fn duration(given: &Given, name: &str) -> Result<Option<Duration>, String> {
+pub(crate) fn duration(given: &GivenFlags, name: &str) -> Result<Option<Duration>, String> {
     let Some(text) = given.last(name) else { return Ok(None) };
     let duration = go_duration(text).map(Some);
     duration.ok_or_else(|| format!("invalid argument {text:?} for --{name}: a duration like 50s"))
@@ -58,7 +58,7 @@ mod tests {
 
     fn read(line: &str) -> Result<NodeLifecycleSettings, String> {
         let words: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
-        node_lifecycle(&Given::read(&words, &[NODE_FLAGS])?)
+        node_lifecycle(&GivenFlags::read(&words, &[NODE_FLAGS])?)
     }
 
     #[test]

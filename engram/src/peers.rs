@@ -4,8 +4,8 @@ use std::io;
 use std::sync::Arc;
 
 use anyhow::{Context as _, Result};
-use server::tls::Side;
-use server::{Member, Reserved};
+use server::tls::TlsSide;
+use server::{Member, ReservedAddress};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
@@ -21,8 +21,8 @@ impl Peers {
     /// Begins to answer peers. Consensus has checked with them before that nobody else is us.
     pub(crate) fn serve(
         member: &Member,
-        ports: Vec<Reserved>,
-        tls: Option<&Arc<Side>>,
+        ports: Vec<ReservedAddress>,
+        tls: Option<&Arc<TlsSide>>,
     ) -> Result<Self> {
         let runtime = member.consensus().runtime();
         let _on_it = runtime.enter();

@@ -5,7 +5,7 @@ use std::ffi::OsString;
 use std::io::{self, IsTerminal as _};
 use std::process::ExitCode;
 
-use server::config::{self, ConfigError, Resolved, Treatment};
+use server::config::{self, ConfigError, Resolution, Treatment};
 
 use crate::machine::ThisMachine;
 use crate::{file_limit, help, logging, wiring};
@@ -69,8 +69,8 @@ fn refuse(error: &ConfigError, called: CalledAs) -> ExitCode {
     ExitCode::from(if error.unusable { UNUSABLE } else { UNREADABLE })
 }
 
-fn start(resolved: Resolved, has_parent: bool) -> ExitCode {
-    let Resolved { config, warnings, config_file } = resolved;
+fn start(resolved: Resolution, has_parent: bool) -> ExitCode {
+    let Resolution { config, warnings, config_file } = resolved;
     let (outputs, rotation) = (&config.log_outputs, config.log_rotation);
     let logging = logging::start_rotated(&config.log_level, config.log_format, outputs, rotation);
     if let Err(error) = logging {
@@ -88,7 +88,7 @@ fn start(resolved: Resolved, has_parent: bool) -> ExitCode {
     for warning in warnings {
         tracing::warn!("{warning}");
     }
-    let life = wiring::Life { has_parent, beside: None };
+    let life = wiring::MemberProcess { has_parent, beside: None };
     match life.run(config) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {

@@ -5,7 +5,7 @@ use controllers::access::certificates::{CLIENT, KUBELET_CLIENT, KUBELET_SERVING,
 use credentials::{Authority, SigningKey};
 use server::config::go_duration;
 
-use crate::component_flags::{Flag, Given, works};
+use crate::component_flags::{Flag, GivenFlags, works};
 
 /// The flags.
 pub(crate) const SIGNING_FLAGS: &[Flag] = &[
@@ -33,7 +33,7 @@ const OWN: [(&str, &str); 3] = [
 
 /// Reads them, with a way to read files. *Errors*: what to tell the user.
 pub(crate) fn read(
-    given: &Given,
+    given: &GivenFlags,
     options: &mut Options,
     file: impl Fn(&str) -> Result<String, String>,
 ) -> Result<(), String> {
@@ -81,7 +81,7 @@ mod tests {
         let params = rcgen::CertificateParams::new(Vec::new()).expect("no names");
         let certificate = params.self_signed(&key).expect("signed").pem();
         let words: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
-        let given = Given::read(&words, &[SIGNING_FLAGS])?;
+        let given = GivenFlags::read(&words, &[SIGNING_FLAGS])?;
         let mut options = Options::default();
         read(&given, &mut options, |path| match path {
             "crt" => Ok(certificate.clone()),

@@ -3,7 +3,7 @@
 use apiserver::serve::{Options, TokenOptions};
 use server::config::go_duration;
 
-use crate::component_flags::{Flag, Given, works};
+use crate::component_flags::{Flag, GivenFlags, works};
 
 /// The flags.
 pub(crate) const TOKEN_FLAGS: &[Flag] = &[
@@ -36,7 +36,7 @@ pub(crate) const TOKEN_FLAGS: &[Flag] = &[
 ];
 
 /// Reads them. *Errors*: what to tell the user.
-pub(crate) fn read(given: &mut Given, options: &mut Options) -> Result<(), String> {
+pub(crate) fn read(given: &mut GivenFlags, options: &mut Options) -> Result<(), String> {
     options.tokens = TokenOptions {
         issuers: given.all("service-account-issuer").to_vec(),
         audiences: given.list("api-audiences"),
@@ -55,7 +55,7 @@ pub(crate) fn read(given: &mut Given, options: &mut Options) -> Result<(), Strin
     Ok(())
 }
 
-fn seconds_max(given: &Given) -> Result<Option<i64>, String> {
+fn seconds_max(given: &GivenFlags) -> Result<Option<i64>, String> {
     const NAME: &str = "service-account-max-token-expiration";
     let Some(text) = given.last(NAME) else { return Ok(None) };
     let duration = go_duration(text)
@@ -73,7 +73,7 @@ mod tests {
 
     fn options(line: &str) -> Result<(Options, Vec<String>), String> {
         let words: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
-        let mut given = Given::read(&words, &[TOKEN_FLAGS])?;
+        let mut given = GivenFlags::read(&words, &[TOKEN_FLAGS])?;
         let mut options = Options::new(([127, 0, 0, 1], 0).into(), "x".into());
         read(&mut given, &mut options)?;
         Ok((options, given.warnings))

@@ -11,8 +11,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, bail};
 use server::clock::SystemClock;
 use server::config::{Endpoint, ServerConfig, SocketOptions};
-use server::tls::{Side, Tls};
-use server::{ClientThreads, Listener, Member, MemberParts, Reserved};
+use server::tls::{Tls, TlsSide};
+use server::{ClientThreads, Listener, Member, MemberParts, ReservedAddress};
 use store::StorageError;
 use store::engine::{Engine, Engines as _};
 use tokio::task::JoinSet;
@@ -24,7 +24,7 @@ use crate::{file_limit, founding, notify, start_lines, take_over};
 
 /// What runs beside a member, from when its clients are served until before it stops.
 #[async_trait::async_trait]
-pub(crate) trait Beside: Send {
+pub(crate) trait Sidecar: Send {
     /// Called once, when clients are served; dropped when the member is to end meanwhile.
     async fn start(&mut self, member: &Arc<Member>, began: Instant);
     /// Called before the member stops.
@@ -33,11 +33,11 @@ pub(crate) trait Beside: Send {
 
 /// How one member lives in this process.
 #[derive(Default)]
-pub(crate) struct Life {
+pub(crate) struct MemberProcess {
     /// Standard input belongs to a parent: when it ends, so does this process.
     pub(crate) has_parent: bool,
     /// What runs beside it.
-    pub(crate) beside: Option<Box<dyn Beside>>,
+    pub(crate) beside: Option<Box<dyn Sidecar>>,
 }
 
 /// Threads for a member's own tasks and for metrics. Clients, consensus, the log and the engine
@@ -62,7 +62,7 @@ fn open_state(directory: &Path) -> Result<Arc<dyn Engine>, StorageError> {
     store_rocks::RocksEngines::new(directory, store_rocks::RocksOptions::default()).open_read_only()
 }
 
-impl Life {
+impl MemberProcess {
     /// Runs the member until a signal. *Errors*: it could not start, or its storage failed.
     pub(crate) fn run(mut self, config: ServerConfig) -> Result<()> {
         take_over::begin(&config)?;
@@ -193,7 +193,7 @@ async fn start(config: &ServerConfig, data_dir: &DataDir, tls: &Tls) -> Result<A
         engines: Arc::new(store_rocks::RocksEngines::new(data_dir.state(), options)),
         log_files: log_files(log_dir)?,
         snapshot_dir: data_dir.fresh_snapshots()?,
-        transport: Arc::new(raft_transport::TonicTransport::with(raft_transport::Dialing {
+        transport: Arc::new(raft_transport::TonicTransport::with(raft_transport::PeerDialer {
             tls: tls.peers.clone().map(|side| Arc::new(move || side.dialling()) as Arc<_>),
             source: config.peer_local_address(),
         })),
@@ -201,7 +201,7 @@ async fn start(config: &ServerConfig, data_dir: &DataDir, tls: &Tls) -> Result<A
         clock: SystemClock::shared(),
         seed: rand::random(),
         tuning: server::Tuning::default(),
-        onlooker: None,
+        publisher_wrapper: None,
     };
     Member::start(config.clone(), parts).await.context("cannot start the member")
 }
@@ -215,10 +215,10 @@ fn log_files(directory: PathBuf) -> Result<Arc<dyn raft::log::LogFiles>> {
 
 /// The ports of a member, taken before anything else is touched, and their TLS.
 struct Ports {
-    clients: Vec<Reserved>,
-    http: Vec<Reserved>,
-    peers: Vec<Reserved>,
-    metrics: Vec<Reserved>,
+    clients: Vec<ReservedAddress>,
+    http: Vec<ReservedAddress>,
+    peers: Vec<ReservedAddress>,
+    metrics: Vec<ReservedAddress>,
     tls: Tls,
 }
 
@@ -235,7 +235,7 @@ impl Ports {
     }
 }
 
-fn reserve(urls: &[Endpoint], flag: &str, options: SocketOptions) -> Result<Vec<Reserved>> {
+fn reserve(urls: &[Endpoint], flag: &str, options: SocketOptions) -> Result<Vec<ReservedAddress>> {
     let reserved = server::reserve_all(urls, options);
     reserved.map_err(|(url, error)| {
         anyhow::Error::new(error).context(format!("cannot listen on {url} (--{flag})"))
@@ -243,9 +243,9 @@ fn reserve(urls: &[Endpoint], flag: &str, options: SocketOptions) -> Result<Vec<
 }
 
 fn listen(
-    ports: Vec<Reserved>,
+    ports: Vec<ReservedAddress>,
     whom: &str,
-    tls: Option<&Arc<Side>>,
+    tls: Option<&Arc<TlsSide>>,
     connections_max: usize,
 ) -> Result<Vec<Listener>> {
     let listeners = ports.into_iter().map(|port| port.listen_with(tls, connections_max));

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use engram_raft::log::{
-    Log, LogEntry, LogLimits, Owner, Position, RealLogFiles, SyncLatency, on_thread,
+    Log, LogEntry, LogLimits, LogOwner, LogPosition, RealLogFiles, SyncLatency, on_thread,
 };
 
 /// An entry of which only the size matters.
@@ -57,7 +57,7 @@ struct Round {
     payload_bytes: usize,
 }
 
-struct Outcome {
+struct BenchOutcome {
     entries: u64,
     took: Duration,
     latencies: Vec<Duration>,
@@ -89,9 +89,9 @@ fn main() -> Result<(), Failure> {
     Ok(())
 }
 
-fn run(directory: &Path, round: &Round) -> Result<Outcome, Failure> {
+fn run(directory: &Path, round: &Round) -> Result<BenchOutcome, Failure> {
     let files = Arc::new(RealLogFiles::open(directory)?);
-    let owner = Owner { cluster_id: 1, member_id: 1 };
+    let owner = LogOwner { cluster_id: 1, member_id: 1 };
     let (log, driver, _) = Log::<Opaque>::open(files, owner, LogLimits::default())?;
     let latency = Arc::new(SyncLatency::default());
     let thread = on_thread(driver, Arc::clone(&latency))?;
@@ -103,7 +103,7 @@ fn run(directory: &Path, round: &Round) -> Result<Outcome, Failure> {
     log.close();
     drop(thread.join());
     let syncs = latency.counts().iter().sum();
-    Ok(Outcome { entries: latencies.len() as u64, took, latencies, syncs })
+    Ok(BenchOutcome { entries: latencies.len() as u64, took, latencies, syncs })
 }
 
 /// Waits until the next segment was made, so that only its use is measured.
@@ -148,7 +148,7 @@ fn append_for(
             log.append([entry], tell)?;
             (index, waiting) = (index + 1, waiting + 1);
             if index % PURGE_EVERY == 0 {
-                log.purge(Position { term: 1, index: index - PURGE_EVERY / 2 })?;
+                log.purge(LogPosition { term: 1, index: index - PURGE_EVERY / 2 })?;
             }
             continue;
         }
@@ -157,7 +157,7 @@ fn append_for(
     }
 }
 
-fn show(round: &Round, mut outcome: Outcome) {
+fn show(round: &Round, mut outcome: BenchOutcome) {
     outcome.latencies.sort_unstable();
     let at = |share: f64| {
         let last = outcome.latencies.len().saturating_sub(1);

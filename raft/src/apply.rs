@@ -8,7 +8,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use store::{Answers, AppliedState, CompactProgress, LogId, MemberId, StorageError, Store};
+use store::{AnswerMode, AppliedState, CompactProgress, LogId, MemberId, StorageError, Store};
 use tokio::sync::watch;
 
 use crate::apply_latency::ApplyLatency;
@@ -151,7 +151,8 @@ impl Applier {
         batch: &proto::log::Batch,
     ) -> Result<(), StorageError> {
         let claims = self.waiters.claim(batch);
-        let answers = if claims.wants_answers() { Answers::Materialise } else { Answers::Skip };
+        let answers =
+            if claims.wants_answers() { AnswerMode::Materialise } else { AnswerMode::Skip };
         let applied = self.store.apply(log_id, batch, answers)?;
         // Order: the store holds the batch before anyone hears of it, and watchers hear of it
         // before its proposer does.

@@ -33,10 +33,10 @@ use crate::waiters::Waiters;
 /// The way into the log. Clones share the queue.
 #[derive(Clone)]
 pub(crate) struct Batcher {
-    shared: Arc<Shared>,
+    shared: Arc<BatcherState>,
 }
 
-struct Shared {
+struct BatcherState {
     queue: Mutex<Queue>,
     /// Rung when a command arrives, a batch commits or the batcher closes.
     bell: Notify,
@@ -53,12 +53,12 @@ struct Shared {
 
 #[derive(Default)]
 struct Queue {
-    urgent: VecDeque<Queued>,
-    ordinary: VecDeque<Queued>,
+    urgent: VecDeque<QueuedCommand>,
+    ordinary: VecDeque<QueuedCommand>,
     batches_uncommitted: usize,
 }
 
-struct Queued {
+struct QueuedCommand {
     command: Command,
     /// The only term in which it may be written.
     term: u64,
@@ -75,7 +75,7 @@ impl Batcher {
         log_limits: LogLimits,
     ) -> Self {
         Self {
-            shared: Arc::new(Shared {
+            shared: Arc::new(BatcherState {
                 queue: Mutex::default(),
                 bell: Notify::new(),
                 ring_is_owed: AtomicBool::new(false),
@@ -102,7 +102,7 @@ impl Batcher {
         let urgent = matches!(command.request, Some(command::Request::LeaseRevoke(_)));
         let bytes = command.encoded_len();
         let permit = self.shared.admission.admit(bytes, urgent)?;
-        let queued = Queued { command, term, bytes, permit };
+        let queued = QueuedCommand { command, term, bytes, permit };
         let mut queue = self.shared.queue.lock();
         if urgent {
             queue.urgent.push_back(queued)
@@ -119,7 +119,7 @@ impl Batcher {
     pub(crate) fn close(&self) {
         self.shared.closed.store(true, Ordering::Release);
         let mut queue = self.shared.queue.lock();
-        let left: Vec<Queued> = queue.take_all();
+        let left: Vec<QueuedCommand> = queue.take_all();
         drop(queue);
         for queued in left {
             self.shared.waiters.fail(id_of(&queued.command), ProposeError::Stopped);
@@ -141,7 +141,11 @@ impl Batcher {
         }
     }
 
-    async fn submit(&self, raft: &Raft, taken: Vec<Queued>) -> Result<(), Fatal<TypeConfig>> {
+    async fn submit(
+        &self,
+        raft: &Raft,
+        taken: Vec<QueuedCommand>,
+    ) -> Result<(), Fatal<TypeConfig>> {
         let mut ids = Vec::with_capacity(taken.len());
         let mut commands = Vec::with_capacity(taken.len());
         let mut permits: Option<Permit> = None;
@@ -165,7 +169,7 @@ impl Batcher {
 
 /// Rings when it is dropped, if it is the one that owes it.
 #[must_use]
-pub(crate) struct Ring<'a>(Option<&'a Shared>);
+pub(crate) struct Ring<'a>(Option<&'a BatcherState>);
 
 impl Ring<'_> {
     /// Rings after the other tasks of this thread that are ready have had their turn. A ring wakes
@@ -188,7 +192,7 @@ impl Drop for Ring<'_> {
 
 impl Queue {
     /// The next batch, if one may go out; it counts as uncommitted from here on.
-    fn take_batch(&mut self) -> Option<Vec<Queued>> {
+    fn take_batch(&mut self) -> Option<Vec<QueuedCommand>> {
         if self.batches_uncommitted >= limits::BATCHES_UNCOMMITTED_MAX {
             return None;
         }
@@ -203,15 +207,15 @@ impl Queue {
         Some(taken)
     }
 
-    fn take_all(&mut self) -> Vec<Queued> {
+    fn take_all(&mut self) -> Vec<QueuedCommand> {
         self.urgent.drain(..).chain(self.ordinary.drain(..)).collect()
     }
 }
 
 fn take_into(
-    taken: &mut Vec<Queued>,
+    taken: &mut Vec<QueuedCommand>,
     bytes: &mut usize,
-    from: &mut VecDeque<Queued>,
+    from: &mut VecDeque<QueuedCommand>,
     commands_max: usize,
 ) {
     while taken.len() < commands_max {

@@ -6,14 +6,14 @@ use std::io;
 
 /// Runs blocking work.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Blocking {
+pub(crate) enum BlockingRunner {
     /// On tokio's blocking threads, away from the runtime.
     Threads,
     /// In place: simulation has no threads, and its files do not block.
     Inline,
 }
 
-impl Blocking {
+impl BlockingRunner {
     /// Runs `work` to its end, also when the returned future is dropped.
     ///
     /// *Errors*: the runtime shuts down, or the work panicked.
@@ -32,11 +32,11 @@ impl Blocking {
 /// for, and nobody waits for it.
 pub(crate) struct BackgroundDrop<T: Send + 'static> {
     value: Option<T>,
-    blocking: Blocking,
+    blocking: BlockingRunner,
 }
 
 impl<T: Send + 'static> BackgroundDrop<T> {
-    pub(crate) fn new(value: T, blocking: Blocking) -> Self {
+    pub(crate) fn new(value: T, blocking: BlockingRunner) -> Self {
         Self { value: Some(value), blocking }
     }
 
@@ -58,7 +58,7 @@ impl<T: Send + 'static> Drop for BackgroundDrop<T> {
     fn drop(&mut self) {
         let Some(value) = self.value.take() else { return };
         match tokio::runtime::Handle::try_current() {
-            Ok(runtime) if self.blocking == Blocking::Threads => {
+            Ok(runtime) if self.blocking == BlockingRunner::Threads => {
                 drop(runtime.spawn_blocking(move || drop(value)));
             }
             // Outside of a runtime nobody is kept waiting.

@@ -20,7 +20,7 @@ use crate::admission::Admission;
 use crate::apply::ApplyCounters;
 use crate::apply_task::ApplyTask;
 use crate::batcher::Batcher;
-use crate::blocking::Blocking;
+use crate::blocking::BlockingRunner;
 use crate::config::MemberConfig;
 use crate::digest::Digests;
 use crate::errors::{PeerError, ProposeError, ReadIndexError};
@@ -45,7 +45,7 @@ pub struct Consensus {
 
 /// A member of the cluster, as everybody sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Member {
+pub struct ClusterMember {
     /// Its id.
     pub id: MemberId,
     /// Where its peers reach it.
@@ -80,12 +80,12 @@ pub(crate) struct Core {
     pub(crate) snapshots_under_way: SnapshotsUnderWay,
     pub(crate) copies: crate::state_copies::StateCopies,
     pub(crate) log_floor: LogFloor,
-    pub(crate) receiving: Arc<crate::receiving::Receiving>,
+    pub(crate) receiving: Arc<crate::receiving::SnapshotReceiver>,
     /// Held while the members are changed: one step after the other.
     pub(crate) changing: tokio::sync::Mutex<()>,
     pub(crate) addresses: crate::network::Addresses,
     pub(crate) removal: crate::removal::Removal,
-    pub(crate) blocking: Blocking,
+    pub(crate) blocking: BlockingRunner,
     pub(crate) runtime: tokio::runtime::Handle,
     pub(crate) leader_calls: OnceLock<Arc<dyn LeaderCalls>>,
     /// Whether this member's log disk hangs, so that it must not stay the leader.
@@ -264,12 +264,12 @@ impl Consensus {
     }
 
     /// The members, in the order of their ids.
-    pub fn members(&self) -> Vec<Member> {
+    pub fn members(&self) -> Vec<ClusterMember> {
         let metrics = self.core.metrics.borrow_watched();
         let membership = metrics.membership_config.membership();
         let nodes = membership.nodes();
         nodes
-            .map(|(id, node)| Member {
+            .map(|(id, node)| ClusterMember {
                 id: MemberId(*id),
                 peer_urls: node.peer_urls.clone(),
                 is_learner: is_learner(membership, *id),
@@ -379,7 +379,7 @@ struct Attempt<'a> {
 }
 
 /// What became of handing a command over.
-enum Handed {
+enum HandOverOutcome {
     /// The answer comes with the command's applying on this member.
     Awaited(ProposeError),
     /// Certainly not accepted; another leader may take it.
@@ -398,15 +398,15 @@ impl Attempt<'_> {
             let handed = tokio::select! {
                 biased;
                 answer = &mut waiting.receiver => match answer {
-                    Ok(Err(ProposeError::NoLeader)) => Handed::NotAccepted,
+                    Ok(Err(ProposeError::NoLeader)) => HandOverOutcome::NotAccepted,
                     answer => return answer.unwrap_or(Err(ProposeError::Stopped)),
                 },
                 handed = self.hand_over(command, seen) => handed,
             };
             match handed {
-                Handed::Refused(error) => return Err(error),
-                Handed::NotAccepted => {}
-                Handed::Awaited(deadline_means) => {
+                HandOverOutcome::Refused(error) => return Err(error),
+                HandOverOutcome::NotAccepted => {}
+                HandOverOutcome::Awaited(deadline_means) => {
                     self.maybe_accepted = Some(deadline_means);
                     match (&mut waiting.receiver).await {
                         Ok(Err(ProposeError::NoLeader)) => {}
@@ -419,19 +419,19 @@ impl Attempt<'_> {
         }
     }
 
-    async fn hand_over(&mut self, command: &Command, seen: Leadership) -> Handed {
-        let Some(leader) = seen.leader else { return Handed::NotAccepted };
+    async fn hand_over(&mut self, command: &Command, seen: Leadership) -> HandOverOutcome {
+        let Some(leader) = seen.leader else { return HandOverOutcome::NotAccepted };
         if seen.is_leader {
             return match self.core.batcher.enqueue(command.clone(), seen.term) {
                 Ok(ring) => {
                     ring.after_others().await;
-                    Handed::Awaited(ProposeError::TimedOut)
+                    HandOverOutcome::Awaited(ProposeError::TimedOut)
                 }
-                Err(error) => Handed::Refused(error),
+                Err(error) => HandOverOutcome::Refused(error),
             };
         }
         let Some(peer) = self.core.peer(leader, Lane::Requests) else {
-            return Handed::NotAccepted;
+            return HandOverOutcome::NotAccepted;
         };
         self.maybe_accepted = Some(ProposeError::ConnectionLost);
         let request = peer::ProposeRequest {
@@ -452,25 +452,27 @@ impl Attempt<'_> {
         };
         match answer {
             Ok(response) => understand(&response),
-            Err(error) if error.is_certainly_not_handled() => Handed::NotAccepted,
+            Err(error) if error.is_certainly_not_handled() => HandOverOutcome::NotAccepted,
             // The command may be in the leader's log: only what is applied here can tell.
-            Err(_) => Handed::Awaited(ProposeError::ConnectionLost),
+            Err(_) => HandOverOutcome::Awaited(ProposeError::ConnectionLost),
         }
     }
 }
 
-fn understand(response: &peer::ProposeResponse) -> Handed {
+fn understand(response: &peer::ProposeResponse) -> HandOverOutcome {
     use peer::refusal::Reason;
     match &response.result {
-        Some(peer::propose_response::Result::Outcome(_)) => Handed::Awaited(ProposeError::TimedOut),
+        Some(peer::propose_response::Result::Outcome(_)) => {
+            HandOverOutcome::Awaited(ProposeError::TimedOut)
+        }
         Some(peer::propose_response::Result::Refusal(refusal)) => match refusal.reason() {
-            Reason::NotLeader | Reason::Stopping => Handed::NotAccepted,
-            Reason::TooManyRequests => Handed::Refused(ProposeError::TooManyRequests),
-            Reason::TooLarge => Handed::Refused(ProposeError::TooLarge),
+            Reason::NotLeader | Reason::Stopping => HandOverOutcome::NotAccepted,
+            Reason::TooManyRequests => HandOverOutcome::Refused(ProposeError::TooManyRequests),
+            Reason::TooLarge => HandOverOutcome::Refused(ProposeError::TooLarge),
             Reason::OutcomeUnknown | Reason::Unspecified => {
-                Handed::Awaited(ProposeError::LeaderChanged)
+                HandOverOutcome::Awaited(ProposeError::LeaderChanged)
             }
         },
-        None => Handed::Awaited(ProposeError::ConnectionLost),
+        None => HandOverOutcome::Awaited(ProposeError::ConnectionLost),
     }
 }

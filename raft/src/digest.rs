@@ -20,23 +20,23 @@ use crate::limits;
 /// The digests of this member's newest entries, and the word of its peers.
 #[derive(Default)]
 pub(crate) struct Digests {
-    kept: Mutex<Kept>,
+    kept: Mutex<DigestHistory>,
     mismatches: AtomicU64,
 }
 
 #[derive(Default)]
-struct Kept {
+struct DigestHistory {
     /// In order of their positions, without gaps except after an install.
     own: VecDeque<(LogId, Digest)>,
     /// What a peer said about a position this member has not applied.
     ahead: HashMap<u64, (LogId, Digest)>,
     /// How the newest comparison with a peer came out.
-    compared: HashMap<u64, Compared>,
+    compared: HashMap<u64, DigestComparison>,
 }
 
 /// One comparison with a peer.
 #[derive(Clone, Copy)]
-struct Compared {
+struct DigestComparison {
     at: LogId,
     theirs: Digest,
     /// Where the peer's state was first found to differ, if it differs now.
@@ -92,7 +92,7 @@ impl Digests {
     pub(crate) fn corruption(&self, own: MemberId, members: &[MemberId]) -> Corruption {
         let kept = self.kept.lock();
         let peers = members.iter().filter(|member| **member != own);
-        let known: Vec<(MemberId, Compared)> = peers
+        let known: Vec<(MemberId, DigestComparison)> = peers
             .filter_map(|peer| kept.compared.get(&peer.0).map(|compared| (*peer, *compared)))
             .collect();
         drop(kept);
@@ -100,7 +100,7 @@ impl Digests {
         let Some(since) = since.min_by_key(|since| since.index) else { return Corruption::None };
         let differing = || known.iter().filter(|(_, compared)| compared.differs_since.is_some());
         // One that agreed before the states parted says nothing.
-        let agrees = |compared: &Compared| {
+        let agrees = |compared: &DigestComparison| {
             compared.differs_since.is_none() && compared.at.index >= since.index
         };
         let with_us = 1 + known.iter().filter(|(_, compared)| agrees(compared)).count();
@@ -110,7 +110,7 @@ impl Digests {
         }
         // The others are right if enough of them agree with each other at one position.
         let against_us = differing().map(|(_, one)| {
-            let same = |other: &Compared| (other.at, other.theirs) == (one.at, one.theirs);
+            let same = |other: &DigestComparison| (other.at, other.theirs) == (one.at, one.theirs);
             differing().filter(|(_, other)| same(other)).count()
         });
         if against_us.max().is_some_and(|count| count >= most) {
@@ -164,7 +164,7 @@ impl Digests {
             let mut kept = self.kept.lock();
             let before = kept.compared.get(&member.0).and_then(|before| before.differs_since);
             let differs_since = (ours != theirs).then(|| before.unwrap_or(log_id));
-            kept.compared.insert(member.0, Compared { at: log_id, theirs, differs_since });
+            kept.compared.insert(member.0, DigestComparison { at: log_id, theirs, differs_since });
             differs_since
         };
         if ours == theirs {

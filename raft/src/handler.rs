@@ -23,7 +23,7 @@ use crate::consensus::Core;
 use crate::convert;
 use crate::errors::{PeerError, ProposeError, ReadIndexError};
 use crate::machine::SnapshotData;
-use crate::peer::{Answer, Answers, PeerHandler};
+use crate::peer::{PeerAnswer, PeerAnswers, PeerHandler};
 use crate::snapshot;
 use crate::types::{Runtime, TypeConfig, Vote};
 
@@ -60,7 +60,7 @@ impl Handler {
         let Some(first) = requests.next().await else { return Ok(stream::empty().boxed()) };
         let from = self.check(first.header.as_ref()).await?;
         let bad = Arc::new(Mutex::new(None));
-        let entered = Arc::new(Mutex::new(Entered::default()));
+        let entered = Arc::new(Mutex::new(PendingAppends::default()));
         let requests = stream::iter([first]).chain(requests);
         let input = accepted(requests, from, &self.core, Arc::clone(&entered), Arc::clone(&bad));
         let answers = self.in_raft_scope(|| self.core.raft.stream_append(input));
@@ -325,7 +325,7 @@ impl Handler {
     }
 }
 
-fn peer_member(member: crate::Member) -> peer::PeerMember {
+fn peer_member(member: crate::ClusterMember) -> peer::PeerMember {
     peer::PeerMember {
         member_id: member.id.0,
         name: String::new(),
@@ -336,13 +336,13 @@ fn peer_member(member: crate::Member) -> peer::PeerMember {
 
 /// Sequence and vote of the requests that entered the core and were not answered.
 #[derive(Default)]
-struct Entered(std::collections::VecDeque<(u64, Vote)>);
+struct PendingAppends(std::collections::VecDeque<(u64, Vote)>);
 
 fn accepted(
     requests: impl Stream<Item = peer::AppendRequest> + Send + 'static,
     from: MemberId,
     core: &Arc<Core>,
-    entered: Arc<Mutex<Entered>>,
+    entered: Arc<Mutex<PendingAppends>>,
     bad: Arc<Mutex<Option<PeerError>>>,
 ) -> impl Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + 'static {
     let digests = Arc::clone(&core.digests);
@@ -369,7 +369,7 @@ fn accepted(
 
 fn answer(
     core: &Core,
-    entered: &Mutex<Entered>,
+    entered: &Mutex<PendingAppends>,
     result: Result<StreamAppendResult<TypeConfig>, Fatal<TypeConfig>>,
 ) -> AppendAnswer {
     let result = result.map_err(stopped)?;
@@ -400,7 +400,7 @@ impl PeerHandler for Handler {
     fn append(
         &self,
         requests: BoxStream<'static, peer::AppendRequest>,
-    ) -> Answer<'_, Answers<peer::AppendResponse>> {
+    ) -> PeerAnswer<'_, PeerAnswers<peer::AppendResponse>> {
         self.handle_append(requests).boxed()
     }
 
@@ -408,41 +408,47 @@ impl PeerHandler for Handler {
         self.handle_heartbeat(request).boxed()
     }
 
-    fn vote(&self, request: peer::VoteRequest) -> Answer<'_, peer::VoteResponse> {
+    fn vote(&self, request: peer::VoteRequest) -> PeerAnswer<'_, peer::VoteResponse> {
         self.handle_vote(request, false).boxed()
     }
 
-    fn pre_vote(&self, request: peer::VoteRequest) -> Answer<'_, peer::VoteResponse> {
+    fn pre_vote(&self, request: peer::VoteRequest) -> PeerAnswer<'_, peer::VoteResponse> {
         self.handle_vote(request, true).boxed()
     }
 
     fn snapshot(
         &self,
         chunks: BoxStream<'static, peer::SnapshotChunk>,
-    ) -> Answer<'_, peer::SnapshotResponse> {
+    ) -> PeerAnswer<'_, peer::SnapshotResponse> {
         self.handle_snapshot(chunks).boxed()
     }
 
     fn transfer_leader(
         &self,
         request: peer::TransferLeaderRequest,
-    ) -> Answer<'_, peer::TransferLeaderResponse> {
+    ) -> PeerAnswer<'_, peer::TransferLeaderResponse> {
         self.handle_transfer(request).boxed()
     }
 
-    fn propose(&self, request: peer::ProposeRequest) -> Answer<'_, peer::ProposeResponse> {
+    fn propose(&self, request: peer::ProposeRequest) -> PeerAnswer<'_, peer::ProposeResponse> {
         self.handle_propose(request).boxed()
     }
 
-    fn read_index(&self, request: peer::ReadIndexRequest) -> Answer<'_, peer::ReadIndexResponse> {
+    fn read_index(
+        &self,
+        request: peer::ReadIndexRequest,
+    ) -> PeerAnswer<'_, peer::ReadIndexResponse> {
         self.handle_read_index(request).boxed()
     }
 
-    fn ask_leader(&self, request: peer::AskLeaderRequest) -> Answer<'_, peer::AskLeaderResponse> {
+    fn ask_leader(
+        &self,
+        request: peer::AskLeaderRequest,
+    ) -> PeerAnswer<'_, peer::AskLeaderResponse> {
         self.handle_ask(request).boxed()
     }
 
-    fn hello(&self, request: peer::HelloRequest) -> Answer<'_, peer::HelloResponse> {
+    fn hello(&self, request: peer::HelloRequest) -> PeerAnswer<'_, peer::HelloResponse> {
         async move { Ok(self.handle_hello(&request)) }.boxed()
     }
 }

@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 use crate::config::Timing;
 use crate::quorum_contact::QuorumContact;
-use crate::types::{Metrics, TypeConfig};
+use crate::types::{CoreMetrics, TypeConfig};
 use openraft::ServerState;
 
 /// Who leads.
@@ -57,7 +57,7 @@ impl Contact {
 }
 
 /// Derives the leadership from what the core reports and what was heard.
-pub(crate) fn derive(metrics: &Metrics, contact: &Contact, timing: Timing) -> Leadership {
+pub(crate) fn derive(metrics: &CoreMetrics, contact: &Contact, timing: Timing) -> Leadership {
     let term = metrics.current_term;
     let nobody = Leadership { leader: None, term, is_leader: false };
     let Some(leader) = metrics.current_leader else { return nobody };
@@ -75,13 +75,13 @@ pub(crate) fn derive(metrics: &Metrics, contact: &Contact, timing: Timing) -> Le
 }
 
 /// Whether this member is the only one whose vote counts.
-pub(crate) fn is_sole_voter(metrics: &Metrics) -> bool {
+pub(crate) fn is_sole_voter(metrics: &CoreMetrics) -> bool {
     // Asked with every request: no set is made of them.
     let mut voters = metrics.membership_config.get_joint_config().iter().flatten();
     voters.next() == Some(&metrics.id) && voters.all(|voter| *voter == metrics.id)
 }
 
-fn is_acknowledged(metrics: &Metrics, lease: Duration) -> bool {
+fn is_acknowledged(metrics: &CoreMetrics, lease: Duration) -> bool {
     use openraft::Instant as _;
     let acked = metrics.last_quorum_acked.map(openraft::metrics::SerdeInstant::into_inner);
     acked.is_some_and(|at| at.elapsed() < lease)
@@ -112,4 +112,4 @@ pub(crate) async fn observe(
 }
 
 /// The core's report, as it changes.
-pub(crate) type MetricsWatch = openraft::alias::WatchReceiverOf<TypeConfig, Metrics>;
+pub(crate) type MetricsWatch = openraft::alias::WatchReceiverOf<TypeConfig, CoreMetrics>;

@@ -66,7 +66,7 @@ mod waiters;
 
 pub use apply_latency::ApplyTimes;
 pub use config::{Bootstrap, InitialMember, MemberConfig, MembershipRules, Retention, Timing};
-pub use consensus::{Consensus, Member};
+pub use consensus::{ClusterMember, Consensus};
 pub use digest::Corruption;
 pub use errors::{
     MembershipError, PeerError, ProposeError, ReadIndexError, StartError, TransferError,
@@ -78,10 +78,10 @@ pub use leadership::Leadership;
 pub use membership_change::MemberChange;
 pub use memory_network::MemoryNetwork;
 pub use metrics::RaftMetrics;
-pub use parts::{Parts, Publisher, RuntimeChoice};
-pub use peer::{Answer, Answers, Lane, LeaderCalls, PeerAddress, PeerHandler, Transport};
+pub use parts::{ConsensusParts, Publisher, RuntimeChoice};
+pub use peer::{Lane, LeaderCalls, PeerAddress, PeerAnswer, PeerAnswers, PeerHandler, Transport};
 pub use peer_url::PeerUrl;
-pub use restore::{RestorePlan, Restored, bind_restored, restored, taken_over};
+pub use restore::{RestorePlan, RestoredState, bind_restored, restored, taken_over};
 
 /// openraft over this system's types and state machine.
 pub(crate) type Raft = openraft::Raft<types::TypeConfig, machine::Machine>;

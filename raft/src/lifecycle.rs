@@ -13,7 +13,7 @@ use crate::consensus::Consensus;
 use crate::errors::TransferError;
 use crate::leadership;
 use crate::limits;
-use crate::types::{Metrics, RaftLogId};
+use crate::types::{CoreMetrics, RaftLogId};
 use openraft::async_runtime::WatchReceiver as _;
 
 impl Consensus {
@@ -135,7 +135,7 @@ impl Consensus {
     }
 }
 
-pub(crate) fn was_heard(metrics: &Metrics, voter: u64, lease: Duration) -> bool {
+pub(crate) fn was_heard(metrics: &CoreMetrics, voter: u64, lease: Duration) -> bool {
     use openraft::Instant as _;
     let beats = metrics.heartbeat.as_ref();
     let last = beats.and_then(|beats| beats.get(&voter).copied().flatten());

@@ -18,7 +18,7 @@ use store::engine::{CheckpointFile, CheckpointSink, Engine};
 
 use crate::apply::ToApply;
 use crate::apply_task::ApplyTask;
-use crate::blocking::{BackgroundDrop, Blocking};
+use crate::blocking::{BackgroundDrop, BlockingRunner};
 use crate::limits;
 use crate::membership::decode_membership;
 use crate::state_copies::StateCopies;
@@ -44,11 +44,11 @@ pub(crate) struct Machine {
 pub(crate) struct Flusher {
     apply: ApplyTask,
     engine: Arc<RwLock<Arc<dyn Engine>>>,
-    blocking: Blocking,
+    blocking: BlockingRunner,
 }
 
 impl Flusher {
-    pub(crate) fn new(apply: ApplyTask, engine: Arc<dyn Engine>, blocking: Blocking) -> Self {
+    pub(crate) fn new(apply: ApplyTask, engine: Arc<dyn Engine>, blocking: BlockingRunner) -> Self {
         Self { apply, engine: Arc::new(RwLock::new(engine)), blocking }
     }
 

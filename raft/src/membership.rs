@@ -18,7 +18,7 @@ struct MembershipMessage {
     configs: Vec<VoterSet>,
     /// Every member, learners too.
     #[prost(message, repeated, tag = "2")]
-    nodes: Vec<Node>,
+    nodes: Vec<StoredNode>,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -28,7 +28,7 @@ struct VoterSet {
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
-struct Node {
+struct StoredNode {
     #[prost(uint64, tag = "1")]
     id: u64,
     #[prost(string, repeated, tag = "2")]
@@ -69,7 +69,7 @@ pub(crate) fn encode_membership(membership: &Membership) -> Bytes {
             .map(|voters| VoterSet { voter_ids: voters.iter().copied().collect() })
             .collect(),
         nodes: nodes
-            .map(|(id, node)| Node {
+            .map(|(id, node)| StoredNode {
                 id: *id,
                 peer_urls: node.peer_urls.clone(),
                 added_as_voter: node.added_as_voter,
@@ -87,7 +87,7 @@ pub(crate) fn decode_membership(bytes: &Bytes) -> Option<Membership> {
         .nodes
         .into_iter()
         .map(|node| {
-            let Node { id, peer_urls, added_as_voter } = node;
+            let StoredNode { id, peer_urls, added_as_voter } = node;
             (id, PeerNode { peer_urls, added_as_voter })
         })
         .collect();

@@ -149,7 +149,7 @@ impl Consensus {
     }
 
     /// Ends a change: what is asked after it sees it.
-    async fn changed(&self, change: &MemberChange, written: &Written) -> LogId {
+    async fn changed(&self, change: &MemberChange, written: &ChangeResponse) -> LogId {
         if let MemberChange::UpdatePeerUrls { id, peer_urls } = change {
             self.core.addresses.set(id.0, peer_urls);
         }
@@ -164,7 +164,7 @@ impl Consensus {
         to_store(&written.log_id)
     }
 
-    async fn write(&self, entry: MembershipEntry) -> Result<Written, MembershipError> {
+    async fn write(&self, entry: MembershipEntry) -> Result<ChangeResponse, MembershipError> {
         let raft = &self.core.raft;
         let written = match entry {
             MembershipEntry::Node(id, node) => {
@@ -186,7 +186,7 @@ impl Consensus {
     }
 }
 
-type Written = ClientWriteResponse<TypeConfig>;
+type ChangeResponse = ClientWriteResponse<TypeConfig>;
 
 /// What is written to the log for a change.
 enum MembershipEntry {

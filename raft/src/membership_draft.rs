@@ -12,7 +12,7 @@ use store::MemberId;
 use crate::errors::MembershipError;
 use crate::membership::is_pending;
 use crate::membership_rules::{VoterReach, can_decide};
-use crate::types::{Membership, Metrics, PeerNode, RaftLogId};
+use crate::types::{CoreMetrics, Membership, PeerNode, RaftLogId};
 
 /// Part of the leader's log that a learner must have before it votes, in percent.
 ///
@@ -30,7 +30,7 @@ pub(crate) struct MembershipDraft {
 
 impl MembershipDraft {
     /// Begins with the present membership.
-    pub(crate) fn of(metrics: &Metrics) -> Self {
+    pub(crate) fn of(metrics: &CoreMetrics) -> Self {
         let membership = metrics.membership_config.membership();
         let voters: BTreeSet<u64> = membership.voter_ids().collect();
         let nodes: BTreeMap<u64, PeerNode> =
@@ -70,7 +70,7 @@ impl MembershipDraft {
     pub(crate) fn let_vote_at_once(
         &mut self,
         id: MemberId,
-        metrics: &Metrics,
+        metrics: &CoreMetrics,
         lease: Duration,
     ) -> Result<(), MembershipError> {
         if let Some(node) = self.nodes.get_mut(&id.0) {
@@ -160,7 +160,7 @@ impl MembershipDraft {
     }
 }
 
-fn check_caught_up(metrics: &Metrics, member: u64) -> Result<(), MembershipError> {
+fn check_caught_up(metrics: &CoreMetrics, member: u64) -> Result<(), MembershipError> {
     if member == metrics.id {
         return Ok(());
     }

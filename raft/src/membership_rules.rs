@@ -14,14 +14,14 @@ use crate::config::MembershipRules;
 use crate::errors::MembershipError;
 use crate::lifecycle::was_heard;
 use crate::member_survey::MemberSurvey;
-use crate::types::Metrics;
+use crate::types::CoreMetrics;
 
 /// How long a voter has been connected when it counts. *Source*: etcd's `HealthInterval`.
 const SETTLED_AFTER: Duration = Duration::from_secs(5);
 
 /// The leader's view of the voters.
 pub(crate) struct VoterReach<'a> {
-    pub(crate) metrics: &'a Metrics,
+    pub(crate) metrics: &'a CoreMetrics,
     pub(crate) survey: &'a MemberSurvey,
     pub(crate) rules: MembershipRules,
     pub(crate) lease: Duration,
@@ -99,11 +99,11 @@ impl VoterReach<'_> {
 }
 
 /// Whether enough of these voters answer the leader for a decision.
-pub(crate) fn can_decide(metrics: &Metrics, voters: &BTreeSet<u64>, lease: Duration) -> bool {
+pub(crate) fn can_decide(metrics: &CoreMetrics, voters: &BTreeSet<u64>, lease: Duration) -> bool {
     let answering = voters.iter().filter(|voter| answers(metrics, **voter, lease)).count();
     answering >= quorum(voters.len())
 }
 
-fn answers(metrics: &Metrics, voter: u64, lease: Duration) -> bool {
+fn answers(metrics: &CoreMetrics, voter: u64, lease: Duration) -> bool {
     voter == metrics.id || was_heard(metrics, voter, lease)
 }

@@ -18,24 +18,24 @@ use store::MemberId;
 use tokio::sync::watch;
 
 use crate::errors::PeerError;
-use crate::peer::{Answer, Answers, Lane, PeerAddress, PeerHandler, Transport};
+use crate::peer::{Lane, PeerAddress, PeerAnswer, PeerAnswers, PeerHandler, Transport};
 
 /// The network. Clones share it.
 #[derive(Clone)]
 pub struct MemoryNetwork {
-    state: Arc<watch::Sender<State>>,
+    state: Arc<watch::Sender<Topology>>,
     handlers: Arc<Mutex<BTreeMap<u64, Arc<dyn PeerHandler>>>>,
 }
 
 #[derive(Default)]
-struct State {
+struct Topology {
     addresses: BTreeMap<String, u64>,
     cut: BTreeSet<(u64, u64)>,
 }
 
 impl Default for MemoryNetwork {
     fn default() -> Self {
-        Self { state: Arc::new(watch::Sender::new(State::default())), handlers: Arc::default() }
+        Self { state: Arc::new(watch::Sender::new(Topology::default())), handlers: Arc::default() }
     }
 }
 
@@ -50,7 +50,7 @@ impl MemoryNetwork {
         self.state.send_modify(|state| {
             state.addresses.extend(peer_urls.iter().map(|url| (url.clone(), member.0)));
         });
-        Arc::new(Endpoint { network: self.clone(), from: member.0 })
+        Arc::new(MemoryTransport { network: self.clone(), from: member.0 })
     }
 
     /// Lets peers call `member`.
@@ -110,12 +110,12 @@ impl MemoryNetwork {
     }
 }
 
-struct Endpoint {
+struct MemoryTransport {
     network: MemoryNetwork,
     from: u64,
 }
 
-impl Transport for Endpoint {
+impl Transport for MemoryTransport {
     fn peer(&self, address: &PeerAddress, _lane: Lane) -> Arc<dyn PeerHandler> {
         Arc::new(Link {
             network: self.network.clone(),
@@ -193,7 +193,7 @@ macro_rules! forward {
         fn $name(
             &self,
             request: peer::$request,
-        ) -> Answer<'_, peer::$response> {
+        ) -> PeerAnswer<'_, peer::$response> {
             self.call(|peer| async move { peer.$name(request).await }).boxed()
         }
     )*};
@@ -214,7 +214,7 @@ impl PeerHandler for Link {
     fn append(
         &self,
         requests: BoxStream<'static, peer::AppendRequest>,
-    ) -> Answer<'_, Answers<peer::AppendResponse>> {
+    ) -> PeerAnswer<'_, PeerAnswers<peer::AppendResponse>> {
         let requests = self.until_broken(requests);
         let call = self.call(|peer| async move { peer.append(requests).await });
         async move {
@@ -229,7 +229,7 @@ impl PeerHandler for Link {
     fn snapshot(
         &self,
         chunks: BoxStream<'static, peer::SnapshotChunk>,
-    ) -> Answer<'_, peer::SnapshotResponse> {
+    ) -> PeerAnswer<'_, peer::SnapshotResponse> {
         let chunks = self.until_broken(chunks);
         self.call(|peer| async move { peer.snapshot(chunks).await }).boxed()
     }

@@ -27,7 +27,7 @@ use proto::peer;
 use store::MemberId;
 
 use crate::acknowledgements::Acknowledgements;
-use crate::blocking::Blocking;
+use crate::blocking::BlockingRunner;
 use crate::convert;
 use crate::digest::Digests;
 use crate::errors::PeerError;
@@ -48,17 +48,17 @@ const SNAPSHOT_RETRIES_S: [u64; 3] = [1, 2, 5];
 pub(crate) struct Network {
     pub(crate) transport: Arc<dyn Transport>,
     pub(crate) addresses: Addresses,
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: Arc<NetworkContext>,
 }
 
 /// What the clients of all peers share.
-pub(crate) struct Shared {
+pub(crate) struct NetworkContext {
     pub(crate) identity: Arc<LocalIdentity>,
     pub(crate) digests: Arc<Digests>,
     pub(crate) acknowledged: Acknowledgements,
     pub(crate) log_floor: LogFloor,
     pub(crate) outages: Outages,
-    pub(crate) blocking: Blocking,
+    pub(crate) blocking: BlockingRunner,
 }
 
 /// Where the peers are now. openraft keeps a leader's clients when a peer moves, so they look here.
@@ -120,10 +120,10 @@ fn make(
 }
 
 impl Network {
-    fn client(&self, target: u64, node: &PeerNode, lane: Lane) -> Client {
+    fn client(&self, target: u64, node: &PeerNode, lane: Lane) -> LaneClient {
         self.addresses.set(target, &node.peer_urls);
         let way = |lane| Way::new(target, lane, &self.transport, &self.addresses);
-        Client {
+        LaneClient {
             target,
             lane,
             way: way(lane),
@@ -134,32 +134,32 @@ impl Network {
 }
 
 impl RaftNetworkFactory<TypeConfig> for Network {
-    type Network = Client;
+    type Network = LaneClient;
 
-    async fn new_client(&mut self, target: u64, node: &PeerNode) -> Client {
+    async fn new_client(&mut self, target: u64, node: &PeerNode) -> LaneClient {
         self.client(target, node, Lane::Log)
     }
 
-    async fn new_heartbeat_client(&mut self, target: u64, node: &PeerNode) -> Client {
+    async fn new_heartbeat_client(&mut self, target: u64, node: &PeerNode) -> LaneClient {
         self.client(target, node, Lane::Heartbeat)
     }
 
-    async fn new_snapshot_client(&mut self, target: u64, node: &PeerNode) -> Client {
+    async fn new_snapshot_client(&mut self, target: u64, node: &PeerNode) -> LaneClient {
         self.client(target, node, Lane::Snapshot)
     }
 }
 
 /// One lane to one peer.
-pub(crate) struct Client {
+pub(crate) struct LaneClient {
     target: u64,
     lane: Lane,
     pub(crate) way: Way,
     /// Votes and transfers go where heartbeats go, also from a client made for the log.
     urgent: Way,
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: Arc<NetworkContext>,
 }
 
-impl Client {
+impl LaneClient {
     pub(crate) fn target(&self) -> MemberId {
         MemberId(self.target)
     }
@@ -298,7 +298,7 @@ pub(crate) fn rpc_error(error: PeerError) -> RPCError<TypeConfig> {
     }
 }
 
-impl RaftNetworkV2<TypeConfig> for Client {
+impl RaftNetworkV2<TypeConfig> for LaneClient {
     type SnapshotData = SnapshotData;
 
     async fn append_entries(

@@ -39,7 +39,7 @@ pub trait Publisher: Send + Sync {
 
 /// The parts of one member.
 #[derive(Clone)]
-pub struct Parts {
+pub struct ConsensusParts {
     /// The generations of this member's state.
     pub engines: Arc<dyn Engines>,
     /// The files of the log directory.

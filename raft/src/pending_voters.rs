@@ -21,7 +21,7 @@ use crate::consensus::{Consensus, Core};
 use crate::lifecycle::was_heard;
 use crate::membership::is_pending;
 use crate::membership_change::MemberChange;
-use crate::types::{Metrics, RaftLogId};
+use crate::types::{CoreMetrics, RaftLogId};
 
 /// Looks after the pending voters while this member leads. Ends with the member.
 pub(crate) async fn give_votes(core: Arc<Core>) {
@@ -60,7 +60,7 @@ struct CatchUpRound {
 
 impl CatchUpRounds {
     /// A member whose newest round took no longer than a lease.
-    fn look(&mut self, metrics: &Metrics, lease: Duration) -> Option<u64> {
+    fn look(&mut self, metrics: &CoreMetrics, lease: Duration) -> Option<u64> {
         let replication =
             metrics.replication.as_ref().filter(|_| metrics.state == ServerState::Leader);
         let Some(replication) = replication else {

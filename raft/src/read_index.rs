@@ -29,16 +29,16 @@ type Round = Result<Option<LogId>, ReadIndexError>;
 /// The reads that wait for the next round. Clones share them.
 #[derive(Clone, Default)]
 pub(crate) struct ReadIndex {
-    shared: Arc<Shared>,
+    shared: Arc<ReadQueue>,
 }
 
 #[derive(Default)]
-struct Shared {
-    waiting: Mutex<Vec<Waiting>>,
+struct ReadQueue {
+    waiting: Mutex<Vec<ReadWaiter>>,
     bell: Notify,
 }
 
-struct Waiting {
+struct ReadWaiter {
     answer: oneshot::Sender<Round>,
     /// Where the answer is waited for.
     runtime: Option<Handle>,
@@ -68,7 +68,7 @@ impl ReadIndex {
 
     async fn wait(&self, of_peer: bool) -> Round {
         let (answer, receiver) = oneshot::channel();
-        let waiting = Waiting { answer, runtime: Handle::try_current().ok(), of_peer };
+        let waiting = ReadWaiter { answer, runtime: Handle::try_current().ok(), of_peer };
         let is_first = {
             let mut others = self.shared.waiting.lock();
             others.push(waiting);
@@ -100,7 +100,7 @@ impl ReadIndex {
             let leadership = core.leadership();
             let (refused, waiting): (Vec<_>, Vec<_>) =
                 waiting.into_iter().partition(|it| it.of_peer && !leadership.is_leader);
-            for Waiting { answer, .. } in refused {
+            for ReadWaiter { answer, .. } in refused {
                 let _gone = answer.send(Err(ReadIndexError::LeaderChanged));
             }
             if waiting.is_empty() {
@@ -108,7 +108,7 @@ impl ReadIndex {
             }
             let result = round(&core, leadership).await;
             let mut deliveries = Deliveries::default();
-            for Waiting { answer, runtime, .. } in waiting {
+            for ReadWaiter { answer, runtime, .. } in waiting {
                 deliveries.add(runtime, answer, result);
             }
             deliveries.send();

@@ -29,20 +29,20 @@ use crate::types::RaftLogId;
 
 /// See the module's page.
 #[derive(Default)]
-pub(crate) struct Receiving {
+pub(crate) struct SnapshotReceiver {
     turn: tokio::sync::Mutex<()>,
     /// How often the turn was asked for.
     claims: watch::Sender<u64>,
-    incoming: Mutex<Option<Incoming>>,
+    incoming: Mutex<Option<PartialSnapshot>>,
     attempts: AtomicU64,
     /// How far this member has committed; none in tests.
     metrics: Option<MetricsWatch>,
 }
 
 /// What has come so far.
-pub(crate) struct Incoming {
+pub(crate) struct PartialSnapshot {
     sink: Box<dyn CheckpointSink>,
-    files: Vec<Arriving>,
+    files: Vec<PartialFile>,
     /// The position of the state that comes; 0: of an empty one.
     index: u64,
     attempt: u64,
@@ -50,7 +50,7 @@ pub(crate) struct Incoming {
 }
 
 /// A file, and how much of it is there.
-struct Arriving {
+struct PartialFile {
     file: CheckpointFile,
     there_bytes: u64,
 }
@@ -72,7 +72,7 @@ impl Turn<'_> {
     }
 }
 
-impl Receiving {
+impl SnapshotReceiver {
     /// Of a member that reports here.
     pub(crate) fn of(metrics: MetricsWatch) -> Self {
         Self { metrics: Some(metrics), ..Self::default() }
@@ -128,7 +128,7 @@ impl Receiving {
             None => (engines.receive().map_err(refused)?, arriving(files, |_| 0)),
         };
         let attempt = self.attempts.fetch_add(1, Ordering::Relaxed) + 1;
-        *incoming = Some(Incoming { sink, files, index, attempt, touched: Instant::now() });
+        *incoming = Some(PartialSnapshot { sink, files, index, attempt, touched: Instant::now() });
         Ok(attempt)
     }
 
@@ -159,7 +159,7 @@ impl Receiving {
         attempt: u64,
     ) -> Result<(Box<dyn CheckpointSink>, Vec<CheckpointFile>), PeerError> {
         let mut incoming = self.incoming.lock();
-        let is_whole = |arriving: &Arriving| arriving.there_bytes == arriving.file.bytes;
+        let is_whole = |arriving: &PartialFile| arriving.there_bytes == arriving.file.bytes;
         match incoming.take_if(|incoming| incoming.attempt == attempt) {
             Some(whole) if whole.files.iter().all(is_whole) => {
                 Ok((whole.sink, whole.files.into_iter().map(|arriving| arriving.file).collect()))
@@ -173,7 +173,7 @@ impl Receiving {
     }
 
     /// What nobody will go on with, for the caller to drop where a disk may be waited for.
-    pub(crate) fn stale(&self, applied_index: u64) -> Option<Incoming> {
+    pub(crate) fn stale(&self, applied_index: u64) -> Option<PartialSnapshot> {
         let _nobody_receives = self.turn.try_lock().ok()?;
         self.incoming.lock().take_if(|incoming| {
             incoming.index <= applied_index
@@ -182,7 +182,7 @@ impl Receiving {
     }
 }
 
-impl Incoming {
+impl PartialSnapshot {
     fn there_bytes(&self, file: &CheckpointFile) -> u64 {
         let found = self.files.iter().find(|arriving| arriving.file == *file);
         found.map_or(0, |arriving| arriving.there_bytes)
@@ -192,7 +192,7 @@ impl Incoming {
     fn goes_on_as(
         mut self,
         files: Vec<CheckpointFile>,
-    ) -> Result<(Box<dyn CheckpointSink>, Vec<Arriving>), PeerError> {
+    ) -> Result<(Box<dyn CheckpointSink>, Vec<PartialFile>), PeerError> {
         for arriving in self.files.iter().filter(|arriving| !files.contains(&arriving.file)) {
             self.sink.discard(&arriving.file.name).map_err(refused)?;
         }
@@ -232,8 +232,8 @@ fn contradict(last: RaftLogId, committed: RaftLogId) -> bool {
 fn arriving(
     files: Vec<CheckpointFile>,
     there_bytes: impl Fn(&CheckpointFile) -> u64,
-) -> Vec<Arriving> {
-    let arriving = |file| Arriving { there_bytes: there_bytes(&file), file };
+) -> Vec<PartialFile> {
+    let arriving = |file| PartialFile { there_bytes: there_bytes(&file), file };
     files.into_iter().map(arriving).collect()
 }
 
@@ -261,8 +261,8 @@ mod tests {
         peer::SnapshotData { file, offset_bytes, data: data.into(), crc32c }
     }
 
-    fn begun(files: &[CheckpointFile]) -> (Receiving, u64) {
-        let receiving = Receiving::default();
+    fn begun(files: &[CheckpointFile]) -> (SnapshotReceiver, u64) {
+        let receiving = SnapshotReceiver::default();
         let attempt = receiving.begin(files.to_vec(), 7, &MemoryEngines::new());
         (receiving, attempt.expect("begins"))
     }

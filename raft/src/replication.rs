@@ -22,7 +22,7 @@ use crate::convert;
 use crate::digest::Digests;
 use crate::errors::PeerError;
 use crate::limits;
-use crate::network::{Client, rpc_error};
+use crate::network::{LaneClient, rpc_error};
 use crate::peer::Lane;
 use crate::types::{TypeConfig, to_store};
 
@@ -35,7 +35,7 @@ const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 /// What openraft hears of one append.
 type AppendAnswer = Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>;
 
-impl Client {
+impl LaneClient {
     /// Sends `input` and gives the answers in its order, up to the first that is no success.
     pub(crate) async fn replicate<'s>(
         &'s mut self,
@@ -72,7 +72,7 @@ impl Client {
 
 /// The answers of a peer to one stream.
 struct AppendAnswers<'a> {
-    client: &'a Client,
+    client: &'a LaneClient,
     /// Of this leader.
     term: u64,
     responses: BoxStream<'static, Result<peer::AppendResponse, PeerError>>,

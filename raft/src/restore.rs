@@ -24,7 +24,7 @@ const FOUNDING: LogId = LogId { term: 0, index: 1 };
 
 /// What the state of a restored member begins with.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Restored {
+pub struct RestoredState {
     /// The cluster's id.
     pub cluster_id: ClusterId,
     /// The member's id.
@@ -51,7 +51,7 @@ pub struct RestorePlan {
 /// Works out the ids and the first membership.
 ///
 /// *Errors*: [`StartError::Config`], as a member that founds a cluster would refuse it.
-pub fn restored(plan: &RestorePlan) -> Result<Restored, StartError> {
+pub fn restored(plan: &RestorePlan) -> Result<RestoredState, StartError> {
     let config = MemberConfig {
         name: plan.name.clone(),
         cluster_token: plan.cluster_token.clone(),
@@ -71,7 +71,7 @@ pub fn restored(plan: &RestorePlan) -> Result<Restored, StartError> {
     let membership = Membership::new(vec![voters], nodes)
         .map_err(|error| StartError::Config(error.to_string()))?;
     let membership = encode_membership(&membership);
-    Ok(Restored { cluster_id, member_id, applied: FOUNDING, membership })
+    Ok(RestoredState { cluster_id, member_id, applied: FOUNDING, membership })
 }
 
 /// The same for a member that takes the place of another system's: the ids stay, and the first
@@ -82,14 +82,14 @@ pub fn taken_over(
     cluster_id: u64,
     member_id: u64,
     voters: impl IntoIterator<Item = (u64, Vec<String>)>,
-) -> Result<Restored, StartError> {
+) -> Result<RestoredState, StartError> {
     let nodes: BTreeMap<u64, PeerNode> = voters
         .into_iter()
         .map(|(id, peer_urls)| (id, PeerNode { peer_urls, ..PeerNode::default() }))
         .collect();
     let membership = Membership::new(vec![nodes.keys().copied().collect()], nodes)
         .map_err(|error| StartError::Config(error.to_string()))?;
-    Ok(Restored {
+    Ok(RestoredState {
         cluster_id: ClusterId(cluster_id),
         member_id: MemberId(member_id),
         applied: FOUNDING,
@@ -102,7 +102,7 @@ pub fn taken_over(
 /// *Errors*: the directory belongs to a member already. *Durability*: on return.
 pub fn bind_restored(
     files: &dyn LogFiles,
-    restored: &Restored,
+    restored: &RestoredState,
     seed: u64,
 ) -> Result<(), StartError> {
     if files.read_file(IDENTITY_FILE)?.is_some() {

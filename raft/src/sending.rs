@@ -11,9 +11,9 @@ use proto::peer::{HelloRequest, SnapshotResponse};
 
 use crate::errors::PeerError;
 use crate::limits;
-use crate::network::Client;
+use crate::network::LaneClient;
 use crate::peer::Lane;
-use crate::snapshot::Outgoing;
+use crate::snapshot::OutgoingSnapshot;
 use crate::state_copies::{StateCopies, StateCopy};
 use crate::types::{RaftLogId, Vote};
 
@@ -23,7 +23,7 @@ const ANSWER_MAX: Duration = Duration::from_secs(5);
 /// How often a transfer is looked at.
 const LOOK_INTERVAL: Duration = Duration::from_secs(10);
 
-impl Client {
+impl LaneClient {
     /// Sends the state as of `position` or later. Returns once the peer has installed it.
     ///
     /// *Errors*: the attempt must be repeated, after a pause; it then goes on where this one ended.
@@ -51,7 +51,7 @@ impl Client {
         let copy = copies.reaching(position).await;
         let copy =
             copy.map_err(|error| PeerError::Refused(format!("cannot make a checkpoint: {error}")))?;
-        let outgoing = Outgoing::new(Arc::clone(&copy), vote, header);
+        let outgoing = OutgoingSnapshot::new(Arc::clone(&copy), vote, header);
         let held_bytes = soon(peer.snapshot(outgoing.offer())).await?.held_bytes;
         let transfer = peer.snapshot(outgoing.chunks(&held_bytes));
         let response = while_it_moves(&copy, transfer).await?;

@@ -13,21 +13,21 @@ use futures::stream::{self, BoxStream};
 use proto::peer::{self, snapshot_chunk::Part};
 use store::engine::{CheckpointFile, CheckpointSink, Engines};
 
-use crate::blocking::{BackgroundDrop, Blocking};
+use crate::blocking::{BackgroundDrop, BlockingRunner};
 use crate::convert;
 use crate::errors::PeerError;
 use crate::limits;
-use crate::receiving::{Receiving, Turn, given_up};
+use crate::receiving::{SnapshotReceiver, Turn, given_up};
 use crate::state_copies::StateCopy;
 use crate::types::{SnapshotMeta, Vote};
 
 /// A snapshot that is about to be sent.
-pub(crate) struct Outgoing {
+pub(crate) struct OutgoingSnapshot {
     copy: Arc<StateCopy>,
     begin: peer::SnapshotBegin,
 }
 
-impl Outgoing {
+impl OutgoingSnapshot {
     pub(crate) fn new(copy: Arc<StateCopy>, vote: Vote, header: peer::PeerHeader) -> Self {
         let begin = peer::SnapshotBegin {
             header: Some(header),
@@ -72,10 +72,10 @@ impl Outgoing {
 
 /// Where the peer's copy of each file ends. An empty file counts as missing: nothing tells whether
 /// it is there.
-fn missing(files: &[CheckpointFile], held_bytes: &[u64]) -> VecDeque<Position> {
+fn missing(files: &[CheckpointFile], held_bytes: &[u64]) -> VecDeque<TransferPosition> {
     let from = |(file, of): (usize, &CheckpointFile)| {
         let offset = held_bytes.get(file).copied().unwrap_or(0).min(of.bytes);
-        (offset < of.bytes || of.bytes == 0).then_some(Position { file, offset })
+        (offset < of.bytes || of.bytes == 0).then_some(TransferPosition { file, offset })
     };
     files.iter().enumerate().filter_map(from).collect()
 }
@@ -89,7 +89,7 @@ fn part(part: Part) -> peer::SnapshotChunk {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Position {
+struct TransferPosition {
     file: usize,
     offset: u64,
 }
@@ -98,8 +98,8 @@ type Piece = Result<peer::SnapshotChunk, ()>;
 
 async fn next_piece(
     copy: Arc<StateCopy>,
-    mut missing: VecDeque<Position>,
-) -> Option<(Piece, VecDeque<Position>)> {
+    mut missing: VecDeque<TransferPosition>,
+) -> Option<(Piece, VecDeque<TransferPosition>)> {
     let at = missing.pop_front()?;
     let file = copy.files().files().get(at.file)?.clone();
     copy.touch();
@@ -120,7 +120,7 @@ async fn next_piece(
     };
     let end = at.offset + data.len() as u64;
     if end < file.bytes {
-        missing.push_front(Position { offset: end, ..at });
+        missing.push_front(TransferPosition { offset: end, ..at });
     }
     let piece = peer::SnapshotData {
         file: u32::try_from(at.file).unwrap_or(u32::MAX),
@@ -132,7 +132,7 @@ async fn next_piece(
 }
 
 /// What a received snapshot says about itself, and its files, not current yet.
-pub(crate) struct Received {
+pub(crate) struct ReceivedSnapshot {
     pub(crate) vote: Vote,
     pub(crate) meta: SnapshotMeta,
     pub(crate) files: Vec<CheckpointFile>,
@@ -141,9 +141,9 @@ pub(crate) struct Received {
 
 /// Where a snapshot is received.
 pub(crate) struct Receiver {
-    pub(crate) receiving: Arc<Receiving>,
+    pub(crate) receiving: Arc<SnapshotReceiver>,
     pub(crate) engines: Arc<dyn Engines>,
-    pub(crate) blocking: Blocking,
+    pub(crate) blocking: BlockingRunner,
 }
 
 impl Receiver {
@@ -155,7 +155,7 @@ impl Receiver {
         turn: &Turn<'_>,
         begin: peer::SnapshotBegin,
         mut chunks: BoxStream<'static, peer::SnapshotChunk>,
-    ) -> Result<Received, PeerError> {
+    ) -> Result<ReceivedSnapshot, PeerError> {
         let vote = convert::vote_from_message(begin.vote.as_ref())?;
         let meta = convert::snapshot_meta(&begin)?;
         self.receiving.check_last(meta.last_log_id)?;
@@ -182,7 +182,7 @@ impl Receiver {
         }
         let (sink, files) = self.receiving.finish(attempt)?;
         let sink = BackgroundDrop::new(sink, self.blocking);
-        Ok(Received { vote, meta, files, sink })
+        Ok(ReceivedSnapshot { vote, meta, files, sink })
     }
 
     async fn run<T: Send + 'static>(
@@ -212,7 +212,7 @@ mod tests {
     fn only_what_the_peer_does_not_hold_is_sent() {
         let file = |bytes| CheckpointFile { name: String::new(), bytes, crc32c: 0 };
         let files = [file(10), file(0), file(5), file(7)];
-        let at = |file, offset| Position { file, offset };
+        let at = |file, offset| TransferPosition { file, offset };
         let all = [at(0, 0), at(1, 0), at(2, 0), at(3, 0)];
         assert_eq!(missing(&files, &[]), all);
         assert_eq!(missing(&files, &[0, 0, 0, 0]), all);

@@ -20,7 +20,7 @@ use crate::admission::Admission;
 use crate::apply::{Applier, ApplyCounters};
 use crate::apply_task::ApplyTask;
 use crate::batcher::Batcher;
-use crate::blocking::Blocking;
+use crate::blocking::BlockingRunner;
 use crate::config::{Bootstrap, MemberConfig};
 use crate::consensus::{Consensus, Core};
 use crate::digest::Digests;
@@ -29,16 +29,16 @@ use crate::force_new::force_new_cluster;
 use crate::identity::{ClusterId, DataMark, IDENTITY_FILE, Identity};
 use crate::leadership::{self, Contact, Leadership};
 use crate::local_identity::{KnownPeers, LocalIdentity};
-use crate::log::{self, Drive, LogLimits, Owner, RaftLog, RunningLog};
+use crate::log::{self, Drive, LogLimits, LogOwner, RaftLog, RunningLog};
 use crate::machine::{Flusher, Machine};
-use crate::network::{Addresses, Network, Shared};
+use crate::network::{Addresses, Network, NetworkContext};
 use crate::outages::Outages;
-use crate::parts::{Parts, RuntimeChoice};
+use crate::parts::{ConsensusParts, RuntimeChoice};
 use crate::peer::{Lane, PeerAddress};
 use crate::peer_url::PeerUrl;
 use crate::pending_voters;
 use crate::read_index::ReadIndex;
-use crate::receiving::Receiving;
+use crate::receiving::SnapshotReceiver;
 use crate::removal::{self, Removal};
 use crate::retention::{self, LogFloor, SnapshotsUnderWay};
 use crate::runtime::RaftThread;
@@ -57,7 +57,7 @@ impl Consensus {
     /// *Errors*: [`StartError`]; nothing keeps running.
     pub async fn start(
         config: MemberConfig,
-        parts: Parts,
+        parts: ConsensusParts,
     ) -> Result<(Consensus, Reader), StartError> {
         let thread = match parts.runtime {
             RuntimeChoice::Dedicated => Some(RaftThread::start()?),
@@ -89,12 +89,12 @@ impl Consensus {
 
 async fn start_in_scope(
     config: MemberConfig,
-    parts: Parts,
+    parts: ConsensusParts,
 ) -> Result<(Consensus, Reader), StartError> {
     let identity = Arc::new(establish_identity(&config, &parts).await?);
     let blocking = match parts.runtime {
-        RuntimeChoice::Dedicated => Blocking::Threads,
-        RuntimeChoice::Caller { .. } => Blocking::Inline,
+        RuntimeChoice::Dedicated => BlockingRunner::Threads,
+        RuntimeChoice::Caller { .. } => BlockingRunner::Inline,
     };
     let state = open_state(&parts, blocking).await?;
     let apply = state.apply.clone();
@@ -109,9 +109,9 @@ async fn start_in_scope(
 /// Starts on an opened state.
 async fn start_on(
     config: MemberConfig,
-    parts: Parts,
+    parts: ConsensusParts,
     identity: Arc<LocalIdentity>,
-    state: State,
+    state: OpenState,
 ) -> Result<(Consensus, Reader), StartError> {
     let blocking = state.blocking;
     let applied = state.reader.applied();
@@ -127,7 +127,7 @@ async fn start_on(
     let network = Network {
         addresses: addresses.clone(),
         transport: Arc::clone(&parts.transport),
-        shared: Arc::new(Shared {
+        shared: Arc::new(NetworkContext {
             identity: Arc::clone(&identity),
             digests: Arc::clone(&state.digests),
             acknowledged: Acknowledgements::default(),
@@ -148,7 +148,7 @@ async fn start_on(
 }
 
 /// The opened state and those who work on it.
-struct State {
+struct OpenState {
     reader: Reader,
     apply: ApplyTask,
     applied: watch::Receiver<Option<store::LogId>>,
@@ -159,10 +159,13 @@ struct State {
     snapshots_under_way: SnapshotsUnderWay,
     copies: StateCopies,
     log_floor: LogFloor,
-    blocking: Blocking,
+    blocking: BlockingRunner,
 }
 
-async fn open_state(parts: &Parts, blocking: Blocking) -> Result<State, StartError> {
+async fn open_state(
+    parts: &ConsensusParts,
+    blocking: BlockingRunner,
+) -> Result<OpenState, StartError> {
     let engines = Arc::clone(&parts.engines);
     let opened = blocking.run(move || {
         let engine = engines.open_current()?;
@@ -189,7 +192,7 @@ async fn open_state(parts: &Parts, blocking: Blocking) -> Result<State, StartErr
     let under_way = SnapshotsUnderWay::default();
     let directory = parts.snapshot_dir.clone();
     let copies = StateCopies::new(reader.clone(), directory, under_way.clone(), blocking);
-    Ok(State {
+    Ok(OpenState {
         reader,
         apply,
         applied,
@@ -207,14 +210,16 @@ async fn open_state(parts: &Parts, blocking: Blocking) -> Result<State, StartErr
 /// Reads the log back, which takes a while when it is long, and starts what drives it.
 async fn open_log(
     identity: &LocalIdentity,
-    parts: &Parts,
+    parts: &ConsensusParts,
     limits: LogLimits,
     applied: store::LogId,
-    blocking: Blocking,
+    blocking: BlockingRunner,
 ) -> Result<(RaftLog, RunningLog), StartError> {
     let files = Arc::clone(&parts.log_files);
-    let owner =
-        Owner { cluster_id: identity.identity().cluster_id.0, member_id: identity.member_id().0 };
+    let owner = LogOwner {
+        cluster_id: identity.identity().cluster_id.0,
+        member_id: identity.member_id().0,
+    };
     let drive = match &parts.runtime {
         RuntimeChoice::Dedicated => Drive::Thread,
         RuntimeChoice::Caller { sync_takes } => Drive::Caller { sync_takes: sync_takes.clone() },
@@ -279,9 +284,9 @@ async fn found_cluster(config: &MemberConfig, raft: &Raft) -> Result<(), StartEr
 
 fn assemble(
     config: MemberConfig,
-    parts: Parts,
+    parts: ConsensusParts,
     identity: Arc<LocalIdentity>,
-    state: State,
+    state: OpenState,
     raft: Raft,
     log: RunningLog,
     addresses: Addresses,
@@ -327,7 +332,7 @@ fn assemble(
         snapshots_under_way: state.snapshots_under_way,
         copies: state.copies,
         log_floor: state.log_floor,
-        receiving: Arc::new(Receiving::of(raft.metrics())),
+        receiving: Arc::new(SnapshotReceiver::of(raft.metrics())),
         changing: tokio::sync::Mutex::new(()),
         addresses,
         removal: Removal::default(),
@@ -360,7 +365,7 @@ fn start_tasks(core: &Arc<Core>) {
 /// Reads the identity of the data directory, or makes one after asking the peers.
 async fn establish_identity(
     config: &MemberConfig,
-    parts: &Parts,
+    parts: &ConsensusParts,
 ) -> Result<LocalIdentity, StartError> {
     let known = KnownPeers::load(&parts.log_files)?;
     if let Some(bytes) = parts.log_files.read_file(IDENTITY_FILE)? {
@@ -402,7 +407,10 @@ fn warn_about_other_ids(config: &MemberConfig, identity: &Identity) {
     }
 }
 
-async fn found(config: &MemberConfig, parts: &Parts) -> Result<(ClusterId, MemberId), StartError> {
+async fn found(
+    config: &MemberConfig,
+    parts: &ConsensusParts,
+) -> Result<(ClusterId, MemberId), StartError> {
     let (cluster_id, member_id) = config.static_ids()?;
     for answer in ask_peers(config, parts, cluster_id, member_id).await {
         let same_cluster = answer.started && answer.cluster_id == cluster_id.0;
@@ -416,7 +424,10 @@ async fn found(config: &MemberConfig, parts: &Parts) -> Result<(ClusterId, Membe
 /// Finds this member among those of the running cluster.
 ///
 /// Compat: etcd's checks and words.
-async fn join(config: &MemberConfig, parts: &Parts) -> Result<(ClusterId, MemberId), StartError> {
+async fn join(
+    config: &MemberConfig,
+    parts: &ConsensusParts,
+) -> Result<(ClusterId, MemberId), StartError> {
     config.this_member()?;
     let (_, static_id) = config.static_ids()?;
     let mut answers = ask_peers(config, parts, ClusterId(0), static_id).await;
@@ -475,7 +486,7 @@ fn shown(answer: &peer::HelloResponse) -> String {
 /// What those peers say that answer within the bootstrap timeout.
 async fn ask_peers(
     config: &MemberConfig,
-    parts: &Parts,
+    parts: &ConsensusParts,
     cluster_id: ClusterId,
     member_id: MemberId,
 ) -> Vec<peer::HelloResponse> {

@@ -16,7 +16,7 @@ use store::engine::Checkpoint;
 use store::{AppliedState, Reader};
 use tokio::time::Instant;
 
-use crate::blocking::{BackgroundDrop, Blocking};
+use crate::blocking::{BackgroundDrop, BlockingRunner};
 use crate::limits;
 use crate::membership::decode_membership;
 use crate::retention::{SnapshotsUnderWay, UnderWay};
@@ -24,14 +24,14 @@ use crate::types::{RaftLogId, SnapshotMeta, StoredMembership, from_store};
 
 /// Makes the copies, and keeps the newest. Clones share it.
 #[derive(Clone)]
-pub(crate) struct StateCopies(Arc<Shared>);
+pub(crate) struct StateCopies(Arc<CopiesState>);
 
-struct Shared {
+struct CopiesState {
     reader: Reader,
     directory: PathBuf,
     made: AtomicU64,
     under_way: SnapshotsUnderWay,
-    blocking: Blocking,
+    blocking: BlockingRunner,
     newest: tokio::sync::Mutex<()>,
     kept: Mutex<Option<Arc<StateCopy>>>,
 }
@@ -42,7 +42,7 @@ pub(crate) struct StateCopy {
     pub(crate) meta: SnapshotMeta,
     files: BackgroundDrop<Box<dyn Checkpoint>>,
     read: Mutex<Instant>,
-    pub(crate) blocking: Blocking,
+    pub(crate) blocking: BlockingRunner,
     _log_is_kept: UnderWay,
 }
 
@@ -51,9 +51,9 @@ impl StateCopies {
         reader: Reader,
         directory: PathBuf,
         under_way: SnapshotsUnderWay,
-        blocking: Blocking,
+        blocking: BlockingRunner,
     ) -> Self {
-        Self(Arc::new(Shared {
+        Self(Arc::new(CopiesState {
             reader,
             directory,
             made: AtomicU64::new(0),

@@ -67,7 +67,7 @@ pub type Membership = openraft::Membership<u64, PeerNode>;
 /// Who belongs to the cluster, and since which entry.
 pub type StoredMembership = openraft::StoredMembership<CommittedLeaderId, u64, PeerNode>;
 /// What the core reports about itself.
-pub type Metrics = openraft::RaftMetrics<TypeConfig>;
+pub type CoreMetrics = openraft::RaftMetrics<TypeConfig>;
 /// What a snapshot covers.
 pub type SnapshotMeta = openraft::SnapshotMeta<CommittedLeaderId, u64, PeerNode>;
 

@@ -26,7 +26,7 @@ use crate::deliveries::Deliveries;
 use crate::errors::ProposeError;
 
 /// The answer to a command proposed on this member.
-pub(crate) type Answer = Result<Outcome, ProposeError>;
+pub(crate) type ProposalAnswer = Result<Outcome, ProposeError>;
 
 /// The word on a command that a peer forwarded to this member: where it was applied.
 pub(crate) type Receipt = Result<LogId, ProposeError>;
@@ -35,16 +35,16 @@ struct Waiter {
     /// The term of the only entries that may carry the command; `None` once entries of it may have
     /// been applied unseen.
     term: Option<u64>,
-    teller: Teller,
+    teller: ReplySender,
 }
 
-enum Teller {
+enum ReplySender {
     /// With the runtime on which the proposer waits, where it waits on one.
-    Here(Option<Handle>, oneshot::Sender<Answer>),
+    Here(Option<Handle>, oneshot::Sender<ProposalAnswer>),
     Forwarded(oneshot::Sender<Receipt>),
 }
 
-impl Teller {
+impl ReplySender {
     /// There will be no answer.
     fn fail(self, error: ProposeError) {
         match self {
@@ -89,13 +89,13 @@ pub(crate) struct Waiters {
 }
 
 /// A registered wait; dropping it forgets the id.
-pub(crate) struct Waiting<T> {
+pub(crate) struct WaitGuard<T> {
     id: u64,
     waiters: Waiters,
     pub(crate) receiver: oneshot::Receiver<T>,
 }
 
-impl<T> Drop for Waiting<T> {
+impl<T> Drop for WaitGuard<T> {
     fn drop(&mut self) {
         self.waiters.table.lock().waiters.remove(&self.id);
     }
@@ -103,20 +103,20 @@ impl<T> Drop for Waiting<T> {
 
 impl Waiters {
     /// Waits for the answer to a command proposed on this member, to be written in `term` only.
-    pub(crate) fn wait_here(&self, id: u64, term: u64) -> Waiting<Answer> {
+    pub(crate) fn wait_here(&self, id: u64, term: u64) -> WaitGuard<ProposalAnswer> {
         let (sender, receiver) = oneshot::channel();
-        self.wait(id, term, Teller::Here(Handle::try_current().ok(), sender));
-        Waiting { id, waiters: self.clone(), receiver }
+        self.wait(id, term, ReplySender::Here(Handle::try_current().ok(), sender));
+        WaitGuard { id, waiters: self.clone(), receiver }
     }
 
     /// Waits until a command that a peer forwarded, to be written in `term` only, is applied.
-    pub(crate) fn wait_forwarded(&self, id: u64, term: u64) -> Waiting<Receipt> {
+    pub(crate) fn wait_forwarded(&self, id: u64, term: u64) -> WaitGuard<Receipt> {
         let (sender, receiver) = oneshot::channel();
-        self.wait(id, term, Teller::Forwarded(sender));
-        Waiting { id, waiters: self.clone(), receiver }
+        self.wait(id, term, ReplySender::Forwarded(sender));
+        WaitGuard { id, waiters: self.clone(), receiver }
     }
 
-    fn wait(&self, id: u64, term: u64, teller: Teller) {
+    fn wait(&self, id: u64, term: u64, teller: ReplySender) {
         let mut table = self.table.lock();
         if term < table.applied_term {
             drop(table);
@@ -157,8 +157,8 @@ impl Waiters {
     }
 
     /// Takes out everyone who waits for a command of `batch`.
-    pub(crate) fn claim(&self, batch: &Batch) -> Claims {
-        let mut claims = Claims::default();
+    pub(crate) fn claim(&self, batch: &Batch) -> BatchWaiters {
+        let mut claims = BatchWaiters::default();
         let mut table = self.table.lock();
         if table.waiters.is_empty() {
             return claims;
@@ -166,10 +166,10 @@ impl Waiters {
         for (position, command) in batch.commands.iter().enumerate() {
             let id = command.header.as_ref().map_or(0, |header| header.id);
             match table.waiters.remove(&id).map(|waiter| waiter.teller) {
-                Some(Teller::Here(runtime, sender)) => {
+                Some(ReplySender::Here(runtime, sender)) => {
                     claims.here.push((position, runtime, sender));
                 }
-                Some(Teller::Forwarded(sender)) => claims.forwarded.push(sender),
+                Some(ReplySender::Forwarded(sender)) => claims.forwarded.push(sender),
                 None => {}
             }
         }
@@ -179,12 +179,12 @@ impl Waiters {
 
 /// Those who wait for commands of one batch.
 #[derive(Default)]
-pub(crate) struct Claims {
-    here: Vec<(usize, Option<Handle>, oneshot::Sender<Answer>)>,
+pub(crate) struct BatchWaiters {
+    here: Vec<(usize, Option<Handle>, oneshot::Sender<ProposalAnswer>)>,
     forwarded: Vec<oneshot::Sender<Receipt>>,
 }
 
-impl Claims {
+impl BatchWaiters {
     /// Whether answers with rows must be built.
     pub(crate) fn wants_answers(&self) -> bool {
         !self.here.is_empty()

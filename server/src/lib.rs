@@ -41,11 +41,11 @@ pub use compatibility::etcd_page;
 pub use discovery::{DiscoveryError, FindServers, discover, discover_by_domain};
 pub use doors::{
     ClientRuntimes, ClientService, ClientThreads, Connection, ConnectionInfo, Listener,
-    PeerCertificate, Reserved, client_service, incoming_peers, reserve, reserve_all,
+    PeerCertificate, ReservedAddress, client_service, incoming_peers, reserve, reserve_all,
     serve_client_http, serve_clients, serve_metrics,
 };
 pub use errors::ServeError;
 pub use founding::check_founding;
 pub use http::{GATEWAY_PATHS, fuzz_gateway};
-pub use member::{Ids, Member, MemberParts, Onlooker};
+pub use member::{Ids, Member, MemberParts, PublisherWrapper};
 pub use tuning::Tuning;

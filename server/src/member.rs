@@ -21,19 +21,19 @@ use store::{LeaseId, Reader, Response, Revision, StorageError, validate};
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::{Semaphore, watch as channel};
 
-use crate::auth::{Auth, Caller, Identity, SimpleTokens};
+use crate::auth::{Auth, Caller, CallerIdentity, SimpleTokens};
 use crate::clock::Clock;
 use crate::config::ServerConfig;
 use crate::doors::Traffic;
 use crate::errors::ServeError;
 use crate::large_reads::{is_large_range, is_large_txn};
-use crate::lease::{LeaderDoor, Leases, keep_time};
+use crate::lease::{LeaderDoor, LeaseExpiry, run_expiry};
 use crate::limits::LARGE_READS_MAX;
-use crate::metrics::Metrics;
+use crate::metrics::ServerMetrics;
 use crate::metrics::calls::Calls;
 use crate::metrics::counts::AppliedCounts;
 use crate::peer_meter::{MeteredHandler, MeteredTransport, PeerMeters};
-use crate::publish::Publishing;
+use crate::publish::MemberPublisher;
 use crate::quota::cost_bytes;
 use crate::random::Numbers;
 use crate::snapshot::Snapshots;
@@ -68,12 +68,13 @@ pub struct MemberParts {
     /// What no flag sets.
     pub tuning: Tuning,
     /// Who stands between what is applied and those who are told; nobody but in simulation.
-    pub onlooker: Option<Onlooker>,
+    pub publisher_wrapper: Option<PublisherWrapper>,
 }
 
 /// Takes the publisher of a member, which tells watchers and the leader's time, and gives the one
 /// that consensus tells in its place.
-pub type Onlooker = Box<dyn FnOnce(Arc<dyn raft::Publisher>) -> Arc<dyn raft::Publisher> + Send>;
+pub type PublisherWrapper =
+    Box<dyn FnOnce(Arc<dyn raft::Publisher>) -> Arc<dyn raft::Publisher> + Send>;
 
 /// One running member.
 pub struct Member {
@@ -81,10 +82,10 @@ pub struct Member {
     ids: Ids,
     consensus: Consensus,
     reader: Reader,
-    publishing: Arc<Publishing>,
+    publishing: Arc<MemberPublisher>,
     numbers: Numbers,
     clock: Arc<dyn Clock>,
-    metrics: Metrics,
+    metrics: ServerMetrics,
     peers: Arc<PeerMeters>,
     traffic: Arc<Traffic>,
     large_reads: Semaphore,
@@ -102,7 +103,7 @@ pub struct Member {
 }
 
 /// An applied command.
-pub(crate) struct Applied {
+pub(crate) struct CommandReply {
     pub(crate) response: Response,
     pub(crate) revision: Revision,
 }
@@ -120,19 +121,19 @@ impl Member {
         let auth =
             Auth::open(&config).map_err(|error| raft::StartError::Config(error.to_string()))?;
         let (clock, tuning) = (Arc::clone(&parts.clock), &parts.tuning);
-        let publishing = Arc::new(Publishing::new(clock, config.auth_token_ttl, tuning));
+        let publishing = Arc::new(MemberPublisher::new(clock, config.auth_token_ttl, tuning));
         let publisher = Arc::clone(&publishing) as Arc<dyn raft::Publisher>;
         let spans = config.spans.as_ref().map(Spans::open).transpose();
         let spans = spans.map_err(raft::StartError::Config)?;
         let in_place = matches!(parts.runtime, raft::RuntimeChoice::Caller { .. })
             && Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread;
-        let raft_parts = raft::Parts {
+        let raft_parts = raft::ConsensusParts {
             engines: parts.engines,
             log_files: parts.log_files,
             snapshot_dir: parts.snapshot_dir.clone(),
             transport: Arc::new(MeteredTransport::new(parts.transport, Arc::clone(&peers))),
-            publisher: match parts.onlooker {
-                Some(onlooker) => onlooker(publisher),
+            publisher: match parts.publisher_wrapper {
+                Some(wrapper) => wrapper(publisher),
                 None => publisher,
             },
             runtime: parts.runtime,
@@ -143,7 +144,7 @@ impl Member {
         let (cluster_id, member_id) = consensus.ids();
         let member = Arc::new(Member {
             ids: Ids { cluster_id: cluster_id.0, member_id: member_id.0 },
-            metrics: Metrics::new(),
+            metrics: ServerMetrics::new(),
             peers,
             traffic: Arc::default(),
             large_reads: Semaphore::new(LARGE_READS_MAX),
@@ -162,7 +163,7 @@ impl Member {
             publishing,
         });
         member.consensus.serve_leader_calls(Arc::new(LeaderDoor(Arc::downgrade(&member))));
-        tokio::spawn(keep_time(Arc::clone(&member)));
+        tokio::spawn(run_expiry(Arc::clone(&member)));
         tokio::spawn(crate::tasks::count_leaders(Arc::clone(&member)));
         tokio::spawn(crate::tasks::watch_for_leaders(Arc::clone(&member)));
         tokio::spawn(crate::tasks::compact_by_itself(Arc::clone(&member)));
@@ -264,7 +265,7 @@ impl Member {
         self.publishing.hub()
     }
 
-    pub(crate) fn leases(&self) -> &Leases {
+    pub(crate) fn leases(&self) -> &LeaseExpiry {
         self.publishing.leases()
     }
 
@@ -290,7 +291,7 @@ impl Member {
         &self.clock
     }
 
-    pub(crate) fn metrics(&self) -> &Metrics {
+    pub(crate) fn metrics(&self) -> &ServerMetrics {
         &self.metrics
     }
 
@@ -353,7 +354,7 @@ impl Member {
         &self,
         caller: &Caller,
         request: command::Request,
-    ) -> Result<Applied, ServeError> {
+    ) -> Result<CommandReply, ServeError> {
         let identity = match self.authorize_proposal(caller, Call::of(&request)).await {
             Err(ServeError::Etcd(refused)) => return Err(self.refusal(refused, &request).into()),
             decided => decided?,
@@ -402,17 +403,17 @@ impl Member {
         &self,
         request: command::Request,
         fence_term: u64,
-    ) -> Result<Applied, ServeError> {
-        self.propose_as(&Identity::default(), request, fence_term).await
+    ) -> Result<CommandReply, ServeError> {
+        self.propose_as(&CallerIdentity::default(), request, fence_term).await
     }
 
     /// The one place where commands get their header; a follower hands it on as it is.
     pub(crate) async fn propose_as(
         &self,
-        identity: &Identity,
+        identity: &CallerIdentity,
         request: command::Request,
         fence_term: u64,
-    ) -> Result<Applied, ServeError> {
+    ) -> Result<CommandReply, ServeError> {
         let mut command = Command { header: None, request: Some(request) };
         // Compat: etcd's own header counts, ours does not: the limit is the same byte.
         if command.encoded_len() + RAFT_HEADER_BYTES > self.config.max_request_bytes {
@@ -427,7 +428,7 @@ impl Member {
         let outcome = self.consensus.propose(command).await.inspect_err(|_| {
             self.metrics.proposals_failed.fetch_add(1, Ordering::Relaxed);
         })?;
-        Ok(Applied { response: outcome.result?, revision: outcome.revision })
+        Ok(CommandReply { response: outcome.result?, revision: outcome.revision })
     }
 
     /// Answers a range whose shape was checked, if its caller may read it.

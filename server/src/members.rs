@@ -178,7 +178,7 @@ async fn add(
 ) -> Result<(LogId, Answered), NotDone> {
     let peer_urls = read_peer_urls(&request.peer_urls)?;
     if !request.is_learner {
-        check_started(member, Started::WithOneMore)?;
+        check_started(member, FutureVoters::WithOneMore)?;
     }
     let consensus = member.consensus();
     let token = &member.config().initial_cluster_token;
@@ -197,7 +197,7 @@ async fn add(
 
 async fn remove(member: &Member, id: MemberId) -> Result<LogId, NotDone> {
     if votes(member).contains(&id.0) {
-        check_started(member, Started::Without(id))?;
+        check_started(member, FutureVoters::Without(id))?;
     }
     let change = MemberChange::Remove { id };
     if id.0 == member.ids().member_id {
@@ -215,7 +215,7 @@ async fn promote(member: &Member, id: MemberId) -> Result<LogId, NotDone> {
     let change = MemberChange::Promote { id };
     // Compat: how far the learner is comes before how many are started.
     member.consensus().check_change(&change).await?;
-    check_started(member, Started::WithPromoted)?;
+    check_started(member, FutureVoters::WithPromoted)?;
     make(member, change).await
 }
 
@@ -226,7 +226,7 @@ async fn make(member: &Member, change: MemberChange) -> Result<LogId, NotDone> {
 
 /// Which voters there will be.
 #[derive(Clone, Copy)]
-enum Started {
+enum FutureVoters {
     WithOneMore,
     WithPromoted,
     Without(MemberId),
@@ -242,15 +242,17 @@ fn votes(member: &Member) -> Vec<u64> {
 ///
 /// *Source*: etcd's strict reconfiguration check. A member that goes leaves those behind whose vote
 /// counts; one that comes is counted beside all that the list shows as voters.
-fn check_started(member: &Member, after: Started) -> Result<(), EtcdError> {
+fn check_started(member: &Member, after: FutureVoters) -> Result<(), EtcdError> {
     if !member.config().strict_reconfig_check {
         return Ok(());
     }
     let said = said(member);
     let is_started = |id: &&u64| said.get(*id).is_some_and(|said| !said.name.is_empty());
     let voters: Vec<u64> = match after {
-        Started::Without(gone) => votes(member).into_iter().filter(|id| *id != gone.0).collect(),
-        Started::WithOneMore | Started::WithPromoted => {
+        FutureVoters::Without(gone) => {
+            votes(member).into_iter().filter(|id| *id != gone.0).collect()
+        }
+        FutureVoters::WithOneMore | FutureVoters::WithPromoted => {
             let members = member.consensus().members().into_iter();
             members.filter(|m| !m.is_learner).map(|m| m.id.0).collect()
         }
@@ -258,10 +260,10 @@ fn check_started(member: &Member, after: Started) -> Result<(), EtcdError> {
     let started = voters.iter().filter(is_started).count();
     let (voters, started) = match after {
         // One member alone may always add a second.
-        Started::WithOneMore if (voters.len(), started) == (1, 1) => return Ok(()),
-        Started::WithOneMore => (voters.len() + 1, started),
-        Started::WithPromoted => (voters.len() + 1, started + 1),
-        Started::Without(_) => (voters.len(), started),
+        FutureVoters::WithOneMore if (voters.len(), started) == (1, 1) => return Ok(()),
+        FutureVoters::WithOneMore => (voters.len() + 1, started),
+        FutureVoters::WithPromoted => (voters.len() + 1, started + 1),
+        FutureVoters::Without(_) => (voters.len(), started),
     };
     if started > voters / 2 { Ok(()) } else { Err(EtcdError::MemberNotEnoughStarted) }
 }

@@ -13,7 +13,7 @@ use futures::{FutureExt as _, StreamExt as _};
 use parking_lot::RwLock;
 use prost::Message;
 use proto::peer::{self, PeerHeader};
-use raft::{Answer, Answers, Lane, PeerAddress, PeerError, PeerHandler, Transport};
+use raft::{Lane, PeerAddress, PeerAnswer, PeerAnswers, PeerError, PeerHandler, Transport};
 
 use crate::metrics::calls::Stopwatch;
 use crate::metrics::histogram::{Histogram, PEER_BOUNDS, TENTH_BOUNDS};
@@ -126,10 +126,10 @@ struct MeteredPeer {
 
 macro_rules! sent {
     ($($name:ident: $request:ident => $response:ident;)*) => {$(
-        fn $name(&self, request: peer::$request) -> Answer<'_, peer::$response> {
+        fn $name(&self, request: peer::$request) -> PeerAnswer<'_, peer::$response> {
             async move {
                 self.meter.sent(&request);
-                let call = Call::begin(&self.meter);
+                let call = MeteredCall::begin(&self.meter);
                 let answer = self.inner.$name(request).await;
                 call.ended(&answer);
                 if let Ok(answer) = &answer {
@@ -153,11 +153,11 @@ impl PeerHandler for MeteredPeer {
         hello: HelloRequest => HelloResponse;
     }
 
-    fn heartbeat(&self, request: peer::AppendRequest) -> Answer<'_, peer::AppendResponse> {
+    fn heartbeat(&self, request: peer::AppendRequest) -> PeerAnswer<'_, peer::AppendResponse> {
         async move {
             self.meter.sent(&request);
             self.meter.heartbeats.fetch_add(1, Ordering::Relaxed);
-            let (call, since) = (Call::begin(&self.meter), Stopwatch::start());
+            let (call, since) = (MeteredCall::begin(&self.meter), Stopwatch::start());
             let answer = self.inner.heartbeat(request).await;
             call.ended(&answer);
             if let Ok(answer) = &answer {
@@ -172,11 +172,11 @@ impl PeerHandler for MeteredPeer {
     fn append(
         &self,
         requests: BoxStream<'static, peer::AppendRequest>,
-    ) -> Answer<'_, Answers<peer::AppendResponse>> {
+    ) -> PeerAnswer<'_, PeerAnswers<peer::AppendResponse>> {
         let (sending, receiving) = (Arc::clone(&self.meter), Arc::clone(&self.meter));
         let requests = requests.inspect(move |request| sending.sent(request)).boxed();
         async move {
-            let call = Call::begin(&self.meter);
+            let call = MeteredCall::begin(&self.meter);
             let answers = self.inner.append(requests).await;
             call.ended(&answers);
             let counted = move |answer: &Result<peer::AppendResponse, PeerError>| match answer {
@@ -191,12 +191,12 @@ impl PeerHandler for MeteredPeer {
     fn snapshot(
         &self,
         chunks: BoxStream<'static, peer::SnapshotChunk>,
-    ) -> Answer<'_, peer::SnapshotResponse> {
+    ) -> PeerAnswer<'_, peer::SnapshotResponse> {
         let sending = Arc::clone(&self.meter);
         let chunks = chunks.inspect(move |chunk| sending.sent(chunk)).boxed();
         async move {
             let under_way = UnderWay::begin(&self.meter.snapshots_under_way);
-            let (call, since) = (Call::begin(&self.meter), Stopwatch::start());
+            let (call, since) = (MeteredCall::begin(&self.meter), Stopwatch::start());
             let answer = self.inner.snapshot(chunks).await;
             drop(under_way);
             call.ended(&answer);
@@ -211,11 +211,11 @@ impl PeerHandler for MeteredPeer {
 }
 
 /// A call under way. Dropped without an answer, its caller gave it up: it is lost.
-struct Call<'a>(Option<&'a PeerMeter>);
+struct MeteredCall<'a>(Option<&'a PeerMeter>);
 
-impl<'a> Call<'a> {
+impl<'a> MeteredCall<'a> {
     fn begin(meter: &'a PeerMeter) -> Self {
-        Call(Some(meter))
+        MeteredCall(Some(meter))
     }
 
     fn ended<T>(mut self, answer: &Result<T, PeerError>) {
@@ -225,7 +225,7 @@ impl<'a> Call<'a> {
     }
 }
 
-impl Drop for Call<'_> {
+impl Drop for MeteredCall<'_> {
     fn drop(&mut self) {
         if let Some(meter) = self.0.take() {
             meter.ended(true);
@@ -269,7 +269,7 @@ impl MeteredHandler {
 
 macro_rules! answered {
     ($($name:ident: $request:ident => $response:ident;)*) => {$(
-        fn $name(&self, request: peer::$request) -> Answer<'_, peer::$response> {
+        fn $name(&self, request: peer::$request) -> PeerAnswer<'_, peer::$response> {
             async move {
                 let meter = self.from(request.header.as_ref());
                 if let Some(meter) = &meter {
@@ -301,7 +301,7 @@ impl PeerHandler for MeteredHandler {
     fn append(
         &self,
         requests: BoxStream<'static, peer::AppendRequest>,
-    ) -> Answer<'_, Answers<peer::AppendResponse>> {
+    ) -> PeerAnswer<'_, PeerAnswers<peer::AppendResponse>> {
         let meters = Arc::clone(&self.meters);
         let mut from = None;
         let counted = move |request: &peer::AppendRequest| {
@@ -319,7 +319,7 @@ impl PeerHandler for MeteredHandler {
     fn snapshot(
         &self,
         chunks: BoxStream<'static, peer::SnapshotChunk>,
-    ) -> Answer<'_, peer::SnapshotResponse> {
+    ) -> PeerAnswer<'_, peer::SnapshotResponse> {
         let meters = Arc::clone(&self.meters);
         let mut from = None;
         let counted = move |chunk: &peer::SnapshotChunk| {

@@ -15,29 +15,29 @@ use watch::Hub;
 
 use crate::auth::SimpleTokens;
 use crate::clock::Clock;
-use crate::lease::Leases;
+use crate::lease::LeaseExpiry;
 use crate::metrics::counts::AppliedCounts;
 use crate::tuning::Tuning;
 
 /// Stands between the apply task and those who are told.
-pub(crate) struct Publishing {
+pub(crate) struct MemberPublisher {
     hub: OnceLock<Hub>,
     opening: Mutex<()>,
-    leases: Leases,
+    leases: LeaseExpiry,
     counts: AppliedCounts,
     tokens: SimpleTokens,
     /// Counts what may have changed who may do what.
     auth_changes: channel::Sender<u64>,
 }
 
-impl Publishing {
+impl MemberPublisher {
     /// Nobody watches yet.
     pub(crate) fn new(clock: Arc<dyn Clock>, token_ttl: Duration, tuning: &Tuning) -> Self {
-        Publishing {
+        MemberPublisher {
             hub: OnceLock::new(),
             opening: Mutex::new(()),
             tokens: SimpleTokens::new(token_ttl, Arc::clone(&clock)),
-            leases: Leases::new(clock, tuning.lease_checkpoint_interval),
+            leases: LeaseExpiry::new(clock, tuning.lease_checkpoint_interval),
             counts: AppliedCounts::new(),
             auth_changes: channel::Sender::new(0),
         }
@@ -62,7 +62,7 @@ impl Publishing {
     }
 
     /// The leader's time.
-    pub(crate) fn leases(&self) -> &Leases {
+    pub(crate) fn leases(&self) -> &LeaseExpiry {
         &self.leases
     }
 
@@ -92,7 +92,7 @@ impl Publishing {
     }
 }
 
-impl raft::Publisher for Publishing {
+impl raft::Publisher for MemberPublisher {
     fn publish(&self, batch: &AppliedBatch) {
         self.leases.applied(batch);
         self.counts.applied(batch);

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bbolt::BboltError;
-use bbolt::etcd::{Contents, Lease, Member as StoredMember, write};
+use bbolt::etcd::{Contents, EtcdLease, EtcdMember as StoredMember, write};
 use bytes::Bytes;
 use proto::etcdserverpb::SnapshotResponse;
 use proto::status::EtcdError;
@@ -88,12 +88,16 @@ pub(crate) async fn stream(
 }
 
 /// A finished file without a name, and its length.
-struct Made {
+struct SnapshotFile {
     file: File,
     bytes: u64,
 }
 
-fn make(reader: &Reader, path: &Path, members: Vec<StoredMember>) -> Result<Made, SnapshotError> {
+fn make(
+    reader: &Reader,
+    path: &Path,
+    members: Vec<StoredMember>,
+) -> Result<SnapshotFile, SnapshotError> {
     let file = File::options().read(true).write(true).create_new(true).open(path)?;
     // Nameless from here on: whatever ends this process also ends the file.
     std::fs::remove_file(path)?;
@@ -104,13 +108,13 @@ fn make(reader: &Reader, path: &Path, members: Vec<StoredMember>) -> Result<Made
     })?;
     let mut file = writer.into_inner()?;
     file.seek(SeekFrom::Start(0))?;
-    Ok(Made { file, bytes })
+    Ok(SnapshotFile { file, bytes })
 }
 
 /// All but the history, in etcd's words.
 fn contents(head: ExportedHead, members: Vec<StoredMember>) -> Contents {
     let revision = |revision: store::Revision| Some(revision.0).filter(|number| *number >= 0);
-    let leases = head.leases.iter().map(|lease| Lease {
+    let leases = head.leases.iter().map(|lease| EtcdLease {
         id: lease.id.0,
         ttl_s: lease.granted_ttl_s,
         remaining_ttl_s: lease.remaining_ttl_s,
@@ -150,7 +154,7 @@ fn members(member: &Member) -> Vec<StoredMember> {
 
 /// Sends the whole file, then its checksum.
 fn send(
-    made: Made,
+    made: SnapshotFile,
     sender: &mpsc::Sender<Result<SnapshotResponse, Status>>,
     clock: &dyn Clock,
     _turn: OwnedSemaphorePermit,

@@ -115,10 +115,10 @@ fn say_elected(member: &Member, before: Option<store::MemberId>, leader: Option<
 pub(crate) async fn compact_by_itself(member: Arc<Member>) {
     let (period, mut plan) = match member.config().auto_compaction {
         AutoCompaction::Off => return,
-        AutoCompaction::Revisions(keep) => (REVISION_LOOK, Plan::Revisions(keep)),
+        AutoCompaction::Revisions(keep) => (REVISION_LOOK, CompactionPlan::Revisions(keep)),
         AutoCompaction::Periodic(age) => {
             let samples = Samples::new(age, member.clock().now());
-            (age.min(HOUR) / SAMPLES_PER_PERIOD, Plan::Periodic(samples))
+            (age.min(HOUR) / SAMPLES_PER_PERIOD, CompactionPlan::Periodic(samples))
         }
     };
     let mode = plan.mode();
@@ -155,30 +155,30 @@ const REVISION_LOOK: Duration = Duration::from_secs(300);
 /// Compat: etcd takes ten samples per period.
 const SAMPLES_PER_PERIOD: u32 = 10;
 
-enum Plan {
+enum CompactionPlan {
     Revisions(i64),
     Periodic(Samples),
 }
 
-impl Plan {
+impl CompactionPlan {
     fn mode(&self) -> &'static str {
         match self {
-            Plan::Revisions(_) => "revision",
-            Plan::Periodic(_) => "periodic",
+            CompactionPlan::Revisions(_) => "revision",
+            CompactionPlan::Periodic(_) => "periodic",
         }
     }
 
     fn due(&mut self, now: Moment, current: Revision) -> Option<Revision> {
         let revision = match self {
-            Plan::Revisions(keep) => Revision(current.0.saturating_sub(*keep)),
-            Plan::Periodic(samples) => samples.due(now, current)?,
+            CompactionPlan::Revisions(keep) => Revision(current.0.saturating_sub(*keep)),
+            CompactionPlan::Periodic(samples) => samples.due(now, current)?,
         };
         Some(revision).filter(|revision| revision.0 > 0)
     }
 
     /// What was due is done.
     fn done(&mut self, now: Moment) {
-        if let Plan::Periodic(samples) = self {
+        if let CompactionPlan::Periodic(samples) = self {
             samples.done(now);
         }
     }
@@ -256,7 +256,7 @@ mod tests {
 
     #[test]
     fn a_number_of_revisions_is_kept() {
-        let mut plan = Plan::Revisions(100);
+        let mut plan = CompactionPlan::Revisions(100);
         assert_eq!(plan.due(at(0), Revision(100)), None);
         assert_eq!(plan.due(at(0), Revision(150)), Some(Revision(50)));
     }

@@ -10,7 +10,7 @@ use std::ops::ControlFlow;
 
 use bytes::{Bytes, BytesMut};
 
-use crate::engine::{Direction, Engine, Reading, Space};
+use crate::engine::{Direction, Engine, ReadJob, Space};
 use crate::error::StorageError;
 use crate::layout::put_name;
 use crate::limits::FETCH_ROWS_MAX;
@@ -32,14 +32,14 @@ const READERS_MAX: usize = 2;
 const BUFFER_BYTES: usize = 64 << 10;
 
 /// A row that is wanted, and its place in the answer.
-type Place = (RowRevision, usize);
+type WantedRow = (RowRevision, usize);
 
 /// The encoded `KeyValue`s of these puts, in their order; `None` where there is no such row.
 pub(crate) fn rows(
     engine: &dyn Engine,
     wanted: &[RowRevision],
 ) -> Result<Vec<Option<Bytes>>, StorageError> {
-    let mut places: Vec<Place> = wanted.iter().copied().zip(0..).collect();
+    let mut places: Vec<WantedRow> = wanted.iter().copied().zip(0..).collect();
     // Keys that a client wrote one after the other are sorted already, so there are some long runs.
     places.sort();
     let readers = (places.len() / SHARE_ROWS_MIN).clamp(1, READERS_MAX);
@@ -56,22 +56,27 @@ pub(crate) fn rows(
 /// Reads all shares, at the same time if the engine has threads for it.
 fn read_shares(
     engine: &dyn Engine,
-    shares: &[&[Place]],
+    shares: &[&[WantedRow]],
 ) -> Result<Vec<Vec<Option<Bytes>>>, StorageError> {
     let mut read: Vec<_> = shares.iter().map(|_| None).collect();
     if shares.len() > 1 {
-        let one =
-            |(share, read): (&&[Place], &mut Option<_>)| *read = Some(read_share(engine, share));
+        let one = |(share, read): (&&[WantedRow], &mut Option<_>)| {
+            *read = Some(read_share(engine, share))
+        };
         let readings = shares.iter().zip(&mut read);
-        engine.read_at_once(readings.map(|it| Box::new(move || one(it)) as Reading<'_>).collect());
+        engine.read_at_once(readings.map(|it| Box::new(move || one(it)) as ReadJob<'_>).collect());
     }
-    let rest =
-        |(share, read): (&&[Place], Option<_>)| read.unwrap_or_else(|| read_share(engine, share));
+    let rest = |(share, read): (&&[WantedRow], Option<_>)| {
+        read.unwrap_or_else(|| read_share(engine, share))
+    };
     shares.iter().zip(read).map(rest).collect()
 }
 
 /// The rows of places that are sorted by revision, in their order.
-fn read_share(engine: &dyn Engine, places: &[Place]) -> Result<Vec<Option<Bytes>>, StorageError> {
+fn read_share(
+    engine: &dyn Engine,
+    places: &[WantedRow],
+) -> Result<Vec<Option<Bytes>>, StorageError> {
     let mut found = vec![None; places.len()];
     let mut start = 0;
     for run in places.chunk_by(|one, next| lie_together(one.0, next.0)) {
@@ -99,7 +104,7 @@ fn lie_together(one: RowRevision, next: RowRevision) -> bool {
 /// Fills in the rows of a run, as far as it is dense.
 fn read_run(
     engine: &dyn Engine,
-    run: &[Place],
+    run: &[WantedRow],
     found: &mut [Option<Bytes>],
 ) -> Result<(), StorageError> {
     let (Some((first, _)), Some((last, _))) = (run.first(), run.last()) else { return Ok(()) };

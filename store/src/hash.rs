@@ -44,7 +44,7 @@ pub struct HashKv {
 /// Hashes the history up to `revision`, which lies inside of it, for a store that is compacted at
 /// `compacted`.
 pub(crate) fn hash_kv(root: &Root, revision: i64, compacted: i64) -> Result<HashKv, StorageError> {
-    let mut hashing = Hashing::new(root, revision, compacted);
+    let mut hashing = IncrementalHash::new(root, revision, compacted);
     hashing.step(root, usize::MAX)?;
     Ok(hashing.hash())
 }
@@ -59,7 +59,7 @@ pub(crate) fn hash_of_nothing(root: &Root, revision: Revision) -> HashKv {
 }
 
 /// A hash that is made in steps, while nothing up to its revision is removed.
-pub(crate) struct Hashing {
+pub(crate) struct IncrementalHash {
     crc: u32,
     revision: i64,
     compacted: i64,
@@ -68,7 +68,7 @@ pub(crate) struct Hashing {
     next: Vec<u8>,
 }
 
-impl Hashing {
+impl IncrementalHash {
     pub(crate) fn new(root: &Root, revision: i64, compacted: i64) -> Self {
         let keeps_nothing = is_empty_at(root, revision);
         Self { crc: crc32c::crc32c(BUCKET), revision, compacted, keeps_nothing, next: Vec::new() }

@@ -22,7 +22,7 @@ pub(crate) fn events(
     to: Revision,
     limits: EventLimits,
 ) -> Result<Vec<RevisionEvents>, StorageError> {
-    let mut collected = Collected::default();
+    let mut collected = EventCollector::default();
     let mut failed = None;
     let to = to.0.min(root.revision);
     let (first, end) = (first_name(from.0.max(0)), first_name(to.saturating_add(1)));
@@ -42,14 +42,14 @@ pub(crate) fn events(
 }
 
 #[derive(Default)]
-struct Collected {
+struct EventCollector {
     done: Vec<RevisionEvents>,
     revision: i64,
     events: Vec<Event>,
     bytes: usize,
 }
 
-impl Collected {
+impl EventCollector {
     /// Takes a row, unless it begins a revision beyond the limits.
     fn row(
         &mut self,

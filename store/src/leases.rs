@@ -24,7 +24,7 @@ pub struct LeaseInfo {
 }
 
 #[derive(Clone)]
-struct Lease {
+struct LeaseEntry {
     record: LeaseRecord,
     keys: RedBlackTreeSetSync<Bytes>,
 }
@@ -32,7 +32,7 @@ struct Lease {
 /// All leases at one moment.
 #[derive(Clone)]
 pub(crate) struct Leases {
-    by_id: RedBlackTreeMapSync<LeaseId, Lease>,
+    by_id: RedBlackTreeMapSync<LeaseId, LeaseEntry>,
     by_key: RedBlackTreeMapSync<Bytes, LeaseId>,
 }
 
@@ -79,7 +79,8 @@ impl Leases {
         match self.by_id.get_mut(&id) {
             Some(lease) => lease.record = record,
             None => {
-                self.by_id.insert_mut(id, Lease { record, keys: RedBlackTreeSetSync::new_sync() });
+                self.by_id
+                    .insert_mut(id, LeaseEntry { record, keys: RedBlackTreeSetSync::new_sync() });
             }
         }
     }
@@ -118,7 +119,7 @@ impl Leases {
     }
 }
 
-fn info(id: LeaseId, lease: &Lease) -> LeaseInfo {
+fn info(id: LeaseId, lease: &LeaseEntry) -> LeaseInfo {
     let LeaseRecord { granted_ttl_s, remaining_ttl_s } = lease.record;
     LeaseInfo { id, granted_ttl_s, remaining_ttl_s }
 }

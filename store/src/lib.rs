@@ -50,7 +50,7 @@ pub use export::{ExportedHead, VisitChange};
 pub use hash::HashKv;
 pub use import::{Import, ImportedHead};
 pub use leases::LeaseInfo;
-pub use outcome::{Answers, AppliedBatch, ApplyError, AuthEffect, Outcome, Response};
+pub use outcome::{AnswerMode, AppliedBatch, ApplyError, AuthEffect, Outcome, Response};
 pub use range::{RangeCursor, can_be_paged};
 pub use read_error::ReadError;
 pub use reader::Reader;

@@ -12,7 +12,7 @@ use crate::types::{Digest, LeaseId, Revision};
 /// Who builds the answers of ranges and previous values: only the member that proposed the entry
 /// needs them. State and digest do not depend on it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Answers {
+pub enum AnswerMode {
     /// Build everything.
     Materialise,
     /// Leave out what costs reads: ranges inside transactions, and previous values.

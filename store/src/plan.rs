@@ -14,16 +14,16 @@ use crate::types::LeaseId;
 use crate::view::{View, ViewError};
 
 /// The taken branch of a transaction and of those nested in that branch.
-pub(crate) struct Plan<'t> {
+pub(crate) struct TxnPlan<'t> {
     /// Whether the comparisons held.
     pub(crate) succeeded: bool,
     /// The operations of the taken branch.
     pub(crate) operations: &'t [RequestOp],
     /// One for each nested transaction among `operations`, in order.
-    pub(crate) nested: Vec<Plan<'t>>,
+    pub(crate) nested: Vec<TxnPlan<'t>>,
 }
 
-impl<'t> Plan<'t> {
+impl<'t> TxnPlan<'t> {
     /// Makes all comparisons.
     pub(crate) fn of(view: &View<'_>, txn: &'t TxnRequest) -> Result<Self, ViewError> {
         let succeeded = compare::all_hold(view, &txn.compare)?;
@@ -31,7 +31,7 @@ impl<'t> Plan<'t> {
         let mut nested = Vec::new();
         for operation in operations {
             if let Some(Request::RequestTxn(txn)) = &operation.request {
-                nested.push(Plan::of(view, txn)?);
+                nested.push(TxnPlan::of(view, txn)?);
             }
         }
         Ok(Self { succeeded, operations, nested })

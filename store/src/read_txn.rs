@@ -6,7 +6,7 @@ use proto::spliced;
 use proto::spliced::response_op::Response;
 use proto::status::EtcdError;
 
-use crate::plan::Plan;
+use crate::plan::TxnPlan;
 use crate::range;
 use crate::view::{View, ViewError};
 
@@ -15,7 +15,7 @@ pub(crate) fn read_txn(
     view: &View<'_>,
     txn: &TxnRequest,
 ) -> Result<spliced::TxnResponse, ViewError> {
-    let plan = Plan::of(view, txn)?;
+    let plan = TxnPlan::of(view, txn)?;
     plan.check(view).map_err(|error| match error {
         EtcdError::FutureRevision => ViewError::FutureRevision,
         _ => ViewError::Compacted,
@@ -25,7 +25,7 @@ pub(crate) fn read_txn(
     Ok(response)
 }
 
-fn run(view: &View<'_>, plan: &Plan<'_>) -> Result<spliced::TxnResponse, ViewError> {
+fn run(view: &View<'_>, plan: &TxnPlan<'_>) -> Result<spliced::TxnResponse, ViewError> {
     let mut nested = plan.nested.iter();
     let mut responses = Vec::with_capacity(plan.operations.len());
     for operation in plan.operations {

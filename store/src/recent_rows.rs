@@ -19,13 +19,13 @@ const ROW_BYTES_MAX: usize = 4 << 10;
 /// Places for copies: a power of two. Each row has two that it may be in.
 const PLACES: usize = 1 << 17;
 
-type Place = Option<(RowRevision, Bytes)>;
+type RowSlot = Option<(RowRevision, Bytes)>;
 
 /// See the module's page.
 #[derive(Default)]
 pub(crate) struct RecentRows {
     /// Made when the first row is read.
-    places: OnceLock<Box<[Mutex<Place>]>>,
+    places: OnceLock<Box<[Mutex<RowSlot>]>>,
     bytes: AtomicUsize,
     /// Where the next copy is dropped when there are too many bytes.
     hand: AtomicUsize,
@@ -64,7 +64,7 @@ impl RecentRows {
     }
 
     /// Puts a copy that is counted already, and counts what it replaces no longer.
-    fn put(&self, place: &Mutex<Place>, copy: Place) {
+    fn put(&self, place: &Mutex<RowSlot>, copy: RowSlot) {
         let before = std::mem::replace(&mut *lock(place), copy);
         if let Some((_, row)) = before {
             self.bytes.fetch_sub(row.len(), Relaxed);
@@ -72,7 +72,7 @@ impl RecentRows {
     }
 }
 
-fn lock(place: &Mutex<Place>) -> MutexGuard<'_, Place> {
+fn lock(place: &Mutex<RowSlot>) -> MutexGuard<'_, RowSlot> {
     place.lock().unwrap_or_else(PoisonError::into_inner)
 }
 

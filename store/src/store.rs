@@ -10,15 +10,15 @@ use arc_swap::ArcSwap;
 use bytes::Bytes;
 use proto::log::Batch;
 
-use crate::apply::{Applied, Applying};
+use crate::apply::{EntryApplier, EntryEffects};
 use crate::codec;
 use crate::engine::{Engine, Space, WriteBatch};
 use crate::error::StorageError;
-use crate::hash::Hashing;
+use crate::hash::IncrementalHash;
 use crate::index::Compaction;
 use crate::layout::{put_name, tombstone_name};
 use crate::open;
-use crate::outcome::{Answers, AppliedBatch};
+use crate::outcome::{AnswerMode, AppliedBatch};
 use crate::reader::Reader;
 use crate::records::{COMPACTION_NAME, CompactionRecord};
 use crate::root::{AppliedState, Root};
@@ -56,7 +56,7 @@ pub struct Store {
     /// where it had been.
     compaction: Option<Compaction>,
     /// What is hashed before its rows go.
-    hashing: Option<Hashing>,
+    hashing: Option<IncrementalHash>,
 }
 
 /// So many rows are hashed in the time that removing one takes, about.
@@ -103,7 +103,7 @@ impl Store {
         &mut self,
         log_id: LogId,
         batch: &Batch,
-        answers: Answers,
+        answers: AnswerMode,
     ) -> Result<AppliedBatch, StorageError> {
         let mut applying = self.begin(log_id, answers);
         let outcomes = applying.batch(batch)?;
@@ -114,7 +114,7 @@ impl Store {
 
     /// Applies an entry without commands: only the position and the digest move.
     pub fn apply_blank(&mut self, log_id: LogId) -> Result<(), StorageError> {
-        let applying = self.begin(log_id, Answers::Skip);
+        let applying = self.begin(log_id, AnswerMode::Skip);
         self.commit(applying.finish()).map(drop)
     }
 
@@ -127,7 +127,7 @@ impl Store {
         members: &[MemberId],
         left: &[MemberId],
     ) -> Result<(), StorageError> {
-        let mut applying = self.begin(log_id, Answers::Skip);
+        let mut applying = self.begin(log_id, AnswerMode::Skip);
         applying.membership(membership, members, left);
         self.commit(applying.finish()).map(drop)
     }
@@ -189,7 +189,7 @@ impl Store {
         while let Some((revision, before)) = self.root.hashes.next_due() {
             let hashing = match self.hashing.take() {
                 Some(hashing) if hashing.revision() == revision => hashing,
-                _ => Hashing::new(&self.root, revision, before),
+                _ => IncrementalHash::new(&self.root, revision, before),
             };
             let hashing = self.hashing.insert(hashing);
             if !hashing.step(&self.root, rows_max)? {
@@ -203,12 +203,15 @@ impl Store {
         Ok(true)
     }
 
-    fn begin(&self, log_id: LogId, answers: Answers) -> Applying {
-        Applying::new((*self.root).clone(), log_id, answers)
+    fn begin(&self, log_id: LogId, answers: AnswerMode) -> EntryApplier {
+        EntryApplier::new((*self.root).clone(), log_id, answers)
     }
 
-    fn commit(&mut self, applied: Applied) -> Result<Vec<crate::RevisionEvents>, StorageError> {
-        let Applied { root, batch, events } = applied;
+    fn commit(
+        &mut self,
+        applied: EntryEffects,
+    ) -> Result<Vec<crate::RevisionEvents>, StorageError> {
+        let EntryEffects { root, batch, events } = applied;
         root.engine.write(batch)?;
         self.publish(Arc::new(root));
         Ok(events)

@@ -38,10 +38,10 @@ fn session() -> Session {
     session
 }
 
-type Rows = Vec<(Vec<u8>, Vec<u8>)>;
+type ExportedRows = Vec<(Vec<u8>, Vec<u8>)>;
 
-fn exported(session: &Session) -> (Rows, ExportedHead) {
-    let mut rows = Rows::new();
+fn exported(session: &Session) -> (ExportedRows, ExportedHead) {
+    let mut rows = ExportedRows::new();
     let head = session.reader().export(&mut |name, value| {
         rows.push((name.to_vec(), value.to_vec()));
         Ok::<_, StorageError>(())
@@ -49,7 +49,7 @@ fn exported(session: &Session) -> (Rows, ExportedHead) {
     (rows, head.expect("memory works"))
 }
 
-fn imported(rows: &Rows, head: &ExportedHead) -> Result<Store, StorageError> {
+fn imported(rows: &ExportedRows, head: &ExportedHead) -> Result<Store, StorageError> {
     let mut import = Import::new(Arc::new(Memory::new()), AT, "members".into())?;
     for (name, value) in rows {
         import.change(name, value)?;

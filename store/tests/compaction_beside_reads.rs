@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex};
 use proto::etcdserverpb::request_op::Request as Operation;
 use proto::etcdserverpb::{CompactionRequest, PutRequest, RangeRequest, RequestOp, TxnRequest};
 use proto::log::command::Request;
-use store::engine::{Attendant, Attended, Memory, Space};
+use store::engine::{EngineHooks, HookedEngine, Memory, Space};
 use store::{CompactProgress, EventLimits, ReadError, Reader, Revision};
 use support::session::Session;
 
@@ -20,7 +20,7 @@ type Deed = Box<dyn FnOnce() + Send>;
 #[derive(Clone, Default)]
 struct Meddler(Arc<Mutex<Option<Deed>>>);
 
-impl Attendant for Meddler {
+impl EngineHooks for Meddler {
     fn before_read(&self, space: Space) {
         if space == Space::KeyValues {
             let deed = self.0.lock().expect("deeds do not panic").take();
@@ -33,7 +33,7 @@ impl Attendant for Meddler {
 /// once more, and all is compacted, at 5, which was the present when the read began, or at 7.
 fn reader(compacted: i64) -> Reader {
     let meddler = Meddler::default();
-    let engine = Attended::new(Arc::new(Memory::new()), meddler.clone());
+    let engine = HookedEngine::new(Arc::new(Memory::new()), meddler.clone());
     let mut session = Session::new(Arc::new(engine));
     for value in ["1", "2"] {
         session.apply(vec![put("a", value), put("b", value)]);

@@ -5,15 +5,15 @@ use std::sync::Arc;
 
 use engram_store as store;
 use store::StorageError;
-use store::engine::conformance::Subject;
+use store::engine::conformance::EngineUnderTest;
 use store::engine::{Engine, Engines, Faults, Memory, MemoryEngines, Space, WriteBatch};
 
 #[derive(Default)]
-struct Member {
+struct MemoryMember {
     engines: MemoryEngines,
 }
 
-impl Subject for Member {
+impl EngineUnderTest for MemoryMember {
     fn engines(&self) -> &dyn Engines {
         &self.engines
     }
@@ -33,7 +33,7 @@ impl Subject for Member {
     }
 }
 
-store::engine_conformance!(Member::default());
+store::engine_conformance!(MemoryMember::default());
 
 fn row(value: &'static str) -> WriteBatch {
     let mut batch = WriteBatch::new();

@@ -16,8 +16,8 @@ use proto::log::command::Request;
 use proto::log::{Batch, MemberAttributes, StateMachineVersion};
 use store::engine::{Engine, Engines, Faults, Memory, MemoryEngines, Space, WriteBatch};
 use store::{
-    Answers, CompactProgress, LogId, MemberId, ReadError, Response, Revision, StorageError, Store,
-    StoreOptions, StoredMembership,
+    AnswerMode, CompactProgress, LogId, MemberId, ReadError, Response, Revision, StorageError,
+    Store, StoreOptions, StoredMembership,
 };
 use support::session::{Session, open};
 
@@ -62,7 +62,7 @@ fn every_kind_of_entry_moves_position_and_digest() {
     store.apply_membership(at, membership.clone(), &[], &[]).expect("memory works");
     digests.push(store.applied().digest);
     let empty = Batch { state_machine_version: 1, commands: Vec::new() };
-    store.apply(LogId { term: 2, index: 3 }, &empty, Answers::Skip).expect("memory works");
+    store.apply(LogId { term: 2, index: 3 }, &empty, AnswerMode::Skip).expect("memory works");
     digests.push(store.applied().digest);
     let applied = store.applied();
     assert_eq!(applied.log_id, Some(LogId { term: 2, index: 3 }));
@@ -110,10 +110,10 @@ fn a_failed_write_shows_nothing_of_its_entry() {
         commands: vec![proto::log::Command { header: None, request: Some(request) }],
     };
     let at = |index| LogId { term: 1, index };
-    store.apply(at(1), &batch(put("a", "1")), Answers::Skip).expect("memory works");
+    store.apply(at(1), &batch(put("a", "1")), AnswerMode::Skip).expect("memory works");
     let before = (store.applied(), store.reader().range(&everything(0)).expect("the present"));
     memory.set_faults(Faults { write: 1, flush: 0 });
-    let failed = store.apply(at(2), &batch(put("a", "2")), Answers::Skip);
+    let failed = store.apply(at(2), &batch(put("a", "2")), AnswerMode::Skip);
     assert!(matches!(failed, Err(StorageError::Injected(_))));
     let after = (store.applied(), store.reader().range(&everything(0)).expect("the present"));
     assert_eq!(before, after);

@@ -20,7 +20,7 @@ use crate::limits::{
 
 /// A group's events that are delivered together.
 #[derive(Debug)]
-pub(crate) struct Batch {
+pub(crate) struct EventBatch {
     /// The revision of its first event.
     pub(crate) first: Revision,
     /// The revision of its last event.
@@ -38,7 +38,7 @@ enum Body {
     WithPrevious { events: Vec<(Revision, Event)>, encoded: OnceLock<EncodedEvents> },
 }
 
-impl Batch {
+impl EventBatch {
     /// Whether its size is known: previous values are read late, and may be large.
     pub(crate) fn is_encoded(&self) -> bool {
         matches!(self.body, Body::Encoded(_))
@@ -110,7 +110,7 @@ impl<'a> Encoder<'a> {
     }
 
     /// The batches of a group that wants the picked events, which are in order.
-    pub(crate) fn batches(&mut self, picks: &[Pick], prev_kv: bool) -> Vec<Arc<Batch>> {
+    pub(crate) fn batches(&mut self, picks: &[Pick], prev_kv: bool) -> Vec<Arc<EventBatch>> {
         let mut batches = Vec::new();
         let mut rest = picks;
         while !rest.is_empty() {
@@ -137,7 +137,7 @@ impl<'a> Encoder<'a> {
         picks.len()
     }
 
-    fn batch(&mut self, picks: &[Pick], prev_kv: bool) -> Batch {
+    fn batch(&mut self, picks: &[Pick], prev_kv: bool) -> EventBatch {
         let (first, last) = (picks[0].0, picks[picks.len() - 1].0);
         let bytes: usize = picks.iter().map(|pick| weight(self.event(*pick), prev_kv)).sum();
         let body = match prev_kv {
@@ -147,7 +147,7 @@ impl<'a> Encoder<'a> {
             },
             false => Body::Encoded(self.join(picks)),
         };
-        Batch {
+        EventBatch {
             first: self.revisions[first as usize].revision,
             last: self.revisions[last as usize].revision,
             events: picks.len(),

@@ -14,20 +14,20 @@ use std::sync::Arc;
 
 use store::{EventLimits, ReadError, Revision, RevisionEvents};
 
-use crate::batch::{Batch, Encoder, Pick};
+use crate::batch::{Encoder, EventBatch, Pick};
 use crate::index::SpanIndex;
 use crate::interest::Interest;
-use crate::interval::Slot;
+use crate::interval::GroupSlot;
 use crate::output::WatchOutput;
 use crate::response;
-use crate::stream::State;
+use crate::stream::StreamState;
 use crate::watcher::{Mode, Serial};
 
 /// How many waiting watchers a round looks at for each that it may serve.
 const LOOKED_AT_PER_SERVED: usize = 4;
 
 /// A watcher that a round serves.
-struct Served {
+struct RoundWatcher {
     id: i64,
     serial: Serial,
     interest: Arc<Interest>,
@@ -41,7 +41,7 @@ struct Served {
 
 /// What a round is about.
 struct Round {
-    served: Vec<Served>,
+    served: Vec<RoundWatcher>,
     /// The published revision when the round began.
     target: Revision,
     /// The watchers were made live from `target + 1` on.
@@ -76,7 +76,7 @@ impl WatchOutput {
         let mut registry = shared.registry.lock();
         let mut state = stream.state.lock();
         let target = registry.published;
-        let mut served: Vec<Served> = Vec::new();
+        let mut served: Vec<RoundWatcher> = Vec::new();
         let span = shared.limits.catch_up_revisions_max as i64;
         let watchers_max = shared.limits.catch_up_watchers_max;
         for _ in 0..state.behind.len().min(watchers_max * LOOKED_AT_PER_SERVED) {
@@ -95,7 +95,7 @@ impl WatchOutput {
                 state.behind.push_back((id, serial));
                 continue;
             }
-            served.extend(Served::of(&state, id, next));
+            served.extend(RoundWatcher::of(&state, id, next));
         }
         let leader = served.first()?.next;
         let joined = target.0 - leader.0 < span;
@@ -157,7 +157,7 @@ impl WatchOutput {
         &mut self,
         round: &mut Round,
         places: &[usize],
-        batches: &[Arc<Batch>],
+        batches: &[Arc<EventBatch>],
         bytes: &mut usize,
     ) -> Result<Option<Revision>, ReadError> {
         let shared = Arc::clone(&self.shared);
@@ -209,8 +209,8 @@ impl WatchOutput {
     }
 }
 
-impl Served {
-    fn of(state: &State, id: i64, next: Revision) -> Option<Self> {
+impl RoundWatcher {
+    fn of(state: &StreamState, id: i64, next: Revision) -> Option<Self> {
         let watcher = state.watchers.get(&id)?;
         Some(Self {
             id,
@@ -247,7 +247,7 @@ impl Round {
 fn picks(interests: &[Arc<Interest>], revisions: &[RevisionEvents]) -> Vec<Vec<Pick>> {
     let mut index = SpanIndex::default();
     for (slot, interest) in interests.iter().enumerate() {
-        index.insert(&interest.span, slot as Slot);
+        index.insert(&interest.span, slot as GroupSlot);
     }
     let mut picks = vec![Vec::new(); interests.len()];
     for (revision_place, revision) in revisions.iter().enumerate() {
@@ -262,7 +262,7 @@ fn picks(interests: &[Arc<Interest>], revisions: &[RevisionEvents]) -> Vec<Vec<P
     picks
 }
 
-fn behind_at(state: &State, id: i64, serial: Serial) -> Option<Revision> {
+fn behind_at(state: &StreamState, id: i64, serial: Serial) -> Option<Revision> {
     let watcher = state.watchers.get(&id)?;
     (watcher.serial == serial && watcher.mode == Mode::Behind).then_some(watcher.next)
 }

@@ -13,7 +13,7 @@ use proto::status::{self, EtcdError};
 use store::Revision;
 use tokio::sync::SemaphorePermit;
 
-use crate::hub::Shared;
+use crate::hub::SharedHub;
 use crate::interest::Interest;
 use crate::queue::Item;
 use crate::response;
@@ -26,12 +26,12 @@ use crate::watcher::{Mode, Recheck, Watcher};
 /// On a closed stream (its output was dropped) requests do nothing.
 #[derive(Clone)]
 pub struct WatchControl {
-    shared: Arc<Shared>,
+    shared: Arc<SharedHub>,
     stream: Arc<Stream>,
 }
 
 impl WatchControl {
-    pub(crate) fn new(shared: Arc<Shared>, stream: Arc<Stream>) -> Self {
+    pub(crate) fn new(shared: Arc<SharedHub>, stream: Arc<Stream>) -> Self {
         Self { shared, stream }
     }
 

@@ -12,7 +12,7 @@ use store::RevisionEvents;
 use crate::batch::Pick;
 use crate::index::SpanIndex;
 use crate::interest::Interest;
-use crate::interval::Slot;
+use crate::interval::GroupSlot;
 use crate::stream::{Stream, StreamId};
 
 /// Room for picks that a group keeps between two publishes.
@@ -22,7 +22,7 @@ const PICKS_KEPT: usize = 16;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct GroupId {
     serial: u64,
-    slot: Slot,
+    slot: GroupSlot,
 }
 
 /// Equal interests and the streams that want them.
@@ -38,8 +38,8 @@ pub(crate) struct Group {
 pub(crate) struct Groups {
     index: SpanIndex,
     slots: Vec<Option<Group>>,
-    free: Vec<Slot>,
-    by_interest: HashMap<Arc<Interest>, Slot>,
+    free: Vec<GroupSlot>,
+    by_interest: HashMap<Arc<Interest>, GroupSlot>,
     created: u64,
 }
 
@@ -89,7 +89,7 @@ impl Groups {
         }
     }
 
-    fn pick(&mut self, revisions: &[RevisionEvents]) -> Vec<Slot> {
+    fn pick(&mut self, revisions: &[RevisionEvents]) -> Vec<GroupSlot> {
         let Self { index, slots, .. } = self;
         let mut touched = Vec::new();
         for (revision_place, revision) in revisions.iter().enumerate() {
@@ -109,10 +109,10 @@ impl Groups {
         touched
     }
 
-    fn create(&mut self, interest: Arc<Interest>) -> Slot {
+    fn create(&mut self, interest: Arc<Interest>) -> GroupSlot {
         let slot = self.free.pop().unwrap_or_else(|| {
             self.slots.push(None);
-            Slot::try_from(self.slots.len() - 1).expect("fewer than 2^32 groups fit in memory")
+            GroupSlot::try_from(self.slots.len() - 1).expect("fewer than 2^32 groups fit in memory")
         });
         self.created += 1;
         let id = GroupId { serial: self.created, slot };

@@ -24,17 +24,17 @@ use crate::limits::{CLOSE_SLICE, Limits};
 use crate::output::WatchOutput;
 use crate::queue::Item;
 use crate::response;
-use crate::stream::{Push, State, Stream, StreamId};
+use crate::stream::{Push, Stream, StreamId, StreamState};
 use crate::watcher::{Mode, Recheck, Serial, Watcher};
 
 /// Tells watchers what was applied. Cloning gives another handle of the same hub.
 #[derive(Clone)]
 pub struct Hub {
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: Arc<SharedHub>,
 }
 
 /// What the hub, its streams' controls and their outputs share.
-pub(crate) struct Shared {
+pub(crate) struct SharedHub {
     pub(crate) history: Arc<dyn History>,
     pub(crate) limits: Limits,
     pub(crate) counters: Arc<counters::Live>,
@@ -66,7 +66,12 @@ impl Hub {
         };
         let counters = Arc::default();
         Self {
-            shared: Arc::new(Shared { history, limits, counters, registry: Mutex::new(registry) }),
+            shared: Arc::new(SharedHub {
+                history,
+                limits,
+                counters,
+                registry: Mutex::new(registry),
+            }),
         }
     }
 
@@ -164,7 +169,7 @@ impl Hub {
     }
 }
 
-impl Shared {
+impl SharedHub {
     pub(crate) fn tick_progress(&self, stream: &Stream) {
         let registry = self.registry.lock();
         stream.state.lock().tick_progress(registry.published, &self.limits);
@@ -220,7 +225,7 @@ impl Registry {
     pub(crate) fn add(
         &mut self,
         stream: &Arc<Stream>,
-        state: &mut State,
+        state: &mut StreamState,
         id: i64,
         watcher: Watcher,
     ) {
@@ -243,7 +248,7 @@ impl Registry {
     pub(crate) fn go_live(
         &mut self,
         stream: &Arc<Stream>,
-        state: &mut State,
+        state: &mut StreamState,
         id: i64,
         next: Revision,
     ) {
@@ -254,14 +259,20 @@ impl Registry {
     }
 
     /// Puts a live watcher behind, from `next` on.
-    pub(crate) fn demote(&mut self, stream: &Stream, state: &mut State, id: i64, next: Revision) {
+    pub(crate) fn demote(
+        &mut self,
+        stream: &Stream,
+        state: &mut StreamState,
+        id: i64,
+        next: Revision,
+    ) {
         if let Some(group) = state.demote(id, next) {
             self.groups.leave(group, stream.id);
         }
     }
 
     /// Removes a watcher, whatever its mode.
-    pub(crate) fn remove(&mut self, stream: &Stream, state: &mut State, id: i64) -> bool {
+    pub(crate) fn remove(&mut self, stream: &Stream, state: &mut StreamState, id: i64) -> bool {
         let Some((watcher, left)) = state.remove(id) else { return false };
         if let Some(group) = left {
             self.groups.leave(group, stream.id);
@@ -272,7 +283,7 @@ impl Registry {
         true
     }
 
-    fn fan_out(&mut self, fresh: &[RevisionEvents], shared: &Shared) {
+    fn fan_out(&mut self, fresh: &[RevisionEvents], shared: &SharedHub) {
         let mut encoder = Encoder::new(fresh, shared.limits.response_bytes_max);
         let mut left: Vec<(GroupId, StreamId)> = Vec::new();
         self.groups.matching(fresh, |group, picks| {
@@ -288,7 +299,7 @@ impl Registry {
     }
 
     /// Goes on at `revision` without the events before it: whoever wants them reads history.
-    fn jump(&mut self, revision: Revision, shared: &Shared) {
+    fn jump(&mut self, revision: Revision, shared: &SharedHub) {
         shared.counters.jumps_total.add(1);
         let next = Revision(self.published.0 + 1);
         for stream in self.streams.values() {
@@ -319,8 +330,8 @@ impl Registry {
 fn push(
     stream: &Arc<Stream>,
     group: &Group,
-    batch: &Arc<crate::batch::Batch>,
-    shared: &Shared,
+    batch: &Arc<crate::batch::EventBatch>,
+    shared: &SharedHub,
     left: &mut Vec<(GroupId, StreamId)>,
 ) {
     let mut state = stream.state.lock();

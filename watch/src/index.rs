@@ -8,18 +8,18 @@ use std::collections::HashMap;
 use bytes::Bytes;
 
 use crate::interest::Span;
-use crate::interval::{IntervalTree, Slot};
+use crate::interval::{GroupSlot, IntervalTree};
 
 /// Spans and the slots that stand under them.
 #[derive(Default)]
 pub(crate) struct SpanIndex {
-    keys: HashMap<Bytes, Vec<Slot>>,
+    keys: HashMap<Bytes, Vec<GroupSlot>>,
     ranges: IntervalTree,
 }
 
 impl SpanIndex {
     /// Adds `slot` under `span`.
-    pub(crate) fn insert(&mut self, span: &Span, slot: Slot) {
+    pub(crate) fn insert(&mut self, span: &Span, slot: GroupSlot) {
         match span {
             Span::Key(key) => self.keys.entry(key.clone()).or_default().push(slot),
             Span::Range(start, end) => self.ranges.insert(start, end, slot),
@@ -27,7 +27,7 @@ impl SpanIndex {
     }
 
     /// Takes away what [`SpanIndex::insert`] added.
-    pub(crate) fn remove(&mut self, span: &Span, slot: Slot) {
+    pub(crate) fn remove(&mut self, span: &Span, slot: GroupSlot) {
         match span {
             Span::Key(key) => {
                 let Some(slots) = self.keys.get_mut(key) else { return };
@@ -41,7 +41,7 @@ impl SpanIndex {
     }
 
     /// Calls `visit` with every slot whose span holds `key`: O(log n + hits).
-    pub(crate) fn visit(&self, key: &[u8], visit: &mut impl FnMut(Slot)) {
+    pub(crate) fn visit(&self, key: &[u8], visit: &mut impl FnMut(GroupSlot)) {
         if let Some(slots) = self.keys.get(key) {
             slots.iter().for_each(|slot| visit(*slot));
         }
@@ -55,7 +55,7 @@ mod tests {
     use proptest::sample::Index;
 
     use super::*;
-    use crate::interest::End;
+    use crate::interest::RangeEnd;
 
     fn key() -> impl Strategy<Value = Bytes> {
         prop::collection::vec(0u8..4, 1..4).prop_map(Bytes::from)
@@ -64,8 +64,8 @@ mod tests {
     fn span() -> impl Strategy<Value = Span> {
         prop_oneof![
             key().prop_map(Span::Key),
-            key().prop_map(|start| Span::Range(start, End::Unbounded)),
-            (key(), key()).prop_map(|(start, end)| Span::Range(start, End::Before(end))),
+            key().prop_map(|start| Span::Range(start, RangeEnd::Unbounded)),
+            (key(), key()).prop_map(|(start, end)| Span::Range(start, RangeEnd::Before(end))),
         ]
     }
 
@@ -77,20 +77,20 @@ mod tests {
             keys in prop::collection::vec(key(), 1..20),
         ) {
             let mut index = SpanIndex::default();
-            let mut linear: Vec<(Span, Slot)> = Vec::new();
+            let mut linear: Vec<(Span, GroupSlot)> = Vec::new();
             for (slot, (span, removes, which)) in steps.into_iter().enumerate() {
                 if removes && !linear.is_empty() {
                     let (span, slot) = linear.swap_remove(which.index(linear.len()));
                     index.remove(&span, slot);
                 } else {
-                    index.insert(&span, slot as Slot);
-                    linear.push((span, slot as Slot));
+                    index.insert(&span, slot as GroupSlot);
+                    linear.push((span, slot as GroupSlot));
                 }
                 for key in &keys {
                     let mut hits = Vec::new();
                     index.visit(key, &mut |slot| hits.push(slot));
                     hits.sort_unstable();
-                    let mut expected: Vec<Slot> = linear
+                    let mut expected: Vec<GroupSlot> = linear
                         .iter()
                         .filter(|(span, _)| span.contains(key))
                         .map(|(_, slot)| *slot)

@@ -10,21 +10,21 @@ use proto::etcdserverpb::watch_create_request::FilterType;
 use proto::status;
 use store::EventKind;
 
-/// Where a range ends. Order: every key is before [`End::Unbounded`].
+/// Where a range ends. Order: every key is before [`RangeEnd::Unbounded`].
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(crate) enum End {
+pub(crate) enum RangeEnd {
     /// Before this key.
     Before(Bytes),
     /// Nowhere.
     Unbounded,
 }
 
-impl End {
+impl RangeEnd {
     /// Whether `key` lies before the end.
     pub(crate) fn is_after(&self, key: &[u8]) -> bool {
         match self {
-            End::Before(end) => key < &end[..],
-            End::Unbounded => true,
+            RangeEnd::Before(end) => key < &end[..],
+            RangeEnd::Unbounded => true,
         }
     }
 }
@@ -35,7 +35,7 @@ pub(crate) enum Span {
     /// One key.
     Key(Bytes),
     /// From a key, inclusive, to an end, exclusive.
-    Range(Bytes, End),
+    Range(Bytes, RangeEnd),
 }
 
 impl Span {
@@ -89,8 +89,8 @@ fn span(key: &[u8], range_end: &[u8]) -> Result<Span, &'static str> {
     let start = Bytes::copy_from_slice(if key.is_empty() { &[0] } else { key });
     match range_end {
         [] => Ok(Span::Key(start)),
-        [0] => Ok(Span::Range(start, End::Unbounded)),
+        [0] => Ok(Span::Range(start, RangeEnd::Unbounded)),
         end if &start[..] >= end => Err(status::WATCH_RANGE_EMPTY),
-        end => Ok(Span::Range(start, End::Before(Bytes::copy_from_slice(end)))),
+        end => Ok(Span::Range(start, RangeEnd::Before(Bytes::copy_from_slice(end)))),
     }
 }

@@ -11,18 +11,18 @@ use std::cmp::Ordering;
 
 use bytes::Bytes;
 
-use crate::interest::End;
+use crate::interest::RangeEnd;
 
 /// What the index gives back: the place of a group in its list.
-pub(crate) type Slot = u32;
+pub(crate) type GroupSlot = u32;
 
 type NodeId = u32;
 const NONE: NodeId = u32::MAX;
 
-struct Node {
+struct IntervalNode {
     start: Bytes,
-    end: End,
-    slots: Vec<Slot>,
+    end: RangeEnd,
+    slots: Vec<GroupSlot>,
     priority: u64,
     left: NodeId,
     right: NodeId,
@@ -31,7 +31,7 @@ struct Node {
 
 /// The set of ranges.
 pub(crate) struct IntervalTree {
-    nodes: Vec<Node>,
+    nodes: Vec<IntervalNode>,
     free: Vec<NodeId>,
     root: NodeId,
     inserted: u64,
@@ -45,7 +45,7 @@ impl Default for IntervalTree {
 
 impl IntervalTree {
     /// Adds `slot` under the range. The same slot is added to a range at most once.
-    pub(crate) fn insert(&mut self, start: &Bytes, end: &End, slot: Slot) {
+    pub(crate) fn insert(&mut self, start: &Bytes, end: &RangeEnd, slot: GroupSlot) {
         if let Some(node) = self.find(start, end) {
             self.node_mut(node).slots.push(slot);
             return;
@@ -57,7 +57,7 @@ impl IntervalTree {
     }
 
     /// Takes `slot` away from the range, and the range away with its last slot.
-    pub(crate) fn remove(&mut self, start: &Bytes, end: &End, slot: Slot) {
+    pub(crate) fn remove(&mut self, start: &Bytes, end: &RangeEnd, slot: GroupSlot) {
         let Some(node) = self.find(start, end) else { return };
         let slots = &mut self.node_mut(node).slots;
         slots.retain(|own| *own != slot);
@@ -67,11 +67,11 @@ impl IntervalTree {
     }
 
     /// Calls `visit` with every slot whose range holds `key`.
-    pub(crate) fn visit(&self, key: &[u8], visit: &mut impl FnMut(Slot)) {
+    pub(crate) fn visit(&self, key: &[u8], visit: &mut impl FnMut(GroupSlot)) {
         self.visit_below(self.root, key, visit);
     }
 
-    fn visit_below(&self, at: NodeId, key: &[u8], visit: &mut impl FnMut(Slot)) {
+    fn visit_below(&self, at: NodeId, key: &[u8], visit: &mut impl FnMut(GroupSlot)) {
         if at == NONE || !self.node(self.node(at).farthest).end.is_after(key) {
             return;
         }
@@ -86,7 +86,7 @@ impl IntervalTree {
         self.visit_below(node.right, key, visit);
     }
 
-    fn find(&self, start: &Bytes, end: &End) -> Option<NodeId> {
+    fn find(&self, start: &Bytes, end: &RangeEnd) -> Option<NodeId> {
         let mut at = self.root;
         while at != NONE {
             match self.order(start, end, at) {
@@ -99,7 +99,7 @@ impl IntervalTree {
     }
 
     /// Cuts the subtree into what is before (start, end) and what is not.
-    fn split(&mut self, at: NodeId, start: &Bytes, end: &End) -> (NodeId, NodeId) {
+    fn split(&mut self, at: NodeId, start: &Bytes, end: &RangeEnd) -> (NodeId, NodeId) {
         if at == NONE {
             return (NONE, NONE);
         }
@@ -134,7 +134,7 @@ impl IntervalTree {
         }
     }
 
-    fn erase(&mut self, at: NodeId, start: &Bytes, end: &End) -> NodeId {
+    fn erase(&mut self, at: NodeId, start: &Bytes, end: &RangeEnd) -> NodeId {
         if at == NONE {
             return NONE;
         }
@@ -170,16 +170,23 @@ impl IntervalTree {
         self.node_mut(at).farthest = farthest;
     }
 
-    fn order(&self, start: &Bytes, end: &End, at: NodeId) -> Ordering {
+    fn order(&self, start: &Bytes, end: &RangeEnd, at: NodeId) -> Ordering {
         let node = self.node(at);
         start.cmp(&node.start).then_with(|| end.cmp(&node.end))
     }
 
-    fn allocate(&mut self, start: Bytes, end: End, slot: Slot) -> NodeId {
+    fn allocate(&mut self, start: Bytes, end: RangeEnd, slot: GroupSlot) -> NodeId {
         self.inserted += 1;
         let priority = mix(self.inserted);
-        let node =
-            Node { start, end, slots: vec![slot], priority, left: NONE, right: NONE, farthest: 0 };
+        let node = IntervalNode {
+            start,
+            end,
+            slots: vec![slot],
+            priority,
+            left: NONE,
+            right: NONE,
+            farthest: 0,
+        };
         let id = match self.free.pop() {
             Some(id) => {
                 self.nodes[id as usize] = node;
@@ -198,16 +205,16 @@ impl IntervalTree {
     fn release(&mut self, id: NodeId) {
         let node = self.node_mut(id);
         node.start = Bytes::new();
-        node.end = End::Unbounded;
+        node.end = RangeEnd::Unbounded;
         node.slots = Vec::new();
         self.free.push(id);
     }
 
-    fn node(&self, id: NodeId) -> &Node {
+    fn node(&self, id: NodeId) -> &IntervalNode {
         &self.nodes[id as usize]
     }
 
-    fn node_mut(&mut self, id: NodeId) -> &mut Node {
+    fn node_mut(&mut self, id: NodeId) -> &mut IntervalNode {
         &mut self.nodes[id as usize]
     }
 }
@@ -238,7 +245,7 @@ mod tests {
     fn ranges_inserted_in_order_stay_shallow() {
         let mut tree = IntervalTree::default();
         for n in 0..10_000u32 {
-            tree.insert(&Bytes::from(format!("{n:06}")), &End::Unbounded, n);
+            tree.insert(&Bytes::from(format!("{n:06}")), &RangeEnd::Unbounded, n);
         }
         assert!(depth(&tree, tree.root) < 60, "depth {}", depth(&tree, tree.root));
     }
@@ -246,7 +253,7 @@ mod tests {
     #[test]
     fn a_removed_range_leaves_no_node() {
         let mut tree = IntervalTree::default();
-        let (start, end) = (Bytes::from_static(b"a"), End::Before(Bytes::from_static(b"b")));
+        let (start, end) = (Bytes::from_static(b"a"), RangeEnd::Before(Bytes::from_static(b"b")));
         tree.insert(&start, &end, 1);
         tree.insert(&start, &end, 2);
         tree.remove(&start, &end, 1);

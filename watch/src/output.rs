@@ -15,19 +15,19 @@ use std::task::Poll;
 use proto::spliced::{EncodedEvents, EncodedEventsBuilder, WatchResponse};
 use store::{ReadError, Revision};
 
-use crate::batch::Batch;
+use crate::batch::EventBatch;
 use crate::fragment::fragments;
 use crate::history::History;
-use crate::hub::Shared;
+use crate::hub::SharedHub;
 use crate::response;
-use crate::stream::{Step, Stream};
+use crate::stream::{OutputStep, Stream};
 
 /// What an answer may hold besides its events: header, id and flags. *Units*: bytes.
 const ENVELOPE_BYTES_MAX: usize = 64;
 
 /// Gives the answers of a stream. Dropping it closes the stream.
 pub struct WatchOutput {
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: Arc<SharedHub>,
     pub(crate) stream: Arc<Stream>,
     pub(crate) ready: VecDeque<WatchResponse>,
     history_first: bool,
@@ -35,7 +35,7 @@ pub struct WatchOutput {
 }
 
 impl WatchOutput {
-    pub(crate) fn new(shared: Arc<Shared>, stream: Arc<Stream>) -> Self {
+    pub(crate) fn new(shared: Arc<SharedHub>, stream: Arc<Stream>) -> Self {
         Self { shared, stream, ready: VecDeque::new(), history_first: false, failure: None }
     }
 
@@ -61,17 +61,17 @@ impl WatchOutput {
                 let response_bytes_max = self.shared.limits.response_bytes_max;
                 self.stream.state.lock().step(self.history_first, response_bytes_max)
             };
-            self.history_first = !matches!(step, Step::CatchUp);
+            self.history_first = !matches!(step, OutputStep::CatchUp);
             match step {
-                Step::Answer(answer) => return Some(answer),
-                Step::Deliver(targets, batches) => self.deliver(&targets, &batches),
-                Step::CatchUp => {
+                OutputStep::Answer(answer) => return Some(answer),
+                OutputStep::Deliver(targets, batches) => self.deliver(&targets, &batches),
+                OutputStep::CatchUp => {
                     self.catch_up().unwrap_or_else(|error| self.failure = Some(error));
                     if self.ready.is_empty() {
                         yield_once().await;
                     }
                 }
-                Step::Nothing => self.stream.wake.notified().await,
+                OutputStep::Nothing => self.stream.wake.notified().await,
             }
         }
     }
@@ -81,7 +81,7 @@ impl WatchOutput {
         self.failure.as_ref()
     }
 
-    fn deliver(&mut self, targets: &[(i64, bool)], batches: &[Arc<Batch>]) {
+    fn deliver(&mut self, targets: &[(i64, bool)], batches: &[Arc<EventBatch>]) {
         let Some(revision) = batches.last().map(|batch| batch.last) else { return };
         match joined(batches, &*self.shared.history) {
             Ok(events) => {
@@ -123,7 +123,7 @@ impl Drop for WatchOutput {
 }
 
 /// The events of all batches, encoded one after the other.
-fn joined(batches: &[Arc<Batch>], history: &dyn History) -> Result<EncodedEvents, ReadError> {
+fn joined(batches: &[Arc<EventBatch>], history: &dyn History) -> Result<EncodedEvents, ReadError> {
     if let [single] = batches {
         return single.encoded(history);
     }

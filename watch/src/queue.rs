@@ -12,7 +12,7 @@ use proto::spliced::WatchResponse;
 use store::Revision;
 use tokio::sync::Semaphore;
 
-use crate::batch::Batch;
+use crate::batch::EventBatch;
 use crate::counters;
 use crate::groups::GroupId;
 use crate::limits::Limits;
@@ -27,7 +27,7 @@ pub(crate) enum Item {
     /// Something the hub decided; at most one per watcher.
     Notice(WatchResponse),
     /// Events for the live watchers of a group.
-    Events(GroupId, Arc<Batch>),
+    Events(GroupId, Arc<EventBatch>),
     /// A requested progress, for the whole stream.
     StreamProgress(Revision),
     /// A periodic progress, for one watcher.
@@ -90,7 +90,11 @@ impl Queue {
     }
 
     /// Takes the oldest item if it has events for this group, and no more than so many bytes.
-    pub(crate) fn pop_events(&mut self, group: GroupId, bytes_max: usize) -> Option<Arc<Batch>> {
+    pub(crate) fn pop_events(
+        &mut self,
+        group: GroupId,
+        bytes_max: usize,
+    ) -> Option<Arc<EventBatch>> {
         match self.items.front() {
             Some(Item::Events(of, batch)) if *of == group && batch.weight_bytes <= bytes_max => {}
             _ => return None,

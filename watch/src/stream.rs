@@ -18,7 +18,7 @@ use proto::spliced::WatchResponse;
 use store::Revision;
 use tokio::sync::{Notify, Semaphore};
 
-use crate::batch::Batch;
+use crate::batch::EventBatch;
 use crate::counters;
 use crate::groups::GroupId;
 use crate::limits::Limits;
@@ -32,7 +32,7 @@ pub(crate) type StreamId = u64;
 /// One client stream, shared by the hub, its control and its output.
 pub(crate) struct Stream {
     pub(crate) id: StreamId,
-    pub(crate) state: Mutex<State>,
+    pub(crate) state: Mutex<StreamState>,
     /// Wakes the output when something came to be handed out.
     pub(crate) wake: Notify,
     /// Room for answers to requests.
@@ -40,7 +40,7 @@ pub(crate) struct Stream {
 }
 
 /// What a stream's lock guards.
-pub(crate) struct State {
+pub(crate) struct StreamState {
     pub(crate) queue: Queue,
     pub(crate) watchers: BTreeMap<i64, Watcher>,
     pub(crate) subscriptions: BTreeMap<GroupId, Vec<i64>>,
@@ -54,11 +54,11 @@ pub(crate) struct State {
 }
 
 /// What the output does next.
-pub(crate) enum Step {
+pub(crate) enum OutputStep {
     /// Hand this out.
     Answer(WatchResponse),
     /// Hand the batches, together, to these watchers: (id, wants fragments).
-    Deliver(Vec<(i64, bool)>, Vec<Arc<Batch>>),
+    Deliver(Vec<(i64, bool)>, Vec<Arc<EventBatch>>),
     /// Read history for those that are behind.
     CatchUp,
     /// Wait.
@@ -79,7 +79,7 @@ impl Stream {
     /// A stream without watchers.
     pub(crate) fn new(id: StreamId, limits: &Limits, counters: &Arc<counters::Live>) -> Self {
         let requests = Arc::new(Semaphore::new(limits.control_responses_max));
-        let state = State {
+        let state = StreamState {
             queue: Queue::new(Arc::clone(&requests), Arc::clone(counters)),
             watchers: BTreeMap::new(),
             subscriptions: BTreeMap::new(),
@@ -94,7 +94,7 @@ impl Stream {
     }
 }
 
-impl State {
+impl StreamState {
     /// The id for a new watcher: the asked one, or for 0 the next that is free.
     pub(crate) fn free_id(&mut self, asked: i64) -> Option<i64> {
         if asked != 0 {
@@ -155,7 +155,8 @@ impl State {
         Some(group)
     }
 
-    /// Puts a live watcher behind, from `next` on. Gives the group as [`State::unsubscribe`] does.
+    /// Puts a live watcher behind, from `next` on. Gives the group as [`StreamState::unsubscribe`]
+    /// does.
     pub(crate) fn demote(&mut self, id: i64, next: Revision) -> Option<GroupId> {
         let watcher = self.watchers.get_mut(&id)?;
         let Mode::Live(group) = watcher.mode else { return None };
@@ -166,7 +167,7 @@ impl State {
         self.unsubscribe(id, group)
     }
 
-    /// Removes a watcher. Gives it, and the group as [`State::unsubscribe`] does.
+    /// Removes a watcher. Gives it, and the group as [`StreamState::unsubscribe`] does.
     pub(crate) fn remove(&mut self, id: i64) -> Option<(Watcher, Option<GroupId>)> {
         let watcher = self.watchers.remove(&id)?;
         self.counters.watchers.sub(1);
@@ -187,7 +188,7 @@ impl State {
     pub(crate) fn push_batch(
         &mut self,
         group: GroupId,
-        batch: &Arc<Batch>,
+        batch: &Arc<EventBatch>,
         limits: &Limits,
     ) -> Push {
         if self.closed || !self.subscriptions.contains_key(&group) {
@@ -210,7 +211,8 @@ impl State {
         left
     }
 
-    /// As [`State::overflow`], for all live watchers: those that lose nothing go on at `next`.
+    /// As [`StreamState::overflow`], for all live watchers: those that lose nothing go on at
+    /// `next`.
     pub(crate) fn fall_behind_all(&mut self, next: Revision) -> Vec<GroupId> {
         let mut left = self.drop_events();
         let rest: Vec<GroupId> = self.subscriptions.keys().copied().collect();
@@ -307,37 +309,37 @@ impl State {
 
     /// What to do next; with `history_first` those that are behind go before the queue. An answer
     /// takes no more batches once it has so many bytes.
-    pub(crate) fn step(&mut self, history_first: bool, response_bytes_max: usize) -> Step {
+    pub(crate) fn step(&mut self, history_first: bool, response_bytes_max: usize) -> OutputStep {
         let behind = !self.behind.is_empty();
         if behind && (history_first || self.queue.is_empty()) {
-            return Step::CatchUp;
+            return OutputStep::CatchUp;
         }
         while let Some(item) = self.queue.pop() {
             match item {
-                Item::Answer(answer) | Item::Notice(answer) => return Step::Answer(answer),
+                Item::Answer(answer) | Item::Notice(answer) => return OutputStep::Answer(answer),
                 Item::Created(answer, serial) => {
                     self.announce(answer.watch_id, serial);
-                    return Step::Answer(answer);
+                    return OutputStep::Answer(answer);
                 }
                 Item::Events(group, batch) => {
                     let targets = self.targets(group, batch.first);
                     if !targets.is_empty() {
                         let batches = self.together(group, batch, &targets, response_bytes_max);
-                        return Step::Deliver(targets, batches);
+                        return OutputStep::Deliver(targets, batches);
                     }
                 }
                 Item::StreamProgress(revision) => {
-                    return Step::Answer(response::progress(response::NO_WATCHER, revision));
+                    return OutputStep::Answer(response::progress(response::NO_WATCHER, revision));
                 }
                 Item::WatcherProgress(id, serial, revision) => {
                     if self.watchers.get(&id).is_some_and(|own| own.serial == serial) {
                         self.progress_left(id, serial);
-                        return Step::Answer(response::progress(id, revision));
+                        return OutputStep::Answer(response::progress(id, revision));
                     }
                 }
             }
         }
-        if behind { Step::CatchUp } else { Step::Nothing }
+        if behind { OutputStep::CatchUp } else { OutputStep::Nothing }
     }
 
     /// The batch, and those that wait right behind it for the same watchers: a client that is a
@@ -345,10 +347,10 @@ impl State {
     fn together(
         &mut self,
         group: GroupId,
-        batch: Arc<Batch>,
+        batch: Arc<EventBatch>,
         targets: &[(i64, bool)],
         bytes_max: usize,
-    ) -> Vec<Arc<Batch>> {
+    ) -> Vec<Arc<EventBatch>> {
         let (mut bytes, is_encoded) = (batch.weight_bytes, batch.is_encoded());
         let mut batches = vec![batch];
         // A watcher that came later wants a part of them.

@@ -65,10 +65,10 @@ pub(crate) fn run(root: &Path, target: &Path, arguments: &[String]) -> Result<bo
 }
 
 /// Whether it is as it should be, where the bug was found, and what was said of it.
-type Look = (bool, String, String);
+type BugVerdict = (bool, String, String);
 
 /// The simulation must find the bug.
-fn by_simulation(copy: &SourceCopy, bug: &PlantedBug) -> Result<Look> {
+fn by_simulation(copy: &SourceCopy, bug: &PlantedBug) -> Result<BugVerdict> {
     let mut command = Command::new("timeout");
     command.arg(BUG_MAX_S).arg(copy.simulation());
     let command = command.args(["--seeds", SEEDS_MAX, "--until-found"]);
@@ -96,7 +96,7 @@ fn first_finding(output: &str) -> Option<(u64, &str)> {
 }
 
 /// The unit tests of the rooms that the bug is in must not find it.
-fn by_tests(copy: &SourceCopy, bug: &PlantedBug) -> Result<Look> {
+fn by_tests(copy: &SourceCopy, bug: &PlantedBug) -> Result<BugVerdict> {
     let mut found = Vec::new();
     for (room, tests) in UNIT_TESTS {
         if !bug.files().any(|file| file.starts_with(room)) {

@@ -17,7 +17,7 @@ use std::time::Instant;
 use anyhow::{Context, Result, ensure};
 
 use background::Background;
-use report::Report;
+use report::StageReport;
 use run::{Stage, plain};
 use suites::{Extent, Needs, SUITES, Suite};
 
@@ -29,7 +29,7 @@ const SHIPPED_PROFILE: &str = "release";
 /// Looks at the source, and runs every test with a sample of what is long.
 pub(crate) fn test(root: &Path) -> Result<bool> {
     let started = Instant::now();
-    let mut report = Report::default();
+    let mut report = StageReport::default();
     // Some 200 MB from the registries of the languages, once.
     let languages = ["go", "java", "node", "python"];
     let clients = Background::start(root, &target(root), "build/clients.sh", &languages);
@@ -48,7 +48,7 @@ pub(crate) fn test(root: &Path) -> Result<bool> {
 /// Runs all of what `make test` runs a sample of, or the parts whose name holds one of these words.
 pub(crate) fn long(root: &Path, parts: &[String]) -> Result<bool> {
     let started = Instant::now();
-    let mut report = Report::default();
+    let mut report = StageReport::default();
     let asked: Vec<&Suite> = SUITES
         .iter()
         .filter(|suite| parts.is_empty() || parts.iter().any(|part| suite.is_called(part)))
@@ -75,7 +75,7 @@ pub(crate) fn long(root: &Path, parts: &[String]) -> Result<bool> {
 }
 
 /// The binary, the programs of the suites and the real etcd.
-fn built(root: &Path, report: &mut Report) -> bool {
+fn built(root: &Path, report: &mut StageReport) -> bool {
     report.step("binary", run::step(root, "build/binary.sh", &[PROFILE, "--suites"]))
         && report.step("real etcd", run::step(root, "build/peers.sh", &["etcd"]))
 }
@@ -91,7 +91,13 @@ fn cargo_test() -> Stage {
     Stage::cargo("cargo test", &arguments)
 }
 
-fn run_suite(root: &Path, suite: &Suite, extent: Extent, ready: &mut Ready, report: &mut Report) {
+fn run_suite(
+    root: &Path,
+    suite: &Suite,
+    extent: Extent,
+    ready: &mut Ready,
+    report: &mut StageReport,
+) {
     let stage = match suite.stage(root, &target(root), extent) {
         Ok(Some(stage)) => stage,
         Ok(None) => return,
@@ -168,7 +174,7 @@ fn target(root: &Path) -> PathBuf {
 /// Everything that looks at the source, and `cargo test`; writes nothing.
 pub(crate) fn verify(root: &Path) -> Result<bool> {
     let started = Instant::now();
-    let mut report = Report::default();
+    let mut report = StageReport::default();
     checks::source(root, &mut report);
     report.check("licences and bans", || checks::deny(root));
     report.add("cargo test", run::counted(root, &target(root), &cargo_test()));

@@ -15,13 +15,13 @@ use h2::client::SendRequest;
 use h2::{RecvStream, SendStream};
 use http_body::Frame;
 use http_body_util::BodyExt as _;
-use services::gathered::Gathered;
+use services::gathered::GatheredWrites;
 use tonic::body::Body;
 use tonic::transport::Uri;
 use tower::Service;
 
 use crate::ToolError;
-use crate::wire::{Dialing, open};
+use crate::wire::{DialOptions, open};
 
 /// *Units*: bytes; the same that a client of the tools has.
 const STREAM_WINDOW_BYTES: u32 = 1 << 20;
@@ -43,7 +43,7 @@ impl Connection {
     /// *Errors*: `Usage` when the text is no endpoint, `Connection` when it cannot be reached.
     pub(crate) async fn open(endpoint: &str) -> Result<Self, ToolError> {
         let failed = |reason: String| ToolError::Connection { endpoint: endpoint.into(), reason };
-        let dialing = Dialing::default();
+        let dialing = DialOptions::default();
         let address = dialing.address(endpoint)?;
         let tls = if address.tls() { Some(dialing.tls_config()?) } else { None };
         let origin = format!("http://{}", address.authority()).parse();
@@ -54,7 +54,7 @@ impl Connection {
             http2.initial_window_size(STREAM_WINDOW_BYTES);
             http2.initial_connection_window_size(CONNECTION_WINDOW_BYTES);
             http2.max_frame_size(FRAME_BYTES_MAX);
-            let opened = http2.handshake(Gathered::requests(stream)).await;
+            let opened = http2.handshake(GatheredWrites::requests(stream)).await;
             opened.map_err(|error| failed(error.to_string()))
         };
         let late = |_| failed("no connection within the dial timeout".to_owned());
@@ -77,7 +77,7 @@ impl Connection {
 }
 
 impl Service<http::Request<Body>> for Connection {
-    type Response = http::Response<Answer>;
+    type Response = http::Response<AnswerBody>;
     type Error = h2::Error;
     type Future = Pin<Box<dyn Future<Output = Result<Self::Response, Self::Error>> + Send>>;
 
@@ -91,7 +91,7 @@ impl Service<http::Request<Body>> for Connection {
         Box::pin(async move {
             let (answer, sender) = sent?;
             send(body, sender).await?;
-            Ok(answer.await?.map(|body| Answer { body, is_read: false }))
+            Ok(answer.await?.map(|body| AnswerBody { body, is_read: false }))
         })
     }
 }
@@ -126,12 +126,12 @@ async fn next(body: &mut Body) -> Option<Bytes> {
 
 /// The body of an answer. What was read may be sent anew.
 #[derive(Debug)]
-pub(crate) struct Answer {
+pub(crate) struct AnswerBody {
     body: RecvStream,
     is_read: bool,
 }
 
-impl http_body::Body for Answer {
+impl http_body::Body for AnswerBody {
     type Data = Bytes;
     type Error = h2::Error;
 

@@ -14,7 +14,7 @@ use tonic::transport::Channel;
 use super::connection::Connection;
 use super::watchers::Watchers;
 use super::workload::Worker;
-use super::{Load, Report, Workload, cpu};
+use super::{BenchReport, LoadOptions, Workload, cpu};
 use crate::ToolError;
 
 /// Latencies beyond a minute are counted as a minute.
@@ -36,12 +36,12 @@ struct Tally {
 }
 
 /// Runs the workload to the end of its window; `fill` runs until every key is written.
-pub(crate) async fn run(load: &Load, workload: Workload) -> Result<Report, ToolError> {
+pub(crate) async fn run(load: &LoadOptions, workload: Workload) -> Result<BenchReport, ToolError> {
     let watchers = Watchers::open(load).await?;
     let phase = Arc::new(AtomicU8::new(WARMING));
     let mut crews = Vec::new();
     for number in 0..crew_count(load) {
-        crews.push(Crew::start(load, workload, number, Arc::clone(&phase)).await?);
+        crews.push(LoadThread::start(load, workload, number, Arc::clone(&phase)).await?);
     }
     if workload != Workload::Fill {
         tokio::time::sleep(load.warmup()).await;
@@ -72,20 +72,20 @@ pub(crate) async fn run(load: &Load, workload: Workload) -> Result<Report, ToolE
 
 /// Threads that send requests. One client never does two things at once: a second thread would only
 /// have to be woken.
-fn crew_count(load: &Load) -> usize {
+fn crew_count(load: &LoadOptions) -> usize {
     load.clients.min(load.connections).min(CREWS_MAX)
 }
 
 /// Some connections and their clients on a thread of their own: what comes in together is answered
 /// together, and no client is handed from one thread to another.
-struct Crew {
+struct LoadThread {
     tally: oneshot::Receiver<Result<Tally, ToolError>>,
 }
 
-impl Crew {
+impl LoadThread {
     /// Opens the connections whose number leaves this rest, and starts their clients.
     async fn start(
-        load: &Load,
+        load: &LoadOptions,
         workload: Workload,
         number: usize,
         phase: Arc<AtomicU8>,
@@ -120,7 +120,7 @@ fn ended() -> ToolError {
 
 /// What one crew does, from its first connection to the end of the window.
 async fn work(
-    load: &Load,
+    load: &LoadOptions,
     workload: Workload,
     crew: usize,
     phase: Arc<AtomicU8>,
@@ -143,11 +143,11 @@ async fn work(
     Ok(total)
 }
 
-fn used_since(load: &Load, server: Duration, client: Duration) -> (Duration, Duration) {
+fn used_since(load: &LoadOptions, server: Duration, client: Duration) -> (Duration, Duration) {
     (cpu::used(&load.server_pids).saturating_sub(server), cpu::used_here().saturating_sub(client))
 }
 
-pub(super) async fn open(load: &Load) -> Result<Vec<Channel>, ToolError> {
+pub(super) async fn open(load: &LoadOptions) -> Result<Vec<Channel>, ToolError> {
     let mut channels = Vec::with_capacity(load.connections);
     for number in 0..load.connections {
         channels.push(crate::connect(&[endpoint(load, number).to_owned()]).await?);
@@ -156,7 +156,7 @@ pub(super) async fn open(load: &Load) -> Result<Vec<Channel>, ToolError> {
 }
 
 /// Connections are spread over the endpoints by their number.
-fn endpoint(load: &Load, number: usize) -> &str {
+fn endpoint(load: &LoadOptions, number: usize) -> &str {
     &load.endpoints[number % load.endpoints.len()]
 }
 
@@ -214,16 +214,16 @@ impl Tally {
 
     fn report(
         &self,
-        load: &Load,
+        load: &LoadOptions,
         workload: Workload,
         elapsed: Duration,
         server: Duration,
         client: Duration,
-    ) -> Report {
+    ) -> BenchReport {
         let per_operation =
             |used: Duration| used.as_secs_f64() * 1e6 / self.operations.max(1) as f64;
         let seconds = elapsed.as_secs_f64();
-        let mut report = Report {
+        let mut report = BenchReport {
             workload: format!("{workload:?}").to_lowercase(),
             clients: load.clients,
             connections: load.connections,

@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand};
 
-pub use report::Report;
+pub use report::BenchReport;
 
 use crate::ToolError;
 
@@ -30,14 +30,14 @@ use crate::ToolError;
 #[command(name = "engram bench", disable_version_flag = true)]
 struct Bench {
     #[command(flatten)]
-    load: Load,
+    load: LoadOptions,
     #[command(subcommand)]
     workload: Workload,
 }
 
 /// How hard and how long.
 #[derive(Debug, Clone, Args)]
-pub(crate) struct Load {
+pub(crate) struct LoadOptions {
     /// Client URLs, separated by commas; connections are spread over them.
     #[arg(
         long,
@@ -104,7 +104,7 @@ pub(crate) enum Workload {
     Renew,
 }
 
-impl Load {
+impl LoadOptions {
     pub(crate) fn window(&self) -> Duration {
         Duration::from_secs_f64(self.seconds.max(0.0))
     }

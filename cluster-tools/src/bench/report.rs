@@ -9,7 +9,7 @@ use crate::ToolError;
 
 /// One run's figures. Latencies are of successful operations, in microseconds.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct Report {
+pub struct BenchReport {
     /// The workload's name.
     pub workload: String,
     /// Requests in flight at a time.
@@ -40,7 +40,7 @@ pub struct Report {
     pub client_cpu_us_per_operation: f64,
 }
 
-impl Report {
+impl BenchReport {
     /// Takes the percentiles from the latencies, which are in nanoseconds.
     pub(crate) fn set_latencies(&mut self, latencies: &Histogram<u64>) {
         self.p50_us = latencies.value_at_quantile(0.5) / 1000;

@@ -21,7 +21,7 @@ use tonic::transport::Channel;
 use tonic::{Request, Streaming};
 
 use super::workload::prefix_end;
-use super::{Load, load};
+use super::{LoadOptions, load};
 use crate::ToolError;
 
 const WATCH: &str = "/etcdserverpb.Watch/Watch";
@@ -34,7 +34,7 @@ pub(crate) struct Watchers {
 
 impl Watchers {
     /// Opens `load.watchers` of them, spread over `load.connections` streams.
-    pub(crate) async fn open(load: &Load) -> Result<Self, ToolError> {
+    pub(crate) async fn open(load: &LoadOptions) -> Result<Self, ToolError> {
         let events = Arc::new(AtomicU64::new(0));
         let mut streams = JoinSet::new();
         if load.watchers > 0 {
@@ -59,7 +59,7 @@ impl Watchers {
 
 /// What is looked at of a `WatchResponse`: a client that read all of it would be the slower side.
 #[derive(Clone, PartialEq, prost::Message)]
-struct Counted {
+struct EventCount {
     #[prost(bool, tag = "3")]
     created: bool,
     #[prost(bytes = "bytes", repeated, tag = "11")]
@@ -68,7 +68,7 @@ struct Counted {
 
 /// One stream with its watchers.
 struct OpenStream {
-    answers: Streaming<Counted>,
+    answers: Streaming<EventCount>,
     /// The stream ends when its requests do.
     _requests: mpsc::Sender<WatchRequest>,
 }
@@ -91,7 +91,7 @@ impl OpenStream {
         let requests_to_come = Request::new(ReceiverStream::new(waiting));
         let (path, codec) = (PathAndQuery::from_static(WATCH), FittedCodec::default());
         let answers = client.streaming(requests_to_come, path, codec).await?;
-        let mut answers: Streaming<Counted> = answers.into_inner();
+        let mut answers: Streaming<EventCount> = answers.into_inner();
         let mut created = 0;
         while created < watchers {
             let answer = answers.message().await?.ok_or_else(|| {

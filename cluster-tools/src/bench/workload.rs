@@ -10,7 +10,7 @@ use services::etcdserverpb::kv_client::KvClient;
 
 use super::connection::Connection;
 use super::renewals::Renewals;
-use super::{Load, Workload, long_answer};
+use super::{LoadOptions, Workload, long_answer};
 
 /// Puts in one transaction of `fill`; etcd allows 128.
 const FILL_BATCH_KEYS: u64 = 100;
@@ -46,7 +46,7 @@ impl Worker {
     /// The worker with this number among `load.clients`.
     pub(crate) fn new(
         connection: Connection,
-        load: &Load,
+        load: &LoadOptions,
         workload: Workload,
         number: usize,
     ) -> Self {

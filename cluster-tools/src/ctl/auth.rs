@@ -12,7 +12,7 @@ use services::etcdserverpb::auth_client::AuthClient;
 use super::global::Global;
 use super::prompt;
 use super::range::{ends, prefix_end};
-use super::show::{self, Answer, Output, Table, text};
+use super::show::{self, Output, PrintableAnswer, Table, text};
 use crate::ToolError;
 use crate::wire::Wire;
 
@@ -72,7 +72,7 @@ pub(crate) struct UserName {
 
 /// How a new password is come by.
 #[derive(Debug, Args)]
-struct Asked {
+struct PasswordSource {
     /// `false` reads the password from standard input without asking.
     #[arg(
         long,
@@ -85,7 +85,7 @@ struct Asked {
     interactive: bool,
 }
 
-impl Asked {
+impl PasswordSource {
     fn password(&self, user: &str) -> Result<String, ToolError> {
         if self.interactive { prompt::new_password(user) } else { prompt::first_line() }
     }
@@ -97,7 +97,7 @@ pub(crate) struct UserAdd {
     /// The user's name; `name:password` is understood, but others can see it.
     user: String,
     #[command(flatten)]
-    asked: Asked,
+    asked: PasswordSource,
     /// The password; others can see it.
     #[arg(long, hide = true, conflicts_with = "no_password")]
     new_user_password: Option<String>,
@@ -122,7 +122,7 @@ pub(crate) struct Passwd {
     /// The user's name.
     user: String,
     #[command(flatten)]
-    asked: Asked,
+    asked: PasswordSource,
 }
 
 /// A user and a role.
@@ -142,7 +142,7 @@ pub(crate) struct RoleName {
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
-enum Kind {
+enum PermissionKind {
     Read,
     Write,
     Readwrite,
@@ -155,9 +155,9 @@ pub(crate) struct Grant {
     role: String,
     /// What may be done.
     #[arg(ignore_case = true)]
-    permission: Kind,
+    permission: PermissionKind,
     #[command(flatten)]
-    keys: Keys,
+    keys: PermissionKeys,
 }
 
 /// Options of `role revoke-permission`.
@@ -166,12 +166,12 @@ pub(crate) struct Revoke {
     /// The role's name.
     role: String,
     #[command(flatten)]
-    keys: Keys,
+    keys: PermissionKeys,
 }
 
 /// The keys of a permission.
 #[derive(Debug, Args)]
-struct Keys {
+struct PermissionKeys {
     /// The key, or the first key of the range.
     key: String,
     /// The first key beyond the range.
@@ -185,7 +185,7 @@ struct Keys {
     from_key: bool,
 }
 
-impl Keys {
+impl PermissionKeys {
     fn ends(&self) -> Result<(Vec<u8>, Vec<u8>), ToolError> {
         let (key, end) = ends(&self.key, self.end_key.as_deref(), self.prefix, self.from_key)?;
         // Compat: a permission on the empty key is one on the smallest key.
@@ -329,7 +329,7 @@ async fn user_get(global: &Global, get: UserGet) -> Result<(), ToolError> {
 
 fn names(
     output: &Output,
-    answer: impl Answer,
+    answer: impl PrintableAnswer,
     field: &'static str,
     column: &'static str,
     names: &[String],
@@ -375,9 +375,9 @@ pub(crate) async fn role(global: &Global, verb: Role) -> Result<(), ToolError> {
         Role::GrantPermission(Grant { role, permission, keys }) => {
             let (key, range_end) = keys.ends()?;
             let perm_type = match permission {
-                Kind::Read => Type::Read,
-                Kind::Write => Type::Write,
-                Kind::Readwrite => Type::Readwrite,
+                PermissionKind::Read => Type::Read,
+                PermissionKind::Write => Type::Write,
+                PermissionKind::Readwrite => Type::Readwrite,
             } as i32;
             let perm = Permission { perm_type, key: key.into(), range_end: range_end.into() };
             let request =

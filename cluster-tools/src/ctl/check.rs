@@ -17,25 +17,25 @@ use services::etcdserverpb::maintenance_client::MaintenanceClient;
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::global::Global;
-use super::observe::Metrics;
+use super::observe::ScrapedMetrics;
 use super::range::prefix_end;
-use super::show::{self, Object, notice};
+use super::show::{self, MapBuilder, notice};
 use crate::ToolError;
 use crate::catalogue::Id;
 use crate::wire;
 
 /// The verbs of `check`.
 #[derive(Debug, Subcommand)]
-pub(crate) enum Check {
+pub(crate) enum CheckVerb {
     /// Write at a fixed rate for a minute and judge throughput and latency.
-    Perf(Load),
+    Perf(CheckOptions),
     /// Write many keys and tell how much memory the first endpoint needs for them.
-    Datascale(Load),
+    Datascale(CheckOptions),
 }
 
 /// Options of both.
 #[derive(Debug, Args)]
-pub(crate) struct Load {
+pub(crate) struct CheckOptions {
     /// How hard: s, m, l or xl.
     #[arg(long, default_value = "s")]
     load: Size,
@@ -96,14 +96,14 @@ impl Size {
 
 /// What the clients did.
 #[derive(Debug, Default)]
-struct Seen {
+struct CheckTally {
     latencies_s: Vec<f64>,
     errors: Vec<String>,
     took_s: f64,
 }
 
 /// What all clients of a check share.
-struct Plan<'a> {
+struct CheckPlan<'a> {
     prefix: &'a str,
     key_bytes: usize,
     value_bytes: usize,
@@ -114,10 +114,10 @@ struct Plan<'a> {
     pace: Option<u64>,
 }
 
-pub(crate) async fn run(global: &Global, check: Check) -> Result<(), ToolError> {
+pub(crate) async fn run(global: &Global, check: CheckVerb) -> Result<(), ToolError> {
     let (load, default_prefix, is_perf) = match check {
-        Check::Perf(load) => (load, "/etcdctl-check-perf/", true),
-        Check::Datascale(load) => (load, "/etcdctl-check-datascale/", false),
+        CheckVerb::Perf(load) => (load, "/etcdctl-check-perf/", true),
+        CheckVerb::Datascale(load) => (load, "/etcdctl-check-datascale/", false),
     };
     let prefix = load.prefix.clone().unwrap_or_else(|| default_prefix.to_owned());
     refuse_used(global, &prefix).await?;
@@ -181,17 +181,17 @@ async fn clean_up(global: &Global, prefix: &str, compact: bool) -> Result<(), To
     Ok(())
 }
 
-async fn perf(global: &Global, load: &Load, prefix: &str) -> Result<(), ToolError> {
+async fn perf(global: &Global, load: &CheckOptions, prefix: &str) -> Result<(), ToolError> {
     let (pace, clients) = load.load.pace();
     let writes = (pace as f64 * load.duration.as_secs_f64()).ceil() as u64;
     let plan =
-        Plan { prefix, key_bytes: 256, value_bytes: 1024, clients, writes, pace: Some(pace) };
+        CheckPlan { prefix, key_bytes: 256, value_bytes: 1024, clients, writes, pace: Some(pace) };
     let seen = write(global, &plan).await?;
     let figures = Figures::of(&seen);
     let passed = figures.verdict(pace, &seen.errors);
     if global.output.format.is_whole() {
         global.output.document(
-            &Object::new()
+            &MapBuilder::new()
                 .with("passed", passed.is_empty())
                 .with("writes_per_s", figures.per_s)
                 .with("slowest_s", figures.slowest_s)
@@ -209,11 +209,11 @@ async fn perf(global: &Global, load: &Load, prefix: &str) -> Result<(), ToolErro
     if passed.is_empty() { Ok(()) } else { Err(ToolError::Verdict(1)) }
 }
 
-async fn scale(global: &Global, load: &Load, prefix: &str) -> Result<(), ToolError> {
+async fn scale(global: &Global, load: &CheckOptions, prefix: &str) -> Result<(), ToolError> {
     let (writes, clients) = load.load.keys();
     let before = memory_bytes(global).await?;
     notice(format!("writing {writes} pairs of 1024 bytes with {clients} clients"));
-    let plan = Plan { prefix, key_bytes: 512, value_bytes: 512, clients, writes, pace: None };
+    let plan = CheckPlan { prefix, key_bytes: 512, value_bytes: 512, clients, writes, pace: None };
     let seen = write(global, &plan).await?;
     let used = memory_bytes(global).await? - before;
     if let Some(error) = seen.errors.first() {
@@ -221,7 +221,7 @@ async fn scale(global: &Global, load: &Load, prefix: &str) -> Result<(), ToolErr
         return Err(ToolError::Verdict(1));
     }
     global.output.say(
-        || Object::new().with("passed", true).with("memory_bytes", used).into(),
+        || MapBuilder::new().with("passed", true).with("memory_bytes", used).into(),
         || format!("PASS: Approximate system memory used : {:.2} MB.", used / f64::from(1 << 20)),
     )
 }
@@ -229,13 +229,13 @@ async fn scale(global: &Global, load: &Load, prefix: &str) -> Result<(), ToolErr
 async fn memory_bytes(global: &Global) -> Result<f64, ToolError> {
     let endpoint = global.endpoints.first().map(String::as_str).unwrap_or_default();
     let page = wire::get(&global.dialing, endpoint, "/metrics", global.command_timeout).await?;
-    Metrics::parse(&page.body).sum("process_resident_memory_bytes").ok_or_else(|| {
+    ScrapedMetrics::parse(&page.body).sum("process_resident_memory_bytes").ok_or_else(|| {
         let text = format!("{endpoint} has no process_resident_memory_bytes at /metrics");
         ToolError::of(Id::Unimplemented, text)
     })
 }
 
-async fn write(global: &Global, plan: &Plan<'_>) -> Result<Seen, ToolError> {
+async fn write(global: &Global, plan: &CheckPlan<'_>) -> Result<CheckTally, ToolError> {
     let mut wires = Vec::new();
     for _ in 0..CONNECTIONS.min(plan.clients) {
         wires.push(global.channel().await?);
@@ -272,7 +272,7 @@ async fn write(global: &Global, plan: &Plan<'_>) -> Result<Seen, ToolError> {
     });
     let done = join_all(clients).await;
     bar.finish_and_clear();
-    let mut seen = Seen { took_s: began.elapsed().as_secs_f64(), ..Seen::default() };
+    let mut seen = CheckTally { took_s: began.elapsed().as_secs_f64(), ..CheckTally::default() };
     for (latencies_s, errors) in done {
         seen.latencies_s.extend(latencies_s);
         seen.errors.extend(errors);
@@ -280,7 +280,7 @@ async fn write(global: &Global, plan: &Plan<'_>) -> Result<Seen, ToolError> {
     Ok(seen)
 }
 
-impl Plan<'_> {
+impl CheckPlan<'_> {
     fn request(&self) -> pb::PutRequest {
         let mut key = self.prefix.as_bytes().to_vec();
         let id = rand::rng().random::<u64>().to_be_bytes();
@@ -304,7 +304,7 @@ struct Figures {
 }
 
 impl Figures {
-    fn of(seen: &Seen) -> Self {
+    fn of(seen: &CheckTally) -> Self {
         let count = seen.latencies_s.len().max(1) as f64;
         let mean = seen.latencies_s.iter().sum::<f64>() / count;
         let squares = seen.latencies_s.iter().map(|latency| (latency - mean).powi(2));
@@ -336,12 +336,12 @@ impl Figures {
 
 #[cfg(test)]
 mod tests {
-    use super::{Figures, Seen};
+    use super::{CheckTally, Figures};
 
     #[test]
     fn the_limits_are_etcdctls() {
         let seen = |latencies_s: Vec<f64>| {
-            Figures::of(&Seen { latencies_s, errors: Vec::new(), took_s: 1.0 })
+            Figures::of(&CheckTally { latencies_s, errors: Vec::new(), took_s: 1.0 })
         };
         let quick = seen(vec![0.01; 100]);
         assert!(quick.verdict(100, &[]).is_empty());

@@ -14,13 +14,13 @@ use std::path::{Path, PathBuf};
 use clap::{Args, Subcommand};
 use serde::{Deserialize, Serialize};
 
-use super::show::{self, Doc, Object, Output, Table, notice};
+use super::show::{self, Doc, MapBuilder, Output, Table, notice};
 use crate::ToolError;
 use crate::catalogue::Id;
 
 /// The verbs of `context`.
 #[derive(Debug, Subcommand)]
-pub(crate) enum Verb {
+pub(crate) enum ContextVerb {
     /// List the contexts; the current one has a star.
     List,
     /// Make a context the current one.
@@ -51,7 +51,7 @@ pub(crate) struct Set {
 /// One context.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub(crate) struct Context {
+pub(crate) struct CtlContext {
     pub(crate) endpoints: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) cacert: Option<PathBuf>,
@@ -70,7 +70,7 @@ pub(crate) struct Context {
 #[serde(default, deny_unknown_fields)]
 struct Contexts {
     current: Option<String>,
-    contexts: BTreeMap<String, Context>,
+    contexts: BTreeMap<String, CtlContext>,
 }
 
 /// Where the file is: `ENGRAM_CONTEXTS`, else in the user's config folder.
@@ -112,7 +112,7 @@ impl Contexts {
         Ok(())
     }
 
-    fn named(&self, name: &str, path: &Path) -> Result<&Context, ToolError> {
+    fn named(&self, name: &str, path: &Path) -> Result<&CtlContext, ToolError> {
         self.contexts.get(name).ok_or_else(|| {
             let known: Vec<_> = self.contexts.keys().map(String::as_str).collect();
             let known = if known.is_empty() { "no context".to_owned() } else { known.join(", ") };
@@ -125,7 +125,7 @@ impl Contexts {
 /// The context asked for, or the current one; none when there is none.
 ///
 /// *Errors*: `Context` when the one asked for does not exist or the file cannot be read.
-pub(crate) fn chosen(name: Option<&str>) -> Result<Option<Context>, ToolError> {
+pub(crate) fn chosen(name: Option<&str>) -> Result<Option<CtlContext>, ToolError> {
     let Ok(path) = place() else { return Ok(None) };
     let contexts = Contexts::load(&path)?;
     match name.or(contexts.current.as_deref()) {
@@ -135,18 +135,18 @@ pub(crate) fn chosen(name: Option<&str>) -> Result<Option<Context>, ToolError> {
 }
 
 /// Runs a verb; `given` is what the global flags and variables say.
-pub(crate) fn run(output: &Output, verb: Verb, given: Context) -> Result<(), ToolError> {
+pub(crate) fn run(output: &Output, verb: ContextVerb, given: CtlContext) -> Result<(), ToolError> {
     let path = place()?;
     let mut contexts = Contexts::load(&path)?;
     match verb {
-        Verb::List => list(output, &contexts, &path),
-        Verb::Use(Name { name }) => {
+        ContextVerb::List => list(output, &contexts, &path),
+        ContextVerb::Use(Name { name }) => {
             contexts.named(&name, &path)?;
             contexts.current = Some(name.clone());
             contexts.save(&path)?;
             output.say(|| named("current", &name), || format!("context {name} is used now"))
         }
-        Verb::Set(Set { name, current }) => {
+        ContextVerb::Set(Set { name, current }) => {
             if name.is_empty() {
                 return Err(ToolError::Usage("a context needs a name".to_owned()));
             }
@@ -160,7 +160,7 @@ pub(crate) fn run(output: &Output, verb: Verb, given: Context) -> Result<(), Too
             output
                 .say(|| named("set", &name), || format!("context {name} set in {}", path.display()))
         }
-        Verb::Delete(Name { name }) => {
+        ContextVerb::Delete(Name { name }) => {
             contexts.named(&name, &path)?;
             contexts.contexts.remove(&name);
             if contexts.current.as_deref() == Some(&name) {
@@ -173,8 +173,8 @@ pub(crate) fn run(output: &Output, verb: Verb, given: Context) -> Result<(), Too
     }
 }
 
-impl Context {
-    fn change(&mut self, given: Context) -> Result<(), ToolError> {
+impl CtlContext {
+    fn change(&mut self, given: CtlContext) -> Result<(), ToolError> {
         if !given.endpoints.is_empty() {
             self.endpoints = given.endpoints;
         }
@@ -196,15 +196,15 @@ impl Context {
 }
 
 fn named(what: &'static str, name: &str) -> Doc {
-    Object::new().with(what, name).into()
+    MapBuilder::new().with(what, name).into()
 }
 
 fn list(output: &Output, contexts: &Contexts, path: &Path) -> Result<(), ToolError> {
     let is_current = |name: &String| contexts.current.as_ref() == Some(name);
     output.show(
         || {
-            let one = |(name, context): (&String, &Context)| {
-                Object::new()
+            let one = |(name, context): (&String, &CtlContext)| {
+                MapBuilder::new()
                     .with("name", name)
                     .with("current", is_current(name))
                     .with("endpoints", context.endpoints.as_slice())
@@ -237,14 +237,14 @@ fn list(output: &Output, contexts: &Contexts, path: &Path) -> Result<(), ToolErr
 mod tests {
     use std::os::unix::fs::PermissionsExt as _;
 
-    use super::{Context, Contexts};
+    use super::{Contexts, CtlContext};
 
     #[test]
     fn the_file_is_the_users_own_and_comes_back_as_it_was() {
         let folder = tempfile::tempdir().expect("a folder");
         let path = folder.path().join("engram/contexts.json");
         let mut contexts = Contexts::default();
-        let context = Context { endpoints: vec!["a:1".into()], ..Context::default() };
+        let context = CtlContext { endpoints: vec!["a:1".into()], ..CtlContext::default() };
         contexts.contexts.insert("prod".into(), context);
         contexts.save(&path).expect("written");
         let mode = std::fs::metadata(&path).expect("there").permissions().mode();
@@ -268,8 +268,8 @@ mod tests {
 
     #[test]
     fn a_password_does_not_get_into_a_context() {
-        let mut context = Context { endpoints: vec!["a:1".into()], ..Context::default() };
-        let given = Context { user: Some("root:secret".into()), ..Context::default() };
+        let mut context = CtlContext { endpoints: vec!["a:1".into()], ..CtlContext::default() };
+        let given = CtlContext { user: Some("root:secret".into()), ..CtlContext::default() };
         let error = context.change(given).expect_err("refused");
         assert!(!error.to_string().contains("secret"));
     }

@@ -14,21 +14,21 @@ use super::global::Global;
 use super::show::fields::Fields;
 use super::show::figures::{bytes, go_duration};
 use super::show::table::or_dash;
-use super::show::{Answer, Doc, Object, Table, answers, notice};
+use super::show::{Doc, MapBuilder, PrintableAnswer, Table, answers, notice};
 use crate::ToolError;
 
 /// Options of `endpoint`.
 #[derive(Debug, Args)]
-pub(crate) struct Endpoint {
+pub(crate) struct EndpointOptions {
     /// Ask all members of the cluster, not only the endpoints given.
     #[arg(long, global = true)]
     cluster: bool,
     #[command(subcommand)]
-    verb: Verb,
+    verb: EndpointVerb,
 }
 
 #[derive(Debug, Subcommand)]
-enum Verb {
+enum EndpointVerb {
     /// Member, version, size, leader, term and index of each endpoint.
     Status,
     /// Whether each endpoint commits a read and has no alarm.
@@ -41,12 +41,12 @@ enum Verb {
     },
 }
 
-pub(crate) async fn run(global: &Global, endpoint: Endpoint) -> Result<(), ToolError> {
+pub(crate) async fn run(global: &Global, endpoint: EndpointOptions) -> Result<(), ToolError> {
     let targets = global.targets(endpoint.cluster).await?;
     match endpoint.verb {
-        Verb::Status => status(global, &targets).await,
-        Verb::Health => health(global, &targets).await,
-        Verb::Hashkv { rev } => hash_kv(global, &targets, rev).await,
+        EndpointVerb::Status => status(global, &targets).await,
+        EndpointVerb::Health => health(global, &targets).await,
+        EndpointVerb::Hashkv { rev } => hash_kv(global, &targets, rev).await,
     }
 }
 
@@ -145,10 +145,10 @@ async fn status(global: &Global, targets: &[String]) -> Result<(), ToolError> {
 /// The status of each endpoint that answered.
 struct Statuses<'a>(&'a [(&'a String, pb::StatusResponse)]);
 
-impl Answer for Statuses<'_> {
+impl PrintableAnswer for Statuses<'_> {
     fn document(self, _: bool) -> Doc {
         Doc::list(self.0, |(endpoint, answer)| {
-            let object = Object::new().with("Endpoint", *endpoint);
+            let object = MapBuilder::new().with("Endpoint", *endpoint);
             object.with("Status", answers::status(answer)).into()
         })
     }
@@ -161,7 +161,7 @@ impl Answer for Statuses<'_> {
 /// How each endpoint is.
 struct Healths<'a>(&'a [Health]);
 
-impl Answer for Healths<'_> {
+impl PrintableAnswer for Healths<'_> {
     fn document(self, _: bool) -> Doc {
         Doc::list(self.0, health_document)
     }
@@ -180,10 +180,10 @@ impl Answer for Healths<'_> {
 /// The hash of each endpoint that answered.
 struct Hashes<'a>(&'a [(&'a String, pb::HashKvResponse)]);
 
-impl Answer for Hashes<'_> {
+impl PrintableAnswer for Hashes<'_> {
     fn document(self, _: bool) -> Doc {
         Doc::list(self.0, |(endpoint, answer)| {
-            let object = Object::new().with("Endpoint", *endpoint);
+            let object = MapBuilder::new().with("Endpoint", *endpoint);
             object.with("HashKV", answers::hash_kv(answer)).into()
         })
     }
@@ -310,7 +310,7 @@ async fn health(global: &Global, targets: &[String]) -> Result<(), ToolError> {
 }
 
 fn health_document(health: &Health) -> Doc {
-    Object::new()
+    MapBuilder::new()
         .with("endpoint", &health.endpoint)
         .with("health", health.error.is_none())
         .with("took", go_duration(health.took))

@@ -15,7 +15,7 @@ use super::domain::Domain;
 use super::global::Global;
 use super::show::figures::parse_duration;
 use super::show::{Format, Output, notice};
-use crate::wire::{Dialing, Login, tls};
+use crate::wire::{DialOptions, Login, tls};
 use crate::{CalledAs, ToolError};
 
 const GLOBAL: &str = "Global flags";
@@ -215,8 +215,8 @@ impl Flags {
     pub(crate) fn resolve(self, called: CalledAs) -> Result<Global, ToolError> {
         // With every endpoint given by hand, a damaged contexts file is no obstacle.
         let context = match (&self.context, &self.endpoints) {
-            (None, Some(_)) => context::Context::default(),
-            (None, None) if called != CalledAs::Engram => context::Context::default(),
+            (None, Some(_)) => context::CtlContext::default(),
+            (None, None) if called != CalledAs::Engram => context::CtlContext::default(),
             (name, _) => context::chosen(name.as_deref())?.unwrap_or_default(),
         };
         let files = tls::Files {
@@ -231,7 +231,7 @@ impl Flags {
             .or_else(|| (!context.endpoints.is_empty()).then_some(context.endpoints))
             .unwrap_or_else(|| vec!["127.0.0.1:2379".to_owned()]);
         let configured = files.any() || files.skip_verify || files.valid_for.is_some();
-        let dialing = Dialing {
+        let dialing = DialOptions {
             dial_timeout: self.dial_timeout,
             request_timeout: Some(self.command_timeout),
             keepalive: Some((self.keepalive_time, self.keepalive_timeout)),
@@ -263,8 +263,8 @@ impl Flags {
     }
 
     /// What a context may keep of the flags given.
-    pub(crate) fn as_context(&self) -> context::Context {
-        context::Context {
+    pub(crate) fn as_context(&self) -> context::CtlContext {
+        context::CtlContext {
             endpoints: self.endpoints.clone().unwrap_or_default(),
             cacert: self.cacert.clone(),
             cert: self.cert.clone(),

@@ -9,7 +9,7 @@ use services::etcdserverpb::cluster_client::ClusterClient;
 use services::etcdserverpb::kv_client::KvClient;
 
 use super::show::Output;
-use crate::wire::{Credentials, Dialing, Login, Wire};
+use crate::wire::{Credentials, DialOptions, Login, Wire};
 use crate::{CalledAs, ToolError};
 
 /// The resolved global flags.
@@ -19,7 +19,7 @@ pub(crate) struct Global {
     /// At least one, in the order to be tried.
     pub(crate) endpoints: Vec<String>,
     pub(crate) output: Output,
-    pub(crate) dialing: Dialing,
+    pub(crate) dialing: DialOptions,
     pub(crate) login: Login,
     /// How long one answer may take.
     pub(crate) command_timeout: Duration,

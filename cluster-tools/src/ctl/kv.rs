@@ -37,7 +37,7 @@ pub(crate) struct Get {
     order: Option<Order>,
     /// What the answer is sorted by.
     #[arg(long, value_enum, ignore_case = true)]
-    sort_by: Option<Target>,
+    sort_by: Option<SortTarget>,
     /// Keys without their values.
     #[arg(long, conflicts_with = "count_only")]
     keys_only: bool,
@@ -79,7 +79,7 @@ enum Order {
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
-enum Target {
+enum SortTarget {
     Key,
     Version,
     Create,

@@ -22,7 +22,7 @@ use crate::{CalledAs, ToolError};
 
 /// The verbs of `lease`.
 #[derive(Debug, Subcommand)]
-pub(crate) enum Lease {
+pub(crate) enum LeaseVerb {
     /// Create a lease of TTL seconds.
     Grant(Grant),
     /// Revoke a lease; its keys are deleted.
@@ -71,34 +71,34 @@ pub(crate) struct KeepAlive {
     once: bool,
 }
 
-pub(crate) async fn run(global: &Global, lease: Lease) -> Result<(), ToolError> {
+pub(crate) async fn run(global: &Global, lease: LeaseVerb) -> Result<(), ToolError> {
     let wire = global.channel().await?;
     let mut client = LeaseClient::new(wire.clone());
     let output = &global.output;
     match lease {
-        Lease::Grant(grant) => {
+        LeaseVerb::Grant(grant) => {
             let request = LeaseGrantRequest { ttl: grant.ttl, id: 0 };
             let answer = client.lease_grant(request).await?.into_inner();
             output.say(&answer, || {
                 format!("lease {:016x} granted with TTL({}s)", answer.id, answer.ttl)
             })
         }
-        Lease::Revoke(lease) => {
+        LeaseVerb::Revoke(lease) => {
             let request = LeaseRevokeRequest { id: lease.id };
             let answer = client.lease_revoke(request).await?.into_inner();
             output.say(&answer, || format!("lease {:016x} revoked", lease.id))
         }
-        Lease::Timetolive(ask) => {
+        LeaseVerb::Timetolive(ask) => {
             let request = LeaseTimeToLiveRequest { id: ask.lease.id, keys: ask.keys };
             let answer = client.lease_time_to_live(request).await?.into_inner();
             output.say(&answer, || time_to_live_text(output, &answer, ask.keys))?;
             if answer.ttl < 0 { gone(global.called) } else { Ok(()) }
         }
-        Lease::List => {
+        LeaseVerb::List => {
             let answer = client.lease_leases(LeaseLeasesRequest {}).await?.into_inner();
             list(output, &mut client, &answer).await
         }
-        Lease::KeepAlive(keep) => keep_alive(global, wire, &keep).await,
+        LeaseVerb::KeepAlive(keep) => keep_alive(global, wire, &keep).await,
     }
 }
 
@@ -189,11 +189,11 @@ fn pause(ttl_s: i64) -> Duration {
 pub(crate) struct Renewal {
     wire: Wire,
     id: i64,
-    stream: Stream,
+    stream: KeepAliveStream,
 }
 
 /// An open stream.
-struct Stream {
+struct KeepAliveStream {
     requests: mpsc::Sender<LeaseKeepAliveRequest>,
     answers: tonic::Streaming<LeaseKeepAliveResponse>,
     /// The request that opened the stream is answered first.
@@ -203,7 +203,7 @@ struct Stream {
 impl Renewal {
     /// Opens the stream, with the first renewal.
     pub(crate) async fn start(wire: Wire, id: i64) -> Result<Self, ToolError> {
-        let stream = Stream::open(&wire, id).await?;
+        let stream = KeepAliveStream::open(&wire, id).await?;
         Ok(Self { wire, id, stream })
     }
 
@@ -213,7 +213,7 @@ impl Renewal {
         let mut is_new = true;
         let renew = async || {
             if !std::mem::take(&mut is_new) {
-                *stream = Stream::open(wire, id).await?;
+                *stream = KeepAliveStream::open(wire, id).await?;
             }
             stream.once(id).await
         };
@@ -232,7 +232,7 @@ impl Renewal {
     }
 }
 
-impl Stream {
+impl KeepAliveStream {
     async fn open(wire: &Wire, id: i64) -> Result<Self, Status> {
         let (requests, outgoing) = mpsc::channel(1);
         requests.send(LeaseKeepAliveRequest { id }).await.map_err(|_| ended())?;

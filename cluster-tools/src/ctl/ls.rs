@@ -12,7 +12,7 @@ use services::etcdserverpb::kv_client::KvClient;
 
 use super::global::Global;
 use super::range::prefix_end;
-use super::show::{Doc, Object, Output, Table, answers};
+use super::show::{Doc, MapBuilder, Output, Table, answers};
 use crate::ToolError;
 use crate::wire::Wire;
 
@@ -35,7 +35,7 @@ pub(crate) struct Ls {
 
 /// A key, or a segment with keys below it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Entry {
+struct ListingEntry {
     name: Vec<u8>,
     /// How many keys are below; none for a key itself.
     below: Option<i64>,
@@ -43,7 +43,7 @@ struct Entry {
 }
 
 /// Reads from one revision.
-struct Reader {
+struct RevisionReader {
     client: KvClient<Wire>,
     revision: i64,
     header: Option<proto::etcdserverpb::ResponseHeader>,
@@ -51,8 +51,12 @@ struct Reader {
 }
 
 pub(crate) async fn run(global: &Global, ls: Ls) -> Result<(), ToolError> {
-    let mut reader =
-        Reader { client: global.kv().await?, revision: 0, header: None, left: ls.limit as usize };
+    let mut reader = RevisionReader {
+        client: global.kv().await?,
+        revision: 0,
+        header: None,
+        left: ls.limit as usize,
+    };
     let prefix = ls.prefix.as_bytes();
     let total = reader.count(prefix).await?;
     let mut entries = Vec::new();
@@ -69,9 +73,9 @@ pub(crate) async fn run(global: &Global, ls: Ls) -> Result<(), ToolError> {
     )
 }
 
-fn document(reader: &Reader, total: i64, entries: &[Entry]) -> Doc {
-    let one = |entry: &Entry| {
-        Object::new().with("name", Doc::bytes(&entry.name)).some("keys", entry.below).into()
+fn document(reader: &RevisionReader, total: i64, entries: &[ListingEntry]) -> Doc {
+    let one = |entry: &ListingEntry| {
+        MapBuilder::new().with("name", Doc::bytes(&entry.name)).some("keys", entry.below).into()
     };
     answers::headed(reader.header.as_ref())
         .with("keys", total)
@@ -80,7 +84,7 @@ fn document(reader: &Reader, total: i64, entries: &[Entry]) -> Doc {
         .into()
 }
 
-fn table(output: &Output, ls: &Ls, is_cut: bool, total: i64, entries: &[Entry]) -> String {
+fn table(output: &Output, ls: &Ls, is_cut: bool, total: i64, entries: &[ListingEntry]) -> String {
     let mut table = Table::new(&["NAME", "KEYS"]);
     for entry in entries {
         let indent = "  ".repeat(usize::from(entry.depth - 1));
@@ -95,7 +99,7 @@ fn table(output: &Output, ls: &Ls, is_cut: bool, total: i64, entries: &[Entry]) 
     text
 }
 
-impl Reader {
+impl RevisionReader {
     async fn read(&mut self, request: RangeRequest) -> Result<RangeResponse, ToolError> {
         let request = RangeRequest { revision: self.revision, ..request };
         let answer = self.client.range(request).await?.into_inner();
@@ -123,14 +127,14 @@ impl Reader {
         prefix: Vec<u8>,
         depth: u16,
         depth_max: u16,
-        entries: &mut Vec<Entry>,
+        entries: &mut Vec<ListingEntry>,
     ) -> Result<(), ToolError> {
         for (name, below) in self.level(&prefix).await? {
             if self.left == 0 {
                 return Ok(());
             }
             self.left -= 1;
-            entries.push(Entry { name: name.clone(), below, depth });
+            entries.push(ListingEntry { name: name.clone(), below, depth });
             if below.is_some() && depth < depth_max {
                 Box::pin(self.list(name, depth + 1, depth_max, entries)).await?;
             }

@@ -16,7 +16,7 @@ use super::endpoint::{alarm_name, status_of};
 use super::global::Global;
 use super::range::parse_member_id;
 use super::show::figures::{bytes, go_duration};
-use super::show::{self, Format, Object, Output, Table, notice};
+use super::show::{self, Format, MapBuilder, Output, Table, notice};
 use crate::ToolError;
 
 /// The verbs of `alarm`.
@@ -48,23 +48,23 @@ pub(crate) struct MoveLeader {
 #[derive(Debug, Subcommand)]
 pub(crate) enum Downgrade {
     /// Say whether the cluster could be downgraded to this version.
-    Validate(Target),
+    Validate(DowngradeTarget),
     /// Begin a downgrade to this version.
-    Enable(Target),
+    Enable(DowngradeTarget),
     /// Call a downgrade off.
     Cancel,
 }
 
 /// A version to go back to.
 #[derive(Debug, Args)]
-pub(crate) struct Target {
+pub(crate) struct DowngradeTarget {
     /// One minor version lower, such as 3.6.
     version: String,
 }
 
 /// The verbs of `snapshot`.
 #[derive(Debug, Subcommand)]
-pub(crate) enum Snapshot {
+pub(crate) enum SnapshotVerb {
     /// Write a member's database to a file that etcdutl and `engram util` read.
     Save {
         /// The file to write.
@@ -126,7 +126,7 @@ pub(crate) async fn defrag(global: &Global, defrag: Defrag) -> Result<(), ToolEr
         let took = go_duration(began.elapsed());
         match outcome {
             Ok(()) => global.output.say(
-                || Object::new().with("endpoint", &endpoint).with("took", took.as_str()).into(),
+                || MapBuilder::new().with("endpoint", &endpoint).with("took", took.as_str()).into(),
                 || format!("Finished defragmenting etcd member[{endpoint}]. took {took}"),
             )?,
             Err(error) => {
@@ -175,8 +175,8 @@ pub(crate) async fn downgrade(global: &Global, verb: Downgrade) -> Result<(), To
         .say(&answer, || format!("Downgrade {word} success, cluster version {}", answer.version))
 }
 
-pub(crate) async fn snapshot(global: &Global, verb: Snapshot) -> Result<(), ToolError> {
-    let Snapshot::Save { file } = verb;
+pub(crate) async fn snapshot(global: &Global, verb: SnapshotVerb) -> Result<(), ToolError> {
+    let SnapshotVerb::Save { file } = verb;
     if global.endpoints.len() > 1 {
         let text = "a snapshot is of one member: give one endpoint";
         return Err(ToolError::Usage(text.to_owned()));
@@ -204,7 +204,7 @@ pub(crate) async fn snapshot(global: &Global, verb: Snapshot) -> Result<(), Tool
             }
         }
         _ => global.output.whole(|| {
-            let saved = Object::new().with("file", place).with("size_bytes", size);
+            let saved = MapBuilder::new().with("file", place).with("size_bytes", size);
             saved.with("version", version).into()
         }),
     }

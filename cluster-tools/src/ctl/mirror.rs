@@ -29,7 +29,7 @@ use crate::wire::{Wire, tls};
 
 /// Options of `make-mirror`.
 #[derive(Debug, Args)]
-pub(crate) struct Mirror {
+pub(crate) struct MirrorOptions {
     /// The endpoint to copy to.
     destination: String,
     /// Copy only keys that begin with this.
@@ -80,7 +80,7 @@ const PAGE_KEYS: i64 = 1000;
 /// Time between two lines of progress; etcdctl's.
 const PROGRESS: Duration = Duration::from_secs(30);
 
-pub(crate) async fn run(global: &Global, mirror: Mirror) -> Result<(), ToolError> {
+pub(crate) async fn run(global: &Global, mirror: MirrorOptions) -> Result<(), ToolError> {
     let mut source = global.clone();
     source.dialing.request_timeout = None;
     let mut destination = mirror.destination(global)?.kv().await?;
@@ -111,7 +111,7 @@ pub(crate) async fn run(global: &Global, mirror: Mirror) -> Result<(), ToolError
     }
 }
 
-impl Mirror {
+impl MirrorOptions {
     fn destination(&self, global: &Global) -> Result<Global, ToolError> {
         let files = tls::Files {
             cacert: self.dest_cacert.clone(),

@@ -62,11 +62,11 @@ struct Ctl {
     #[command(flatten)]
     flags: flags::Flags,
     #[command(subcommand)]
-    verb: Verb,
+    verb: CtlVerb,
 }
 
 #[derive(Subcommand)]
-enum Verb {
+enum CtlVerb {
     /// Read a key, or a range of keys.
     #[command(
         after_help = "Examples:\n  engram ctl get greeting\n  engram ctl get --prefix /app/ --keys-only\n  engram ctl get greeting --rev 7 -o json"
@@ -101,12 +101,12 @@ enum Verb {
     Watch(watch::Watch),
     /// Grant, renew, look at and revoke leases.
     #[command(subcommand)]
-    Lease(lease::Lease),
+    Lease(lease::LeaseVerb),
     /// Look at and change the members.
     #[command(subcommand)]
-    Member(member::Verb),
+    Member(member::MemberVerb),
     /// Ask each endpoint how it is.
-    Endpoint(endpoint::Endpoint),
+    Endpoint(endpoint::EndpointOptions),
     /// Watch the members live: leader, rates, latencies, lag, sizes, alarms.
     Top(top::Top),
     /// Look for trouble: verdict, evidence and the next command of each finding.
@@ -122,7 +122,7 @@ enum Verb {
     MoveLeader(maintenance::MoveLeader),
     /// Save a member's database to a file.
     #[command(subcommand)]
-    Snapshot(maintenance::Snapshot),
+    Snapshot(maintenance::SnapshotVerb),
     /// Prepare the cluster for an older version.
     #[command(subcommand)]
     Downgrade(maintenance::Downgrade),
@@ -142,10 +142,10 @@ enum Verb {
     Role(auth::Role),
     /// Judge a cluster under etcdctl's loads.
     #[command(subcommand)]
-    Check(check::Check),
+    Check(check::CheckVerb),
     /// Copy keys to another cluster and keep following.
     #[command(after_help = "Example:\n  engram ctl make-mirror --prefix /app/ http://standby:2379")]
-    MakeMirror(mirror::Mirror),
+    MakeMirror(mirror::MirrorOptions),
     /// Copy a running etcd, live, and prove that both sides are equal.
     #[command(after_help = "Example:\n  engram ctl migrate --from http://old:2379")]
     Migrate(migrate::Migrate),
@@ -154,7 +154,7 @@ enum Verb {
         subcommand,
         after_help = "Example:\n  engram ctl context set prod --endpoints https://a:2379,https://b:2379 --cacert ca.pem\n  engram ctl context use prod"
     )]
-    Context(context::Verb),
+    Context(context::ContextVerb),
     /// Print a completion script; `engram completions` has one for all of engram.
     Completion {
         /// bash, zsh or fish.
@@ -214,12 +214,12 @@ fn refuse(error: &clap::Error) -> ExitCode {
 fn begin(ctl: Ctl, called: CalledAs, find_servers: FindServers) -> ExitCode {
     let Ctl { flags, verb } = ctl;
     match verb {
-        Verb::Context(verb) => {
+        CtlVerb::Context(verb) => {
             crate::finish(context::run(&flags.output(), verb, flags.as_context()))
         }
-        Verb::Completion { shell } => crate::finish(completion(&shell)),
-        Verb::Version => crate::finish(version(&flags.output(), called)),
-        Verb::Options => crate::finish(options()),
+        CtlVerb::Completion { shell } => crate::finish(completion(&shell)),
+        CtlVerb::Version => crate::finish(version(&flags.output(), called)),
+        CtlVerb::Options => crate::finish(options()),
         verb => {
             let domain = flags.domain.clone();
             match flags.resolve(called) {
@@ -232,36 +232,38 @@ fn begin(ctl: Ctl, called: CalledAs, find_servers: FindServers) -> ExitCode {
     }
 }
 
-async fn dispatch(global: Global, verb: Verb) -> Result<(), ToolError> {
+async fn dispatch(global: Global, verb: CtlVerb) -> Result<(), ToolError> {
     let global = &global;
     match verb {
-        Verb::Get(get) => kv::get(global, get).await,
-        Verb::Put(put) => kv::put(global, put).await,
-        Verb::Del(del) => kv::del(global, del).await,
-        Verb::Ls(ls) => ls::run(global, ls).await,
-        Verb::Txn(txn) => txn::run(global, txn).await,
-        Verb::Compaction(ask) => kv::compaction(global, ask).await,
-        Verb::Watch(watch) => watch::run(global, watch).await,
-        Verb::Lease(lease) => lease::run(global, lease).await,
-        Verb::Member(verb) => member::run(global, verb).await,
-        Verb::Endpoint(endpoint) => endpoint::run(global, endpoint).await,
-        Verb::Top(top) => top::run(global, top).await,
-        Verb::Doctor(doctor) => doctor::run(global, doctor).await,
-        Verb::Alarm(verb) => maintenance::alarm(global, verb).await,
-        Verb::Defrag(defrag) => maintenance::defrag(global, defrag).await,
-        Verb::MoveLeader(ask) => maintenance::move_leader(global, ask).await,
-        Verb::Snapshot(verb) => maintenance::snapshot(global, verb).await,
-        Verb::Downgrade(verb) => maintenance::downgrade(global, verb).await,
-        Verb::Lock(lock) => session::lock(global, lock).await,
-        Verb::Elect(elect) => session::elect(global, elect).await,
-        Verb::Auth(verb) => auth::auth(global, verb).await,
-        Verb::User(verb) => auth::user(global, verb).await,
-        Verb::Role(verb) => auth::role(global, verb).await,
-        Verb::Check(check) => check::run(global, check).await,
-        Verb::MakeMirror(mirror) => mirror::run(global, mirror).await,
-        Verb::Migrate(migrate) => migrate::run(global, migrate).await,
+        CtlVerb::Get(get) => kv::get(global, get).await,
+        CtlVerb::Put(put) => kv::put(global, put).await,
+        CtlVerb::Del(del) => kv::del(global, del).await,
+        CtlVerb::Ls(ls) => ls::run(global, ls).await,
+        CtlVerb::Txn(txn) => txn::run(global, txn).await,
+        CtlVerb::Compaction(ask) => kv::compaction(global, ask).await,
+        CtlVerb::Watch(watch) => watch::run(global, watch).await,
+        CtlVerb::Lease(lease) => lease::run(global, lease).await,
+        CtlVerb::Member(verb) => member::run(global, verb).await,
+        CtlVerb::Endpoint(endpoint) => endpoint::run(global, endpoint).await,
+        CtlVerb::Top(top) => top::run(global, top).await,
+        CtlVerb::Doctor(doctor) => doctor::run(global, doctor).await,
+        CtlVerb::Alarm(verb) => maintenance::alarm(global, verb).await,
+        CtlVerb::Defrag(defrag) => maintenance::defrag(global, defrag).await,
+        CtlVerb::MoveLeader(ask) => maintenance::move_leader(global, ask).await,
+        CtlVerb::Snapshot(verb) => maintenance::snapshot(global, verb).await,
+        CtlVerb::Downgrade(verb) => maintenance::downgrade(global, verb).await,
+        CtlVerb::Lock(lock) => session::lock(global, lock).await,
+        CtlVerb::Elect(elect) => session::elect(global, elect).await,
+        CtlVerb::Auth(verb) => auth::auth(global, verb).await,
+        CtlVerb::User(verb) => auth::user(global, verb).await,
+        CtlVerb::Role(verb) => auth::role(global, verb).await,
+        CtlVerb::Check(check) => check::run(global, check).await,
+        CtlVerb::MakeMirror(mirror) => mirror::run(global, mirror).await,
+        CtlVerb::Migrate(migrate) => migrate::run(global, migrate).await,
         // Those that ask nobody were run before.
-        Verb::Context(_) | Verb::Completion { .. } | Verb::Version | Verb::Options => Ok(()),
+        CtlVerb::Context(_) | CtlVerb::Completion { .. } | CtlVerb::Version | CtlVerb::Options => {
+            Ok(())
+        }
     }
 }
 
@@ -281,7 +283,7 @@ fn version(output: &show::Output, called: CalledAs) -> Result<(), ToolError> {
     }
     output.say(
         || {
-            let versions = show::Object::new().with("version", ABOUT_VERSION);
+            let versions = show::MapBuilder::new().with("version", ABOUT_VERSION);
             versions.with("api_version", API_VERSION).into()
         },
         || format!("engram ctl version: {ABOUT_VERSION}\nAPI version: {API_VERSION}"),

@@ -55,7 +55,7 @@ pub(crate) struct Elect {
 const ELECTION_TTL_S: i64 = 60;
 
 /// A place in the queue.
-struct Place {
+struct SessionPlace {
     key: Vec<u8>,
     revision: i64,
 }
@@ -66,7 +66,7 @@ struct Session<'a> {
 }
 
 pub(crate) async fn lock(global: &Global, lock: Lock) -> Result<(), ToolError> {
-    let held = async |session: &Session<'_>, place: &Place| {
+    let held = async |session: &Session<'_>, place: &SessionPlace| {
         if lock.exec.is_empty() {
             session.show(&place.key).await?;
             return std::future::pending().await;
@@ -80,7 +80,7 @@ pub(crate) async fn lock(global: &Global, lock: Lock) -> Result<(), ToolError> {
 
 pub(crate) async fn elect(global: &Global, elect: Elect) -> Result<(), ToolError> {
     let Some(proposal) = elect.proposal else { return observe(global, &elect.name).await };
-    let leading = async |session: &Session<'_>, place: &Place| {
+    let leading = async |session: &Session<'_>, place: &SessionPlace| {
         session.show(&place.key).await?;
         std::future::pending().await
     };
@@ -93,7 +93,7 @@ async fn in_session(
     name: &str,
     value: Vec<u8>,
     ttl_s: i64,
-    first: impl AsyncFnOnce(&Session<'_>, &Place) -> Result<(), ToolError>,
+    first: impl AsyncFnOnce(&Session<'_>, &SessionPlace) -> Result<(), ToolError>,
 ) -> Result<(), ToolError> {
     let wire = global.channel().await?;
     let mut leases = LeaseClient::new(wire.clone());
@@ -123,7 +123,7 @@ async fn in_session(
 }
 
 impl Session<'_> {
-    async fn enter(&self, name: &str, value: Vec<u8>) -> Result<Place, ToolError> {
+    async fn enter(&self, name: &str, value: Vec<u8>) -> Result<SessionPlace, ToolError> {
         let key = format!("{name}/{:x}", self.lease).into_bytes();
         let compare = pb::Compare {
             result: CompareResult::Equal as i32,
@@ -156,11 +156,11 @@ impl Session<'_> {
             Some(kv) => kv.create_revision,
             None => answer.header.map_or(0, |header| header.revision),
         };
-        Ok(Place { key, revision })
+        Ok(SessionPlace { key, revision })
     }
 
     /// Waits until nobody is before us.
-    async fn wait(&self, name: &str, place: &Place) -> Result<(), ToolError> {
+    async fn wait(&self, name: &str, place: &SessionPlace) -> Result<(), ToolError> {
         let prefix = format!("{name}/").into_bytes();
         let mut client = self.global.kv().await?;
         loop {

@@ -31,7 +31,7 @@ pub(crate) struct Txn {
 /// A line of requests, read with the verbs' own flags.
 #[derive(Debug, Parser)]
 #[command(no_binary_name = true, disable_help_flag = true, disable_help_subcommand = true)]
-enum Line {
+enum TxnLine {
     Get(kv::Get),
     Put(kv::Put),
     Del(kv::Del),
@@ -126,10 +126,10 @@ fn compare(line: &str) -> Result<Compare, ToolError> {
 fn operation(line: &str) -> Result<RequestOp, ToolError> {
     let invalid = || bad(format!("invalid txn request: {line}"));
     let words = words(line).map_err(|why| bad(format!("invalid txn request: {line}: {why}")))?;
-    let request = match Line::try_parse_from(words).map_err(|_| invalid())? {
-        Line::Get(get) => Request::RequestRange(get.request()?),
-        Line::Put(put) => Request::RequestPut(put.request(false).map_err(|_| invalid())?),
-        Line::Del(del) => Request::RequestDeleteRange(del.request()?),
+    let request = match TxnLine::try_parse_from(words).map_err(|_| invalid())? {
+        TxnLine::Get(get) => Request::RequestRange(get.request()?),
+        TxnLine::Put(put) => Request::RequestPut(put.request(false).map_err(|_| invalid())?),
+        TxnLine::Del(del) => Request::RequestDeleteRange(del.request()?),
     };
     Ok(RequestOp { request: Some(request) })
 }

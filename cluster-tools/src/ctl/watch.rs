@@ -60,7 +60,7 @@ pub(crate) struct Watch {
 /// A line of the interactive mode.
 #[derive(Debug, Parser)]
 #[command(no_binary_name = true, disable_help_flag = true, disable_help_subcommand = true)]
-enum Line {
+enum WatchLine {
     Watch(Watch),
     Progress,
 }
@@ -120,11 +120,11 @@ async fn follow(
 }
 
 /// The answers of a stream, as they come in.
-type Answers = mpsc::Receiver<Result<WatchResponse, Status>>;
+type WatchAnswers = mpsc::Receiver<Result<WatchResponse, Status>>;
 
 /// Opens a stream. etcd answers the call only with the first created watch, so the call is left to
 /// a task of its own and must not hold up the requests.
-async fn open(global: &Global) -> Result<(mpsc::Sender<WatchRequest>, Answers), ToolError> {
+async fn open(global: &Global) -> Result<(mpsc::Sender<WatchRequest>, WatchAnswers), ToolError> {
     // A full queue holds the server up, as a slow reader should.
     let (forward, answers) = mpsc::channel(16);
     Ok((open_into(global, forward).await?, answers))
@@ -231,9 +231,9 @@ fn typed_lines() -> mpsc::Receiver<String> {
 }
 
 fn understand(line: &str, default_key: Option<&String>) -> Result<RequestUnion, String> {
-    match Line::try_parse_from(words(line)?) {
-        Ok(Line::Progress) => Ok(RequestUnion::ProgressRequest(WatchProgressRequest {})),
-        Ok(Line::Watch(mut watch)) => {
+    match WatchLine::try_parse_from(words(line)?) {
+        Ok(WatchLine::Progress) => Ok(RequestUnion::ProgressRequest(WatchProgressRequest {})),
+        Ok(WatchLine::Watch(mut watch)) => {
             watch.key = watch.key.or_else(|| default_key.cloned());
             watch.request().map(RequestUnion::CreateRequest).map_err(|error| error.to_string())
         }

@@ -8,7 +8,7 @@ use std::fs::{self, File};
 use std::path::Path;
 
 use bbolt::etcd::Contents;
-use etcd_wal::{Entry, Segment, SegmentName, Survey, Torn, WalError, entry_kind};
+use etcd_wal::{Segment, SegmentName, Survey, TornWrite, WalEntry, WalError, entry_kind};
 use proto::log::Command;
 
 use crate::ToolError;
@@ -28,7 +28,7 @@ pub(super) struct Later {
     /// Entries after those: nobody can tell from this log whether they were ever committed.
     pub(super) given_up: usize,
     /// A write that a crash cut off, and that nobody was answered for.
-    pub(super) torn: Option<Torn>,
+    pub(super) torn: Option<TornWrite>,
 }
 
 /// A log that was read once.
@@ -108,7 +108,7 @@ impl EtcdLog {
 }
 
 /// A member that is not in the database yet is added by an entry.
-fn is_member(contents: &Contents, entries: &[Entry], id: u64) -> bool {
+fn is_member(contents: &Contents, entries: &[WalEntry], id: u64) -> bool {
     contents.members.is_empty()
         || contents.members.iter().any(|member| member.id == id)
         || contents.removed_members.contains(&id)

@@ -30,7 +30,7 @@ pub(super) struct DataDir {
 
 /// A data directory that no member uses while this lives.
 #[derive(Debug)]
-pub(super) struct Held {
+pub(super) struct LockedDirectory {
     member: PathBuf,
     wal_dir: Option<PathBuf>,
     /// Held for its lock; none when no member was ever started there by a release with locks.
@@ -39,13 +39,16 @@ pub(super) struct Held {
 
 impl DataDir {
     /// Locks the directory of a stopped member. *Errors*: it is in use, or is none.
-    pub(super) fn hold(&self) -> Result<Held, ToolError> {
+    pub(super) fn hold(&self) -> Result<LockedDirectory, ToolError> {
         hold(&self.data_dir, self.wal_dir.clone())
     }
 }
 
 /// Locks the directory of a stopped member.
-pub(super) fn hold(data_dir: &Path, wal_dir: Option<PathBuf>) -> Result<Held, ToolError> {
+pub(super) fn hold(
+    data_dir: &Path,
+    wal_dir: Option<PathBuf>,
+) -> Result<LockedDirectory, ToolError> {
     let member = data_dir.join("member");
     if !member.join("state").is_dir() {
         let what = match member.join("snap/db").is_file() {
@@ -62,7 +65,7 @@ pub(super) fn hold(data_dir: &Path, wal_dir: Option<PathBuf>) -> Result<Held, To
     if let Some(lock) = &lock {
         take(lock, data_dir)?;
     }
-    Ok(Held { member, wal_dir, _lock: lock })
+    Ok(LockedDirectory { member, wal_dir, _lock: lock })
 }
 
 fn take(lock: &File, data_dir: &Path) -> Result<(), ToolError> {
@@ -76,7 +79,7 @@ fn take(lock: &File, data_dir: &Path) -> Result<(), ToolError> {
     }
 }
 
-impl Held {
+impl LockedDirectory {
     /// Removes what [`create`] made, so that the next try finds the directory as it was.
     pub(super) fn abandon(self, data_dir: &Path) {
         // What cannot be removed is found by the next try, which says so.
@@ -98,7 +101,10 @@ impl Held {
 /// Makes a data directory for a member that does not exist yet, and locks it.
 ///
 /// *Errors*: in etcdutl's words: something is there already.
-pub(super) fn create(data_dir: &Path, wal_dir: Option<PathBuf>) -> Result<Held, ToolError> {
+pub(super) fn create(
+    data_dir: &Path,
+    wal_dir: Option<PathBuf>,
+) -> Result<LockedDirectory, ToolError> {
     let empty = match fs::read_dir(data_dir) {
         Ok(mut entries) => entries.next().is_none(),
         Err(error) => error.kind() == std::io::ErrorKind::NotFound,
@@ -119,7 +125,7 @@ pub(super) fn create(data_dir: &Path, wal_dir: Option<PathBuf>) -> Result<Held, 
     let lock =
         File::options().create(true).truncate(false).write(true).open(data_dir.join("LOCK"))?;
     take(&lock, data_dir)?;
-    Ok(Held { member, wal_dir, _lock: Some(lock) })
+    Ok(LockedDirectory { member, wal_dir, _lock: Some(lock) })
 }
 
 /// A directory of a tool's own, removed with its value.

@@ -4,7 +4,7 @@
 
 use std::path::Path;
 
-use raft::log::{InspectedRecord, LogError, Report, inspect};
+use raft::log::{InspectedRecord, LogError, LogReport, inspect};
 
 use super::line;
 use crate::ToolError;
@@ -46,9 +46,9 @@ fn show(record: &InspectedRecord) -> Result<(), ToolError> {
     ))
 }
 
-fn sum(report: &Report) -> Result<(), ToolError> {
-    let Report { records, entries, purged, committed, torn } = report;
-    let index = |position: &Option<raft::log::Position>| {
+fn sum(report: &LogReport) -> Result<(), ToolError> {
+    let LogReport { records, entries, purged, committed, torn } = report;
+    let index = |position: &Option<raft::log::LogPosition>| {
         position.map_or("none".to_owned(), |position| position.index.to_string())
     };
     line(format_args!(

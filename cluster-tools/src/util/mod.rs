@@ -51,11 +51,11 @@ struct Util {
     #[arg(short = 'w', long = "write-out", global = true, default_value = "simple")]
     write_out: Format,
     #[command(subcommand)]
-    verb: Verb,
+    verb: UtilVerb,
 }
 
 #[derive(Debug, Subcommand)]
-enum Verb {
+enum UtilVerb {
     /// Look at a snapshot, or restore it to a new data directory.
     #[command(subcommand)]
     Snapshot(SnapshotVerb),
@@ -125,7 +125,7 @@ pub fn run(
 ) -> ExitCode {
     let words = std::iter::once(OsString::from("engram util")).chain(arguments);
     match Util::try_parse_from(words) {
-        Ok(Util { verb: Verb::Version, .. }) => crate::finish(version(called)),
+        Ok(Util { verb: UtilVerb::Version, .. }) => crate::finish(version(called)),
         Ok(util) => crate::finish(dispatch(util, states)),
         Err(error) => {
             let _ = error.print();
@@ -137,30 +137,30 @@ pub fn run(
 fn dispatch(util: Util, states: States) -> Result<(), ToolError> {
     let format = util.write_out;
     match util.verb {
-        Verb::Snapshot(SnapshotVerb::Status { file }) => file::status(&file, format),
-        Verb::Snapshot(SnapshotVerb::Restore(restore)) => restore.run(states),
-        Verb::Import(import) => import.run(states),
-        Verb::Hashkv(HashKv { from, rev }) => match from.is_dir() {
+        UtilVerb::Snapshot(SnapshotVerb::Status { file }) => file::status(&file, format),
+        UtilVerb::Snapshot(SnapshotVerb::Restore(restore)) => restore.run(states),
+        UtilVerb::Import(import) => import.run(states),
+        UtilVerb::Hashkv(HashKv { from, rev }) => match from.is_dir() {
             true => state::hash_kv(states.read, &folder::hold(&from, None)?.state(), rev, format),
             false => file::hash_kv(states, &from, rev, format),
         },
-        Verb::Status(at) => {
+        UtilVerb::Status(at) => {
             let held = at.hold()?;
             state::summary_of(states.read, &held.state())?;
             log::verify(&held.log())
         }
-        Verb::Dump(DumpVerb::Log(at)) | Verb::LogDump(at) => log::dump(&at.hold()?.log()),
-        Verb::Dump(DumpVerb::State(at)) | Verb::StateDump(at) => {
+        UtilVerb::Dump(DumpVerb::Log(at)) | UtilVerb::LogDump(at) => log::dump(&at.hold()?.log()),
+        UtilVerb::Dump(DumpVerb::State(at)) | UtilVerb::StateDump(at) => {
             state::dump(states.read, &at.hold()?.state())
         }
-        Verb::Verify(at) => {
+        UtilVerb::Verify(at) => {
             let held = at.hold()?;
             log::verify(&held.log())?;
             state::verify(states.read, &held.state())
         }
-        Verb::Defrag(at) => state::defrag(states.write, &at.hold()?.state()),
+        UtilVerb::Defrag(at) => state::defrag(states.write, &at.hold()?.state()),
         // It was answered before.
-        Verb::Version => Ok(()),
+        UtilVerb::Version => Ok(()),
     }
 }
 

@@ -4,7 +4,7 @@
 //! what etcd refused is refused again and changes nothing.
 
 use proto::log::Batch;
-use store::{Answers, LogId, StorageError, Store};
+use store::{AnswerMode, LogId, StorageError, Store};
 
 use super::etcd_log::Later;
 use super::line;
@@ -21,7 +21,7 @@ pub(super) fn replay(mut store: Store, applied: LogId, later: &Later) -> Result<
         log_id.index += 1;
         let state_machine_version = store.reader().state_machine_version();
         let batch = Batch { state_machine_version, commands: commands.to_vec() };
-        store.apply(log_id, &batch, Answers::Skip).map_err(damaged)?;
+        store.apply(log_id, &batch, AnswerMode::Skip).map_err(damaged)?;
     }
     store.flush().map_err(damaged)?;
     Ok(store)

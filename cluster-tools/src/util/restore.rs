@@ -8,7 +8,7 @@
 use std::net::{SocketAddr, ToSocketAddrs as _};
 use std::path::{Path, PathBuf};
 
-use bbolt::etcd::{Change, Contents};
+use bbolt::etcd::{Contents, HistoryChange};
 use clap::Args;
 use raft::log::RealLogFiles;
 use raft::{InitialMember, PeerUrl, RestorePlan};
@@ -16,13 +16,13 @@ use store::{Import, ImportedHead, LeaseId, LeaseInfo, Revision, StorageError};
 use tonic::codegen::http::Uri;
 
 use super::replay::replay;
-use super::source::{History, Opened};
+use super::source::{CheckedDatabase, History};
 use super::{States, folder, line, source};
 use crate::ToolError;
 
 /// Who the restored member is. The names are etcdutl's.
 #[derive(Debug, Args)]
-pub(super) struct Identity {
+pub(super) struct RestoreIdentity {
     /// Human-readable name for this member.
     #[arg(long, default_value = "default")]
     name: String,
@@ -61,7 +61,7 @@ pub(super) struct Restore {
     /// The snapshot file.
     file: PathBuf,
     #[command(flatten)]
-    identity: Identity,
+    identity: RestoreIdentity,
     #[command(flatten)]
     bump: Bump,
     /// Ignore the snapshot's checksum (required if copied from a data directory).
@@ -78,7 +78,7 @@ pub(super) struct ImportFrom {
     /// A snapshot file, or the data directory of a stopped etcd.
     from: PathBuf,
     #[command(flatten)]
-    identity: Identity,
+    identity: RestoreIdentity,
     #[command(flatten)]
     bump: Bump,
     /// Ignore the snapshot's checksum.
@@ -108,7 +108,7 @@ impl ImportFrom {
 
 fn restore(
     states: States,
-    identity: &Identity,
+    identity: &RestoreIdentity,
     bump: &Bump,
     open: impl FnOnce() -> Result<History, ToolError>,
 ) -> Result<(), ToolError> {
@@ -164,12 +164,12 @@ fn restore(
 /// Copies a checked file into an import, and finishes it.
 pub(super) fn fill(
     mut import: Import,
-    database: &Opened,
+    database: &CheckedDatabase,
     bump: &Bump,
 ) -> Result<store::Store, ToolError> {
     let contents = bbolt::etcd::contents(database)?;
     let mut newest = 0;
-    bbolt::etcd::each_change(database, &mut |change: Change<'_>| {
+    bbolt::etcd::each_change(database, &mut |change: HistoryChange<'_>| {
         newest = newest.max(change.main);
         import.change(change.name, change.value).map_err(damaged)
     })?;
@@ -219,7 +219,7 @@ pub(super) fn damaged(error: StorageError) -> ToolError {
     ToolError::Damaged(error.to_string())
 }
 
-impl Identity {
+impl RestoreIdentity {
     fn data_dir(&self) -> PathBuf {
         self.data_dir.clone().unwrap_or_else(|| Path::new(&format!("{}.etcd", self.name)).into())
     }

@@ -14,18 +14,18 @@ use crate::ToolError;
 use crate::catalogue::Id;
 
 /// A database file, checked.
-pub(super) type Opened = Database<File>;
+pub(super) type CheckedDatabase = Database<File>;
 
 /// All that was kept somewhere.
 pub(super) struct History {
     /// What was written into the database.
-    pub(super) database: Opened,
+    pub(super) database: CheckedDatabase,
     /// What was only in the log yet.
     pub(super) later: Later,
 }
 
-impl From<Opened> for History {
-    fn from(database: Opened) -> Self {
+impl From<CheckedDatabase> for History {
+    fn from(database: CheckedDatabase) -> Self {
         Self { database, later: Later::default() }
     }
 }
@@ -40,13 +40,13 @@ impl From<BboltError> for ToolError {
 }
 
 /// Opens a snapshot file. `skip_hash_check`: one without a checksum, or with a wrong one, is taken.
-pub(super) fn snapshot(path: &Path, skip_hash_check: bool) -> Result<Opened, ToolError> {
+pub(super) fn snapshot(path: &Path, skip_hash_check: bool) -> Result<CheckedDatabase, ToolError> {
     let named = |error: ToolError| match error {
         ToolError::Io(error) => ToolError::Damaged(format!("{}: {error}", path.display())),
         ToolError::Damaged(what) => ToolError::Damaged(format!("{}: {what}", path.display())),
         other => other,
     };
-    let open = || -> Result<Opened, ToolError> {
+    let open = || -> Result<CheckedDatabase, ToolError> {
         let file = File::open(path)?;
         if !skip_hash_check {
             bbolt::check_trailer(&file)?;
@@ -59,7 +59,7 @@ pub(super) fn snapshot(path: &Path, skip_hash_check: bool) -> Result<Opened, Too
 }
 
 /// Opens a file to be looked at: a wrong checksum is an error, a missing one is not.
-pub(super) fn any_file(path: &Path) -> Result<Opened, ToolError> {
+pub(super) fn any_file(path: &Path) -> Result<CheckedDatabase, ToolError> {
     let length = std::fs::metadata(path)
         .map_err(|error| ToolError::Damaged(format!("{}: {error}", path.display())))?
         .len();
@@ -106,7 +106,7 @@ pub(super) fn data_dir(path: &Path, wal_dir: Option<&Path>) -> Result<History, T
     Ok(History { database, later })
 }
 
-fn checked(file: File) -> Result<Opened, ToolError> {
+fn checked(file: File) -> Result<CheckedDatabase, ToolError> {
     let database = Database::open(file)?;
     database.check()?;
     Ok(database)

@@ -8,7 +8,7 @@ use std::fs::DirBuilder;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
-use bbolt::etcd::{Contents, Member};
+use bbolt::etcd::{Contents, EtcdMember};
 use raft::log::RealLogFiles;
 use store::Import;
 
@@ -78,7 +78,7 @@ fn voters<'a>(
     contents: &'a Contents,
     later: &Later,
     plan: &TakeOver<'_>,
-) -> Result<Vec<&'a Member>, ToolError> {
+) -> Result<Vec<&'a EtcdMember>, ToolError> {
     let (_, own_id) = later.owner;
     let voters: Vec<_> = contents.members.iter().filter(|member| !member.is_learner).collect();
     let own = voters.iter().find(|member| member.id == own_id).copied();

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tonic::transport::Channel;
 
-use super::Dialing;
+use super::DialOptions;
 
 /// The pause before another endpoint is tried.
 const PAUSE: Duration = Duration::from_millis(25);
@@ -22,7 +22,7 @@ const PATIENCE: Duration = Duration::from_millis(2500);
 #[derive(Debug, Clone)]
 pub(crate) struct Endpoints {
     current: Arc<Mutex<Current>>,
-    others: Option<Arc<(Dialing, Vec<String>)>>,
+    others: Option<Arc<(DialOptions, Vec<String>)>>,
 }
 
 #[derive(Debug)]
@@ -40,7 +40,12 @@ impl Endpoints {
     }
 
     /// Begins with this channel, which leads to the endpoint at `first` in the list.
-    pub(super) fn of(dialing: Dialing, list: Vec<String>, first: usize, channel: Channel) -> Self {
+    pub(super) fn of(
+        dialing: DialOptions,
+        list: Vec<String>,
+        first: usize,
+        channel: Channel,
+    ) -> Self {
         let current = Current { channel, tried: first };
         let others = Some(Arc::new((dialing, list)));
         Self { current: Arc::new(Mutex::new(current)), others }

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
-use super::{Address, Dialing, innermost, open};
+use super::{Address, DialOptions, innermost, open};
 use crate::ToolError;
 
 /// More than any member's metrics.
@@ -18,7 +18,7 @@ const BODY_BYTES_MAX: u64 = 32 << 20;
 
 /// An answer of status 200.
 #[derive(Debug)]
-pub(crate) struct Page {
+pub(crate) struct FetchedPage {
     /// The server's clock, as its `Date` header tells it, to the second.
     pub(crate) date: Option<String>,
     pub(crate) body: String,
@@ -28,11 +28,11 @@ pub(crate) struct Page {
 ///
 /// *Errors*: `Connection` with the reason or the status line.
 pub(crate) async fn get(
-    dialing: &Dialing,
+    dialing: &DialOptions,
     endpoint: &str,
     path: &str,
     deadline: Duration,
-) -> Result<Page, ToolError> {
+) -> Result<FetchedPage, ToolError> {
     let failed = |reason: String| ToolError::Connection { endpoint: endpoint.into(), reason };
     let address = dialing.address(endpoint)?;
     let asked = ask(dialing, &address, path);
@@ -50,10 +50,10 @@ pub(crate) async fn get(
         let (name, value) = line.split_once(':')?;
         name.eq_ignore_ascii_case("date").then(|| value.trim().to_owned())
     });
-    Ok(Page { date, body: body.to_owned() })
+    Ok(FetchedPage { date, body: body.to_owned() })
 }
 
-async fn ask(dialing: &Dialing, address: &Address, path: &str) -> std::io::Result<Vec<u8>> {
+async fn ask(dialing: &DialOptions, address: &Address, path: &str) -> std::io::Result<Vec<u8>> {
     let tls = if address.tls() {
         let config = dialing.tls_config().map_err(std::io::Error::other)?;
         let mut plain_http = (*config).clone();

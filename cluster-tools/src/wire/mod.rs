@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
-use services::gathered::Gathered;
+use services::gathered::GatheredWrites;
 use tonic::transport::{Channel, Endpoint, Uri};
 
 pub(crate) use credentials::{Credentials, Login, is_stale};
@@ -32,7 +32,7 @@ const PING_INTERVAL_MIN: Duration = Duration::from_secs(10);
 
 /// How connections are made; what etcdctl's global flags say of them.
 #[derive(Debug, Clone)]
-pub(crate) struct Dialing {
+pub(crate) struct DialOptions {
     /// How long one attempt may take, with its TLS handshake.
     pub(crate) dial_timeout: Duration,
     /// How long until the head of an answer must be there; nothing is a wait without end.
@@ -46,7 +46,7 @@ pub(crate) struct Dialing {
     pub(crate) tls_by_default: bool,
 }
 
-impl Default for Dialing {
+impl Default for DialOptions {
     fn default() -> Self {
         Self {
             dial_timeout: Duration::from_secs(2),
@@ -58,7 +58,7 @@ impl Default for Dialing {
     }
 }
 
-impl Dialing {
+impl DialOptions {
     /// Where an endpoint is and how it is spoken to.
     ///
     /// *Errors*: `Usage` when the text is no endpoint.
@@ -93,7 +93,7 @@ impl Dialing {
             let (address, tls) = (address.clone(), tls.clone());
             async move {
                 let stream = open(&address, tls).await?;
-                Ok::<_, std::io::Error>(TokioIo::new(Gathered::requests(stream)))
+                Ok::<_, std::io::Error>(TokioIo::new(GatheredWrites::requests(stream)))
             }
         });
         tokio::time::timeout(self.dial_timeout, builder.connect_with_connector(connector))

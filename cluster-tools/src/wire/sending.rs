@@ -16,12 +16,12 @@ use tonic::transport::Channel;
 use tonic::{Code, Status};
 use tower::{Service, ServiceExt as _};
 
-use super::Dialing;
+use super::DialOptions;
 use super::credentials::{Credentials, is_stale};
 use super::endpoints::Endpoints;
 use crate::ToolError;
 
-type Answer = Result<http::Response<Body>, tonic::transport::Error>;
+type SendResult = Result<http::Response<Body>, tonic::transport::Error>;
 
 /// See the module's page. Clones share the token and the endpoint in use.
 #[derive(Debug, Clone)]
@@ -37,7 +37,7 @@ impl Wire {
     }
 
     /// The same, with other endpoints to go on to; it leads to the one at `first`.
-    pub(crate) fn among(self, dialing: &Dialing, endpoints: &[String], first: usize) -> Self {
+    pub(crate) fn among(self, dialing: &DialOptions, endpoints: &[String], first: usize) -> Self {
         let channel = self.endpoints.channel();
         let endpoints = Endpoints::of(dialing.clone(), endpoints.to_vec(), first, channel);
         Self { endpoints, ..self }
@@ -66,7 +66,7 @@ impl Wire {
     }
 
     /// Sends a call of one request.
-    async fn send(self, request: http::Request<Body>) -> Answer {
+    async fn send(self, request: http::Request<Body>) -> SendResult {
         let (head, body) = request.into_parts();
         // A single request is in memory as it is; a message above the limit fails here.
         let body = match body.collect().await {
@@ -102,7 +102,7 @@ impl Wire {
 impl Service<http::Request<Body>> for Wire {
     type Response = http::Response<Body>;
     type Error = tonic::transport::Error;
-    type Future = Pin<Box<dyn Future<Output = Answer> + Send>>;
+    type Future = Pin<Box<dyn Future<Output = SendResult> + Send>>;
 
     /// Always: the channel is waited for when the request is there.
     fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {
@@ -139,10 +139,10 @@ fn is_read(path: &str) -> bool {
 }
 
 /// The error that an answer is, if the server gave it at once.
-fn refusal(answer: &Answer) -> Option<Status> {
+fn refusal(answer: &SendResult) -> Option<Status> {
     answer.as_ref().ok().and_then(|answer| Status::from_header_map(answer.headers()))
 }
 
-fn is_unavailable(answer: &Answer) -> bool {
+fn is_unavailable(answer: &SendResult) -> bool {
     answer.is_err() || refusal(answer).is_some_and(|why| why.code() == Code::Unavailable)
 }

@@ -35,7 +35,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     runtime.block_on(live(options))
 }
 
-struct Running {
+struct RunningMember {
     node: Node,
     child: Child,
     /// Ends with this process, and the child with it. Taken out of `child`, which would close it
@@ -55,7 +55,7 @@ async fn live(options: &Options) -> Result<()> {
     for node in options.nodes() {
         let mut child = spawn(&node)?;
         let stdin = child.stdin.take();
-        running.push(Running { node, child, _stdin: stdin });
+        running.push(RunningMember { node, child, _stdin: stdin });
     }
     let mut kubernetes = None;
     let served = tokio::select! {
@@ -71,7 +71,7 @@ async fn live(options: &Options) -> Result<()> {
 /// Waits for the members, starts Kubernetes over them, and says so.
 async fn all_ready(
     options: &Options,
-    running: &mut [Running],
+    running: &mut [RunningMember],
     kubernetes: &mut Option<Kubernetes>,
     began: Instant,
 ) -> Result<()> {
@@ -98,7 +98,7 @@ async fn all_ready(
 }
 
 /// Ends Kubernetes first: it stands on the members.
-async fn end(mut running: Vec<Running>, kubernetes: Option<Kubernetes>) -> Result<()> {
+async fn end(mut running: Vec<RunningMember>, kubernetes: Option<Kubernetes>) -> Result<()> {
     if let Some(kubernetes) = kubernetes {
         kubernetes.stop().await;
     }
@@ -124,7 +124,7 @@ fn spawn(node: &Node) -> Result<Child> {
         .with_context(|| format!("cannot start member {}", node.name))
 }
 
-async fn all_healthy(running: &mut [Running]) -> Result<()> {
+async fn all_healthy(running: &mut [RunningMember]) -> Result<()> {
     let deadline = Instant::now() + READY_WITHIN;
     for member in running {
         while !is_healthy(member.node.client_port).await {
@@ -158,7 +158,7 @@ async fn is_healthy(port: u16) -> bool {
     asked.await.unwrap_or(false)
 }
 
-async fn last_words(member: &mut Running) -> String {
+async fn last_words(member: &mut RunningMember) -> String {
     let mut words = String::new();
     if let Some(mut stderr) = member.child.stderr.take() {
         // What was read is said; a broken pipe adds nothing to it.
@@ -168,7 +168,7 @@ async fn last_words(member: &mut Running) -> String {
 }
 
 /// Says which members end by themselves; returns at a signal.
-async fn watch_over(running: &mut [Running], signals: &mut EndSignals) {
+async fn watch_over(running: &mut [RunningMember], signals: &mut EndSignals) {
     let mut pulse = tokio::time::interval(Duration::from_millis(200));
     let mut told = vec![false; running.len()];
     loop {
@@ -187,7 +187,7 @@ async fn watch_over(running: &mut [Running], signals: &mut EndSignals) {
     }
 }
 
-async fn end_all(running: &mut [Running]) {
+async fn end_all(running: &mut [RunningMember]) {
     for member in running.iter() {
         let pid = member.child.id().and_then(|id| Pid::from_raw(i32::try_from(id).ok()?));
         if let Some(pid) = pid {

@@ -37,7 +37,7 @@ pub(crate) struct Kubernetes {
 
 /// What the ready text tells of it.
 #[derive(Debug, Clone)]
-pub(crate) struct Told {
+pub(crate) struct ReadyInfo {
     pub(crate) url: String,
     pub(crate) kubeconfig: PathBuf,
     pub(crate) sim_nodes: usize,
@@ -72,8 +72,8 @@ impl Kubernetes {
     }
 
     /// What there is to tell.
-    pub(crate) fn told(&self, options: &Options) -> Told {
-        Told {
+    pub(crate) fn told(&self, options: &Options) -> ReadyInfo {
+        ReadyInfo {
             url: self.server.url(),
             kubeconfig: options.kubeconfig(),
             sim_nodes: options.sim_nodes,

@@ -50,20 +50,20 @@ fn alone(options: &Options) -> Result<()> {
     let node = options.nodes().remove(0);
     options.make_data_dir()?;
     logging::start("info", LogFormat::Json, &[node.log.display().to_string()])?;
-    let beside = Beside { options: options.clone(), kubernetes: None };
-    let life = wiring::Life { has_parent: false, beside: Some(Box::new(beside)) };
+    let beside = DevSidecar { options: options.clone(), kubernetes: None };
+    let life = wiring::MemberProcess { has_parent: false, beside: Some(Box::new(beside)) };
     let ended = life.run(node.config()?);
     ended.map_err(|error| anyhow!("{error:#}; the log is {}", node.log.display()))
 }
 
 /// The Kubernetes part, and the text when everything is ready.
-struct Beside {
+struct DevSidecar {
     options: Options,
     kubernetes: Option<Kubernetes>,
 }
 
 #[async_trait::async_trait]
-impl wiring::Beside for Beside {
+impl wiring::Sidecar for DevSidecar {
     async fn start(&mut self, member: &Arc<Member>, began: Instant) {
         let kubernetes = match self.options.no_kubernetes {
             true => ready_text::Kubernetes::Unwanted,
@@ -80,7 +80,7 @@ impl wiring::Beside for Beside {
     }
 }
 
-impl Beside {
+impl DevSidecar {
     async fn kubernetes(&mut self, member: &Arc<Member>) -> ready_text::Kubernetes {
         let service = serve::in_process(server::client_service(member));
         let storage = move || -> Result<Arc<dyn Storage>> {

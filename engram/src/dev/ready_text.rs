@@ -5,14 +5,14 @@ use std::time::Duration;
 use server::Member;
 use server::version::ENGRAM_VERSION;
 
-use super::kubernetes::Told;
+use super::kubernetes::ReadyInfo;
 use super::options::Options;
 
 /// How it stands with Kubernetes.
 #[derive(Debug)]
 pub(crate) enum Kubernetes {
     /// Served.
-    Served(Told),
+    Served(ReadyInfo),
     /// Not asked for.
     Unwanted,
     /// Asked for, and why not served.

@@ -8,7 +8,7 @@ use crate::support::{Process, free_ports};
 
 /// An API server that decides by modes, and its users: the administrator, and one for each name
 /// that is asked for.
-struct Guarded {
+struct AuthorizingServer {
     api: ApiServer,
     admin: Kubectl,
     port: u16,
@@ -16,7 +16,7 @@ struct Guarded {
     _store: Process,
 }
 
-impl Guarded {
+impl AuthorizingServer {
     /// *Shape*: none when there is no kubectl.
     async fn start(modes: &str) -> Option<Self> {
         let folder = tempfile::tempdir().expect("a folder");
@@ -37,7 +37,7 @@ impl Guarded {
         let port = port + 100;
         let api = ApiServer::start_with(folder.path(), "api", port - 100, port, &flags).await;
         let admin = Kubectl::find(&api.kubeconfig)?;
-        Some(Guarded { api, admin, port, folder, _store: store })
+        Some(AuthorizingServer { api, admin, port, folder, _store: store })
     }
 
     /// kubectl of a user of the token file; of nobody for an empty name.
@@ -60,7 +60,7 @@ impl Guarded {
 
 #[tokio::test]
 async fn a_role_gives_its_users_what_it_names_and_no_more() {
-    let Some(api) = Guarded::start("Node,RBAC").await else { return };
+    let Some(api) = AuthorizingServer::start("Node,RBAC").await else { return };
     let joe = api.user("joe");
     let (code, text) = joe.run("get pods").await;
     let refusal = "Error from server (Forbidden): pods is forbidden: User \"joe\" cannot list \
@@ -83,7 +83,7 @@ async fn a_role_gives_its_users_what_it_names_and_no_more() {
 
 #[tokio::test]
 async fn nobody_passes_on_more_than_they_have() {
-    let Some(api) = Guarded::start("RBAC").await else { return };
+    let Some(api) = AuthorizingServer::start("RBAC").await else { return };
     let ann = api.user("ann");
     let verbs = "--verb=create,get,delete";
     let roles = "--resource=roles.rbac.authorization.k8s.io,rolebindings.rbac.authorization.k8s.io";
@@ -105,7 +105,7 @@ async fn nobody_passes_on_more_than_they_have() {
 
 #[tokio::test]
 async fn acting_as_another_user_is_a_right() {
-    let Some(api) = Guarded::start("RBAC").await else { return };
+    let Some(api) = AuthorizingServer::start("RBAC").await else { return };
     let ann = api.user("ann");
     let (_, text) = ann.run("get --raw /api --as=joe").await;
     assert!(text.contains("User \"ann\" cannot impersonate"), "{text}");
@@ -120,7 +120,7 @@ async fn acting_as_another_user_is_a_right() {
 
 #[tokio::test]
 async fn a_node_sees_its_own_pods_and_their_secrets() {
-    let Some(api) = Guarded::start("Node,RBAC").await else { return };
+    let Some(api) = AuthorizingServer::start("Node,RBAC").await else { return };
     let node = api.user("node");
     api.admin.ok("create secret generic key --from-literal=a=b").await;
     api.admin.ok("create secret generic other --from-literal=a=b").await;
@@ -136,7 +136,7 @@ async fn a_node_sees_its_own_pods_and_their_secrets() {
 
 #[tokio::test]
 async fn a_node_changes_itself_and_its_own_pods_alone() {
-    let Some(api) = Guarded::start("Node,RBAC").await else { return };
+    let Some(api) = AuthorizingServer::start("Node,RBAC").await else { return };
     let node = api.user("node");
     let file = api.folder.path().join("objects.yaml");
     let object = |name: &str, label: &str| {
@@ -165,7 +165,7 @@ async fn a_node_changes_itself_and_its_own_pods_alone() {
 
 #[tokio::test]
 async fn a_node_gets_tokens_for_the_audiences_that_its_pods_name() {
-    let Some(api) = Guarded::start("Node,RBAC").await else { return };
+    let Some(api) = AuthorizingServer::start("Node,RBAC").await else { return };
     let node = api.user("node");
     api.admin.ok("create serviceaccount ann").await;
     let overrides = "--overrides={\"spec\":{\"nodeName\":\"n1\",\"serviceAccountName\":\"ann\",\
@@ -189,7 +189,7 @@ async fn a_node_gets_tokens_for_the_audiences_that_its_pods_name() {
 
 #[tokio::test]
 async fn whoever_shows_nothing_is_a_user_with_few_rights() {
-    let Some(api) = Guarded::start("RBAC").await else { return };
+    let Some(api) = AuthorizingServer::start("RBAC").await else { return };
     let nobody = api.user("");
     nobody.until("get --raw /healthz", "ok").await;
     let (_, text) = nobody.run("get --raw /metrics").await;
@@ -199,7 +199,7 @@ async fn whoever_shows_nothing_is_a_user_with_few_rights() {
 
 #[tokio::test]
 async fn the_administrator_is_never_locked_out() {
-    let Some(mut api) = Guarded::start("AlwaysDeny").await else { return };
+    let Some(mut api) = AuthorizingServer::start("AlwaysDeny").await else { return };
     let (_, text) = api.user("joe").run("get --raw /version").await;
     assert!(text.contains("alwaysdeny: Everything is forbidden."), "{text}");
     api.admin.ok("get pods").await;

@@ -13,13 +13,13 @@ use crate::support::{Process, engram, free_ports};
 use crate::tls::{engram_server, flags, started};
 
 /// A member with a log in a file.
-struct Logged {
+struct LoggingMember {
     process: Process,
     log: PathBuf,
 }
 
 /// Ours, and the real etcd where there is one.
-async fn both(folder: &Path, more: &str) -> Vec<Logged> {
+async fn both(folder: &Path, more: &str) -> Vec<LoggingMember> {
     let mut all = vec![logged(engram(), "server", folder.join("engram"), more).await];
     if let Some(peers) = programs::peers_with(&["etcd"]) {
         all.push(logged(&peers.join("etcd"), "", folder.join("etcd"), more).await);
@@ -27,12 +27,12 @@ async fn both(folder: &Path, more: &str) -> Vec<Logged> {
     all
 }
 
-async fn logged(program: &Path, first: &str, data_dir: PathBuf, more: &str) -> Logged {
+async fn logged(program: &Path, first: &str, data_dir: PathBuf, more: &str) -> LoggingMember {
     let (port, log) = (free_ports(), data_dir.with_extension("log"));
     let more = format!("--log-outputs stderr,{} {more}", log.display());
     let first = Some(first.to_owned()).filter(|word| !word.is_empty());
     let words = first.into_iter().chain(flags(&data_dir, "http", port, &more)).collect();
-    Logged { process: started(program, words, port).await, log }
+    LoggingMember { process: started(program, words, port).await, log }
 }
 
 async fn delete(process: &Process, key: &str) {
@@ -57,7 +57,7 @@ async fn hash(process: &Process, revision: i64) -> (u32, i64, i64) {
 async fn the_hash_of_a_revision_is_the_same_before_and_after_a_compaction_at_it() {
     let folder = tempfile::tempdir().expect("a folder");
     let mut hashes = Vec::new();
-    for Logged { process, .. } in &both(folder.path(), "").await {
+    for LoggingMember { process, .. } in &both(folder.path(), "").await {
         for value in ["1", "2", "3"] {
             process.put("a", value).await;
             process.put("b", value).await;
@@ -99,7 +99,7 @@ async fn the_start_old_flags_and_compactions_are_logged_in_etcds_words_and_order
     let folder = tempfile::tempdir().expect("a folder");
     let more = "--max-snapshots 4 --v2-deprecation write-only";
     let mut members = both(folder.path(), more).await;
-    for Logged { process, .. } in &mut members {
+    for LoggingMember { process, .. } in &mut members {
         for value in ["1", "2", "3"] {
             process.put("a", value).await;
         }
@@ -132,7 +132,7 @@ fn series(page: &str) -> Vec<&str> {
 async fn every_series_of_etcd_is_told_or_a_row_says_why_not() {
     let folder = tempfile::tempdir().expect("a folder");
     let mut pages = Vec::new();
-    for Logged { process, .. } in &both(folder.path(), "").await {
+    for LoggingMember { process, .. } in &both(folder.path(), "").await {
         process.put("a", "1").await;
         pages.push(plain_http(process.port, "/metrics").await);
     }

@@ -26,7 +26,7 @@ pub(crate) struct Files {
 
 /// What a certificate says.
 #[derive(Debug, Clone)]
-pub(crate) struct Says {
+pub(crate) struct CertificateSpec {
     pub(crate) common_name: &'static str,
     pub(crate) hosts: &'static [&'static str],
     pub(crate) serial: u64,
@@ -36,10 +36,10 @@ pub(crate) struct Says {
     pub(crate) early: bool,
 }
 
-impl Says {
+impl CertificateSpec {
     /// For this machine; valid now.
     pub(crate) fn local(common_name: &'static str, serial: u64) -> Self {
-        Says {
+        CertificateSpec {
             common_name,
             hosts: &["127.0.0.1", "localhost"],
             serial,
@@ -70,7 +70,7 @@ impl Ca {
     }
 
     /// Signs a certificate into files called so; those of before are replaced.
-    pub(crate) fn sign(&self, name: &str, says: &Says) -> Files {
+    pub(crate) fn sign(&self, name: &str, says: &CertificateSpec) -> Files {
         let hosts: Vec<String> = says.hosts.iter().map(|host| (*host).to_owned()).collect();
         let mut params = CertificateParams::new(hosts).expect("names");
         params.distinguished_name = rcgen::DistinguishedName::new();

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 
-use crate::certificates::{Ca, Says};
+use crate::certificates::{Ca, CertificateSpec};
 use crate::support::{Process, command, engram, free_ports, run};
 
 /// `engram` under the name `etcd`.
@@ -27,8 +27,10 @@ async fn ready(program: &Path, words: &[String], port: u16) -> Process {
 async fn kubeadms_static_pod_starts_unchanged() {
     let folder = tempfile::tempdir().expect("a folder");
     let ca = Ca::new(folder.path(), "ca");
-    let (server, peer) =
-        (ca.sign("server", &Says::local("node", 1)), ca.sign("peer", &Says::local("node", 2)));
+    let (server, peer) = (
+        ca.sign("server", &CertificateSpec::local("node", 1)),
+        ca.sign("peer", &CertificateSpec::local("node", 2)),
+    );
     let port = free_ports();
     let (peer_url, metrics) = (format!("https://127.0.0.1:{}", port + 1), port + 100);
     let client_urls = format!("https://127.0.0.1:{port},https://127.0.0.2:{port}");

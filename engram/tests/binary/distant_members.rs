@@ -11,7 +11,7 @@ use services::etcdserverpb::maintenance_client::MaintenanceClient;
 use tempfile::TempDir;
 use tonic::transport::Channel;
 
-use crate::line::{Line, LineSpeed};
+use crate::line::{LineSpeed, MemberProxy};
 use crate::quorum::leader;
 use crate::support::{PATIENCE, Process, command, engram, free_ports};
 
@@ -23,7 +23,7 @@ const fn ms(milliseconds: u64) -> Duration {
 struct Distant {
     folder: TempDir,
     ports: Vec<u16>,
-    lines: Vec<Line>,
+    lines: Vec<MemberProxy>,
     flags: Vec<String>,
 }
 
@@ -33,7 +33,7 @@ impl Distant {
         let ports: Vec<u16> = (0..3).map(|_| free_ports()).collect();
         let mut lines = Vec::new();
         for port in &ports {
-            lines.push(Line::open(port + 1, speed).await);
+            lines.push(MemberProxy::open(port + 1, speed).await);
         }
         let flags = flags.iter().map(|flag| (*flag).to_owned()).collect();
         Self { folder, ports, lines, flags }

@@ -32,7 +32,7 @@ impl LineSpeed {
 }
 
 /// A line to one member. New connections are refused once it is dropped.
-pub(crate) struct Line {
+pub(crate) struct MemberProxy {
     pub(crate) port: u16,
     speed: watch::Sender<LineSpeed>,
     cuts: watch::Sender<u64>,
@@ -40,7 +40,7 @@ pub(crate) struct Line {
     accepts: tokio::task::JoinHandle<()>,
 }
 
-impl Line {
+impl MemberProxy {
     /// Brings what comes to a free port on to the local port `to`.
     pub(crate) async fn open(to: u16, speed: LineSpeed) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
@@ -85,7 +85,7 @@ impl Line {
     }
 }
 
-impl Drop for Line {
+impl Drop for MemberProxy {
     fn drop(&mut self) {
         self.accepts.abort();
     }

@@ -13,13 +13,13 @@ use crate::support::{Process, command, engram, free_ports};
 const GRACE: Duration = Duration::from_secs(15);
 
 /// A store, an API server, and controllers that soon take a silent node for lost.
-struct Cluster {
+struct ImpatientCluster {
     _controllers: Process,
     api: ApiServer,
     _store: Process,
 }
 
-impl Cluster {
+impl ImpatientCluster {
     async fn start(folder: &Path) -> Self {
         let port = free_ports();
         let (store, _) = Process::dev(&folder.join("store"), port, &["--no-kubernetes"]).await;
@@ -35,7 +35,7 @@ impl Cluster {
         ];
         let child = command(engram(), &flags).spawn().expect("it starts");
         let controllers = Process::said(child, port, "starting").await;
-        Cluster { _controllers: controllers, api, _store: store }
+        ImpatientCluster { _controllers: controllers, api, _store: store }
     }
 }
 
@@ -66,7 +66,7 @@ spec: {selector: {app: web}, ports: [{port: 80}]}
 #[tokio::test]
 async fn the_pods_of_a_silent_node_are_replaced_and_it_may_come_back() {
     let folder = tempfile::tempdir().expect("a folder");
-    let cluster = Cluster::start(folder.path()).await;
+    let cluster = ImpatientCluster::start(folder.path()).await;
     let Some(kubectl) = Kubectl::find(&cluster.api.kubeconfig) else { return };
     let file = folder.path().join("web.yaml");
     std::fs::write(&file, WORKLOAD).expect("written");
@@ -98,7 +98,7 @@ async fn the_pods_of_a_silent_node_are_replaced_and_it_may_come_back() {
 #[tokio::test]
 async fn an_absent_api_server_condemns_no_node() {
     let folder = tempfile::tempdir().expect("a folder");
-    let cluster = Cluster::start(folder.path()).await;
+    let cluster = ImpatientCluster::start(folder.path()).await;
     let Some(kubectl) = Kubectl::find(&cluster.api.kubeconfig) else { return };
     let states = "get nodes -o jsonpath={.items[*].status.conditions[?(@.type==\"Ready\")].status}";
     kubectl.until(states, "True True True").await;

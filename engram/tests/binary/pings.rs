@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-use crate::certificates::{Ca, Says};
+use crate::certificates::{Ca, CertificateSpec};
 use crate::support::{PATIENCE, Process, engram, free_ports};
 use crate::tls::{dial, flags, server_flags, started};
 
@@ -19,11 +19,11 @@ const ACK: u8 = 1;
 const END_HEADERS: u8 = 4;
 const END_STREAM: u8 = 1;
 
-trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
-impl<T: AsyncRead + AsyncWrite + Unpin + Send> Stream for T {}
+trait ByteStream: AsyncRead + AsyncWrite + Unpin + Send {}
+impl<T: AsyncRead + AsyncWrite + Unpin + Send> ByteStream for T {}
 
 /// A client of HTTP/2 that does nothing of its own accord.
-struct Wire(Box<dyn Stream>);
+struct BareClient(Box<dyn ByteStream>);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Frame {
@@ -33,15 +33,15 @@ struct Frame {
     payload: Vec<u8>,
 }
 
-impl Wire {
+impl BareClient {
     async fn open(port: u16) -> Self {
         let stream = TcpStream::connect(("127.0.0.1", port)).await.expect("open");
         stream.set_nodelay(true).expect("set");
         Self::over(stream).await
     }
 
-    async fn over(stream: impl Stream + 'static) -> Self {
-        let mut wire = Wire(Box::new(stream));
+    async fn over(stream: impl ByteStream + 'static) -> Self {
+        let mut wire = BareClient(Box::new(stream));
         wire.0.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await.expect("sent");
         wire.send(SETTINGS, 0, 0, b"").await;
         wire
@@ -156,18 +156,18 @@ async fn who_pings_too_often_is_shown_out_as_by_etcd() {
     let folder = tempfile::tempdir().expect("a folder");
     let Some((ports, _processes)) = both(folder.path(), "http", "").await else { return };
     for port in ports {
-        let mut idle = Wire::open(port).await;
+        let mut idle = BareClient::open(port).await;
         let (answered, told) = idle.ping(10, NO_PAUSE).await;
         assert_eq!((answered, told), (4, Some(farewell(0))), "{port}: without a stream");
         assert_eq!(idle.next().await, None, "{port}: and closed");
 
-        let mut watching = Wire::open(port).await;
+        let mut watching = BareClient::open(port).await;
         watching.call(1, "/etcdserverpb.Watch/Watch", WATCH_K, false).await;
         watching.until(|frame| frame.kind == DATA).await.expect("created");
         let (answered, told) = watching.ping(10, NO_PAUSE).await;
         assert_eq!((answered, told), (4, Some(farewell(1))), "{port}: with a stream");
 
-        let mut asking = Wire::open(port).await;
+        let mut asking = BareClient::open(port).await;
         for stream in (1..40).step_by(2) {
             asking.call(stream, "/etcdserverpb.KV/Range", RANGE_K, true).await;
             let ended = |frame: &Frame| frame.kind == HEADERS && frame.flags & END_STREAM != 0;
@@ -183,12 +183,12 @@ async fn the_time_between_pings_counts_while_a_call_is_open() {
     let more = "--grpc-keepalive-min-time=20ms";
     let Some((ports, _processes)) = both(folder.path(), "http", more).await else { return };
     for port in ports {
-        let mut watching = Wire::open(port).await;
+        let mut watching = BareClient::open(port).await;
         watching.call(1, "/etcdserverpb.Watch/Watch", WATCH_K, false).await;
         watching.until(|frame| frame.kind == DATA).await.expect("created");
         let pause = Duration::from_millis(25);
         assert_eq!(watching.ping(12, pause).await, (12, None), "{port}");
-        let mut idle = Wire::open(port).await;
+        let mut idle = BareClient::open(port).await;
         assert_eq!(idle.ping(12, pause).await, (4, Some(farewell(0))), "{port}");
     }
 }
@@ -197,11 +197,11 @@ async fn the_time_between_pings_counts_while_a_call_is_open() {
 async fn over_tls_with_http_beside_it_pings_are_free_as_with_etcd() {
     let folder = tempfile::tempdir().expect("a folder");
     let ca = Ca::new(folder.path(), "ca");
-    let server = ca.sign("server", &Says::local("server", 1));
+    let server = ca.sign("server", &CertificateSpec::local("server", 1));
     let more = server_flags(&server);
     let Some((ports, _processes)) = both(folder.path(), "https", &more).await else { return };
     for port in ports {
-        let mut idle = Wire::over(dial(port, &ca, None, b"h2").await.expect("let in")).await;
+        let mut idle = BareClient::over(dial(port, &ca, None, b"h2").await.expect("let in")).await;
         assert_eq!(idle.ping(12, NO_PAUSE).await, (12, None), "{port}");
     }
 }
@@ -212,14 +212,14 @@ async fn a_client_that_answers_no_ping_is_left() {
     let more = "--grpc-keepalive-interval=1s --grpc-keepalive-timeout=1s";
     let Some((ports, _processes)) = both(folder.path(), "http", more).await else { return };
     for port in ports {
-        let (began, mut silent) = (Instant::now(), Wire::open(port).await);
+        let (began, mut silent) = (Instant::now(), BareClient::open(port).await);
         silent.until(|frame| frame.kind == PING).await.expect("asked whether it is there");
         assert!(began.elapsed() >= Duration::from_millis(900), "{port}: not before its time");
         assert_eq!(silent.until(|frame| frame.kind == PING).await, None, "{port}: closed");
         let took = began.elapsed();
         assert!(took < Duration::from_secs(8), "{port}: {took:?}");
 
-        let mut alive = Wire::open(port).await;
+        let mut alive = BareClient::open(port).await;
         for _ in 0..3 {
             let asked = alive.until(|f| f.kind == PING && f.flags & ACK == 0).await;
             alive.send(PING, ACK, 0, &asked.expect("asked").payload).await;

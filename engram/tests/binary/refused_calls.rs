@@ -13,18 +13,18 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 
-use crate::certificates::{Ca, Says};
+use crate::certificates::{Ca, CertificateSpec};
 use crate::support::{PATIENCE, Process, engram, free_ports};
 use crate::tls::{dial, flags, server_flags, started};
 
 /// What is asked: a method, a path, a content type and a timeout, where they are not empty.
-type Ask = [&'static str; 4];
+type ProbeRequest = [&'static str; 4];
 
 const RANGE: &str = "/etcdserverpb.KV/Range";
 const GRPC: &str = "application/grpc";
 const JSON: &str = "application/json";
 
-const ASKS: &[Ask] = &[
+const ASKS: &[ProbeRequest] = &[
     ["POST", RANGE, GRPC, ""],
     ["POST", RANGE, "application/grpc+proto", "9S"],
     ["POST", RANGE, GRPC, "soon"],
@@ -49,7 +49,7 @@ const ASKS: &[Ask] = &[
 ];
 
 /// Pages, where etcd has them over HTTP/2.
-const PAGES: &[Ask] =
+const PAGES: &[ProbeRequest] =
     &[["GET", "/health", "", ""], ["GET", "/health", JSON, ""], ["POST", "/nowhere", JSON, ""]];
 
 /// Engram and etcd with the same flags; with `split`, pages have a port of their own, 100 higher.
@@ -72,7 +72,7 @@ async fn pair(folder: &Path, scheme: &str, split: bool, more: &str) -> Option<[P
 }
 
 /// The HTTP status; then gRPC's and its text, or the page and what it allows.
-async fn told<I>(io: I, ask: &Ask, frame: &'static [u8]) -> Result<String, hyper::Error>
+async fn told<I>(io: I, ask: &ProbeRequest, frame: &'static [u8]) -> Result<String, hyper::Error>
 where
     I: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
@@ -109,7 +109,7 @@ where
 const FRAME: &[u8] = b"\0\0\0\0\x05\x0a\x03foo";
 
 /// What a port says to each of these, in the clear or over TLS.
-async fn all(port: u16, ca: Option<&Ca>, asks: &[Ask]) -> Vec<String> {
+async fn all(port: u16, ca: Option<&Ca>, asks: &[ProbeRequest]) -> Vec<String> {
     let asked = asks.iter().map(|ask| async move {
         let answer = async {
             match ca {
@@ -129,7 +129,7 @@ async fn all(port: u16, ca: Option<&Ca>, asks: &[Ask]) -> Vec<String> {
 }
 
 /// Both say the same to all of these; what they say.
-async fn equal(ports: [u16; 2], ca: Option<&Ca>, asks: &[Ask]) -> String {
+async fn equal(ports: [u16; 2], ca: Option<&Ca>, asks: &[ProbeRequest]) -> String {
     let (own, theirs) = tokio::join!(all(ports[0], ca, asks), all(ports[1], ca, asks));
     assert_eq!(own, theirs);
     own.join("\n")
@@ -166,7 +166,7 @@ async fn in_the_clear_and_on_ports_of_grpc_alone_refusals_are_grpcs_own_as_with_
 async fn where_tls_is_shared_with_pages_refusals_are_pages_as_with_etcd() {
     let folder = tempfile::tempdir().expect("a folder");
     let ca = Ca::new(folder.path(), "ca");
-    let more = server_flags(&ca.sign("server", &Says::local("server", 1)));
+    let more = server_flags(&ca.sign("server", &CertificateSpec::local("server", 1)));
     let shared = pair(&folder.path().join("shared"), "https", false, &more).await;
     let Some(shared) = shared else { return };
     let ports = [shared[0].port, shared[1].port];

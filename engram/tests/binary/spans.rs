@@ -14,7 +14,7 @@ use tonic::metadata::MetadataValue;
 use tonic::transport::server::TcpIncoming;
 use tonic::{Request, Response};
 use tonic_prost::ProstCodec;
-use wire::{ExportRequest, ExportResponse, KeyValue, Span, Value};
+use wire::{AttributeValue, ExportRequest, ExportResponse, KeyValue, Span};
 
 use crate::support::{PATIENCE, Process, command, engram, free_ports};
 use crate::tls::{etcdctl, flags};
@@ -26,11 +26,11 @@ use crate::tls::{etcdctl, flags};
 mod wire;
 
 /// One span as a collector sees it: its resource, its scope's name, itself.
-type Told = (BTreeMap<String, String>, String, Span);
+type CollectedSpan = (BTreeMap<String, String>, String, Span);
 
 /// A collector that hands on what it is told.
 #[derive(Clone)]
-struct Collector(mpsc::UnboundedSender<Told>);
+struct Collector(mpsc::UnboundedSender<CollectedSpan>);
 
 impl tonic::server::UnaryService<ExportRequest> for Collector {
     type Response = ExportResponse;
@@ -74,14 +74,14 @@ impl tonic::codegen::Service<http::Request<Body>> for Collector {
 
 fn texts(attributes: &[KeyValue]) -> BTreeMap<String, String> {
     let text = |row: &KeyValue| match row.value.clone().and_then(|value| value.value) {
-        Some(Value::Text(text)) => text,
+        Some(AttributeValue::Text(text)) => text,
         other => format!("{other:?}"),
     };
     attributes.iter().map(|row| (row.key.clone(), text(row))).collect()
 }
 
 /// Listens; its port and what it is told.
-async fn collector() -> (u16, mpsc::UnboundedReceiver<Told>) {
+async fn collector() -> (u16, mpsc::UnboundedReceiver<CollectedSpan>) {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let port = listener.local_addr().expect("bound").port();
     let (sender, told) = mpsc::unbounded_channel();
@@ -108,7 +108,7 @@ async fn telling(
 
 /// What a call's span says, without what differs from run to run.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-struct Says {
+struct SpanSummary {
     name: String,
     kind: i32,
     attributes: BTreeMap<String, String>,
@@ -126,14 +126,14 @@ const CALLERS_TRACE: [u8; 16] = [
 const OTELGRPC: &str =
     "go.opentelemetry.io/contrib/instrumentation/google.golang.org/grpc/otelgrpc";
 
-fn says(span: Span, port: u16) -> Says {
+fn says(span: Span, port: u16) -> SpanSummary {
     let mut attributes = texts(&span.attributes);
     let address = attributes.insert("server.port".to_owned(), "masked".to_owned());
-    assert_eq!(address, Some(format!("{:?}", Some(Value::Number(i64::from(port))))));
+    assert_eq!(address, Some(format!("{:?}", Some(AttributeValue::Number(i64::from(port))))));
     let status = span.status.unwrap_or_default();
     assert_eq!((span.trace_id.len(), span.span_id.len()), (16, 8));
     assert!(span.start_time_unix_nano < span.end_time_unix_nano, "it takes time");
-    Says {
+    SpanSummary {
         name: span.name,
         kind: span.kind,
         attributes,
@@ -155,10 +155,10 @@ async fn put_within(process: &Process, key: &str, traceparent: &'static str) {
 /// Takes what is told until all of these were told by both; the spans of calls of each, and the
 /// names of the instances that told.
 async fn told_by_both(
-    told: &mut mpsc::UnboundedReceiver<Told>,
+    told: &mut mpsc::UnboundedReceiver<CollectedSpan>,
     instances: [(&str, u16); 2],
     wanted: usize,
-) -> [Vec<Says>; 2] {
+) -> [Vec<SpanSummary>; 2] {
     let mut spans = [Vec::new(), Vec::new()];
     while spans.iter().any(|spans| spans.len() < wanted) {
         let next = tokio::time::timeout(PATIENCE, told.recv()).await;

@@ -5,9 +5,9 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use apiserver::cache::{Cache, ListQuery, Shape, WatchEvent, WatchQuery, Watcher};
+use apiserver::cache::{Cache, ListQuery, ObjectShape, WatchEvent, WatchQuery, Watcher};
 use apiserver::storage::{
-    EtcdOptions, EtcdStorage, Outcome, Revision, Storage, StorageError, Written, suite,
+    EtcdOptions, EtcdStorage, Revision, Storage, StorageError, WriteCertainty, WriteOutcome, suite,
 };
 
 use crate::quorum::{leader, quorum};
@@ -21,7 +21,7 @@ fn storage(ports: &[u16]) -> Arc<EtcdStorage> {
 }
 
 fn cache(storage: &Arc<EtcdStorage>) -> Arc<Cache> {
-    let shape = Shape {
+    let shape = ObjectShape {
         prefix: "/things/".to_owned(),
         namespaced: true,
         fields: None,
@@ -45,11 +45,11 @@ async fn create(storage: &EtcdStorage, key: &str) -> Revision {
     let end = Instant::now() + PATIENCE;
     loop {
         match storage.create(key, value.clone().into(), None).await {
-            Ok(Written::Done { revision }) => return revision,
+            Ok(WriteOutcome::Done { revision }) => return revision,
             // An earlier try was done after all, though its outcome was unknown.
-            Ok(Written::Changed { current: Some(current), .. }) => return current.revision,
+            Ok(WriteOutcome::Changed { current: Some(current), .. }) => return current.revision,
             Err(StorageError::Unavailable { outcome, .. }) => {
-                assert!(matches!(outcome, Outcome::Unknown | Outcome::NotApplied));
+                assert!(matches!(outcome, WriteCertainty::Unknown | WriteCertainty::NotApplied));
             }
             other => panic!("{other:?}"),
         }

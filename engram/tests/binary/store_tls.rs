@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use tempfile::TempDir;
 
-use crate::certificates::{Ca, Says};
+use crate::certificates::{Ca, CertificateSpec};
 use crate::kubernetes::Kubectl;
 use crate::support::{Process, command, engram, free_ports, run};
 use crate::tls::{engram_server, flags, server_flags, started};
@@ -20,7 +20,7 @@ impl StoreCertificates {
     fn new() -> Self {
         let folder = tempfile::tempdir().expect("a folder");
         let ca = Ca::new(folder.path(), "ca");
-        ca.sign("client", &Says::local("kube-apiserver-etcd-client", 2));
+        ca.sign("client", &CertificateSpec::local("kube-apiserver-etcd-client", 2));
         Self { folder, ca, port: free_ports() }
     }
 
@@ -29,7 +29,9 @@ impl StoreCertificates {
     }
 
     fn store_flags(&self, hosts: &'static [&'static str]) -> Vec<String> {
-        let server = self.ca.sign("server", &Says { hosts, ..Says::local("store", 1) });
+        let server = self
+            .ca
+            .sign("server", &CertificateSpec { hosts, ..CertificateSpec::local("store", 1) });
         let (server, ca) = (server_flags(&server), self.ca.file());
         let more = format!("{server} --client-cert-auth --trusted-ca-file {}", ca.display());
         flags(&self.path("data"), "https", self.port, &more)
@@ -79,10 +81,10 @@ async fn objects_are_stored_in_the_real_etcd_over_tls() {
 #[tokio::test]
 async fn an_expired_client_certificate_is_replaced_without_a_restart() {
     let it = StoreCertificates::new();
-    it.ca.sign("client", &Says { expired: true, ..Says::local("client", 3) });
+    it.ca.sign("client", &CertificateSpec { expired: true, ..CertificateSpec::local("client", 3) });
     let _store = engram_server(it.store_flags(&["127.0.0.1"]), it.port).await;
     let _server = it.apiserver("", "cannot reach the store").await;
-    it.ca.sign("client", &Says::local("client", 4));
+    it.ca.sign("client", &CertificateSpec::local("client", 4));
     it.assert_objects_are_stored().await;
 }
 
@@ -99,7 +101,7 @@ async fn a_store_with_another_name_or_ca_is_rejected_and_the_log_says_why() {
 async fn invalid_files_end_the_start_with_their_names() {
     let it = StoreCertificates::new();
     std::fs::write(it.path("empty"), "").expect("written");
-    let other = it.ca.sign("other", &Says::local("other", 3));
+    let other = it.ca.sign("other", &CertificateSpec::local("other", 3));
     let rows = [
         (flag("cafile", &it.path("missing")), "missing: No such file"),
         (flag("cafile", &it.path("empty")), "empty holds no PEM certificate"),

@@ -12,7 +12,7 @@ use tokio::process::Command;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-use crate::certificates::{Ca, Files, Says};
+use crate::certificates::{Ca, CertificateSpec, Files};
 use crate::support::{PATIENCE, Process, command, engram, free_ports, run};
 
 /// One line of etcdctl: its exit code and all it printed.
@@ -88,7 +88,7 @@ async fn who_is_let_in_and_what_the_others_hear_is_as_with_etcd() {
     let Some(peers) = programs::peers_with(&["etcd", "etcdctl"]) else { return };
     let folder = tempfile::tempdir().expect("a folder");
     let (ca, other) = (Ca::new(folder.path(), "ca"), Ca::new(folder.path(), "other"));
-    let server = ca.sign("server", &Says::local("server", 1));
+    let server = ca.sign("server", &CertificateSpec::local("server", 1));
     let revoked = ca.revoke(&[66]);
     let more = format!(
         "{} --trusted-ca-file {} --client-cert-auth --client-crl-file {}",
@@ -103,10 +103,11 @@ async fn who_is_let_in_and_what_the_others_hear_is_as_with_etcd() {
     let (_own, _theirs) =
         tokio::join!(engram_server(own_flags, own), started(&etcd, their_flags, theirs));
 
-    let good = ca.sign("good", &Says::local("alice", 2));
-    let expired = ca.sign("expired", &Says { expired: true, ..Says::local("bob", 3) });
-    let gone = ca.sign("gone", &Says::local("eve", 66));
-    let strange = other.sign("strange", &Says::local("mallory", 5));
+    let good = ca.sign("good", &CertificateSpec::local("alice", 2));
+    let expired =
+        ca.sign("expired", &CertificateSpec { expired: true, ..CertificateSpec::local("bob", 3) });
+    let gone = ca.sign("gone", &CertificateSpec::local("eve", 66));
+    let strange = other.sign("strange", &CertificateSpec::local("mallory", 5));
     let rows: [(&str, &Path, Option<&Files>, i32); 6] = [
         ("let in", &ca.file(), Some(&good), 0),
         ("no certificate", &ca.file(), None, 1),
@@ -181,7 +182,7 @@ async fn https(port: u16, ca: &Ca, client: Option<&Files>, path: &str) -> (Strin
 async fn who_writes_before_reading_why_it_is_refused_still_reads_it() {
     let folder = tempfile::tempdir().expect("a folder");
     let ca = Ca::new(folder.path(), "ca");
-    let server = ca.sign("server", &Says::local("server", 1));
+    let server = ca.sign("server", &CertificateSpec::local("server", 1));
     let wanted = format!("--trusted-ca-file {} --client-cert-auth", ca.file().display());
     let more = format!("{} {wanted}", server_flags(&server));
     let port = free_ports();
@@ -206,7 +207,7 @@ async fn who_writes_before_reading_why_it_is_refused_still_reads_it() {
 async fn http_is_served_over_tls_and_a_new_certificate_without_a_restart() {
     let folder = tempfile::tempdir().expect("a folder");
     let ca = Ca::new(folder.path(), "ca");
-    let server = ca.sign("server", &Says::local("first", 1));
+    let server = ca.sign("server", &CertificateSpec::local("first", 1));
     let port = free_ports();
     let metrics = port + 100;
     let more =
@@ -220,7 +221,7 @@ async fn http_is_served_over_tls_and_a_new_certificate_without_a_restart() {
 
     // Half an exchange: the new certificate does not fit the old key.
     let kept = std::fs::read(&server.key).expect("read");
-    ca.sign("server", &Says::local("second", 2));
+    ca.sign("server", &CertificateSpec::local("second", 2));
     let fitting = std::fs::read(&server.key).expect("read");
     std::fs::write(&server.key, kept).expect("written");
     let (_, meanwhile) = https(port, &ca, None, "/health").await;
@@ -235,7 +236,7 @@ async fn http_is_served_over_tls_and_a_new_certificate_without_a_restart() {
 async fn in_the_clear_and_with_tls_on_one_port() {
     let folder = tempfile::tempdir().expect("a folder");
     let ca = Ca::new(folder.path(), "ca");
-    let server = ca.sign("server", &Says::local("server", 1));
+    let server = ca.sign("server", &CertificateSpec::local("server", 1));
     let port = free_ports();
     let mut words = flags(&folder.path().join("data"), "http", port, &server_flags(&server));
     let both = format!("http://127.0.0.1:{port},https://127.0.0.1:{port}");
@@ -305,7 +306,7 @@ async fn peers_speak_tls_through_a_proxy_and_survive_a_kill() {
     let folder = tempfile::tempdir().expect("a folder");
     let ca = Ca::new(folder.path(), "ca");
     let more = [1, 2, 3].map(|serial| {
-        let files = ca.sign(&format!("peer{serial}"), &Says::local("peer", serial));
+        let files = ca.sign(&format!("peer{serial}"), &CertificateSpec::local("peer", serial));
         format!("{} --peer-cert-allowed-cn peer", peer_flags(&ca, &files))
     });
     let mut members = quorum(folder.path(), &more).await;
@@ -331,7 +332,7 @@ async fn peers_with_certificates_of_their_own_making_find_each_other() {
 async fn a_stranger_among_peers_is_rejected_with_etcds_line() {
     let folder = tempfile::tempdir().expect("a folder");
     let (ca, other) = (Ca::new(folder.path(), "ca"), Ca::new(folder.path(), "other"));
-    let own = ca.sign("own", &Says::local("peer", 1));
+    let own = ca.sign("own", &CertificateSpec::local("peer", 1));
     let port = free_ports();
     let log = folder.path().join("log");
     let line = format!(
@@ -346,8 +347,11 @@ async fn a_stranger_among_peers_is_rejected_with_etcds_line() {
     );
     let words = line.split_whitespace().map(str::to_owned).collect();
     let process = started(engram(), words, port).await;
-    let strange = other.sign("strange", &Says::local("peer", 2));
-    let elsewhere = ca.sign("elsewhere", &Says { hosts: &["10.1.2.3"], ..Says::local("peer", 3) });
+    let strange = other.sign("strange", &CertificateSpec::local("peer", 2));
+    let elsewhere = ca.sign(
+        "elsewhere",
+        &CertificateSpec { hosts: &["10.1.2.3"], ..CertificateSpec::local("peer", 3) },
+    );
     let clear = TcpStream::connect(("127.0.0.1", port + 1)).await;
     clear.expect("open").write_all(b"GET / HTTP/1.1\r\n\r\n").await.expect("sent");
     for files in [&strange, &elsewhere] {
@@ -421,8 +425,8 @@ async fn clients_come_over_unix_sockets_and_auto_tls() {
 async fn tls_that_cannot_work_stops_the_start_with_a_reason() {
     let folder = tempfile::tempdir().expect("a folder");
     let ca = Ca::new(folder.path(), "ca");
-    let one = ca.sign("one", &Says::local("one", 1));
-    let two = ca.sign("two", &Says::local("two", 2));
+    let one = ca.sign("one", &CertificateSpec::local("one", 1));
+    let two = ca.sign("two", &CertificateSpec::local("two", 2));
     let missing = folder.path().join("missing.pem");
     let port = free_ports();
     let pair = |cert: &Path, key: &Path| {
@@ -521,7 +525,7 @@ async fn only_the_versions_and_suites_that_were_asked_for_are_spoken() {
     let Some(peers) = programs::peers_with(&["etcd"]) else { return };
     let folder = tempfile::tempdir().expect("a folder");
     let ca = Ca::new(folder.path(), "ca");
-    let server = ca.sign("server", &Says::local("server", 1));
+    let server = ca.sign("server", &CertificateSpec::local("server", 1));
     let (aes128, aes256, of_13) = (
         suites::TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256,
         suites::TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384,

@@ -4,19 +4,19 @@
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-use crate::certificates::{Ca, Files, Says};
+use crate::certificates::{Ca, CertificateSpec, Files};
 use crate::support::{Process, engram, free_ports};
 use crate::tls::{client_flags, etcdctl_told, flags, in_the_log, reason, server_flags, started};
 
 /// Engram and the real etcd with the same flags and files.
-struct Both {
+struct MisfitServers {
     peers: PathBuf,
     ports: [u16; 2],
     log: PathBuf,
     _processes: [Process; 2],
 }
 
-impl Both {
+impl MisfitServers {
     async fn start(folder: &Path, name: &str, peers: &Path, more: &str) -> Self {
         let ports = [free_ports(), free_ports()];
         let log = folder.join(format!("{name}.log"));
@@ -31,7 +31,7 @@ impl Both {
             started(engram(), own, ports[0]),
             started(&etcd, words(1, "theirs", more), ports[1])
         );
-        Both { peers: peers.to_owned(), ports, log, _processes: [a, b] }
+        MisfitServers { peers: peers.to_owned(), ports, log, _processes: [a, b] }
     }
 
     /// A put: the code, and all that was said.
@@ -57,21 +57,33 @@ async fn members_with_certificates_that_do_not_fit_start_and_are_refused_as_etcd
     let Some(peers) = programs::peers_with(&["etcd", "etcdctl"]) else { return };
     let folder = tempfile::tempdir().expect("a folder");
     let ca = Ca::new(folder.path(), "ca");
-    let usual = Says::local("server", 1);
+    let usual = CertificateSpec::local("server", 1);
     let rows = [
-        ("expired", Says { expired: true, ..usual.clone() }, "has expired or is not yet valid"),
-        ("early", Says { early: true, ..usual.clone() }, "has expired or is not yet valid"),
+        (
+            "expired",
+            CertificateSpec { expired: true, ..usual.clone() },
+            "has expired or is not yet valid",
+        ),
+        (
+            "early",
+            CertificateSpec { early: true, ..usual.clone() },
+            "has expired or is not yet valid",
+        ),
         (
             "nameless",
-            Says { hosts: &[], ..usual.clone() },
+            CertificateSpec { hosts: &[], ..usual.clone() },
             "because it doesn't contain any IP SANs",
         ),
-        ("elsewhere", Says { hosts: &["10.1.2.3"], ..usual.clone() }, "is valid for 10.1.2.3, not"),
+        (
+            "elsewhere",
+            CertificateSpec { hosts: &["10.1.2.3"], ..usual.clone() },
+            "is valid for 10.1.2.3, not",
+        ),
     ];
     let asks = rows.map(|(name, says, told)| {
         let (server, folder, ca, peers) = (ca.sign(name, &says), folder.path(), &ca, &peers);
         async move {
-            let both = Both::start(folder, name, peers, &server_flags(&server)).await;
+            let both = MisfitServers::start(folder, name, peers, &server_flags(&server)).await;
             let text = both.put(name, &ca.file(), None, 1).await;
             assert!(text.contains(told), "{name}: {text}");
             let warned = match name {
@@ -91,24 +103,25 @@ async fn clients_with_certificates_that_do_not_fit_are_met_as_by_etcd() {
     let Some(peers) = programs::peers_with(&["etcd", "etcdctl"]) else { return };
     let folder = tempfile::tempdir().expect("a folder");
     let (ca, other) = (Ca::new(folder.path(), "ca"), Ca::new(folder.path(), "other"));
-    let server = ca.sign("server", &Says::local("server", 1));
-    let usual = Says::local("alice", 2);
-    let early = ca.sign("early", &Says { early: true, ..usual.clone() });
+    let server = ca.sign("server", &CertificateSpec::local("server", 1));
+    let usual = CertificateSpec::local("alice", 2);
+    let early = ca.sign("early", &CertificateSpec { early: true, ..usual.clone() });
     // Certificates that stand themselves among the trusted are believed in their time alone.
-    let itself = ca.sign("itself", &Says { early: true, ..usual.clone() });
-    let gone = ca.sign("gone", &Says { expired: true, ..usual.clone() });
+    let itself = ca.sign("itself", &CertificateSpec { early: true, ..usual.clone() });
+    let gone = ca.sign("gone", &CertificateSpec { expired: true, ..usual.clone() });
     let trusted = folder.path().join("trusted.pem");
     let believed = [&ca.file(), &itself.cert, &gone.cert];
     let believed = believed.map(|path| std::fs::read(path).expect("read")).concat();
     std::fs::write(&trusted, &believed).expect("written");
-    let nameless = ca.sign("nameless", &Says { hosts: &[], ..usual.clone() });
-    let elsewhere = ca.sign("elsewhere", &Says { hosts: &["10.1.2.3"], ..usual.clone() });
+    let nameless = ca.sign("nameless", &CertificateSpec { hosts: &[], ..usual.clone() });
+    let elsewhere =
+        ca.sign("elsewhere", &CertificateSpec { hosts: &["10.1.2.3"], ..usual.clone() });
     let more = format!(
         "{} --trusted-ca-file {} --client-cert-auth",
         server_flags(&server),
         trusted.display()
     );
-    let both = Both::start(folder.path(), "clients", &peers, &more).await;
+    let both = MisfitServers::start(folder.path(), "clients", &peers, &more).await;
     let rows = [
         ("not yet valid", &early, 1),
         ("trusted itself, and not yet valid", &itself, 1),
@@ -143,15 +156,15 @@ async fn keys_that_everybody_may_read_are_warned_about_and_taken_as_by_etcd() {
     let Some(peers) = programs::peers_with(&["etcd", "etcdctl"]) else { return };
     let folder = tempfile::tempdir().expect("a folder");
     let ca = Ca::new(folder.path(), "ca");
-    let server = ca.sign("server", &Says::local("server", 1));
+    let server = ca.sign("server", &CertificateSpec::local("server", 1));
     let mode = |mode| std::fs::set_permissions(&server.key, PermissionsExt::from_mode(mode));
     mode(0o644).expect("set");
-    let both = Both::start(folder.path(), "open", &peers, &server_flags(&server)).await;
+    let both = MisfitServers::start(folder.path(), "open", &peers, &server_flags(&server)).await;
     both.put("an open key", &ca.file(), None, 0).await;
     let line = in_the_log(&both.log, "everybody on this machine may read this key").await;
     assert!(line.contains(r#""mode":"644""#), "{line}");
     mode(0o600).expect("set");
-    let both = Both::start(folder.path(), "closed", &peers, &server_flags(&server)).await;
+    let both = MisfitServers::start(folder.path(), "closed", &peers, &server_flags(&server)).await;
     both.put("a key of its own", &ca.file(), None, 0).await;
     let log = std::fs::read_to_string(&both.log).expect("read");
     assert!(!log.contains("may read this key"), "{log}");

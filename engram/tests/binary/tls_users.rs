@@ -5,19 +5,19 @@ use std::path::{Path, PathBuf};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::process::Command;
 
-use crate::certificates::{Ca, Files, Says};
+use crate::certificates::{Ca, CertificateSpec, Files};
 use crate::support::{PATIENCE, Process, engram, free_ports};
 use crate::tls::{client_flags, dial, etcdctl, flags, in_the_log, server_flags, started};
 
 /// Engram and the real etcd with the same flags, a log file each.
-struct Both {
+struct TlsServers {
     peers: PathBuf,
     ports: [u16; 2],
     logs: [PathBuf; 2],
     _processes: [Process; 2],
 }
 
-impl Both {
+impl TlsServers {
     async fn start(folder: &Path, more: &str) -> Option<Self> {
         let peers = programs::peers_with(&["etcd", "etcdctl"])?;
         let ports = [free_ports(), free_ports()];
@@ -33,7 +33,7 @@ impl Both {
             started(engram(), own, ports[0]),
             started(&etcd, words(1, "theirs"), ports[1])
         );
-        Some(Both { peers, ports, logs, _processes: [a, b] })
+        Some(TlsServers { peers, ports, logs, _processes: [a, b] })
     }
 
     /// One line of etcdctl to both: the exit code and the last line of what was said.
@@ -64,16 +64,17 @@ impl Both {
 async fn the_common_name_of_a_certificate_is_a_user_as_with_etcd() {
     let folder = tempfile::tempdir().expect("a folder");
     let ca = Ca::new(folder.path(), "ca");
-    let server = ca.sign("server", &Says::local("", 1));
+    let server = ca.sign("server", &CertificateSpec::local("", 1));
     let more = format!(
         "{} --trusted-ca-file {} --client-cert-auth",
         server_flags(&server),
         ca.file().display()
     );
-    let Some(both) = Both::start(folder.path(), &more).await else { return };
-    let sign =
-        |name: &'static str, serial| ca.sign(&format!("cn-{name}"), &Says::local(name, serial));
-    let nameless = ca.sign("nameless", &Says::local("", 5));
+    let Some(both) = TlsServers::start(folder.path(), &more).await else { return };
+    let sign = |name: &'static str, serial| {
+        ca.sign(&format!("cn-{name}"), &CertificateSpec::local(name, serial))
+    };
+    let nameless = ca.sign("nameless", &CertificateSpec::local("", 5));
     let files = [sign("root", 2), sign("alice", 3), sign("nobody", 4), nameless];
     let [root, alice, nobody, nameless] =
         files.clone().map(|files| client_flags(&ca.file(), Some(&files)));
@@ -124,7 +125,7 @@ async fn the_common_name_of_a_certificate_is_a_user_as_with_etcd() {
 }
 
 /// What a watch of alice's sees of a put of hers.
-async fn watched(both: &Both, port: u16, who: &str) -> Vec<String> {
+async fn watched(both: &TlsServers, port: u16, who: &str) -> Vec<String> {
     both.equal(who, "put allowed/w 1").await;
     let line =
         format!("--endpoints https://127.0.0.1:{port} {who} watch allowed/w --prefix --rev 2");
@@ -163,7 +164,7 @@ async fn range_by_json(port: u16, ca: &Ca, files: &Files) -> (String, String) {
 async fn without_a_list_of_the_revoked_nobody_is_let_in_as_with_etcd() {
     let folder = tempfile::tempdir().expect("a folder");
     let ca = Ca::new(folder.path(), "ca");
-    let server = ca.sign("server", &Says::local("server", 1));
+    let server = ca.sign("server", &CertificateSpec::local("server", 1));
     let list = ca.revoke(&[66]);
     let more = format!(
         "{} --trusted-ca-file {} --client-cert-auth --client-crl-file {}",
@@ -171,8 +172,8 @@ async fn without_a_list_of_the_revoked_nobody_is_let_in_as_with_etcd() {
         ca.file().display(),
         list.display()
     );
-    let Some(both) = Both::start(folder.path(), &more).await else { return };
-    let good = client_flags(&ca.file(), Some(&ca.sign("good", &Says::local("good", 2))));
+    let Some(both) = TlsServers::start(folder.path(), &more).await else { return };
+    let good = client_flags(&ca.file(), Some(&ca.sign("good", &CertificateSpec::local("good", 2))));
     let put = |code: i32, what: &'static str| {
         let (both, good) = (&both, &good);
         async move {
@@ -199,11 +200,11 @@ async fn without_a_list_of_the_revoked_nobody_is_let_in_as_with_etcd() {
     let key = std::fs::read(&server.key).expect("read");
     ca.revoke(&[2]);
     put(1, "the list names this one").await;
-    ca.sign("server", &Says::local("server", 7));
+    ca.sign("server", &CertificateSpec::local("server", 7));
     std::fs::write(&server.key, key).expect("written");
     let [own, _] = both.ask(&good, "put a b").await;
     assert_eq!(own.0, 1, "revoked while a certificate is being exchanged: {own:?}");
-    ca.sign("server", &Says::local("server", 8));
+    ca.sign("server", &CertificateSpec::local("server", 8));
     ca.revoke(&[]);
     put(0, "the list names nobody").await;
 }

@@ -26,16 +26,16 @@ pub struct Operation {
     /// The revision in the answer's header; 0 without an answer.
     pub revision: i64,
     /// What was asked and answered.
-    pub action: Action,
+    pub action: ClientAction,
 }
 
 /// What was asked, and what the answer said.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Action {
+pub enum ClientAction {
     /// A linearizable read and what it found.
     Read {
         /// The value and its mod revision; `None` is no such key.
-        found: Option<Found>,
+        found: Option<ReadValue>,
     },
     /// A put of a unique value.
     Write {
@@ -49,7 +49,7 @@ pub enum Action {
         /// The value to put.
         value: String,
         /// What the answer said: `None` while unknown.
-        outcome: Option<Swapped>,
+        outcome: Option<SwapOutcome>,
     },
     /// A delete.
     Delete {
@@ -60,16 +60,16 @@ pub enum Action {
 
 /// How a swap ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Swapped {
+pub enum SwapOutcome {
     /// The key was as expected and was written.
     Done,
     /// It was not, and this is what it was.
-    Refused(Option<Found>),
+    Refused(Option<ReadValue>),
 }
 
 /// A value that was read.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Found {
+pub struct ReadValue {
     /// The value.
     pub value: String,
     /// The revision of its last change.
@@ -78,7 +78,7 @@ pub struct Found {
 
 /// One change in the order of the store: what a watcher is told.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Change {
+pub struct StoreChange {
     /// Its revision.
     pub revision: i64,
     /// The key.
@@ -87,14 +87,14 @@ pub struct Change {
     pub value: Option<String>,
 }
 
-impl Action {
+impl ClientAction {
     /// Whether it can change the key.
     #[must_use]
     pub fn writes(&self) -> bool {
         match self {
             Self::Read { .. } => false,
             Self::Write { .. } | Self::Delete { .. } => true,
-            Self::Swap { outcome, .. } => !matches!(outcome, Some(Swapped::Refused(_))),
+            Self::Swap { outcome, .. } => !matches!(outcome, Some(SwapOutcome::Refused(_))),
         }
     }
 }
@@ -104,46 +104,55 @@ impl fmt::Display for Operation {
         let Self { client, key, invoked_ns, returned_ns, revision, action } = self;
         write!(out, "{} client {client}: ", Seconds(*invoked_ns))?;
         match action {
-            Action::Read { .. } => write!(out, "get {key:?}")?,
-            Action::Write { value } => write!(out, "put {key:?} = {}", Value(value))?,
-            Action::Delete { .. } => write!(out, "delete {key:?}")?,
-            Action::Swap { expected: Some(expected), value, .. } => {
-                write!(out, "put {key:?} = {} if it is {}", Value(value), Value(expected))?;
+            ClientAction::Read { .. } => write!(out, "get {key:?}")?,
+            ClientAction::Write { value } => write!(out, "put {key:?} = {}", QuotedValue(value))?,
+            ClientAction::Delete { .. } => write!(out, "delete {key:?}")?,
+            ClientAction::Swap { expected: Some(expected), value, .. } => {
+                write!(
+                    out,
+                    "put {key:?} = {} if it is {}",
+                    QuotedValue(value),
+                    QuotedValue(expected)
+                )?;
             }
-            Action::Swap { value, .. } => {
-                write!(out, "put {key:?} = {} if it is not there", Value(value))?;
+            ClientAction::Swap { value, .. } => {
+                write!(out, "put {key:?} = {} if it is not there", QuotedValue(value))?;
             }
         }
         let Some(returned_ns) = returned_ns else { return out.write_str("; no answer") };
         write!(out, "; {} answer at revision {revision}", Seconds(*returned_ns))?;
         match action {
-            Action::Read { found }
-            | Action::Swap { outcome: Some(Swapped::Refused(found)), .. } => match found {
-                Some(Found { value, mod_revision }) => {
-                    write!(out, ": it is {}, of revision {mod_revision}", Value(value))
+            ClientAction::Read { found }
+            | ClientAction::Swap { outcome: Some(SwapOutcome::Refused(found)), .. } => {
+                match found {
+                    Some(ReadValue { value, mod_revision }) => {
+                        write!(out, ": it is {}, of revision {mod_revision}", QuotedValue(value))
+                    }
+                    None => out.write_str(": it is not there"),
                 }
-                None => out.write_str(": it is not there"),
-            },
-            Action::Delete { existed: Some(false) } => out.write_str(": it was not there"),
+            }
+            ClientAction::Delete { existed: Some(false) } => out.write_str(": it was not there"),
             _ => Ok(()),
         }
     }
 }
 
-impl fmt::Display for Change {
+impl fmt::Display for StoreChange {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { revision, key, value } = self;
         match value {
-            Some(value) => write!(out, "put {key:?} = {} at revision {revision}", Value(value)),
+            Some(value) => {
+                write!(out, "put {key:?} = {} at revision {revision}", QuotedValue(value))
+            }
             None => write!(out, "delete {key:?} at revision {revision}"),
         }
     }
 }
 
 /// A value as people want to see it: quoted, and the beginning of a long one.
-struct Value<'a>(&'a str);
+struct QuotedValue<'a>(&'a str);
 
-impl fmt::Display for Value<'_> {
+impl fmt::Display for QuotedValue<'_> {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0.char_indices().nth(VALUE_CHARS_MAX) {
             None => write!(out, "{:?}", self.0),
@@ -154,7 +163,7 @@ impl fmt::Display for Value<'_> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Action, Change, Found, Operation, Swapped};
+    use super::{ClientAction, Operation, ReadValue, StoreChange, SwapOutcome};
 
     #[test]
     fn operations_and_changes_read_as_sentences() {
@@ -167,14 +176,14 @@ mod tests {
             action,
         };
         let answered = Some(2_000_000_000);
-        let write = Action::Write { value: "v".into() };
-        let found = Some(Found { value: "w".into(), mod_revision: 5 });
-        let refused = Some(Swapped::Refused(found));
-        let swap = Action::Swap { expected: None, value: "v".into(), outcome: refused };
+        let write = ClientAction::Write { value: "v".into() };
+        let found = Some(ReadValue { value: "w".into(), mod_revision: 5 });
+        let refused = Some(SwapOutcome::Refused(found));
+        let swap = ClientAction::Swap { expected: None, value: "v".into(), outcome: refused };
         let rows = [
             (operation(None, write), "1.500 s client 3: put \"k\" = \"v\"; no answer"),
             (
-                operation(answered, Action::Read { found: None }),
+                operation(answered, ClientAction::Read { found: None }),
                 "1.500 s client 3: get \"k\"; 2.000 s answer at revision 7: it is not there",
             ),
             (
@@ -186,7 +195,7 @@ mod tests {
         for (operation, text) in rows {
             assert_eq!(operation.to_string(), text);
         }
-        let change = Change { revision: 7, key: "k".into(), value: Some("x".repeat(1000)) };
+        let change = StoreChange { revision: 7, key: "k".into(), value: Some("x".repeat(1000)) };
         let text = format!("put \"k\" = \"{}\"… (1000 bytes) at revision 7", "x".repeat(40));
         assert_eq!(change.to_string(), text);
     }

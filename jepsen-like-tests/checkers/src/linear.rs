@@ -11,14 +11,14 @@
 
 use std::collections::HashSet;
 
-use super::history::{Action, Operation, Swapped};
+use super::history::{ClientAction, Operation, SwapOutcome};
 
 /// Steps of the search before it gives up.
 const STEPS_MAX: u64 = 20_000_000;
 
 /// Why a history was not accepted.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Refusal {
+pub enum HistoryRefusal {
     /// No order explains it; how many operations the longest explanation covers, and the next one.
     Illegal {
         /// Operations in the longest explained beginning.
@@ -40,27 +40,27 @@ struct Moment {
 }
 
 /// The register: the number of the write whose value it holds; 0 is no value.
-type State = usize;
+type RegisterState = usize;
 
 /// Checks the operations of one key, which starts out absent.
-pub fn check(operations: &[Operation]) -> Result<(), Refusal> {
-    let mut search = Search::new(operations);
+pub fn check(operations: &[Operation]) -> Result<(), HistoryRefusal> {
+    let mut search = OrderSearch::new(operations);
     search.run()
 }
 
-struct Search<'a> {
+struct OrderSearch<'a> {
     operations: &'a [Operation],
     values: Vec<&'a str>,
     moments: Vec<Moment>,
     done: Vec<u64>,
-    seen: HashSet<(Vec<u64>, State)>,
+    seen: HashSet<(Vec<u64>, RegisterState)>,
     /// Answers still to be explained.
     owed: usize,
 }
 
 const HEAD: usize = 0;
 
-impl<'a> Search<'a> {
+impl<'a> OrderSearch<'a> {
     fn new(operations: &'a [Operation]) -> Self {
         let mut values: Vec<&str> =
             operations.iter().filter_map(|op| written(&op.action)).collect();
@@ -92,10 +92,10 @@ impl<'a> Search<'a> {
         }
     }
 
-    fn run(&mut self) -> Result<(), Refusal> {
+    fn run(&mut self) -> Result<(), HistoryRefusal> {
         let returns = self.return_of_each();
-        let mut state: State = 0;
-        let mut taken: Vec<(usize, State)> = Vec::new();
+        let mut state: RegisterState = 0;
+        let mut taken: Vec<(usize, RegisterState)> = Vec::new();
         let mut at = self.moments[HEAD].next;
         let (mut longest, mut stuck_at) = (0, String::new());
         for _ in 0..STEPS_MAX {
@@ -123,7 +123,7 @@ impl<'a> Search<'a> {
                 stuck_at = self.operations[moment.operation].to_string();
             }
             let Some((back, before)) = taken.pop() else {
-                return Err(Refusal::Illegal { explained: longest, stuck_at });
+                return Err(HistoryRefusal::Illegal { explained: longest, stuck_at });
             };
             state = before;
             let operation = self.moments[back].operation;
@@ -131,7 +131,7 @@ impl<'a> Search<'a> {
             self.mark(operation, false);
             at = self.moments[back].next;
         }
-        Err(Refusal::Undecided)
+        Err(HistoryRefusal::Undecided)
     }
 
     fn return_of_each(&self) -> Vec<usize> {
@@ -145,7 +145,7 @@ impl<'a> Search<'a> {
     }
 
     /// The register after the operation, if the operation fits the register before it.
-    fn after(&self, operation: usize, state: State) -> Option<State> {
+    fn after(&self, operation: usize, state: RegisterState) -> Option<RegisterState> {
         let found = |value: Option<&str>| match value {
             None => Some(0),
             Some(value) => self.values.binary_search(&value).ok().map(|index| index + 1),
@@ -153,19 +153,19 @@ impl<'a> Search<'a> {
         let operation = &self.operations[operation];
         let answered = operation.returned_ns.is_some();
         match &operation.action {
-            Action::Read { found: read } => {
+            ClientAction::Read { found: read } => {
                 let value = read.as_ref().map(|found| found.value.as_str());
                 (!answered || found(value)? == state).then_some(state)
             }
-            Action::Write { value } => found(Some(value)),
-            Action::Delete { existed } => {
+            ClientAction::Write { value } => found(Some(value)),
+            ClientAction::Delete { existed } => {
                 existed.is_none_or(|existed| existed == (state != 0)).then_some(0)
             }
-            Action::Swap { expected, value, outcome } => {
+            ClientAction::Swap { expected, value, outcome } => {
                 let matches = found(expected.as_deref()) == Some(state);
                 match outcome {
-                    Some(Swapped::Done) => matches.then(|| found(Some(value)))?,
-                    Some(Swapped::Refused(seen)) => {
+                    Some(SwapOutcome::Done) => matches.then(|| found(Some(value)))?,
+                    Some(SwapOutcome::Refused(seen)) => {
                         let seen = found(seen.as_ref().map(|found| found.value.as_str()))?;
                         (!matches && seen == state).then_some(state)
                     }
@@ -176,7 +176,7 @@ impl<'a> Search<'a> {
         }
     }
 
-    fn first_visit(&mut self, operation: usize, next: State) -> bool {
+    fn first_visit(&mut self, operation: usize, next: RegisterState) -> bool {
         self.mark(operation, true);
         self.seen.insert((self.done.clone(), next))
     }
@@ -216,36 +216,36 @@ impl<'a> Search<'a> {
     }
 }
 
-fn written(action: &Action) -> Option<&str> {
+fn written(action: &ClientAction) -> Option<&str> {
     match action {
-        Action::Write { value } | Action::Swap { value, .. } => Some(value),
-        Action::Read { .. } | Action::Delete { .. } => None,
+        ClientAction::Write { value } | ClientAction::Swap { value, .. } => Some(value),
+        ClientAction::Read { .. } | ClientAction::Delete { .. } => None,
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Refusal, check};
-    use crate::history::{Action, Found, Operation, Swapped};
+    use super::{HistoryRefusal, check};
+    use crate::history::{ClientAction, Operation, ReadValue, SwapOutcome};
 
-    fn operation(invoked_ns: u64, returned_ns: Option<u64>, action: Action) -> Operation {
+    fn operation(invoked_ns: u64, returned_ns: Option<u64>, action: ClientAction) -> Operation {
         Operation { client: 0, key: "k".into(), invoked_ns, returned_ns, revision: 0, action }
     }
 
     fn write(from: u64, to: Option<u64>, value: &str) -> Operation {
-        operation(from, to, Action::Write { value: value.into() })
+        operation(from, to, ClientAction::Write { value: value.into() })
     }
 
     fn read(from: u64, to: u64, value: Option<&str>) -> Operation {
-        let found = value.map(|value| Found { value: value.into(), mod_revision: 0 });
-        operation(from, Some(to), Action::Read { found })
+        let found = value.map(|value| ReadValue { value: value.into(), mod_revision: 0 });
+        operation(from, Some(to), ClientAction::Read { found })
     }
 
     fn swap(from: u64, to: u64, expected: &str, value: &str, done: bool) -> Operation {
-        let refused = Swapped::Refused(None);
-        let outcome = Some(if done { Swapped::Done } else { refused });
+        let refused = SwapOutcome::Refused(None);
+        let outcome = Some(if done { SwapOutcome::Done } else { refused });
         let (expected, value) = (Some(expected.to_owned()), value.to_owned());
-        operation(from, Some(to), Action::Swap { expected, value, outcome })
+        operation(from, Some(to), ClientAction::Swap { expected, value, outcome })
     }
 
     #[test]
@@ -262,13 +262,13 @@ mod tests {
     #[test]
     fn a_stale_read_is_refused() {
         let history = [write(0, Some(1), "a"), write(2, Some(3), "b"), read(4, 5, Some("a"))];
-        assert!(matches!(check(&history), Err(Refusal::Illegal { .. })));
+        assert!(matches!(check(&history), Err(HistoryRefusal::Illegal { .. })));
     }
 
     #[test]
     fn a_lost_write_is_refused() {
         let history = [write(0, Some(1), "a"), read(2, 3, None)];
-        assert!(matches!(check(&history), Err(Refusal::Illegal { .. })));
+        assert!(matches!(check(&history), Err(HistoryRefusal::Illegal { .. })));
     }
 
     #[test]

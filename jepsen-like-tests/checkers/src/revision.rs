@@ -10,28 +10,28 @@
 use std::collections::{BTreeMap, HashMap};
 
 use super::finding::{Finding, Promise};
-use super::history::{Action, Change, Found, Operation, Swapped};
+use super::history::{ClientAction, Operation, ReadValue, StoreChange, SwapOutcome};
 
 /// The changes of a store from its first revision on, indexed.
 #[derive(Debug)]
 pub struct Order {
-    by_revision: BTreeMap<i64, Vec<Change>>,
+    by_revision: BTreeMap<i64, Vec<StoreChange>>,
     by_key: HashMap<String, Vec<(i64, Option<String>)>>,
     by_value: HashMap<String, i64>,
 }
 
 impl Order {
     /// Indexes the changes; they must be in order, and no revision may be missing after the first.
-    pub fn new(changes: &[Change]) -> Result<Self, String> {
+    pub fn new(changes: &[StoreChange]) -> Result<Self, String> {
         Self::of(changes, 1)
     }
 
     /// Indexes the changes of a part of the keys: revisions may be missing, which others made.
-    pub fn of_some_keys(changes: &[Change]) -> Result<Self, String> {
+    pub fn of_some_keys(changes: &[StoreChange]) -> Result<Self, String> {
         Self::of(changes, i64::MAX)
     }
 
-    fn of(changes: &[Change], step_max: i64) -> Result<Self, String> {
+    fn of(changes: &[StoreChange], step_max: i64) -> Result<Self, String> {
         let mut order =
             Self { by_revision: BTreeMap::new(), by_key: HashMap::new(), by_value: HashMap::new() };
         let mut last: Option<i64> = None;
@@ -65,14 +65,14 @@ impl Order {
     }
 
     /// The key as it was at the revision.
-    fn at(&self, key: &str, revision: i64) -> Option<Found> {
+    fn at(&self, key: &str, revision: i64) -> Option<ReadValue> {
         let states = self.by_key.get(key)?;
         let until = states.partition_point(|(at, _)| *at <= revision);
         let (mod_revision, value) = states.get(until.checked_sub(1)?)?;
-        Some(Found { value: value.clone()?, mod_revision: *mod_revision })
+        Some(ReadValue { value: value.clone()?, mod_revision: *mod_revision })
     }
 
-    fn changed(&self, key: &str, revision: i64) -> Option<&Change> {
+    fn changed(&self, key: &str, revision: i64) -> Option<&StoreChange> {
         self.by_revision.get(&revision)?.iter().find(|change| change.key == key)
     }
 }
@@ -102,17 +102,17 @@ fn disagreement(order: &Order, operation: &Operation) -> Option<String> {
     let Operation { key, revision, action, .. } = operation;
     let change = || order.changed(key, *revision);
     match action {
-        Action::Read { found } => differs(order, key, *revision, found.as_ref()),
-        Action::Write { value } => match change() {
+        ClientAction::Read { found } => differs(order, key, *revision, found.as_ref()),
+        ClientAction::Write { value } => match change() {
             Some(change) if change.value.as_ref() == Some(value) => None,
             found => Some(not_there("write", *revision, found)),
         },
-        Action::Delete { existed: Some(true) } => match change() {
+        ClientAction::Delete { existed: Some(true) } => match change() {
             Some(change) if change.value.is_none() => None,
             found => Some(not_there("delete", *revision, found)),
         },
-        Action::Delete { .. } => differs(order, key, *revision, None),
-        Action::Swap { expected, value, outcome: Some(Swapped::Done) } => {
+        ClientAction::Delete { .. } => differs(order, key, *revision, None),
+        ClientAction::Swap { expected, value, outcome: Some(SwapOutcome::Done) } => {
             let before = order.at(key, revision - 1).map(|found| found.value);
             let after = change().and_then(|change| change.value.as_ref());
             (before != *expected || after != Some(value)).then(|| {
@@ -122,25 +122,25 @@ fn disagreement(order: &Order, operation: &Operation) -> Option<String> {
                 )
             })
         }
-        Action::Swap { outcome: Some(Swapped::Refused(found)), .. } => {
+        ClientAction::Swap { outcome: Some(SwapOutcome::Refused(found)), .. } => {
             differs(order, key, *revision, found.as_ref())
         }
-        Action::Swap { outcome: None, .. } => None,
+        ClientAction::Swap { outcome: None, .. } => None,
     }
 }
 
-fn differs(order: &Order, key: &str, revision: i64, found: Option<&Found>) -> Option<String> {
+fn differs(order: &Order, key: &str, revision: i64, found: Option<&ReadValue>) -> Option<String> {
     let expected = order.at(key, revision);
     (expected.as_ref() != found).then(|| match expected {
         None => format!("The key was not there at revision {revision}."),
-        Some(Found { value, mod_revision }) => {
+        Some(ReadValue { value, mod_revision }) => {
             format!("At revision {revision} the key was {value:?}, of revision {mod_revision}.")
         }
     })
 }
 
-fn not_there(what: &str, revision: i64, found: Option<&Change>) -> String {
-    let found = found.map_or_else(|| "no change of this key".to_owned(), Change::to_string);
+fn not_there(what: &str, revision: i64, found: Option<&StoreChange>) -> String {
+    let found = found.map_or_else(|| "no change of this key".to_owned(), StoreChange::to_string);
     format!("An acknowledged {what} is lost: revision {revision} holds {found}.")
 }
 
@@ -179,10 +179,10 @@ fn real_time(operations: &[Operation]) -> Vec<Finding> {
 mod tests {
     use super::{Order, check, findings};
     use crate::finding::Promise;
-    use crate::history::{Action, Change, Found, Operation};
+    use crate::history::{ClientAction, Operation, ReadValue, StoreChange};
 
     fn order() -> Order {
-        let change = |revision, value: Option<&str>| Change {
+        let change = |revision, value: Option<&str>| StoreChange {
             revision,
             key: "k".into(),
             value: value.map(str::to_owned),
@@ -190,26 +190,27 @@ mod tests {
         Order::new(&[change(2, Some("a")), change(3, Some("b")), change(4, None)]).expect("no gap")
     }
 
-    fn operation(from: u64, to: u64, revision: i64, action: Action) -> Operation {
+    fn operation(from: u64, to: u64, revision: i64, action: ClientAction) -> Operation {
         let key = "k".into();
         Operation { client: 0, key, invoked_ns: from, returned_ns: Some(to), revision, action }
     }
 
     fn read(from: u64, to: u64, revision: i64, found: Option<(&str, i64)>) -> Operation {
-        let found = found.map(|(value, mod_revision)| Found { value: value.into(), mod_revision });
-        operation(from, to, revision, Action::Read { found })
+        let found =
+            found.map(|(value, mod_revision)| ReadValue { value: value.into(), mod_revision });
+        operation(from, to, revision, ClientAction::Read { found })
     }
 
     #[test]
     fn answers_that_fit_the_order_are_accepted() {
-        let write = operation(0, 1, 2, Action::Write { value: "a".into() });
+        let write = operation(0, 1, 2, ClientAction::Write { value: "a".into() });
         let history = [write, read(2, 3, 3, Some(("b", 3))), read(4, 5, 4, None)];
         assert_eq!(check(&order(), &history), Vec::<String>::new());
     }
 
     #[test]
     fn an_acknowledged_write_that_is_not_there_is_named() {
-        let lost = operation(0, 1, 2, Action::Write { value: "z".into() });
+        let lost = operation(0, 1, 2, ClientAction::Write { value: "z".into() });
         assert_eq!(check(&order(), &[lost]).len(), 1);
     }
 
@@ -234,7 +235,7 @@ mod tests {
 
     #[test]
     fn a_missing_revision_is_named() {
-        let change = |revision| Change { revision, key: "k".into(), value: None };
+        let change = |revision| StoreChange { revision, key: "k".into(), value: None };
         assert!(Order::new(&[change(2), change(4)]).is_err());
         assert!(Order::of_some_keys(&[change(2), change(4)]).is_ok());
         assert!(Order::of_some_keys(&[change(4), change(2)]).is_err());

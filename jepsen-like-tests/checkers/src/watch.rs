@@ -2,19 +2,19 @@
 //!
 //! Must not know: how many streams carried the watch; a resumed watch is one watch.
 
-use super::history::Change;
+use super::history::StoreChange;
 
 /// What is wrong with a watch that started at `start_revision` on every key, or nothing.
 ///
 /// `complete_to`: the revision up to which it must have been told everything.
 #[must_use]
 pub fn check(
-    order: &[Change],
-    seen: &[Change],
+    order: &[StoreChange],
+    seen: &[StoreChange],
     start_revision: i64,
     complete_to: i64,
 ) -> Option<String> {
-    let expected: Vec<&Change> =
+    let expected: Vec<&StoreChange> =
         order.iter().filter(|change| change.revision >= start_revision).collect();
     for (number, change) in seen.iter().enumerate() {
         match expected.get(number) {
@@ -32,12 +32,12 @@ pub fn check(
 #[cfg(test)]
 mod tests {
     use super::check;
-    use crate::history::Change;
+    use crate::history::StoreChange;
 
-    fn changes(revisions: &[i64]) -> Vec<Change> {
+    fn changes(revisions: &[i64]) -> Vec<StoreChange> {
         revisions
             .iter()
-            .map(|&revision| Change { revision, key: format!("k{revision}"), value: None })
+            .map(|&revision| StoreChange { revision, key: format!("k{revision}"), value: None })
             .collect()
     }
 

@@ -13,7 +13,7 @@
 use std::fmt;
 
 use super::finding::{Finding, Promise, Seconds};
-use super::history::Change;
+use super::history::StoreChange;
 
 /// Responses before the wrong one that are shown with it.
 const SHOWN_BEFORE: usize = 2;
@@ -43,7 +43,7 @@ pub enum ResponseKind {
     /// The watch is there.
     Created,
     /// These changes were made.
-    Changes(Vec<Change>),
+    Changes(Vec<StoreChange>),
     /// Everything up to the response's revision was told.
     Progress,
     /// The watch has ended, as what it needs was compacted at this revision.
@@ -91,8 +91,8 @@ impl WatchRecord {
 
 /// What is wrong with the watch, or nothing; `order` are the store's changes in their order.
 #[must_use]
-pub fn check(order: &[Change], watch: &WatchRecord) -> Option<Finding> {
-    let mut reading = Reading {
+pub fn check(order: &[StoreChange], watch: &WatchRecord) -> Option<Finding> {
+    let mut reading = WatchCursor {
         watch,
         owed: order
             .iter()
@@ -126,22 +126,22 @@ pub fn check(order: &[Change], watch: &WatchRecord) -> Option<Finding> {
 type Wrong = (Promise, String);
 
 /// How far a watch was told what it is owed.
-struct Reading<'a> {
+struct WatchCursor<'a> {
     watch: &'a WatchRecord,
     /// All changes that it must be told.
-    owed: Vec<&'a Change>,
+    owed: Vec<&'a StoreChange>,
     /// How many of them were.
     told: usize,
     /// The newest revision that a progress notification covered.
     covered: i64,
 }
 
-impl<'a> Reading<'a> {
-    fn next(&self) -> Option<&'a Change> {
+impl<'a> WatchCursor<'a> {
+    fn next(&self) -> Option<&'a StoreChange> {
         self.owed.get(self.told).copied()
     }
 
-    fn changes(&mut self, changes: &[Change]) -> Option<Wrong> {
+    fn changes(&mut self, changes: &[StoreChange]) -> Option<Wrong> {
         for change in changes {
             if let Some(wrong) = self.misplaced(change) {
                 return Some(wrong);
@@ -155,7 +155,7 @@ impl<'a> Reading<'a> {
     }
 
     /// What is wrong with a change that comes next.
-    fn misplaced(&self, change: &Change) -> Option<Wrong> {
+    fn misplaced(&self, change: &StoreChange) -> Option<Wrong> {
         if change.revision < self.watch.start_revision {
             let text = format!("It was told of a change before that: {change}.");
             return Some((Promise::WatchBegins, text));
@@ -246,7 +246,7 @@ impl fmt::Display for ResponseRecord {
             ResponseKind::Compacted(at) => write!(out, "cancelled, compacted at revision {at}"),
             ResponseKind::Changes(changes) => {
                 let shown: Vec<_> =
-                    changes.iter().take(SHOWN_CHANGES).map(Change::to_string).collect();
+                    changes.iter().take(SHOWN_CHANGES).map(StoreChange::to_string).collect();
                 out.write_str(&shown.join("; "))?;
                 match changes.len().saturating_sub(SHOWN_CHANGES) {
                     0 => Ok(()),
@@ -262,13 +262,13 @@ mod tests {
     use super::*;
 
     /// Revisions 2 to 5; revision 4 changes two keys.
-    fn order() -> Vec<Change> {
+    fn order() -> Vec<StoreChange> {
         [(2, "a"), (3, "b"), (4, "a"), (4, "b"), (5, "a")].map(change).to_vec()
     }
 
-    fn change((revision, key): (i64, &str)) -> Change {
+    fn change((revision, key): (i64, &str)) -> StoreChange {
         let value = (revision != 5).then(|| format!("{key}{revision}"));
-        Change { revision, key: key.into(), value }
+        StoreChange { revision, key: key.into(), value }
     }
 
     fn told(changes: &[(i64, &str)]) -> ResponseKind {

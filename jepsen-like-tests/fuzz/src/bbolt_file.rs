@@ -3,8 +3,8 @@
 
 use std::io::Cursor;
 
-use bbolt::etcd::{self, Contents, Lease, Member};
-use bbolt::{BboltError, Database, FUZZ_BUCKETS, Row};
+use bbolt::etcd::{self, Contents, EtcdLease, EtcdMember};
+use bbolt::{BboltError, BucketValue, Database, FUZZ_BUCKETS};
 use prost::Message as _;
 use proto::authpb::{Permission, Role, User, UserAddOptions};
 use proto::etcdserverpb::AlarmMember;
@@ -44,7 +44,7 @@ fn contents() -> Contents {
         options: Some(UserAddOptions { no_password: false }),
     };
     let urls = |port: u16| vec![format!("http://127.0.0.1:{port}")];
-    let member = Member {
+    let member = EtcdMember {
         id: 9,
         name: "m0".to_owned(),
         peer_urls: urls(2380),
@@ -58,7 +58,7 @@ fn contents() -> Contents {
         finished_compaction: Some(2),
         storage_version: "3.7.0".to_owned(),
         cluster_version: "3.7.0".to_owned(),
-        leases: vec![Lease { id: 5, ttl_s: 60, remaining_ttl_s: 3 }],
+        leases: vec![EtcdLease { id: 5, ttl_s: 60, remaining_ttl_s: 3 }],
         alarms: vec![AlarmMember { member_id: 9, alarm: 1 }],
         auth_enabled: true,
         auth_revision: 3,
@@ -78,7 +78,7 @@ fn rows(file: &[u8]) -> Vec<u8> {
             continue;
         };
         let read = database.rows(&bucket, &mut |key, row| {
-            let Row::Value(value) = row else { return Ok(()) };
+            let BucketValue::Value(value) = row else { return Ok(()) };
             framed.push(number);
             framed.push(u8::try_from(key.len()).expect("short keys"));
             framed.extend(u16::try_from(value.len()).expect("short values").to_le_bytes());

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use rand::{Rng as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 
-use crate::Target;
+use crate::FuzzTarget;
 
 /// Longest input. *Units*: bytes.
 const BYTES_MAX: usize = 256 * 1024;
@@ -17,7 +17,7 @@ const EDGES: &[u64] = &[0, 1, 0x7f, 0x80, 0xff, 0x7fff, 0xffff, 0x7fff_ffff, 0xf
 
 /// An input that a target did not stand.
 #[derive(Debug)]
-pub struct Broken {
+pub struct FailingInput {
     /// The input.
     pub input: Vec<u8>,
     /// What the panic said.
@@ -28,7 +28,7 @@ pub struct Broken {
 ///
 /// # Errors
 /// The first input that it did not stand.
-pub fn drive(target: &Target, seed: u64, time: Duration) -> Result<u64, Broken> {
+pub fn drive(target: &FuzzTarget, seed: u64, time: Duration) -> Result<u64, FailingInput> {
     let mut dice = ChaCha8Rng::seed_from_u64(seed);
     let mut corpus = (target.seeds)();
     let end = Instant::now() + time;
@@ -54,11 +54,11 @@ pub fn drive(target: &Target, seed: u64, time: Duration) -> Result<u64, Broken> 
     Ok(count)
 }
 
-fn read(target: &Target, input: &[u8]) -> Result<(), Broken> {
+fn read(target: &FuzzTarget, input: &[u8]) -> Result<(), FailingInput> {
     panic::catch_unwind(AssertUnwindSafe(|| (target.read)(input))).map_err(|payload| {
         let said = payload.downcast_ref::<String>().cloned();
         let said = said.or_else(|| payload.downcast_ref::<&str>().map(|&text| text.to_owned()));
-        Broken { input: input.to_vec(), said: said.unwrap_or_default() }
+        FailingInput { input: input.to_vec(), said: said.unwrap_or_default() }
     })
 }
 
@@ -96,8 +96,11 @@ mod tests {
         fn fragile(data: &[u8]) {
             assert!(data.first() != Some(&0xff), "the first byte is {}", data[0]);
         }
-        let target =
-            Target { name: "fragile", read: fragile, seeds: || vec![b"a sound input".to_vec()] };
+        let target = FuzzTarget {
+            name: "fragile",
+            read: fragile,
+            seeds: || vec![b"a sound input".to_vec()],
+        };
         let broken = drive(&target, 1, Duration::from_secs(60)).expect_err("found");
         assert_eq!((broken.input[0], broken.said.as_str()), (0xff, "the first byte is 255"));
     }

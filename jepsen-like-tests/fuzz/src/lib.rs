@@ -29,11 +29,11 @@ mod wal;
 
 use std::path::Path;
 
-pub use drive::{Broken, drive};
+pub use drive::{FailingInput, drive};
 
 /// One thing that reads bytes.
 #[derive(Debug, Clone, Copy)]
-pub struct Target {
+pub struct FuzzTarget {
     /// Its name.
     pub name: &'static str,
     /// Gives it bytes. A panic is a finding.
@@ -43,19 +43,19 @@ pub struct Target {
 }
 
 /// All of them.
-pub const TARGETS: &[Target] = &[
-    Target { name: "requests", read: requests::read, seeds: requests::seeds },
-    Target { name: "bbolt", read: bbolt::fuzz_read, seeds: bbolt_file::seeds },
-    Target { name: "wal", read: etcd_wal::fuzz_read, seeds: wal::seeds },
+pub const TARGETS: &[FuzzTarget] = &[
+    FuzzTarget { name: "requests", read: requests::read, seeds: requests::seeds },
+    FuzzTarget { name: "bbolt", read: bbolt::fuzz_read, seeds: bbolt_file::seeds },
+    FuzzTarget { name: "wal", read: etcd_wal::fuzz_read, seeds: wal::seeds },
     #[cfg(feature = "log")]
-    Target { name: "log", read: raft::log::fuzz_read, seeds: log::seeds },
+    FuzzTarget { name: "log", read: raft::log::fuzz_read, seeds: log::seeds },
     #[cfg(feature = "gateway")]
-    Target { name: "gateway", read: gateway::read, seeds: gateway::seeds },
+    FuzzTarget { name: "gateway", read: gateway::read, seeds: gateway::seeds },
 ];
 
 /// The target of this name.
 #[must_use]
-pub fn target(name: &str) -> Option<&'static Target> {
+pub fn target(name: &str) -> Option<&'static FuzzTarget> {
     TARGETS.iter().find(|target| target.name == name)
 }
 

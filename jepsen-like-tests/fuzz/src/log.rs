@@ -33,11 +33,11 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
 /// A segment with one entry, with two, and so on.
 fn segments() -> Vec<Vec<u8>> {
     let files = MemoryLogFiles::new();
-    let opened = Log::<Entry>::open(Arc::new(files.clone()), FUZZ_OWNER, LIMITS);
+    let opened = Log::<FuzzEntry>::open(Arc::new(files.clone()), FUZZ_OWNER, LIMITS);
     let (log, mut driver, _) = opened.expect("an empty log opens");
     let mut segments = Vec::new();
     for index in 1..=4 {
-        let entry = Entry { index, payload: vec![index as u8; 40] };
+        let entry = FuzzEntry { index, payload: vec![index as u8; 40] };
         log.append(vec![entry], Box::new(|_| ())).expect("entries that follow");
         driver.step_untimed();
         segments.extend(files.bytes(FIRST).map(|mut segment| {
@@ -55,7 +55,7 @@ fn parts() -> Vec<(u8, Vec<u8>)> {
     let position = |index: u64| [1_u64.to_le_bytes(), index.to_le_bytes()].concat();
     let entry = |index| {
         let mut record = position(index);
-        Entry { index, payload: vec![7; 5] }.encode(&mut record);
+        FuzzEntry { index, payload: vec![7; 5] }.encode(&mut record);
         (RecordKind::Entry as u8, record)
     };
     let vote = (RecordKind::Vote as u8, [&[1][..], &position(9), &[1]].concat());
@@ -88,19 +88,19 @@ fn framed((kind, data): &(u8, Vec<u8>)) -> Vec<u8> {
 
 /// An entry with a batch that is no batch.
 #[derive(Debug, Clone)]
-struct Entry {
+struct FuzzEntry {
     index: u64,
     payload: Vec<u8>,
 }
 
-impl Entry {
+impl FuzzEntry {
     fn message(&self) -> proto::log::Entry {
         let payload = Some(Payload::Batch(self.payload.clone().into()));
         proto::log::Entry { term: 1, index: self.index, payload }
     }
 }
 
-impl LogEntry for Entry {
+impl LogEntry for FuzzEntry {
     fn term(&self) -> u64 {
         1
     }

@@ -12,7 +12,7 @@ use programs::finish;
 /// Gives whatever reads bytes from outside bytes that nobody meant.
 #[derive(Debug, Parser)]
 #[command(name = "engram-fuzz")]
-struct Arguments {
+struct FuzzArguments {
     /// Seconds for each target.
     #[arg(long, default_value_t = 5.0)]
     seconds: f64,
@@ -31,7 +31,7 @@ struct Arguments {
 }
 
 fn main() -> ExitCode {
-    match run(&Arguments::parse()) {
+    match run(&FuzzArguments::parse()) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("Error: {error:#}");
@@ -40,7 +40,7 @@ fn main() -> ExitCode {
     }
 }
 
-fn run(arguments: &Arguments) -> Result<()> {
+fn run(arguments: &FuzzArguments) -> Result<()> {
     if let Some(folder) = &arguments.seeds {
         return Ok(engram_fuzz::write_seeds(folder)?);
     }

@@ -20,7 +20,7 @@ use proto::etcdserverpb::{
 use proto::log::command::Request;
 use proto::log::{Batch, Command, CommandHeader};
 use store::engine::Memory;
-use store::{Answers, LogId, MemberId, Revision, Store, StoreOptions, validate};
+use store::{AnswerMode, LogId, MemberId, Revision, Store, StoreOptions, validate};
 
 /// etcd's default.
 const OPERATIONS_MAX: usize = 128;
@@ -32,11 +32,12 @@ const COMPACTED_ROWS: usize = 3;
 /// Applies what passes to two stores, which must come to the same; and what they wrote opens again.
 pub(crate) fn read(data: &[u8]) {
     let requests = requests(data);
-    let states = [Answers::Materialise, Answers::Skip].map(|answers| apply(&requests, answers));
+    let states =
+        [AnswerMode::Materialise, AnswerMode::Skip].map(|answers| apply(&requests, answers));
     assert_eq!(states[0], states[1], "the state does not depend on who asks");
 }
 
-fn apply(requests: &[Asked], answers: Answers) -> State {
+fn apply(requests: &[FuzzRequest], answers: AnswerMode) -> StoreSummary {
     let engine = Arc::new(Memory::new());
     let open = || Store::open(engine.clone(), StoreOptions::default());
     let mut store = open().expect("an empty engine opens");
@@ -48,19 +49,19 @@ fn apply(requests: &[Asked], answers: Answers) -> State {
             LogId { term: 1, index }
         };
         match asked {
-            Asked::Range(range) => drop(store.reader().range(range)),
-            Asked::Hash(revision) => drop(store.reader().hash_kv(Revision(*revision))),
-            Asked::As(username) => {
+            FuzzRequest::Range(range) => drop(store.reader().range(range)),
+            FuzzRequest::Hash(revision) => drop(store.reader().hash_kv(Revision(*revision))),
+            FuzzRequest::As(username) => {
                 header.username.clone_from(username);
                 header.auth_revision = store.reader().auth_revision();
             }
-            Asked::Compact => drop(store.compact_step(COMPACTED_ROWS)),
-            Asked::Members(members, left) => {
+            FuzzRequest::Compact => drop(store.compact_step(COMPACTED_ROWS)),
+            FuzzRequest::Members(members, left) => {
                 let bytes = Bytes::from_static(b"opaque");
                 let applied = store.apply_membership(next(), bytes, members, left);
                 applied.expect("an engine in memory does not fail");
             }
-            Asked::Write(request) => {
+            FuzzRequest::Write(request) => {
                 let header = Some(header.clone());
                 let command = Command { header, request: Some(request.clone()) };
                 let batch = Batch { state_machine_version: 1, commands: vec![command] };
@@ -76,15 +77,15 @@ fn apply(requests: &[Asked], answers: Answers) -> State {
 }
 
 /// Digest, revision, keys, leases.
-type State = (String, i64, u64, usize);
+type StoreSummary = (String, i64, u64, usize);
 
-fn state(store: &Store) -> State {
+fn state(store: &Store) -> StoreSummary {
     let reader = store.reader();
     let digest = reader.digest_at_applied().1.to_string();
     (digest, reader.revision().0, reader.key_count(), reader.leases().len())
 }
 
-enum Asked {
+enum FuzzRequest {
     Range(RangeRequest),
     Hash(i64),
     As(String),
@@ -93,7 +94,7 @@ enum Asked {
     Write(Request),
 }
 
-fn requests(mut data: &[u8]) -> Vec<Asked> {
+fn requests(mut data: &[u8]) -> Vec<FuzzRequest> {
     let mut requests = Vec::new();
     while let [kind, low, high, rest @ ..] = data
         && requests.len() < REQUESTS_MAX
@@ -107,11 +108,11 @@ fn requests(mut data: &[u8]) -> Vec<Asked> {
 }
 
 /// What the door lets through, of every kind that is put into the log.
-fn request(kind: u8, message: &[u8]) -> Option<Asked> {
-    Some(Asked::Write(match kind % 28 {
+fn request(kind: u8, message: &[u8]) -> Option<FuzzRequest> {
+    Some(FuzzRequest::Write(match kind % 28 {
         0 => {
             let range = read_as::<RangeRequest>(message)?;
-            return validate::check_range(&range).ok().map(|()| Asked::Range(range));
+            return validate::check_range(&range).ok().map(|()| FuzzRequest::Range(range));
         }
         1 => {
             let put = read_as::<PutRequest>(message)?;
@@ -135,14 +136,14 @@ fn request(kind: u8, message: &[u8]) -> Option<Asked> {
         8 => Request::Alarm(read_as(message)?),
         9 => Request::MemberAttributes(read_as(message)?),
         10 => Request::Downgrade(read_as(message)?),
-        11 => return Some(Asked::Hash(i64::from(*message.first()?))),
-        12 => return Some(Asked::Compact),
+        11 => return Some(FuzzRequest::Hash(i64::from(*message.first()?))),
+        12 => return Some(FuzzRequest::Compact),
         13 => {
             let ids = |bytes: &[u8]| bytes.iter().map(|id| MemberId(u64::from(*id))).collect();
             let (members, left) = message.split_at(message.len() / 2);
-            return Some(Asked::Members(ids(members), ids(left)));
+            return Some(FuzzRequest::Members(ids(members), ids(left)));
         }
-        14 => return String::from_utf8(message.to_vec()).ok().map(Asked::As),
+        14 => return String::from_utf8(message.to_vec()).ok().map(FuzzRequest::As),
         kind => auth_request(kind, message)?,
     }))
 }

@@ -1,7 +1,7 @@
 //! A file of etcd's Raft log: the first byte says whether the rest is the file, or records to seal.
 
 use bytes::Bytes;
-use etcd_wal::{Entry, HardState, SnapshotMark, record_kind, seal};
+use etcd_wal::{HardState, SnapshotMark, WalEntry, record_kind, seal};
 use prost::Message as _;
 use proto::etcdserverpb::{InternalRaftRequest, LeaseGrantRequest, PutRequest};
 
@@ -38,7 +38,10 @@ fn records() -> Vec<(i64, Bytes)> {
     let grant = InternalRaftRequest { lease_grant: grant, ..InternalRaftRequest::default() };
     let entry = |index, request: &InternalRaftRequest| {
         let data = request.encode_to_vec().into();
-        (record_kind::ENTRY, Entry { index, term: 1, data, ..Entry::default() }.encode_to_vec())
+        (
+            record_kind::ENTRY,
+            WalEntry { index, term: 1, data, ..WalEntry::default() }.encode_to_vec(),
+        )
     };
     let state =
         |commit| (record_kind::STATE, HardState { term: 1, vote: 9, commit }.encode_to_vec());

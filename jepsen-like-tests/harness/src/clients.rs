@@ -13,7 +13,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use futures::StreamExt;
 
-use crate::process::{self, Kind, Member, Programs};
+use crate::process::{self, Member, Programs, ServerKind};
 
 /// How long a program may take.
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -97,7 +97,7 @@ const LIBRARIES: &[Library] = &[
 
 /// What the libraries saw.
 #[derive(Debug, Default)]
-pub struct Outcome {
+pub struct ClientsOutcome {
     /// Steps that went well, and the same, on both.
     pub passed: u64,
     /// Steps that did not, in words.
@@ -123,12 +123,12 @@ impl Choice {
 /// Runs each chosen program against both servers.
 ///
 /// *Errors*: a server did not start.
-pub async fn run(programs: &Programs, folder: &Path, choice: &Choice) -> Result<Outcome> {
+pub async fn run(programs: &Programs, folder: &Path, choice: &Choice) -> Result<ClientsOutcome> {
     let cache = programs::cache()?.join("clients");
     let chosen = LIBRARIES.iter().filter(|library| choice.holds(library.name));
     let driven = chosen.map(|library| on_both(programs, folder, &cache, library));
     let mut driven = futures::stream::iter(driven).buffered(AT_ONCE);
-    let mut outcome = Outcome::default();
+    let mut outcome = ClientsOutcome::default();
     while let Some(one) = driven.next().await {
         let one = one?;
         outcome.passed += one.passed;
@@ -143,8 +143,8 @@ async fn on_both(
     folder: &Path,
     cache: &Path,
     library: &Library,
-) -> Result<Outcome> {
-    let mut outcome = Outcome::default();
+) -> Result<ClientsOutcome> {
+    let mut outcome = ClientsOutcome::default();
     let home = cache.join(library.language);
     if !home.join("stamp").is_file() {
         outcome.failed.push(not_fetched(library));
@@ -152,8 +152,8 @@ async fn on_both(
     }
     let own = folder.join(library.name.replace([' ', '\''], "-"));
     let (etcd, engram) = tokio::try_join!(
-        on(programs, Kind::Etcd, own.join("etcd"), library, &home),
-        on(programs, Kind::Engram, own.join("engram"), library, &home),
+        on(programs, ServerKind::Etcd, own.join("etcd"), library, &home),
+        on(programs, ServerKind::Engram, own.join("engram"), library, &home),
     )?;
     compare(library.name, &etcd, &engram, &mut outcome);
     println!("{}: {} steps the same on both", library.name, outcome.passed);
@@ -168,7 +168,7 @@ fn not_fetched(library: &Library) -> String {
 /// What a program prints against one fresh server.
 async fn on(
     programs: &Programs,
-    kind: Kind,
+    kind: ServerKind,
     folder: PathBuf,
     library: &Library,
     home: &Path,
@@ -214,7 +214,7 @@ async fn drive(
     Ok(lines)
 }
 
-fn compare(name: &str, etcd: &[String], engram: &[String], outcome: &mut Outcome) {
+fn compare(name: &str, etcd: &[String], engram: &[String], outcome: &mut ClientsOutcome) {
     for number in 0..etcd.len().max(engram.len()) {
         let line = |lines: &[String]| lines.get(number).cloned().unwrap_or_default();
         let (theirs, ours) = (line(etcd), line(engram));
@@ -254,7 +254,7 @@ mod tests {
     #[test]
     fn a_step_passes_when_it_is_well_and_the_same_on_both() {
         let lines = |lines: &[&str]| lines.iter().map(|&line| line.to_owned()).collect::<Vec<_>>();
-        let mut outcome = Outcome::default();
+        let mut outcome = ClientsOutcome::default();
         let etcd = lines(&["ok a 1", "ok b 1", "FAIL c", "ok d"]);
         compare("x", &etcd, &lines(&["ok a 1", "ok b 2", "FAIL c"]), &mut outcome);
         assert_eq!((outcome.passed, outcome.failed.len()), (1, 3));

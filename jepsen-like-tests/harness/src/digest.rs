@@ -13,7 +13,7 @@ use crate::process::POLL;
 
 /// What `GET /engram/state` answers.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
-struct State {
+struct StatePage {
     applied_index: u64,
     digest: String,
 }
@@ -37,7 +37,7 @@ pub async fn disagreement(urls: &[String], patience: Duration) -> Result<Option<
     }
 }
 
-async fn state(url: &str) -> Result<State> {
+async fn state(url: &str) -> Result<StatePage> {
     let body = get(url, "/engram/state").await?;
     serde_json::from_str(&body).with_context(|| format!("{url}/engram/state answered {body:?}"))
 }

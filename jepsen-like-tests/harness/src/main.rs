@@ -7,7 +7,7 @@ use std::process::ExitCode;
 
 use anyhow::Result;
 use clap::{Parser, Subcommand};
-use engram_harness::process::{self, Kind, Member, Programs};
+use engram_harness::process::{self, Member, Programs, ServerKind};
 use engram_harness::{
     auth, bad_input, bench, check, clients, ctl, diff, drills, etcdctl, gateway, metrics, rounds,
     silent, snapshots,
@@ -20,7 +20,7 @@ const AUTH_REQUESTS: u64 = 600;
 /// Breaks clusters of real binaries from outside and checks what their clients saw.
 #[derive(Debug, Parser)]
 #[command(name = "engram-harness")]
-struct Arguments {
+struct HarnessArguments {
     #[command(subcommand)]
     command: Command,
 }
@@ -55,7 +55,7 @@ enum Suite {
         #[arg(long, default_value_t = diff::STANDARD_REQUESTS)]
         requests: u64,
         #[command(flatten)]
-        wanted: diff::cells::Wanted,
+        wanted: diff::cells::CellFilter,
     },
     /// Hold a conversation with authentication on with the real etcd and with Engram.
     Auth {
@@ -177,7 +177,7 @@ enum Suite {
 }
 
 fn main() -> ExitCode {
-    let arguments = Arguments::parse();
+    let arguments = HarnessArguments::parse();
     let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
         Ok(runtime) => runtime,
         Err(error) => {
@@ -222,9 +222,11 @@ async fn run(suite: Suite) -> Result<()> {
             Ok(())
         }
         Suite::BadInput { scale, only, .. } => {
-            refuse(&programs, &bad_input::Plan { scale: scale.max(1), only }).await
+            refuse(&programs, &bad_input::BadInputPlan { scale: scale.max(1), only }).await
         }
-        Suite::Snapshots { seed, keys } => carry(&programs, snapshots::Plan { keys, seed }).await,
+        Suite::Snapshots { seed, keys } => {
+            carry(&programs, snapshots::SnapshotsPlan { keys, seed }).await
+        }
         Suite::KnownFaults { short } => know_faults(&programs, short).await,
         Suite::Ctl => compare_ctl(&programs).await,
         Suite::Gateway { seed, requests } => over_http(&programs, seed, requests).await,
@@ -258,7 +260,7 @@ async fn run(suite: Suite) -> Result<()> {
             put_ratio_min,
             page_ratio_min,
         } => {
-            let plan = bench::Plan { seconds, rounds, keys, rest_seconds, rows: row };
+            let plan = bench::BenchPlan { seconds, rounds, keys, rest_seconds, rows: row };
             let wanted = [("put, 64 clients", put_ratio_min), ("page of 500", page_ratio_min)];
             measure(&programs, &plan, &wanted).await
         }
@@ -268,7 +270,7 @@ async fn run(suite: Suite) -> Result<()> {
 /// Runs the benchmark; a row whose name begins so must be as good as is asked here.
 async fn measure(
     programs: &Programs,
-    plan: &bench::Plan,
+    plan: &bench::BenchPlan,
     wanted: &[(&str, Option<f64>)],
 ) -> Result<()> {
     let folder = tempfile::tempdir()?;
@@ -331,7 +333,7 @@ async fn drive_clients(programs: &Programs, choice: clients::Choice) -> Result<(
     finish("clients", outcome.passed, outcome.failed.len() as u64, "engram-harness clients")
 }
 
-async fn carry(programs: &Programs, plan: snapshots::Plan) -> Result<()> {
+async fn carry(programs: &Programs, plan: snapshots::SnapshotsPlan) -> Result<()> {
     let folder = tempfile::tempdir()?;
     let outcome = snapshots::run(programs, folder.path(), plan).await?;
     for failed in &outcome.failed {
@@ -372,7 +374,7 @@ async fn drill_members(programs: &Programs, seed: u64, drills: u64) -> Result<()
     tell(summary, folder, ("drills", "--drills"), seed, drills)
 }
 
-async fn refuse(programs: &Programs, plan: &bad_input::Plan) -> Result<()> {
+async fn refuse(programs: &Programs, plan: &bad_input::BadInputPlan) -> Result<()> {
     let folder = tempfile::tempdir()?;
     let outcome = bad_input::run(programs, folder.path(), plan).await;
     if outcome.as_ref().map_or(true, |outcome| !outcome.findings.is_empty()) {
@@ -397,7 +399,7 @@ async fn compare_ctl(programs: &Programs) -> Result<()> {
             std::fs::create_dir_all(&folder)?;
             let unsynced = ["--unsafe-no-fsync"];
             let mut member =
-                process::cluster(programs, Kind::Etcd, &folder, 1, &unsynced)?.remove(0);
+                process::cluster(programs, ServerKind::Etcd, &folder, 1, &unsynced)?.remove(0);
             member.start()?;
             member.ready().await?;
             members.push(member);
@@ -413,7 +415,7 @@ async fn compare_ctl(programs: &Programs) -> Result<()> {
     missing.iter().for_each(|missing| println!("  engram ctl does not have: {missing}"));
     passed += there;
     failed += missing.len() as u64;
-    for kind in [Kind::Etcd, Kind::Engram] {
+    for kind in [ServerKind::Etcd, ServerKind::Engram] {
         let folder = tempfile::tempdir()?;
         let findings = ctl::sessions::run(programs, folder.path(), kind).await?;
         findings.iter().for_each(|finding| println!("  {kind:?}: {finding}"));
@@ -439,7 +441,7 @@ async fn over_http(programs: &Programs, seed: u64, requests: u64) -> Result<()> 
     let (plain, guarded) = (tempfile::tempdir()?, tempfile::tempdir()?);
     let plain = pair(programs, plain.path()).await?;
     let guarded = pair_with(programs, guarded.path(), gateway::GUARDED).await?;
-    fn urls(pair: &[Member; 2]) -> gateway::Pair<'_> {
+    fn urls(pair: &[Member; 2]) -> gateway::UrlPair<'_> {
         [pair[0].client_url(), pair[1].client_url()]
     }
     let outcome = gateway::run(urls(&plain), urls(&guarded), seed, requests).await?;
@@ -472,8 +474,8 @@ async fn pair_with(programs: &Programs, folder: &Path, flags: &[&str]) -> Result
     std::fs::create_dir_all(&theirs)?;
     std::fs::create_dir_all(&ours)?;
     let unsynced = [&["--unsafe-no-fsync"], flags].concat();
-    let mut etcd = process::cluster(programs, Kind::Etcd, &theirs, 1, &unsynced)?.remove(0);
-    let mut engram = process::cluster(programs, Kind::Engram, &ours, 1, flags)?.remove(0);
+    let mut etcd = process::cluster(programs, ServerKind::Etcd, &theirs, 1, &unsynced)?.remove(0);
+    let mut engram = process::cluster(programs, ServerKind::Engram, &ours, 1, flags)?.remove(0);
     for member in [&mut etcd, &mut engram] {
         member.start()?;
         member.ready().await?;

@@ -26,7 +26,7 @@ pub const POLL: Duration = Duration::from_millis(20);
 
 /// Which server is started.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Kind {
+pub enum ServerKind {
     /// The real etcd.
     Etcd,
     /// Ours.
@@ -197,7 +197,7 @@ pub async fn dial(url: &str) -> Result<Channel> {
 /// Both servers take the same flags; `extra` follows them.
 pub fn cluster(
     programs: &Programs,
-    kind: Kind,
+    kind: ServerKind,
     folder: &Path,
     size: usize,
     extra: &[&str],
@@ -210,8 +210,8 @@ pub fn cluster(
             let client_url = format!("http://127.0.0.1:{}", ports[number * 2]);
             let data = folder.join(format!("m{number}"));
             let mut arguments = match kind {
-                Kind::Etcd => Vec::new(),
-                Kind::Engram => vec!["server".to_owned()],
+                ServerKind::Etcd => Vec::new(),
+                ServerKind::Engram => vec!["server".to_owned()],
             };
             arguments.extend([
                 format!("--name=m{number}"),
@@ -226,8 +226,8 @@ pub fn cluster(
             ]);
             arguments.extend(extra.iter().map(|&flag| flag.to_owned()));
             let program = match kind {
-                Kind::Etcd => programs.peers.join("etcd"),
-                Kind::Engram => programs.engram.clone(),
+                ServerKind::Etcd => programs.peers.join("etcd"),
+                ServerKind::Engram => programs.engram.clone(),
             };
             Ok(Member::new(program, arguments, folder.join(format!("m{number}.log")), client_url))
         })

@@ -16,7 +16,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 
-use crate::process::{Kind, Member, Programs, cluster, dial, free_ports};
+use crate::process::{Member, Programs, ServerKind, cluster, dial, free_ports};
 
 /// Memory that one silent connection may cost, in bytes: a task, a timer, and what a handshake that
 /// began needs.
@@ -47,7 +47,7 @@ const HELLO_BEGINS: [u8; 9] = [0x16, 3, 1, 2, 0, 1, 0, 1, 0xfc];
 
 /// What was seen.
 #[derive(Debug)]
-pub struct Outcome {
+pub struct SilenceOutcome {
     /// Checks that held.
     pub passed: u64,
     /// What did not.
@@ -55,7 +55,7 @@ pub struct Outcome {
 }
 
 /// Opens `connections` in the clear and as many on a TLS port.
-pub async fn run(programs: &Programs, folder: &Path, connections: usize) -> Result<Outcome> {
+pub async fn run(programs: &Programs, folder: &Path, connections: usize) -> Result<SilenceOutcome> {
     let connections = allowed(connections);
     let tls_port = free_ports(1)?[0];
     let mut member = start(programs, folder, tls_port).await?;
@@ -74,7 +74,7 @@ pub async fn run(programs: &Programs, folder: &Path, connections: usize) -> Resu
         }
     }
     let (slowest, peak) = puts_meanwhile(&member, opening + Duration::from_secs(6)).await?;
-    let mut held = Held::default();
+    let mut held = ConnectionTally::default();
     while let Some(ended) = open.join_next().await {
         held.add(ended?);
     }
@@ -105,7 +105,7 @@ pub async fn run(programs: &Programs, folder: &Path, connections: usize) -> Resu
     let passed = checks.iter().filter(|(held, _)| *held).count() as u64;
     let findings = checks.into_iter().filter(|(held, _)| !held).map(|(_, text)| text).collect();
     member.kill()?;
-    Ok(Outcome { passed, findings })
+    Ok(SilenceOutcome { passed, findings })
 }
 
 /// As many as this process may open files for.
@@ -119,7 +119,7 @@ fn allowed(wanted: usize) -> usize {
 }
 
 async fn start(programs: &Programs, folder: &Path, tls_port: u16) -> Result<Member> {
-    let mut member = cluster(programs, Kind::Engram, folder, 1, &["--auto-tls"])?.remove(0);
+    let mut member = cluster(programs, ServerKind::Engram, folder, 1, &["--auto-tls"])?.remove(0);
     let both = format!("{},https://127.0.0.1:{tls_port}", member.client_url());
     member.add_argument(format!("--listen-client-urls={both}"));
     member.start()?;
@@ -134,26 +134,26 @@ fn port_of(url: &str) -> Result<u16> {
 
 /// How one connection ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum End {
+enum ConnectionEnd {
     Refused,
     CutOff(Duration),
     Left,
 }
 
 #[derive(Debug, Default)]
-struct Held {
+struct ConnectionTally {
     refused: u64,
     cut_off: u64,
     left: u64,
     longest: Duration,
 }
 
-impl Held {
-    fn add(&mut self, end: End) {
+impl ConnectionTally {
+    fn add(&mut self, end: ConnectionEnd) {
         match end {
-            End::Refused => self.refused += 1,
-            End::Left => self.left += 1,
-            End::CutOff(after) => {
+            ConnectionEnd::Refused => self.refused += 1,
+            ConnectionEnd::Left => self.left += 1,
+            ConnectionEnd::CutOff(after) => {
                 self.cut_off += 1;
                 self.longest = self.longest.max(after);
             }
@@ -162,12 +162,12 @@ impl Held {
 }
 
 /// Opens a connection and waits until the server ends it.
-async fn hold(port: u16, silence: Silence) -> End {
+async fn hold(port: u16, silence: Silence) -> ConnectionEnd {
     let Ok(mut stream) = TcpStream::connect(("127.0.0.1", port)).await else {
-        return End::Refused;
+        return ConnectionEnd::Refused;
     };
     if silence == Silence::HalfHello && stream.write_all(&HELLO_BEGINS).await.is_err() {
-        return End::Refused;
+        return ConnectionEnd::Refused;
     }
     let since = Instant::now();
     let mut bytes = [0; 64];
@@ -176,8 +176,8 @@ async fn hold(port: u16, silence: Silence) -> End {
         while stream.read(&mut bytes).await.is_ok_and(|read| read > 0) {}
     };
     match tokio::time::timeout(CUT_OFF_WITHIN, end).await {
-        Ok(()) => End::CutOff(since.elapsed()),
-        Err(_) => End::Left,
+        Ok(()) => ConnectionEnd::CutOff(since.elapsed()),
+        Err(_) => ConnectionEnd::Left,
     }
 }
 

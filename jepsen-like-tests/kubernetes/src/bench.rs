@@ -20,13 +20,13 @@ use crate::client::Client;
 use crate::pause;
 use crate::process::Programs;
 use crate::sides::{Api, Side, Store, WORKER_TOKEN};
-use crate::swap::{Keepers, start_keepers};
+use crate::swap::{ControllerChoice, start_keepers};
 use crate::webhook_server::{WebhookIdentity, WebhookServer};
 use crate::workload::Deployment;
 
 /// How much.
 #[derive(Debug, Clone, Copy)]
-pub struct Plan {
+pub struct ApiBenchPlan {
     /// How often each side is started and measured; a row is the median. Large rows run once.
     pub rounds: std::num::NonZeroUsize,
     /// ConfigMaps that clients create at the same time.
@@ -53,7 +53,7 @@ struct Figure {
 
 /// A line of the table.
 #[derive(Debug)]
-pub struct Row {
+pub struct ApiBenchRow {
     /// What was measured.
     pub name: String,
     /// Ours over the real one's.
@@ -61,7 +61,11 @@ pub struct Row {
 }
 
 /// Measures both sides and prints the table.
-pub async fn run(programs: &Programs, folder: &Path, plan: Plan) -> Result<Vec<Row>> {
+pub async fn run(
+    programs: &Programs,
+    folder: &Path,
+    plan: ApiBenchPlan,
+) -> Result<Vec<ApiBenchRow>> {
     programs::raise_file_limit();
     let mut rounds = [Vec::new(), Vec::new()];
     for round in 0..plan.rounds.get() {
@@ -86,7 +90,7 @@ pub async fn run(programs: &Programs, folder: &Path, plan: Plan) -> Result<Vec<R
         let ratio = ours.value / real.value;
         let cell = |figure: &Figure| format!("{:.1} {}", figure.value, figure.unit);
         println!("| {:<44} | {:>12} | {:>12} | {ratio:>6.2} |", real.name, cell(real), cell(ours));
-        Row { name: real.name.clone(), ratio }
+        ApiBenchRow { name: real.name.clone(), ratio }
     });
     Ok(rows.collect())
 }
@@ -111,7 +115,12 @@ fn median(mut values: Vec<f64>) -> f64 {
     values[values.len() / 2]
 }
 
-async fn measure(programs: &Programs, mut side: Side, api: Api, plan: Plan) -> Result<Vec<Figure>> {
+async fn measure(
+    programs: &Programs,
+    mut side: Side,
+    api: Api,
+    plan: ApiBenchPlan,
+) -> Result<Vec<Figure>> {
     side.client = worker(&side.client).await?;
     let mut figures = Vec::new();
     let mut add = |name: String, value: f64, unit| figures.push(Figure { name, value, unit });
@@ -141,7 +150,8 @@ async fn measure(programs: &Programs, mut side: Side, api: Api, plan: Plan) -> R
     add("RSS then, API server and store".to_owned(), resident(&side), "MiB");
 
     if plan.replicas > 0 {
-        let keepers = if api == Api::Real { Keepers::Real } else { Keepers::Ours };
+        let keepers =
+            if api == Api::Real { ControllerChoice::Real } else { ControllerChoice::Ours };
         let took = deployment(programs, &mut side, keepers, plan.replicas).await?;
         add(format!("Deployment of {} replicas to Ready", plan.replicas), millis(took), "ms");
         add("RSS then, API server and store".to_owned(), resident(&side), "MiB");
@@ -334,7 +344,7 @@ const PODS_PER_NODE: usize = 100;
 async fn deployment(
     programs: &Programs,
     side: &mut Side,
-    keepers: Keepers,
+    keepers: ControllerChoice,
     replicas: usize,
 ) -> Result<Duration> {
     start_keepers(side, programs, keepers, replicas / PODS_PER_NODE + 1)?;

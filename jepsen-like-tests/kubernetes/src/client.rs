@@ -30,7 +30,7 @@ const ANSWER_DEADLINE: Duration = Duration::from_secs(30);
 
 /// A whole answer.
 #[derive(Debug, Clone)]
-pub struct Answer {
+pub struct ApiAnswer {
     /// The status code.
     pub status: StatusCode,
     /// The headers.
@@ -94,7 +94,7 @@ impl Client {
         target: &str,
         headers: &[(&str, &str)],
         body: Bytes,
-    ) -> Result<Answer> {
+    ) -> Result<ApiAnswer> {
         let mut kept = self.kept.lock().await;
         for fresh in [false, true] {
             let mut sender = match kept.take().filter(|sender| !fresh && !sender.is_closed()) {
@@ -106,7 +106,11 @@ impl Client {
                 let answer = sender.send_request(request).await?;
                 let (head, body) = answer.into_parts();
                 let body = body.collect().await?.to_bytes();
-                Ok::<_, hyper::Error>(Answer { status: head.status, headers: head.headers, body })
+                Ok::<_, hyper::Error>(ApiAnswer {
+                    status: head.status,
+                    headers: head.headers,
+                    body,
+                })
             });
             match answer.await {
                 Ok(Ok(answer)) => {
@@ -148,18 +152,18 @@ impl Client {
     }
 
     /// Opens a stream and reads its lines in the background.
-    pub async fn watch(&self, target: &str, headers: &[(&str, &str)]) -> Result<Stream> {
+    pub async fn watch(&self, target: &str, headers: &[(&str, &str)]) -> Result<WatchStream> {
         let mut sender = self.connect().await?;
         let request = self.request("GET", target, headers, Bytes::new())?;
         let answer = tokio::time::timeout(ANSWER_DEADLINE, sender.send_request(request))
             .await
             .with_context(|| format!("no answer to {target}"))??;
         let (head, body) = answer.into_parts();
-        let lines = Arc::new(Mutex::new(Lines::default()));
+        let lines = Arc::new(Mutex::new(StreamLines::default()));
         let media = head.headers.get("content-type").and_then(|media| media.to_str().ok());
         let is_binary = media.is_some_and(|media| media.contains("protobuf"));
         let reader = tokio::spawn(read_lines(sender, body, is_binary, Arc::clone(&lines)));
-        Ok(Stream { status: head.status, headers: head.headers, lines, reader })
+        Ok(WatchStream { status: head.status, headers: head.headers, lines, reader })
     }
 
     fn request(
@@ -193,23 +197,23 @@ impl Client {
 
 /// What a stream delivered so far.
 #[derive(Debug, Default)]
-struct Lines {
+struct StreamLines {
     lines: Vec<String>,
     ended: bool,
 }
 
 /// An open watch.
 #[derive(Debug)]
-pub struct Stream {
+pub struct WatchStream {
     /// The status code.
     pub status: StatusCode,
     /// The headers.
     pub headers: HeaderMap,
-    lines: Arc<Mutex<Lines>>,
+    lines: Arc<Mutex<StreamLines>>,
     reader: tokio::task::JoinHandle<()>,
 }
 
-impl Stream {
+impl WatchStream {
     /// The lines delivered so far, and whether the server has ended the stream.
     #[must_use]
     pub fn seen(&self) -> (Vec<String>, bool) {
@@ -232,7 +236,7 @@ impl Stream {
     }
 }
 
-impl Drop for Stream {
+impl Drop for WatchStream {
     fn drop(&mut self) {
         self.reader.abort();
     }
@@ -243,7 +247,7 @@ async fn read_lines(
     sender: SendRequest<Full<Bytes>>,
     mut body: Incoming,
     is_binary: bool,
-    lines: Arc<Mutex<Lines>>,
+    lines: Arc<Mutex<StreamLines>>,
 ) {
     let mut rest = Vec::new();
     while let Some(Ok(frame)) = body.frame().await {

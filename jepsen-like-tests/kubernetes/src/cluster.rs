@@ -18,7 +18,7 @@ pub(crate) const MEMBERS: usize = 3;
 
 /// Three members and the API servers on them.
 #[derive(Debug)]
-pub(crate) struct Cluster {
+pub(crate) struct ApiCluster {
     /// The members, in the order of their numbers.
     pub(crate) members: Vec<Process>,
     /// Their client URLs.
@@ -30,7 +30,7 @@ pub(crate) struct Cluster {
     ports: Vec<(u16, u16)>,
 }
 
-impl Cluster {
+impl ApiCluster {
     /// Starts everything and waits until each API server is ready.
     pub(crate) async fn start(
         programs: &Programs,

@@ -17,18 +17,18 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 
-use crate::cluster::{Cluster, MEMBERS};
+use crate::cluster::{ApiCluster, MEMBERS};
 use crate::pause;
 use crate::process::Programs;
 use crate::sides::{Api, Side, Store};
-use crate::swap::{Keepers, start_keepers};
-use crate::walk::{Walked, note};
+use crate::swap::{ControllerChoice, start_keepers};
+use crate::walk::{WalkOutcome, note};
 use crate::workload::{Deployment, get};
 use steps::Maps;
 
 /// How much, and with which flags.
 #[derive(Debug, Clone)]
-pub struct Plan {
+pub struct ControlPlanePlan {
     /// ConfigMaps; the leader is killed when half of them are acknowledged.
     pub maps: usize,
     /// Replicas of the Deployment that is declared meanwhile.
@@ -46,9 +46,13 @@ const PAGE: usize = 100;
 /// Walks on the real etcd, then on Engram.
 ///
 /// *Errors*: a step did not come to its end.
-pub async fn run(programs: &Programs, folder: &Path, plan: &Plan) -> Result<Walked> {
-    let mut walked = Walked::default();
-    let mut known = error_lines::Seen::default();
+pub async fn run(
+    programs: &Programs,
+    folder: &Path,
+    plan: &ControlPlanePlan,
+) -> Result<WalkOutcome> {
+    let mut walked = WalkOutcome::default();
+    let mut known = error_lines::ErrorLines::default();
     for (name, store) in [("etcd", Store::Etcd), ("engram", Store::Engram)] {
         let began = Instant::now();
         let own = folder.join(name);
@@ -68,7 +72,11 @@ pub async fn run(programs: &Programs, folder: &Path, plan: &Plan) -> Result<Walk
     Ok(walked)
 }
 
-fn judge_errors(known: &error_lines::Seen, seen: &error_lines::Seen, walked: &mut Walked) {
+fn judge_errors(
+    known: &error_lines::ErrorLines,
+    seen: &error_lines::ErrorLines,
+    walked: &mut WalkOutcome,
+) {
     let new: Vec<_> =
         seen.lines.iter().filter(|(line, _)| !known.lines.contains_key(*line)).collect();
     for (line, example) in &new {
@@ -82,20 +90,24 @@ async fn on_a_store(
     programs: &Programs,
     folder: &Path,
     store: Store,
-    plan: &Plan,
-) -> Result<Walked> {
+    plan: &ControlPlanePlan,
+) -> Result<WalkOutcome> {
     // Their roles are more of what the bootstrap writes.
     let mut flags = vec!["--authorization-mode=RBAC"];
     flags.extend(plan.flags.iter().map(String::as_str));
-    let mut cluster = Cluster::start(programs, folder, Api::Real, store, 1, &flags).await?;
+    let mut cluster = ApiCluster::start(programs, folder, Api::Real, store, 1, &flags).await?;
     let nodes = plan.replicas / PODS_PER_NODE + 2;
-    start_keepers(&mut cluster.sides[0], programs, Keepers::Real, nodes)?;
+    start_keepers(&mut cluster.sides[0], programs, ControllerChoice::Real, nodes)?;
     let walked = walk(&mut cluster, programs, plan).await;
     walked.with_context(|| cluster.sides.iter().map(Side::logs).collect::<Vec<_>>().join("\n"))
 }
 
-async fn walk(cluster: &mut Cluster, programs: &Programs, plan: &Plan) -> Result<Walked> {
-    let mut walked = Walked::default();
+async fn walk(
+    cluster: &mut ApiCluster,
+    programs: &Programs,
+    plan: &ControlPlanePlan,
+) -> Result<WalkOutcome> {
+    let mut walked = WalkOutcome::default();
     let client = cluster.sides[0].client.another();
     steps::bootstrap(&client, &mut walked).await?;
     let web = Deployment::new(&client, "web", PATIENCE);
@@ -123,10 +135,10 @@ async fn walk(cluster: &mut Cluster, programs: &Programs, plan: &Plan) -> Result
 
 /// Creates the ConfigMaps and kills the leader in the middle; gives its number.
 async fn fill_and_kill(
-    cluster: &mut Cluster,
+    cluster: &mut ApiCluster,
     programs: &Programs,
-    plan: &Plan,
-    walked: &mut Walked,
+    plan: &ControlPlanePlan,
+    walked: &mut WalkOutcome,
 ) -> Result<usize> {
     let leader = cluster.leader(programs).await?;
     let made = Arc::new(AtomicUsize::new(0));

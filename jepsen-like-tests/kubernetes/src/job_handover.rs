@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use crate::pause;
 use crate::process::Programs;
 use crate::sides::{Api, Side, Store};
-use crate::swap::{Keepers, start_keepers};
+use crate::swap::{ControllerChoice, start_keepers};
 use crate::workload::{NAMESPACE, get, pods};
 
 const PATIENCE: Duration = Duration::from_secs(90);
@@ -29,22 +29,22 @@ pub struct JobHandover {
     /// What it is, in words.
     pub name: &'static str,
     /// Who begins.
-    pub first: Keepers,
+    pub first: ControllerChoice,
     /// Who goes on.
-    pub second: Keepers,
+    pub second: ControllerChoice,
 }
 
 /// Both ways.
 pub const HANDOVERS: &[JobHandover] = &[
     JobHandover {
         name: "Jobs begun by kube-controller-manager, ended by ours",
-        first: Keepers::Real,
-        second: Keepers::Ours,
+        first: ControllerChoice::Real,
+        second: ControllerChoice::Ours,
     },
     JobHandover {
         name: "Jobs begun by ours, ended by kube-controller-manager",
-        first: Keepers::Ours,
-        second: Keepers::Real,
+        first: ControllerChoice::Ours,
+        second: ControllerChoice::Real,
     },
 ];
 

@@ -10,7 +10,7 @@ use clap::{Args, Parser, Subcommand, ValueEnum};
 use engram_kubernetes_harness::controllers::{self, ScenarioFlags, bench::BenchSizes};
 use engram_kubernetes_harness::diff::conversation::Conversation;
 use engram_kubernetes_harness::diff::steps::Scenario;
-use engram_kubernetes_harness::diff::{self, bad_input, report::Report};
+use engram_kubernetes_harness::diff::{self, bad_input, report::DiffReport};
 use engram_kubernetes_harness::process::{self, Programs};
 use engram_kubernetes_harness::sides::{Api, Side, Store, WITH_WEBHOOKS};
 use engram_kubernetes_harness::{
@@ -21,7 +21,7 @@ use programs::finish;
 /// Holds the same conversations with the real Kubernetes programs and with ours.
 #[derive(Debug, Parser)]
 #[command(name = "engram-kubernetes")]
-struct Arguments {
+struct SuiteArguments {
     #[command(subcommand)]
     suite: Suite,
 }
@@ -74,7 +74,7 @@ enum Suite {
     Ecosystem {
         /// Which API server.
         #[arg(long, value_enum, default_value = "ours")]
-        against: Who,
+        against: ServerChoice,
         /// Only the scripts whose name contains this.
         #[arg(long, default_value = "")]
         only: String,
@@ -89,7 +89,7 @@ enum Suite {
     Walk {
         /// Which API servers.
         #[arg(long, value_enum, default_value = "ours")]
-        against: Who,
+        against: ServerChoice,
         /// The store under them.
         #[arg(long, value_enum, default_value = "engram")]
         store: Under,
@@ -170,7 +170,7 @@ enum Suite {
 struct Against {
     /// Ours, or the real one once more: then there must be no difference at all.
     #[arg(long, value_enum, default_value = "ours")]
-    against: Who,
+    against: ServerChoice,
     /// The store under it.
     #[arg(long, value_enum, default_value = "etcd")]
     store: Under,
@@ -186,7 +186,7 @@ struct Against {
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum, PartialEq, Eq)]
-enum Who {
+enum ServerChoice {
     Real,
     Ours,
 }
@@ -204,9 +204,9 @@ enum Controllers {
     Ours,
 }
 
-impl Who {
+impl ServerChoice {
     fn api(self) -> Api {
-        if self == Who::Ours { Api::Ours } else { Api::Real }
+        if self == ServerChoice::Ours { Api::Ours } else { Api::Real }
     }
 }
 
@@ -220,7 +220,7 @@ impl Under {
 }
 
 fn main() -> ExitCode {
-    let arguments = Arguments::parse();
+    let arguments = SuiteArguments::parse();
     let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
         Ok(runtime) => runtime,
         Err(error) => {
@@ -276,13 +276,20 @@ async fn run(suite: Suite) -> Result<()> {
         Suite::Walk { against, store } => walk_through(&programs, against, store).await,
         Suite::ControlPlane { maps, replicas, flag } => {
             let folder = tempfile::tempdir()?;
-            let plan = control_plane::Plan { maps, replicas, flags: flag };
+            let plan = control_plane::ControlPlanePlan { maps, replicas, flags: flag };
             let walked = control_plane::run(&programs, folder.path(), &plan).await?;
             judge("control plane", &walked, "engram-kubernetes control-plane")
         }
         Suite::Bench { rounds, created, clients, listed, watchers, replicas, large_percent } => {
-            let plan =
-                bench::Plan { rounds, created, clients, listed, watchers, replicas, large_percent };
+            let plan = bench::ApiBenchPlan {
+                rounds,
+                created,
+                clients,
+                listed,
+                watchers,
+                replicas,
+                large_percent,
+            };
             let folder = tempfile::tempdir()?;
             let rows = bench::run(&programs, folder.path(), plan).await?;
             finish("Kubernetes bench", rows.len() as u64, 0, "engram-kubernetes bench")
@@ -457,7 +464,7 @@ async fn swap_cells(programs: &Programs, only: Option<&str>) -> Result<()> {
     finish("swap cells", passed, failed, "engram-kubernetes swap")
 }
 
-async fn walk_through(programs: &Programs, against: Who, store: Under) -> Result<()> {
+async fn walk_through(programs: &Programs, against: ServerChoice, store: Under) -> Result<()> {
     let folder = tempfile::tempdir()?;
     let api = against.api();
     let walked = walk::run(programs, folder.path(), api, store.store()).await?;
@@ -465,7 +472,7 @@ async fn walk_through(programs: &Programs, against: Who, store: Under) -> Result
 }
 
 /// Prints what held and what did not.
-fn judge(suite: &str, walked: &walk::Walked, again: &str) -> Result<()> {
+fn judge(suite: &str, walked: &walk::WalkOutcome, again: &str) -> Result<()> {
     for line in &walked.passed {
         println!("held: {line}");
     }
@@ -476,7 +483,7 @@ fn judge(suite: &str, walked: &walk::Walked, again: &str) -> Result<()> {
     finish(suite, passed, failed, again)
 }
 
-fn show(report: &Report, against: &Against, whole: bool) -> Result<()> {
+fn show(report: &DiffReport, against: &Against, whole: bool) -> Result<()> {
     print!("{}", report.text(against.groups));
     if let Some(path) = &against.report {
         std::fs::write(path, report.text(usize::MAX))?;
@@ -488,7 +495,7 @@ fn show(report: &Report, against: &Against, whole: bool) -> Result<()> {
         diff::accepted::ACCEPTED.len(),
         report.follow_ups
     );
-    if whole && against.against == Who::Ours {
+    if whole && against.against == ServerChoice::Ours {
         for row in report.stale() {
             println!(
                 "did not occur in these conversations: {} {}: {}",

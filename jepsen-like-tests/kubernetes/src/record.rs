@@ -18,7 +18,7 @@ use bytes::Bytes;
 use http::HeaderMap;
 use serde_json::{Value, json};
 
-use crate::client::{Answer, Client};
+use crate::client::{ApiAnswer, Client};
 
 /// What every uid is written as.
 const UID: &str = "uid-0";
@@ -34,7 +34,7 @@ const GIVEN: [&str; 5] =
 
 /// A file, recorded anew.
 #[derive(Debug)]
-pub struct Recorded {
+pub struct RecordedFile {
     /// The file's text.
     pub text: String,
     /// The cases in it.
@@ -46,8 +46,8 @@ pub struct Recorded {
 /// Asks the cases of a file and writes their answers in place of those it has.
 ///
 /// *Errors*: the file has not the form, or the server cannot be asked what a case asks.
-pub async fn record(client: &Client, text: &str) -> Result<Recorded> {
-    let mut recorded = Recorded { text: String::new(), cases: 0, changed: Vec::new() };
+pub async fn record(client: &Client, text: &str) -> Result<RecordedFile> {
+    let mut recorded = RecordedFile { text: String::new(), cases: 0, changed: Vec::new() };
     let mut paths = HashMap::new();
     let mut base: Option<Base> = None;
     let mut lines = text.lines().peekable();
@@ -210,13 +210,18 @@ async fn path(client: &Client, version: &str, kind: &str, scope: &str) -> Result
     Ok(format!("{root}/{version}{namespace}/{plural}"))
 }
 
-async fn ask(client: &Client, method: &str, path: &str, object: Option<&Value>) -> Result<Answer> {
+async fn ask(
+    client: &Client,
+    method: &str,
+    path: &str,
+    object: Option<&Value>,
+) -> Result<ApiAnswer> {
     let text = object.map(Value::to_string).unwrap_or_default();
     let json = [("Content-Type", "application/json"), ("Accept", "application/json")];
     client.ask(method, path, &json, Bytes::from(text)).await
 }
 
-fn body(answer: &Answer) -> Result<Value> {
+fn body(answer: &ApiAnswer) -> Result<Value> {
     serde_json::from_slice(&answer.body)
         .with_context(|| String::from_utf8_lossy(&answer.body).into_owned())
 }

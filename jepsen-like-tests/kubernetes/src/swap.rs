@@ -20,7 +20,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Who keeps what is declared.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Keepers {
+pub enum ControllerChoice {
     /// kube-controller-manager and kube-scheduler, with our simulated nodes.
     Real,
     /// The same, with nothing but their own rights.
@@ -39,7 +39,7 @@ pub struct Cell {
     /// The store under it.
     pub store: Store,
     /// Who keeps what is declared.
-    pub keepers: Keepers,
+    pub keepers: ControllerChoice,
 }
 
 /// All cells.
@@ -48,37 +48,37 @@ pub const CELLS: &[Cell] = &[
         name: "ours on our store, our controllers",
         api: Api::Ours,
         store: Store::Engram,
-        keepers: Keepers::Ours,
+        keepers: ControllerChoice::Ours,
     },
     Cell {
         name: "ours on the real etcd, our controllers",
         api: Api::Ours,
         store: Store::Etcd,
-        keepers: Keepers::Ours,
+        keepers: ControllerChoice::Ours,
     },
     Cell {
         name: "the real kube-apiserver on the real etcd, our controllers",
         api: Api::Real,
         store: Store::Etcd,
-        keepers: Keepers::Ours,
+        keepers: ControllerChoice::Ours,
     },
     Cell {
         name: "ours on our store, the real kube-controller-manager and kube-scheduler",
         api: Api::Ours,
         store: Store::Engram,
-        keepers: Keepers::Real,
+        keepers: ControllerChoice::Real,
     },
     Cell {
         name: "ours with Node,RBAC, the real ones with accounts of their own",
         api: Api::Ours,
         store: Store::Engram,
-        keepers: Keepers::Restricted,
+        keepers: ControllerChoice::Restricted,
     },
     Cell {
         name: "the real kube-apiserver on our store, our controllers",
         api: Api::Real,
         store: Store::Engram,
-        keepers: Keepers::Ours,
+        keepers: ControllerChoice::Ours,
     },
 ];
 
@@ -86,15 +86,15 @@ pub const CELLS: &[Cell] = &[
 pub fn start_keepers(
     side: &mut Side,
     programs: &Programs,
-    keepers: Keepers,
+    keepers: ControllerChoice,
     nodes: usize,
 ) -> Result<()> {
     let nodes = format!("--sim-nodes={nodes}");
     match keepers {
-        Keepers::Ours => side.start_our_controllers(programs, &[&nodes]),
-        Keepers::Real | Keepers::Restricted => {
+        ControllerChoice::Ours => side.start_our_controllers(programs, &[&nodes]),
+        ControllerChoice::Real | ControllerChoice::Restricted => {
             let accounts = match keepers {
-                Keepers::Restricted => Accounts::Own,
+                ControllerChoice::Restricted => Accounts::Own,
                 _ => Accounts::Admin,
             };
             side.start_real_controllers(programs, accounts)?;
@@ -109,7 +109,7 @@ const NODES: usize = 3;
 /// Runs one cell; gives what each step took.
 pub async fn run(programs: &Programs, folder: &Path, cell: &Cell) -> Result<String> {
     let flags: &[&str] = match cell.keepers {
-        Keepers::Restricted => &["--authorization-mode=Node,RBAC"],
+        ControllerChoice::Restricted => &["--authorization-mode=Node,RBAC"],
         _ => &[],
     };
     let mut side = Side::start(programs, folder, "cell", cell.api, cell.store, flags).await?;

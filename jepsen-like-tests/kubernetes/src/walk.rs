@@ -14,8 +14,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result};
 use serde_json::Value;
 
-use crate::client::{Client, Stream};
-use crate::cluster::Cluster;
+use crate::client::{Client, WatchStream};
+use crate::cluster::ApiCluster;
 use crate::pause;
 use crate::process::Programs;
 use crate::sides::{Api, Side, Store};
@@ -28,7 +28,7 @@ const PATIENCE: Duration = Duration::from_secs(90);
 
 /// What the walk came to.
 #[derive(Debug, Default)]
-pub struct Walked {
+pub struct WalkOutcome {
     /// What was checked and held, in words.
     pub passed: Vec<String>,
     /// What did not hold.
@@ -38,8 +38,13 @@ pub struct Walked {
 /// Walks.
 ///
 /// *Errors*: a step did not come to its end.
-pub async fn run(programs: &Programs, folder: &Path, api: Api, store: Store) -> Result<Walked> {
-    let mut cluster = Cluster::start(programs, folder, api, store, SERVERS, &[]).await?;
+pub async fn run(
+    programs: &Programs,
+    folder: &Path,
+    api: Api,
+    store: Store,
+) -> Result<WalkOutcome> {
+    let mut cluster = ApiCluster::start(programs, folder, api, store, SERVERS, &[]).await?;
     for side in &mut cluster.sides[..2] {
         side.start_our_controllers(programs, &["--leader-elect"])?;
     }
@@ -50,8 +55,8 @@ pub async fn run(programs: &Programs, folder: &Path, api: Api, store: Store) -> 
     })
 }
 
-async fn walk(cluster: &mut Cluster, programs: &Programs) -> Result<Walked> {
-    let mut walked = Walked::default();
+async fn walk(cluster: &mut ApiCluster, programs: &Programs) -> Result<WalkOutcome> {
+    let mut walked = WalkOutcome::default();
     let [first, second, third] = [0, 1, 2].map(|side| cluster.sides[side].client.another());
     let watched = format!("{}?watch=true&labelSelector=app%3Dweb", pods());
     let watch = third.watch(&watched, &[("Accept", "application/json")]).await?;
@@ -121,12 +126,12 @@ async fn rolling(client: &Client) -> Result<()> {
 }
 
 /// Notes what was checked.
-pub(crate) fn note(walked: &mut Walked, holds: bool, what: &str) {
+pub(crate) fn note(walked: &mut WalkOutcome, holds: bool, what: &str) {
     let list = if holds { &mut walked.passed } else { &mut walked.failed };
     list.push(what.to_owned());
 }
 
-fn judge_pods(pods: &[Value], walked: &mut Walked) {
+fn judge_pods(pods: &[Value], walked: &mut WalkOutcome) {
     let of = |path: &str| -> Vec<String> {
         let values = pods.iter().filter_map(|pod| pod.pointer(path)?.as_str());
         values.map(str::to_owned).collect()
@@ -143,12 +148,12 @@ fn judge_pods(pods: &[Value], walked: &mut Walked) {
     note(walked, images == BTreeSet::from(["demo:2".to_owned()]), &format!("images: {images:?}"));
 }
 
-fn events(watch: &Stream) -> Vec<Value> {
+fn events(watch: &WatchStream) -> Vec<Value> {
     let (lines, _) = watch.seen();
     lines.iter().filter_map(|line| serde_json::from_str(line).ok()).collect()
 }
 
-fn deleted(watch: &Stream) -> bool {
+fn deleted(watch: &WatchStream) -> bool {
     let mut alive = BTreeSet::new();
     for event in events(watch) {
         let name = event["object"]["metadata"]["uid"].to_string();
@@ -161,7 +166,7 @@ fn deleted(watch: &Stream) -> bool {
 }
 
 /// Replays the watch between two of its events.
-fn judge_watch(watch: &Stream, full_at: usize, settled_at: usize, walked: &mut Walked) {
+fn judge_watch(watch: &WatchStream, full_at: usize, settled_at: usize, walked: &mut WalkOutcome) {
     let mut pods: BTreeMap<String, Value> = BTreeMap::new();
     let mut nodes: BTreeMap<String, String> = BTreeMap::new();
     let (mut added, mut moved, mut wrong) = (BTreeSet::new(), 0, 0);

@@ -45,7 +45,7 @@ pub enum Reply {
 pub type Question = (String, Value);
 
 #[derive(Debug, Default)]
-struct Told {
+struct WebhookState {
     replies: HashMap<String, Reply>,
     questions: Vec<Question>,
 }
@@ -76,7 +76,7 @@ impl WebhookIdentity {
 #[derive(Debug)]
 pub struct WebhookServer {
     port: u16,
-    told: Arc<Mutex<Told>>,
+    told: Arc<Mutex<WebhookState>>,
     serving: JoinHandle<()>,
 }
 
@@ -99,7 +99,7 @@ impl WebhookServer {
             .with_single_cert(vec![identity.certificate.clone()], key)?;
         let listener = TcpListener::bind("127.0.0.1:0").await.context("a port for a webhook")?;
         let port = listener.local_addr()?.port();
-        let told = Arc::<Mutex<Told>>::default();
+        let told = Arc::<Mutex<WebhookState>>::default();
         let acceptor = TlsAcceptor::from(Arc::new(tls));
         let serving = tokio::spawn(serve(listener, acceptor, Arc::clone(&told)));
         Ok(Self { port, told, serving })
@@ -122,12 +122,12 @@ impl WebhookServer {
         std::mem::take(&mut self.told().questions)
     }
 
-    fn told(&self) -> std::sync::MutexGuard<'_, Told> {
+    fn told(&self) -> std::sync::MutexGuard<'_, WebhookState> {
         self.told.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-async fn serve(listener: TcpListener, acceptor: TlsAcceptor, told: Arc<Mutex<Told>>) {
+async fn serve(listener: TcpListener, acceptor: TlsAcceptor, told: Arc<Mutex<WebhookState>>) {
     let mut lines = tokio::task::JoinSet::new();
     while let Ok((tcp, _)) = listener.accept().await {
         let (acceptor, told) = (acceptor.clone(), Arc::clone(&told));
@@ -142,7 +142,7 @@ async fn serve(listener: TcpListener, acceptor: TlsAcceptor, told: Arc<Mutex<Tol
 }
 
 async fn answer(
-    told: Arc<Mutex<Told>>,
+    told: Arc<Mutex<WebhookState>>,
     request: Request<Incoming>,
 ) -> Result<Response<Full<Bytes>>, Infallible> {
     let target = request.uri().to_string();

@@ -20,9 +20,9 @@ use services::etcdserverpb::auth_client::AuthClient;
 use tonic::{Response, Status};
 
 use crate::clock;
-use crate::cluster::{Cluster, ROOT, WORKER};
-use crate::desk::{AGAIN, Desk, DeskWork, Pause};
-use crate::plan::Plan;
+use crate::cluster::{ROOT, SimCluster, WORKER};
+use crate::operator_client::{AGAIN, DeskWork, OperatorClient, Pause};
+use crate::plan::SimPlan;
 use crate::prohibitions::STRANGERS_KEY;
 use crate::requests;
 
@@ -32,14 +32,14 @@ use crate::requests;
 struct OnSince(Arc<AtomicU64>);
 
 /// Begins, if the plan has authentication.
-pub(crate) fn start(cluster: &Arc<Cluster>, plan: &Plan) -> DeskWork<Administrator> {
+pub(crate) fn start(cluster: &Arc<SimCluster>, plan: &SimPlan) -> DeskWork<Administrator> {
     let cluster = Arc::clone(cluster);
     DeskWork::start(plan.between_switches_ms.map(|between_ms| {
         move |pause: Pause| {
             let on_since = OnSince::default();
-            let stranger = Desk::new(&cluster, "stranger");
+            let stranger = OperatorClient::new(&cluster, "stranger");
             tokio::spawn(intrude(stranger, pause.clone(), on_since.clone()));
-            let desk = Desk::new(&cluster, "administrator");
+            let desk = OperatorClient::new(&cluster, "administrator");
             Administrator { desk, on_since }.work(pause, between_ms)
         }
     }))
@@ -54,7 +54,7 @@ pub(crate) async fn finish(work: DeskWork<Administrator>) {
 
 /// See the module's page.
 pub(crate) struct Administrator {
-    desk: Desk,
+    desk: OperatorClient,
     on_since: OnSince,
 }
 
@@ -92,7 +92,7 @@ impl Administrator {
 
 /// Writes and reads without a name. What a stranger writes, the observers judge; what it reads must
 /// be refused while authentication is certainly on.
-async fn intrude(mut desk: Desk, pause: Pause, on_since: OnSince) {
+async fn intrude(mut desk: OperatorClient, pause: Pause, on_since: OnSince) {
     let mut written = 0;
     while !pause.is_on() {
         clock::pass(desk.dice.millis(20, 600)).await;
@@ -120,7 +120,7 @@ async fn intrude(mut desk: Desk, pause: Pause, on_since: OnSince) {
     }
 }
 
-impl Desk {
+impl OperatorClient {
     /// Makes a user without a password, with a role of the same name that may touch every key.
     async fn make_user(&mut self, name: &str) {
         let role = pb::AuthRoleAddRequest { name: name.to_owned() };

@@ -10,30 +10,30 @@ use std::future::Future;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use checkers::history::{Action, Found, Operation, Swapped};
+use checkers::history::{ClientAction, Operation, ReadValue, SwapOutcome};
 use parking_lot::Mutex;
 use proto::etcdserverpb::RangeRequest;
 use proto::log::command::Request;
 
 use crate::canary::Canary;
 use crate::clock;
-use crate::cluster::{Cluster, Process};
-use crate::plan::Plan;
+use crate::cluster::{SimCluster, SimProcess};
+use crate::plan::SimPlan;
 use crate::random::Dice;
-use crate::requests::{self, Answer, Answered, Refusal};
-use crate::world::World;
+use crate::requests::{self, AnswerContent, ErrorClass, SimAnswer};
+use crate::world::SimWorld;
 
 /// What the clients of a run share.
-pub(crate) struct Load {
-    cluster: Arc<Cluster>,
+pub(crate) struct SimLoad {
+    cluster: Arc<SimCluster>,
     stopped: AtomicBool,
     operations: Mutex<Vec<Operation>>,
     /// Values whose writes were certainly refused: they must never show.
     refused: Mutex<Vec<String>>,
 }
 
-impl Load {
-    pub(crate) fn new(cluster: &Arc<Cluster>) -> Arc<Self> {
+impl SimLoad {
+    pub(crate) fn new(cluster: &Arc<SimCluster>) -> Arc<Self> {
         Arc::new(Self {
             cluster: Arc::clone(cluster),
             stopped: AtomicBool::new(false),
@@ -42,11 +42,11 @@ impl Load {
         })
     }
 
-    /// Runs the clients until [`Load::stop`]; each then ends with its last operation.
-    pub(crate) async fn run(self: Arc<Self>, plan: Plan) {
+    /// Runs the clients until [`SimLoad::stop`]; each then ends with its last operation.
+    pub(crate) async fn run(self: Arc<Self>, plan: SimPlan) {
         let clients = (0..plan.clients).map(|number| {
             let dice = self.cluster.world.dice(&format!("client {number}"));
-            let client = Client {
+            let client = SimClient {
                 load: Arc::clone(&self),
                 number,
                 dice,
@@ -80,11 +80,11 @@ impl Load {
     }
 }
 
-struct Client {
-    load: Arc<Load>,
+struct SimClient {
+    load: Arc<SimLoad>,
     number: usize,
     dice: Dice,
-    plan: Plan,
+    plan: SimPlan,
     written: u64,
     lease: Option<i64>,
     /// A key and what it last was: what a swap expects.
@@ -92,16 +92,16 @@ struct Client {
 }
 
 /// What a request came to.
-enum Told {
-    Answer(Answered),
+enum RequestOutcome {
+    Answer(SimAnswer),
     /// It may have happened, or may yet.
     Unknown,
     /// It certainly did not happen.
     Refused,
 }
 
-impl Client {
-    fn world(&self) -> &World {
+impl SimClient {
+    fn world(&self) -> &SimWorld {
         &self.load.cluster.world
     }
 
@@ -116,7 +116,7 @@ impl Client {
         }
     }
 
-    async fn one(&mut self, process: &Arc<Process>) {
+    async fn one(&mut self, process: &Arc<SimProcess>) {
         let key = format!("k{}", self.dice.below(self.plan.keys));
         match self.dice.below(100) {
             0..30 => self.read(process, key).await,
@@ -135,20 +135,24 @@ impl Client {
     }
 
     /// Asks, as long as the process lives and the client has patience.
-    async fn propose(&mut self, process: &Process, request: Request) -> Told {
+    async fn propose(&mut self, process: &SimProcess, request: Request) -> RequestOutcome {
         let name = name_of(&request);
         let answer = requests::send(process, request);
         let answer = self.in_life_of(process, answer).await;
         let (told, text) = match answer {
-            None => (Told::Unknown, "unknown".to_owned()),
+            None => (RequestOutcome::Unknown, "unknown".to_owned()),
             Some(Ok(answered)) => {
                 self.check_published(process, answered.0);
                 let text = format!("ok at revision {}", answered.0);
-                (Told::Answer(answered), text)
+                (RequestOutcome::Answer(answered), text)
             }
             Some(Err(status)) => {
                 let refusal = requests::refusal(&status);
-                let told = if refusal == Refusal::Unknown { Told::Unknown } else { Told::Refused };
+                let told = if refusal == ErrorClass::Unknown {
+                    RequestOutcome::Unknown
+                } else {
+                    RequestOutcome::Refused
+                };
                 (told, format!("{refusal:?}: {}", status.message()))
             }
         };
@@ -159,14 +163,14 @@ impl Client {
 
     async fn in_life_of<T>(
         &mut self,
-        process: &Process,
+        process: &SimProcess,
         answer: impl Future<Output = T>,
     ) -> Option<T> {
         process.answered(self.dice.millis(200, 9_000), answer).await
     }
 
     /// Order: publish before reply.
-    fn check_published(&self, process: &Process, revision: i64) {
+    fn check_published(&self, process: &SimProcess, revision: i64) {
         let published = process.observer.published();
         if published < revision {
             let process = process.observer.process;
@@ -176,7 +180,7 @@ impl Client {
         }
     }
 
-    fn note(&self, key: String, invoked: u64, told: Option<i64>, action: Action) {
+    fn note(&self, key: String, invoked: u64, told: Option<i64>, action: ClientAction) {
         let operation = Operation {
             client: self.number,
             key,
@@ -192,7 +196,7 @@ impl Client {
         self.last_seen = Some((key.to_owned(), value));
     }
 
-    async fn read(&mut self, process: &Process, key: String) {
+    async fn read(&mut self, process: &SimProcess, key: String) {
         let invoked = self.world().moment();
         let serializable = self.world().plants(Canary::StaleRead);
         let request = RangeRequest { serializable, ..requests::range(&key) };
@@ -209,79 +213,83 @@ impl Client {
         self.world().note(format_args!("c{number} {name} read {key} {revision} {found:?}"));
         self.check_published(process, revision);
         self.saw(&key, found.as_ref().map(|found| found.value.clone()));
-        self.note(key, invoked, Some(revision), Action::Read { found });
+        self.note(key, invoked, Some(revision), ClientAction::Read { found });
     }
 
-    async fn write(&mut self, process: &Process, key: String) {
+    async fn write(&mut self, process: &SimProcess, key: String) {
         let value = self.new_value();
         let invoked = self.world().moment();
         let told = self.propose(process, Request::Put(requests::put(&key, &value, 0))).await;
         let revision = match told {
-            Told::Answer((revision, _)) => Some(revision),
-            Told::Unknown => None,
-            Told::Refused => return self.load.refused.lock().push(value),
+            RequestOutcome::Answer((revision, _)) => Some(revision),
+            RequestOutcome::Unknown => None,
+            RequestOutcome::Refused => return self.load.refused.lock().push(value),
         };
         if revision.is_some() {
             self.saw(&key, Some(value.clone()));
         }
-        self.note(key, invoked, revision, Action::Write { value });
+        self.note(key, invoked, revision, ClientAction::Write { value });
     }
 
-    async fn swap(&mut self, process: &Process, key: String) {
+    async fn swap(&mut self, process: &SimProcess, key: String) {
         // Without a sight of its own a client guesses, and is refused more often than not.
         let (key, expected) = self.last_seen.take().unwrap_or((key, None));
         let value = self.new_value();
         let invoked = self.world().moment();
         let told = self.propose(process, requests::swap(&key, expected.as_deref(), &value)).await;
         let (revision, outcome) = match told {
-            Told::Answer((revision, answer)) => (Some(revision), Some(self.swapped(answer))),
-            Told::Unknown => (None, None),
-            Told::Refused => return self.load.refused.lock().push(value),
+            RequestOutcome::Answer((revision, answer)) => {
+                (Some(revision), Some(self.swapped(answer)))
+            }
+            RequestOutcome::Unknown => (None, None),
+            RequestOutcome::Refused => return self.load.refused.lock().push(value),
         };
         match &outcome {
-            Some(Swapped::Done) => self.saw(&key, Some(value.clone())),
-            Some(Swapped::Refused(found)) => {
-                self.saw(&key, found.as_ref().map(|found: &Found| found.value.clone()));
+            Some(SwapOutcome::Done) => self.saw(&key, Some(value.clone())),
+            Some(SwapOutcome::Refused(found)) => {
+                self.saw(&key, found.as_ref().map(|found: &ReadValue| found.value.clone()));
             }
             None => {}
         }
-        self.note(key, invoked, revision, Action::Swap { expected, value, outcome });
+        self.note(key, invoked, revision, ClientAction::Swap { expected, value, outcome });
     }
 
-    fn swapped(&self, answer: Answer) -> Swapped {
+    fn swapped(&self, answer: AnswerContent) -> SwapOutcome {
         match answer {
-            Answer::Txn(response) if response.succeeded => Swapped::Done,
-            Answer::Txn(response) => Swapped::Refused(requests::found_instead(&response)),
+            AnswerContent::Txn(response) if response.succeeded => SwapOutcome::Done,
+            AnswerContent::Txn(response) => {
+                SwapOutcome::Refused(requests::found_instead(&response))
+            }
             other => {
                 self.world().found(format_args!("a swap was answered with {other:?}"));
-                Swapped::Refused(None)
+                SwapOutcome::Refused(None)
             }
         }
     }
 
-    async fn delete(&mut self, process: &Process, key: String) {
+    async fn delete(&mut self, process: &SimProcess, key: String) {
         let invoked = self.world().moment();
         let told = self.propose(process, requests::delete(&key)).await;
         let (revision, existed) = match told {
-            Told::Answer((revision, Answer::Deleted(deleted))) => {
+            RequestOutcome::Answer((revision, AnswerContent::Deleted(deleted))) => {
                 (Some(revision), Some(deleted > 0))
             }
-            Told::Answer(other) => {
+            RequestOutcome::Answer(other) => {
                 return self.world().found(format_args!("a delete was answered {other:?}"));
             }
-            Told::Unknown => (None, None),
-            Told::Refused => return,
+            RequestOutcome::Unknown => (None, None),
+            RequestOutcome::Refused => return,
         };
-        self.note(key, invoked, revision, Action::Delete { existed });
+        self.note(key, invoked, revision, ClientAction::Delete { existed });
     }
 
-    async fn write_many(&mut self, process: &Process) {
+    async fn write_many(&mut self, process: &SimProcess) {
         let value = self.new_value();
         let keys: Vec<String> = (0..self.dice.between(2, 6)).map(|n| format!("many{n}")).collect();
         drop(self.propose(process, requests::put_many(&keys, &value)).await);
     }
 
-    async fn use_lease(&mut self, process: &Process) {
+    async fn use_lease(&mut self, process: &SimProcess) {
         match self.lease {
             Some(lease) if self.dice.chance(300) => {
                 self.lease = None;
@@ -295,14 +303,16 @@ impl Client {
             }
             None => {
                 let lease = self.dice.between(1, 1_000_000) as i64;
-                if let Told::Answer(_) = self.propose(process, requests::grant(lease, 3600)).await {
+                if let RequestOutcome::Answer(_) =
+                    self.propose(process, requests::grant(lease, 3600)).await
+                {
                     self.lease = Some(lease);
                 }
             }
         }
     }
 
-    async fn compact(&mut self, process: &Process) {
+    async fn compact(&mut self, process: &SimProcess) {
         let back = self.dice.between(0, 30) as i64;
         let revision = (process.reader().revision().0 - back).max(1);
         drop(self.propose(process, requests::compact(revision)).await);

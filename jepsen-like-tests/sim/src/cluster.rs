@@ -30,10 +30,10 @@ use crate::disk;
 use crate::durability::Disks;
 use crate::network::Network;
 use crate::observer::{Observer, ProcessName};
-use crate::plan::Plan;
+use crate::plan::SimPlan;
 use crate::random::Dice;
 use crate::state::{ObservedEngines, OwnFlushes, RowLoss};
-use crate::world::World;
+use crate::world::SimWorld;
 
 /// Who administers the cluster, wherever authentication is on.
 pub(crate) const ROOT: &str = "root";
@@ -41,7 +41,7 @@ pub(crate) const ROOT: &str = "root";
 pub(crate) const WORKER: &str = "worker";
 
 /// A running process of a member.
-pub(crate) struct Process {
+pub(crate) struct SimProcess {
     pub(crate) member: Arc<Member>,
     /// What its client port would serve, to each kind of callers.
     stranger: ClientService,
@@ -50,7 +50,7 @@ pub(crate) struct Process {
     pub(crate) observer: Arc<Observer>,
 }
 
-impl Process {
+impl SimProcess {
     /// An answer, unless the process dies before it or the patience ends.
     pub(crate) async fn answered<T>(
         &self,
@@ -115,35 +115,35 @@ enum SlotUse {
     Closed,
 }
 
-struct Slot {
+struct MemberSlot {
     id: Mutex<MemberId>,
     config: Mutex<ServerConfig>,
     used: Mutex<SlotUse>,
-    process: Mutex<Option<Arc<Process>>>,
+    process: Mutex<Option<Arc<SimProcess>>>,
     starts: AtomicU64,
 }
 
 /// See the module's page.
-pub(crate) struct Cluster {
-    pub(crate) world: Arc<World>,
+pub(crate) struct SimCluster {
+    pub(crate) world: Arc<SimWorld>,
     pub(crate) network: Network,
     pub(crate) disks: Arc<Disks>,
-    slots: Vec<Slot>,
-    plan: Plan,
+    slots: Vec<MemberSlot>,
+    plan: SimPlan,
     seeds: Mutex<Dice>,
 }
 
 /// The token in everybody's configuration.
 const TOKEN: &str = "simulation";
 
-impl Cluster {
+impl SimCluster {
     /// Members that never ran, and places for those that come later.
-    pub(crate) fn new(world: &Arc<World>, plan: &Plan) -> Self {
+    pub(crate) fn new(world: &Arc<SimWorld>, plan: &SimPlan) -> Self {
         let size = plan.members + plan.joiners;
         let founders: Vec<usize> = (0..plan.members).collect();
         let slot = |member: usize| {
             let is_founder = member < plan.members;
-            Slot {
+            MemberSlot {
                 id: Mutex::new(static_member_id(&[peer_url(member)], TOKEN)),
                 config: Mutex::new(config(member, &founders, "new", plan)),
                 used: Mutex::new(if is_founder { SlotUse::Member } else { SlotUse::Spare }),
@@ -240,7 +240,7 @@ impl Cluster {
     }
 
     /// The process that runs on a member now.
-    pub(crate) fn process(&self, member: usize) -> Option<Arc<Process>> {
+    pub(crate) fn process(&self, member: usize) -> Option<Arc<SimProcess>> {
         self.slots[member].process.lock().clone()
     }
 
@@ -296,14 +296,14 @@ impl Cluster {
         let (worker, root) = (nobody.of_user(WORKER), nobody.of_user(ROOT));
         let is_open = self.world.plants(Canary::OpenDoor);
         let stranger = if is_open { worker.clone() } else { nobody };
-        let running = Arc::new(Process { member, stranger, worker, root, observer });
+        let running = Arc::new(SimProcess { member, stranger, worker, root, observer });
         *slot.process.lock() = Some(Arc::clone(&running));
         tokio::spawn(Arc::clone(self).leave_when_removed(running));
         Ok(())
     }
 
     /// Ends a process that hears of its removal, as the program does.
-    async fn leave_when_removed(self: Arc<Self>, process: Arc<Process>) {
+    async fn leave_when_removed(self: Arc<Self>, process: Arc<SimProcess>) {
         tokio::select! {
             biased;
             () = process.observer.died() => return,
@@ -342,7 +342,7 @@ impl Cluster {
             leap: self.world.plants(Canary::LeapingClock),
         };
         let mut clock_dice = self.world.dice(&format!("clock of {}", observer.process));
-        let onlooker = Arc::clone(observer);
+        let wrapper = Arc::clone(observer);
         MemberParts {
             engines: Arc::new(ObservedEngines::new(disk.engines.clone(), observer, flushes, loss)),
             log_files: disk::seen(files, self.world.plants(Canary::LostSync)),
@@ -357,7 +357,7 @@ impl Cluster {
                 watch_limits: self.plan.watch_limits.clone(),
                 lease_checkpoint_interval: self.plan.lease_checkpoint_interval,
             },
-            onlooker: Some(Box::new(move |told| onlooker.stand_before(told))),
+            publisher_wrapper: Some(Box::new(move |told| wrapper.stand_before(told))),
         }
     }
 
@@ -414,7 +414,7 @@ impl Cluster {
         tokio::time::timeout(within, process.consensus().stopped()).await.is_ok()
     }
 
-    fn take(&self, member: usize, why: &str) -> Option<Arc<Process>> {
+    fn take(&self, member: usize, why: &str) -> Option<Arc<SimProcess>> {
         let process = self.slots[member].process.lock().take()?;
         self.world.note(format_args!("{} {why}", process.observer.process));
         self.network.detach(member);
@@ -431,7 +431,7 @@ fn peer_url(member: usize) -> String {
 }
 
 /// What a member's flags would say, with `others` and itself for the initial cluster.
-fn config(member: usize, others: &[usize], state: &str, plan: &Plan) -> ServerConfig {
+fn config(member: usize, others: &[usize], state: &str, plan: &SimPlan) -> ServerConfig {
     let everybody: BTreeSet<usize> = others.iter().copied().chain([member]).collect();
     let everybody: Vec<_> = everybody.iter().map(|n| format!("m{n}={}", peer_url(*n))).collect();
     let line = format!(

@@ -9,17 +9,17 @@ use raft::log::{LogFile, LogFiles, MemoryLogFiles};
 
 /// The files as a process should see them.
 pub(crate) fn seen(files: MemoryLogFiles, lies: bool) -> Arc<dyn LogFiles> {
-    if lies { Arc::new(Lying(files)) } else { Arc::new(files) }
+    if lies { Arc::new(LyingDisk(files)) } else { Arc::new(files) }
 }
 
 /// Syncs of this disk do nothing and succeed.
 #[derive(Debug)]
-struct Lying(MemoryLogFiles);
+struct LyingDisk(MemoryLogFiles);
 
 #[derive(Debug)]
 struct LyingFile(Box<dyn LogFile>);
 
-impl LogFiles for Lying {
+impl LogFiles for LyingDisk {
     fn list(&self) -> io::Result<Vec<String>> {
         self.0.list()
     }

@@ -13,7 +13,7 @@ use store::engine::MemoryEngines;
 
 /// What outlives a member's processes.
 #[derive(Default)]
-pub(crate) struct Disk {
+pub(crate) struct DurableDisk {
     /// The log directory; a crash puts another in its place, so that ghosts write nowhere.
     pub(crate) files: Mutex<MemoryLogFiles>,
     /// The generations of the state.
@@ -24,7 +24,7 @@ pub(crate) struct Disk {
     pub(crate) sync_usually_takes: Mutex<Duration>,
 }
 
-impl Disk {
+impl DurableDisk {
     /// The disk is well, and has this speed.
     pub(crate) fn set_usual(&self, sync_takes: Duration) {
         *self.sync_usually_takes.lock() = sync_takes;
@@ -38,11 +38,11 @@ impl Disk {
 }
 
 /// The disks, by member.
-pub(crate) struct Disks(pub(crate) Vec<Disk>);
+pub(crate) struct Disks(pub(crate) Vec<DurableDisk>);
 
 impl Disks {
     pub(crate) fn new(members: usize) -> Self {
-        Self((0..members).map(|_| Disk::default()).collect())
+        Self((0..members).map(|_| DurableDisk::default()).collect())
     }
 
     /// Whether the entry would survive on a majority if all members lost power now, each unsynced

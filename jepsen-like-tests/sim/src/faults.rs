@@ -12,9 +12,9 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use crate::clock;
-use crate::cluster::Cluster;
-use crate::network::Weather;
-use crate::plan::Plan;
+use crate::cluster::SimCluster;
+use crate::network::LinkConditions;
+use crate::plan::SimPlan;
 use crate::random::Dice;
 
 /// A kind of fault.
@@ -59,8 +59,8 @@ impl Fault {
 
 /// Who makes the faults.
 pub(crate) struct Nemesis {
-    cluster: Arc<Cluster>,
-    plan: Plan,
+    cluster: Arc<SimCluster>,
+    plan: SimPlan,
     dice: Dice,
     /// Members on their way back, and links on theirs.
     under_way: Vec<JoinHandle<()>>,
@@ -70,7 +70,7 @@ pub(crate) struct Nemesis {
 const NOTICED_WITHIN: Duration = Duration::from_secs(4);
 
 impl Nemesis {
-    pub(crate) fn new(cluster: &Arc<Cluster>, plan: &Plan) -> Self {
+    pub(crate) fn new(cluster: &Arc<SimCluster>, plan: &SimPlan) -> Self {
         let dice = cluster.world.dice("nemesis");
         Self { cluster: Arc::clone(cluster), plan: plan.clone(), dice, under_way: Vec::new() }
     }
@@ -97,7 +97,7 @@ impl Nemesis {
             // A panic on the way back has been heard as such.
             drop(back.await);
         }
-        self.cluster.network.set_weather(Weather::CALM);
+        self.cluster.network.set_weather(LinkConditions::CALM);
         self.cluster.network.mend_all();
         self.notice_the_dead();
         let down = self.cluster.down();
@@ -178,7 +178,7 @@ impl Nemesis {
     }
 
     fn storm(&mut self) {
-        let weather = Weather {
+        let weather = LinkConditions {
             latency_ms: (1, self.dice.between(50, 400)),
             lost: self.dice.between(0, 300) as u32,
             repeated: 100,

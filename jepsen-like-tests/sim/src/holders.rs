@@ -19,11 +19,11 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use crate::clock;
-use crate::cluster::{Cluster, Process};
-use crate::plan::Plan;
+use crate::cluster::{SimCluster, SimProcess};
+use crate::plan::SimPlan;
 use crate::random::Dice;
 use crate::requests;
-use crate::world::World;
+use crate::world::SimWorld;
 
 /// The holders of a run.
 pub(crate) struct Holders {
@@ -32,7 +32,7 @@ pub(crate) struct Holders {
 }
 
 impl Holders {
-    pub(crate) fn start(cluster: &Arc<Cluster>, plan: &Plan) -> Self {
+    pub(crate) fn start(cluster: &Arc<SimCluster>, plan: &SimPlan) -> Self {
         let stopped = Arc::new(AtomicBool::new(false));
         let tasks = (0..plan.holders).map(|number| {
             let holder = Holder {
@@ -59,7 +59,7 @@ impl Holders {
 }
 
 struct Holder {
-    cluster: Arc<Cluster>,
+    cluster: Arc<SimCluster>,
     stopped: Arc<AtomicBool>,
     number: usize,
     taken: i64,
@@ -68,7 +68,7 @@ struct Holder {
 
 /// A lease that was granted.
 #[derive(Clone, Copy)]
-struct Held {
+struct HeldLease {
     id: i64,
     ttl: Duration,
 }
@@ -81,7 +81,7 @@ enum After {
 }
 
 impl Holder {
-    fn world(&self) -> &World {
+    fn world(&self) -> &SimWorld {
         &self.cluster.world
     }
 
@@ -104,7 +104,7 @@ impl Holder {
     }
 
     /// A member that runs, sooner or later.
-    async fn member(&mut self) -> Arc<Process> {
+    async fn member(&mut self) -> Arc<SimProcess> {
         loop {
             let member = self.dice.below(self.cluster.size());
             if let Some(process) = self.cluster.process(member) {
@@ -116,25 +116,25 @@ impl Holder {
 
     async fn in_life_of<T>(
         &mut self,
-        process: &Process,
+        process: &SimProcess,
         answer: impl Future<Output = T>,
     ) -> Option<T> {
         process.answered(self.dice.millis(200, 9_000), answer).await
     }
 
-    fn say(&self, process: &Process, what: std::fmt::Arguments<'_>) {
+    fn say(&self, process: &SimProcess, what: std::fmt::Arguments<'_>) {
         self.world().note(format_args!("h{} {} {what}", self.number, process.observer.process));
     }
 
-    fn check(&self, process: &Process, outcome: Result<(), String>) {
+    fn check(&self, process: &SimProcess, outcome: Result<(), String>) {
         self.world().check(process.observer.process, outcome);
     }
 
-    async fn take(&mut self) -> Option<Held> {
+    async fn take(&mut self) -> Option<HeldLease> {
         self.taken += 1;
         let id = 1_000_000_000 * (self.number as i64 + 1) + self.taken;
         let ttl_s = self.dice.between(2, 9);
-        let held = Held { id, ttl: Duration::from_secs(ttl_s) };
+        let held = HeldLease { id, ttl: Duration::from_secs(ttl_s) };
         let process = self.member().await;
         self.world().leases.lock().asked(id, held.ttl);
         let grant = requests::send(&process, requests::grant(id, ttl_s as i64));
@@ -143,7 +143,7 @@ impl Holder {
         matches!(answer, Some(Ok(_))).then_some(held)
     }
 
-    async fn attach(&mut self, held: Held, key: usize) {
+    async fn attach(&mut self, held: HeldLease, key: usize) {
         let process = self.member().await;
         let put = requests::put(&format!("held/{}/{key}", held.id), "held", held.id);
         let put = requests::send(&process, Request::Put(put));
@@ -151,7 +151,7 @@ impl Holder {
         self.say(&process, format_args!("attach {key} to {}: {}", held.id, text(&answer)));
     }
 
-    async fn give_up(&mut self, held: Held) {
+    async fn give_up(&mut self, held: HeldLease) {
         let process = self.member().await;
         self.world().leases.lock().end_asked(held.id);
         let revoke = requests::send(&process, requests::revoke(held.id));
@@ -160,7 +160,7 @@ impl Holder {
     }
 
     /// Renews over one stream as long as that holds and the holder wants to.
-    async fn renew(&mut self, held: Held) -> After {
+    async fn renew(&mut self, held: HeldLease) -> After {
         let process = self.member().await;
         let (sender, requests) = mpsc::unbounded_channel();
         let requests = stream::unfold(requests, |mut requests| async move {
@@ -207,7 +207,7 @@ impl Holder {
     }
 
     /// Asks how long the lease still lives, which is never longer than it was granted for.
-    async fn ask_for_the_rest(&mut self, held: Held) {
+    async fn ask_for_the_rest(&mut self, held: HeldLease) {
         let process = self.member().await;
         let request = LeaseTimeToLiveRequest { id: held.id, keys: true };
         let mut leases = process.leases();
@@ -232,7 +232,7 @@ impl Holder {
 /// What a new leader adds, because nobody could renew while there was none.
 const EXTENSION_MAX: Duration = Duration::from_secs(1);
 
-fn text(answer: &Option<Result<requests::Answered, tonic::Status>>) -> String {
+fn text(answer: &Option<Result<requests::SimAnswer, tonic::Status>>) -> String {
     match answer {
         None => "no answer".to_owned(),
         Some(Ok((revision, _))) => format!("ok at {revision}"),

@@ -23,12 +23,12 @@ pub(crate) struct LeaseBook {
     index: u64,
     /// The newest revision that was followed.
     revision: i64,
-    leases: BTreeMap<i64, Noted>,
+    leases: BTreeMap<i64, LeaseNote>,
     /// Which lease holds a key now.
     attached: BTreeMap<Bytes, i64>,
 }
 
-struct Noted {
+struct LeaseNote {
     ttl: Duration,
     /// It must not end before this.
     promised: Instant,
@@ -46,7 +46,7 @@ impl LeaseBook {
     pub(crate) fn asked(&mut self, id: i64, ttl: Duration) {
         let promised = Instant::now() + ttl;
         let (seen, ended, end_asked, freed) = (false, None, false, BTreeMap::new());
-        self.leases.insert(id, Noted { ttl, promised, seen, ended, end_asked, freed });
+        self.leases.insert(id, LeaseNote { ttl, promised, seen, ended, end_asked, freed });
     }
 
     /// Somebody asks for the end of a lease.
@@ -164,7 +164,7 @@ impl LeaseBook {
 
     /// A lease that lives although nobody renews it any more.
     pub(crate) fn living(&self) -> Option<i64> {
-        let living = |noted: &Noted| noted.seen && noted.ended.is_none();
+        let living = |noted: &LeaseNote| noted.seen && noted.ended.is_none();
         self.leases.iter().find(|(_, noted)| living(noted)).map(|(id, _)| *id)
     }
 }

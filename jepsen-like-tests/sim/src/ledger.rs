@@ -9,15 +9,15 @@
 
 use std::collections::BTreeMap;
 
-use checkers::history::Change;
+use checkers::history::StoreChange;
 use prost::Message as _;
 use proto::mvccpb::KeyValue;
 use store::{Digest, EventKind, LogId, RevisionEvents};
 
 /// What one revision changed.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Written {
-    pub(crate) changes: Vec<Change>,
+pub(crate) struct RevisionChanges {
+    pub(crate) changes: Vec<StoreChange>,
     /// The encoded key-values, which must be alike to the byte.
     encoded: Vec<bytes::Bytes>,
 }
@@ -26,7 +26,7 @@ pub(crate) struct Written {
 #[derive(Default)]
 pub(crate) struct Ledger {
     entries: BTreeMap<u64, (LogId, Digest)>,
-    revisions: BTreeMap<i64, Written>,
+    revisions: BTreeMap<i64, RevisionChanges>,
     leaders: BTreeMap<u64, u64>,
 }
 
@@ -91,7 +91,7 @@ impl Ledger {
     }
 
     /// What a revision changed.
-    pub(crate) fn at(&self, revision: i64) -> Option<&Written> {
+    pub(crate) fn at(&self, revision: i64) -> Option<&RevisionChanges> {
         self.revisions.get(&revision)
     }
 
@@ -106,12 +106,12 @@ impl Ledger {
     }
 
     /// All changes, in order.
-    pub(crate) fn changes(&self) -> Vec<Change> {
+    pub(crate) fn changes(&self) -> Vec<StoreChange> {
         self.revisions.values().flat_map(|written| written.changes.clone()).collect()
     }
 }
 
-fn written(events: &RevisionEvents) -> Result<Written, String> {
+fn written(events: &RevisionEvents) -> Result<RevisionChanges, String> {
     let mut changes = Vec::with_capacity(events.events.len());
     for event in events.events.iter() {
         let kv = KeyValue::decode(event.kv.clone())
@@ -119,12 +119,12 @@ fn written(events: &RevisionEvents) -> Result<Written, String> {
         changes.push(change(&kv, event.kind == EventKind::Delete));
     }
     let encoded = events.events.iter().map(|event| event.kv.clone()).collect();
-    Ok(Written { changes, encoded })
+    Ok(RevisionChanges { changes, encoded })
 }
 
 /// The change that an event's key-value tells.
-pub(crate) fn change(kv: &KeyValue, is_delete: bool) -> Change {
-    Change {
+pub(crate) fn change(kv: &KeyValue, is_delete: bool) -> StoreChange {
+    StoreChange {
         revision: kv.mod_revision,
         key: String::from_utf8_lossy(&kv.key).into_owned(),
         value: (!is_delete).then(|| String::from_utf8_lossy(&kv.value).into_owned()),

@@ -8,12 +8,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc;
 
 use clap::Parser;
-use engram_sim::{Canary, Outcome, Settings, run};
+use engram_sim::{Canary, RunOutcome, Settings, run};
 
 /// Breaks a whole cluster from inside one seeded process.
 #[derive(Debug, Parser)]
 #[command(name = "engram-sim", version)]
-struct Arguments {
+struct SimArguments {
     /// The first seed; with it and without --seeds, only this one is run.
     #[arg(long)]
     seed: Option<u64>,
@@ -46,7 +46,7 @@ const ALL: &str = "18446744073709551615";
 /// Seeds of a run without arguments.
 const SEEDS: u64 = 50;
 
-impl Arguments {
+impl SimArguments {
     fn seeds(&self) -> std::ops::Range<u64> {
         let first = self.seed.unwrap_or(1);
         let count = self.seeds.unwrap_or(if self.seed.is_some() { 1 } else { SEEDS });
@@ -61,7 +61,7 @@ impl Arguments {
 }
 
 fn main() -> ExitCode {
-    let arguments = Arguments::parse();
+    let arguments = SimArguments::parse();
     let seeds = arguments.seeds();
     let next = AtomicU64::new(seeds.start);
     let total = seeds.end - seeds.start;
@@ -102,7 +102,7 @@ fn take(next: &AtomicU64, end: u64) -> Option<u64> {
     (seed < end).then_some(seed)
 }
 
-fn one(arguments: &Arguments, seed: u64) -> Outcome {
+fn one(arguments: &SimArguments, seed: u64) -> RunOutcome {
     let twice = seed - arguments.seeds().start < arguments.twice;
     let keep_trace = arguments.trace || twice;
     let settings = Settings { seed, canary: arguments.canary, keep_trace };
@@ -113,7 +113,7 @@ fn one(arguments: &Arguments, seed: u64) -> Outcome {
     outcome
 }
 
-fn print(arguments: &Arguments, outcome: &Outcome) {
+fn print(arguments: &SimArguments, outcome: &RunOutcome) {
     if arguments.trace {
         for line in outcome.trace.lines() {
             println!("{line}");
@@ -121,7 +121,7 @@ fn print(arguments: &Arguments, outcome: &Outcome) {
     }
     let seed = outcome.seed;
     if arguments.verbose || !outcome.findings.is_empty() {
-        let Outcome { operations, answered, entries, revisions, terms, leases, .. } = outcome;
+        let RunOutcome { operations, answered, entries, revisions, terms, leases, .. } = outcome;
         let (hash, count) = (outcome.trace.hash(), outcome.trace.count());
         println!(
             "seed {seed}: {answered} of {operations} operations answered, {entries} entries, \

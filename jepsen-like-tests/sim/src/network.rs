@@ -27,12 +27,12 @@ use crate::observer::Observer;
 use crate::random::Dice;
 use crate::trace::fnv;
 use crate::wire::Link;
-use crate::world::World;
+use crate::world::SimWorld;
 
 /// How links behave. *Units*: milliseconds, which is how fine virtual time is, and times in a
 /// thousand.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Weather {
+pub(crate) struct LinkConditions {
     /// Shortest and longest time a message takes.
     pub(crate) latency_ms: (u64, u64),
     /// A message or its answer is lost.
@@ -43,33 +43,34 @@ pub(crate) struct Weather {
     pub(crate) reset: u32,
 }
 
-impl Weather {
+impl LinkConditions {
     /// A quiet local network.
-    pub(crate) const CALM: Weather = Weather { latency_ms: (0, 1), lost: 0, repeated: 0, reset: 0 };
+    pub(crate) const CALM: LinkConditions =
+        LinkConditions { latency_ms: (0, 1), lost: 0, repeated: 0, reset: 0 };
 }
 
 /// The network. Clones share it.
 #[derive(Clone)]
 pub(crate) struct Network {
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: Arc<SharedNetwork>,
 }
 
-pub(crate) struct Shared {
-    pub(crate) world: Arc<World>,
-    state: Mutex<State>,
+pub(crate) struct SharedNetwork {
+    pub(crate) world: Arc<SimWorld>,
+    state: Mutex<NetworkState>,
     /// Rung when links are cut or mended, and when processes come and go.
     changed: Notify,
     numbers: AtomicU64,
 }
 
-struct State {
+struct NetworkState {
     /// Peer URLs, by member.
     urls: Vec<String>,
     /// The running processes, by member.
-    processes: Vec<Option<Listening>>,
+    processes: Vec<Option<ListeningProcess>>,
     /// What the first says does not reach the second.
     cut: BTreeSet<(usize, usize)>,
-    weather: Weather,
+    weather: LinkConditions,
     /// The least time of a message between two members; what weather adds comes on top.
     distances: BTreeMap<(usize, usize), Duration>,
     dice: Dice,
@@ -81,13 +82,13 @@ struct State {
 
 /// A process that peers can reach.
 #[derive(Clone)]
-pub(crate) struct Listening {
+pub(crate) struct ListeningProcess {
     pub(crate) handler: Arc<dyn PeerHandler>,
     pub(crate) observer: Arc<Observer>,
 }
 
 /// What becomes of one message.
-pub(crate) struct Fate {
+pub(crate) struct MessageOutcome {
     pub(crate) latency: Duration,
     pub(crate) is_lost: bool,
     pub(crate) is_repeated: bool,
@@ -97,18 +98,18 @@ pub(crate) struct Fate {
 }
 
 impl Network {
-    pub(crate) fn new(world: &Arc<World>, urls: Vec<String>) -> Self {
-        let state = State {
+    pub(crate) fn new(world: &Arc<SimWorld>, urls: Vec<String>) -> Self {
+        let state = NetworkState {
             processes: vec![None; urls.len()],
             urls,
             cut: BTreeSet::new(),
-            weather: Weather::CALM,
+            weather: LinkConditions::CALM,
             distances: BTreeMap::new(),
             dice: world.dice("network"),
             renewals: BTreeMap::new(),
             corrupted_next: None,
         };
-        let shared = Shared {
+        let shared = SharedNetwork {
             world: Arc::clone(world),
             state: Mutex::new(state),
             changed: Notify::new(),
@@ -119,12 +120,12 @@ impl Network {
 
     /// The network as one process sees it.
     pub(crate) fn transport(&self, observer: &Arc<Observer>) -> Arc<dyn Transport> {
-        Arc::new(Endpoint { network: self.clone(), observer: Arc::clone(observer) })
+        Arc::new(SimTransport { network: self.clone(), observer: Arc::clone(observer) })
     }
 
     /// Lets peers reach a member's process.
     pub(crate) fn attach(&self, handler: Arc<dyn PeerHandler>, observer: &Arc<Observer>) {
-        let listening = Listening { handler, observer: Arc::clone(observer) };
+        let listening = ListeningProcess { handler, observer: Arc::clone(observer) };
         self.change(|state| state.processes[observer.process.member] = Some(listening));
     }
 
@@ -169,26 +170,26 @@ impl Network {
         self.change(|state| state.corrupted_next = Some(member));
     }
 
-    pub(crate) fn set_weather(&self, weather: Weather) {
+    pub(crate) fn set_weather(&self, weather: LinkConditions) {
         self.shared.world.note(format_args!("weather {weather:?}"));
         self.change(|state| state.weather = weather);
     }
 
-    fn change(&self, change: impl FnOnce(&mut State)) {
+    fn change(&self, change: impl FnOnce(&mut NetworkState)) {
         change(&mut self.shared.state.lock());
         self.shared.changed.notify_waiters();
     }
 }
 
-impl Shared {
+impl SharedNetwork {
     /// Draws what becomes of the next message between two members.
-    pub(crate) fn fate(&self, from: usize, to: usize) -> Fate {
+    pub(crate) fn fate(&self, from: usize, to: usize) -> MessageOutcome {
         let mut state = self.state.lock();
         let pair = (from.min(to), from.max(to));
         let distance = state.distances.get(&pair).copied().unwrap_or_default();
-        let Weather { latency_ms: (low, high), lost, repeated, reset } = state.weather;
+        let LinkConditions { latency_ms: (low, high), lost, repeated, reset } = state.weather;
         let dice = &mut state.dice;
-        Fate {
+        MessageOutcome {
             latency: distance + Duration::from_millis(dice.between(low, high)),
             is_lost: dice.chance(lost),
             is_repeated: dice.chance(repeated),
@@ -202,7 +203,7 @@ impl Shared {
     }
 
     /// The process that runs on a member now.
-    pub(crate) fn process(&self, member: usize) -> Option<Listening> {
+    pub(crate) fn process(&self, member: usize) -> Option<ListeningProcess> {
         self.state.lock().processes[member].clone()
     }
 
@@ -293,12 +294,12 @@ fn alter(entry: &mut proto::log::Entry) -> bool {
     false
 }
 
-struct Endpoint {
+struct SimTransport {
     network: Network,
     observer: Arc<Observer>,
 }
 
-impl Transport for Endpoint {
+impl Transport for SimTransport {
     fn peer(&self, address: &PeerAddress, _lane: Lane) -> Arc<dyn PeerHandler> {
         let to = self.network.shared.member(address);
         let shared = Arc::clone(&self.network.shared);
@@ -307,8 +308,8 @@ impl Transport for Endpoint {
 }
 
 /// A call with one request and one answer, as it is made at the receiver.
-type Call<T> = Arc<dyn Fn(Listening) -> Answering<T> + Send + Sync>;
-type Answering<T> = BoxFuture<'static, Result<T, PeerError>>;
+type UnaryCall<T> = Arc<dyn Fn(ListeningProcess) -> LinkFuture<T> + Send + Sync>;
+type LinkFuture<T> = BoxFuture<'static, Result<T, PeerError>>;
 
 impl Link {
     /// Carries a request there and its answer back.
@@ -319,7 +320,7 @@ impl Link {
         name: &'static str,
         may_repeat: bool,
         request: &impl Message,
-        call: Call<T>,
+        call: UnaryCall<T>,
     ) -> Result<T, PeerError> {
         let (from, to) = (self.observer.process.member, self.to);
         let number = self.shared.number();
@@ -352,8 +353,8 @@ impl Link {
         &self,
         number: u64,
         name: &'static str,
-        listening: &Listening,
-        call: &Call<T>,
+        listening: &ListeningProcess,
+        call: &UnaryCall<T>,
     ) {
         let later = self.shared.fate(self.observer.process.member, self.to);
         let (shared, listening, call) =

@@ -26,14 +26,14 @@ use crate::durability::Disks;
 use crate::lease_book;
 use crate::prohibitions::Prohibitions;
 use crate::random::Dice;
-use crate::world::World;
+use crate::world::SimWorld;
 
 /// One batch in so many is looked for on the disks of a quorum.
 const DURABILITY_SAMPLE_PER_MILLE: u32 = 60;
 
 /// The observer of one process of one member.
 pub(crate) struct Observer {
-    world: Arc<World>,
+    world: Arc<SimWorld>,
     disks: Arc<Disks>,
     /// The member, and which of its processes this is.
     pub(crate) process: ProcessName,
@@ -45,7 +45,7 @@ pub(crate) struct Observer {
     published: AtomicI64,
     /// Its state is altered on purpose: it contradicts the others.
     is_corrupt: AtomicBool,
-    seen: Mutex<Seen>,
+    seen: Mutex<ObservedProgress>,
     dice: Mutex<Dice>,
 }
 
@@ -63,7 +63,7 @@ impl fmt::Display for ProcessName {
 }
 
 #[derive(Default)]
-struct Seen {
+struct ObservedProgress {
     applied: Option<u64>,
     revision: Option<i64>,
     /// An install lets the applied index jump.
@@ -73,7 +73,11 @@ struct Seen {
 }
 
 impl Observer {
-    pub(crate) fn new(world: &Arc<World>, disks: &Arc<Disks>, process: ProcessName) -> Arc<Self> {
+    pub(crate) fn new(
+        world: &Arc<SimWorld>,
+        disks: &Arc<Disks>,
+        process: ProcessName,
+    ) -> Arc<Self> {
         Arc::new(Self {
             world: Arc::clone(world),
             disks: Arc::clone(disks),
@@ -100,7 +104,7 @@ impl Observer {
 
     /// What stands between consensus and `told`, which tells the member's watchers.
     pub(crate) fn stand_before(self: Arc<Self>, told: Arc<dyn Publisher>) -> Arc<dyn Publisher> {
-        Arc::new(Onlooker { observer: self, told })
+        Arc::new(ObservingPublisher { observer: self, told })
     }
 
     /// The process is gone.
@@ -234,14 +238,14 @@ impl Observer {
     }
 }
 
-struct Onlooker {
+struct ObservingPublisher {
     observer: Arc<Observer>,
     told: Arc<dyn Publisher>,
 }
 
-impl Publisher for Onlooker {
+impl Publisher for ObservingPublisher {
     fn publish(&self, batch: &AppliedBatch) {
-        let Onlooker { observer, told } = self;
+        let ObservingPublisher { observer, told } = self;
         if observer.is_dead() {
             return;
         }
@@ -265,7 +269,7 @@ impl Publisher for Onlooker {
     }
 
     fn installed(&self, revision: Revision) {
-        let Onlooker { observer, told } = self;
+        let ObservingPublisher { observer, told } = self;
         if observer.is_dead() {
             return;
         }

@@ -15,14 +15,14 @@ use tokio::task::JoinHandle;
 use tonic::Status;
 
 use crate::clock;
-use crate::cluster::Cluster;
-use crate::desk::{AGAIN, Desk, DeskWork, Pause};
-use crate::plan::Plan;
+use crate::cluster::SimCluster;
+use crate::operator_client::{AGAIN, DeskWork, OperatorClient, Pause};
+use crate::plan::SimPlan;
 
 /// Begins, if the plan has changes of the members.
-pub(crate) fn start(cluster: &Arc<Cluster>, plan: &Plan) -> DeskWork<MemberChanges> {
+pub(crate) fn start(cluster: &Arc<SimCluster>, plan: &SimPlan) -> DeskWork<MemberChanges> {
     let changes = MemberChanges {
-        desk: Desk::new(cluster, "operator"),
+        desk: OperatorClient::new(cluster, "operator"),
         joining: Vec::new(),
         strict: plan.strict_changes,
     };
@@ -43,7 +43,7 @@ pub(crate) async fn finish(work: DeskWork<MemberChanges>) {
 
 /// The changes of a run.
 pub(crate) struct MemberChanges {
-    desk: Desk,
+    desk: OperatorClient,
     joining: Vec<JoinHandle<()>>,
     /// Whether members refuse a change that leaves no quorum.
     strict: bool,
@@ -83,7 +83,7 @@ impl MemberChanges {
         };
         self.desk.cluster.added(member, id);
         let Some(id) = id else { return };
-        let desk = Desk::new(&self.desk.cluster, &format!("joining m{member}"));
+        let desk = OperatorClient::new(&self.desk.cluster, &format!("joining m{member}"));
         self.joining.push(tokio::spawn(desk.bring_in(member, id, is_learner)));
     }
 
@@ -112,7 +112,7 @@ impl MemberChanges {
     }
 }
 
-impl Desk {
+impl OperatorClient {
     /// Starts a member that was added and, if it is a learner, promotes it.
     async fn bring_in(mut self, member: usize, id: MemberId, is_learner: bool) {
         clock::pass(self.dice.millis(0, 5_000)).await;

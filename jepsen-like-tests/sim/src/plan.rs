@@ -10,13 +10,13 @@ use raft::log::LogLimits;
 use watch::Limits;
 
 use crate::faults::Fault;
-use crate::network::Weather;
+use crate::network::LinkConditions;
 use crate::random::Dice;
 use crate::trial::Trial;
 
 /// See the module's page.
 #[derive(Clone, Debug)]
-pub(crate) struct Plan {
+pub(crate) struct SimPlan {
     pub(crate) members: usize,
     pub(crate) clients: usize,
     pub(crate) keys: usize,
@@ -26,7 +26,7 @@ pub(crate) struct Plan {
     pub(crate) pause_max_ms: u64,
     /// Shortest and longest time between two faults, in milliseconds.
     pub(crate) between_faults_ms: (u64, u64),
-    pub(crate) weather: Weather,
+    pub(crate) weather: LinkConditions,
     pub(crate) faults: Vec<Fault>,
     pub(crate) retention: Retention,
     pub(crate) log_limits: LogLimits,
@@ -60,7 +60,7 @@ pub(crate) struct Plan {
     pub(crate) trial: Trial,
 }
 
-impl Plan {
+impl SimPlan {
     /// The plan of a seed.
     pub(crate) fn draw(dice: &mut Dice) -> Self {
         let faults: Vec<Fault> = Fault::USUAL.into_iter().filter(|_| dice.chance(600)).collect();
@@ -166,9 +166,9 @@ impl Plan {
     }
 }
 
-fn weather(dice: &mut Dice) -> Weather {
+fn weather(dice: &mut Dice) -> LinkConditions {
     let high = *dice.pick(&[1, 10, 60]);
-    Weather {
+    LinkConditions {
         latency_ms: (0, high),
         lost: *dice.pick(&[0, 0, 10, 50]),
         repeated: *dice.pick(&[0, 20, 100]),

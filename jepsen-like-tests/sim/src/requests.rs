@@ -4,7 +4,7 @@
 //! Must not know: history.
 
 use bytes::Bytes;
-use checkers::history::Found;
+use checkers::history::ReadValue;
 use proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use proto::etcdserverpb::request_op::Request as Op;
 use proto::etcdserverpb::response_op;
@@ -17,7 +17,7 @@ use proto::mvccpb::KeyValue;
 use proto::status::EtcdError;
 use tonic::{Code, Response, Status};
 
-use crate::cluster::Process;
+use crate::cluster::SimProcess;
 
 fn text(text: &str) -> Bytes {
     Bytes::copy_from_slice(text.as_bytes())
@@ -25,7 +25,7 @@ fn text(text: &str) -> Bytes {
 
 /// What a request was answered with.
 #[derive(Debug)]
-pub(crate) enum Answer {
+pub(crate) enum AnswerContent {
     Put,
     /// How many keys went.
     Deleted(i64),
@@ -35,39 +35,39 @@ pub(crate) enum Answer {
 }
 
 /// An answer, and the revision in its header.
-pub(crate) type Answered = (i64, Answer);
+pub(crate) type SimAnswer = (i64, AnswerContent);
 
 /// Makes a request of a member, and looks at its errors.
-pub(crate) async fn send(process: &Process, request: Request) -> Result<Answered, Status> {
+pub(crate) async fn send(process: &SimProcess, request: Request) -> Result<SimAnswer, Status> {
     let answer = ask(process, request).await;
     answer.inspect_err(|status| process.observer.look_at_error(status))
 }
 
-async fn ask(process: &Process, request: Request) -> Result<Answered, Status> {
+async fn ask(process: &SimProcess, request: Request) -> Result<SimAnswer, Status> {
     match request {
         Request::Put(request) => {
             let answer = process.kv().put(request).await.map(Response::into_inner)?;
-            Ok((revision(answer.header.as_ref()), Answer::Put))
+            Ok((revision(answer.header.as_ref()), AnswerContent::Put))
         }
         Request::DeleteRange(request) => {
             let answer = process.kv().delete_range(request).await.map(Response::into_inner)?;
-            Ok((revision(answer.header.as_ref()), Answer::Deleted(answer.deleted)))
+            Ok((revision(answer.header.as_ref()), AnswerContent::Deleted(answer.deleted)))
         }
         Request::Txn(request) => {
             let answer = process.kv().txn(request).await.map(Response::into_inner)?;
-            Ok((revision(answer.header.as_ref()), Answer::Txn(answer)))
+            Ok((revision(answer.header.as_ref()), AnswerContent::Txn(answer)))
         }
         Request::Compaction(request) => {
             let answer = process.kv().compact(request).await.map(Response::into_inner)?;
-            Ok((revision(answer.header.as_ref()), Answer::Done))
+            Ok((revision(answer.header.as_ref()), AnswerContent::Done))
         }
         Request::LeaseGrant(request) => {
             let answer = process.leases().lease_grant(request).await.map(Response::into_inner)?;
-            Ok((revision(answer.header.as_ref()), Answer::Done))
+            Ok((revision(answer.header.as_ref()), AnswerContent::Done))
         }
         Request::LeaseRevoke(request) => {
             let answer = process.leases().lease_revoke(request).await.map(Response::into_inner)?;
-            Ok((revision(answer.header.as_ref()), Answer::Done))
+            Ok((revision(answer.header.as_ref()), AnswerContent::Done))
         }
         other => Err(Status::internal(format!("no client of the simulation sends {other:?}"))),
     }
@@ -79,7 +79,7 @@ fn revision(header: Option<&ResponseHeader>) -> i64 {
 
 /// What an error says of its request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Refusal {
+pub(crate) enum ErrorClass {
     /// It may have taken effect, or may yet.
     Unknown,
     /// It never reached the state.
@@ -89,14 +89,16 @@ pub(crate) enum Refusal {
 }
 
 /// Which refusal an error is.
-pub(crate) fn refusal(status: &Status) -> Refusal {
+pub(crate) fn refusal(status: &Status) -> ErrorClass {
     match status.code() {
-        Code::Unavailable if status.message() == EtcdError::NoLeader.message() => Refusal::Refused,
-        Code::ResourceExhausted => Refusal::Refused,
-        Code::InvalidArgument | Code::NotFound | Code::FailedPrecondition | Code::OutOfRange => {
-            Refusal::RefusedByTheState
+        Code::Unavailable if status.message() == EtcdError::NoLeader.message() => {
+            ErrorClass::Refused
         }
-        _ => Refusal::Unknown,
+        Code::ResourceExhausted => ErrorClass::Refused,
+        Code::InvalidArgument | Code::NotFound | Code::FailedPrecondition | Code::OutOfRange => {
+            ErrorClass::RefusedByTheState
+        }
+        _ => ErrorClass::Unknown,
     }
 }
 
@@ -159,17 +161,17 @@ pub(crate) fn revoke(id: i64) -> Request {
 }
 
 /// The first key-value of a range's answer.
-pub(crate) fn found(response: &RangeResponse) -> Option<Found> {
+pub(crate) fn found(response: &RangeResponse) -> Option<ReadValue> {
     response.kvs.first().map(found_as)
 }
 
-fn found_as(kv: &KeyValue) -> Found {
+fn found_as(kv: &KeyValue) -> ReadValue {
     let value = String::from_utf8_lossy(&kv.value).into_owned();
-    Found { value, mod_revision: kv.mod_revision }
+    ReadValue { value, mod_revision: kv.mod_revision }
 }
 
 /// What the range of a refused swap found.
-pub(crate) fn found_instead(response: &TxnResponse) -> Option<Found> {
+pub(crate) fn found_instead(response: &TxnResponse) -> Option<ReadValue> {
     match response.responses.first()?.response.as_ref()? {
         response_op::Response::ResponseRange(response) => found(response),
         _ => None,
@@ -177,7 +179,7 @@ pub(crate) fn found_instead(response: &TxnResponse) -> Option<Found> {
 }
 
 /// The first key-value that a member's state has under a key.
-pub(crate) fn found_in(reader: &store::Reader, key: &str) -> Result<Option<Found>, String> {
+pub(crate) fn found_in(reader: &store::Reader, key: &str) -> Result<Option<ReadValue>, String> {
     let response = reader.range(&range(key)).map_err(|error| error.to_string())?;
     let first = response.kvs.first().map(|kv| kv.decode()).transpose();
     Ok(first.map_err(|error| error.to_string())?.as_ref().map(found_as))

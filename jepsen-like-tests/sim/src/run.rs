@@ -10,19 +10,19 @@ use tokio::runtime::{Builder, RngSeed};
 
 use crate::administrator;
 use crate::canary::Canary;
-use crate::clients::Load;
-use crate::cluster::Cluster;
+use crate::clients::SimLoad;
+use crate::cluster::SimCluster;
 use crate::faults::Nemesis;
 use crate::holders::Holders;
 use crate::operator;
 use crate::panics;
-use crate::plan::Plan;
+use crate::plan::SimPlan;
 use crate::space_alarms;
 use crate::trace::Trace;
 use crate::trial::{self, Trial};
 use crate::verdict;
 use crate::watchers::Watchers;
-use crate::world::World;
+use crate::world::SimWorld;
 
 /// What a run is to be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,7 +36,7 @@ pub struct Settings {
 }
 
 /// What a run came to.
-pub struct Outcome {
+pub struct RunOutcome {
     /// Its seed.
     pub seed: u64,
     /// What was found wrong, in order; empty is a pass.
@@ -61,7 +61,7 @@ pub struct Outcome {
 
 /// Where two runs differ, if they do: two runs of the same settings must not.
 #[must_use]
-pub fn first_difference(one: &Outcome, other: &Outcome) -> Option<String> {
+pub fn first_difference(one: &RunOutcome, other: &RunOutcome) -> Option<String> {
     if one.trace.hash() == other.trace.hash() && one.trace.count() == other.trace.count() {
         return None;
     }
@@ -82,10 +82,10 @@ const HANGS_AFTER: Duration = Duration::from_secs(600);
 
 /// Runs a seed. Takes the calling thread until it is done.
 #[must_use]
-pub fn run(settings: Settings) -> Outcome {
+pub fn run(settings: Settings) -> RunOutcome {
     let trace = Trace::new(settings.keep_trace);
-    let world = Arc::new(World::new(settings.seed, settings.canary, trace));
-    let plan = Plan::draw(&mut world.dice("plan"));
+    let world = Arc::new(SimWorld::new(settings.seed, settings.canary, trace));
+    let plan = SimPlan::draw(&mut world.dice("plan"));
     panics::listen();
     let runtime = Builder::new_current_thread()
         .enable_time()
@@ -100,7 +100,7 @@ pub fn run(settings: Settings) -> Outcome {
     }
     let operations = load.map(|load| load.operations()).unwrap_or_default();
     let ledger = world.ledger.lock();
-    Outcome {
+    RunOutcome {
         seed: settings.seed,
         findings: world.findings.all(),
         trace: world.trace.clone(),
@@ -115,10 +115,10 @@ pub fn run(settings: Settings) -> Outcome {
 }
 
 /// The whole life of a cluster, or as much of it as there was until the first finding.
-async fn live(world: &Arc<World>, plan: &Plan) -> Option<Arc<Load>> {
+async fn live(world: &Arc<SimWorld>, plan: &SimPlan) -> Option<Arc<SimLoad>> {
     world.note(format_args!("seed {} {plan:?}", world.seed));
-    let cluster = Arc::new(Cluster::new(world, plan));
-    let load = Load::new(&cluster);
+    let cluster = Arc::new(SimCluster::new(world, plan));
+    let load = SimLoad::new(&cluster);
     let phases = phases(&cluster, plan, &load);
     tokio::select! {
         biased;
@@ -132,7 +132,7 @@ async fn live(world: &Arc<World>, plan: &Plan) -> Option<Arc<Load>> {
     Some(load)
 }
 
-async fn phases(cluster: &Arc<Cluster>, plan: &Plan, load: &Arc<Load>) {
+async fn phases(cluster: &Arc<SimCluster>, plan: &SimPlan, load: &Arc<SimLoad>) {
     cluster.start(&cluster.members()).await;
     let watchers = Watchers::start(cluster);
     let clients = tokio::spawn(Arc::clone(load).run(plan.clone()));

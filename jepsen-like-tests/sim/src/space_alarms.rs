@@ -10,24 +10,24 @@ use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{AlarmRequest, AlarmType};
 
 use crate::clock;
-use crate::cluster::Cluster;
-use crate::desk::{AGAIN, Desk, DeskWork, Pause};
-use crate::plan::Plan;
+use crate::cluster::SimCluster;
+use crate::operator_client::{AGAIN, DeskWork, OperatorClient, Pause};
+use crate::plan::SimPlan;
 
 /// Begins, if the plan has alarms.
-pub(crate) fn start(cluster: &Arc<Cluster>, plan: &Plan) -> DeskWork<Desk> {
-    let desk = Desk::new(cluster, "alarms");
+pub(crate) fn start(cluster: &Arc<SimCluster>, plan: &SimPlan) -> DeskWork<OperatorClient> {
+    let desk = OperatorClient::new(cluster, "alarms");
     DeskWork::start(plan.between_alarms_ms.map(|between| move |pause| work(desk, pause, between)))
 }
 
 /// Disarms what is left. Needs a healed cluster.
-pub(crate) async fn finish(alarms: DeskWork<Desk>) {
+pub(crate) async fn finish(alarms: DeskWork<OperatorClient>) {
     if let Some(mut desk) = alarms.end().await {
         desk.disarm().await;
     }
 }
 
-async fn work(mut desk: Desk, pause: Pause, (low, high): (u64, u64)) -> Desk {
+async fn work(mut desk: OperatorClient, pause: Pause, (low, high): (u64, u64)) -> OperatorClient {
     loop {
         clock::pass(desk.dice.millis(low, high)).await;
         if pause.is_on() {
@@ -39,7 +39,7 @@ async fn work(mut desk: Desk, pause: Pause, (low, high): (u64, u64)) -> Desk {
     }
 }
 
-impl Desk {
+impl OperatorClient {
     /// Disarms the alarm, until somebody says that it is done.
     async fn disarm(&mut self) {
         while !self.alarm(AlarmAction::Deactivate).await {

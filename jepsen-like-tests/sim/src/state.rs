@@ -10,8 +10,8 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use store::StorageError;
 use store::engine::{
-    Attendant, Attended, CheckpointFile, CheckpointSink, Engine, Engines, MemoryEngines, Operation,
-    Space, WriteBatch,
+    CheckpointFile, CheckpointSink, Engine, EngineHooks, Engines, HookedEngine, MemoryEngines,
+    Operation, Space, WriteBatch,
 };
 
 use crate::observer::Observer;
@@ -66,13 +66,13 @@ impl ObservedEngines {
     }
 
     fn observed(&self, engine: Arc<dyn Engine>) -> Arc<dyn Engine> {
-        let onlooker = Onlooker {
+        let hooks = WriteObserver {
             observer: Arc::clone(&self.observer),
             engine: Arc::clone(&engine),
             flushes: Arc::clone(&self.flushes),
             loss: self.loss.clone(),
         };
-        Arc::new(Attended::new(engine, onlooker))
+        Arc::new(HookedEngine::new(engine, hooks))
     }
 }
 
@@ -118,14 +118,14 @@ impl CheckpointSink for ObservedSink {
 }
 
 /// Who is shown every write.
-struct Onlooker {
+struct WriteObserver {
     observer: Arc<Observer>,
     engine: Arc<dyn Engine>,
     flushes: Arc<OwnFlushes>,
     loss: Option<Arc<RowLoss>>,
 }
 
-impl Attendant for Onlooker {
+impl EngineHooks for WriteObserver {
     fn before_write(&self, batch: WriteBatch) -> WriteBatch {
         self.observer.look();
         if self.flushes.dice.lock().chance(self.flushes.per_mille) {

@@ -12,11 +12,11 @@ use tokio::time::Instant;
 /// The trace of a run. Clones share it.
 #[derive(Clone)]
 pub struct Trace {
-    inner: Arc<Mutex<Inner>>,
+    inner: Arc<Mutex<TraceState>>,
     keep: bool,
 }
 
-struct Inner {
+struct TraceState {
     began: Option<Instant>,
     hash: u64,
     count: u64,
@@ -27,7 +27,8 @@ struct Inner {
 impl Trace {
     /// An empty trace; with `keep`, the lines can be read afterwards.
     pub(crate) fn new(keep: bool) -> Self {
-        let inner = Inner { began: None, hash: 0, count: 0, line: String::new(), kept: Vec::new() };
+        let inner =
+            TraceState { began: None, hash: 0, count: 0, line: String::new(), kept: Vec::new() };
         Self { inner: Arc::new(Mutex::new(inner)), keep }
     }
 

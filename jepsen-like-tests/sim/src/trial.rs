@@ -17,7 +17,7 @@ use proto::status::EtcdError;
 use tokio::time::Instant;
 
 use crate::clock;
-use crate::cluster::Cluster;
+use crate::cluster::SimCluster;
 use crate::requests;
 use crate::verdict::{LIVE_WITHIN, are_alike, eventually, write_through};
 
@@ -38,7 +38,7 @@ pub(crate) enum Trial {
 const CALM: Duration = Duration::from_secs(8);
 
 /// Watches a calm cluster: it must not change its leader.
-pub(crate) async fn keeps_its_leader(cluster: &Cluster, trial: Trial) {
+pub(crate) async fn keeps_its_leader(cluster: &SimCluster, trial: Trial) {
     let terms = || cluster.world.ledger.lock().terms();
     let before = terms();
     let followers = followers(cluster);
@@ -55,12 +55,12 @@ pub(crate) async fn keeps_its_leader(cluster: &Cluster, trial: Trial) {
 }
 
 /// Everybody but the leader.
-fn followers(cluster: &Cluster) -> Vec<usize> {
+fn followers(cluster: &SimCluster) -> Vec<usize> {
     let leader = cluster.leader();
     cluster.running().into_iter().filter(|member| Some(*member) != leader).collect()
 }
 
-async fn cut_off(cluster: &Cluster, member: usize) {
+async fn cut_off(cluster: &SimCluster, member: usize) {
     let others = (0..cluster.size()).filter(|other| *other != member);
     let links: Vec<_> = others.flat_map(|other| [(member, other), (other, member)]).collect();
     for is_cut in [true, false] {
@@ -69,7 +69,7 @@ async fn cut_off(cluster: &Cluster, member: usize) {
     }
 }
 
-async fn write_with_slow(cluster: &Cluster, followers: &[usize]) {
+async fn write_with_slow(cluster: &SimCluster, followers: &[usize]) {
     let mut dice = cluster.world.dice("slow followers");
     for follower in followers {
         cluster.slow_disk(*follower, dice.millis(300, 1_200));
@@ -94,7 +94,7 @@ async fn write_with_slow(cluster: &Cluster, followers: &[usize]) {
 }
 
 /// Alters the state of a follower, which the cluster must find out. Comes last.
-pub(crate) async fn finds_the_corrupt(cluster: &Cluster) {
+pub(crate) async fn finds_the_corrupt(cluster: &SimCluster) {
     let followers = followers(cluster);
     let (Some(leader), [corrupt, others @ ..]) = (cluster.leader(), &followers[..]) else { return };
     let Some(process) = cluster.process(*corrupt) else { return };

@@ -6,15 +6,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use checkers::history::{Action, Change, Operation};
-use checkers::linear::{self, Refusal};
+use checkers::history::{ClientAction, Operation, StoreChange};
+use checkers::linear::{self, HistoryRefusal};
 use checkers::revision;
 use proto::log::command::Request;
 use store::Revision;
 use tokio::time::Instant;
 
 use crate::clock;
-use crate::cluster::Cluster;
+use crate::cluster::SimCluster;
 use crate::requests;
 use crate::watchers::Watchers;
 
@@ -25,7 +25,7 @@ const LOOK: Duration = Duration::from_millis(10);
 
 /// Waits until a healed cluster serves and its members are alike. What does not happen in time is
 /// a finding.
-pub(crate) async fn settle(cluster: &Cluster, watchers: &Watchers) {
+pub(crate) async fn settle(cluster: &SimCluster, watchers: &Watchers) {
     let deadline = Instant::now() + LIVE_WITHIN;
     let led = eventually(cluster, deadline, "there is no leader", || cluster.leader().is_some());
     if !led.await {
@@ -67,7 +67,7 @@ pub(crate) async fn settle(cluster: &Cluster, watchers: &Watchers) {
 }
 
 /// Whether all that run have applied the same, to the same state.
-pub(crate) fn are_alike(cluster: &Cluster) -> bool {
+pub(crate) fn are_alike(cluster: &SimCluster) -> bool {
     let states = cluster
         .running()
         .into_iter()
@@ -78,7 +78,7 @@ pub(crate) fn are_alike(cluster: &Cluster) -> bool {
 
 /// Whether everybody who votes runs, and nobody else: who was removed has left, and a member that
 /// started has its vote. One that was added and never started must not have it.
-fn runs_as_listed(cluster: &Cluster) -> bool {
+fn runs_as_listed(cluster: &SimCluster) -> bool {
     let Some(leader) = cluster.leader().and_then(|leader| cluster.process(leader)) else {
         return false;
     };
@@ -91,7 +91,7 @@ fn runs_as_listed(cluster: &Cluster) -> bool {
 }
 
 /// Writes through a member, as often as it takes. What does not happen in time is a finding.
-pub(crate) async fn write_through(cluster: &Cluster, member: usize, deadline: Instant) -> bool {
+pub(crate) async fn write_through(cluster: &SimCluster, member: usize, deadline: Instant) -> bool {
     let key = format!("settled{member}");
     loop {
         let Some(process) = cluster.process(member) else {
@@ -120,7 +120,7 @@ pub(crate) async fn write_through(cluster: &Cluster, member: usize, deadline: In
 
 /// Waits for a condition; a finding when it does not hold in time.
 pub(crate) async fn eventually(
-    cluster: &Cluster,
+    cluster: &SimCluster,
     deadline: Instant,
     otherwise: &str,
     mut holds: impl FnMut() -> bool,
@@ -136,7 +136,7 @@ pub(crate) async fn eventually(
 }
 
 /// Holds everything that was seen against the one history.
-pub(crate) fn judge(cluster: &Cluster, operations: &[Operation], refused: &[String]) {
+pub(crate) fn judge(cluster: &SimCluster, operations: &[Operation], refused: &[String]) {
     let world = &cluster.world;
     let changes = world.ledger.lock().changes();
     let order = match revision::Order::new(&changes) {
@@ -162,7 +162,7 @@ pub(crate) fn judge(cluster: &Cluster, operations: &[Operation], refused: &[Stri
 
 /// A value that two revisions wrote: a command took effect twice. Clients never write a value
 /// again; theirs end with a number.
-fn written_twice(changes: &[Change]) -> Option<(&str, i64, i64)> {
+fn written_twice(changes: &[StoreChange]) -> Option<(&str, i64, i64)> {
     let mut written: BTreeMap<&str, i64> = BTreeMap::new();
     changes.iter().find_map(|change| {
         let value = change.value.as_deref().filter(|value| value.contains('-'))?;
@@ -172,7 +172,7 @@ fn written_twice(changes: &[Change]) -> Option<(&str, i64, i64)> {
 }
 
 /// Holds each member's state against the others' and against the history.
-fn states(cluster: &Cluster) {
+fn states(cluster: &SimCluster) {
     let world = &cluster.world;
     let mut hashes = Vec::new();
     for member in cluster.running() {
@@ -208,10 +208,10 @@ fn unlinearizable(order: &revision::Order, operations: &[Operation]) -> Vec<Stri
         // A write without an answer whose value never showed did not happen: leaving it out keeps
         // the search small.
         let happened = match &operation.action {
-            Action::Write { value } | Action::Swap { value, .. } => {
+            ClientAction::Write { value } | ClientAction::Swap { value, .. } => {
                 operation.returned_ns.is_some() || order.wrote(value).is_some()
             }
-            Action::Read { .. } | Action::Delete { .. } => true,
+            ClientAction::Read { .. } | ClientAction::Delete { .. } => true,
         };
         if happened {
             by_key.entry(&operation.key).or_default().push(operation.clone());
@@ -219,8 +219,8 @@ fn unlinearizable(order: &revision::Order, operations: &[Operation]) -> Vec<Stri
     }
     let refusals = by_key.iter().filter_map(|(key, operations)| match linear::check(operations) {
         Ok(()) => None,
-        Err(Refusal::Undecided) => Some(format!("{key}: the search ran out of its budget")),
-        Err(Refusal::Illegal { explained, stuck_at }) => Some(format!(
+        Err(HistoryRefusal::Undecided) => Some(format!("{key}: the search ran out of its budget")),
+        Err(HistoryRefusal::Illegal { explained, stuck_at }) => Some(format!(
             "{key} is not linearizable: {explained} of {} operations explained, then {stuck_at}",
             operations.len()
         )),
@@ -229,7 +229,7 @@ fn unlinearizable(order: &revision::Order, operations: &[Operation]) -> Vec<Stri
 }
 
 /// The members' disks and processes in words, for a run that hangs.
-pub(crate) fn describe(cluster: &Arc<Cluster>) -> Vec<String> {
+pub(crate) fn describe(cluster: &Arc<SimCluster>) -> Vec<String> {
     let members = (0..cluster.size()).map(|member| match cluster.process(member) {
         None => format!("m{member} does not run"),
         Some(process) => format!(

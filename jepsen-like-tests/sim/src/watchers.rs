@@ -20,7 +20,7 @@ use proto::status::EtcdError;
 use tokio::sync::mpsc;
 
 use crate::clock;
-use crate::cluster::{Cluster, Process};
+use crate::cluster::{SimCluster, SimProcess};
 use crate::ledger::change;
 use crate::random::Dice;
 
@@ -35,12 +35,12 @@ pub(crate) struct Watchers {
 
 impl Watchers {
     /// Starts one watcher at home on each member and one that roams.
-    pub(crate) fn start(cluster: &Arc<Cluster>) -> Self {
+    pub(crate) fn start(cluster: &Arc<SimCluster>) -> Self {
         let hurry = Arc::new(AtomicBool::new(false));
         let told = (0..=cluster.size()).map(|number| {
             let mut dice = cluster.world.dice(&format!("watcher {number}"));
             let told = Arc::new(AtomicI64::new(0));
-            let watcher = Watcher {
+            let watcher = SimWatcher {
                 cluster: Arc::clone(cluster),
                 number,
                 home: (number < cluster.size()).then_some(number),
@@ -79,8 +79,8 @@ impl Watchers {
     }
 }
 
-struct Watcher {
-    cluster: Arc<Cluster>,
+struct SimWatcher {
+    cluster: Arc<SimCluster>,
     number: usize,
     /// The member it watches; none: any.
     home: Option<usize>,
@@ -96,7 +96,7 @@ struct Watcher {
     dice: Dice,
 }
 
-impl Watcher {
+impl SimWatcher {
     async fn work(mut self) {
         loop {
             let member = self.home.unwrap_or_else(|| self.dice.below(self.cluster.size()));
@@ -113,7 +113,7 @@ impl Watcher {
     /// One stream, until its process dies, history is compacted, or the watcher wants another.
     ///
     /// *Errors*: what is wrong with what it was told.
-    async fn watch(&mut self, process: &Process) -> Result<(), String> {
+    async fn watch(&mut self, process: &SimProcess) -> Result<(), String> {
         let (control, requests) = mpsc::unbounded_channel();
         control.send(self.request()).expect("the receiver is here");
         let requests = stream::unfold(requests, |mut requests| async move {
@@ -187,7 +187,7 @@ impl Watcher {
         }
     }
 
-    fn found(&self, process: &Process, what: &str) {
+    fn found(&self, process: &SimProcess, what: &str) {
         let observer = &process.observer;
         if !observer.is_disregarded() {
             let process = observer.process;
@@ -196,7 +196,7 @@ impl Watcher {
     }
 
     /// Takes an answer; false when the stream is over.
-    fn hear(&mut self, process: &Process, answer: WatchResponse) -> Result<bool, String> {
+    fn hear(&mut self, process: &SimProcess, answer: WatchResponse) -> Result<bool, String> {
         let revision = answer.header.as_ref().map_or(0, |header| header.revision);
         if answer.canceled {
             return self.hear_canceled(&answer);
@@ -244,7 +244,7 @@ impl Watcher {
         }
     }
 
-    fn hear_events(&mut self, process: &Process, events: &[Event]) -> Result<(), String> {
+    fn hear_events(&mut self, process: &SimProcess, events: &[Event]) -> Result<(), String> {
         let revision_of = |event: &Event| event.kv.as_ref().map_or(0, |kv| kv.mod_revision);
         for events in events.chunk_by(|one, other| revision_of(one) == revision_of(other)) {
             let revision = revision_of(&events[0]);
@@ -262,7 +262,7 @@ impl Watcher {
         Ok(())
     }
 
-    fn compare(&self, process: &Process, revision: i64, events: &[Event]) -> Result<(), String> {
+    fn compare(&self, process: &SimProcess, revision: i64, events: &[Event]) -> Result<(), String> {
         let ledger = self.cluster.world.ledger.lock();
         let is_delete = |event: &Event| event.r#type == i32::from(EventType::Delete);
         let told =

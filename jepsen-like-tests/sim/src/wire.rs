@@ -21,7 +21,7 @@ use tokio::time::Instant;
 
 use crate::canary::Canary;
 use crate::clock;
-use crate::network::{Listening, Shared};
+use crate::network::{ListeningProcess, SharedNetwork};
 use crate::observer::Observer;
 
 /// The time between two heartbeats of a leader.
@@ -29,7 +29,7 @@ const HEARTBEAT: Duration = Duration::from_millis(100);
 
 /// See the module's page.
 pub(crate) struct Link {
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: Arc<SharedNetwork>,
     /// Of the process that speaks.
     pub(crate) observer: Arc<Observer>,
     pub(crate) to: usize,
@@ -45,7 +45,7 @@ struct Connection {
 
 impl Connection {
     /// A connection that also breaks when one of the processes dies.
-    fn new(ends: [Arc<Observer>; 2]) -> (Self, Guard) {
+    fn new(ends: [Arc<Observer>; 2]) -> (Self, TaskGuard) {
         let connection = Self { broken: Arc::new(channel::Sender::new(false)) };
         let watched = connection.clone();
         let watch = tokio::spawn(async move {
@@ -57,7 +57,7 @@ impl Connection {
             }
             watched.tear();
         });
-        (connection, Guard(watch.abort_handle()))
+        (connection, TaskGuard(watch.abort_handle()))
     }
 
     fn tear(&self) {
@@ -75,9 +75,9 @@ impl Connection {
 }
 
 /// Ends a task with its owner.
-struct Guard(AbortHandle);
+struct TaskGuard(AbortHandle);
 
-impl Drop for Guard {
+impl Drop for TaskGuard {
     fn drop(&mut self) {
         self.0.abort();
     }
@@ -86,7 +86,7 @@ impl Drop for Guard {
 /// One direction of a stream.
 #[derive(Clone)]
 struct Way {
-    shared: Arc<Shared>,
+    shared: Arc<SharedNetwork>,
     connection: Connection,
     number: u64,
     name: &'static str,
@@ -103,7 +103,7 @@ impl Way {
     ) -> impl Stream<Item = T> + Send + 'static {
         let (sender, receiver) = mpsc::unbounded_channel();
         let sending = tokio::spawn(self.clone().send(items, sender));
-        let guard = Guard(sending.abort_handle());
+        let guard = TaskGuard(sending.abort_handle());
         stream::unfold((self, receiver, guard), move |(way, mut receiver, guard)| async move {
             let item = way.next(&mut receiver).await?;
             way.shared.note(way.number, way.from, way.to, way.name, &bytes(&item));
@@ -111,9 +111,9 @@ impl Way {
         })
     }
 
-    async fn next<T>(&self, receiver: &mut mpsc::UnboundedReceiver<Sent<T>>) -> Option<T> {
+    async fn next<T>(&self, receiver: &mut mpsc::UnboundedReceiver<InTransit<T>>) -> Option<T> {
         let arrival = async {
-            let Sent { item, arrives, breaks } = receiver.recv().await?;
+            let InTransit { item, arrives, breaks } = receiver.recv().await?;
             clock::until(arrives).await;
             if breaks || !self.passes().await {
                 self.connection.tear();
@@ -132,7 +132,7 @@ impl Way {
     async fn send<T>(
         self,
         mut items: BoxStream<'static, T>,
-        sender: mpsc::UnboundedSender<Sent<T>>,
+        sender: mpsc::UnboundedSender<InTransit<T>>,
     ) {
         let mut last = Instant::now();
         while let Some(item) = items.next().await {
@@ -142,7 +142,7 @@ impl Way {
             // TCP sends a lost segment again, later: the stream stalls.
             let arrives = if fate.is_lost { arrives + fate.patience / 4 } else { arrives };
             last = last.max(arrives);
-            if sender.send(Sent { item, arrives, breaks: fate.is_reset }).is_err() {
+            if sender.send(InTransit { item, arrives, breaks: fate.is_reset }).is_err() {
                 return;
             }
         }
@@ -159,7 +159,7 @@ impl Way {
     }
 }
 
-struct Sent<T> {
+struct InTransit<T> {
     item: T,
     arrives: Instant,
     breaks: bool,
@@ -211,7 +211,7 @@ impl Link {
         // The handler answers with its stream only when the first request is there.
         let requests = requests.boxed();
         let answering = tokio::spawn(async move { handler.append(requests).await });
-        let _given_up_with_this = Guard(answering.abort_handle());
+        let _given_up_with_this = TaskGuard(answering.abort_handle());
         let answers = tokio::select! {
             biased;
             () = connection.torn() => Err(PeerError::NoAnswer("the connection broke".to_owned())),
@@ -240,7 +240,7 @@ impl Link {
         let (there, back) = self.ways("snapshot", &connection);
         let chunks = there.carry(chunks, Message::encode_to_vec).boxed();
         let answering = tokio::spawn(async move { handler.snapshot(chunks).await });
-        let _given_up_with_this = Guard(answering.abort_handle());
+        let _given_up_with_this = TaskGuard(answering.abort_handle());
         let answer = tokio::select! {
             biased;
             () = connection.torn() => return Err(PeerError::NoAnswer("broken".to_owned())),
@@ -264,7 +264,7 @@ macro_rules! calls {
             request: peer::$request,
         ) -> BoxFuture<'_, Result<peer::$response, PeerError>> {
             let carried = request.clone();
-            let call = Arc::new(move |there: Listening| {
+            let call = Arc::new(move |there: ListeningProcess| {
                 let request = carried.clone();
                 async move { there.handler.$name(request).await }.boxed()
             });
@@ -287,7 +287,7 @@ impl PeerHandler for Link {
         request: peer::VoteRequest,
     ) -> BoxFuture<'_, Result<peer::VoteResponse, PeerError>> {
         let carried = request.clone();
-        let call = Arc::new(move |there: Listening| {
+        let call = Arc::new(move |there: ListeningProcess| {
             let request = carried.clone();
             async move {
                 let answer = there.handler.vote(request).await;
@@ -303,7 +303,7 @@ impl PeerHandler for Link {
         request: peer::HelloRequest,
     ) -> BoxFuture<'_, Result<peer::HelloResponse, PeerError>> {
         let carried = request.clone();
-        let call = Arc::new(move |there: Listening| {
+        let call = Arc::new(move |there: ListeningProcess| {
             let request = carried.clone();
             async move { there.handler.hello(request).await }.boxed()
         });
@@ -322,7 +322,7 @@ impl PeerHandler for Link {
     ) -> BoxFuture<'_, Result<peer::AppendResponse, PeerError>> {
         self.shared.inspect(self.to, &mut request);
         let carried = request.clone();
-        let call = Arc::new(move |there: Listening| {
+        let call = Arc::new(move |there: ListeningProcess| {
             let request = carried.clone();
             async move { there.handler.heartbeat(request).await }.boxed()
         });
@@ -346,7 +346,7 @@ impl PeerHandler for Link {
                 return Ok(remembered);
             }
             let carried = request.clone();
-            let call = Arc::new(move |there: Listening| {
+            let call = Arc::new(move |there: ListeningProcess| {
                 let request = carried.clone();
                 async move { there.handler.ask_leader(request).await }.boxed()
             });

@@ -15,7 +15,7 @@ use crate::random::Dice;
 use crate::trace::Trace;
 
 /// See the module's page.
-pub(crate) struct World {
+pub(crate) struct SimWorld {
     pub(crate) seed: u64,
     pub(crate) canary: Option<Canary>,
     pub(crate) trace: Trace,
@@ -25,7 +25,7 @@ pub(crate) struct World {
     moments: AtomicU64,
 }
 
-impl World {
+impl SimWorld {
     pub(crate) fn new(seed: u64, canary: Option<Canary>, trace: Trace) -> Self {
         Self {
             seed,

@@ -6,8 +6,8 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use engram_apiserver::cache::{Cache, ListQuery, Selection, Shape, WatchQuery};
-use engram_apiserver::storage::{MemoryStorage, Revision, Storage, Written};
+use engram_apiserver::cache::{Cache, ListQuery, ObjectShape, Selection, WatchQuery};
+use engram_apiserver::storage::{MemoryStorage, Revision, Storage, WriteOutcome};
 
 const OBJECTS: usize = 10_000;
 const OBJECT_BYTES: usize = 1_000;
@@ -31,10 +31,10 @@ fn key(number: usize) -> String {
     format!("/configmaps/default/m{number:05}")
 }
 
-fn done(written: Written) -> Revision {
+fn done(written: WriteOutcome) -> Revision {
     match written {
-        Written::Done { revision } => revision,
-        Written::Changed { .. } => panic!("nobody else writes"),
+        WriteOutcome::Done { revision } => revision,
+        WriteOutcome::Changed { .. } => panic!("nobody else writes"),
     }
 }
 
@@ -46,7 +46,7 @@ async fn main() {
         let written = storage.create(&key(number), value(number, "first").into(), None).await;
         revisions.push(done(written.expect("memory does not fail")));
     }
-    let shape = Shape {
+    let shape = ObjectShape {
         prefix: "/configmaps/".into(),
         namespaced: true,
         fields: None,

@@ -24,18 +24,18 @@ use tokio_rustls::client::TlsStream;
 const PATIENCE: Duration = Duration::from_secs(20);
 const JSON: (&str, &str) = ("content-type", "application/json");
 
-struct Started {
+struct TestServer {
     server: Server,
     _folder: tempfile::TempDir,
 }
 
-struct Answered {
+struct WholeResponse {
     code: u16,
     headers: http::HeaderMap,
     body: Bytes,
 }
 
-impl Answered {
+impl WholeResponse {
     fn json(&self) -> Value {
         serde_json::from_slice(&self.body).unwrap_or_else(|_| panic!("no JSON: {:?}", self.body))
     }
@@ -49,7 +49,7 @@ impl Answered {
     }
 }
 
-impl Started {
+impl TestServer {
     async fn new(change: impl FnOnce(&mut Options)) -> Self {
         Self::over(Arc::new(MemoryStorage::default()), change).await
     }
@@ -63,7 +63,7 @@ impl Started {
         change(&mut options);
         let server = serve(options, storage).await.expect("it starts");
         tokio::time::timeout(PATIENCE, server.ready()).await.expect("it gets ready");
-        Started { server, _folder: folder }
+        TestServer { server, _folder: folder }
     }
 
     async fn connect(&self, alpn: &[u8]) -> TlsStream<TcpStream> {
@@ -98,13 +98,13 @@ impl Started {
         path: &str,
         headers: &[(&str, &str)],
         body: impl Into<Bytes>,
-    ) -> Answered {
+    ) -> WholeResponse {
         let mut all = vec![("authorization", "Bearer secret")];
         all.extend_from_slice(headers);
         self.ask_as(&all, method, path, body).await
     }
 
-    async fn get(&self, path: &str) -> Answered {
+    async fn get(&self, path: &str) -> WholeResponse {
         self.ask("GET", path, &[], "").await
     }
 
@@ -114,7 +114,7 @@ impl Started {
         method: &str,
         path: &str,
         body: impl Into<Bytes>,
-    ) -> Answered {
+    ) -> WholeResponse {
         let stream = TokioIo::new(self.connect(b"http/1.1").await);
         let (mut sender, connection) = http1::handshake(stream).await.expect("HTTP/1.1");
         tokio::spawn(connection);
@@ -127,7 +127,7 @@ impl Started {
             let answer = sender.send_request(request).await.expect("answered");
             let (head, body) = answer.into_parts();
             let body = body.collect().await.expect("all of it").to_bytes();
-            Answered { code: head.status.as_u16(), headers: head.headers, body }
+            WholeResponse { code: head.status.as_u16(), headers: head.headers, body }
         };
         tokio::time::timeout(PATIENCE, answer).await.unwrap_or_else(|_| panic!("{path} hangs"))
     }
@@ -135,7 +135,7 @@ impl Started {
 
 #[tokio::test]
 async fn paths_that_name_nothing_are_not_found_and_change_nothing() {
-    let server = Started::new(|_| {}).await;
+    let server = TestServer::new(|_| {}).await;
     let status = "the server could not find the requested resource";
     let table = [
         ("/api/v1/nope", status),
@@ -163,7 +163,7 @@ async fn paths_that_name_nothing_are_not_found_and_change_nothing() {
 
 #[tokio::test]
 async fn methods_that_a_resource_does_not_have_are_refused() {
-    let server = Started::new(|_| {}).await;
+    let server = TestServer::new(|_| {}).await;
     let table = [
         ("DELETE", "/api/v1/namespaces"),
         ("POST", "/api/v1/namespaces/default"),
@@ -184,7 +184,7 @@ async fn methods_that_a_resource_does_not_have_are_refused() {
 
 #[tokio::test]
 async fn bodies_that_cannot_be_read_are_refused() {
-    let server = Started::new(|_| {}).await;
+    let server = TestServer::new(|_| {}).await;
     let path = "/api/v1/namespaces/default/configmaps";
     let large = " ".repeat(3 * 1024 * 1024 + 1);
     let answer = server.ask("POST", path, &[JSON], large).await;
@@ -216,7 +216,7 @@ async fn bodies_that_cannot_be_read_are_refused() {
 
 #[tokio::test]
 async fn unknown_and_duplicate_fields_are_told_or_refused() {
-    let server = Started::new(|_| {}).await;
+    let server = TestServer::new(|_| {}).await;
     let path = "/api/v1/namespaces/default/configmaps?dryRun=All&fieldValidation=";
     let body = r#"{"metadata":{"name":"a"},"data":{"x":"1","x":"2"},"nope":1}"#;
     let ask = async |mode: &str| server.ask("POST", &format!("{path}{mode}"), &[JSON], body).await;
@@ -235,7 +235,7 @@ async fn unknown_and_duplicate_fields_are_told_or_refused() {
 
 #[tokio::test]
 async fn forms_that_are_not_served_are_refused() {
-    let server = Started::new(|_| {}).await;
+    let server = TestServer::new(|_| {}).await;
     let path = "/api/v1/namespaces/default";
     let accept =
         async |path: &str, text: &str| server.ask("GET", path, &[("accept", text)], "").await;
@@ -256,7 +256,7 @@ async fn forms_that_are_not_served_are_refused() {
 
 #[tokio::test]
 async fn discovery_is_not_sent_again_to_whoever_has_it() {
-    let server = Started::new(|_| {}).await;
+    let server = TestServer::new(|_| {}).await;
     let form = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList";
     let first = server.ask("GET", "/apis", &[("accept", form)], "").await;
     assert_eq!(first.header("content-type"), form);
@@ -275,7 +275,7 @@ async fn discovery_is_not_sent_again_to_whoever_has_it() {
 
 #[tokio::test]
 async fn whoever_is_unknown_or_wrong_is_told_so() {
-    let server = Started::new(|_| {}).await;
+    let server = TestServer::new(|_| {}).await;
     let nobody = server.ask_as(&[], "GET", "/api/v1/pods", "").await;
     assert_eq!((nobody.code, nobody.message().as_str()), (401, "Unauthorized"));
     assert_eq!(server.ask_as(&[], "GET", "/healthz", "").await.code, 200);
@@ -294,7 +294,7 @@ async fn whoever_is_unknown_or_wrong_is_told_so() {
 
 #[tokio::test]
 async fn where_nobody_may_be_unknown_even_health_takes_a_credential() {
-    let server = Started::new(|options| options.anonymous = false).await;
+    let server = TestServer::new(|options| options.anonymous = false).await;
     assert_eq!(server.ask_as(&[], "GET", "/healthz", "").await.code, 401);
     assert_eq!(server.get("/healthz").await.code, 200);
 }
@@ -302,17 +302,17 @@ async fn where_nobody_may_be_unknown_even_health_takes_a_credential() {
 #[tokio::test]
 async fn a_client_with_an_older_tls_than_the_least_is_refused() {
     let tls_12: &[_] = &[&rustls::version::TLS12];
-    let server = Started::new(|_| {}).await;
+    let server = TestServer::new(|_| {}).await;
     server.connect_by(tls_12, b"h2").await.expect("1.2 is the least by default");
     let limits = TlsLimits::read("VersionTLS13", &[]).expect("valid");
-    let server = Started::new(|options| options.tls = limits).await;
+    let server = TestServer::new(|options| options.tls = limits).await;
     server.connect_by(tls_12, b"h2").await.expect_err("1.3 is the least");
     server.connect(b"h2").await;
 }
 
 #[tokio::test]
 async fn every_answer_has_its_headers() {
-    let server = Started::new(|_| {}).await;
+    let server = TestServer::new(|_| {}).await;
     for path in ["/api/v1/pods", "/nope", "/api/v1/nope", "/healthz"] {
         let answer = server.get(path).await;
         assert_eq!(answer.header("audit-id").len(), 36, "{path}");
@@ -322,7 +322,7 @@ async fn every_answer_has_its_headers() {
 
 #[tokio::test]
 async fn a_watch_tells_what_happens_and_ends_in_time() {
-    let server = Started::new(|_| {}).await;
+    let server = TestServer::new(|_| {}).await;
     let path = "/api/v1/namespaces/default/configmaps";
     let watch = format!("{path}?watch=1&timeoutSeconds=2&allowWatchBookmarks=true");
     let watching = server.get(&watch);
@@ -346,7 +346,7 @@ async fn a_watch_tells_what_happens_and_ends_in_time() {
 
 #[tokio::test]
 async fn http2_carries_many_requests_at_once() {
-    let server = Started::new(|_| {}).await;
+    let server = TestServer::new(|_| {}).await;
     let stream = TokioIo::new(server.connect(b"h2").await);
     let (sender, connection) =
         http2::handshake(TokioExecutor::new(), stream).await.expect("HTTP/2");
@@ -393,7 +393,7 @@ async fn frames_of_stream(stream: &mut TlsStream<TcpStream>) -> Vec<(u8, u8)> {
 
 #[tokio::test]
 async fn an_early_refusal_over_http2_waits_for_the_body_instead_of_resetting_the_stream() {
-    let server = Started::new(|_| {}).await;
+    let server = TestServer::new(|_| {}).await;
     let mut stream = server.connect(b"h2").await;
     let literal = |name: &str, value: &str| {
         let length = |text: &str| u8::try_from(text.len()).expect("short texts");
@@ -425,7 +425,7 @@ async fn an_early_refusal_over_http2_waits_for_the_body_instead_of_resetting_the
 
 #[tokio::test]
 async fn an_object_of_the_empty_namespace_is_told_that_its_namespace_is_missing() {
-    let server = Started::new(|_| {}).await;
+    let server = TestServer::new(|_| {}).await;
     let all = "/api/v1/namespaces//configmaps";
     let one = format!("{all}/a");
     let body = r#"{"apiVersion":"v1","kind":"ConfigMap","metadata":{"name":"a"}}"#;
@@ -451,7 +451,7 @@ async fn an_object_of_the_empty_namespace_is_told_that_its_namespace_is_missing(
 
 #[tokio::test]
 async fn a_deleted_collection_is_answered_in_the_version_that_was_asked_for() {
-    let server = Started::new(|_| {}).await;
+    let server = TestServer::new(|_| {}).await;
     let all = "/apis/autoscaling/v1/namespaces/default/horizontalpodautoscalers";
     let body = r#"{"apiVersion":"autoscaling/v1","kind":"HorizontalPodAutoscaler",
         "metadata":{"name":"a"},"spec":{"maxReplicas":3,"targetCPUUtilizationPercentage":70,
@@ -466,7 +466,7 @@ async fn a_deleted_collection_is_answered_in_the_version_that_was_asked_for() {
 
 #[tokio::test]
 async fn the_status_of_a_flow_schema_takes_no_metadata_along() {
-    let server = Started::new(|_| {}).await;
+    let server = TestServer::new(|_| {}).await;
     let one = "/apis/flowcontrol.apiserver.k8s.io/v1/flowschemas/mine";
     let body = r#"{"apiVersion":"flowcontrol.apiserver.k8s.io/v1","kind":"FlowSchema",
         "metadata":{"name":"mine","labels":{"a":"b"}},
@@ -482,7 +482,7 @@ async fn the_status_of_a_flow_schema_takes_no_metadata_along() {
 
 #[tokio::test]
 async fn a_refused_deletion_of_a_job_comes_with_its_warning() {
-    let server = Started::new(|_| {}).await;
+    let server = TestServer::new(|_| {}).await;
     let job = "/apis/batch/v1/namespaces/default/jobs/absent";
     let refused = server.ask("DELETE", job, &[], "").await;
     assert_eq!(refused.code, 404);
@@ -499,7 +499,7 @@ async fn a_refused_deletion_of_a_job_comes_with_its_warning() {
 
 #[tokio::test]
 async fn the_counter_of_a_daemon_sets_templates_stands_where_its_whole_object_does() {
-    let server = Started::new(|_| {}).await;
+    let server = TestServer::new(|_| {}).await;
     let all = "/apis/apps/v1/namespaces/default/daemonsets";
     let body = r#"{"apiVersion":"apps/v1","kind":"DaemonSet","metadata":{"name":"d"},"spec":{
         "selector":{"matchLabels":{"a":"b"}},"template":{"metadata":{"labels":{"a":"b"}},
@@ -534,7 +534,7 @@ async fn the_counter_of_a_daemon_sets_templates_stands_where_its_whole_object_do
 
 #[tokio::test]
 async fn a_service_without_a_name_is_told_of_the_address_that_it_cannot_have() {
-    let server = Started::new(|_| {}).await;
+    let server = TestServer::new(|_| {}).await;
     let all = "/api/v1/namespaces/default/services";
     let ask = async |path: &str, spec: &str| {
         let head = r#"{"apiVersion":"v1","kind":"Service","metadata":{},"spec":"#;
@@ -555,7 +555,7 @@ async fn a_service_without_a_name_is_told_of_the_address_that_it_cannot_have() {
 
 #[tokio::test]
 async fn a_second_server_on_a_port_is_refused_and_a_stopped_one_frees_it() {
-    let first = Started::new(|_| {}).await;
+    let first = TestServer::new(|_| {}).await;
     let address = first.server.address();
     let folder = tempfile::tempdir().expect("a folder");
     let second = async |folder: &Path| {
@@ -578,7 +578,7 @@ async fn pass(time: Duration) {
 
 #[tokio::test]
 async fn an_idle_connection_is_kept_longer_than_clients_keep_it() {
-    let started = Started::new(|_| {}).await;
+    let started = TestServer::new(|_| {}).await;
     let stream = TokioIo::new(started.connect(b"http/1.1").await);
     let (mut sender, connection) = http1::handshake(stream).await.expect("HTTP/1.1");
     tokio::spawn(connection);
@@ -595,7 +595,7 @@ async fn an_idle_connection_is_kept_longer_than_clients_keep_it() {
 
 #[tokio::test]
 async fn a_request_under_way_is_answered_when_the_server_stops() {
-    let started = Started::new(|_| {}).await;
+    let started = TestServer::new(|_| {}).await;
     let mut stream = started.connect(b"http/1.1").await;
     let object = br#"{"metadata":{"name":"late"}}"#;
     let head = format!(
@@ -626,7 +626,7 @@ async fn a_request_under_way_is_answered_when_the_server_stops() {
 async fn the_endpoints_of_the_service_kubernetes_are_the_servers_that_live() {
     let storage = Arc::new(MemoryStorage::default());
     let at = |ip: [u8; 4]| {
-        Started::over(storage.clone(), move |options| options.advertise = Some(ip.into()))
+        TestServer::over(storage.clone(), move |options| options.advertise = Some(ip.into()))
     };
     let (one, two) = (at([192, 0, 2, 7]).await, at([192, 0, 2, 8]).await);
     let addresses = async || {
@@ -647,8 +647,8 @@ async fn the_endpoints_of_the_service_kubernetes_are_the_servers_that_live() {
 
 #[tokio::test]
 async fn the_objects_that_everybody_assumes_are_there() {
-    let server = Started::new(|options| options.advertise = Some([192, 0, 2, 7].into())).await;
-    let part = |answer: &Answered, path: &str| answer.json().pointer(path).cloned();
+    let server = TestServer::new(|options| options.advertise = Some([192, 0, 2, 7].into())).await;
+    let part = |answer: &WholeResponse, path: &str| answer.json().pointer(path).cloned();
     let service = server.get("/api/v1/namespaces/default/services/kubernetes").await;
     assert_eq!(part(&service, "/spec/clusterIP"), Some("10.0.0.1".into()));
     let endpoints = server.get("/api/v1/namespaces/default/endpoints/kubernetes").await;
@@ -667,7 +667,8 @@ async fn the_objects_that_everybody_assumes_are_there() {
 
 #[tokio::test]
 async fn more_writes_than_seats_are_sent_away_and_reads_go_on() {
-    let server = Started::new(|options| (options.fairness, options.writes_max) = (false, 0)).await;
+    let server =
+        TestServer::new(|options| (options.fairness, options.writes_max) = (false, 0)).await;
     let path = "/api/v1/namespaces/default/configmaps";
     let answer = server.ask("POST", path, &[JSON], r#"{"metadata":{"name":"a"}}"#).await;
     assert_eq!((answer.code, answer.header("retry-after")), (429, "1"));

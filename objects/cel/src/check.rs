@@ -9,10 +9,10 @@ pub(crate) mod types;
 mod unify;
 
 use crate::environment::Environment;
-use crate::syntax::Parsed;
+use crate::syntax::ParsedExpression;
 use crate::syntax::source::Problem;
 use crate::syntax::tree::{
-    Call, Comprehension, Element, Entry, Expr, ExprKind, Id, Literal, Select, Struct,
+    CallExpr, Comprehension, Element, Expr, ExprKind, Id, Literal, MapEntry, Select, Struct,
 };
 use functions::{Function, Overload};
 use types::{Type, shown_signature};
@@ -20,7 +20,7 @@ use unify::{Substitutions, most_general};
 
 /// A tree whose names are resolved, with what the checker knows of its nodes.
 #[derive(Clone, Debug)]
-pub(crate) struct Checked {
+pub(crate) struct CheckedTree {
     pub(crate) root: Expr,
     /// By node id.
     pub(crate) types: Vec<Type>,
@@ -42,7 +42,7 @@ pub(crate) enum Reference {
     Overloads(Vec<&'static Overload>),
 }
 
-impl Checked {
+impl CheckedTree {
     pub(crate) fn type_of(&self, expr: &Expr) -> &Type {
         &self.types[expr.id as usize]
     }
@@ -56,7 +56,10 @@ impl Checked {
 }
 
 /// Checks a tree against the declarations; all problems are given, not the first alone.
-pub(crate) fn check(parsed: &Parsed, environment: &Environment) -> Result<Checked, Vec<Problem>> {
+pub(crate) fn check(
+    parsed: &ParsedExpression,
+    environment: &Environment,
+) -> Result<CheckedTree, Vec<Problem>> {
     let nodes = parsed.places.len();
     let mut checker = Checker {
         parsed,
@@ -71,7 +74,7 @@ pub(crate) fn check(parsed: &Parsed, environment: &Environment) -> Result<Checke
     checker.check(&mut root);
     let types = checker.types.iter().map(|known| checker.open.apply(known, true)).collect();
     let (references, mut problems) = (checker.references, checker.problems);
-    let checked = Checked { root, types, references };
+    let checked = CheckedTree { root, types, references };
     if problems.is_empty() {
         literals::validate(parsed, &checked, &mut problems);
     }
@@ -79,7 +82,7 @@ pub(crate) fn check(parsed: &Parsed, environment: &Environment) -> Result<Checke
 }
 
 struct Checker<'e> {
-    parsed: &'e Parsed,
+    parsed: &'e ParsedExpression,
     environment: &'e Environment,
     /// The variables of the comprehensions around the node, innermost last.
     locals: Vec<(String, Type)>,
@@ -198,7 +201,7 @@ impl Checker<'_> {
         found.unwrap_or_else(|| self.report(id, format!("undefined field '{field}'")))
     }
 
-    fn call(&mut self, id: Id, call: &mut Call) -> Type {
+    fn call(&mut self, id: Id, call: &mut CallExpr) -> Type {
         if call.function == "_?._" {
             return self.optional_field(id, call);
         }
@@ -245,7 +248,7 @@ impl Checker<'_> {
     }
 
     /// `operand.?field`.
-    fn optional_field(&mut self, id: Id, call: &mut Call) -> Type {
+    fn optional_field(&mut self, id: Id, call: &mut CallExpr) -> Type {
         let [operand, field] = call.args.as_mut_slice() else { return Type::Error };
         self.check(field);
         let ExprKind::Literal(Literal::String(field)) = &field.kind else { return Type::Error };
@@ -299,7 +302,7 @@ impl Checker<'_> {
         Type::list(joined.unwrap_or_else(|| self.open.fresh()))
     }
 
-    fn map(&mut self, entries: &mut [Entry]) -> Type {
+    fn map(&mut self, entries: &mut [MapEntry]) -> Type {
         let mut joined = None;
         for entry in entries {
             let key = self.check(&mut entry.key);

@@ -25,26 +25,26 @@ pub use fault::{FaultReason, FaultValue, RuleFault};
 /// The compiled rules of a schema, those of its parts included.
 #[derive(Debug)]
 pub struct SchemaRules {
-    root: Node,
+    root: RuleNode,
 }
 
 /// A part of the schema that has rules, or whose parts have.
 #[derive(Debug)]
-struct Node {
+struct RuleNode {
     /// `type`, as the schema says it.
     kind: String,
     shape: Option<Arc<Shape>>,
-    rules: Vec<Rule>,
-    items: Option<Box<Node>>,
+    rules: Vec<CompiledRule>,
+    items: Option<Box<RuleNode>>,
     /// The keys by which elements of the list are the same, empty where nothing says so.
     item_keys: Vec<String>,
-    values: Option<Box<Node>>,
-    properties: BTreeMap<String, Node>,
+    values: Option<Box<RuleNode>>,
+    properties: BTreeMap<String, RuleNode>,
 }
 
 /// One rule.
 #[derive(Debug)]
-struct Rule {
+struct CompiledRule {
     program: Program,
     /// The rule as errors name it: its message, or else its text.
     name: String,
@@ -64,34 +64,34 @@ impl SchemaRules {
     /// compile are left out: [`check_rules`] has refused them.
     #[must_use]
     pub fn compile(schema: &Json) -> Option<SchemaRules> {
-        Node::compile(schema, true).map(|root| SchemaRules { root })
+        RuleNode::compile(schema, true).map(|root| SchemaRules { root })
     }
 }
 
-impl Node {
-    fn compile(schema: &Json, is_resource: bool) -> Option<Node> {
+impl RuleNode {
+    fn compile(schema: &Json, is_resource: bool) -> Option<RuleNode> {
         let inner = |name: &str| {
             let schema = schema.get(name).filter(|schema| schema.is_object())?;
-            Node::compile(schema, false).map(Box::new)
+            RuleNode::compile(schema, false).map(Box::new)
         };
         let properties = schema.get("properties").and_then(Json::as_object).into_iter().flatten();
         let properties = properties
-            .filter_map(|(name, schema)| Some((name.clone(), Node::compile(schema, false)?)));
+            .filter_map(|(name, schema)| Some((name.clone(), RuleNode::compile(schema, false)?)));
         let (items, values) = (inner("items"), inner("additionalProperties"));
-        let properties: BTreeMap<String, Node> = properties.collect();
+        let properties: BTreeMap<String, RuleNode> = properties.collect();
         let rules = rules(schema);
         if rules.is_empty() && items.is_none() && values.is_none() && properties.is_empty() {
             return None;
         }
         let has_rules = !rules.is_empty();
         let shape = has_rules.then(|| Shape::from_schema(schema, "self", is_resource)).flatten();
-        let rules = shape
-            .iter()
-            .flat_map(|shape| rules.iter().filter_map(|rule| Rule::compile(rule, schema, shape)));
+        let rules = shape.iter().flat_map(|shape| {
+            rules.iter().filter_map(|rule| CompiledRule::compile(rule, schema, shape))
+        });
         let keys = schema.get("x-kubernetes-list-map-keys").and_then(Json::as_array);
         let is_map = text(schema, "x-kubernetes-list-type") == "map";
         let keys = keys.filter(|_| is_map).into_iter().flatten();
-        Some(Node {
+        Some(RuleNode {
             kind: text(schema, "type").to_owned(),
             rules: rules.collect(),
             items,
@@ -103,8 +103,8 @@ impl Node {
     }
 }
 
-impl Rule {
-    fn compile(rule: &Json, schema: &Json, shape: &Arc<Shape>) -> Option<Rule> {
+impl CompiledRule {
+    fn compile(rule: &Json, schema: &Json, shape: &Arc<Shape>) -> Option<CompiledRule> {
         let environment = environment(rule, shape);
         let program = Program::compile(text(rule, "rule"), &environment).ok()?;
         if *program.result_type() != Type::Bool {
@@ -118,7 +118,7 @@ impl Rule {
         let message_program = message_expression
             .and_then(|text| Program::compile(text, &environment).ok())
             .filter(|program| *program.result_type() == Type::String);
-        Some(Rule {
+        Some(CompiledRule {
             uses_old: program.uses("oldSelf"),
             program,
             name,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use values::quantity::Quantity;
 
-use crate::library::extended::Extended;
+use crate::library::extended::ExtensionValue;
 use crate::library::semver;
 use crate::value::{Entries, Key};
 use crate::{Environment, Map, Shape, Value};
@@ -57,13 +57,13 @@ pub fn value(
 /// A quantity; `None` if the text is invalid.
 #[must_use]
 pub fn quantity(text: &str) -> Option<Value<'static>> {
-    Some(Value::Extended(Extended::Quantity(Arc::new(Quantity::parse(text).ok()?))))
+    Some(Value::Extended(ExtensionValue::Quantity(Arc::new(Quantity::parse(text).ok()?))))
 }
 
 /// A semantic version; `None` if the text is invalid.
 #[must_use]
 pub fn version(text: &str) -> Option<Value<'static>> {
-    Some(Value::Extended(Extended::Semver(Arc::new(semver::parse(text).ok()?))))
+    Some(Value::Extended(ExtensionValue::Semver(Arc::new(semver::parse(text).ok()?))))
 }
 
 fn map(fields: DeviceFields<'_>, fallback: Option<Value<'static>>) -> Value<'static> {

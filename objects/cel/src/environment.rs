@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use crate::check::types::Type;
-use crate::shape::{Kind, ObjectShape, Shape};
+use crate::shape::{ObjectShape, Shape, ShapeKind};
 
 /// The name and the type of the variable that holds the variables of an admission policy.
 pub(crate) const VARIABLES: &str = "variables";
@@ -112,7 +112,7 @@ impl Environment {
     fn know_objects(&mut self, root: &Arc<Shape>) {
         let mut shapes = vec![root];
         while let Some(shape) = shapes.pop() {
-            if let Kind::Object(object) = &shape.kind {
+            if let ShapeKind::Object(object) = &shape.kind {
                 self.objects.insert(object.name.clone(), object.clone());
             }
             shapes.extend(shape.inner());

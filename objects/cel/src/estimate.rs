@@ -6,13 +6,13 @@
 mod calls;
 mod size;
 
-use crate::check::Checked;
+use crate::check::CheckedTree;
 use crate::check::types::Type;
 use crate::environment::Environment;
-use crate::shape::{Kind, Shape};
-use crate::syntax::tree::{Call, Comprehension, Expr, ExprKind, Literal};
+use crate::shape::{Shape, ShapeKind};
+use crate::syntax::tree::{CallExpr, Comprehension, Expr, ExprKind, Literal};
 
-use size::Entry;
+use size::EntrySizes;
 pub use size::Range;
 
 /// A step into a value.
@@ -26,7 +26,7 @@ enum Into<'s> {
 
 /// What is known of where a value comes from.
 #[derive(Clone, Copy, Debug)]
-enum Place<'s> {
+enum ValueOrigin<'s> {
     /// It was made by the expression.
     Made,
     /// It was given, with this shape where the schema has one.
@@ -36,29 +36,29 @@ enum Place<'s> {
 /// A variable of a comprehension.
 struct Local<'s> {
     name: &'s str,
-    place: Place<'s>,
+    place: ValueOrigin<'s>,
     size: Option<Range>,
-    entry: Option<Entry>,
+    entry: Option<EntrySizes>,
 }
 
 struct Estimator<'s> {
-    checked: &'s Checked,
+    checked: &'s CheckedTree,
     root: Option<&'s Shape>,
     locals: Vec<Local<'s>>,
     // By node id.
-    places: Vec<Place<'s>>,
+    places: Vec<ValueOrigin<'s>>,
     sizes: Vec<Option<Range>>,
-    entries: Vec<Option<Entry>>,
+    entries: Vec<Option<EntrySizes>>,
 }
 
 /// The least and the most that the expression costs.
-pub(crate) fn estimate(checked: &Checked, environment: &Environment) -> Range {
+pub(crate) fn estimate(checked: &CheckedTree, environment: &Environment) -> Range {
     let nodes = checked.types.len();
     let mut estimator = Estimator {
         checked,
         root: environment.sizes.as_deref(),
         locals: Vec::new(),
-        places: vec![Place::Made; nodes],
+        places: vec![ValueOrigin::Made; nodes],
         sizes: vec![None; nodes],
         entries: vec![None; nodes],
     };
@@ -70,7 +70,7 @@ impl<'s> Estimator<'s> {
         match &expr.kind {
             ExprKind::Literal(_) => Range::fixed(0),
             ExprKind::Ident(name) => {
-                let given = Place::Given(self.root);
+                let given = ValueOrigin::Given(self.root);
                 self.places[expr.id as usize] = self.local(name).map_or(given, |local| local.place);
                 Range::fixed(1)
             }
@@ -92,7 +92,7 @@ impl<'s> Estimator<'s> {
                 let values: Vec<&Expr> = elements.iter().map(|element| &element.value).collect();
                 let cost = self.sum(&values);
                 let entry =
-                    Entry { in_list: true, key: Range::fixed(1), value: self.union(&values) };
+                    EntrySizes { in_list: true, key: Range::fixed(1), value: self.union(&values) };
                 self.entries[expr.id as usize] = Some(entry);
                 cost + Range::fixed(10)
             }
@@ -101,7 +101,7 @@ impl<'s> Estimator<'s> {
                 let values: Vec<&Expr> = entries.iter().map(|entry| &entry.value).collect();
                 let cost = self.sum(&keys) + self.sum(&values);
                 let (key, value) = (self.union(&keys), self.union(&values));
-                self.entries[expr.id as usize] = Some(Entry { in_list: false, key, value });
+                self.entries[expr.id as usize] = Some(EntrySizes { in_list: false, key, value });
                 cost + Range::fixed(30)
             }
             ExprKind::Struct(object) => {
@@ -128,7 +128,7 @@ impl<'s> Estimator<'s> {
         self.locals.iter().rev().find(|local| local.name == name)
     }
 
-    fn place(&self, expr: &Expr) -> Place<'s> {
+    fn place(&self, expr: &Expr) -> ValueOrigin<'s> {
         if let ExprKind::Ident(name) = &expr.kind
             && let Some(local) = self.local(name)
         {
@@ -139,15 +139,15 @@ impl<'s> Estimator<'s> {
 
     /// Where a part of a value is. What is within a made value counts as the whole that is checked:
     /// the original takes the first name of a path for the variable, whatever it is.
-    fn within(&self, place: Place<'s>, part: &Into<'_>) -> Place<'s> {
+    fn within(&self, place: ValueOrigin<'s>, part: &Into<'_>) -> ValueOrigin<'s> {
         let shape = match place {
-            Place::Made => return Place::Given(self.root),
-            Place::Given(shape) => shape,
+            ValueOrigin::Made => return ValueOrigin::Given(self.root),
+            ValueOrigin::Given(shape) => shape,
         };
-        Place::Given(shape.and_then(|shape| match (&shape.kind, part) {
-            (Kind::List(inner, _) | Kind::Map(inner), Into::Element) => Some(&**inner),
-            (Kind::Map(_), Into::Key) => Some(&size::KEY),
-            (Kind::Object(object), Into::Field(name)) => {
+        ValueOrigin::Given(shape.and_then(|shape| match (&shape.kind, part) {
+            (ShapeKind::List(inner, _) | ShapeKind::Map(inner), Into::Element) => Some(&**inner),
+            (ShapeKind::Map(_), Into::Key) => Some(&size::KEY),
+            (ShapeKind::Object(object), Into::Field(name)) => {
                 object.fields.get(*name).map(|field| &*field.shape)
             }
             _ => None,
@@ -177,7 +177,7 @@ impl<'s> Estimator<'s> {
         }
     }
 
-    fn entry(&self, expr: &Expr) -> Option<Entry> {
+    fn entry(&self, expr: &Expr) -> Option<EntrySizes> {
         self.entries[expr.id as usize].or_else(|| match &expr.kind {
             ExprKind::Ident(name) => self.local(name).and_then(|local| local.entry),
             _ => None,
@@ -247,7 +247,7 @@ impl<'s> Estimator<'s> {
         }
     }
 
-    fn call(&mut self, expr: &'s Expr, call: &'s Call) -> Range {
+    fn call(&mut self, expr: &'s Expr, call: &'s CallExpr) -> Range {
         if call.function == "dyn" {
             let cost = self.sum(&call.args.iter().collect::<Vec<_>>());
             self.copy_sizes(expr, &call.args[0]);
@@ -279,9 +279,9 @@ impl<'s> Estimator<'s> {
     }
 }
 
-fn size_of_place(place: Place<'_>) -> Option<Range> {
+fn size_of_place(place: ValueOrigin<'_>) -> Option<Range> {
     match place {
-        Place::Given(Some(shape)) => Some(Range { min: 0, max: shape.elements_max }),
+        ValueOrigin::Given(Some(shape)) => Some(Range { min: 0, max: shape.elements_max }),
         _ => None,
     }
 }

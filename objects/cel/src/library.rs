@@ -23,7 +23,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, LazyLock};
 
 use crate::program::Failure;
-use crate::run::Outcome;
+use crate::run::EvalResult;
 use crate::value::{List, Text, Value};
 
 /// What a function is called with; a method's target comes first.
@@ -42,7 +42,7 @@ impl<'v, 'a> From<&'v [Value<'a>]> for Arguments<'v, 'a> {
 }
 
 /// What a function does.
-pub(crate) type Function = for<'v, 'a> fn(&Arguments<'v, 'a>) -> Outcome<'a>;
+pub(crate) type Function = for<'v, 'a> fn(&Arguments<'v, 'a>) -> EvalResult<'a>;
 
 /// Functions by their names, as each file lists them.
 pub(crate) type Functions = &'static [(&'static str, Function)];

@@ -7,39 +7,39 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use crate::check::{Checked, Reference};
+use crate::check::{CheckedTree, Reference};
 use crate::library::{self, Function};
 use crate::run::explained;
-use crate::syntax::tree::{ACCUMULATOR, Call, Comprehension, Expr, ExprKind, Id, Literal};
+use crate::syntax::tree::{ACCUMULATOR, CallExpr, Comprehension, Expr, ExprKind, Id, Literal};
 use crate::value::{Key, Value};
 
 /// A step of the evaluation.
 #[derive(Debug)]
-pub(crate) enum Node {
+pub(crate) enum PlanNode {
     Constant(Value<'static>),
     Attribute(Box<Attribute>),
-    And(Box<[Node; 2]>),
-    Or(Box<[Node; 2]>),
+    And(Box<[PlanNode; 2]>),
+    Or(Box<[PlanNode; 2]>),
     /// `==`, or `!=`.
-    Equals(Box<[Node; 2]>, bool),
+    Equals(Box<[PlanNode; 2]>, bool),
     Call(Box<CallNode>),
     /// `x in [1, 2, 3]` with constants only.
-    Member(Box<Node>, BTreeSet<Key<'static>>),
-    List(Vec<(Node, bool)>),
-    Map(Vec<(Node, Node, bool)>),
-    Object(Arc<str>, Vec<(String, Node, bool)>),
+    Member(Box<PlanNode>, BTreeSet<Key<'static>>),
+    List(Vec<(PlanNode, bool)>),
+    Map(Vec<(PlanNode, PlanNode, bool)>),
+    Object(Arc<str>, Vec<(String, PlanNode, bool)>),
     Fold(Box<Fold>),
     /// `optional.or(optional)`, or with false `optional.orValue(value)`: the second only if needed.
-    OrElse(Box<[Node; 2]>, bool),
+    OrElse(Box<[PlanNode; 2]>, bool),
     /// A value with a name: `cel.bind`. It is computed when the name is first used.
-    Bind(Box<[Node; 2]>),
+    Bind(Box<[PlanNode; 2]>),
 }
 
 /// A variable or another value with the fields and elements that are taken of it.
 #[derive(Debug)]
 pub(crate) struct Attribute {
     pub(crate) root: Root,
-    pub(crate) steps: Vec<Step>,
+    pub(crate) steps: Vec<AccessStep>,
     /// Whether only the presence of the last step is asked for.
     pub(crate) test_only: bool,
 }
@@ -50,14 +50,14 @@ pub(crate) enum Root {
     Global(String),
     /// A variable of a comprehension, by its place.
     Local(usize),
-    Value(Node),
+    Value(PlanNode),
     /// `condition ? one : other`.
-    Choice(Box<(Node, Attribute, Attribute)>),
+    Choice(Box<(PlanNode, Attribute, Attribute)>),
 }
 
 /// One field or element.
 #[derive(Debug)]
-pub(crate) struct Step {
+pub(crate) struct AccessStep {
     pub(crate) key: StepKey,
     pub(crate) optional: bool,
 }
@@ -74,7 +74,7 @@ pub(crate) struct CallNode {
     pub(crate) name: &'static str,
     /// The overload where the checker found exactly one: costs are by it.
     pub(crate) overload: &'static str,
-    pub(crate) args: Vec<Node>,
+    pub(crate) args: Vec<PlanNode>,
     pub(crate) pattern: Option<regex::Regex>,
     /// Whether the first argument is the accumulator, which then grows in place.
     pub(crate) grows: bool,
@@ -82,12 +82,12 @@ pub(crate) struct CallNode {
 
 #[derive(Debug)]
 pub(crate) struct Fold {
-    pub(crate) range: Node,
+    pub(crate) range: PlanNode,
     pub(crate) two: bool,
-    pub(crate) initial: Node,
-    pub(crate) condition: Node,
-    pub(crate) step: Node,
-    pub(crate) result: Node,
+    pub(crate) initial: PlanNode,
+    pub(crate) condition: PlanNode,
+    pub(crate) step: PlanNode,
+    pub(crate) result: PlanNode,
 }
 
 /// A constant that cannot be computed: `int('a')`.
@@ -96,29 +96,29 @@ pub(crate) struct PlanError {
     pub(crate) message: String,
 }
 
-type Plan<T> = Result<T, PlanError>;
+type PlanResult<T> = Result<T, PlanError>;
 
 /// Plans a checked tree.
-pub(crate) fn plan(checked: &Checked) -> Plan<Node> {
+pub(crate) fn plan(checked: &CheckedTree) -> PlanResult<PlanNode> {
     Planner { checked, locals: Vec::new() }.node(&checked.root)
 }
 
 struct Planner<'c> {
-    checked: &'c Checked,
+    checked: &'c CheckedTree,
     locals: Vec<String>,
 }
 
 impl Planner<'_> {
-    fn node(&mut self, expr: &Expr) -> Plan<Node> {
+    fn node(&mut self, expr: &Expr) -> PlanResult<PlanNode> {
         Ok(match &expr.kind {
-            ExprKind::Literal(literal) => Node::Constant(constant(literal)),
+            ExprKind::Literal(literal) => PlanNode::Constant(constant(literal)),
             ExprKind::Ident(name) => self.ident(expr.id, name),
             ExprKind::Select(select) => {
                 let mut attribute = self.attribute(&select.operand)?;
                 let key = StepKey::Constant(Value::text(select.field.as_str()));
-                attribute.steps.push(Step { key, optional: false });
+                attribute.steps.push(AccessStep { key, optional: false });
                 attribute.test_only = select.test_only;
-                Node::Attribute(Box::new(attribute))
+                PlanNode::Attribute(Box::new(attribute))
             }
             ExprKind::Call(call) => return self.call(expr, call),
             ExprKind::List(elements) => {
@@ -126,50 +126,50 @@ impl Planner<'_> {
                 for element in elements {
                     nodes.push((self.node(&element.value)?, element.optional));
                 }
-                folded(Node::List(nodes))
+                folded(PlanNode::List(nodes))
             }
             ExprKind::Map(entries) => {
                 let mut nodes = Vec::with_capacity(entries.len());
                 for entry in entries {
                     nodes.push((self.node(&entry.key)?, self.node(&entry.value)?, entry.optional));
                 }
-                folded(Node::Map(nodes))
+                folded(PlanNode::Map(nodes))
             }
             ExprKind::Struct(object) => {
                 let mut fields = Vec::with_capacity(object.fields.len());
                 for field in &object.fields {
                     fields.push((field.name.clone(), self.node(&field.value)?, field.optional));
                 }
-                Node::Object(object.name.as_str().into(), fields)
+                PlanNode::Object(object.name.as_str().into(), fields)
             }
             ExprKind::Comprehension(fold) if fold.is_binding() => {
                 let value = self.node(&fold.initial)?;
                 self.locals.push(fold.accumulator.clone());
                 let result = self.node(&fold.result)?;
                 self.locals.pop();
-                Node::Bind(Box::new([value, result]))
+                PlanNode::Bind(Box::new([value, result]))
             }
             ExprKind::Comprehension(fold) => self.fold(fold)?,
         })
     }
 
-    fn ident(&self, id: Id, name: &str) -> Node {
+    fn ident(&self, id: Id, name: &str) -> PlanNode {
         if let Reference::TypeName(named) = &self.checked.references[id as usize] {
-            return Node::Constant(Value::Type(named.clone()));
+            return PlanNode::Constant(Value::Type(named.clone()));
         }
         let root = match self.locals.iter().rposition(|local| local == name) {
             Some(place) => Root::Local(place),
             None => Root::Global(name.trim_start_matches('.').to_owned()),
         };
-        Node::Attribute(Box::new(Attribute { root, steps: Vec::new(), test_only: false }))
+        PlanNode::Attribute(Box::new(Attribute { root, steps: Vec::new(), test_only: false }))
     }
 
     /// The node as something that fields can be taken of.
-    fn attribute(&mut self, expr: &Expr) -> Plan<Attribute> {
+    fn attribute(&mut self, expr: &Expr) -> PlanResult<Attribute> {
         self.node(expr).map(into_attribute)
     }
 
-    fn fold(&mut self, fold: &Comprehension) -> Plan<Node> {
+    fn fold(&mut self, fold: &Comprehension) -> PlanResult<PlanNode> {
         let range = self.node(&fold.range)?;
         let initial = self.node(&fold.initial)?;
         let outside = self.locals.len();
@@ -182,10 +182,10 @@ impl Planner<'_> {
         let result = self.node(&fold.result)?;
         self.locals.truncate(outside);
         let two = fold.second.is_some();
-        Ok(Node::Fold(Box::new(Fold { range, two, initial, condition, step, result })))
+        Ok(PlanNode::Fold(Box::new(Fold { range, two, initial, condition, step, result })))
     }
 
-    fn call(&mut self, expr: &Expr, call: &Call) -> Plan<Node> {
+    fn call(&mut self, expr: &Expr, call: &CallExpr) -> PlanResult<PlanNode> {
         let mut args = Vec::with_capacity(call.args.len() + 1);
         for arg in call.target.iter().chain(&call.args) {
             args.push(self.node(arg)?);
@@ -194,13 +194,13 @@ impl Planner<'_> {
             call.args.first(), Some(Expr { kind: ExprKind::Ident(name), .. }) if name == ACCUMULATOR
         );
         match call.function.as_str() {
-            "_&&_" => return Ok(Node::And(two(args)?)),
-            "_||_" => return Ok(Node::Or(two(args)?)),
-            "_==_" => return Ok(Node::Equals(two(args)?, true)),
-            "_!=_" => return Ok(Node::Equals(two(args)?, false)),
+            "_&&_" => return Ok(PlanNode::And(two(args)?)),
+            "_||_" => return Ok(PlanNode::Or(two(args)?)),
+            "_==_" => return Ok(PlanNode::Equals(two(args)?, true)),
+            "_!=_" => return Ok(PlanNode::Equals(two(args)?, false)),
             "_?_:_" => return choice(args),
-            "or" if args.len() == 2 => return Ok(Node::OrElse(two(args)?, true)),
-            "orValue" if args.len() == 2 => return Ok(Node::OrElse(two(args)?, false)),
+            "or" if args.len() == 2 => return Ok(PlanNode::OrElse(two(args)?, true)),
+            "orValue" if args.len() == 2 => return Ok(PlanNode::OrElse(two(args)?, false)),
             "_[_]" => return taken(args, false),
             "_[?_]" | "_?._" => return taken(args, true),
             _ => {}
@@ -219,46 +219,46 @@ impl Planner<'_> {
         let pattern = pattern.transpose().map_err(|message| PlanError { message })?;
         let is_conversion = library::convert::is_conversion(name);
         let node = CallNode { function, name, overload, args, pattern, grows };
-        if is_conversion && let [Node::Constant(value)] = node.args.as_slice() {
+        if is_conversion && let [PlanNode::Constant(value)] = node.args.as_slice() {
             let values = [value.clone()];
             let arguments = library::Arguments::from(values.as_slice());
-            return function(&arguments).map(Node::Constant).map_err(|failure| PlanError {
+            return function(&arguments).map(PlanNode::Constant).map_err(|failure| PlanError {
                 message: explained(failure, name, &values).to_string(),
             });
         }
-        Ok(Node::Call(Box::new(node)))
+        Ok(PlanNode::Call(Box::new(node)))
     }
 }
 
-fn two(args: Vec<Node>) -> Plan<Box<[Node; 2]>> {
+fn two(args: Vec<PlanNode>) -> PlanResult<Box<[PlanNode; 2]>> {
     args.try_into().map(Box::new).map_err(|_| PlanError { message: "no such overload".to_owned() })
 }
 
-fn into_attribute(node: Node) -> Attribute {
+fn into_attribute(node: PlanNode) -> Attribute {
     match node {
-        Node::Attribute(attribute) => *attribute,
+        PlanNode::Attribute(attribute) => *attribute,
         other => Attribute { root: Root::Value(other), steps: Vec::new(), test_only: false },
     }
 }
 
-fn choice(args: Vec<Node>) -> Plan<Node> {
-    let args: [Node; 3] =
+fn choice(args: Vec<PlanNode>) -> PlanResult<PlanNode> {
+    let args: [PlanNode; 3] =
         args.try_into().map_err(|_| PlanError { message: "no such overload".to_owned() })?;
     let [condition, one, other] = args;
     let root = Root::Choice(Box::new((condition, into_attribute(one), into_attribute(other))));
-    Ok(Node::Attribute(Box::new(Attribute { root, steps: Vec::new(), test_only: false })))
+    Ok(PlanNode::Attribute(Box::new(Attribute { root, steps: Vec::new(), test_only: false })))
 }
 
 /// `operand[index]`, `operand[?index]` and `operand.?field`.
-fn taken(args: Vec<Node>, optional: bool) -> Plan<Node> {
+fn taken(args: Vec<PlanNode>, optional: bool) -> PlanResult<PlanNode> {
     let [operand, index] = *two(args)?;
     let mut attribute = into_attribute(operand);
     let key = match index {
-        Node::Constant(value) => StepKey::Constant(value),
+        PlanNode::Constant(value) => StepKey::Constant(value),
         other => StepKey::Computed(into_attribute(other)),
     };
-    attribute.steps.push(Step { key, optional });
-    Ok(Node::Attribute(Box::new(attribute)))
+    attribute.steps.push(AccessStep { key, optional });
+    Ok(PlanNode::Attribute(Box::new(attribute)))
 }
 
 fn constant(literal: &Literal) -> Value<'static> {
@@ -274,22 +274,22 @@ fn constant(literal: &Literal) -> Value<'static> {
 }
 
 /// A list or a map of constants is a constant.
-fn folded(node: Node) -> Node {
-    let is_constant = |node: &Node| matches!(node, Node::Constant(_));
+fn folded(node: PlanNode) -> PlanNode {
+    let is_constant = |node: &PlanNode| matches!(node, PlanNode::Constant(_));
     let constant = match &node {
-        Node::List(elements) => elements.iter().all(|(element, _)| is_constant(element)),
-        Node::Map(entries) => entries.iter().all(|(k, v, _)| is_constant(k) && is_constant(v)),
+        PlanNode::List(elements) => elements.iter().all(|(element, _)| is_constant(element)),
+        PlanNode::Map(entries) => entries.iter().all(|(k, v, _)| is_constant(k) && is_constant(v)),
         _ => false,
     };
     let value = constant.then(|| crate::run::constant_value(&node)).flatten();
-    value.map_or(node, Node::Constant)
+    value.map_or(node, PlanNode::Constant)
 }
 
 /// `x in [...]` as a set, where the list has constants that can be keys.
-fn member_of_constants(args: &mut Vec<Node>) -> Option<Node> {
-    let [_, Node::Constant(Value::List(list))] = args.as_slice() else { return None };
+fn member_of_constants(args: &mut Vec<PlanNode>) -> Option<PlanNode> {
+    let [_, PlanNode::Constant(Value::List(list))] = args.as_slice() else { return None };
     let set: Option<BTreeSet<Key<'static>>> =
         list.iter().map(|element| Key::of(&element)).collect();
     let set = set?;
-    Some(Node::Member(Box::new(args.remove(0)), set))
+    Some(PlanNode::Member(Box::new(args.remove(0)), set))
 }

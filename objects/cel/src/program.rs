@@ -1,10 +1,10 @@
 //! Expressions, compiled once and evaluated often.
 
 use crate::check::types::Type;
-use crate::check::{Checked, check};
+use crate::check::{CheckedTree, check};
 use crate::environment::Environment;
 use crate::estimate::{Range, estimate};
-use crate::plan::{Node, plan};
+use crate::plan::{PlanNode, plan};
 use crate::shape::Shape;
 use crate::syntax::parse;
 use crate::syntax::source::CompileError;
@@ -14,7 +14,7 @@ use crate::value::{Value, read};
 /// An expression that was compiled: it can be evaluated by many threads at once.
 #[derive(Debug)]
 pub struct Program {
-    pub(crate) plan: Node,
+    pub(crate) plan: PlanNode,
     result: Type,
     cost: Range,
     /// The variables that it names.
@@ -129,7 +129,7 @@ impl Program {
     }
 }
 
-fn variables(checked: &Checked) -> Vec<String> {
+fn variables(checked: &CheckedTree) -> Vec<String> {
     let mut names = Vec::new();
     let mut nodes: Vec<&Expr> = vec![&checked.root];
     while let Some(node) = nodes.pop() {

@@ -11,15 +11,15 @@ pub(crate) use overload::explained;
 use std::sync::Arc;
 
 use crate::library::Arguments;
-use crate::plan::{CallNode, Fold, Node};
+use crate::plan::{CallNode, Fold, PlanNode};
 use crate::program::{Bindings, Failure};
 use crate::value::{Entries, Key, List, Map, Text, Value, equal};
 
 /// What a step gives.
-pub(crate) type Outcome<'a> = Result<Value<'a>, Failure>;
+pub(crate) type EvalResult<'a> = Result<Value<'a>, Failure>;
 
 /// Returns the variables of an admission policy as a map: with the named one, or with all.
-pub(crate) type VariableLookup<'a, 'b> = &'b dyn Fn(Option<&str>) -> Outcome<'a>;
+pub(crate) type VariableLookup<'a, 'b> = &'b dyn Fn(Option<&str>) -> EvalResult<'a>;
 
 /// One evaluation.
 pub(crate) struct Run<'a, 'b> {
@@ -34,41 +34,41 @@ pub(crate) struct Run<'a, 'b> {
 /// What a local variable has.
 enum Local<'a> {
     /// A value, or the error that a loop has met so far: a later element may make up for it.
-    Known(Outcome<'a>),
+    Known(EvalResult<'a>),
     /// A value that nobody has asked for yet.
-    Waiting(&'a Node),
+    Waiting(&'a PlanNode),
 }
 
 /// Evaluates a plan; gives the cost also where it fails.
 pub(crate) fn evaluate<'a>(
-    plan: &'a Node,
+    plan: &'a PlanNode,
     bindings: &Bindings<'a>,
     lookup: Option<VariableLookup<'a, '_>>,
     cost_max: u64,
-) -> (Outcome<'a>, u64) {
+) -> (EvalResult<'a>, u64) {
     let mut run = Run { bindings, lookup, locals: Vec::new(), cost: 0, cost_max };
     let outcome = run.node(plan);
     (outcome, run.cost)
 }
 
 /// The value of a list or a map of constants, none where it has an error.
-pub(crate) fn constant_value(node: &Node) -> Option<Value<'static>> {
+pub(crate) fn constant_value(node: &PlanNode) -> Option<Value<'static>> {
     let bindings = Bindings::default();
     let mut run =
         Run { bindings: &bindings, lookup: None, locals: Vec::new(), cost: 0, cost_max: u64::MAX };
     match node {
-        Node::List(elements) => {
+        PlanNode::List(elements) => {
             let values = elements.iter().map(|(element, optional)| match element {
-                Node::Constant(value) => element_value(value.clone(), *optional).ok(),
+                PlanNode::Constant(value) => element_value(value.clone(), *optional).ok(),
                 _ => None,
             });
             let values: Option<Vec<_>> = values.collect();
             values.map(|values| Value::list(values.into_iter().flatten().collect()))
         }
-        Node::Map(entries) => {
+        PlanNode::Map(entries) => {
             let mut made = Entries::default();
             for (key, value, optional) in entries {
-                let (Node::Constant(key), Node::Constant(value)) = (key, value) else {
+                let (PlanNode::Constant(key), PlanNode::Constant(value)) = (key, value) else {
                     return None;
                 };
                 run.entry(&mut made, key.clone(), value.clone(), *optional).ok()?;
@@ -98,24 +98,24 @@ impl<'a> Run<'a, '_> {
         if self.cost > self.cost_max { Err(Failure::TooExpensive) } else { Ok(()) }
     }
 
-    fn node(&mut self, node: &'a Node) -> Outcome<'a> {
+    fn node(&mut self, node: &'a PlanNode) -> EvalResult<'a> {
         match node {
-            Node::Constant(value) => Ok(value.clone()),
-            Node::Attribute(attribute) => self.charged_attribute(attribute),
-            Node::And(terms) => self.logic(terms, false),
-            Node::Or(terms) => self.logic(terms, true),
-            Node::Equals(sides, wanted) => self.equals(sides, *wanted),
-            Node::Call(call) => self.call(call),
-            Node::Member(value, set) => {
+            PlanNode::Constant(value) => Ok(value.clone()),
+            PlanNode::Attribute(attribute) => self.charged_attribute(attribute),
+            PlanNode::And(terms) => self.logic(terms, false),
+            PlanNode::Or(terms) => self.logic(terms, true),
+            PlanNode::Equals(sides, wanted) => self.equals(sides, *wanted),
+            PlanNode::Call(call) => self.call(call),
+            PlanNode::Member(value, set) => {
                 let value = self.node(value)?;
                 Ok(Value::Bool(Key::of(&value).is_some_and(|key| set.contains(&key))))
             }
-            Node::List(elements) => self.list(elements),
-            Node::Map(entries) => self.map(entries),
-            Node::Object(name, fields) => self.object(name, fields),
-            Node::Fold(fold) => self.fold(fold),
-            Node::OrElse(parts, is_optional) => self.or_else(parts, *is_optional),
-            Node::Bind(parts) => {
+            PlanNode::List(elements) => self.list(elements),
+            PlanNode::Map(entries) => self.map(entries),
+            PlanNode::Object(name, fields) => self.object(name, fields),
+            PlanNode::Fold(fold) => self.fold(fold),
+            PlanNode::OrElse(parts, is_optional) => self.or_else(parts, *is_optional),
+            PlanNode::Bind(parts) => {
                 self.locals.push(Local::Waiting(&parts[0]));
                 let result = self.node(&parts[1]);
                 self.locals.pop();
@@ -125,7 +125,7 @@ impl<'a> Run<'a, '_> {
     }
 
     /// `&&` and `||`: one side may decide alone, and then an error of the other does not matter.
-    fn logic(&mut self, terms: &'a [Node; 2], decisive: bool) -> Outcome<'a> {
+    fn logic(&mut self, terms: &'a [PlanNode; 2], decisive: bool) -> EvalResult<'a> {
         let mut failure = None;
         for term in terms {
             match self.node(term) {
@@ -139,7 +139,7 @@ impl<'a> Run<'a, '_> {
         failure.map_or(Ok(Value::Bool(!decisive)), Err)
     }
 
-    fn equals(&mut self, sides: &'a [Node; 2], wanted: bool) -> Outcome<'a> {
+    fn equals(&mut self, sides: &'a [PlanNode; 2], wanted: bool) -> EvalResult<'a> {
         let [one, other] = [self.arg(&sides[0])?, self.arg(&sides[1])?];
         let null = Value::Null;
         let (left, right) = (one.as_ref().unwrap_or(&null), other.as_ref().unwrap_or(&null));
@@ -147,7 +147,7 @@ impl<'a> Run<'a, '_> {
         Ok(Value::Bool(equal(&one?, &other?) == wanted))
     }
 
-    fn or_else(&mut self, parts: &'a [Node; 2], is_optional: bool) -> Outcome<'a> {
+    fn or_else(&mut self, parts: &'a [PlanNode; 2], is_optional: bool) -> EvalResult<'a> {
         match self.node(&parts[0])? {
             Value::Optional(None) => self.node(&parts[1]),
             value @ Value::Optional(_) if is_optional => Ok(value),
@@ -158,14 +158,14 @@ impl<'a> Run<'a, '_> {
 
     /// An argument, whose error does not end the call before the others are looked at; only a spent
     /// budget does.
-    fn arg(&mut self, node: &'a Node) -> Result<Outcome<'a>, Failure> {
+    fn arg(&mut self, node: &'a PlanNode) -> Result<EvalResult<'a>, Failure> {
         match self.node(node) {
             Err(Failure::TooExpensive) => Err(Failure::TooExpensive),
             outcome => Ok(outcome),
         }
     }
 
-    fn call(&mut self, call: &'a CallNode) -> Outcome<'a> {
+    fn call(&mut self, call: &'a CallNode) -> EvalResult<'a> {
         let mut values = Vec::with_capacity(call.args.len());
         let mut failure = None;
         for node in &call.args {
@@ -204,11 +204,11 @@ impl<'a> Run<'a, '_> {
 
     /// A call on the accumulator. The loop gives its own hold on it away, so that it can grow in
     /// place instead of being copied for each element.
-    fn grown(&mut self, call: &CallNode, mut values: Vec<Value<'a>>) -> Outcome<'a> {
+    fn grown(&mut self, call: &CallNode, mut values: Vec<Value<'a>>) -> EvalResult<'a> {
         let has_parts =
             |local: &Local<'a>| matches!(local, Local::Known(Ok(Value::List(_) | Value::Map(_))));
         let place = match call.args.first() {
-            Some(Node::Attribute(attribute)) => match attribute.root {
+            Some(PlanNode::Attribute(attribute)) => match attribute.root {
                 crate::plan::Root::Local(place) => place,
                 _ => return Err(Failure::no_overload()),
             },
@@ -226,7 +226,7 @@ impl<'a> Run<'a, '_> {
         }
     }
 
-    fn list(&mut self, elements: &'a [(Node, bool)]) -> Outcome<'a> {
+    fn list(&mut self, elements: &'a [(PlanNode, bool)]) -> EvalResult<'a> {
         let mut values = Vec::with_capacity(elements.len());
         let mut failure = None;
         for (element, optional) in elements {
@@ -243,7 +243,7 @@ impl<'a> Run<'a, '_> {
         failure.map_or(Ok(Value::list(values)), Err)
     }
 
-    fn map(&mut self, entries: &'a [(Node, Node, bool)]) -> Outcome<'a> {
+    fn map(&mut self, entries: &'a [(PlanNode, PlanNode, bool)]) -> EvalResult<'a> {
         let mut made = Entries::default();
         let outcome = self.entries(&mut made, entries);
         if outcome != Err(Failure::TooExpensive) {
@@ -255,7 +255,7 @@ impl<'a> Run<'a, '_> {
     fn entries(
         &mut self,
         made: &mut Entries<'a>,
-        entries: &'a [(Node, Node, bool)],
+        entries: &'a [(PlanNode, PlanNode, bool)],
     ) -> Result<(), Failure> {
         for (key, value, optional) in entries {
             let key = self.node(key)?;
@@ -291,7 +291,11 @@ impl<'a> Run<'a, '_> {
         Ok(())
     }
 
-    fn object(&mut self, name: &Arc<str>, fields: &'a [(String, Node, bool)]) -> Outcome<'a> {
+    fn object(
+        &mut self,
+        name: &Arc<str>,
+        fields: &'a [(String, PlanNode, bool)],
+    ) -> EvalResult<'a> {
         let mut made = Entries { object_name: Some(name.clone()), ..Entries::default() };
         for (field, node, optional) in fields {
             let value = self.node(node)?;
@@ -302,7 +306,7 @@ impl<'a> Run<'a, '_> {
         Ok(Value::Map(Map::Made(Arc::new(made))))
     }
 
-    fn fold(&mut self, fold: &'a Fold) -> Outcome<'a> {
+    fn fold(&mut self, fold: &'a Fold) -> EvalResult<'a> {
         let range = self.node(&fold.range)?;
         let place = self.locals.len();
         let initial = self.node(&fold.initial);
@@ -316,7 +320,7 @@ impl<'a> Run<'a, '_> {
         outcome
     }
 
-    fn elements(&mut self, fold: &'a Fold, range: &Value<'a>, place: usize) -> Outcome<'a> {
+    fn elements(&mut self, fold: &'a Fold, range: &Value<'a>, place: usize) -> EvalResult<'a> {
         match range {
             Value::List(list) => {
                 for (index, element) in list.iter().enumerate() {
@@ -371,7 +375,7 @@ impl<'a> Run<'a, '_> {
 }
 
 /// The map with more entries, a key and its value or all of another map; it must not have them yet.
-pub(crate) fn with_entries<'a>(mut map: Map<'a>, entries: &[Value<'a>]) -> Outcome<'a> {
+pub(crate) fn with_entries<'a>(mut map: Map<'a>, entries: &[Value<'a>]) -> EvalResult<'a> {
     let more: Vec<(Value<'a>, Value<'a>)> = match entries {
         [key, value] => vec![(key.clone(), value.clone())],
         [Value::Map(others)] => others.iter().collect(),

@@ -16,7 +16,7 @@ pub use schema::field_name;
 /// The shape of a JSON value.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Shape {
-    pub(crate) kind: Kind,
+    pub(crate) kind: ShapeKind,
     /// The most characters, elements or entries that it may have; 0 where that says nothing.
     pub(crate) elements_max: u64,
     /// The fewest bytes that it may take as JSON.
@@ -36,7 +36,7 @@ pub(crate) enum Fit {
 
 /// What a shape is.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Kind {
+pub(crate) enum ShapeKind {
     /// Anything, read by what it turns out to be.
     Any,
     Bool,
@@ -70,19 +70,19 @@ pub enum ListKind {
 pub(crate) struct ObjectShape {
     pub(crate) name: Arc<str>,
     /// By the name that expressions use: see [`field_name`].
-    pub(crate) fields: BTreeMap<String, Field>,
+    pub(crate) fields: BTreeMap<String, ShapeField>,
 }
 
 /// A field of an object.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Field {
+pub(crate) struct ShapeField {
     pub(crate) json_name: String,
     pub(crate) shape: Arc<Shape>,
 }
 
 /// Anything: what `dyn` values are read by.
 pub(crate) static ANY: Shape =
-    Shape { kind: Kind::Any, elements_max: 0, bytes_min: 1, fit: Fit::Unchecked };
+    Shape { kind: ShapeKind::Any, elements_max: 0, bytes_min: 1, fit: Fit::Unchecked };
 
 impl Shape {
     /// Any value, read by what it turns out to be.
@@ -94,38 +94,58 @@ impl Shape {
     /// A text.
     #[must_use]
     pub fn string() -> Arc<Shape> {
-        Arc::new(Shape { kind: Kind::String, elements_max: 0, bytes_min: 2, fit: Fit::Unchecked })
+        Arc::new(Shape {
+            kind: ShapeKind::String,
+            elements_max: 0,
+            bytes_min: 2,
+            fit: Fit::Unchecked,
+        })
     }
 
     /// A truth value.
     #[must_use]
     pub fn bool() -> Arc<Shape> {
-        Arc::new(Shape { kind: Kind::Bool, elements_max: 0, bytes_min: 4, fit: Fit::Unchecked })
+        Arc::new(Shape {
+            kind: ShapeKind::Bool,
+            elements_max: 0,
+            bytes_min: 4,
+            fit: Fit::Unchecked,
+        })
     }
 
     /// An integer.
     #[must_use]
     pub fn int() -> Arc<Shape> {
-        Arc::new(Shape { kind: Kind::Int, elements_max: 0, bytes_min: 1, fit: Fit::Unchecked })
+        Arc::new(Shape { kind: ShapeKind::Int, elements_max: 0, bytes_min: 1, fit: Fit::Unchecked })
     }
 
     /// A floating-point number.
     #[must_use]
     pub fn double() -> Arc<Shape> {
-        Arc::new(Shape { kind: Kind::Double, elements_max: 0, bytes_min: 1, fit: Fit::Unchecked })
+        Arc::new(Shape {
+            kind: ShapeKind::Double,
+            elements_max: 0,
+            bytes_min: 1,
+            fit: Fit::Unchecked,
+        })
     }
 
     /// A list of at most so many of these.
     #[must_use]
     pub fn list(element: Arc<Shape>, elements_max: u64) -> Arc<Shape> {
-        let kind = Kind::List(element, ListKind::Atomic);
+        let kind = ShapeKind::List(element, ListKind::Atomic);
         Arc::new(Shape { kind, elements_max, bytes_min: 2, fit: Fit::Unchecked })
     }
 
     /// A map from texts to at most so many of these.
     #[must_use]
     pub fn map(value: Arc<Shape>, elements_max: u64) -> Arc<Shape> {
-        Arc::new(Shape { kind: Kind::Map(value), elements_max, bytes_min: 2, fit: Fit::Unchecked })
+        Arc::new(Shape {
+            kind: ShapeKind::Map(value),
+            elements_max,
+            bytes_min: 2,
+            fit: Fit::Unchecked,
+        })
     }
 
     /// An object with these fields, by their names in JSON, and the name of its type.
@@ -135,11 +155,11 @@ impl Shape {
         fields: impl IntoIterator<Item = (&'f str, Arc<Shape>)>,
     ) -> Arc<Shape> {
         let fields = fields.into_iter().filter_map(|(json_name, shape)| {
-            Some((field_name(json_name)?, Field { json_name: json_name.to_owned(), shape }))
+            Some((field_name(json_name)?, ShapeField { json_name: json_name.to_owned(), shape }))
         });
         let object = ObjectShape { name: name.into(), fields: fields.collect() };
         Arc::new(Shape {
-            kind: Kind::Object(Arc::new(object)),
+            kind: ShapeKind::Object(Arc::new(object)),
             elements_max: 0,
             bytes_min: 2,
             fit: Fit::Unchecked,
@@ -150,17 +170,17 @@ impl Shape {
     #[must_use]
     pub fn cel_type(&self) -> Type {
         match &self.kind {
-            Kind::Any => Type::Dyn,
-            Kind::Bool => Type::Bool,
-            Kind::Int => Type::Int,
-            Kind::Double => Type::Double,
-            Kind::String => Type::String,
-            Kind::Bytes => Type::Bytes,
-            Kind::Duration => Type::Duration,
-            Kind::Timestamp => Type::Timestamp,
-            Kind::List(element, _) => Type::list(element.cel_type()),
-            Kind::Map(value) => Type::map(Type::String, value.cel_type()),
-            Kind::Object(object) => Type::Object(object.name.clone()),
+            ShapeKind::Any => Type::Dyn,
+            ShapeKind::Bool => Type::Bool,
+            ShapeKind::Int => Type::Int,
+            ShapeKind::Double => Type::Double,
+            ShapeKind::String => Type::String,
+            ShapeKind::Bytes => Type::Bytes,
+            ShapeKind::Duration => Type::Duration,
+            ShapeKind::Timestamp => Type::Timestamp,
+            ShapeKind::List(element, _) => Type::list(element.cel_type()),
+            ShapeKind::Map(value) => Type::map(Type::String, value.cel_type()),
+            ShapeKind::Object(object) => Type::Object(object.name.clone()),
         }
     }
 
@@ -174,8 +194,8 @@ impl Shape {
     /// The shapes right within this one.
     pub(crate) fn inner(&self) -> Vec<&Arc<Shape>> {
         match &self.kind {
-            Kind::List(inner, _) | Kind::Map(inner) => vec![inner],
-            Kind::Object(object) => object.fields.values().map(|field| &field.shape).collect(),
+            ShapeKind::List(inner, _) | ShapeKind::Map(inner) => vec![inner],
+            ShapeKind::Object(object) => object.fields.values().map(|field| &field.shape).collect(),
             _ => Vec::new(),
         }
     }
@@ -189,7 +209,7 @@ impl ObjectShape {
     }
 
     /// A field by the name in an expression; reserved words may be written as they are.
-    pub(crate) fn field(&self, name: &str) -> Option<&Field> {
+    pub(crate) fn field(&self, name: &str) -> Option<&ShapeField> {
         self.fields.get(name).or_else(|| {
             let escaped = field_name(name).filter(|escaped| escaped.len() == name.len() + 4)?;
             self.fields.get(&escaped)

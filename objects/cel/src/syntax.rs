@@ -12,4 +12,4 @@ mod token;
 pub(crate) mod tree;
 
 pub(crate) use operators::is_reserved;
-pub(crate) use parser::{Parsed, parse};
+pub(crate) use parser::{ParsedExpression, parse};

@@ -10,7 +10,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use crate::check::types::Type;
-use crate::library::extended::Extended;
+use crate::library::extended::ExtensionValue;
 
 pub(crate) use equality::{compare, equal};
 pub use list::List;
@@ -48,7 +48,7 @@ pub enum Value<'a> {
     /// A type.
     Type(Type),
     /// A value of Kubernetes' own types: a quantity, an address.
-    Extended(Extended),
+    Extended(ExtensionValue),
 }
 
 /// A point in time with the offset from UTC that it was written with.

@@ -63,15 +63,15 @@ impl Tally {
 }
 
 /// A rule of a custom resource with its object.
-struct Case {
+struct RuleCase {
     shape: std::sync::Arc<Shape>,
     environment: Environment,
     object: Option<Json>,
     old: Option<Json>,
 }
 
-impl Case {
-    fn new(row: &Go, is_root: bool) -> Option<Case> {
+impl RuleCase {
+    fn new(row: &Go, is_root: bool) -> Option<RuleCase> {
         let schema = schemas::schema(row.field("schema")?)?;
         let shape = Shape::from_schema(&schema, "self", is_root)?;
         let environment = Environment::new()
@@ -79,7 +79,7 @@ impl Case {
             .variable("oldSelf", &shape)
             .sized_by(&shape);
         let value = |name: &str| row.field(name).and_then(schemas::value);
-        Some(Case { environment, object: value("obj"), old: value("oldObj"), shape })
+        Some(RuleCase { environment, object: value("obj"), old: value("oldObj"), shape })
     }
 
     /// The value and the cost of a rule, or the message that a user would see.
@@ -107,7 +107,7 @@ fn rules_of_custom_resources_hold_and_fail_as_upstream() {
         let flag = |name: &str| row.field(name).and_then(Go::as_bool).unwrap_or(false);
         let (is_root, is_skipped) = (flag("isRoot"), flag("expectSkipped"));
         let Some(case) =
-            Case::new(&row, is_root).filter(|case| case.object.is_some() && !is_skipped)
+            RuleCase::new(&row, is_root).filter(|case| case.object.is_some() && !is_skipped)
         else {
             tally.unread += rules.len() + errors.len();
             continue;
@@ -154,7 +154,7 @@ fn rules_cost_what_they_cost_upstream() {
         for row in go::rows(&source, start) {
             let costs = row.field("expectCost").map(Go::entries).unwrap_or_default();
             let Some(case) =
-                Case::new(&row, true).filter(|case| is_estimate || case.object.is_some())
+                RuleCase::new(&row, true).filter(|case| is_estimate || case.object.is_some())
             else {
                 tally.unread += costs.len();
                 continue;

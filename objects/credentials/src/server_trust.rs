@@ -45,7 +45,7 @@ pub fn validity(der: &[u8]) -> Option<Range<i64>> {
 
 /// The servers that a client believes.
 #[derive(Debug)]
-enum Believed {
+enum TrustedServers {
     Anyone,
     OfCas {
         /// Those that a CA signed; none when there is no CA.
@@ -58,7 +58,7 @@ enum Believed {
 #[derive(Debug)]
 pub struct ServerTrust {
     provider: Arc<CryptoProvider>,
-    believed: Believed,
+    believed: TrustedServers,
     /// Whom every certificate must name, in the place of the host that was dialled.
     valid_for: Option<ServerName<'static>>,
 }
@@ -66,7 +66,7 @@ pub struct ServerTrust {
 impl ServerTrust {
     /// Believes whoever has the key of the certificate that it shows.
     pub fn anyone(provider: Arc<CryptoProvider>) -> Self {
-        ServerTrust { provider, believed: Believed::Anyone, valid_for: None }
+        ServerTrust { provider, believed: TrustedServers::Anyone, valid_for: None }
     }
 
     /// Believes those that a CA signed, and the CA file's own certificates; without any CA nobody
@@ -86,7 +86,7 @@ impl ServerTrust {
                 Some(WebPkiServerVerifier::builder_with_provider(cas, provider).build()?)
             }
         };
-        let believed = Believed::OfCas { signed, trusted };
+        let believed = TrustedServers::OfCas { signed, trusted };
         Ok(ServerTrust { provider, believed, valid_for: None })
     }
 
@@ -106,7 +106,7 @@ impl ServerCertVerifier for ServerTrust {
         ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let Believed::OfCas { signed, trusted } = &self.believed else {
+        let TrustedServers::OfCas { signed, trusted } = &self.believed else {
             return Ok(ServerCertVerified::assertion());
         };
         let name = self.valid_for.as_ref().unwrap_or(name);

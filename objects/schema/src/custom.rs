@@ -97,7 +97,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::openapi::{Described, OpenApi};
+    use crate::openapi::{DescribedResource, OpenApi};
     use crate::{Value, typed};
 
     fn tabs() -> Schema {
@@ -125,7 +125,7 @@ mod tests {
 
     #[test]
     fn documents_describe_a_custom_kind_by_its_own_schema() {
-        let described = Described::all_of(&Arc::new(tabs()));
+        let described = DescribedResource::all_of(&Arc::new(tabs()));
         let document = OpenApi::new(&described, None).document("apis/a.example.com/v1");
         let document = document.expect("a document");
         let document: Value = serde_json::from_slice(&document.bytes).expect("JSON");

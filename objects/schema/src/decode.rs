@@ -44,7 +44,7 @@ impl Default for Limits {
 
 /// A document as read.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Decoded {
+pub struct DecodedDocument {
     /// The value. Of duplicate keys the last one counts, or all if they are objects and merged.
     pub value: Value,
     /// The duplicate keys, worded as warnings: `duplicate field "spec.replicas"` for JSON, `line 6:
@@ -82,13 +82,13 @@ impl DecodeError {
 ///
 /// *Shape*: integers that fit 64 bits stay integers, all other numbers are floats. Bytes that are
 /// no UTF-8 and lone surrogates become U+FFFD, as in Go.
-pub fn json(bytes: &[u8], limits: Limits) -> Result<Decoded, DecodeError> {
+pub fn json(bytes: &[u8], limits: Limits) -> Result<DecodedDocument, DecodeError> {
     json::read(bytes, limits)
 }
 
 /// Reads the first YAML document of a stream, with the scalar types of YAML 1.1 that Kubernetes
 /// knows (`yes`, `off`, `0x10`, `1_000`). Documents after the first are not looked at.
-pub fn yaml(bytes: &[u8], limits: Limits) -> Result<Decoded, DecodeError> {
+pub fn yaml(bytes: &[u8], limits: Limits) -> Result<DecodedDocument, DecodeError> {
     yaml::read(bytes, limits)
 }
 

@@ -73,7 +73,7 @@ type LineError = String;
 ///
 /// *Errors*: the first line that does not hold to the format.
 pub fn parse(text: &str) -> Result<Schema, FactError> {
-    let mut reader = Reader::new(text);
+    let mut reader = FactsReader::new(text);
     for (index, line) in text.lines().enumerate() {
         reader.line(line).map_err(|what| FactError { line: index + 1, what })?;
     }
@@ -101,12 +101,12 @@ pub fn parse_own(text: &str) -> Result<Schema, FactError> {
     parse(&whole).map_err(|error| FactError { line: error.line.saturating_sub(before), ..error })
 }
 
-struct Reader {
+struct FactsReader {
     schema: Schema,
     type_being_read: Option<fields::TypeReader>,
 }
 
-impl Reader {
+impl FactsReader {
     /// Shapes name types that stand further down: the names are gathered first.
     fn new(text: &str) -> Self {
         let names = text.lines().filter_map(|line| line.strip_prefix("type ")?.split(' ').next());

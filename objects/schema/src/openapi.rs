@@ -54,14 +54,14 @@ impl Document {
 
 /// A resource that is served, with the schema that has its types.
 #[derive(Clone, Debug)]
-pub struct Described {
+pub struct DescribedResource {
     /// The schema.
     pub schema: Arc<Schema>,
     /// The resource.
     pub facts: Arc<ResourceFacts>,
 }
 
-impl Described {
+impl DescribedResource {
     /// All resources of a schema.
     pub fn all_of(schema: &Arc<Schema>) -> Vec<Self> {
         let described = |facts: &Arc<ResourceFacts>| {
@@ -80,7 +80,7 @@ impl Described {
 #[derive(Debug)]
 pub struct OpenApi {
     /// By path.
-    documents: BTreeMap<String, Arc<Slot>>,
+    documents: BTreeMap<String, Arc<DocumentSlot>>,
     index: OnceLock<Document>,
     v2: OnceLock<Document>,
     v2_protobuf: OnceLock<Bytes>,
@@ -88,7 +88,7 @@ pub struct OpenApi {
 
 /// What a document is about.
 #[derive(Debug, PartialEq, Eq)]
-enum Subject {
+enum DocumentSubject {
     /// `/api`: the versions of core.
     Versions,
     /// `/apis`: the other groups.
@@ -100,16 +100,16 @@ enum Subject {
 }
 
 #[derive(Debug)]
-struct Slot {
-    subject: Subject,
+struct DocumentSlot {
+    subject: DocumentSubject,
     /// What the document tells of.
-    rows: Vec<Described>,
+    rows: Vec<DescribedResource>,
     document: OnceLock<Document>,
     protobuf: OnceLock<Bytes>,
 }
 
-impl Slot {
-    fn new(subject: Subject) -> Self {
+impl DocumentSlot {
+    fn new(subject: DocumentSubject) -> Self {
         Self { subject, rows: Vec::new(), document: OnceLock::new(), protobuf: OnceLock::new() }
     }
 
@@ -122,22 +122,24 @@ impl Slot {
 impl OpenApi {
     /// The documents of these resources, each built when it is first asked for. Those that would be
     /// as before are taken over.
-    pub fn new(rows: &[Described], before: Option<&Self>) -> Self {
+    pub fn new(rows: &[DescribedResource], before: Option<&Self>) -> Self {
         let mut slots = BTreeMap::new();
-        slots.insert("api".to_owned(), Slot::new(Subject::Versions));
-        slots.insert("apis".to_owned(), Slot::new(Subject::Groups));
+        slots.insert("api".to_owned(), DocumentSlot::new(DocumentSubject::Versions));
+        slots.insert("apis".to_owned(), DocumentSlot::new(DocumentSubject::Groups));
         for row in rows {
             let (group, version) = (&row.facts.group, &row.facts.version);
             let path = paths::root(group, version).trim_matches('/').to_owned();
-            let subject = || Subject::GroupVersion(group.clone(), version.clone());
-            let slot = slots.entry(path).or_insert_with(|| Slot::new(subject()));
+            let subject = || DocumentSubject::GroupVersion(group.clone(), version.clone());
+            let slot = slots.entry(path).or_insert_with(|| DocumentSlot::new(subject()));
             slot.rows.push(row.clone());
             if !group.is_empty() {
-                let subject = || Subject::Group(group.clone());
-                slots.entry(format!("apis/{group}")).or_insert_with(|| Slot::new(subject()));
+                let subject = || DocumentSubject::Group(group.clone());
+                slots
+                    .entry(format!("apis/{group}"))
+                    .or_insert_with(|| DocumentSlot::new(subject()));
             }
         }
-        let kept = |(path, slot): (String, Slot)| {
+        let kept = |(path, slot): (String, DocumentSlot)| {
             let known = before.and_then(|before| before.documents.get(&path));
             let known = known.filter(|known| known.tells_the_same_as(&slot)).cloned();
             (path, known.unwrap_or_else(|| Arc::new(slot)))
@@ -195,20 +197,22 @@ impl OpenApi {
     }
 }
 
-fn build(slot: &Slot) -> Value {
+fn build(slot: &DocumentSlot) -> Value {
     let builtin = Schema::builtin();
     let mut roots = schemas::Roots::new(builtin, "", "v1");
     let (paths, schemas) = match &slot.subject {
-        Subject::Versions => {
+        DocumentSubject::Versions => {
             let paths = paths::one("/api/", "getCoreAPIVersions", "APIVersions", &mut roots);
             (paths, roots.into_schemas())
         }
-        Subject::Groups => {
+        DocumentSubject::Groups => {
             let paths = paths::one("/apis/", "getAPIVersions", "APIGroupList", &mut roots);
             (paths, roots.into_schemas())
         }
-        Subject::Group(group) => (paths::of_group(group, &mut roots), roots.into_schemas()),
-        Subject::GroupVersion(group, version) => of_group_version(group, version, &slot.rows),
+        DocumentSubject::Group(group) => (paths::of_group(group, &mut roots), roots.into_schemas()),
+        DocumentSubject::GroupVersion(group, version) => {
+            of_group_version(group, version, &slot.rows)
+        }
     };
     json!({
         "openapi": "3.0.0",
@@ -227,7 +231,7 @@ fn build(slot: &Slot) -> Value {
 fn of_group_version(
     group: &str,
     version: &str,
-    rows: &[Described],
+    rows: &[DescribedResource],
 ) -> (Map<String, Value>, Map<String, Value>) {
     let (mut paths, mut schemas) = (Map::new(), Map::new());
     for rows in rows.chunk_by(|one, next| Arc::ptr_eq(&one.schema, &next.schema)) {

@@ -82,14 +82,14 @@ impl PatchError {
 /// A patch as read, to be done on one version of an object after another until one is written.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Patch {
-    form: Form,
+    form: PatchForm,
     /// What strict field validation finds in the patch itself, worded as warnings: duplicate keys,
     /// and members of operations that mean nothing.
     pub warnings: Vec<String>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
-enum Form {
+enum PatchForm {
     Json(Vec<json::Operation>),
     Merge(Value),
     Strategic(Value),
@@ -111,14 +111,14 @@ impl Patch {
                 ),
             ));
         }
-        Ok(Self { form: Form::Json(operations), warnings })
+        Ok(Self { form: PatchForm::Json(operations), warnings })
     }
 
     /// Reads a merge patch: `application/merge-patch+json`.
     pub fn merge(bytes: &[u8]) -> Result<Self, PatchError> {
         let (value, warnings) = read(bytes)?;
         match value {
-            Value::Object(_) => Ok(Self { form: Form::Merge(value), warnings }),
+            Value::Object(_) => Ok(Self { form: PatchForm::Merge(value), warnings }),
             Value::Null => Err(PatchError::bad_request("Invalid JSON Patch")),
             other => Err(PatchError::bad_request(format!(
                 "error decoding patch: {}",
@@ -131,9 +131,9 @@ impl Patch {
     pub fn strategic(bytes: &[u8]) -> Result<Self, PatchError> {
         let (value, warnings) = read(bytes)?;
         match value {
-            Value::Object(_) => Ok(Self { form: Form::Strategic(value), warnings }),
+            Value::Object(_) => Ok(Self { form: PatchForm::Strategic(value), warnings }),
             Value::Null => {
-                Ok(Self { form: Form::Strategic(Value::Object(Default::default())), warnings })
+                Ok(Self { form: PatchForm::Strategic(Value::Object(Default::default())), warnings })
             }
             other => Err(PatchError::bad_request(not_an_object(&other))),
         }
@@ -147,9 +147,9 @@ impl Patch {
         document: Value,
     ) -> Result<Value, PatchError> {
         match &self.form {
-            Form::Json(operations) => json::apply(document, operations),
-            Form::Merge(patch) => Ok(merge::apply(document, patch)),
-            Form::Strategic(patch) => strategic::apply(schema, kind, document, patch),
+            PatchForm::Json(operations) => json::apply(document, operations),
+            PatchForm::Merge(patch) => Ok(merge::apply(document, patch)),
+            PatchForm::Strategic(patch) => strategic::apply(schema, kind, document, patch),
         }
     }
 }
@@ -157,16 +157,16 @@ impl Patch {
 /// Does a JSON patch: a list of operations.
 pub fn json_patch(document: &Value, patch: &[u8]) -> Result<Value, PatchError> {
     match Patch::json(patch)?.form {
-        Form::Json(operations) => json::apply(document.clone(), &operations),
-        Form::Merge(_) | Form::Strategic(_) => Ok(document.clone()),
+        PatchForm::Json(operations) => json::apply(document.clone(), &operations),
+        PatchForm::Merge(_) | PatchForm::Strategic(_) => Ok(document.clone()),
     }
 }
 
 /// Does a merge patch: objects are merged, `null` removes, everything else replaces.
 pub fn merge_patch(document: &Value, patch: &[u8]) -> Result<Value, PatchError> {
     match Patch::merge(patch)?.form {
-        Form::Merge(patch) => Ok(merge::apply(document.clone(), &patch)),
-        Form::Json(_) | Form::Strategic(_) => Ok(document.clone()),
+        PatchForm::Merge(patch) => Ok(merge::apply(document.clone(), &patch)),
+        PatchForm::Json(_) | PatchForm::Strategic(_) => Ok(document.clone()),
     }
 }
 

@@ -119,7 +119,7 @@ pub fn decode_as(schema: &Schema, id: TypeId, data: &[u8]) -> Result<Value, Prot
 ///
 /// *Errors*: as [`decode_as`].
 pub fn decode_message(schema: &Schema, id: TypeId, data: &[u8]) -> Result<Value, ProtobufError> {
-    let value = read::Read::new(schema).message(id, data)?;
+    let value = read::MessageDecoder::new(schema).message(id, data)?;
     normalized(schema, id, value)
 }
 
@@ -158,7 +158,7 @@ fn decode_enveloped(
     id: TypeId,
     envelope: &Envelope<'_>,
 ) -> Result<Value, ProtobufError> {
-    let mut value = read::Read::new(schema).message(id, envelope.raw)?;
+    let mut value = read::MessageDecoder::new(schema).message(id, envelope.raw)?;
     if let Value::Object(map) = &mut value {
         for (name, text) in [("apiVersion", &envelope.api_version), ("kind", &envelope.kind)] {
             if !text.is_empty() && schema.get(id).field(name).is_some() {

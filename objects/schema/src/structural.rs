@@ -30,7 +30,7 @@ use std::collections::BTreeMap;
 pub use self::faults::{Fault, FaultKind};
 pub use self::formats::is_known as is_known_format;
 use self::pattern::Pattern;
-pub use self::place::Place;
+pub use self::place::SchemaPath;
 use crate::Value;
 use crate::types::{ListType, MapType, Name};
 

@@ -156,7 +156,7 @@ impl Mismatch {
     }
 }
 
-type Outcome = Result<(), Mismatch>;
+type WalkResult = Result<(), Mismatch>;
 
 struct Walk<'schema> {
     schema: &'schema Schema,
@@ -166,7 +166,7 @@ struct Walk<'schema> {
 
 impl Walk<'_> {
     /// A struct; null leaves it zero.
-    fn object(&self, id: TypeId, value: &mut Value) -> Outcome {
+    fn object(&self, id: TypeId, value: &mut Value) -> WalkResult {
         let facts = self.schema.get(id);
         match value {
             Value::Object(map) => self.fields(facts, map),
@@ -179,7 +179,7 @@ impl Walk<'_> {
     }
 
     /// Names of maps and of types are both sorted: they are walked side by side.
-    fn fields(&self, facts: &Type, map: &mut Map<String, Value>) -> Outcome {
+    fn fields(&self, facts: &Type, map: &mut Map<String, Value>) -> WalkResult {
         let mut names = facts.by_json.iter().map(|index| &facts.fields[usize::from(*index)]);
         let mut next = names.next();
         let mut failed = None;
@@ -203,7 +203,7 @@ impl Walk<'_> {
         self.add_always(facts, map)
     }
 
-    fn add_always(&self, facts: &Type, map: &mut Map<String, Value>) -> Outcome {
+    fn add_always(&self, facts: &Type, map: &mut Map<String, Value>) -> WalkResult {
         for index in &facts.always {
             let field = &facts.fields[usize::from(*index)];
             if !map.contains_key(&*field.json) {
@@ -234,7 +234,7 @@ impl Walk<'_> {
         })
     }
 
-    fn shape(&self, shape: &Shape, value: &mut Value) -> Outcome {
+    fn shape(&self, shape: &Shape, value: &mut Value) -> WalkResult {
         match shape {
             Shape::Object(id) => self.object(*id, value),
             Shape::List(element) | Shape::WrappedList(element) => self.list(element, value),
@@ -244,12 +244,12 @@ impl Walk<'_> {
         }
     }
 
-    fn list(&self, element: &Shape, value: &mut Value) -> Outcome {
+    fn list(&self, element: &Shape, value: &mut Value) -> WalkResult {
         let Value::Array(items) = value else { return Err(Mismatch::of(value, None)) };
         self.elements(element, items.iter_mut())
     }
 
-    fn map(&self, element: &Shape, value: &mut Value) -> Outcome {
+    fn map(&self, element: &Shape, value: &mut Value) -> WalkResult {
         let Value::Object(entries) = value else { return Err(Mismatch::of(value, None)) };
         self.elements(element, entries.values_mut())
     }
@@ -258,7 +258,7 @@ impl Walk<'_> {
         &self,
         element: &Shape,
         items: impl Iterator<Item = &'value mut Value>,
-    ) -> Outcome {
+    ) -> WalkResult {
         let mut failed = None;
         for item in items {
             if let Err(mismatch) = self.element(element, item) {
@@ -273,7 +273,7 @@ impl Walk<'_> {
     }
 
     /// Go leaves an element that is null at its zero value.
-    fn element(&self, shape: &Shape, value: &mut Value) -> Outcome {
+    fn element(&self, shape: &Shape, value: &mut Value) -> WalkResult {
         if value.is_null() {
             *value = match shape {
                 // Compat: what has been stored comes back from protobuf, where bytes are never
@@ -287,7 +287,7 @@ impl Walk<'_> {
     }
 
     /// Compat: what is neither form, Go's decoder of these types leaves zero.
-    fn schema_or(&self, id: TypeId, other: SchemaOr, value: &mut Value) -> Outcome {
+    fn schema_or(&self, id: TypeId, other: SchemaOr, value: &mut Value) -> WalkResult {
         match (other, &mut *value) {
             (_, Value::Object(_)) => self.object(id, value),
             (SchemaOr::Bool, Value::Bool(_)) => Ok(()),

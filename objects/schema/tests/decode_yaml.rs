@@ -3,7 +3,7 @@
 //! message it was refused with.
 
 use engram_schema::Value;
-use engram_schema::decode::{Decoded, Limits, body_summary, json, type_meta, yaml};
+use engram_schema::decode::{DecodedDocument, Limits, body_summary, json, type_meta, yaml};
 use proptest::prelude::*;
 use serde_json::json;
 
@@ -13,7 +13,7 @@ fn observed() -> Vec<(String, Value)> {
     serde_json::from_str(OBSERVED).expect("the golden file is JSON")
 }
 
-fn read(text: &str) -> Result<Decoded, String> {
+fn read(text: &str) -> Result<DecodedDocument, String> {
     let refused = |error: engram_schema::decode::DecodeError| {
         format!(
             "the object provided is unrecognized (must be of type Thing): {} ({})",

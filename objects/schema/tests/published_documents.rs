@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use engram_schema::Value;
-use engram_schema::openapi::{Described, OpenApi};
+use engram_schema::openapi::{DescribedResource, OpenApi};
 use engram_schema::types::Schema;
 
 /// Query parameters of features that are off by default.
@@ -33,7 +33,7 @@ fn folder() -> Option<PathBuf> {
 
 /// Our documents.
 fn ours() -> OpenApi {
-    OpenApi::new(&Described::all_of(Schema::builtin()), None)
+    OpenApi::new(&DescribedResource::all_of(Schema::builtin()), None)
 }
 
 /// Ours and theirs of every group version that is served and that Kubernetes has.

@@ -10,7 +10,7 @@ use std::process::Command;
 use engram_schema::types::{Schema, TypeId};
 use engram_schema::{Value, protobuf, typed};
 
-struct Published {
+struct PublishedObject {
     name: String,
     kind: TypeId,
     json: Value,
@@ -46,7 +46,7 @@ fn kind(name: &str) -> TypeId {
     Schema::builtin().kind(group, version, kind).unwrap_or_else(|| panic!("{name} is not known"))
 }
 
-fn published() -> Vec<Published> {
+fn published() -> Vec<PublishedObject> {
     let Some(folder) = folder() else { return Vec::new() };
     let mut found = Vec::new();
     for entry in std::fs::read_dir(&folder).expect("the folder is there") {
@@ -56,7 +56,7 @@ fn published() -> Vec<Published> {
         };
         let name = name.rsplit('/').next().expect("a path has a last part").to_owned();
         let text = |ending: &str| std::fs::read(path.with_extension(ending)).expect("a file");
-        found.push(Published {
+        found.push(PublishedObject {
             kind: kind(&name),
             json: serde_json::from_slice(&text("json")).expect("JSON"),
             yaml: String::from_utf8(text("yaml")).expect("text"),
@@ -71,7 +71,7 @@ fn published() -> Vec<Published> {
 #[test]
 fn protobuf_of_every_kind_is_its_json_and_is_written_again_byte_for_byte() {
     let schema = Schema::builtin();
-    for Published { name, kind, json, protobuf, .. } in published() {
+    for PublishedObject { name, kind, json, protobuf, .. } in published() {
         let value = protobuf::decode_as(schema, kind, &protobuf)
             .unwrap_or_else(|error| panic!("{name}: {error}"));
         assert_eq!(value, json, "{name}");
@@ -84,7 +84,7 @@ fn protobuf_of_every_kind_is_its_json_and_is_written_again_byte_for_byte() {
 #[test]
 fn json_and_yaml_of_every_kind_are_left_as_they_are() {
     let schema = Schema::builtin();
-    for Published { name, kind, json, yaml, .. } in published() {
+    for PublishedObject { name, kind, json, yaml, .. } in published() {
         assert_eq!(typed::unknown_fields(schema, kind, &json), [""; 0], "{name}");
         assert_eq!(typed::normalize(schema, kind, json.clone()), Ok(json.clone()), "{name}");
         let read: Value = serde_saphyr::from_str(&yaml).expect("YAML");

@@ -13,7 +13,7 @@ mod tests;
 use std::cmp::Ordering;
 
 pub use amount::Amount;
-use grammar::{Form, Parts};
+use grammar::{QuantityForm, QuantityParts};
 
 /// The smallest part that is kept: 10⁻⁹. What is smaller is rounded up to it.
 const NANO: i64 = -9;
@@ -42,7 +42,7 @@ pub struct Quantity {
     negative: bool,
     digits: Vec<u8>,
     exponent: i64,
-    form: Form,
+    form: QuantityForm,
     /// The text, where Kubernetes prints it again as it was written.
     kept: Option<String>,
 }
@@ -53,17 +53,17 @@ impl Quantity {
     /// *Errors*: what Kubernetes says of it.
     pub fn parse(text: &str) -> Result<Self, QuantityError> {
         let text = text.trim();
-        let parts = Parts::read(text)?;
-        let Parts { form, exponent, .. } = parts;
+        let parts = QuantityParts::read(text)?;
+        let QuantityParts { form, exponent, .. } = parts;
         let mut digits: Vec<u8> = parts.whole.bytes().chain(parts.fraction.bytes()).collect();
         let kept = text == "0" || is_kept(&parts, &digits);
         let places = i64::try_from(parts.fraction.len()).unwrap_or(i64::MAX);
         let ten_exponent = match form {
-            Form::BinarySi => {
+            QuantityForm::BinarySi => {
                 digits = times_1024(&digits, exponent / 10);
                 -places
             }
-            Form::DecimalSi | Form::DecimalExponent => i64::from(exponent) - places,
+            QuantityForm::DecimalSi | QuantityForm::DecimalExponent => i64::from(exponent) - places,
         };
         let mut result = Self {
             negative: parts.negative,
@@ -74,7 +74,9 @@ impl Quantity {
         };
         result.trim();
         result.round_away(NANO);
-        if form == Form::BinarySi && result.magnitude(&CAP.bytes().collect::<Vec<_>>(), 0).is_gt() {
+        if form == QuantityForm::BinarySi
+            && result.magnitude(&CAP.bytes().collect::<Vec<_>>(), 0).is_gt()
+        {
             result.digits = CAP.bytes().collect();
             result.exponent = 0;
         }
@@ -155,7 +157,7 @@ impl Quantity {
     }
 
     /// The canonical form of a decimal: no digits behind the point, an exponent by threes.
-    fn decimal(&self, form: Form) -> String {
+    fn decimal(&self, form: QuantityForm) -> String {
         let significant =
             self.digits.iter().rposition(|digit| *digit != b'0').map_or(0, |at| at + 1);
         let zeros = i64::try_from(self.digits.len() - significant).unwrap_or(0);
@@ -167,8 +169,8 @@ impl Quantity {
         }
         let number = String::from_utf8_lossy(&digits).into_owned();
         match form {
-            Form::DecimalExponent if exponent != 0 => format!("{number}e{exponent}"),
-            Form::DecimalExponent => number,
+            QuantityForm::DecimalExponent if exponent != 0 => format!("{number}e{exponent}"),
+            QuantityForm::DecimalExponent => number,
             _ => number + decimal_suffix(exponent),
         }
     }
@@ -210,7 +212,9 @@ impl std::fmt::Display for Quantity {
             return formatter.write_str("0");
         }
         let text = match self.form {
-            Form::BinarySi => self.binary().unwrap_or_else(|| self.decimal(Form::DecimalSi)),
+            QuantityForm::BinarySi => {
+                self.binary().unwrap_or_else(|| self.decimal(QuantityForm::DecimalSi))
+            }
             form => self.decimal(form),
         };
         if self.negative {
@@ -263,10 +267,10 @@ fn decimal_suffix(exponent: i64) -> &'static str {
 }
 
 /// Compat: whether Kubernetes takes a text for canonical already, by a rule of thumb.
-fn is_kept(parts: &Parts<'_>, digits: &[u8]) -> bool {
+fn is_kept(parts: &QuantityParts<'_>, digits: &[u8]) -> bool {
     let exponent = parts.exponent;
     match parts.form {
-        Form::BinarySi => {
+        QuantityForm::BinarySi => {
             let used = parts.whole.len() + usize::try_from(exponent * 3 / 10).unwrap_or(0) + 1;
             let number: Option<u64> = parts.whole.parse().ok();
             let fits = |number: u64| {
@@ -275,7 +279,7 @@ fn is_kept(parts: &Parts<'_>, digits: &[u8]) -> bool {
             };
             parts.fraction.is_empty() && used <= 15 && number.is_some_and(fits)
         }
-        Form::DecimalSi | Form::DecimalExponent => {
+        QuantityForm::DecimalSi | QuantityForm::DecimalExponent => {
             let places = i64::try_from(parts.fraction.len()).unwrap_or(i64::MAX);
             let scale = i64::from(exponent).saturating_sub(places);
             digits.len() <= KEPT_DIGITS_MAX

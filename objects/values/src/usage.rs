@@ -15,7 +15,7 @@ use serde_json::Value;
 
 pub use amounts::{Amounts, is_extended, is_native};
 pub use devices::{paid_by_pod, pod_of_claim};
-pub use pods::{Side, asked_of_spec};
+pub use pods::{ResourceSide, asked_of_spec};
 pub use quota::QuotaMeasure;
 
 fn items(value: &Value) -> impl Iterator<Item = &Value> {

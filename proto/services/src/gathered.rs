@@ -23,7 +23,7 @@ const IDLE_BYTES_MAX: usize = 4 << 10;
 
 /// See the module's page.
 #[derive(Debug)]
-pub struct Gathered<I> {
+pub struct GatheredWrites<I> {
     connection: I,
     kept: BytesMut,
     /// Whether a message begins with a piece of its own: a request's headers do.
@@ -32,7 +32,7 @@ pub struct Gathered<I> {
     more_follows: bool,
 }
 
-impl<I: AsyncWrite + Unpin> Gathered<I> {
+impl<I: AsyncWrite + Unpin> GatheredWrites<I> {
     /// Gathers the answers that a server writes to this connection.
     pub fn answers(connection: I) -> Self {
         Self { connection, kept: BytesMut::new(), begins_apart: false, more_follows: false }
@@ -58,7 +58,7 @@ impl<I: AsyncWrite + Unpin> Gathered<I> {
     }
 }
 
-impl<I: AsyncRead + Unpin> AsyncRead for Gathered<I> {
+impl<I: AsyncRead + Unpin> AsyncRead for GatheredWrites<I> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -68,7 +68,7 @@ impl<I: AsyncRead + Unpin> AsyncRead for Gathered<I> {
     }
 }
 
-impl<I: AsyncWrite + Unpin> AsyncWrite for Gathered<I> {
+impl<I: AsyncWrite + Unpin> AsyncWrite for GatheredWrites<I> {
     fn poll_write(
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -115,7 +115,7 @@ impl<I: AsyncWrite + Unpin> AsyncWrite for Gathered<I> {
     }
 }
 
-impl<I: Connected> Connected for Gathered<I> {
+impl<I: Connected> Connected for GatheredWrites<I> {
     type ConnectInfo = I::ConnectInfo;
 
     fn connect_info(&self) -> Self::ConnectInfo {
@@ -158,7 +158,7 @@ mod tests {
         }
     }
 
-    async fn data(connection: &mut Gathered<Calls>, head: &[u8], data: &[u8]) {
+    async fn data(connection: &mut GatheredWrites<Calls>, head: &[u8], data: &[u8]) {
         let parts = [io::IoSlice::new(head), io::IoSlice::new(data)];
         let mut written = 0;
         while written < head.len() + data.len() {
@@ -176,7 +176,7 @@ mod tests {
 
     #[tokio::test]
     async fn an_answer_and_its_end_leave_together_with_the_next_one() {
-        let mut connection = Gathered::answers(Calls::default());
+        let mut connection = GatheredWrites::answers(Calls::default());
         data(&mut connection, b"a", b"1").await;
         connection.write_all(b"end").await.expect("it writes");
         data(&mut connection, b"b", b"2").await;
@@ -191,7 +191,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_request_leaves_with_its_headers() {
-        let mut connection = Gathered::requests(Calls::default());
+        let mut connection = GatheredWrites::requests(Calls::default());
         connection.write_all(b"headers").await.expect("it writes");
         connection.flush().await.expect("it flushes");
         data(&mut connection, b"a", b"1").await;
@@ -203,7 +203,7 @@ mod tests {
 
     #[tokio::test]
     async fn data_without_an_end_leaves_in_the_next_turn() {
-        let mut connection = Gathered::answers(Calls::default());
+        let mut connection = GatheredWrites::answers(Calls::default());
         data(&mut connection, b"a", b"1").await;
         assert!(connection.connection.0.is_empty());
         connection.flush().await.expect("it flushes");
@@ -215,7 +215,7 @@ mod tests {
 
     #[tokio::test]
     async fn the_order_stays_when_long_data_follows_short() {
-        let mut connection = Gathered::answers(Calls::default());
+        let mut connection = GatheredWrites::answers(Calls::default());
         let long = vec![b'x'; 3 * KEPT_BYTES_MAX];
         data(&mut connection, b"a", b"1").await;
         data(&mut connection, b"b", &long).await;

@@ -17,7 +17,7 @@ use services::etcdserverpb::watch_server::{Watch, WatchServer};
 use tokio_stream::{Stream, StreamExt};
 use tonic::{Request, Response, Status, Streaming};
 
-type Answers<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
+type FixedAnswers<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 fn header() -> ResponseHeader {
     ResponseHeader { cluster_id: 1, member_id: 2, revision: 3, raft_term: 4 }
@@ -39,11 +39,11 @@ fn encoded(key: &'static str) -> spliced::EncodedKeyValue {
 }
 
 /// Answers every call with the same fixed content.
-struct Fixed;
+struct FixedService;
 
 #[tonic::async_trait]
-impl Kv for Fixed {
-    type RangeStreamStream = Answers<spliced::RangeStreamResponse>;
+impl Kv for FixedService {
+    type RangeStreamStream = FixedAnswers<spliced::RangeStreamResponse>;
 
     async fn range(
         &self,
@@ -98,8 +98,8 @@ impl Kv for Fixed {
 }
 
 #[tonic::async_trait]
-impl Watch for Fixed {
-    type WatchStream = Answers<spliced::WatchResponse>;
+impl Watch for FixedService {
+    type WatchStream = FixedAnswers<spliced::WatchResponse>;
 
     async fn watch(
         &self,
@@ -120,7 +120,7 @@ impl Watch for Fixed {
 
 #[tokio::test]
 async fn range_answers_arrive_as_plain_key_values() {
-    let mut client = KvClient::new(KvServer::new(Fixed));
+    let mut client = KvClient::new(KvServer::new(FixedService));
     let request = RangeRequest { key: "a".into(), ..Default::default() };
     let answer = client.range(request).await.expect("answers").into_inner();
     assert_eq!(answer.header, Some(header()));
@@ -131,7 +131,7 @@ async fn range_answers_arrive_as_plain_key_values() {
 
 #[tokio::test]
 async fn streamed_ranges_arrive_piece_by_piece() {
-    let mut client = KvClient::new(KvServer::new(Fixed));
+    let mut client = KvClient::new(KvServer::new(FixedService));
     let stream = client.range_stream(RangeRequest::default()).await.expect("answers").into_inner();
     let pieces: Vec<_> = stream.collect().await;
     let keys: Vec<_> = pieces
@@ -143,7 +143,7 @@ async fn streamed_ranges_arrive_piece_by_piece() {
 
 #[tokio::test]
 async fn write_answers_arrive_as_plain_key_values() {
-    let mut client = KvClient::new(KvServer::new(Fixed));
+    let mut client = KvClient::new(KvServer::new(FixedService));
     let put = client.put(PutRequest::default()).await.expect("answers").into_inner();
     assert_eq!(put.prev_kv, Some(kv("a")));
     let delete = client.delete_range(DeleteRangeRequest::default()).await.expect("answers");
@@ -157,7 +157,7 @@ async fn write_answers_arrive_as_plain_key_values() {
 
 #[tokio::test]
 async fn watch_answers_arrive_as_plain_events() {
-    let mut client = WatchClient::new(WatchServer::new(Fixed));
+    let mut client = WatchClient::new(WatchServer::new(FixedService));
     let requests = tokio_stream::empty::<WatchRequest>();
     let mut stream = client.watch(requests).await.expect("answers").into_inner();
     let answer = stream.message().await.expect("no error").expect("an answer");
@@ -169,7 +169,7 @@ async fn watch_answers_arrive_as_plain_events() {
 
 #[tokio::test]
 async fn an_error_arrives_with_its_code_and_text() {
-    let mut client = KvClient::new(KvServer::new(Fixed));
+    let mut client = KvClient::new(KvServer::new(FixedService));
     let status = client.compact(CompactionRequest::default()).await.expect_err("refused");
     let error = proto::status::EtcdError::from_message(status.message()).expect("in the table");
     assert_eq!(error, proto::status::EtcdError::Compacted);

@@ -54,7 +54,7 @@ pub(crate) const RECORD_HEADER_BYTES: usize = 9;
 
 /// Whose log it is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Owner {
+pub struct LogOwner {
     /// The cluster's id.
     pub cluster_id: u64,
     /// The member's id.
@@ -64,7 +64,7 @@ pub struct Owner {
 /// What a segment says of itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct SegmentHeader {
-    pub(crate) owner: Owner,
+    pub(crate) owner: LogOwner,
     pub(crate) number: u64,
     pub(crate) first_sequence: u64,
     pub(crate) chain: u32,
@@ -117,7 +117,7 @@ impl SegmentHeader {
             return Err(BadSegment::Damaged);
         }
         Ok(Self {
-            owner: Owner { cluster_id: u64_at(header, 16), member_id: u64_at(header, 24) },
+            owner: LogOwner { cluster_id: u64_at(header, 16), member_id: u64_at(header, 24) },
             number,
             first_sequence,
             chain: u32_at(header, 48),
@@ -356,7 +356,7 @@ mod tests {
 
     #[test]
     fn the_segment_header_is_these_bytes() {
-        let owner = Owner { cluster_id: 0x1122, member_id: 0x3344 };
+        let owner = LogOwner { cluster_id: 0x1122, member_id: 0x3344 };
         let header = SegmentHeader { owner, number: 5, first_sequence: 6, chain: 7 };
         let bytes = header.encode();
         assert_eq!(

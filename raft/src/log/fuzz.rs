@@ -19,7 +19,7 @@ use super::codec::{decode_vote, encode_vote};
 use super::entry::LogEntry as _;
 use super::error::LogError;
 use super::format::{
-    ALIGNMENT_BYTES, GROUP_HEADER_BYTES, GROUP_MAGIC, NUMBER_MAX, Owner, RECORD_HEADER_BYTES,
+    ALIGNMENT_BYTES, GROUP_HEADER_BYTES, GROUP_MAGIC, LogOwner, NUMBER_MAX, RECORD_HEADER_BYTES,
     SegmentHeader, segment_name, u64_at,
 };
 use super::handle::{Driver, Log, LogLimits};
@@ -27,11 +27,11 @@ use super::inspect::inspect_files;
 use super::memory_files::MemoryLogFiles;
 use super::recover::TornTail;
 use super::seal::seal;
-use super::state::Position;
+use super::state::LogPosition;
 use crate::types::{Entry, Payload, log_id, vote};
 
 /// Whose log the inputs must be.
-pub const FUZZ_OWNER: Owner = Owner { cluster_id: 7, member_id: 9 };
+pub const FUZZ_OWNER: LogOwner = LogOwner { cluster_id: 7, member_id: 9 };
 /// Small segments, so that what is appended begins new ones; almost no cache, so that entries are
 /// read from the files.
 const LIMITS: LogLimits =
@@ -92,13 +92,13 @@ fn check(files: &MemoryLogFiles, bytes: usize) {
     drop((log, driver));
     let (log, ..) = open(files).expect("what was written is sound");
     assert!(log.vote() == Some(voted), "the vote was written");
-    let last = Position { term: u64::MAX, index };
+    let last = LogPosition { term: u64::MAX, index };
     assert!(log.ends() == (found.purged, Some(last)), "the entry was written");
 }
 
-type Opened = (Log<Entry>, Driver<Entry>, Option<TornTail>);
+type OpenLog = (Log<Entry>, Driver<Entry>, Option<TornTail>);
 
-fn open(files: &MemoryLogFiles) -> Result<Opened, LogError> {
+fn open(files: &MemoryLogFiles) -> Result<OpenLog, LogError> {
     Log::open(Arc::new(files.clone()), FUZZ_OWNER, LIMITS)
 }
 
@@ -106,9 +106,9 @@ fn open(files: &MemoryLogFiles) -> Result<Opened, LogError> {
 #[derive(PartialEq)]
 struct Contents {
     vote: Option<Vec<u8>>,
-    committed: Option<Position>,
-    purged: Option<Position>,
-    last: Option<Position>,
+    committed: Option<LogPosition>,
+    purged: Option<LogPosition>,
+    last: Option<LogPosition>,
     entries: Result<Vec<Entry>, io::ErrorKind>,
 }
 
@@ -240,7 +240,7 @@ mod tests {
     }
 
     /// Opens what is laid out.
-    fn opened(parts: &[u8]) -> Result<Opened, LogError> {
+    fn opened(parts: &[u8]) -> Result<OpenLog, LogError> {
         let files = MemoryLogFiles::new();
         for (number, segment) in laid_out(parts) {
             files.place(&segment_name(number), segment);
@@ -284,6 +284,6 @@ mod tests {
         let (log, _, torn) = opened(&parts.concat()).expect("sound");
         assert!(torn.is_none());
         assert_eq!(log.vote().as_deref(), Some(&[7][..]));
-        assert_eq!(log.committed(), Some(Position { term: 1, index: 3 }));
+        assert_eq!(log.committed(), Some(LogPosition { term: 1, index: 3 }));
     }
 }

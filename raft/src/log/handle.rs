@@ -17,14 +17,14 @@ use super::backlog::LogBacklog;
 use super::entry::LogEntry;
 use super::error::LogError;
 use super::files::{LogFile, LogFiles};
-use super::format::{NUMBER_MAX, Owner, segment_name};
+use super::format::{LogOwner, NUMBER_MAX, segment_name};
 use super::recover::{TornTail, read_entry, recover};
-use super::state::{Found, Place, Position, State};
+use super::state::{EntryLocation, LogPosition, LogState, RecordLocation};
 use super::wake::Wake;
-use super::writer::{Pending, Writer};
+use super::writer::{LogWriter, PendingRecord};
 
 /// Called once, when what it belongs to is durable or never will be.
-pub type Done = Box<dyn FnOnce(io::Result<()>) + Send>;
+pub type SyncCallback = Box<dyn FnOnce(io::Result<()>) + Send>;
 
 /// Sizes of a log.
 #[derive(Debug, Clone, Copy)]
@@ -46,7 +46,7 @@ impl Default for LogLimits {
 
 /// A log that is open. Clones share it.
 pub struct Log<E> {
-    shared: Arc<Shared<E>>,
+    shared: Arc<SharedLog<E>>,
 }
 
 impl<E> Clone for Log<E> {
@@ -55,7 +55,7 @@ impl<E> Clone for Log<E> {
     }
 }
 
-struct Shared<E> {
+struct SharedLog<E> {
     files: Arc<dyn LogFiles>,
     front: Mutex<Front<E>>,
     wake: Wake,
@@ -65,21 +65,21 @@ struct Shared<E> {
 }
 
 struct Front<E> {
-    state: State<E>,
-    queue: Vec<Pending<E>>,
+    state: LogState<E>,
+    queue: Vec<PendingRecord<E>>,
     /// Whether no record tells yet what is committed.
     owes_commit: bool,
-    done: Vec<Done>,
+    done: Vec<SyncCallback>,
     failed: Option<String>,
     closing: bool,
 }
 
 /// The writing half: whoever drives the log owns it.
 pub struct Driver<E> {
-    shared: Arc<Shared<E>>,
-    writer: Writer,
+    shared: Arc<SharedLog<E>>,
+    writer: LogWriter,
     /// Those whose records are being written now.
-    in_flight: Vec<Done>,
+    in_flight: Vec<SyncCallback>,
 }
 
 impl<E: LogEntry> Log<E> {
@@ -88,11 +88,11 @@ impl<E: LogEntry> Log<E> {
     /// Nothing is written to disk until the driver is run.
     pub fn open(
         files: Arc<dyn LogFiles>,
-        owner: Owner,
+        owner: LogOwner,
         limits: LogLimits,
     ) -> Result<(Self, Driver<E>, Option<TornTail>), LogError> {
         let recovered = recover(&*files, Some(owner), limits.cached_bytes_max, &mut |_, _, _| ())?;
-        let writer = Writer::open(Arc::clone(&files), owner, limits.segment_bytes, &recovered)?;
+        let writer = LogWriter::open(Arc::clone(&files), owner, limits.segment_bytes, &recovered)?;
         if let Some(TornTail { file, offset }) = &recovered.torn {
             tracing::warn!(
                 %file, offset, directory = %files.describe(),
@@ -107,7 +107,7 @@ impl<E: LogEntry> Log<E> {
             failed: None,
             closing: false,
         };
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(SharedLog {
             files,
             front: Mutex::new(front),
             wake: Wake::default(),
@@ -121,7 +121,11 @@ impl<E: LogEntry> Log<E> {
     /// Appends entries; they are readable when this returns and durable when `done` is called.
     ///
     /// *Errors*: an index that does not follow the last or that no log comes to; a failed log.
-    pub fn append(&self, entries: impl IntoIterator<Item = E>, done: Done) -> io::Result<()> {
+    pub fn append(
+        &self,
+        entries: impl IntoIterator<Item = E>,
+        done: SyncCallback,
+    ) -> io::Result<()> {
         let mut front = self.shared.front();
         front.check()?;
         for entry in entries {
@@ -132,7 +136,7 @@ impl<E: LogEntry> Log<E> {
             }
             self.shared.backlog.add(entry.bytes());
             front.state.push(entry.clone());
-            front.queue.push(Pending::Entry(entry));
+            front.queue.push(PendingRecord::Entry(entry));
         }
         front.done.push(done);
         drop(front);
@@ -141,13 +145,13 @@ impl<E: LogEntry> Log<E> {
     }
 
     /// Saves the vote; durable when `done` is called.
-    pub fn save_vote(&self, vote: Bytes, done: Done) -> io::Result<()> {
-        self.queue(Pending::Vote(vote.clone()), Some(done), |state| state.vote = Some(vote))
+    pub fn save_vote(&self, vote: Bytes, done: SyncCallback) -> io::Result<()> {
+        self.queue(PendingRecord::Vote(vote.clone()), Some(done), |state| state.vote = Some(vote))
     }
 
     /// Notes what is committed; written with whatever comes next or when idle, with no sync of its
     /// own.
-    pub fn save_committed(&self, at: Position) -> io::Result<()> {
+    pub fn save_committed(&self, at: LogPosition) -> io::Result<()> {
         let mut front = self.shared.front();
         front.check()?;
         front.state.committed = Some(at);
@@ -158,12 +162,12 @@ impl<E: LogEntry> Log<E> {
     /// Drops the entries after `last`; `None` drops all.
     pub fn truncate_after(&self, last: Option<u64>) -> io::Result<()> {
         let keep = last.map_or(0, |last| last + 1);
-        self.queue(Pending::Truncate(keep), None, |state| state.truncate_after(last))
+        self.queue(PendingRecord::Truncate(keep), None, |state| state.truncate_after(last))
     }
 
     /// Gives up the entries up to and with `upto`; their segments are used again.
-    pub fn purge(&self, upto: Position) -> io::Result<()> {
-        self.queue(Pending::Purge(upto), None, |state| state.purge(upto))
+    pub fn purge(&self, upto: LogPosition) -> io::Result<()> {
+        self.queue(PendingRecord::Purge(upto), None, |state| state.purge(upto))
     }
 
     /// Drops what contradicts a state that is applied up to and with `applied`; true if it did.
@@ -172,7 +176,7 @@ impl<E: LogEntry> Log<E> {
     /// hold it durably. After a crash the log can then end in entries of an older leader that the
     /// state has overruled. One of another term at the applied index proves that it and all after
     /// it were never committed, and it is not known where before it they begin: all of them go.
-    pub fn drop_overruled(&self, applied: Position) -> io::Result<bool> {
+    pub fn drop_overruled(&self, applied: LogPosition) -> io::Result<bool> {
         let term = self.shared.front().state.term_at(applied.index);
         if term.is_none_or(|term| term == applied.term) {
             return Ok(false);
@@ -184,9 +188,9 @@ impl<E: LogEntry> Log<E> {
 
     fn queue(
         &self,
-        record: Pending<E>,
-        done: Option<Done>,
-        change: impl FnOnce(&mut State<E>),
+        record: PendingRecord<E>,
+        done: Option<SyncCallback>,
+        change: impl FnOnce(&mut LogState<E>),
     ) -> io::Result<()> {
         let mut front = self.shared.front();
         front.check()?;
@@ -206,7 +210,7 @@ impl<E: LogEntry> Log<E> {
 
     /// What was last noted as committed.
     #[must_use]
-    pub fn committed(&self) -> Option<Position> {
+    pub fn committed(&self) -> Option<LogPosition> {
         self.shared.front().state.committed
     }
 
@@ -218,7 +222,7 @@ impl<E: LogEntry> Log<E> {
 
     /// The purged and the last log id.
     #[must_use]
-    pub fn ends(&self) -> (Option<Position>, Option<Position>) {
+    pub fn ends(&self) -> (Option<LogPosition>, Option<LogPosition>) {
         let front = self.shared.front();
         (front.state.purged, front.state.last())
     }
@@ -249,15 +253,15 @@ impl<E: LogEntry> Log<E> {
         &self,
         (from, to): (u64, u64),
         bytes_max: usize,
-        from_disk: impl Fn(Place, u64) -> Result<Option<E>, F>,
+        from_disk: impl Fn(RecordLocation, u64) -> Result<Option<E>, F>,
     ) -> Result<Vec<E>, F> {
         let (mut entries, mut bytes) = (Vec::new(), 0);
         for index in from..to {
             let found = self.shared.front().state.find(index);
             let entry = match found {
                 None => None,
-                Some(Found::Cached(entry)) => Some(entry),
-                Some(Found::OnDisk(place)) => from_disk(place, index)?,
+                Some(EntryLocation::Cached(entry)) => Some(entry),
+                Some(EntryLocation::OnDisk(place)) => from_disk(place, index)?,
             };
             let Some(entry) = entry else { break };
             bytes += entry.bytes();
@@ -269,12 +273,12 @@ impl<E: LogEntry> Log<E> {
         Ok(entries)
     }
 
-    fn is_at(&self, index: u64, place: Place) -> bool {
+    fn is_at(&self, index: u64, place: RecordLocation) -> bool {
         let found = self.shared.front().state.find(index);
-        matches!(found, Some(Found::OnDisk(now)) if now == place)
+        matches!(found, Some(EntryLocation::OnDisk(now)) if now == place)
     }
 
-    fn read_placed(&self, place: Place, index: u64) -> io::Result<E> {
+    fn read_placed(&self, place: RecordLocation, index: u64) -> io::Result<E> {
         let mut readers = self.shared.readers.lock().unwrap_or_else(PoisonError::into_inner);
         let file = match readers.get(&place.segment) {
             Some(file) => Arc::clone(file),
@@ -301,7 +305,7 @@ impl<E: LogEntry> Log<E> {
     }
 }
 
-impl<E> Shared<E> {
+impl<E> SharedLog<E> {
     fn front(&self) -> MutexGuard<'_, Front<E>> {
         self.front.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -317,9 +321,9 @@ impl<E> Front<E> {
     }
 
     /// The record of what is committed, unless one tells it already.
-    fn take_commit(&mut self) -> Option<Pending<E>> {
+    fn take_commit(&mut self) -> Option<PendingRecord<E>> {
         let committed = self.state.committed.filter(|_| std::mem::take(&mut self.owes_commit));
-        committed.map(Pending::Committed)
+        committed.map(PendingRecord::Committed)
     }
 }
 
@@ -351,7 +355,7 @@ impl<E: LogEntry> Driver<E> {
             queue.extend(front.take_commit());
             queue
         };
-        let synced = queue.iter().any(Pending::needs_sync) || !self.in_flight.is_empty();
+        let synced = queue.iter().any(PendingRecord::needs_sync) || !self.in_flight.is_empty();
         match self.write_and_sync(&queue, synced, sync_timer) {
             Ok(()) => self.in_flight.drain(..).for_each(|done| done(Ok(()))),
             Err(error) => self.fail(&error),
@@ -361,7 +365,7 @@ impl<E: LogEntry> Driver<E> {
 
     fn write_and_sync(
         &mut self,
-        queue: &[Pending<E>],
+        queue: &[PendingRecord<E>],
         sync: bool,
         sync_timer: impl FnOnce(&mut dyn FnMut()),
     ) -> io::Result<()> {
@@ -370,9 +374,9 @@ impl<E: LogEntry> Driver<E> {
             let mut outcome = Ok(());
             sync_timer(&mut || outcome = self.writer.sync());
             outcome?;
-            self.shared.backlog.synced(queue.iter().map(Pending::entry_bytes).sum());
+            self.shared.backlog.synced(queue.iter().map(PendingRecord::entry_bytes).sum());
         }
-        let purged = queue.iter().any(|record| matches!(record, Pending::Purge(_)));
+        let purged = queue.iter().any(|record| matches!(record, PendingRecord::Purge(_)));
         let mut front = self.shared.front();
         for (position, place) in placed {
             front.state.placed(position, place);

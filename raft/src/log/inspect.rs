@@ -12,7 +12,7 @@ use super::error::LogError;
 use super::files::{LogFiles, RealLogFiles};
 use super::format::{Record, RecordKind, position_of};
 use super::recover::{TornTail, recover};
-use super::state::Position;
+use super::state::LogPosition;
 
 /// One record as it lies in the log.
 #[derive(Debug, Clone)]
@@ -24,22 +24,22 @@ pub struct InspectedRecord {
     /// What it is about.
     pub kind: RecordKind,
     /// Term and index, for the kinds that have them.
-    pub position: Option<Position>,
+    pub position: Option<LogPosition>,
     /// Its payload's length in bytes.
     pub payload_bytes: usize,
 }
 
 /// What a log holds, in numbers.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Report {
+pub struct LogReport {
     /// Sound records.
     pub records: u64,
     /// The index of the first entry and one past the last.
     pub entries: std::ops::Range<u64>,
     /// What was purged.
-    pub purged: Option<Position>,
+    pub purged: Option<LogPosition>,
     /// What was last noted as committed.
-    pub committed: Option<Position>,
+    pub committed: Option<LogPosition>,
     /// A torn last write: it will be dropped when the member starts.
     pub torn: Option<TornTail>,
 }
@@ -75,7 +75,10 @@ impl LogEntry for Opaque {
 /// Shows every sound record to `visit`, oldest first.
 ///
 /// *Errors*: damage, after the records before it were shown; a running member's log may look torn.
-pub fn inspect(directory: &Path, visit: impl FnMut(InspectedRecord)) -> Result<Report, LogError> {
+pub fn inspect(
+    directory: &Path,
+    visit: impl FnMut(InspectedRecord),
+) -> Result<LogReport, LogError> {
     inspect_files(&RealLogFiles::open_read_only(directory)?, visit)
 }
 
@@ -83,7 +86,7 @@ pub fn inspect(directory: &Path, visit: impl FnMut(InspectedRecord)) -> Result<R
 pub fn inspect_files(
     files: &dyn LogFiles,
     mut visit: impl FnMut(InspectedRecord),
-) -> Result<Report, LogError> {
+) -> Result<LogReport, LogError> {
     let mut records = 0;
     let mut show = |file: &str, offset: u64, record: &Record| {
         records += 1;
@@ -94,13 +97,13 @@ pub fn inspect_files(
             file: file.to_owned(),
             offset,
             kind: record.kind,
-            position: position.map(|(term, index)| Position { term, index }),
+            position: position.map(|(term, index)| LogPosition { term, index }),
             payload_bytes: record.payload.len(),
         });
     };
     let recovered = recover::<Opaque>(files, None, 0, &mut show)?;
     let state = &recovered.state;
-    Ok(Report {
+    Ok(LogReport {
         records,
         entries: state.first_index()..state.end_index(),
         purged: state.purged,
@@ -117,6 +120,6 @@ pub fn voted_term(files: &dyn LogFiles) -> Result<Option<u64>, LogError> {
 }
 
 /// Checks every checksum and the chain.
-pub fn verify(directory: &Path) -> Result<Report, LogError> {
+pub fn verify(directory: &Path) -> Result<LogReport, LogError> {
     inspect(directory, |_| ())
 }

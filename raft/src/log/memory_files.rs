@@ -18,11 +18,11 @@ const SECTOR_BYTES: usize = 512;
 /// A directory that outlives the log that uses it, as a disk outlives a process. Clones share it.
 #[derive(Debug, Clone, Default)]
 pub struct MemoryLogFiles {
-    disk: Arc<Mutex<Disk>>,
+    disk: Arc<Mutex<MemoryDisk>>,
 }
 
 #[derive(Debug, Default, Clone)]
-struct Disk {
+struct MemoryDisk {
     names: BTreeMap<String, u64>,
     /// The names as the directory's last sync left them.
     synced_names: BTreeMap<String, u64>,
@@ -110,7 +110,7 @@ impl MemoryLogFiles {
         disk.synced_names.insert(name.to_owned(), id);
     }
 
-    fn disk(&self) -> MutexGuard<'_, Disk> {
+    fn disk(&self) -> MutexGuard<'_, MemoryDisk> {
         self.disk.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -122,7 +122,7 @@ impl Content {
     }
 }
 
-impl Disk {
+impl MemoryDisk {
     fn add(&mut self, bytes: Vec<u8>) -> u64 {
         let id = self.next_content;
         self.next_content += 1;
@@ -208,7 +208,7 @@ impl LogFiles for MemoryLogFiles {
 
 #[derive(Debug)]
 struct MemoryLogFile {
-    disk: Arc<Mutex<Disk>>,
+    disk: Arc<Mutex<MemoryDisk>>,
     id: u64,
 }
 

@@ -16,15 +16,15 @@ use super::entry::LogEntry;
 use super::error::LogError;
 use super::files::{LogFile, LogFiles};
 use super::format::{
-    ALIGNMENT_BYTES, BadSegment, FORMAT, GROUP_HEADER_BYTES, GroupHeader, NUMBER_MAX, Owner,
+    ALIGNMENT_BYTES, BadSegment, FORMAT, GROUP_HEADER_BYTES, GroupHeader, LogOwner, NUMBER_MAX,
     RECORD_HEADER_BYTES, Record, RecordKind, SegmentHeader, position_of, records, segment_name,
     segment_number,
 };
-use super::state::{Place, Position, State};
+use super::state::{LogPosition, LogState, RecordLocation};
 
 /// Where writing goes on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct End {
+pub(crate) struct LogEnd {
     pub(crate) segment: u64,
     pub(crate) offset: u64,
     /// The sequence of the next group.
@@ -43,10 +43,10 @@ pub struct TornTail {
 
 /// A log that was read back.
 #[derive(Debug)]
-pub(crate) struct Recovered<E> {
-    pub(crate) state: State<E>,
+pub(crate) struct RecoveredLog<E> {
+    pub(crate) state: LogState<E>,
     /// `None` when there is no segment yet.
-    pub(crate) end: Option<End>,
+    pub(crate) end: Option<LogEnd>,
     pub(crate) torn: Option<TornTail>,
     /// Where in the last segment the first group begins whose sync no group tells of; the end if
     /// there is none.
@@ -63,16 +63,16 @@ pub(crate) type Visit<'a> = &'a mut dyn FnMut(&str, u64, &Record);
 /// Reads the whole log. `owner`: whose it must be; `None` takes anyone's.
 pub(crate) fn recover<E: LogEntry>(
     files: &dyn LogFiles,
-    owner: Option<Owner>,
+    owner: Option<LogOwner>,
     cached_bytes_max: usize,
     visit: Visit<'_>,
-) -> Result<Recovered<E>, LogError> {
+) -> Result<RecoveredLog<E>, LogError> {
     let mut numbers: Vec<u64> =
         files.list()?.iter().filter_map(|name| segment_number(name)).collect();
     numbers.sort_unstable();
-    let state = State::new(cached_bytes_max);
-    let mut reading = Reading { files, owner, state, visit, groups: Vec::new(), told: 0 };
-    let mut cursor: Option<End> = None;
+    let state = LogState::new(cached_bytes_max);
+    let mut reading = LogRecovery { files, owner, state, visit, groups: Vec::new(), told: 0 };
+    let mut cursor: Option<LogEnd> = None;
     let mut begun = Vec::new();
     for (at, number) in numbers.iter().copied().enumerate() {
         match reading.segment(number, cursor)? {
@@ -88,10 +88,10 @@ pub(crate) fn recover<E: LogEntry>(
     reading.end(cursor, begun, &[])
 }
 
-struct Reading<'a, E> {
+struct LogRecovery<'a, E> {
     files: &'a dyn LogFiles,
-    owner: Option<Owner>,
-    state: State<E>,
+    owner: Option<LogOwner>,
+    state: LogState<E>,
     visit: Visit<'a>,
     /// Sequence and offset of each sound group of the segment read last.
     groups: Vec<(u64, u64)>,
@@ -99,9 +99,9 @@ struct Reading<'a, E> {
     told: u64,
 }
 
-impl<E: LogEntry> Reading<'_, E> {
+impl<E: LogEntry> LogRecovery<'_, E> {
     /// Reads a segment up to its first group that is not sound; `None` when it does not follow.
-    fn segment(&mut self, number: u64, before: Option<End>) -> Result<Option<End>, LogError> {
+    fn segment(&mut self, number: u64, before: Option<LogEnd>) -> Result<Option<LogEnd>, LogError> {
         let name = segment_name(number);
         let bytes = self.read_whole(&name)?;
         let header = match SegmentHeader::decode(&bytes) {
@@ -125,7 +125,7 @@ impl<E: LogEntry> Reading<'_, E> {
         if header.number != number || !follows {
             return Ok(None);
         }
-        let mut end = End {
+        let mut end = LogEnd {
             segment: number,
             offset: ALIGNMENT_BYTES as u64,
             sequence: header.first_sequence,
@@ -156,7 +156,7 @@ impl<E: LogEntry> Reading<'_, E> {
         Ok(read_from(&*file, 0)?)
     }
 
-    fn check_owner(&self, found: Owner) -> Result<(), LogError> {
+    fn check_owner(&self, found: LogOwner) -> Result<(), LogError> {
         match self.owner {
             Some(owner) if owner != found => Err(LogError::Foreign {
                 directory: self.files.describe(),
@@ -178,7 +178,8 @@ impl<E: LogEntry> Reading<'_, E> {
     ) -> Result<(), LogError> {
         (self.visit)(name, offset, record);
         let wrong = |what: String| self.damaged(name, offset, what);
-        let position = position_of(&record.payload).map(|(term, index)| Position { term, index });
+        let position =
+            position_of(&record.payload).map(|(term, index)| LogPosition { term, index });
         let position = match position {
             Some(position) if position.index > NUMBER_MAX => Err("an index that no log comes to"),
             position => position.ok_or("a payload that is too short"),
@@ -211,7 +212,7 @@ impl<E: LogEntry> Reading<'_, E> {
         name: &str,
         segment: u64,
         offset: u64,
-        position: Position,
+        position: LogPosition,
         record: &Record,
     ) -> Result<(), LogError> {
         if self.state.purged.is_some_and(|purged| position.index <= purged.index) {
@@ -224,17 +225,17 @@ impl<E: LogEntry> Reading<'_, E> {
             return Err(self.damaged(name, offset, what));
         }
         let payload_bytes = u32::try_from(record.payload.len()).unwrap_or(u32::MAX);
-        self.state.push_placed(position, Place { segment, offset, payload_bytes });
+        self.state.push_placed(position, RecordLocation { segment, offset, payload_bytes });
         Ok(())
     }
 
     /// Ends the log, or finds that it may not end there.
     fn end(
         self,
-        cursor: Option<End>,
+        cursor: Option<LogEnd>,
         segments: Vec<u64>,
         beyond: &[u64],
-    ) -> Result<Recovered<E>, LogError> {
+    ) -> Result<RecoveredLog<E>, LogError> {
         let Some(end) = cursor else {
             return self.nothing_begun(beyond);
         };
@@ -255,11 +256,11 @@ impl<E: LogEntry> Reading<'_, E> {
         let unproven_from = unproven.map_or(end.offset, |(_, offset)| *offset);
         let torn = torn.then(|| TornTail { file: segment_name(end.segment), offset: end.offset });
         let (state, beyond) = (self.state, beyond.to_vec());
-        Ok(Recovered { state, end: Some(end), torn, unproven_from, segments, beyond })
+        Ok(RecoveredLog { state, end: Some(end), torn, unproven_from, segments, beyond })
     }
 
     /// No segment was begun: fine for a new log, damage if a group says that there was something.
-    fn nothing_begun(self, beyond: &[u64]) -> Result<Recovered<E>, LogError> {
+    fn nothing_begun(self, beyond: &[u64]) -> Result<RecoveredLog<E>, LogError> {
         for number in beyond {
             if self.evidence(*number, 0, 1)?.is_some_and(|synced| synced > 0) {
                 let what = "the segment's header is not sound".to_owned();
@@ -268,7 +269,7 @@ impl<E: LogEntry> Reading<'_, E> {
         }
         let (state, beyond) = (self.state, beyond.to_vec());
         let segments = Vec::new();
-        Ok(Recovered { state, end: None, torn: None, unproven_from: 0, segments, beyond })
+        Ok(RecoveredLog { state, end: None, torn: None, unproven_from: 0, segments, beyond })
     }
 
     /// The highest synced sequence told by headers of this segment from an offset on, among those
@@ -283,7 +284,7 @@ impl<E: LogEntry> Reading<'_, E> {
             .max())
     }
 
-    fn check_first_index(&self, end: End) -> Result<(), LogError> {
+    fn check_first_index(&self, end: LogEnd) -> Result<(), LogError> {
         let (first, purged) = (self.state.first_index(), self.state.purged);
         let empty = first == self.state.end_index();
         if let Some(purged) = purged.filter(|purged| !empty && first != purged.index + 1) {
@@ -310,7 +311,7 @@ impl<E: LogEntry> Reading<'_, E> {
 }
 
 /// The header and body of the group at the end, if it is sound and follows.
-fn sound_group(bytes: &Bytes, end: End) -> Option<(GroupHeader, Bytes)> {
+fn sound_group(bytes: &Bytes, end: LogEnd) -> Option<(GroupHeader, Bytes)> {
     let at = usize::try_from(end.offset).ok()?;
     let header = GroupHeader::decode(bytes.get(at..)?)?;
     let follows = header.segment == end.segment
@@ -335,7 +336,7 @@ fn read_from(file: &dyn LogFile, offset: u64) -> io::Result<Bytes> {
 /// *Errors*: `InvalidData` when the bytes are not the record that was written there.
 pub(crate) fn read_entry<E: LogEntry>(
     file: &dyn LogFile,
-    place: Place,
+    place: RecordLocation,
     index: u64,
 ) -> io::Result<E> {
     let length = RECORD_HEADER_BYTES + place.payload_bytes as usize;
@@ -350,7 +351,7 @@ pub(crate) fn read_entry<E: LogEntry>(
         (at == index && (entry.term(), entry.index()) == (term, index)).then_some(entry)
     });
     entry.ok_or_else(|| {
-        let Place { segment, offset, .. } = place;
+        let RecordLocation { segment, offset, .. } = place;
         let what = format!("entry {index} in {} at {offset} is not sound", segment_name(segment));
         io::Error::new(io::ErrorKind::InvalidData, what)
     })

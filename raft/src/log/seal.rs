@@ -58,13 +58,13 @@ fn seal_records(mut body: &mut [u8]) {
 #[cfg(test)]
 mod tests {
     use super::super::format::{
-        ALIGNMENT_BYTES, GroupBuilder, Owner, RecordKind, SegmentHeader, position_bytes,
+        ALIGNMENT_BYTES, GroupBuilder, LogOwner, RecordKind, SegmentHeader, position_bytes,
     };
     use super::seal;
 
     #[test]
     fn a_sound_segment_stays_as_it_is_and_an_altered_one_is_sound_again() {
-        let owner = Owner { cluster_id: 7, member_id: 9 };
+        let owner = LogOwner { cluster_id: 7, member_id: 9 };
         let mut segment = SegmentHeader { owner, number: 1, first_sequence: 1, chain: 5 }.encode();
         let mut chain = 5;
         for sequence in 1..=3 {

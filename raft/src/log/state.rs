@@ -15,7 +15,7 @@ use super::entry::LogEntry;
 
 /// A term and an index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Position {
+pub struct LogPosition {
     /// The leader's term.
     pub term: u64,
     /// The entry's index.
@@ -24,41 +24,41 @@ pub struct Position {
 
 /// Where a record lies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Place {
+pub(crate) struct RecordLocation {
     pub(crate) segment: u64,
     pub(crate) offset: u64,
     pub(crate) payload_bytes: u32,
 }
 
 #[derive(Debug)]
-struct Slot<E> {
+struct EntrySlot<E> {
     term: u64,
-    place: Option<Place>,
+    place: Option<RecordLocation>,
     cached: Option<E>,
 }
 
 /// An entry as it is found: in memory or on disk.
 #[derive(Debug)]
-pub(crate) enum Found<E> {
+pub(crate) enum EntryLocation<E> {
     Cached(E),
-    OnDisk(Place),
+    OnDisk(RecordLocation),
 }
 
 /// The log's contents.
 #[derive(Debug)]
-pub(crate) struct State<E> {
+pub(crate) struct LogState<E> {
     pub(crate) vote: Option<Bytes>,
-    pub(crate) committed: Option<Position>,
-    pub(crate) purged: Option<Position>,
+    pub(crate) committed: Option<LogPosition>,
+    pub(crate) purged: Option<LogPosition>,
     first_index: u64,
-    slots: VecDeque<Slot<E>>,
+    slots: VecDeque<EntrySlot<E>>,
     /// Slots below this number have given up their cached entry.
     uncached: usize,
     cached_bytes: usize,
     cached_bytes_max: usize,
 }
 
-impl<E: LogEntry> State<E> {
+impl<E: LogEntry> LogState<E> {
     pub(crate) fn new(cached_bytes_max: usize) -> Self {
         Self {
             vote: None,
@@ -91,9 +91,11 @@ impl<E: LogEntry> State<E> {
     }
 
     /// The last entry, or the purged one.
-    pub(crate) fn last(&self) -> Option<Position> {
-        let last =
-            self.slots.back().map(|slot| Position { term: slot.term, index: self.end_index() - 1 });
+    pub(crate) fn last(&self) -> Option<LogPosition> {
+        let last = self
+            .slots
+            .back()
+            .map(|slot| LogPosition { term: slot.term, index: self.end_index() - 1 });
         last.or(self.purged)
     }
 
@@ -106,16 +108,16 @@ impl<E: LogEntry> State<E> {
     pub(crate) fn push(&mut self, entry: E) {
         self.begin_at(entry.index());
         self.cached_bytes += entry.bytes();
-        self.slots.push_back(Slot { term: entry.term(), place: None, cached: Some(entry) });
+        self.slots.push_back(EntrySlot { term: entry.term(), place: None, cached: Some(entry) });
     }
 
     /// Adds an entry that was found on disk.
-    pub(crate) fn push_placed(&mut self, position: Position, place: Place) {
+    pub(crate) fn push_placed(&mut self, position: LogPosition, place: RecordLocation) {
         self.begin_at(position.index);
         if self.uncached == self.slots.len() {
             self.uncached += 1;
         }
-        self.slots.push_back(Slot { term: position.term, place: Some(place), cached: None });
+        self.slots.push_back(EntrySlot { term: position.term, place: Some(place), cached: None });
     }
 
     fn begin_at(&mut self, index: u64) {
@@ -126,7 +128,7 @@ impl<E: LogEntry> State<E> {
     }
 
     /// Notes where an entry was written, unless it was truncated or purged since.
-    pub(crate) fn placed(&mut self, position: Position, place: Place) {
+    pub(crate) fn placed(&mut self, position: LogPosition, place: RecordLocation) {
         if let Some(slot) = self.slot_mut(position.index).filter(|slot| slot.term == position.term)
         {
             slot.place = Some(place);
@@ -145,7 +147,7 @@ impl<E: LogEntry> State<E> {
     }
 
     /// Drops the entries up to and with `upto`.
-    pub(crate) fn purge(&mut self, upto: Position) {
+    pub(crate) fn purge(&mut self, upto: LogPosition) {
         if self.purged.is_some_and(|purged| purged.index >= upto.index) {
             return;
         }
@@ -177,11 +179,11 @@ impl<E: LogEntry> State<E> {
     }
 
     /// The entry at an index.
-    pub(crate) fn find(&self, index: u64) -> Option<Found<E>> {
+    pub(crate) fn find(&self, index: u64) -> Option<EntryLocation<E>> {
         let slot = self.slots.get(usize::try_from(index.checked_sub(self.first_index)?).ok()?)?;
         match (&slot.cached, slot.place) {
-            (Some(entry), _) => Some(Found::Cached(entry.clone())),
-            (None, place) => place.map(Found::OnDisk),
+            (Some(entry), _) => Some(EntryLocation::Cached(entry.clone())),
+            (None, place) => place.map(EntryLocation::OnDisk),
         }
     }
 
@@ -191,7 +193,7 @@ impl<E: LogEntry> State<E> {
         self.slots.get(at).map(|slot| slot.term)
     }
 
-    fn slot_mut(&mut self, index: u64) -> Option<&mut Slot<E>> {
+    fn slot_mut(&mut self, index: u64) -> Option<&mut EntrySlot<E>> {
         let at = usize::try_from(index.checked_sub(self.first_index)?).ok()?;
         self.slots.get_mut(at)
     }

@@ -26,10 +26,10 @@ use super::drive::{SyncLatency, SyncTime, on_runtime, on_thread};
 use super::entry::LogEntry;
 use super::error::LogError;
 use super::files::LogFiles;
-use super::format::Owner;
+use super::format::LogOwner;
 use super::handle::{Log, LogLimits};
-use super::state::Position;
-use crate::blocking::Blocking;
+use super::state::LogPosition;
+use crate::blocking::BlockingRunner;
 use crate::types::{
     Entry, Payload, RaftLogId, TypeConfig, Vote, entry_from_message, entry_to_message, from_store,
     log_id,
@@ -105,15 +105,15 @@ impl Drop for RunningLog {
 /// *Errors*: [`LogError`]: damage, another member's log, a failing disk.
 pub fn open(
     files: Arc<dyn LogFiles>,
-    owner: Owner,
+    owner: LogOwner,
     limits: LogLimits,
     drive: Drive,
 ) -> Result<(RaftLog, RunningLog), LogError> {
     let (log, driver, _torn) = Log::open(files, owner, limits)?;
     let latency = Arc::new(SyncLatency::default());
     let blocking = match drive {
-        Drive::Thread => Blocking::Threads,
-        Drive::Caller { .. } => Blocking::Inline,
+        Drive::Thread => BlockingRunner::Threads,
+        Drive::Caller { .. } => BlockingRunner::Inline,
     };
     let (thread, task) = match drive {
         Drive::Thread => (Some(on_thread(driver, Arc::clone(&latency))?), None),
@@ -128,7 +128,7 @@ pub fn open(
 #[derive(Clone)]
 pub struct RaftLog {
     log: Log<Entry>,
-    blocking: Blocking,
+    blocking: BlockingRunner,
 }
 
 impl LogEntry for Entry {
@@ -161,11 +161,11 @@ impl LogEntry for Entry {
     }
 }
 
-fn position(id: &RaftLogId) -> Position {
-    Position { term: id.leader_id.term, index: id.index }
+fn position(id: &RaftLogId) -> LogPosition {
+    LogPosition { term: id.leader_id.term, index: id.index }
 }
 
-fn raft_log_id(position: Position) -> RaftLogId {
+fn raft_log_id(position: LogPosition) -> RaftLogId {
     log_id(position.term, position.index)
 }
 

@@ -18,31 +18,31 @@ use bytes::Bytes;
 use super::entry::LogEntry;
 use super::files::{LogFile, LogFiles, ZEROS};
 use super::format::{
-    ALIGNMENT_BYTES, GroupBuilder, Owner, POSITION_BYTES, RECORD_HEADER_BYTES, RecordKind,
+    ALIGNMENT_BYTES, GroupBuilder, LogOwner, POSITION_BYTES, RECORD_HEADER_BYTES, RecordKind,
     SegmentHeader, position_bytes, segment_name,
 };
-use super::recover::{End, Recovered};
-use super::state::{Place, Position};
+use super::recover::{LogEnd, RecoveredLog};
+use super::state::{LogPosition, RecordLocation};
 
 /// A record that waits to be written.
 #[derive(Debug)]
-pub(crate) enum Pending<E> {
+pub(crate) enum PendingRecord<E> {
     Entry(E),
     Vote(Bytes),
-    Committed(Position),
+    Committed(LogPosition),
     /// How many indexes stay: one past the last.
     Truncate(u64),
-    Purge(Position),
+    Purge(LogPosition),
 }
 
-impl<E> Pending<E> {
+impl<E> PendingRecord<E> {
     /// Whether somebody relies on it being durable; the committed mark is only a hint.
     pub(crate) fn needs_sync(&self) -> bool {
         !matches!(self, Self::Committed(_))
     }
 }
 
-impl<E: LogEntry> Pending<E> {
+impl<E: LogEntry> PendingRecord<E> {
     /// The length of its record's payload; of a mark, at most.
     fn payload_bytes(&self) -> usize {
         match self {
@@ -61,7 +61,7 @@ impl<E: LogEntry> Pending<E> {
 }
 
 /// Where the entries of a write went.
-pub(crate) type Placed = Vec<(Position, Place)>;
+pub(crate) type EntryLocations = Vec<(LogPosition, RecordLocation)>;
 
 /// The segment being written.
 #[derive(Debug)]
@@ -76,15 +76,15 @@ struct Active {
 #[derive(Debug, Default)]
 struct Head {
     vote: Option<Bytes>,
-    committed: Option<Position>,
-    purged: Option<Position>,
+    committed: Option<LogPosition>,
+    purged: Option<LogPosition>,
 }
 
 /// The only writer of a log directory.
 #[derive(Debug)]
-pub(crate) struct Writer {
+pub(crate) struct LogWriter {
     files: Arc<dyn LogFiles>,
-    owner: Owner,
+    owner: LogOwner,
     segment_bytes: u64,
     active: Active,
     head: Head,
@@ -111,7 +111,7 @@ const SPARE_PREFIX: &str = "spare-";
 /// No mark is longer, the vote included.
 const MARK_BYTES_MAX: usize = 64;
 
-impl Writer {
+impl LogWriter {
     /// Takes up a log where [`super::recover::recover`] found its end; begins it when it is new.
     ///
     /// *Durability*: what was recovered is durable on return, whatever the process before met:
@@ -120,9 +120,9 @@ impl Writer {
     /// removed.
     pub(crate) fn open<E: LogEntry>(
         files: Arc<dyn LogFiles>,
-        owner: Owner,
+        owner: LogOwner,
         segment_bytes: u64,
-        recovered: &Recovered<E>,
+        recovered: &RecoveredLog<E>,
     ) -> io::Result<Self> {
         let mut spares = Vec::new();
         for name in files.list()?.into_iter().filter(|name| name.starts_with(SPARE_PREFIX)) {
@@ -137,7 +137,7 @@ impl Writer {
         let (active, end) = match recovered.end {
             Some(end) => (Active::reopen(&*files, end, recovered)?, end),
             None => {
-                let end = End { segment: 1, offset: 0, sequence: 1, chain: 0 };
+                let end = LogEnd { segment: 1, offset: 0, sequence: 1, chain: 0 };
                 (Active::begin(&*files, &mut spares, end, owner, segment_bytes)?, end)
             }
         };
@@ -169,7 +169,10 @@ impl Writer {
     }
 
     /// Writes all records in order; returns where the entries are. Durable after [`Self::sync`].
-    pub(crate) fn write<E: LogEntry>(&mut self, records: &[Pending<E>]) -> io::Result<Placed> {
+    pub(crate) fn write<E: LogEntry>(
+        &mut self,
+        records: &[PendingRecord<E>],
+    ) -> io::Result<EntryLocations> {
         let mut placed = Vec::with_capacity(records.len());
         let room = records.iter().map(|record| RECORD_HEADER_BYTES + record.payload_bytes());
         let mut group = GroupBuilder::with_room(room.sum());
@@ -180,7 +183,7 @@ impl Writer {
                 self.roll(payload_bytes)?;
             }
             match record {
-                Pending::Entry(entry) => placed.push(self.push_entry(&mut group, entry)),
+                PendingRecord::Entry(entry) => placed.push(self.push_entry(&mut group, entry)),
                 mark => self.push_mark(&mut group, mark),
             }
         }
@@ -277,31 +280,35 @@ impl Writer {
         name
     }
 
-    fn push_entry<E: LogEntry>(&self, group: &mut GroupBuilder, entry: &E) -> (Position, Place) {
-        let position = Position { term: entry.term(), index: entry.index() };
+    fn push_entry<E: LogEntry>(
+        &self,
+        group: &mut GroupBuilder,
+        entry: &E,
+    ) -> (LogPosition, RecordLocation) {
+        let position = LogPosition { term: entry.term(), index: entry.index() };
         let (at, payload_bytes) = group.push_with(RecordKind::Entry, |payload| {
             payload.extend_from_slice(&position_bytes(position.term, position.index));
             entry.encode(payload);
         });
         let offset = self.active.offset + at;
-        (position, Place { segment: self.active.number, offset, payload_bytes })
+        (position, RecordLocation { segment: self.active.number, offset, payload_bytes })
     }
 
-    fn push_mark<E>(&mut self, group: &mut GroupBuilder, record: &Pending<E>) {
+    fn push_mark<E>(&mut self, group: &mut GroupBuilder, record: &PendingRecord<E>) {
         match record {
-            Pending::Entry(_) => {}
-            Pending::Vote(vote) => {
+            PendingRecord::Entry(_) => {}
+            PendingRecord::Vote(vote) => {
                 self.head.vote = Some(vote.clone());
                 group.push(RecordKind::Vote, vote);
             }
-            Pending::Committed(at) => {
+            PendingRecord::Committed(at) => {
                 self.head.committed = Some(*at);
                 group.push(RecordKind::Committed, &position_bytes(at.term, at.index));
             }
-            Pending::Truncate(keep) => {
+            PendingRecord::Truncate(keep) => {
                 group.push(RecordKind::Truncate, &keep.to_le_bytes());
             }
-            Pending::Purge(upto) => {
+            PendingRecord::Purge(upto) => {
                 self.head.purged = Some(*upto);
                 group.push(RecordKind::Purge, &position_bytes(upto.term, upto.index));
             }
@@ -329,7 +336,7 @@ impl Writer {
         let head_bytes = 8 * ALIGNMENT_BYTES + self.head.vote.as_ref().map_or(0, Bytes::len);
         let needed = (payload_bytes + RECORD_HEADER_BYTES + head_bytes)
             .next_multiple_of(ALIGNMENT_BYTES) as u64;
-        let end = End {
+        let end = LogEnd {
             segment: self.active.number + 1,
             offset: 0,
             sequence: self.sequence,
@@ -351,9 +358,9 @@ impl Writer {
     fn put_head(&mut self) -> io::Result<()> {
         let mut group = GroupBuilder::new();
         let head = std::mem::take(&mut self.head);
-        let vote = head.vote.map(Pending::<Nothing>::Vote);
-        let purged = head.purged.map(Pending::Purge);
-        let committed = head.committed.map(Pending::Committed);
+        let vote = head.vote.map(PendingRecord::<Nothing>::Vote);
+        let purged = head.purged.map(PendingRecord::Purge);
+        let committed = head.committed.map(PendingRecord::Committed);
         for mark in [vote, purged, committed].into_iter().flatten() {
             self.push_mark(&mut group, &mark);
         }
@@ -362,7 +369,7 @@ impl Writer {
     }
 }
 
-impl Drop for Writer {
+impl Drop for LogWriter {
     fn drop(&mut self) {
         // The directory is not given up while a thread still writes in it.
         drop(self.take_made());
@@ -375,7 +382,11 @@ enum Nothing {}
 impl Active {
     /// Takes up the last segment: what is not proven synced is written again, a torn tail is
     /// erased.
-    fn reopen<E>(files: &dyn LogFiles, end: End, recovered: &Recovered<E>) -> io::Result<Self> {
+    fn reopen<E>(
+        files: &dyn LogFiles,
+        end: LogEnd,
+        recovered: &RecoveredLog<E>,
+    ) -> io::Result<Self> {
         let file = files.open(&segment_name(end.segment))?;
         let length_bytes = file.length_bytes()?;
         let unproven = end.offset.saturating_sub(recovered.unproven_from);
@@ -395,8 +406,8 @@ impl Active {
     fn begin(
         files: &dyn LogFiles,
         spares: &mut Vec<String>,
-        end: End,
-        owner: Owner,
+        end: LogEnd,
+        owner: LogOwner,
         length_bytes: u64,
     ) -> io::Result<Self> {
         let name = segment_name(end.segment);

@@ -10,8 +10,9 @@ use std::time::Duration;
 
 use engram_raft::log::{LogLimits, MemoryLogFiles};
 use engram_raft::{
-    Bootstrap, Consensus, InitialMember, MemberConfig, MembershipRules, MemoryNetwork, Parts,
-    ProposeError, Publisher, Retention, RuntimeChoice, StartError, Timing, static_member_id,
+    Bootstrap, Consensus, ConsensusParts, InitialMember, MemberConfig, MembershipRules,
+    MemoryNetwork, ProposeError, Publisher, Retention, RuntimeChoice, StartError, Timing,
+    static_member_id,
 };
 use parking_lot::Mutex;
 use proto::etcdserverpb::{PutRequest, RangeRequest};
@@ -20,16 +21,16 @@ use store::engine::MemoryEngines;
 use store::{AppliedBatch, MemberId, Outcome, Reader, Response, Revision};
 use tokio::time::Instant;
 
-use crate::wire::Wire;
+use crate::wire::TestWire;
 
 /// What a member's publisher heard.
 #[derive(Default)]
-pub(crate) struct Heard {
+pub(crate) struct PublishLog {
     pub(crate) revisions: Mutex<Vec<i64>>,
     pub(crate) installs: Mutex<Vec<i64>>,
 }
 
-impl Publisher for Heard {
+impl Publisher for PublishLog {
     fn publish(&self, batch: &AppliedBatch) {
         self.revisions.lock().extend(batch.events.iter().map(|events| events.revision.0));
     }
@@ -40,25 +41,25 @@ impl Publisher for Heard {
 }
 
 /// One member: what outlives its process, and the process.
-pub(crate) struct Node {
+pub(crate) struct TestNode {
     pub(crate) id: MemberId,
     pub(crate) config: MemberConfig,
     pub(crate) engines: MemoryEngines,
     pub(crate) files: MemoryLogFiles,
-    pub(crate) heard: Arc<Heard>,
+    pub(crate) heard: Arc<PublishLog>,
     /// How long a sync of its log takes.
     pub(crate) sync_takes: Duration,
     pub(crate) running: Option<(Consensus, Reader)>,
     starts: u64,
 }
 
-pub(crate) struct Cluster {
+pub(crate) struct TestCluster {
     pub(crate) network: MemoryNetwork,
-    pub(crate) wire: Arc<Wire>,
-    pub(crate) nodes: Vec<Node>,
+    pub(crate) wire: Arc<TestWire>,
+    pub(crate) nodes: Vec<TestNode>,
 }
 
-impl Cluster {
+impl TestCluster {
     /// Members that have not started.
     pub(crate) fn new(size: usize) -> Self {
         let names: Vec<String> = (0..size).map(|number| format!("m{number}")).collect();
@@ -67,7 +68,7 @@ impl Cluster {
             peer_urls: vec![format!("http://{name}:2380")],
         };
         let initial_cluster: Vec<InitialMember> = names.iter().map(member).collect();
-        let nodes = initial_cluster.iter().map(|member| Node {
+        let nodes = initial_cluster.iter().map(|member| TestNode {
             id: static_member_id(&member.peer_urls, "test"),
             config: MemberConfig {
                 name: member.name.clone(),
@@ -131,7 +132,7 @@ impl Cluster {
         node.starts += 1;
         let mut config = node.config.clone();
         config.seed = 1000 * (number as u64 + 1) + node.starts;
-        let parts = Parts {
+        let parts = ConsensusParts {
             engines: Arc::new(node.engines.clone()),
             log_files: Arc::new(node.files.clone()),
             transport: self.wire.over(network.transport(node.id, peer_urls)),

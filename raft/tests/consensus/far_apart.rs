@@ -5,22 +5,22 @@ use std::time::Duration;
 use engram_raft::Timing;
 use tokio::time::Instant;
 
-use crate::cluster::{Cluster, passes};
+use crate::cluster::{TestCluster, passes};
 
 const fn ms(milliseconds: u64) -> Duration {
     Duration::from_millis(milliseconds)
 }
 
 /// Three members at that distance, with a leader that had time to settle.
-async fn far_apart(timing: Timing, least: Duration, jitter: Duration) -> Cluster {
-    let mut cluster = Cluster::new(3);
+async fn far_apart(timing: Timing, least: Duration, jitter: Duration) -> TestCluster {
+    let mut cluster = TestCluster::new(3);
     for node in &mut cluster.nodes {
         node.config.timing = timing;
     }
     settled(cluster, least, jitter).await
 }
 
-async fn settled(mut cluster: Cluster, least: Duration, jitter: Duration) -> Cluster {
+async fn settled(mut cluster: TestCluster, least: Duration, jitter: Duration) -> TestCluster {
     cluster.wire.set_distance(least, jitter);
     cluster.start_all().await;
     cluster.leader().await;
@@ -30,7 +30,7 @@ async fn settled(mut cluster: Cluster, least: Duration, jitter: Duration) -> Clu
 
 /// Half a minute at rest and another with a put each 0.8 s: one leader, one term, seen by everybody
 /// at every moment.
-async fn keeps_its_leader(cluster: &Cluster) {
+async fn keeps_its_leader(cluster: &TestCluster) {
     let leader = cluster.leader().await;
     let first = cluster.consensus(leader).leadership();
     let unchanged = |when: &str| {
@@ -67,7 +67,7 @@ async fn members_keep_one_leader_with_timers_set_to_their_round_trip_of_150_ms()
 
 #[tokio::test(start_paused = true)]
 async fn members_whose_syncs_take_300_ms_keep_one_leader() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     for node in &mut cluster.nodes {
         node.sync_takes = ms(300);
     }

@@ -2,19 +2,19 @@
 
 use std::time::Duration;
 
-use crate::cluster::{Cluster, passes};
+use crate::cluster::{TestCluster, passes};
 use engram_raft::StartError;
 use engram_raft::log::MemoryLogFiles;
 use store::engine::MemoryEngines;
 
-fn wipe(cluster: &mut Cluster, number: usize) {
+fn wipe(cluster: &mut TestCluster, number: usize) {
     cluster.nodes[number].engines = MemoryEngines::new();
     cluster.nodes[number].files = MemoryLogFiles::new();
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_wiped_member_is_told_that_it_was_bootstrapped() {
-    let mut cluster = Cluster::started(3).await;
+    let mut cluster = TestCluster::started(3).await;
     let wiped = cluster.follower().await;
     cluster.put(wiped, "key", "value").await.expect("accepted");
     cluster.kill(wiped).await;
@@ -27,7 +27,7 @@ async fn a_wiped_member_is_told_that_it_was_bootstrapped() {
 
 #[tokio::test(start_paused = true)]
 async fn a_wiped_member_that_starts_unseen_gets_no_votes_and_gives_none() {
-    let mut cluster = Cluster::started(3).await;
+    let mut cluster = TestCluster::started(3).await;
     let leader = cluster.leader().await;
     let wiped = cluster.follower().await;
     cluster.put(leader, "key", "value").await.expect("accepted");
@@ -46,7 +46,7 @@ async fn a_wiped_member_that_starts_unseen_gets_no_votes_and_gives_none() {
 
 #[tokio::test(start_paused = true)]
 async fn members_of_clusters_with_another_token_do_not_hear_each_other() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     cluster.nodes[2].config.cluster_token = "other".to_owned();
     cluster.start_all().await;
     let leader = cluster.leader().await;
@@ -59,7 +59,7 @@ async fn members_of_clusters_with_another_token_do_not_hear_each_other() {
 
 #[tokio::test(start_paused = true)]
 async fn a_data_directory_keeps_its_identity_whatever_the_configuration_says() {
-    let mut cluster = Cluster::started(1).await;
+    let mut cluster = TestCluster::started(1).await;
     let ids = cluster.consensus(0).ids();
     cluster.put(0, "key", "value").await.expect("accepted");
     cluster.kill(0).await;

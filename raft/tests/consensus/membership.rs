@@ -2,15 +2,15 @@
 
 use std::time::Duration;
 
-use crate::cluster::{Cluster, eventually, passes};
+use crate::cluster::{TestCluster, eventually, passes};
 use engram_raft::{
     Bootstrap, InitialMember, MemberChange, MembershipError, StartError, added_member_id,
 };
 
 /// Prepares one more member, told that the cluster exists; it is not part of it yet.
-pub(crate) fn newcomer(cluster: &mut Cluster) -> (usize, Vec<String>) {
+pub(crate) fn newcomer(cluster: &mut TestCluster) -> (usize, Vec<String>) {
     let number = cluster.nodes.len();
-    let other = Cluster::new(number + 1);
+    let other = TestCluster::new(number + 1);
     let mut node = other.nodes.into_iter().next_back().expect("one more");
     let urls = vec![format!("http://m{number}:2380")];
     node.id = added_member_id(&urls, "test", 7, 7);
@@ -23,7 +23,7 @@ pub(crate) fn newcomer(cluster: &mut Cluster) -> (usize, Vec<String>) {
 
 #[tokio::test(start_paused = true)]
 async fn a_learner_catches_up_is_promoted_and_can_lead() {
-    let mut cluster = Cluster::settled(3).await;
+    let mut cluster = TestCluster::settled(3).await;
     let leader = cluster.leader().await;
     for number in 0..20 {
         cluster.put(leader, "key", &number.to_string()).await.expect("accepted");
@@ -57,7 +57,7 @@ async fn a_learner_catches_up_is_promoted_and_can_lead() {
 
 #[tokio::test(start_paused = true)]
 async fn a_removed_member_is_no_part_of_the_quorum_any_more() {
-    let mut cluster = Cluster::settled(3).await;
+    let mut cluster = TestCluster::settled(3).await;
     let leader = cluster.leader().await;
     let removed = cluster.follower().await;
     let id = cluster.nodes[removed].id;
@@ -74,7 +74,7 @@ async fn a_removed_member_is_no_part_of_the_quorum_any_more() {
 
 #[tokio::test(start_paused = true)]
 async fn a_leader_that_is_removed_lets_another_lead() {
-    let cluster = Cluster::settled(3).await;
+    let cluster = TestCluster::settled(3).await;
     let leader = cluster.leader().await;
     let id = cluster.nodes[leader].id;
     cluster.consensus(leader).change_members(MemberChange::Remove { id }).await.expect("removed");
@@ -88,7 +88,7 @@ async fn a_leader_that_is_removed_lets_another_lead() {
 
 #[tokio::test(start_paused = true)]
 async fn changes_that_would_end_the_quorum_are_refused() {
-    let mut cluster = Cluster::settled(3).await;
+    let mut cluster = TestCluster::settled(3).await;
     let leader = cluster.leader().await;
     let dead = cluster.follower().await;
     let alive = (0..3).find(|number| *number != leader && *number != dead).expect("a third");
@@ -120,7 +120,7 @@ async fn changes_that_would_end_the_quorum_are_refused() {
 
 #[tokio::test(start_paused = true)]
 async fn peer_urls_change_without_a_vote() {
-    let cluster = Cluster::started(3).await;
+    let cluster = TestCluster::started(3).await;
     let leader = cluster.leader().await;
     let follower = cluster.follower().await;
     let id = cluster.nodes[follower].id;
@@ -134,13 +134,13 @@ async fn peer_urls_change_without_a_vote() {
 
 #[tokio::test(start_paused = true)]
 async fn a_removed_follower_hears_of_it_now_and_after_a_restart() {
-    let mut cluster = Cluster::settled(3).await;
+    let mut cluster = TestCluster::settled(3).await;
     let leader = cluster.leader().await;
     let removed = cluster.follower().await;
     let id = cluster.nodes[removed].id;
     let change = MemberChange::Remove { id };
     cluster.consensus(leader).change_members(change).await.expect("removed");
-    let told = |cluster: &Cluster| {
+    let told = |cluster: &TestCluster| {
         let consensus = cluster.consensus(removed).clone();
         async move { tokio::time::timeout(Duration::from_secs(10), consensus.removed()).await }
     };
@@ -155,7 +155,7 @@ async fn a_removed_follower_hears_of_it_now_and_after_a_restart() {
 
 #[tokio::test(start_paused = true)]
 async fn a_member_without_a_quorum_does_not_believe_that_it_was_removed() {
-    let mut cluster = Cluster::started(3).await;
+    let mut cluster = TestCluster::started(3).await;
     let leader = cluster.leader().await;
     for number in (0..3).filter(|number| *number != leader) {
         cluster.kill(number).await;
@@ -167,7 +167,7 @@ async fn a_member_without_a_quorum_does_not_believe_that_it_was_removed() {
 
 #[tokio::test(start_paused = true)]
 async fn a_newcomer_that_is_not_expected_is_refused_in_etcds_words() {
-    let mut cluster = Cluster::settled(3).await;
+    let mut cluster = TestCluster::settled(3).await;
     let (number, peer_urls) = newcomer(&mut cluster);
     let refused = cluster.start(number).await.expect_err("nobody added it");
     assert!(matches!(&refused, StartError::Join(_)), "{refused}");
@@ -198,7 +198,7 @@ async fn a_newcomer_that_is_not_expected_is_refused_in_etcds_words() {
 
 #[tokio::test(start_paused = true)]
 async fn a_member_whose_peers_are_lost_goes_on_alone_with_its_data() {
-    let mut cluster = Cluster::started(3).await;
+    let mut cluster = TestCluster::started(3).await;
     let leader = cluster.leader().await;
     cluster.put(leader, "key", "kept").await.expect("accepted");
     cluster.assert_alike().await;
@@ -229,7 +229,7 @@ async fn a_member_whose_peers_are_lost_goes_on_alone_with_its_data() {
 
 #[tokio::test(start_paused = true)]
 async fn a_follower_that_moved_is_found_at_its_new_address() {
-    let mut cluster = Cluster::started(3).await;
+    let mut cluster = TestCluster::started(3).await;
     let leader = cluster.leader().await;
     let moving = cluster.follower().await;
     let id = cluster.nodes[moving].id;

@@ -4,16 +4,16 @@ use std::time::Duration;
 
 use store::MemberId;
 
-use crate::cluster::{Cluster, eventually, passes};
+use crate::cluster::{TestCluster, eventually, passes};
 use crate::membership::newcomer;
-use engram_raft::{Member, MemberChange, MembershipError};
+use engram_raft::{ClusterMember, MemberChange, MembershipError};
 
 /// The member with this id, as member `asked` knows it.
-fn known(cluster: &Cluster, asked: usize, id: MemberId) -> Option<Member> {
+fn known(cluster: &TestCluster, asked: usize, id: MemberId) -> Option<ClusterMember> {
     cluster.consensus(asked).members().into_iter().find(|member| member.id == id)
 }
 
-async fn votes(cluster: &Cluster, asked: usize, id: MemberId) {
+async fn votes(cluster: &TestCluster, asked: usize, id: MemberId) {
     let votes = || known(cluster, asked, id).filter(|member| !member.is_pending);
     let member = eventually("a vote for the new member", votes).await;
     assert!(!member.is_learner);
@@ -21,7 +21,7 @@ async fn votes(cluster: &Cluster, asked: usize, id: MemberId) {
 
 #[tokio::test(start_paused = true)]
 async fn one_member_serves_until_the_second_votes() {
-    let mut cluster = Cluster::started(1).await;
+    let mut cluster = TestCluster::started(1).await;
     let (second, peer_urls) = newcomer(&mut cluster);
     let id = cluster.nodes[second].id;
     let add = MemberChange::AddVoter { id, peer_urls };
@@ -48,7 +48,7 @@ async fn one_member_serves_until_the_second_votes() {
 
 #[tokio::test(start_paused = true)]
 async fn a_pending_voter_may_always_go() {
-    let mut cluster = Cluster::started(1).await;
+    let mut cluster = TestCluster::started(1).await;
     let (second, peer_urls) = newcomer(&mut cluster);
     let id = cluster.nodes[second].id;
     let consensus = cluster.consensus(0).clone();
@@ -65,7 +65,7 @@ async fn a_pending_voter_may_always_go() {
 
 #[tokio::test(start_paused = true)]
 async fn several_voters_wait_beside_a_learner_and_a_later_leader_lets_them_vote() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     for node in &mut cluster.nodes {
         node.config.rules.strict = false;
     }
@@ -110,7 +110,7 @@ async fn several_voters_wait_beside_a_learner_and_a_later_leader_lets_them_vote(
 
 #[tokio::test(start_paused = true)]
 async fn a_pending_voter_that_moves_stays_one() {
-    let mut cluster = Cluster::started(1).await;
+    let mut cluster = TestCluster::started(1).await;
     let (second, _) = newcomer(&mut cluster);
     let id = cluster.nodes[second].id;
     let peer_urls = vec!["http://before:2380".to_owned()];
@@ -127,7 +127,7 @@ async fn a_pending_voter_that_moves_stays_one() {
 
 #[tokio::test(start_paused = true)]
 async fn beside_a_member_of_the_first_release_a_new_voter_votes_at_once() {
-    let mut cluster = Cluster::settled(3).await;
+    let mut cluster = TestCluster::settled(3).await;
     let leader = cluster.leader().await;
     let consensus = cluster.consensus(leader).clone();
     cluster.wire.speak_as_first_release(true);
@@ -150,7 +150,7 @@ async fn beside_a_member_of_the_first_release_a_new_voter_votes_at_once() {
 
 #[tokio::test(start_paused = true)]
 async fn a_vote_that_would_end_all_decisions_is_not_given() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     for node in &mut cluster.nodes {
         node.config.rules.strict = false;
     }
@@ -174,7 +174,7 @@ async fn a_vote_that_would_end_all_decisions_is_not_given() {
 
 #[tokio::test(start_paused = true)]
 async fn members_that_just_started_are_not_changed_but_an_election_delays_nothing() {
-    let cluster = Cluster::started(3).await;
+    let cluster = TestCluster::started(3).await;
     let leader = cluster.leader().await;
     let learner = |id| MemberChange::AddLearner {
         id: MemberId(id),

@@ -6,16 +6,16 @@ use std::time::Duration;
 use engram_raft::log::MemoryLogFiles;
 use store::engine::MemoryEngines;
 
-use crate::cluster::{Cluster, eventually, passes};
+use crate::cluster::{TestCluster, eventually, passes};
 
 /// What a member's disk holds when nothing was flushed: its log.
-fn image(cluster: &Cluster, number: usize) -> MemoryLogFiles {
+fn image(cluster: &TestCluster, number: usize) -> MemoryLogFiles {
     cluster.nodes[number].files.fork(|| true)
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_member_whose_disk_was_put_back_ends_and_says_what_to_do() {
-    let mut cluster = Cluster::started(3).await;
+    let mut cluster = TestCluster::started(3).await;
     let leader = cluster.leader().await;
     let member = cluster.follower().await;
     cluster.put(leader, "key", "yesterday").await.expect("accepted");

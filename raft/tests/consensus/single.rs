@@ -1,10 +1,10 @@
 //! One member alone: it leads at once, keeps what it answered, and comes back as it was.
 
-use crate::cluster::{Cluster, eventually};
+use crate::cluster::{TestCluster, eventually};
 
 #[tokio::test(start_paused = true)]
 async fn a_sole_voter_leads_at_once_and_answers() {
-    let mut cluster = Cluster::new(1);
+    let mut cluster = TestCluster::new(1);
     let start = tokio::time::Instant::now();
     cluster.start_all().await;
     cluster.leader().await;
@@ -17,7 +17,7 @@ async fn a_sole_voter_leads_at_once_and_answers() {
 
 #[tokio::test(start_paused = true)]
 async fn a_killed_member_has_everything_it_answered() {
-    let mut cluster = Cluster::started(1).await;
+    let mut cluster = TestCluster::started(1).await;
     for number in 0..100 {
         cluster.put(0, "key", &number.to_string()).await.expect("accepted");
     }
@@ -30,7 +30,7 @@ async fn a_killed_member_has_everything_it_answered() {
 
 #[tokio::test(start_paused = true)]
 async fn a_stopped_member_has_flushed_and_refuses_later_proposals() {
-    let mut cluster = Cluster::started(1).await;
+    let mut cluster = TestCluster::started(1).await;
     cluster.put(0, "key", "value").await.expect("accepted");
     let consensus = cluster.consensus(0).clone();
     cluster.stop(0).await;
@@ -45,7 +45,7 @@ async fn a_stopped_member_has_flushed_and_refuses_later_proposals() {
 
 #[tokio::test(start_paused = true)]
 async fn many_proposals_at_once_share_entries() {
-    let cluster = Cluster::started(1).await;
+    let cluster = TestCluster::started(1).await;
     let before = cluster.consensus(0).metrics();
     let proposals = (0..1000).map(|number| {
         let consensus = cluster.consensus(0).clone();
@@ -61,7 +61,7 @@ async fn many_proposals_at_once_share_entries() {
 
 #[tokio::test(start_paused = true)]
 async fn state_is_flushed_and_the_log_is_cut_below_it() {
-    let mut cluster = Cluster::new(1);
+    let mut cluster = TestCluster::new(1);
     cluster.nodes[0].config.retention.flush_bytes = 1000;
     cluster.nodes[0].config.retention.keep_entries = 5;
     cluster.start_all().await;

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use crate::cluster::{Cluster, eventually, passes, put};
-use crate::wire::Sent;
+use crate::cluster::{TestCluster, eventually, passes, put};
+use crate::wire::TransferRecord;
 
 /// Members that flush and cut early, so that a short absence is already too long for the log.
-async fn forgetful(size: usize) -> Cluster {
-    let mut cluster = Cluster::new(size);
+async fn forgetful(size: usize) -> TestCluster {
+    let mut cluster = TestCluster::new(size);
     for node in &mut cluster.nodes {
         node.config.retention.flush_bytes = 2000;
         node.config.retention.keep_entries = 5;
@@ -18,7 +18,7 @@ async fn forgetful(size: usize) -> Cluster {
     cluster
 }
 
-async fn write_until_cut(cluster: &Cluster, leader: usize, beyond: u64) {
+async fn write_until_cut(cluster: &TestCluster, leader: usize, beyond: u64) {
     let mut number = 0;
     while cluster.consensus(leader).metrics().cut_index <= beyond {
         assert!(number < 10_000, "the log is never cut");
@@ -83,7 +83,7 @@ async fn a_member_that_dies_after_an_install_comes_back_with_what_it_installed()
 
 /// A cluster of three in which a member is too far behind for the log, and the snapshot it needs
 /// has several pieces in one file.
-async fn one_far_behind() -> (Cluster, usize, usize) {
+async fn one_far_behind() -> (TestCluster, usize, usize) {
     let mut cluster = forgetful(3).await;
     let leader = cluster.leader().await;
     let behind = cluster.follower().await;
@@ -105,8 +105,10 @@ async fn a_snapshot_whose_connection_breaks_goes_on_where_it_stopped() {
     cluster.start(behind).await.expect("the member starts again");
     cluster.assert_alike().await;
     let sent = cluster.wire.sent();
-    let [Sent { bytes: first, whole: false, total }, Sent { bytes: second, whole: true, .. }] =
-        sent[..]
+    let [
+        TransferRecord { bytes: first, whole: false, total },
+        TransferRecord { bytes: second, whole: true, .. },
+    ] = sent[..]
     else {
         panic!("one broken transfer and one whole: {sent:?}")
     };

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use crate::cluster::{Cluster, eventually, passes, put, put_revision};
+use crate::cluster::{TestCluster, eventually, passes, put, put_revision};
 use engram_raft::{ProposeError, ReadIndexError, Timing, TransferError};
 use futures::future::join_all;
 use tokio::time::Instant;
 
 #[tokio::test(start_paused = true)]
 async fn one_leader_is_elected_and_everyone_knows_it() {
-    let cluster = Cluster::started(3).await;
+    let cluster = TestCluster::started(3).await;
     let leader = cluster.leader().await;
     let leader_id = cluster.nodes[leader].id;
     for number in 0..3 {
@@ -26,7 +26,7 @@ async fn one_leader_is_elected_and_everyone_knows_it() {
 
 #[tokio::test(start_paused = true)]
 async fn any_member_takes_proposals_and_reads_its_own_writes() {
-    let cluster = Cluster::started(3).await;
+    let cluster = TestCluster::started(3).await;
     for round in 0..5 {
         for number in 0..3 {
             let value = format!("{round}-{number}");
@@ -44,7 +44,7 @@ async fn any_member_takes_proposals_and_reads_its_own_writes() {
 
 #[tokio::test(start_paused = true)]
 async fn a_follower_answers_with_the_rows_it_was_asked_for() {
-    let cluster = Cluster::started(3).await;
+    let cluster = TestCluster::started(3).await;
     let follower = cluster.follower().await;
     cluster.put(follower, "key", "before").await.expect("accepted");
     let mut command = put("key", "after");
@@ -58,7 +58,7 @@ async fn a_follower_answers_with_the_rows_it_was_asked_for() {
 
 #[tokio::test(start_paused = true)]
 async fn the_others_elect_a_leader_when_it_dies_and_it_comes_back_as_a_follower() {
-    let mut cluster = Cluster::started(3).await;
+    let mut cluster = TestCluster::started(3).await;
     let first = cluster.leader().await;
     cluster.put(first, "key", "one").await.expect("accepted");
     cluster.kill(first).await;
@@ -75,7 +75,7 @@ async fn the_others_elect_a_leader_when_it_dies_and_it_comes_back_as_a_follower(
 
 #[tokio::test(start_paused = true)]
 async fn an_isolated_leader_says_so_and_accepts_nothing() {
-    let cluster = Cluster::started(3).await;
+    let cluster = TestCluster::started(3).await;
     let old = cluster.leader().await;
     let others: Vec<usize> = (0..3).filter(|number| *number != old).collect();
     cluster.isolate(old);
@@ -102,7 +102,7 @@ async fn an_isolated_leader_says_so_and_accepts_nothing() {
 
 #[tokio::test(start_paused = true)]
 async fn an_isolated_followers_term_does_not_grow() {
-    let cluster = Cluster::started(3).await;
+    let cluster = TestCluster::started(3).await;
     let leader = cluster.leader().await;
     let follower = cluster.follower().await;
     let term = cluster.consensus(follower).leadership().term;
@@ -123,7 +123,7 @@ async fn an_isolated_followers_term_does_not_grow() {
 #[tokio::test(start_paused = true)]
 async fn a_leader_that_reaches_only_one_follower_gives_way_to_one_that_reaches_all() {
     // Quorum loss of OmniPaxos: the leader still reaches a follower, that one reaches everybody.
-    let cluster = Cluster::started(5).await;
+    let cluster = TestCluster::started(5).await;
     let leader = cluster.leader().await;
     let hub = cluster.follower().await;
     for one in 0..5 {
@@ -142,7 +142,7 @@ async fn a_leader_that_reaches_only_one_follower_gives_way_to_one_that_reaches_a
 
 #[tokio::test(start_paused = true)]
 async fn the_leadership_moves_to_the_member_asked_for() {
-    let cluster = Cluster::started(3).await;
+    let cluster = TestCluster::started(3).await;
     let leader = cluster.leader().await;
     let target = cluster.follower().await;
     let to = cluster.nodes[target].id;
@@ -159,7 +159,7 @@ async fn the_leadership_moves_to_the_member_asked_for() {
 
 #[tokio::test(start_paused = true)]
 async fn a_clean_stop_hands_the_leadership_over_before_it_ends() {
-    let mut cluster = Cluster::started(3).await;
+    let mut cluster = TestCluster::started(3).await;
     let leader = cluster.leader().await;
     let start = Instant::now();
     cluster.stop(leader).await;
@@ -171,7 +171,7 @@ async fn a_clean_stop_hands_the_leadership_over_before_it_ends() {
 
 #[tokio::test(start_paused = true)]
 async fn proposals_survive_a_change_of_leader_without_being_doubled() {
-    let mut cluster = Cluster::started(3).await;
+    let mut cluster = TestCluster::started(3).await;
     let leader = cluster.leader().await;
     let follower = cluster.follower().await;
     let consensus = cluster.consensus(follower).clone();
@@ -197,7 +197,7 @@ async fn proposals_survive_a_change_of_leader_without_being_doubled() {
 
 #[tokio::test(start_paused = true)]
 async fn what_a_leader_took_to_its_grave_is_proposed_to_the_next_in_time() {
-    let mut cluster = Cluster::started(3).await;
+    let mut cluster = TestCluster::started(3).await;
     let leader = cluster.leader().await;
     let follower = cluster.follower().await;
     cluster.wire.lose_entries(true);
@@ -223,7 +223,7 @@ async fn what_a_leader_took_to_its_grave_is_proposed_to_the_next_in_time() {
 
 #[tokio::test(start_paused = true)]
 async fn load_on_all_members_is_batched_and_all_are_alike() {
-    let cluster = Cluster::started(3).await;
+    let cluster = TestCluster::started(3).await;
     let before = cluster.consensus(0).metrics().applied_entries;
     let proposals = (0..3000).map(|number| {
         let consensus = cluster.consensus(number % 3).clone();
@@ -238,7 +238,7 @@ async fn load_on_all_members_is_batched_and_all_are_alike() {
 
 #[tokio::test(start_paused = true)]
 async fn a_restart_of_everybody_does_not_go_back_in_time() {
-    let mut cluster = Cluster::started(3).await;
+    let mut cluster = TestCluster::started(3).await;
     let leader = cluster.leader().await;
     let mut last = 0;
     for number in 0..50 {

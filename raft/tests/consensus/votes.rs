@@ -5,22 +5,22 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use engram_raft::StartError;
-use engram_raft::log::{Log, LogEntry, LogFiles, LogLimits, MemoryLogFiles, Owner};
+use engram_raft::log::{Log, LogEntry, LogFiles, LogLimits, LogOwner, MemoryLogFiles};
 use prost::Message as _;
 use proto::peer;
 use store::engine::MemoryEngines;
 
-use crate::cluster::{Cluster, passes};
+use crate::cluster::{TestCluster, passes};
 
 /// An entry as it stands in the log.
 #[derive(Clone)]
-struct Raw {
+struct RawEntry {
     term: u64,
     index: u64,
     message: Bytes,
 }
 
-impl LogEntry for Raw {
+impl LogEntry for RawEntry {
     fn term(&self) -> u64 {
         self.term
     }
@@ -43,15 +43,16 @@ impl LogEntry for Raw {
 
     fn decode(message: Bytes) -> Option<Self> {
         let entry = proto::log::Entry::decode(message.clone()).ok()?;
-        Some(Raw { term: entry.term, index: entry.index, message })
+        Some(RawEntry { term: entry.term, index: entry.index, message })
     }
 }
 
 /// The same directory with the same entries, and `vote` in the place of every vote.
-fn with_vote(files: &MemoryLogFiles, owner: Owner, vote: Option<Bytes>) -> MemoryLogFiles {
+fn with_vote(files: &MemoryLogFiles, owner: LogOwner, vote: Option<Bytes>) -> MemoryLogFiles {
     let limits = LogLimits { segment_bytes: 256 << 10, ..LogLimits::default() };
     let open = |files: MemoryLogFiles| {
-        let (log, driver, _) = Log::<Raw>::open(Arc::new(files), owner, limits).expect("sound");
+        let (log, driver, _) =
+            Log::<RawEntry>::open(Arc::new(files), owner, limits).expect("sound");
         (log, driver)
     };
     let left = MemoryLogFiles::new();
@@ -74,7 +75,7 @@ fn with_vote(files: &MemoryLogFiles, owner: Owner, vote: Option<Bytes>) -> Memor
 }
 
 /// Asks a member for its vote in another's name. *Shape*: whether it was given.
-async fn asks(cluster: &Cluster, candidate: usize, voter: usize, term: u64) -> bool {
+async fn asks(cluster: &TestCluster, candidate: usize, voter: usize, term: u64) -> bool {
     let hello = async |number: usize| {
         let handler = cluster.consensus(number).peer_handler();
         handler.hello(peer::HelloRequest::default()).await.expect("an answer")
@@ -99,7 +100,7 @@ async fn asks(cluster: &Cluster, candidate: usize, voter: usize, term: u64) -> b
 
 #[tokio::test(start_paused = true)]
 async fn one_vote_in_a_term_is_kept_over_a_crash_and_none_is_given_once_it_is_lost() {
-    let mut cluster = Cluster::started(3).await;
+    let mut cluster = TestCluster::started(3).await;
     let leader = cluster.leader().await;
     let voter = cluster.follower().await;
     let third = 3 - leader - voter;
@@ -116,7 +117,7 @@ async fn one_vote_in_a_term_is_kept_over_a_crash_and_none_is_given_once_it_is_lo
     assert!(!asks(&cluster, third, voter, term).await, "a second vote in one term");
     // Its entries are there, and what it voted is not; nor is there a state that tells of a term.
     let (cluster_id, id) = cluster.consensus(voter).ids();
-    let owner = Owner { cluster_id: cluster_id.0, member_id: id.0 };
+    let owner = LogOwner { cluster_id: cluster_id.0, member_id: id.0 };
     cluster.kill(voter).await;
     let sound = cluster.nodes[voter].files.clone();
     let old = vote_of(0);

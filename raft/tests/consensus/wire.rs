@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use engram_raft::{Answer, Answers, Lane, PeerAddress, PeerError, PeerHandler, Transport};
+use engram_raft::{Lane, PeerAddress, PeerAnswer, PeerAnswers, PeerError, PeerHandler, Transport};
 use futures::StreamExt as _;
 use futures::future::FutureExt as _;
 use futures::stream::BoxStream;
@@ -18,7 +18,7 @@ use store::MemberId;
 
 /// What one transfer sent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Sent {
+pub(crate) struct TransferRecord {
     /// Bytes of files.
     pub(crate) bytes: u64,
     /// All that was announced.
@@ -28,8 +28,8 @@ pub(crate) struct Sent {
 }
 
 #[derive(Default)]
-struct State {
-    sent: Vec<Sent>,
+struct WireState {
+    sent: Vec<TransferRecord>,
     /// Pieces until the connection breaks; once.
     breaks_after: Option<u64>,
     /// Pieces until one is altered; once.
@@ -42,8 +42,8 @@ struct State {
 
 /// See the module's page.
 #[derive(Default)]
-pub(crate) struct Wire {
-    state: Arc<Mutex<State>>,
+pub(crate) struct TestWire {
+    state: Arc<Mutex<WireState>>,
     switches: Arc<Switches>,
     distance: Arc<Mutex<Distance>>,
 }
@@ -93,11 +93,11 @@ fn delayed<T: Send + 'static>(
     items.map(arrives).buffered(1000).boxed()
 }
 
-impl Wire {
+impl TestWire {
     /// The transport, watched.
     pub(crate) fn over(&self, inner: Arc<dyn Transport>) -> Arc<dyn Transport> {
         let (state, switches) = (Arc::clone(&self.state), Arc::clone(&self.switches));
-        Arc::new(Watched { inner, state, switches, distance: Arc::clone(&self.distance) })
+        Arc::new(WatchedTransport { inner, state, switches, distance: Arc::clone(&self.distance) })
     }
 
     /// From now on every message takes at least `least` to arrive, and up to `jitter` more.
@@ -138,19 +138,19 @@ impl Wire {
     }
 
     /// The transfers so far, without the offers before them.
-    pub(crate) fn sent(&self) -> Vec<Sent> {
+    pub(crate) fn sent(&self) -> Vec<TransferRecord> {
         self.state.lock().sent.clone()
     }
 }
 
-struct Watched {
+struct WatchedTransport {
     inner: Arc<dyn Transport>,
-    state: Arc<Mutex<State>>,
+    state: Arc<Mutex<WireState>>,
     switches: Arc<Switches>,
     distance: Arc<Mutex<Distance>>,
 }
 
-impl Transport for Watched {
+impl Transport for WatchedTransport {
     fn peer(&self, address: &PeerAddress, lane: Lane) -> Arc<dyn PeerHandler> {
         let inner = self.inner.peer(address, lane);
         let (state, switches) = (Arc::clone(&self.state), Arc::clone(&self.switches));
@@ -162,19 +162,19 @@ impl Transport for Watched {
 struct WatchedPeer {
     to: MemberId,
     inner: Arc<dyn PeerHandler>,
-    state: Arc<Mutex<State>>,
+    state: Arc<Mutex<WireState>>,
     switches: Arc<Switches>,
     distance: Arc<Mutex<Distance>>,
 }
 
-impl State {
+impl WireState {
     /// Counts a chunk; gives what arrives of it, nothing when the connection breaks.
     fn pass(&mut self, mut chunk: peer::SnapshotChunk) -> Option<peer::SnapshotChunk> {
         match chunk.part.as_mut()? {
             Part::Begin(begin) if begin.is_offer => {}
             Part::Begin(begin) => {
                 let total = begin.files.iter().map(|file| file.size_bytes).sum();
-                self.sent.push(Sent { total, ..Sent::default() });
+                self.sent.push(TransferRecord { total, ..TransferRecord::default() });
             }
             Part::Data(piece) => {
                 if is_due(&mut self.breaks_after) {
@@ -209,7 +209,7 @@ fn is_due(left: &mut Option<u64>) -> bool {
 
 macro_rules! forward {
     ($($name:ident: $request:ident => $response:ident;)*) => {$(
-        fn $name(&self, request: peer::$request) -> Answer<'_, peer::$response> {
+        fn $name(&self, request: peer::$request) -> PeerAnswer<'_, peer::$response> {
             async move {
                 travel(&self.distance).await;
                 let answer = self.inner.$name(request).await;
@@ -232,7 +232,7 @@ impl PeerHandler for WatchedPeer {
         ask_leader: AskLeaderRequest => AskLeaderResponse;
     }
 
-    fn hello(&self, request: peer::HelloRequest) -> Answer<'_, peer::HelloResponse> {
+    fn hello(&self, request: peer::HelloRequest) -> PeerAnswer<'_, peer::HelloResponse> {
         let first_release = self.switches.first_release.load(Ordering::Relaxed);
         async move {
             travel(&self.distance).await;
@@ -250,7 +250,7 @@ impl PeerHandler for WatchedPeer {
     fn append(
         &self,
         requests: BoxStream<'static, peer::AppendRequest>,
-    ) -> Answer<'_, Answers<peer::AppendResponse>> {
+    ) -> PeerAnswer<'_, PeerAnswers<peer::AppendResponse>> {
         let switches = Arc::clone(&self.switches);
         let requests = requests.then(move |request| {
             let lost =
@@ -275,7 +275,7 @@ impl PeerHandler for WatchedPeer {
     fn snapshot(
         &self,
         chunks: BoxStream<'static, peer::SnapshotChunk>,
-    ) -> Answer<'_, peer::SnapshotResponse> {
+    ) -> PeerAnswer<'_, peer::SnapshotResponse> {
         let state = Arc::clone(&self.state);
         state.lock().snapshot_calls += 1;
         let chunks = chunks.scan((), move |(), chunk| {

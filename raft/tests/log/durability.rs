@@ -7,13 +7,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use crate::support::{Hand, Plain, entry};
+use crate::support::{ManualLog, Plain, entry};
 use bytes::Bytes;
-use engram_raft::log::{LogFiles, MemoryLogFiles, Position, inspect_files, on_runtime};
+use engram_raft::log::{LogFiles, LogPosition, MemoryLogFiles, inspect_files, on_runtime};
 use proptest::prelude::*;
 
 #[derive(Debug, Clone)]
-enum Step {
+enum LogStep {
     Append { count: u64, length: usize },
     Sync,
     Idle,
@@ -24,16 +24,16 @@ enum Step {
     Crash { keep: u64 },
 }
 
-fn step() -> impl Strategy<Value = Step> {
+fn step() -> impl Strategy<Value = LogStep> {
     prop_oneof![
-        6 => (1..5u64, 0..1500usize).prop_map(|(count, length)| Step::Append { count, length }),
-        6 => Just(Step::Sync),
-        1 => Just(Step::Idle),
-        1 => (0..4u64).prop_map(|back| Step::Truncate { back }),
-        1 => (0..100u64).prop_map(|share| Step::Purge { share }),
-        1 => any::<u8>().prop_map(Step::Vote),
-        1 => Just(Step::Commit),
-        2 => any::<u64>().prop_map(|keep| Step::Crash { keep }),
+        6 => (1..5u64, 0..1500usize).prop_map(|(count, length)| LogStep::Append { count, length }),
+        6 => Just(LogStep::Sync),
+        1 => Just(LogStep::Idle),
+        1 => (0..4u64).prop_map(|back| LogStep::Truncate { back }),
+        1 => (0..100u64).prop_map(|share| LogStep::Purge { share }),
+        1 => any::<u8>().prop_map(LogStep::Vote),
+        1 => Just(LogStep::Commit),
+        2 => any::<u64>().prop_map(|keep| LogStep::Crash { keep }),
     ]
 }
 
@@ -66,12 +66,12 @@ impl Model {
     }
 }
 
-fn ignore() -> engram_raft::log::Done {
+fn ignore() -> engram_raft::log::SyncCallback {
     Box::new(|_| ())
 }
 
 /// What is found after a crash is what was promised, or a later state; the model goes on from it.
-fn check_after_crash(hand: &Hand, model: &mut Model) -> Result<(), TestCaseError> {
+fn check_after_crash(hand: &ManualLog, model: &mut Model) -> Result<(), TestCaseError> {
     let found = hand.all();
     let explained = found == model.durable || model.since_sync.contains(&found);
     prop_assert!(explained, "found {} entries", found.len());
@@ -86,14 +86,14 @@ fn check_after_crash(hand: &Hand, model: &mut Model) -> Result<(), TestCaseError
     Ok(())
 }
 
-fn run(steps: Vec<Step>) -> Result<(), TestCaseError> {
+fn run(steps: Vec<LogStep>) -> Result<(), TestCaseError> {
     let mut files = MemoryLogFiles::new();
-    let mut hand = Hand::open(&files).expect("a new log");
+    let mut hand = ManualLog::open(&files).expect("a new log");
     let mut model = Model { term: 1, ..Model::default() };
     let mut waiting: Vec<Arc<AtomicBool>> = Vec::new();
     for step in steps {
         match step {
-            Step::Append { count, length } => {
+            LogStep::Append { count, length } => {
                 let from = model.next_index();
                 let entries: Vec<_> =
                     (from..from + count).map(|index| entry(model.term, index, length)).collect();
@@ -103,13 +103,13 @@ fn run(steps: Vec<Step>) -> Result<(), TestCaseError> {
                 }
                 waiting.push(hand.append(entries));
             }
-            Step::Sync => {
+            LogStep::Sync => {
                 hand.sync();
                 model.synced();
                 prop_assert!(waiting.drain(..).all(|durable| durable.load(Ordering::Acquire)));
             }
-            Step::Idle => hand.driver.tell_when_idle(),
-            Step::Truncate { back } => {
+            LogStep::Idle => hand.driver.tell_when_idle(),
+            LogStep::Truncate { back } => {
                 let keep = model.asked.len().saturating_sub(back as usize);
                 model.asked.truncate(keep);
                 let last = model.next_index() - 1;
@@ -117,10 +117,10 @@ fn run(steps: Vec<Step>) -> Result<(), TestCaseError> {
                 model.term += 1;
                 model.changed();
             }
-            Step::Purge { share } => {
+            LogStep::Purge { share } => {
                 let upto = model.asked.len() as u64 * share / 100;
                 if let Some(last) = upto.checked_sub(1).map(|at| model.asked[at as usize].clone()) {
-                    let position = Position { term: last.term, index: last.index };
+                    let position = LogPosition { term: last.term, index: last.index };
                     hand.log.purge(position).expect("an open log");
                     hand.sync();
                     model.asked.drain(..upto as usize);
@@ -129,23 +129,23 @@ fn run(steps: Vec<Step>) -> Result<(), TestCaseError> {
                     waiting.clear();
                 }
             }
-            Step::Vote(vote) => {
+            LogStep::Vote(vote) => {
                 let bytes = Bytes::from(vec![vote; 18]);
                 hand.log.save_vote(bytes, ignore()).expect("an open log");
                 model.vote = Some(vote);
             }
-            Step::Commit => {
+            LogStep::Commit => {
                 if let Some(last) = model.asked.last() {
-                    let at = Position { term: last.term, index: last.index };
+                    let at = LogPosition { term: last.term, index: last.index };
                     hand.log.save_committed(at).expect("an open log");
                 }
             }
-            Step::Crash { mut keep } => {
+            LogStep::Crash { mut keep } => {
                 files = files.fork(|| {
                     keep = keep.rotate_left(7).wrapping_mul(0x9E37_79B9_7F4A_7C15);
                     keep & 1 == 1
                 });
-                hand = Hand::open(&files).expect("a crash is no damage");
+                hand = ManualLog::open(&files).expect("a crash is no damage");
                 waiting.clear();
                 check_after_crash(&hand, &mut model)?;
             }
@@ -167,7 +167,7 @@ proptest! {
 #[test]
 fn nothing_is_acknowledged_before_its_sync() {
     let files = MemoryLogFiles::new();
-    let mut hand = Hand::open(&files).expect("a new log");
+    let mut hand = ManualLog::open(&files).expect("a new log");
     let durable = hand.append(vec![entry(1, 1, 10)]);
     assert!(!durable.load(Ordering::Acquire));
     assert_eq!(hand.all(), [entry(1, 1, 10)], "readable at once");
@@ -178,13 +178,13 @@ fn nothing_is_acknowledged_before_its_sync() {
 #[tokio::test(start_paused = true)]
 async fn a_commit_is_written_with_the_next_entry_or_in_a_pause() {
     let files = MemoryLogFiles::new();
-    let Hand { log, driver, .. } = Hand::open(&files).expect("a new log");
+    let ManualLog { log, driver, .. } = ManualLog::open(&files).expect("a new log");
     let driving = tokio::spawn(on_runtime(driver, Duration::from_millis(1).into()));
     let mut ticks = tokio::time::interval(Duration::from_millis(10));
     for index in 1..=10 {
         log.append([entry(1, index, 40)], ignore()).expect("it follows");
         ticks.tick().await;
-        log.save_committed(Position { term: 1, index }).expect("an open log");
+        log.save_committed(LogPosition { term: 1, index }).expect("an open log");
         ticks.tick().await;
     }
     for _ in 0..10 {
@@ -192,7 +192,7 @@ async fn a_commit_is_written_with_the_next_entry_or_in_a_pause() {
     }
     let mut groups = BTreeSet::new();
     let report = inspect_files(&files, |record| _ = groups.insert(record.offset / 512));
-    assert_eq!(report.expect("a sound log").committed, Some(Position { term: 1, index: 10 }));
+    assert_eq!(report.expect("a sound log").committed, Some(LogPosition { term: 1, index: 10 }));
     assert_eq!(groups.len(), 11, "one for each entry, and one in the pause");
     log.close();
     driving.await.expect("no panic");
@@ -201,7 +201,7 @@ async fn a_commit_is_written_with_the_next_entry_or_in_a_pause() {
 #[test]
 fn a_disk_error_is_final_and_no_sync_is_tried_again() {
     let files = MemoryLogFiles::new();
-    let mut hand = Hand::open(&files).expect("a new log");
+    let mut hand = ManualLog::open(&files).expect("a new log");
     hand.append(vec![entry(1, 1, 10)]);
     files.fail_after(1);
     hand.sync();
@@ -215,7 +215,7 @@ fn a_disk_error_is_final_and_no_sync_is_tried_again() {
 #[test]
 fn an_entry_that_does_not_follow_is_refused() {
     let files = MemoryLogFiles::new();
-    let hand = Hand::open(&files).expect("a new log");
+    let hand = ManualLog::open(&files).expect("a new log");
     hand.append(vec![entry(1, 5, 10)]);
     let hole = hand.log.append([entry(1, 7, 10)], ignore());
     assert!(hole.is_err());
@@ -225,25 +225,25 @@ fn an_entry_that_does_not_follow_is_refused() {
 #[test]
 fn purged_segments_are_used_again_and_their_old_records_are_not_read() {
     let files = MemoryLogFiles::new();
-    let mut hand = Hand::open(&files).expect("a new log");
+    let mut hand = ManualLog::open(&files).expect("a new log");
     for index in 1..=200u64 {
         hand.append(vec![entry(1, index, 1000)]);
         hand.sync();
         if index % 10 == 0 {
-            hand.log.purge(Position { term: 1, index: index - 2 }).expect("an open log");
+            hand.log.purge(LogPosition { term: 1, index: index - 2 }).expect("an open log");
             hand.sync();
         }
     }
     let names = files.list().expect("a list");
     assert!(names.len() <= 6, "two segments, spares, no more: {names:?}");
-    let again = Hand::open(&files.fork(|| false)).expect("a sound log");
+    let again = ManualLog::open(&files.fork(|| false)).expect("a sound log");
     assert_eq!(again.all(), [entry(1, 199, 1000), entry(1, 200, 1000)]);
 }
 
 #[test]
 fn reads_are_bounded_in_bytes_but_give_at_least_one_entry() {
     let files = MemoryLogFiles::new();
-    let mut hand = Hand::open(&files).expect("a new log");
+    let mut hand = ManualLog::open(&files).expect("a new log");
     hand.append((1..=10).map(|index| entry(1, index, 500)).collect());
     hand.sync();
     assert_eq!(hand.log.read(1, 11, 1100).expect("entries").len(), 2);
@@ -254,10 +254,10 @@ fn reads_are_bounded_in_bytes_but_give_at_least_one_entry() {
 #[test]
 fn an_entry_longer_than_a_segment_gets_a_segment_of_its_length() {
     let files = MemoryLogFiles::new();
-    let mut hand = Hand::open(&files).expect("a new log");
+    let mut hand = ManualLog::open(&files).expect("a new log");
     hand.append(vec![entry(1, 1, 10), entry(1, 2, 100_000), entry(1, 3, 10)]);
     hand.sync();
-    let again = Hand::open(&files.fork(|| false)).expect("a sound log");
+    let again = ManualLog::open(&files.fork(|| false)).expect("a sound log");
     assert_eq!(again.all(), [entry(1, 1, 10), entry(1, 2, 100_000), entry(1, 3, 10)]);
 }
 
@@ -266,25 +266,25 @@ fn an_entry_longer_than_a_segment_gets_a_segment_of_its_length() {
 #[test]
 fn what_a_failed_sync_lost_is_written_again_after_a_restart() {
     let files = MemoryLogFiles::new();
-    let mut hand = Hand::open(&files).expect("a new log");
+    let mut hand = ManualLog::open(&files).expect("a new log");
     hand.append(vec![entry(1, 1, 10)]);
     files.fail_after(1);
     hand.sync();
     drop(hand);
     files.heal();
-    let mut hand = Hand::open(&files).expect("the process restarts, the machine runs on");
+    let mut hand = ManualLog::open(&files).expect("the process restarts, the machine runs on");
     assert_eq!(hand.all(), [entry(1, 1, 10)], "it reads as if it had been written");
     let durable = hand.append(vec![entry(1, 2, 10)]);
     hand.sync();
     assert!(durable.load(Ordering::Acquire));
-    let again = Hand::open(&files.fork(|| false)).expect("a sound log");
+    let again = ManualLog::open(&files.fork(|| false)).expect("a sound log");
     assert_eq!(again.all(), [entry(1, 1, 10), entry(1, 2, 10)]);
 }
 
 #[test]
 fn whoever_waits_hears_of_it_when_the_driver_goes_away() {
     let files = MemoryLogFiles::new();
-    let Hand { log, driver, .. } = Hand::open(&files).expect("a new log");
+    let ManualLog { log, driver, .. } = ManualLog::open(&files).expect("a new log");
     let heard = Arc::new(AtomicBool::new(false));
     let raised = Arc::clone(&heard);
     let done = Box::new(move |result: std::io::Result<()>| {
@@ -299,10 +299,10 @@ fn whoever_waits_hears_of_it_when_the_driver_goes_away() {
 #[test]
 fn entries_that_a_state_flushed_further_than_the_log_has_overruled_are_dropped() {
     let files = MemoryLogFiles::new();
-    let mut hand = Hand::open(&files).expect("a new log");
+    let mut hand = ManualLog::open(&files).expect("a new log");
     hand.append((1..=9).map(|index| entry(7, index, 10)).collect());
     hand.sync();
-    let applied = |term, index| Position { term, index };
+    let applied = |term, index| LogPosition { term, index };
     assert!(!hand.log.drop_overruled(applied(7, 5)).expect("nothing to do"), "the same entry");
     assert!(!hand.log.drop_overruled(applied(8, 12)).expect("nothing to do"), "a hole, no strife");
     assert_eq!(hand.all().len(), 9);
@@ -312,7 +312,7 @@ fn entries_that_a_state_flushed_further_than_the_log_has_overruled_are_dropped()
     hand.append(vec![entry(8, 7, 10)]);
     hand.sync();
     let files = files.fork(|| false);
-    let hand = Hand::open(&files).expect("a sound log");
+    let hand = ManualLog::open(&files).expect("a sound log");
     assert_eq!(hand.all(), [entry(8, 7, 10)]);
     assert_eq!(hand.log.ends().0, Some(applied(8, 6)));
 }

@@ -9,9 +9,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
-use engram_raft::log::{Driver, MemoryLogFiles, Position};
+use engram_raft::log::{Driver, LogPosition, MemoryLogFiles};
 
-use crate::support::{Hand, Plain, entry};
+use crate::support::{ManualLog, Plain, entry};
 
 /// Numbers from a seed: the test's only source of choice (xorshift).
 struct Dice(u64);
@@ -27,14 +27,14 @@ impl Dice {
 
 /// What a log holds after some record.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-struct Held {
+struct LogContents {
     entries: Vec<Plain>,
     vote: Option<u8>,
     purged: u64,
 }
 
-impl Held {
-    fn of(hand: &Hand) -> Self {
+impl LogContents {
+    fn of(hand: &ManualLog) -> Self {
         let purged = hand.log.ends().0.map_or(0, |purged| purged.index);
         Self { entries: hand.all(), vote: hand.log.vote().map(|vote| vote[0]), purged }
     }
@@ -45,27 +45,27 @@ impl Held {
 }
 
 /// A member's log with what it must hold after each record, oldest first.
-struct Member {
-    hand: Hand,
-    history: Vec<Held>,
+struct LogUnderTest {
+    hand: ManualLog,
+    history: Vec<LogContents>,
     /// How many of the states in `history` are past: at least the last of these is durable.
     durable: Arc<AtomicUsize>,
     term: u64,
 }
 
-impl Member {
+impl LogUnderTest {
     fn open(files: &MemoryLogFiles, term: u64) -> Option<Self> {
-        let hand = Hand::open(files).ok()?;
-        let history = vec![Held::of(&hand)];
+        let hand = ManualLog::open(files).ok()?;
+        let history = vec![LogContents::of(&hand)];
         Some(Self { hand, history, durable: Arc::default(), term })
     }
 
-    fn now(&self) -> Held {
+    fn now(&self) -> LogContents {
         self.history.last().expect("the first state is there from the start").clone()
     }
 
     /// A callback that says that everything up to now is durable.
-    fn acknowledge(&self) -> engram_raft::log::Done {
+    fn acknowledge(&self) -> engram_raft::log::SyncCallback {
         let (durable, upto) = (Arc::clone(&self.durable), self.history.len() - 1);
         Box::new(move |result: io::Result<()>| {
             if result.is_ok() {
@@ -89,7 +89,7 @@ impl Member {
 
     fn vote(&mut self, dice: &mut Dice) -> io::Result<()> {
         let vote = dice.throw(200) as u8;
-        self.history.push(Held { vote: Some(vote), ..self.now() });
+        self.history.push(LogContents { vote: Some(vote), ..self.now() });
         self.hand.log.save_vote(Bytes::from(vec![vote; 18]), self.acknowledge())
     }
 
@@ -109,13 +109,13 @@ impl Member {
         let Some(last) = held.entries.drain(..count).next_back() else { return Ok(()) };
         held.purged = last.index;
         self.history.push(held);
-        self.hand.log.purge(Position { term: last.term, index: last.index })
+        self.hand.log.purge(LogPosition { term: last.term, index: last.index })
     }
 
     fn commit(&mut self) -> io::Result<()> {
         let last = self.now().entries.last().map(|last| (last.term, last.index));
         let Some((term, index)) = last else { return Ok(()) };
-        self.hand.log.save_committed(Position { term, index })
+        self.hand.log.save_committed(LogPosition { term, index })
     }
 
     /// Lives until the disk fails or the script ends.
@@ -143,7 +143,7 @@ impl Member {
     }
 
     /// The states a crash may leave: from the last acknowledged on.
-    fn possible(&self) -> &[Held] {
+    fn possible(&self) -> &[LogContents] {
         &self.history[self.durable.load(Ordering::Acquire)..]
     }
 }
@@ -161,16 +161,16 @@ fn lives(seed: u64, calls: u64) -> bool {
     let files = MemoryLogFiles::new();
     files.fail_after(calls);
     let mut over = false;
-    let mut possible = vec![Held::default()];
-    if let Some(mut member) = Member::open(&files, 1) {
+    let mut possible = vec![LogContents::default()];
+    if let Some(mut member) = LogUnderTest::open(&files, 1) {
         member.live(&mut dice, 60);
-        over = member.hand.log.save_committed(Position { term: 0, index: 0 }).is_ok();
+        over = member.hand.log.save_committed(LogPosition { term: 0, index: 0 }).is_ok();
         possible = member.possible().to_vec();
     }
     let files = crash(&files, &mut dice);
     let second = files.fork(|| true);
     second.fail_after(dice.throw(30));
-    if let Some(mut member) = Member::open(&second, 100) {
+    if let Some(mut member) = LogUnderTest::open(&second, 100) {
         let found = member.now();
         assert!(
             possible.contains(&found),
@@ -180,7 +180,7 @@ fn lives(seed: u64, calls: u64) -> bool {
         possible = member.possible().to_vec();
     }
     let third = crash(&second, &mut dice);
-    let member = Member::open(&third, 1000);
+    let member = LogUnderTest::open(&third, 1000);
     let mut member = member.unwrap_or_else(|| panic!("seed {seed}, {calls} calls: damage"));
     let found = member.now();
     assert!(
@@ -191,9 +191,9 @@ fn lives(seed: u64, calls: u64) -> bool {
     Driver::step_untimed(&mut member.hand.driver);
     let last = member.now();
     drop(member);
-    let again = Hand::open(&third.fork(|| false)).expect("a sound log");
+    let again = ManualLog::open(&third.fork(|| false)).expect("a sound log");
     assert!(!again.torn, "seed {seed}, {calls} calls: a log that was synced has no torn tail");
-    assert_eq!(Held::of(&again), last, "seed {seed}, {calls} calls");
+    assert_eq!(LogContents::of(&again), last, "seed {seed}, {calls} calls");
     over
 }
 

@@ -21,7 +21,7 @@ struct Counter {
     snapshot: Arc<Mutex<Option<SnapshotMeta>>>,
 }
 
-type Snapshot = openraft::alias::SnapshotOf<TypeConfig, ()>;
+type SuiteSnapshot = openraft::alias::SnapshotOf<TypeConfig, ()>;
 
 impl Counter {
     fn state(&self) -> (Option<RaftLogId>, StoredMembership) {
@@ -32,7 +32,7 @@ impl Counter {
 impl RaftSnapshotBuilder<TypeConfig> for Counter {
     type SnapshotData = ();
 
-    async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
+    async fn build_snapshot(&mut self) -> io::Result<SuiteSnapshot> {
         let (last_log_id, last_membership) = self.state();
         let meta = SnapshotMeta { last_log_id, last_membership };
         *self.snapshot.lock().unwrap_or_else(PoisonError::into_inner) = Some(meta.clone());
@@ -77,7 +77,7 @@ impl RaftStateMachine<TypeConfig> for Counter {
         Ok(())
     }
 
-    async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
+    async fn get_current_snapshot(&mut self) -> io::Result<Option<SuiteSnapshot>> {
         let meta = self.snapshot.lock().unwrap_or_else(PoisonError::into_inner).clone();
         Ok(meta.map(|meta| openraft::Snapshot { meta, snapshot: () }))
     }
@@ -86,19 +86,21 @@ impl RaftStateMachine<TypeConfig> for Counter {
 struct Builder;
 
 /// Ends the log before its directory goes.
-struct Guard {
+struct LogGuard {
     running: RunningLog,
     _directory: tempfile::TempDir,
 }
 
-impl Drop for Guard {
+impl Drop for LogGuard {
     fn drop(&mut self) {
         self.running.close();
     }
 }
 
-impl StoreBuilder<TypeConfig, RaftLog, Counter, Guard> for Builder {
-    async fn build(&self) -> Result<(Guard, RaftLog, Counter), openraft::StorageError<TypeConfig>> {
+impl StoreBuilder<TypeConfig, RaftLog, Counter, LogGuard> for Builder {
+    async fn build(
+        &self,
+    ) -> Result<(LogGuard, RaftLog, Counter), openraft::StorageError<TypeConfig>> {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let files = RealLogFiles::open(directory.path()).expect("a log directory");
         // A cache of nothing: what the suite reads comes from the files.
@@ -106,7 +108,7 @@ impl StoreBuilder<TypeConfig, RaftLog, Counter, Guard> for Builder {
             LogLimits { segment_bytes: 64 * 1024, cached_bytes_max: 0, ..LogLimits::default() };
         let (log, running) =
             log::open(Arc::new(files), OWNER, limits, Drive::Thread).expect("a new log");
-        Ok((Guard { running, _directory: directory }, log, Counter::default()))
+        Ok((LogGuard { running, _directory: directory }, log, Counter::default()))
     }
 }
 
@@ -114,6 +116,6 @@ impl StoreBuilder<TypeConfig, RaftLog, Counter, Guard> for Builder {
 fn openrafts_own_suite_passes_on_the_log() {
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
-    let suite = Suite::<TypeConfig, RaftLog, Counter, Builder, Guard>::test_all(Builder);
+    let suite = Suite::<TypeConfig, RaftLog, Counter, Builder, LogGuard>::test_all(Builder);
     runtime.block_on(suite).expect("every test of the suite");
 }

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
-use engram_raft::log::{Driver, Log, LogEntry, LogError, LogLimits, MemoryLogFiles, Owner};
+use engram_raft::log::{Driver, Log, LogEntry, LogError, LogLimits, LogOwner, MemoryLogFiles};
 
-pub(crate) const OWNER: Owner = Owner { cluster_id: 7, member_id: 9 };
+pub(crate) const OWNER: LogOwner = LogOwner { cluster_id: 7, member_id: 9 };
 
 /// Small segments, so that tests cross them; almost no cache, so that reads come from the files.
 pub(crate) const SMALL: LogLimits =
@@ -57,18 +57,18 @@ pub(crate) fn entry(term: u64, index: u64, length: usize) -> Plain {
 }
 
 /// A log whose driver steps only when a test says so.
-pub(crate) struct Hand {
+pub(crate) struct ManualLog {
     pub(crate) log: Log<Plain>,
     pub(crate) driver: Driver<Plain>,
     pub(crate) torn: bool,
 }
 
-impl Hand {
+impl ManualLog {
     pub(crate) fn open(files: &MemoryLogFiles) -> Result<Self, LogError> {
         Self::open_as(files, OWNER)
     }
 
-    pub(crate) fn open_as(files: &MemoryLogFiles, owner: Owner) -> Result<Self, LogError> {
+    pub(crate) fn open_as(files: &MemoryLogFiles, owner: LogOwner) -> Result<Self, LogError> {
         let (log, driver, torn) = Log::open(Arc::new(files.clone()), owner, SMALL)?;
         Ok(Self { log, driver, torn: torn.is_some() })
     }

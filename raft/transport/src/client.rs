@@ -13,19 +13,19 @@ use futures::future::FutureExt as _;
 use futures::stream::{BoxStream, Stream, StreamExt as _};
 use parking_lot::Mutex;
 use proto::peer;
-use raft::{Answer, Answers, Lane, PeerAddress, PeerHandler, Transport};
+use raft::{Lane, PeerAddress, PeerAnswer, PeerAnswers, PeerHandler, Transport};
 use services::peer::peer_client::PeerClient;
 use tonic::transport::{Channel, Endpoint};
 
-use crate::connect::{self, Address, Dialing};
+use crate::connect::{self, Address, PeerDialer};
 use crate::limits;
 use crate::status::from_status;
 
 /// The way to the peers over HTTP/2.
 #[derive(Default)]
 pub struct TonicTransport {
-    peers: Mutex<HashMap<Key, Arc<Peer>>>,
-    dialing: Dialing,
+    peers: Mutex<HashMap<Key, Arc<PeerLane>>>,
+    dialing: PeerDialer,
 }
 
 type Key = (u64, Vec<String>, Lane);
@@ -37,7 +37,7 @@ impl TonicTransport {
     }
 
     /// A transport without connections, which makes them so.
-    pub fn with(dialing: Dialing) -> Self {
+    pub fn with(dialing: PeerDialer) -> Self {
         Self { dialing, ..Self::default() }
     }
 }
@@ -49,18 +49,18 @@ impl Transport for TonicTransport {
         let mut peers = self.peers.lock();
         let peer = peers
             .entry(key)
-            .or_insert_with(|| Arc::new(Peer::new(&address.peer_urls, lane, &self.dialing)));
+            .or_insert_with(|| Arc::new(PeerLane::new(&address.peer_urls, lane, &self.dialing)));
         Arc::clone(peer) as Arc<dyn PeerHandler>
     }
 }
 
 /// One lane to one peer.
-struct Peer {
+struct PeerLane {
     client: PeerClient<Channel>,
 }
 
-impl Peer {
-    fn new(peer_urls: &[String], lane: Lane, dialing: &Dialing) -> Self {
+impl PeerLane {
+    fn new(peer_urls: &[String], lane: Lane, dialing: &PeerDialer) -> Self {
         let addresses: Arc<[Address]> =
             peer_urls.iter().filter_map(|url| connect::address_of(url)).collect();
         let ping_timeout = match lane {
@@ -106,7 +106,7 @@ macro_rules! call {
         fn $name(
             &self,
             request: peer::$request,
-        ) -> Answer<'_, peer::$response> {
+        ) -> PeerAnswer<'_, peer::$response> {
             let mut client = self.client.clone();
             async move {
                 let response = client.$name(request).await;
@@ -117,7 +117,7 @@ macro_rules! call {
     )*};
 }
 
-impl PeerHandler for Peer {
+impl PeerHandler for PeerLane {
     call! {
         heartbeat: AppendRequest => AppendResponse;
         vote: VoteRequest => VoteResponse;
@@ -132,7 +132,7 @@ impl PeerHandler for Peer {
     fn append(
         &self,
         requests: BoxStream<'static, peer::AppendRequest>,
-    ) -> Answer<'_, Answers<peer::AppendResponse>> {
+    ) -> PeerAnswer<'_, PeerAnswers<peer::AppendResponse>> {
         let mut client = self.client.clone();
         async move {
             let response =
@@ -146,7 +146,7 @@ impl PeerHandler for Peer {
     fn snapshot(
         &self,
         chunks: BoxStream<'static, peer::SnapshotChunk>,
-    ) -> Answer<'_, peer::SnapshotResponse> {
+    ) -> PeerAnswer<'_, peer::SnapshotResponse> {
         let mut client = self.client.clone();
         async move {
             let response = client.snapshot(Messages(chunks)).await;

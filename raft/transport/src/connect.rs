@@ -12,7 +12,7 @@ use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use hyper_util::rt::TokioIo;
 use rustls::pki_types::ServerName;
-use services::gathered::Gathered;
+use services::gathered::GatheredWrites;
 use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpSocket, TcpStream, UnixStream};
@@ -25,7 +25,7 @@ pub type PeerTls = Arc<dyn Fn() -> Arc<rustls::ClientConfig> + Send + Sync>;
 
 /// What all connections to peers have in common.
 #[derive(Clone, Default)]
-pub struct Dialing {
+pub struct PeerDialer {
     /// None for peers in the clear.
     pub tls: Option<PeerTls>,
     /// The address that connections over TCP come from; the system chooses without one.
@@ -35,22 +35,22 @@ pub struct Dialing {
 /// Where a peer is, by one of its URLs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Address {
-    place: Place,
+    place: DialAddress,
     /// Whom its certificate must name; none without TLS.
     server_name: Option<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Place {
+enum DialAddress {
     /// `host:port`
     Tcp(String),
     Unix(PathBuf),
 }
 
 /// Any connection.
-pub(crate) trait Wire: AsyncRead + AsyncWrite + Send + Unpin {}
+pub(crate) trait PeerSocket: AsyncRead + AsyncWrite + Send + Unpin {}
 
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Wire for T {}
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> PeerSocket for T {}
 
 /// No address of the peer took the connection: nothing was sent.
 #[derive(Debug, thiserror::Error)]
@@ -65,33 +65,33 @@ pub(crate) struct ConnectError {
 /// *Errors*: [`ConnectError`] of the last one.
 pub(crate) async fn connect(
     addresses: Arc<[Address]>,
-    dialing: Dialing,
-) -> Result<TokioIo<Gathered<Box<dyn Wire>>>, ConnectError> {
+    dialing: PeerDialer,
+) -> Result<TokioIo<GatheredWrites<Box<dyn PeerSocket>>>, ConnectError> {
     let mut last = ConnectError {
         address: "a peer without address".to_owned(),
         source: io::ErrorKind::AddrNotAvailable.into(),
     };
     for address in addresses.iter() {
         match connect_one(address, &dialing).await {
-            Ok(stream) => return Ok(TokioIo::new(Gathered::requests(stream))),
+            Ok(stream) => return Ok(TokioIo::new(GatheredWrites::requests(stream))),
             Err(source) => last = ConnectError { address: address.to_string(), source },
         }
     }
     Err(last)
 }
 
-async fn connect_one(address: &Address, dialing: &Dialing) -> io::Result<Box<dyn Wire>> {
+async fn connect_one(address: &Address, dialing: &PeerDialer) -> io::Result<Box<dyn PeerSocket>> {
     let late = |_| io::Error::from(io::ErrorKind::TimedOut);
     let tls = dialing.tls.as_ref();
     match &address.place {
-        Place::Tcp(authority) => {
+        DialAddress::Tcp(authority) => {
             let resolving = tokio::net::lookup_host(authority);
             let found = tokio::time::timeout(limits::RESOLVE_TIMEOUT, resolving).await;
             let stream = connect_first(found.map_err(late)??.collect(), dialing.source).await?;
             prepare(&stream)?;
             secured(stream, address, tls).await
         }
-        Place::Unix(path) => {
+        DialAddress::Unix(path) => {
             let connecting = UnixStream::connect(path);
             let stream = tokio::time::timeout(limits::CONNECT_TIMEOUT, connecting).await;
             secured(stream.map_err(late)??, address, tls).await
@@ -139,10 +139,10 @@ async fn dial(address: SocketAddr, source: Option<IpAddr>) -> io::Result<TcpStre
 
 /// The connection as it is, or with TLS over it.
 async fn secured(
-    stream: impl Wire + 'static,
+    stream: impl PeerSocket + 'static,
     address: &Address,
     tls: Option<&PeerTls>,
-) -> io::Result<Box<dyn Wire>> {
+) -> io::Result<Box<dyn PeerSocket>> {
     let Some(name) = &address.server_name else { return Ok(Box::new(stream)) };
     let config = tls.ok_or_else(|| {
         io::Error::other("there is no certificate for peers (--peer-cert-file, --peer-auto-tls)")
@@ -173,7 +173,7 @@ pub(crate) fn address_of(url: &str) -> Option<Address> {
     if matches!(scheme, "unix" | "unixs") {
         let path = rest.strip_prefix("//").unwrap_or(rest);
         let server_name = secure.then(|| "localhost".to_owned());
-        let place = Place::Unix(PathBuf::from(path));
+        let place = DialAddress::Unix(PathBuf::from(path));
         return (!path.is_empty()).then_some(Address { place, server_name });
     }
     let uri: http::Uri = url.parse().ok()?;
@@ -185,7 +185,7 @@ pub(crate) fn address_of(url: &str) -> Option<Address> {
     let (host, port) = (uri.host()?, uri.port_u16().unwrap_or(port_default));
     let name = host.trim_start_matches('[').trim_end_matches(']').to_owned();
     Some(Address {
-        place: Place::Tcp(format!("{host}:{port}")),
+        place: DialAddress::Tcp(format!("{host}:{port}")),
         server_name: secure.then_some(name),
     })
 }
@@ -193,8 +193,8 @@ pub(crate) fn address_of(url: &str) -> Option<Address> {
 impl std::fmt::Display for Address {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match &self.place {
-            Place::Tcp(authority) => f.write_str(authority),
-            Place::Unix(path) => path.display().fmt(f),
+            DialAddress::Tcp(authority) => f.write_str(authority),
+            DialAddress::Unix(path) => path.display().fmt(f),
         }
     }
 }

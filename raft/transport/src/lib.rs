@@ -14,5 +14,5 @@ mod server;
 mod status;
 
 pub use client::TonicTransport;
-pub use connect::{Dialing, PeerTls, prepare};
+pub use connect::{PeerDialer, PeerTls, prepare};
 pub use server::{PeerService, serve, tcp_incoming};

@@ -10,7 +10,7 @@ use futures::future::{BoxFuture, FutureExt as _};
 use futures::stream::{self, BoxStream, Stream, StreamExt as _};
 use proto::peer;
 use raft::PeerHandler;
-use services::gathered::Gathered;
+use services::gathered::GatheredWrites;
 use services::peer::peer_server::{Peer, PeerServer};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
@@ -59,7 +59,7 @@ where
         .initial_connection_window_size(limits::CONNECTION_WINDOW_BYTES)
         .max_frame_size(limits::FRAME_BYTES_MAX)
         .add_service(PeerService::server(handler))
-        .serve_with_incoming(incoming.map(|accepted| accepted.map(Gathered::answers)));
+        .serve_with_incoming(incoming.map(|accepted| accepted.map(GatheredWrites::answers)));
     tokio::select! {
         biased;
         () = stop => Ok(()),

@@ -8,7 +8,7 @@ use proto::log::command;
 use proto::status::EtcdError;
 use store::{AuthEffect, Response};
 
-use super::Identity;
+use super::CallerIdentity;
 use super::passwords::NO_PASSWORD_USER;
 use super::tokens::{SimpleTokens, TokenKind};
 use crate::errors::ServeError;
@@ -88,7 +88,7 @@ impl Member {
             simple_token: SimpleTokens::draw_prefix(),
         };
         let request = command::Request::Authenticate(request);
-        let applied = self.propose_as(&Identity::default(), request, 0).await?;
+        let applied = self.propose_as(&CallerIdentity::default(), request, 0).await?;
         match applied.response {
             Response::Auth(AuthEffect::Token { token, .. }) => Ok(token),
             _ => Err(ServeError::Unknown("the answer does not belong to the request")),

@@ -10,9 +10,9 @@ use proto::log::command;
 use proto::status::EtcdError;
 use store::auth::{Asker, Call};
 
-use super::caller::Who;
-use super::tokens::{Claims, SimpleTokens, TokenKind};
-use super::{Caller, Identity};
+use super::caller::CallerCredential;
+use super::tokens::{SimpleTokens, TokenClaims, TokenKind};
+use super::{Caller, CallerIdentity};
 use crate::errors::ServeError;
 use crate::member::Member;
 
@@ -25,7 +25,7 @@ enum User {
     /// Known now.
     Named(Arc<str>),
     /// Known at the auth revision that its token tells.
-    Claimed(Claims),
+    Claimed(TokenClaims),
 }
 
 impl Member {
@@ -37,9 +37,9 @@ impl Member {
         &self,
         caller: &Caller,
         call: Call<'_>,
-    ) -> Result<Identity, ServeError> {
-        if !self.reader().auth_enabled() || matches!(caller.who(), Who::Member) {
-            return Ok(Identity::default());
+    ) -> Result<CallerIdentity, ServeError> {
+        if !self.reader().auth_enabled() || matches!(caller.who(), CallerCredential::Member) {
+            return Ok(CallerIdentity::default());
         }
         let user = self.user(caller).await?;
         Ok(self.decide(user, &call)?)
@@ -51,7 +51,7 @@ impl Member {
         &self,
         caller: &Caller,
         call: Call<'_>,
-    ) -> Result<Identity, ServeError> {
+    ) -> Result<CallerIdentity, ServeError> {
         match self.authorize(caller, call).await {
             Err(ServeError::Etcd(refusal)) if may_be_early(refusal) => {
                 self.read_index().await?;
@@ -78,7 +78,7 @@ impl Member {
     }
 
     /// Refuses an answer that was read while users changed. Compat: etcd does, too.
-    pub(crate) fn still_allowed(&self, identity: &Identity) -> Result<(), EtcdError> {
+    pub(crate) fn still_allowed(&self, identity: &CallerIdentity) -> Result<(), EtcdError> {
         let known = identity.auth_revision;
         match known != 0 && known != self.reader().auth_revision() {
             true => Err(EtcdError::AuthOldRevision),
@@ -86,29 +86,29 @@ impl Member {
         }
     }
 
-    fn decide(&self, user: User, call: &Call<'_>) -> Result<Identity, EtcdError> {
+    fn decide(&self, user: User, call: &Call<'_>) -> Result<CallerIdentity, EtcdError> {
         match user {
             User::Nobody => {
                 self.reader().permit(Asker::default(), call)?;
-                Ok(Identity::default())
+                Ok(CallerIdentity::default())
             }
             User::Named(username) => {
                 let auth_revision = self.reader().permit_now(&username, call)?;
-                Ok(Identity { username, auth_revision })
+                Ok(CallerIdentity { username, auth_revision })
             }
-            User::Claimed(Claims { username, auth_revision }) => {
+            User::Claimed(TokenClaims { username, auth_revision }) => {
                 let asker = Asker { username: &username, auth_revision };
                 self.reader().permit(asker, call)?;
-                Ok(Identity { username, auth_revision })
+                Ok(CallerIdentity { username, auth_revision })
             }
         }
     }
 
     async fn user(&self, caller: &Caller) -> Result<User, ServeError> {
         match caller.who() {
-            Who::Member | Who::Anonymous => Ok(User::Nobody),
-            Who::CommonName(name) => Ok(User::Named(Arc::clone(name))),
-            Who::Token(value) => self.user_of_token(text_of(value)?).await,
+            CallerCredential::Member | CallerCredential::Anonymous => Ok(User::Nobody),
+            CallerCredential::CommonName(name) => Ok(User::Named(Arc::clone(name))),
+            CallerCredential::Token(value) => self.user_of_token(text_of(value)?).await,
         }
     }
 

@@ -10,7 +10,7 @@ use http::{HeaderMap, HeaderValue};
 use proto::metadata;
 use tonic::Request;
 
-use super::Identity;
+use super::CallerIdentity;
 
 /// Compat: what etcd's gateway adds to a call; its own certificate says nothing about who asks
 /// (CVE-2018-16886).
@@ -18,10 +18,10 @@ const GATEWAY_HEADER: &str = "grpcgateway-accept";
 
 /// Who makes a call. A clone is cheap and copies no bytes.
 #[derive(Clone)]
-pub(crate) struct Caller(Who);
+pub(crate) struct Caller(CallerCredential);
 
 #[derive(Clone)]
-pub(crate) enum Who {
+pub(crate) enum CallerCredential {
     /// This member itself.
     Member,
     /// Nobody said anything.
@@ -35,12 +35,12 @@ pub(crate) enum Who {
 impl Caller {
     /// The member's own tasks: always allowed. Never for what a client asked for.
     pub(crate) const fn member() -> Self {
-        Caller(Who::Member)
+        Caller(CallerCredential::Member)
     }
 
     /// A client that did not say who it is: refused wherever authentication matters.
     pub(crate) const fn anonymous() -> Self {
-        Caller(Who::Anonymous)
+        Caller(CallerCredential::Anonymous)
     }
 
     /// The client behind these headers. `common_name` is that of its verified certificate, where
@@ -49,11 +49,11 @@ impl Caller {
     pub(crate) fn of_client(headers: &HeaderMap, common_name: Option<&Arc<str>>) -> Self {
         let token = headers.get(metadata::TOKEN).or_else(|| headers.get(metadata::AUTHORIZATION));
         if let Some(token) = token {
-            return Caller(Who::Token(token.clone()));
+            return Caller(CallerCredential::Token(token.clone()));
         }
         match common_name {
             Some(name) if !headers.contains_key(GATEWAY_HEADER) => {
-                Caller(Who::CommonName(Arc::clone(name)))
+                Caller(CallerCredential::CommonName(Arc::clone(name)))
             }
             _ => Caller::anonymous(),
         }
@@ -66,14 +66,14 @@ impl Caller {
 
     /// Whose a watch of this caller is. While authentication is off nobody is asked for a name, but
     /// a certificate tells one, and the watch goes on under it when authentication is switched on.
-    pub(crate) fn owner(&self, identity: Identity) -> Arc<str> {
+    pub(crate) fn owner(&self, identity: CallerIdentity) -> Arc<str> {
         match &self.0 {
-            Who::CommonName(name) => Arc::clone(name),
+            CallerCredential::CommonName(name) => Arc::clone(name),
             _ => identity.username,
         }
     }
 
-    pub(super) fn who(&self) -> &Who {
+    pub(super) fn who(&self) -> &CallerCredential {
         &self.0
     }
 }
@@ -82,10 +82,10 @@ impl Caller {
 impl fmt::Debug for Caller {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.0 {
-            Who::Member => f.write_str("the member"),
-            Who::Anonymous => f.write_str("anonymous"),
-            Who::Token(_) => f.write_str("a token"),
-            Who::CommonName(name) => write!(f, "certificate of {name}"),
+            CallerCredential::Member => f.write_str("the member"),
+            CallerCredential::Anonymous => f.write_str("anonymous"),
+            CallerCredential::Token(_) => f.write_str("a token"),
+            CallerCredential::CommonName(name) => write!(f, "certificate of {name}"),
         }
     }
 }
@@ -102,7 +102,7 @@ mod tests {
         let caller = Caller::of_client(&map, name.map(Arc::from).as_ref());
         assert!(!format!("{caller:?}").contains("secret"), "{caller:?}");
         match caller.who() {
-            Who::Token(token) => format!("token {}", token.to_str().expect("ASCII")),
+            CallerCredential::Token(token) => format!("token {}", token.to_str().expect("ASCII")),
             _ => format!("{caller:?}"),
         }
     }

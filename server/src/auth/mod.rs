@@ -43,7 +43,7 @@ impl Auth {
 
 /// Who a caller turned out to be, in the words of a command's header.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Identity {
+pub(crate) struct CallerIdentity {
     /// Empty: nobody, or authentication is off.
     pub(crate) username: Arc<str>,
     /// The auth revision at which the user was known; 0 for nobody.

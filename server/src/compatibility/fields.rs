@@ -2,17 +2,21 @@
 //!
 //! Invariant: each row names fields that there are, and no field is named twice; tests hold it.
 
-use super::{Standing, better, noted, partly, same};
+use super::{SupportClaim, better, noted, partly, same};
 
 /// Fields of one message.
-pub(super) struct Row {
+pub(super) struct MessageFields {
     pub(super) message: &'static str,
     pub(super) fields: &'static [&'static str],
-    pub(super) standing: Standing,
+    pub(super) standing: SupportClaim,
 }
 
-const fn row(message: &'static str, fields: &'static [&'static str], standing: Standing) -> Row {
-    Row { message, fields, standing }
+const fn row(
+    message: &'static str,
+    fields: &'static [&'static str],
+    standing: SupportClaim,
+) -> MessageFields {
+    MessageFields { message, fields, standing }
 }
 
 const HEADER: &str = "services/kv::a_put_is_read_back_with_a_full_header";
@@ -21,7 +25,7 @@ const ON_ONE_STREAM: &str = "services/watch::requests_on_one_stream_are_answered
 
 /// Every such field.
 #[rustfmt::skip]
-pub(super) const ROWS: &[Row] = &[
+pub(super) const ROWS: &[MessageFields] = &[
     row("ResponseHeader", &["cluster_id", "member_id", "raft_term"],
         noted("each cluster's own", &[HEADER])),
     row("ResponseHeader", &["revision"], same(&["suite diff", HEADER])),
@@ -53,7 +57,7 @@ pub(super) const ROWS: &[Row] = &[
 ];
 
 /// The row of a field that has one.
-pub(super) fn find(message: &str, field: &str) -> Option<&'static Standing> {
+pub(super) fn find(message: &str, field: &str) -> Option<&'static SupportClaim> {
     let row = ROWS.iter().find(|row| row.message == message && row.fields.contains(&field));
     row.map(|row| &row.standing)
 }

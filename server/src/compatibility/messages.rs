@@ -7,22 +7,22 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use prost_reflect::{DescriptorPool, Kind, MessageDescriptor};
 
-use super::{Counts, Standing, fields};
+use super::{Counts, SupportClaim, fields};
 use crate::rpc::methods::{METHODS, Method};
 
 /// On which side of a call a message stands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Side {
+pub(super) enum CallSide {
     Request,
     Answer,
 }
 
 /// One message and the RPC that it first comes with.
 #[derive(Debug, Clone)]
-pub(super) struct Entry {
+pub(super) struct MessageEntry {
     pub(super) message: MessageDescriptor,
     pub(super) method: &'static Method,
-    pub(super) side: Side,
+    pub(super) side: CallSide,
     /// Whether several services' RPCs have it.
     pub(super) shared: bool,
 }
@@ -36,15 +36,16 @@ pub(super) fn pool() -> DescriptorPool {
 }
 
 /// Every message of every RPC, in the order of the page.
-pub(super) fn entries(pool: &DescriptorPool) -> Vec<Entry> {
-    let mut found: Vec<Entry> = Vec::new();
+pub(super) fn entries(pool: &DescriptorPool) -> Vec<MessageEntry> {
+    let mut found: Vec<MessageEntry> = Vec::new();
     let mut services: BTreeMap<String, BTreeSet<&str>> = BTreeMap::new();
     for method in METHODS {
         let Some(service) = pool.get_service_by_name(method.service.name()) else { continue };
         let Some(described) = service.methods().find(|one| one.name() == method.name) else {
             continue;
         };
-        let sides = [(described.input(), Side::Request), (described.output(), Side::Answer)];
+        let sides =
+            [(described.input(), CallSide::Request), (described.output(), CallSide::Answer)];
         for (message, side) in sides {
             let mut open = vec![message];
             let mut seen = BTreeSet::new();
@@ -55,7 +56,12 @@ pub(super) fn entries(pool: &DescriptorPool) -> Vec<Entry> {
                 let users = services.entry(message.full_name().to_owned()).or_default();
                 users.insert(method.service.name());
                 if !found.iter().any(|entry| entry.message == message) {
-                    found.push(Entry { message: message.clone(), method, side, shared: false });
+                    found.push(MessageEntry {
+                        message: message.clone(),
+                        method,
+                        side,
+                        shared: false,
+                    });
                 }
                 let inner: Vec<_> = message.fields().filter_map(|f| inner(&f.kind())).collect();
                 open.extend(inner.into_iter().rev());
@@ -76,9 +82,9 @@ fn inner(kind: &Kind) -> Option<MessageDescriptor> {
 }
 
 /// The fields of a message in rows: those without a word of their own together.
-pub(super) fn rows(entry: &Entry) -> Vec<(Vec<String>, Option<&'static Standing>)> {
+pub(super) fn rows(entry: &MessageEntry) -> Vec<(Vec<String>, Option<&'static SupportClaim>)> {
     let mut plain = Vec::new();
-    let mut special = Vec::<(Vec<String>, &Standing)>::new();
+    let mut special = Vec::<(Vec<String>, &SupportClaim)>::new();
     for field in entry.message.fields() {
         let name = field.name().to_owned();
         match fields::find(entry.message.name(), &name) {
@@ -119,18 +125,18 @@ pub(super) fn services() -> (String, [Counts; 2]) {
 }
 
 fn table<'a>(
-    entries: impl Iterator<Item = &'a Entry>,
+    entries: impl Iterator<Item = &'a MessageEntry>,
     counts: &mut [Counts; 2],
     part: &mut String,
 ) {
     let mut text = String::new();
     for entry in entries {
-        let side = usize::from(entry.side == Side::Answer);
+        let side = usize::from(entry.side == CallSide::Answer);
         let mut name = entry.message.name();
         for (fields, standing) in rows(entry) {
             let state = standing.map_or(entry.method.standing.state, |standing| standing.state);
             // What an RPC does better or not at all is no matter of each field.
-            let state = if standing.is_none() { super::State::Same } else { state };
+            let state = if standing.is_none() { super::SupportLevel::Same } else { state };
             fields.iter().for_each(|_| counts[side].add(state));
             let fields: Vec<_> = fields.iter().map(|field| format!("`{field}`")).collect();
             let cells = match standing {

@@ -23,7 +23,7 @@ use crate::rpc::methods::METHODS;
 
 /// How something of etcd's is here.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum State {
+pub(crate) enum SupportLevel {
     /// As in etcd.
     Same,
     /// As in etcd and more, or without a fault of etcd's.
@@ -38,27 +38,33 @@ pub(crate) enum State {
     Missing,
 }
 
-impl State {
-    const ALL: [State; 6] =
-        [State::Same, State::Better, State::Partly, State::Ignored, State::Refused, State::Missing];
+impl SupportLevel {
+    const ALL: [SupportLevel; 6] = [
+        SupportLevel::Same,
+        SupportLevel::Better,
+        SupportLevel::Partly,
+        SupportLevel::Ignored,
+        SupportLevel::Refused,
+        SupportLevel::Missing,
+    ];
 
     /// Its word on the page.
     pub(crate) const fn word(self) -> &'static str {
         match self {
-            State::Same => "same",
-            State::Better => "better",
-            State::Partly => "partly",
-            State::Ignored => "ignored",
-            State::Refused => "refused",
-            State::Missing => "missing",
+            SupportLevel::Same => "same",
+            SupportLevel::Better => "better",
+            SupportLevel::Partly => "partly",
+            SupportLevel::Ignored => "ignored",
+            SupportLevel::Refused => "refused",
+            SupportLevel::Missing => "missing",
         }
     }
 }
 
 /// How far something is, and what shows it.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Standing {
-    pub(crate) state: State,
+pub(crate) struct SupportClaim {
+    pub(crate) state: SupportLevel,
     /// What differs; empty when nothing does.
     pub(crate) note: &'static str,
     /// Suites and tests, the strongest first.
@@ -66,31 +72,31 @@ pub(crate) struct Standing {
 }
 
 /// As in etcd.
-pub(crate) const fn same(proofs: &'static [&'static str]) -> Standing {
-    Standing { state: State::Same, note: "", proofs }
+pub(crate) const fn same(proofs: &'static [&'static str]) -> SupportClaim {
+    SupportClaim { state: SupportLevel::Same, note: "", proofs }
 }
 
 /// As in etcd, with a word of explanation.
-pub(crate) const fn noted(note: &'static str, proofs: &'static [&'static str]) -> Standing {
-    Standing { state: State::Same, note, proofs }
+pub(crate) const fn noted(note: &'static str, proofs: &'static [&'static str]) -> SupportClaim {
+    SupportClaim { state: SupportLevel::Same, note, proofs }
 }
 
 /// Better than in etcd, in what the note says.
-pub(crate) const fn better(note: &'static str, proofs: &'static [&'static str]) -> Standing {
-    Standing { state: State::Better, note, proofs }
+pub(crate) const fn better(note: &'static str, proofs: &'static [&'static str]) -> SupportClaim {
+    SupportClaim { state: SupportLevel::Better, note, proofs }
 }
 
 /// Works but for what the note says.
-pub(crate) const fn partly(note: &'static str, proofs: &'static [&'static str]) -> Standing {
-    Standing { state: State::Partly, note, proofs }
+pub(crate) const fn partly(note: &'static str, proofs: &'static [&'static str]) -> SupportClaim {
+    SupportClaim { state: SupportLevel::Partly, note, proofs }
 }
 
 /// Not there, for the reason given.
-pub(crate) const fn missing(note: &'static str, proofs: &'static [&'static str]) -> Standing {
-    Standing { state: State::Missing, note, proofs }
+pub(crate) const fn missing(note: &'static str, proofs: &'static [&'static str]) -> SupportClaim {
+    SupportClaim { state: SupportLevel::Missing, note, proofs }
 }
 
-impl Standing {
+impl SupportClaim {
     /// The last three cells of a row.
     pub(crate) fn cells(&self) -> String {
         format!("{} | {} | {} |", self.state.word(), self.note, proofs(self.proofs))
@@ -104,15 +110,15 @@ fn proofs(all: &[&str]) -> String {
 
 /// How many of a kind are in each state.
 #[derive(Debug, Default)]
-pub(crate) struct Counts(BTreeMap<State, usize>);
+pub(crate) struct Counts(BTreeMap<SupportLevel, usize>);
 
 impl Counts {
-    pub(crate) fn add(&mut self, state: State) {
+    pub(crate) fn add(&mut self, state: SupportLevel) {
         *self.0.entry(state).or_default() += 1;
     }
 
     fn row(&self, name: &str) -> String {
-        let counts = State::ALL.iter().map(|state| match self.0.get(state) {
+        let counts = SupportLevel::ALL.iter().map(|state| match self.0.get(state) {
             Some(count) => format!(" {count} |"),
             None => " – |".to_owned(),
         });
@@ -147,13 +153,13 @@ pub fn etcd_page() -> String {
     let mut flags = Counts::default();
     for flag in FLAGS {
         flags.add(match flag.treatment {
-            Treatment::Honoured(_) => State::Same,
-            Treatment::Ignored(_) => State::Ignored,
-            Treatment::Refused(_) => State::Refused,
+            Treatment::Honoured(_) => SupportLevel::Same,
+            Treatment::Ignored(_) => SupportLevel::Ignored,
+            Treatment::Refused(_) => SupportLevel::Refused,
         });
     }
     let mut page = HEAD.to_owned();
-    let states = State::ALL.map(State::word).join(" | ");
+    let states = SupportLevel::ALL.map(SupportLevel::word).join(" | ");
     page.push_str(&format!("| how many | {states} |\n|---|---|---|---|---|---|---|\n"));
     for (name, counts) in [
         ("RPCs", rpcs),

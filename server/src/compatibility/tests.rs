@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use super::fields::ROWS;
-use super::messages::{Entry, Side, entries, pool, rows};
-use super::{Standing, etcd_page};
+use super::messages::{CallSide, MessageEntry, entries, pool, rows};
+use super::{SupportClaim, etcd_page};
 
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
@@ -134,9 +134,9 @@ fn names(text: &str, name: &str) -> bool {
 /// Suites that hold whole answers against the real etcd's.
 const WHOLE: &[&str] = &["suite diff", "suite auth", "suite gateway", "suite etcdctl"];
 
-fn is_shown(entry: &Entry, field: &str, standing: &Standing) -> bool {
+fn is_shown(entry: &MessageEntry, field: &str, standing: &SupportClaim) -> bool {
     let whole =
-        entry.side == Side::Answer && standing.proofs.iter().any(|proof| WHOLE.contains(proof));
+        entry.side == CallSide::Answer && standing.proofs.iter().any(|proof| WHOLE.contains(proof));
     whole
         || standing.proofs.iter().any(|proof| {
             let text = source(proof);

@@ -9,9 +9,9 @@ use std::borrow::Cow;
 
 use serde_json::{Number, Value};
 
-use super::parse::{Source, checked};
+use super::parse::{ValueSource, checked};
 use super::text::nearest;
-use super::{ConfigError, FLAGS, Flag, Given, Kind};
+use super::{ConfigError, FLAGS, Flag, FlagKind, FlagValues};
 
 /// Largest file, in bytes.
 pub const FILE_BYTES_MAX: u64 = 1024 * 1024;
@@ -102,8 +102,8 @@ fn is_key(flag: &Flag) -> bool {
 }
 
 /// Reads the file. *Errors*: no YAML, a value of the wrong type.
-pub(super) fn read(bytes: &[u8]) -> Result<Given, ConfigError> {
-    let mut given = Given::default();
+pub(super) fn read(bytes: &[u8]) -> Result<FlagValues, ConfigError> {
+    let mut given = FlagValues::default();
     let root = match parsed(&decoded(bytes)?, &mut given)? {
         Value::Null => return Ok(given),
         Value::Object(root) => root,
@@ -121,7 +121,7 @@ pub(super) fn read(bytes: &[u8]) -> Result<Given, ConfigError> {
 
 /// Compat: numbers that begin with a zero are octal. Of a key given twice the last counts, and of
 /// several documents the first.
-fn parsed(text: &str, given: &mut Given) -> Result<Value, ConfigError> {
+fn parsed(text: &str, given: &mut FlagValues) -> Result<Value, ConfigError> {
     use serde_saphyr::options::DuplicateKeyPolicy::{Error, LastWins};
     let read = |duplicate_keys| -> Result<Value, serde_saphyr::Error> {
         let options = serde_saphyr::options! {
@@ -173,7 +173,7 @@ fn read_section(
     name: &str,
     keys: &[(&str, &str)],
     value: Value,
-    given: &mut Given,
+    given: &mut FlagValues,
 ) -> Result<(), ConfigError> {
     let section = match value {
         Value::Null => return Ok(()),
@@ -196,7 +196,7 @@ fn read_section(
     Ok(())
 }
 
-fn read_key(key: &str, value: Value, given: &mut Given) -> Result<(), ConfigError> {
+fn read_key(key: &str, value: Value, given: &mut FlagValues) -> Result<(), ConfigError> {
     let known = FLAGS.iter().find(|flag| flag.name.eq_ignore_ascii_case(key) && is_key(flag));
     if let Some(flag) = known {
         return set(flag, key, value, given);
@@ -212,42 +212,52 @@ fn read_key(key: &str, value: Value, given: &mut Given) -> Result<(), ConfigErro
     Ok(())
 }
 
-fn unknown<'a>(shown: &str, key: &str, known: impl Iterator<Item = &'a str>, given: &mut Given) {
+fn unknown<'a>(
+    shown: &str,
+    key: &str,
+    known: impl Iterator<Item = &'a str>,
+    given: &mut FlagValues,
+) {
     let hint =
         nearest(key, known).map(|near| format!("; did you mean {near}?")).unwrap_or_default();
     given.warnings.push(format!("unknown key {shown} in the configuration file{hint}"));
 }
 
-fn set(flag: &'static Flag, key: &str, value: Value, given: &mut Given) -> Result<(), ConfigError> {
+fn set(
+    flag: &'static Flag,
+    key: &str,
+    value: Value,
+    given: &mut FlagValues,
+) -> Result<(), ConfigError> {
     let Some(text) = as_text(flag.kind, value).map_err(|wanted| wrong_type(key, wanted))? else {
         return Ok(());
     };
     // Compat: an empty text in the file leaves the default.
-    if text.is_empty() && flag.kind != Kind::Text {
+    if text.is_empty() && flag.kind != FlagKind::Text {
         return Ok(());
     }
     let text = checked(flag, text, &format!("key {key}"))
         .map_err(|error| ConfigError::unusable(error.text))?;
-    given.set(flag, text, Source::File);
+    given.set(flag, text, ValueSource::File);
     Ok(())
 }
 
 /// A value as a flag would have it. *Shape*: none for null. *Errors*: what it should have been.
-fn as_text(kind: Kind, value: Value) -> Result<Option<String>, &'static str> {
+fn as_text(kind: FlagKind, value: Value) -> Result<Option<String>, &'static str> {
     let text = match (kind, value) {
         (_, Value::Null) => return Ok(None),
-        (Kind::Bool, Value::Bool(on)) => on.to_string(),
-        (Kind::Bool, Value::String(word)) => switch(&word).ok_or("a boolean")?.to_string(),
-        (Kind::Bool, _) => return Err("a boolean"),
-        (Kind::Unsigned | Kind::Signed, Value::Number(number)) => {
+        (FlagKind::Bool, Value::Bool(on)) => on.to_string(),
+        (FlagKind::Bool, Value::String(word)) => switch(&word).ok_or("a boolean")?.to_string(),
+        (FlagKind::Bool, _) => return Err("a boolean"),
+        (FlagKind::Unsigned | FlagKind::Signed, Value::Number(number)) => {
             whole(&number).ok_or("a whole number")?
         }
-        (Kind::Unsigned | Kind::Signed, _) => return Err("a number"),
-        (Kind::Duration, Value::Number(nanos)) => {
+        (FlagKind::Unsigned | FlagKind::Signed, _) => return Err("a number"),
+        (FlagKind::Duration, Value::Number(nanos)) => {
             format!("{}ns", whole(&nanos).ok_or("a whole number of nanoseconds")?)
         }
-        (Kind::Duration, Value::String(text)) => text,
-        (Kind::Duration, _) => return Err("a number of nanoseconds or a text like 10m"),
+        (FlagKind::Duration, Value::String(text)) => text,
+        (FlagKind::Duration, _) => return Err("a number of nanoseconds or a text like 10m"),
         (_, Value::String(text)) => text,
         (_, Value::Number(number)) => whole(&number).unwrap_or_else(|| number.to_string()),
         (_, Value::Bool(on)) => on.to_string(),

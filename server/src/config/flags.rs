@@ -5,7 +5,7 @@
 
 /// How a flag's value is read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Kind {
+pub enum FlagKind {
     /// Any text.
     Text,
     /// `true`/`false`; the flag alone means true.
@@ -43,7 +43,7 @@ pub struct Flag {
     /// Without dashes, for instance `data-dir`.
     pub name: &'static str,
     /// How its value is read.
-    pub kind: Kind,
+    pub kind: FlagKind,
     /// etcd's default, as text; empty when there is none.
     pub default: &'static str,
     /// What Engram does with it.
@@ -62,24 +62,39 @@ impl Flag {
     }
 }
 
-const fn works(name: &'static str, kind: Kind, default: &'static str, what: &'static str) -> Flag {
+const fn works(
+    name: &'static str,
+    kind: FlagKind,
+    default: &'static str,
+    what: &'static str,
+) -> Flag {
     Flag { name, kind, default, treatment: Treatment::Honoured(what) }
 }
 
-const fn ignored(name: &'static str, kind: Kind, default: &'static str, why: &'static str) -> Flag {
+const fn ignored(
+    name: &'static str,
+    kind: FlagKind,
+    default: &'static str,
+    why: &'static str,
+) -> Flag {
     Flag { name, kind, default, treatment: Treatment::Ignored(why) }
 }
 
-const fn refused(name: &'static str, kind: Kind, default: &'static str, why: &'static str) -> Flag {
+const fn refused(
+    name: &'static str,
+    kind: FlagKind,
+    default: &'static str,
+    why: &'static str,
+) -> Flag {
     Flag { name, kind, default, treatment: Treatment::Refused(why) }
 }
 
 /// Compat: etcd takes these as switches, with any value.
 const fn long_gone(name: &'static str) -> Flag {
-    Flag { name, kind: Kind::Anything, default: "", treatment: Treatment::Ignored(LONG_GONE) }
+    Flag { name, kind: FlagKind::Anything, default: "", treatment: Treatment::Ignored(LONG_GONE) }
 }
 
-use Kind::{Bool, Duration, Gates, Signed, Text, Unsigned, Urls};
+use FlagKind::{Bool, Duration, Gates, Signed, Text, Unsigned, Urls};
 
 const V2_DISCOVERY: &str = "v2 discovery is gone from etcd too";
 const NO_BBOLT: &str = "there is no bbolt file";

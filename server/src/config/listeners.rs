@@ -17,17 +17,17 @@ pub(super) struct Urls {
 
 /// Who is told of a listener.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Side {
+enum ListenerSide {
     Clients,
     Peers,
 }
 
-impl Side {
+impl ListenerSide {
     /// The flag of the listener, and of what is told.
     fn flags(self) -> (&'static str, &'static str) {
         match self {
-            Side::Clients => ("listen-client-urls", "advertise-client-urls"),
-            Side::Peers => ("listen-peer-urls", "initial-advertise-peer-urls"),
+            ListenerSide::Clients => ("listen-client-urls", "advertise-client-urls"),
+            ListenerSide::Peers => ("listen-peer-urls", "initial-advertise-peer-urls"),
         }
     }
 }
@@ -51,8 +51,20 @@ impl Urls {
         tls::check_listeners(tls, &clients, &listen_peer, &listen_metrics)?;
         tls::warn_of_clear_urls(tls, &clients, &listen_peer, warnings);
         let urls = Urls {
-            advertise_client: advertised(values, machine, Side::Clients, &listen_client, warnings)?,
-            advertise_peer: advertised(values, machine, Side::Peers, &listen_peer, warnings)?,
+            advertise_client: advertised(
+                values,
+                machine,
+                ListenerSide::Clients,
+                &listen_client,
+                warnings,
+            )?,
+            advertise_peer: advertised(
+                values,
+                machine,
+                ListenerSide::Peers,
+                &listen_peer,
+                warnings,
+            )?,
             listen_client,
             listen_client_http,
             listen_peer,
@@ -107,7 +119,7 @@ fn joined(urls: &[Endpoint]) -> String {
 fn advertised(
     values: &Values<'_>,
     machine: &dyn Machine,
-    side: Side,
+    side: ListenerSide,
     listen: &[Endpoint],
     warnings: &mut Vec<String>,
 ) -> Result<Vec<Endpoint>, ConfigError> {
@@ -115,7 +127,7 @@ fn advertised(
     if values.0.get(advertise_flag).is_some() || values.0.get(listen_flag).is_none() {
         return values.urls(advertise_flag);
     }
-    if side == Side::Peers
+    if side == ListenerSide::Peers
         && let Some(urls) = founding_urls(values)
     {
         return Ok(urls);
@@ -125,7 +137,7 @@ fn advertised(
         return Ok(listen.to_vec());
     }
     // Compat: with a configuration file etcd does not miss the flag.
-    if side == Side::Clients && !values.0.is_from_file(listen_flag) {
+    if side == ListenerSide::Clients && !values.0.is_from_file(listen_flag) {
         return Err(ConfigError::unusable(format!(
             "--{advertise_flag} is required when --{listen_flag} is set explicitly"
         )));

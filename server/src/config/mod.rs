@@ -1,9 +1,9 @@
 //! What one member is told at its start: etcd's flags, read into one checked value.
 //!
-//! The flow is one way: `parse` turns arguments and environment into `Given` values (which flag
-//! was given, where), `resolve` turns those into a `ServerConfig` or a `ConfigError`. Everything
-//! here is a pure function of its inputs: the process environment and the arguments are read by
-//! the binary. Must not know: sockets, files, the rooms below.
+//! The flow is one way: `parse` turns arguments and environment into `FlagValues` values (which
+//! flag was given, where), `resolve` turns those into a `ServerConfig` or a `ConfigError`.
+//! Everything here is a pure function of its inputs: the process environment and the arguments are
+//! read by the binary. Must not know: sockets, files, the rooms below.
 
 mod cluster;
 mod discovery;
@@ -24,11 +24,11 @@ mod values;
 pub use cluster::{ClusterMember, InitialCluster};
 pub use discovery::{DiscoveryDomain, DiscoverySettings, Secret};
 pub use file::FILE_BYTES_MAX;
-pub use flags::{FLAGS, Flag, Kind, Treatment, flags_page};
+pub use flags::{FLAGS, Flag, FlagKind, Treatment, flags_page};
 pub use gates::FeatureGates;
-pub use parse::{Given, Source, parse};
+pub use parse::{FlagValues, ValueSource, parse};
 pub use resolve::{
-    AutoCompaction, ClusterState, LogFormat, LogRotation, MetricsDetail, Resolved, ServerConfig,
+    AutoCompaction, ClusterState, LogFormat, LogRotation, MetricsDetail, Resolution, ServerConfig,
     SocketOptions, resolve,
 };
 pub use spans::{SAMPLES_OF, SpanSettings};
@@ -92,7 +92,7 @@ impl Machine for NoMachine {
 pub fn read(
     args: &[String],
     environment: &BTreeMap<String, String>,
-) -> Result<Resolved, ConfigError> {
+) -> Result<Resolution, ConfigError> {
     read_on(&NoMachine, args, environment)
 }
 
@@ -102,7 +102,7 @@ pub fn read_on(
     machine: &dyn Machine,
     args: &[String],
     environment: &BTreeMap<String, String>,
-) -> Result<Resolved, ConfigError> {
+) -> Result<Resolution, ConfigError> {
     let given = parse(args, environment)?;
     let Some(path) = parse::config_file(&given, environment) else {
         return resolve(given, machine);

@@ -5,11 +5,11 @@
 use std::collections::BTreeMap;
 
 use super::text::{NumberProblem, go_bool, go_integer, nearest};
-use super::{ConfigError, FLAGS, Flag, Kind};
+use super::{ConfigError, FLAGS, Flag, FlagKind};
 
 /// Where a value came from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Source {
+pub enum ValueSource {
     /// A command-line flag.
     Argument,
     /// An `ETCD_*` variable.
@@ -20,13 +20,13 @@ pub enum Source {
 
 /// The values that were given, by flag name, and what is worth a warning.
 #[derive(Debug, Clone, Default)]
-pub struct Given {
-    values: BTreeMap<&'static str, (String, Source)>,
+pub struct FlagValues {
+    values: BTreeMap<&'static str, (String, ValueSource)>,
     /// One line each, for the log.
     pub warnings: Vec<String>,
 }
 
-impl Given {
+impl FlagValues {
     /// The text given for a flag, if any.
     pub fn get(&self, name: &str) -> Option<&str> {
         self.values.get(name).map(|(text, _)| text.as_str())
@@ -34,7 +34,7 @@ impl Given {
 
     /// Whether a value was given in the configuration file.
     pub(crate) fn is_from_file(&self, name: &str) -> bool {
-        self.values.get(name).is_some_and(|(_, source)| *source == Source::File)
+        self.values.get(name).is_some_and(|(_, source)| *source == ValueSource::File)
     }
 
     /// The same for a log: without passwords.
@@ -48,7 +48,7 @@ impl Given {
     }
 
     /// Takes a value whose form was checked.
-    pub(crate) fn set(&mut self, flag: &'static Flag, text: String, source: Source) {
+    pub(crate) fn set(&mut self, flag: &'static Flag, text: String, source: ValueSource) {
         self.values.insert(flag.name, (text, source));
     }
 
@@ -70,8 +70,8 @@ impl Given {
 pub fn parse(
     args: &[String],
     environment: &BTreeMap<String, String>,
-) -> Result<Given, ConfigError> {
-    let mut given = Given::default();
+) -> Result<FlagValues, ConfigError> {
+    let mut given = FlagValues::default();
     let mut args = args.iter();
     while let Some(word) = args.next() {
         if word == "--" {
@@ -90,14 +90,14 @@ pub fn parse(
         let flag = known(name, &mut given.warnings)?;
         let value = match (inline, flag.kind) {
             (Some(value), _) => value,
-            (None, Kind::Bool | Kind::Anything) => "true".to_owned(),
+            (None, FlagKind::Bool | FlagKind::Anything) => "true".to_owned(),
             (None, _) => args
                 .next()
                 .cloned()
                 .ok_or_else(|| ConfigError::new(format!("flag needs an argument: -{name}")))?,
         };
         let value = checked(flag, value, &format!("flag -{name}"))?;
-        given.values.insert(flag.name, (value, Source::Argument));
+        given.values.insert(flag.name, (value, ValueSource::Argument));
     }
     if config_file(&given, environment).is_none() {
         add_environment(&mut given, environment)?;
@@ -107,7 +107,7 @@ pub fn parse(
 
 /// The `--config-file` of the arguments, or of the environment. *Source*: etcd.
 pub(super) fn config_file<'a>(
-    given: &'a Given,
+    given: &'a FlagValues,
     environment: &'a BTreeMap<String, String>,
 ) -> Option<&'a str> {
     let variable = || environment.get("ETCD_CONFIG_FILE").map(String::as_str);
@@ -136,7 +136,7 @@ fn known(name: &str, warnings: &mut Vec<String>) -> Result<&'static Flag, Config
 }
 
 fn add_environment(
-    given: &mut Given,
+    given: &mut FlagValues,
     environment: &BTreeMap<String, String>,
 ) -> Result<(), ConfigError> {
     for (variable, value) in environment {
@@ -161,7 +161,7 @@ fn add_environment(
         // Compat: etcd's code is 1 here.
         let value = checked(flag, value.clone(), variable);
         let value = value.map_err(|error| ConfigError::unusable(error.text))?;
-        given.values.insert(flag.name, (value, Source::Environment));
+        given.values.insert(flag.name, (value, ValueSource::Environment));
     }
     Ok(())
 }
@@ -169,14 +169,14 @@ fn add_environment(
 /// The value of a flag once its form is known to be right; numbers in decimals.
 pub(super) fn checked(flag: &Flag, value: String, place: &str) -> Result<String, ConfigError> {
     let range = match flag.kind {
-        Kind::Unsigned => 0..=i128::from(u64::MAX),
-        Kind::Signed => i128::from(i64::MIN)..=i128::from(i64::MAX),
+        FlagKind::Unsigned => 0..=i128::from(u64::MAX),
+        FlagKind::Signed => i128::from(i64::MIN)..=i128::from(i64::MAX),
         _ => return check_value(flag, &value, place).map(|()| value),
     };
     let number = go_integer(&value).and_then(|number| match number {
         number if range.contains(&number) => Ok(number),
         // Compat: to an unsigned number of Go a sign is no part of a number.
-        number if number < 0 && flag.kind == Kind::Unsigned => Err(NumberProblem::Form),
+        number if number < 0 && flag.kind == FlagKind::Unsigned => Err(NumberProblem::Form),
         _ => Err(NumberProblem::Range),
     });
     number.map(|number| number.to_string()).map_err(|problem| {
@@ -193,19 +193,19 @@ fn check_value(flag: &Flag, value: &str, place: &str) -> Result<(), ConfigError>
         |why: String| Err(ConfigError::new(format!("invalid value {value:?} for {place}: {why}")));
     match flag.kind {
         // Compat: Go's flags say it so for a boolean.
-        Kind::Bool if go_bool(value).is_none() => match place.strip_prefix("flag ") {
+        FlagKind::Bool if go_bool(value).is_none() => match place.strip_prefix("flag ") {
             Some(flag) => {
                 let text = format!("invalid boolean value {value:?} for {flag}: parse error");
                 Err(ConfigError::new(text))
             }
             None => bad("parse error".to_owned()),
         },
-        Kind::Duration if super::go_duration(value).is_none() => bad("parse error".to_owned()),
-        Kind::Gates => match super::gates::check(value) {
+        FlagKind::Duration if super::go_duration(value).is_none() => bad("parse error".to_owned()),
+        FlagKind::Gates => match super::gates::check(value) {
             Ok(()) => Ok(()),
             Err(error) => bad(error.text),
         },
-        Kind::Urls if !value.is_empty() => match super::Endpoint::read_list(value) {
+        FlagKind::Urls if !value.is_empty() => match super::Endpoint::read_list(value) {
             Ok(_) => Ok(()),
             Err(error) => bad(error.text),
         },

@@ -10,7 +10,7 @@ use super::text::{duration_problem, go_bool, go_duration};
 use super::tls::TlsSettings;
 use super::values::Values;
 use super::{
-    ConfigError, DiscoveryDomain, DiscoverySettings, Endpoint, FeatureGates, Flag, Given,
+    ConfigError, DiscoveryDomain, DiscoverySettings, Endpoint, FeatureGates, Flag, FlagValues,
     InitialCluster, Machine, SpanSettings, Treatment, discovery, gates, logs, spans,
 };
 use crate::auth::AuthTokenOptions;
@@ -175,7 +175,7 @@ pub struct ServerConfig {
     /// Host names that clients without TLS may call us by; empty or `*` for all.
     pub host_whitelist: Vec<String>,
     /// What was given, without passwords, for the first line of the log.
-    pub given: Given,
+    pub given: FlagValues,
     /// How clients say again who they are.
     pub auth_token: AuthTokenOptions,
     /// How long a simple token lives after its last use.
@@ -219,7 +219,7 @@ impl ServerConfig {
 
 /// A configuration and what is worth a warning.
 #[derive(Debug, Clone)]
-pub struct Resolved {
+pub struct Resolution {
     /// The checked configuration.
     pub config: ServerConfig,
     /// One line each, for the log.
@@ -231,7 +231,7 @@ pub struct Resolved {
 /// Reads and checks all given values.
 ///
 /// *Errors*: a refused flag, an unreadable value, or a combination that etcd refuses too.
-pub fn resolve(mut given: Given, machine: &dyn Machine) -> Result<Resolved, ConfigError> {
+pub fn resolve(mut given: FlagValues, machine: &dyn Machine) -> Result<Resolution, ConfigError> {
     let mut warnings = std::mem::take(&mut given.warnings);
     let values = Values(&given);
     let name = values.text("name").to_owned();
@@ -299,7 +299,7 @@ pub fn resolve(mut given: Given, machine: &dyn Machine) -> Result<Resolved, Conf
         name,
         given: given.without_secrets(),
     };
-    Ok(Resolved { config, warnings, config_file: None })
+    Ok(Resolution { config, warnings, config_file: None })
 }
 
 fn keepalive_min_time(values: &Values<'_>) -> Duration {
@@ -366,7 +366,7 @@ fn bcrypt_cost(given: u64, warnings: &mut Vec<String>) -> u32 {
 }
 
 /// Warns about ignored flags; why a cluster cannot be founded as a refused one wants it.
-fn treat(given: &Given, warnings: &mut Vec<String>) -> Option<ConfigError> {
+fn treat(given: &FlagValues, warnings: &mut Vec<String>) -> Option<ConfigError> {
     let mut refused = None;
     for (flag, value) in given.flags() {
         if same_as_default(flag, value) {
@@ -388,8 +388,8 @@ fn treat(given: &Given, warnings: &mut Vec<String>) -> Option<ConfigError> {
 
 fn same_as_default(flag: &Flag, value: &str) -> bool {
     value == flag.default
-        || matches!(flag.kind, super::Kind::Bool) && go_bool(value) == go_bool(flag.default)
-        || matches!(flag.kind, super::Kind::Duration)
+        || matches!(flag.kind, super::FlagKind::Bool) && go_bool(value) == go_bool(flag.default)
+        || matches!(flag.kind, super::FlagKind::Duration)
             && go_duration(value) == go_duration(flag.default)
 }
 

@@ -9,7 +9,7 @@ fn words(line: &str) -> Vec<String> {
     line.split_whitespace().map(str::to_owned).collect()
 }
 
-fn read_line(line: &str) -> Result<Resolved, String> {
+fn read_line(line: &str) -> Result<Resolution, String> {
     read(&words(line), &BTreeMap::new()).map_err(|error| error.text)
 }
 

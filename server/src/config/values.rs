@@ -5,10 +5,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use super::text::{go_bool, go_duration};
-use super::{ConfigError, Endpoint, Flag, Given};
+use super::{ConfigError, Endpoint, Flag, FlagValues};
 
 /// The values of all flags: given, or their defaults.
-pub(super) struct Values<'a>(pub(super) &'a Given);
+pub(super) struct Values<'a>(pub(super) &'a FlagValues);
 
 impl Values<'_> {
     pub(super) fn text(&self, name: &str) -> &str {

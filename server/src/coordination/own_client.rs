@@ -23,7 +23,7 @@ use crate::auth::Caller;
 use crate::doors::StreamEnd;
 use crate::errors::status;
 use crate::member::Member;
-use crate::rpc::watch_guard::{Watched, call_of};
+use crate::rpc::watch_guard::{WatchedRange, call_of};
 use crate::rpc::{KvDoor, LeaseDoor};
 
 /// *Units*: seconds. *Source*: etcd's session of a caller that brings no lease.
@@ -38,7 +38,7 @@ pub(crate) struct OwnClient {
 }
 
 /// The first key of a range, and the header it was read with.
-pub(crate) struct Found {
+pub(crate) struct FirstKey {
     pub(crate) header: ResponseHeader,
     pub(crate) first: Option<KeyValue>,
 }
@@ -83,9 +83,9 @@ impl OwnClient {
     }
 
     /// Reads the first key of a range, linearizably.
-    pub(crate) async fn first(&self, request: RangeRequest) -> Result<Found, Status> {
+    pub(crate) async fn first(&self, request: RangeRequest) -> Result<FirstKey, Status> {
         let answer = KvDoor(Arc::clone(&self.member)).range(self.ask(request)).await?.into_inner();
-        Ok(Found {
+        Ok(FirstKey {
             first: answer.kvs.first().map(decoded).transpose()?,
             header: answer.header.unwrap_or_default(),
         })
@@ -97,7 +97,7 @@ impl OwnClient {
         let (control, output) = self.member.hub().open_stream();
         let request =
             WatchCreateRequest { key, range_end, start_revision: from, ..Default::default() };
-        let (watched, owner) = Watched::of(&request);
+        let (watched, owner) = WatchedRange::of(&request);
         let caller = self.extensions.get().cloned().unwrap_or(Caller::anonymous());
         if let Ok(identity) = self.member.authorize(&caller, call_of(&request)).await {
             // Nobody else sets it; without it the first event is refused.
@@ -118,7 +118,7 @@ pub(crate) struct OwnWatch {
     member: Arc<Member>,
     output: watch::WatchOutput,
     /// Held against what the caller may read, with each event.
-    watched: Watched,
+    watched: WatchedRange,
     waiting: VecDeque<(ResponseHeader, Event)>,
 }
 

@@ -18,7 +18,7 @@ use proto::mvccpb::event::EventType;
 use proto::spliced::{self, response_op};
 use tonic::Status;
 
-use super::own_client::{Found, OwnClient, OwnWatch, decoded};
+use super::own_client::{FirstKey, OwnClient, OwnWatch, decoded};
 
 /// The prefix under which a name's callers queue.
 pub(crate) fn prefix_of(name: &[u8]) -> Vec<u8> {
@@ -36,7 +36,7 @@ fn end_of(prefix: &[u8]) -> Bytes {
 
 /// A caller's key in a queue.
 #[derive(Clone, Debug)]
-pub(crate) struct Place {
+pub(crate) struct QueuePlace {
     /// The key.
     pub(crate) key: Bytes,
     /// The revision that made the key: the caller's number in the queue.
@@ -44,8 +44,8 @@ pub(crate) struct Place {
 }
 
 /// How a place was taken.
-pub(crate) struct Taken {
-    pub(crate) place: Place,
+pub(crate) struct EnqueueOutcome {
+    pub(crate) place: QueuePlace,
     /// The header of the transaction.
     pub(crate) header: ResponseHeader,
     /// What the caller's key held, if it was there already.
@@ -54,14 +54,14 @@ pub(crate) struct Taken {
     pub(crate) first: Option<i64>,
 }
 
-impl Place {
+impl QueuePlace {
     /// Takes the place of `lease` under `prefix`, or finds it taken by the same lease.
     pub(crate) async fn take(
         client: &OwnClient,
         prefix: &[u8],
         lease: i64,
         value: Bytes,
-    ) -> Result<Taken, Status> {
+    ) -> Result<EnqueueOutcome, Status> {
         let key = key_of(prefix, lease);
         let put = PutRequest { key: key.clone(), value, lease, ..Default::default() };
         let own = RangeRequest { key: key.clone(), ..Default::default() };
@@ -77,11 +77,11 @@ impl Place {
         let first = first_of(&answer, 1)?.map(|first| first.create_revision);
         let header = answer.header.unwrap_or_default();
         let made_at = before.as_ref().map_or(header.revision, |before| before.create_revision);
-        Ok(Taken { place: Place { key, made_at }, header, before, first })
+        Ok(EnqueueOutcome { place: QueuePlace { key, made_at }, header, before, first })
     }
 
     /// Who has the turn under a prefix.
-    pub(crate) async fn turn(client: &OwnClient, prefix: &[u8]) -> Result<Found, Status> {
+    pub(crate) async fn turn(client: &OwnClient, prefix: &[u8]) -> Result<FirstKey, Status> {
         client.first(oldest_of(prefix)).await
     }
 

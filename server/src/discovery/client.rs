@@ -28,11 +28,11 @@ use crate::tls::client_config;
 
 /// Why a request was not answered; a later one may be. The text is for the log.
 #[derive(Debug)]
-pub(super) struct Refusal(pub(super) String);
+pub(super) struct DiscoveryFailure(pub(super) String);
 
-impl From<Status> for Refusal {
+impl From<Status> for DiscoveryFailure {
     fn from(status: Status) -> Self {
-        Refusal(status.message().to_owned())
+        DiscoveryFailure(status.message().to_owned())
     }
 }
 
@@ -40,7 +40,7 @@ impl From<Status> for Refusal {
 const PING_INTERVAL_MIN: Duration = Duration::from_secs(10);
 
 /// Whoever asks the store.
-pub(super) struct Client {
+pub(super) struct DiscoveryClient {
     settings: DiscoverySettings,
     tls: Arc<rustls::ClientConfig>,
     /// The endpoint that answered last, and the token that it gave.
@@ -48,17 +48,17 @@ pub(super) struct Client {
 }
 
 /// A connection of any kind.
-trait Wire: AsyncRead + AsyncWrite + Send + Unpin {}
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Wire for T {}
+trait DiscoverySocket: AsyncRead + AsyncWrite + Send + Unpin {}
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> DiscoverySocket for T {}
 
 /// Where an endpoint is.
 #[derive(Debug, Clone)]
-enum Place {
+enum EndpointAddress {
     Tcp(String),
     Unix(PathBuf),
 }
 
-impl Client {
+impl DiscoveryClient {
     /// *Errors*: a file for TLS cannot be used.
     pub(super) fn new(settings: DiscoverySettings) -> Result<Self, String> {
         let certificate =
@@ -66,7 +66,7 @@ impl Client {
         let trusted = settings.trusted_ca.as_deref();
         let skip_verify = settings.insecure_skip_verify;
         let tls = client_config(trusted, certificate, skip_verify).map_err(|e| e.to_string())?;
-        Ok(Client { settings, tls: Arc::new(tls), open: None })
+        Ok(DiscoveryClient { settings, tls: Arc::new(tls), open: None })
     }
 
     /// The rows of a key, or of all keys that begin so; and the store's revision.
@@ -74,7 +74,7 @@ impl Client {
         &mut self,
         key: &str,
         is_prefix: bool,
-    ) -> Result<(Vec<KeyValue>, i64), Refusal> {
+    ) -> Result<(Vec<KeyValue>, i64), DiscoveryFailure> {
         let range_end = if is_prefix { end_of_prefix(key) } else { Vec::new() };
         let asked = RangeRequest {
             key: key.as_bytes().to_vec().into(),
@@ -87,7 +87,7 @@ impl Client {
         Ok((answer.kvs, answer.header.unwrap_or_default().revision))
     }
 
-    pub(super) async fn put(&mut self, key: &str, value: &str) -> Result<(), Refusal> {
+    pub(super) async fn put(&mut self, key: &str, value: &str) -> Result<(), DiscoveryFailure> {
         let asked = PutRequest {
             key: key.as_bytes().to_vec().into(),
             value: value.as_bytes().to_vec().into(),
@@ -99,7 +99,11 @@ impl Client {
     }
 
     /// Waits until a key that begins so changes, from this revision on.
-    pub(super) async fn next_change(&mut self, prefix: &str, from: i64) -> Result<(), Refusal> {
+    pub(super) async fn next_change(
+        &mut self,
+        prefix: &str,
+        from: i64,
+    ) -> Result<(), DiscoveryFailure> {
         let create = WatchCreateRequest {
             key: prefix.as_bytes().to_vec().into(),
             range_end: end_of_prefix(prefix).into(),
@@ -120,16 +124,21 @@ impl Client {
         loop {
             let next = answers.message().await;
             match self.answered(next.map(tonic::Response::new))? {
-                Some(answer) if answer.canceled => return Err(Refusal(answer.cancel_reason)),
+                Some(answer) if answer.canceled => {
+                    return Err(DiscoveryFailure(answer.cancel_reason));
+                }
                 Some(answer) if !answer.events.is_empty() => return Ok(()),
                 Some(_) => {}
-                None => return Err(Refusal("the watch ended".to_owned())),
+                None => return Err(DiscoveryFailure("the watch ended".to_owned())),
             }
         }
     }
 
     /// A failed request is asked of another endpoint the next time.
-    fn answered<T>(&mut self, answer: Result<tonic::Response<T>, Status>) -> Result<T, Refusal> {
+    fn answered<T>(
+        &mut self,
+        answer: Result<tonic::Response<T>, Status>,
+    ) -> Result<T, DiscoveryFailure> {
         if answer.is_err() {
             self.open = None;
             self.settings.endpoints.rotate_left(1);
@@ -138,7 +147,7 @@ impl Client {
     }
 
     /// A request with its token and its time, and the way to the store.
-    async fn request<T>(&mut self, message: T) -> Result<(Channel, Request<T>), Refusal> {
+    async fn request<T>(&mut self, message: T) -> Result<(Channel, Request<T>), DiscoveryFailure> {
         if self.open.is_none() {
             self.open = Some(self.connect().await?);
         }
@@ -147,14 +156,14 @@ impl Client {
         request.set_timeout(self.settings.request_timeout);
         if let Some(token) = token {
             let token = MetadataValue::try_from(token);
-            let token = token.map_err(|_| Refusal("the token is no text".to_owned()))?;
+            let token = token.map_err(|_| DiscoveryFailure("the token is no text".to_owned()))?;
             request.metadata_mut().insert("token", token);
         }
         Ok((channel, request))
     }
 
-    async fn connect(&self) -> Result<(Channel, Option<String>), Refusal> {
-        let mut last = Refusal("there is no endpoint".to_owned());
+    async fn connect(&self) -> Result<(Channel, Option<String>), DiscoveryFailure> {
+        let mut last = DiscoveryFailure("there is no endpoint".to_owned());
         for endpoint in &self.settings.endpoints {
             let dialling = tokio::time::timeout(self.settings.dial_timeout, self.dial(endpoint));
             match dialling.await {
@@ -162,14 +171,14 @@ impl Client {
                     let token = self.login(channel.clone()).await?;
                     return Ok((channel, token));
                 }
-                Ok(Err(error)) => last = Refusal(format!("{endpoint}: {error}")),
-                Err(_) => last = Refusal(format!("{endpoint}: context deadline exceeded")),
+                Ok(Err(error)) => last = DiscoveryFailure(format!("{endpoint}: {error}")),
+                Err(_) => last = DiscoveryFailure(format!("{endpoint}: context deadline exceeded")),
             }
         }
         Err(last)
     }
 
-    async fn login(&self, channel: Channel) -> Result<Option<String>, Refusal> {
+    async fn login(&self, channel: Channel) -> Result<Option<String>, DiscoveryFailure> {
         let Some((name, password)) = &self.settings.user else { return Ok(None) };
         let mut request =
             Request::new(AuthenticateRequest { name: name.clone(), password: password.0.clone() });
@@ -199,7 +208,10 @@ impl Client {
     }
 
     /// Where an endpoint is, and whom its certificate must name if it is spoken to with TLS.
-    fn address(&self, endpoint: &str) -> Result<(Place, Option<ServerName<'static>>), String> {
+    fn address(
+        &self,
+        endpoint: &str,
+    ) -> Result<(EndpointAddress, Option<ServerName<'static>>), String> {
         let settings = &self.settings;
         let by_default = settings.certificate.is_some()
             || settings.trusted_ca.is_some()
@@ -207,7 +219,7 @@ impl Client {
             || !settings.insecure_transport;
         let (secure, rest) = match endpoint.split_once("://") {
             Some(("unix" | "unixs", path)) => {
-                let place = Place::Unix(PathBuf::from(path));
+                let place = EndpointAddress::Unix(PathBuf::from(path));
                 let name = ServerName::try_from("localhost").expect("it is a name");
                 return Ok((place, endpoint.starts_with("unixs").then_some(name)));
             }
@@ -220,18 +232,18 @@ impl Client {
         let host = authority.rsplit_once(':').map_or(authority.as_str(), |(host, _)| host);
         let host = host.trim_start_matches('[').trim_end_matches(']').to_owned();
         let name = secure.then(|| ServerName::try_from(host)).transpose();
-        Ok((Place::Tcp(authority), name.map_err(|error| error.to_string())?))
+        Ok((EndpointAddress::Tcp(authority), name.map_err(|error| error.to_string())?))
     }
 }
 
 async fn open(
-    place: Place,
+    place: EndpointAddress,
     server_name: Option<ServerName<'static>>,
     tls: Arc<rustls::ClientConfig>,
-) -> io::Result<Box<dyn Wire>> {
-    let stream: Box<dyn Wire> = match place {
-        Place::Tcp(authority) => Box::new(TcpStream::connect(authority).await?),
-        Place::Unix(path) => Box::new(UnixStream::connect(path).await?),
+) -> io::Result<Box<dyn DiscoverySocket>> {
+    let stream: Box<dyn DiscoverySocket> = match place {
+        EndpointAddress::Tcp(authority) => Box::new(TcpStream::connect(authority).await?),
+        EndpointAddress::Unix(path) => Box::new(UnixStream::connect(path).await?),
     };
     match server_name {
         None => Ok(stream),

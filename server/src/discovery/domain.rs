@@ -32,7 +32,7 @@ pub async fn discover_by_domain(
 ) -> Result<(), ConfigError> {
     let Some(domain) = &config.discovery_domain else { return Ok(()) };
     let failed = |why| ConfigError::unusable(format!("error setting up initial cluster: {why}"));
-    let mut search = Search::begin(config).await.map_err(failed)?;
+    let mut search = SrvSearch::begin(config).await.map_err(failed)?;
     let mut failures = Vec::new();
     for (scheme, service) in SERVICES {
         let service = domain.service(service);
@@ -67,7 +67,7 @@ pub async fn discover_by_domain(
 }
 
 /// The members found so far, as `--initial-cluster` has them.
-struct Search {
+struct SrvSearch {
     own_name: String,
     /// Where this member is reached, and as what it advertises that.
     own_addresses: Vec<(SocketAddr, Endpoint)>,
@@ -75,7 +75,7 @@ struct Search {
     found: Vec<String>,
 }
 
-impl Search {
+impl SrvSearch {
     async fn begin(config: &ServerConfig) -> Result<Self, String> {
         let mut own_addresses = Vec::new();
         for url in config.advertise_peer_urls.iter().filter(|url| !url.is_unix()) {
@@ -83,7 +83,7 @@ impl Search {
             own_addresses.extend(addresses.into_iter().map(|address| (address, url.clone())));
         }
         let own_name = config.name.clone();
-        Ok(Search { own_name, own_addresses, has_own: false, found: Vec::new() })
+        Ok(SrvSearch { own_name, own_addresses, has_own: false, found: Vec::new() })
     }
 
     /// Takes the servers for members, and gives how many there are.

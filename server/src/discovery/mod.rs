@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use proto::mvccpb::KeyValue;
 
-use client::{Client, Refusal};
+use client::{DiscoveryClient, DiscoveryFailure};
 
 use crate::config::{ClusterState, InitialCluster, ServerConfig};
 
@@ -66,8 +66,8 @@ pub async fn discover(config: &mut ServerConfig) -> Result<(), DiscoveryError> {
         config.advertise_peer_urls.iter().map(|url| url.text.clone()).collect();
     let id = raft::static_member_id(&own_urls, &config.initial_cluster_token);
     let registry = format!("{REGISTRY}/{}", settings.token);
-    let mut joining = Joining {
-        client: Client::new(settings).map_err(DiscoveryError::Unusable)?,
+    let mut joining = JoiningMember {
+        client: DiscoveryClient::new(settings).map_err(DiscoveryError::Unusable)?,
         size_key: format!("{registry}/_config/size"),
         own_key: format!("{registry}/members/{:x}", id.0),
         members_prefix: format!("{registry}/members"),
@@ -84,8 +84,8 @@ pub async fn discover(config: &mut ServerConfig) -> Result<(), DiscoveryError> {
 }
 
 /// One member on its way into a cluster.
-struct Joining {
-    client: Client,
+struct JoiningMember {
+    client: DiscoveryClient,
     size_key: String,
     own_key: String,
     members_prefix: String,
@@ -93,13 +93,13 @@ struct Joining {
 }
 
 /// Those that have registered, in the order in which they did.
-struct Registered {
+struct RegisteredMembers {
     rows: Vec<KeyValue>,
     revision: i64,
     size: usize,
 }
 
-impl Registered {
+impl RegisteredMembers {
     /// Whether a key is among the members, or would be if it registered now.
     fn has_room_for(&self, key: &str) -> bool {
         let place = self.rows.iter().position(|row| row.key == key.as_bytes());
@@ -118,7 +118,7 @@ impl Registered {
     }
 }
 
-impl Joining {
+impl JoiningMember {
     async fn join(&mut self, own: &str) -> Result<String, DiscoveryError> {
         if !self.registered().await?.has_room_for(&self.own_key) {
             return Err(DiscoveryError::Full);
@@ -153,7 +153,7 @@ impl Joining {
     }
 
     /// Asks until the store answers.
-    async fn registered(&mut self) -> Result<Registered, DiscoveryError> {
+    async fn registered(&mut self) -> Result<RegisteredMembers, DiscoveryError> {
         loop {
             match self.ask().await {
                 Ok(answer) => {
@@ -165,7 +165,7 @@ impl Joining {
         }
     }
 
-    async fn ask(&mut self) -> Result<Result<Registered, DiscoveryError>, Refusal> {
+    async fn ask(&mut self) -> Result<Result<RegisteredMembers, DiscoveryError>, DiscoveryFailure> {
         let (size, _) = self.client.get(&self.size_key, false).await?;
         let Some(size) = size.into_iter().next() else {
             return Ok(Err(DiscoveryError::SizeNotFound));
@@ -178,10 +178,10 @@ impl Joining {
         // Compat: what is no registration is passed over.
         rows.retain(|row| row.value.contains(&b'='));
         rows.sort_by_key(|row| row.create_revision);
-        Ok(Ok(Registered { rows, revision, size }))
+        Ok(Ok(RegisteredMembers { rows, revision, size }))
     }
 
-    async fn pause(&mut self, reason: &str, refusal: &Refusal) {
+    async fn pause(&mut self, reason: &str, refusal: &DiscoveryFailure) {
         self.failures = (self.failures + 1).min(DOUBLINGS_MAX);
         let backoff = Duration::from_secs(1 << self.failures);
         tracing::warn!(
@@ -198,13 +198,13 @@ impl Joining {
 mod tests {
     use super::*;
 
-    fn registered(size: usize, keys: &[&str]) -> Registered {
+    fn registered(size: usize, keys: &[&str]) -> RegisteredMembers {
         let row = |key: &&str| KeyValue {
             key: key.as_bytes().to_vec().into(),
             value: format!("{key}=http://{key}:1 ").into_bytes().into(),
             ..KeyValue::default()
         };
-        Registered { rows: keys.iter().map(row).collect(), revision: 1, size }
+        RegisteredMembers { rows: keys.iter().map(row).collect(), revision: 1, size }
     }
 
     #[test]

@@ -15,12 +15,12 @@ use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio::time::{Instant, timeout_at};
 use tokio_stream::wrappers::ReceiverStream;
 
+use super::buffered_socket::BufferedSocket;
 use super::connection::{Connection, Traffic};
-use super::line::Line;
-use super::listen::{Listener, Stream};
+use super::listen::{Listener, SocketStream};
 use super::threads::ClientRuntimes;
 use crate::limits::{CLIENT_PROBES, FIRST_REQUEST_WITHIN, HANDSHAKE_WITHIN};
-use crate::tls::{self, Rejected, Side};
+use crate::tls::{self, RejectionReason, TlsSide};
 
 /// Connections that were let in and wait to be served; when full, accepting waits.
 const ACCEPTED_MAX: usize = 64;
@@ -31,7 +31,7 @@ const TLS_HANDSHAKE: u8 = 0x16;
 
 /// Who comes in.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Whom {
+pub(crate) enum ListenerRole {
     Clients,
     Peers,
 }
@@ -39,7 +39,7 @@ pub(crate) enum Whom {
 /// How connections are let in.
 #[derive(Clone)]
 struct Entrance {
-    whom: Whom,
+    whom: ListenerRole,
     traffic: Arc<Traffic>,
     /// Sets what this kind of connection wants of its socket.
     prepare: fn(&TcpStream) -> io::Result<()>,
@@ -49,7 +49,7 @@ struct Entrance {
 }
 
 /// Connections as they are let in.
-pub(crate) type Incoming = ReceiverStream<io::Result<Connection>>;
+pub(crate) type IncomingConnections = ReceiverStream<io::Result<Connection>>;
 
 /// Connections of clients, as they are let in: given to the serving runtimes in turns, one stream
 /// for each.
@@ -57,12 +57,13 @@ pub(crate) fn clients(
     listeners: Vec<Listener>,
     traffic: &Arc<Traffic>,
     runtimes: &ClientRuntimes,
-) -> Vec<Incoming> {
+) -> Vec<IncomingConnections> {
     let entrance = |_| {
         let (accepted, stream) = mpsc::channel(ACCEPTED_MAX);
         let (traffic, prepare) = (Arc::clone(traffic), prepare_client);
         let writers = runtimes.writing.clone();
-        let entrance = Entrance { whom: Whom::Clients, traffic, prepare, accepted, writers };
+        let entrance =
+            Entrance { whom: ListenerRole::Clients, traffic, prepare, accepted, writers };
         (entrance, ReceiverStream::new(stream))
     };
     let serving = &runtimes.serving;
@@ -101,11 +102,11 @@ fn prepare_client(stream: &TcpStream) -> io::Result<()> {
 pub fn incoming_peers(
     listeners: Vec<Listener>,
     prepare: fn(&TcpStream) -> io::Result<()>,
-) -> Incoming {
+) -> IncomingConnections {
     let (accepted, stream) = mpsc::channel(ACCEPTED_MAX);
     for listener in listeners {
         let (traffic, accepted, writers) = (Arc::default(), accepted.clone(), Handle::current());
-        let entrance = Entrance { whom: Whom::Peers, traffic, prepare, accepted, writers };
+        let entrance = Entrance { whom: ListenerRole::Peers, traffic, prepare, accepted, writers };
         tokio::spawn(entrance.open(listener));
     }
     ReceiverStream::new(stream)
@@ -124,7 +125,7 @@ impl Entrance {
     }
 
     /// The next connection; none when nobody takes connections any more.
-    async fn next(&self, listener: &Listener) -> Option<(Stream, OwnedSemaphorePermit)> {
+    async fn next(&self, listener: &Listener) -> Option<(SocketStream, OwnedSemaphorePermit)> {
         let next = async || {
             let slots = Arc::clone(&listener.slots);
             // Nobody closes these slots; and without one nothing is accepted.
@@ -148,8 +149,8 @@ impl Entrance {
 
     async fn let_in_while_served(
         &self,
-        stream: Stream,
-        tls: Option<&Arc<Side>>,
+        stream: SocketStream,
+        tls: Option<&Arc<TlsSide>>,
         plain: bool,
         slot: OwnedSemaphorePermit,
     ) {
@@ -161,12 +162,12 @@ impl Entrance {
 
     async fn let_in(
         &self,
-        stream: Stream,
-        tls: Option<&Arc<Side>>,
+        stream: SocketStream,
+        tls: Option<&Arc<TlsSide>>,
         plain: bool,
         slot: OwnedSemaphorePermit,
     ) {
-        if let Stream::Tcp(tcp) = &stream
+        if let SocketStream::Tcp(tcp) = &stream
             && let Err(error) = (self.prepare)(tcp)
         {
             return tracing::debug!(%error, "a connection broke at once");
@@ -174,7 +175,7 @@ impl Entrance {
         let remote = stream.remote();
         let deadline = Instant::now() + HANDSHAKE_WITHIN;
         let first = timeout_at(deadline, stream.first_byte()).await;
-        let line = Line::new(stream, self.writers.clone());
+        let line = BufferedSocket::new(stream, self.writers.clone());
         let connection = match (first, tls) {
             (Err(_), Some(_)) => return self.reject(remote, timed_out()),
             (Err(_) | Ok(Ok(None) | Err(_)), _) => {
@@ -207,9 +208,9 @@ impl Entrance {
     }
 
     /// Compat: etcd's line and fields. Who hangs up is told at the level debug, as there.
-    fn reject(&self, remote: Option<SocketAddr>, rejected: Rejected) {
+    fn reject(&self, remote: Option<SocketAddr>, rejected: RejectionReason) {
         let remote = remote.map(|remote| remote.to_string()).unwrap_or_default();
-        let Rejected { server_name, certificate, why } = rejected;
+        let RejectionReason { server_name, certificate, why } = rejected;
         let names = certificate.as_ref().map_or(&[][..], |shown| shown.dns_names.as_slice());
         let addresses = certificate.as_ref().map_or(&[][..], |shown| shown.ip_addresses.as_slice());
         macro_rules! say {
@@ -225,14 +226,14 @@ impl Entrance {
             };
         }
         match (self.whom, why.as_str()) {
-            (Whom::Clients, "EOF") => say!(debug, "rejected connection on client endpoint"),
-            (Whom::Clients, _) => say!(warn, "rejected connection on client endpoint"),
-            (Whom::Peers, "EOF") => say!(debug, "rejected connection on peer endpoint"),
-            (Whom::Peers, _) => say!(warn, "rejected connection on peer endpoint"),
+            (ListenerRole::Clients, "EOF") => say!(debug, "rejected connection on client endpoint"),
+            (ListenerRole::Clients, _) => say!(warn, "rejected connection on client endpoint"),
+            (ListenerRole::Peers, "EOF") => say!(debug, "rejected connection on peer endpoint"),
+            (ListenerRole::Peers, _) => say!(warn, "rejected connection on peer endpoint"),
         }
     }
 }
 
-fn timed_out() -> Rejected {
-    Rejected { why: "i/o timeout".to_owned(), ..Rejected::default() }
+fn timed_out() -> RejectionReason {
+    RejectionReason { why: "i/o timeout".to_owned(), ..RejectionReason::default() }
 }

@@ -13,7 +13,7 @@ use tokio::time::{Instant, Sleep};
 use tokio_rustls::server::TlsStream;
 use tonic::transport::server::Connected;
 
-use super::line::{Line, LongAnswers};
+use super::buffered_socket::{BufferedSocket, LongAnswers};
 pub use crate::tls::PeerCertificate;
 
 /// Bytes that went over all client connections, HTTP/2's own included; TLS's own are not.
@@ -39,7 +39,7 @@ pub struct ConnectionInfo {
 }
 
 impl ConnectionInfo {
-    fn of(line: &Line) -> Self {
+    fn of(line: &BufferedSocket) -> Self {
         let (remote, local) = (line.stream().remote(), line.stream().local());
         let long_answers = line.long_answers();
         ConnectionInfo { remote, local, long_answers, ..ConnectionInfo::default() }
@@ -49,11 +49,11 @@ impl ConnectionInfo {
 /// A connection that counts its bytes.
 #[derive(Debug)]
 pub struct Connection {
-    wire: Wire,
+    wire: ConnectionIo,
     info: ConnectionInfo,
     traffic: Arc<Traffic>,
     /// Until the other side has shown that it speaks a protocol.
-    waiting: Option<Waiting>,
+    waiting: Option<PrefaceWait>,
     /// *Units*: bytes sent since others of the thread had their turn.
     sent_in_turn: usize,
     /// Given back when the connection ends.
@@ -61,9 +61,9 @@ pub struct Connection {
 }
 
 #[derive(Debug)]
-enum Wire {
-    Clear(Line),
-    Secure(Box<TlsStream<Line>>),
+enum ConnectionIo {
+    Clear(BufferedSocket),
+    Secure(Box<TlsStream<BufferedSocket>>),
 }
 
 /// Bytes that a connection sends before it gives way: a client that reads fast would have the
@@ -74,7 +74,7 @@ const TURN_BYTES: usize = 64 << 10;
 const FIRST_BYTES: usize = 24;
 
 #[derive(Debug)]
-struct Waiting {
+struct PrefaceWait {
     missing_bytes: usize,
     deadline: Pin<Box<Sleep>>,
 }
@@ -82,18 +82,18 @@ struct Waiting {
 impl Connection {
     /// Without TLS. It must speak until the deadline.
     pub(super) fn clear(
-        line: Line,
+        line: BufferedSocket,
         traffic: Arc<Traffic>,
         deadline: Instant,
         slot: OwnedSemaphorePermit,
     ) -> Self {
         let info = ConnectionInfo::of(&line);
-        Self::new(Wire::Clear(line), info, traffic, deadline, slot)
+        Self::new(ConnectionIo::Clear(line), info, traffic, deadline, slot)
     }
 
     /// With TLS, whose handshake is over. It must speak until the deadline.
     pub(super) fn secure(
-        stream: TlsStream<Line>,
+        stream: TlsStream<BufferedSocket>,
         certificate: Option<Arc<PeerCertificate>>,
         traffic: Arc<Traffic>,
         deadline: Instant,
@@ -101,18 +101,18 @@ impl Connection {
     ) -> Self {
         let info = ConnectionInfo::of(stream.get_ref().0);
         let info = ConnectionInfo { secure: true, certificate, ..info };
-        Self::new(Wire::Secure(Box::new(stream)), info, traffic, deadline, slot)
+        Self::new(ConnectionIo::Secure(Box::new(stream)), info, traffic, deadline, slot)
     }
 
     fn new(
-        wire: Wire,
+        wire: ConnectionIo,
         info: ConnectionInfo,
         traffic: Arc<Traffic>,
         deadline: Instant,
         slot: OwnedSemaphorePermit,
     ) -> Self {
         let deadline = Box::pin(tokio::time::sleep_until(deadline));
-        let waiting = Some(Waiting { missing_bytes: FIRST_BYTES, deadline });
+        let waiting = Some(PrefaceWait { missing_bytes: FIRST_BYTES, deadline });
         Connection { wire, info, traffic, waiting, sent_in_turn: 0, _slot: slot }
     }
 
@@ -163,8 +163,8 @@ impl Connected for Connection {
 macro_rules! either {
     ($self:ident, $stream:ident => $call:expr) => {
         match &mut $self.wire {
-            Wire::Clear($stream) => $call,
-            Wire::Secure($stream) => $call,
+            ConnectionIo::Clear($stream) => $call,
+            ConnectionIo::Secure($stream) => $call,
         }
     };
 }
@@ -213,8 +213,8 @@ impl AsyncWrite for Connection {
 
     fn is_write_vectored(&self) -> bool {
         match &self.wire {
-            Wire::Clear(stream) => stream.is_write_vectored(),
-            Wire::Secure(stream) => stream.is_write_vectored(),
+            ConnectionIo::Clear(stream) => stream.is_write_vectored(),
+            ConnectionIo::Secure(stream) => stream.is_write_vectored(),
         }
     }
 

@@ -24,7 +24,7 @@ use tonic::body::Body;
 use tower::Service as _;
 
 use super::connection::ConnectionInfo;
-use super::grpc_go::{self, GRPC_MESSAGE, GRPC_STATUS, Manner};
+use super::grpc_go::{self, GRPC_MESSAGE, GRPC_STATUS, ServerFlavor};
 use super::in_process::InProcessUser;
 use super::services::Services;
 use crate::auth::Caller;
@@ -54,9 +54,9 @@ pub(crate) enum Serves {
 /// The client port's service. The server clones it for each connection and request, so it is one
 /// pointer.
 #[derive(Clone)]
-pub(crate) struct Dispatch(Arc<Joined>);
+pub(crate) struct Dispatch(Arc<DispatchTargets>);
 
-struct Joined {
+struct DispatchTargets {
     grpc: GrpcDoor,
     http: axum::Router,
     serves: Serves,
@@ -67,7 +67,7 @@ impl Dispatch {
     pub(crate) fn new(member: &Arc<Member>, serves: Serves) -> Self {
         let grpc = GrpcDoor::new(Arc::clone(member));
         let http = crate::http::client_pages(Arc::clone(member), grpc.clone());
-        Dispatch(Arc::new(Joined { grpc, http, serves }))
+        Dispatch(Arc::new(DispatchTargets { grpc, http, serves }))
     }
 }
 
@@ -104,25 +104,25 @@ impl GrpcDoor {
 }
 
 impl Grpc {
-    fn grpc(&self, mut request: Request<Body>, timeout: Option<Duration>) -> Answering {
+    fn grpc(&self, mut request: Request<Body>, timeout: Option<Duration>) -> DispatchFuture {
         if timeout.is_some_and(|timeout| timeout <= OVER_AT_ONCE) {
-            return Answering::refused(grpc_go::too_late(), None);
+            return DispatchFuture::refused(grpc_go::too_late(), None);
         }
         let deadline = timeout.and_then(|timeout| Instant::now().checked_add(timeout));
         let Some(counts) = self.calls.find(request.uri().path()) else {
             let refusal = grpc_go::unknown_method(request.uri().path());
-            return Answering::refused(refusal, None);
+            return DispatchFuture::refused(refusal, None);
         };
         let span = self.member.spans().and_then(|spans| spans.start(&request));
         let call = counts.start(self.member.config().slow_call, span);
         // Compat: etcd looks at this first, also for health.
         if self.member.is_learner() && !counts.method.is_served_by_learners() {
-            return Answering::refused(status(EtcdError::NotSupportedForLearner), Some(call));
+            return DispatchFuture::refused(status(EtcdError::NotSupportedForLearner), Some(call));
         }
         self.count_client(request.headers(), counts.method.call_type);
         let checked = self.check_metadata(request.headers());
         if let Err(refusal) = checked.and_then(|()| agree_on_encoding(request.headers_mut())) {
-            return Answering::refused(refusal, Some(call));
+            return DispatchFuture::refused(refusal, Some(call));
         }
         // A stream may outlive the switch of authentication; a single call does not, and costs
         // nothing while it is off.
@@ -132,7 +132,7 @@ impl Grpc {
             request.extensions_mut().insert(caller);
         }
         let answer = self.services.call(counts.method.service, request);
-        Answering::Grpc { answer, call: Some(call), deadline }
+        DispatchFuture::Grpc { answer, call: Some(call), deadline }
     }
 
     /// The name in the certificate that the connection showed, where `--client-cert-auth` makes it
@@ -194,7 +194,7 @@ pub(crate) fn wants_leader(headers: &HeaderMap) -> bool {
 }
 
 /// An answer on its way. Not an async block: that would be boxed once more.
-pub(crate) enum Answering {
+pub(crate) enum DispatchFuture {
     Refused(Option<Response<Body>>),
     Grpc {
         answer: BoxFuture<Response<Body>>,
@@ -205,7 +205,7 @@ pub(crate) enum Answering {
     Http(BoxFuture<Response<Body>>),
 }
 
-impl Answering {
+impl DispatchFuture {
     fn refused(refusal: Status, call: Option<CallInProgress>) -> Self {
         let code = refusal.code() as usize;
         let response: Response<Body> = refusal.into_http();
@@ -213,11 +213,11 @@ impl Answering {
             call.told(response.headers());
             call.end(code);
         }
-        Answering::Refused(Some(response))
+        DispatchFuture::Refused(Some(response))
     }
 }
 
-impl Future for Answering {
+impl Future for DispatchFuture {
     type Output = Result<Response<MeteredBody>, Infallible>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
@@ -225,9 +225,13 @@ impl Future for Answering {
             response.map(|body| MeteredBody { body, long: None, call: None, until: None })
         };
         Poll::Ready(Ok(match &mut *self {
-            Answering::Refused(response) => plain(response.take().expect("polled to its end once")),
-            Answering::Http(answer) => plain(std::task::ready!(answer.as_mut().poll(context))?),
-            Answering::Grpc { answer, call, deadline } => {
+            DispatchFuture::Refused(response) => {
+                plain(response.take().expect("polled to its end once"))
+            }
+            DispatchFuture::Http(answer) => {
+                plain(std::task::ready!(answer.as_mut().poll(context))?)
+            }
+            DispatchFuture::Grpc { answer, call, deadline } => {
                 let response = match answer.as_mut().poll(context) {
                     Poll::Ready(response) => response?,
                     // Compat: tonic, which wakes us by then, would have CANCELLED for it; a client
@@ -250,13 +254,13 @@ fn is_call<B>(request: &Request<B>) -> bool {
         && grpc_go::is_grpc_type(request.headers())
 }
 
-impl Joined {
+impl DispatchTargets {
     /// How etcd refuses a request over HTTP/2 that it takes for gRPC.
-    fn manner<B>(&self, request: &Request<B>) -> Manner {
+    fn manner<B>(&self, request: &Request<B>) -> ServerFlavor {
         let info = request.extensions().get::<ConnectionInfo>();
         match self.serves == Serves::Both && info.is_some_and(|info| info.secure) {
-            true => Manner::Page,
-            false => Manner::Status,
+            true => ServerFlavor::Page,
+            false => ServerFlavor::Status,
         }
     }
 
@@ -265,11 +269,11 @@ impl Joined {
     fn expects_call<B>(&self, request: &Request<B>) -> bool {
         match self.manner(request) {
             _ if self.serves == Serves::Http => false,
-            Manner::Page => {
+            ServerFlavor::Page => {
                 let is_asked_about = request.method() == http::Method::OPTIONS;
                 grpc_go::has_grpc_type(request.headers()) && !is_asked_about
             }
-            Manner::Status => {
+            ServerFlavor::Status => {
                 self.serves == Serves::Grpc
                     || grpc_go::is_call_path(request.uri().path())
                     || grpc_go::is_grpc_type(request.headers())
@@ -278,23 +282,23 @@ impl Joined {
     }
 
     /// Answers what is no call.
-    fn page(&self, request: Request<Body>) -> Answering {
+    fn page(&self, request: Request<Body>) -> DispatchFuture {
         if request.version() == http::Version::HTTP_2 && self.expects_call(&request) {
             let refusal = grpc_go::no_call(self.manner(&request), &request);
-            return Answering::Refused(Some(refusal));
+            return DispatchFuture::Refused(Some(refusal));
         }
         if self.serves == Serves::Grpc {
-            return Answering::Http(Box::pin(async { Ok(not_found().await.map(Body::new)) }));
+            return DispatchFuture::Http(Box::pin(async { Ok(not_found().await.map(Body::new)) }));
         }
         let answer = self.http.clone().call(request.map(axum::body::Body::new));
-        Answering::Http(Box::pin(async move { Ok(answer.await?.map(Body::new)) }))
+        DispatchFuture::Http(Box::pin(async move { Ok(answer.await?.map(Body::new)) }))
     }
 }
 
 impl tower::Service<Request<Body>> for Dispatch {
     type Response = Response<MeteredBody>;
     type Error = Infallible;
-    type Future = Answering;
+    type Future = DispatchFuture;
 
     fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
         Poll::Ready(Ok(()))
@@ -309,7 +313,7 @@ impl tower::Service<Request<Body>> for Dispatch {
             Ok(timeout) => joined.grpc.0.grpc(request, timeout),
             Err(text) => {
                 let refusal = grpc_go::malformed(joined.manner(&request), &text);
-                Answering::Refused(Some(refusal))
+                DispatchFuture::Refused(Some(refusal))
             }
         }
     }

@@ -25,7 +25,7 @@ const GRPC: &[u8] = b"application/grpc";
 
 /// Which of the two answers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Manner {
+pub(super) enum ServerFlavor {
     /// With a gRPC status.
     Status,
     /// With a page.
@@ -117,7 +117,7 @@ pub(super) fn too_late_trailers() -> HeaderMap {
 
 /// The answer to a call whose timeout cannot be read.
 #[cold]
-pub(super) fn malformed(manner: Manner, text: &str) -> Response<Body> {
+pub(super) fn malformed(manner: ServerFlavor, text: &str) -> Response<Body> {
     refusal(manner, StatusCode::BAD_REQUEST, Code::Internal, text)
 }
 
@@ -125,7 +125,7 @@ pub(super) fn malformed(manner: Manner, text: &str) -> Response<Body> {
 ///
 /// *Order*: grpc-go's own transport looks at the timeout before the method.
 #[cold]
-pub(super) fn no_call<B>(manner: Manner, request: &Request<B>) -> Response<Body> {
+pub(super) fn no_call<B>(manner: ServerFlavor, request: &Request<B>) -> Response<Body> {
     let (headers, method) = (request.headers(), request.method());
     let unsupported = || {
         let shown = String::from_utf8_lossy(content_type(headers));
@@ -136,14 +136,14 @@ pub(super) fn no_call<B>(manner: Manner, request: &Request<B>) -> Response<Body>
         |text: &str| refusal(manner, StatusCode::METHOD_NOT_ALLOWED, Code::Internal, text);
     let shown = method.as_str();
     match manner {
-        Manner::Page if method == Method::POST => unsupported(),
-        Manner::Page => {
+        ServerFlavor::Page if method == Method::POST => unsupported(),
+        ServerFlavor::Page => {
             let mut page = not_allowed(&format!("invalid gRPC request method {shown:?}"));
             page.headers_mut().insert(ALLOW, HeaderValue::from_static("POST"));
             page
         }
-        Manner::Status if !is_grpc_type(headers) => unsupported(),
-        Manner::Status => match timeout(headers) {
+        ServerFlavor::Status if !is_grpc_type(headers) => unsupported(),
+        ServerFlavor::Status => match timeout(headers) {
             Err(text) => malformed(manner, &text),
             Ok(_) => not_allowed(&format!(
                 "Received a HEADERS frame with :method {shown:?} which should be POST"
@@ -152,10 +152,10 @@ pub(super) fn no_call<B>(manner: Manner, request: &Request<B>) -> Response<Body>
     }
 }
 
-fn refusal(manner: Manner, http: StatusCode, code: Code, text: &str) -> Response<Body> {
+fn refusal(manner: ServerFlavor, http: StatusCode, code: Code, text: &str) -> Response<Body> {
     match manner {
-        Manner::Page => plain_error(http, text).map(Body::new),
-        Manner::Status => {
+        ServerFlavor::Page => plain_error(http, text).map(Body::new),
+        ServerFlavor::Status => {
             let mut response = Status::new(code, text).into_http();
             *response.status_mut() = http;
             response

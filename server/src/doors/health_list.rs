@@ -20,20 +20,20 @@ const NOT_SERVING: &[u8] = &[0, 0, 0, 0, 8, 0x0a, 6, 0x0a, 0, 0x12, 2, 0x08, 2];
 /// The answer.
 pub(super) fn list(serves: bool) -> Response<Body> {
     let message = if serves { SERVING } else { NOT_SERVING };
-    let mut response = Response::new(Body::new(Listed::Message(message)));
+    let mut response = Response::new(Body::new(HealthListBody::Message(message)));
     let kind = HeaderValue::from_static("application/grpc");
     response.headers_mut().insert(header::CONTENT_TYPE, kind);
     response
 }
 
 /// What is to be sent next.
-enum Listed {
+enum HealthListBody {
     Message(&'static [u8]),
     Trailers,
     Nothing,
 }
 
-impl http_body::Body for Listed {
+impl http_body::Body for HealthListBody {
     type Data = Bytes;
     type Error = Status;
 
@@ -42,13 +42,15 @@ impl http_body::Body for Listed {
         _: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         let (frame, next) = match &*self {
-            Listed::Message(bytes) => (Frame::data(Bytes::from_static(bytes)), Listed::Trailers),
-            Listed::Trailers => {
+            HealthListBody::Message(bytes) => {
+                (Frame::data(Bytes::from_static(bytes)), HealthListBody::Trailers)
+            }
+            HealthListBody::Trailers => {
                 let mut trailers = HeaderMap::new();
                 trailers.insert("grpc-status", HeaderValue::from_static("0"));
-                (Frame::trailers(trailers), Listed::Nothing)
+                (Frame::trailers(trailers), HealthListBody::Nothing)
             }
-            Listed::Nothing => return Poll::Ready(None),
+            HealthListBody::Nothing => return Poll::Ready(None),
         };
         *self = next;
         Poll::Ready(Some(Ok(frame)))

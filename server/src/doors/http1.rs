@@ -34,7 +34,7 @@ pub(super) fn taken_out<I>(
     mut accepted: impl Stream<Item = io::Result<I>> + Send + Unpin + 'static,
     dispatch: Dispatch,
     stopped: watch::Receiver<bool>,
-) -> ReceiverStream<io::Result<Rewound<I>>>
+) -> ReceiverStream<io::Result<PeekedConnection<I>>>
 where
     I: AsyncRead + AsyncWrite + Connected + Send + Unpin + 'static,
 {
@@ -64,7 +64,7 @@ where
 }
 
 /// Reads until the protocol is known; whether it is HTTP/2.
-async fn begin<I: AsyncRead + Unpin>(mut connection: I) -> io::Result<(Rewound<I>, bool)> {
+async fn begin<I: AsyncRead + Unpin>(mut connection: I) -> io::Result<(PeekedConnection<I>, bool)> {
     let mut read = BytesMut::with_capacity(1024);
     let is_http2 = loop {
         if connection.read_buf(&mut read).await? == 0 {
@@ -78,11 +78,14 @@ async fn begin<I: AsyncRead + Unpin>(mut connection: I) -> io::Result<(Rewound<I
             break true;
         }
     };
-    Ok((Rewound { read: read.freeze(), connection }, is_http2))
+    Ok((PeekedConnection { read: read.freeze(), connection }, is_http2))
 }
 
-async fn serve<I>(connection: Rewound<I>, dispatch: Dispatch, mut stopped: watch::Receiver<bool>)
-where
+async fn serve<I>(
+    connection: PeekedConnection<I>,
+    dispatch: Dispatch,
+    mut stopped: watch::Receiver<bool>,
+) where
     I: AsyncRead + AsyncWrite + Connected + Send + Unpin + 'static,
 {
     let info = connection.connect_info();
@@ -112,12 +115,12 @@ where
 
 /// A connection whose first bytes were looked at.
 #[derive(Debug)]
-pub(super) struct Rewound<I> {
+pub(super) struct PeekedConnection<I> {
     read: Bytes,
     connection: I,
 }
 
-impl<I: Connected> Connected for Rewound<I> {
+impl<I: Connected> Connected for PeekedConnection<I> {
     type ConnectInfo = I::ConnectInfo;
 
     fn connect_info(&self) -> Self::ConnectInfo {
@@ -125,7 +128,7 @@ impl<I: Connected> Connected for Rewound<I> {
     }
 }
 
-impl<I: AsyncRead + Unpin> AsyncRead for Rewound<I> {
+impl<I: AsyncRead + Unpin> AsyncRead for PeekedConnection<I> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -141,7 +144,7 @@ impl<I: AsyncRead + Unpin> AsyncRead for Rewound<I> {
     }
 }
 
-impl<I: AsyncWrite + Unpin> AsyncWrite for Rewound<I> {
+impl<I: AsyncWrite + Unpin> AsyncWrite for PeekedConnection<I> {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,

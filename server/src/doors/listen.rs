@@ -17,7 +17,7 @@ use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use tokio::sync::Semaphore;
 
 use crate::config::{Endpoint, SocketOptions};
-use crate::tls::Side;
+use crate::tls::TlsSide;
 
 /// Connections that the kernel holds until they are accepted.
 const BACKLOG: i32 = 1024;
@@ -25,9 +25,9 @@ const BACKLOG: i32 = 1024;
 /// An address that is ours but does not listen yet: whoever dials it is refused at once, and does
 /// not hang until somebody answers.
 #[derive(Debug)]
-pub struct Reserved {
+pub struct ReservedAddress {
     socket: Socket,
-    at: Place,
+    at: BindAddress,
     url: String,
     plain: bool,
     secure: bool,
@@ -35,7 +35,7 @@ pub struct Reserved {
 
 /// What an address is, once it is resolved.
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Place {
+enum BindAddress {
     Tcp(SocketAddr),
     Unix(PathBuf),
 }
@@ -43,7 +43,7 @@ enum Place {
 /// Takes the address of one URL.
 ///
 /// *Errors*: of the system, for instance "address in use"; nothing is held then.
-pub fn reserve(url: &Endpoint) -> io::Result<Reserved> {
+pub fn reserve(url: &Endpoint) -> io::Result<ReservedAddress> {
     bind(url, place(url)?, SocketOptions::default())
 }
 
@@ -54,8 +54,8 @@ pub fn reserve(url: &Endpoint) -> io::Result<Reserved> {
 pub fn reserve_all(
     urls: &[Endpoint],
     options: SocketOptions,
-) -> Result<Vec<Reserved>, (String, io::Error)> {
-    let mut all: Vec<Reserved> = Vec::new();
+) -> Result<Vec<ReservedAddress>, (String, io::Error)> {
+    let mut all: Vec<ReservedAddress> = Vec::new();
     for url in urls {
         let failed = |error| (url.text.clone(), error);
         let at = place(url).map_err(failed)?;
@@ -70,24 +70,24 @@ pub fn reserve_all(
     Ok(all)
 }
 
-fn place(url: &Endpoint) -> io::Result<Place> {
+fn place(url: &Endpoint) -> io::Result<BindAddress> {
     if url.is_unix() {
-        return Ok(Place::Unix(PathBuf::from(&url.host)));
+        return Ok(BindAddress::Unix(PathBuf::from(&url.host)));
     }
     // Compat: Go takes either wildcard for all addresses of both families.
     if url.is_wildcard() {
-        return Ok(Place::Tcp((Ipv6Addr::UNSPECIFIED, url.port).into()));
+        return Ok(BindAddress::Tcp((Ipv6Addr::UNSPECIFIED, url.port).into()));
     }
     let host = if url.host == "localhost" { "127.0.0.1" } else { url.host.as_str() };
     let mut found = (host, url.port).to_socket_addrs()?;
-    found.next().map(Place::Tcp).ok_or_else(|| {
+    found.next().map(BindAddress::Tcp).ok_or_else(|| {
         io::Error::new(io::ErrorKind::AddrNotAvailable, format!("{url} has no address"))
     })
 }
 
-fn bind(url: &Endpoint, at: Place, options: SocketOptions) -> io::Result<Reserved> {
+fn bind(url: &Endpoint, at: BindAddress, options: SocketOptions) -> io::Result<ReservedAddress> {
     let socket = match &at {
-        Place::Tcp(address) => match bind_tcp(*address, options) {
+        BindAddress::Tcp(address) => match bind_tcp(*address, options) {
             Ok(socket) => socket,
             // Without IPv6, or with another program on that side of the port.
             Err(error) if url.host.parse::<Ipv4Addr>().is_ok() && address.is_ipv6() => {
@@ -98,7 +98,7 @@ fn bind(url: &Endpoint, at: Place, options: SocketOptions) -> io::Result<Reserve
             }
             Err(error) => return Err(error),
         },
-        Place::Unix(path) => {
+        BindAddress::Unix(path) => {
             remove_stale(path)?;
             let socket = Socket::new(Domain::UNIX, Type::STREAM, None)?;
             socket.bind(&SockAddr::unix(path)?)?;
@@ -107,7 +107,7 @@ fn bind(url: &Endpoint, at: Place, options: SocketOptions) -> io::Result<Reserve
     };
     socket.set_nonblocking(true)?;
     let secure = url.is_secure();
-    Ok(Reserved { socket, at, url: url.text.clone(), plain: !secure, secure })
+    Ok(ReservedAddress { socket, at, url: url.text.clone(), plain: !secure, secure })
 }
 
 /// The wildcard of IPv6 takes connections over IPv4 too.
@@ -145,7 +145,7 @@ fn remove_stale(path: &Path) -> io::Result<()> {
     std::fs::remove_file(path)
 }
 
-impl Reserved {
+impl ReservedAddress {
     /// Begins to listen without TLS. Must be called on a tokio runtime.
     ///
     /// *Errors*: also when another process took the port meanwhile, and for a secure URL.
@@ -160,7 +160,7 @@ impl Reserved {
     /// TLS.
     pub fn listen_with(
         self,
-        tls: Option<&Arc<Side>>,
+        tls: Option<&Arc<TlsSide>>,
         connections_max: usize,
     ) -> io::Result<Listener> {
         if self.secure && tls.is_none() {
@@ -168,10 +168,10 @@ impl Reserved {
         }
         self.socket.listen(BACKLOG)?;
         let (socket, file) = match self.at {
-            Place::Tcp(_) => {
+            BindAddress::Tcp(_) => {
                 (ListenerSocket::Tcp(TcpListener::from_std(self.socket.into())?), None)
             }
-            Place::Unix(path) => {
+            BindAddress::Unix(path) => {
                 (ListenerSocket::Unix(UnixListener::from_std(self.socket.into())?), Some(path))
             }
         };
@@ -193,7 +193,7 @@ pub struct Listener {
     /// Whether connections in the clear are taken.
     pub(crate) plain: bool,
     /// The TLS of the others.
-    pub(crate) tls: Option<Arc<Side>>,
+    pub(crate) tls: Option<Arc<TlsSide>>,
     /// The URL that it was reserved for.
     pub(crate) url: String,
     /// One for each connection that may be open.
@@ -235,17 +235,17 @@ impl Listener {
         }
     }
 
-    pub(crate) async fn accept(&self) -> io::Result<Stream> {
+    pub(crate) async fn accept(&self) -> io::Result<SocketStream> {
         match &self.socket {
-            ListenerSocket::Tcp(listener) => Ok(Stream::Tcp(listener.accept().await?.0)),
-            ListenerSocket::Unix(listener) => Ok(Stream::Unix(listener.accept().await?.0)),
+            ListenerSocket::Tcp(listener) => Ok(SocketStream::Tcp(listener.accept().await?.0)),
+            ListenerSocket::Unix(listener) => Ok(SocketStream::Unix(listener.accept().await?.0)),
         }
     }
 }
 
 /// An accepted connection, as the system hands it over.
 #[derive(Debug)]
-pub(crate) enum Stream {
+pub(crate) enum SocketStream {
     Tcp(TcpStream),
     Unix(UnixStream),
 }
@@ -258,44 +258,48 @@ pub(crate) enum MovingStream {
 
 impl MovingStream {
     /// Goes on on the current runtime.
-    pub(crate) fn arrive(self) -> io::Result<Stream> {
+    pub(crate) fn arrive(self) -> io::Result<SocketStream> {
         Ok(match self {
-            MovingStream::Tcp(stream) => Stream::Tcp(TcpStream::from_std(stream)?),
-            MovingStream::Unix(stream) => Stream::Unix(UnixStream::from_std(stream)?),
+            MovingStream::Tcp(stream) => SocketStream::Tcp(TcpStream::from_std(stream)?),
+            MovingStream::Unix(stream) => SocketStream::Unix(UnixStream::from_std(stream)?),
         })
     }
 }
 
-impl Stream {
+impl SocketStream {
     /// Leaves its runtime for another one.
     pub(crate) fn leave(self) -> io::Result<MovingStream> {
         Ok(match self {
-            Stream::Tcp(stream) => MovingStream::Tcp(stream.into_std()?),
-            Stream::Unix(stream) => MovingStream::Unix(stream.into_std()?),
+            SocketStream::Tcp(stream) => MovingStream::Tcp(stream.into_std()?),
+            SocketStream::Unix(stream) => MovingStream::Unix(stream.into_std()?),
         })
     }
 
     /// The same socket for another runtime, to write to it there.
     pub(crate) fn twin(&self) -> io::Result<MovingStream> {
         Ok(match self {
-            Stream::Tcp(stream) => MovingStream::Tcp(SockRef::from(stream).try_clone()?.into()),
-            Stream::Unix(stream) => MovingStream::Unix(SockRef::from(stream).try_clone()?.into()),
+            SocketStream::Tcp(stream) => {
+                MovingStream::Tcp(SockRef::from(stream).try_clone()?.into())
+            }
+            SocketStream::Unix(stream) => {
+                MovingStream::Unix(SockRef::from(stream).try_clone()?.into())
+            }
         })
     }
 
     /// Where it comes from; none for a unix socket.
     pub(crate) fn remote(&self) -> Option<SocketAddr> {
         match self {
-            Stream::Tcp(stream) => stream.peer_addr().ok().map(canonical),
-            Stream::Unix(_) => None,
+            SocketStream::Tcp(stream) => stream.peer_addr().ok().map(canonical),
+            SocketStream::Unix(_) => None,
         }
     }
 
     /// Where it came in; none for a unix socket.
     pub(crate) fn local(&self) -> Option<SocketAddr> {
         match self {
-            Stream::Tcp(stream) => stream.local_addr().ok().map(canonical),
-            Stream::Unix(_) => None,
+            SocketStream::Tcp(stream) => stream.local_addr().ok().map(canonical),
+            SocketStream::Unix(_) => None,
         }
     }
 
@@ -304,12 +308,12 @@ impl Stream {
     /// *Shape*: none at the end of the stream. A unix socket's bytes cannot be looked at: 0.
     pub(crate) async fn first_byte(&self) -> io::Result<Option<u8>> {
         match self {
-            Stream::Tcp(stream) => {
+            SocketStream::Tcp(stream) => {
                 let mut byte = [0];
                 let read = stream.peek(&mut byte).await?;
                 Ok((read > 0).then_some(byte[0]))
             }
-            Stream::Unix(stream) => stream.readable().await.map(|()| Some(0)),
+            SocketStream::Unix(stream) => stream.readable().await.map(|()| Some(0)),
         }
     }
 }
@@ -324,13 +328,13 @@ fn canonical(address: SocketAddr) -> SocketAddr {
 macro_rules! either {
     ($self:ident, $stream:ident => $call:expr) => {
         match $self.get_mut() {
-            Stream::Tcp($stream) => $call,
-            Stream::Unix($stream) => $call,
+            SocketStream::Tcp($stream) => $call,
+            SocketStream::Unix($stream) => $call,
         }
     };
 }
 
-impl AsyncRead for Stream {
+impl AsyncRead for SocketStream {
     fn poll_read(
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -340,7 +344,7 @@ impl AsyncRead for Stream {
     }
 }
 
-impl AsyncWrite for Stream {
+impl AsyncWrite for SocketStream {
     fn poll_write(
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -359,8 +363,8 @@ impl AsyncWrite for Stream {
 
     fn is_write_vectored(&self) -> bool {
         match self {
-            Stream::Tcp(stream) => stream.is_write_vectored(),
-            Stream::Unix(stream) => stream.is_write_vectored(),
+            SocketStream::Tcp(stream) => stream.is_write_vectored(),
+            SocketStream::Unix(stream) => stream.is_write_vectored(),
         }
     }
 

@@ -4,6 +4,7 @@
 //! `limits`; when the member stops, streams end with a status that sends clients elsewhere.
 
 mod accept;
+mod buffered_socket;
 mod connection;
 mod dispatch;
 mod frames;
@@ -11,7 +12,6 @@ mod grpc_go;
 mod health_list;
 mod http1;
 mod in_process;
-mod line;
 mod listen;
 mod outbox;
 mod pages;
@@ -22,12 +22,12 @@ mod stream_end;
 mod threads;
 
 pub use accept::incoming_peers;
+pub(crate) use buffered_socket::{LongAnswers, OnItsWay};
 pub(crate) use connection::Traffic;
 pub use connection::{Connection, ConnectionInfo, PeerCertificate};
 pub(crate) use dispatch::{GrpcDoor, MeteredBody};
 pub use in_process::{ClientService, client_service};
-pub(crate) use line::{LongAnswers, OnItsWay};
-pub use listen::{Listener, Reserved, reserve, reserve_all};
+pub use listen::{Listener, ReservedAddress, reserve, reserve_all};
 pub use serve::{serve_client_http, serve_clients, serve_metrics};
 pub(crate) use stream_end::StreamEnd;
 pub use threads::{ClientRuntimes, ClientThreads};

@@ -21,17 +21,17 @@ const OUTBOX_BYTES_MAX: usize = 256 << 10;
 
 /// See the module's page.
 #[derive(Debug)]
-pub(super) struct Outbox(Arc<Shared>);
+pub(super) struct Outbox(Arc<SharedOutbox>);
 
 #[derive(Debug, Default)]
-struct Shared {
-    state: Mutex<State>,
+struct SharedOutbox {
+    state: Mutex<OutboxState>,
     /// Something was put in, or nothing will be any more.
     changed: Notify,
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct OutboxState {
     waiting: BytesMut,
     /// Those that wait and those that are being written.
     unwritten_bytes: usize,
@@ -45,8 +45,8 @@ struct State {
 impl Outbox {
     /// Opens one whose bytes a task of this runtime writes.
     pub(super) fn open(stream: MovingStream, runtime: &Handle) -> Self {
-        let shared = Arc::<Shared>::default();
-        let writer = Writer(Arc::clone(&shared));
+        let shared = Arc::<SharedOutbox>::default();
+        let writer = OutboxWriter(Arc::clone(&shared));
         drop(runtime.spawn(async move {
             let error = writer.run(stream).await.err();
             writer.fail(error.map_or(io::ErrorKind::BrokenPipe, |error| error.kind()));
@@ -108,9 +108,9 @@ impl Drop for Outbox {
 }
 
 /// The other end of an outbox.
-struct Writer(Arc<Shared>);
+struct OutboxWriter(Arc<SharedOutbox>);
 
-impl Writer {
+impl OutboxWriter {
     /// Writes until the outbox is dropped. *Errors*: the connection's.
     async fn run(&self, stream: MovingStream) -> io::Result<()> {
         let mut stream = stream.arrive()?;
@@ -160,7 +160,7 @@ impl Writer {
     }
 }
 
-impl Drop for Writer {
+impl Drop for OutboxWriter {
     /// Also when its runtime ends.
     fn drop(&mut self) {
         self.fail(io::ErrorKind::BrokenPipe);

@@ -33,23 +33,23 @@ const REASON: &[u8; 14] = b"too_many_pings";
 
 /// An HTTP/2 connection whose pings are counted.
 #[derive(Debug)]
-pub(super) struct Guarded<I> {
+pub(super) struct GuardedConnection<I> {
     connection: I,
     /// None where any number of pings is served.
-    guard: Option<Box<Guard>>,
+    guard: Option<Box<PingGuard>>,
 }
 
 #[derive(Debug)]
-struct Guard {
+struct PingGuard {
     read: Frames,
     written: Frames,
     pings: Pings,
-    farewell: Farewell,
+    farewell: GoAwayStage,
 }
 
 /// Where a connection is on its way out.
 #[derive(Debug)]
-enum Farewell {
+enum GoAwayStage {
     /// It stays.
     None,
     /// So many bytes of the last frame were written.
@@ -58,18 +58,18 @@ enum Farewell {
     Said(Pin<Box<Sleep>>),
 }
 
-impl<I> Guarded<I> {
+impl<I> GuardedConnection<I> {
     /// Counts pings that come sooner than `min_time` after each other; none to serve them all.
     pub(super) fn new(connection: I, min_time: Option<Duration>) -> Self {
         let guard = min_time.map(|min_time| {
-            Box::new(Guard {
+            Box::new(PingGuard {
                 read: Frames::after(PREFACE_BYTES),
                 written: Frames::after(0),
                 pings: Pings::new(min_time),
-                farewell: Farewell::None,
+                farewell: GoAwayStage::None,
             })
         });
-        Guarded { connection, guard }
+        GuardedConnection { connection, guard }
     }
 }
 
@@ -145,12 +145,12 @@ impl Pings {
     }
 }
 
-impl Guard {
+impl PingGuard {
     fn received(&mut self, mut bytes: &[u8]) {
         while let Some(frame) = self.read.next(&mut bytes) {
-            if self.pings.received(frame) && matches!(self.farewell, Farewell::None) {
+            if self.pings.received(frame) && matches!(self.farewell, GoAwayStage::None) {
                 tracing::debug!("got too many pings from the client, closing the connection");
-                self.farewell = Farewell::Saying(0);
+                self.farewell = GoAwayStage::Saying(0);
             }
         }
     }
@@ -167,7 +167,7 @@ impl Guard {
         connection: &mut I,
         context: &mut Context<'_>,
     ) -> Poll<io::Result<()>> {
-        let Farewell::Saying(said) = &mut self.farewell else { return Poll::Ready(Ok(())) };
+        let GoAwayStage::Saying(said) = &mut self.farewell else { return Poll::Ready(Ok(())) };
         if !self.written.is_between() {
             return Poll::Ready(Ok(()));
         }
@@ -180,7 +180,7 @@ impl Guard {
         }
         ready!(Pin::new(&mut *connection).poll_flush(context))?;
         ready!(Pin::new(&mut *connection).poll_shutdown(context))?;
-        self.farewell = Farewell::Said(Box::pin(tokio::time::sleep(LINGER)));
+        self.farewell = GoAwayStage::Said(Box::pin(tokio::time::sleep(LINGER)));
         // Whoever reads was put off until now.
         context.waker().wake_by_ref();
         Poll::Ready(Ok(()))
@@ -205,7 +205,7 @@ fn poll_linger<I: AsyncRead + Unpin>(
     Poll::Ready(Ok(()))
 }
 
-impl<I: AsyncRead + Unpin> AsyncRead for Guarded<I> {
+impl<I: AsyncRead + Unpin> AsyncRead for GuardedConnection<I> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -216,27 +216,27 @@ impl<I: AsyncRead + Unpin> AsyncRead for Guarded<I> {
             return Pin::new(&mut this.connection).poll_read(context, buffer);
         };
         match &mut guard.farewell {
-            Farewell::None => {
+            GoAwayStage::None => {
                 let before = buffer.filled().len();
                 ready!(Pin::new(&mut this.connection).poll_read(context, buffer))?;
                 guard.received(&buffer.filled()[before..]);
                 Poll::Ready(Ok(()))
             }
             // The ping that was one too many is being answered; flushing that goes on from here.
-            Farewell::Saying(_) => Poll::Pending,
-            Farewell::Said(patience) => poll_linger(&mut this.connection, patience, context),
+            GoAwayStage::Saying(_) => Poll::Pending,
+            GoAwayStage::Said(patience) => poll_linger(&mut this.connection, patience, context),
         }
     }
 }
 
-impl<I: AsyncWrite + Unpin> AsyncWrite for Guarded<I> {
+impl<I: AsyncWrite + Unpin> AsyncWrite for GuardedConnection<I> {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         let this = &mut *self;
-        if let Some(Guard { farewell: Farewell::Said(_), .. }) = this.guard.as_deref() {
+        if let Some(PingGuard { farewell: GoAwayStage::Said(_), .. }) = this.guard.as_deref() {
             return Poll::Ready(Ok(bytes.len()));
         }
         let written = ready!(Pin::new(&mut this.connection).poll_write(context, bytes))?;
@@ -252,7 +252,7 @@ impl<I: AsyncWrite + Unpin> AsyncWrite for Guarded<I> {
         slices: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let this = &mut *self;
-        if let Some(Guard { farewell: Farewell::Said(_), .. }) = this.guard.as_deref() {
+        if let Some(PingGuard { farewell: GoAwayStage::Said(_), .. }) = this.guard.as_deref() {
             return Poll::Ready(Ok(slices.iter().map(|slice| slice.len()).sum()));
         }
         let written = Pin::new(&mut this.connection).poll_write_vectored(context, slices);
@@ -276,11 +276,11 @@ impl<I: AsyncWrite + Unpin> AsyncWrite for Guarded<I> {
         let this = &mut *self;
         if let Some(guard) = &mut this.guard {
             match guard.farewell {
-                Farewell::None => {}
-                Farewell::Saying(_) => {
+                GoAwayStage::None => {}
+                GoAwayStage::Saying(_) => {
                     ready!(guard.poll_farewell(&mut this.connection, context))?;
                 }
-                Farewell::Said(_) => return Poll::Ready(Ok(())),
+                GoAwayStage::Said(_) => return Poll::Ready(Ok(())),
             }
         }
         Pin::new(&mut this.connection).poll_flush(context)
@@ -291,7 +291,7 @@ impl<I: AsyncWrite + Unpin> AsyncWrite for Guarded<I> {
     }
 }
 
-impl<I: Connected> Connected for Guarded<I> {
+impl<I: Connected> Connected for GuardedConnection<I> {
     type ConnectInfo = I::ConnectInfo;
 
     fn connect_info(&self) -> Self::ConnectInfo {
@@ -350,7 +350,7 @@ mod tests {
     async fn the_farewell_stands_between_frames_and_after_the_answer() {
         use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, duplex};
         let (near, mut far) = duplex(4096);
-        let mut guarded = Guarded::new(near, Some(Duration::from_secs(5)));
+        let mut guarded = GuardedConnection::new(near, Some(Duration::from_secs(5)));
         let ping = [0, 0, 8, PING, 0, 0, 0, 0, 0, 1, 2, 3, 4, 5, 6, 7, 8];
         far.write_all(&[0; PREFACE_BYTES]).await.expect("room");
         for _ in 0..4 {

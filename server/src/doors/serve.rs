@@ -4,18 +4,18 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use services::gathered::Gathered;
+use services::gathered::GatheredWrites;
 use tokio::task::JoinSet;
 use tokio_stream::StreamExt as _;
 use tonic::transport::Server;
 use tonic::transport::server::Connected as _;
 
-use super::accept::{self, Incoming};
+use super::accept::{self, IncomingConnections};
 use super::dispatch::{Dispatch, Serves};
 use super::http1;
 use super::listen::Listener;
 use super::pages::Pages;
-use super::pings::Guarded;
+use super::pings::GuardedConnection;
 use super::threads::ClientRuntimes;
 use crate::config::ServerConfig;
 use crate::http;
@@ -95,7 +95,7 @@ async fn accept_clients(
 async fn answer_clients(
     member: Arc<Member>,
     dispatch: Dispatch,
-    accepted: Incoming,
+    accepted: IncomingConnections,
     grpc_alone: bool,
 ) -> io::Result<()> {
     let accepted = http1::taken_out(accepted, dispatch.clone(), member.stopped());
@@ -104,8 +104,8 @@ async fn answer_clients(
     let accepted = accepted.map(move |connection| {
         let connection = connection?;
         let is_counted = grpc_alone || !connection.connect_info().secure;
-        let guarded = Guarded::new(connection, is_counted.then_some(min_time));
-        Ok::<_, io::Error>(Gathered::answers(guarded))
+        let guarded = GuardedConnection::new(connection, is_counted.then_some(min_time));
+        Ok::<_, io::Error>(GatheredWrites::answers(guarded))
     });
     let stopped = stopped(&member);
     server(member.config())
@@ -141,7 +141,7 @@ async fn answer_metrics(member: Arc<Member>, listeners: Vec<Listener>) -> io::Re
 }
 
 /// Connections that the current runtime serves.
-fn clients_here(listeners: Vec<Listener>, member: &Member) -> io::Result<Incoming> {
+fn clients_here(listeners: Vec<Listener>, member: &Member) -> io::Result<IncomingConnections> {
     let mut streams = accept::clients(listeners, member.traffic(), &ClientRuntimes::here());
     streams.pop().ok_or_else(|| io::Error::other("no runtime serves clients"))
 }

@@ -12,12 +12,12 @@ use serde_json::json;
 
 use super::pages::plain_error;
 use crate::member::Member;
-use crate::metrics::{Process, command_line};
+use crate::metrics::{ProcessStats, command_line};
 
 /// `/debug/vars`: what the process was started with, and where consensus is.
 pub(super) async fn vars(State(member): State<Arc<Member>>) -> Response {
     let (leadership, raft) = (member.leadership(), member.consensus().metrics());
-    let process = Process::read();
+    let process = ProcessStats::read();
     let role = if leadership.is_leader { "StateLeader" } else { "StateFollower" };
     let page = json!({
         "cmdline": command_line(),

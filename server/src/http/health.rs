@@ -8,44 +8,44 @@ use crate::member::Member;
 
 /// One check of `/livez` or `/readyz`. The order is that of the answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Check {
+pub(crate) enum ProbeCheck {
     DataCorruption,
     SerializableRead,
     LinearizableRead,
     NonLearner,
 }
 
-impl Check {
-    pub(crate) const LIVE: &[Check] = &[Check::SerializableRead];
-    pub(crate) const READY: &[Check] = &[
-        Check::DataCorruption,
-        Check::SerializableRead,
-        Check::LinearizableRead,
-        Check::NonLearner,
+impl ProbeCheck {
+    pub(crate) const LIVE: &[ProbeCheck] = &[ProbeCheck::SerializableRead];
+    pub(crate) const READY: &[ProbeCheck] = &[
+        ProbeCheck::DataCorruption,
+        ProbeCheck::SerializableRead,
+        ProbeCheck::LinearizableRead,
+        ProbeCheck::NonLearner,
     ];
 
     /// The name in paths and answers.
     pub(crate) const fn name(self) -> &'static str {
         match self {
-            Check::DataCorruption => "data_corruption",
-            Check::SerializableRead => "serializable_read",
-            Check::LinearizableRead => "linearizable_read",
-            Check::NonLearner => "non_learner",
+            ProbeCheck::DataCorruption => "data_corruption",
+            ProbeCheck::SerializableRead => "serializable_read",
+            ProbeCheck::LinearizableRead => "linearizable_read",
+            ProbeCheck::NonLearner => "non_learner",
         }
     }
 
     async fn run(self, member: &Member) -> Result<(), String> {
         match self {
-            Check::DataCorruption => {
+            ProbeCheck::DataCorruption => {
                 let corrupt = AlarmType::Corrupt as i32;
                 match member.reader().alarms().iter().any(|alarm| alarm.alarm == corrupt) {
                     true => Err("alarm activated: CORRUPT".to_owned()),
                     false => Ok(()),
                 }
             }
-            Check::SerializableRead => read(member, true).await,
-            Check::LinearizableRead => read(member, false).await,
-            Check::NonLearner => match member.is_learner() {
+            ProbeCheck::SerializableRead => read(member, true).await,
+            ProbeCheck::LinearizableRead => read(member, false).await,
+            ProbeCheck::NonLearner => match member.is_learner() {
                 true => Err("not supported for learner".to_owned()),
                 false => Ok(()),
             },
@@ -66,15 +66,19 @@ async fn read(member: &Member, serializable: bool) -> Result<(), String> {
 }
 
 /// The outcome of a group of checks.
-pub(crate) struct Report {
+pub(crate) struct HealthReport {
     pub(crate) healthy: bool,
     /// One line per check.
     pub(crate) lines: String,
 }
 
 /// Runs checks and counts them under `group` (`livez` or `readyz`).
-pub(crate) async fn run_checks(member: &Member, group: &'static str, checks: &[Check]) -> Report {
-    let mut report = Report { healthy: true, lines: String::new() };
+pub(crate) async fn run_checks(
+    member: &Member,
+    group: &'static str,
+    checks: &[ProbeCheck],
+) -> HealthReport {
+    let mut report = HealthReport { healthy: true, lines: String::new() };
     for check in checks {
         let result = check.run(member).await;
         member.metrics().checked(group, *check, result.is_ok());

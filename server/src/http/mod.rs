@@ -11,6 +11,6 @@ mod tables;
 
 pub(crate) use gateway::Gateway;
 pub use gateway::{GATEWAY_PATHS, fuzz_gateway};
-pub(crate) use health::Check;
+pub(crate) use health::ProbeCheck;
 pub(crate) use pages::{client_pages, metrics_pages, not_found, plain_error};
 pub(crate) use tables::{counts, tables};

@@ -11,14 +11,14 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodRouter, any, get};
 
 use super::access::{Access, guard};
-use super::health::{Check, health, run_checks};
+use super::health::{ProbeCheck, health, run_checks};
 use super::{Gateway, debug};
 use crate::doors::GrpcDoor;
 use crate::limits::REQUEST_OVERHEAD_BYTES;
 use crate::member::Member;
 use crate::version::{CLUSTER_VERSION, ENGRAM_VERSION, ETCD_VERSION, STORAGE_VERSION};
 
-type Shared = State<Arc<Member>>;
+type MemberState = State<Arc<Member>>;
 
 /// The pages of the client port.
 pub(crate) fn client_pages(member: Arc<Member>, grpc: GrpcDoor) -> Router {
@@ -67,27 +67,27 @@ pub(crate) fn plain_error(code: StatusCode, text: &str) -> Response {
 fn observed(router: Router<Arc<Member>>) -> Router<Arc<Member>> {
     let router =
         router.route("/health", only_get(get(health_page))).route("/metrics", any(metrics_page));
-    let router = checked(router, "livez", Check::LIVE);
-    checked(router, "readyz", Check::READY)
+    let router = checked(router, "livez", ProbeCheck::LIVE);
+    checked(router, "readyz", ProbeCheck::READY)
 }
 
 /// A group of checks: the whole group, and one path per check.
 fn checked(
     mut router: Router<Arc<Member>>,
     group: &'static str,
-    checks: &'static [Check],
+    checks: &'static [ProbeCheck],
 ) -> Router<Arc<Member>> {
     for (at, check) in checks.iter().enumerate() {
         let one = &checks[at..=at];
-        let page = get(move |State(member): Shared, RawQuery(query): RawQuery| async move {
+        let page = get(move |State(member): MemberState, RawQuery(query): RawQuery| async move {
             checks_page(&member, group, one.to_vec(), &Query::read(query)).await
         });
         router = router.route(&format!("/{group}/{}", check.name()), only_get(page));
     }
-    let page = get(move |State(member): Shared, RawQuery(query): RawQuery| async move {
+    let page = get(move |State(member): MemberState, RawQuery(query): RawQuery| async move {
         let query = Query::read(query);
         let excluded = query.all("exclude");
-        let named = |check: &&Check| !excluded.iter().any(|name| name == check.name());
+        let named = |check: &&ProbeCheck| !excluded.iter().any(|name| name == check.name());
         let checks = checks.iter().filter(named).copied().collect();
         checks_page(&member, group, checks, &query).await
     });
@@ -126,7 +126,7 @@ impl Query {
     }
 }
 
-async fn health_page(State(member): Shared, RawQuery(query): RawQuery) -> Response {
+async fn health_page(State(member): MemberState, RawQuery(query): RawQuery) -> Response {
     let query = Query::read(query);
     let serializable = query.all("serializable").first().is_some_and(|value| value == "true");
     let (code, body) = health(&member, &query.all("exclude"), serializable).await;
@@ -136,7 +136,7 @@ async fn health_page(State(member): Shared, RawQuery(query): RawQuery) -> Respon
 async fn checks_page(
     member: &Member,
     group: &'static str,
-    checks: Vec<Check>,
+    checks: Vec<ProbeCheck>,
     query: &Query,
 ) -> Response {
     let report = run_checks(member, group, &checks).await;
@@ -161,7 +161,7 @@ async fn version() -> Response {
 }
 
 /// What members can be compared by: the digest of the whole state at an applied index. Ours alone.
-async fn state_page(State(member): Shared) -> Response {
+async fn state_page(State(member): MemberState) -> Response {
     let (applied, digest) = member.reader().digest_at_applied();
     let revision = member.reader().revision();
     let body = format!(
@@ -171,7 +171,7 @@ async fn state_page(State(member): Shared) -> Response {
     ([(header::CONTENT_TYPE, "application/json")], body).into_response()
 }
 
-async fn metrics_page(State(member): Shared) -> Response {
+async fn metrics_page(State(member): MemberState) -> Response {
     const TEXT: &str = "text/plain; version=0.0.4; charset=utf-8; escaping=underscores";
     ([(header::CONTENT_TYPE, TEXT)], member.metrics_text()).into_response()
 }

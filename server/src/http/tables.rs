@@ -2,25 +2,25 @@
 //! Must not know: how anything is answered.
 
 use super::gateway::PATHS;
-use super::health::Check;
-use crate::compatibility::{Counts, Standing, better, missing, noted, partly, same};
+use super::health::ProbeCheck;
+use crate::compatibility::{Counts, SupportClaim, better, missing, noted, partly, same};
 
 /// One page.
-struct Endpoint {
+struct HttpPage {
     path: &'static str,
     methods: &'static str,
     /// Whether metrics listeners have it too.
     on_metrics: bool,
-    standing: Standing,
+    standing: SupportClaim,
 }
 
 const fn page(
     path: &'static str,
     methods: &'static str,
     on_metrics: bool,
-    standing: Standing,
-) -> Endpoint {
-    Endpoint { path, methods, on_metrics, standing }
+    standing: SupportClaim,
+) -> HttpPage {
+    HttpPage { path, methods, on_metrics, standing }
 }
 
 const GATEWAY: &str = "suite gateway";
@@ -31,7 +31,7 @@ const STATE: &str = "services/doors::the_state_is_told_with_its_digest";
 const SWITCHED: &str = "services/gateway::the_gateway_and_the_profiler_are_switched_by_their_flags";
 
 #[rustfmt::skip]
-const ENDPOINTS: &[Endpoint] = &[
+const ENDPOINTS: &[HttpPage] = &[
     page("/health", "GET", true,
         noted("`?serializable=true`, `?exclude=NOSPACE`; 503 with a reason", &[GATEWAY, PAGES])),
     page("/livez", "GET", true, noted("`?verbose`, `?exclude=`", &[GATEWAY, PAGES])),
@@ -60,10 +60,10 @@ const ENDPOINTS: &[Endpoint] = &[
 
 /// Sub-paths of the health pages, one per check.
 fn checks() -> Vec<String> {
-    let group = |name: &'static str, checks: &'static [Check]| {
+    let group = |name: &'static str, checks: &'static [ProbeCheck]| {
         checks.iter().map(move |check| format!("/{name}/{}", check.name()))
     };
-    group("livez", Check::LIVE).chain(group("readyz", Check::READY)).collect()
+    group("livez", ProbeCheck::LIVE).chain(group("readyz", ProbeCheck::READY)).collect()
 }
 
 /// How many pages and paths are how.
@@ -75,7 +75,7 @@ pub(crate) fn counts() -> (Counts, Counts) {
     (pages, paths)
 }
 
-const CHECKED: Standing = same(&[GATEWAY]);
+const CHECKED: SupportClaim = same(&[GATEWAY]);
 
 /// The part of `docs/compatibility/etcd.md` about HTTP.
 pub(crate) fn tables() -> String {

@@ -103,14 +103,14 @@ impl Deadlines {
 
     /// Takes office: every lease gets its remaining time (or its full time) and `extend` on top,
     /// because its holder could not reach a leader for that long.
-    pub(crate) fn take_office(
+    pub(crate) fn start_term(
         &mut self,
         term: u64,
         leases: impl Iterator<Item = KnownLease>,
         extend: Duration,
         now: Moment,
     ) {
-        self.leave_office();
+        self.end_term();
         self.term = Some(term);
         for lease in leases {
             let remaining = match lease.remaining_ttl_s {
@@ -123,7 +123,7 @@ impl Deadlines {
     }
 
     /// Forgets everything: somebody else keeps time now.
-    pub(crate) fn leave_office(&mut self) {
+    pub(crate) fn end_term(&mut self) {
         *self = Deadlines::new(self.checkpoint_interval);
     }
 
@@ -319,7 +319,7 @@ mod tests {
 
     fn leading() -> Deadlines {
         let mut deadlines = Deadlines::new(LEASE_CHECKPOINT_INTERVAL);
-        deadlines.take_office(3, std::iter::empty(), Duration::ZERO, at(0));
+        deadlines.start_term(3, std::iter::empty(), Duration::ZERO, at(0));
         deadlines
     }
 
@@ -370,10 +370,10 @@ mod tests {
     fn a_new_leader_starts_from_the_checkpointed_time_and_adds_the_election() {
         let mut deadlines = Deadlines::new(LEASE_CHECKPOINT_INTERVAL);
         let leases = [known(1, 1000, 400), known(2, 1000, 0)];
-        deadlines.take_office(4, leases.into_iter(), Duration::from_secs(1), at(50));
+        deadlines.start_term(4, leases.into_iter(), Duration::from_secs(1), at(50));
         assert_eq!(deadlines.remaining(LeaseId(1), at(50)), Some(Duration::from_secs(401)));
         assert_eq!(deadlines.remaining(LeaseId(2), at(50)), Some(Duration::from_secs(1001)));
-        deadlines.leave_office();
+        deadlines.end_term();
         assert_eq!(deadlines.remaining(LeaseId(1), at(50)), None);
     }
 

@@ -11,7 +11,7 @@ use proto::log::command;
 use store::LeaseId;
 use tokio::time::MissedTickBehavior;
 
-use super::Leases;
+use super::LeaseExpiry;
 use super::deadlines::KnownLease;
 use crate::limits::{
     LEASE_CHECKPOINTS_PER_COMMAND_MAX, LEASE_HAND_OVER, LEASE_REVOKES_PER_SCAN_MAX,
@@ -23,7 +23,7 @@ use crate::member::Member;
 const SWEEP_SLACK: usize = 1024;
 
 /// Runs until the member stops.
-pub(crate) async fn keep_time(member: Arc<Member>) {
+pub(crate) async fn run_expiry(member: Arc<Member>) {
     let mut changes = member.consensus().leadership_changes();
     let mut ticks = tokio::time::interval(LEASE_SCAN_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -38,19 +38,19 @@ pub(crate) async fn keep_time(member: Arc<Member>) {
         let term = member.leases().deadlines.lock().term();
         match (now.is_leader.then_some(now.term), term) {
             (None, None) => {}
-            (None, Some(_)) => member.leases().leave_office(),
+            (None, Some(_)) => member.leases().end_term(),
             (Some(current), term) if term != Some(current) => {
-                member.leases().leave_office();
-                member.leases().take_office(&member, current).await;
+                member.leases().end_term();
+                member.leases().start_term(&member, current).await;
             }
             (Some(term), _) => member.leases().scan(&member, term).await,
         }
     }
 }
 
-impl Leases {
-    fn leave_office(&self) {
-        self.deadlines.lock().leave_office();
+impl LeaseExpiry {
+    fn end_term(&self) {
+        self.deadlines.lock().end_term();
         self.changed.notify_waiters();
     }
 
@@ -59,7 +59,7 @@ impl Leases {
     ///
     /// The election timeout on top makes up for the time without a leader, and for renewals that
     /// the one before answered until its own lease was over.
-    async fn take_office(&self, member: &Member, term: u64) {
+    async fn start_term(&self, member: &Member, term: u64) {
         // A leader that lost sight of its quorum may take office again in its own term, while a
         // revoke that it decided before is still on its way: a command of its own comes after that.
         let nothing = LeaseCheckpointRequest { checkpoints: Vec::new() };
@@ -79,7 +79,7 @@ impl Leases {
             granted_ttl_s: lease.granted_ttl_s,
             remaining_ttl_s: lease.remaining_ttl_s,
         });
-        deadlines.take_office(term, known, member.config().election_timeout, self.clock.now());
+        deadlines.start_term(term, known, member.config().election_timeout, self.clock.now());
         drop(deadlines);
         tracing::info!(term, leases = leases.len(), "keeping time for leases");
     }

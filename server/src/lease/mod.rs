@@ -22,11 +22,11 @@ use tokio::sync::Notify;
 
 use crate::clock::Clock;
 use deadlines::Deadlines;
-pub(crate) use keeper::keep_time;
+pub(crate) use keeper::run_expiry;
 pub(crate) use renew::LeaderDoor;
 
 /// What this member knows about the time of leases.
-pub(crate) struct Leases {
+pub(crate) struct LeaseExpiry {
     deadlines: Mutex<Deadlines>,
     clock: Arc<dyn Clock>,
     /// Rung when a revoke was applied, a checkpoint decided or the office changed: renewals wait
@@ -36,10 +36,10 @@ pub(crate) struct Leases {
     expired: AtomicU64,
 }
 
-impl Leases {
+impl LeaseExpiry {
     /// Nothing is known yet.
     pub(crate) fn new(clock: Arc<dyn Clock>, checkpoint_interval: Duration) -> Self {
-        Leases {
+        LeaseExpiry {
             deadlines: Mutex::new(Deadlines::new(checkpoint_interval)),
             clock,
             changed: Notify::new(),

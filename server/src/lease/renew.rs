@@ -17,7 +17,7 @@ use proto::peer::{AskLeaderRequest, AskLeaderResponse, Refusal};
 use proto::status::EtcdError;
 use store::LeaseId;
 
-use super::Leases;
+use super::LeaseExpiry;
 use super::deadlines::Renewal;
 use crate::errors::ServeError;
 use crate::member::Member;
@@ -41,7 +41,7 @@ impl From<ServeError> for NotAnswered {
     }
 }
 
-impl Leases {
+impl LeaseExpiry {
     /// Renews a lease, here or at the leader: its time in seconds, 0 when it does not exist.
     pub(crate) async fn keep_alive(&self, member: &Member, id: LeaseId) -> Result<i64, ServeError> {
         let asked = async {

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use super::histogram::{
     Bounds, CALL_BOUNDS, Histogram, LONG_BOUNDS, MILLISECOND_BOUNDS, RANGE_BOUNDS, TENTH_BOUNDS,
 };
-use super::page::Page;
+use super::page::MetricsPage;
 use crate::rpc::methods::{CallType, METHODS, Method, Service};
 use crate::spans::CallSpan;
 
@@ -262,7 +262,7 @@ impl Calls {
 }
 
 /// Writes the series of all calls.
-pub(super) fn write(calls: &Calls, page: &mut Page) {
+pub(super) fn write(calls: &Calls, page: &mut MetricsPage) {
     let calls = &calls.in_order;
     let mut family =
         page.family("grpc_server_started_total", "RPCs started on the server", "counter");
@@ -295,7 +295,7 @@ pub(super) fn write(calls: &Calls, page: &mut Page) {
 }
 
 /// Writes the series of etcd's that are about one RPC.
-fn write_own(calls: &[Arc<CallCounts>], page: &mut Page) {
+fn write_own(calls: &[Arc<CallCounts>], page: &mut MetricsPage) {
     for call in calls {
         if let Some((own, times)) = &call.own {
             page.family(own.name, own.help, "histogram").histogram(own.labels, &times.snapshot());

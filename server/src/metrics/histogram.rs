@@ -45,19 +45,19 @@ pub(crate) struct Histogram {
 
 /// What a histogram held at one moment.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Snapshot {
+pub(crate) struct HistogramSnapshot {
     /// Seconds.
     pub(crate) sum: f64,
     /// Upper bounds in seconds, and the count of each bucket alone; the last is unbounded.
     pub(crate) buckets: Vec<(Option<f64>, u64)>,
 }
 
-impl Snapshot {
+impl HistogramSnapshot {
     /// From counts whose bucket `n` ends at `first_us` doubled `n` times, the last one unbounded.
     pub(crate) fn doubling(first_us: u64, counts: &[u64], total_ns: u64) -> Self {
         let bound = |at: usize| (at + 1 < counts.len()).then(|| seconds(first_us << at));
         let buckets = counts.iter().enumerate().map(|(at, count)| (bound(at), *count)).collect();
-        Snapshot { sum: total_ns as f64 / 1e9, buckets }
+        HistogramSnapshot { sum: total_ns as f64 / 1e9, buckets }
     }
 }
 
@@ -77,11 +77,11 @@ impl Histogram {
     }
 
     /// What it holds now.
-    pub(crate) fn snapshot(&self) -> Snapshot {
+    pub(crate) fn snapshot(&self) -> HistogramSnapshot {
         let counts = self.counts.iter().map(|count| count.load(Ordering::Relaxed));
         let bounds = self.bounds.iter().map(|us| Some(seconds(*us))).chain([None]);
         let sum = self.sum_us.load(Ordering::Relaxed) as f64 / 1e6;
-        Snapshot { sum, buckets: bounds.zip(counts).collect() }
+        HistogramSnapshot { sum, buckets: bounds.zip(counts).collect() }
     }
 }
 
@@ -111,7 +111,7 @@ mod tests {
         assert_eq!(MILLISECOND_BOUNDS.0.last(), Some(&8_192_000));
         assert_eq!(PEER_BOUNDS.0.last(), Some(&3_276_800));
         assert_eq!(RANGE_BOUNDS.0.last(), Some(&52_428_800));
-        let snapshot = Snapshot::doubling(1_000, &[1, 2, 3], 0);
+        let snapshot = HistogramSnapshot::doubling(1_000, &[1, 2, 3], 0);
         assert_eq!(snapshot.buckets, [(Some(0.001), 1), (Some(0.002), 2), (None, 3)]);
     }
 }

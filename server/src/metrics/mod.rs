@@ -19,12 +19,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 
-use crate::http::Check;
+use crate::http::ProbeCheck;
 use crate::member::Member;
 use calls::Calls;
 use counts::ClientVersions;
-use page::Page;
-pub(crate) use process::{Process, command_line};
+use page::MetricsPage;
+pub(crate) use process::{ProcessStats, command_line};
 pub(crate) use table::{counts, tables};
 
 /// The newest result of a check, and how often it (failed, passed).
@@ -37,7 +37,7 @@ struct CheckCounts {
 
 /// The numbers that the doors keep themselves.
 #[derive(Debug)]
-pub(crate) struct Metrics {
+pub(crate) struct ServerMetrics {
     pub(crate) calls: Arc<Calls>,
     pub(crate) clients: ClientVersions,
     pub(crate) read_indexes_failed: AtomicU64,
@@ -52,10 +52,10 @@ pub(crate) struct Metrics {
     checks: Mutex<BTreeMap<(&'static str, &'static str), CheckCounts>>,
 }
 
-impl Metrics {
+impl ServerMetrics {
     /// All at zero.
     pub(crate) fn new() -> Self {
-        Metrics {
+        ServerMetrics {
             calls: Calls::new(),
             clients: ClientVersions::default(),
             read_indexes_failed: AtomicU64::new(0),
@@ -71,7 +71,7 @@ impl Metrics {
     }
 
     /// A check of `/livez` or `/readyz` was made.
-    pub(crate) fn checked(&self, group: &'static str, check: Check, passed: bool) {
+    pub(crate) fn checked(&self, group: &'static str, check: ProbeCheck, passed: bool) {
         let mut checks = self.checks.lock();
         let counts = checks.entry((group, check.name())).or_default();
         counts.passes = passed;
@@ -90,7 +90,7 @@ impl Member {
     pub(crate) fn metrics_text(&self) -> String {
         let metrics = self.metrics();
         metrics.scrapes_under_way.fetch_add(1, Ordering::Relaxed);
-        let mut page = Page::new();
+        let mut page = MetricsPage::new();
         series::write(self, &mut page);
         peer_series::write(self, &mut page);
         calls::write(self.calls(), &mut page);

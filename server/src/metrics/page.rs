@@ -6,19 +6,19 @@
 
 use std::fmt::{Display, Write as _};
 
-use super::histogram::Snapshot;
+use super::histogram::HistogramSnapshot;
 
 /// A label's name and value.
 pub(super) type Label<'a> = (&'a str, &'a str);
 
 /// A page under way.
 #[derive(Debug)]
-pub(super) struct Page(String);
+pub(super) struct MetricsPage(String);
 
-impl Page {
+impl MetricsPage {
     /// An empty page.
     pub(super) fn new() -> Self {
-        Page(String::with_capacity(256 * 1024))
+        MetricsPage(String::with_capacity(256 * 1024))
     }
 
     /// The finished text.
@@ -37,7 +37,7 @@ impl Page {
     }
 
     /// One histogram without labels.
-    pub(super) fn histogram(&mut self, name: &str, help: &str, snapshot: &Snapshot) {
+    pub(super) fn histogram(&mut self, name: &str, help: &str, snapshot: &HistogramSnapshot) {
         self.family(name, help, "histogram").histogram(&[], snapshot);
     }
 
@@ -54,7 +54,7 @@ impl Page {
 
 /// A family of series.
 pub(super) struct Family<'a> {
-    page: &'a mut Page,
+    page: &'a mut MetricsPage,
     name: &'a str,
     help: &'a str,
     kind: &'a str,
@@ -85,7 +85,7 @@ impl Family<'_> {
     }
 
     /// The buckets, the sum and the count of one histogram.
-    pub(super) fn histogram(&mut self, labels: &[Label<'_>], snapshot: &Snapshot) {
+    pub(super) fn histogram(&mut self, labels: &[Label<'_>], snapshot: &HistogramSnapshot) {
         let mut below = 0;
         for (bound, count) in &snapshot.buckets {
             below += count;
@@ -119,9 +119,9 @@ mod tests {
 
     #[test]
     fn families_look_as_prometheus_wants_them() {
-        let mut page = Page::new();
+        let mut page = MetricsPage::new();
         page.counter("a_total", "Of a", 3);
-        let snapshot = Snapshot { sum: 1.5, buckets: vec![(Some(0.001), 1), (None, 2)] };
+        let snapshot = HistogramSnapshot { sum: 1.5, buckets: vec![(Some(0.001), 1), (None, 2)] };
         page.family("b", "Of b", "histogram").histogram(&[("x", "q\"\\\n")], &snapshot);
         page.family("c", "Nothing", "gauge");
         let expected = "# HELP a_total Of a\n# TYPE a_total counter\na_total 3\n\

@@ -6,19 +6,19 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use super::histogram::Snapshot;
-use super::page::Page;
+use super::histogram::HistogramSnapshot;
+use super::page::MetricsPage;
 use crate::member::Member;
 use crate::peer_meter::PeerMeter;
 
 /// Another member: its id in hexadecimal, and its numbers.
-type Peer = (String, Arc<PeerMeter>);
+type PeerNumbers = (String, Arc<PeerMeter>);
 
 /// Writes what there is to tell about the other members.
-pub(super) fn write(member: &Member, page: &mut Page) {
+pub(super) fn write(member: &Member, page: &mut MetricsPage) {
     let own = member.ids().member_id;
     let others = member.consensus().members().into_iter().filter(|other| other.id.0 != own);
-    let peers: Vec<Peer> = others
+    let peers: Vec<PeerNumbers> = others
         .map(|other| (format!("{:x}", other.id.0), member.peer_meters().of(other.id.0)))
         .collect();
     traffic(&peers, page);
@@ -31,10 +31,10 @@ fn load(count: &AtomicU64) -> u64 {
 }
 
 fn each(
-    page: &mut Page,
+    page: &mut MetricsPage,
     (name, help, kind): (&str, &str, &str),
     label: &str,
-    peers: &[Peer],
+    peers: &[PeerNumbers],
     value: impl Fn(&PeerMeter) -> u64,
 ) {
     let mut family = page.family(name, help, kind);
@@ -44,10 +44,10 @@ fn each(
 }
 
 fn each_histogram(
-    page: &mut Page,
+    page: &mut MetricsPage,
     (name, help): (&str, &str),
-    peers: &[Peer],
-    value: impl Fn(&PeerMeter) -> Snapshot,
+    peers: &[PeerNumbers],
+    value: impl Fn(&PeerMeter) -> HistogramSnapshot,
 ) {
     let mut family = page.family(name, help, "histogram");
     for (id, meter) in peers {
@@ -55,7 +55,7 @@ fn each_histogram(
     }
 }
 
-fn traffic(peers: &[Peer], page: &mut Page) {
+fn traffic(peers: &[PeerNumbers], page: &mut MetricsPage) {
     let counter = "counter";
     let sent = ("etcd_network_peer_sent_bytes_total", "Bytes sent to a member", counter);
     each(page, sent, "To", peers, |meter| load(&meter.sent_bytes));
@@ -77,7 +77,7 @@ fn traffic(peers: &[Peer], page: &mut Page) {
     page.counter("etcd_server_heartbeat_send_failures_total", help, lost);
 }
 
-fn connections(own: &str, peers: &[Peer], page: &mut Page) {
+fn connections(own: &str, peers: &[PeerNumbers], page: &mut MetricsPage) {
     let known = std::iter::once(own).chain(peers.iter().map(|(id, _)| id.as_str()));
     let mut family = page.family("etcd_network_known_peers", "Members known", "gauge");
     for remote in known {
@@ -97,7 +97,7 @@ fn connections(own: &str, peers: &[Peer], page: &mut Page) {
     }
 }
 
-fn snapshots(peers: &[Peer], page: &mut Page) {
+fn snapshots(peers: &[PeerNumbers], page: &mut MetricsPage) {
     let counter = "counter";
     let sent = ("etcd_network_snapshot_send_success", "Snapshots that a member took", counter);
     each(page, sent, "To", peers, |meter| {

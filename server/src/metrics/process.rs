@@ -2,7 +2,7 @@
 
 /// Numbers of this process.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub(crate) struct Process {
+pub(crate) struct ProcessStats {
     pub(crate) cpu_seconds: f64,
     pub(crate) resident_bytes: u64,
     pub(crate) virtual_bytes: u64,
@@ -21,7 +21,7 @@ pub(crate) struct Process {
 const TICKS_PER_SECOND: f64 = 100.0;
 const PAGE_BYTES: u64 = 4096;
 
-impl Process {
+impl ProcessStats {
     /// Reads the numbers; `None` where there is no `/proc`.
     pub(crate) fn read() -> Option<Self> {
         let stat = std::fs::read_to_string("/proc/self/stat").ok()?;
@@ -30,7 +30,7 @@ impl Process {
         let field = |number: usize| fields.get(number - 3)?.parse::<u64>().ok();
         let boot = boot_time_s().unwrap_or(0.0);
         let (received_bytes, sent_bytes) = network_bytes().unwrap_or_default();
-        Some(Process {
+        Some(ProcessStats {
             cpu_seconds: (field(14)? + field(15)?) as f64 / TICKS_PER_SECOND,
             virtual_bytes: field(23)?,
             // What has no limit is no number.

@@ -5,14 +5,14 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use super::histogram::Snapshot;
-use super::page::Page;
-use super::process::Process;
+use super::histogram::HistogramSnapshot;
+use super::page::MetricsPage;
+use super::process::ProcessStats;
 use crate::member::Member;
 use crate::version::{CLUSTER_VERSION, ENGRAM_VERSION, ETCD_VERSION};
 
 /// Writes what there is to tell about a member, but calls and peers.
-pub(super) fn write(member: &Member, page: &mut Page) {
+pub(super) fn write(member: &Member, page: &mut MetricsPage) {
     raft(member, page);
     versions(member, page);
     storage(member, page);
@@ -29,7 +29,7 @@ fn load(count: &AtomicU64) -> u64 {
     count.load(Ordering::Relaxed)
 }
 
-fn raft(member: &Member, page: &mut Page) {
+fn raft(member: &Member, page: &mut MetricsPage) {
     let (leadership, metrics) = (member.leadership(), member.metrics());
     let raft = member.consensus().metrics();
     let has_leader = u64::from(leadership.leader.is_some());
@@ -67,17 +67,18 @@ fn raft(member: &Member, page: &mut Page) {
     let commands = raft.applied_commands;
     page.counter("engram_raft_applied_commands_total", "Commands applied", commands);
     page.counter("engram_raft_applied_entries_total", "Entries applied", raft.applied_entries);
-    let syncs = Snapshot::doubling(1_000, &raft.sync_counts, raft.sync_total_ns);
+    let syncs = HistogramSnapshot::doubling(1_000, &raft.sync_counts, raft.sync_total_ns);
     let help = "Time of one sync of the Raft log";
     page.histogram("etcd_disk_wal_fsync_duration_seconds", help, &syncs);
     applying(&raft, page);
 }
 
-fn applying(raft: &raft::RaftMetrics, page: &mut Page) {
-    let commits = Snapshot::doubling(1_000, &raft.apply.coarse_counts, raft.apply.total_ns);
+fn applying(raft: &raft::RaftMetrics, page: &mut MetricsPage) {
+    let commits =
+        HistogramSnapshot::doubling(1_000, &raft.apply.coarse_counts, raft.apply.total_ns);
     let help = "Time until a round of log entries was in the state: computed and committed";
     page.histogram("etcd_disk_backend_commit_duration_seconds", help, &commits);
-    let rounds = Snapshot::doubling(100, &raft.apply.fine_counts, raft.apply.total_ns);
+    let rounds = HistogramSnapshot::doubling(100, &raft.apply.fine_counts, raft.apply.total_ns);
     let labels = [("op", "Batch"), ("success", "true"), ("version", "v3")];
     let help = "Time until a round of log entries was applied; they are not applied one by one";
     page.family("etcd_server_apply_duration_seconds", help, "histogram")
@@ -86,7 +87,7 @@ fn applying(raft: &raft::RaftMetrics, page: &mut Page) {
     page.counter("etcd_server_slow_apply_total", help, raft.apply.slow);
 }
 
-fn versions(member: &Member, page: &mut Page) {
+fn versions(member: &Member, page: &mut MetricsPage) {
     let mut told = |name: &str, help: &str, label: &str, value: &str| {
         page.family(name, help, "gauge").sample("", &[(label, value)], 1);
     };
@@ -99,7 +100,7 @@ fn versions(member: &Member, page: &mut Page) {
     told("engram_build_info", "Our own version", "version", ENGRAM_VERSION);
 }
 
-fn storage(member: &Member, page: &mut Page) {
+fn storage(member: &Member, page: &mut MetricsPage) {
     let reader = member.reader();
     let sizes = reader.sizes();
     let quota = member.config().quota_backend_bytes;
@@ -118,7 +119,7 @@ fn storage(member: &Member, page: &mut Page) {
     page.gauge("etcd_debugging_auth_revision", help, reader.auth_revision());
 }
 
-fn applied(member: &Member, page: &mut Page) {
+fn applied(member: &Member, page: &mut MetricsPage) {
     let (counts, calls) = (member.applied_counts(), member.calls());
     let ranges = calls.handled("/etcdserverpb.KV/Range");
     page.counter("etcd_mvcc_range_total", "Ranges that this member answered", ranges);
@@ -139,7 +140,7 @@ fn applied(member: &Member, page: &mut Page) {
     page.histogram("etcd_debugging_lease_ttl_total", "Times that leases were granted for", &ttls);
 }
 
-fn watchers(member: &Member, page: &mut Page) {
+fn watchers(member: &Member, page: &mut MetricsPage) {
     let watch = member.hub().counters();
     page.gauge("etcd_debugging_mvcc_watch_stream_total", "Open streams", watch.streams);
     page.gauge("etcd_debugging_mvcc_watcher_total", "Watchers", watch.watchers);
@@ -152,7 +153,7 @@ fn watchers(member: &Member, page: &mut Page) {
     page.counter("engram_watch_overflows_total", "Queues that ran full", watch.overflows_total);
 }
 
-fn health(member: &Member, page: &mut Page) {
+fn health(member: &Member, page: &mut MetricsPage) {
     let metrics = member.metrics();
     let passed = load(&metrics.health_passed);
     page.counter("etcd_server_health_success", "Health checks that passed", passed);
@@ -173,7 +174,7 @@ fn health(member: &Member, page: &mut Page) {
     }
 }
 
-fn clients(member: &Member, page: &mut Page) {
+fn clients(member: &Member, page: &mut MetricsPage) {
     let traffic = member.traffic();
     let sent = load(&traffic.sent_bytes);
     page.counter("etcd_network_client_grpc_sent_bytes_total", "Bytes sent to clients", sent);
@@ -189,7 +190,7 @@ fn clients(member: &Member, page: &mut Page) {
     }
 }
 
-fn gates(member: &Member, page: &mut Page) {
+fn gates(member: &Member, page: &mut MetricsPage) {
     let help = "Whether or not what a feature gate switches is on";
     let mut family = page.family("etcd_server_feature_enabled", help, "gauge");
     for (name, stage, on) in member.config().gates.states() {
@@ -198,7 +199,7 @@ fn gates(member: &Member, page: &mut Page) {
 }
 
 /// Compat: a page counts itself when it is finished, and none has ever failed.
-fn scrapes(member: &Member, page: &mut Page) {
+fn scrapes(member: &Member, page: &mut MetricsPage) {
     let under_way = load(&member.metrics().scrapes_under_way);
     let help = "Pages of metrics that are being written";
     page.gauge("promhttp_metric_handler_requests_in_flight", help, under_way);
@@ -207,8 +208,8 @@ fn scrapes(member: &Member, page: &mut Page) {
     family.sample("", &[("code", "200")], load(&member.metrics().scrapes));
 }
 
-fn process(page: &mut Page) {
-    let Some(process) = Process::read() else { return };
+fn process(page: &mut MetricsPage) {
+    let Some(process) = ProcessStats::read() else { return };
     let help = "Most virtual memory";
     page.gauge("process_virtual_memory_max_bytes", help, process.virtual_bytes_max);
     let help = "Bytes received by the system that this process sees";

@@ -1,7 +1,7 @@
 //! etcd's series that are told here, and those that are not, with the reason.
 //! Must not know: values.
 
-use crate::compatibility::{Counts, State};
+use crate::compatibility::{Counts, SupportLevel};
 
 /// etcd's series that every member tells from the first scrape on.
 const TOLD: &[&str] = &[
@@ -140,9 +140,9 @@ const MIXIN: &[&str] = &[
 /// How many series are how.
 pub(crate) fn counts() -> Counts {
     let mut counts = Counts::default();
-    TOLD.iter().for_each(|_| counts.add(State::Same));
-    LATER.iter().for_each(|_| counts.add(State::Same));
-    NOT_TOLD.iter().for_each(|_| counts.add(State::Missing));
+    TOLD.iter().for_each(|_| counts.add(SupportLevel::Same));
+    LATER.iter().for_each(|_| counts.add(SupportLevel::Same));
+    NOT_TOLD.iter().for_each(|_| counts.add(SupportLevel::Missing));
     counts
 }
 

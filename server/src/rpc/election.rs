@@ -13,8 +13,8 @@ use proto::v3electionpb::{
 use services::v3electionpb::election_server::Election;
 use tonic::{Request, Response as Answer, Status};
 
-use super::waiting::{Waiting, untyped};
-use crate::coordination::{OwnClient, OwnWatch, Place, prefix_of};
+use super::waiting::{WaitingCalls, untyped};
+use crate::coordination::{OwnClient, OwnWatch, QueuePlace, prefix_of};
 use crate::doors::StreamEnd;
 use crate::member::Member;
 
@@ -44,7 +44,7 @@ impl Election for ElectionDoor {
         request: Request<LeaderRequest>,
     ) -> Result<Answer<LeaderResponse>, Status> {
         let (client, request) = OwnClient::of(&self.0, request);
-        let found = Place::turn(&client, &prefix_of(&request.name)).await.map_err(untyped)?;
+        let found = QueuePlace::turn(&client, &prefix_of(&request.name)).await.map_err(untyped)?;
         let Some(kv) = found.first else { return Err(Status::unknown("election: no leader")) };
         Ok(Answer::new(LeaderResponse { header: Some(found.header), kv: Some(kv) }))
     }
@@ -55,8 +55,8 @@ impl Election for ElectionDoor {
         let (client, request) = OwnClient::of(&self.0, request);
         let end = client.end();
         let words = Words { client, prefix: prefix_of(&request.name), at: At::Looking };
-        let observing = Observing { end, words };
-        Ok(Answer::new(Box::pin(futures::stream::unfold(Some(observing), Observing::step))))
+        let observing = LeaderStream { end, words };
+        Ok(Answer::new(Box::pin(futures::stream::unfold(Some(observing), LeaderStream::step))))
     }
 
     async fn resign(
@@ -74,8 +74,8 @@ async fn campaign(
     let (client, request) = OwnClient::of(member, request);
     let lease = client.session(request.lease).await?;
     let prefix = prefix_of(&request.name);
-    let taken = Place::take(&client, &prefix, lease, request.value.clone()).await?;
-    let waiting = Waiting::new(client, taken.place);
+    let taken = QueuePlace::take(&client, &prefix, lease, request.value.clone()).await?;
+    let waiting = WaitingCalls::new(client, taken.place);
     if taken.before.is_some_and(|before| before.value != request.value) {
         let said = waiting.place.write(&waiting.client, lease, request.value).await?;
         led(said.succeeded)?;
@@ -112,9 +112,9 @@ async fn resign(
 }
 
 /// The place and the lease that a caller says it leads with.
-fn place_of(leader: Option<LeaderKey>) -> Result<(Place, i64), Status> {
+fn place_of(leader: Option<LeaderKey>) -> Result<(QueuePlace, i64), Status> {
     let leader = leader.ok_or_else(|| Status::unknown("\"leader\" field must be provided"))?;
-    Ok((Place { key: leader.key, made_at: leader.rev }, leader.lease))
+    Ok((QueuePlace { key: leader.key, made_at: leader.rev }, leader.lease))
 }
 
 fn led(succeeded: bool) -> Result<(), Status> {
@@ -122,7 +122,7 @@ fn led(succeeded: bool) -> Result<(), Status> {
 }
 
 /// One stream of who leads and what they say.
-struct Observing {
+struct LeaderStream {
     end: StreamEnd,
     words: Words,
 }
@@ -143,11 +143,11 @@ enum At {
     Led(OwnWatch),
 }
 
-type Step = Option<(Result<LeaderResponse, Status>, Option<Observing>)>;
+type ObserveStep = Option<(Result<LeaderResponse, Status>, Option<LeaderStream>)>;
 
-impl Observing {
+impl LeaderStream {
     /// Compat: etcd ends the stream without an error when it cannot go on reading.
-    async fn step(stream: Option<Self>) -> Step {
+    async fn step(stream: Option<Self>) -> ObserveStep {
         let mut stream = stream?;
         tokio::select! {
             biased;
@@ -162,10 +162,11 @@ impl Words {
         loop {
             match &mut self.at {
                 At::Looking => {
-                    let found = Place::turn(&self.client, &self.prefix).await?;
+                    let found = QueuePlace::turn(&self.client, &self.prefix).await?;
                     let at = found.header.revision;
                     let Some(kv) = found.first else {
-                        self.at = At::Nobody(Place::comers(&self.client, &self.prefix, at).await);
+                        self.at =
+                            At::Nobody(QueuePlace::comers(&self.client, &self.prefix, at).await);
                         continue;
                     };
                     let said = LeaderResponse { header: Some(found.header), kv: Some(kv) };

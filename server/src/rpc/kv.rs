@@ -23,11 +23,11 @@ use crate::member::Member;
 /// The KV service of one member.
 pub(crate) struct KvDoor(pub(crate) Arc<Member>);
 
-type Served<T> = Result<Answer<T>, Status>;
+type RpcResult<T> = Result<Answer<T>, Status>;
 
 #[tonic::async_trait]
 impl Kv for KvDoor {
-    async fn range(&self, request: Request<RangeRequest>) -> Served<spliced::RangeResponse> {
+    async fn range(&self, request: Request<RangeRequest>) -> RpcResult<spliced::RangeResponse> {
         let way = long_answer::Way::back_from(&request);
         let (caller, request) = (Caller::of(&request), request.into_inner());
         if !request.serializable && self.0.is_learner() {
@@ -41,7 +41,7 @@ impl Kv for KvDoor {
 
     type RangeStreamStream = RangeStream;
 
-    async fn range_stream(&self, request: Request<RangeRequest>) -> Served<RangeStream> {
+    async fn range_stream(&self, request: Request<RangeRequest>) -> RpcResult<RangeStream> {
         let (caller, request) = (Caller::of(&request), request.into_inner());
         validate::check_range(&request).map_err(status)?;
         check_streamable(&request)?;
@@ -52,7 +52,7 @@ impl Kv for KvDoor {
         Ok(Answer::new(RangeStream::open(Arc::clone(&self.0), identity, request)))
     }
 
-    async fn put(&self, request: Request<PutRequest>) -> Served<spliced::PutResponse> {
+    async fn put(&self, request: Request<PutRequest>) -> RpcResult<spliced::PutResponse> {
         let (caller, request) = (Caller::of(&request), request.into_inner());
         validate::check_put(&request).map_err(status)?;
         let outcome = self.0.propose(&caller, command::Request::Put(request)).await?;
@@ -64,7 +64,7 @@ impl Kv for KvDoor {
     async fn delete_range(
         &self,
         request: Request<DeleteRangeRequest>,
-    ) -> Served<spliced::DeleteRangeResponse> {
+    ) -> RpcResult<spliced::DeleteRangeResponse> {
         let (caller, request) = (Caller::of(&request), request.into_inner());
         validate::check_delete(&request).map_err(status)?;
         let outcome = self.0.propose(&caller, command::Request::DeleteRange(request)).await?;
@@ -73,7 +73,7 @@ impl Kv for KvDoor {
         Ok(Answer::new(answer))
     }
 
-    async fn txn(&self, request: Request<TxnRequest>) -> Served<spliced::TxnResponse> {
+    async fn txn(&self, request: Request<TxnRequest>) -> RpcResult<spliced::TxnResponse> {
         let (caller, request) = (Caller::of(&request), request.into_inner());
         validate::check_txn(&request, self.0.config().max_txn_ops).map_err(status)?;
         let mut answer = if reads_only(&request) {
@@ -87,7 +87,7 @@ impl Kv for KvDoor {
         Ok(Answer::new(answer))
     }
 
-    async fn compact(&self, request: Request<CompactionRequest>) -> Served<CompactionResponse> {
+    async fn compact(&self, request: Request<CompactionRequest>) -> RpcResult<CompactionResponse> {
         let (caller, request) = (Caller::of(&request), request.into_inner());
         let (revision, physical) = (Revision(request.revision), request.physical);
         self.0.propose(&caller, command::Request::Compaction(request)).await?;

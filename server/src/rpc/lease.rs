@@ -132,10 +132,10 @@ struct OpenKeepAlive {
     answers: BoxStream<'static, Result<LeaseKeepAliveResponse, Status>>,
 }
 
-type Step = Option<(Result<LeaseKeepAliveResponse, Status>, Option<OpenKeepAlive>)>;
+type KeepAliveStep = Option<(Result<LeaseKeepAliveResponse, Status>, Option<OpenKeepAlive>)>;
 
 impl OpenKeepAlive {
-    async fn step(stream: Option<Self>) -> Step {
+    async fn step(stream: Option<Self>) -> KeepAliveStep {
         let mut stream = stream?;
         let answer = tokio::select! {
             biased;

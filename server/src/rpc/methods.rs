@@ -3,7 +3,7 @@
 //! Invariant: exactly the methods of etcd's services, of gRPC health and reflection; a test holds
 //! this table against the `.proto` files, and `compatibility` makes the page of it.
 
-use crate::compatibility::{Standing, better, partly, same};
+use crate::compatibility::{SupportClaim, better, partly, same};
 
 /// The shape of a call, in the words of `grpc_type`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -66,7 +66,7 @@ pub(crate) struct Method {
     pub(crate) name: &'static str,
     pub(crate) call_type: CallType,
     /// How far it is, and what shows it.
-    pub(crate) standing: Standing,
+    pub(crate) standing: SupportClaim,
 }
 
 impl Method {
@@ -87,13 +87,13 @@ const fn row(
     service: Service,
     name: &'static str,
     call_type: CallType,
-    standing: Standing,
+    standing: SupportClaim,
 ) -> Method {
     Method { service, name, call_type, standing }
 }
 
 /// Calls with a request and an answer.
-const fn unary(service: Service, name: &'static str, standing: Standing) -> Method {
+const fn unary(service: Service, name: &'static str, standing: SupportClaim) -> Method {
     row(service, name, Unary, standing)
 }
 

@@ -17,7 +17,7 @@ use proto::spliced::{RangeResponse, RangeStreamResponse};
 use store::Revision;
 use tonic::Status;
 
-use crate::auth::Identity;
+use crate::auth::CallerIdentity;
 use crate::errors::{ServeError, status};
 use crate::limits::RANGE_STREAM_FIRST_CHUNK_KEYS;
 use crate::member::Member;
@@ -53,12 +53,16 @@ pub(crate) struct RangeStream {
     /// The store's revision when the stream began; 0 before the first piece.
     header_revision: i64,
     /// Who was allowed to read; looked at again after each piece.
-    identity: Identity,
+    identity: CallerIdentity,
 }
 
 impl RangeStream {
     /// Begins to stream a checked request whose consistency is settled.
-    pub(crate) fn open(member: Arc<Member>, identity: Identity, mut request: RangeRequest) -> Self {
+    pub(crate) fn open(
+        member: Arc<Member>,
+        identity: CallerIdentity,
+        mut request: RangeRequest,
+    ) -> Self {
         // A Range is sorted by a target without an order. A stream goes on behind its last key, so
         // the order of keys is the only one in which none is left out or comes twice.
         request.sort_target = SortTarget::Key as i32;

@@ -6,7 +6,7 @@ use std::future::Future;
 
 use tonic::Status;
 
-use crate::coordination::{OwnClient, Place};
+use crate::coordination::{OwnClient, QueuePlace};
 
 /// Compat: etcd's locks and elections lose the code of what went wrong inside; the text stays.
 pub(crate) fn untyped(error: Status) -> Status {
@@ -14,14 +14,14 @@ pub(crate) fn untyped(error: Status) -> Status {
 }
 
 /// See the module's page.
-pub(crate) struct Waiting {
+pub(crate) struct WaitingCalls {
     pub(crate) client: OwnClient,
-    pub(crate) place: Place,
+    pub(crate) place: QueuePlace,
     leaves: bool,
 }
 
-impl Waiting {
-    pub(crate) fn new(client: OwnClient, place: Place) -> Self {
+impl WaitingCalls {
+    pub(crate) fn new(client: OwnClient, place: QueuePlace) -> Self {
         Self { client, place, leaves: true }
     }
 
@@ -44,7 +44,7 @@ impl Waiting {
     }
 }
 
-impl Drop for Waiting {
+impl Drop for WaitingCalls {
     fn drop(&mut self) {
         if !self.leaves {
             return;

@@ -17,7 +17,7 @@ use services::etcdserverpb::watch_server::Watch;
 use tokio::sync::watch as channel;
 use tonic::{Request, Response as Answer, Status, Streaming};
 
-use super::watch_guard::{Guard, Owner, Watched, call_of, go_text};
+use super::watch_guard::{WatchGuard, WatchOwner, WatchedRange, call_of, go_text};
 use crate::auth::Caller;
 use crate::doors::StreamEnd;
 use crate::errors::status;
@@ -29,16 +29,16 @@ pub(crate) struct WatchDoor(pub(crate) Arc<Member>);
 /// Compat: the id of a watch that was never made, and of a progress answer for all watches.
 pub(super) const NO_WATCH: i64 = -1;
 
-type Answers = Pin<Box<dyn Stream<Item = Result<WatchResponse, Status>> + Send>>;
+type WatchResponses = Pin<Box<dyn Stream<Item = Result<WatchResponse, Status>> + Send>>;
 
 #[tonic::async_trait]
 impl Watch for WatchDoor {
-    type WatchStream = Answers;
+    type WatchStream = WatchResponses;
 
     async fn watch(
         &self,
         request: Request<Streaming<WatchRequest>>,
-    ) -> Result<Answer<Answers>, Status> {
+    ) -> Result<Answer<WatchResponses>, Status> {
         let end = StreamEnd::of(&self.0, request.metadata());
         let (control, output) = self.0.hub().open_stream();
         let period = self.0.progress_period();
@@ -49,7 +49,7 @@ impl Watch for WatchDoor {
             caller: Caller::of(&request),
             requests: Some(request.into_inner()),
             handling: None,
-            guard: Guard::default(),
+            guard: WatchGuard::default(),
             auth_changes: self.0.auth_changes(),
             ending: None,
             control,
@@ -70,8 +70,8 @@ struct OpenWatch {
     requests: Option<Streaming<WatchRequest>>,
     /// The request at hand: it may wait until the client has read answers, so it must not keep
     /// this task from handing them out.
-    handling: Option<Handling>,
-    guard: Guard,
+    handling: Option<PendingRequest>,
+    guard: WatchGuard,
     auth_changes: channel::Receiver<u64>,
     /// Watches that lost their right being ended; it may wait, like a request at hand.
     ending: Option<BoxFuture<'static, ()>>,
@@ -82,13 +82,13 @@ struct OpenWatch {
 }
 
 /// A request at hand: ends with the answer when the door itself refuses it.
-type Handling = BoxFuture<'static, Option<WatchResponse>>;
+type PendingRequest = BoxFuture<'static, Option<WatchResponse>>;
 
-type Step = Option<(Result<WatchResponse, Status>, Option<Box<OpenWatch>>)>;
+type WatchStep = Option<(Result<WatchResponse, Status>, Option<Box<OpenWatch>>)>;
 
 impl OpenWatch {
     /// The next answer, and the stream to go on with.
-    async fn step(stream: Option<Box<Self>>) -> Step {
+    async fn step(stream: Option<Box<Self>>) -> WatchStep {
         let mut stream = stream?;
         match stream.next().await {
             Ok(answer) => Some((Ok(answer), Some(stream))),
@@ -160,12 +160,12 @@ impl OpenWatch {
         }));
     }
 
-    fn handle(&mut self, request: WatchRequest) -> Option<Handling> {
+    fn handle(&mut self, request: WatchRequest) -> Option<PendingRequest> {
         let control = self.control.clone();
         // Compat: etcd ignores a request without content.
         Some(match request.request_union? {
             RequestUnion::CreateRequest(request) => {
-                let (watched, owner) = Watched::of(&request);
+                let (watched, owner) = WatchedRange::of(&request);
                 self.guard.ask(watched);
                 let (member, caller) = (Arc::clone(&self.member), self.caller.clone());
                 Box::pin(async move {
@@ -212,7 +212,7 @@ enum Next {
 /// The next request, after the one at hand is done.
 async fn next_request(
     requests: &mut Option<Streaming<WatchRequest>>,
-    handling: &mut Option<Handling>,
+    handling: &mut Option<PendingRequest>,
 ) -> Result<Next, Status> {
     if let Some(at_hand) = handling {
         let refused = at_hand.await;
@@ -232,7 +232,7 @@ async fn allowed(
     member: &Member,
     caller: &Caller,
     create: &WatchCreateRequest,
-    owner: &Owner,
+    owner: &WatchOwner,
 ) -> Result<(), Status> {
     // Compat: a negative start is refused before anything else, by the hub.
     if create.start_revision < 0 {

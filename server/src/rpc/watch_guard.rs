@@ -22,25 +22,25 @@ use crate::errors::status;
 const FIRST_KEY: &[u8] = b"\0";
 
 /// Who made a watch, known once the watch was allowed; nobody while authentication is off.
-pub(crate) type Owner = Arc<OnceLock<Arc<str>>>;
+pub(crate) type WatchOwner = Arc<OnceLock<Arc<str>>>;
 
 /// What a watch sees.
-pub(crate) struct Watched {
+pub(crate) struct WatchedRange {
     key: Bytes,
     range_end: Bytes,
-    owner: Owner,
+    owner: WatchOwner,
 }
 
-impl Watched {
+impl WatchedRange {
     /// What is asked for, and where its owner will be told.
-    pub(crate) fn of(create: &WatchCreateRequest) -> (Self, Owner) {
-        let owner = Owner::default();
+    pub(crate) fn of(create: &WatchCreateRequest) -> (Self, WatchOwner) {
+        let owner = WatchOwner::default();
         let key = match create.key.is_empty() {
             true => Bytes::from_static(FIRST_KEY),
             false => create.key.clone(),
         };
         let range_end = create.range_end.clone();
-        (Watched { key, range_end, owner: Arc::clone(&owner) }, owner)
+        (WatchedRange { key, range_end, owner: Arc::clone(&owner) }, owner)
     }
 
     fn call(&self) -> Call<'_> {
@@ -65,17 +65,17 @@ pub(crate) fn call_of(create: &WatchCreateRequest) -> Call<'_> {
 
 /// See the module's page.
 #[derive(Default)]
-pub(crate) struct Guard {
+pub(crate) struct WatchGuard {
     /// Asked for, in order; the hub answers in the same order.
-    asked: VecDeque<Watched>,
-    open: HashMap<i64, Watched>,
+    asked: VecDeque<WatchedRange>,
+    open: HashMap<i64, WatchedRange>,
     /// Watches that lost their right, until the hub has ended them.
     ending: HashMap<i64, EtcdError>,
 }
 
-impl Guard {
+impl WatchGuard {
     /// A watch is asked for.
-    pub(crate) fn ask(&mut self, watched: Watched) {
+    pub(crate) fn ask(&mut self, watched: WatchedRange) {
         self.asked.push_back(watched);
     }
 
@@ -146,10 +146,10 @@ mod tests {
 
     #[test]
     fn watches_are_known_by_the_hubs_answers() {
-        let mut guard = Guard::default();
+        let mut guard = WatchGuard::default();
         for key in ["a", "b", "c"] {
             let create = WatchCreateRequest { key: key.into(), ..Default::default() };
-            guard.ask(Watched::of(&create).0);
+            guard.ask(WatchedRange::of(&create).0);
         }
         guard.refused();
         guard.pass(answer(0, true, false)).expect("passes");
@@ -162,8 +162,8 @@ mod tests {
 
     #[test]
     fn a_watch_that_lost_its_right_sends_its_end_alone() {
-        let mut guard = Guard::default();
-        guard.ask(Watched::of(&WatchCreateRequest::default()).0);
+        let mut guard = WatchGuard::default();
+        guard.ask(WatchedRange::of(&WatchCreateRequest::default()).0);
         guard.pass(answer(7, true, false)).expect("passes");
         guard.ending.insert(7, EtcdError::PermissionDenied);
         assert_eq!(guard.pass(answer(7, false, false)), None);

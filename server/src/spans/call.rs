@@ -7,21 +7,21 @@ use std::time::Duration;
 use http::HeaderMap;
 use tokio::sync::mpsc;
 
-use super::wire::{self, AnyValue, KeyValue, Value};
+use super::wire::{self, AnyValue, AttributeValue, KeyValue};
 use crate::metrics::calls::Stopwatch;
 
 /// A call that is told of.
 #[derive(Debug)]
 pub(crate) struct CallSpan {
-    pub(super) done: Done,
+    pub(super) done: CallRecord,
     pub(super) since: Stopwatch,
     /// Where it goes at its end; when that is full, it is dropped.
-    pub(super) queue: mpsc::Sender<Box<Done>>,
+    pub(super) queue: mpsc::Sender<Box<CallRecord>>,
 }
 
 /// All that is told of a call.
 #[derive(Debug)]
-pub(super) struct Done {
+pub(super) struct CallRecord {
     /// `service/method`
     pub(super) method: String,
     pub(super) trace_id: u128,
@@ -77,13 +77,13 @@ impl CallSpan {
 
     /// The call ended with this gRPC code.
     pub(crate) fn end(self, code: usize) {
-        let done = Done { code, took: self.since.elapsed(), ..self.done };
+        let done = CallRecord { code, took: self.since.elapsed(), ..self.done };
         // Full, or the member stops: the call is not told.
         drop(self.queue.try_send(Box::new(done)));
     }
 }
 
-impl Done {
+impl CallRecord {
     /// As the collector reads it. Compat: names and order of otelgrpc.
     pub(super) fn into_wire(self) -> wire::Span {
         let name = CODES.get(self.code);
@@ -92,7 +92,7 @@ impl Done {
             vec![text("rpc.method", self.method.clone()), text("rpc.system.name", "grpc".into())];
         if let Some(local) = self.local {
             attributes.push(text("server.address", local.ip().to_canonical().to_string()));
-            attributes.push(row("server.port", Value::Number(i64::from(local.port()))));
+            attributes.push(row("server.port", AttributeValue::Number(i64::from(local.port()))));
         }
         attributes.push(text("rpc.response.status_code", code));
         let status = match FAULTS.contains(&self.code) {
@@ -117,10 +117,10 @@ impl Done {
 
 /// An attribute that is a text.
 pub(super) fn text(key: &str, value: String) -> KeyValue {
-    row(key, Value::Text(value))
+    row(key, AttributeValue::Text(value))
 }
 
-fn row(key: &str, value: Value) -> KeyValue {
+fn row(key: &str, value: AttributeValue) -> KeyValue {
     KeyValue { key: key.to_owned(), value: Some(AnyValue { value: Some(value) }) }
 }
 

@@ -9,7 +9,7 @@ use tokio::time::{sleep, timeout};
 use tonic::transport::{Channel, Endpoint};
 use tonic_prost::ProstCodec;
 
-use super::call::{Done, text};
+use super::call::{CallRecord, text};
 use super::wire::{ExportRequest, ExportResponse, Resource, ResourceSpans, Scope, ScopeSpans};
 use super::{CLOSED_WITHIN, SCOPE, wire};
 use crate::config::SpanSettings;
@@ -27,7 +27,7 @@ pub(super) struct Export {
     channel: Channel,
     address: String,
     resource: Resource,
-    queue: mpsc::Receiver<Box<Done>>,
+    queue: mpsc::Receiver<Box<CallRecord>>,
     stop: watch::Receiver<bool>,
     fails: bool,
 }
@@ -36,7 +36,7 @@ impl Export {
     /// *Errors*: the address cannot be one. Must be called on a tokio runtime.
     pub(super) fn new(
         settings: &SpanSettings,
-        queue: mpsc::Receiver<Box<Done>>,
+        queue: mpsc::Receiver<Box<CallRecord>>,
         stop: watch::Receiver<bool>,
     ) -> Result<Self, String> {
         let address = settings.address.clone();
@@ -76,14 +76,14 @@ impl Export {
     }
 
     /// *Shape*: none when the member stops.
-    async fn next(&mut self) -> Option<Box<Done>> {
+    async fn next(&mut self) -> Option<Box<CallRecord>> {
         tokio::select! {
             next = self.queue.recv() => next,
             _ = self.stop.wait_for(|stop| *stop) => None,
         }
     }
 
-    async fn send(&mut self, batch: &mut Vec<Done>, within: Duration) {
+    async fn send(&mut self, batch: &mut Vec<CallRecord>, within: Duration) {
         let count = batch.len();
         let spans = batch.drain(..).map(|done| done.into_wire()).collect();
         let sent = timeout(within, self.export(spans)).await;

@@ -20,8 +20,8 @@ use rand::Rng as _;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 
+use call::CallRecord;
 pub(crate) use call::CallSpan;
-use call::Done;
 use export::Export;
 use parent::Parent;
 
@@ -40,7 +40,7 @@ const SCOPE: &str = "go.opentelemetry.io/contrib/instrumentation/google.golang.o
 /// The way of spans to the collector.
 #[derive(Debug)]
 pub(crate) struct Spans {
-    queue: mpsc::Sender<Box<Done>>,
+    queue: mpsc::Sender<Box<CallRecord>>,
     stop: watch::Sender<bool>,
     sending: Mutex<Option<JoinHandle<()>>>,
     /// Of so many calls in a million that no caller has decided about.
@@ -77,7 +77,7 @@ impl Spans {
         let mut random = crate::random::secrets();
         let trace_id = parent.as_ref().map_or_else(|| random.random(), |parent| parent.trace_id);
         let local = request.extensions().get::<ConnectionInfo>().and_then(|info| info.local);
-        let done = Done {
+        let done = CallRecord {
             method: request.uri().path().trim_start_matches('/').to_owned(),
             trace_id,
             span_id: random.random(),

@@ -13,14 +13,14 @@ use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::server::TlsStream;
 
 use super::certificate::{PeerCertificate, is_valid_for};
-use super::side::Side;
+use super::side::TlsSide;
 
 /// How long names in a certificate may take to look up.
 const LOOK_UP: Duration = Duration::from_secs(5);
 
 /// Why a connection was not let in, for the log.
 #[derive(Debug, Default)]
-pub(crate) struct Rejected {
+pub(crate) struct RejectionReason {
     /// Which name the client asked for.
     pub(crate) server_name: String,
     /// What it has shown, if that got so far.
@@ -30,10 +30,10 @@ pub(crate) struct Rejected {
 }
 
 /// A connection that was let in, and the certificate that was shown.
-pub(crate) type Accepted<S> = (TlsStream<S>, Option<Arc<PeerCertificate>>);
+pub(crate) type AcceptedConnection<S> = (TlsStream<S>, Option<Arc<PeerCertificate>>);
 
 /// A connection that was not let in: why, and its socket, to be closed by [`hang_up`].
-pub(crate) type Refused<S> = (Rejected, Option<S>);
+pub(crate) type RefusedConnection<S> = (RejectionReason, Option<S>);
 
 /// How long the other side may take to read why it was not let in.
 const PARTING: Duration = Duration::from_secs(1);
@@ -45,13 +45,13 @@ const PARTING_BYTES_MAX: u64 = 64 * 1024;
 /// *Errors*: why the other side is not let in; it has been told by an alert where TLS has one.
 pub(crate) async fn accept<S>(
     stream: S,
-    side: &Side,
+    side: &TlsSide,
     remote: Option<SocketAddr>,
-) -> Result<Accepted<S>, Refused<S>>
+) -> Result<AcceptedConnection<S>, RefusedConnection<S>>
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
-    let failed = |server_name: &str, error: &io::Error| Rejected {
+    let failed = |server_name: &str, error: &io::Error| RejectionReason {
         server_name: server_name.to_owned(),
         certificate: None,
         why: gos_words(error),
@@ -72,7 +72,7 @@ where
         && let Err(why) = compare(certificate, leaf, remote.ip()).await
     {
         let certificate = Some(Arc::clone(certificate));
-        return Err((Rejected { server_name, certificate, why }, None));
+        return Err((RejectionReason { server_name, certificate, why }, None));
     }
     Ok((stream, certificate))
 }

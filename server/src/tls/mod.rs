@@ -22,8 +22,8 @@ use std::sync::Arc;
 pub use certificate::PeerCertificate;
 pub(crate) use client::client_config;
 pub(crate) use files::read as read_file;
-pub(crate) use handshake::{Rejected, accept, hang_up};
-pub use side::Side;
+pub(crate) use handshake::{RejectionReason, accept, hang_up};
+pub use side::TlsSide;
 
 use crate::config::{Endpoint, TlsFiles, TlsSettings};
 
@@ -36,9 +36,9 @@ pub struct TlsError(pub(crate) String);
 #[derive(Debug, Clone, Default)]
 pub struct Tls {
     /// Connections with clients, and with whoever reads metrics.
-    pub clients: Option<Arc<Side>>,
+    pub clients: Option<Arc<TlsSide>>,
     /// Connections with peers, both ways.
-    pub peers: Option<Arc<Side>>,
+    pub peers: Option<Arc<TlsSide>>,
 }
 
 impl Tls {
@@ -60,7 +60,7 @@ impl Tls {
                 false => files.clone(),
             };
             let wanted = files.cert.is_some() || urls.iter().any(Endpoint::is_secure);
-            wanted.then(|| Side::load(files, made, settings).map(Arc::new)).transpose()
+            wanted.then(|| TlsSide::load(files, made, settings).map(Arc::new)).transpose()
         };
         Ok(Tls {
             clients: load(&settings.clients, "client", clients)?,

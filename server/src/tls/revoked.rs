@@ -19,29 +19,29 @@ use super::{TlsError, files};
 
 /// The list of one file, or that of nobody.
 #[derive(Debug)]
-pub(super) struct Revoked(Option<List>);
+pub(super) struct RevocationList(Option<List>);
 
 #[derive(Debug)]
 struct List {
     file: [PathBuf; 1],
-    read: Mutex<Read>,
+    read: Mutex<CachedList>,
 }
 
 #[derive(Debug)]
-struct Read {
+struct CachedList {
     /// None after a failure: then the file is read again, whatever it looks like.
     stamps: Option<Stamps>,
     last_good: Arc<HashSet<Vec<u8>>>,
 }
 
-impl Revoked {
+impl RevocationList {
     /// Reads the file. *Errors*: it is not there or no list.
     pub(super) fn load(file: Option<&Path>) -> Result<Self, TlsError> {
-        let Some(file) = file else { return Ok(Revoked(None)) };
+        let Some(file) = file else { return Ok(RevocationList(None)) };
         let file = [file.to_owned()];
         let stamps = Some(Stamps::of(&file));
         let last_good = Arc::new(files::revoked(&file[0])?);
-        Ok(Revoked(Some(List { file, read: Mutex::new(Read { stamps, last_good }) })))
+        Ok(RevocationList(Some(List { file, read: Mutex::new(CachedList { stamps, last_good }) })))
     }
 
     /// Whether whoever dials us may come in.

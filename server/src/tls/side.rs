@@ -13,9 +13,9 @@ use rustls::{
     ClientConfig, RootCertStore, ServerConfig, SupportedCipherSuite, SupportedProtocolVersion,
 };
 
-use super::revoked::Revoked;
+use super::revoked::RevocationList;
 use super::stamps::Stamps;
-use super::verify::{Dialled, Dialling, Rules};
+use super::verify::{ClientVerifier, Rules, ServerVerifier};
 use super::{TlsError, files};
 use crate::config::{TlsFiles, TlsSettings, TlsVersion};
 
@@ -24,19 +24,19 @@ const PROTOCOLS: [&[u8]; 2] = [b"h2", b"http/1.1"];
 
 /// The TLS of the connections with clients, or with peers.
 #[derive(Debug)]
-pub struct Side {
+pub struct TlsSide {
     files: TlsFiles,
     /// The certificate is of our own making: nobody vouches for it or for that of a peer.
     made: bool,
     provider: Arc<CryptoProvider>,
     versions: Vec<&'static SupportedProtocolVersion>,
     watched: Vec<PathBuf>,
-    revoked: Arc<Revoked>,
-    loaded: Mutex<Loaded>,
+    revoked: Arc<RevocationList>,
+    loaded: Mutex<LoadedConfigs>,
 }
 
 #[derive(Debug, Clone)]
-struct Loaded {
+struct LoadedConfigs {
     /// What the files were like when they were last looked at.
     stamps: Stamps,
     configs: Configs,
@@ -49,7 +49,7 @@ struct Configs {
     dialling: Arc<ClientConfig>,
 }
 
-impl Side {
+impl TlsSide {
     /// Reads the files. *Errors*: one of them cannot be used.
     pub(super) fn load(
         files: TlsFiles,
@@ -60,13 +60,13 @@ impl Side {
         let versions = versions(settings);
         let watched = watched(&files);
         let stamps = Stamps::of(&watched);
-        let revoked = Arc::new(Revoked::load(files.revoked.as_deref())?);
+        let revoked = Arc::new(RevocationList::load(files.revoked.as_deref())?);
         let configs = configs(&files, made, &provider, &versions, &revoked)?;
         if let Some(key) = &files.key {
             files::warn_of_open_key(key);
         }
-        let loaded = Mutex::new(Loaded { stamps, configs });
-        Ok(Side { files, made, provider, versions, watched, revoked, loaded })
+        let loaded = Mutex::new(LoadedConfigs { stamps, configs });
+        Ok(TlsSide { files, made, provider, versions, watched, revoked, loaded })
     }
 
     /// The rules for a connection that somebody opens to us now.
@@ -160,7 +160,7 @@ fn configs(
     made: bool,
     provider: &Arc<CryptoProvider>,
     versions: &[&'static SupportedProtocolVersion],
-    revoked: &Arc<Revoked>,
+    revoked: &Arc<RevocationList>,
 ) -> Result<Configs, TlsError> {
     let key = |cert: &Option<PathBuf>, key: &Option<PathBuf>| match (cert, key) {
         (Some(cert), Some(key)) => files::certified_key(cert, key, provider).map(Some),
@@ -174,7 +174,7 @@ fn configs(
     let (roots, trusted) = roots(files, made)?;
     let (allowed, revoked) = (files.allowed.clone(), Arc::clone(revoked));
     let rules = Arc::new(Rules { allowed, revoked, trusted });
-    let parts = Parts { provider, versions, roots, rules };
+    let parts = TlsParts { provider, versions, roots, rules };
     Ok(Configs {
         accepting: Arc::new(parts.accepting(own, files.wants_client_certificate())?),
         dialling: Arc::new(parts.dialling(shown, made)?),
@@ -200,7 +200,7 @@ fn roots(
 }
 
 /// What both configurations are made of.
-struct Parts<'a> {
+struct TlsParts<'a> {
     provider: &'a Arc<CryptoProvider>,
     versions: &'a [&'static SupportedProtocolVersion],
     roots: Option<Arc<RootCertStore>>,
@@ -211,7 +211,7 @@ fn unusable(error: impl std::fmt::Display) -> TlsError {
     TlsError(format!("TLS: {error}"))
 }
 
-impl Parts<'_> {
+impl TlsParts<'_> {
     fn accepting(&self, own: Arc<CertifiedKey>, wants: bool) -> Result<ServerConfig, TlsError> {
         let builder = ServerConfig::builder_with_provider(Arc::clone(self.provider))
             .with_protocol_versions(self.versions)
@@ -222,7 +222,7 @@ impl Parts<'_> {
                 let inner = WebPkiClientVerifier::builder_with_provider(roots, provider);
                 let inner = inner.build().map_err(unusable)?;
                 let rules = Arc::clone(&self.rules);
-                builder.with_client_cert_verifier(Arc::new(Dialling { inner, rules }))
+                builder.with_client_cert_verifier(Arc::new(ClientVerifier { inner, rules }))
             }
             _ => builder.with_no_client_auth(),
         };
@@ -247,7 +247,7 @@ impl Parts<'_> {
             .with_protocol_versions(self.versions)
             .map_err(unusable)?
             .dangerous()
-            .with_custom_certificate_verifier(Arc::new(Dialled { trust, rules }))
+            .with_custom_certificate_verifier(Arc::new(ServerVerifier { trust, rules }))
             .with_client_cert_resolver(Arc::new(SingleCertAndKey::from(shown)));
         config.alpn_protocols = vec![PROTOCOLS[0].to_vec()];
         config.resumption = rustls::client::Resumption::disabled();

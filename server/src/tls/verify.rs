@@ -12,14 +12,14 @@ use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 
 use super::certificate::{PeerCertificate, is_valid_for};
-use super::revoked::Revoked;
+use super::revoked::RevocationList;
 use crate::config::AllowedNames;
 
 /// What is asked of a certificate beside the CA's signature.
 #[derive(Debug)]
 pub(super) struct Rules {
     pub(super) allowed: AllowedNames,
-    pub(super) revoked: Arc<Revoked>,
+    pub(super) revoked: Arc<RevocationList>,
     /// The certificates of the CA file.
     pub(super) trusted: TrustedCertificates,
 }
@@ -39,12 +39,12 @@ impl Rules {
 
 /// Verifies whoever dials us.
 #[derive(Debug)]
-pub(super) struct Dialling {
+pub(super) struct ClientVerifier {
     pub(super) inner: Arc<dyn ClientCertVerifier>,
     pub(super) rules: Arc<Rules>,
 }
 
-impl ClientCertVerifier for Dialling {
+impl ClientCertVerifier for ClientVerifier {
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
         self.inner.root_hint_subjects()
     }
@@ -89,12 +89,12 @@ impl ClientCertVerifier for Dialling {
 
 /// Verifies whom we dial.
 #[derive(Debug)]
-pub(super) struct Dialled {
+pub(super) struct ServerVerifier {
     pub(super) trust: ServerTrust,
     pub(super) rules: Arc<Rules>,
 }
 
-impl ServerCertVerifier for Dialled {
+impl ServerCertVerifier for ServerVerifier {
     fn verify_server_cert(
         &self,
         leaf: &CertificateDer<'_>,

@@ -9,7 +9,7 @@ use services::etcdserverpb::auth_client::AuthClient;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 
-use crate::support::{Ground, Node, SteppedClock, cluster_with, one_on_with, one_with};
+use crate::support::{Ground, SteppedClock, TestMember, cluster_with, one_on_with, one_with};
 
 pub(crate) const FLAGS: &str = "--bcrypt-cost 4";
 
@@ -36,17 +36,17 @@ impl As {
     }
 }
 
-pub(crate) fn auth(node: &Node) -> AuthClient<Channel> {
+pub(crate) fn auth(node: &TestMember) -> AuthClient<Channel> {
     AuthClient::new(node.channel.clone())
 }
 
-pub(crate) async fn login(node: &Node, name: &str) -> As {
+pub(crate) async fn login(node: &TestMember, name: &str) -> As {
     let request = pb::AuthenticateRequest { name: name.to_owned(), password: name.to_owned() };
     let answer = auth(node).authenticate(request).await.expect("the password is right");
     As(Some(answer.into_inner().token))
 }
 
-pub(crate) async fn add_user(node: &Node, who: &As, name: &str) {
+pub(crate) async fn add_user(node: &TestMember, who: &As, name: &str) {
     let request = pb::AuthUserAddRequest {
         name: name.to_owned(),
         password: name.to_owned(),
@@ -56,7 +56,7 @@ pub(crate) async fn add_user(node: &Node, who: &As, name: &str) {
 }
 
 pub(crate) async fn grant(
-    node: &Node,
+    node: &TestMember,
     who: &As,
     (user, kind, key, range_end): (&str, Type, &str, &str),
 ) {
@@ -75,7 +75,7 @@ pub(crate) async fn grant(
 }
 
 /// Switches authentication on; the root user's token.
-pub(crate) async fn switch_on(node: &Node) -> As {
+pub(crate) async fn switch_on(node: &TestMember) -> As {
     let nobody = As::nobody();
     add_user(node, &nobody, "root").await;
     let request = pb::AuthUserGrantRoleRequest { user: "root".into(), role: "root".into() };

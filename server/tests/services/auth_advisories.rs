@@ -14,12 +14,12 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
 use crate::auth::{As, FLAGS, add_user, auth, grant, login, switch_on};
-use crate::support::{Node, PATIENCE, eventually, one_with};
+use crate::support::{PATIENCE, TestMember, eventually, one_with};
 
 const DENIED: &str = "etcdserver: permission denied";
 
 /// A member with authentication on: root, and `ann` who may read `r`, write `w` and both on `b`.
-async fn guarded() -> (Node, As, As) {
+async fn guarded() -> (TestMember, As, As) {
     let node = one_with(FLAGS).await;
     let root = switch_on(&node).await;
     add_user(&node, &root, "ann").await;
@@ -137,7 +137,7 @@ struct Watch {
 }
 
 impl Watch {
-    async fn open(node: &Node, who: &As, key: &str, range_end: &'static [u8]) -> Self {
+    async fn open(node: &TestMember, who: &As, key: &str, range_end: &'static [u8]) -> Self {
         let (requests, receiver) = mpsc::channel(4);
         let create = pb::WatchCreateRequest {
             key: key.to_owned().into(),

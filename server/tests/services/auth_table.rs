@@ -15,11 +15,11 @@ use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic::{Code, Status};
 
 use crate::auth::{As, FLAGS, add_user, login, switch_on};
-use crate::support::{Node, one_with};
+use crate::support::{TestMember, one_with};
 
 /// Who is let in.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Open {
+enum Audience {
     /// Anybody, whatever token comes along.
     Always,
     /// Anybody, but not with a bad token.
@@ -39,8 +39,8 @@ fn key(key: &str) -> bytes::Bytes {
 }
 
 /// The requests; those that switch off what is tested come last.
-fn rows() -> Vec<(&'static str, Vec<u8>, Open)> {
-    use Open::{Root, Users};
+fn rows() -> Vec<(&'static str, Vec<u8>, Audience)> {
+    use Audience::{Root, Users};
     let mut rows = data_rows();
     rows.extend([
         (
@@ -81,8 +81,8 @@ fn rows() -> Vec<(&'static str, Vec<u8>, Open)> {
     rows
 }
 
-fn auth_rows() -> Vec<(&'static str, Vec<u8>, Open)> {
-    use Open::{Always, Anybody, Root};
+fn auth_rows() -> Vec<(&'static str, Vec<u8>, Audience)> {
+    use Audience::{Always, Anybody, Root};
     vec![
         ("etcdserverpb.Auth/AuthStatus", vec![], Anybody),
         (
@@ -140,8 +140,8 @@ fn auth_rows() -> Vec<(&'static str, Vec<u8>, Open)> {
     ]
 }
 
-fn data_rows() -> Vec<(&'static str, Vec<u8>, Open)> {
-    use Open::{Root, Users};
+fn data_rows() -> Vec<(&'static str, Vec<u8>, Audience)> {
+    use Audience::{Root, Users};
     let range = bytes(pb::RangeRequest { key: key("k"), ..Default::default() });
     let create = pb::WatchCreateRequest { key: key("k"), ..Default::default() };
     let union = Some(pb::watch_request::RequestUnion::CreateRequest(create));
@@ -216,24 +216,24 @@ fn permission() -> pb::AuthRoleGrantPermissionRequest {
 
 /// Messages as bytes.
 #[derive(Clone, Copy, Default)]
-struct Raw;
+struct BytesCodec;
 
-impl Codec for Raw {
+impl Codec for BytesCodec {
     type Encode = Vec<u8>;
     type Decode = Vec<u8>;
-    type Encoder = Raw;
-    type Decoder = Raw;
+    type Encoder = BytesCodec;
+    type Decoder = BytesCodec;
 
-    fn encoder(&mut self) -> Raw {
-        Raw
+    fn encoder(&mut self) -> BytesCodec {
+        BytesCodec
     }
 
-    fn decoder(&mut self) -> Raw {
-        Raw
+    fn decoder(&mut self) -> BytesCodec {
+        BytesCodec
     }
 }
 
-impl Encoder for Raw {
+impl Encoder for BytesCodec {
     type Item = Vec<u8>;
     type Error = Status;
 
@@ -243,7 +243,7 @@ impl Encoder for Raw {
     }
 }
 
-impl Decoder for Raw {
+impl Decoder for BytesCodec {
     type Item = Vec<u8>;
     type Error = Status;
 
@@ -260,7 +260,7 @@ const SILENCE: Duration = Duration::from_millis(500);
 
 /// One call as a stream on both sides, which any shape of call understands; its first answer.
 async fn call(
-    node: &Node,
+    node: &TestMember,
     who: &As,
     path: &str,
     request: Vec<u8>,
@@ -271,7 +271,7 @@ async fn call(
     // Watches and keep-alives end when their client is done asking.
     let asked = tokio_stream::iter([request]);
     let first = async {
-        let answer = client.streaming(who.ask(asked), path, Raw).await?;
+        let answer = client.streaming(who.ask(asked), path, BytesCodec).await?;
         answer.into_inner().message().await
     };
     match tokio::time::timeout(SILENCE, first).await {
@@ -301,14 +301,14 @@ fn kept_out(path: &str, answer: &Result<Option<Vec<u8>>, Status>) -> Option<Stri
     REFUSALS.into_iter().find(|refusal| text.ends_with(refusal)).map(str::to_owned)
 }
 
-fn expected(open: Open, who: &str) -> Option<&'static str> {
+fn expected(open: Audience, who: &str) -> Option<&'static str> {
     match (who, open) {
-        ("root", _) | (_, Open::Always) => None,
+        ("root", _) | (_, Audience::Always) => None,
         ("bad token", _) => Some("etcdserver: invalid auth token"),
-        (_, Open::Anybody) => None,
+        (_, Audience::Anybody) => None,
         ("nobody", _) => Some("etcdserver: user name is empty"),
-        (_, Open::Users) => None,
-        (_, Open::Root) => Some("etcdserver: permission denied"),
+        (_, Audience::Users) => None,
+        (_, Audience::Root) => Some("etcdserver: permission denied"),
     }
 }
 

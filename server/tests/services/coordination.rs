@@ -7,9 +7,9 @@ use proto::v3electionpb::{
 use proto::v3lockpb::{LockRequest, UnlockRequest};
 use tonic::{Code, Status};
 
-use crate::support::{Node, eventually, one};
+use crate::support::{TestMember, eventually, one};
 
-async fn lease(node: &Node, id: i64) -> i64 {
+async fn lease(node: &TestMember, id: i64) -> i64 {
     let request = pb::LeaseGrantRequest { id, ttl: 600 };
     node.lease().lease_grant(request).await.expect("granted").into_inner().id
 }
@@ -18,7 +18,7 @@ fn lock_of(name: &str, lease: i64) -> LockRequest {
     LockRequest { name: name.to_owned().into(), lease }
 }
 
-async fn keys_under(node: &Node, prefix: &str) -> i64 {
+async fn keys_under(node: &TestMember, prefix: &str) -> i64 {
     let mut end = prefix.to_owned().into_bytes();
     *end.last_mut().expect("not empty") += 1;
     let request = pb::RangeRequest {
@@ -31,7 +31,7 @@ async fn keys_under(node: &Node, prefix: &str) -> i64 {
 }
 
 /// Waits until this many callers stand in the queue.
-async fn queued(node: &Node, prefix: &str, count: i64) {
+async fn queued(node: &TestMember, prefix: &str, count: i64) {
     eventually("callers in the queue", || async {
         (keys_under(node, prefix).await == count).then_some(())
     })
@@ -130,12 +130,12 @@ async fn refusals_have_etcds_words_and_no_code() {
     assert_eq!(keys_under(&node, "job/").await, 0, "nothing was written");
 }
 
-async fn campaign(node: &Node, lease: i64, value: &str) -> CampaignResponse {
+async fn campaign(node: &TestMember, lease: i64, value: &str) -> CampaignResponse {
     let request = CampaignRequest { name: "el".into(), lease, value: value.to_owned().into() };
     node.election().campaign(request).await.expect("elected").into_inner()
 }
 
-async fn leads(node: &Node) -> String {
+async fn leads(node: &TestMember) -> String {
     let request = LeaderRequest { name: "el".into() };
     let leader = node.election().leader(request).await.expect("a leader").into_inner();
     String::from_utf8_lossy(&leader.kv.expect("its key").value).into_owned()

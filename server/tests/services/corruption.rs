@@ -9,10 +9,10 @@ use futures::StreamExt as _;
 use futures::stream::BoxStream;
 use proto::etcdserverpb as pb;
 use proto::peer;
-use raft::{Answer, Answers, MemoryNetwork, PeerHandler};
+use raft::{MemoryNetwork, PeerAnswer, PeerAnswers, PeerHandler};
 use tonic::Code;
 
-use crate::support::{self, Node, eventually};
+use crate::support::{self, TestMember, eventually};
 
 /// A member that tells a wrong digest of its state while it lies.
 struct Liar {
@@ -30,7 +30,7 @@ fn told(lies: &AtomicBool, mut response: peer::AppendResponse) -> peer::AppendRe
 
 macro_rules! forward {
     ($($name:ident: $request:ident => $response:ident;)*) => {$(
-        fn $name(&self, request: peer::$request) -> Answer<'_, peer::$response> {
+        fn $name(&self, request: peer::$request) -> PeerAnswer<'_, peer::$response> {
             self.honest.$name(request)
         }
     )*};
@@ -47,7 +47,7 @@ impl PeerHandler for Liar {
         hello: HelloRequest => HelloResponse;
     }
 
-    fn heartbeat(&self, request: peer::AppendRequest) -> Answer<'_, peer::AppendResponse> {
+    fn heartbeat(&self, request: peer::AppendRequest) -> PeerAnswer<'_, peer::AppendResponse> {
         let answer = self.honest.heartbeat(request);
         async move { answer.await.map(|response| told(&self.lies, response)) }.boxed()
     }
@@ -55,7 +55,7 @@ impl PeerHandler for Liar {
     fn append(
         &self,
         requests: BoxStream<'static, peer::AppendRequest>,
-    ) -> Answer<'_, Answers<peer::AppendResponse>> {
+    ) -> PeerAnswer<'_, PeerAnswers<peer::AppendResponse>> {
         let (answers, lies) = (self.honest.append(requests), Arc::clone(&self.lies));
         async move {
             let answers = answers.await?;
@@ -67,17 +67,17 @@ impl PeerHandler for Liar {
     fn snapshot(
         &self,
         chunks: BoxStream<'static, peer::SnapshotChunk>,
-    ) -> Answer<'_, peer::SnapshotResponse> {
+    ) -> PeerAnswer<'_, peer::SnapshotResponse> {
         self.honest.snapshot(chunks)
     }
 }
 
-async fn errors(node: &Node) -> Vec<String> {
+async fn errors(node: &TestMember) -> Vec<String> {
     let status = node.maintenance().status(pb::StatusRequest {}).await.expect("told");
     status.into_inner().errors
 }
 
-async fn put(node: &Node) -> Result<(), tonic::Status> {
+async fn put(node: &TestMember) -> Result<(), tonic::Status> {
     let put = pb::PutRequest { key: "a".into(), ..Default::default() };
     node.kv().put(put).await.map(drop)
 }

@@ -6,7 +6,7 @@ use tonic::metadata::MetadataValue;
 use tonic::{Code, Request, Status};
 
 /// Calls any path with an empty message.
-async fn call(node: &crate::support::Node, path: &'static str) -> Result<(), Status> {
+async fn call(node: &crate::support::TestMember, path: &'static str) -> Result<(), Status> {
     let mut client = tonic::client::Grpc::new(node.channel.clone());
     client.ready().await.expect("connected");
     let codec = tonic_prost::ProstCodec::<pb::StatusRequest, pb::StatusRequest>::default();

@@ -5,10 +5,15 @@ use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, Buf
 use tokio::net::TcpStream;
 use tokio_tungstenite::tungstenite::Message;
 
-use crate::support::{Node, cluster, http, one, one_with};
+use crate::support::{TestMember, cluster, http, one, one_with};
 
 /// One POST; the code, the headers and the body.
-async fn post_with(node: &Node, path: &str, headers: &str, body: &str) -> (u16, String, String) {
+async fn post_with(
+    node: &TestMember,
+    path: &str,
+    headers: &str,
+    body: &str,
+) -> (u16, String, String) {
     let mut stream = TcpStream::connect(&node.address).await.expect("the port is open");
     let length = body.len();
     let request = format!(
@@ -23,7 +28,7 @@ async fn post_with(node: &Node, path: &str, headers: &str, body: &str) -> (u16, 
     (code, head.to_owned(), body.to_owned())
 }
 
-async fn post(node: &Node, path: &str, body: &str) -> (u16, String) {
+async fn post(node: &TestMember, path: &str, body: &str) -> (u16, String) {
     let (code, _, body) = post_with(node, path, "", body).await;
     (code, body)
 }

@@ -1,6 +1,6 @@
 //! The KV service as a client sees it.
 
-use crate::support::{Node, one, one_with};
+use crate::support::{TestMember, one, one_with};
 use proto::etcdserverpb as pb;
 use tonic::{Code, Status};
 
@@ -23,7 +23,7 @@ fn refusal<T: std::fmt::Debug>(answer: Result<tonic::Response<T>, Status>) -> (C
     (refused.code(), refused.message().to_owned())
 }
 
-async fn is_refused(node: &Node, request: pb::RangeRequest, code: Code, text: &str) {
+async fn is_refused(node: &TestMember, request: pb::RangeRequest, code: Code, text: &str) {
     assert_eq!(refusal(node.kv().range(request).await), (code, text.to_owned()));
 }
 
@@ -151,7 +151,7 @@ async fn compaction_hides_old_revisions() {
 }
 
 /// All pieces merged.
-async fn streamed(node: &Node, request: pb::RangeRequest) -> (pb::RangeResponse, usize) {
+async fn streamed(node: &TestMember, request: pb::RangeRequest) -> (pb::RangeResponse, usize) {
     let mut stream = node.kv().range_stream(request).await.expect("opened").into_inner();
     let (mut merged, mut pieces) = (pb::RangeResponse::default(), 0);
     while let Some(piece) = stream.message().await.expect("a piece") {

@@ -4,23 +4,24 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::support::{
-    Ground, Node, PATIENCE, SteppedClock, cluster, cluster_under, eventually, http, one, one_on,
+    Ground, PATIENCE, SteppedClock, TestMember, cluster, cluster_under, eventually, http, one,
+    one_on,
 };
 use proto::etcdserverpb as pb;
 use tokio_stream::StreamExt as _;
 use tonic::Code;
 
-async fn grant(node: &Node, id: i64, ttl: i64) -> pb::LeaseGrantResponse {
+async fn grant(node: &TestMember, id: i64, ttl: i64) -> pb::LeaseGrantResponse {
     let request = pb::LeaseGrantRequest { id, ttl };
     node.lease().lease_grant(request).await.expect("granted").into_inner()
 }
 
-async fn time_to_live(node: &Node, id: i64) -> pb::LeaseTimeToLiveResponse {
+async fn time_to_live(node: &TestMember, id: i64) -> pb::LeaseTimeToLiveResponse {
     let request = pb::LeaseTimeToLiveRequest { id, keys: true };
     node.lease().lease_time_to_live(request).await.expect("answered").into_inner()
 }
 
-async fn keep_alive(node: &Node, id: i64) -> i64 {
+async fn keep_alive(node: &TestMember, id: i64) -> i64 {
     let requests = tokio_stream::once(pb::LeaseKeepAliveRequest { id });
     let answers = node.lease().lease_keep_alive(requests).await.expect("opened");
     let answer = answers.into_inner().next().await.expect("an answer").expect("no error");
@@ -96,7 +97,7 @@ async fn a_lease_that_is_kept_alive_stays() {
     assert_eq!(node.get("a").await.as_deref(), Some("x"));
 }
 
-fn leader_of(nodes: &[Node]) -> Option<usize> {
+fn leader_of(nodes: &[TestMember]) -> Option<usize> {
     nodes.iter().position(|node| node.member.leadership().is_leader)
 }
 
@@ -112,7 +113,7 @@ async fn any_member_keeps_leases_alive_through_the_leader() {
 }
 
 /// Heartbeats of this member that were answered, by its own metrics.
-async fn heartbeats(node: &Node) -> u64 {
+async fn heartbeats(node: &TestMember) -> u64 {
     let (_, page) = http(&node.address, "GET", "/metrics").await;
     let counts = page.lines().filter_map(|line| {
         let of_one_peer = line.strip_prefix("etcd_network_peer_round_trip_time_seconds_count")?;
@@ -157,7 +158,7 @@ async fn a_new_leader_keeps_time_for_the_leases_of_the_old_one() {
 }
 
 /// What the log says is left of a lease; 0: its whole time.
-fn checkpointed(node: &Node, id: i64) -> i64 {
+fn checkpointed(node: &TestMember, id: i64) -> i64 {
     let lease = node.member.reader().lease(store::LeaseId(id));
     lease.expect("the lease is there").remaining_ttl_s
 }
@@ -190,7 +191,7 @@ async fn the_remaining_time_survives_a_restart_and_a_renewal_clears_it() {
 }
 
 /// Moves the office to the next member; who that is.
-async fn move_office(nodes: &[Node]) -> usize {
+async fn move_office(nodes: &[TestMember]) -> usize {
     let leader = eventually("a leader", || async { leader_of(nodes) }).await;
     let next = (leader + 1) % nodes.len();
     let target_id = nodes[next].member.ids().member_id;

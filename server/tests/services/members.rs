@@ -5,7 +5,7 @@ use proto::etcdserverpb as pb;
 use raft::MemoryNetwork;
 use tonic::{Code, Status};
 
-use crate::support::{self, Node, eventually, one, peer_url};
+use crate::support::{self, TestMember, eventually, one, peer_url};
 
 /// Members of a test are changed right after their start.
 const AT_ONCE: &str = "--strict-reconfig-check=false";
@@ -13,27 +13,31 @@ const BAD_URLS: &str = "etcdserver: given member URLs are invalid";
 const NOT_FOUND: &str = "etcdserver: member not found";
 const NOT_FOR_LEARNERS: &str = "etcdserver: rpc not supported for learner";
 
-async fn add(node: &Node, url: &str, is_learner: bool) -> Result<pb::MemberAddResponse, Status> {
+async fn add(
+    node: &TestMember,
+    url: &str,
+    is_learner: bool,
+) -> Result<pb::MemberAddResponse, Status> {
     let request = pb::MemberAddRequest { peer_urls: vec![url.to_owned()], is_learner };
     node.cluster().member_add(request).await.map(tonic::Response::into_inner)
 }
 
-async fn remove(node: &Node, id: u64) -> Result<pb::MemberRemoveResponse, Status> {
+async fn remove(node: &TestMember, id: u64) -> Result<pb::MemberRemoveResponse, Status> {
     let request = pb::MemberRemoveRequest { id };
     node.cluster().member_remove(request).await.map(tonic::Response::into_inner)
 }
 
-async fn promote(node: &Node, id: u64) -> Result<pb::MemberPromoteResponse, Status> {
+async fn promote(node: &TestMember, id: u64) -> Result<pb::MemberPromoteResponse, Status> {
     let request = pb::MemberPromoteRequest { id };
     node.cluster().member_promote(request).await.map(tonic::Response::into_inner)
 }
 
-async fn update(node: &Node, id: u64, url: &str) -> Result<pb::MemberUpdateResponse, Status> {
+async fn update(node: &TestMember, id: u64, url: &str) -> Result<pb::MemberUpdateResponse, Status> {
     let request = pb::MemberUpdateRequest { id, peer_urls: vec![url.to_owned()] };
     node.cluster().member_update(request).await.map(tonic::Response::into_inner)
 }
 
-async fn list(node: &Node) -> Vec<pb::Member> {
+async fn list(node: &TestMember) -> Vec<pb::Member> {
     let request = pb::MemberListRequest { linearizable: true };
     node.cluster().member_list(request).await.expect("listed").into_inner().members
 }
@@ -45,7 +49,7 @@ fn assert_refused<T: std::fmt::Debug>(answer: Result<T, Status>, code: Code, tex
 }
 
 /// The members by whether they lead: the leader, then the others.
-async fn by_office(nodes: &[Node]) -> (&Node, Vec<&Node>) {
+async fn by_office(nodes: &[TestMember]) -> (&TestMember, Vec<&TestMember>) {
     let leader =
         eventually("a leader", || async { nodes.iter().find(|n| n.member.leadership().is_leader) });
     let leader = leader.await;
@@ -137,7 +141,7 @@ async fn a_leader_that_is_removed_hands_over_first_and_its_name_is_forgotten() {
     others[0].put("a", "1").await;
     let now = others[0].member.leadership();
     assert_eq!(now.term, term + 1, "one election: the office was handed over");
-    let said = |node: &Node| node.member.reader().members().len();
+    let said = |node: &TestMember| node.member.reader().members().len();
     eventually("the name is gone", || async { (said(others[1]) == 2).then_some(()) }).await;
     let told = tokio::time::timeout(support::PATIENCE, leader.member.consensus().removed());
     told.await.expect("the one removed hears of it");

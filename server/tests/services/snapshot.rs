@@ -4,10 +4,10 @@ use bbolt::etcd::{contents, each_change};
 use bbolt::{BboltError, Database, check_trailer};
 use proto::etcdserverpb as pb;
 
-use crate::support::{Node, cluster, eventually, one};
+use crate::support::{TestMember, cluster, eventually, one};
 
 /// The whole file as a client puts it together, and the pieces' sizes.
-async fn saved(node: &Node) -> (Vec<u8>, Vec<usize>) {
+async fn saved(node: &TestMember) -> (Vec<u8>, Vec<usize>) {
     let mut stream =
         node.maintenance().snapshot(pb::SnapshotRequest {}).await.expect("begun").into_inner();
     let (mut file, mut pieces, mut remaining) = (Vec::new(), Vec::new(), Vec::new());

@@ -27,13 +27,13 @@ use tonic::transport::Channel;
 pub(crate) const PATIENCE: Duration = Duration::from_secs(20);
 
 /// One member with its client port.
-pub(crate) struct Node {
+pub(crate) struct TestMember {
     pub(crate) member: Arc<Member>,
     pub(crate) address: String,
     pub(crate) channel: Channel,
 }
 
-impl Node {
+impl TestMember {
     pub(crate) fn kv(&self) -> KvClient<Channel> {
         KvClient::new(self.channel.clone()).max_decoding_message_size(usize::MAX)
     }
@@ -122,40 +122,40 @@ impl Ground {
 }
 
 /// One member alone on this ground, ready.
-pub(crate) async fn one_on(ground: &Ground) -> Node {
+pub(crate) async fn one_on(ground: &Ground) -> TestMember {
     one_on_with(ground, "").await
 }
 
 /// One member alone on this ground with more flags, ready.
-pub(crate) async fn one_on_with(ground: &Ground, flags: &str) -> Node {
+pub(crate) async fn one_on_with(ground: &Ground, flags: &str) -> TestMember {
     let member = start_on(&MemoryNetwork::new(), 1, 0, flags, ground).await;
     member.ready().await.expect("the member gets ready");
     serve(member).await
 }
 
 /// One member alone, ready.
-pub(crate) async fn one() -> Node {
+pub(crate) async fn one() -> TestMember {
     one_with("").await
 }
 
 /// One member alone with more flags, ready.
-pub(crate) async fn one_with(flags: &str) -> Node {
+pub(crate) async fn one_with(flags: &str) -> TestMember {
     let mut nodes = cluster_with(1, flags).await;
     nodes.remove(0)
 }
 
 /// Several members, ready.
-pub(crate) async fn cluster(size: usize) -> Vec<Node> {
+pub(crate) async fn cluster(size: usize) -> Vec<TestMember> {
     cluster_with(size, "").await
 }
 
 /// Several members with more flags, ready.
-pub(crate) async fn cluster_with(size: usize, flags: &str) -> Vec<Node> {
+pub(crate) async fn cluster_with(size: usize, flags: &str) -> Vec<TestMember> {
     cluster_on(&MemoryNetwork::new(), size, flags).await
 }
 
 /// Several members whose leases go by this clock, ready.
-pub(crate) async fn cluster_under(clock: &Arc<SteppedClock>, size: usize) -> Vec<Node> {
+pub(crate) async fn cluster_under(clock: &Arc<SteppedClock>, size: usize) -> Vec<TestMember> {
     let network = MemoryNetwork::new();
     let mut started = Vec::new();
     for at in 0..size {
@@ -166,7 +166,11 @@ pub(crate) async fn cluster_under(clock: &Arc<SteppedClock>, size: usize) -> Vec
 }
 
 /// Several members on a network that more may join.
-pub(crate) async fn cluster_on(network: &MemoryNetwork, size: usize, flags: &str) -> Vec<Node> {
+pub(crate) async fn cluster_on(
+    network: &MemoryNetwork,
+    size: usize,
+    flags: &str,
+) -> Vec<TestMember> {
     let mut started = Vec::new();
     for at in 0..size {
         started.push(start(network, size, at, flags).await);
@@ -174,7 +178,7 @@ pub(crate) async fn cluster_on(network: &MemoryNetwork, size: usize, flags: &str
     served(started).await
 }
 
-async fn served(started: Vec<Arc<Member>>) -> Vec<Node> {
+async fn served(started: Vec<Arc<Member>>) -> Vec<TestMember> {
     let mut nodes = Vec::new();
     for member in started {
         member.ready().await.expect("the member gets ready");
@@ -193,7 +197,7 @@ pub(crate) fn peer_url(at: usize) -> String {
 }
 
 /// The last of `size` members, added to the others before under this id; ready.
-pub(crate) async fn join(network: &MemoryNetwork, size: usize, id: u64) -> Node {
+pub(crate) async fn join(network: &MemoryNetwork, size: usize, id: u64) -> TestMember {
     let (flags, ground) = ("--initial-cluster-state existing", Ground::new(SystemClock::shared()));
     let member = start_as(network, size, size - 1, flags, &ground, store::MemberId(id)).await;
     member.ready().await.expect("the member gets ready");
@@ -238,14 +242,14 @@ async fn start_as(
         clock: Arc::clone(&ground.clock),
         seed: at as u64 + 1,
         tuning: server::Tuning::default(),
-        onlooker: None,
+        publisher_wrapper: None,
     };
     let member = Member::start(config, parts).await.expect("the member starts");
     network.attach(id, member.peer_handler());
     member
 }
 
-async fn serve(member: Arc<Member>) -> Node {
+async fn serve(member: Arc<Member>) -> TestMember {
     let any_port = Endpoint::read("http://127.0.0.1:0").expect("a valid URL");
     let listener = server::reserve(&any_port).expect("a free port").listen().expect("listens");
     let address = listener.local_addr().expect("it is bound").to_string();
@@ -253,7 +257,7 @@ async fn serve(member: Arc<Member>) -> Node {
     tokio::spawn(server::serve_clients(Arc::clone(&member), vec![listener], here));
     let endpoint = Channel::from_shared(format!("http://{address}")).expect("a valid URL");
     let channel = endpoint.connect().await.expect("the port is open");
-    Node { member, address, channel }
+    TestMember { member, address, channel }
 }
 
 /// Asks again until the answer is there.

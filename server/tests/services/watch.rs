@@ -1,22 +1,22 @@
 //! The Watch service as a client sees it.
 
-use crate::support::{Node, PATIENCE, one, one_with};
+use crate::support::{PATIENCE, TestMember, one, one_with};
 use pb::watch_request::RequestUnion;
 use proto::etcdserverpb as pb;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Status, Streaming};
 
-struct Stream {
+struct TestStream {
     requests: mpsc::Sender<pb::WatchRequest>,
     answers: Streaming<pb::WatchResponse>,
 }
 
-impl Stream {
-    async fn open(node: &Node) -> Self {
+impl TestStream {
+    async fn open(node: &TestMember) -> Self {
         let (requests, receiver) = mpsc::channel(16);
         let answers = node.watch().watch(ReceiverStream::new(receiver)).await.expect("opened");
-        Stream { requests, answers: answers.into_inner() }
+        TestStream { requests, answers: answers.into_inner() }
     }
 
     async fn ask(&self, request: RequestUnion) {
@@ -51,7 +51,7 @@ fn prefix(key: &str, start_revision: i64) -> pb::WatchCreateRequest {
 async fn events_come_in_order_with_a_full_header() {
     let node = one().await;
     node.put("a1", "old").await;
-    let mut stream = Stream::open(&node).await;
+    let mut stream = TestStream::open(&node).await;
     let created = stream.create(pb::WatchCreateRequest { prev_kv: true, ..prefix("a", 2) }).await;
     let header = created.header.expect("a header");
     assert_eq!((header.member_id, header.raft_term), (node.member.ids().member_id, 1));
@@ -74,7 +74,7 @@ async fn events_come_in_order_with_a_full_header() {
 async fn requests_on_one_stream_are_answered_in_their_order() {
     let node = one().await;
     node.put("a", "1").await;
-    let mut stream = Stream::open(&node).await;
+    let mut stream = TestStream::open(&node).await;
     assert_eq!(stream.create(prefix("a", 0)).await.watch_id, 0);
     assert_eq!(stream.create(prefix("b", 0)).await.watch_id, 1);
     let negative = stream.create(prefix("a", -1)).await;
@@ -96,7 +96,7 @@ async fn a_start_that_is_compacted_is_canceled_with_the_compacted_revision() {
     }
     let request = pb::CompactionRequest { revision: 4, physical: true };
     node.kv().compact(request).await.expect("accepted");
-    let mut stream = Stream::open(&node).await;
+    let mut stream = TestStream::open(&node).await;
     assert!(!stream.create(prefix("a", 2)).await.canceled);
     let canceled = stream.next().await;
     assert!(canceled.canceled);
@@ -106,7 +106,7 @@ async fn a_start_that_is_compacted_is_canceled_with_the_compacted_revision() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_idle_watcher_is_told_the_revision_periodically() {
     let node = one_with("--watch-progress-notify-interval 100ms").await;
-    let mut stream = Stream::open(&node).await;
+    let mut stream = TestStream::open(&node).await;
     stream.create(pb::WatchCreateRequest { progress_notify: true, ..prefix("a", 0) }).await;
     let progress = stream.next().await;
     assert_eq!((progress.watch_id, progress.events.len()), (0, 0));
@@ -116,7 +116,7 @@ async fn an_idle_watcher_is_told_the_revision_periodically() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn watches_of_a_half_closed_stream_go_on() {
     let node = one().await;
-    let mut stream = Stream::open(&node).await;
+    let mut stream = TestStream::open(&node).await;
     stream.create(prefix("a", 0)).await;
     drop(std::mem::replace(&mut stream.requests, mpsc::channel(1).0));
     node.put("a", "1").await;
@@ -126,7 +126,7 @@ async fn watches_of_a_half_closed_stream_go_on() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn streams_end_as_unavailable_when_the_member_stops() {
     let node = one().await;
-    let mut stream = Stream::open(&node).await;
+    let mut stream = TestStream::open(&node).await;
     stream.create(prefix("a", 0)).await;
     node.member.stop().await;
     let ended = stream.answer().await.expect_err("an error sends clients elsewhere");

@@ -6,13 +6,13 @@
 
 use crate::error::BboltError;
 use crate::pages::Pages;
-use crate::reader::{Bucket, Database, Row};
-use crate::source::Source;
+use crate::reader::{Bucket, BucketValue, Database};
+use crate::source::ByteSource;
 
 /// How deep buckets may lie in buckets. etcd's lie in the root.
 const NESTED_MAX: usize = 16;
 
-impl<S: Source> Database<S> {
+impl<S: ByteSource> Database<S> {
     /// Reads every page and checks how they hang together.
     ///
     /// *Errors*: the first thing that is wrong. *Units*: it takes a bit of memory for each page.
@@ -47,7 +47,7 @@ impl<S: Source> Database<S> {
         }
         let mut inner = Vec::new();
         self.rows_once(bucket, seen, &mut |_, row| {
-            if let Row::Bucket(bucket) = row {
+            if let BucketValue::Bucket(bucket) = row {
                 inner.push(bucket);
             }
             Ok::<_, BboltError>(())

@@ -16,7 +16,7 @@ use crate::etcd::{self, names};
 use crate::page::{META_PAGE_BYTES, Meta};
 use crate::reader::{Database, SECOND_META};
 use crate::trailer::check_trailer;
-use crate::writer::Writer;
+use crate::writer::BboltWriter;
 
 /// The buckets that rows are laid out in, by number.
 pub const FUZZ_BUCKETS: [&str; 11] = [
@@ -64,7 +64,7 @@ fn laid_out(mut rest: &[u8]) -> Result<Vec<u8>, BboltError> {
         buckets.entry(bucket).or_default().insert(key, value);
         rest = after;
     }
-    let mut writer = Writer::new(Cursor::new(Vec::new()))?;
+    let mut writer = BboltWriter::new(Cursor::new(Vec::new()))?;
     for (name, rows) in buckets {
         writer.whole_bucket(name.as_bytes(), rows)?;
     }

@@ -2,7 +2,7 @@
 //!
 //! - [`Database`] reads a file, whatever its bytes are: what is wrong is an error, never a panic
 //!   and never more memory than a page of each level.
-//! - [`Writer`] makes a file from sorted rows in one pass.
+//! - [`BboltWriter`] makes a file from sorted rows in one pass.
 //! - [`etcd`] knows what lies in which bucket.
 //!
 //! Must not know: our own store, the log, sockets, clocks.
@@ -20,7 +20,7 @@ mod writer;
 
 pub use error::BboltError;
 pub use fuzz::{FUZZ_BUCKETS, fuzz_read};
-pub use reader::{Bucket, DEPTH_MAX, Database, PAGE_BYTES_MAX, Row, VisitRow};
-pub use source::Source;
+pub use reader::{Bucket, BucketValue, DEPTH_MAX, Database, PAGE_BYTES_MAX, VisitRow};
+pub use source::ByteSource;
 pub use trailer::{TRAILER_BYTES, check_trailer, has_trailer};
-pub use writer::{BucketWriter, Writer};
+pub use writer::{BboltWriter, BucketWriter};

@@ -11,7 +11,7 @@ use crate::page::{
     NO_FREELIST,
 };
 use crate::pages::Pages;
-use crate::source::Source;
+use crate::source::ByteSource;
 
 /// *Units*: bytes. The longest page, with all that overflows from it: a row is never longer.
 pub const PAGE_BYTES_MAX: u64 = 256 << 20;
@@ -40,7 +40,7 @@ enum Root {
 
 /// What a key of a bucket leads to.
 #[derive(Debug)]
-pub enum Row<'a> {
+pub enum BucketValue<'a> {
     /// Bytes.
     Value(&'a [u8]),
     /// Another bucket.
@@ -48,9 +48,9 @@ pub enum Row<'a> {
 }
 
 /// Takes a bucket's rows, in the order of keys, or refuses one.
-pub type VisitRow<'a, E> = &'a mut dyn FnMut(&[u8], Row<'_>) -> Result<(), E>;
+pub type VisitRow<'a, E> = &'a mut dyn FnMut(&[u8], BucketValue<'_>) -> Result<(), E>;
 
-impl<S: Source> Database<S> {
+impl<S: ByteSource> Database<S> {
     /// Finds the newer of the two meta pages that is sound.
     ///
     /// *Errors*: neither is, or the file is shorter than it says.
@@ -89,7 +89,7 @@ impl<S: Source> Database<S> {
     pub fn bucket(&self, name: &[u8]) -> Result<Option<Bucket>, BboltError> {
         let mut found = None;
         self.rows(&self.root(), &mut |key, row| {
-            if let (true, Row::Bucket(bucket)) = (key == name, row) {
+            if let (true, BucketValue::Bucket(bucket)) = (key == name, row) {
                 found = Some(bucket);
             }
             Ok::<_, BboltError>(())
@@ -183,7 +183,7 @@ impl<S: Source> Database<S> {
 }
 
 fn meta_at(
-    source: &impl Source,
+    source: &impl ByteSource,
     offset: u64,
     length: u64,
 ) -> Result<Result<Meta, String>, BboltError> {
@@ -196,7 +196,7 @@ fn meta_at(
 }
 
 /// The second meta page, when the first cannot tell where it is.
-fn second_meta(source: &impl Source, length: u64) -> Result<Result<Meta, String>, BboltError> {
+fn second_meta(source: &impl ByteSource, length: u64) -> Result<Result<Meta, String>, BboltError> {
     for offset in SECOND_META {
         if let Ok(meta) = meta_at(source, offset, length)?
             && u64::from(meta.page_bytes) == offset
@@ -221,7 +221,7 @@ struct Walk<'a, S, E> {
     visit: VisitRow<'a, E>,
 }
 
-impl<S: Source, E: From<BboltError>> Walk<'_, S, E> {
+impl<S: ByteSource, E: From<BboltError>> Walk<'_, S, E> {
     /// Visits what is below a page: all of it at or above `from`, and below `to`.
     fn subtree(&mut self, id: u64, from: &[u8], to: Option<&[u8]>, depth: usize) -> Result<(), E> {
         if depth >= DEPTH_MAX {
@@ -301,10 +301,10 @@ impl<S: Source, E: From<BboltError>> Walk<'_, S, E> {
             last.clear();
             last.extend_from_slice(row.key);
             match row.is_bucket {
-                false => (self.visit)(row.key, Row::Value(row.value))?,
+                false => (self.visit)(row.key, BucketValue::Value(row.value))?,
                 true => {
                     let bucket = bucket(row.value).ok_or_else(|| damaged("is no bucket"))?;
-                    (self.visit)(row.key, Row::Bucket(bucket))?;
+                    (self.visit)(row.key, BucketValue::Bucket(bucket))?;
                 }
             }
         }

@@ -5,7 +5,7 @@ use std::io;
 use std::os::unix::fs::FileExt as _;
 
 /// Bytes that are read at a place.
-pub trait Source {
+pub trait ByteSource {
     /// *Units*: bytes.
     fn length(&self) -> io::Result<u64>;
 
@@ -13,7 +13,7 @@ pub trait Source {
     fn read_at(&self, offset: u64, bytes: &mut [u8]) -> io::Result<()>;
 }
 
-impl Source for File {
+impl ByteSource for File {
     fn length(&self) -> io::Result<u64> {
         Ok(self.metadata()?.len())
     }
@@ -23,7 +23,7 @@ impl Source for File {
     }
 }
 
-impl Source for &[u8] {
+impl ByteSource for &[u8] {
     fn length(&self) -> io::Result<u64> {
         Ok(self.len() as u64)
     }

@@ -6,7 +6,7 @@
 use sha2::{Digest as _, Sha256};
 
 use crate::error::BboltError;
-use crate::source::Source;
+use crate::source::ByteSource;
 
 /// *Units*: bytes.
 pub const TRAILER_BYTES: u64 = 32;
@@ -24,7 +24,7 @@ pub fn has_trailer(length: u64) -> bool {
 /// Reads the whole file and compares.
 ///
 /// *Errors*: in etcdutl's words: there is no checksum, or it differs.
-pub fn check_trailer(source: &impl Source) -> Result<(), BboltError> {
+pub fn check_trailer(source: &impl ByteSource) -> Result<(), BboltError> {
     let length = source.length()?;
     if !has_trailer(length) {
         let text = "snapshot missing hash but --skip-hash-check=false";

@@ -9,7 +9,7 @@
 //!
 //! Invariants: keys of a bucket rise; a branch has two children at least, as bbolt splits them; all
 //! that is held is one page of each level of the tree. The file is whole once
-//! [`Writer::finish`] returns; before, its meta pages are zeros, which no reader takes for a
+//! [`BboltWriter::finish`] returns; before, its meta pages are zeros, which no reader takes for a
 //! database.
 
 use std::io::{Seek, SeekFrom, Write};
@@ -33,7 +33,7 @@ const FIRST_PAGE: u64 = 3;
 
 /// A database file in the making.
 #[derive(Debug)]
-pub struct Writer<W> {
+pub struct BboltWriter<W> {
     file: W,
     next_page: u64,
     /// The finished buckets: name and root page.
@@ -42,7 +42,7 @@ pub struct Writer<W> {
     page: Vec<u8>,
 }
 
-impl<W: Write + Seek> Writer<W> {
+impl<W: Write + Seek> BboltWriter<W> {
     /// Begins a file, at the start of `file`.
     pub fn new(mut file: W) -> Result<Self, BboltError> {
         file.seek(SeekFrom::Start(0))?;
@@ -105,7 +105,7 @@ impl<W: Write + Seek> Writer<W> {
 
     /// Appends a page with the first `count` items of a level, as many pages long as it takes.
     /// Returns its number.
-    fn page(&mut self, flags: u16, level: &Level, count: usize) -> Result<u64, BboltError> {
+    fn page(&mut self, flags: u16, level: &TreeLevel, count: usize) -> Result<u64, BboltError> {
         let items = &level.items[..count];
         let texts = &level.texts[..items.iter().map(Item::text_bytes).sum()];
         let bytes = HEADER_BYTES + items.len() * ELEMENT_BYTES + texts.len();
@@ -139,7 +139,7 @@ impl<W: Write + Seek> Writer<W> {
 pub struct BucketWriter<'a, W> {
     name: Vec<u8>,
     tree: Tree,
-    writer: &'a mut Writer<W>,
+    writer: &'a mut BboltWriter<W>,
 }
 
 impl<W: Write + Seek> BucketWriter<'_, W> {
@@ -156,17 +156,17 @@ impl<W: Write + Seek> BucketWriter<'_, W> {
     }
 }
 
-/// An element of a page. Its bytes are in [`Level::texts`].
+/// An element of a page. Its bytes are in [`TreeLevel::texts`].
 #[derive(Debug, Clone, Copy)]
 struct Item {
-    kind: Kind,
+    kind: ItemKind,
     key_bytes: usize,
     /// 0 for a child.
     value_bytes: usize,
 }
 
 #[derive(Debug, Clone, Copy)]
-enum Kind {
+enum ItemKind {
     Row { flags: u32 },
     Child { page: u64 },
 }
@@ -180,13 +180,13 @@ impl Item {
     fn element(&self, position: u32, page: &mut Vec<u8>) {
         let length = |bytes: usize| (bytes as u32).to_le_bytes();
         match self.kind {
-            Kind::Row { flags } => {
+            ItemKind::Row { flags } => {
                 page.extend_from_slice(&flags.to_le_bytes());
                 page.extend_from_slice(&position.to_le_bytes());
                 page.extend_from_slice(&length(self.key_bytes));
                 page.extend_from_slice(&length(self.value_bytes));
             }
-            Kind::Child { page: child } => {
+            ItemKind::Child { page: child } => {
                 page.extend_from_slice(&position.to_le_bytes());
                 page.extend_from_slice(&length(self.key_bytes));
                 page.extend_from_slice(&child.to_le_bytes());
@@ -197,14 +197,14 @@ impl Item {
 
 /// A page in the making.
 #[derive(Debug, Default)]
-struct Level {
+struct TreeLevel {
     items: Vec<Item>,
     /// Keys and values of all items, in their order.
     texts: Vec<u8>,
 }
 
-impl Level {
-    fn push(&mut self, kind: Kind, key: &[u8], value: &[u8]) {
+impl TreeLevel {
+    fn push(&mut self, kind: ItemKind, key: &[u8], value: &[u8]) {
         self.items.push(Item { kind, key_bytes: key.len(), value_bytes: value.len() });
         self.texts.extend_from_slice(key);
         self.texts.extend_from_slice(value);
@@ -231,8 +231,8 @@ impl Level {
 /// The leaves and branches of one bucket.
 #[derive(Debug, Default)]
 struct Tree {
-    leaf: Level,
-    branches: Vec<Level>,
+    leaf: TreeLevel,
+    branches: Vec<TreeLevel>,
     /// The key of the last row; empty before the first.
     last: Vec<u8>,
 }
@@ -240,7 +240,7 @@ struct Tree {
 impl Tree {
     fn row<W: Write + Seek>(
         &mut self,
-        writer: &mut Writer<W>,
+        writer: &mut BboltWriter<W>,
         flags: u32,
         key: &[u8],
         value: &[u8],
@@ -257,7 +257,7 @@ impl Tree {
         }
         self.last.clear();
         self.last.extend_from_slice(key);
-        self.leaf.push(Kind::Row { flags }, key, value);
+        self.leaf.push(ItemKind::Row { flags }, key, value);
         if let Some(count) = self.leaf.full_page(1) {
             let id = writer.page(LEAF, &self.leaf, count)?;
             name_child(&mut self.branches, writer, 0, self.leaf.first_key(), id)?;
@@ -267,7 +267,7 @@ impl Tree {
     }
 
     /// Writes what is held, from the leaf up. Returns the root's page.
-    fn finish<W: Write + Seek>(mut self, writer: &mut Writer<W>) -> Result<u64, BboltError> {
+    fn finish<W: Write + Seek>(mut self, writer: &mut BboltWriter<W>) -> Result<u64, BboltError> {
         let mut last = writer.page(LEAF, &self.leaf, self.leaf.items.len())?;
         let mut key = self.leaf.first_key().to_vec();
         let mut level = 0;
@@ -284,17 +284,17 @@ impl Tree {
 
 /// Names a finished page in the branches above it.
 fn name_child<W: Write + Seek>(
-    branches: &mut Vec<Level>,
-    writer: &mut Writer<W>,
+    branches: &mut Vec<TreeLevel>,
+    writer: &mut BboltWriter<W>,
     level: usize,
     key: &[u8],
     page: u64,
 ) -> Result<(), BboltError> {
     if level == branches.len() {
-        branches.push(Level::default());
+        branches.push(TreeLevel::default());
     }
     let branch = &mut branches[level];
-    branch.push(Kind::Child { page }, key, &[]);
+    branch.push(ItemKind::Child { page }, key, &[]);
     if let Some(count) = branch.full_page(KEPT_BACK) {
         let id = writer.page(BRANCH, branch, count)?;
         let key = branch.first_key().to_vec();

@@ -3,7 +3,7 @@
 use std::io::Cursor;
 
 use engram_bbolt::etcd::{self, Contents};
-use engram_bbolt::{BboltError, Database, Row, Writer, check_trailer, fuzz_read};
+use engram_bbolt::{BboltError, BboltWriter, BucketValue, Database, check_trailer, fuzz_read};
 use proptest::prelude::*;
 
 const PAGE: usize = 4096;
@@ -116,7 +116,7 @@ fn a_nested_bucket_and_one_inside_a_row_are_read() {
     inline.extend([0, 0, 0, 0, 0, 0, 0, 0, 2, 0, 1, 0, 0, 0, 0, 0]);
     inline.extend([0, 0, 0, 0, 16, 0, 0, 0, 1, 0, 0, 0, 2, 0, 0, 0]);
     inline.extend(b"kvv");
-    let mut writer = Writer::new(Cursor::new(Vec::new())).expect("memory takes it");
+    let mut writer = BboltWriter::new(Cursor::new(Vec::new())).expect("memory takes it");
     writer.whole_bucket(b"small", [(b"x", &inline)]).expect("sorted");
     let mut file = writer.finish().expect("written").0.into_inner();
     // Row `x` becomes a bucket.
@@ -128,9 +128,9 @@ fn a_nested_bucket_and_one_inside_a_row_are_read() {
     let mut read = Vec::new();
     database
         .rows(&outer, &mut |_, row| {
-            let Row::Bucket(inner) = row else { panic!("x is a bucket") };
+            let BucketValue::Bucket(inner) = row else { panic!("x is a bucket") };
             database.rows(&inner, &mut |key, row| {
-                let Row::Value(value) = row else { panic!("k is a value") };
+                let BucketValue::Value(value) = row else { panic!("k is a value") };
                 read.push((key.to_vec(), value.to_vec()));
                 Ok::<_, BboltError>(())
             })

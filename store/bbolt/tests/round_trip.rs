@@ -3,16 +3,16 @@
 use std::collections::BTreeMap;
 use std::io::Cursor;
 
-use engram_bbolt::etcd::{self, Contents, Lease, Member};
-use engram_bbolt::{BboltError, Database, Row, Writer};
+use engram_bbolt::etcd::{self, Contents, EtcdLease, EtcdMember};
+use engram_bbolt::{BboltError, BboltWriter, BucketValue, Database};
 use proptest::prelude::*;
 use proto::authpb::{Role, User};
 use proto::etcdserverpb::AlarmMember;
 
-type Rows = BTreeMap<Vec<u8>, Vec<u8>>;
+type BucketRows = BTreeMap<Vec<u8>, Vec<u8>>;
 
-fn written(buckets: &BTreeMap<Vec<u8>, Rows>) -> Vec<u8> {
-    let mut writer = Writer::new(Cursor::new(Vec::new())).expect("memory takes it");
+fn written(buckets: &BTreeMap<Vec<u8>, BucketRows>) -> Vec<u8> {
+    let mut writer = BboltWriter::new(Cursor::new(Vec::new())).expect("memory takes it");
     for (name, rows) in buckets {
         writer.whole_bucket(name, rows).expect("sorted");
     }
@@ -21,23 +21,23 @@ fn written(buckets: &BTreeMap<Vec<u8>, Rows>) -> Vec<u8> {
     file.into_inner()
 }
 
-fn read(file: &[u8]) -> BTreeMap<Vec<u8>, Rows> {
+fn read(file: &[u8]) -> BTreeMap<Vec<u8>, BucketRows> {
     let database = Database::open(file).expect("sound");
     database.check().expect("sound");
     let mut buckets = BTreeMap::new();
     let mut names = Vec::new();
     database
         .rows(&database.root(), &mut |name, row| {
-            let Row::Bucket(bucket) = row else { panic!("the root holds buckets alone") };
+            let BucketValue::Bucket(bucket) = row else { panic!("the root holds buckets alone") };
             names.push((name.to_vec(), bucket));
             Ok::<_, BboltError>(())
         })
         .expect("sound");
     for (name, bucket) in names {
-        let mut rows = Rows::new();
+        let mut rows = BucketRows::new();
         database
             .rows(&bucket, &mut |key, row| {
-                let Row::Value(value) = row else { panic!("no bucket was nested") };
+                let BucketValue::Value(value) = row else { panic!("no bucket was nested") };
                 rows.insert(key.to_vec(), value.to_vec());
                 Ok::<_, BboltError>(())
             })
@@ -47,7 +47,7 @@ fn read(file: &[u8]) -> BTreeMap<Vec<u8>, Rows> {
     buckets
 }
 
-fn rows() -> impl Strategy<Value = Rows> {
+fn rows() -> impl Strategy<Value = BucketRows> {
     let key = prop::collection::vec(any::<u8>(), 1..40);
     let small = prop::collection::vec(any::<u8>(), 0..40);
     let large = (0..20_000_usize).prop_map(|length| vec![7; length]);
@@ -67,7 +67,7 @@ proptest! {
 
 #[test]
 fn a_tree_of_three_levels_is_read_back() {
-    let rows: Rows =
+    let rows: BucketRows =
         (0..60_000_u32).map(|n| (n.to_be_bytes().to_vec(), n.to_le_bytes().to_vec())).collect();
     let buckets = BTreeMap::from([(b"key".to_vec(), rows)]);
     assert_eq!(read(&written(&buckets)), buckets);
@@ -75,15 +75,15 @@ fn a_tree_of_three_levels_is_read_back() {
 
 #[test]
 fn rows_longer_than_a_page_are_read_back() {
-    let rows: Rows = (0..20_usize).map(|n| (vec![n as u8], vec![1; n * 4000])).collect();
-    let long_keys: Rows = (0..200_u8).map(|n| (vec![n; 3000], vec![n])).collect();
+    let rows: BucketRows = (0..20_usize).map(|n| (vec![n as u8], vec![1; n * 4000])).collect();
+    let long_keys: BucketRows = (0..200_u8).map(|n| (vec![n; 3000], vec![n])).collect();
     let buckets = BTreeMap::from([(b"a".to_vec(), rows), (b"b".to_vec(), long_keys)]);
     assert_eq!(read(&written(&buckets)), buckets);
 }
 
 #[test]
 fn rows_out_of_order_are_not_written() {
-    let mut writer = Writer::new(Cursor::new(Vec::new())).expect("memory takes it");
+    let mut writer = BboltWriter::new(Cursor::new(Vec::new())).expect("memory takes it");
     let mut bucket = writer.bucket(b"key").expect("new");
     bucket.row(b"b", b"").expect("first");
     for key in [&b"b"[..], b"a", b""] {
@@ -96,7 +96,7 @@ fn rows_out_of_order_are_not_written() {
 #[test]
 fn an_unfinished_file_is_no_database() {
     let mut file = Cursor::new(Vec::new());
-    let mut writer = Writer::new(&mut file).expect("memory takes it");
+    let mut writer = BboltWriter::new(&mut file).expect("memory takes it");
     writer.whole_bucket(b"key", [(b"a", b"b")]).expect("sorted");
     drop(writer);
     let refused = Database::open(file.get_ref().as_slice()).expect_err("no meta page");
@@ -112,8 +112,8 @@ fn sample() -> Contents {
         storage_version: "3.7.0".into(),
         cluster_version: "3.7.0".into(),
         leases: vec![
-            Lease { id: 5, ttl_s: 60, remaining_ttl_s: 0 },
-            Lease { id: i64::MAX, ttl_s: 9, remaining_ttl_s: 4 },
+            EtcdLease { id: 5, ttl_s: 60, remaining_ttl_s: 0 },
+            EtcdLease { id: i64::MAX, ttl_s: 9, remaining_ttl_s: 4 },
         ],
         alarms: vec![AlarmMember { member_id: 7, alarm: 1 }],
         auth_enabled: true,
@@ -121,14 +121,14 @@ fn sample() -> Contents {
         users: vec![User { name: "root".into(), password: "hash".into(), ..Default::default() }],
         roles: vec![Role { name: "root".into(), ..Default::default() }],
         members: vec![
-            Member {
+            EtcdMember {
                 id: 0x10,
                 name: "a".into(),
                 peer_urls: vec!["http://a:1".into()],
                 client_urls: vec!["http://a:2".into()],
                 is_learner: false,
             },
-            Member { id: 0x11, is_learner: true, ..Member::default() },
+            EtcdMember { id: 0x11, is_learner: true, ..EtcdMember::default() },
         ],
         removed_members: vec![0xff],
     }

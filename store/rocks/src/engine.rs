@@ -12,7 +12,7 @@ use bytes::Bytes;
 use rocksdb::{DBRawIterator, ReadOptions};
 use store::StorageError;
 use store::engine::{
-    Checkpoint, Direction, Engine, EngineSizes, Reading, Space, Visitor, WriteBatch,
+    Checkpoint, Direction, Engine, EngineSizes, ReadJob, Space, Visitor, WriteBatch,
 };
 
 use crate::checkpoint::{Checksums, RocksCheckpoint};
@@ -124,7 +124,7 @@ impl Engine for Rocks {
             .collect()
     }
 
-    fn read_at_once(&self, readings: Vec<Reading<'_>>) {
+    fn read_at_once(&self, readings: Vec<ReadJob<'_>>) {
         let mut readings = readings.into_iter();
         let here = readings.next();
         std::thread::scope(|scope| {

@@ -26,10 +26,10 @@ const RECEIVING: &str = "receiving";
 /// See the module's page. Clones share the same generations.
 #[derive(Clone)]
 pub struct RocksEngines {
-    shared: Arc<Shared>,
+    shared: Arc<EnginesState>,
 }
 
-struct Shared {
+struct EnginesState {
     root: PathBuf,
     options: RocksOptions,
     /// The open current generation, to retire it when another takes its place.
@@ -42,7 +42,7 @@ impl RocksEngines {
     /// The generations under `root` (`<data-dir>/state`), which is created when a generation is
     /// first opened.
     pub fn new(root: impl Into<PathBuf>, options: RocksOptions) -> Self {
-        let shared = Shared {
+        let shared = EnginesState {
             root: root.into(),
             options,
             current: Mutex::default(),
@@ -99,7 +99,7 @@ impl Engines for RocksEngines {
     }
 }
 
-impl Shared {
+impl EnginesState {
     fn directory(&self, generation: u64) -> PathBuf {
         self.root.join(generation.to_string())
     }
@@ -184,7 +184,7 @@ fn parse_pointer(bytes: &[u8]) -> Option<u64> {
 
 /// Receives a checkpoint into the directory beside the generations.
 struct RocksSink {
-    shared: Arc<Shared>,
+    shared: Arc<EnginesState>,
     directory: PathBuf,
     _guard: Arc<()>,
 }

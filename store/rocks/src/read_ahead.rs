@@ -22,13 +22,13 @@ const WAITING_MAX: usize = 4;
 
 /// Rows one after the other: name, then value.
 #[derive(Default)]
-struct Batch {
+struct RowBatch {
     bytes: Vec<u8>,
     /// Where each name ends, and its value.
     ends: Vec<(usize, usize)>,
 }
 
-impl Batch {
+impl RowBatch {
     /// The next rows; fewer than fit when there are no more.
     fn read(rows: &mut DBRawIterator<'_>) -> Self {
         let mut batch = Self { bytes: Vec::with_capacity(BATCH_BYTES), ends: Vec::new() };
@@ -61,7 +61,7 @@ pub(crate) fn visit_rows(
     mut rows: DBRawIterator<'_>,
     visit: Visitor<'_>,
 ) -> Result<(), StorageError> {
-    let first = Batch::read(&mut rows);
+    let first = RowBatch::read(&mut rows);
     if !first.is_full() {
         // An error ends an iterator as its last row does.
         let _ = first.visit(visit);
@@ -72,7 +72,7 @@ pub(crate) fn visit_rows(
         let reader = std::thread::Builder::new().name("read-ahead".to_owned());
         let reader = reader.spawn_scoped(scope, move || {
             loop {
-                let batch = Batch::read(&mut rows);
+                let batch = RowBatch::read(&mut rows);
                 let is_last = !batch.is_full();
                 // Whoever visits wants no more when nobody takes them.
                 if batches.send(batch).is_err() || is_last {

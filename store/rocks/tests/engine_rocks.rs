@@ -13,8 +13,8 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use engram_store_rocks::{Rocks, RocksEngines, RocksOptions};
 use store::StorageError;
-use store::engine::conformance::Subject;
-use store::engine::{Direction, Engine, Engines, Memory, Mirror, Space, WriteBatch};
+use store::engine::conformance::EngineUnderTest;
+use store::engine::{Direction, Engine, Engines, Memory, MirrorEngine, Space, WriteBatch};
 use tempfile::TempDir;
 
 fn small() -> RocksOptions {
@@ -26,13 +26,13 @@ fn small() -> RocksOptions {
     }
 }
 
-struct Member {
+struct RocksMember {
     directory: TempDir,
     engines: RocksEngines,
     names: AtomicU32,
 }
 
-impl Member {
+impl RocksMember {
     fn new() -> Self {
         let directory = TempDir::new().expect("a temporary directory");
         let engines = RocksEngines::new(directory.path().join("state"), small());
@@ -45,7 +45,7 @@ impl Member {
     }
 }
 
-impl Subject for Member {
+impl EngineUnderTest for RocksMember {
     fn engines(&self) -> &dyn Engines {
         &self.engines
     }
@@ -123,20 +123,20 @@ fn copy_directory(from: &Path, to: &Path) {
     }
 }
 
-store::engine_conformance!(Member::new());
+store::engine_conformance!(RocksMember::new());
 
 mod mirrored {
     use super::*;
 
     /// The checks that need no restart run on both engines at once.
-    struct Both {
-        rocks: Member,
+    struct BothEngines {
+        rocks: RocksMember,
     }
 
-    impl Engines for Both {
+    impl Engines for BothEngines {
         fn open_current(&self) -> Result<Arc<dyn Engine>, StorageError> {
             let rocks = self.rocks.engines.open_current()?;
-            Ok(Arc::new(Mirror::new(rocks, Arc::new(Memory::new()))))
+            Ok(Arc::new(MirrorEngine::new(rocks, Arc::new(Memory::new()))))
         }
 
         fn receive(&self) -> Result<Box<dyn store::engine::CheckpointSink>, StorageError> {
@@ -144,7 +144,7 @@ mod mirrored {
         }
     }
 
-    impl Subject for Both {
+    impl EngineUnderTest for BothEngines {
         fn engines(&self) -> &dyn Engines {
             self
         }
@@ -162,7 +162,7 @@ mod mirrored {
         }
     }
 
-    store::engine_conformance!(Both { rocks: Member::new() };
+    store::engine_conformance!(BothEngines { rocks: RocksMember::new() };
         batch_applies_in_order, batch_spans_spaces, reads_see_the_last_write,
         scan_is_ordered_both_ways, scan_respects_its_bounds, scan_stops_when_told,
         delete_range_is_half_open, empty_keys_and_values_are_rows,
@@ -220,7 +220,7 @@ fn a_killed_process_leaves_a_prefix_in_all_spaces() {
 
 #[test]
 fn a_generation_opens_once() {
-    let member = Member::new();
+    let member = RocksMember::new();
     let engine = member.engines.open_current().expect("opens");
     assert!(member.engines.open_current().is_err());
     let stranger = RocksEngines::new(member.directory.path().join("state"), small());
@@ -231,7 +231,7 @@ fn a_generation_opens_once() {
 
 #[test]
 fn a_lost_pointer_is_damage_and_not_a_fresh_start() {
-    let member = Member::new();
+    let member = RocksMember::new();
     let engine = member.engines.open_current().expect("opens");
     let mut batch = WriteBatch::new();
     batch.put(Space::Meta, "a", "1");
@@ -243,7 +243,7 @@ fn a_lost_pointer_is_damage_and_not_a_fresh_start() {
 
 #[test]
 fn a_lost_database_is_damage_and_not_a_fresh_start() {
-    let member = Member::new();
+    let member = RocksMember::new();
     drop(member.engines.open_current().expect("opens"));
     fs::remove_dir_all(member.directory.path().join("state/1")).expect("removes");
     assert!(member.engines.open_current().is_err());
@@ -251,7 +251,7 @@ fn a_lost_database_is_damage_and_not_a_fresh_start() {
 
 #[test]
 fn a_manifest_with_a_turned_bit_is_refused_in_time() {
-    let member = Member::new();
+    let member = RocksMember::new();
     drop(member.engines.open_current().expect("opens"));
     let sound = member.directory.path().join("state");
     let pointer = fs::read_to_string(sound.join("1/CURRENT")).expect("it names the manifest");
@@ -276,7 +276,7 @@ fn a_manifest_with_a_turned_bit_is_refused_in_time() {
 
 #[test]
 fn leftovers_of_a_broken_off_install_go_at_the_next_open() {
-    let member = Member::new();
+    let member = RocksMember::new();
     drop(member.engines.open_current().expect("opens"));
     let state = member.directory.path().join("state");
     fs::create_dir_all(state.join("2")).expect("creates");
@@ -289,7 +289,7 @@ fn leftovers_of_a_broken_off_install_go_at_the_next_open() {
 
 #[test]
 fn a_replaced_generation_goes_with_its_last_reader() {
-    let member = Member::new();
+    let member = RocksMember::new();
     let old = member.engines.open_current().expect("opens");
     let checkpoint = old.checkpoint(&member.checkpoint_path()).expect("checkpoints");
     let mut sink = member.engines.receive().expect("receives");
@@ -306,7 +306,7 @@ fn a_replaced_generation_goes_with_its_last_reader() {
 
 #[test]
 fn file_names_that_leave_the_directory_are_refused() {
-    let member = Member::new();
+    let member = RocksMember::new();
     let _engine = member.engines.open_current().expect("opens");
     let mut sink = member.engines.receive().expect("receives");
     for name in ["../CURRENT", "", ".", "..", "/etc/passwd", "a/b", ".hidden", "a\0b"] {

@@ -21,14 +21,14 @@ use tempfile::TempDir;
 const RUNS: usize = 30;
 const ACTIONS_PER_RUN: usize = 250;
 
-struct Place {
+struct StoreDirectory {
     // Order: closed before its directory goes; the other way round the last flush fails, and
     // RocksDB waits a second after that.
     engine: Arc<dyn Engine>,
     _directory: TempDir,
 }
 
-fn place() -> Place {
+fn place() -> StoreDirectory {
     // Nothing here asks for durability, so a file system in memory saves the waiting for syncs.
     let in_memory = TempDir::new_in("/dev/shm");
     let directory = in_memory.or_else(|_| TempDir::new()).expect("a temporary directory");
@@ -40,7 +40,7 @@ fn place() -> Place {
     };
     let engines = RocksEngines::new(directory.path().join("state"), options);
     let engine = engines.open_current().expect("an empty database");
-    Place { engine, _directory: directory }
+    StoreDirectory { engine, _directory: directory }
 }
 
 #[test]

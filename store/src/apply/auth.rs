@@ -12,15 +12,15 @@ use proto::etcdserverpb as pb;
 use proto::log::{CommandHeader, command};
 use proto::status::EtcdError;
 
-use super::{Applying, Refusal};
+use super::{CommandFailure, EntryApplier};
 use crate::auth::{Asker, Call, ROOT, permit};
 use crate::engine::Space;
 use crate::layout::{role_name, user_name};
 use crate::outcome::{AuthEffect, Response};
 
-type Changed = Result<AuthEffect, EtcdError>;
+type AuthChangeResult = Result<AuthEffect, EtcdError>;
 
-impl Applying {
+impl EntryApplier {
     /// Holds a command against the state once more: users may have changed since it was proposed.
     ///
     /// Compat: as etcd, what was checked for a role alone (compaction, alarms, a new lease) is not
@@ -51,7 +51,10 @@ impl Applying {
         permit(&self.root.auth, &self.root.leases, asker, &Call::of(request))
     }
 
-    pub(super) fn auth_change(&mut self, request: &command::Request) -> Result<Response, Refusal> {
+    pub(super) fn auth_change(
+        &mut self,
+        request: &command::Request,
+    ) -> Result<Response, CommandFailure> {
         use command::Request;
         let effect = match request {
             Request::AuthEnable(_) => self.auth_enable(),
@@ -72,7 +75,7 @@ impl Applying {
     }
 
     /// Compat: switching on what is on changes nothing, and switching on is no new revision.
-    fn auth_enable(&mut self) -> Changed {
+    fn auth_enable(&mut self) -> AuthChangeResult {
         if self.root.auth.enabled {
             return Ok(AuthEffect::Other);
         }
@@ -93,7 +96,7 @@ impl Applying {
     }
 
     /// A token is not part of the state: every member hears of it when it applies this.
-    fn authenticate(&self, request: &pb::InternalAuthenticateRequest) -> Changed {
+    fn authenticate(&self, request: &pb::InternalAuthenticateRequest) -> AuthChangeResult {
         if !self.root.auth.enabled {
             return Err(EtcdError::AuthNotEnabled);
         }
@@ -105,7 +108,7 @@ impl Applying {
         Ok(AuthEffect::Token { username: request.name.clone(), token })
     }
 
-    fn user_add(&mut self, request: &pb::AuthUserAddRequest) -> Changed {
+    fn user_add(&mut self, request: &pb::AuthUserAddRequest) -> AuthChangeResult {
         if request.name.is_empty() {
             return Err(EtcdError::UserEmpty);
         }
@@ -122,7 +125,7 @@ impl Applying {
         Ok(self.auth_changed(AuthEffect::Other))
     }
 
-    fn user_delete(&mut self, request: &pb::AuthUserDeleteRequest) -> Changed {
+    fn user_delete(&mut self, request: &pb::AuthUserDeleteRequest) -> AuthChangeResult {
         if self.root.auth.enabled && request.name == ROOT {
             return Err(EtcdError::InvalidAuthMgmt);
         }
@@ -134,7 +137,10 @@ impl Applying {
         Ok(self.auth_changed(AuthEffect::UserEnded(request.name.clone())))
     }
 
-    fn user_change_password(&mut self, request: &pb::AuthUserChangePasswordRequest) -> Changed {
+    fn user_change_password(
+        &mut self,
+        request: &pb::AuthUserChangePasswordRequest,
+    ) -> AuthChangeResult {
         let user = self.root.auth.user(&request.name).ok_or(EtcdError::UserNotFound)?;
         let password = match has_no_password(user) {
             true => Bytes::new(),
@@ -147,7 +153,7 @@ impl Applying {
 
     /// Compat: the role root may be granted before it exists; one that is granted already changes
     /// nothing.
-    fn user_grant_role(&mut self, request: &pb::AuthUserGrantRoleRequest) -> Changed {
+    fn user_grant_role(&mut self, request: &pb::AuthUserGrantRoleRequest) -> AuthChangeResult {
         let user = self.root.auth.user(&request.user).ok_or(EtcdError::UserNotFound)?;
         if request.role != ROOT && self.root.auth.role(&request.role).is_none() {
             return Err(EtcdError::RoleNotFound);
@@ -161,7 +167,7 @@ impl Applying {
         Ok(self.auth_changed(AuthEffect::Other))
     }
 
-    fn user_revoke_role(&mut self, request: &pb::AuthUserRevokeRoleRequest) -> Changed {
+    fn user_revoke_role(&mut self, request: &pb::AuthUserRevokeRoleRequest) -> AuthChangeResult {
         if self.root.auth.enabled && request.name == ROOT && request.role == ROOT {
             return Err(EtcdError::InvalidAuthMgmt);
         }
@@ -174,7 +180,7 @@ impl Applying {
         Ok(self.auth_changed(AuthEffect::Other))
     }
 
-    fn role_add(&mut self, request: &pb::AuthRoleAddRequest) -> Changed {
+    fn role_add(&mut self, request: &pb::AuthRoleAddRequest) -> AuthChangeResult {
         if request.name.is_empty() {
             return Err(EtcdError::RoleEmpty);
         }
@@ -186,7 +192,7 @@ impl Applying {
         Ok(self.auth_changed(AuthEffect::Other))
     }
 
-    fn role_delete(&mut self, request: &pb::AuthRoleDeleteRequest) -> Changed {
+    fn role_delete(&mut self, request: &pb::AuthRoleDeleteRequest) -> AuthChangeResult {
         if self.root.auth.enabled && request.role == ROOT {
             return Err(EtcdError::InvalidAuthMgmt);
         }
@@ -203,7 +209,10 @@ impl Applying {
 
     /// Compat: of several permissions for a key, only the first is replaced by one with its range;
     /// another one is added once more.
-    fn role_grant_permission(&mut self, request: &pb::AuthRoleGrantPermissionRequest) -> Changed {
+    fn role_grant_permission(
+        &mut self,
+        request: &pb::AuthRoleGrantPermissionRequest,
+    ) -> AuthChangeResult {
         let new = request.perm.as_ref().ok_or(EtcdError::PermissionNotGiven)?;
         if !is_valid_range(new) {
             return Err(EtcdError::InvalidAuthMgmt);
@@ -224,7 +233,10 @@ impl Applying {
         Ok(self.auth_changed(AuthEffect::Other))
     }
 
-    fn role_revoke_permission(&mut self, request: &pb::AuthRoleRevokePermissionRequest) -> Changed {
+    fn role_revoke_permission(
+        &mut self,
+        request: &pb::AuthRoleRevokePermissionRequest,
+    ) -> AuthChangeResult {
         let role = self.root.auth.role(&request.role).ok_or(EtcdError::RoleNotFound)?;
         let mut role = role.clone();
         let before = role.key_permission.len();

@@ -6,25 +6,25 @@ use proto::etcdserverpb::DeleteRangeRequest;
 use proto::spliced;
 use proto::spliced::EncodedKeyValue;
 
-use super::{Applying, Refusal};
+use super::{CommandFailure, EntryApplier};
 use crate::engine::Direction;
 use crate::index::At;
-use crate::outcome::{Answers, Response};
+use crate::outcome::{AnswerMode, Response};
 use crate::range::{self, KeyRange};
 use crate::types::RowRevision;
 
 /// Keys to delete and where their values are, in key order.
 #[derive(Default)]
-struct Doomed {
+struct KeysToDelete {
     keys: Vec<Vec<u8>>,
     rows: Vec<RowRevision>,
 }
 
-impl Applying {
+impl EntryApplier {
     pub(super) fn delete_range(
         &mut self,
         delete: &DeleteRangeRequest,
-    ) -> Result<Response, Refusal> {
+    ) -> Result<Response, CommandFailure> {
         Ok(Response::DeleteRange(self.checked_delete(delete)?))
     }
 
@@ -32,9 +32,9 @@ impl Applying {
     pub(super) fn checked_delete(
         &mut self,
         delete: &DeleteRangeRequest,
-    ) -> Result<spliced::DeleteRangeResponse, Refusal> {
+    ) -> Result<spliced::DeleteRangeResponse, CommandFailure> {
         let doomed = self.doomed(&KeyRange::of(&delete.key, &delete.range_end));
-        let prev_kvs = match delete.prev_kv && self.answers == Answers::Materialise {
+        let prev_kvs = match delete.prev_kv && self.answers == AnswerMode::Materialise {
             true => self.view().rows(&doomed.rows)?.into_iter().map(EncodedKeyValue).collect(),
             false => Vec::new(),
         };
@@ -48,8 +48,8 @@ impl Applying {
         })
     }
 
-    fn doomed(&self, keys: &KeyRange<'_>) -> Doomed {
-        let mut doomed = Doomed::default();
+    fn doomed(&self, keys: &KeyRange<'_>) -> KeysToDelete {
+        let mut doomed = KeysToDelete::default();
         match *keys {
             KeyRange::Point(key) => {
                 if let Some(state) = self.root.index.get(key, At::Latest) {

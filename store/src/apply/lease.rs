@@ -3,7 +3,7 @@
 use proto::etcdserverpb::{LeaseCheckpointRequest, LeaseGrantRequest, LeaseRevokeRequest};
 use proto::status::EtcdError;
 
-use super::{Applying, Refusal};
+use super::{CommandFailure, EntryApplier};
 use crate::codec;
 use crate::engine::Space;
 use crate::layout::lease_name;
@@ -12,10 +12,13 @@ use crate::outcome::Response;
 use crate::records::LeaseRecord;
 use crate::types::LeaseId;
 
-impl Applying {
+impl EntryApplier {
     /// The door picks an id for 0 and raises the time to its minimum before it proposes. Any other
     /// id is legal, a negative one too.
-    pub(super) fn lease_grant(&mut self, grant: &LeaseGrantRequest) -> Result<Response, Refusal> {
+    pub(super) fn lease_grant(
+        &mut self,
+        grant: &LeaseGrantRequest,
+    ) -> Result<Response, CommandFailure> {
         let id = LeaseId(grant.id);
         if id == LeaseId(0) {
             return Err(EtcdError::LeaseNotFound.into());
@@ -34,7 +37,7 @@ impl Applying {
     pub(super) fn lease_revoke(
         &mut self,
         revoke: &LeaseRevokeRequest,
-    ) -> Result<Response, Refusal> {
+    ) -> Result<Response, CommandFailure> {
         let id = LeaseId(revoke.id);
         if !self.root.leases.contains(id) {
             return Err(EtcdError::LeaseNotFound.into());
@@ -52,7 +55,7 @@ impl Applying {
     pub(super) fn lease_checkpoint(
         &mut self,
         checkpoint: &LeaseCheckpointRequest,
-    ) -> Result<Response, Refusal> {
+    ) -> Result<Response, CommandFailure> {
         for checkpoint in &checkpoint.checkpoints {
             let id = LeaseId(checkpoint.id);
             if let Some(lease) = self.root.leases.get(id) {

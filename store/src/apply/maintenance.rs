@@ -9,7 +9,7 @@ use proto::etcdserverpb::{AlarmMember, AlarmRequest, AlarmResponse, AlarmType, C
 use proto::log::{Downgrade, MemberAttributes};
 use proto::status::EtcdError;
 
-use super::{Applying, Refusal};
+use super::{CommandFailure, EntryApplier};
 use crate::codec;
 use crate::engine::Space;
 use crate::layout::{alarm_name, member_name};
@@ -18,7 +18,7 @@ use crate::range;
 use crate::records::{DOWNGRADE_NAME, REMOVED_NAME, RemovedRecord};
 use crate::types::MemberId;
 
-impl Applying {
+impl EntryApplier {
     /// Compat: etcd answers with those asked for, or with the one changed; alarms of unknown
     /// members are kept.
     pub(super) fn alarm(&mut self, request: &AlarmRequest) -> Response {
@@ -45,7 +45,10 @@ impl Applying {
     }
 
     /// Compacts logically: what is below is refused from now on. Rows go later, in bounded steps.
-    pub(super) fn compaction(&mut self, request: &CompactionRequest) -> Result<Response, Refusal> {
+    pub(super) fn compaction(
+        &mut self,
+        request: &CompactionRequest,
+    ) -> Result<Response, CommandFailure> {
         if request.revision <= self.root.compacted {
             return Err(EtcdError::Compacted.into());
         }
@@ -60,7 +63,7 @@ impl Applying {
     /// Notes a downgrade that operators begin, or that none is under way.
     ///
     /// *Errors*: one is under way already, as in etcd.
-    pub(super) fn downgrade(&mut self, downgrade: &Downgrade) -> Result<Response, Refusal> {
+    pub(super) fn downgrade(&mut self, downgrade: &Downgrade) -> Result<Response, CommandFailure> {
         if downgrade.enabled && self.root.downgrade_target.is_some() {
             return Err(EtcdError::DowngradeInProcess.into());
         }

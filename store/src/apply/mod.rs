@@ -25,33 +25,33 @@ use crate::index::KeyState;
 use crate::key_value::{self, KeyValueView};
 use crate::layout::{put_name, tombstone_name};
 use crate::limits::STATE_MACHINE_VERSION;
-use crate::outcome::{Answers, ApplyError, Outcome, Response};
+use crate::outcome::{AnswerMode, ApplyError, Outcome, Response};
 use crate::records::{MEMBERSHIP_NAME, MembershipRecord, STATE_NAME};
 use crate::root::{Root, StoredMembership};
 use crate::types::{LeaseId, LogId, MemberId, Revision, RowRevision};
 use crate::view::{PendingRows, View, ViewError};
 
 /// Why a command has no response.
-enum Refusal {
+enum CommandFailure {
     /// It has an error for an outcome.
     Outcome(EtcdError),
     /// The member stops.
     Storage(StorageError),
 }
 
-impl From<EtcdError> for Refusal {
+impl From<EtcdError> for CommandFailure {
     fn from(error: EtcdError) -> Self {
         Self::Outcome(error)
     }
 }
 
-impl From<StorageError> for Refusal {
+impl From<StorageError> for CommandFailure {
     fn from(error: StorageError) -> Self {
         Self::Storage(error)
     }
 }
 
-impl From<ViewError> for Refusal {
+impl From<ViewError> for CommandFailure {
     fn from(error: ViewError) -> Self {
         match error {
             ViewError::Compacted => Self::Outcome(EtcdError::Compacted),
@@ -65,10 +65,10 @@ impl From<ViewError> for Refusal {
 }
 
 /// An entry being applied.
-pub(crate) struct Applying {
+pub(crate) struct EntryApplier {
     root: Root,
     log_id: LogId,
-    answers: Answers,
+    answers: AnswerMode,
     digest: DigestChain,
     batch: WriteBatch,
     /// The puts of this entry: what the engine does not have yet.
@@ -79,15 +79,15 @@ pub(crate) struct Applying {
 }
 
 /// An entry ready to be written: the engine batch, and the root to publish once it is written.
-pub(crate) struct Applied {
+pub(crate) struct EntryEffects {
     pub(crate) root: Root,
     pub(crate) batch: WriteBatch,
     pub(crate) events: Vec<RevisionEvents>,
 }
 
-impl Applying {
+impl EntryApplier {
     /// Begins the entry `log_id` on top of `root`. Invariant: it follows the last applied one.
-    pub(crate) fn new(root: Root, log_id: LogId, answers: Answers) -> Self {
+    pub(crate) fn new(root: Root, log_id: LogId, answers: AnswerMode) -> Self {
         let last = root.applied.map_or(0, |applied| applied.index);
         assert_eq!(log_id.index, last + 1, "entries are applied once and in order");
         Self {
@@ -121,7 +121,7 @@ impl Applying {
     }
 
     /// Ends the entry: the state row joins the batch.
-    pub(crate) fn finish(mut self) -> Applied {
+    pub(crate) fn finish(mut self) -> EntryEffects {
         let root = &mut self.root;
         root.applied = Some(self.log_id);
         root.digest = self.digest.finish(&[
@@ -132,7 +132,7 @@ impl Applying {
             root.auth.revision,
         ]);
         self.batch.put(Space::Meta, STATE_NAME, codec::encode(&root.record()));
-        Applied { root: self.root, batch: self.batch, events: self.events }
+        EntryEffects { root: self.root, batch: self.batch, events: self.events }
     }
 
     fn command(&mut self, command: &Command) -> Result<Outcome, StorageError> {
@@ -145,11 +145,11 @@ impl Applying {
         };
         let result = match result {
             Ok(response) => Ok(response),
-            Err(Refusal::Outcome(error)) => {
+            Err(CommandFailure::Outcome(error)) => {
                 assert!(self.changes.is_empty(), "a refused command has changed nothing");
                 Err(ApplyError(error))
             }
-            Err(Refusal::Storage(error)) => return Err(error),
+            Err(CommandFailure::Storage(error)) => return Err(error),
         };
         self.commit_changes();
         Ok(Outcome { result, revision: Revision(self.root.revision) })
@@ -172,7 +172,7 @@ impl Applying {
         self.permit(header, request)
     }
 
-    fn request(&mut self, request: &command::Request) -> Result<Response, Refusal> {
+    fn request(&mut self, request: &command::Request) -> Result<Response, CommandFailure> {
         use command::Request;
         match request {
             Request::Put(put) => self.put(put),
@@ -329,7 +329,7 @@ mod tests {
 
     fn outcome(root: &Root, header: CommandHeader) -> Outcome {
         let batch = Batch { state_machine_version: 1, commands: vec![put(Some(header))] };
-        let mut applying = Applying::new(root.clone(), FIRST, Answers::Materialise);
+        let mut applying = EntryApplier::new(root.clone(), FIRST, AnswerMode::Materialise);
         applying.batch(&batch).expect("memory works").remove(0)
     }
 
@@ -371,7 +371,7 @@ mod tests {
             (STATE_MACHINE_VERSION, vec![raise]),
         ] {
             let batch = Batch { state_machine_version, commands };
-            let mut applying = Applying::new(root.clone(), FIRST, Answers::Skip);
+            let mut applying = EntryApplier::new(root.clone(), FIRST, AnswerMode::Skip);
             let result = applying.batch(&batch);
             assert!(matches!(result, Err(StorageError::Unsupported(_))), "{result:?}");
         }

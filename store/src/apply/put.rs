@@ -4,15 +4,15 @@ use proto::etcdserverpb::PutRequest;
 use proto::spliced;
 use proto::spliced::EncodedKeyValue;
 
-use super::{Applying, Refusal};
+use super::{CommandFailure, EntryApplier};
 use crate::key_value;
-use crate::outcome::{Answers, Response};
+use crate::outcome::{AnswerMode, Response};
 use crate::plan;
 use crate::range;
 use crate::types::LeaseId;
 
-impl Applying {
-    pub(super) fn put(&mut self, put: &PutRequest) -> Result<Response, Refusal> {
+impl EntryApplier {
+    pub(super) fn put(&mut self, put: &PutRequest) -> Result<Response, CommandFailure> {
         plan::check_put(&self.view(), put)?;
         Ok(Response::Put(self.checked_put(put)?))
     }
@@ -24,8 +24,8 @@ impl Applying {
     pub(super) fn checked_put(
         &mut self,
         put: &PutRequest,
-    ) -> Result<spliced::PutResponse, Refusal> {
-        let wants_previous = put.prev_kv && self.answers == Answers::Materialise;
+    ) -> Result<spliced::PutResponse, CommandFailure> {
+        let wants_previous = put.prev_kv && self.answers == AnswerMode::Materialise;
         let previous = match put.ignore_value || wants_previous {
             true => self.view().current(&put.key)?,
             false => None,

@@ -5,14 +5,14 @@ use proto::etcdserverpb::{RangeRequest, TxnRequest};
 use proto::spliced;
 use proto::spliced::response_op;
 
-use super::{Applying, Refusal};
-use crate::outcome::{Answers, Response};
-use crate::plan::Plan;
+use super::{CommandFailure, EntryApplier};
+use crate::outcome::{AnswerMode, Response};
+use crate::plan::TxnPlan;
 use crate::range;
 
-impl Applying {
-    pub(super) fn txn(&mut self, txn: &TxnRequest) -> Result<Response, Refusal> {
-        let plan = Plan::of(&self.view(), txn)?;
+impl EntryApplier {
+    pub(super) fn txn(&mut self, txn: &TxnRequest) -> Result<Response, CommandFailure> {
+        let plan = TxnPlan::of(&self.view(), txn)?;
         plan.check(&self.view())?;
         let mut response = self.run(&plan)?;
         response.header = Some(range::header(self.visible_revision()));
@@ -20,7 +20,7 @@ impl Applying {
     }
 
     /// Compat: etcd leaves the revision in the header of a nested transaction at 0.
-    fn run(&mut self, plan: &Plan<'_>) -> Result<spliced::TxnResponse, Refusal> {
+    fn run(&mut self, plan: &TxnPlan<'_>) -> Result<spliced::TxnResponse, CommandFailure> {
         let mut responses = Vec::with_capacity(plan.operations.len());
         let mut nested = plan.nested.iter();
         for operation in plan.operations {
@@ -49,10 +49,10 @@ impl Applying {
 
     /// A range sees the transaction's earlier writes. It was checked, so it cannot fail but for the
     /// disk.
-    fn txn_range(&self, request: &RangeRequest) -> Result<response_op::Response, Refusal> {
+    fn txn_range(&self, request: &RangeRequest) -> Result<response_op::Response, CommandFailure> {
         let response = match self.answers {
-            Answers::Materialise => range::range(&self.view(), request)?,
-            Answers::Skip => spliced::RangeResponse::default(),
+            AnswerMode::Materialise => range::range(&self.view(), request)?,
+            AnswerMode::Skip => spliced::RangeResponse::default(),
         };
         Ok(response_op::Response::ResponseRange(response))
     }

@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 /// The end of an interval, exclusive. The order is that of keys; no end is above all.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum End {
+enum IntervalEnd {
     Before(Bytes),
     Never,
 }
@@ -32,25 +32,25 @@ impl<'k> Span<'k> {
 
 /// See the module's page.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Intervals(Vec<(Bytes, End)>);
+pub(super) struct Intervals(Vec<(Bytes, IntervalEnd)>);
 
 impl Intervals {
     /// Merges permissions, each a key and a range end.
     pub(super) fn of(mut permissions: Vec<(Bytes, Bytes)>) -> Self {
         permissions.sort();
-        let mut merged: Vec<(Bytes, End)> = Vec::with_capacity(permissions.len());
+        let mut merged: Vec<(Bytes, IntervalEnd)> = Vec::with_capacity(permissions.len());
         for (key, range_end) in permissions {
             let end = match Span::of(&range_end) {
-                Span::Key => End::Before(after(&key)),
-                Span::Before(_) => End::Before(range_end),
-                Span::Open => End::Never,
+                Span::Key => IntervalEnd::Before(after(&key)),
+                Span::Before(_) => IntervalEnd::Before(range_end),
+                Span::Open => IntervalEnd::Never,
             };
             match merged.last_mut() {
                 Some((_, last)) if touches(last, &key) => *last = last.clone().max(end),
                 _ => merged.push((key, end)),
             }
         }
-        merged.retain(|(start, end)| !matches!(end, End::Before(end) if end <= start));
+        merged.retain(|(start, end)| !matches!(end, IntervalEnd::Before(end) if end <= start));
         Self(merged)
     }
 
@@ -59,10 +59,10 @@ impl Intervals {
         let above = self.0.partition_point(|(start, _)| start.as_ref() <= key);
         let Some((_, end)) = above.checked_sub(1).map(|at| &self.0[at]) else { return false };
         match (Span::of(range_end), end) {
-            (_, End::Never) => true,
-            (Span::Open, End::Before(_)) => false,
-            (Span::Key, End::Before(end)) => key < end.as_ref(),
-            (Span::Before(wanted), End::Before(end)) => {
+            (_, IntervalEnd::Never) => true,
+            (Span::Open, IntervalEnd::Before(_)) => false,
+            (Span::Key, IntervalEnd::Before(end)) => key < end.as_ref(),
+            (Span::Before(wanted), IntervalEnd::Before(end)) => {
                 key < end.as_ref() && wanted <= end.as_ref()
             }
         }
@@ -70,10 +70,10 @@ impl Intervals {
 }
 
 /// Whether an interval that begins at `key` goes on where one with this end stops.
-fn touches(end: &End, key: &Bytes) -> bool {
+fn touches(end: &IntervalEnd, key: &Bytes) -> bool {
     match end {
-        End::Before(end) => key <= end,
-        End::Never => true,
+        IntervalEnd::Before(end) => key <= end,
+        IntervalEnd::Never => true,
     }
 }
 

@@ -40,10 +40,10 @@ enum Use {
     Write,
 }
 
-type Permitted = Result<(), EtcdError>;
+type PermitResult = Result<(), EtcdError>;
 
 impl Permit<'_> {
-    fn call(&self, call: &Call<'_>) -> Permitted {
+    fn call(&self, call: &Call<'_>) -> PermitResult {
         match *call {
             Call::Range(range) => self.keys(Use::Read, &range.key, &range.range_end),
             Call::Watch { key, range_end } => self.keys(Use::Read, key, range_end),
@@ -74,7 +74,7 @@ impl Permit<'_> {
     }
 
     /// Somebody, whoever it is. Compat: a certificate without a name is somebody, too.
-    fn user(&self) -> Permitted {
+    fn user(&self) -> PermitResult {
         match self.asker.username.is_empty() && self.asker.auth_revision == 0 {
             true => Err(EtcdError::UserEmpty),
             false => Ok(()),
@@ -82,7 +82,7 @@ impl Permit<'_> {
     }
 
     /// Compat: the auth revision is not looked at: an older token of root still administers.
-    fn root(&self) -> Permitted {
+    fn root(&self) -> PermitResult {
         if self.asker.username.is_empty() {
             return Err(EtcdError::UserEmpty);
         }
@@ -97,7 +97,7 @@ impl Permit<'_> {
         self.auth.account(self.asker.username).is_some_and(|account| account.has_role(role))
     }
 
-    fn keys(&self, what: Use, key: &[u8], range_end: &[u8]) -> Permitted {
+    fn keys(&self, what: Use, key: &[u8], range_end: &[u8]) -> PermitResult {
         if self.asker.auth_revision == 0 {
             return Err(EtcdError::UserEmpty);
         }
@@ -118,7 +118,7 @@ impl Permit<'_> {
 
     /// Besides its own key, a put ends what another's lease keeps, and may tell the value before
     /// (GHSA-x35m-3gp4-4fh5). Compat: a kept value or lease is not told, and needs nothing more.
-    fn put(&self, put: &PutRequest) -> Permitted {
+    fn put(&self, put: &PutRequest) -> PermitResult {
         self.keys(Use::Write, &put.key, &[])?;
         self.lease(Use::Write, LeaseId(put.lease))?;
         match put.prev_kv {
@@ -127,7 +127,7 @@ impl Permit<'_> {
         }
     }
 
-    fn delete_range(&self, delete: &DeleteRangeRequest) -> Permitted {
+    fn delete_range(&self, delete: &DeleteRangeRequest) -> PermitResult {
         self.keys(Use::Write, &delete.key, &delete.range_end)?;
         match delete.prev_kv {
             true => self.keys(Use::Read, &delete.key, &delete.range_end),
@@ -135,14 +135,14 @@ impl Permit<'_> {
         }
     }
 
-    fn txn(&self, txn: &TxnRequest) -> Permitted {
+    fn txn(&self, txn: &TxnRequest) -> PermitResult {
         for compare in &txn.compare {
             self.keys(Use::Read, &compare.key, &compare.range_end)?;
         }
         txn.success.iter().chain(&txn.failure).try_for_each(|operation| self.operation(operation))
     }
 
-    fn operation(&self, operation: &RequestOp) -> Permitted {
+    fn operation(&self, operation: &RequestOp) -> PermitResult {
         match &operation.request {
             Some(Operation::RequestRange(range)) => {
                 self.keys(Use::Read, &range.key, &range.range_end)
@@ -155,14 +155,14 @@ impl Permit<'_> {
     }
 
     /// All keys of a lease; one without keys, or that does not exist, needs nothing.
-    fn lease(&self, what: Use, id: LeaseId) -> Permitted {
+    fn lease(&self, what: Use, id: LeaseId) -> PermitResult {
         if id == LeaseId(0) || self.root().is_ok() {
             return Ok(());
         }
         self.leases.keys(id).iter().try_for_each(|key| self.keys(what, key, &[]))
     }
 
-    fn all_leases(&self) -> Permitted {
+    fn all_leases(&self) -> PermitResult {
         self.user()?;
         if self.root().is_ok() {
             return Ok(());

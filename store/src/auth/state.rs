@@ -20,7 +20,7 @@ const FIRST_REVISION: u64 = 1;
 
 /// What a user may do with keys.
 #[derive(Debug)]
-pub(super) struct Granted {
+pub(super) struct KeyPermissions {
     pub(super) read: Intervals,
     pub(super) write: Intervals,
 }
@@ -29,7 +29,7 @@ pub(super) struct Granted {
 #[derive(Debug)]
 pub(super) struct Account {
     pub(super) user: User,
-    granted: OnceLock<Granted>,
+    granted: OnceLock<KeyPermissions>,
 }
 
 impl Account {
@@ -42,7 +42,7 @@ impl Account {
     }
 
     /// The merged grants. `state` is the one that this account is of.
-    pub(super) fn granted(&self, state: &AuthState) -> &Granted {
+    pub(super) fn granted(&self, state: &AuthState) -> &KeyPermissions {
         self.granted.get_or_init(|| {
             let permissions = self.user.roles.iter().filter_map(|role| state.roles.get(role));
             let all: Vec<&Permission> = permissions.flat_map(|role| &role.key_permission).collect();
@@ -51,7 +51,7 @@ impl Account {
                     all.iter().filter(|one| kinds.iter().any(|k| *k as i32 == one.perm_type));
                 Intervals::of(wanted.map(|one| (one.key.clone(), one.range_end.clone())).collect())
             };
-            Granted {
+            KeyPermissions {
                 read: of([Type::Read, Type::Readwrite]),
                 write: of([Type::Write, Type::Readwrite]),
             }

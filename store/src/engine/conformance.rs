@@ -16,7 +16,7 @@ use super::{
 use crate::error::StorageError;
 
 /// A member on the engine under test, starting empty. Removed with the value.
-pub trait Subject {
+pub trait EngineUnderTest {
     /// The member's generations.
     fn engines(&self) -> &dyn Engines;
     /// A path at which a checkpoint can be made, different at each call.
@@ -56,7 +56,7 @@ macro_rules! engine_conformance {
     };
 }
 
-fn open(subject: &dyn Subject) -> Arc<dyn Engine> {
+fn open(subject: &dyn EngineUnderTest) -> Arc<dyn Engine> {
     subject.engines().open_current().expect("opens")
 }
 
@@ -98,7 +98,7 @@ fn all_keys(engine: &dyn Engine, space: Space) -> Vec<String> {
 }
 
 /// Later operations of a batch win over earlier ones.
-pub fn batch_applies_in_order(subject: &mut dyn Subject) {
+pub fn batch_applies_in_order(subject: &mut dyn EngineUnderTest) {
     let engine = open(subject);
     let mut batch = WriteBatch::new();
     batch.put(Space::Meta, "a", "1");
@@ -117,7 +117,7 @@ pub fn batch_applies_in_order(subject: &mut dyn Subject) {
 }
 
 /// One batch writes to all spaces, and they do not mix.
-pub fn batch_spans_spaces(subject: &mut dyn Subject) {
+pub fn batch_spans_spaces(subject: &mut dyn EngineUnderTest) {
     let engine = open(subject);
     let mut batch = WriteBatch::new();
     for space in Space::ALL {
@@ -130,7 +130,7 @@ pub fn batch_spans_spaces(subject: &mut dyn Subject) {
 }
 
 /// `get` and `multi_get` agree, keep the order of the asked keys, and see the last write.
-pub fn reads_see_the_last_write(subject: &mut dyn Subject) {
+pub fn reads_see_the_last_write(subject: &mut dyn EngineUnderTest) {
     let engine = open(subject);
     put(&*engine, Space::Leases, &[("a", "1"), ("b", "2")]);
     put(&*engine, Space::Leases, &[("a", "3")]);
@@ -143,7 +143,7 @@ pub fn reads_see_the_last_write(subject: &mut dyn Subject) {
 }
 
 /// Rows come in the order of their bytes, in both directions, flushed or not.
-pub fn scan_is_ordered_both_ways(subject: &mut dyn Subject) {
+pub fn scan_is_ordered_both_ways(subject: &mut dyn EngineUnderTest) {
     let engine = open(subject);
     put(&*engine, Space::KeyValues, &[("b", "1"), ("ab", "1"), ("", "1")]);
     engine.flush().expect("flushes");
@@ -155,7 +155,7 @@ pub fn scan_is_ordered_both_ways(subject: &mut dyn Subject) {
 }
 
 /// The lower bound is inclusive, the upper exclusive; a backward range is empty.
-pub fn scan_respects_its_bounds(subject: &mut dyn Subject) {
+pub fn scan_respects_its_bounds(subject: &mut dyn EngineUnderTest) {
     let engine = open(subject);
     put(&*engine, Space::KeyValues, &[("a", "1"), ("b", "1"), ("c", "1"), ("d", "1")]);
     for direction in [Direction::Ascending, Direction::Descending] {
@@ -173,7 +173,7 @@ pub fn scan_respects_its_bounds(subject: &mut dyn Subject) {
 }
 
 /// A visitor that breaks is not called again.
-pub fn scan_stops_when_told(subject: &mut dyn Subject) {
+pub fn scan_stops_when_told(subject: &mut dyn EngineUnderTest) {
     let engine = open(subject);
     put(&*engine, Space::KeyValues, &[("a", "1"), ("b", "1"), ("c", "1")]);
     let mut seen = 0;
@@ -186,7 +186,7 @@ pub fn scan_stops_when_told(subject: &mut dyn Subject) {
 }
 
 /// Writes during a scan are not seen by it.
-pub fn scan_sees_one_moment(subject: &mut dyn Subject) {
+pub fn scan_sees_one_moment(subject: &mut dyn EngineUnderTest) {
     let engine = open(subject);
     put(&*engine, Space::KeyValues, &[("a", "1"), ("c", "1")]);
     let mut seen = Vec::new();
@@ -201,7 +201,7 @@ pub fn scan_sees_one_moment(subject: &mut dyn Subject) {
 }
 
 /// A visitor may read, scan and flush.
-pub fn scan_visitor_may_use_the_engine(subject: &mut dyn Subject) {
+pub fn scan_visitor_may_use_the_engine(subject: &mut dyn EngineUnderTest) {
     let engine = open(subject);
     put(&*engine, Space::KeyValues, &[("a", "b"), ("b", "a")]);
     let mut visit = |_: &[u8], value: &[u8]| {
@@ -214,7 +214,7 @@ pub fn scan_visitor_may_use_the_engine(subject: &mut dyn Subject) {
 }
 
 /// `delete_range` takes its first key and leaves its end, flushed rows included.
-pub fn delete_range_is_half_open(subject: &mut dyn Subject) {
+pub fn delete_range_is_half_open(subject: &mut dyn EngineUnderTest) {
     let engine = open(subject);
     put(&*engine, Space::KeyValues, &[("a", "1"), ("b", "1"), ("c", "1"), ("d", "1")]);
     put(&*engine, Space::Meta, &[("c", "1")]);
@@ -231,7 +231,7 @@ pub fn delete_range_is_half_open(subject: &mut dyn Subject) {
 }
 
 /// An empty key is a key and an empty value a value.
-pub fn empty_keys_and_values_are_rows(subject: &mut dyn Subject) {
+pub fn empty_keys_and_values_are_rows(subject: &mut dyn EngineUnderTest) {
     let engine = open(subject);
     put(&*engine, Space::Alarms, &[("", ""), ("a", "")]);
     assert_eq!(get(&*engine, Space::Alarms, "").as_deref(), Some(""));
@@ -241,7 +241,7 @@ pub fn empty_keys_and_values_are_rows(subject: &mut dyn Subject) {
 }
 
 /// `persisted` answers from the last flush, for every space.
-pub fn persisted_lags_behind_until_a_flush(subject: &mut dyn Subject) {
+pub fn persisted_lags_behind_until_a_flush(subject: &mut dyn EngineUnderTest) {
     let engine = open(subject);
     let persisted = |space| text(engine.persisted(space, b"a").expect("reads"));
     put(&*engine, Space::Meta, &[("a", "1")]);
@@ -261,7 +261,7 @@ pub fn persisted_lags_behind_until_a_flush(subject: &mut dyn Subject) {
 }
 
 /// After a crash every flushed row is there, and `persisted` had told the truth.
-pub fn crash_keeps_what_was_flushed(subject: &mut dyn Subject) {
+pub fn crash_keeps_what_was_flushed(subject: &mut dyn EngineUnderTest) {
     let engine = open(subject);
     for space in Space::ALL {
         put(&*engine, space, &[("kept", "1")]);
@@ -280,7 +280,7 @@ pub fn crash_keeps_what_was_flushed(subject: &mut dyn Subject) {
 }
 
 /// After a crash the spaces hold the rows of one prefix of the batches.
-pub fn crash_never_splits_a_batch(subject: &mut dyn Subject) {
+pub fn crash_never_splits_a_batch(subject: &mut dyn EngineUnderTest) {
     let mut engine = open(subject);
     let mut written = 0_u32;
     for round in 0..4 {
@@ -308,7 +308,7 @@ pub fn crash_never_splits_a_batch(subject: &mut dyn Subject) {
 
 /// A checkpoint does not follow later writes, holds unflushed rows, and has its files sorted by
 /// name.
-pub fn checkpoint_holds_the_state_of_its_moment(subject: &mut dyn Subject) {
+pub fn checkpoint_holds_the_state_of_its_moment(subject: &mut dyn EngineUnderTest) {
     let engine = open(subject);
     put(&*engine, Space::Meta, &[("a", "1")]);
     engine.flush().expect("flushes");
@@ -324,7 +324,7 @@ pub fn checkpoint_holds_the_state_of_its_moment(subject: &mut dyn Subject) {
 }
 
 /// The pieces of every file add up to its length and checksum, and reading past the end is empty.
-pub fn checkpoint_reads_in_pieces(subject: &mut dyn Subject) {
+pub fn checkpoint_reads_in_pieces(subject: &mut dyn EngineUnderTest) {
     let engine = open(subject);
     put(&*engine, Space::KeyValues, &[("a", "1"), ("b", "2")]);
     let checkpoint = engine.checkpoint(&subject.checkpoint_path()).expect("checkpoints");
@@ -362,7 +362,7 @@ fn send(checkpoint: &dyn Checkpoint, sink: &mut dyn CheckpointSink) {
 
 /// Writes `rows`, checkpoints them and receives the checkpoint as the member's next generation.
 fn pass_through_a_checkpoint(
-    subject: &dyn Subject,
+    subject: &dyn EngineUnderTest,
     engine: &dyn Engine,
     alter: impl FnOnce(&mut Vec<CheckpointFile>),
 ) -> Result<Arc<dyn Engine>, StorageError> {
@@ -375,7 +375,7 @@ fn pass_through_a_checkpoint(
 }
 
 /// What one generation sends, another holds: every row of every space, and it goes on from there.
-pub fn checkpoint_is_received_elsewhere(subject: &mut dyn Subject) {
+pub fn checkpoint_is_received_elsewhere(subject: &mut dyn EngineUnderTest) {
     let engine = open(subject);
     for space in Space::ALL {
         put(&*engine, space, &[("a", space.name()), ("b", "")]);
@@ -392,7 +392,7 @@ pub fn checkpoint_is_received_elsewhere(subject: &mut dyn Subject) {
 
 /// A file whose bytes differ from the announced checksum is refused, and the current generation
 /// stays.
-pub fn altered_checkpoint_is_refused(subject: &mut dyn Subject) {
+pub fn altered_checkpoint_is_refused(subject: &mut dyn EngineUnderTest) {
     let engine = open(subject);
     put(&*engine, Space::Meta, &[("a", "1")]);
     let refused = pass_through_a_checkpoint(subject, &*engine, |files| files[0].crc32c ^= 1);
@@ -403,7 +403,7 @@ pub fn altered_checkpoint_is_refused(subject: &mut dyn Subject) {
 }
 
 /// A missing file is refused.
-pub fn incomplete_checkpoint_is_refused(subject: &mut dyn Subject) {
+pub fn incomplete_checkpoint_is_refused(subject: &mut dyn EngineUnderTest) {
     let engine = open(subject);
     let missing = CheckpointFile { name: "zzz".to_owned(), bytes: 0, crc32c: 0 };
     let refused = pass_through_a_checkpoint(subject, &*engine, |files| files.push(missing));
@@ -411,7 +411,7 @@ pub fn incomplete_checkpoint_is_refused(subject: &mut dyn Subject) {
 }
 
 /// A file that was discarded is as if it had never come, and may come again.
-pub fn discarded_file_is_not_received(subject: &mut dyn Subject) {
+pub fn discarded_file_is_not_received(subject: &mut dyn EngineUnderTest) {
     let engine = open(subject);
     put(&*engine, Space::Meta, &[("a", "1")]);
     let checkpoint = engine.checkpoint(&subject.checkpoint_path()).expect("checkpoints");
@@ -427,7 +427,7 @@ pub fn discarded_file_is_not_received(subject: &mut dyn Subject) {
 }
 
 /// A sink that is dropped leaves nothing, and another one may follow.
-pub fn unfinished_sink_changes_nothing(subject: &mut dyn Subject) {
+pub fn unfinished_sink_changes_nothing(subject: &mut dyn EngineUnderTest) {
     let engine = open(subject);
     put(&*engine, Space::Meta, &[("a", "1")]);
     engine.flush().expect("flushes");
@@ -443,7 +443,7 @@ pub fn unfinished_sink_changes_nothing(subject: &mut dyn Subject) {
 
 /// After an install the old generation still answers whoever holds it, and changes nothing of the
 /// new one.
-pub fn install_replaces_and_old_readers_go_on(subject: &mut dyn Subject) {
+pub fn install_replaces_and_old_readers_go_on(subject: &mut dyn EngineUnderTest) {
     let old = open(subject);
     put(&*old, Space::Meta, &[("a", "1")]);
     let new = pass_through_a_checkpoint(subject, &*old, |_| ()).expect("installs");
@@ -456,7 +456,7 @@ pub fn install_replaces_and_old_readers_go_on(subject: &mut dyn Subject) {
 }
 
 /// The installed generation is the one found after a crash.
-pub fn install_survives_a_crash(subject: &mut dyn Subject) {
+pub fn install_survives_a_crash(subject: &mut dyn EngineUnderTest) {
     let old = open(subject);
     put(&*old, Space::Meta, &[("a", "1")]);
     let new = pass_through_a_checkpoint(subject, &*old, |_| ()).expect("installs");
@@ -470,7 +470,7 @@ pub fn install_survives_a_crash(subject: &mut dyn Subject) {
 }
 
 /// Reclaiming room changes no row.
-pub fn reclaim_keeps_every_row(subject: &mut dyn Subject) {
+pub fn reclaim_keeps_every_row(subject: &mut dyn EngineUnderTest) {
     let engine = open(subject);
     put(&*engine, Space::KeyValues, &[("a", "1"), ("b", "1"), ("c", "1")]);
     engine.flush().expect("flushes");
@@ -484,7 +484,7 @@ pub fn reclaim_keeps_every_row(subject: &mut dyn Subject) {
 }
 
 /// The sizes rise with rows and fall after rows are deleted and their room reclaimed.
-pub fn sizes_follow_the_rows(subject: &mut dyn Subject) {
+pub fn sizes_follow_the_rows(subject: &mut dyn EngineUnderTest) {
     let engine = open(subject);
     let empty = engine.sizes();
     for number in 0..64_u32 {

@@ -23,18 +23,18 @@ fn file_of(space: Space) -> String {
     format!("{}.rows", space.name())
 }
 
-type Rows = RedBlackTreeMapSync<Bytes, Bytes>;
+type SpaceRows = RedBlackTreeMapSync<Bytes, Bytes>;
 
 /// All spaces at one moment. A clone is cheap and never changes.
 #[derive(Clone)]
 struct Image {
-    spaces: [Rows; Space::ALL.len()],
+    spaces: [SpaceRows; Space::ALL.len()],
     bytes: u64,
 }
 
 impl Default for Image {
     fn default() -> Self {
-        Self { spaces: std::array::from_fn(|_| Rows::new_sync()), bytes: 0 }
+        Self { spaces: std::array::from_fn(|_| SpaceRows::new_sync()), bytes: 0 }
     }
 }
 
@@ -50,11 +50,11 @@ pub struct Faults {
 /// See the module's page. Clones share the same contents.
 #[derive(Clone, Default)]
 pub struct Memory {
-    state: Arc<Mutex<State>>,
+    state: Arc<Mutex<EngineState>>,
 }
 
 #[derive(Default)]
-struct State {
+struct EngineState {
     current: Image,
     flushed: Image,
     faults: Faults,
@@ -77,7 +77,7 @@ impl Memory {
         self.lock().faults = faults;
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, EngineState> {
         self.state.lock().expect("no code panics while it holds the engine's state")
     }
 
@@ -86,7 +86,8 @@ impl Memory {
     }
 
     fn of_image(image: Image) -> Self {
-        let state = State { flushed: image.clone(), current: image, faults: Faults::default() };
+        let state =
+            EngineState { flushed: image.clone(), current: image, faults: Faults::default() };
         Self { state: Arc::new(Mutex::new(state)) }
     }
 }

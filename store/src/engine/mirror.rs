@@ -12,14 +12,14 @@ use super::{Checkpoint, Direction, Engine, EngineSizes, Space, Visitor, WriteBat
 use crate::error::StorageError;
 
 /// See the module's page.
-pub struct Mirror {
+pub struct MirrorEngine {
     first: Arc<dyn Engine>,
     second: Arc<dyn Engine>,
     /// Written batches reach both engines before anyone compares them.
     order: RwLock<()>,
 }
 
-impl Mirror {
+impl MirrorEngine {
     /// Mirrors two engines that hold the same rows. Nothing else may write to them.
     pub fn new(first: Arc<dyn Engine>, second: Arc<dyn Engine>) -> Self {
         Self { first, second, order: RwLock::new(()) }
@@ -37,7 +37,7 @@ impl Mirror {
     }
 }
 
-impl Engine for Mirror {
+impl Engine for MirrorEngine {
     fn write(&self, batch: WriteBatch) -> Result<(), StorageError> {
         let _order = self.order.write().expect("a difference was found before");
         self.first.write(batch.clone())?;

@@ -8,11 +8,11 @@
 //!
 //! An engine knows bytes only: no revisions, no messages, no log.
 
-mod attended;
 mod batch;
 mod checkpoint;
 #[cfg(feature = "conformance")]
 pub mod conformance;
+mod hooked;
 mod memory;
 #[cfg(feature = "conformance")]
 mod mirror;
@@ -23,17 +23,17 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-pub use attended::{Attendant, Attended};
 pub use batch::{Operation, WriteBatch};
 pub use checkpoint::{Checkpoint, CheckpointFile, CheckpointSink};
+pub use hooked::{EngineHooks, HookedEngine};
 pub use memory::{Faults, Memory, MemoryEngines};
 #[cfg(feature = "conformance")]
-pub use mirror::Mirror;
+pub use mirror::MirrorEngine;
 
 use crate::error::StorageError;
 
 /// A part of a long read, which an engine may do on a thread of its own.
-pub type Reading<'a> = Box<dyn FnOnce() + Send + 'a>;
+pub type ReadJob<'a> = Box<dyn FnOnce() + Send + 'a>;
 
 /// A separate ordered key space of an engine. Its number is part of the disk format: never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -112,7 +112,7 @@ pub trait Engine: Send + Sync {
 
     /// Does readings of this engine at the same time, each once or not at all, and returns when
     /// they have ended. Whoever asks does the rest: an engine without threads does none.
-    fn read_at_once(&self, _readings: Vec<Reading<'_>>) {}
+    fn read_at_once(&self, _readings: Vec<ReadJob<'_>>) {}
 
     /// Visits the rows with `from <= key < to` (`None`: no upper end) at one moment, until the
     /// visitor breaks.

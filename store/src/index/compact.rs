@@ -7,11 +7,11 @@
 use std::sync::Arc;
 
 use super::DroppedRow;
-use super::node::{Branch, Child, Counts, Leaf, Node};
+use super::node::{Branch, Child, Counts, IndexNode, Leaf};
 use crate::types::Revision;
 
 /// What a step still may do, and what it did.
-pub(super) struct Step {
+pub(super) struct CompactionBudget {
     pub(super) at: Revision,
     /// Rows to drop and leaves to look at, until the step ends.
     pub(super) budget: usize,
@@ -22,12 +22,12 @@ pub(super) struct Step {
 
 impl Child {
     /// Compacts the subtree from the key `from` on.
-    pub(super) fn compact(&mut self, from: Option<&[u8]>, step: &mut Step) {
+    pub(super) fn compact(&mut self, from: Option<&[u8]>, step: &mut CompactionBudget) {
         if self.counts.is_compact() {
             return;
         }
         match &*self.node {
-            Node::Leaf(leaf) => {
+            IndexNode::Leaf(leaf) => {
                 let first = from.map_or(0, |from| leaf.keys.below(from));
                 if step.budget == 0 {
                     // Pending work is left to the next step; a leaf read to its end has none.
@@ -39,12 +39,12 @@ impl Child {
                     step.budget -= 1;
                     return;
                 };
-                let Node::Leaf(leaf) = Arc::make_mut(&mut self.node) else { return };
+                let IndexNode::Leaf(leaf) = Arc::make_mut(&mut self.node) else { return };
                 self.counts = leaf.compact(first, self.counts, step);
             }
-            Node::Branch(branch) => {
+            IndexNode::Branch(branch) => {
                 let first = from.map_or(0, |from| branch.separators.at_or_below(from));
-                let Node::Branch(branch) = Arc::make_mut(&mut self.node) else { return };
+                let IndexNode::Branch(branch) = Arc::make_mut(&mut self.node) else { return };
                 self.counts = branch.compact(first, from, self.counts, step);
             }
         }
@@ -55,7 +55,7 @@ impl Child {
         if self.counts.present == 0 {
             *self = Child::empty();
         }
-        while let Node::Branch(branch) = &*self.node {
+        while let IndexNode::Branch(branch) = &*self.node {
             let [only] = branch.children.as_slice() else { return };
             *self = only.clone();
         }
@@ -68,7 +68,7 @@ impl Branch {
         first: usize,
         mut from: Option<&[u8]>,
         mut counts: Counts,
-        step: &mut Step,
+        step: &mut CompactionBudget,
     ) -> Counts {
         for child in &mut self.children[first..] {
             let before = child.counts;
@@ -84,7 +84,7 @@ impl Branch {
 }
 
 impl Leaf {
-    fn compact(&mut self, first: usize, mut counts: Counts, step: &mut Step) -> Counts {
+    fn compact(&mut self, first: usize, mut counts: Counts, step: &mut CompactionBudget) -> Counts {
         let mut place = first;
         while place < self.histories.len() {
             let history = &mut self.histories[place];

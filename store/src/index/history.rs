@@ -12,7 +12,7 @@ const PIECE_ROWS: usize = 64;
 
 /// One change. A tombstone's `created` and `version` are 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Row {
+pub(super) struct IndexRow {
     main: i64,
     created: i64,
     version: i64,
@@ -21,9 +21,9 @@ pub(super) struct Row {
 }
 
 // The flag's spare values tell one row from many: an entry is no larger than a row.
-const _: () = assert!(size_of::<Row>() == 32 && size_of::<History>() == 32);
+const _: () = assert!(size_of::<IndexRow>() == 32 && size_of::<History>() == 32);
 
-impl Row {
+impl IndexRow {
     pub(super) fn new(row: HistoryRow) -> Self {
         let HistoryRow { at, state } = row;
         assert!(at.sub <= RowRevision::SUB_MAX, "sub revisions are bounded by the request's size");
@@ -65,20 +65,20 @@ impl Row {
 /// See the module's page.
 #[derive(Clone, Debug)]
 pub(super) enum History {
-    One(Row),
-    Many(Arc<Rows>),
+    One(IndexRow),
+    Many(Arc<IndexRows>),
 }
 
 /// Sealed pieces, then the piece that grows, which is never empty. All sealed ones but the first
 /// are full: a compaction takes from the front. Their list is shared too, or each write to a long
 /// history would copy it.
 #[derive(Clone, Debug)]
-pub(super) struct Rows {
-    sealed: Arc<Vec<Arc<[Row]>>>,
-    growing: Vec<Row>,
+pub(super) struct IndexRows {
+    sealed: Arc<Vec<Arc<[IndexRow]>>>,
+    growing: Vec<IndexRow>,
 }
 
-impl Rows {
+impl IndexRows {
     /// The rows of the first `pieces` sealed pieces.
     fn sealed_rows(&self, pieces: usize) -> usize {
         let first = self.sealed.first().map_or(0, |piece| piece.len());
@@ -87,7 +87,7 @@ impl Rows {
 }
 
 impl History {
-    pub(super) fn newest(&self) -> &Row {
+    pub(super) fn newest(&self) -> &IndexRow {
         match self {
             History::One(row) => row,
             History::Many(rows) => rows.growing.last().expect("the growing piece is never empty"),
@@ -107,7 +107,7 @@ impl History {
 
     /// The number of rows at or below a revision.
     fn count_at(&self, at: Revision) -> usize {
-        let at_or_below = |row: &Row| row.main() <= at;
+        let at_or_below = |row: &IndexRow| row.main() <= at;
         match self {
             History::One(row) => usize::from(at_or_below(row)),
             History::Many(rows) if at_or_below(&rows.growing[0]) => {
@@ -121,7 +121,7 @@ impl History {
         }
     }
 
-    fn row(&self, place: usize) -> &Row {
+    fn row(&self, place: usize) -> &IndexRow {
         let History::Many(rows) = self else { return self.newest() };
         let sealed = rows.sealed_rows(rows.sealed.len());
         if place >= sealed {
@@ -135,7 +135,7 @@ impl History {
     }
 
     /// The newest row at or below a revision.
-    pub(super) fn newest_at(&self, at: Revision) -> Option<&Row> {
+    pub(super) fn newest_at(&self, at: Revision) -> Option<&IndexRow> {
         let newest = self.newest();
         if newest.main() <= at {
             return Some(newest);
@@ -144,7 +144,7 @@ impl History {
     }
 
     /// All rows, oldest first.
-    pub(super) fn rows(&self) -> impl Iterator<Item = &Row> {
+    pub(super) fn rows(&self) -> impl Iterator<Item = &IndexRow> {
         let (sealed, growing) = match self {
             History::One(row) => (&[][..], std::slice::from_ref(row)),
             History::Many(rows) => (rows.sealed.as_slice(), rows.growing.as_slice()),
@@ -153,12 +153,12 @@ impl History {
     }
 
     /// Adds a row above all others.
-    pub(super) fn push(&mut self, row: Row) {
+    pub(super) fn push(&mut self, row: IndexRow) {
         let newest = *self.newest();
         assert!(newest.at() < row.at(), "rows of a key rise strictly");
         match self {
             History::One(_) => {
-                let rows = Rows { sealed: Arc::default(), growing: vec![newest, row] };
+                let rows = IndexRows { sealed: Arc::default(), growing: vec![newest, row] };
                 *self = History::Many(Arc::new(rows));
             }
             History::Many(rows) => {
@@ -203,8 +203,8 @@ impl History {
     pub(super) fn heap_bytes(&self) -> usize {
         let History::Many(rows) = self else { return 0 };
         let pieces: usize = rows.sealed.iter().map(|piece| 32 + size_of_val(&**piece)).sum();
-        let growing = rows.growing.capacity() * size_of::<Row>();
-        2 * 16 + size_of::<Rows>() + rows.sealed.capacity() * 16 + 24 + pieces + growing
+        let growing = rows.growing.capacity() * size_of::<IndexRow>();
+        2 * 16 + size_of::<IndexRows>() + rows.sealed.capacity() * 16 + 24 + pieces + growing
     }
 }
 
@@ -212,10 +212,10 @@ impl History {
 mod tests {
     use super::*;
 
-    fn put(main: i64) -> Row {
+    fn put(main: i64) -> IndexRow {
         let at = RowRevision::new(main, 0);
         let state = KeyState { created: Revision(1), modified: at, version: main };
-        Row::new(HistoryRow { at, state: Some(state) })
+        IndexRow::new(HistoryRow { at, state: Some(state) })
     }
 
     fn of_length(rows: i64) -> History {
@@ -242,9 +242,9 @@ mod tests {
         let history = of_length(100);
         assert_eq!(history.newest_at(Revision(0)), None);
         for main in 1..=100 {
-            assert_eq!(history.newest_at(Revision(main)).map(Row::main), Some(Revision(main)));
+            assert_eq!(history.newest_at(Revision(main)).map(IndexRow::main), Some(Revision(main)));
         }
-        assert_eq!(history.newest_at(Revision(500)).map(Row::main), Some(Revision(100)));
+        assert_eq!(history.newest_at(Revision(500)).map(IndexRow::main), Some(Revision(100)));
     }
 
     #[test]

@@ -9,7 +9,7 @@
 
 use std::sync::Arc;
 
-use super::history::{History, Row};
+use super::history::{History, IndexRow};
 use super::keys::{PackedKeys, grow};
 use crate::types::Revision;
 
@@ -70,12 +70,12 @@ impl Counts {
 /// A subtree with its counts.
 #[derive(Clone, Debug)]
 pub(super) struct Child {
-    pub(super) node: Arc<Node>,
+    pub(super) node: Arc<IndexNode>,
     pub(super) counts: Counts,
 }
 
 #[derive(Clone, Debug)]
-pub(super) enum Node {
+pub(super) enum IndexNode {
     Leaf(Leaf),
     Branch(Branch),
 }
@@ -100,47 +100,53 @@ pub(super) struct Split {
 }
 
 /// What became of an append: the change of the counts, and the row before.
-pub(super) struct Appended {
+pub(super) struct AppendOutcome {
     before: Counts,
     after: Counts,
     split: Option<Split>,
-    pub(super) previous: Option<Row>,
-    pub(super) row: Row,
+    pub(super) previous: Option<IndexRow>,
+    pub(super) row: IndexRow,
 }
 
 /// Makes the row that follows a key's newest one, or none if nothing is to change.
-pub(super) type NextRow<'a> = &'a mut dyn FnMut(Option<&Row>) -> Option<Row>;
+pub(super) type NextRow<'a> = &'a mut dyn FnMut(Option<&IndexRow>) -> Option<IndexRow>;
 
 impl Child {
     pub(super) fn empty() -> Self {
-        Self { node: Arc::new(Node::Leaf(Leaf::default())), counts: Counts::default() }
+        Self { node: Arc::new(IndexNode::Leaf(Leaf::default())), counts: Counts::default() }
     }
 
-    fn new(node: Node) -> Self {
+    fn new(node: IndexNode) -> Self {
         let counts = match &node {
-            Node::Leaf(leaf) => leaf.histories.iter().map(Counts::of).fold_counts(),
-            Node::Branch(branch) => branch.children.iter().map(|child| child.counts).fold_counts(),
+            IndexNode::Leaf(leaf) => leaf.histories.iter().map(Counts::of).fold_counts(),
+            IndexNode::Branch(branch) => {
+                branch.children.iter().map(|child| child.counts).fold_counts()
+            }
         };
         Self { node: Arc::new(node), counts }
     }
 
     /// Adds a row to a key of this root, which grows a level when it splits.
-    pub(super) fn append_at_root(&mut self, key: &[u8], next: NextRow<'_>) -> Option<Appended> {
+    pub(super) fn append_at_root(
+        &mut self,
+        key: &[u8],
+        next: NextRow<'_>,
+    ) -> Option<AppendOutcome> {
         let mut appended = self.append(key, next)?;
         if let Some(split) = appended.split.take() {
             let mut separators = PackedKeys::default();
             separators.insert(0, &split.separator);
             let below = std::mem::replace(self, Child::empty());
             let children = vec![below, split.above];
-            *self = Child::new(Node::Branch(Branch { separators, children }));
+            *self = Child::new(IndexNode::Branch(Branch { separators, children }));
         }
         Some(appended)
     }
 
-    fn append(&mut self, key: &[u8], next: NextRow<'_>) -> Option<Appended> {
+    fn append(&mut self, key: &[u8], next: NextRow<'_>) -> Option<AppendOutcome> {
         let mut appended = match Arc::make_mut(&mut self.node) {
-            Node::Leaf(leaf) => leaf.append(key, next)?,
-            Node::Branch(branch) => {
+            IndexNode::Leaf(leaf) => leaf.append(key, next)?,
+            IndexNode::Branch(branch) => {
                 let place = branch.separators.at_or_below(key);
                 let mut appended = branch.children[place].append(key, next)?;
                 appended.split =
@@ -163,12 +169,12 @@ impl Child {
         assert!(newest >= fresh.counts.newest, "the newest row is above its bound");
         assert_eq!(self.counts, Counts { newest, ..fresh.counts }, "counts differ from the rows");
         match &*self.node {
-            Node::Leaf(leaf) => {
+            IndexNode::Leaf(leaf) => {
                 assert_eq!(leaf.keys.len(), leaf.histories.len());
                 assert!(leaf.histories.len() <= LEAF_KEYS_MAX);
                 1
             }
-            Node::Branch(branch) => {
+            IndexNode::Branch(branch) => {
                 assert_eq!(branch.separators.len() + 1, branch.children.len());
                 assert!(branch.children.len() <= BRANCH_CHILDREN_MAX);
                 assert!(branch.children.iter().all(|child| child.counts.present > 0));
@@ -182,25 +188,25 @@ impl Child {
     /// *Units*: bytes on the heap, allocator's overhead not counted.
     pub(super) fn heap_bytes(&self) -> usize {
         let inside: usize = match &*self.node {
-            Node::Leaf(leaf) => {
+            IndexNode::Leaf(leaf) => {
                 leaf.keys.heap_bytes()
                     + leaf.histories.capacity() * size_of::<History>()
                     + leaf.histories.iter().map(History::heap_bytes).sum::<usize>()
             }
-            Node::Branch(branch) => {
+            IndexNode::Branch(branch) => {
                 branch.separators.heap_bytes()
                     + branch.children.capacity() * size_of::<Child>()
                     + branch.children.iter().map(Child::heap_bytes).sum::<usize>()
             }
         };
-        16 + size_of::<Node>() + inside
+        16 + size_of::<IndexNode>() + inside
     }
 
     /// Keys of a leaf, children of a branch.
     pub(super) fn width(&self) -> usize {
         match &*self.node {
-            Node::Leaf(leaf) => leaf.histories.len(),
-            Node::Branch(branch) => branch.children.len(),
+            IndexNode::Leaf(leaf) => leaf.histories.len(),
+            IndexNode::Branch(branch) => branch.children.len(),
         }
     }
 }
@@ -214,7 +220,7 @@ trait FoldCounts: Iterator<Item = Counts> + Sized {
 impl<I: Iterator<Item = Counts>> FoldCounts for I {}
 
 impl Leaf {
-    fn append(&mut self, key: &[u8], next: NextRow<'_>) -> Option<Appended> {
+    fn append(&mut self, key: &[u8], next: NextRow<'_>) -> Option<AppendOutcome> {
         match self.keys.search(key) {
             Ok(place) => {
                 let history = &mut self.histories[place];
@@ -222,14 +228,14 @@ impl Leaf {
                 let (before, previous) = (Counts::of(history), Some(*history.newest()));
                 history.push(row);
                 let after = Counts::of(history);
-                Some(Appended { before, after, split: None, previous, row })
+                Some(AppendOutcome { before, after, split: None, previous, row })
             }
             Err(place) => {
                 let row = next(None)?;
                 let history = History::One(row);
                 let after = Counts::of(&history);
                 let split = self.insert(place, key, history);
-                Some(Appended { before: Counts::default(), after, split, previous: None, row })
+                Some(AppendOutcome { before: Counts::default(), after, split, previous: None, row })
             }
         }
     }
@@ -248,7 +254,7 @@ impl Leaf {
             if place >= cut { (&mut above, place - cut) } else { (&mut *self, place) };
         half.keys.insert(place, key);
         half.histories.insert(place, history);
-        Some(Split { separator: above.keys.key(0), above: Child::new(Node::Leaf(above)) })
+        Some(Split { separator: above.keys.key(0), above: Child::new(IndexNode::Leaf(above)) })
     }
 
     fn split_off(&mut self, cut: usize) -> Leaf {
@@ -280,7 +286,7 @@ impl Branch {
         };
         self.separators = self.separators.part(0..cut - 1);
         self.children.shrink_to_fit();
-        Some(Split { separator, above: Child::new(Node::Branch(above)) })
+        Some(Split { separator, above: Child::new(IndexNode::Branch(above)) })
     }
 
     /// Removes empty children, and joins neighbours that fit in half a node together.
@@ -307,8 +313,8 @@ impl Branch {
     fn are_joinable(&self, place: usize) -> bool {
         let width = self.children[place].width() + self.children[place + 1].width();
         match &*self.children[place].node {
-            Node::Leaf(_) => width <= LEAF_KEYS_MAX / 2,
-            Node::Branch(_) => width <= BRANCH_CHILDREN_MAX / 2,
+            IndexNode::Leaf(_) => width <= LEAF_KEYS_MAX / 2,
+            IndexNode::Branch(_) => width <= BRANCH_CHILDREN_MAX / 2,
         }
     }
 
@@ -319,11 +325,11 @@ impl Branch {
         self.separators.remove(place);
         let below = &mut self.children[place];
         match (Arc::make_mut(&mut below.node), &*above.node) {
-            (Node::Leaf(below), Node::Leaf(above)) => {
+            (IndexNode::Leaf(below), IndexNode::Leaf(above)) => {
                 below.keys.append(&above.keys);
                 below.histories.extend_from_slice(&above.histories);
             }
-            (Node::Branch(below), Node::Branch(above)) => {
+            (IndexNode::Branch(below), IndexNode::Branch(above)) => {
                 below.separators.insert(below.separators.len(), &separator);
                 below.separators.append(&above.separators);
                 below.children.extend_from_slice(&above.children);

@@ -5,7 +5,7 @@
 
 use std::ops::ControlFlow;
 
-use super::node::{Branch, Child, Leaf, Node};
+use super::node::{Branch, Child, IndexNode, Leaf};
 use super::{At, KeyState};
 use crate::engine::Direction;
 
@@ -64,8 +64,8 @@ impl Child {
         let mut node = &*self.node;
         loop {
             match node {
-                Node::Leaf(leaf) => return Some((leaf, leaf.keys.search(key).ok()?)),
-                Node::Branch(branch) => {
+                IndexNode::Leaf(leaf) => return Some((leaf, leaf.keys.search(key).ok()?)),
+                IndexNode::Branch(branch) => {
                     node = &branch.children[branch.separators.at_or_below(key)].node;
                 }
             }
@@ -88,11 +88,11 @@ impl Child {
             return self.counts.live;
         }
         match &*self.node {
-            Node::Leaf(leaf) => {
+            IndexNode::Leaf(leaf) => {
                 let exists = |place: &usize| leaf.state(*place, at).is_some();
                 leaf.places(bounds).filter(exists).count() as u64
             }
-            Node::Branch(branch) => {
+            IndexNode::Branch(branch) => {
                 let places = branch.places(bounds);
                 let children = branch.children.iter().enumerate();
                 children
@@ -109,12 +109,12 @@ impl Child {
         let mut node = &*self.node;
         loop {
             match node {
-                Node::Leaf(leaf) => {
+                IndexNode::Leaf(leaf) => {
                     let mut live =
                         (0..leaf.histories.len()).filter(|place| leaf.histories[*place].is_live());
                     return live.nth(usize::try_from(n).ok()?).map(|place| leaf.keys.key(place));
                 }
-                Node::Branch(branch) => {
+                IndexNode::Branch(branch) => {
                     let child = branch.children.iter().find(|child| {
                         let here = n < child.counts.live;
                         n -= if here { 0 } else { child.counts.live };
@@ -137,13 +137,13 @@ impl Child {
             return ControlFlow::Continue(());
         }
         match &*self.node {
-            Node::Leaf(leaf) => {
+            IndexNode::Leaf(leaf) => {
                 in_direction(leaf.places(bounds), direction, |place| match leaf.state(place, at) {
                     Some(state) => visit.key(leaf, place, state),
                     None => ControlFlow::Continue(()),
                 })
             }
-            Node::Branch(branch) => {
+            IndexNode::Branch(branch) => {
                 let places = branch.places(bounds);
                 in_direction(places.0..places.1 + 1, direction, |place| {
                     let inner = Branch::inner(bounds, place, places);

@@ -10,7 +10,7 @@ use crate::engine::Direction;
 use crate::types::{Revision, RowRevision};
 
 #[derive(Clone, Debug)]
-enum Action {
+enum IndexAction {
     Put(u16),
     Tombstone(u16),
     /// All keys between two, in one revision.
@@ -28,41 +28,41 @@ fn key(number: u16) -> Vec<u8> {
     format!("{group}{}", number / 5 % 200).into_bytes()
 }
 
-fn action() -> impl Strategy<Value = Action> {
+fn action() -> impl Strategy<Value = IndexAction> {
     let compact = (0..60_i64, prop_oneof![1..8_usize, Just(usize::MAX)]);
     prop_oneof![
-        20 => any::<u16>().prop_map(Action::Put),
-        6 => any::<u16>().prop_map(Action::Tombstone),
-        1 => any::<(u16, u16)>().prop_map(|(one, other)| Action::TombstoneRange(one, other)),
-        1 => compact.prop_map(|(back, rows_max)| Action::Compact { back, rows_max }),
-        1 => Just(Action::Snapshot),
+        20 => any::<u16>().prop_map(IndexAction::Put),
+        6 => any::<u16>().prop_map(IndexAction::Tombstone),
+        1 => any::<(u16, u16)>().prop_map(|(one, other)| IndexAction::TombstoneRange(one, other)),
+        1 => compact.prop_map(|(back, rows_max)| IndexAction::Compact { back, rows_max }),
+        1 => Just(IndexAction::Snapshot),
     ]
 }
 
 /// Both indexes, written to alike.
 #[derive(Clone, Default)]
-struct Pair {
+struct IndexPair {
     tree: KeyIndex,
     model: Model,
     revision: i64,
     compacted: i64,
 }
 
-impl Pair {
-    fn take(&mut self, action: &Action) {
+impl IndexPair {
+    fn take(&mut self, action: &IndexAction) {
         match action {
-            Action::Put(number) => {
+            IndexAction::Put(number) => {
                 self.revision += 1;
                 let at = RowRevision::new(self.revision, 0);
                 let key = key(*number);
                 assert_eq!(self.tree.put(&key, at), self.model.put(&key, at));
             }
-            Action::Tombstone(number) => {
+            IndexAction::Tombstone(number) => {
                 let at = RowRevision::new(self.revision + 1, 0);
                 self.tombstone(&key(*number), at);
                 self.revision += 1;
             }
-            Action::TombstoneRange(one, other) => {
+            IndexAction::TombstoneRange(one, other) => {
                 let (from, to) = (key(*one), key(*other));
                 let keys =
                     scan_tree(&self.tree, &from, Some(&to), At::Latest, Direction::Ascending);
@@ -71,8 +71,8 @@ impl Pair {
                 }
                 self.revision += 1;
             }
-            Action::Compact { back, rows_max } => self.compact(*back, *rows_max),
-            Action::Snapshot => {}
+            IndexAction::Compact { back, rows_max } => self.compact(*back, *rows_max),
+            IndexAction::Snapshot => {}
         }
     }
 
@@ -158,10 +158,10 @@ proptest! {
         to in prop::option::of(any::<u16>()),
     ) {
         let (from, to) = (key(from), to.map(key));
-        let (mut pair, mut snapshots) = (Pair::default(), Vec::new());
+        let (mut pair, mut snapshots) = (IndexPair::default(), Vec::new());
         for action in &actions {
             pair.take(action);
-            if matches!(action, Action::Snapshot) {
+            if matches!(action, IndexAction::Snapshot) {
                 snapshots.push(pair.clone());
             }
         }

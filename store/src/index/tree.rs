@@ -5,8 +5,8 @@
 
 use std::ops::ControlFlow;
 
-use super::compact::Step;
-use super::history::Row;
+use super::compact::CompactionBudget;
+use super::history::IndexRow;
 use super::node::Child;
 use super::read::{Bounds, Visit};
 use super::{At, Compaction, DroppedRow, HistoryRow, KeyState};
@@ -55,7 +55,7 @@ impl KeyIndex {
     /// The key's rows that are still there, oldest first.
     pub fn history(&self, key: &[u8]) -> Vec<HistoryRow> {
         let Some((leaf, place)) = self.root.find(key) else { return Vec::new() };
-        leaf.histories[place].rows().map(Row::history_row).collect()
+        leaf.histories[place].rows().map(IndexRow::history_row).collect()
     }
 
     /// The row at or below `at` that etcd's HashKV keeps: the newest one, if it is not a tombstone.
@@ -65,12 +65,12 @@ impl KeyIndex {
 
     /// Adds a put, and answers the key's new state. `at` must be above all the key's rows.
     pub fn put(&mut self, key: &[u8], at: RowRevision) -> KeyState {
-        let mut next = |newest: Option<&Row>| {
-            let state = match newest.and_then(Row::state) {
+        let mut next = |newest: Option<&IndexRow>| {
+            let state = match newest.and_then(IndexRow::state) {
                 Some(last) => KeyState { modified: at, version: last.version + 1, ..last },
                 None => KeyState { created: at.main, modified: at, version: 1 },
             };
-            Some(Row::new(HistoryRow { at, state: Some(state) }))
+            Some(IndexRow::new(HistoryRow { at, state: Some(state) }))
         };
         let appended = self.root.append_at_root(key, &mut next);
         let state = appended.and_then(|appended| appended.row.state());
@@ -80,9 +80,9 @@ impl KeyIndex {
     /// Adds a tombstone, and answers the state before it; `None`, and no change, when the key is
     /// not live.
     pub fn tombstone(&mut self, key: &[u8], at: RowRevision) -> Option<KeyState> {
-        let mut next = |newest: Option<&Row>| {
+        let mut next = |newest: Option<&IndexRow>| {
             newest.filter(|row| !row.is_tombstone())?;
-            Some(Row::new(HistoryRow { at, state: None }))
+            Some(IndexRow::new(HistoryRow { at, state: None }))
         };
         // A look first: a key that is not there must not copy its path.
         self.get(key, At::Latest)?;
@@ -92,7 +92,7 @@ impl KeyIndex {
     /// Adds a row read back from an engine, in the order of rows; `state` is `None` for a
     /// tombstone.
     pub fn restore(&mut self, key: &[u8], row: HistoryRow) {
-        let mut next = |_: Option<&Row>| Some(Row::new(row));
+        let mut next = |_: Option<&IndexRow>| Some(IndexRow::new(row));
         self.root.append_at_root(key, &mut next);
     }
 
@@ -129,8 +129,12 @@ impl KeyIndex {
     /// tombstone at or below goes too, unless it is exactly at the revision.
     pub fn compact(&mut self, compaction: &mut Compaction, rows_max: usize) -> Vec<DroppedRow> {
         let Some(from) = compaction.next.take_if(|_| rows_max > 0) else { return Vec::new() };
-        let mut step =
-            Step { at: compaction.at, budget: rows_max, dropped: Vec::new(), next: None };
+        let mut step = CompactionBudget {
+            at: compaction.at,
+            budget: rows_max,
+            dropped: Vec::new(),
+            next: None,
+        };
         self.root
             .compact(Some(&from).filter(|from| !from.is_empty()).map(Vec::as_slice), &mut step);
         self.root.lower();

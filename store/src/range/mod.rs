@@ -21,7 +21,7 @@ pub use cursor::{RangeCursor, can_be_paged};
 use crate::index::At;
 use crate::view::{View, ViewError};
 use order::{Filter, Order};
-use select::Wanted;
+use select::RangeQuery;
 
 /// Answers a range request.
 pub(crate) fn range(
@@ -52,8 +52,8 @@ fn page(
     Ok((page.kvs, page.more))
 }
 
-fn wanted<'a>(request: &RangeRequest, keys: KeyRange<'a>, at: At) -> Wanted<'a> {
-    Wanted {
+fn wanted<'a>(request: &RangeRequest, keys: KeyRange<'a>, at: At) -> RangeQuery<'a> {
+    RangeQuery {
         keys,
         at,
         order: Order::of(request),

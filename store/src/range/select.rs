@@ -17,7 +17,7 @@ use crate::types::RowRevision;
 use crate::view::{View, ViewError};
 
 /// What is asked for.
-pub(super) struct Wanted<'a> {
+pub(super) struct RangeQuery<'a> {
     pub(super) keys: KeyRange<'a>,
     pub(super) at: At,
     pub(super) order: Order,
@@ -26,7 +26,7 @@ pub(super) struct Wanted<'a> {
 }
 
 /// What was found.
-pub(super) struct Page {
+pub(super) struct RangePage {
     pub(super) kvs: Vec<EncodedKeyValue>,
     pub(super) more: bool,
     /// The number of keys in the range, when the walk happened to see them all.
@@ -34,13 +34,13 @@ pub(super) struct Page {
 }
 
 /// A key that passed the filter. `key` is empty unless the answer is made from the index alone.
-struct Found {
+struct MatchingKey {
     key: Vec<u8>,
     state: KeyState,
 }
 
 /// Answers what is wanted, but for the count when the walk stopped early.
-pub(super) fn select(view: &View<'_>, wanted: &Wanted<'_>) -> Result<Page, ViewError> {
+pub(super) fn select(view: &View<'_>, wanted: &RangeQuery<'_>) -> Result<RangePage, ViewError> {
     if wanted.order.sort.is_none() && !wanted.keys_only {
         return in_key_order(view, wanted);
     }
@@ -48,13 +48,13 @@ pub(super) fn select(view: &View<'_>, wanted: &Wanted<'_>) -> Result<Page, ViewE
     let from_index = wanted.keys_only && !by_value;
     let (mut found, all) = walk(view, wanted, |key, state| {
         let key = if from_index { key.to_vec() } else { Vec::new() };
-        Found { key, state }
+        MatchingKey { key, state }
     });
     let more = found.len() > wanted.order.limit;
     match wanted.order.sort {
         Some(sort) if by_value => {
             let kvs = sorted_by_value(view, &found, sort, wanted)?;
-            return Ok(Page { kvs, more, all });
+            return Ok(RangePage { kvs, more, all });
         }
         Some(sort) => found.sort_by(|left, right| sort.compare(&left.state, &right.state)),
         None => {}
@@ -66,24 +66,24 @@ pub(super) fn select(view: &View<'_>, wanted: &Wanted<'_>) -> Result<Page, ViewE
         let rows: Vec<RowRevision> = found.iter().map(|found| found.state.modified).collect();
         view.rows(&rows)?.into_iter().map(EncodedKeyValue).collect()
     };
-    Ok(Page { kvs, more, all })
+    Ok(RangePage { kvs, more, all })
 }
 
 /// The common case, which may have a million keys: all that is kept of them is where their rows
 /// are.
-fn in_key_order(view: &View<'_>, wanted: &Wanted<'_>) -> Result<Page, ViewError> {
+fn in_key_order(view: &View<'_>, wanted: &RangeQuery<'_>) -> Result<RangePage, ViewError> {
     let (mut rows, all) = walk(view, wanted, |_, state| state.modified);
     let more = rows.len() > wanted.order.limit;
     rows.truncate(wanted.order.limit);
     let kvs = view.rows(&rows)?.into_iter().map(EncodedKeyValue).collect();
-    Ok(Page { kvs, more, all })
+    Ok(RangePage { kvs, more, all })
 }
 
 /// What is kept of the keys that pass the filter, and how many there are without it if all were
 /// seen.
 fn walk<T>(
     view: &View<'_>,
-    wanted: &Wanted<'_>,
+    wanted: &RangeQuery<'_>,
     keep: impl Fn(&[u8], KeyState) -> T,
 ) -> (Vec<T>, Option<i64>) {
     let mut found = Vec::new();
@@ -105,7 +105,7 @@ fn walk<T>(
 /// Visits the keys of the range that exist at the moment.
 fn each(
     view: &View<'_>,
-    wanted: &Wanted<'_>,
+    wanted: &RangeQuery<'_>,
     visit: &mut dyn FnMut(&[u8], KeyState) -> ControlFlow<()>,
 ) -> ControlFlow<()> {
     match wanted.keys {
@@ -126,7 +126,7 @@ fn each(
 }
 
 /// Compat: etcd 3.7 answers keys-only ranges from its index, which knows no leases.
-fn key_and_numbers(found: &Found) -> KeyValueView<'_> {
+fn key_and_numbers(found: &MatchingKey) -> KeyValueView<'_> {
     KeyValueView {
         key: &found.key,
         create_revision: found.state.created.0,
@@ -139,9 +139,9 @@ fn key_and_numbers(found: &Found) -> KeyValueView<'_> {
 /// The order of values needs them all.
 fn sorted_by_value(
     view: &View<'_>,
-    found: &[Found],
+    found: &[MatchingKey],
     sort: Sort,
-    wanted: &Wanted<'_>,
+    wanted: &RangeQuery<'_>,
 ) -> Result<Vec<EncodedKeyValue>, ViewError> {
     let names: Vec<RowRevision> = found.iter().map(|found| found.state.modified).collect();
     let rows = view.rows(&names)?;

@@ -8,20 +8,20 @@ use proto::log::{Batch, Command};
 use proto::spliced::RangeResponse;
 use store::engine::Engine;
 use store::{
-    Answers, CompactProgress, Event, EventKind, EventLimits, LeaseId, LogId, ReadError, Revision,
-    RevisionEvents, can_be_paged,
+    AnswerMode, CompactProgress, Event, EventKind, EventLimits, LeaseId, LogId, ReadError,
+    Revision, RevisionEvents, can_be_paged,
 };
 
 use super::model::Model;
-use super::requests::Action;
+use super::requests::TestAction;
 use super::session::{Session, open};
 
 /// Loses what an engine has not flushed; false when it cannot.
 pub type Crash<'a> = &'a mut dyn FnMut() -> bool;
 
 /// Runs `actions` on a fresh engine.
-pub fn run(engine: Arc<dyn Engine>, crash: Crash<'_>, actions: &[Action]) {
-    let mut run = Run {
+pub fn run(engine: Arc<dyn Engine>, crash: Crash<'_>, actions: &[TestAction]) {
+    let mut run = ModelRun {
         session: Session::new(engine),
         model: Model::new(),
         entries: Vec::new(),
@@ -43,28 +43,28 @@ pub fn run(engine: Arc<dyn Engine>, crash: Crash<'_>, actions: &[Action]) {
 /// The store remembers the hashes of so many compactions at least.
 const COMPACTIONS_REMEMBERED: usize = 10;
 
-struct Run {
+struct ModelRun {
     session: Session,
     model: Model,
-    entries: Vec<Entry>,
+    entries: Vec<TestEntry>,
     /// The compactions that were made before the store was last opened.
     forgotten: usize,
 }
 
-struct Entry {
+struct TestEntry {
     at: LogId,
     batch: Batch,
     /// The compactions before it.
     compactions: usize,
 }
 
-impl Run {
-    fn action(&mut self, action: &Action, crash: Crash<'_>) {
+impl ModelRun {
+    fn action(&mut self, action: &TestAction, crash: Crash<'_>) {
         match action {
-            Action::Entry(requests) => self.entry(requests),
-            Action::Range(request) => self.range(request),
-            Action::Stream(request, page) => self.stream(request, *page),
-            Action::ReadTxn(txn) => {
+            TestAction::Entry(requests) => self.entry(requests),
+            TestAction::Range(request) => self.range(request),
+            TestAction::Stream(request, page) => self.stream(request, *page),
+            TestAction::ReadTxn(txn) => {
                 let mut model = self.model.clone();
                 let expected = model.apply(&Request::Txn(txn.clone())).result;
                 let answer = self.session.reader().read_txn(txn);
@@ -76,12 +76,12 @@ impl Run {
                     other => panic!("{other:?}"),
                 }
             }
-            Action::Events(below) => self.events(self.model.revision() - below),
-            Action::HashKv(below) => self.hash_kv(self.model.revision() - below),
-            Action::Step(rows) => drop(self.session.compact_step(*rows)),
-            Action::Restart => self.restart(),
-            Action::Flush => self.session.store.flush().expect("the engine works"),
-            Action::Crash => self.crash(crash),
+            TestAction::Events(below) => self.events(self.model.revision() - below),
+            TestAction::HashKv(below) => self.hash_kv(self.model.revision() - below),
+            TestAction::Step(rows) => drop(self.session.compact_step(*rows)),
+            TestAction::Restart => self.restart(),
+            TestAction::Flush => self.session.store.flush().expect("the engine works"),
+            TestAction::Crash => self.crash(crash),
         }
     }
 
@@ -97,7 +97,7 @@ impl Run {
             .collect();
         let batch = Batch { state_machine_version: 1, commands: commands.clone() };
         let compactions = self.model.compactions.len();
-        self.entries.push(Entry { at: self.session.next, batch, compactions });
+        self.entries.push(TestEntry { at: self.session.next, batch, compactions });
         let before = self.model.changes.len();
         let expected: Vec<_> = requests.iter().map(|request| self.model.apply(request)).collect();
         let applied = self.session.apply_commands(commands);
@@ -219,7 +219,7 @@ impl Run {
         self.forgotten = self.model.compactions.len();
         let replayed = self.entries.partition_point(|entry| entry.at <= survived);
         for entry in &self.entries[replayed..] {
-            self.session.store.apply(entry.at, &entry.batch, Answers::Skip).expect("it works");
+            self.session.store.apply(entry.at, &entry.batch, AnswerMode::Skip).expect("it works");
         }
         if let Some(first) = self.entries.get(replayed) {
             self.forgotten = first.compactions;
@@ -274,7 +274,7 @@ fn compare(
     }
 }
 
-fn compare_event(event: &Event, change: &super::model::Change) {
+fn compare_event(event: &Event, change: &super::model::ModelChange) {
     use prost::Message;
     use proto::mvccpb::KeyValue;
 

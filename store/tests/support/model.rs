@@ -20,11 +20,11 @@ use proto::status::EtcdError;
 use store::{ApplyError, LeaseId, Outcome, Response, Revision};
 
 /// The keys of one moment.
-type Keys = BTreeMap<Bytes, KeyValue>;
+type ModelKeys = BTreeMap<Bytes, KeyValue>;
 
 /// One change: where it is, and the value it left; `None` for a deletion.
 #[derive(Clone, Debug)]
-pub struct Change {
+pub struct ModelChange {
     pub main: i64,
     pub sub: i64,
     pub key: Bytes,
@@ -44,8 +44,8 @@ pub struct Compaction {
 #[derive(Clone, Debug)]
 pub struct Model {
     /// The keys after each revision; the first is revision 1.
-    moments: Vec<Keys>,
-    pub changes: Vec<Change>,
+    moments: Vec<ModelKeys>,
+    pub changes: Vec<ModelChange>,
     pub compacted: i64,
     pub compactions: Vec<Compaction>,
     /// Granted and remaining seconds.
@@ -54,17 +54,17 @@ pub struct Model {
 
 /// A command at work: what it has changed so far, on top of the last moment.
 struct Work {
-    keys: Keys,
-    changes: Vec<Change>,
+    keys: ModelKeys,
+    changes: Vec<ModelChange>,
     main: i64,
 }
 
-type Refused<T> = Result<T, EtcdError>;
+type ModelResult<T> = Result<T, EtcdError>;
 
 impl Model {
     pub fn new() -> Self {
         Self {
-            moments: vec![Keys::new()],
+            moments: vec![ModelKeys::new()],
             changes: Vec::new(),
             compacted: -1,
             compactions: Vec::new(),
@@ -77,12 +77,12 @@ impl Model {
     }
 
     /// The keys at a revision that is kept.
-    pub fn keys_at(&self, revision: i64) -> &Keys {
+    pub fn keys_at(&self, revision: i64) -> &ModelKeys {
         &self.moments[usize::try_from(revision).expect("revisions are positive") - 1]
     }
 
     /// The keys now.
-    pub fn keys(&self) -> &Keys {
+    pub fn keys(&self) -> &ModelKeys {
         self.keys_at(self.revision())
     }
 
@@ -103,7 +103,7 @@ impl Model {
         Outcome { result: result.map_err(ApplyError), revision: Revision(self.revision()) }
     }
 
-    fn request(&mut self, request: &Request, work: &mut Work) -> Refused<Response> {
+    fn request(&mut self, request: &Request, work: &mut Work) -> ModelResult<Response> {
         match request {
             Request::Put(put) => {
                 self.check_lease(put.lease)?;
@@ -159,14 +159,14 @@ impl Model {
         }
     }
 
-    fn check_lease(&self, lease: i64) -> Refused<()> {
+    fn check_lease(&self, lease: i64) -> ModelResult<()> {
         match lease == 0 || self.leases.contains_key(&lease) {
             true => Ok(()),
             false => Err(EtcdError::LeaseNotFound),
         }
     }
 
-    fn check_txn(&self, txn: &TxnRequest, before: &Keys, work: &Work) -> Refused<()> {
+    fn check_txn(&self, txn: &TxnRequest, before: &ModelKeys, work: &Work) -> ModelResult<()> {
         for operation in branch(txn, before) {
             match &operation.request {
                 Some(Operation::RequestRange(range)) if range.revision != 0 => {
@@ -191,9 +191,9 @@ impl Model {
     fn txn(
         &self,
         txn: &TxnRequest,
-        before: &Keys,
+        before: &ModelKeys,
         work: &mut Work,
-    ) -> Refused<spliced::TxnResponse> {
+    ) -> ModelResult<spliced::TxnResponse> {
         let mut responses = Vec::new();
         for operation in branch(txn, before) {
             let response = match &operation.request {
@@ -216,12 +216,12 @@ impl Model {
     }
 
     /// Answers a range outside of any command.
-    pub fn range(&self, request: &RangeRequest) -> Refused<spliced::RangeResponse> {
+    pub fn range(&self, request: &RangeRequest) -> ModelResult<spliced::RangeResponse> {
         let work = Work { keys: self.keys().clone(), changes: Vec::new(), main: 0 };
         self.range_at(request, &work, self.revision())
     }
 
-    fn range_in(&self, request: &RangeRequest, work: &Work) -> Refused<spliced::RangeResponse> {
+    fn range_in(&self, request: &RangeRequest, work: &Work) -> ModelResult<spliced::RangeResponse> {
         self.range_at(request, work, work.revision())
     }
 
@@ -230,7 +230,7 @@ impl Model {
         request: &RangeRequest,
         work: &Work,
         now: i64,
-    ) -> Refused<spliced::RangeResponse> {
+    ) -> ModelResult<spliced::RangeResponse> {
         let revision = if request.revision <= 0 { now } else { request.revision };
         if revision > now {
             return Err(EtcdError::FutureRevision);
@@ -326,11 +326,11 @@ impl Work {
 
     fn record(&mut self, key: Bytes, kv: Option<KeyValue>) {
         let sub = self.changes.len() as i64;
-        self.changes.push(Change { main: self.main, sub, key, kv });
+        self.changes.push(ModelChange { main: self.main, sub, key, kv });
     }
 }
 
-fn check_ignored(put: &PutRequest, work: &Work) -> Refused<()> {
+fn check_ignored(put: &PutRequest, work: &Work) -> ModelResult<()> {
     let needed = put.ignore_value || put.ignore_lease;
     match needed && !work.keys.contains_key(&put.key) {
         true => Err(EtcdError::KeyNotFound),
@@ -338,7 +338,7 @@ fn check_ignored(put: &PutRequest, work: &Work) -> Refused<()> {
     }
 }
 
-fn branch<'t>(txn: &'t TxnRequest, before: &Keys) -> &'t [RequestOp] {
+fn branch<'t>(txn: &'t TxnRequest, before: &ModelKeys) -> &'t [RequestOp] {
     match txn.compare.iter().all(|compare| holds(compare, before)) {
         true => &txn.success,
         false => &txn.failure,
@@ -346,7 +346,7 @@ fn branch<'t>(txn: &'t TxnRequest, before: &Keys) -> &'t [RequestOp] {
 }
 
 fn inside<'k>(
-    keys: &'k Keys,
+    keys: &'k ModelKeys,
     key: &'k Bytes,
     end: &'k Bytes,
 ) -> impl Iterator<Item = &'k KeyValue> {
@@ -357,7 +357,7 @@ fn inside<'k>(
     })
 }
 
-fn holds(compare: &Compare, keys: &Keys) -> bool {
+fn holds(compare: &Compare, keys: &ModelKeys) -> bool {
     let all: Vec<&KeyValue> = inside(keys, &compare.key, &compare.range_end).collect();
     let absent = KeyValue::default();
     match all.is_empty() {
@@ -391,7 +391,7 @@ fn holds_for(compare: &Compare, kv: &KeyValue) -> bool {
 }
 
 /// Sorting, filtering and cutting in etcd's order, over all keys.
-fn answer_range(request: &RangeRequest, keys: &Keys, now: i64) -> spliced::RangeResponse {
+fn answer_range(request: &RangeRequest, keys: &ModelKeys, now: i64) -> spliced::RangeResponse {
     let mut kvs: Vec<KeyValue> = inside(keys, &request.key, &request.range_end).cloned().collect();
     let count = kvs.len() as i64;
     if request.count_only {

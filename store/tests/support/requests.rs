@@ -13,7 +13,7 @@ use proto::log::command::Request;
 
 /// What a test does next.
 #[derive(Clone, Debug)]
-pub enum Action {
+pub enum TestAction {
     /// Applies an entry.
     Entry(Vec<Request>),
     /// Reads.
@@ -37,18 +37,18 @@ pub enum Action {
 }
 
 /// Any action, writes before all.
-pub fn action() -> impl Strategy<Value = Action> {
+pub fn action() -> impl Strategy<Value = TestAction> {
     prop_oneof![
-        12 => prop::collection::vec(request(), 1..4).prop_map(Action::Entry),
-        6 => range().prop_map(Action::Range),
-        2 => (range(), 1..4usize).prop_map(|(range, page)| Action::Stream(range, page)),
-        1 => read_txn().prop_map(Action::ReadTxn),
-        1 => (0..6i64).prop_map(Action::Events),
-        1 => (0..6i64).prop_map(Action::HashKv),
-        1 => (1..4usize).prop_map(Action::Step),
-        1 => Just(Action::Restart),
-        1 => Just(Action::Flush),
-        1 => Just(Action::Crash),
+        12 => prop::collection::vec(request(), 1..4).prop_map(TestAction::Entry),
+        6 => range().prop_map(TestAction::Range),
+        2 => (range(), 1..4usize).prop_map(|(range, page)| TestAction::Stream(range, page)),
+        1 => read_txn().prop_map(TestAction::ReadTxn),
+        1 => (0..6i64).prop_map(TestAction::Events),
+        1 => (0..6i64).prop_map(TestAction::HashKv),
+        1 => (1..4usize).prop_map(TestAction::Step),
+        1 => Just(TestAction::Restart),
+        1 => Just(TestAction::Flush),
+        1 => Just(TestAction::Crash),
     ]
 }
 

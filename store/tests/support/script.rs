@@ -30,7 +30,7 @@ use proto::log::{Batch, CommandHeader};
 use proto::spliced::EncodedKeyValue;
 use proto::status::EtcdError;
 use store::engine::{Engine, Memory};
-use store::{Answers, CompactProgress, EventLimits, ReadError, Revision, validate};
+use store::{AnswerMode, CompactProgress, EventLimits, ReadError, Revision, validate};
 
 use super::script_auth;
 use super::script_show::{contents, leases, show_events, show_kv, show_outcome, show_range};
@@ -40,7 +40,7 @@ use super::session::{Session, open};
 type Out = Result<String, Box<dyn Error>>;
 
 /// What the lines up to the next `end` belong to.
-enum Open {
+enum OpenBlock {
     /// A transaction, and whether operations go to its failure branch.
     Txn(TxnRequest, bool),
     /// An entry of several commands.
@@ -51,7 +51,7 @@ enum Open {
 pub struct Runner {
     session: Session,
     memory: Option<Memory>,
-    open: Vec<Open>,
+    open: Vec<OpenBlock>,
     /// Entries since the last flush: applied again after a crash.
     unflushed: Vec<(store::LogId, Batch)>,
     header: CommandHeader,
@@ -81,8 +81,8 @@ impl Runner {
         self.asker(&mut args)?;
         let checked = !context.tags.contains("unchecked");
         let output = match command.name.as_str() {
-            "txn" => self.begin(Open::Txn(TxnRequest::default(), false)),
-            "batch" => self.begin(Open::Batch(Vec::new())),
+            "txn" => self.begin(OpenBlock::Txn(TxnRequest::default(), false)),
+            "batch" => self.begin(OpenBlock::Batch(Vec::new())),
             "if" => self.condition(&mut args),
             "then" => self.branch(false),
             "else" => self.branch(true),
@@ -117,14 +117,14 @@ impl Runner {
         Ok(())
     }
 
-    fn begin(&mut self, open: Open) -> Out {
+    fn begin(&mut self, open: OpenBlock) -> Out {
         self.open.push(open);
         Ok(String::new())
     }
 
     fn txn(&mut self) -> Result<(&mut TxnRequest, &mut bool), Box<dyn Error>> {
         match self.open.last_mut() {
-            Some(Open::Txn(txn, failure)) => Ok((txn, failure)),
+            Some(OpenBlock::Txn(txn, failure)) => Ok((txn, failure)),
             _ => Err("not in a transaction".into()),
         }
     }
@@ -142,20 +142,20 @@ impl Runner {
 
     fn end(&mut self, checked: bool) -> Out {
         match self.open.pop().ok_or("nothing to end")? {
-            Open::Txn(txn, _) => self.write(Request::Txn(txn), checked),
-            Open::Batch(requests) => self.entry(requests),
+            OpenBlock::Txn(txn, _) => self.write(Request::Txn(txn), checked),
+            OpenBlock::Batch(requests) => self.entry(requests),
         }
     }
 
     /// Adds an operation to what is open, or applies it.
     fn write(&mut self, request: Request, checked: bool) -> Out {
         match self.open.last_mut() {
-            Some(Open::Txn(txn, failure)) => {
+            Some(OpenBlock::Txn(txn, failure)) => {
                 let list = if *failure { &mut txn.failure } else { &mut txn.success };
                 list.push(operation(request)?);
                 Ok(String::new())
             }
-            Some(Open::Batch(requests)) => {
+            Some(OpenBlock::Batch(requests)) => {
                 requests.push(request);
                 Ok(String::new())
             }
@@ -187,7 +187,7 @@ impl Runner {
 
     fn get(&mut self, args: &mut ArgumentConsumer<'_>, checked: bool) -> Out {
         let request = range_request(args)?;
-        if let Some(Open::Txn(txn, failure)) = self.open.last_mut() {
+        if let Some(OpenBlock::Txn(txn, failure)) = self.open.last_mut() {
             let list = if *failure { &mut txn.failure } else { &mut txn.success };
             list.push(RequestOp { request: Some(request_op::Request::RequestRange(request)) });
             return Ok(String::new());
@@ -271,7 +271,7 @@ impl Runner {
         self.session.store = open(self.session.engine.clone());
         let survived = self.session.store.applied().log_id.unwrap_or_default();
         for (at, batch) in self.unflushed.iter().filter(|(at, _)| *at > survived) {
-            self.session.store.apply(*at, batch, Answers::Skip)?;
+            self.session.store.apply(*at, batch, AnswerMode::Skip)?;
         }
         assert_eq!(self.session.store.applied(), before, "the same entries, the same state");
         Ok(format!("survived {}\n", survived.index))

@@ -9,7 +9,8 @@ use proto::log::command::Request;
 use proto::log::{Batch, Command, CommandHeader};
 use store::engine::{Engine, Memory};
 use store::{
-    Answers, AppliedBatch, CompactProgress, LogId, Outcome, Reader, Response, Store, StoreOptions,
+    AnswerMode, AppliedBatch, CompactProgress, LogId, Outcome, Reader, Response, Store,
+    StoreOptions,
 };
 
 /// See the module's page.
@@ -48,8 +49,9 @@ impl Session {
         let batch = Batch { state_machine_version: 1, commands };
         let at = self.next;
         self.next.index += 1;
-        let applied = self.store.apply(at, &batch, Answers::Materialise).expect("the engine works");
-        let skipped = self.twin.apply(at, &batch, Answers::Skip).expect("memory works");
+        let applied =
+            self.store.apply(at, &batch, AnswerMode::Materialise).expect("the engine works");
+        let skipped = self.twin.apply(at, &batch, AnswerMode::Skip).expect("memory works");
         assert_eq!(applied.digest, skipped.digest, "answers must not reach the digest");
         assert_eq!(applied.events, skipped.events, "answers must not reach the events");
         assert_eq!(applied.revision, skipped.revision);

@@ -10,7 +10,7 @@ use proto::log::command::Request;
 use proto::log::{Command, CommandHeader};
 
 use crate::error::WalError;
-use crate::record::{Entry, entry_kind};
+use crate::record::{WalEntry, entry_kind};
 
 /// The least a lease lives. *Units*: seconds. Compat: etcd raises what is less when it applies; the
 /// figure follows from its election timeout, and this one from the default of that.
@@ -19,7 +19,7 @@ const LEASE_TTL_MIN_S: i64 = 2;
 /// `None`: the entry changes nothing that is kept here.
 ///
 /// *Errors*: a request that etcd 3.7 does not know.
-pub fn command(entry: &Entry) -> Result<Option<Command>, WalError> {
+pub fn command(entry: &WalEntry) -> Result<Option<Command>, WalError> {
     match entry.kind {
         entry_kind::NORMAL if entry.data.is_empty() => return Ok(None),
         entry_kind::NORMAL => {}
@@ -44,7 +44,7 @@ pub fn command(entry: &Entry) -> Result<Option<Command>, WalError> {
     }
 }
 
-fn odd(entry: &Entry, what: &str) -> WalError {
+fn odd(entry: &WalEntry, what: &str) -> WalError {
     WalError::Entries(format!("entry {} {what}", entry.index))
 }
 
@@ -125,8 +125,8 @@ mod tests {
 
     use super::*;
 
-    fn entry(request: &InternalRaftRequest) -> Entry {
-        Entry { index: 5, term: 1, data: request.encode_to_vec().into(), ..Entry::default() }
+    fn entry(request: &InternalRaftRequest) -> WalEntry {
+        WalEntry { index: 5, term: 1, data: request.encode_to_vec().into(), ..WalEntry::default() }
     }
 
     #[test]
@@ -158,11 +158,11 @@ mod tests {
     fn what_is_not_known_is_refused() {
         let nothing = InternalRaftRequest { id: 7, ..InternalRaftRequest::default() };
         assert!(command(&entry(&nothing)).is_err());
-        let other = Entry { kind: 2, ..entry(&nothing) };
+        let other = WalEntry { kind: 2, ..entry(&nothing) };
         assert!(command(&other).is_err());
-        let cut = Entry { data: vec![0x22, 0x7f].into(), ..entry(&nothing) };
+        let cut = WalEntry { data: vec![0x22, 0x7f].into(), ..entry(&nothing) };
         assert!(command(&cut).is_err());
-        let blank = Entry { data: Default::default(), ..entry(&nothing) };
+        let blank = WalEntry { data: Default::default(), ..entry(&nothing) };
         assert_eq!(command(&blank).expect("a leader's first entry"), None);
     }
 }

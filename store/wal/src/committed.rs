@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use prost::Message as _;
 
 use crate::error::WalError;
-use crate::record::{ConfChange, Entry, HardState, entry_kind};
+use crate::record::{ConfChange, HardState, WalEntry, entry_kind};
 
 const ADD_VOTER: i32 = 0;
 const REMOVE: i32 = 1;
@@ -21,7 +21,7 @@ const ADD_LEARNER: i32 = 3;
 ///
 /// *Errors*: a change of the membership cannot be read; more is said to be committed than there is.
 pub fn committed(
-    entries: &[Entry],
+    entries: &[WalEntry],
     applied: u64,
     hard_state: &HardState,
     node_id: u64,
@@ -56,13 +56,13 @@ pub fn committed(
 
 /// Whether one of the entries changes the membership of `node_id`.
 #[must_use]
-pub fn names(entries: &[Entry], node_id: u64) -> bool {
+pub fn names(entries: &[WalEntry], node_id: u64) -> bool {
     let changes = entries.iter().filter(|entry| entry.kind == entry_kind::CONF_CHANGE);
     let mut changes = changes.filter_map(|entry| ConfChange::decode(entry.data.clone()).ok());
     changes.any(|change| change.node_id == node_id)
 }
 
-fn change(voters: &mut BTreeSet<u64>, entry: &Entry) -> Result<(), WalError> {
+fn change(voters: &mut BTreeSet<u64>, entry: &WalEntry) -> Result<(), WalError> {
     if entry.kind != entry_kind::CONF_CHANGE {
         return Ok(());
     }
@@ -81,16 +81,16 @@ fn change(voters: &mut BTreeSet<u64>, entry: &Entry) -> Result<(), WalError> {
 mod tests {
     use super::*;
 
-    fn normal(index: u64) -> Entry {
-        Entry { index, term: 1, ..Entry::default() }
+    fn normal(index: u64) -> WalEntry {
+        WalEntry { index, term: 1, ..WalEntry::default() }
     }
 
-    fn conf_change(index: u64, kind: i32, node_id: u64) -> Entry {
+    fn conf_change(index: u64, kind: i32, node_id: u64) -> WalEntry {
         let data = ConfChange { kind, node_id }.encode_to_vec().into();
-        Entry { kind: entry_kind::CONF_CHANGE, data, ..normal(index) }
+        WalEntry { kind: entry_kind::CONF_CHANGE, data, ..normal(index) }
     }
 
-    fn count(entries: &[Entry], commit: u64, voters: &[u64]) -> usize {
+    fn count(entries: &[WalEntry], commit: u64, voters: &[u64]) -> usize {
         let state = HardState { term: 1, commit, ..HardState::default() };
         committed(entries, 4, &state, 9, voters.iter().copied()).expect("sound")
     }
@@ -129,7 +129,7 @@ mod tests {
     #[test]
     fn an_entry_of_a_term_that_never_was_is_refused() {
         let state = HardState { term: 1, ..HardState::default() };
-        let entry = Entry { term: 2, ..normal(5) };
+        let entry = WalEntry { term: 2, ..normal(5) };
         assert!(committed(&[entry], 4, &state, 9, [9]).is_err());
     }
 }

@@ -41,7 +41,7 @@ pub(crate) struct Metadata {
 
 /// `raftpb.Entry`.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
-pub struct Entry {
+pub struct WalEntry {
     /// One of [`entry_kind`].
     #[prost(int32, tag = "1")]
     pub kind: i32,

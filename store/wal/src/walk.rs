@@ -11,7 +11,7 @@ use prost::Message;
 
 use crate::error::WalError;
 use crate::frame::{FrameError, Frames, Next};
-use crate::record::{Entry, HardState, Metadata, Record, SnapshotMark, record_kind as kind};
+use crate::record::{HardState, Metadata, Record, SnapshotMark, WalEntry, record_kind as kind};
 use crate::segment::{Segment, order};
 
 /// *Units*: bytes.
@@ -29,12 +29,12 @@ pub struct Survey {
     /// The newest mark at or below the hard state's commit; none: the log begins with entry 1.
     pub snapshot: Option<SnapshotMark>,
     /// Where a crash tore the end, if it did.
-    pub torn: Option<Torn>,
+    pub torn: Option<TornWrite>,
 }
 
 /// A last write that was never finished, so nobody was ever answered for it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Torn {
+pub struct TornWrite {
     /// The file.
     pub file: String,
     /// Where the record begins. *Units*: bytes.
@@ -47,7 +47,7 @@ pub struct Torn {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Tail {
     /// In order, the first of them right after what was asked for.
-    pub entries: Vec<Entry>,
+    pub entries: Vec<WalEntry>,
     /// The term of the entry that was asked for, if the files still have it.
     pub term_before: Option<u64>,
     /// The index of the log's last entry; 0: it has none.
@@ -75,7 +75,7 @@ pub fn survey<S: Read + Seek>(segments: &mut [Segment<S>]) -> Result<Survey, Wal
             }
             kind::STATE => survey.take(message(&record)?, entry_term)?,
             kind::SNAPSHOT => marks.push(message::<SnapshotMark>(&record)?),
-            kind::ENTRY => entry_term = entry_term.max(message::<Entry>(&record)?.term),
+            kind::ENTRY => entry_term = entry_term.max(message::<WalEntry>(&record)?.term),
             kind::CHECKSUM => {}
             other => return Err(format!("a record of the unknown kind {other}")),
         }
@@ -116,7 +116,7 @@ pub fn entries<S: Read + Seek>(segments: &mut [Segment<S>], after: u64) -> Resul
 }
 
 impl Tail {
-    fn take(&mut self, entry: Entry, after: u64) -> Result<(), String> {
+    fn take(&mut self, entry: WalEntry, after: u64) -> Result<(), String> {
         self.last_index = entry.index;
         let Some(place) = entry.index.checked_sub(after).and_then(|place| place.checked_sub(1))
         else {
@@ -147,7 +147,7 @@ impl Tail {
 fn walk<S: Read + Seek>(
     segments: &mut [Segment<S>],
     visit: &mut dyn FnMut(Record) -> Result<(), String>,
-) -> Result<Option<Torn>, WalError> {
+) -> Result<Option<TornWrite>, WalError> {
     order(segments)?;
     let files = segments.len();
     let mut crc = 0;
@@ -166,7 +166,7 @@ fn walk<S: Read + Seek>(
                 Ok(Next::Record(record)) => visit(record).map_err(damaged)?,
                 Ok(Next::End) => break,
                 Ok(Next::Torn(what)) if is_last => {
-                    return Ok(Some(Torn { file: shown.clone(), offset, what }));
+                    return Ok(Some(TornWrite { file: shown.clone(), offset, what }));
                 }
                 Ok(Next::Torn(what)) | Err(FrameError::Damaged(what)) => {
                     return Err(damaged(what));

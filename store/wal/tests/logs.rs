@@ -6,14 +6,14 @@ use std::io::Cursor;
 
 use bytes::Bytes;
 use etcd_wal::{
-    Entry, HardState, Segment, SegmentName, SnapshotMark, Survey, Tail, WalError, entries,
+    HardState, Segment, SegmentName, SnapshotMark, Survey, Tail, WalEntry, WalError, entries,
     record_kind, seal, survey,
 };
 use prost::Message as _;
 
 fn entry(index: u64, term: u64, data: &str) -> (i64, Bytes) {
     let data = Bytes::copy_from_slice(data.as_bytes());
-    let entry = Entry { index, term, data, ..Entry::default() };
+    let entry = WalEntry { index, term, data, ..WalEntry::default() };
     (record_kind::ENTRY, entry.encode_to_vec().into())
 }
 
@@ -72,7 +72,7 @@ fn read(files: &[Vec<u8>], after: u64) -> Result<(Survey, Tail), WalError> {
 }
 
 fn texts(tail: &Tail) -> Vec<(u64, &str)> {
-    let text = |entry: &'_ Entry| entry.index;
+    let text = |entry: &'_ WalEntry| entry.index;
     let data = tail.entries.iter().map(|entry| std::str::from_utf8(&entry.data).expect("text"));
     tail.entries.iter().map(text).zip(data).collect()
 }
@@ -146,7 +146,7 @@ fn a_length_that_was_zeroed_is_damage() {
 }
 
 /// Everything that a restarted member would go by.
-fn outcome(files: &[Vec<u8>]) -> Option<(Vec<Entry>, u64, u64)> {
+fn outcome(files: &[Vec<u8>]) -> Option<(Vec<WalEntry>, u64, u64)> {
     let (survey, tail) = read(files, 0).ok()?;
     let commit = survey.hard_state.commit;
     (survey.torn.is_none() && commit <= tail.last_index).then_some((

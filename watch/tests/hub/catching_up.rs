@@ -1,11 +1,11 @@
 //! Watchers that start in the past, or fall behind, and read history.
 
-use crate::support::{Client, Op, World, all_from, all_names, header, key, names, range};
+use crate::support::{Op, StreamClient, TestHub, all_from, all_names, header, key, names, range};
 use engram_watch::Limits;
 use proto::etcdserverpb::WatchCreateRequest;
 
-fn world_with_history(last: i64, limits: Limits) -> World {
-    let world = World::new(limits);
+fn world_with_history(last: i64, limits: Limits) -> TestHub {
+    let world = TestHub::new(limits);
     for revision in 2..=last {
         world.put(if revision % 2 == 0 { "even" } else { "odd" }, &revision.to_string());
     }
@@ -138,7 +138,7 @@ fn a_revision_larger_than_every_bound_is_not_split() {
         queue_bytes_max: 64,
         ..Limits::default()
     };
-    let world = World::new(limits);
+    let world = TestHub::new(limits);
     let keys = ["a", "b", "c", "d", "e"];
     let large: Vec<Op> = keys.iter().map(|key| Op::Put(key, vec![7; 100])).collect();
     let mut live = world.client();
@@ -154,7 +154,7 @@ fn a_revision_larger_than_every_bound_is_not_split() {
     }
 }
 
-fn drain_slowly(client: &mut Client) -> Vec<i64> {
+fn drain_slowly(client: &mut StreamClient) -> Vec<i64> {
     let mut heard = Vec::new();
     while let Some(answer) = client.read() {
         heard.extend(names(&answer).into_iter().map(|(revision, _)| revision));
@@ -165,7 +165,7 @@ fn drain_slowly(client: &mut Client) -> Vec<i64> {
 #[test]
 fn a_slow_reader_holds_a_bounded_queue_and_loses_nothing() {
     let limits = Limits { queue_bytes_max: 4096, ..Limits::default() };
-    let world = World::new(limits.clone());
+    let world = TestHub::new(limits.clone());
     let mut client = world.client();
     client.create(all_from(0));
     for _ in 0..5000 {
@@ -181,7 +181,7 @@ fn a_slow_reader_holds_a_bounded_queue_and_loses_nothing() {
 #[test]
 fn a_slow_reader_overtaken_by_compaction_is_canceled() {
     let limits = Limits { queue_items_max: 2, ..Limits::default() };
-    let world = World::new(limits);
+    let world = TestHub::new(limits);
     let mut client = world.client();
     client.create(all_from(0));
     for _ in 0..10 {
@@ -197,7 +197,7 @@ fn a_slow_reader_overtaken_by_compaction_is_canceled() {
 #[test]
 fn a_watcher_that_missed_nothing_survives_compaction() {
     let limits = Limits { queue_items_max: 2, ..Limits::default() };
-    let world = World::new(limits);
+    let world = TestHub::new(limits);
     let mut client = world.client();
     client.create(key("quiet"));
     client.create(key("noisy"));
@@ -218,8 +218,8 @@ fn a_watcher_that_missed_nothing_survives_compaction() {
 fn a_thousand_stalled_streams_do_not_grow_the_queues() {
     let limits =
         Limits { queue_bytes_max: 8 * 1024, hub_queue_bytes_max: 1024 * 1024, ..Limits::default() };
-    let world = World::new(limits.clone());
-    let stalled: Vec<Client> = (0..1000).map(|_| world.client()).collect();
+    let world = TestHub::new(limits.clone());
+    let stalled: Vec<StreamClient> = (0..1000).map(|_| world.client()).collect();
     stalled.iter().for_each(|client| client.create(all_from(0)));
     let mut reader = world.client();
     reader.create(all_from(0));
@@ -236,7 +236,7 @@ fn a_thousand_stalled_streams_do_not_grow_the_queues() {
 
 #[test]
 fn many_watchers_of_one_stream_are_all_served() {
-    let world = World::default();
+    let world = TestHub::default();
     let mut client = world.client();
     for _ in 0..1000 {
         client.create(key("a"));

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use crate::support::{self, Op, World, all_from, header, key, names, now, range};
+use crate::support::{self, Op, TestHub, all_from, header, key, names, now, range};
 use bytes::Bytes;
 use engram_watch::Limits;
 use proto::etcdserverpb::WatchCreateRequest;
@@ -18,7 +18,7 @@ fn with_id(watch_id: i64, request: WatchCreateRequest) -> WatchCreateRequest {
 
 #[test]
 fn created_comes_first_and_events_follow() {
-    let world = World::default();
+    let world = TestHub::default();
     let mut client = world.client();
     client.create(key("a"));
     world.put("a", "1");
@@ -33,7 +33,7 @@ fn created_comes_first_and_events_follow() {
 
 #[test]
 fn automatic_ids_start_at_zero_and_skip_taken_ones() {
-    let world = World::default();
+    let world = TestHub::default();
     let mut client = world.client();
     client.create(key("a"));
     client.create(with_id(1, key("a")));
@@ -46,7 +46,7 @@ fn automatic_ids_start_at_zero_and_skip_taken_ones() {
 
 #[test]
 fn a_taken_id_is_refused() {
-    let world = World::default();
+    let world = TestHub::default();
     let mut client = world.client();
     client.create(with_id(5, key("a")));
     client.create(with_id(5, key("b")));
@@ -59,7 +59,7 @@ fn a_taken_id_is_refused() {
 
 #[test]
 fn an_empty_range_is_refused() {
-    let world = World::default();
+    let world = TestHub::default();
     let mut client = world.client();
     client.create(range("b", "a"));
     client.create(range("b", "b"));
@@ -72,7 +72,7 @@ fn an_empty_range_is_refused() {
 
 #[test]
 fn a_negative_start_is_refused_as_compacted() {
-    let world = World::default();
+    let world = TestHub::default();
     let mut client = world.client();
     client.create(revised(-1, key("a")));
     let answer = client.read().expect("an answer");
@@ -84,7 +84,7 @@ fn a_negative_start_is_refused_as_compacted() {
 
 #[test]
 fn an_empty_key_is_the_smallest_one() {
-    let world = World::default();
+    let world = TestHub::default();
     let mut client = world.client();
     client.create(key(""));
     client.read_all();
@@ -95,7 +95,7 @@ fn an_empty_key_is_the_smallest_one() {
 
 #[test]
 fn a_zero_byte_as_end_means_no_end() {
-    let world = World::default();
+    let world = TestHub::default();
     let mut client = world.client();
     client.create(range("b", "\0"));
     client.read_all();
@@ -105,7 +105,7 @@ fn a_zero_byte_as_end_means_no_end() {
 
 #[test]
 fn an_end_is_exclusive() {
-    let world = World::default();
+    let world = TestHub::default();
     let mut client = world.client();
     client.create(range("a", "c"));
     client.read_all();
@@ -115,7 +115,7 @@ fn an_end_is_exclusive() {
 
 #[test]
 fn cancel_is_answered_and_ends_the_events() {
-    let world = World::default();
+    let world = TestHub::default();
     let mut client = world.client();
     client.create(key("a"));
     client.cancel(0);
@@ -129,7 +129,7 @@ fn cancel_is_answered_and_ends_the_events() {
 
 #[test]
 fn cancel_of_an_unknown_id_is_silent() {
-    let world = World::default();
+    let world = TestHub::default();
     let mut client = world.client();
     client.cancel(3);
     assert!(client.read().is_none());
@@ -137,7 +137,7 @@ fn cancel_of_an_unknown_id_is_silent() {
 
 #[test]
 fn an_id_used_again_does_not_get_the_events_of_the_first() {
-    let world = World::default();
+    let world = TestHub::default();
     let mut client = world.client();
     client.create(with_id(5, key("a")));
     world.put("a", "1");
@@ -152,7 +152,7 @@ fn an_id_used_again_does_not_get_the_events_of_the_first() {
 
 #[test]
 fn a_start_in_the_future_is_silent_until_it_is_reached() {
-    let world = World::default();
+    let world = TestHub::default();
     let mut client = world.client();
     client.create(revised(4, key("a")));
     client.read_all();
@@ -166,7 +166,7 @@ fn a_start_in_the_future_is_silent_until_it_is_reached() {
 
 #[test]
 fn a_start_within_a_published_batch_is_not_preceded() {
-    let world = World::default();
+    let world = TestHub::default();
     let mut client = world.client();
     client.create(revised(4, key("a")));
     client.read_all();
@@ -178,7 +178,7 @@ fn a_start_within_a_published_batch_is_not_preceded() {
 
 #[test]
 fn a_start_in_the_future_is_silent_across_an_installed_snapshot() {
-    let world = World::default();
+    let world = TestHub::default();
     let mut client = world.client();
     client.create(revised(6, key("a")));
     client.create(key("a"));
@@ -200,7 +200,7 @@ fn a_start_in_the_future_is_silent_across_an_installed_snapshot() {
 
 #[test]
 fn an_installed_snapshot_brings_no_old_events_back() {
-    let world = World::default();
+    let world = TestHub::default();
     let mut client = world.client();
     client.create(all_from(0));
     world.put("a", "2");
@@ -214,7 +214,7 @@ fn an_installed_snapshot_brings_no_old_events_back() {
 
 #[test]
 fn a_missed_batch_is_read_from_history() {
-    let world = World::default();
+    let world = TestHub::default();
     let mut client = world.client();
     client.create(all_from(0));
     client.read_all();
@@ -227,7 +227,7 @@ fn a_missed_batch_is_read_from_history() {
 
 #[test]
 fn a_batch_published_twice_is_heard_once() {
-    let world = World::default();
+    let world = TestHub::default();
     let mut client = world.client();
     client.create(all_from(0));
     let events = world.ledger.commit(&[Op::Put("a", vec![])]).expect("a change");
@@ -238,7 +238,7 @@ fn a_batch_published_twice_is_heard_once() {
 
 #[test]
 fn filters_leave_kinds_out_and_a_filtered_batch_is_silent() {
-    let world = World::default();
+    let world = TestHub::default();
     let mut client = world.client();
     client.create(WatchCreateRequest { filters: vec![0], ..key("a") });
     client.create(WatchCreateRequest { filters: vec![1], ..key("a") });
@@ -253,7 +253,7 @@ fn filters_leave_kinds_out_and_a_filtered_batch_is_silent() {
 
 #[test]
 fn a_delete_names_key_and_revision_only() {
-    let world = World::default();
+    let world = TestHub::default();
     let mut client = world.client();
     client.create(key("a"));
     world.put("a", "2");
@@ -268,7 +268,7 @@ fn a_delete_names_key_and_revision_only() {
 
 #[test]
 fn one_watcher_too_many_is_refused() {
-    let world = World::new(Limits { watchers_per_stream_max: 1, ..Limits::default() });
+    let world = TestHub::new(Limits { watchers_per_stream_max: 1, ..Limits::default() });
     let mut client = world.client();
     client.create(key("a"));
     client.create(key("a"));
@@ -279,7 +279,7 @@ fn one_watcher_too_many_is_refused() {
 
 #[test]
 fn a_refusal_carries_the_callers_reason() {
-    let world = World::default();
+    let world = TestHub::default();
     let mut client = world.client();
     let reason = "rpc error: code = PermissionDenied desc = etcdserver: permission denied";
     now(client.control.refuse(reason)).expect("room");
@@ -290,7 +290,7 @@ fn a_refusal_carries_the_callers_reason() {
 
 #[test]
 fn recheck_cancels_those_that_are_refused_now() {
-    let world = World::default();
+    let world = TestHub::default();
     let mut client = world.client();
     let allowed = Arc::new(AtomicBool::new(true));
     let asked = Arc::clone(&allowed);
@@ -317,7 +317,7 @@ fn recheck_cancels_those_that_are_refused_now() {
 
 #[test]
 fn a_client_that_does_not_read_waits_with_its_requests() {
-    let world = World::new(Limits { control_responses_max: 2, ..Limits::default() });
+    let world = TestHub::new(Limits { control_responses_max: 2, ..Limits::default() });
     let mut client = world.client();
     client.create(key("a"));
     client.create(key("a"));
@@ -334,7 +334,7 @@ fn a_client_that_does_not_read_waits_with_its_requests() {
 
 #[test]
 fn a_dropped_output_gives_everything_back() {
-    let world = World::new(Limits { control_responses_max: 1, ..Limits::default() });
+    let world = TestHub::new(Limits { control_responses_max: 1, ..Limits::default() });
     let client = world.client();
     client.create(WatchCreateRequest { key: Bytes::from_static(b"a"), ..all_from(9) });
     world.put("a", "1");
@@ -354,8 +354,8 @@ fn a_dropped_output_gives_everything_back() {
 
 #[test]
 fn a_dropped_control_leaves_the_watchers() {
-    let world = World::default();
-    let support::Client { control, mut output } = world.client();
+    let world = TestHub::default();
+    let support::StreamClient { control, mut output } = world.client();
     now(control.create(key("a"))).expect("room");
     drop(control);
     world.put("a", "1");

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::support::{self, Client, Ledger, Op, World, header};
+use crate::support::{self, Ledger, Op, StreamClient, TestHub, header};
 use engram_watch::{Counters, Hub, Limits};
 use proptest::prelude::*;
 use prost::Message;
@@ -29,7 +29,7 @@ const RANGES: [(&str, &str); 8] = [
 const STREAMS: usize = 3;
 
 #[derive(Clone, Debug)]
-struct Ask {
+struct WatchSpec {
     range: usize,
     start: Option<i64>,
     prev_kv: bool,
@@ -38,12 +38,12 @@ struct Ask {
 }
 
 #[derive(Clone, Debug)]
-enum Step {
+enum HubStep {
     /// Revisions are applied; the hub is told when the second part says so, else later.
     Commit(Vec<Vec<(usize, bool, u8)>>, bool),
     Install(Vec<(usize, bool, u8)>),
     Compact(i64),
-    Create(usize, Ask),
+    Create(usize, WatchSpec),
     Cancel(usize, i64),
     Read(usize, usize),
     Progress(usize),
@@ -58,29 +58,36 @@ fn revision() -> impl Strategy<Value = Vec<(usize, bool, u8)>> {
     prop::collection::vec((0..KEYS.len(), prop::bool::weighted(0.3), 0u8..120), 1..5)
 }
 
-fn ask() -> impl Strategy<Value = Ask> {
+fn ask() -> impl Strategy<Value = WatchSpec> {
     let start = prop_oneof![Just(None), (-8i64..6).prop_map(Some)];
     let filter = prop_oneof![4 => Just(None), 1 => Just(Some(0)), 1 => Just(Some(1))];
     (0..RANGES.len(), start, any::<bool>(), filter, any::<bool>()).prop_map(
-        |(range, start, prev_kv, filter, fragment)| Ask { range, start, prev_kv, filter, fragment },
+        |(range, start, prev_kv, filter, fragment)| WatchSpec {
+            range,
+            start,
+            prev_kv,
+            filter,
+            fragment,
+        },
     )
 }
 
-fn step() -> impl Strategy<Value = Step> {
+fn step() -> impl Strategy<Value = HubStep> {
     let commits = prop::collection::vec(revision(), 1..5);
     let meanwhile = prop::collection::vec(revision(), 0..4);
     prop_oneof![
-        8 => (commits, prop::bool::weighted(0.8)).prop_map(|(all, told)| Step::Commit(all, told)),
-        1 => revision().prop_map(Step::Install),
-        1 => (0i64..6).prop_map(Step::Compact),
-        5 => (0..STREAMS, ask()).prop_map(|(stream, ask)| Step::Create(stream, ask)),
-        1 => (0..STREAMS, 0i64..4).prop_map(|(stream, id)| Step::Cancel(stream, id)),
-        8 => (0..STREAMS, 1usize..6).prop_map(|(stream, count)| Step::Read(stream, count)),
-        2 => (0..STREAMS).prop_map(Step::Progress),
-        1 => Just(Step::Tick),
-        1 => (0..STREAMS).prop_map(Step::Reopen),
+        8 => (commits, prop::bool::weighted(0.8))
+            .prop_map(|(all, told)| HubStep::Commit(all, told)),
+        1 => revision().prop_map(HubStep::Install),
+        1 => (0i64..6).prop_map(HubStep::Compact),
+        5 => (0..STREAMS, ask()).prop_map(|(stream, ask)| HubStep::Create(stream, ask)),
+        1 => (0..STREAMS, 0i64..4).prop_map(|(stream, id)| HubStep::Cancel(stream, id)),
+        8 => (0..STREAMS, 1usize..6).prop_map(|(stream, count)| HubStep::Read(stream, count)),
+        2 => (0..STREAMS).prop_map(HubStep::Progress),
+        1 => Just(HubStep::Tick),
+        1 => (0..STREAMS).prop_map(HubStep::Reopen),
         4 => (meanwhile, 0..STREAMS, prop::option::weighted(0.2, 0i64..6))
-            .prop_map(|(all, stream, back)| Step::DuringRead(all, stream, back)),
+            .prop_map(|(all, stream, back)| HubStep::DuringRead(all, stream, back)),
     ]
 }
 
@@ -100,25 +107,25 @@ fn limits() -> impl Strategy<Value = Limits> {
 }
 
 /// What a watcher should have heard, as its client knows it.
-struct Expected {
-    ask: Ask,
+struct ExpectedEvents {
+    ask: WatchSpec,
     start: i64,
     /// The first revision of which nothing was heard.
     next: i64,
     pieces: Vec<Event>,
 }
 
-struct Stream {
-    client: Client,
+struct ModelStream {
+    client: StreamClient,
     /// Requests whose `created` was not read yet, in order: (ask, start, revision then).
-    asked: Vec<(Ask, i64)>,
-    watchers: BTreeMap<i64, Expected>,
+    asked: Vec<(WatchSpec, i64)>,
+    watchers: BTreeMap<i64, ExpectedEvents>,
     /// Every watcher that a request canceled.
     canceling: Vec<i64>,
 }
 
-impl Stream {
-    fn new(world: &World) -> Self {
+impl ModelStream {
+    fn new(world: &TestHub) -> Self {
         Self {
             client: world.client(),
             asked: Vec::new(),
@@ -127,7 +134,7 @@ impl Stream {
         }
     }
 
-    fn create(&mut self, world: &World, ask: Ask) {
+    fn create(&mut self, world: &TestHub, ask: WatchSpec) {
         let start = match ask.start {
             None => 0,
             Some(distance) => (world.ledger.current() + distance).max(1),
@@ -151,7 +158,8 @@ impl Stream {
         if answer.created {
             let (ask, start) = self.asked.remove(0);
             let pieces = Vec::new();
-            let known = self.watchers.insert(id, Expected { ask, start, next: start, pieces });
+            let known =
+                self.watchers.insert(id, ExpectedEvents { ask, start, next: start, pieces });
             assert!(known.is_none(), "id {id} is used twice");
         } else if answer.compact_revision != 0 {
             let expected = self.watchers.remove(&id).expect("a known watcher");
@@ -186,7 +194,7 @@ impl Stream {
     }
 }
 
-impl Expected {
+impl ExpectedEvents {
     fn hear(&mut self, ledger: &Ledger, answer: &WatchResponse) {
         self.pieces.extend(answer.events.iter().cloned());
         assert!(self.ask.fragment || !answer.fragment, "fragments nobody asked for");
@@ -237,51 +245,51 @@ impl Expected {
     }
 }
 
-struct Run {
-    world: World,
-    streams: Vec<Stream>,
+struct HubRun {
+    world: TestHub,
+    streams: Vec<ModelStream>,
     queue_bytes_bound: usize,
 }
 
-impl Run {
+impl HubRun {
     fn new(limits: Limits) -> Self {
         // Beyond the limit, a queue may hold one batch that is alone too large.
         let queue_bytes_bound = STREAMS * (limits.queue_bytes_max + 64 * 1024);
-        let world = World::new(limits);
-        let streams = (0..STREAMS).map(|_| Stream::new(&world)).collect();
+        let world = TestHub::new(limits);
+        let streams = (0..STREAMS).map(|_| ModelStream::new(&world)).collect();
         Self { world, streams, queue_bytes_bound }
     }
 
-    fn step(&mut self, step: Step) {
+    fn step(&mut self, step: HubStep) {
         match step {
-            Step::Commit(revisions, told) => {
+            HubStep::Commit(revisions, told) => {
                 commit(&self.world.ledger, &revisions);
                 if told {
                     tell(&self.world.ledger, &self.world.hub);
                 }
             }
-            Step::Install(ops) => {
+            HubStep::Install(ops) => {
                 self.world.ledger.commit(&unique(&ops));
                 self.world.hub.installed(Revision(self.world.ledger.current()));
             }
-            Step::Compact(back) => {
+            HubStep::Compact(back) => {
                 self.world.ledger.compact(self.world.hub.published().0 - back);
             }
-            Step::Create(stream, ask) => self.streams[stream].create(&self.world, ask),
-            Step::Cancel(stream, id) => {
+            HubStep::Create(stream, ask) => self.streams[stream].create(&self.world, ask),
+            HubStep::Cancel(stream, id) => {
                 let before = self.world.hub.counters().watchers;
                 self.streams[stream].client.cancel(id);
                 if self.world.hub.counters().watchers < before {
                     self.streams[stream].canceling.push(id);
                 }
             }
-            Step::Read(stream, count) => (0..count).for_each(|_| {
+            HubStep::Read(stream, count) => (0..count).for_each(|_| {
                 self.read(stream);
             }),
-            Step::Progress(stream) => self.streams[stream].client.progress(),
-            Step::Tick => self.world.hub.tick_progress(),
-            Step::Reopen(stream) => self.streams[stream] = Stream::new(&self.world),
-            Step::DuringRead(revisions, stream, back) => {
+            HubStep::Progress(stream) => self.streams[stream].client.progress(),
+            HubStep::Tick => self.world.hub.tick_progress(),
+            HubStep::Reopen(stream) => self.streams[stream] = ModelStream::new(&self.world),
+            HubStep::DuringRead(revisions, stream, back) => {
                 let (ledger, hub) = (Arc::clone(&self.world.ledger), self.world.hub.clone());
                 let control = self.streams[stream].client.control.clone();
                 self.world.ledger.during_read(Box::new(move || {
@@ -366,7 +374,7 @@ proptest! {
         limits in limits(),
         steps in prop::collection::vec(step(), 1..80),
     ) {
-        let mut run = Run::new(limits);
+        let mut run = HubRun::new(limits);
         steps.into_iter().for_each(|step| run.step(step));
         run.finish();
     }

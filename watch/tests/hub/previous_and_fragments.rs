@@ -1,6 +1,6 @@
 //! Previous values, and answers in fragments.
 
-use crate::support::{self, Client, Op, World, all_from, all_names, key};
+use crate::support::{self, Op, StreamClient, TestHub, all_from, all_names, key};
 use engram_watch::Limits;
 use proto::etcdserverpb::{WatchCreateRequest, WatchResponse};
 
@@ -17,7 +17,7 @@ fn fragmented(request: WatchCreateRequest) -> WatchCreateRequest {
     WatchCreateRequest { fragment: true, ..request }
 }
 
-fn changes(world: &World) {
+fn changes(world: &TestHub) {
     world.put("a", "1");
     world.put("a", "2");
     world.delete("a");
@@ -26,13 +26,13 @@ fn changes(world: &World) {
 
 const PREVIOUS: [Option<&[u8]>; 4] = [None, Some(b"1"), Some(b"2"), None];
 
-fn heard_previous(client: &mut Client) -> Vec<Option<Vec<u8>>> {
+fn heard_previous(client: &mut StreamClient) -> Vec<Option<Vec<u8>>> {
     previous(&client.read_all())
 }
 
 #[test]
 fn previous_values_come_live_and_from_history() {
-    let world = World::default();
+    let world = TestHub::default();
     let mut live = world.client();
     live.create(with_previous(key("a")));
     live.create(key("a"));
@@ -51,7 +51,7 @@ fn previous_values_come_live_and_from_history() {
 
 #[test]
 fn a_previous_value_is_the_whole_key_value() {
-    let world = World::default();
+    let world = TestHub::default();
     let mut client = world.client();
     client.create(with_previous(key("a")));
     world.put("a", "1");
@@ -63,7 +63,7 @@ fn a_previous_value_is_the_whole_key_value() {
 
 #[test]
 fn a_compacted_previous_value_is_left_out() {
-    let world = World::default();
+    let world = TestHub::default();
     let mut client = world.client();
     client.create(with_previous(key("a")));
     changes(&world);
@@ -76,7 +76,7 @@ fn a_compacted_previous_value_is_left_out() {
 #[test]
 fn small_deletes_of_large_values_stay_within_the_bound() {
     let limits = Limits { queue_bytes_max: 64 * 1024, ..Limits::default() };
-    let world = World::new(limits.clone());
+    let world = TestHub::new(limits.clone());
     let (mut reader, mut stalled) = (world.client(), world.client());
     for client in [&reader, &stalled] {
         client.create(with_previous(key("a")));
@@ -101,7 +101,7 @@ fn small_deletes_of_large_values_stay_within_the_bound() {
 #[test]
 fn large_answers_are_split_for_those_who_asked() {
     let limits = Limits { fragment_bytes_max: 600, ..Limits::default() };
-    let world = World::new(limits);
+    let world = TestHub::new(limits);
     let (mut live, mut late, mut whole) = (world.client(), world.client(), world.client());
     live.create(fragmented(all_from(0)));
     whole.create(all_from(0));
@@ -128,7 +128,7 @@ fn large_answers_are_split_for_those_who_asked() {
 #[test]
 fn a_single_event_above_the_bound_is_one_answer() {
     let limits = Limits { fragment_bytes_max: 100, ..Limits::default() };
-    let world = World::new(limits);
+    let world = TestHub::new(limits);
     let mut client = world.client();
     client.create(fragmented(all_from(0)));
     world.commit(&[Op::Put("a", vec![7; 500])]);
@@ -140,7 +140,7 @@ fn a_single_event_above_the_bound_is_one_answer() {
 #[test]
 fn what_waits_for_a_late_client_comes_in_one_answer_to_each_watcher() {
     let limits = Limits { response_bytes_max: 2048, ..Limits::default() };
-    let world = World::new(limits);
+    let world = TestHub::new(limits);
     let mut client = world.client();
     client.create(key("a"));
     client.create(key("a"));
@@ -166,7 +166,7 @@ fn what_waits_for_a_late_client_comes_in_one_answer_to_each_watcher() {
 
 #[test]
 fn a_watcher_that_came_later_gets_its_part_of_what_waits() {
-    let world = World::default();
+    let world = TestHub::default();
     let mut client = world.client();
     client.create(key("a"));
     client.read_all();
@@ -183,7 +183,7 @@ fn a_watcher_that_came_later_gets_its_part_of_what_waits() {
 
 #[test]
 fn several_revisions_of_one_entry_come_in_one_answer() {
-    let world = World::default();
+    let world = TestHub::default();
     let mut client = world.client();
     client.create(key("a"));
     let put = |value: &str| world.ledger.commit(&[Op::Put("a", value.into())]).expect("a change");

@@ -1,6 +1,6 @@
 //! Progress: asked for and periodic, never ahead of events, never below a start.
 
-use crate::support::{World, all_from, header, key, names};
+use crate::support::{TestHub, all_from, header, key, names};
 use engram_watch::Limits;
 use proto::etcdserverpb::WatchCreateRequest;
 
@@ -10,7 +10,7 @@ fn notified(request: WatchCreateRequest) -> WatchCreateRequest {
 
 #[test]
 fn a_request_is_answered_for_the_whole_stream() {
-    let world = World::default();
+    let world = TestHub::default();
     let mut client = world.client();
     client.create(key("a"));
     client.create(key("b"));
@@ -25,7 +25,7 @@ fn a_request_is_answered_for_the_whole_stream() {
 
 #[test]
 fn a_request_without_watchers_is_not_answered() {
-    let world = World::default();
+    let world = TestHub::default();
     let mut client = world.client();
     client.progress();
     assert!(client.read().is_none());
@@ -33,7 +33,7 @@ fn a_request_without_watchers_is_not_answered() {
 
 #[test]
 fn progress_comes_behind_the_events_it_speaks_of() {
-    let world = World::default();
+    let world = TestHub::default();
     let mut client = world.client();
     client.create(key("a"));
     world.put("a", "1");
@@ -47,7 +47,7 @@ fn progress_comes_behind_the_events_it_speaks_of() {
 
 #[test]
 fn a_stream_with_a_watcher_behind_says_nothing() {
-    let world = World::default();
+    let world = TestHub::default();
     world.put("a", "1");
     let mut client = world.client();
     client.create(key("b"));
@@ -61,7 +61,7 @@ fn a_stream_with_a_watcher_behind_says_nothing() {
 
 #[test]
 fn a_stream_with_a_start_ahead_says_nothing() {
-    let world = World::default();
+    let world = TestHub::default();
     let mut client = world.client();
     client.create(all_from(2));
     client.create(all_from(4));
@@ -81,7 +81,7 @@ fn a_stream_with_a_start_ahead_says_nothing() {
 
 #[test]
 fn a_canceled_start_ahead_is_not_waited_for() {
-    let world = World::default();
+    let world = TestHub::default();
     let mut client = world.client();
     client.create(key("a"));
     client.create(all_from(100));
@@ -93,7 +93,7 @@ fn a_canceled_start_ahead_is_not_waited_for() {
 
 #[test]
 fn an_overflow_takes_queued_progress_along() {
-    let world = World::new(Limits { queue_items_max: 2, ..Limits::default() });
+    let world = TestHub::new(Limits { queue_items_max: 2, ..Limits::default() });
     let mut client = world.client();
     client.create(key("a"));
     client.read_all();
@@ -112,7 +112,7 @@ fn an_overflow_takes_queued_progress_along() {
 
 #[test]
 fn a_tick_tells_idle_watchers_that_asked_for_it() {
-    let world = World::default();
+    let world = TestHub::default();
     let mut client = world.client();
     client.create(notified(key("a")));
     client.create(key("a"));
@@ -126,7 +126,7 @@ fn a_tick_tells_idle_watchers_that_asked_for_it() {
 
 #[test]
 fn a_tick_is_skipped_after_events() {
-    let world = World::default();
+    let world = TestHub::default();
     let mut client = world.client();
     client.create(notified(key("a")));
     world.put("a", "2");
@@ -139,7 +139,7 @@ fn a_tick_is_skipped_after_events() {
 
 #[test]
 fn a_tick_is_skipped_after_events_from_history() {
-    let world = World::default();
+    let world = TestHub::default();
     world.put("a", "2");
     let mut client = world.client();
     client.create(notified(all_from(2)));
@@ -152,7 +152,7 @@ fn a_tick_is_skipped_after_events_from_history() {
 
 #[test]
 fn ticks_do_not_pile_up_for_a_client_that_does_not_read() {
-    let world = World::default();
+    let world = TestHub::default();
     let mut client = world.client();
     client.create(notified(key("a")));
     client.read_all();
@@ -164,7 +164,7 @@ fn ticks_do_not_pile_up_for_a_client_that_does_not_read() {
 
 #[test]
 fn a_tick_is_silent_while_behind_or_before_the_start() {
-    let world = World::default();
+    let world = TestHub::default();
     world.put("a", "2");
     let mut client = world.client();
     client.create(notified(all_from(2)));
@@ -177,7 +177,7 @@ fn a_tick_is_silent_while_behind_or_before_the_start() {
 
 #[test]
 fn an_id_used_again_does_not_get_the_progress_of_the_first() {
-    let world = World::default();
+    let world = TestHub::default();
     let mut client = world.client();
     client.create(WatchCreateRequest { watch_id: 5, ..notified(key("a")) });
     client.read_all();

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::support::{Client, all_from, all_names, key};
+use crate::support::{StreamClient, all_from, all_names, key};
 use bytes::Bytes;
 use engram_watch::{Hub, Limits};
 use proto::etcdserverpb::{
@@ -11,15 +11,15 @@ use proto::etcdserverpb::{
 use proto::log::command::Request;
 use proto::log::{Batch, Command};
 use store::engine::Memory;
-use store::{Answers, CompactProgress, LogId, Store, StoreOptions};
+use store::{AnswerMode, CompactProgress, LogId, Store, StoreOptions};
 
-struct Member {
+struct WatchedStore {
     store: Store,
     hub: Hub,
     index: u64,
 }
 
-impl Member {
+impl WatchedStore {
     fn new() -> Self {
         let store =
             Store::open(Arc::new(Memory::new()), StoreOptions::default()).expect("memory works");
@@ -34,7 +34,7 @@ impl Member {
         let commands = requests.into_iter().map(command).collect();
         let batch = Batch { state_machine_version: 1, commands };
         let at = LogId { term: 1, index: self.index };
-        let applied = self.store.apply(at, &batch, Answers::Skip).expect("memory works");
+        let applied = self.store.apply(at, &batch, AnswerMode::Skip).expect("memory works");
         self.hub.publish(&applied.events);
     }
 
@@ -44,9 +44,9 @@ impl Member {
         while self.store.compact_step(1).expect("memory works") != CompactProgress::Idle {}
     }
 
-    fn client(&self) -> Client {
+    fn client(&self) -> StreamClient {
         let (control, output) = self.hub.open_stream();
-        Client { control, output }
+        StreamClient { control, output }
     }
 }
 
@@ -70,7 +70,7 @@ fn events(answers: &[WatchResponse]) -> Vec<proto::mvccpb::Event> {
 
 #[test]
 fn live_and_late_watchers_hear_the_same() {
-    let mut member = Member::new();
+    let mut member = WatchedStore::new();
     let mut live = member.client();
     live.create(with_previous(all_from(0)));
     member.apply(vec![put("a", "1"), put("b", "1"), put("a", "2")]);
@@ -87,7 +87,7 @@ fn live_and_late_watchers_hear_the_same() {
 
 #[test]
 fn a_delete_at_the_compact_revision_is_heard_from_there() {
-    let mut member = Member::new();
+    let mut member = WatchedStore::new();
     member.apply(vec![put("a", "1"), put("b", "1")]);
     member.apply(vec![delete("a"), put("b", "2")]);
     member.compact(4);
@@ -103,7 +103,7 @@ fn a_delete_at_the_compact_revision_is_heard_from_there() {
 
 #[test]
 fn a_newer_generation_of_state_is_caught_up_with() {
-    let mut behind = Member::new();
+    let mut behind = WatchedStore::new();
     behind.apply(vec![put("a", "1")]);
     let mut client = behind.client();
     client.create(key("a"));
@@ -114,7 +114,7 @@ fn a_newer_generation_of_state_is_caught_up_with() {
     for index in 1..=4 {
         let commands = vec![Command { header: None, request: Some(put("a", "again")) }];
         let batch = Batch { state_machine_version: 1, commands };
-        ahead.apply(LogId { term: 1, index }, &batch, Answers::Skip).expect("memory works");
+        ahead.apply(LogId { term: 1, index }, &batch, AnswerMode::Skip).expect("memory works");
     }
     drop(ahead);
     behind.store.install(engine).expect("memory works");

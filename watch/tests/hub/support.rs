@@ -35,11 +35,11 @@ struct Book {
 #[derive(Default)]
 pub struct Ledger {
     book: Mutex<Book>,
-    during_read: Mutex<Vec<Meanwhile>>,
+    during_read: Mutex<Vec<DuringRead>>,
 }
 
 /// Something that happens while a client reads history.
-pub type Meanwhile = Box<dyn FnOnce() + Send>;
+pub type DuringRead = Box<dyn FnOnce() + Send>;
 
 impl Ledger {
     /// Applies the operations as one revision. Deletes of missing keys change nothing.
@@ -69,7 +69,7 @@ impl Ledger {
     }
 
     /// Lets something happen in the middle of the next read of events.
-    pub fn during_read(&self, meanwhile: Meanwhile) {
+    pub fn during_read(&self, meanwhile: DuringRead) {
         self.during_read.lock().expect("no test panics with the list").push(meanwhile);
     }
 
@@ -175,12 +175,12 @@ impl History for Ledger {
 }
 
 /// A hub over a ledger.
-pub struct World {
+pub struct TestHub {
     pub ledger: Arc<Ledger>,
     pub hub: Hub,
 }
 
-impl World {
+impl TestHub {
     pub fn new(limits: Limits) -> Self {
         let ledger = Arc::new(Ledger::default());
         Self { hub: Hub::new(Arc::clone(&ledger) as Arc<dyn History>, limits), ledger }
@@ -201,25 +201,25 @@ impl World {
         self.commit(&[Op::Delete(key)])
     }
 
-    pub fn client(&self) -> Client {
+    pub fn client(&self) -> StreamClient {
         let (control, output) = self.hub.open_stream();
-        Client { control, output }
+        StreamClient { control, output }
     }
 }
 
-impl Default for World {
+impl Default for TestHub {
     fn default() -> Self {
         Self::new(Limits::default())
     }
 }
 
 /// One stream.
-pub struct Client {
+pub struct StreamClient {
     pub control: WatchControl,
     pub output: WatchOutput,
 }
 
-impl Client {
+impl StreamClient {
     pub fn create(&self, request: WatchCreateRequest) {
         now(self.control.create(request)).expect("there is room for the answer");
     }

@@ -64,7 +64,7 @@ pub(crate) fn run(root: &Path, words: &[String]) -> Result<bool> {
         if blocks.is_empty() {
             continue;
         }
-        let mut page = Page::new(root)?;
+        let mut page = PageRun::new(root)?;
         for block in &blocks {
             match page.run(block) {
                 Ok(()) => passed += 1,
@@ -86,7 +86,7 @@ pub(crate) fn run(root: &Path, words: &[String]) -> Result<bool> {
 /// Stops at the first failure: the blocks after it would each wait for minutes in vain.
 fn run_in_sandbox(root: &Path, pages: &[(String, String)]) -> Result<bool> {
     for (path, text) in pages {
-        let mut page = Page::new(root)?;
+        let mut page = PageRun::new(root)?;
         (page.client_port, page.kube_port, page.is_in_sandbox) = (2379, 6443, true);
         sandbox::furnish(root, &page.folder)?;
         for block in blocks(text)? {
@@ -150,7 +150,7 @@ fn mode_of(says: &str) -> Result<Mode> {
 }
 
 /// One page under way: its folder, its ports, what runs in the background.
-struct Page {
+struct PageRun {
     root: PathBuf,
     folder: PathBuf,
     /// The next one is free as well: it is the peer port.
@@ -160,7 +160,7 @@ struct Page {
     background: Vec<Child>,
 }
 
-impl Page {
+impl PageRun {
     fn new(root: &Path) -> Result<Self> {
         let client_port = programs::free_port_with(&[1])?;
         // Sandboxes share the temporary folder, but neither ports nor process ids.
@@ -265,7 +265,7 @@ impl Page {
     }
 }
 
-impl Drop for Page {
+impl Drop for PageRun {
     fn drop(&mut self) {
         for child in &mut self.background {
             stop(child);

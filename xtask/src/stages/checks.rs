@@ -5,11 +5,11 @@ use std::path::Path;
 
 use anyhow::{Result, ensure};
 
-use super::report::Report;
+use super::report::StageReport;
 use super::run::{plain, quiet, with_env};
 
 /// Formatting, lints on all code, `cargo doc` and tidy.
-pub(crate) fn source(root: &Path, report: &mut Report) {
+pub(crate) fn source(root: &Path, report: &mut StageReport) {
     report.check("formatting", || plain(root, "cargo", &["fmt", "--all", "--check"]));
     report.check("tidy", || crate::tidy::run(root));
     let clippy =

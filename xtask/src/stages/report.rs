@@ -5,25 +5,25 @@ use std::time::Duration;
 use anyhow::Result;
 
 use super::count::Count;
-use super::run::Outcome;
+use super::run::StageOutcome;
 
 /// How much of a failure's line the end repeats.
 const FAILURE_CHARS_MAX: usize = 200;
 
 /// The stages so far.
 #[derive(Default)]
-pub(crate) struct Report {
-    rows: Vec<(&'static str, Outcome)>,
+pub(crate) struct StageReport {
+    rows: Vec<(&'static str, StageOutcome)>,
     total: Count,
 }
 
-impl Report {
+impl StageReport {
     /// A stage whose tests were counted.
-    pub(crate) fn add(&mut self, name: &'static str, outcome: Result<Outcome>) {
+    pub(crate) fn add(&mut self, name: &'static str, outcome: Result<StageOutcome>) {
         let outcome = outcome.unwrap_or_else(|error| {
             println!("{name}: {error:#}");
             let count = Count { passed: 0, failed: 1 };
-            Outcome { count, took: Duration::ZERO, failures: vec![format!("{error:#}")] }
+            StageOutcome { count, took: Duration::ZERO, failures: vec![format!("{error:#}")] }
         });
         self.total += outcome.count;
         self.rows.push((name, outcome));
@@ -37,7 +37,7 @@ impl Report {
         let count = |passed: bool| Count { passed: passed.into(), failed: (!passed).into() };
         self.add(
             name,
-            outcome.map(|passed| Outcome {
+            outcome.map(|passed| StageOutcome {
                 count: count(passed),
                 took: started.elapsed(),
                 failures: Vec::new(),
@@ -57,7 +57,7 @@ impl Report {
     /// Prints the table; `true` when nothing failed.
     pub(crate) fn print(&self, took: Duration) -> bool {
         println!("\n{:<28} {:>8} {:>8} {:>8}", "stage", "passed", "failed", "seconds");
-        for (name, Outcome { count, took, .. }) in &self.rows {
+        for (name, StageOutcome { count, took, .. }) in &self.rows {
             let seconds = took.as_secs();
             println!("{name:<28} {:>8} {:>8} {seconds:>8}", count.passed, count.failed);
         }

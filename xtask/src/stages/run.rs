@@ -91,7 +91,7 @@ pub(crate) fn step(root: &Path, script: &str, arguments: &[&str]) -> Result<bool
 }
 
 /// What a stage came to.
-pub(crate) struct Outcome {
+pub(crate) struct StageOutcome {
     /// Its tests.
     pub(crate) count: Count,
     /// How long it ran.
@@ -106,7 +106,7 @@ const FAILURES_MAX: usize = 8;
 
 /// Runs a stage and counts its tests. A program that fails without a failed test, or ends without a
 /// count, is one.
-pub(crate) fn counted(root: &Path, target: &Path, stage: &Stage) -> Result<Outcome> {
+pub(crate) fn counted(root: &Path, target: &Path, stage: &Stage) -> Result<StageOutcome> {
     let started = Instant::now();
     println!("\n== {}", stage.name);
     let mut child = command_for(&stage.program)
@@ -152,7 +152,7 @@ pub(crate) fn counted(root: &Path, target: &Path, stage: &Stage) -> Result<Outco
     } else if failures.is_empty() {
         failures = last.into();
     }
-    Ok(Outcome { count, took: started.elapsed(), failures })
+    Ok(StageOutcome { count, took: started.elapsed(), failures })
 }
 
 /// Whether a line is for people: not the thousand tests that passed, and not the empty suites.

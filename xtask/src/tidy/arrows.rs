@@ -8,12 +8,12 @@ use std::process::Command;
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
-use super::rooms::{CRATES, Owner, ROOMS, Room, room_named};
+use super::rooms::{CRATES, CrateOwner, ROOMS, Room, room_named};
 use super::{Findings, Rule};
 
 /// How a dependency is declared.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Kind {
+enum DependencyKind {
     Normal,
     Build,
     Test,
@@ -40,9 +40,9 @@ pub(crate) fn check(root: &Path, findings: &mut Findings) -> Result<()> {
         lints(manifest, &place, findings)?;
         for dependency in package["dependencies"].as_array().into_iter().flatten() {
             let kind = match dependency["kind"].as_str() {
-                Some("dev") => Kind::Test,
-                Some("build") => Kind::Build,
-                _ => Kind::Normal,
+                Some("dev") => DependencyKind::Test,
+                Some("build") => DependencyKind::Build,
+                _ => DependencyKind::Normal,
             };
             let uses = dependency["name"].as_str().unwrap_or_default();
             check_dependency(room, uses, kind, &place, findings);
@@ -63,9 +63,15 @@ fn metadata(root: &Path) -> Result<Value> {
     serde_json::from_slice(&output.stdout).context("reading cargo metadata")
 }
 
-fn check_dependency(room: &Room, uses: &str, kind: Kind, place: &str, findings: &mut Findings) {
+fn check_dependency(
+    room: &Room,
+    uses: &str,
+    kind: DependencyKind,
+    place: &str,
+    findings: &mut Findings,
+) {
     if let Some(other) = room_named(uses) {
-        let in_tests = kind == Kind::Test && room.tests_use.contains(&other.name);
+        let in_tests = kind == DependencyKind::Test && room.tests_use.contains(&other.name);
         if other.name != room.name && !room.uses.contains(&other.name) && !in_tests {
             let message = format!("{} may not use {}", room.name, other.name);
             findings.add(Rule::Arrow, place, 0, message);
@@ -78,11 +84,11 @@ fn check_dependency(room: &Room, uses: &str, kind: Kind, place: &str, findings: 
         return;
     };
     let allowed = match owner {
-        Owner::Anyone => true,
-        Owner::Rooms(rooms) => rooms.contains(&room.name),
-        Owner::Tests(rooms) => kind == Kind::Test && rooms.contains(&room.name),
-        Owner::RoomsAndTests(rooms, tests) => {
-            rooms.contains(&room.name) || kind == Kind::Test && tests.contains(&room.name)
+        CrateOwner::Anyone => true,
+        CrateOwner::Rooms(rooms) => rooms.contains(&room.name),
+        CrateOwner::Tests(rooms) => kind == DependencyKind::Test && rooms.contains(&room.name),
+        CrateOwner::RoomsAndTests(rooms, tests) => {
+            rooms.contains(&room.name) || kind == DependencyKind::Test && tests.contains(&room.name)
         }
     };
     if !allowed {
@@ -116,10 +122,10 @@ pub(crate) fn owners() -> String {
     let mut table = String::from("| crate | rooms that may name it |\n|---|---|\n");
     for (name, owner) in CRATES {
         let (rooms, tests) = match owner {
-            Owner::Anyone => continue,
-            Owner::Rooms(rooms) => (*rooms, &[][..]),
-            Owner::Tests(tests) => (&[][..], *tests),
-            Owner::RoomsAndTests(rooms, tests) => (*rooms, *tests),
+            CrateOwner::Anyone => continue,
+            CrateOwner::Rooms(rooms) => (*rooms, &[][..]),
+            CrateOwner::Tests(tests) => (&[][..], *tests),
+            CrateOwner::RoomsAndTests(rooms, tests) => (*rooms, *tests),
         };
         let tests = tests.iter().map(|room| format!("{room} (tests)"));
         let rooms: Vec<String> = rooms.iter().map(|&room| room.to_owned()).chain(tests).collect();

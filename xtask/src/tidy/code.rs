@@ -44,7 +44,7 @@ pub(crate) fn check(path: &str, text: &str, findings: &mut Findings) {
         }
     };
     let room = room_of(path).map_or("", |room| room.name);
-    let mut look = Look {
+    let mut look = FileVisitor {
         path,
         room,
         names: BTreeMap::new(),
@@ -107,7 +107,7 @@ fn leaves(
     }
 }
 
-struct Look<'a> {
+struct FileVisitor<'a> {
     path: &'a str,
     room: &'static str,
     names: BTreeMap<String, Vec<String>>,
@@ -115,7 +115,7 @@ struct Look<'a> {
     findings: &'a mut Findings,
 }
 
-impl Look<'_> {
+impl FileVisitor<'_> {
     fn add(&mut self, rule: Rule, line: usize, message: impl Into<String>) {
         self.findings.add(rule, self.path, line, message);
     }
@@ -250,7 +250,7 @@ fn is_test_attribute(attribute: &syn::Attribute) -> bool {
     list.path.is_ident("cfg") && names_test && !text.contains("not")
 }
 
-impl<'ast> Visit<'ast> for Look<'_> {
+impl<'ast> Visit<'ast> for FileVisitor<'_> {
     fn visit_item_mod(&mut self, item: &'ast syn::ItemMod) {
         self.within(&item.attrs, |look| visit::visit_item_mod(look, item));
     }

@@ -242,7 +242,7 @@ pub(crate) const ROOMS: &[Room] = &[
 
 /// Who may name a crate of others.
 #[derive(Debug)]
-pub(crate) enum Owner {
+pub(crate) enum CrateOwner {
     /// Every room (the purity bans of [`super::bans`] still hold).
     Anyone,
     /// These rooms alone.
@@ -253,10 +253,10 @@ pub(crate) enum Owner {
     RoomsAndTests(&'static [&'static str], &'static [&'static str]),
 }
 
-use Owner::{Anyone, Rooms, RoomsAndTests, Tests};
+use CrateOwner::{Anyone, Rooms, RoomsAndTests, Tests};
 
 /// Every crate of others that a room depends on directly, with the rooms that may name it.
-pub(crate) const CRATES: &[(&str, Owner)] = &[
+pub(crate) const CRATES: &[(&str, CrateOwner)] = &[
     // One owner each: these are what the rooms are there to hide.
     ("openraft", Rooms(&["raft"])),
     ("openraft-rt", Rooms(&["raft"])),

@@ -292,8 +292,8 @@ mod tests {
 
     use proto::etcdserverpb::{Member, StatusResponse};
 
-    use super::super::super::observe::{Metrics, Sample, Target};
-    use super::super::finding::Verdict;
+    use super::super::super::observe::{ObservedTarget, Sample, ScrapedMetrics};
+    use super::super::finding::DoctorVerdict;
     use super::{clocks, disk, hashes, lag, leader, learners, members, quorum, quota, versions};
 
     fn member(id: u64) -> Sample {
@@ -310,11 +310,11 @@ mod tests {
                     etcd_disk_wal_fsync_duration_seconds_bucket{le=\"0.5\"} 100\n";
         let member = Member { id, name: format!("m{id}"), ..Default::default() };
         Sample {
-            target: Target { member: Some(member), endpoint: Some(format!("m{id}:1")) },
+            target: ObservedTarget { member: Some(member), endpoint: Some(format!("m{id}:1")) },
             at: Instant::now(),
             took: Duration::ZERO,
             status: Ok(status),
-            metrics: Some(Metrics::parse(sync)),
+            metrics: Some(ScrapedMetrics::parse(sync)),
             clock_ahead_s: Some(0.3),
         }
     }
@@ -335,20 +335,20 @@ mod tests {
     fn three_members_in_order_are_well() {
         let samples = [member(1), member(2), member(3)];
         for finding in super::all(&samples) {
-            assert_eq!(finding.verdict, Verdict::Well, "{finding:?}");
+            assert_eq!(finding.verdict, DoctorVerdict::Well, "{finding:?}");
         }
     }
 
     #[test]
     fn the_margin_of_the_quorum_is_judged() {
         let verdict = |samples: &[Sample]| quorum(samples).verdict;
-        assert_eq!(verdict(&[member(1), member(2), down(3)]), Verdict::Warning);
-        assert_eq!(verdict(&[member(1), down(2), down(3)]), Verdict::Bad);
-        assert_eq!(verdict(&[member(1), member(2)]), Verdict::Warning);
-        assert_eq!(verdict(&[member(1)]), Verdict::Well);
-        let pending = Metrics::parse("engram_raft_pending_voters 1\n");
+        assert_eq!(verdict(&[member(1), member(2), down(3)]), DoctorVerdict::Warning);
+        assert_eq!(verdict(&[member(1), down(2), down(3)]), DoctorVerdict::Bad);
+        assert_eq!(verdict(&[member(1), member(2)]), DoctorVerdict::Warning);
+        assert_eq!(verdict(&[member(1)]), DoctorVerdict::Well);
+        let pending = ScrapedMetrics::parse("engram_raft_pending_voters 1\n");
         let alone = Sample { metrics: Some(pending), ..member(1) };
-        assert_eq!(verdict(&[alone, down(2)]), Verdict::Well, "no majority needs the second");
+        assert_eq!(verdict(&[alone, down(2)]), DoctorVerdict::Well, "no majority needs the second");
         let finding = members(&[member(1), down(3)]);
         assert!(finding.evidence.contains("m3 does not answer (refused)"), "{finding:?}");
     }
@@ -356,43 +356,47 @@ mod tests {
     #[test]
     fn a_missing_leader_is_bad_and_two_are_odd() {
         let lost = with(1, |status| status.leader = 0);
-        assert_eq!(leader(&[lost]).verdict, Verdict::Bad);
+        assert_eq!(leader(&[lost]).verdict, DoctorVerdict::Bad);
         let other = with(2, |status| status.leader = 2);
-        assert_eq!(leader(&[member(1), other]).verdict, Verdict::Warning);
+        assert_eq!(leader(&[member(1), other]).verdict, DoctorVerdict::Warning);
     }
 
     #[test]
     fn what_is_behind_slow_full_or_off_is_named() {
         let late = with(2, |status| status.raft_applied_index = 3_000);
-        assert_eq!(lag(&[member(1), late]).verdict, Verdict::Bad);
+        assert_eq!(lag(&[member(1), late]).verdict, DoctorVerdict::Bad);
         let full = with(2, |status| status.db_size = 85);
         let finding = quota(&[member(1), full]);
-        assert_eq!(finding.verdict, Verdict::Warning);
+        assert_eq!(finding.verdict, DoctorVerdict::Warning);
         assert!(finding.evidence.contains("m2 uses 85 %"), "{finding:?}");
-        let slow = Metrics::parse("etcd_disk_wal_fsync_duration_seconds_bucket{le=\"0.064\"} 9\n");
-        assert_eq!(disk(&[Sample { metrics: Some(slow), ..member(1) }]).verdict, Verdict::Warning);
-        assert_eq!(disk(&[Sample { metrics: None, ..member(1) }]).verdict, Verdict::Warning);
+        let slow =
+            ScrapedMetrics::parse("etcd_disk_wal_fsync_duration_seconds_bucket{le=\"0.064\"} 9\n");
+        assert_eq!(
+            disk(&[Sample { metrics: Some(slow), ..member(1) }]).verdict,
+            DoctorVerdict::Warning
+        );
+        assert_eq!(disk(&[Sample { metrics: None, ..member(1) }]).verdict, DoctorVerdict::Warning);
         let off = Sample { clock_ahead_s: Some(-90.0), ..member(1) };
-        assert_eq!(clocks(&[off]).verdict, Verdict::Bad);
+        assert_eq!(clocks(&[off]).verdict, DoctorVerdict::Bad);
         let mut learner = member(3);
         learner.target.member = Some(Member { is_learner: true, ..Default::default() });
-        assert_eq!(learners(&[learner]).verdict, Verdict::Warning);
+        assert_eq!(learners(&[learner]).verdict, DoctorVerdict::Warning);
     }
 
     #[test]
     fn versions_may_be_one_minor_apart_for_a_while() {
         let old = |text: &'static str| with(2, move |status| status.version = text.into());
-        assert_eq!(versions(&[member(1), old("3.6.14")]).verdict, Verdict::Warning);
-        assert_eq!(versions(&[member(1), old("3.5.1")]).verdict, Verdict::Bad);
-        assert_eq!(versions(&[member(1), old("3.7.2")]).verdict, Verdict::Warning);
+        assert_eq!(versions(&[member(1), old("3.6.14")]).verdict, DoctorVerdict::Warning);
+        assert_eq!(versions(&[member(1), old("3.5.1")]).verdict, DoctorVerdict::Bad);
+        assert_eq!(versions(&[member(1), old("3.7.2")]).verdict, DoctorVerdict::Warning);
     }
 
     #[test]
     fn hashes_are_compared_only_at_one_compaction() {
         let row = |name: &str, compacted, hash| (name.to_owned(), compacted, hash);
         let verdict = |rows: &[_]| hashes(5, rows).verdict;
-        assert_eq!(verdict(&[row("a", 1, 7), row("b", 1, 7)]), Verdict::Well);
-        assert_eq!(verdict(&[row("a", 1, 7), row("b", 1, 8)]), Verdict::Bad);
-        assert_eq!(verdict(&[row("a", 1, 7), row("b", 2, 8)]), Verdict::Warning);
+        assert_eq!(verdict(&[row("a", 1, 7), row("b", 1, 7)]), DoctorVerdict::Well);
+        assert_eq!(verdict(&[row("a", 1, 7), row("b", 1, 8)]), DoctorVerdict::Bad);
+        assert_eq!(verdict(&[row("a", 1, 7), row("b", 2, 8)]), DoctorVerdict::Warning);
     }
 }

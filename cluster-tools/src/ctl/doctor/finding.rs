@@ -1,16 +1,16 @@
 //! What a check found.
 
-use super::super::show::{Doc, Object};
+use super::super::show::{Doc, MapBuilder};
 
 /// How bad it is; the order is that of badness.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Verdict {
+pub(super) enum DoctorVerdict {
     Well,
     Warning,
     Bad,
 }
 
-impl Verdict {
+impl DoctorVerdict {
     pub(super) fn word(self) -> &'static str {
         match self {
             Self::Well => "ok",
@@ -33,22 +33,22 @@ impl Verdict {
 #[derive(Debug)]
 pub(super) struct Finding {
     pub(super) check: &'static str,
-    pub(super) verdict: Verdict,
+    pub(super) verdict: DoctorVerdict,
     pub(super) evidence: String,
     pub(super) next: Option<String>,
 }
 
 impl Finding {
     pub(super) fn well(check: &'static str, evidence: String) -> Self {
-        Self { check, verdict: Verdict::Well, evidence, next: None }
+        Self { check, verdict: DoctorVerdict::Well, evidence, next: None }
     }
 
     pub(super) fn warning(check: &'static str, evidence: String) -> Self {
-        Self { verdict: Verdict::Warning, ..Self::well(check, evidence) }
+        Self { verdict: DoctorVerdict::Warning, ..Self::well(check, evidence) }
     }
 
     pub(super) fn bad(check: &'static str, evidence: String) -> Self {
-        Self { verdict: Verdict::Bad, ..Self::well(check, evidence) }
+        Self { verdict: DoctorVerdict::Bad, ..Self::well(check, evidence) }
     }
 
     #[must_use]
@@ -59,8 +59,8 @@ impl Finding {
 
     /// Of several members: the worst, with what is said of each that is not well.
     pub(super) fn worst(check: &'static str, parts: Vec<Finding>, well: String) -> Self {
-        let verdict = parts.iter().map(|part| part.verdict).max().unwrap_or(Verdict::Well);
-        let bad: Vec<_> = parts.iter().filter(|part| part.verdict != Verdict::Well).collect();
+        let verdict = parts.iter().map(|part| part.verdict).max().unwrap_or(DoctorVerdict::Well);
+        let bad: Vec<_> = parts.iter().filter(|part| part.verdict != DoctorVerdict::Well).collect();
         if bad.is_empty() {
             return Self::well(check, well);
         }
@@ -71,7 +71,7 @@ impl Finding {
     }
 
     pub(super) fn document(&self) -> Doc {
-        Object::new()
+        MapBuilder::new()
             .with("check", self.check)
             .with("verdict", self.verdict.word())
             .with("evidence", &self.evidence)

@@ -16,10 +16,10 @@ use futures::future::join_all;
 
 use super::global::Global;
 use super::observe::{self, Sample};
-use super::show::{Doc, Object};
+use super::show::{Doc, MapBuilder};
 use super::{endpoint, show};
 use crate::ToolError;
-use finding::{Finding, Verdict};
+use finding::{DoctorVerdict, Finding};
 
 /// Options of `doctor`.
 #[derive(Debug, Args)]
@@ -37,12 +37,14 @@ pub(crate) async fn run(global: &Global, doctor: Doctor) -> Result<(), ToolError
     brisk.command_timeout = global.command_timeout.min(Duration::from_secs(3));
     brisk.dialing.request_timeout = Some(brisk.command_timeout);
     let findings = examine(&brisk, &doctor).await;
-    let worst = findings.iter().map(|finding| finding.verdict).max().unwrap_or(Verdict::Well);
-    let shown: Vec<_> =
-        findings.iter().filter(|found| !doctor.quiet || found.verdict != Verdict::Well).collect();
+    let worst = findings.iter().map(|finding| finding.verdict).max().unwrap_or(DoctorVerdict::Well);
+    let shown: Vec<_> = findings
+        .iter()
+        .filter(|found| !doctor.quiet || found.verdict != DoctorVerdict::Well)
+        .collect();
     global.output.show(
         || {
-            Object::new()
+            MapBuilder::new()
                 .with("verdict", worst.word())
                 .with("findings", Doc::list(shown.iter().copied(), Finding::document))
                 .into()
@@ -59,12 +61,12 @@ pub(crate) async fn run(global: &Global, doctor: Doctor) -> Result<(), ToolError
     }
 }
 
-fn summary(findings: &[Finding], worst: Verdict) -> String {
+fn summary(findings: &[Finding], worst: DoctorVerdict) -> String {
     let count = |verdict| findings.iter().filter(|found| found.verdict == verdict).count();
-    let (warnings, bad) = (count(Verdict::Warning), count(Verdict::Bad));
+    let (warnings, bad) = (count(DoctorVerdict::Warning), count(DoctorVerdict::Bad));
     let all = findings.len();
     match worst {
-        Verdict::Well => format!("{all} checks: all is well"),
+        DoctorVerdict::Well => format!("{all} checks: all is well"),
         _ => format!("{all} checks: {bad} need you now, {warnings} warnings"),
     }
 }

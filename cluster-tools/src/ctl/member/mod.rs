@@ -19,7 +19,7 @@ use crate::ToolError;
 
 /// The verbs of `member`.
 #[derive(Debug, Subcommand)]
-pub(crate) enum Verb {
+pub(crate) enum MemberVerb {
     /// List the members.
     List(List),
     /// Add a member, which is then started with the variables printed.
@@ -78,8 +78,8 @@ pub(crate) struct Update {
     peer_urls: Vec<String>,
 }
 
-pub(crate) async fn run(global: &Global, verb: Verb) -> Result<(), ToolError> {
-    if let Verb::Replace(replace) = verb {
+pub(crate) async fn run(global: &Global, verb: MemberVerb) -> Result<(), ToolError> {
+    if let MemberVerb::Replace(replace) = verb {
         return replace::run(global, replace).await;
     }
     let mut client = ClusterClient::new(global.channel().await?);
@@ -89,7 +89,7 @@ pub(crate) async fn run(global: &Global, verb: Verb) -> Result<(), ToolError> {
         format!("Member {id:16x} {verb} {word} cluster {cluster:16x}")
     };
     match verb {
-        Verb::List(list) => {
+        MemberVerb::List(list) => {
             let linearizable = list.consistency == Consistency::L;
             let answer = client.member_list(pb::MemberListRequest { linearizable }).await?;
             let answer = answer.into_inner();
@@ -106,25 +106,25 @@ pub(crate) async fn run(global: &Global, verb: Verb) -> Result<(), ToolError> {
                 || table(&answer.members),
             )
         }
-        Verb::Add(add) => self::add(global, &mut client, add).await,
-        Verb::Remove(OfMember { id }) => {
+        MemberVerb::Add(add) => self::add(global, &mut client, add).await,
+        MemberVerb::Remove(OfMember { id }) => {
             let answer = client.member_remove(pb::MemberRemoveRequest { id }).await?.into_inner();
             let header = answer.header.as_ref();
             output.say(&answer, || said("removed", id, header, "from"))
         }
-        Verb::Update(Update { member: OfMember { id }, peer_urls }) => {
+        MemberVerb::Update(Update { member: OfMember { id }, peer_urls }) => {
             let request = pb::MemberUpdateRequest { id, peer_urls };
             let answer = client.member_update(request).await?.into_inner();
             let header = answer.header.as_ref();
             output.say(&answer, || said("updated", id, header, "in"))
         }
-        Verb::Promote(OfMember { id }) => {
+        MemberVerb::Promote(OfMember { id }) => {
             let request = pb::MemberPromoteRequest { id };
             let answer = client.member_promote(request).await?.into_inner();
             let header = answer.header.as_ref();
             output.say(&answer, || said("promoted", id, header, "in"))
         }
-        Verb::Replace(_) => Ok(()),
+        MemberVerb::Replace(_) => Ok(()),
     }
 }
 

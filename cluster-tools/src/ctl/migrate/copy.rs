@@ -12,7 +12,7 @@ use proto::etcdserverpb::request_op::Request;
 use proto::mvccpb::KeyValue;
 
 use super::Work;
-use super::feed::{Feed, Forgotten, Heard, News};
+use super::feed::{Feed, FeedReading, FeedUpdate, HistoryGap};
 use crate::ToolError;
 use crate::catalogue::Id;
 
@@ -67,12 +67,12 @@ impl Work {
         &mut self,
         feed: &mut Feed,
         cursor: Option<&[u8]>,
-    ) -> Result<Option<Forgotten>, ToolError> {
+    ) -> Result<Option<HistoryGap>, ToolError> {
         loop {
             match feed.next(SOON).await? {
-                Heard::News(news) => self.take_behind(news, cursor).await?,
-                Heard::Nothing => return Ok(None),
-                Heard::Forgotten(forgotten) => return Ok(Some(forgotten)),
+                FeedReading::News(news) => self.take_behind(news, cursor).await?,
+                FeedReading::Nothing => return Ok(None),
+                FeedReading::Forgotten(forgotten) => return Ok(Some(forgotten)),
             }
         }
     }
@@ -80,7 +80,7 @@ impl Work {
     /// Applies the changes of keys below the cursor; `None`: of all.
     async fn take_behind(
         &mut self,
-        mut news: News,
+        mut news: FeedUpdate,
         cursor: Option<&[u8]>,
     ) -> Result<(), ToolError> {
         if let Some(cursor) = cursor {
@@ -98,7 +98,7 @@ impl Work {
         page: &[KeyValue],
     ) -> Result<(), ToolError> {
         let mut theirs = self.target_keys(key, end).await?;
-        let mut batch = Batch::default();
+        let mut batch = CopyBatch::default();
         for kv in page {
             let there = theirs.remove(&kv.key[..]);
             if there.is_some_and(|there| there.value == kv.value && there.lease == kv.lease) {
@@ -150,12 +150,12 @@ impl Work {
 
 /// Operations of one transaction.
 #[derive(Default)]
-struct Batch {
+struct CopyBatch {
     ops: Vec<pb::RequestOp>,
     bytes: usize,
 }
 
-impl Batch {
+impl CopyBatch {
     fn add(&mut self, op: pb::RequestOp, bytes: usize) {
         self.ops.push(op);
         self.bytes += bytes;

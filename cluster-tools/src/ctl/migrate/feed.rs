@@ -14,7 +14,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Status, Streaming};
 
-use super::side::{Prefix, Side};
+use super::side::{MigrationSide, Prefix};
 use crate::ToolError;
 use crate::catalogue::Id;
 
@@ -26,7 +26,7 @@ const REQUESTS_QUEUED_MAX: usize = 16;
 
 /// See the module's page.
 pub(super) struct Feed {
-    from: Side,
+    from: MigrationSide,
     range: Prefix,
     requests: mpsc::Sender<pb::WatchRequest>,
     answers: Streaming<pb::WatchResponse>,
@@ -36,7 +36,7 @@ pub(super) struct Feed {
 
 /// What one answer of the watch says.
 #[derive(Debug, Default)]
-pub(super) struct News {
+pub(super) struct FeedUpdate {
     /// Whole revisions, rising.
     pub(super) events: Vec<Event>,
     /// Everything up to this revision was handed out.
@@ -48,28 +48,28 @@ pub(super) struct News {
 #[error(
     "the source compacted its history up to revision {compacted} before revision {next} was copied"
 )]
-pub(super) struct Forgotten {
+pub(super) struct HistoryGap {
     /// The first revision that was not read.
     next: i64,
     /// Up to where the source was compacted.
     compacted: i64,
 }
 
-impl From<Forgotten> for ToolError {
-    fn from(forgotten: Forgotten) -> Self {
+impl From<HistoryGap> for ToolError {
+    fn from(forgotten: HistoryGap) -> Self {
         ToolError::of(Id::CopyDiffers, forgotten.to_string())
     }
 }
 
 /// One reading of the feed.
 #[derive(Debug)]
-pub(super) enum Heard {
+pub(super) enum FeedReading {
     /// Changes, or how far the watch is.
-    News(News),
+    News(FeedUpdate),
     /// Nothing came in time.
     Nothing,
     /// This feed has ended.
-    Forgotten(Forgotten),
+    Forgotten(HistoryGap),
 }
 
 impl Feed {
@@ -77,7 +77,10 @@ impl Feed {
     /// beginning.
     ///
     /// *Errors*: the source cannot be reached.
-    pub(super) async fn from_now_on(from: &Side, range: &Prefix) -> Result<Self, ToolError> {
+    pub(super) async fn from_now_on(
+        from: &MigrationSide,
+        range: &Prefix,
+    ) -> Result<Self, ToolError> {
         let mut feed = Self::open(from, range, 0).await?;
         while feed.next == 0 {
             match feed.answers.message().await? {
@@ -96,7 +99,7 @@ impl Feed {
 
     /// Watches from `revision` on. *Errors*: the source cannot be reached.
     pub(super) async fn open(
-        from: &Side,
+        from: &MigrationSide,
         range: &Prefix,
         revision: i64,
     ) -> Result<Self, ToolError> {
@@ -113,32 +116,32 @@ impl Feed {
     }
 
     /// The next answer, on a new connection when the old one is lost.
-    pub(super) async fn next(&mut self, wait: Duration) -> Result<Heard, ToolError> {
+    pub(super) async fn next(&mut self, wait: Duration) -> Result<FeedReading, ToolError> {
         loop {
             let Ok(answer) = tokio::time::timeout(wait, self.answers.message()).await else {
-                return Ok(Heard::Nothing);
+                return Ok(FeedReading::Nothing);
             };
             match answer {
                 Ok(Some(answer)) if answer.canceled && answer.compact_revision > 0 => {
                     let compacted = answer.compact_revision;
-                    return Ok(Heard::Forgotten(Forgotten { next: self.next, compacted }));
+                    return Ok(FeedReading::Forgotten(HistoryGap { next: self.next, compacted }));
                 }
                 Ok(Some(answer)) if answer.canceled => return Err(ended(&answer)),
                 Ok(Some(answer)) if answer.created => {}
-                Ok(Some(answer)) => return Ok(Heard::News(self.news(answer))),
+                Ok(Some(answer)) => return Ok(FeedReading::News(self.news(answer))),
                 Ok(None) => self.again(Status::unavailable("the watch ended")).await?,
                 Err(status) => self.again(status).await?,
             }
         }
     }
 
-    fn news(&mut self, answer: pb::WatchResponse) -> News {
+    fn news(&mut self, answer: pb::WatchResponse) -> FeedUpdate {
         let last = answer.events.last().and_then(|event| event.kv.as_ref());
         // Compat: an answer with events may stand behind its header's revision; one without says
         // that everything up to it was sent.
         let up_to = last.map_or(answer_revision(&answer), |kv| kv.mod_revision);
         self.next = self.next.max(up_to + 1);
-        News { events: answer.events, up_to }
+        FeedUpdate { events: answer.events, up_to }
     }
 
     async fn again(&mut self, mut why: Status) -> Result<(), ToolError> {
@@ -160,7 +163,7 @@ impl Feed {
 }
 
 async fn begin(
-    from: &Side,
+    from: &MigrationSide,
     range: &Prefix,
     revision: i64,
 ) -> Result<(mpsc::Sender<pb::WatchRequest>, Streaming<pb::WatchResponse>), Status> {

@@ -11,7 +11,7 @@ use tokio_stream::StreamExt as _;
 use tonic::{Code, Status};
 
 use super::BEAT;
-use super::side::Side;
+use super::side::MigrationSide;
 use crate::ToolError;
 
 /// *Units*: seconds a lease gets in the target when the source has none of its id any more: the
@@ -20,14 +20,14 @@ const ORPHAN_TTL_S: i64 = 60;
 
 /// See the module's page.
 #[derive(Default)]
-pub(super) struct Leases {
+pub(super) struct MigratedLeases {
     known: BTreeSet<i64>,
     renewed: Option<Instant>,
 }
 
-impl Leases {
+impl MigratedLeases {
     /// Takes over the leases that the target has already, so that none ends there by itself.
-    pub(super) async fn adopt(&mut self, to: &Side) -> Result<(), ToolError> {
+    pub(super) async fn adopt(&mut self, to: &MigrationSide) -> Result<(), ToolError> {
         let leases = to.lease().lease_leases(pb::LeaseLeasesRequest {}).await?.into_inner();
         self.known.extend(leases.leases.iter().map(|lease| lease.id));
         Ok(())
@@ -37,8 +37,8 @@ impl Leases {
     pub(super) async fn ensure(
         &mut self,
         id: i64,
-        from: &Side,
-        to: &Side,
+        from: &MigrationSide,
+        to: &MigrationSide,
     ) -> Result<(), ToolError> {
         if id == 0 || self.known.contains(&id) {
             return Ok(());
@@ -56,7 +56,11 @@ impl Leases {
     }
 
     /// Renews, unless it was done within the last beat.
-    pub(super) async fn renew_when_due(&mut self, from: &Side, to: &Side) -> Result<(), ToolError> {
+    pub(super) async fn renew_when_due(
+        &mut self,
+        from: &MigrationSide,
+        to: &MigrationSide,
+    ) -> Result<(), ToolError> {
         match self.renewed {
             Some(at) if at.elapsed() < BEAT => Ok(()),
             _ => self.renew(from, to).await,
@@ -64,7 +68,7 @@ impl Leases {
     }
 
     /// Renews in the target what lives in the source, and ends what ended there.
-    async fn renew(&mut self, from: &Side, to: &Side) -> Result<(), ToolError> {
+    async fn renew(&mut self, from: &MigrationSide, to: &MigrationSide) -> Result<(), ToolError> {
         self.renewed = Some(Instant::now());
         let mut living: BTreeMap<i64, bool> = BTreeMap::new();
         for id in &self.known {
@@ -88,7 +92,10 @@ impl Leases {
     }
 }
 
-async fn keep_alive(to: &Side, requests: Vec<pb::LeaseKeepAliveRequest>) -> Result<(), Status> {
+async fn keep_alive(
+    to: &MigrationSide,
+    requests: Vec<pb::LeaseKeepAliveRequest>,
+) -> Result<(), Status> {
     let requests = tokio_stream::iter(requests);
     let mut answers = to.lease().lease_keep_alive(requests).await?.into_inner();
     while let Some(answer) = answers.next().await {
@@ -98,7 +105,7 @@ async fn keep_alive(to: &Side, requests: Vec<pb::LeaseKeepAliveRequest>) -> Resu
 }
 
 async fn time_to_live(
-    side: &Side,
+    side: &MigrationSide,
     id: i64,
     keys: bool,
 ) -> Result<pb::LeaseTimeToLiveResponse, Status> {

@@ -30,9 +30,9 @@ use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
 use proto::mvccpb::Event;
 
-use self::feed::{Feed, Forgotten, Heard};
-use self::leases::Leases;
-use self::side::Side;
+use self::feed::{Feed, FeedReading, HistoryGap};
+use self::leases::MigratedLeases;
+use self::side::MigrationSide;
 use super::flags::login;
 use super::global::Global;
 use crate::ToolError;
@@ -101,8 +101,8 @@ pub(crate) async fn run(global: &Global, migrate: Migrate) -> Result<(), ToolErr
     let mut global = global.clone();
     // A watch has no end, and a hash of much takes its time.
     global.dialing.request_timeout = None;
-    let from = Side::new(migrate.source(&global)?.channel().await?);
-    let to = Side::new(global.channel().await?);
+    let from = MigrationSide::new(migrate.source(&global)?.channel().await?);
+    let to = MigrationSide::new(global.channel().await?);
     let (source, target) = (from.header().await?, to.header().await?);
     if source.cluster_id == target.cluster_id {
         let text = format!("--from and --endpoints are the same cluster {:x}", source.cluster_id);
@@ -111,7 +111,7 @@ pub(crate) async fn run(global: &Global, migrate: Migrate) -> Result<(), ToolErr
     let range = side::Prefix::new(&migrate.prefix);
     let exact = range.is_everything() && target.revision > 1 && same_past(&from, &to).await?;
     let work = Work {
-        leases: Leases::default(),
+        leases: MigratedLeases::default(),
         bar: bar(),
         applied: if exact { target.revision } else { source.revision },
         exact,
@@ -126,7 +126,7 @@ pub(crate) async fn run(global: &Global, migrate: Migrate) -> Result<(), ToolErr
 }
 
 /// Whether the target is the source at the target's revision.
-async fn same_past(from: &Side, to: &Side) -> Result<bool, ToolError> {
+async fn same_past(from: &MigrationSide, to: &MigrationSide) -> Result<bool, ToolError> {
     let revision = to.header().await?.revision;
     let everything = side::Prefix::new("");
     // Not by HashKV: the source may have compacted since the snapshot.
@@ -140,8 +140,8 @@ async fn same_past(from: &Side, to: &Side) -> Result<bool, ToolError> {
 
 /// A migration under way.
 struct Work {
-    from: Side,
-    to: Side,
+    from: MigrationSide,
+    to: MigrationSide,
     range: side::Prefix,
     /// Every revision is made again, under its own number.
     exact: bool,
@@ -151,7 +151,7 @@ struct Work {
     ours_below: Vec<u8>,
     /// Copies that were begun anew since both sides were equal.
     begun_anew: u32,
-    leases: Leases,
+    leases: MigratedLeases,
     bar: ProgressBar,
     /// The source's revision up to which changes are in the target.
     applied: i64,
@@ -194,7 +194,7 @@ impl Work {
     /// Opens the feed anew; everything must be compared once more then.
     ///
     /// *Errors*: in an exact copy every revision is needed; or this has happened too often.
-    async fn reopen(&mut self, feed: &mut Feed, forgotten: Forgotten) -> Result<(), ToolError> {
+    async fn reopen(&mut self, feed: &mut Feed, forgotten: HistoryGap) -> Result<(), ToolError> {
         if self.exact || self.begun_anew == ANEW_MAX {
             return Err(forgotten.into());
         }
@@ -236,9 +236,9 @@ impl Work {
     async fn step(&mut self, feed: &mut Feed) -> Result<(), ToolError> {
         self.leases.renew_when_due(&self.from, &self.to).await?;
         match feed.next(BEAT).await? {
-            Heard::News(news) => self.take(news).await,
-            Heard::Nothing => feed.ask_progress().await,
-            Heard::Forgotten(forgotten) => {
+            FeedReading::News(news) => self.take(news).await,
+            FeedReading::Nothing => feed.ask_progress().await,
+            FeedReading::Forgotten(forgotten) => {
                 self.reopen(feed, forgotten).await?;
                 self.copy(feed).await
             }
@@ -246,7 +246,7 @@ impl Work {
     }
 
     /// Applies the changes of one answer of the watch.
-    async fn take(&mut self, news: feed::News) -> Result<(), ToolError> {
+    async fn take(&mut self, news: feed::FeedUpdate) -> Result<(), ToolError> {
         for revision in news.events.chunk_by(|one, next| revision_of(one) == revision_of(next)) {
             replay::revision(self, revision).await?;
         }

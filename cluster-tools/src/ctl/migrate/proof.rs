@@ -4,7 +4,7 @@ use sha2::{Digest as _, Sha256};
 
 use super::Work;
 use super::feed::Feed;
-use super::side::{Prefix, Side};
+use super::side::{MigrationSide, Prefix};
 use crate::ToolError;
 use crate::catalogue::Id;
 
@@ -15,7 +15,7 @@ const ATTEMPTS_MAX: usize = 5;
 
 /// What a side holds at a moment.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Held {
+pub(super) struct SideContents {
     keys: u64,
     sum: String,
 }
@@ -41,8 +41,8 @@ impl Work {
 
     async fn judge(
         &self,
-        theirs: &Held,
-        ours: &Held,
+        theirs: &SideContents,
+        ours: &SideContents,
         source: i64,
         target: i64,
     ) -> Result<(), ToolError> {
@@ -101,11 +101,11 @@ impl Work {
 
 /// Sums up all keys at a revision: key, value, lease; in an exact copy revisions and version too.
 pub(super) async fn held(
-    side: &Side,
+    side: &MigrationSide,
     range: &Prefix,
     revision: i64,
     exact: bool,
-) -> Result<Held, tonic::Status> {
+) -> Result<SideContents, tonic::Status> {
     let (mut key, end) = (range.first(), range.end());
     let (mut keys, mut sum) = (0, Sha256::new());
     loop {
@@ -126,7 +126,7 @@ pub(super) async fn held(
         key = page.kvs.last().map(|kv| [&kv.key[..], &[0]].concat()).unwrap_or_default();
         if !page.more {
             let sum = sum.finalize().iter().map(|byte| format!("{byte:02x}")).collect();
-            return Ok(Held { keys, sum });
+            return Ok(SideContents { keys, sum });
         }
     }
 }

@@ -11,7 +11,7 @@ use crate::wire::Wire;
 
 /// A cluster, through one of its members.
 #[derive(Clone)]
-pub(crate) struct Side {
+pub(crate) struct MigrationSide {
     channel: Wire,
 }
 
@@ -53,7 +53,7 @@ impl Prefix {
     }
 }
 
-impl Side {
+impl MigrationSide {
     pub(crate) fn new(channel: Wire) -> Self {
         Self { channel }
     }

@@ -6,11 +6,11 @@ use std::collections::BTreeMap;
 
 /// All series of a scrape by name.
 #[derive(Debug, Default)]
-pub(crate) struct Metrics {
+pub(crate) struct ScrapedMetrics {
     series: BTreeMap<String, Vec<(Option<f64>, f64)>>,
 }
 
-impl Metrics {
+impl ScrapedMetrics {
     /// Reads a scrape; of labels only `le` is kept.
     pub(crate) fn parse(text: &str) -> Self {
         let mut metrics = Self::default();
@@ -66,7 +66,7 @@ fn sample(line: &str) -> Option<(&str, Option<f64>, f64)> {
 
 #[cfg(test)]
 mod tests {
-    use super::Metrics;
+    use super::ScrapedMetrics;
 
     const SCRAPE: &str = "# HELP x y\n\
         etcd_mvcc_put_total 12\n\
@@ -81,7 +81,7 @@ mod tests {
 
     #[test]
     fn series_are_summed_over_their_labels() {
-        let metrics = Metrics::parse(SCRAPE);
+        let metrics = ScrapedMetrics::parse(SCRAPE);
         assert_eq!(metrics.sum("etcd_mvcc_put_total"), Some(12.0));
         assert_eq!(metrics.sum("grpc_total"), Some(7.0));
         assert_eq!(metrics.sum("nothing"), None);
@@ -89,7 +89,7 @@ mod tests {
 
     #[test]
     fn a_quantile_is_the_bound_of_its_bucket() {
-        let metrics = Metrics::parse(SCRAPE);
+        let metrics = ScrapedMetrics::parse(SCRAPE);
         assert_eq!(metrics.quantile("sync", 0.5), Some(0.001));
         assert_eq!(metrics.quantile("sync", 0.99), Some(0.01));
         assert_eq!(metrics.quantile("sync", 1.0), Some(f64::INFINITY));

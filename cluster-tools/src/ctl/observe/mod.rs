@@ -14,7 +14,7 @@ use proto::etcdserverpb as pb;
 use services::etcdserverpb::cluster_client::ClusterClient;
 use services::etcdserverpb::maintenance_client::MaintenanceClient;
 
-pub(crate) use metrics::Metrics;
+pub(crate) use metrics::ScrapedMetrics;
 
 use super::global::Global;
 use crate::ToolError;
@@ -22,7 +22,7 @@ use crate::wire;
 
 /// A member, or an endpoint of which no more is known.
 #[derive(Debug, Clone)]
-pub(crate) struct Target {
+pub(crate) struct ObservedTarget {
     pub(crate) member: Option<pb::Member>,
     /// None for a member that has not started.
     pub(crate) endpoint: Option<String>,
@@ -31,12 +31,12 @@ pub(crate) struct Target {
 /// What was seen of one.
 #[derive(Debug)]
 pub(crate) struct Sample {
-    pub(crate) target: Target,
+    pub(crate) target: ObservedTarget,
     pub(crate) at: Instant,
     /// How long the status took, or until it failed.
     pub(crate) took: Duration,
     pub(crate) status: Result<pb::StatusResponse, String>,
-    pub(crate) metrics: Option<Metrics>,
+    pub(crate) metrics: Option<ScrapedMetrics>,
     /// The member's clock minus ours, in seconds; exact to about one.
     pub(crate) clock_ahead_s: Option<f64>,
 }
@@ -44,18 +44,20 @@ pub(crate) struct Sample {
 /// The members, or the endpoints given when nobody can list them.
 ///
 /// The reason is told in the second case.
-pub(crate) async fn targets(global: &Global) -> (Vec<Target>, Option<String>) {
+pub(crate) async fn targets(global: &Global) -> (Vec<ObservedTarget>, Option<String>) {
     match list(global).await {
         Ok(members) => {
             let target = |member: pb::Member| {
                 let endpoint = member.client_urls.first().cloned();
-                Target { member: Some(member), endpoint }
+                ObservedTarget { member: Some(member), endpoint }
             };
             (members.into_iter().map(target).collect(), None)
         }
         Err(error) => {
-            let target =
-                |endpoint: &String| Target { member: None, endpoint: Some(endpoint.clone()) };
+            let target = |endpoint: &String| ObservedTarget {
+                member: None,
+                endpoint: Some(endpoint.clone()),
+            };
             (global.endpoints.iter().map(target).collect(), Some(error.to_string()))
         }
     }
@@ -74,11 +76,11 @@ pub(crate) async fn list(global: &Global) -> Result<Vec<pb::Member>, ToolError> 
 }
 
 /// Looks at all of them at once.
-pub(crate) async fn look(global: &Global, targets: &[Target]) -> Vec<Sample> {
+pub(crate) async fn look(global: &Global, targets: &[ObservedTarget]) -> Vec<Sample> {
     join_all(targets.iter().map(|target| sample(global, target))).await
 }
 
-async fn sample(global: &Global, target: &Target) -> Sample {
+async fn sample(global: &Global, target: &ObservedTarget) -> Sample {
     let at = Instant::now();
     let Some(endpoint) = &target.endpoint else {
         return Sample {
@@ -102,7 +104,7 @@ async fn sample(global: &Global, target: &Target) -> Sample {
         at,
         took,
         status: status.map_err(|error| error.to_string()),
-        metrics: page.map(|page| Metrics::parse(&page.body)),
+        metrics: page.map(|page| ScrapedMetrics::parse(&page.body)),
         clock_ahead_s,
     }
 }

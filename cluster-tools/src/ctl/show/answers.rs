@@ -12,12 +12,12 @@ use proto::etcdserverpb::{
 };
 use proto::mvccpb::{Event, KeyValue};
 
-use super::{Doc, Object};
+use super::{Doc, MapBuilder};
 
 /// A header's fields.
-pub(crate) fn header_fields(header: Option<&ResponseHeader>) -> Object {
+pub(crate) fn header_fields(header: Option<&ResponseHeader>) -> MapBuilder {
     let header = header.copied().unwrap_or_default();
-    Object::new()
+    MapBuilder::new()
         .some("cluster_id", header.cluster_id)
         .some("member_id", header.member_id)
         .some("revision", header.revision)
@@ -25,16 +25,16 @@ pub(crate) fn header_fields(header: Option<&ResponseHeader>) -> Object {
 }
 
 /// An answer that begins with a header, like nearly all.
-pub(crate) fn headed(header: Option<&ResponseHeader>) -> Object {
+pub(crate) fn headed(header: Option<&ResponseHeader>) -> MapBuilder {
     match header {
-        Some(header) => Object::new().with("header", header_fields(Some(header))),
-        None => Object::new(),
+        Some(header) => MapBuilder::new().with("header", header_fields(Some(header))),
+        None => MapBuilder::new(),
     }
 }
 
 /// A key and its value.
 pub(crate) fn key_value(kv: &KeyValue) -> Doc {
-    Object::new()
+    MapBuilder::new()
         .some("key", Doc::bytes(&kv.key))
         .some("create_revision", kv.create_revision)
         .some("mod_revision", kv.mod_revision)
@@ -77,23 +77,23 @@ pub(crate) fn txn(answer: &TxnResponse) -> Doc {
 fn response_op(op: &ResponseOp) -> Doc {
     let inner = match &op.response {
         Some(Response::ResponseRange(answer)) => {
-            Object::new().with("response_range", range(answer))
+            MapBuilder::new().with("response_range", range(answer))
         }
-        Some(Response::ResponsePut(answer)) => Object::new().with("response_put", put(answer)),
+        Some(Response::ResponsePut(answer)) => MapBuilder::new().with("response_put", put(answer)),
         Some(Response::ResponseDeleteRange(answer)) => {
-            Object::new().with("response_delete_range", delete(answer))
+            MapBuilder::new().with("response_delete_range", delete(answer))
         }
-        Some(Response::ResponseTxn(answer)) => Object::new().with("response_txn", txn(answer)),
-        None => Object::new(),
+        Some(Response::ResponseTxn(answer)) => MapBuilder::new().with("response_txn", txn(answer)),
+        None => MapBuilder::new(),
     };
-    Object::new().with("Response", inner).into()
+    MapBuilder::new().with("Response", inner).into()
 }
 
 /// Events of a watch.
 pub(crate) fn watch(answer: &WatchResponse) -> Doc {
     let events =
         if answer.events.is_empty() { Doc::Null } else { Doc::list(&answer.events, event) };
-    Object::new()
+    MapBuilder::new()
         .with("Header", header_fields(answer.header.as_ref()))
         .with("Events", events)
         .with("CompactRevision", answer.compact_revision)
@@ -104,7 +104,7 @@ pub(crate) fn watch(answer: &WatchResponse) -> Doc {
 }
 
 fn event(event: &Event) -> Doc {
-    Object::new()
+    MapBuilder::new()
         .some("type", event.r#type)
         .some("kv", event.kv.as_ref().map(key_value))
         .some("prev_kv", event.prev_kv.as_ref().map(key_value))
@@ -114,7 +114,7 @@ fn event(event: &Event) -> Doc {
 /// A member; with `hex`, its id as the other commands take it.
 pub(crate) fn member(member: &Member, hex: bool) -> Doc {
     let id = if hex { Doc::from(format!("{:x}", member.id)) } else { Doc::from(member.id) };
-    Object::new()
+    MapBuilder::new()
         .some("ID", id)
         .some("name", member.name.as_str())
         .some("peerURLs", member.peer_urls.as_slice())
@@ -131,9 +131,9 @@ pub(crate) fn members(
     hex: bool,
 ) -> Doc {
     let head = match header {
-        Some(header) if hex => Object::new().with(
+        Some(header) if hex => MapBuilder::new().with(
             "header",
-            Object::new()
+            MapBuilder::new()
                 .with("cluster_id", format!("{:x}", header.cluster_id))
                 .with("member_id", format!("{:x}", header.member_id))
                 .some("revision", header.revision)
@@ -149,7 +149,7 @@ pub(crate) fn members(
 /// The status of a member.
 pub(crate) fn status(answer: &StatusResponse) -> Doc {
     let downgrade = answer.downgrade_info.as_ref().map(|info| {
-        Object::new()
+        MapBuilder::new()
             .some("enabled", info.enabled)
             .some("targetVersion", info.target_version.as_str())
     });
@@ -181,7 +181,7 @@ pub(crate) fn hash_kv(answer: &HashKvResponse) -> Doc {
 /// Alarms.
 pub(crate) fn alarms(header: Option<&ResponseHeader>, alarms: &[AlarmMember]) -> Doc {
     let one = |alarm: &AlarmMember| {
-        Object::new().some("memberID", alarm.member_id).some("alarm", alarm.alarm).into()
+        MapBuilder::new().some("memberID", alarm.member_id).some("alarm", alarm.alarm).into()
     };
     headed(header).some("alarms", Doc::list(alarms, one)).into()
 }
@@ -189,7 +189,7 @@ pub(crate) fn alarms(header: Option<&ResponseHeader>, alarms: &[AlarmMember]) ->
 /// A role's permissions.
 pub(crate) fn permissions(header: Option<&ResponseHeader>, all: &[Permission]) -> Doc {
     let one = |permission: &Permission| {
-        Object::new()
+        MapBuilder::new()
             .some("permType", permission.perm_type)
             .some("key", Doc::bytes(&permission.key))
             .some("range_end", Doc::bytes(&permission.range_end))

@@ -1,6 +1,6 @@
 //! A document whose fields keep their order, as the fields of etcd's messages do.
 //!
-//! Compat: [`Object::some`] leaves out what Go's `omitempty` leaves out: zero, false and empty.
+//! Compat: [`MapBuilder::some`] leaves out what Go's `omitempty` leaves out: zero, false and empty.
 
 use base64::Engine as _;
 use serde::ser::{Serialize, SerializeMap as _, Serializer};
@@ -102,17 +102,17 @@ impl From<&[String]> for Doc {
     }
 }
 
-impl From<Object> for Doc {
-    fn from(object: Object) -> Self {
+impl From<MapBuilder> for Doc {
+    fn from(object: MapBuilder) -> Self {
         Self::Map(object.0)
     }
 }
 
 /// A map under construction.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Object(Vec<(&'static str, Doc)>);
+pub(crate) struct MapBuilder(Vec<(&'static str, Doc)>);
 
-impl Object {
+impl MapBuilder {
     /// An empty one.
     pub(crate) fn new() -> Self {
         Self::default()
@@ -135,16 +135,16 @@ impl Object {
 
 #[cfg(test)]
 mod tests {
-    use super::{Doc, Object};
+    use super::{Doc, MapBuilder};
 
     #[test]
     fn fields_keep_their_order_and_zeros_are_left_out() {
-        let object = Object::new()
+        let object = MapBuilder::new()
             .some("z", 1i64)
             .some("nothing", 0u64)
             .some("empty", "")
             .with("kept", 0i64)
-            .some("inner", Doc::from(Object::new()))
+            .some("inner", Doc::from(MapBuilder::new()))
             .some("a", Doc::bytes(b"foobar"));
         let text = serde_json::to_string(&Doc::from(object)).expect("a document");
         assert_eq!(text, r#"{"z":1,"kept":0,"inner":{},"a":"Zm9vYmFy"}"#);

@@ -230,7 +230,7 @@ fn is_printable(character: char) -> bool {
 #[cfg(test)]
 mod tests {
     use super::{Doc, Fields, quoted};
-    use crate::ctl::show::Object;
+    use crate::ctl::show::MapBuilder;
 
     #[test]
     fn text_is_quoted_as_go_quotes_it() {
@@ -251,8 +251,9 @@ mod tests {
 
     #[test]
     fn a_document_has_a_line_for_each_field() {
-        let inner = Object::new().with("role", "leader").with("lag", 3i64);
-        let whole = Object::new().with("members", Doc::List(vec![inner.into()])).with("ok", true);
+        let inner = MapBuilder::new().with("role", "leader").with("lag", 3i64);
+        let whole =
+            MapBuilder::new().with("members", Doc::List(vec![inner.into()])).with("ok", true);
         let mut fields = Fields::new(false);
         fields.document("", &whole.into());
         assert_eq!(fields.text(), "\"role\" : \"leader\"\n\"lag\" : 3\n\n\"ok\" : true\n");

@@ -7,10 +7,10 @@ use prost::Message as _;
 use proto::etcdserverpb as pb;
 
 use super::fields::Fields;
-use super::{Doc, Object, answers};
+use super::{Doc, MapBuilder, answers};
 
 /// An answer.
-pub(crate) trait Answer: Sized {
+pub(crate) trait PrintableAnswer: Sized {
     /// For `json` and `yaml`; with `hex`, members' ids are in hexadecimal.
     fn document(self, hex: bool) -> Doc;
 
@@ -26,7 +26,7 @@ pub(crate) trait Answer: Sized {
 }
 
 /// A document of our own.
-impl<F: FnOnce() -> Doc> Answer for F {
+impl<F: FnOnce() -> Doc> PrintableAnswer for F {
     fn document(self, _: bool) -> Doc {
         self()
     }
@@ -36,7 +36,7 @@ impl<F: FnOnce() -> Doc> Answer for F {
 macro_rules! answer {
     ($($message:ident, $self:ident, $hex:ident => $document:expr,
         $fields:ident => $put:expr;)*) => {
-        $(impl Answer for &pb::$message {
+        $(impl PrintableAnswer for &pb::$message {
             fn document($self, $hex: bool) -> Doc {
                 $document
             }
@@ -140,7 +140,7 @@ answer! {
     LeaseTimeToLiveResponse, self, _hex => answers::time_to_live(self),
         fields => time_to_live(fields, self);
     LeaseLeasesResponse, self, _hex => answers::header_fields(self.header.as_ref())
-        .with("leases", Doc::list(&self.leases, |one| Object::new().with("id", one.id).into()))
+        .with("leases", Doc::list(&self.leases, |one| MapBuilder::new().with("id", one.id).into()))
         .into(),
         fields => {
             fields.header(self.header.as_ref());

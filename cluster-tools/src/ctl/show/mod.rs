@@ -17,9 +17,9 @@ use std::io::{IsTerminal as _, Write as _};
 
 use clap::ValueEnum;
 
-pub(crate) use doc::{Doc, Object};
+pub(crate) use doc::{Doc, MapBuilder};
 use fields::Fields;
-pub(crate) use forms::Answer;
+pub(crate) use forms::PrintableAnswer;
 pub(crate) use table::Table;
 
 use crate::ToolError;
@@ -63,7 +63,7 @@ impl Output {
     /// Writes the form that was asked for; the others are not made.
     pub(crate) fn show(
         &self,
-        answer: impl Answer,
+        answer: impl PrintableAnswer,
         simple: impl FnOnce() -> Vec<u8>,
         table: impl FnOnce() -> String,
     ) -> Result<(), ToolError> {
@@ -77,7 +77,7 @@ impl Output {
     /// An answer whose line says the same in a table.
     pub(crate) fn say(
         &self,
-        answer: impl Answer,
+        answer: impl PrintableAnswer,
         line: impl FnOnce() -> String,
     ) -> Result<(), ToolError> {
         match self.format {
@@ -94,7 +94,7 @@ impl Output {
     /// Writes an answer in a format that holds all of it.
     ///
     /// *Errors*: `NotOffered` for what is no message of etcd and is wanted as one.
-    pub(crate) fn whole(&self, answer: impl Answer) -> Result<(), ToolError> {
+    pub(crate) fn whole(&self, answer: impl PrintableAnswer) -> Result<(), ToolError> {
         match self.format {
             Format::Fields => {
                 let mut fields = Fields::new(self.hex);

@@ -3,13 +3,13 @@
 //! Must not know: terminals.
 
 use super::super::endpoint::role;
-use super::super::observe::{Metrics, Sample, voters};
+use super::super::observe::{Sample, ScrapedMetrics, voters};
 use super::super::show::figures::bytes;
-use super::super::show::{Doc, Object, Table};
+use super::super::show::{Doc, MapBuilder, Table};
 
 /// One member's figures.
 #[derive(Debug)]
-pub(super) struct Row {
+pub(super) struct MemberRow {
     pub(super) name: String,
     pub(super) id: String,
     pub(super) role: &'static str,
@@ -32,7 +32,7 @@ pub(super) struct Row {
 /// The whole cluster.
 #[derive(Debug)]
 pub(super) struct Picture {
-    pub(super) rows: Vec<Row>,
+    pub(super) rows: Vec<MemberRow>,
     pub(super) notes: Vec<String>,
     cluster: u64,
     revision: i64,
@@ -75,7 +75,7 @@ impl Picture {
 
     /// Why members are down, one line each.
     pub(super) fn reasons(&self) -> Vec<String> {
-        let reason = |row: &Row| Some(format!("{}: {}", row.name, row.error.as_ref()?));
+        let reason = |row: &MemberRow| Some(format!("{}: {}", row.name, row.error.as_ref()?));
         self.rows.iter().filter_map(reason).collect()
     }
 
@@ -89,14 +89,14 @@ impl Picture {
     /// Figures with their units in the names.
     pub(super) fn document(&self) -> Doc {
         let (all, well, quorum) = self.voters;
-        Object::new()
+        MapBuilder::new()
             .with("cluster_id", format!("{:x}", self.cluster))
             .with("revision", self.revision)
             .with("voters", all)
             .with("voters_answering", well)
             .with("quorum", quorum)
             .with("notes", self.notes.as_slice())
-            .with("members", Doc::list(&self.rows, Row::document))
+            .with("members", Doc::list(&self.rows, MemberRow::document))
             .into()
     }
 }
@@ -107,7 +107,7 @@ pub(super) const HEADERS: [&str; 13] = [
     "SYNC P99", "DB SIZE", "QUOTA",
 ];
 
-impl Row {
+impl MemberRow {
     /// One text for each header.
     pub(super) fn cells(&self) -> Vec<String> {
         if self.error.is_some() {
@@ -140,7 +140,7 @@ impl Row {
     }
 
     fn document(&self) -> Doc {
-        let object = Object::new().with("name", &self.name).with("id", &self.id);
+        let object = MapBuilder::new().with("name", &self.name).with("id", &self.id);
         if let Some(error) = &self.error {
             return object.with("role", "down").with("error", error).into();
         }
@@ -161,13 +161,13 @@ impl Row {
     }
 }
 
-fn row(before: Option<&[Sample]>, now: &Sample, newest: u64) -> Row {
+fn row(before: Option<&[Sample]>, now: &Sample, newest: u64) -> MemberRow {
     let status = now.status.as_ref().cloned().unwrap_or_default();
     let member = now.target.member.as_ref().map(|member| member.id);
     let id = member.or(status.header.as_ref().map(|header| header.member_id)).unwrap_or(0);
     let rate = |name: &str| rate(before, now, name);
     let size = |bytes: i64| u64::try_from(bytes).unwrap_or(0);
-    Row {
+    MemberRow {
         name: now.name(),
         id: format!("{id:x}"),
         role: role(&status),
@@ -187,7 +187,7 @@ fn row(before: Option<&[Sample]>, now: &Sample, newest: u64) -> Row {
 }
 
 /// Since the member's start.
-fn sync_p99_ms(metrics: &Metrics) -> Option<f64> {
+fn sync_p99_ms(metrics: &ScrapedMetrics) -> Option<f64> {
     let seconds = metrics.quantile("etcd_disk_wal_fsync_duration_seconds", 0.99)?;
     seconds.is_finite().then_some(seconds * 1000.0)
 }
@@ -207,7 +207,7 @@ mod tests {
 
     use proto::etcdserverpb::{ResponseHeader, StatusResponse};
 
-    use super::super::super::observe::{Metrics, Sample, Target};
+    use super::super::super::observe::{ObservedTarget, Sample, ScrapedMetrics};
     use super::Picture;
 
     fn sample(at: Instant, puts: u64, applied: u64) -> Sample {
@@ -222,11 +222,11 @@ mod tests {
             ..Default::default()
         };
         Sample {
-            target: Target { member: None, endpoint: Some("a:1".into()) },
+            target: ObservedTarget { member: None, endpoint: Some("a:1".into()) },
             at,
             took: Duration::from_millis(2),
             status: Ok(status),
-            metrics: Some(Metrics::parse(&format!("etcd_mvcc_put_total {puts}\n"))),
+            metrics: Some(ScrapedMetrics::parse(&format!("etcd_mvcc_put_total {puts}\n"))),
             clock_ahead_s: None,
         }
     }

@@ -20,7 +20,7 @@ pub(super) fn draw(frame: &mut Frame<'_>, picture: &Picture) {
     let headline = Line::from(picture.headline());
     let headline = if alarmed { headline.fg(Color::Red).bold() } else { headline.bold() };
     frame.render_widget(Paragraph::new(headline), top);
-    let all: Vec<_> = picture.rows.iter().map(super::figures::Row::cells).collect();
+    let all: Vec<_> = picture.rows.iter().map(super::figures::MemberRow::cells).collect();
     let widths = (0..HEADERS.len()).map(|column| {
         let cells = all.iter().filter_map(|cells| cells.get(column));
         let widest = cells.map(|cell| cell.chars().count()).max().unwrap_or(0);

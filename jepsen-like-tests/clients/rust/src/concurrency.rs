@@ -10,10 +10,10 @@ use etcd_client::{
 };
 use tokio::task::JoinHandle;
 
-use crate::told::{Failure, PREFIX, Seen, Told, holds, refused, text};
+use crate::step_log::{Failure, PREFIX, StepLog, StepText, holds, refused, text};
 
 /// The steps about locks and elections.
-pub(crate) async fn tell(told: &mut Told, client: &Client) {
+pub(crate) async fn tell(told: &mut StepLog, client: &Client) {
     told.step("lock", handed_on(client.clone())).await;
     told.step("lock_of_a_lease_that_ends", freed(client.clone())).await;
     told.step("lock_refusals", lock_refusals(client.clone())).await;
@@ -46,7 +46,7 @@ async fn waiting(
     Ok(waits)
 }
 
-async fn handed_on(mut client: Client) -> Seen {
+async fn handed_on(mut client: Client) -> StepText {
     let (one, two) = (lease(&mut client).await?, lease(&mut client).await?);
     let own = || Some(LockOptions::new().with_lease(one));
     let first = client.lock(lock_name(), own()).await?;
@@ -66,7 +66,7 @@ async fn handed_on(mut client: Client) -> Seen {
 }
 
 /// Whose lease ends while it waits is told so when its turn would have come.
-async fn freed(mut client: Client) -> Seen {
+async fn freed(mut client: Client) -> StepText {
     let (one, two, three) =
         (lease(&mut client).await?, lease(&mut client).await?, lease(&mut client).await?);
     client.lock(lock_name(), Some(LockOptions::new().with_lease(one))).await?;
@@ -79,7 +79,7 @@ async fn freed(mut client: Client) -> Seen {
     refused(gone.await?)
 }
 
-async fn lock_refusals(mut client: Client) -> Seen {
+async fn lock_refusals(mut client: Client) -> StepText {
     let unknown = Some(LockOptions::new().with_lease(99));
     // Without a lease the server grants one.
     let own = client.lock(lock_name(), None).await?;
@@ -88,12 +88,12 @@ async fn lock_refusals(mut client: Client) -> Seen {
         .join(" | "))
 }
 
-async fn heard(stream: &mut ObserveStream) -> Seen {
+async fn heard(stream: &mut ObserveStream) -> StepText {
     let answer = stream.message().await?.ok_or("the stream ended")?;
     Ok(text(answer.kv().ok_or("no key")?.value()))
 }
 
-async fn election(mut client: Client) -> Seen {
+async fn election(mut client: Client) -> StepText {
     let name = format!("{PREFIX}election");
     let (one, two) = (lease(&mut client).await?, lease(&mut client).await?);
     let answer = client.campaign(name.as_str(), "one", one).await?;
@@ -119,7 +119,7 @@ async fn election(mut client: Client) -> Seen {
     Ok(seen.join(" | "))
 }
 
-async fn election_refusals(mut client: Client) -> Seen {
+async fn election_refusals(mut client: Client) -> StepText {
     let name = format!("{PREFIX}nobody");
     let never = LeaderKey::new()
         .with_name(name.as_str())

@@ -7,10 +7,10 @@ use etcd_client::{
     PutOptions, SortOrder, SortTarget, Txn, TxnOp, TxnOpResponse,
 };
 
-use crate::told::{Failure, PREFIX, Seen, Told, holds, refused};
+use crate::step_log::{Failure, PREFIX, StepLog, StepText, holds, refused};
 
 /// The steps about keys.
-pub(crate) async fn tell(told: &mut Told, client: &Client) {
+pub(crate) async fn tell(told: &mut StepLog, client: &Client) {
     told.step("put_and_get", put_and_get(client.clone())).await;
     told.step("ranges", ranges(client.clone())).await;
     told.step("get_stream", stream(client.clone())).await;
@@ -26,7 +26,7 @@ pub(crate) async fn put(client: &mut Client, name: &str, value: &str) -> Result<
     Ok(answer.header().ok_or("no header")?.revision())
 }
 
-async fn put_and_get(mut client: Client) -> Seen {
+async fn put_and_get(mut client: Client) -> StepText {
     let key = format!("{PREFIX}a");
     let first = put(&mut client, "a", "one").await?;
     let options = PutOptions::new().with_prev_key();
@@ -45,7 +45,7 @@ async fn put_and_get(mut client: Client) -> Seen {
     Ok(format!("{before} {} {} {past} {same} {none}", now.value_str()?, now.version()))
 }
 
-async fn ranges(mut client: Client) -> Seen {
+async fn ranges(mut client: Client) -> StepText {
     let all = format!("{PREFIX}list/");
     for name in ["x", "y", "z"] {
         put(&mut client, &format!("list/{name}"), name).await?;
@@ -76,7 +76,7 @@ async fn ranges(mut client: Client) -> Seen {
     ))
 }
 
-async fn stream(mut client: Client) -> Seen {
+async fn stream(mut client: Client) -> StepText {
     for number in 0..50 {
         put(&mut client, &format!("stream/{number:03}"), &"x".repeat(1_000)).await?;
     }
@@ -91,7 +91,7 @@ async fn stream(mut client: Client) -> Seen {
     Ok(format!("{keys} of {count}"))
 }
 
-async fn transaction(mut client: Client) -> Seen {
+async fn transaction(mut client: Client) -> StepText {
     let key = format!("{PREFIX}txn");
     let inner = Txn::new().and_then([TxnOp::get(key.as_str(), None)]);
     let make = Txn::new()
@@ -117,7 +117,7 @@ async fn transaction(mut client: Client) -> Seen {
     Ok(format!("{} {}", seen.join(", "), third.succeeded()))
 }
 
-async fn namespace(mut client: Client) -> Seen {
+async fn namespace(mut client: Client) -> StepText {
     let mut inside = KvClientPrefix::new(client.kv_client(), format!("{PREFIX}space/").into());
     inside.put("k", "1", None).await?;
     let listed = inside.get("k", None).await?;
@@ -131,7 +131,7 @@ async fn namespace(mut client: Client) -> Seen {
     ))
 }
 
-async fn compaction(mut client: Client) -> Seen {
+async fn compaction(mut client: Client) -> StepText {
     let first = put(&mut client, "compacted", "1").await?;
     let second = put(&mut client, "compacted", "2").await?;
     client.compact(second, Some(CompactionOptions::new().with_physical())).await?;
@@ -144,7 +144,7 @@ async fn compaction(mut client: Client) -> Seen {
     .join(" | "))
 }
 
-async fn refusals(mut client: Client) -> Seen {
+async fn refusals(mut client: Client) -> StepText {
     let key = format!("{PREFIX}refused");
     let put = || TxnOp::put(key.as_str(), "x", None);
     let get = || TxnOp::get(key.as_str(), None);

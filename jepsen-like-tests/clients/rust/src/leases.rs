@@ -6,10 +6,10 @@ use etcd_client::{
     Client, EventType, LeaseGrantOptions, LeaseTimeToLiveOptions, PutOptions, WatchOptions,
 };
 
-use crate::told::{Failure, PREFIX, Seen, Told, holds, refused, text};
+use crate::step_log::{Failure, PREFIX, StepLog, StepText, holds, refused, text};
 
 /// The steps about leases.
-pub(crate) async fn tell(told: &mut Told, client: &Client) {
+pub(crate) async fn tell(told: &mut StepLog, client: &Client) {
     told.step("lease", granted(client.clone())).await;
     told.step("lease_kept", kept(client.clone())).await;
     told.step("lease_runs_out", runs_out(client.clone())).await;
@@ -24,7 +24,7 @@ async fn put(client: &mut Client, name: &str, ttl_s: i64) -> Result<i64, Failure
     Ok(id)
 }
 
-async fn granted(mut client: Client) -> Seen {
+async fn granted(mut client: Client) -> StepText {
     let id = put(&mut client, "leased", 30).await?;
     let options = LeaseTimeToLiveOptions::new().with_keys();
     let seen = client.lease_time_to_live(id, Some(options)).await?;
@@ -38,7 +38,7 @@ async fn granted(mut client: Client) -> Seen {
 }
 
 /// Kept, and then told by a time of 0 that it is gone.
-async fn kept(mut client: Client) -> Seen {
+async fn kept(mut client: Client) -> StepText {
     let id = put(&mut client, "kept", 30).await?;
     let (mut keeper, mut beats) = client.lease_keep_alive(id).await?;
     let mut seen = Vec::new();
@@ -52,7 +52,7 @@ async fn kept(mut client: Client) -> Seen {
     Ok(format!("{seen:?} | {}", refused(client.lease_keep_alive(id).await)?))
 }
 
-async fn runs_out(mut client: Client) -> Seen {
+async fn runs_out(mut client: Client) -> StepText {
     let mut stream = client.watch(format!("{PREFIX}short"), Some(WatchOptions::new())).await?;
     put(&mut client, "short", 1).await?;
     let mut kinds = Vec::new();
@@ -63,7 +63,7 @@ async fn runs_out(mut client: Client) -> Seen {
     Ok(format!("{kinds:?}"))
 }
 
-async fn refusals(mut client: Client) -> Seen {
+async fn refusals(mut client: Client) -> StepText {
     let own = || Some(LeaseGrantOptions::new().with_id(777));
     client.lease_grant(30, own()).await?;
     let twice = refused(client.lease_grant(30, own()).await)?;

@@ -10,7 +10,7 @@ mod cut;
 mod keys;
 mod leases;
 mod members;
-mod told;
+mod step_log;
 mod users;
 mod watches;
 
@@ -18,7 +18,7 @@ use std::process::ExitCode;
 
 use etcd_client::Client;
 
-use told::Told;
+use step_log::StepLog;
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> ExitCode {
@@ -35,7 +35,7 @@ async fn main() -> ExitCode {
             return ExitCode::FAILURE;
         }
     };
-    let mut told = Told::default();
+    let mut told = StepLog::default();
     keys::tell(&mut told, &client).await;
     watches::tell(&mut told, &client, &endpoint).await;
     leases::tell(&mut told, &client).await;

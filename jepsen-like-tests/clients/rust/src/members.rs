@@ -5,17 +5,17 @@
 use etcd_client::{AlarmAction, AlarmType, Client, MemberAddOptions};
 
 use crate::keys::put;
-use crate::told::{Seen, Told, holds, refused};
+use crate::step_log::{StepLog, StepText, holds, refused};
 
 /// The steps about the cluster.
-pub(crate) async fn tell(told: &mut Told, client: &Client) {
+pub(crate) async fn tell(told: &mut StepLog, client: &Client) {
     told.step("status", status(client.clone())).await;
     told.step("upkeep", upkeep(client.clone())).await;
     told.step("alarms", alarms(client.clone())).await;
     told.step("learner", learner(client.clone())).await;
 }
 
-async fn status(mut client: Client) -> Seen {
+async fn status(mut client: Client) -> StepText {
     let status = client.status().await?;
     let members = client.member_list().await?;
     let only = members.members().first().ok_or("no member")?;
@@ -34,7 +34,7 @@ async fn status(mut client: Client) -> Seen {
     ))
 }
 
-async fn upkeep(mut client: Client) -> Seen {
+async fn upkeep(mut client: Client) -> StepText {
     let revision = put(&mut client, "hashed", "1").await?;
     client.defragment().await?;
     let hash = client.hash_kv(0).await?;
@@ -53,7 +53,7 @@ async fn upkeep(mut client: Client) -> Seen {
     ))
 }
 
-async fn alarms(mut client: Client) -> Seen {
+async fn alarms(mut client: Client) -> StepText {
     let (get, nospace) = (AlarmAction::Get, AlarmType::Nospace);
     client.alarm(AlarmAction::Activate, nospace, None).await?;
     let raised: Vec<_> = client
@@ -70,7 +70,7 @@ async fn alarms(mut client: Client) -> Seen {
     Ok(format!("{raised:?} {full} {left}"))
 }
 
-async fn learner(mut client: Client) -> Seen {
+async fn learner(mut client: Client) -> StepText {
     let learner = || Some(MemberAddOptions::new().with_is_learner());
     let own = client.member_list().await?.members()[0].peer_urls().to_vec();
     let added = client.member_add(["http://127.0.0.1:1"], learner()).await?;

@@ -4,10 +4,10 @@
 
 use etcd_client::{Client, ConnectOptions, Error, GetOptions, Permission};
 
-use crate::told::{PREFIX, Seen, Told, holds, refused, text};
+use crate::step_log::{PREFIX, StepLog, StepText, holds, refused, text};
 
 /// The steps about users.
-pub(crate) async fn tell(told: &mut Told, client: &Client, endpoint: &str) {
+pub(crate) async fn tell(told: &mut StepLog, client: &Client, endpoint: &str) {
     told.step("users", users(client.clone())).await;
     told.step("auth_refusals", refusals(client.clone())).await;
     told.step("auth_enable", enable(client.clone())).await;
@@ -28,7 +28,7 @@ async fn client_of(endpoint: &str, name: &str, password: &str) -> Result<Client,
     Client::connect([endpoint], Some(ConnectOptions::new().with_user(name, password))).await
 }
 
-async fn users(mut client: Client) -> Seen {
+async fn users(mut client: Client) -> StepText {
     for role in ["root", "some"] {
         client.role_add(role).await?;
     }
@@ -48,7 +48,7 @@ async fn users(mut client: Client) -> Seen {
     ))
 }
 
-async fn refusals(mut client: Client) -> Seen {
+async fn refusals(mut client: Client) -> StepText {
     Ok([
         refused(client.user_add("anna", "word", None).await)?,
         refused(client.role_add("some").await)?,
@@ -62,13 +62,13 @@ async fn refusals(mut client: Client) -> Seen {
     .join(" | "))
 }
 
-async fn enable(mut client: Client) -> Seen {
+async fn enable(mut client: Client) -> StepText {
     client.auth_enable().await?;
     let nobody = refused(client.get(key(), None).await)?;
     Ok(format!("{nobody} | {}", refused(client.auth_enable().await)?))
 }
 
-async fn login(endpoint: &str) -> Seen {
+async fn login(endpoint: &str) -> StepText {
     let mut anna = client_of(endpoint, "anna", "word").await?;
     let mut stream = anna.watch(key(), None).await?;
     stream.message().await?;
@@ -78,7 +78,7 @@ async fn login(endpoint: &str) -> Seen {
     Ok(text(kv.value()))
 }
 
-async fn login_refused(mut client: Client, endpoint: &str) -> Seen {
+async fn login_refused(mut client: Client, endpoint: &str) -> StepText {
     Ok([
         refused(client_of(endpoint, "anna", "not it").await.map(|_| ()))?,
         refused(client_of(endpoint, "nobody", "word").await.map(|_| ()))?,
@@ -87,7 +87,7 @@ async fn login_refused(mut client: Client, endpoint: &str) -> Seen {
     .join(" | "))
 }
 
-async fn denied(endpoint: &str) -> Seen {
+async fn denied(endpoint: &str) -> StepText {
     let mut anna = client_of(endpoint, "anna", "word").await?;
     let mut stream = anna.watch("zzz", None).await?;
     let told = stream.message().await?.ok_or("the stream ended")?;
@@ -102,7 +102,7 @@ async fn denied(endpoint: &str) -> Seen {
 }
 
 /// The change of a password ends the user's tokens; a client that does not renew by itself is told.
-async fn invalid(endpoint: &str) -> Seen {
+async fn invalid(endpoint: &str) -> StepText {
     let mut root = client_of(endpoint, "root", "secret").await?;
     let mut anna = client_of(endpoint, "anna", "word").await?;
     anna.put(key(), "before", None).await?;
@@ -113,7 +113,7 @@ async fn invalid(endpoint: &str) -> Seen {
     Ok(format!("{told} | {}", text(anna.get(key(), None).await?.kvs()[0].value())))
 }
 
-async fn renewed(endpoint: &str) -> Seen {
+async fn renewed(endpoint: &str) -> StepText {
     let mut root = client_of(endpoint, "root", "secret").await?;
     let renews = ConnectOptions::new().with_user("anna", "word").with_auto_token_refresh(true);
     let mut anna = Client::connect([endpoint], Some(renews)).await?;
@@ -125,7 +125,7 @@ async fn renewed(endpoint: &str) -> Seen {
 }
 
 /// A client takes the login of another user, or none.
-async fn changed(endpoint: &str) -> Seen {
+async fn changed(endpoint: &str) -> StepText {
     let mut own = client_of(endpoint, "anna", "other word").await?;
     let before = refused(own.user_list().await)?;
     own.update_user(Some(("root".into(), "secret".into()))).await?;
@@ -135,7 +135,7 @@ async fn changed(endpoint: &str) -> Seen {
     Ok(format!("{before} | {count} | {wrong} | {}", refused(own.user_list().await)?))
 }
 
-async fn disable(mut client: Client, endpoint: &str) -> Seen {
+async fn disable(mut client: Client, endpoint: &str) -> StepText {
     client_of(endpoint, "root", "secret").await?.auth_disable().await?;
     for user in ["anna", "root"] {
         client.user_delete(user).await?;

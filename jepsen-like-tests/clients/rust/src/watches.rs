@@ -8,10 +8,10 @@ use etcd_client::{
 
 use crate::cut::Cut;
 use crate::keys::put;
-use crate::told::{Failure, PREFIX, Seen, Told, holds, text};
+use crate::step_log::{Failure, PREFIX, StepLog, StepText, holds, text};
 
 /// The steps about watches.
-pub(crate) async fn tell(told: &mut Told, client: &Client, endpoint: &str) {
+pub(crate) async fn tell(told: &mut StepLog, client: &Client, endpoint: &str) {
     told.step("watch", watch(client.clone())).await;
     told.step("watches_of_one_stream", of_one_stream(client.clone())).await;
     told.step("watch_of_the_past", past(client.clone())).await;
@@ -38,7 +38,7 @@ async fn events(stream: &mut WatchStream, wanted: usize) -> Result<Vec<String>, 
     Ok(seen)
 }
 
-async fn watch(mut client: Client) -> Seen {
+async fn watch(mut client: Client) -> StepText {
     let options = WatchOptions::new().with_prefix().with_prev_key().with_fragment();
     let mut stream = client.watch(format!("{PREFIX}watch/"), Some(options)).await?;
     holds(message(&mut stream).await?.created(), "created comes first")?;
@@ -53,7 +53,7 @@ async fn watch(mut client: Client) -> Seen {
 }
 
 /// The ids that a client chooses, one that is taken, and the end of one of them.
-async fn of_one_stream(mut client: Client) -> Seen {
+async fn of_one_stream(mut client: Client) -> StepText {
     let id = |id| Some(WatchOptions::new().with_watch_id(id));
     let mut stream = client.watch(format!("{PREFIX}one"), id(1)).await?;
     let mut seen = vec![state(&message(&mut stream).await?)];
@@ -74,7 +74,7 @@ fn state(answer: &WatchResponse) -> String {
     format!("{id} {} {} {reason}", answer.created(), answer.canceled())
 }
 
-async fn past(mut client: Client) -> Seen {
+async fn past(mut client: Client) -> StepText {
     let first = put(&mut client, "past", "1").await?;
     client.delete(format!("{PREFIX}past"), None).await?;
     put(&mut client, "past", "2").await?;
@@ -84,7 +84,7 @@ async fn past(mut client: Client) -> Seen {
     Ok(format!("{:?}", events(&mut stream, 2).await?))
 }
 
-async fn progress(mut client: Client) -> Seen {
+async fn progress(mut client: Client) -> StepText {
     let mut stream = client.watch(format!("{PREFIX}quiet"), None).await?;
     message(&mut stream).await?;
     let revision = put(&mut client, "other", "1").await?;
@@ -95,7 +95,7 @@ async fn progress(mut client: Client) -> Seen {
     Ok(format!("{} {}", told.watch_id(), told.events().len()))
 }
 
-async fn compacted(mut client: Client) -> Seen {
+async fn compacted(mut client: Client) -> StepText {
     let first = put(&mut client, "watch-compacted", "1").await?;
     let second = put(&mut client, "watch-compacted", "2").await?;
     client.compact(second, None).await?;
@@ -109,7 +109,7 @@ async fn compacted(mut client: Client) -> Seen {
 }
 
 /// The crate does not take a watch up again: its user does, from the revision after the last seen.
-async fn after_a_cut(mut client: Client, endpoint: &str) -> Seen {
+async fn after_a_cut(mut client: Client, endpoint: &str) -> StepText {
     let way = Cut::new(endpoint).await?;
     let mut far = Client::connect([way.endpoint()], None).await?;
     let key = format!("{PREFIX}cut");

@@ -2,11 +2,11 @@
 
 use proto::etcdserverpb as pb;
 
-pub(super) use crate::diff::who::{PASSWORD_MARK, USERS, Who, password};
+pub(super) use crate::diff::who::{CallerKind, PASSWORD_MARK, USERS, password};
 
 /// One call.
 #[derive(Debug, Clone)]
-pub(super) enum Ask {
+pub(super) enum AuthCall {
     AuthEnable,
     AuthDisable,
     AuthStatus,
@@ -49,8 +49,8 @@ pub(super) enum Ask {
 
 /// One call by somebody to one of the members.
 #[derive(Debug, Clone)]
-pub(super) struct Step {
-    pub(super) who: Who,
+pub(super) struct AuthStep {
+    pub(super) who: CallerKind,
     pub(super) member: usize,
-    pub(super) ask: Ask,
+    pub(super) ask: AuthCall,
 }

@@ -16,14 +16,14 @@ use services::etcdserverpb::watch_client::WatchClient;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
-use super::{Ask, Step, Who};
+use super::{AuthCall, AuthStep, CallerKind};
 use crate::diff::mask::{self, text};
 use crate::diff::masked::form;
 use crate::diff::who::FORGED_TOKEN;
 use crate::process::{self, Member};
 
 /// One side: a connection to each member, and the tokens its users got.
-pub(super) struct Peer {
+pub(super) struct AuthPeer {
     channels: Vec<Channel>,
     tokens: BTreeMap<&'static str, String>,
     /// Every token ever given.
@@ -39,13 +39,13 @@ macro_rules! answered {
     };
 }
 
-impl Peer {
+impl AuthPeer {
     pub(super) async fn open(members: &[Member]) -> Result<Self> {
         let mut channels = Vec::new();
         for member in members {
             channels.push(process::dial(member.client_url()).await?);
         }
-        Ok(Peer { channels, tokens: BTreeMap::new(), given: Vec::new() })
+        Ok(AuthPeer { channels, tokens: BTreeMap::new(), given: Vec::new() })
     }
 
     /// Every token that was given.
@@ -65,14 +65,14 @@ impl Peer {
         Ok(())
     }
 
-    fn request<T>(&self, who: Who, message: T) -> Request<T> {
+    fn request<T>(&self, who: CallerKind, message: T) -> Request<T> {
         let mut request = Request::new(message);
         let token = match who {
-            Who::Nobody => None,
-            Who::Forged => Some(FORGED_TOKEN),
+            CallerKind::Nobody => None,
+            CallerKind::Forged => Some(FORGED_TOKEN),
             // Nobody here keeps an older token, and the runner has none of its own.
-            Who::Stale(_) | Who::Keeper => None,
-            Who::User(name) => self.tokens.get(name).map(String::as_str),
+            CallerKind::Stale(_) | CallerKind::Keeper => None,
+            CallerKind::User(name) => self.tokens.get(name).map(String::as_str),
         };
         if let Some(token) = token.and_then(|token| token.parse().ok()) {
             request.metadata_mut().insert("token", token);
@@ -81,39 +81,41 @@ impl Peer {
     }
 
     /// The answer, as text.
-    pub(super) async fn answer(&mut self, step: &Step) -> Result<String> {
+    pub(super) async fn answer(&mut self, step: &AuthStep) -> Result<String> {
         let channel = self.channels[step.member].clone();
         Ok(match &step.ask {
-            Ask::Authenticate(name, password) => self.authenticate(channel, name, password).await,
-            Ask::AuthEnable
-            | Ask::AuthDisable
-            | Ask::AuthStatus
-            | Ask::UserAdd(_)
-            | Ask::UserGet(_)
-            | Ask::UserList
-            | Ask::UserDelete(_)
-            | Ask::UserChangePassword(_)
-            | Ask::UserGrantRole(..)
-            | Ask::UserRevokeRole(..) => self.users(AuthClient::new(channel), step).await,
-            Ask::RoleAdd(_)
-            | Ask::RoleGet(_)
-            | Ask::RoleList
-            | Ask::RoleDelete(_)
-            | Ask::RoleGrantPermission(_)
-            | Ask::RoleRevokePermission(_) => self.roles(AuthClient::new(channel), step).await,
-            Ask::LeaseGrant(_)
-            | Ask::LeaseRevoke(_)
-            | Ask::LeaseKeepAlive(_)
-            | Ask::LeaseTimeToLive(..)
-            | Ask::LeaseLeases => self.leases(LeaseClient::new(channel), step).await,
-            Ask::Watch(create) => self.watch(channel, step.who, create).await,
-            Ask::Status
-            | Ask::MemberList
-            | Ask::MemberRemove
-            | Ask::Alarm(_)
-            | Ask::HashKv
-            | Ask::Defragment
-            | Ask::MoveLeader => self.members(channel, step).await,
+            AuthCall::Authenticate(name, password) => {
+                self.authenticate(channel, name, password).await
+            }
+            AuthCall::AuthEnable
+            | AuthCall::AuthDisable
+            | AuthCall::AuthStatus
+            | AuthCall::UserAdd(_)
+            | AuthCall::UserGet(_)
+            | AuthCall::UserList
+            | AuthCall::UserDelete(_)
+            | AuthCall::UserChangePassword(_)
+            | AuthCall::UserGrantRole(..)
+            | AuthCall::UserRevokeRole(..) => self.users(AuthClient::new(channel), step).await,
+            AuthCall::RoleAdd(_)
+            | AuthCall::RoleGet(_)
+            | AuthCall::RoleList
+            | AuthCall::RoleDelete(_)
+            | AuthCall::RoleGrantPermission(_)
+            | AuthCall::RoleRevokePermission(_) => self.roles(AuthClient::new(channel), step).await,
+            AuthCall::LeaseGrant(_)
+            | AuthCall::LeaseRevoke(_)
+            | AuthCall::LeaseKeepAlive(_)
+            | AuthCall::LeaseTimeToLive(..)
+            | AuthCall::LeaseLeases => self.leases(LeaseClient::new(channel), step).await,
+            AuthCall::Watch(create) => self.watch(channel, step.who, create).await,
+            AuthCall::Status
+            | AuthCall::MemberList
+            | AuthCall::MemberRemove
+            | AuthCall::Alarm(_)
+            | AuthCall::HashKv
+            | AuthCall::Defragment
+            | AuthCall::MoveLeader => self.members(channel, step).await,
             _ => self.keys(KvClient::new(channel), step).await,
         })
     }
@@ -138,38 +140,38 @@ impl Peer {
         })
     }
 
-    async fn users(&self, mut auth: AuthClient<Channel>, step: &Step) -> String {
+    async fn users(&self, mut auth: AuthClient<Channel>, step: &AuthStep) -> String {
         let who = step.who;
         match &step.ask {
-            Ask::AuthEnable => {
+            AuthCall::AuthEnable => {
                 answered!(auth.auth_enable(self.request(who, pb::AuthEnableRequest {})).await)
             }
-            Ask::AuthDisable => {
+            AuthCall::AuthDisable => {
                 answered!(auth.auth_disable(self.request(who, pb::AuthDisableRequest {})).await)
             }
-            Ask::UserAdd(request) => {
+            AuthCall::UserAdd(request) => {
                 answered!(auth.user_add(self.request(who, request.clone())).await)
             }
-            Ask::UserGet(name) => {
+            AuthCall::UserGet(name) => {
                 let request = pb::AuthUserGetRequest { name: (*name).to_owned() };
                 answered!(auth.user_get(self.request(who, request)).await)
             }
-            Ask::UserList => {
+            AuthCall::UserList => {
                 answered!(auth.user_list(self.request(who, pb::AuthUserListRequest {})).await)
             }
-            Ask::UserDelete(name) => {
+            AuthCall::UserDelete(name) => {
                 let request = pb::AuthUserDeleteRequest { name: (*name).to_owned() };
                 answered!(auth.user_delete(self.request(who, request)).await)
             }
-            Ask::UserChangePassword(request) => {
+            AuthCall::UserChangePassword(request) => {
                 answered!(auth.user_change_password(self.request(who, request.clone())).await)
             }
-            Ask::UserGrantRole(user, role) => {
+            AuthCall::UserGrantRole(user, role) => {
                 let (user, role) = ((*user).to_owned(), (*role).to_owned());
                 let request = pb::AuthUserGrantRoleRequest { user, role };
                 answered!(auth.user_grant_role(self.request(who, request)).await)
             }
-            Ask::UserRevokeRole(name, role) => {
+            AuthCall::UserRevokeRole(name, role) => {
                 let (name, role) = ((*name).to_owned(), (*role).to_owned());
                 let request = pb::AuthUserRevokeRoleRequest { name, role };
                 answered!(auth.user_revoke_role(self.request(who, request)).await)
@@ -178,46 +180,46 @@ impl Peer {
         }
     }
 
-    async fn roles(&self, mut auth: AuthClient<Channel>, step: &Step) -> String {
+    async fn roles(&self, mut auth: AuthClient<Channel>, step: &AuthStep) -> String {
         let who = step.who;
         match &step.ask {
-            Ask::RoleAdd(name) => {
+            AuthCall::RoleAdd(name) => {
                 let request = pb::AuthRoleAddRequest { name: (*name).to_owned() };
                 answered!(auth.role_add(self.request(who, request)).await)
             }
-            Ask::RoleGet(role) => {
+            AuthCall::RoleGet(role) => {
                 let request = pb::AuthRoleGetRequest { role: (*role).to_owned() };
                 answered!(auth.role_get(self.request(who, request)).await)
             }
-            Ask::RoleDelete(role) => {
+            AuthCall::RoleDelete(role) => {
                 let request = pb::AuthRoleDeleteRequest { role: (*role).to_owned() };
                 answered!(auth.role_delete(self.request(who, request)).await)
             }
-            Ask::RoleGrantPermission(request) => {
+            AuthCall::RoleGrantPermission(request) => {
                 answered!(auth.role_grant_permission(self.request(who, request.clone())).await)
             }
-            Ask::RoleRevokePermission(request) => {
+            AuthCall::RoleRevokePermission(request) => {
                 answered!(auth.role_revoke_permission(self.request(who, request.clone())).await)
             }
             _ => answered!(auth.role_list(self.request(who, pb::AuthRoleListRequest {})).await),
         }
     }
 
-    async fn keys(&self, mut kv: KvClient<Channel>, step: &Step) -> String {
+    async fn keys(&self, mut kv: KvClient<Channel>, step: &AuthStep) -> String {
         let who = step.who;
         match &step.ask {
-            Ask::Put(request) => answered!(kv.put(self.request(who, request.clone())).await),
-            Ask::Delete(request) => {
+            AuthCall::Put(request) => answered!(kv.put(self.request(who, request.clone())).await),
+            AuthCall::Delete(request) => {
                 answered!(kv.delete_range(self.request(who, request.clone())).await)
             }
-            Ask::Txn(request) => {
+            AuthCall::Txn(request) => {
                 answered!(kv.txn(self.request(who, request.clone())).await, mask::txn)
             }
-            Ask::Compact(revision) => {
+            AuthCall::Compact(revision) => {
                 let request = pb::CompactionRequest { revision: *revision, physical: false };
                 answered!(kv.compact(self.request(who, request)).await)
             }
-            Ask::RangeStream(request) => {
+            AuthCall::RangeStream(request) => {
                 let pieces = kv.range_stream(self.request(who, request.clone())).await;
                 let first = match pieces {
                     Ok(pieces) => pieces.into_inner().message().await,
@@ -226,29 +228,31 @@ impl Peer {
                 let first = first.map(|piece| piece.and_then(|piece| piece.range_response));
                 answered!(first.map(|piece| Response::new(piece.unwrap_or_default())))
             }
-            Ask::Range(request) => answered!(kv.range(self.request(who, request.clone())).await),
+            AuthCall::Range(request) => {
+                answered!(kv.range(self.request(who, request.clone())).await)
+            }
             other => format!("{other:?} is no call on keys"),
         }
     }
 
-    async fn leases(&self, mut lease: LeaseClient<Channel>, step: &Step) -> String {
+    async fn leases(&self, mut lease: LeaseClient<Channel>, step: &AuthStep) -> String {
         let who = step.who;
         match step.ask {
-            Ask::LeaseGrant(id) => {
+            AuthCall::LeaseGrant(id) => {
                 let request = pb::LeaseGrantRequest { id, ttl: 6000 };
                 answered!(lease.lease_grant(self.request(who, request)).await)
             }
-            Ask::LeaseRevoke(id) => {
+            AuthCall::LeaseRevoke(id) => {
                 let request = pb::LeaseRevokeRequest { id };
                 answered!(lease.lease_revoke(self.request(who, request)).await)
             }
-            Ask::LeaseKeepAlive(id) => {
+            AuthCall::LeaseKeepAlive(id) => {
                 let requests = tokio_stream::once(pb::LeaseKeepAliveRequest { id });
                 let stream = lease.lease_keep_alive(self.request(who, requests)).await;
                 let first = first_of(stream).await;
                 answered!(first)
             }
-            Ask::LeaseTimeToLive(id, keys) => {
+            AuthCall::LeaseTimeToLive(id, keys) => {
                 let request = pb::LeaseTimeToLiveRequest { id, keys };
                 let answer = lease.lease_time_to_live(self.request(who, request)).await;
                 answered!(answer, mask::time_to_live)
@@ -260,28 +264,30 @@ impl Peer {
         }
     }
 
-    async fn members(&self, channel: Channel, step: &Step) -> String {
+    async fn members(&self, channel: Channel, step: &AuthStep) -> String {
         let who = step.who;
         let mut maintenance = MaintenanceClient::new(channel.clone());
         let mut cluster = ClusterClient::new(channel);
         match &step.ask {
-            Ask::Status => told(maintenance.status(self.request(who, pb::StatusRequest {})).await),
-            Ask::MemberList => {
+            AuthCall::Status => {
+                told(maintenance.status(self.request(who, pb::StatusRequest {})).await)
+            }
+            AuthCall::MemberList => {
                 let request = pb::MemberListRequest { linearizable: true };
                 told(cluster.member_list(self.request(who, request)).await)
             }
-            Ask::MemberRemove => {
+            AuthCall::MemberRemove => {
                 let request = self.request(who, pb::MemberRemoveRequest { id: 12_345 });
                 kept_out(cluster.member_remove(request).await)
             }
-            Ask::Alarm(request) => {
+            AuthCall::Alarm(request) => {
                 answered!(maintenance.alarm(self.request(who, *request)).await)
             }
-            Ask::HashKv => {
+            AuthCall::HashKv => {
                 let request = self.request(who, pb::HashKvRequest { revision: 0 });
                 answered!(maintenance.hash_kv(request).await)
             }
-            Ask::Defragment => {
+            AuthCall::Defragment => {
                 told(maintenance.defragment(self.request(who, pb::DefragmentRequest {})).await)
             }
             _ => {
@@ -291,7 +297,12 @@ impl Peer {
         }
     }
 
-    async fn watch(&self, channel: Channel, who: Who, create: &pb::WatchCreateRequest) -> String {
+    async fn watch(
+        &self,
+        channel: Channel,
+        who: CallerKind,
+        create: &pb::WatchCreateRequest,
+    ) -> String {
         let union = Some(pb::watch_request::RequestUnion::CreateRequest(create.clone()));
         let request = pb::WatchRequest { request_union: union };
         // Open until the first answer: etcd ends a stream that its client is done with.

@@ -19,7 +19,7 @@ use tonic::transport::Channel;
 
 use super::ask::password;
 use crate::diff::mask::{header, text};
-use crate::process::{self, Kind, Member, Programs};
+use crate::process::{self, Member, Programs, ServerKind};
 
 /// The methods, and what OpenSSL makes their keys with; none is a secret.
 const METHODS: [(&str, &[&str]); 12] = [
@@ -56,9 +56,10 @@ pub async fn run(programs: &Programs, folder: &Path, short: bool) -> Result<(u64
         let folder = folder.join(method);
         std::fs::create_dir_all(&folder)?;
         let key = Key::make(&folder, key)?;
-        let etcd = start(programs, Kind::Etcd, &folder.join("etcd"), method, &key).await?;
-        let engram = start(programs, Kind::Engram, &folder.join("engram"), method, &key).await?;
-        let sides = [Side::open(&etcd).await?, Side::open(&engram).await?];
+        let etcd = start(programs, ServerKind::Etcd, &folder.join("etcd"), method, &key).await?;
+        let engram =
+            start(programs, ServerKind::Engram, &folder.join("engram"), method, &key).await?;
+        let sides = [JwtSide::open(&etcd).await?, JwtSide::open(&engram).await?];
         let (count, found) = compare(&sides, &key).await.context(method)?;
         compared += count;
         findings.extend(found.into_iter().map(|finding| format!("{method}, {finding}")));
@@ -107,7 +108,7 @@ fn openssl(arguments: &[&str]) -> Result<()> {
 
 async fn start(
     programs: &Programs,
-    kind: Kind,
+    kind: ServerKind,
     folder: &Path,
     method: &str,
     key: &Key,
@@ -115,7 +116,7 @@ async fn start(
     std::fs::create_dir_all(folder)?;
     let token = key.flag(method);
     let mut flags = vec!["--bcrypt-cost=4", &token];
-    if kind == Kind::Etcd {
+    if kind == ServerKind::Etcd {
         flags.push("--unsafe-no-fsync");
     }
     let mut member = process::cluster(programs, kind, folder, 1, &flags)?.remove(0);
@@ -125,12 +126,12 @@ async fn start(
 }
 
 /// One server with authentication on, and a token of its own for root.
-struct Side {
+struct JwtSide {
     channel: Channel,
     token: String,
 }
 
-impl Side {
+impl JwtSide {
     async fn open(member: &Member) -> Result<Self> {
         let channel = process::dial(member.client_url()).await?;
         let mut auth = AuthClient::new(channel.clone());
@@ -167,7 +168,7 @@ fn with<T>(token: &str, message: T) -> Result<Request<T>> {
     Ok(request)
 }
 
-async fn compare([etcd, engram]: &[Side; 2], key: &Key) -> Result<(u64, Vec<String>)> {
+async fn compare([etcd, engram]: &[JwtSide; 2], key: &Key) -> Result<(u64, Vec<String>)> {
     let mut findings = Vec::new();
     let (theirs, ours) = (parts(&etcd.token)?, parts(&engram.token)?);
     let (their_form, our_form) = (form(&theirs)?, form(&ours)?);

@@ -21,10 +21,10 @@ use anyhow::{Context, Result};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::SeedableRng;
 
-use crate::process::{self, Kind, Member, Programs};
-use ask::{Ask, Step, Who};
-use calls::Peer;
-use random::Drawer;
+use crate::process::{self, Member, Programs, ServerKind};
+use ask::{AuthCall, AuthStep, CallerKind};
+use calls::AuthPeer;
+use random::StepGenerator;
 
 /// Which tokens a conversation is held with.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -37,7 +37,7 @@ pub enum Tokens {
 
 /// How a conversation went.
 #[derive(Debug, Default)]
-pub struct Outcome {
+pub struct AuthOutcome {
     /// Calls compared.
     pub calls: u64,
     /// What differed, or was found where it must not be; a difference ends the conversation.
@@ -55,14 +55,15 @@ pub async fn run(
     folder: &Path,
     (members, tokens): (usize, Tokens),
     (seed, random_calls): (u64, u64),
-) -> Result<Outcome> {
+) -> Result<AuthOutcome> {
     let flags = flags(folder, tokens)?;
     let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
-    let etcd = start(programs, Kind::Etcd, &folder.join("etcd"), members, &flags).await?;
-    let engram = start(programs, Kind::Engram, &folder.join("engram"), members, &flags).await?;
-    let mut peers = [Peer::open(&etcd).await?, Peer::open(&engram).await?];
-    let mut outcome = Outcome::default();
-    let mut drawer = Drawer::new(ChaCha8Rng::seed_from_u64(seed), members);
+    let etcd = start(programs, ServerKind::Etcd, &folder.join("etcd"), members, &flags).await?;
+    let engram =
+        start(programs, ServerKind::Engram, &folder.join("engram"), members, &flags).await?;
+    let mut peers = [AuthPeer::open(&etcd).await?, AuthPeer::open(&engram).await?];
+    let mut outcome = AuthOutcome::default();
+    let mut drawer = StepGenerator::new(ChaCha8Rng::seed_from_u64(seed), members);
     let random = (0..random_calls).map(|_| drawer.step());
     for step in script::steps(members).into_iter().chain(random).chain(script::last()) {
         outcome.calls += 1;
@@ -90,7 +91,7 @@ fn flags(folder: &Path, tokens: Tokens) -> Result<Vec<String>> {
 
 async fn start(
     programs: &Programs,
-    kind: Kind,
+    kind: ServerKind,
     folder: &Path,
     members: usize,
     flags: &[&str],
@@ -98,9 +99,9 @@ async fn start(
     std::fs::create_dir_all(folder)?;
     let mut flags = flags.to_vec();
     flags.push(match kind {
-        Kind::Etcd => "--unsafe-no-fsync",
+        ServerKind::Etcd => "--unsafe-no-fsync",
         // What is searched for secrets afterwards.
-        Kind::Engram => "--log-level=debug",
+        ServerKind::Engram => "--log-level=debug",
     });
     let mut cluster = process::cluster(programs, kind, folder, members, &flags)?;
     for member in &mut cluster {
@@ -113,7 +114,11 @@ async fn start(
 }
 
 /// One call to both; what they do not agree on.
-async fn compare(peers: &mut [Peer; 2], step: &Step, number: u64) -> Result<Option<String>> {
+async fn compare(
+    peers: &mut [AuthPeer; 2],
+    step: &AuthStep,
+    number: u64,
+) -> Result<Option<String>> {
     let [etcd, engram] = peers;
     let at = || format!("call {number}: {step:?}");
     if etcd.is_cluster() {

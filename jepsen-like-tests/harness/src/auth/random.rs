@@ -7,7 +7,7 @@ use rand_chacha::ChaCha8Rng;
 
 use super::ask::{USERS, password};
 use super::script::{add, add_without_password, delete, grant, put, range, revoke};
-use super::{Ask, Step, Who};
+use super::{AuthCall, AuthStep, CallerKind};
 
 const ROLES: [&str; 4] = ["root", "r1", "r2", "r3"];
 const KEYS: [&str; 6] = ["a", "b", "c", "d", "e", "f"];
@@ -15,35 +15,35 @@ const KEYS: [&str; 6] = ["a", "b", "c", "d", "e", "f"];
 const GRANTS: [(&str, &str); 5] = [("a", ""), ("b", "d"), ("c", ""), ("d", "f"), ("e", "\0")];
 
 /// Draws the steps of one conversation.
-pub(super) struct Drawer {
+pub(super) struct StepGenerator {
     source: ChaCha8Rng,
     members: usize,
     /// Root logs in again this often, so that the conversation does not run dry.
     since_login: u32,
 }
 
-impl Drawer {
+impl StepGenerator {
     pub(super) fn new(source: ChaCha8Rng, members: usize) -> Self {
-        Drawer { source, members, since_login: 0 }
+        StepGenerator { source, members, since_login: 0 }
     }
 
     /// The next step.
-    pub(super) fn step(&mut self) -> Step {
+    pub(super) fn step(&mut self) -> AuthStep {
         let member = self.below(self.members);
         self.since_login += 1;
         if self.since_login > 12 {
             self.since_login = 0;
-            let ask = Ask::Authenticate("root", password("root"));
-            return Step { who: Who::Nobody, member, ask };
+            let ask = AuthCall::Authenticate("root", password("root"));
+            return AuthStep { who: CallerKind::Nobody, member, ask };
         }
         let (who, ask) = match self.below(10) {
             0..=2 => (self.administrator(), self.administration()),
             3 => (self.anybody(), self.maintenance()),
-            4 => (Who::Nobody, self.login()),
+            4 => (CallerKind::Nobody, self.login()),
             5 => (self.anybody(), self.lease()),
             _ => (self.anybody(), self.data()),
         };
-        Step { who, member, ask }
+        AuthStep { who, member, ask }
     }
 
     fn below(&mut self, bound: usize) -> usize {
@@ -54,97 +54,97 @@ impl Drawer {
         of[self.below(of.len())]
     }
 
-    fn anybody(&mut self) -> Who {
+    fn anybody(&mut self) -> CallerKind {
         match self.below(12) {
-            0 => Who::Nobody,
-            1 => Who::Forged,
-            2 => Who::User("root"),
-            _ => Who::User(self.one(&USERS)),
+            0 => CallerKind::Nobody,
+            1 => CallerKind::Forged,
+            2 => CallerKind::User("root"),
+            _ => CallerKind::User(self.one(&USERS)),
         }
     }
 
-    fn administrator(&mut self) -> Who {
-        if self.below(8) == 0 { self.anybody() } else { Who::User("root") }
+    fn administrator(&mut self) -> CallerKind {
+        if self.below(8) == 0 { self.anybody() } else { CallerKind::User("root") }
     }
 
-    fn login(&mut self) -> Ask {
+    fn login(&mut self) -> AuthCall {
         let user = self.one(&USERS);
         let wrong = self.below(6) == 0;
-        Ask::Authenticate(user, if wrong { "wrong".to_owned() } else { password(user) })
+        AuthCall::Authenticate(user, if wrong { "wrong".to_owned() } else { password(user) })
     }
 
-    fn administration(&mut self) -> Ask {
+    fn administration(&mut self) -> AuthCall {
         let (user, role) = (self.one(&USERS), self.one(&ROLES));
         let (key, range_end) = self.one(&GRANTS);
         match self.below(20) {
             0 | 1 => add(user),
             2 if user != "root" => add_without_password(user),
-            3 if user != "root" => Ask::UserDelete(user),
+            3 if user != "root" => AuthCall::UserDelete(user),
             4 => self.change(user),
-            5..=7 if role != "root" || user == "root" => Ask::UserGrantRole(user, role),
-            8 if user != "root" => Ask::UserRevokeRole(user, role),
-            9 | 10 => Ask::RoleAdd(role),
-            11 if role != "root" => Ask::RoleDelete(role),
+            5..=7 if role != "root" || user == "root" => AuthCall::UserGrantRole(user, role),
+            8 if user != "root" => AuthCall::UserRevokeRole(user, role),
+            9 | 10 => AuthCall::RoleAdd(role),
+            11 if role != "root" => AuthCall::RoleDelete(role),
             12..=14 => {
                 let kind = i32::try_from(self.below(3)).unwrap_or(0);
                 grant(role, kind, key, range_end)
             }
             15 => revoke(role, key, range_end),
-            16 => Ask::UserGet(user),
-            17 => Ask::RoleGet(role),
-            18 if self.below(2) == 0 => Ask::UserList,
-            18 => Ask::RoleList,
-            19 if self.below(4) == 0 => Ask::AuthDisable,
-            _ => Ask::AuthEnable,
+            16 => AuthCall::UserGet(user),
+            17 => AuthCall::RoleGet(role),
+            18 if self.below(2) == 0 => AuthCall::UserList,
+            18 => AuthCall::RoleList,
+            19 if self.below(4) == 0 => AuthCall::AuthDisable,
+            _ => AuthCall::AuthEnable,
         }
     }
 
     /// Root keeps its password, or the conversation would end here.
-    fn change(&mut self, user: &'static str) -> Ask {
-        Ask::UserChangePassword(pb::AuthUserChangePasswordRequest {
+    fn change(&mut self, user: &'static str) -> AuthCall {
+        AuthCall::UserChangePassword(pb::AuthUserChangePasswordRequest {
             name: user.to_owned(),
             password: password(user),
             ..Default::default()
         })
     }
 
-    fn maintenance(&mut self) -> Ask {
+    fn maintenance(&mut self) -> AuthCall {
         match self.below(9) {
-            0 => Ask::Status,
-            1 => Ask::MemberList,
-            2 => Ask::MemberRemove,
-            3 => Ask::Alarm(pb::AlarmRequest::default()),
-            4 => Ask::Alarm(pb::AlarmRequest { action: 2, member_id: 0, alarm: 1 }),
-            5 => Ask::Compact(1),
-            6 => Ask::MoveLeader,
-            7 => Ask::AuthStatus,
-            _ => Ask::HashKv,
+            0 => AuthCall::Status,
+            1 => AuthCall::MemberList,
+            2 => AuthCall::MemberRemove,
+            3 => AuthCall::Alarm(pb::AlarmRequest::default()),
+            4 => AuthCall::Alarm(pb::AlarmRequest { action: 2, member_id: 0, alarm: 1 }),
+            5 => AuthCall::Compact(1),
+            6 => AuthCall::MoveLeader,
+            7 => AuthCall::AuthStatus,
+            _ => AuthCall::HashKv,
         }
     }
 
-    fn lease(&mut self) -> Ask {
+    fn lease(&mut self) -> AuthCall {
         let id = i64::try_from(self.below(4)).unwrap_or(0) + 100;
         match self.below(6) {
-            0 | 1 => Ask::LeaseGrant(id),
-            2 => Ask::LeaseRevoke(id),
-            3 => Ask::LeaseKeepAlive(id),
-            4 => Ask::LeaseTimeToLive(id, self.below(2) == 0),
-            _ => Ask::LeaseLeases,
+            0 | 1 => AuthCall::LeaseGrant(id),
+            2 => AuthCall::LeaseRevoke(id),
+            3 => AuthCall::LeaseKeepAlive(id),
+            4 => AuthCall::LeaseTimeToLive(id, self.below(2) == 0),
+            _ => AuthCall::LeaseLeases,
         }
     }
 
-    fn data(&mut self) -> Ask {
+    fn data(&mut self) -> AuthCall {
         let (key, range_end) = self.span();
         match self.below(8) {
-            0 | 1 => Ask::Range(range(key, range_end)),
-            2 => Ask::RangeStream(range(key, range_end)),
-            3 | 4 => Ask::Put(self.put(key)),
+            0 | 1 => AuthCall::Range(range(key, range_end)),
+            2 => AuthCall::RangeStream(range(key, range_end)),
+            3 | 4 => AuthCall::Put(self.put(key)),
             5 => {
                 let prev_kv = self.below(2) == 0;
-                Ask::Delete(pb::DeleteRangeRequest { prev_kv, ..delete(key, range_end) })
+                AuthCall::Delete(pb::DeleteRangeRequest { prev_kv, ..delete(key, range_end) })
             }
-            6 => Ask::Txn(self.txn(0)),
-            _ => Ask::Watch(pb::WatchCreateRequest {
+            6 => AuthCall::Txn(self.txn(0)),
+            _ => AuthCall::Watch(pb::WatchCreateRequest {
                 key: key.into(),
                 range_end: range_end.into(),
                 ..Default::default()

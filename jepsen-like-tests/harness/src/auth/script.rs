@@ -6,15 +6,15 @@ use proto::etcdserverpb as pb;
 use proto::etcdserverpb::request_op::Request as Op;
 
 use super::ask::password;
-use super::{Ask, Step, Who};
+use super::{AuthCall, AuthStep, CallerKind};
 
-use Who::{Forged, Nobody, User};
+use CallerKind::{Forged, Nobody, User};
 
-const ROOT: Who = User("root");
-const ANN: Who = User("ann");
+const ROOT: CallerKind = User("root");
+const ANN: CallerKind = User("ann");
 
 /// The scripted steps; members take turns.
-pub(super) fn steps(members: usize) -> Vec<Step> {
+pub(super) fn steps(members: usize) -> Vec<AuthStep> {
     let parts = [
         while_off(),
         switched_on(),
@@ -27,33 +27,33 @@ pub(super) fn steps(members: usize) -> Vec<Step> {
         tokens(),
     ];
     let all = parts.into_iter().flatten().enumerate();
-    all.map(|(number, (who, ask))| Step { who, member: number % members, ask }).collect()
+    all.map(|(number, (who, ask))| AuthStep { who, member: number % members, ask }).collect()
 }
 
 /// What every conversation ends with.
-pub(super) fn last() -> Vec<Step> {
+pub(super) fn last() -> Vec<AuthStep> {
     let asks = [
-        Ask::Authenticate("root", password("root")),
-        Ask::UserList,
-        Ask::RoleList,
-        Ask::AuthStatus,
-        Ask::HashKv,
+        AuthCall::Authenticate("root", password("root")),
+        AuthCall::UserList,
+        AuthCall::RoleList,
+        AuthCall::AuthStatus,
+        AuthCall::HashKv,
     ];
-    asks.into_iter().map(|ask| Step { who: ROOT, member: 0, ask }).collect()
+    asks.into_iter().map(|ask| AuthStep { who: ROOT, member: 0, ask }).collect()
 }
 
-type Script = Vec<(Who, Ask)>;
+type Script = Vec<(CallerKind, AuthCall)>;
 
-pub(super) fn add(name: &str) -> Ask {
-    Ask::UserAdd(pb::AuthUserAddRequest {
+pub(super) fn add(name: &str) -> AuthCall {
+    AuthCall::UserAdd(pb::AuthUserAddRequest {
         name: name.to_owned(),
         password: if name.is_empty() { String::new() } else { password(name) },
         ..Default::default()
     })
 }
 
-pub(super) fn add_without_password(name: &str) -> Ask {
-    Ask::UserAdd(pb::AuthUserAddRequest {
+pub(super) fn add_without_password(name: &str) -> AuthCall {
+    AuthCall::UserAdd(pb::AuthUserAddRequest {
         name: name.to_owned(),
         // Compat: etcd takes no notice of a password here; it must not be kept either.
         password: password(name),
@@ -62,26 +62,29 @@ pub(super) fn add_without_password(name: &str) -> Ask {
     })
 }
 
-pub(super) fn login(name: &'static str) -> Ask {
-    Ask::Authenticate(name, password(name))
+pub(super) fn login(name: &'static str) -> AuthCall {
+    AuthCall::Authenticate(name, password(name))
 }
 
-fn change(name: &str, password: String, hashed_password: &str) -> Ask {
-    Ask::UserChangePassword(pb::AuthUserChangePasswordRequest {
+fn change(name: &str, password: String, hashed_password: &str) -> AuthCall {
+    AuthCall::UserChangePassword(pb::AuthUserChangePasswordRequest {
         name: name.to_owned(),
         password,
         hashed_password: hashed_password.to_owned(),
     })
 }
 
-pub(super) fn grant(role: &str, kind: i32, key: &str, range_end: &str) -> Ask {
+pub(super) fn grant(role: &str, kind: i32, key: &str, range_end: &str) -> AuthCall {
     let (key, range_end) = (key.to_owned().into(), range_end.to_owned().into());
     let perm = Some(Permission { perm_type: kind, key, range_end });
-    Ask::RoleGrantPermission(pb::AuthRoleGrantPermissionRequest { name: role.to_owned(), perm })
+    AuthCall::RoleGrantPermission(pb::AuthRoleGrantPermissionRequest {
+        name: role.to_owned(),
+        perm,
+    })
 }
 
-pub(super) fn revoke(role: &str, key: &str, range_end: &str) -> Ask {
-    Ask::RoleRevokePermission(pb::AuthRoleRevokePermissionRequest {
+pub(super) fn revoke(role: &str, key: &str, range_end: &str) -> AuthCall {
+    AuthCall::RoleRevokePermission(pb::AuthRoleRevokePermissionRequest {
         role: role.to_owned(),
         key: key.to_owned().into(),
         range_end: range_end.to_owned().into(),
@@ -102,78 +105,78 @@ pub(super) fn delete(key: &str, range_end: &str) -> pb::DeleteRangeRequest {
     pb::DeleteRangeRequest { key, range_end, prev_kv: false }
 }
 
-fn watch(key: &str, range_end: &str, start_revision: i64) -> Ask {
+fn watch(key: &str, range_end: &str, start_revision: i64) -> AuthCall {
     let (key, range_end) = (key.to_owned().into(), range_end.to_owned().into());
-    Ask::Watch(pb::WatchCreateRequest { key, range_end, start_revision, ..Default::default() })
+    AuthCall::Watch(pb::WatchCreateRequest { key, range_end, start_revision, ..Default::default() })
 }
 
 fn while_off() -> Script {
     let asks = vec![
-        Ask::AuthStatus,
-        Ask::AuthDisable,
-        Ask::AuthEnable,
+        AuthCall::AuthStatus,
+        AuthCall::AuthDisable,
+        AuthCall::AuthEnable,
         login("root"),
         add(""),
         add("root"),
         add("root"),
-        Ask::AuthEnable,
-        Ask::UserGet("root"),
-        Ask::UserGet("nobody"),
-        Ask::UserGrantRole("root", "root"),
-        Ask::UserGrantRole("root", "root"),
-        Ask::UserGrantRole("nobody", "root"),
-        Ask::UserGrantRole("root", "none"),
-        Ask::RoleGet("root"),
-        Ask::RoleAdd("root"),
-        Ask::RoleGet("root"),
-        Ask::RoleAdd(""),
-        Ask::UserRevokeRole("root", "none"),
-        Ask::UserRevokeRole("nobody", "root"),
-        Ask::UserDelete("nobody"),
-        Ask::RoleDelete("nobody"),
-        Ask::UserAdd(pb::AuthUserAddRequest {
+        AuthCall::AuthEnable,
+        AuthCall::UserGet("root"),
+        AuthCall::UserGet("nobody"),
+        AuthCall::UserGrantRole("root", "root"),
+        AuthCall::UserGrantRole("root", "root"),
+        AuthCall::UserGrantRole("nobody", "root"),
+        AuthCall::UserGrantRole("root", "none"),
+        AuthCall::RoleGet("root"),
+        AuthCall::RoleAdd("root"),
+        AuthCall::RoleGet("root"),
+        AuthCall::RoleAdd(""),
+        AuthCall::UserRevokeRole("root", "none"),
+        AuthCall::UserRevokeRole("nobody", "root"),
+        AuthCall::UserDelete("nobody"),
+        AuthCall::RoleDelete("nobody"),
+        AuthCall::UserAdd(pb::AuthUserAddRequest {
             name: "long".into(),
             password: "x".repeat(73),
             ..Default::default()
         }),
         add("eve"),
-        Ask::UserDelete("eve"),
-        Ask::Put(put("before")),
-        Ask::AuthStatus,
+        AuthCall::UserDelete("eve"),
+        AuthCall::Put(put("before")),
+        AuthCall::AuthStatus,
     ];
     let mut script: Script = asks.into_iter().map(|ask| (Nobody, ask)).collect();
     // Tokens are not looked at yet.
-    script.extend([(Forged, Ask::Put(put("before"))), (Forged, Ask::UserList)]);
+    script.extend([(Forged, AuthCall::Put(put("before"))), (Forged, AuthCall::UserList)]);
     script
 }
 
 fn switched_on() -> Script {
     vec![
-        (Nobody, Ask::AuthEnable),
-        (Nobody, Ask::AuthEnable),
-        (Nobody, Ask::AuthStatus),
-        (Forged, Ask::AuthStatus),
+        (Nobody, AuthCall::AuthEnable),
+        (Nobody, AuthCall::AuthEnable),
+        (Nobody, AuthCall::AuthStatus),
+        (Forged, AuthCall::AuthStatus),
         (Nobody, login("root")),
-        (Nobody, Ask::Authenticate("root", "wrong".into())),
-        (Nobody, Ask::Authenticate("nobody", "wrong".into())),
-        (Nobody, Ask::Authenticate("", String::new())),
-        (ROOT, Ask::AuthEnable),
-        (ROOT, Ask::AuthStatus),
-        (Nobody, Ask::UserList),
-        (Forged, Ask::UserList),
-        (ROOT, Ask::UserList),
-        (ROOT, Ask::RoleList),
-        (ROOT, Ask::UserDelete("root")),
-        (ROOT, Ask::RoleDelete("root")),
-        (ROOT, Ask::UserRevokeRole("root", "root")),
-        (Nobody, Ask::AuthDisable),
-        (Forged, Ask::AuthDisable),
-        (ROOT, Ask::Put(put("a"))),
-        (Nobody, Ask::Put(put("a"))),
-        (Forged, Ask::Put(put("a"))),
-        (Nobody, Ask::Range(range("a", ""))),
-        (Forged, Ask::Range(range("a", ""))),
-        (Nobody, Ask::RangeStream(range("a", ""))),
+        (Nobody, AuthCall::Authenticate("root", "wrong".into())),
+        (Nobody, AuthCall::Authenticate("nobody", "wrong".into())),
+        (Nobody, AuthCall::Authenticate("", String::new())),
+        (ROOT, AuthCall::AuthEnable),
+        (ROOT, AuthCall::AuthStatus),
+        (Nobody, AuthCall::UserList),
+        (Forged, AuthCall::UserList),
+        (ROOT, AuthCall::UserList),
+        (ROOT, AuthCall::RoleList),
+        (ROOT, AuthCall::UserDelete("root")),
+        (ROOT, AuthCall::RoleDelete("root")),
+        (ROOT, AuthCall::UserRevokeRole("root", "root")),
+        (Nobody, AuthCall::AuthDisable),
+        (Forged, AuthCall::AuthDisable),
+        (ROOT, AuthCall::Put(put("a"))),
+        (Nobody, AuthCall::Put(put("a"))),
+        (Forged, AuthCall::Put(put("a"))),
+        (Nobody, AuthCall::Range(range("a", ""))),
+        (Forged, AuthCall::Range(range("a", ""))),
+        (Nobody, AuthCall::RangeStream(range("a", ""))),
     ]
 }
 
@@ -184,20 +187,20 @@ fn users_and_roles() -> Script {
         add("eve"),
         add("ann"),
         add(""),
-        Ask::RoleAdd("r1"),
-        Ask::RoleAdd("r2"),
-        Ask::RoleAdd("r1"),
-        Ask::RoleAdd(""),
-        Ask::UserGrantRole("ann", "r2"),
-        Ask::UserGrantRole("ann", "r1"),
-        Ask::UserGrantRole("ann", "r1"),
-        Ask::UserGrantRole("ann", "none"),
-        Ask::UserGrantRole("none", "r1"),
-        Ask::UserGet("ann"),
-        Ask::UserList,
-        Ask::RoleList,
-        Ask::UserRevokeRole("ann", "none"),
-        Ask::AuthStatus,
+        AuthCall::RoleAdd("r1"),
+        AuthCall::RoleAdd("r2"),
+        AuthCall::RoleAdd("r1"),
+        AuthCall::RoleAdd(""),
+        AuthCall::UserGrantRole("ann", "r2"),
+        AuthCall::UserGrantRole("ann", "r1"),
+        AuthCall::UserGrantRole("ann", "r1"),
+        AuthCall::UserGrantRole("ann", "none"),
+        AuthCall::UserGrantRole("none", "r1"),
+        AuthCall::UserGet("ann"),
+        AuthCall::UserList,
+        AuthCall::RoleList,
+        AuthCall::UserRevokeRole("ann", "none"),
+        AuthCall::AuthStatus,
     ]
     .into_iter()
     .map(|ask| (ROOT, ask))
@@ -206,21 +209,21 @@ fn users_and_roles() -> Script {
         (Nobody, login("ann")),
         (Nobody, login("bob")),
         (Nobody, login("eve")),
-        (ANN, Ask::UserGet("ann")),
-        (ANN, Ask::UserGet("root")),
-        (ANN, Ask::UserGet("none")),
-        (Nobody, Ask::UserGet("")),
-        (ANN, Ask::RoleGet("r1")),
-        (ANN, Ask::RoleGet("root")),
-        (ANN, Ask::RoleGet("none")),
-        (ANN, Ask::UserList),
-        (ANN, Ask::RoleList),
+        (ANN, AuthCall::UserGet("ann")),
+        (ANN, AuthCall::UserGet("root")),
+        (ANN, AuthCall::UserGet("none")),
+        (Nobody, AuthCall::UserGet("")),
+        (ANN, AuthCall::RoleGet("r1")),
+        (ANN, AuthCall::RoleGet("root")),
+        (ANN, AuthCall::RoleGet("none")),
+        (ANN, AuthCall::UserList),
+        (ANN, AuthCall::RoleList),
         (ANN, add("mallory")),
-        (ANN, Ask::UserGrantRole("ann", "root")),
-        (ANN, Ask::AuthDisable),
+        (ANN, AuthCall::UserGrantRole("ann", "root")),
+        (ANN, AuthCall::AuthDisable),
         (ANN, change("ann", "new".into(), "")),
-        (Nobody, Ask::UserGet("ann")),
-        (Forged, Ask::UserGet("ann")),
+        (Nobody, AuthCall::UserGet("ann")),
+        (Forged, AuthCall::UserGet("ann")),
     ]);
     script
 }
@@ -250,7 +253,7 @@ const SPANS: [(&str, &str); 19] = [
 
 fn permissions() -> Script {
     let (read, write, both) = (Type::Read as i32, Type::Write as i32, Type::Readwrite as i32);
-    let none = Ask::RoleGrantPermission(pb::AuthRoleGrantPermissionRequest {
+    let none = AuthCall::RoleGrantPermission(pb::AuthRoleGrantPermissionRequest {
         name: "r1".into(),
         perm: None,
     });
@@ -271,31 +274,31 @@ fn permissions() -> Script {
         grant("r2", both, "x", "\0"),
         grant("r2", read, "d", "f"),
         grant("r2", read, "f", "h"),
-        Ask::RoleGet("r1"),
-        Ask::RoleGet("r2"),
+        AuthCall::RoleGet("r1"),
+        AuthCall::RoleGet("r2"),
         revoke("none", "a", ""),
         revoke("r1", "nothing", ""),
         revoke("r1", "m", ""),
         revoke("r1", "a", "b"),
-        Ask::RoleGet("r1"),
-        Ask::AuthStatus,
+        AuthCall::RoleGet("r1"),
+        AuthCall::AuthStatus,
     ]
     .into_iter()
     .map(|ask| (ROOT, ask))
     .collect();
     script.push((Nobody, login("ann")));
     for (key, range_end) in SPANS {
-        script.push((ANN, Ask::Range(range(key, range_end))));
-        script.push((ANN, Ask::Delete(delete(key, range_end))));
+        script.push((ANN, AuthCall::Range(range(key, range_end))));
+        script.push((ANN, AuthCall::Delete(delete(key, range_end))));
         let with_previous = pb::DeleteRangeRequest { prev_kv: true, ..delete(key, range_end) };
-        script.push((ANN, Ask::Delete(with_previous)));
+        script.push((ANN, AuthCall::Delete(with_previous)));
         if range_end.is_empty() {
-            script.push((ANN, Ask::Put(put(key))));
-            script.push((ANN, Ask::Put(pb::PutRequest { prev_kv: true, ..put(key) })));
+            script.push((ANN, AuthCall::Put(put(key))));
+            script.push((ANN, AuthCall::Put(pb::PutRequest { prev_kv: true, ..put(key) })));
         }
     }
-    script.push((ANN, Ask::Range(pb::RangeRequest { serializable: true, ..range("q", "") })));
-    script.push((ANN, Ask::Range(pb::RangeRequest { count_only: true, ..range("\0", "\0") })));
+    script.push((ANN, AuthCall::Range(pb::RangeRequest { serializable: true, ..range("q", "") })));
+    script.push((ANN, AuthCall::Range(pb::RangeRequest { count_only: true, ..range("\0", "\0") })));
     script
 }
 
@@ -325,50 +328,50 @@ fn trees() -> Script {
                 list = vec![pb::RequestOp { request: Some(Op::RequestTxn(inner)) }];
             }
             let txn = pb::TxnRequest { success: list, ..Default::default() };
-            script.push((ANN, Ask::Txn(txn)));
+            script.push((ANN, AuthCall::Txn(txn)));
         }
     }
     for key in ["d", "c", "q"] {
         let compare = vec![pb::Compare { key: key.into(), ..Default::default() }];
-        script.push((ANN, Ask::Txn(pb::TxnRequest { compare, ..Default::default() })));
+        script.push((ANN, AuthCall::Txn(pb::TxnRequest { compare, ..Default::default() })));
     }
-    script.push((Nobody, Ask::Txn(pb::TxnRequest::default())));
-    script.push((Forged, Ask::Txn(pb::TxnRequest::default())));
+    script.push((Nobody, AuthCall::Txn(pb::TxnRequest::default())));
+    script.push((Forged, AuthCall::Txn(pb::TxnRequest::default())));
     script
 }
 
 fn leases() -> Script {
-    let leased = |key, lease| Ask::Put(pb::PutRequest { lease, ..put(key) });
+    let leased = |key, lease| AuthCall::Put(pb::PutRequest { lease, ..put(key) });
     vec![
-        (Nobody, Ask::LeaseGrant(70)),
-        (Forged, Ask::LeaseGrant(70)),
-        (ANN, Ask::LeaseGrant(70)),
-        (ROOT, Ask::LeaseGrant(71)),
+        (Nobody, AuthCall::LeaseGrant(70)),
+        (Forged, AuthCall::LeaseGrant(70)),
+        (ANN, AuthCall::LeaseGrant(70)),
+        (ROOT, AuthCall::LeaseGrant(71)),
         (ROOT, leased("secret", 71)),
         (ANN, leased("x", 70)),
         (ANN, leased("x", 71)),
         (ANN, leased("x", 99)),
         (ANN, leased("secret", 70)),
-        (ANN, Ask::LeaseTimeToLive(70, true)),
-        (ANN, Ask::LeaseTimeToLive(71, true)),
-        (ANN, Ask::LeaseTimeToLive(71, false)),
-        (ANN, Ask::LeaseTimeToLive(99, true)),
-        (Nobody, Ask::LeaseTimeToLive(70, false)),
-        (Forged, Ask::LeaseTimeToLive(70, false)),
-        (ANN, Ask::LeaseKeepAlive(70)),
-        (ANN, Ask::LeaseKeepAlive(71)),
-        (ANN, Ask::LeaseKeepAlive(99)),
-        (Nobody, Ask::LeaseKeepAlive(70)),
-        (Forged, Ask::LeaseKeepAlive(70)),
-        (ROOT, Ask::LeaseKeepAlive(71)),
-        (ANN, Ask::LeaseLeases),
-        (Nobody, Ask::LeaseLeases),
-        (ROOT, Ask::LeaseLeases),
-        (ANN, Ask::LeaseRevoke(71)),
-        (Nobody, Ask::LeaseRevoke(71)),
-        (ANN, Ask::LeaseRevoke(99)),
-        (ANN, Ask::LeaseRevoke(70)),
-        (ROOT, Ask::LeaseRevoke(71)),
+        (ANN, AuthCall::LeaseTimeToLive(70, true)),
+        (ANN, AuthCall::LeaseTimeToLive(71, true)),
+        (ANN, AuthCall::LeaseTimeToLive(71, false)),
+        (ANN, AuthCall::LeaseTimeToLive(99, true)),
+        (Nobody, AuthCall::LeaseTimeToLive(70, false)),
+        (Forged, AuthCall::LeaseTimeToLive(70, false)),
+        (ANN, AuthCall::LeaseKeepAlive(70)),
+        (ANN, AuthCall::LeaseKeepAlive(71)),
+        (ANN, AuthCall::LeaseKeepAlive(99)),
+        (Nobody, AuthCall::LeaseKeepAlive(70)),
+        (Forged, AuthCall::LeaseKeepAlive(70)),
+        (ROOT, AuthCall::LeaseKeepAlive(71)),
+        (ANN, AuthCall::LeaseLeases),
+        (Nobody, AuthCall::LeaseLeases),
+        (ROOT, AuthCall::LeaseLeases),
+        (ANN, AuthCall::LeaseRevoke(71)),
+        (Nobody, AuthCall::LeaseRevoke(71)),
+        (ANN, AuthCall::LeaseRevoke(99)),
+        (ANN, AuthCall::LeaseRevoke(70)),
+        (ROOT, AuthCall::LeaseRevoke(71)),
     ]
 }
 
@@ -400,15 +403,15 @@ fn administration() -> Script {
     for who in [Nobody, Forged, ANN, ROOT] {
         let disarm = pb::AlarmRequest { action: 2, member_id: 0, alarm: 1 };
         for ask in [
-            Ask::Status,
-            Ask::MemberList,
-            Ask::MemberRemove,
-            Ask::Alarm(pb::AlarmRequest::default()),
-            Ask::Alarm(disarm),
-            Ask::HashKv,
-            Ask::Defragment,
-            Ask::MoveLeader,
-            Ask::Compact(2),
+            AuthCall::Status,
+            AuthCall::MemberList,
+            AuthCall::MemberRemove,
+            AuthCall::Alarm(pb::AlarmRequest::default()),
+            AuthCall::Alarm(disarm),
+            AuthCall::HashKv,
+            AuthCall::Defragment,
+            AuthCall::MoveLeader,
+            AuthCall::Compact(2),
         ] {
             script.push((who, ask));
         }
@@ -420,36 +423,36 @@ fn tokens() -> Script {
     vec![
         (ROOT, change("none", "x".into(), "")),
         (ROOT, change("bob", "x".into(), "")),
-        (Nobody, Ask::Authenticate("bob", "x".into())),
+        (Nobody, AuthCall::Authenticate("bob", "x".into())),
         (ROOT, change("ann", String::new(), "")),
-        (ANN, Ask::Range(range("d", ""))),
+        (ANN, AuthCall::Range(range("d", ""))),
         (Nobody, login("ann")),
-        (Nobody, Ask::Authenticate("ann", String::new())),
+        (Nobody, AuthCall::Authenticate("ann", String::new())),
         (ROOT, change("ann", "x".repeat(73), "")),
         (ROOT, change("ann", password("ann"), "")),
         (Nobody, login("ann")),
-        (ANN, Ask::Range(range("d", ""))),
-        (ROOT, Ask::RoleDelete("r2")),
-        (ANN, Ask::Range(range("d", ""))),
-        (ROOT, Ask::UserGet("ann")),
+        (ANN, AuthCall::Range(range("d", ""))),
+        (ROOT, AuthCall::RoleDelete("r2")),
+        (ANN, AuthCall::Range(range("d", ""))),
+        (ROOT, AuthCall::UserGet("ann")),
         (Nobody, login("ann")),
-        (ANN, Ask::Range(range("d", ""))),
+        (ANN, AuthCall::Range(range("d", ""))),
         (Nobody, login("root")),
-        (ROOT, Ask::UserDelete("ann")),
-        (ANN, Ask::Range(range("d", ""))),
-        (ANN, Ask::Put(put("d"))),
-        (ANN, Ask::Status),
-        (ANN, Ask::LeaseGrant(72)),
+        (ROOT, AuthCall::UserDelete("ann")),
+        (ANN, AuthCall::Range(range("d", ""))),
+        (ANN, AuthCall::Put(put("d"))),
+        (ANN, AuthCall::Status),
+        (ANN, AuthCall::LeaseGrant(72)),
         (Nobody, login("ann")),
-        (ROOT, Ask::AuthDisable),
-        (Nobody, Ask::AuthStatus),
-        (ROOT, Ask::Put(put("off"))),
-        (Nobody, Ask::Put(put("off"))),
+        (ROOT, AuthCall::AuthDisable),
+        (Nobody, AuthCall::AuthStatus),
+        (ROOT, AuthCall::Put(put("off"))),
+        (Nobody, AuthCall::Put(put("off"))),
         (Nobody, login("root")),
-        (Nobody, Ask::AuthEnable),
-        (ROOT, Ask::Put(put("off"))),
+        (Nobody, AuthCall::AuthEnable),
+        (ROOT, AuthCall::Put(put("off"))),
         (Nobody, login("root")),
-        (ROOT, Ask::Put(put("on"))),
-        (ROOT, Ask::HashKv),
+        (ROOT, AuthCall::Put(put("on"))),
+        (ROOT, AuthCall::HashKv),
     ]
 }

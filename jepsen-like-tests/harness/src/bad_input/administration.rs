@@ -20,12 +20,12 @@ use services::v3lockpb::lock_client::LockClient;
 use tonic::Status;
 use tonic::transport::Channel;
 
-use super::Outcome;
+use super::BadInputOutcome;
 use crate::process::dial;
 
 /// One request.
 #[derive(Debug, Clone, Copy)]
-enum Ask {
+enum AdminRequest {
     Enable,
     AddUser(&'static str),
     DeleteUser(&'static str),
@@ -37,11 +37,11 @@ enum Ask {
     GrantRole(&'static str, &'static str),
     AddMember(&'static str, bool),
     AddOwnUrl,
-    Remove(Whom),
-    Promote(Whom),
-    Update(Whom, &'static str),
-    UpdateToOwnUrl(Whom),
-    MoveLeader(Whom),
+    Remove(MemberChoice),
+    Promote(MemberChoice),
+    Update(MemberChoice, &'static str),
+    UpdateToOwnUrl(MemberChoice),
+    MoveLeader(MemberChoice),
     /// At this far from the newest revision.
     Compact(i64),
     CompactAt(i64),
@@ -59,7 +59,7 @@ enum Ask {
 
 /// Which member a request names.
 #[derive(Debug, Clone, Copy)]
-enum Whom {
+enum MemberChoice {
     Own,
     Learner,
     Nobody,
@@ -71,7 +71,7 @@ const NOBODY: u64 = 0x1234;
 const LEARNER_URL: &str = "http://127.0.0.1:1";
 
 /// Row, name, request, the answer of both.
-type Case = (u8, &'static str, Ask, &'static str);
+type AdminCase = (u8, &'static str, AdminRequest, &'static str);
 
 const OK: &str = "ok";
 const NOT_FOUND: &str = "NotFound: etcdserver: member not found";
@@ -80,168 +80,183 @@ const BAD_TRANSFEREE: &str = "FailedPrecondition: etcdserver: bad leader transfe
 const COMPACTED: &str = "OutOfRange: etcdserver: mvcc: required revision has been compacted";
 const FUTURE: &str = "OutOfRange: etcdserver: mvcc: required revision is a future revision";
 
-const CASES: &[Case] = &[
+const CASES: &[AdminCase] = &[
     (
         27,
         "authentication switched on without root",
-        Ask::Enable,
+        AdminRequest::Enable,
         "FailedPrecondition: etcdserver: root user does not exist",
     ),
-    (27, "root is made", Ask::AddUser("root"), OK),
+    (27, "root is made", AdminRequest::AddUser("root"), OK),
     (
         27,
         "authentication switched on while root has no root role",
-        Ask::Enable,
+        AdminRequest::Enable,
         "FailedPrecondition: etcdserver: root user does not have root role",
     ),
     (
         27,
         "a user made twice",
-        Ask::AddUser("root"),
+        AdminRequest::AddUser("root"),
         "FailedPrecondition: etcdserver: user name already exists",
     ),
     (
         27,
         "a user without a name",
-        Ask::AddUser(""),
+        AdminRequest::AddUser(""),
         "InvalidArgument: etcdserver: user name is empty",
     ),
-    (27, "a role made", Ask::AddRole("r"), OK),
+    (27, "a role made", AdminRequest::AddRole("r"), OK),
     (
         27,
         "a role made twice",
-        Ask::AddRole("r"),
+        AdminRequest::AddRole("r"),
         "FailedPrecondition: etcdserver: role name already exists",
     ),
     (
         27,
         "a role without a name",
-        Ask::AddRole(""),
+        AdminRequest::AddRole(""),
         "InvalidArgument: etcdserver: role name is empty",
     ),
     (
         27,
         "an empty range granted",
-        Ask::Grant("r", "b", "a"),
+        AdminRequest::Grant("r", "b", "a"),
         "InvalidArgument: etcdserver: invalid auth management",
     ),
     (
         27,
         "a range of nothing granted",
-        Ask::Grant("r", "b", "b"),
+        AdminRequest::Grant("r", "b", "b"),
         "InvalidArgument: etcdserver: invalid auth management",
     ),
     (
         27,
         "a permission for nobody",
-        Ask::Grant("none", "a", ""),
+        AdminRequest::Grant("none", "a", ""),
         "FailedPrecondition: etcdserver: role name not found",
     ),
     (
         27,
         "a role that is no role given to a user",
-        Ask::GrantRole("root", "none"),
+        AdminRequest::GrantRole("root", "none"),
         "FailedPrecondition: etcdserver: role name not found",
     ),
     (
         27,
         "a role given to nobody",
-        Ask::GrantRole("none", "r"),
+        AdminRequest::GrantRole("none", "r"),
         "FailedPrecondition: etcdserver: user name not found",
     ),
     (
         27,
         "nobody deleted",
-        Ask::DeleteUser("none"),
+        AdminRequest::DeleteUser("none"),
         "FailedPrecondition: etcdserver: user name not found",
     ),
     (
         27,
         "a role that is no role deleted",
-        Ask::DeleteRole("none"),
+        AdminRequest::DeleteRole("none"),
         "FailedPrecondition: etcdserver: role name not found",
     ),
     (
         28,
         "a member with no URL",
-        Ask::AddMember("", false),
+        AdminRequest::AddMember("", false),
         "InvalidArgument: etcdserver: given member URLs are invalid",
     ),
     (
         28,
         "a member with a URL that is none",
-        Ask::AddMember("nonsense", false),
+        AdminRequest::AddMember("nonsense", false),
         "InvalidArgument: etcdserver: given member URLs are invalid",
     ),
     (
         28,
         "a member with a path in its URL",
-        Ask::AddMember("http://127.0.0.1:1/x", false),
+        AdminRequest::AddMember("http://127.0.0.1:1/x", false),
         "InvalidArgument: etcdserver: given member URLs are invalid",
     ),
     (
         28,
         "a member at the URL of another",
-        Ask::AddOwnUrl,
+        AdminRequest::AddOwnUrl,
         "FailedPrecondition: etcdserver: Peer URLs already exists",
     ),
     (
         28,
         "a voter promoted",
-        Ask::Promote(Whom::Own),
+        AdminRequest::Promote(MemberChoice::Own),
         "FailedPrecondition: etcdserver: can only promote a learner member",
     ),
-    (28, "nobody promoted", Ask::Promote(Whom::Nobody), NOT_FOUND),
-    (28, "nobody removed", Ask::Remove(Whom::Nobody), NOT_FOUND),
-    (28, "nobody updated", Ask::Update(Whom::Nobody, LEARNER_URL), NOT_FOUND),
-    (28, "a learner added", Ask::AddMember(LEARNER_URL, true), OK),
+    (28, "nobody promoted", AdminRequest::Promote(MemberChoice::Nobody), NOT_FOUND),
+    (28, "nobody removed", AdminRequest::Remove(MemberChoice::Nobody), NOT_FOUND),
+    (28, "nobody updated", AdminRequest::Update(MemberChoice::Nobody, LEARNER_URL), NOT_FOUND),
+    (28, "a learner added", AdminRequest::AddMember(LEARNER_URL, true), OK),
     (
         28,
         "a learner that does not run promoted",
-        Ask::Promote(Whom::Learner),
+        AdminRequest::Promote(MemberChoice::Learner),
         "FailedPrecondition: etcdserver: can only promote a learner member which is in sync with leader",
     ),
     (
         28,
         "a learner moved to the URL of another",
-        Ask::UpdateToOwnUrl(Whom::Learner),
+        AdminRequest::UpdateToOwnUrl(MemberChoice::Learner),
         "FailedPrecondition: etcdserver: Peer URLs already exists",
     ),
     (
         28,
         "one learner too many",
-        Ask::AddMember("http://127.0.0.1:2", true),
+        AdminRequest::AddMember("http://127.0.0.1:2", true),
         "FailedPrecondition: etcdserver: too many learner members in cluster",
     ),
-    (33, "leadership moved to a learner", Ask::MoveLeader(Whom::Learner), BAD_TRANSFEREE),
-    (33, "leadership moved to nobody", Ask::MoveLeader(Whom::Nobody), BAD_TRANSFEREE),
-    (28, "the learner removed", Ask::Remove(Whom::Learner), OK),
-    (28, "a removed member removed again", Ask::Remove(Whom::Learner), NOT_FOUND),
-    (29, "compaction beyond the newest revision", Ask::Compact(1), FUTURE),
-    (29, "compaction at the newest revision", Ask::Compact(0), OK),
-    (29, "compaction twice", Ask::Compact(0), COMPACTED),
-    (29, "compaction at revision 0", Ask::CompactAt(0), COMPACTED),
-    (30, "a hash of a compacted revision", Ask::HashKvAt(3), COMPACTED),
-    (30, "a hash of the future", Ask::HashKvAhead(1000), FUTURE),
-    (32, "two defragmentations at once", Ask::DefragmentTwice, OK),
-    (34, "a lock under a lease that is gone", Ask::Lock("l", 4711), NO_LEASE),
-    (34, "an unlock of nothing", Ask::Unlock("nothing"), OK),
-    (34, "a campaign under a lease that is gone", Ask::Campaign("e", 4711), NO_LEASE),
-    (34, "an election won", Ask::Campaign("e", 78), OK),
-    (34, "a resignation", Ask::Resign, OK),
-    (34, "a resignation twice", Ask::Resign, OK),
-    (34, "a word of one who leads no more", Ask::Proclaim, "Unknown: election: not leader"),
+    (
+        33,
+        "leadership moved to a learner",
+        AdminRequest::MoveLeader(MemberChoice::Learner),
+        BAD_TRANSFEREE,
+    ),
+    (
+        33,
+        "leadership moved to nobody",
+        AdminRequest::MoveLeader(MemberChoice::Nobody),
+        BAD_TRANSFEREE,
+    ),
+    (28, "the learner removed", AdminRequest::Remove(MemberChoice::Learner), OK),
+    (28, "a removed member removed again", AdminRequest::Remove(MemberChoice::Learner), NOT_FOUND),
+    (29, "compaction beyond the newest revision", AdminRequest::Compact(1), FUTURE),
+    (29, "compaction at the newest revision", AdminRequest::Compact(0), OK),
+    (29, "compaction twice", AdminRequest::Compact(0), COMPACTED),
+    (29, "compaction at revision 0", AdminRequest::CompactAt(0), COMPACTED),
+    (30, "a hash of a compacted revision", AdminRequest::HashKvAt(3), COMPACTED),
+    (30, "a hash of the future", AdminRequest::HashKvAhead(1000), FUTURE),
+    (32, "two defragmentations at once", AdminRequest::DefragmentTwice, OK),
+    (34, "a lock under a lease that is gone", AdminRequest::Lock("l", 4711), NO_LEASE),
+    (34, "an unlock of nothing", AdminRequest::Unlock("nothing"), OK),
+    (34, "a campaign under a lease that is gone", AdminRequest::Campaign("e", 4711), NO_LEASE),
+    (34, "an election won", AdminRequest::Campaign("e", 78), OK),
+    (34, "a resignation", AdminRequest::Resign, OK),
+    (34, "a resignation twice", AdminRequest::Resign, OK),
+    (
+        34,
+        "a word of one who leads no more",
+        AdminRequest::Proclaim,
+        "Unknown: election: not leader",
+    ),
     (
         34,
         "a resignation from nothing",
-        Ask::ResignNothing,
+        AdminRequest::ResignNothing,
         "Unknown: \"leader\" field must be provided",
     ),
-    (34, "the leader of nothing", Ask::Leader("nobody"), "Unknown: election: no leader"),
+    (34, "the leader of nothing", AdminRequest::Leader("nobody"), "Unknown: election: no leader"),
 ];
 
 /// One server, as these requests meet it.
-struct Side {
+struct AdminSide {
     name: &'static str,
     auth: AuthClient<Channel>,
     cluster: ClusterClient<Channel>,
@@ -256,8 +271,9 @@ struct Side {
 }
 
 /// Asks both servers for all of it.
-pub(super) async fn run(etcd: &str, engram: &str, outcome: &mut Outcome) -> Result<()> {
-    let mut sides = [Side::open("etcd", etcd).await?, Side::open("engram", engram).await?];
+pub(super) async fn run(etcd: &str, engram: &str, outcome: &mut BadInputOutcome) -> Result<()> {
+    let mut sides =
+        [AdminSide::open("etcd", etcd).await?, AdminSide::open("engram", engram).await?];
     for side in &mut sides {
         for value in ["1", "2", "3"] {
             let put = pb::PutRequest { key: "a".into(), value: value.into(), ..Default::default() };
@@ -293,12 +309,12 @@ fn error_text(status: &Status) -> String {
     format!("{:?}: {}", status.code(), status.message())
 }
 
-impl Side {
+impl AdminSide {
     async fn open(name: &'static str, url: &str) -> Result<Self> {
         let channel = dial(url).await?;
         let mut cluster = ClusterClient::new(channel.clone());
         let list = cluster.member_list(pb::MemberListRequest::default()).await?.into_inner();
-        Ok(Side {
+        Ok(AdminSide {
             name,
             auth: AuthClient::new(channel.clone()),
             cluster,
@@ -333,11 +349,11 @@ impl Side {
         ))
     }
 
-    fn id(&self, whom: Whom) -> u64 {
+    fn id(&self, whom: MemberChoice) -> u64 {
         match whom {
-            Whom::Own => self.own.id,
-            Whom::Learner => self.learner,
-            Whom::Nobody => NOBODY,
+            MemberChoice::Own => self.own.id,
+            MemberChoice::Learner => self.learner,
+            MemberChoice::Nobody => NOBODY,
         }
     }
 
@@ -346,60 +362,60 @@ impl Side {
         Ok(answer.await?.into_inner().header.map_or(0, |header| header.revision))
     }
 
-    async fn answer(&mut self, ask: Ask) -> Result<(), Status> {
+    async fn answer(&mut self, ask: AdminRequest) -> Result<(), Status> {
         match ask {
-            Ask::Enable
-            | Ask::AddUser(_)
-            | Ask::DeleteUser(_)
-            | Ask::AddRole(_)
-            | Ask::DeleteRole(_)
-            | Ask::Grant(..)
-            | Ask::GrantRole(..) => self.ask_auth(ask).await,
-            Ask::AddMember(..)
-            | Ask::AddOwnUrl
-            | Ask::Remove(_)
-            | Ask::Promote(_)
-            | Ask::Update(..)
-            | Ask::UpdateToOwnUrl(_) => self.ask_cluster(ask).await,
-            Ask::Lock(..)
-            | Ask::Unlock(_)
-            | Ask::Campaign(..)
-            | Ask::Proclaim
-            | Ask::Resign
-            | Ask::ResignNothing
-            | Ask::Leader(_) => self.ask_coordination(ask).await,
+            AdminRequest::Enable
+            | AdminRequest::AddUser(_)
+            | AdminRequest::DeleteUser(_)
+            | AdminRequest::AddRole(_)
+            | AdminRequest::DeleteRole(_)
+            | AdminRequest::Grant(..)
+            | AdminRequest::GrantRole(..) => self.ask_auth(ask).await,
+            AdminRequest::AddMember(..)
+            | AdminRequest::AddOwnUrl
+            | AdminRequest::Remove(_)
+            | AdminRequest::Promote(_)
+            | AdminRequest::Update(..)
+            | AdminRequest::UpdateToOwnUrl(_) => self.ask_cluster(ask).await,
+            AdminRequest::Lock(..)
+            | AdminRequest::Unlock(_)
+            | AdminRequest::Campaign(..)
+            | AdminRequest::Proclaim
+            | AdminRequest::Resign
+            | AdminRequest::ResignNothing
+            | AdminRequest::Leader(_) => self.ask_coordination(ask).await,
             _ => self.ask_maintenance(ask).await,
         }
     }
 
-    async fn ask_auth(&mut self, ask: Ask) -> Result<(), Status> {
+    async fn ask_auth(&mut self, ask: AdminRequest) -> Result<(), Status> {
         let text = str::to_owned;
         match ask {
-            Ask::Enable => self.auth.auth_enable(pb::AuthEnableRequest {}).await.map(drop),
-            Ask::AddUser(name) => {
+            AdminRequest::Enable => self.auth.auth_enable(pb::AuthEnableRequest {}).await.map(drop),
+            AdminRequest::AddUser(name) => {
                 let password = if name.is_empty() { String::new() } else { text("a password") };
                 let add =
                     pb::AuthUserAddRequest { name: text(name), password, ..Default::default() };
                 self.auth.user_add(add).await.map(drop)
             }
-            Ask::DeleteUser(name) => {
+            AdminRequest::DeleteUser(name) => {
                 let delete = pb::AuthUserDeleteRequest { name: text(name) };
                 self.auth.user_delete(delete).await.map(drop)
             }
-            Ask::AddRole(name) => {
+            AdminRequest::AddRole(name) => {
                 self.auth.role_add(pb::AuthRoleAddRequest { name: text(name) }).await.map(drop)
             }
-            Ask::DeleteRole(name) => {
+            AdminRequest::DeleteRole(name) => {
                 let delete = pb::AuthRoleDeleteRequest { role: text(name) };
                 self.auth.role_delete(delete).await.map(drop)
             }
-            Ask::Grant(role, key, range_end) => {
+            AdminRequest::Grant(role, key, range_end) => {
                 let (key, range_end) = (key.into(), range_end.into());
                 let perm = Some(Permission { perm_type: 0, key, range_end });
                 let grant = pb::AuthRoleGrantPermissionRequest { name: text(role), perm };
                 self.auth.role_grant_permission(grant).await.map(drop)
             }
-            Ask::GrantRole(user, role) => {
+            AdminRequest::GrantRole(user, role) => {
                 let grant = pb::AuthUserGrantRoleRequest { user: text(user), role: text(role) };
                 self.auth.user_grant_role(grant).await.map(drop)
             }
@@ -407,34 +423,34 @@ impl Side {
         }
     }
 
-    async fn ask_cluster(&mut self, ask: Ask) -> Result<(), Status> {
+    async fn ask_cluster(&mut self, ask: AdminRequest) -> Result<(), Status> {
         let own_urls = self.own.peer_urls.clone();
         match ask {
-            Ask::AddMember(url, is_learner) => {
+            AdminRequest::AddMember(url, is_learner) => {
                 let peer_urls = if url.is_empty() { Vec::new() } else { vec![url.to_owned()] };
                 let add = pb::MemberAddRequest { peer_urls, is_learner };
                 let added = self.cluster.member_add(add).await?.into_inner();
                 self.learner = added.member.map_or(0, |member| member.id);
                 Ok(())
             }
-            Ask::AddOwnUrl => {
+            AdminRequest::AddOwnUrl => {
                 let add = pb::MemberAddRequest { peer_urls: own_urls, is_learner: false };
                 self.cluster.member_add(add).await.map(drop)
             }
-            Ask::Remove(whom) => {
+            AdminRequest::Remove(whom) => {
                 let remove = pb::MemberRemoveRequest { id: self.id(whom) };
                 self.cluster.member_remove(remove).await.map(drop)
             }
-            Ask::Promote(whom) => {
+            AdminRequest::Promote(whom) => {
                 let promote = pb::MemberPromoteRequest { id: self.id(whom) };
                 self.cluster.member_promote(promote).await.map(drop)
             }
-            Ask::Update(whom, url) => {
+            AdminRequest::Update(whom, url) => {
                 let update =
                     pb::MemberUpdateRequest { id: self.id(whom), peer_urls: vec![url.to_owned()] };
                 self.cluster.member_update(update).await.map(drop)
             }
-            Ask::UpdateToOwnUrl(whom) => {
+            AdminRequest::UpdateToOwnUrl(whom) => {
                 let update = pb::MemberUpdateRequest { id: self.id(whom), peer_urls: own_urls };
                 self.cluster.member_update(update).await.map(drop)
             }
@@ -442,29 +458,29 @@ impl Side {
         }
     }
 
-    async fn ask_maintenance(&mut self, ask: Ask) -> Result<(), Status> {
+    async fn ask_maintenance(&mut self, ask: AdminRequest) -> Result<(), Status> {
         match ask {
-            Ask::MoveLeader(whom) => {
+            AdminRequest::MoveLeader(whom) => {
                 let move_to = pb::MoveLeaderRequest { target_id: self.id(whom) };
                 self.maintenance.move_leader(move_to).await.map(drop)
             }
-            Ask::Compact(ahead) => {
+            AdminRequest::Compact(ahead) => {
                 let revision = self.revision().await? + ahead;
                 let compact = pb::CompactionRequest { revision, physical: true };
                 self.kv.compact(compact).await.map(drop)
             }
-            Ask::CompactAt(revision) => {
+            AdminRequest::CompactAt(revision) => {
                 let compact = pb::CompactionRequest { revision, physical: false };
                 self.kv.compact(compact).await.map(drop)
             }
-            Ask::HashKvAt(revision) => {
+            AdminRequest::HashKvAt(revision) => {
                 self.maintenance.hash_kv(pb::HashKvRequest { revision }).await.map(drop)
             }
-            Ask::HashKvAhead(ahead) => {
+            AdminRequest::HashKvAhead(ahead) => {
                 let revision = self.revision().await? + ahead;
                 self.maintenance.hash_kv(pb::HashKvRequest { revision }).await.map(drop)
             }
-            Ask::DefragmentTwice => {
+            AdminRequest::DefragmentTwice => {
                 let (mut one, mut two) = (self.maintenance.clone(), self.maintenance.clone());
                 let (one, two) = tokio::join!(
                     one.defragment(pb::DefragmentRequest {}),
@@ -476,37 +492,37 @@ impl Side {
         }
     }
 
-    async fn ask_coordination(&mut self, ask: Ask) -> Result<(), Status> {
+    async fn ask_coordination(&mut self, ask: AdminRequest) -> Result<(), Status> {
         let leader = || self.leader.clone();
         match ask {
-            Ask::Lock(name, lease) => {
+            AdminRequest::Lock(name, lease) => {
                 let lock = v3lockpb::LockRequest { name: name.into(), lease };
                 self.lock.lock(lock).await.map(drop)
             }
-            Ask::Unlock(key) => {
+            AdminRequest::Unlock(key) => {
                 let unlock = v3lockpb::UnlockRequest { key: key.into() };
                 self.lock.unlock(unlock).await.map(drop)
             }
-            Ask::Campaign(name, lease) => {
+            AdminRequest::Campaign(name, lease) => {
                 let (name, value) = (name.into(), "x".into());
                 let campaign = v3electionpb::CampaignRequest { name, lease, value };
                 let won = self.election.campaign(campaign).await?.into_inner();
                 self.leader = won.leader;
                 Ok(())
             }
-            Ask::Proclaim => {
+            AdminRequest::Proclaim => {
                 let word = v3electionpb::ProclaimRequest { leader: leader(), value: "y".into() };
                 self.election.proclaim(word).await.map(drop)
             }
-            Ask::Resign => {
+            AdminRequest::Resign => {
                 let resign = v3electionpb::ResignRequest { leader: leader() };
                 self.election.resign(resign).await.map(drop)
             }
-            Ask::ResignNothing => {
+            AdminRequest::ResignNothing => {
                 let resign = v3electionpb::ResignRequest { leader: None };
                 self.election.resign(resign).await.map(drop)
             }
-            Ask::Leader(name) => {
+            AdminRequest::Leader(name) => {
                 let ask = v3electionpb::LeaderRequest { name: name.into() };
                 self.election.leader(ask).await.map(drop)
             }

@@ -19,9 +19,9 @@ use services::etcdserverpb::kv_client::KvClient;
 use services::etcdserverpb::lease_client::LeaseClient;
 use services::etcdserverpb::maintenance_client::MaintenanceClient;
 
-use super::{Outcome, guard};
+use super::{BadInputOutcome, guard};
 use crate::gateway::http::ask;
-use crate::process::{Kind, Member, POLL, Programs, cluster, dial};
+use crate::process::{Member, POLL, Programs, ServerKind, cluster, dial};
 
 /// Name, and the second of Unix time at which a member starts: the last two are passed while it
 /// runs.
@@ -37,7 +37,11 @@ const LEASE_SECONDS: i64 = 3;
 const GONE_WITHIN: Duration = Duration::from_secs(20);
 
 /// All clocks at once: most of it is waiting.
-pub(super) async fn run(programs: &Programs, folder: &Path, outcome: &mut Outcome) -> Result<()> {
+pub(super) async fn run(
+    programs: &Programs,
+    folder: &Path,
+    outcome: &mut BadInputOutcome,
+) -> Result<()> {
     std::fs::create_dir_all(folder)?;
     let shim = preloaded(folder, "clock", include_str!("clock.c"))?;
     let runs = CLOCKS.iter().map(|(name, second)| {
@@ -67,7 +71,7 @@ async fn lives(programs: &Programs, folder: &Path, shim: &Path, second: u64) -> 
     let now = SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs();
     let shift = i64::try_from(second)? - i64::try_from(now)?;
     let flags = ["--auto-compaction-retention=1h", "--log-level=debug"];
-    let mut sound = cluster(programs, Kind::Engram, folder, 1, &flags)?.remove(0);
+    let mut sound = cluster(programs, ServerKind::Engram, folder, 1, &flags)?.remove(0);
     let mut arguments = vec![
         format!("LD_PRELOAD={}", shim.display()),
         format!("CLOCK_SHIFT_SECONDS={shift}"),

@@ -15,8 +15,8 @@ use proto::etcdserverpb as pb;
 use services::etcdserverpb::kv_client::KvClient;
 use services::etcdserverpb::maintenance_client::MaintenanceClient;
 
-use super::{Outcome, Plan, fresh};
-use crate::process::{Kind, Member, POLL, Programs, dial};
+use super::{BadInputOutcome, BadInputPlan, fresh};
+use crate::process::{Member, POLL, Programs, ServerKind, dial};
 
 /// Bits turned in each kind of file, for each unit of the plan's scale.
 const FLIPS: usize = 3;
@@ -26,7 +26,7 @@ const DECIDED_WITHIN: Duration = Duration::from_secs(30);
 
 /// What a member answered when it was whole.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Held {
+struct IntactAnswers {
     hash: u32,
     pairs: Vec<(Vec<u8>, i64)>,
 }
@@ -42,7 +42,7 @@ enum Must {
 
 /// How a start on damaged files went.
 #[derive(Debug)]
-enum End {
+enum DamageOutcome {
     /// It ended, with these words.
     Refused(String),
     /// It serves, and everything is there.
@@ -56,18 +56,18 @@ struct Sound<'a> {
     member: Member,
     data: PathBuf,
     kept: PathBuf,
-    held: Held,
-    outcome: &'a mut Outcome,
+    held: IntactAnswers,
+    outcome: &'a mut BadInputOutcome,
 }
 
 /// All of them.
 pub(super) async fn run(
     programs: &Programs,
     folder: &Path,
-    plan: &Plan,
-    outcome: &mut Outcome,
+    plan: &BadInputPlan,
+    outcome: &mut BadInputOutcome,
 ) -> Result<()> {
-    let mut member = fresh(programs, Kind::Engram, &folder.join("own"), &[]).await?;
+    let mut member = fresh(programs, ServerKind::Engram, &folder.join("own"), &[]).await?;
     write(&member, 0).await?;
     member.terminate().await?;
     let (data, kept) = (folder.join("own/m0"), folder.join("kept"));
@@ -80,7 +80,7 @@ pub(super) async fn run(
     let held = held(&member).await?;
     member.terminate().await?;
     copy(&data, &kept)?;
-    let mut stranger = fresh(programs, Kind::Engram, &folder.join("stranger"), &[]).await?;
+    let mut stranger = fresh(programs, ServerKind::Engram, &folder.join("stranger"), &[]).await?;
     stranger.terminate().await?;
     let mut sound = Sound { member, data, kept, held, outcome };
     let flips = FLIPS * plan.scale as usize;
@@ -156,10 +156,10 @@ impl Sound<'_> {
         let output = String::from_utf8_lossy(&output);
         let held = match end {
             _ if output.contains("panicked") => Err(format!("a panic: {output}")),
-            Ok(End::Same) if must != Must::RefuseOrServeAll => {
+            Ok(DamageOutcome::Same) if must != Must::RefuseOrServeAll => {
                 Err("it serves as if nothing were lost".to_owned())
             }
-            Ok(End::Refused(told)) if !told.starts_with("engram: ") => {
+            Ok(DamageOutcome::Refused(told)) if !told.starts_with("engram: ") => {
                 Err(format!("it ended without a clear line: {told}"))
             }
             Ok(_) => Ok(()),
@@ -171,20 +171,20 @@ impl Sound<'_> {
         copy(&self.kept, &self.data)
     }
 
-    async fn end(&mut self, must: Must) -> Result<End> {
+    async fn end(&mut self, must: Must) -> Result<DamageOutcome> {
         self.member.start()?;
         let began = Instant::now();
         let deadline = began + DECIDED_WITHIN;
         loop {
             if must == Must::NotServe && began.elapsed() > SILENT_FOR {
-                return Ok(End::Waits);
+                return Ok(DamageOutcome::Waits);
             }
             if let Some(end) = self.refusal()? {
                 return Ok(end);
             }
             let served = self.served().await;
             match served {
-                Ok(Some(held)) if held == self.held => return Ok(End::Same),
+                Ok(Some(held)) if held == self.held => return Ok(DamageOutcome::Same),
                 Ok(Some(held)) => bail!("it serves something else: {}", shown(&held, &self.held)),
                 // A read that meets the damage ends the member, or is refused.
                 Ok(None) => {}
@@ -197,15 +197,15 @@ impl Sound<'_> {
     }
 
     /// How it ended, if it did: its last line on standard error.
-    fn refusal(&mut self) -> Result<Option<End>> {
+    fn refusal(&mut self) -> Result<Option<DamageOutcome>> {
         let Some(status) = self.member.status()? else { return Ok(None) };
         let tail = self.member.tail();
         ensure!(status.code().is_some_and(|code| code != 0), "{status}: {tail}");
-        Ok(Some(End::Refused(tail.lines().last().unwrap_or_default().to_owned())))
+        Ok(Some(DamageOutcome::Refused(tail.lines().last().unwrap_or_default().to_owned())))
     }
 
     /// Everything, when it answers.
-    async fn served(&self) -> Result<Option<Held>> {
+    async fn served(&self) -> Result<Option<IntactAnswers>> {
         if dial(self.member.client_url()).await.is_err() {
             return Ok(None);
         }
@@ -213,7 +213,7 @@ impl Sound<'_> {
     }
 }
 
-fn shown(found: &Held, wanted: &Held) -> String {
+fn shown(found: &IntactAnswers, wanted: &IntactAnswers) -> String {
     let (found, wanted) = (found.pairs.len(), wanted.pairs.len());
     format!("{found} pairs instead of {wanted}, or others")
 }
@@ -236,7 +236,7 @@ async fn write(member: &Member, from: u32) -> Result<()> {
 }
 
 /// All pairs and the hash of their history.
-async fn held(member: &Member) -> Result<Held> {
+async fn held(member: &Member) -> Result<IntactAnswers> {
     let channel = dial(member.client_url()).await?;
     let range = pb::RangeRequest { key: "\0".into(), range_end: "\0".into(), ..Default::default() };
     let mut kv = KvClient::new(channel.clone()).max_decoding_message_size(usize::MAX);
@@ -247,7 +247,7 @@ async fn held(member: &Member) -> Result<Held> {
     let pairs = pairs.collect();
     let mut maintenance = MaintenanceClient::new(channel);
     let answer = maintenance.hash_kv(pb::HashKvRequest { revision: 0 }).await?.into_inner();
-    Ok(Held { hash: answer.hash, pairs })
+    Ok(IntactAnswers { hash: answer.hash, pairs })
 }
 
 /// The files under a folder whose names hold this, in order.

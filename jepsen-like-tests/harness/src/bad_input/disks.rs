@@ -20,8 +20,8 @@ use rand::{RngCore as _, SeedableRng as _};
 use services::etcdserverpb::kv_client::KvClient;
 use services::etcdserverpb::maintenance_client::MaintenanceClient;
 
-use super::{Outcome, clock, guard};
-use crate::process::{Kind, Member, POLL, Programs, cluster, dial};
+use super::{BadInputOutcome, clock, guard};
+use crate::process::{Member, POLL, Programs, ServerKind, cluster, dial};
 
 /// Before the disk fails.
 const PUTS_BEFORE: u64 = 5;
@@ -44,7 +44,7 @@ const CASES: &[(&str, &str, &str)] = &[
 ];
 
 /// A member whose disk can be made to fail, and the same member on a sound one.
-struct Disk {
+struct FaultyDisk {
     failing: Member,
     healed: Member,
     fails: Fails,
@@ -59,7 +59,11 @@ enum Fails {
 }
 
 /// All of them at once: most of it is waiting.
-pub(super) async fn run(programs: &Programs, folder: &Path, outcome: &mut Outcome) -> Result<()> {
+pub(super) async fn run(
+    programs: &Programs,
+    folder: &Path,
+    outcome: &mut BadInputOutcome,
+) -> Result<()> {
     std::fs::create_dir_all(folder)?;
     let folder = &folder.canonicalize()?;
     let shim = &clock::preloaded(folder, "room", include_str!("room.c"))?;
@@ -83,9 +87,14 @@ pub(super) async fn run(programs: &Programs, folder: &Path, outcome: &mut Outcom
 }
 
 /// A member whose calls to the disk go through what is preloaded.
-fn preloaded(programs: &Programs, folder: &Path, shim: &Path, says: &'static str) -> Result<Disk> {
+fn preloaded(
+    programs: &Programs,
+    folder: &Path,
+    shim: &Path,
+    says: &'static str,
+) -> Result<FaultyDisk> {
     std::fs::create_dir_all(folder)?;
-    let healed = cluster(programs, Kind::Engram, folder, 1, &[])?.remove(0);
+    let healed = cluster(programs, ServerKind::Engram, folder, 1, &[])?.remove(0);
     let told = folder.join("told");
     let before = vec![
         format!("LD_PRELOAD={}", shim.display()),
@@ -93,7 +102,7 @@ fn preloaded(programs: &Programs, folder: &Path, shim: &Path, says: &'static str
         format!("ROOM_UNDER={}", folder.join("m0/").display()),
     ];
     let failing = run_by("env", before, programs, &healed);
-    Ok(Disk { failing, healed, fails: Fails::Told(told, says) })
+    Ok(FaultyDisk { failing, healed, fails: Fails::Told(told, says) })
 }
 
 /// The same member, run by another program.
@@ -106,7 +115,7 @@ fn run_by(program: &str, mut before: Vec<String>, programs: &Programs, sound: &M
 
 /// A member on a file system of its own, in a file, that only its process sees; or why there can be
 /// none.
-fn own_disk(programs: &Programs, folder: &Path) -> Result<Result<Disk, String>> {
+fn own_disk(programs: &Programs, folder: &Path) -> Result<Result<FaultyDisk, String>> {
     std::fs::create_dir_all(folder.join("m0"))?;
     let (image, mounted) = (folder.join("image"), folder.join("m0"));
     let shell = |script: String| {
@@ -131,7 +140,7 @@ fn own_disk(programs: &Programs, folder: &Path) -> Result<Result<Disk, String>> 
             return Ok(Err(String::from_utf8_lossy(&told).trim().to_owned()));
         }
     }
-    let mut sound = cluster(programs, Kind::Engram, folder, 1, &[])?.remove(0);
+    let mut sound = cluster(programs, ServerKind::Engram, folder, 1, &[])?.remove(0);
     // The root of a file system has a folder of its own in it.
     sound.add_argument(format!("--data-dir={}", mounted.join("data").display()));
     let ballast = mounted.join("ballast");
@@ -139,7 +148,7 @@ fn own_disk(programs: &Programs, folder: &Path) -> Result<Result<Disk, String>> 
         run_by("unshare", shell(format!("{script} exec \"$0\" \"$@\"")), programs, &sound)
     };
     let (failing, healed) = (started(""), started(&format!("rm {};", ballast.display())));
-    Ok(Ok(Disk { failing, healed, fails: Fails::Filled(ballast) }))
+    Ok(Ok(FaultyDisk { failing, healed, fails: Fails::Filled(ballast) }))
 }
 
 impl Fails {
@@ -181,7 +190,7 @@ fn key(number: u64) -> String {
     format!("k{number:03}")
 }
 
-async fn fails(mut disk: Disk, cause: &str) -> Result<()> {
+async fn fails(mut disk: FaultyDisk, cause: &str) -> Result<()> {
     let member = &mut disk.failing;
     member.start()?;
     member.ready().await?;

@@ -12,8 +12,8 @@ use prost::Message as _;
 use proto::etcdserverpb as pb;
 use services::etcdserverpb::kv_client::KvClient;
 
-use super::http2::{INITIAL_WINDOW, Raw, flag, frame, headers, kind, message};
-use super::{Outcome, Plan, guard};
+use super::http2::{INITIAL_WINDOW, RawConnection, flag, frame, headers, kind, message};
+use super::{BadInputOutcome, BadInputPlan, guard};
 use crate::process::{Member, dial};
 
 /// What a flood may cost the server, whatever it sends.
@@ -37,7 +37,11 @@ struct Flood {
 }
 
 /// All of them, on one member.
-pub(super) async fn run(member: &mut Member, plan: &Plan, outcome: &mut Outcome) -> Result<()> {
+pub(super) async fn run(
+    member: &mut Member,
+    plan: &BadInputPlan,
+    outcome: &mut BadInputOutcome,
+) -> Result<()> {
     let url = member.client_url().to_owned();
     for flood in floods(&url, plan.scale) {
         let held = under(member, &url, &flood).await;
@@ -93,7 +97,7 @@ fn floods(url: &str, scale: u32) -> Vec<Flood> {
 /// The member during and after a flood.
 async fn under(member: &Member, url: &str, flood: &Flood) -> Result<()> {
     let before = guard::before(member).await?;
-    let mut raw = Raw::open(url, &[]).await?;
+    let mut raw = RawConnection::open(url, &[]).await?;
     let deadline = Instant::now() + FLOOD_WITHIN;
     let sending = async {
         let mut bytes = flood.begin.clone();
@@ -126,7 +130,7 @@ async fn under(member: &Member, url: &str, flood: &Flood) -> Result<()> {
 async fn zero_windows(member: &Member, url: &str) -> Result<()> {
     put(member, "large", 1 << 20).await?;
     let before = guard::before(member).await?;
-    let mut raw = Raw::open(url, &[(INITIAL_WINDOW, 0)]).await?;
+    let mut raw = RawConnection::open(url, &[(INITIAL_WINDOW, 0)]).await?;
     let range = pb::RangeRequest { key: "large".into(), ..Default::default() }.encode_to_vec();
     for number in 0..100 {
         let stream = 2 * number + 1;
@@ -145,7 +149,7 @@ async fn zero_windows(member: &Member, url: &str) -> Result<()> {
 async fn unread_watches(member: &Member, url: &str) -> Result<()> {
     let mut watchers = Vec::new();
     for _ in 0..20 {
-        let mut raw = Raw::open(url, &[]).await?;
+        let mut raw = RawConnection::open(url, &[]).await?;
         let create = pb::WatchCreateRequest { key: "large".into(), ..Default::default() };
         let create = pb::watch_request::RequestUnion::CreateRequest(create);
         let create = pb::WatchRequest { request_union: Some(create) }.encode_to_vec();

@@ -16,7 +16,7 @@ use hyper::Request;
 use hyper::body::Frame;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 
-use super::{Outcome, guard};
+use super::{BadInputOutcome, guard};
 use crate::gateway::frames::decoded;
 use crate::gateway::http::address;
 use crate::process::Member;
@@ -34,7 +34,7 @@ const TAKEN_BACK: &str = "stream error received: stream no longer needed";
 const NO_ANSWER: &str = "no answer";
 
 /// One call: headers in place of the usual ones, and its body.
-struct Call {
+struct FrameCall {
     row: u8,
     name: &'static str,
     method: &'static str,
@@ -43,12 +43,12 @@ struct Call {
     body: Vec<u8>,
     /// An empty frame of data ends the stream, not its headers.
     ends_late: bool,
-    expected: Expected,
+    expected: ExpectedReply,
 }
 
 /// What must be told.
 #[derive(Debug, Clone, Copy)]
-enum Expected {
+enum ExpectedReply {
     /// HTTP status, gRPC status and text, on both.
     Both(&'static str),
     /// The same HTTP and gRPC status on both; the text is each decoder's own.
@@ -77,7 +77,11 @@ const OTHER_TYPE: &str = "200 13 failed to decode Protobuf message: RangeRequest
 const NAME: &[u8] = b"\x0a\x06nobody";
 
 /// Runs all of them on both servers.
-pub(super) async fn run(etcd: &str, engram: &mut Member, outcome: &mut Outcome) -> Result<()> {
+pub(super) async fn run(
+    etcd: &str,
+    engram: &mut Member,
+    outcome: &mut BadInputOutcome,
+) -> Result<()> {
     for call in calls() {
         let held = one(etcd, engram, &call).await;
         outcome.check(call.row, call.name, held);
@@ -85,10 +89,10 @@ pub(super) async fn run(etcd: &str, engram: &mut Member, outcome: &mut Outcome) 
     Ok(())
 }
 
-async fn one(etcd: &str, engram: &Member, call: &Call) -> Result<()> {
+async fn one(etcd: &str, engram: &Member, call: &FrameCall) -> Result<()> {
     let before = guard::before(engram).await?;
     let patience = match call.expected {
-        Expected::AtOnce(_) => SILENT_FOR,
+        ExpectedReply::AtOnce(_) => SILENT_FOR,
         _ => ANSWER_WITHIN,
     };
     let ask = |url| ask(url, call, patience);
@@ -97,21 +101,21 @@ async fn one(etcd: &str, engram: &Member, call: &Call) -> Result<()> {
     let theirs = theirs.unwrap_or_else(|error| format!("{error:#}"));
     let both = || format!("etcd says {theirs:?}, engram {ours:?}");
     match call.expected {
-        Expected::Both(expected) => {
+        ExpectedReply::Both(expected) => {
             ensure!(theirs == expected && ours == expected, "expected {expected:?}: {}", both());
         }
-        Expected::Code(code) => {
+        ExpectedReply::Code(code) => {
             let alike = [&theirs, &ours].iter().all(|told| told.starts_with(code));
             ensure!(alike, "expected {code:?}: {}", both());
         }
-        Expected::Each(etcds, own) => {
+        ExpectedReply::Each(etcds, own) => {
             ensure!(theirs == etcds && ours == own, "expected {etcds:?}, {own:?}: {}", both());
         }
-        Expected::Deadline => {
+        ExpectedReply::Deadline => {
             let ended = [TOO_LATE, ENDED].contains(&theirs.as_str()) || theirs.contains(TAKEN_BACK);
             ensure!(ended && ours == TOO_LATE, "expected {TOO_LATE:?}: {}", both());
         }
-        Expected::AtOnce(own) => {
+        ExpectedReply::AtOnce(own) => {
             let waits = theirs.starts_with(NO_ANSWER);
             ensure!(waits && ours == own, "expected {own:?}: {}", both());
         }
@@ -129,8 +133,8 @@ fn whole(flag: u8, message: &[u8]) -> Vec<u8> {
 }
 
 /// A range over gRPC, but for its body.
-fn call(row: u8, name: &'static str, body: Vec<u8>, expected: Expected) -> Call {
-    Call {
+fn call(row: u8, name: &'static str, body: Vec<u8>, expected: ExpectedReply) -> FrameCall {
+    FrameCall {
         row,
         name,
         method: "POST",
@@ -143,17 +147,17 @@ fn call(row: u8, name: &'static str, body: Vec<u8>, expected: Expected) -> Call 
 }
 
 /// With more headers.
-fn said(mut call: Call, headers: &[(&'static str, &'static str)]) -> Call {
+fn said(mut call: FrameCall, headers: &[(&'static str, &'static str)]) -> FrameCall {
     call.headers.extend(headers);
     call
 }
 
 /// With other headers.
-fn instead(call: Call, headers: &[(&'static str, &'static str)]) -> Call {
-    Call { headers: headers.to_vec(), ..call }
+fn instead(call: FrameCall, headers: &[(&'static str, &'static str)]) -> FrameCall {
+    FrameCall { headers: headers.to_vec(), ..call }
 }
 
-fn calls() -> Vec<Call> {
+fn calls() -> Vec<FrameCall> {
     let groups = [
         compressed(),
         framed_wrongly(),
@@ -166,8 +170,8 @@ fn calls() -> Vec<Call> {
 }
 
 /// Row 23.
-fn compressed() -> Vec<Call> {
-    use Expected::{Both, Code};
+fn compressed() -> Vec<FrameCall> {
+    use ExpectedReply::{Both, Code};
     const GZIP: [(&str, &str); 1] = [("grpc-encoding", "gzip")];
     let bomb = zeros_in_gzip(1 << 20);
     vec![
@@ -188,8 +192,8 @@ fn compressed() -> Vec<Call> {
 }
 
 /// Row 24.
-fn framed_wrongly() -> Vec<Call> {
-    use Expected::{AtOnce, Both, Each};
+fn framed_wrongly() -> Vec<FrameCall> {
+    use ExpectedReply::{AtOnce, Both, Each};
     let two = [whole(0, RANGE), whole(0, RANGE)].concat();
     let bytes = |name, body, expected| call(24, name, body, expected);
     vec![
@@ -209,10 +213,10 @@ fn framed_wrongly() -> Vec<Call> {
             framed(0, u32::MAX, RANGE),
             Both("200 8 grpc: received message larger than max (4294967295 vs. 2097152)"),
         ),
-        Call { ends_late: true, ..bytes("no message", Vec::new(), Both("200 2 EOF")) },
+        FrameCall { ends_late: true, ..bytes("no message", Vec::new(), Both("200 2 EOF")) },
         bytes("no message and no frame", Vec::new(), AtOnce("200 2 EOF")),
         bytes("two messages", two, Both("200 0 ")),
-        Call {
+        FrameCall {
             path: WATCH_PATH,
             ..bytes(
                 "a stream that is cut off",
@@ -224,8 +228,8 @@ fn framed_wrongly() -> Vec<Call> {
 }
 
 /// Row 24: what comes before the frames.
-fn not_asked_as_grpc() -> Vec<Call> {
-    use Expected::Both;
+fn not_asked_as_grpc() -> Vec<FrameCall> {
+    use ExpectedReply::Both;
     let range = |name, expected| call(24, name, whole(0, RANGE), expected);
     let typed = |name, headers: &[(&'static str, &'static str)], expected| {
         instead(range(name, expected), headers)
@@ -252,14 +256,14 @@ fn not_asked_as_grpc() -> Vec<Call> {
             &[("content-type", "application/grpc;x=y"), ("te", "trailers")],
             Both("200 0 "),
         ),
-        Call {
+        FrameCall {
             method: "GET",
             ..range(
                 "a call by GET",
                 Both("405 13 Received a HEADERS frame with :method \"GET\" which should be POST"),
             )
         },
-        Call {
+        FrameCall {
             path: "/no.Service/Nothing",
             ..typed(
                 "an unknown service as JSON",
@@ -271,8 +275,8 @@ fn not_asked_as_grpc() -> Vec<Call> {
 }
 
 /// Row 24: deadlines that cannot be read, and those that can.
-fn deadlines() -> Vec<Call> {
-    use Expected::{Both, Deadline};
+fn deadlines() -> Vec<FrameCall> {
+    use ExpectedReply::{Both, Deadline};
     let until = |name, value, expected| {
         said(call(24, name, whole(0, RANGE), expected), &[("grpc-timeout", value)])
     };
@@ -306,7 +310,7 @@ fn deadlines() -> Vec<Call> {
         ),
         until("a deadline in 11,000 years", "99999999H", Both("200 0 ")),
         until("a deadline that is over", "0n", Both(TOO_LATE)),
-        Call {
+        FrameCall {
             path: WATCH_PATH,
             body: whole(0, WATCH),
             ..until("a watch until its deadline", "300m", Deadline)
@@ -315,9 +319,10 @@ fn deadlines() -> Vec<Call> {
 }
 
 /// Row 24: health of names that nobody knows. A watch of one goes on, so it gets a deadline.
-fn unknown_health() -> Vec<Call> {
-    use Expected::{Both, Deadline};
-    let asked = |name, path, expected| Call { path, ..call(24, name, whole(0, NAME), expected) };
+fn unknown_health() -> Vec<FrameCall> {
+    use ExpectedReply::{Both, Deadline};
+    let asked =
+        |name, path, expected| FrameCall { path, ..call(24, name, whole(0, NAME), expected) };
     vec![
         asked("the health of nobody", HEALTH_PATH, Both("200 5 unknown service")),
         said(
@@ -328,10 +333,10 @@ fn unknown_health() -> Vec<Call> {
 }
 
 /// Row 25.
-fn undecodable() -> Vec<Call> {
-    use Expected::{Both, Code, Each};
+fn undecodable() -> Vec<FrameCall> {
+    use ExpectedReply::{Both, Code, Each};
     let proto = |name, message: &[u8], expected| call(25, name, whole(0, message), expected);
-    let user = |name, message: &[u8], expected| Call {
+    let user = |name, message: &[u8], expected| FrameCall {
         path: USER_ADD_PATH,
         ..call(25, name, whole(0, message), expected)
     };
@@ -359,11 +364,11 @@ fn undecodable() -> Vec<Call> {
 }
 
 /// HTTP status, gRPC status, and its text; a page's text where there is no gRPC status.
-async fn ask(url: &str, call: &Call, patience: Duration) -> Result<String> {
+async fn ask(url: &str, call: &FrameCall, patience: Duration) -> Result<String> {
     tokio::time::timeout(patience, answered(url, call)).await.context(NO_ANSWER)?
 }
 
-async fn answered(url: &str, call: &Call) -> Result<String> {
+async fn answered(url: &str, call: &FrameCall) -> Result<String> {
     let stream = tokio::net::TcpStream::connect(address(url)).await?;
     let http2 = hyper::client::conn::http2::handshake(TokioExecutor::new(), TokioIo::new(stream));
     let (mut sender, connection) = http2.await?;

@@ -10,7 +10,7 @@ use anyhow::{Context as _, Result, ensure};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-use super::{Outcome, guard};
+use super::{BadInputOutcome, guard};
 use crate::gateway::http::address;
 use crate::process::Member;
 
@@ -29,7 +29,7 @@ const CASES: &[(&str, &str, &str)] = &[
 ];
 
 /// All of them, on Engram: Go's own server is as strict.
-pub(super) async fn run(member: &Member, outcome: &mut Outcome) -> Result<()> {
+pub(super) async fn run(member: &Member, outcome: &mut BadInputOutcome) -> Result<()> {
     for (name, headers, body) in CASES {
         let held = one(member, headers, body).await;
         outcome.check(38, name, held);

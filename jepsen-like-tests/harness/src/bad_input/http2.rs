@@ -35,16 +35,16 @@ const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 const WRITE_WITHIN: Duration = Duration::from_secs(3);
 
 /// One connection.
-pub(super) struct Raw {
+pub(super) struct RawConnection {
     stream: TcpStream,
 }
 
-impl Raw {
+impl RawConnection {
     /// Connects, and sends the preface with these settings.
     pub(super) async fn open(url: &str, settings: &[(u16, u32)]) -> Result<Self> {
         let mut stream = TcpStream::connect(address(url)).await?;
         stream.write_all(PREFACE).await?;
-        let mut raw = Raw { stream };
+        let mut raw = RawConnection { stream };
         let settings: Vec<u8> = settings
             .iter()
             .flat_map(|(name, value)| [&name.to_be_bytes()[..], &value.to_be_bytes()].concat())

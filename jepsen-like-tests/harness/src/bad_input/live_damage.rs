@@ -21,8 +21,8 @@ use services::etcdserverpb::maintenance_client::MaintenanceClient;
 use tonic::transport::Channel;
 
 use super::data_files::{copy, found};
-use super::{Outcome, Plan, fresh, guard};
-use crate::process::{Kind, Member, POLL, Programs, dial};
+use super::{BadInputOutcome, BadInputPlan, fresh, guard};
+use crate::process::{Member, POLL, Programs, ServerKind, dial};
 
 /// Members that are damaged, for each unit of the plan's scale.
 const MEMBERS: u64 = 2;
@@ -42,7 +42,7 @@ type Pairs = BTreeMap<Bytes, Bytes>;
 
 /// How often damage was met, so that checks which met none do not pass for others.
 #[derive(Debug, Default)]
-struct Met {
+struct DamageCounts {
     refusals: u64,
     ended: u64,
     snapshots_refused: u64,
@@ -51,15 +51,15 @@ struct Met {
 pub(super) async fn run(
     programs: &Programs,
     folder: &Path,
-    plan: &Plan,
-    outcome: &mut Outcome,
+    plan: &BadInputPlan,
+    outcome: &mut BadInputOutcome,
 ) -> Result<()> {
-    let mut member = fresh(programs, Kind::Engram, &folder.join("own"), &[]).await?;
+    let mut member = fresh(programs, ServerKind::Engram, &folder.join("own"), &[]).await?;
     let pairs = write(&member).await?;
     member.terminate().await?;
     let (data, kept) = (folder.join("own/m0"), folder.join("kept"));
     copy(&data, &kept)?;
-    let mut met = Met::default();
+    let mut met = DamageCounts::default();
     for number in 0..MEMBERS * u64::from(plan.scale) {
         drop(std::fs::remove_file(member.log()));
         let held = damaged(&mut member, &data, &pairs, number, &mut met).await;
@@ -97,7 +97,7 @@ async fn damaged(
     data: &Path,
     pairs: &Pairs,
     number: u64,
-    met: &mut Met,
+    met: &mut DamageCounts,
 ) -> Result<()> {
     member.start()?;
     member.ready().await?;

@@ -38,7 +38,7 @@ use std::time::Instant;
 
 use anyhow::Result;
 
-use crate::process::{self, Kind, Member, Programs};
+use crate::process::{self, Member, Programs, ServerKind};
 
 pub use page::page;
 pub use services::OURS_ALONE;
@@ -46,7 +46,7 @@ pub use start_cases::ANSWERED_ANOTHER_WAY;
 
 /// How much is done.
 #[derive(Debug, Clone)]
-pub struct Plan {
+pub struct BadInputPlan {
     /// Frames of each flood, connections, flipped bytes: this many times what the short form has.
     pub scale: u32,
     /// Only the parts whose name holds this.
@@ -55,7 +55,7 @@ pub struct Plan {
 
 /// What was seen.
 #[derive(Debug, Default)]
-pub struct Outcome {
+pub struct BadInputOutcome {
     /// Checks that held.
     pub passed: u64,
     /// What did not, in words.
@@ -64,7 +64,7 @@ pub struct Outcome {
     ran: BTreeSet<(u8, String)>,
 }
 
-impl Outcome {
+impl BadInputOutcome {
     /// Notes a check that cannot be made here, and says so.
     fn skip(&mut self, row: u8, name: &str, why: &str) {
         println!("  NOT RUN: row {row}, {name}: {why}");
@@ -84,11 +84,15 @@ impl Outcome {
 /// Runs every part on fresh servers in `folder`.
 ///
 /// *Errors*: a server could not be started or reached at all.
-pub async fn run(programs: &Programs, folder: &Path, plan: &Plan) -> Result<Outcome> {
+pub async fn run(
+    programs: &Programs,
+    folder: &Path,
+    plan: &BadInputPlan,
+) -> Result<BadInputOutcome> {
     let wanted = |name: &str| plan.only.as_ref().is_none_or(|only| name.contains(only.as_str()));
     macro_rules! parts {
         ($outcome:ident, $($name:literal: $run:expr;)*) => {{
-            let mut $outcome = Outcome::default();
+            let mut $outcome = BadInputOutcome::default();
             $(if wanted($name) {
                 let (began, before) = (Instant::now(), $outcome.passed);
                 $run.await?;
@@ -140,8 +144,8 @@ pub async fn run(programs: &Programs, folder: &Path, plan: &Plan) -> Result<Outc
 async fn services_part(
     programs: &Programs,
     folder: &Path,
-    plan: &Plan,
-    outcome: &mut Outcome,
+    plan: &BadInputPlan,
+    outcome: &mut BadInputOutcome,
 ) -> Result<()> {
     let [mut etcd, mut engram] = pair(programs, folder, &[]).await?;
     let (theirs, ours) = (etcd.client_url().to_owned(), engram.client_url().to_owned());
@@ -159,17 +163,22 @@ async fn services_part(
 async fn pair(programs: &Programs, folder: &Path, flags: &[&str]) -> Result<[Member; 2]> {
     let (theirs, ours) = (folder.join("etcd"), folder.join("engram"));
     let (etcd, engram) = tokio::join!(
-        fresh(programs, Kind::Etcd, &theirs, flags),
-        fresh(programs, Kind::Engram, &ours, flags)
+        fresh(programs, ServerKind::Etcd, &theirs, flags),
+        fresh(programs, ServerKind::Engram, &ours, flags)
     );
     Ok([etcd?, engram?])
 }
 
 /// One fresh member, ready.
-async fn fresh(programs: &Programs, kind: Kind, folder: &Path, flags: &[&str]) -> Result<Member> {
+async fn fresh(
+    programs: &Programs,
+    kind: ServerKind,
+    folder: &Path,
+    flags: &[&str],
+) -> Result<Member> {
     std::fs::create_dir_all(folder)?;
     let mut flags = flags.to_vec();
-    if kind == Kind::Etcd {
+    if kind == ServerKind::Etcd {
         flags.push("--unsafe-no-fsync");
     }
     let mut member = process::cluster(programs, kind, folder, 1, &flags)?.remove(0);

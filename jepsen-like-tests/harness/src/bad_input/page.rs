@@ -2,7 +2,7 @@
 //!
 //! Must not know: how a check works.
 
-use super::rows::{self, Check};
+use super::rows::{self, BadInputCheck};
 use super::services;
 
 /// The page, as `docs/compatibility/bad-input.md` has it; a test holds the file against it.
@@ -37,16 +37,16 @@ pub fn page() -> String {
     page
 }
 
-fn shown(number: u8, check: &Check) -> String {
+fn shown(number: u8, check: &BadInputCheck) -> String {
     match check {
-        Check::Services => {
+        BadInputCheck::Services => {
             let names = services::names().into_iter().filter(|(row, _)| *row == number);
             let names: Vec<_> = names.map(|(_, name)| name).collect();
             format!("suite: {}", names.join(", "))
         }
-        Check::Suite(name) => format!("suite: {name}"),
-        Check::Test(file, name) => format!("`{name}` ({file})"),
-        Check::Case(suite, file, name) => {
+        BadInputCheck::Suite(name) => format!("suite: {name}"),
+        BadInputCheck::Test(file, name) => format!("`{name}` ({file})"),
+        BadInputCheck::Case(suite, file, name) => {
             format!("{suite}: `{}` ({file})", name.trim_start_matches("== "))
         }
     }
@@ -56,7 +56,7 @@ fn shown(number: u8, check: &Check) -> String {
 mod tests {
     use std::path::{Path, PathBuf};
 
-    use super::{Check, page, rows, services};
+    use super::{BadInputCheck, page, rows, services};
 
     fn root() -> PathBuf {
         Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
@@ -84,10 +84,12 @@ mod tests {
             assert!(!row.checks.is_empty(), "row {} has no check", row.number);
             for check in row.checks {
                 let exists = match check {
-                    Check::Services => names.iter().any(|(number, _)| *number == row.number),
-                    Check::Suite(name) => sources.contains(&format!("\"{name}\"")),
-                    Check::Test(file, name) => text(file).contains(&format!("fn {name}(")),
-                    Check::Case(_, file, words) => text(file).contains(words),
+                    BadInputCheck::Services => {
+                        names.iter().any(|(number, _)| *number == row.number)
+                    }
+                    BadInputCheck::Suite(name) => sources.contains(&format!("\"{name}\"")),
+                    BadInputCheck::Test(file, name) => text(file).contains(&format!("fn {name}(")),
+                    BadInputCheck::Case(_, file, words) => text(file).contains(words),
                 };
                 assert!(exists, "row {}: {check:?} does not exist", row.number);
             }

@@ -17,10 +17,10 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use proto::peer::{self, snapshot_chunk::Part};
 
 use super::peers::{Stranger, put, term};
-use super::{Outcome, fresh, guard};
+use super::{BadInputOutcome, fresh, guard};
 use crate::gateway::frames::decoded;
 use crate::gateway::http::address;
-use crate::process::{Kind, Member, POLL, Programs};
+use crate::process::{Member, POLL, Programs, ServerKind};
 
 /// What a case may cost.
 const CASE_BYTES_MAX: u64 = 64 << 20;
@@ -58,8 +58,12 @@ const ANNOUNCED_TO: [(&str, &str); 2] =
 const SENT: usize = 4 << 20;
 
 /// All of them, on one member.
-pub(super) async fn run(programs: &Programs, folder: &Path, outcome: &mut Outcome) -> Result<()> {
-    let mut member = fresh(programs, Kind::Engram, &folder.join("one"), &[]).await?;
+pub(super) async fn run(
+    programs: &Programs,
+    folder: &Path,
+    outcome: &mut BadInputOutcome,
+) -> Result<()> {
+    let mut member = fresh(programs, ServerKind::Engram, &folder.join("one"), &[]).await?;
     put(&member).await?;
     member.terminate().await?;
     let state = folder.join("one/m0/member/state");

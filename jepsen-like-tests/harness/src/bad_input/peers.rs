@@ -21,8 +21,8 @@ use services::peer::peer_client::PeerClient;
 use tonic::Status;
 use tonic::transport::Channel;
 
-use super::{Outcome, fresh, guard};
-use crate::process::{Kind, Member, POLL, Programs, cluster, dial};
+use super::{BadInputOutcome, fresh, guard};
+use crate::process::{Member, POLL, Programs, ServerKind, cluster, dial};
 
 /// What a case may cost: less than the largest message.
 const CASE_BYTES_MAX: u64 = 64 << 20;
@@ -129,8 +129,12 @@ const CASES: &[(&str, Send, &str)] = &[
 ];
 
 /// All of them.
-pub(super) async fn run(programs: &Programs, folder: &Path, outcome: &mut Outcome) -> Result<()> {
-    let mut member = fresh(programs, Kind::Engram, &folder.join("one"), &[]).await?;
+pub(super) async fn run(
+    programs: &Programs,
+    folder: &Path,
+    outcome: &mut BadInputOutcome,
+) -> Result<()> {
+    let mut member = fresh(programs, ServerKind::Engram, &folder.join("one"), &[]).await?;
     let mut stranger = Stranger::of(&member, 0x5742).await?;
     for (name, send, expected) in CASES {
         let held = one(&member, &mut stranger, *send, expected).await;
@@ -327,7 +331,7 @@ async fn removed_member(programs: &Programs, folder: &Path) -> Result<()> {
     std::fs::create_dir_all(folder)?;
     // It is removed right after its start.
     let at_once = ["--strict-reconfig-check=false"];
-    let mut members = cluster(programs, Kind::Engram, folder, 3, &at_once)?;
+    let mut members = cluster(programs, ServerKind::Engram, folder, 3, &at_once)?;
     members.iter_mut().try_for_each(Member::start)?;
     for member in &mut members {
         member.ready().await?;

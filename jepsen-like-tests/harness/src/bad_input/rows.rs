@@ -9,19 +9,19 @@
 use super::services;
 
 /// One of the sixty.
-pub(super) struct Row {
+pub(super) struct BadInputRow {
     pub(super) number: u8,
     pub(super) input: &'static str,
     /// The exact error text and code, or what is served.
     pub(super) answer: &'static str,
     /// What must not change, or not grow.
     pub(super) unchanged: &'static str,
-    pub(super) checks: &'static [Check],
+    pub(super) checks: &'static [BadInputCheck],
 }
 
 /// Something that fails when the row does not hold.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Check {
+pub(super) enum BadInputCheck {
     /// Every case of the row in this suite's table of services.
     Services,
     /// A check of this suite, by its name.
@@ -32,20 +32,20 @@ pub(super) enum Check {
     Case(&'static str, &'static str, &'static str),
 }
 
-use Check::{Case, Services, Suite, Test};
+use BadInputCheck::{Case, Services, Suite, Test};
 
 pub(super) const fn row(
     number: u8,
     input: &'static str,
     answer: &'static str,
     unchanged: &'static str,
-    checks: &'static [Check],
-) -> Row {
-    Row { number, input, answer, unchanged, checks }
+    checks: &'static [BadInputCheck],
+) -> BadInputRow {
+    BadInputRow { number, input, answer, unchanged, checks }
 }
 
 /// All rows, in order.
-pub(super) fn all() -> impl Iterator<Item = &'static Row> {
+pub(super) fn all() -> impl Iterator<Item = &'static BadInputRow> {
     GRPC.iter().chain(super::rows_beyond_grpc::ROWS)
 }
 
@@ -67,7 +67,7 @@ const AUTH_SCRIPT: &str = "jepsen-like-tests/harness/src/auth/script.rs";
 const HUB: &str = "watch/tests/hub/creating_and_canceling.rs";
 const ETCDCTL: &str = "jepsen-like-tests/harness/src/etcdctl/transcript.txt";
 
-const GRPC: &[Row] = &[
+const GRPC: &[BadInputRow] = &[
     row(
         1,
         "put or delete with an empty key",

@@ -2,8 +2,8 @@
 //!
 //! Must not know: how a check works.
 
-use super::rows::Check::{Case, Suite, Test};
-use super::rows::{Row, row};
+use super::rows::BadInputCheck::{Case, Suite, Test};
+use super::rows::{BadInputRow, row};
 
 const GATEWAY: &str = "server/tests/services/gateway.rs";
 const GATEWAY_ROWS: &str = "jepsen-like-tests/harness/src/gateway/rows.rs";
@@ -20,7 +20,7 @@ const MISFITS: &str = "engram/tests/binary/tls_misfits.rs";
 const SAME_OBJECT: &str = "the object it was aimed at, its resourceVersion";
 const NO_DATA: &str = "no data directory is made or changed";
 
-pub(super) const ROWS: &[Row] = &[
+pub(super) const ROWS: &[BadInputRow] = &[
     row(
         35,
         "JSON with bad base64, numbers beyond 2^63, keys twice, 10 MB, 10,000 levels, NaN",

@@ -17,9 +17,9 @@ use proto::etcdserverpb::{
     WatchCreateRequest,
 };
 
-use super::Outcome;
-use crate::diff::generate::{STREAMS, Step};
-use crate::diff::{Answer, Peer};
+use super::BadInputOutcome;
+use crate::diff::generate::{DiffStep, STREAMS};
+use crate::diff::{DiffPeer, PeerAnswer};
 use crate::process::POLL;
 
 /// Cases that the real etcd answers differently, and why ours is as it is.
@@ -30,7 +30,7 @@ pub const OURS_ALONE: &[(&str, &str)] = &[(
 
 /// What a case must be answered with.
 #[derive(Debug, Clone, Copy)]
-enum Expected {
+enum ExpectedAnswer {
     /// This error, word for word; the state stays as it is.
     Error(&'static str),
     /// An error that ends with these words (the decoder names the whole way down before them).
@@ -40,17 +40,21 @@ enum Expected {
 }
 
 /// One bad input.
-struct Case {
+struct ServiceCase {
     row: u8,
     name: &'static str,
-    step: Step,
-    expected: Expected,
+    step: DiffStep,
+    expected: ExpectedAnswer,
 }
 
 /// Runs every case on both servers.
-pub(super) async fn run(etcd_url: &str, engram_url: &str, outcome: &mut Outcome) -> Result<()> {
+pub(super) async fn run(
+    etcd_url: &str,
+    engram_url: &str,
+    outcome: &mut BadInputOutcome,
+) -> Result<()> {
     let mut peers =
-        [("etcd", Peer::open(etcd_url).await?), ("engram", Peer::open(engram_url).await?)];
+        [("etcd", DiffPeer::open(etcd_url).await?), ("engram", DiffPeer::open(engram_url).await?)];
     for (name, peer) in &mut peers {
         for step in preparation() {
             let answer = peer.answer(&step).await?;
@@ -88,32 +92,34 @@ const LAST: [(u8, &str); 3] = [
     (5, "the last byte that fits"),
 ];
 
-async fn run_case(peer: &mut Peer, case: &Case) -> Result<Option<String>> {
+async fn run_case(peer: &mut DiffPeer, case: &ServiceCase) -> Result<Option<String>> {
     let before = state(peer).await?;
     let text = shown(&case.step, peer.answer(&case.step).await?)?;
     let unchanged = state(peer).await? == before;
     let wrong = match case.expected {
-        Expected::Error(expected) if text != format!("error {expected}") => Some(expected),
-        Expected::Answer(expected) if !text.contains(expected) => Some(expected),
-        Expected::ErrorEnding(expected)
+        ExpectedAnswer::Error(expected) if text != format!("error {expected}") => Some(expected),
+        ExpectedAnswer::Answer(expected) if !text.contains(expected) => Some(expected),
+        ExpectedAnswer::ErrorEnding(expected)
             if !(text.starts_with("error Internal: ") && text.ends_with(expected)) =>
         {
             Some(expected)
         }
-        Expected::Error(_) | Expected::ErrorEnding(_) if !unchanged => Some("an unchanged state"),
+        ExpectedAnswer::Error(_) | ExpectedAnswer::ErrorEnding(_) if !unchanged => {
+            Some("an unchanged state")
+        }
         _ => None,
     };
     Ok(wrong.map(|expected| format!("expected {expected}, got {}", clip(&text))))
 }
 
 /// The answer as its own type shows it.
-fn shown(step: &Step, answer: Answer) -> Result<String> {
+fn shown(step: &DiffStep, answer: PeerAnswer) -> Result<String> {
     let Some(message) = answer.message else { return Ok(answer.text) };
     Ok(match step {
-        Step::Range(_) => format!("{:?}", RangeResponse::decode(message)?),
-        Step::Put(_) => format!("{:?}", PutResponse::decode(message)?),
-        Step::Txn(_) => format!("{:?}", TxnResponse::decode(message)?),
-        Step::Grant(_) => format!("{:?}", LeaseGrantResponse::decode(message)?),
+        DiffStep::Range(_) => format!("{:?}", RangeResponse::decode(message)?),
+        DiffStep::Put(_) => format!("{:?}", PutResponse::decode(message)?),
+        DiffStep::Txn(_) => format!("{:?}", TxnResponse::decode(message)?),
+        DiffStep::Grant(_) => format!("{:?}", LeaseGrantResponse::decode(message)?),
         _ => answer.text,
     })
 }
@@ -123,17 +129,17 @@ fn clip(text: &str) -> &str {
 }
 
 /// The revision and the hash of all pairs.
-async fn state(peer: &mut Peer) -> Result<String> {
-    Ok(peer.answer(&Step::HashKv(0)).await?.text)
+async fn state(peer: &mut DiffPeer) -> Result<String> {
+    Ok(peer.answer(&DiffStep::HashKv(0)).await?.text)
 }
 
-fn preparation() -> Vec<Step> {
+fn preparation() -> Vec<DiffStep> {
     vec![
-        Step::Put(put(b"a", b"1")),
-        Step::Put(put(b"a", b"2")),
-        Step::Put(put(b"b", b"1")),
-        Step::Grant(LeaseGrantRequest { id: 77, ttl: 6000 }),
-        Step::Compact(CompactionRequest { revision: 2, physical: true }),
+        DiffStep::Put(put(b"a", b"1")),
+        DiffStep::Put(put(b"a", b"2")),
+        DiffStep::Put(put(b"b", b"1")),
+        DiffStep::Grant(LeaseGrantRequest { id: 77, ttl: 6000 }),
+        DiffStep::Compact(CompactionRequest { revision: 2, physical: true }),
     ]
 }
 
@@ -164,8 +170,8 @@ fn nested(depth: usize) -> TxnRequest {
     })
 }
 
-fn compare(target: CompareTarget, union: Option<TargetUnion>, range_end: &[u8]) -> Step {
-    Step::Txn(TxnRequest {
+fn compare(target: CompareTarget, union: Option<TargetUnion>, range_end: &[u8]) -> DiffStep {
+    DiffStep::Txn(TxnRequest {
         compare: vec![Compare {
             result: CompareResult::Equal as i32,
             target: target as i32,
@@ -185,9 +191,10 @@ const DUPLICATE: &str = "InvalidArgument: etcdserver: duplicate key given in txn
 const TOO_DEEP: &str = "recursion limit reached";
 const BAD_SORT: &str = "InvalidArgument: etcdserver: invalid sort option";
 
-fn cases() -> Vec<Case> {
+fn cases() -> Vec<ServiceCase> {
     let mut cases = Vec::new();
-    let mut case = |row, name, step, expected| cases.push(Case { row, name, step, expected });
+    let mut case =
+        |row, name, step, expected| cases.push(ServiceCase { row, name, step, expected });
     keys_and_sizes(&mut case);
     numbers_and_leases(&mut case);
     transactions(&mut case);
@@ -198,75 +205,85 @@ fn cases() -> Vec<Case> {
 /// By how much the length of the id in etcd's logged commands varies.
 const ID_LENGTH_VARIES_BYTES: usize = 1;
 
-type Add<'a> = &'a mut dyn FnMut(u8, &'static str, Step, Expected);
+type Add<'a> = &'a mut dyn FnMut(u8, &'static str, DiffStep, ExpectedAnswer);
 
 fn keys_and_sizes(case: Add<'_>) {
-    use Expected::{Answer, Error};
-    case(1, "put with an empty key", Step::Put(put(b"", b"x")), Error(EMPTY_KEY));
+    use ExpectedAnswer::{Answer, Error};
+    case(1, "put with an empty key", DiffStep::Put(put(b"", b"x")), Error(EMPTY_KEY));
     case(
         1,
         "delete with an empty key",
-        Step::Delete(DeleteRangeRequest::default()),
+        DiffStep::Delete(DeleteRangeRequest::default()),
         Error(EMPTY_KEY),
     );
-    case(2, "range end before the key", Step::Range(range(b"b", b"a")), Answer("count: 0"));
-    case(3, "range end of one zero byte", Step::Range(range(b"b", b"\0")), Answer("count: 1"));
-    case(4, "a key of 64 KiB", Step::Put(put(&[b'k'; 65_536], b"x")), Answer("PutResponse"));
-    case(4, "a key of 1.5 MiB", Step::Put(put(&[b'k'; 1_572_864], b"x")), Error(TOO_LARGE));
+    case(2, "range end before the key", DiffStep::Range(range(b"b", b"a")), Answer("count: 0"));
+    case(3, "range end of one zero byte", DiffStep::Range(range(b"b", b"\0")), Answer("count: 1"));
+    case(4, "a key of 64 KiB", DiffStep::Put(put(&[b'k'; 65_536], b"x")), Answer("PutResponse"));
+    case(4, "a key of 1.5 MiB", DiffStep::Put(put(&[b'k'; 1_572_864], b"x")), Error(TOO_LARGE));
     // The limit is on the command as it is logged, with a header whose length is each server's own.
     case(
         5,
         "a request near the limit",
-        Step::Put(put(b"v", &[0; 1_572_800])),
+        DiffStep::Put(put(b"v", &[0; 1_572_800])),
         Answer("PutResponse"),
     );
-    case(5, "a request over the limit", Step::Put(put(b"v", &[0; 1_572_865])), Error(TOO_LARGE));
+    case(
+        5,
+        "a request over the limit",
+        DiffStep::Put(put(b"v", &[0; 1_572_865])),
+        Error(TOO_LARGE),
+    );
 }
 
 fn numbers_and_leases(case: Add<'_>) {
-    use Expected::{Answer, Error};
+    use ExpectedAnswer::{Answer, Error};
     let limited = |limit| RangeRequest { limit, ..range(b"a", b"\0") };
     let at = |revision| RangeRequest { revision, ..range(b"a", b"") };
     let leased = |lease| PutRequest { lease, ..put(b"a", b"x") };
-    let grant = |id, ttl| Step::Grant(LeaseGrantRequest { id, ttl });
-    case(6, "a negative limit", Step::Range(limited(-1)), Answer("more: false"));
-    case(6, "a negative revision", Step::Range(at(-1)), Answer("count: 1"));
-    case(6, "a negative lease id", Step::Put(leased(-3)), Error(NO_LEASE));
+    let grant = |id, ttl| DiffStep::Grant(LeaseGrantRequest { id, ttl });
+    case(6, "a negative limit", DiffStep::Range(limited(-1)), Answer("more: false"));
+    case(6, "a negative revision", DiffStep::Range(at(-1)), Answer("count: 1"));
+    case(6, "a negative lease id", DiffStep::Put(leased(-3)), Error(NO_LEASE));
     case(6, "a negative time to live", grant(701, -5), Answer("ttl: 2,"));
     case(7, "a time to live of zero", grant(702, 0), Answer("ttl: 2,"));
     let too_large = "OutOfRange: etcdserver: too large lease TTL";
     case(7, "the largest time to live", grant(703, i64::MAX), Error(too_large));
     let taken = "FailedPrecondition: etcdserver: lease already exists";
     case(8, "a lease id that is taken", grant(77, 10), Error(taken));
-    case(16, "a put with an unknown lease", Step::Put(leased(4711)), Error(NO_LEASE));
+    case(16, "a put with an unknown lease", DiffStep::Put(leased(4711)), Error(NO_LEASE));
     let future = "OutOfRange: etcdserver: mvcc: required revision is a future revision";
     let compacted = "OutOfRange: etcdserver: mvcc: required revision has been compacted";
-    case(6, "a revision of the future", Step::Range(at(1 << 40)), Error(future));
-    case(6, "a compacted revision", Step::Range(at(1)), Error(compacted));
-    let compact = |revision| Step::Compact(CompactionRequest { revision, physical: false });
+    case(6, "a revision of the future", DiffStep::Range(at(1 << 40)), Error(future));
+    case(6, "a compacted revision", DiffStep::Range(at(1)), Error(compacted));
+    let compact = |revision| DiffStep::Compact(CompactionRequest { revision, physical: false });
     case(6, "compaction at the future", compact(1 << 40), Error(future));
     case(6, "compaction at the compacted", compact(2), Error(compacted));
     case(6, "compaction at a negative revision", compact(-1), Error(compacted));
 }
 
 fn transactions(case: Add<'_>) {
-    use Expected::{Answer, Error, ErrorEnding};
+    use ExpectedAnswer::{Answer, Error, ErrorEnding};
     let many = |count: usize| {
         let puts = (0..count).map(|number| put(format!("m{number}").as_bytes(), b"x"));
-        Step::Txn(txn_of(puts.map(Op::RequestPut).collect()))
+        DiffStep::Txn(txn_of(puts.map(Op::RequestPut).collect()))
     };
     case(9, "a transaction of 129 operations", many(129), Error(TOO_MANY));
     case(9, "a transaction of 128 operations", many(128), Answer("succeeded: true"));
-    case(9, "an empty transaction", Step::Txn(TxnRequest::default()), Answer("succeeded: true"));
+    case(
+        9,
+        "an empty transaction",
+        DiffStep::Txn(TxnRequest::default()),
+        Answer("succeeded: true"),
+    );
     let empty = TxnRequest { success: vec![RequestOp { request: None }], ..TxnRequest::default() };
     let not_found = "InvalidArgument: etcdserver: key not found";
-    case(9, "an operation without a request", Step::Txn(empty), Error(not_found));
+    case(9, "an operation without a request", DiffStep::Txn(empty), Error(not_found));
     for (name, depth) in [("nested 2 deep", 2), ("nested 8 deep", 8), ("nested 9 deep", 9)] {
-        case(10, name, Step::Txn(nested(depth)), Answer("succeeded: true"));
+        case(10, name, DiffStep::Txn(nested(depth)), Answer("succeeded: true"));
     }
-    case(10, "a transaction nested 101 deep", Step::Txn(nested(101)), ErrorEnding(TOO_DEEP));
+    case(10, "a transaction nested 101 deep", DiffStep::Txn(nested(101)), ErrorEnding(TOO_DEEP));
     let twice = txn_of(vec![Op::RequestPut(put(b"d", b"1")), Op::RequestPut(put(b"d", b"2"))]);
-    case(11, "one key put twice", Step::Txn(twice.clone()), Error(DUPLICATE));
+    case(11, "one key put twice", DiffStep::Txn(twice.clone()), Error(DUPLICATE));
     let delete = DeleteRangeRequest {
         key: b"c".to_vec().into(),
         range_end: b"e".to_vec().into(),
@@ -276,9 +293,9 @@ fn transactions(case: Add<'_>) {
         Op::RequestTxn(txn_of(vec![Op::RequestPut(put(b"d", b"1"))])),
         Op::RequestDeleteRange(delete),
     ]);
-    case(11, "a put under a delete, nested", Step::Txn(overlap), Error(DUPLICATE));
+    case(11, "a put under a delete, nested", DiffStep::Txn(overlap), Error(DUPLICATE));
     let inner = txn_of(vec![Op::RequestTxn(twice)]);
-    case(11, "one key put twice, nested", Step::Txn(inner), Error(DUPLICATE));
+    case(11, "one key put twice, nested", DiffStep::Txn(inner), Error(DUPLICATE));
     let version = Some(TargetUnion::Version(0));
     case(
         12,
@@ -302,9 +319,9 @@ fn transactions(case: Add<'_>) {
 }
 
 fn ranges_and_options(case: Add<'_>) {
-    use Expected::{Answer, Error};
+    use ExpectedAnswer::{Answer, Error};
     let sorted = |sort_order, sort_target| {
-        Step::Range(RangeRequest { sort_order, sort_target, ..range(b"a", b"\0") })
+        DiffStep::Range(RangeRequest { sort_order, sort_target, ..range(b"a", b"\0") })
     };
     case(13, "an unknown sort order", sorted(7, 0), Error(BAD_SORT));
     case(13, "an unknown sort target", sorted(1, 9), Error(BAD_SORT));
@@ -313,15 +330,17 @@ fn ranges_and_options(case: Add<'_>) {
     case(
         14,
         "count only, keys only and a limit",
-        Step::Range(all),
+        DiffStep::Range(all),
         Answer("kvs: [], more: false, count: 2"),
     );
     let crossed = RangeRequest { min_mod_revision: 9, max_mod_revision: 3, ..range(b"a", b"c") };
-    case(14, "crossed filters", Step::Range(crossed), Answer("kvs: [], more: false, count: 2"));
-    let keep_value =
-        |key: &[u8], value: &[u8]| Step::Put(PutRequest { ignore_value: true, ..put(key, value) });
-    let keep_lease =
-        |key: &[u8], lease| Step::Put(PutRequest { ignore_lease: true, lease, ..put(key, b"x") });
+    case(14, "crossed filters", DiffStep::Range(crossed), Answer("kvs: [], more: false, count: 2"));
+    let keep_value = |key: &[u8], value: &[u8]| {
+        DiffStep::Put(PutRequest { ignore_value: true, ..put(key, value) })
+    };
+    let keep_lease = |key: &[u8], lease| {
+        DiffStep::Put(PutRequest { ignore_lease: true, lease, ..put(key, b"x") })
+    };
     let not_found = "InvalidArgument: etcdserver: key not found";
     case(15, "ignore_value on a missing key", keep_value(b"none", b""), Error(not_found));
     case(15, "ignore_lease on a missing key", keep_lease(b"none", 0), Error(not_found));
@@ -361,7 +380,11 @@ fn watch_cases() -> Vec<WatchCase> {
 
 /// Rows 17 to 20: what both servers said on their watch streams must be equal, and hold these
 /// words.
-async fn watches(etcd: &mut Peer, engram: &mut Peer, outcome: &mut Outcome) -> Result<()> {
+async fn watches(
+    etcd: &mut DiffPeer,
+    engram: &mut DiffPeer,
+    outcome: &mut BadInputOutcome,
+) -> Result<()> {
     for (row, name, creates, expected) in watch_cases() {
         for peer in [&*etcd, &*engram] {
             let stream = &peer.streams[STREAMS - 1];
@@ -387,7 +410,7 @@ async fn watches(etcd: &mut Peer, engram: &mut Peer, outcome: &mut Outcome) -> R
 }
 
 /// What the two streams delivered, once it is equal and holds the words, or when patience ends.
-async fn said_by_both(etcd: &Peer, engram: &Peer, expected: &str) -> [String; 2] {
+async fn said_by_both(etcd: &DiffPeer, engram: &DiffPeer, expected: &str) -> [String; 2] {
     let deadline = Instant::now() + Duration::from_secs(5);
     let mut lines = [const { Vec::<String>::new() }; 2];
     loop {
@@ -405,7 +428,7 @@ async fn said_by_both(etcd: &Peer, engram: &Peer, expected: &str) -> [String; 2]
 }
 
 /// Row 19: it is no error, it is answered like etcd answers it, and the stream serves on.
-async fn progress_before_any_watch(etcd: &Peer, engram: &Peer) -> Result<Option<String>> {
+async fn progress_before_any_watch(etcd: &DiffPeer, engram: &DiffPeer) -> Result<Option<String>> {
     let mut said = Vec::new();
     for peer in [etcd, engram] {
         let stream = peer.stream_without_watches();
@@ -422,7 +445,7 @@ async fn progress_before_any_watch(etcd: &Peer, engram: &Peer) -> Result<Option<
 }
 
 /// Row 20.
-async fn ten_thousand_watches(engram: &Peer) -> Result<Option<String>> {
+async fn ten_thousand_watches(engram: &DiffPeer) -> Result<Option<String>> {
     const WATCHES: usize = 10_000;
     let stream = &engram.streams[0];
     stream.take();
@@ -440,14 +463,15 @@ async fn ten_thousand_watches(engram: &Peer) -> Result<Option<String>> {
 
 /// Row 5: the last byte that fits. The limit is on the command as it is logged; etcd's command has
 /// an id whose length varies by a byte, so the two edges may lie that far apart.
-async fn largest_request(etcd: &mut Peer, engram: &mut Peer) -> Result<Option<String>> {
+async fn largest_request(etcd: &mut DiffPeer, engram: &mut DiffPeer) -> Result<Option<String>> {
     let mut edges = Vec::new();
     for peer in [etcd, engram] {
         // Invariant: `fits` was accepted, `too_large` was refused with etcd's words.
         let (mut fits, mut too_large) = (1_572_700, 1_572_865);
         while too_large - fits > 1 {
             let middle = fits + (too_large - fits) / 2;
-            let Answer { text, .. } = peer.answer(&Step::Put(put(b"v", &vec![0; middle]))).await?;
+            let PeerAnswer { text, .. } =
+                peer.answer(&DiffStep::Put(put(b"v", &vec![0; middle]))).await?;
             match text.starts_with("error ") {
                 false => fits = middle,
                 true if text == format!("error {TOO_LARGE}") => too_large = middle,

@@ -14,8 +14,8 @@ use proto::etcdserverpb as pb;
 use services::etcdserverpb::kv_client::KvClient;
 use services::etcdserverpb::maintenance_client::MaintenanceClient;
 
-use super::{Outcome, Plan, fresh};
-use crate::process::{Kind, Member, Programs, dial};
+use super::{BadInputOutcome, BadInputPlan, fresh};
+use crate::process::{Member, Programs, ServerKind, dial};
 
 const PAGE: usize = 4096;
 /// SHA-256 behind the pages.
@@ -29,10 +29,10 @@ const PLACES: usize = 12;
 pub(super) async fn run(
     programs: &Programs,
     folder: &Path,
-    plan: &Plan,
-    outcome: &mut Outcome,
+    plan: &BadInputPlan,
+    outcome: &mut BadInputOutcome,
 ) -> Result<()> {
-    for kind in [Kind::Etcd, Kind::Engram] {
+    for kind in [ServerKind::Etcd, ServerKind::Engram] {
         let place = folder.join(format!("{kind:?}"));
         let mut member = fresh(programs, kind, &place, &[]).await?;
         let file = saved(&member).await?;

@@ -20,8 +20,8 @@ use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio_rustls::TlsConnector;
 
-use super::{Outcome, Plan, guard};
-use crate::process::{Kind, Member, POLL, Programs, cluster, dial, free_ports};
+use super::{BadInputOutcome, BadInputPlan, guard};
+use crate::process::{Member, POLL, Programs, ServerKind, cluster, dial, free_ports};
 
 /// How long short connections are made, for each unit of the plan's scale.
 const SHORT_FOR: Duration = Duration::from_millis(1500);
@@ -42,8 +42,8 @@ const READ_WITHIN: Duration = Duration::from_secs(3);
 pub(super) async fn run(
     programs: &Programs,
     folder: &Path,
-    plan: &Plan,
-    outcome: &mut Outcome,
+    plan: &BadInputPlan,
+    outcome: &mut BadInputOutcome,
 ) -> Result<()> {
     let held = short_connections(programs, &folder.join("short"), plan).await;
     outcome.check(59, "thousands of short TLS connections", held);
@@ -80,11 +80,11 @@ fn certificate(folder: &Path) -> Result<(Vec<String>, Arc<rustls::ClientConfig>)
     Ok((flags, Arc::new(rules)))
 }
 
-async fn short_connections(programs: &Programs, folder: &Path, plan: &Plan) -> Result<()> {
+async fn short_connections(programs: &Programs, folder: &Path, plan: &BadInputPlan) -> Result<()> {
     std::fs::create_dir_all(folder)?;
     let (flags, rules) = certificate(folder)?;
     let tls_port = free_ports(1)?[0];
-    let mut member = cluster(programs, Kind::Engram, folder, 1, &[])?.remove(0);
+    let mut member = cluster(programs, ServerKind::Engram, folder, 1, &[])?.remove(0);
     flags.into_iter().for_each(|flag| member.add_argument(flag));
     let both = format!("{},https://127.0.0.1:{tls_port}", member.client_url());
     member.add_argument(format!("--listen-client-urls={both}"));
@@ -149,7 +149,7 @@ enum Port {
 /// are gone it serves as before.
 async fn without_files(programs: &Programs, folder: &Path, whose: Port) -> Result<()> {
     std::fs::create_dir_all(folder)?;
-    let member = &cluster(programs, Kind::Engram, folder, 1, &[])?[0];
+    let member = &cluster(programs, ServerKind::Engram, folder, 1, &[])?[0];
     let url = member.client_url().to_owned();
     let limited = format!("ulimit -n {FILES}; exec \"$0\" \"$@\"");
     let mut arguments = vec!["-c".to_owned(), limited, programs.engram.display().to_string()];

@@ -14,9 +14,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, bail, ensure};
 use programs::Process;
 
-use super::Outcome;
-use super::start_cases::{CASES, Case, Expected, Prepared, TOOLS, prepare};
-use crate::process::{Kind, POLL, Programs, answers, free_ports};
+use super::BadInputOutcome;
+use super::start_cases::{CASES, ExpectedStart, StartCase, StartSetup, TOOLS, prepare};
+use crate::process::{POLL, Programs, ServerKind, answers, free_ports};
 
 /// A start is decided within this time.
 const DECIDED_WITHIN: Duration = Duration::from_secs(30);
@@ -26,14 +26,18 @@ const DATA_KIB_MAX: u64 = 900 * 1024;
 
 /// What became of a start.
 #[derive(Debug, PartialEq, Eq)]
-enum End {
+enum StartOutcome {
     /// The exit code and the reason.
     Refused(i32, String),
     Serves,
 }
 
 /// All cases on both servers, and the tools' on both tools.
-pub(super) async fn run(programs: &Programs, folder: &Path, outcome: &mut Outcome) -> Result<()> {
+pub(super) async fn run(
+    programs: &Programs,
+    folder: &Path,
+    outcome: &mut BadInputOutcome,
+) -> Result<()> {
     let ports = free_ports(4)?;
     for case in CASES {
         if let Some(why) = cannot(case.prepared) {
@@ -53,8 +57,8 @@ pub(super) async fn run(programs: &Programs, folder: &Path, outcome: &mut Outcom
 }
 
 /// Why what a case finds cannot be made here.
-fn cannot(prepared: Prepared) -> Option<String> {
-    let Prepared::ReadOnly = prepared else { return None };
+fn cannot(prepared: StartSetup) -> Option<String> {
+    let StartSetup::ReadOnly = prepared else { return None };
     let tried = Command::new("unshare").args(["--mount", "mount", "--bind", "/", "/"]).output();
     match tried {
         Ok(tried) if tried.status.success() => None,
@@ -63,16 +67,21 @@ fn cannot(prepared: Prepared) -> Option<String> {
     }
 }
 
-async fn compare(programs: &Programs, folder: &Path, ports: &[u16], case: &Case) -> Result<()> {
-    let sides = [(Kind::Etcd, &ports[..2]), (Kind::Engram, &ports[2..])];
+async fn compare(
+    programs: &Programs,
+    folder: &Path,
+    ports: &[u16],
+    case: &StartCase,
+) -> Result<()> {
+    let sides = [(ServerKind::Etcd, &ports[..2]), (ServerKind::Engram, &ports[2..])];
     let [theirs, ours] = sides.map(|(kind, ports)| {
         let folder = folder.join(format!("{kind:?}"));
         let ports = [ports[0], ports[1]];
         async move {
             std::fs::create_dir_all(&folder)?;
-            let place = Place { kind, folder, ports };
+            let place = StartSite { kind, folder, ports };
             prepare(case, &place.folder)?;
-            if let Prepared::Yaml(text) = case.prepared
+            if let StartSetup::Yaml(text) = case.prepared
                 && let Ok(text) = str::from_utf8(text)
             {
                 std::fs::write(place.folder.join("etcd.yaml"), place.filled(text))?;
@@ -81,35 +90,35 @@ async fn compare(programs: &Programs, folder: &Path, ports: &[u16], case: &Case)
         }
     });
     match case.expected {
-        Expected::Both(code, text) => {
+        ExpectedStart::Both(code, text) => {
             let (theirs, ours) = tokio::join!(theirs, ours);
             agree("etcd", &theirs?, code, text)?;
             agree("engram", &ours?, code, text)
         }
-        Expected::Ours(code, text) => agree("engram", &ours.await?, code, text),
-        Expected::Served => {
+        ExpectedStart::Ours(code, text) => agree("engram", &ours.await?, code, text),
+        ExpectedStart::Served => {
             let ours = ours.await?;
-            ensure!(ours == End::Serves, "engram: {ours:?} instead of serving");
+            ensure!(ours == StartOutcome::Serves, "engram: {ours:?} instead of serving");
             Ok(())
         }
     }
 }
 
-fn agree(side: &str, end: &End, code: i32, text: &str) -> Result<()> {
+fn agree(side: &str, end: &StartOutcome, code: i32, text: &str) -> Result<()> {
     match end {
-        End::Refused(found, told) if *found == code && told.contains(text) => Ok(()),
+        StartOutcome::Refused(found, told) if *found == code && told.contains(text) => Ok(()),
         end => bail!("{side}: expected code {code} and {text:?}, got {end:?}"),
     }
 }
 
 /// Where one server is started.
-struct Place {
-    kind: Kind,
+struct StartSite {
+    kind: ServerKind,
     folder: PathBuf,
     ports: [u16; 2],
 }
 
-impl Place {
+impl StartSite {
     /// A word of a case with this place's folder and URLs.
     fn filled(&self, word: &str) -> String {
         let folder = self.folder.display().to_string();
@@ -120,15 +129,15 @@ impl Place {
 
     /// What keeps a server from writing where it must not: also one of root, who may write
     /// anywhere.
-    fn confined(&self, prepared: Prepared) -> Command {
+    fn confined(&self, prepared: StartSetup) -> Command {
         let data = self.folder.join("data").display().to_string();
         match prepared {
-            Prepared::Forbidding if rustix::process::geteuid().is_root() => {
+            StartSetup::Forbidding if rustix::process::geteuid().is_root() => {
                 let mut command = Command::new("setpriv");
                 command.args(["--bounding-set", "-dac_override,-dac_read_search", "--"]);
                 command
             }
-            Prepared::ReadOnly => {
+            StartSetup::ReadOnly => {
                 let script = format!(
                     "mount --bind {data} {data} && mount -o remount,bind,ro {data} && \
                      exec \"$0\" \"$@\""
@@ -141,16 +150,16 @@ impl Place {
         }
     }
 
-    fn command(&self, programs: &Programs, case: &Case) -> Command {
+    fn command(&self, programs: &Programs, case: &StartCase) -> Command {
         let mut command = self.confined(case.prepared);
         // The shell lowers the limits of the server alone.
         command.arg("sh");
         let limits = format!("ulimit -d {DATA_KIB_MAX}; exec \"$0\" \"$@\"");
         match self.kind {
-            Kind::Etcd => {
+            ServerKind::Etcd => {
                 command.args(["-c", "exec \"$0\" \"$@\""]).arg(programs.peer("etcd"));
             }
-            Kind::Engram => {
+            ServerKind::Engram => {
                 command.args(["-c", &limits]).arg(&programs.engram).arg("server");
             }
         }
@@ -174,7 +183,7 @@ impl Place {
         command
     }
 
-    async fn start(&self, programs: &Programs, case: &Case) -> Result<End> {
+    async fn start(&self, programs: &Programs, case: &StartCase) -> Result<StartOutcome> {
         let (log, data) = (self.folder.join("output"), self.folder.join("data"));
         let before = listing(&data);
         let mut process = Process::start("server", self.command(programs, case), &log)?;
@@ -185,7 +194,7 @@ impl Place {
                 let output = String::from_utf8_lossy(&output);
                 ensure!(!output.contains("panicked"), "a panic: {output}");
                 let code = status.code().with_context(|| format!("{status}"))?;
-                if self.kind == Kind::Engram {
+                if self.kind == ServerKind::Engram {
                     // A directory in which no member lives yet is no harm.
                     let mut after = listing(&data);
                     after.retain(|path, bytes| {
@@ -196,12 +205,12 @@ impl Place {
                     });
                     ensure!(after == before, "it changed the data directory: {after:?}");
                 }
-                return Ok(End::Refused(code, reason(&output, self.kind)));
+                return Ok(StartOutcome::Refused(code, reason(&output, self.kind)));
             }
             let url = format!("http://127.0.0.1:{}", self.ports[0]);
             if answers(&url).await {
                 process.kill()?;
-                return Ok(End::Serves);
+                return Ok(StartOutcome::Serves);
             }
             ensure!(Instant::now() < deadline, "neither ends nor serves: {}", process.tail());
             crate::pause::pause(POLL).await;
@@ -210,8 +219,8 @@ impl Place {
 }
 
 /// Why a server ended: the error of etcd's last line, or the line on standard error.
-fn reason(output: &str, kind: Kind) -> String {
-    if kind == Kind::Engram {
+fn reason(output: &str, kind: ServerKind) -> String {
+    if kind == ServerKind::Engram {
         let lines: Vec<_> =
             output.lines().filter_map(|line| line.strip_prefix("engram: ")).collect();
         return match lines.as_slice() {

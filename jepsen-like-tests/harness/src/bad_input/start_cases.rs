@@ -12,19 +12,19 @@ use anyhow::{Context as _, Result};
 use rcgen::{CertificateParams, KeyPair};
 
 /// One start.
-pub(super) struct Case {
+pub(super) struct StartCase {
     pub(super) row: u8,
     pub(super) name: &'static str,
     /// Flags beside the usual ones, or in their place.
     pub(super) words: &'static [&'static str],
     pub(super) environment: &'static [(&'static str, &'static str)],
-    pub(super) prepared: Prepared,
-    pub(super) expected: Expected,
+    pub(super) prepared: StartSetup,
+    pub(super) expected: ExpectedStart,
 }
 
 /// What a start must come to. The text is a part of the reason; a reason has one line.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Expected {
+pub(super) enum ExpectedStart {
     /// Both servers end with this code and reason.
     Both(i32, &'static str),
     /// Engram does; the real etcd does not: see [`ANSWERED_ANOTHER_WAY`], or it says the same in
@@ -36,7 +36,7 @@ pub(super) enum Expected {
 
 /// What is there before.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Prepared {
+pub(super) enum StartSetup {
     Nothing,
     /// `etcd.yaml`.
     Yaml(&'static [u8]),
@@ -87,28 +87,28 @@ const fn case(
     row: u8,
     name: &'static str,
     words: &'static [&'static str],
-    expected: Expected,
-) -> Case {
-    Case { row, name, words, environment: &[], prepared: Prepared::Nothing, expected }
+    expected: ExpectedStart,
+) -> StartCase {
+    StartCase { row, name, words, environment: &[], prepared: StartSetup::Nothing, expected }
 }
 
-const fn with(prepared: Prepared, case: Case) -> Case {
-    Case { prepared, ..case }
+const fn with(prepared: StartSetup, case: StartCase) -> StartCase {
+    StartCase { prepared, ..case }
 }
 
-use Expected::{Both, Ours, Served};
+use ExpectedStart::{Both, Ours, Served};
 
 const YAML: &[&str] = &["--config-file={dir}/etcd.yaml"];
 const SHORT: &str = "should be at least as 5 times as --heartbeat-interval";
 
-pub(super) const CASES: &[Case] = &[
+pub(super) const CASES: &[StartCase] = &[
     case(46, "an unknown flag", &["--nope=1"], Both(2, "flag provided but not defined: -nope")),
     case(46, "a word that is no flag", &["extra"], Both(1, "\"extra\" is not a valid flag")),
-    Case {
+    StartCase {
         environment: &[("ETCD_NAME", "b")],
         ..case(46, "a flag and its variable", &["--name=a"], Served)
     },
-    Case {
+    StartCase {
         environment: &[("ETCD_HEARTBEAT_INTERVAL", "soon")],
         ..case(
             46,
@@ -281,34 +281,34 @@ pub(super) const CASES: &[Case] = &[
         Ours(2, "listen tcp: address 99999: invalid port"),
     ),
     with(
-        Prepared::Yaml(
+        StartSetup::Yaml(
             b"name: b\nname: a\ndata-dir: data\nlisten-client-urls: {client}\nadvertise-client-urls: {client}\nlisten-peer-urls: {peer}\ninitial-advertise-peer-urls: {peer}\ninitial-cluster: a={peer}\n",
         ),
         case(47, "a key given twice", YAML, Served),
     ),
     with(
-        Prepared::Yaml(b"name: \xff\n"),
+        StartSetup::Yaml(b"name: \xff\n"),
         case(47, "bytes that are no UTF-8", YAML, Ours(1, "it is not UTF-8")),
     ),
     with(
-        Prepared::Yaml(b"- a\n"),
+        StartSetup::Yaml(b"- a\n"),
         case(47, "a list", YAML, Ours(1, "the file must be a map of keys")),
     ),
     with(
-        Prepared::Yaml(b"name: [\n"),
+        StartSetup::Yaml(b"name: [\n"),
         case(47, "a list that does not end", YAML, Ours(1, "error converting YAML")),
     ),
     with(
-        Prepared::Yaml(
+        StartSetup::Yaml(
             b"a: &a [x,x]\nb: &b [*a,*a,*a,*a,*a,*a,*a,*a]\nc: &c [*b,*b,*b,*b,*b,*b,*b,*b]\nd: &d [*c,*c,*c,*c,*c,*c,*c,*c]\ne: &e [*d,*d,*d,*d,*d,*d,*d,*d]\nf: &f [*e,*e,*e,*e,*e,*e,*e,*e]\ng: &g [*f,*f,*f,*f,*f,*f,*f,*f]\nname: *g\n",
         ),
         case(47, "aliases that multiply", YAML, Ours(1, "error converting YAML")),
     ),
     with(
-        Prepared::Yaml(b"heartbeat-interval: fast\n"),
+        StartSetup::Yaml(b"heartbeat-interval: fast\n"),
         case(47, "a word for a number", YAML, Ours(1, "heartbeat-interval must be a number")),
     ),
-    with(Prepared::LargeYaml, case(47, "a file of a gigabyte", YAML, Ours(1, "at most 1 MiB"))),
+    with(StartSetup::LargeYaml, case(47, "a file of a gigabyte", YAML, Ours(1, "at most 1 MiB"))),
     case(47, "a file that is not there", YAML, Both(1, "etcd.yaml: no such file or directory")),
     case(
         48,
@@ -373,7 +373,7 @@ pub(super) const CASES: &[Case] = &[
         ),
     ),
     with(
-        Prepared::Certificates,
+        StartSetup::Certificates,
         case(
             49,
             "a key of another certificate",
@@ -386,7 +386,7 @@ pub(super) const CASES: &[Case] = &[
         ),
     ),
     with(
-        Prepared::Certificates,
+        StartSetup::Certificates,
         case(
             49,
             "a key in the place of the certificate",
@@ -399,7 +399,7 @@ pub(super) const CASES: &[Case] = &[
         ),
     ),
     with(
-        Prepared::Certificates,
+        StartSetup::Certificates,
         case(
             49,
             "a key where the CAs should be",
@@ -413,7 +413,7 @@ pub(super) const CASES: &[Case] = &[
         ),
     ),
     with(
-        Prepared::File,
+        StartSetup::File,
         case(
             50,
             "a file in the place of the data directory",
@@ -422,7 +422,7 @@ pub(super) const CASES: &[Case] = &[
         ),
     ),
     with(
-        Prepared::File,
+        StartSetup::File,
         case(
             50,
             "a data directory below a file",
@@ -431,7 +431,7 @@ pub(super) const CASES: &[Case] = &[
         ),
     ),
     with(
-        Prepared::DanglingLink,
+        StartSetup::DanglingLink,
         case(50, "a link that leads nowhere", &[], Both(1, "cannot access data directory")),
     ),
     case(
@@ -440,9 +440,9 @@ pub(super) const CASES: &[Case] = &[
         &["--data-dir=/proc/none/x"],
         Both(1, "cannot access data directory"),
     ),
-    with(Prepared::Link, case(50, "a link to a directory", &[], Served)),
+    with(StartSetup::Link, case(50, "a link to a directory", &[], Served)),
     with(
-        Prepared::Forbidding,
+        StartSetup::Forbidding,
         case(
             50,
             "a data directory that nobody may write in",
@@ -451,7 +451,7 @@ pub(super) const CASES: &[Case] = &[
         ),
     ),
     with(
-        Prepared::ReadOnly,
+        StartSetup::ReadOnly,
         case(
             50,
             "a data directory that is there for reading alone",
@@ -460,7 +460,7 @@ pub(super) const CASES: &[Case] = &[
         ),
     ),
     with(
-        Prepared::EtcdsData,
+        StartSetup::EtcdsData,
         case(50, "a data directory of etcd", &[], Ours(1, "is a data directory of etcd")),
     ),
 ];
@@ -502,29 +502,31 @@ pub(super) const TOOLS: &[Tool] = &[
 ];
 
 /// Makes what a case finds.
-pub(super) fn prepare(case: &Case, folder: &Path) -> Result<()> {
+pub(super) fn prepare(case: &StartCase, folder: &Path) -> Result<()> {
     let data = folder.join("data");
     match case.prepared {
-        Prepared::Nothing => {}
-        Prepared::Yaml(text) => std::fs::write(folder.join("etcd.yaml"), text)?,
-        Prepared::LargeYaml => std::fs::File::create(folder.join("etcd.yaml"))?.set_len(1 << 30)?,
-        Prepared::File => std::fs::write(data, b"")?,
-        Prepared::DanglingLink => std::os::unix::fs::symlink(folder.join("nowhere"), data)?,
-        Prepared::Link => {
+        StartSetup::Nothing => {}
+        StartSetup::Yaml(text) => std::fs::write(folder.join("etcd.yaml"), text)?,
+        StartSetup::LargeYaml => {
+            std::fs::File::create(folder.join("etcd.yaml"))?.set_len(1 << 30)?
+        }
+        StartSetup::File => std::fs::write(data, b"")?,
+        StartSetup::DanglingLink => std::os::unix::fs::symlink(folder.join("nowhere"), data)?,
+        StartSetup::Link => {
             std::fs::create_dir_all(folder.join("elsewhere"))?;
             std::os::unix::fs::symlink(folder.join("elsewhere"), data)?;
         }
-        Prepared::EtcdsData => {
+        StartSetup::EtcdsData => {
             std::fs::create_dir_all(data.join("member/wal"))?;
             std::fs::create_dir_all(data.join("member/snap"))?;
             std::fs::write(data.join("member/snap/db"), b"pages")?;
         }
-        Prepared::Certificates => certificates(folder)?,
-        Prepared::Forbidding => {
+        StartSetup::Certificates => certificates(folder)?,
+        StartSetup::Forbidding => {
             std::fs::create_dir_all(&data)?;
             std::fs::set_permissions(data, PermissionsExt::from_mode(0o500))?;
         }
-        Prepared::ReadOnly => std::fs::create_dir_all(data)?,
+        StartSetup::ReadOnly => std::fs::create_dir_all(data)?,
     }
     Ok(())
 }

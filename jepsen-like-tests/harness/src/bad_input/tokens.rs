@@ -18,7 +18,7 @@ use services::etcdserverpb::kv_client::KvClient;
 use tonic::Request;
 use tonic::transport::Channel;
 
-use super::{Outcome, pair};
+use super::{BadInputOutcome, pair};
 use crate::gateway::spell::base64;
 use crate::process::{Member, Programs, dial};
 
@@ -92,7 +92,11 @@ const SIMPLE: &[(&str, Wrong, &str)] = &[
 ];
 
 /// All of them, on two pairs of members.
-pub(super) async fn run(programs: &Programs, folder: &Path, outcome: &mut Outcome) -> Result<()> {
+pub(super) async fn run(
+    programs: &Programs,
+    folder: &Path,
+    outcome: &mut BadInputOutcome,
+) -> Result<()> {
     std::fs::create_dir_all(folder)?;
     let file = folder.join("jwt.key");
     std::fs::write(&file, SECRET)?;

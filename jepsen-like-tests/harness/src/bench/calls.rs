@@ -4,25 +4,25 @@
 
 use anyhow::Result;
 
-use super::load::Load;
-use super::pair::{Both, Pair};
-use super::table::{Goal, Row};
-use super::{Bench, Plan, floor};
+use super::load::BenchLoad;
+use super::pair::{ClusterPair, PerServer};
+use super::table::{BenchRow, Goal};
+use super::{Bench, BenchPlan, floor};
 
 /// One load and its two rows.
-struct Call {
+struct BenchCall {
     workload: &'static str,
     clients: usize,
     connections: usize,
-    rate: Row,
-    cpu: Row,
+    rate: BenchRow,
+    cpu: BenchRow,
     /// Whether the server of the floor answers it.
     has_floor: bool,
 }
 
-impl Call {
-    fn load(&self, plan: &Plan) -> Load {
-        Load {
+impl BenchCall {
+    fn load(&self, plan: &BenchPlan) -> BenchLoad {
+        BenchLoad {
             workload: self.workload,
             clients: self.clients,
             connections: self.connections,
@@ -37,18 +37,18 @@ impl Call {
 macro_rules! call {
     ($workload:literal, $clients:literal on $connections:literal, $name:literal,
      $rate:literal, $cpu:literal, floor: $floor:literal) => {
-        Call {
+        BenchCall {
             workload: $workload,
             clients: $clients,
             connections: $connections,
-            rate: Row { name: $name, unit: "1/s", goal: Goal::AtLeast($rate) },
-            cpu: Row { name: concat!($name, ": CPU"), unit: "us", goal: Goal::AtMost($cpu) },
+            rate: BenchRow { name: $name, unit: "1/s", goal: Goal::AtLeast($rate) },
+            cpu: BenchRow { name: concat!($name, ": CPU"), unit: "us", goal: Goal::AtMost($cpu) },
             has_floor: $floor,
         }
     };
 }
 
-const ALONE: &[Call] = &[
+const ALONE: &[BenchCall] = &[
     call!("put", 64 on 8, "put, 64 clients", 2.0, 0.33, floor: true),
     call!("put", 256 on 16, "put, 256 clients", 2.0, 0.33, floor: true),
     call!("put", 1 on 1, "put, 1 client", 1.5, 1.0, floor: true),
@@ -58,7 +58,7 @@ const ALONE: &[Call] = &[
     call!("renew", 1 on 1, "lease renewals, one stream", 1.0, 1.0, floor: false),
 ];
 
-const THREE: &[Call] = &[
+const THREE: &[BenchCall] = &[
     call!("put", 1 on 1, "three members: put, 1 client", 1.3, 1.0, floor: false),
     call!("put", 64 on 9, "three members: put, 64 clients", 2.0, 1.0, floor: false),
     call!("get", 64 on 9, "three members: get, 64 clients", 1.5, 1.0, floor: false),
@@ -74,14 +74,14 @@ pub(super) async fn three_members(bench: &mut Bench<'_>) -> Result<()> {
     measure(bench, THREE, 3).await
 }
 
-async fn measure(bench: &mut Bench<'_>, calls: &'static [Call], size: usize) -> Result<()> {
+async fn measure(bench: &mut Bench<'_>, calls: &'static [BenchCall], size: usize) -> Result<()> {
     let wanted: Vec<_> =
         calls.iter().filter(|call| bench.wants(&[&call.rate, &call.cpu])).collect();
     if wanted.is_empty() {
         return Ok(());
     }
     let folder = bench.folder.join(format!("calls-{size}"));
-    let mut pair = Pair::start(bench.programs, &folder, size).await?;
+    let mut pair = ClusterPair::start(bench.programs, &folder, size).await?;
     pair.fill(bench.plan.few_keys()).await?;
     let floor = if wanted.iter().any(|call| call.has_floor) {
         Some(floor::start(&folder).await?)
@@ -91,7 +91,7 @@ async fn measure(bench: &mut Bench<'_>, calls: &'static [Call], size: usize) -> 
     for call in wanted {
         let load = call.load(bench.plan);
         let mut of_floor = Vec::new();
-        let mut windows = Both::default();
+        let mut windows = PerServer::default();
         for _ in 0..bench.plan.rounds.max(1) {
             windows.extend(pair.load(1, load).await?);
             if let Some(floor) = floor.as_ref().filter(|_| call.has_floor) {

@@ -17,38 +17,38 @@ use tonic::{Request, Response, Status};
 
 use crate::process::{Member, free_ports};
 
-type Served<T> = Result<Response<T>, Status>;
+type RpcResult<T> = Result<Response<T>, Status>;
 
 struct EmptyAnswers;
 
 #[tonic::async_trait]
 impl Kv for EmptyAnswers {
-    async fn range(&self, _: Request<RangeRequest>) -> Served<spliced::RangeResponse> {
+    async fn range(&self, _: Request<RangeRequest>) -> RpcResult<spliced::RangeResponse> {
         Ok(Response::new(spliced::RangeResponse::default()))
     }
 
     type RangeStreamStream = tokio_stream::Empty<Result<spliced::RangeStreamResponse, Status>>;
 
-    async fn range_stream(&self, _: Request<RangeRequest>) -> Served<Self::RangeStreamStream> {
+    async fn range_stream(&self, _: Request<RangeRequest>) -> RpcResult<Self::RangeStreamStream> {
         Ok(Response::new(tokio_stream::empty()))
     }
 
-    async fn put(&self, _: Request<PutRequest>) -> Served<spliced::PutResponse> {
+    async fn put(&self, _: Request<PutRequest>) -> RpcResult<spliced::PutResponse> {
         Ok(Response::new(spliced::PutResponse::default()))
     }
 
     async fn delete_range(
         &self,
         _: Request<DeleteRangeRequest>,
-    ) -> Served<spliced::DeleteRangeResponse> {
+    ) -> RpcResult<spliced::DeleteRangeResponse> {
         Ok(Response::new(spliced::DeleteRangeResponse::default()))
     }
 
-    async fn txn(&self, _: Request<TxnRequest>) -> Served<spliced::TxnResponse> {
+    async fn txn(&self, _: Request<TxnRequest>) -> RpcResult<spliced::TxnResponse> {
         Ok(Response::new(spliced::TxnResponse::default()))
     }
 
-    async fn compact(&self, _: Request<CompactionRequest>) -> Served<CompactionResponse> {
+    async fn compact(&self, _: Request<CompactionRequest>) -> RpcResult<CompactionResponse> {
         Ok(Response::new(CompactionResponse::default()))
     }
 }

@@ -4,15 +4,16 @@
 
 use anyhow::Result;
 
-use super::load::Load;
-use super::pair::{Both, Pair};
-use super::table::{Goal, Row};
+use super::load::BenchLoad;
+use super::pair::{ClusterPair, PerServer};
+use super::table::{BenchRow, Goal};
 use super::{Bench, floor};
 use crate::process::Member;
 
-const GET: Row = Row { name: "get p99 beside large answers", unit: "ms", goal: Goal::AtMost(0.2) };
+const GET: BenchRow =
+    BenchRow { name: "get p99 beside large answers", unit: "ms", goal: Goal::AtMost(0.2) };
 
-const LARGE: Load = Load {
+const LARGE: BenchLoad = BenchLoad {
     workload: "fill",
     clients: 4,
     connections: 4,
@@ -28,11 +29,11 @@ pub(super) async fn measure(bench: &mut Bench<'_>) -> Result<()> {
     }
     let programs = bench.programs;
     let folder = bench.folder.join("large-answers");
-    let mut pair = Pair::start(programs, &folder, 1).await?;
+    let mut pair = ClusterPair::start(programs, &folder, 1).await?;
     pair.fill(bench.plan.few_keys()).await?;
     pair.load(1, LARGE).await?;
-    let large = Load { workload: "list", seconds: 3600.0, ..LARGE };
-    let small = Load {
+    let large = BenchLoad { workload: "list", seconds: 3600.0, ..LARGE };
+    let small = BenchLoad {
         workload: "get",
         clients: 8,
         connections: 8,
@@ -47,7 +48,7 @@ pub(super) async fn measure(bench: &mut Bench<'_>) -> Result<()> {
         anyhow::Ok(small.run(programs, asked)?.p99_us as f64 / 1e3)
     };
     let floor = [floor::start(&folder).await?];
-    let (mut windows, mut of_floor) = (Both::default(), Vec::new());
+    let (mut windows, mut of_floor) = (PerServer::default(), Vec::new());
     for _ in 0..bench.plan.rounds.max(1) {
         windows.extend(pair.alternate(1, async |members| p99_ms(members, members)).await?);
         // The large answers take most of the machine: what they leave lets no server be faster.

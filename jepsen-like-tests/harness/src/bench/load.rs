@@ -11,7 +11,7 @@ use crate::process::{Member, Programs};
 
 /// What the clients do.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Load {
+pub(super) struct BenchLoad {
     pub(super) workload: &'static str,
     pub(super) clients: usize,
     pub(super) connections: usize,
@@ -27,7 +27,7 @@ pub(super) struct Load {
 
 /// What the client program prints; see `engram bench --json`.
 #[derive(Debug, Clone, Deserialize)]
-pub(super) struct Report {
+pub(super) struct LoadReport {
     pub(super) operations: u64,
     errors: u64,
     first_error: Option<String>,
@@ -38,15 +38,16 @@ pub(super) struct Report {
     pub(super) server_cpu_us_per_operation: f64,
 }
 
-impl Load {
+impl BenchLoad {
     /// Runs one window against all these members; their CPU time is counted together.
     ///
     /// *Errors*: one request failed, or none succeeded.
-    pub(super) fn run(&self, programs: &Programs, members: &[Member]) -> Result<Report> {
+    pub(super) fn run(&self, programs: &Programs, members: &[Member]) -> Result<LoadReport> {
         let output = self.command(programs, members).output().context("starting the load")?;
         let text = String::from_utf8_lossy(&output.stderr);
         ensure!(output.status.success(), "the load `{}` failed: {text}", self.workload);
-        let report: Report = serde_json::from_slice(&output.stdout).context("the load's report")?;
+        let report: LoadReport =
+            serde_json::from_slice(&output.stdout).context("the load's report")?;
         if report.errors > 0 || report.operations == 0 {
             let first = report.first_error.as_deref().unwrap_or("none succeeded");
             bail!("{} of the requests `{}` failed: {first}", report.errors, self.workload);

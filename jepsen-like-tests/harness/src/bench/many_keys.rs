@@ -9,21 +9,25 @@ use std::time::Instant;
 use anyhow::{Context as _, Result, ensure};
 
 use super::Bench;
-use super::load::Load;
-use super::pair::Pair;
-use super::table::{Goal, Row};
+use super::load::BenchLoad;
+use super::pair::ClusterPair;
+use super::table::{BenchRow, Goal};
 use crate::process::{Member, Programs};
 
-const OVERWRITTEN: Row =
-    Row { name: "memory after overwriting", unit: "MiB", goal: Goal::AtMost(1.0) };
-const MEMORY: Row = Row { name: "memory of a large store", unit: "MiB", goal: Goal::AtMost(0.6) };
-const PAGE: Row = Row { name: "page of 500, large store", unit: "ms", goal: Goal::Below(1.0) };
-const LIST: Row = Row { name: "list of a large store", unit: "s", goal: Goal::AtMost(0.33) };
-const LIST_MEMORY: Row =
-    Row { name: "memory while it is listed", unit: "MiB", goal: Goal::AtMost(0.6) };
-const SNAPSHOT: Row =
-    Row { name: "snapshot of a large store", unit: "s", goal: Goal::AtMost(0.33) };
-const RESTART: Row = Row { name: "restart of a large store", unit: "s", goal: Goal::AtMost(0.33) };
+const OVERWRITTEN: BenchRow =
+    BenchRow { name: "memory after overwriting", unit: "MiB", goal: Goal::AtMost(1.0) };
+const MEMORY: BenchRow =
+    BenchRow { name: "memory of a large store", unit: "MiB", goal: Goal::AtMost(0.6) };
+const PAGE: BenchRow =
+    BenchRow { name: "page of 500, large store", unit: "ms", goal: Goal::Below(1.0) };
+const LIST: BenchRow =
+    BenchRow { name: "list of a large store", unit: "s", goal: Goal::AtMost(0.33) };
+const LIST_MEMORY: BenchRow =
+    BenchRow { name: "memory while it is listed", unit: "MiB", goal: Goal::AtMost(0.6) };
+const SNAPSHOT: BenchRow =
+    BenchRow { name: "snapshot of a large store", unit: "s", goal: Goal::AtMost(0.33) };
+const RESTART: BenchRow =
+    BenchRow { name: "restart of a large store", unit: "s", goal: Goal::AtMost(0.33) };
 
 /// Memory after each key was overwritten one and a half times.
 pub(super) async fn overwritten(bench: &mut Bench<'_>) -> Result<()> {
@@ -31,7 +35,7 @@ pub(super) async fn overwritten(bench: &mut Bench<'_>) -> Result<()> {
         return Ok(());
     }
     let keys = bench.plan.few_keys();
-    let mut pair = Pair::start(bench.programs, &bench.folder.join("overwritten"), 1).await?;
+    let mut pair = ClusterPair::start(bench.programs, &bench.folder.join("overwritten"), 1).await?;
     pair.fill(keys).await?;
     pair.fill(keys).await?;
     pair.fill(keys / 2).await?;
@@ -49,7 +53,7 @@ pub(super) async fn large(bench: &mut Bench<'_>) -> Result<()> {
     }
     let (plan, programs) = (bench.plan, bench.programs);
     let folder = bench.folder.join("large");
-    let mut pair = Pair::start(programs, &folder, 1).await?;
+    let mut pair = ClusterPair::start(programs, &folder, 1).await?;
     pair.fill(plan.keys).await?;
     let memory = pair.alternate(1, async |members| Ok(mebibytes(members[0].resident_bytes())));
     bench.add(&MEMORY, memory.await?);
@@ -83,9 +87,9 @@ pub(super) async fn large(bench: &mut Bench<'_>) -> Result<()> {
     Ok(())
 }
 
-fn one_client(workload: &'static str, seconds: f64, keys: u64) -> Load {
+fn one_client(workload: &'static str, seconds: f64, keys: u64) -> BenchLoad {
     let warms_up = false;
-    Load { workload, clients: 1, connections: 1, seconds, warms_up, keys, more: &[] }
+    BenchLoad { workload, clients: 1, connections: 1, seconds, warms_up, keys, more: &[] }
 }
 
 fn mebibytes(bytes: u64) -> f64 {

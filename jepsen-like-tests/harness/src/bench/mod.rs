@@ -22,14 +22,14 @@ use std::path::Path;
 
 use anyhow::{Result, ensure};
 
-pub use table::{Goal, Measured, Row};
+pub use table::{BenchRow, Goal, MeasuredRow};
 
 use crate::process::Programs;
-use pair::Both;
+use pair::PerServer;
 
 /// How long, how much and what.
 #[derive(Debug, Clone)]
-pub struct Plan {
+pub struct BenchPlan {
     /// Length of each window in seconds.
     pub seconds: f64,
     /// Windows of each server.
@@ -42,8 +42,8 @@ pub struct Plan {
     pub rows: Option<String>,
 }
 
-impl Plan {
-    fn wants(&self, row: &Row) -> bool {
+impl BenchPlan {
+    fn wants(&self, row: &BenchRow) -> bool {
         let name = row.name.to_lowercase();
         let words = self.rows.as_deref().unwrap_or_default().to_lowercase();
         words.split_whitespace().all(|word| name.contains(word.trim_matches(',')))
@@ -59,24 +59,29 @@ impl Plan {
 struct Bench<'a> {
     programs: &'a Programs,
     folder: &'a Path,
-    plan: &'a Plan,
-    table: Vec<Measured>,
+    plan: &'a BenchPlan,
+    table: Vec<MeasuredRow>,
 }
 
 impl Bench<'_> {
-    fn wants(&self, rows: &[&Row]) -> bool {
+    fn wants(&self, rows: &[&BenchRow]) -> bool {
         rows.iter().any(|row| self.plan.wants(row))
     }
 
     /// Prints the row, if it is wanted.
-    fn add(&mut self, row: &'static Row, figures: Both<Vec<f64>>) {
+    fn add(&mut self, row: &'static BenchRow, figures: PerServer<Vec<f64>>) {
         self.add_beside(row, figures, Vec::new());
     }
 
     /// As [`Bench::add`], beside what the cheapest server does.
-    fn add_beside(&mut self, row: &'static Row, figures: Both<Vec<f64>>, floor: Vec<f64>) {
+    fn add_beside(
+        &mut self,
+        row: &'static BenchRow,
+        figures: PerServer<Vec<f64>>,
+        floor: Vec<f64>,
+    ) {
         if self.plan.wants(row) {
-            let measured = Measured::new(row, figures, floor);
+            let measured = MeasuredRow::new(row, figures, floor);
             println!("{}", measured.line());
             self.table.push(measured);
         }
@@ -86,7 +91,7 @@ impl Bench<'_> {
 /// Runs all wanted rows in `folder` and prints the table as it grows.
 ///
 /// *Errors*: a server does not start, a request fails, or no row has the wanted name.
-pub async fn run(programs: &Programs, folder: &Path, plan: &Plan) -> Result<Vec<Measured>> {
+pub async fn run(programs: &Programs, folder: &Path, plan: &BenchPlan) -> Result<Vec<MeasuredRow>> {
     let cores = std::thread::available_parallelism()?;
     println!(
         "etcd and engram on {cores} cores with their clients; 48-byte keys, 256-byte values, \

@@ -6,24 +6,24 @@ use std::path::Path;
 
 use anyhow::Result;
 
-use super::load::{Load, Report};
-use crate::process::{self, Kind, Member, Programs};
+use super::load::{BenchLoad, LoadReport};
+use crate::process::{self, Member, Programs, ServerKind};
 
 /// etcd's default quota is below what a million keys need.
 const QUOTA: &str = "--quota-backend-bytes=8589934592";
 
 /// Something of each server.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Both<T> {
+pub(super) struct PerServer<T> {
     pub(super) etcd: T,
     pub(super) engram: T,
 }
 
-impl<T> Both<Vec<T>> {
+impl<T> PerServer<Vec<T>> {
     /// One figure of each window.
-    pub(super) fn map<F>(&self, figure: impl Fn(&T) -> F) -> Both<Vec<F>> {
+    pub(super) fn map<F>(&self, figure: impl Fn(&T) -> F) -> PerServer<Vec<F>> {
         let all = |windows: &[T]| windows.iter().map(&figure).collect();
-        Both { etcd: all(&self.etcd), engram: all(&self.engram) }
+        PerServer { etcd: all(&self.etcd), engram: all(&self.engram) }
     }
 
     /// Adds later windows.
@@ -34,12 +34,12 @@ impl<T> Both<Vec<T>> {
 }
 
 /// A running cluster of each server.
-pub(super) struct Pair<'a> {
+pub(super) struct ClusterPair<'a> {
     pub(super) programs: &'a Programs,
-    clusters: Both<Vec<Member>>,
+    clusters: PerServer<Vec<Member>>,
 }
 
-impl<'a> Pair<'a> {
+impl<'a> ClusterPair<'a> {
     /// Starts `size` members of each, with files below `folder`.
     pub(super) async fn start(programs: &'a Programs, folder: &Path, size: usize) -> Result<Self> {
         let start = async |kind, name| {
@@ -54,9 +54,9 @@ impl<'a> Pair<'a> {
             }
             anyhow::Ok(members)
         };
-        let etcd = start(Kind::Etcd, "etcd").await?;
-        let engram = start(Kind::Engram, "engram").await?;
-        Ok(Self { programs, clusters: Both { etcd, engram } })
+        let etcd = start(ServerKind::Etcd, "etcd").await?;
+        let engram = start(ServerKind::Engram, "engram").await?;
+        Ok(Self { programs, clusters: PerServer { etcd, engram } })
     }
 
     /// Engram's members.
@@ -69,8 +69,8 @@ impl<'a> Pair<'a> {
         &mut self,
         rounds: usize,
         mut measure: impl AsyncFnMut(&mut [Member]) -> Result<T>,
-    ) -> Result<Both<Vec<T>>> {
-        let mut figures = Both { etcd: Vec::new(), engram: Vec::new() };
+    ) -> Result<PerServer<Vec<T>>> {
+        let mut figures = PerServer { etcd: Vec::new(), engram: Vec::new() };
         for _ in 0..rounds.max(1) {
             figures.etcd.push(measure(&mut self.clusters.etcd).await?);
             figures.engram.push(measure(&mut self.clusters.engram).await?);
@@ -79,14 +79,18 @@ impl<'a> Pair<'a> {
     }
 
     /// Loads both in turns.
-    pub(super) async fn load(&mut self, rounds: usize, load: Load) -> Result<Both<Vec<Report>>> {
+    pub(super) async fn load(
+        &mut self,
+        rounds: usize,
+        load: BenchLoad,
+    ) -> Result<PerServer<Vec<LoadReport>>> {
         let programs = self.programs;
         self.alternate(rounds, async |members| load.run(programs, members)).await
     }
 
     /// Writes this many keys to both.
     pub(super) async fn fill(&mut self, keys: u64) -> Result<()> {
-        let load = Load {
+        let load = BenchLoad {
             workload: "fill",
             clients: 32,
             connections: 4,

@@ -5,7 +5,7 @@
 //!
 //! Must not know: how a figure is measured.
 
-use super::pair::Both;
+use super::pair::PerServer;
 
 /// The part of the floor at which nothing more is asked of a row.
 const FLOOR_PART: f64 = 0.8;
@@ -23,7 +23,7 @@ pub enum Goal {
 
 /// A row before it is measured.
 #[derive(Debug)]
-pub struct Row {
+pub struct BenchRow {
     /// Its name; `--row` selects by a part of it.
     pub name: &'static str,
     /// What is counted.
@@ -34,17 +34,21 @@ pub struct Row {
 
 /// A measured row.
 #[derive(Debug)]
-pub struct Measured {
-    row: &'static Row,
+pub struct MeasuredRow {
+    row: &'static BenchRow,
     etcd: Vec<f64>,
     engram: Vec<f64>,
     /// What the cheapest server does with the same load, if it can.
     floor: Vec<f64>,
 }
 
-impl Measured {
+impl MeasuredRow {
     /// Both servers' figures, one for each window.
-    pub(super) fn new(row: &'static Row, figures: Both<Vec<f64>>, floor: Vec<f64>) -> Self {
+    pub(super) fn new(
+        row: &'static BenchRow,
+        figures: PerServer<Vec<f64>>,
+        floor: Vec<f64>,
+    ) -> Self {
         Self { row, etcd: figures.etcd, engram: figures.engram, floor }
     }
 
@@ -157,11 +161,15 @@ fn figure(value: f64) -> String {
 mod tests {
     use super::*;
 
-    const RATE: Row = Row { name: "put", unit: "1/s", goal: Goal::AtLeast(2.0) };
-    const MEMORY: Row = Row { name: "memory", unit: "MiB", goal: Goal::AtMost(0.6) };
+    const RATE: BenchRow = BenchRow { name: "put", unit: "1/s", goal: Goal::AtLeast(2.0) };
+    const MEMORY: BenchRow = BenchRow { name: "memory", unit: "MiB", goal: Goal::AtMost(0.6) };
 
-    fn measured(row: &'static Row, etcd: &[f64], engram: &[f64]) -> Measured {
-        Measured::new(row, Both { etcd: etcd.to_vec(), engram: engram.to_vec() }, Vec::new())
+    fn measured(row: &'static BenchRow, etcd: &[f64], engram: &[f64]) -> MeasuredRow {
+        MeasuredRow::new(
+            row,
+            PerServer { etcd: etcd.to_vec(), engram: engram.to_vec() },
+            Vec::new(),
+        )
     }
 
     #[test]
@@ -175,11 +183,11 @@ mod tests {
 
     #[test]
     fn a_row_near_the_floor_is_done() {
-        let figures = Both { etcd: vec![30.0], engram: vec![40.0] };
-        assert!(Measured::new(&RATE, figures.clone(), vec![50.0]).reached());
-        assert!(!Measured::new(&RATE, figures.clone(), vec![51.0]).reached());
-        assert!(Measured::new(&MEMORY, figures.clone(), vec![32.0]).reached());
-        assert!(!Measured::new(&MEMORY, figures, vec![31.0]).reached());
+        let figures = PerServer { etcd: vec![30.0], engram: vec![40.0] };
+        assert!(MeasuredRow::new(&RATE, figures.clone(), vec![50.0]).reached());
+        assert!(!MeasuredRow::new(&RATE, figures.clone(), vec![51.0]).reached());
+        assert!(MeasuredRow::new(&MEMORY, figures.clone(), vec![32.0]).reached());
+        assert!(!MeasuredRow::new(&MEMORY, figures, vec![31.0]).reached());
     }
 
     #[test]

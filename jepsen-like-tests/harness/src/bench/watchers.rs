@@ -5,19 +5,21 @@
 use anyhow::Result;
 
 use super::Bench;
-use super::load::Load;
-use super::pair::Pair;
-use super::table::{Goal, Row};
+use super::load::BenchLoad;
+use super::pair::ClusterPair;
+use super::table::{BenchRow, Goal};
 
-const EVENTS: Row = Row { name: "events, 1,000 watchers", unit: "1/s", goal: Goal::AtLeast(2.0) };
-const PUT: Row = Row { name: "put p99 beside 1,000 watchers", unit: "ms", goal: Goal::AtMost(0.2) };
+const EVENTS: BenchRow =
+    BenchRow { name: "events, 1,000 watchers", unit: "1/s", goal: Goal::AtLeast(2.0) };
+const PUT: BenchRow =
+    BenchRow { name: "put p99 beside 1,000 watchers", unit: "ms", goal: Goal::AtMost(0.2) };
 
 pub(super) async fn measure(bench: &mut Bench<'_>) -> Result<()> {
     if !bench.wants(&[&EVENTS, &PUT]) {
         return Ok(());
     }
-    let mut pair = Pair::start(bench.programs, &bench.folder.join("watchers"), 1).await?;
-    let load = Load {
+    let mut pair = ClusterPair::start(bench.programs, &bench.folder.join("watchers"), 1).await?;
+    let load = BenchLoad {
         workload: "put",
         clients: 8,
         connections: 4,

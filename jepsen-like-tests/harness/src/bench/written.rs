@@ -7,22 +7,22 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result};
 
 use super::Bench;
-use super::load::Load;
-use super::pair::Pair;
-use super::table::{Goal, Row};
+use super::load::BenchLoad;
+use super::pair::ClusterPair;
+use super::table::{BenchRow, Goal};
 use crate::pause;
 use crate::process::Member;
 
-const WRITTEN: Row =
-    Row { name: "written per put, 64 clients", unit: "B", goal: Goal::AtMost(1.0) };
+const WRITTEN: BenchRow =
+    BenchRow { name: "written per put, 64 clients", unit: "B", goal: Goal::AtMost(1.0) };
 
 pub(super) async fn measure(bench: &mut Bench<'_>) -> Result<()> {
     if !bench.wants(&[&WRITTEN]) {
         return Ok(());
     }
-    let mut pair = Pair::start(bench.programs, &bench.folder.join("written"), 1).await?;
+    let mut pair = ClusterPair::start(bench.programs, &bench.folder.join("written"), 1).await?;
     let (programs, rest) = (bench.programs, Duration::from_secs_f64(bench.plan.rest_seconds));
-    let load = Load {
+    let load = BenchLoad {
         workload: "put",
         clients: 64,
         connections: 8,

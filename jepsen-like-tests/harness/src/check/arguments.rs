@@ -143,14 +143,14 @@ mod tests {
     use clap::Parser;
 
     #[derive(Debug, Parser)]
-    struct Line {
+    struct CommandLine {
         #[command(flatten)]
         check: CheckArguments,
     }
 
     fn parse(words: &str) -> Result<CheckArguments, String> {
         let words = ["check"].into_iter().chain(words.split_whitespace());
-        Line::try_parse_from(words).map(|line| line.check).map_err(|error| error.to_string())
+        CommandLine::try_parse_from(words).map(|line| line.check).map_err(|error| error.to_string())
     }
 
     #[test]

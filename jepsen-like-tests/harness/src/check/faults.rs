@@ -20,7 +20,7 @@ use super::peer_lines::Cut;
 use super::site::Site;
 use crate::pause;
 use crate::process::POLL;
-use crate::rounds::client::Load;
+use crate::rounds::client::RoundLoad;
 use crate::rounds::{acknowledged, writes_again};
 
 /// How long a fault lasts that leaves too few members for a write.
@@ -79,7 +79,7 @@ impl ClusterFault {
         self,
         cluster: &mut OwnCluster,
         random: &mut ChaCha8Rng,
-        load: &Load,
+        load: &RoundLoad,
     ) -> Result<String> {
         let leader = cluster.leader().await?;
         let follower = (leader + random.random_range(1..cluster.size().max(2))) % cluster.size();
@@ -139,7 +139,7 @@ impl ClusterFault {
 }
 
 /// Lets the load go on for a while with one member less.
-async fn go_on(cluster: &OwnCluster, load: &Load) -> Result<()> {
+async fn go_on(cluster: &OwnCluster, load: &RoundLoad) -> Result<()> {
     if cluster.size() < 3 {
         pause::pause(WITHOUT_QUORUM).await;
         return Ok(());

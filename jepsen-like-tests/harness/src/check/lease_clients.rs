@@ -20,7 +20,7 @@ use tonic::Request;
 use super::site::Site;
 use crate::access::ClientLine;
 use crate::pause;
-use crate::rounds::client::Load;
+use crate::rounds::client::RoundLoad;
 
 /// Leases of a round.
 const LEASES: usize = 6;
@@ -32,7 +32,7 @@ const ANSWER_DEADLINE: Duration = Duration::from_secs(2);
 const RENEWALS_OF_THE_SHORT: usize = 1;
 
 /// Starts the clients; each ends soon after the load has stopped.
-pub(super) fn start(sites: &[Site], load: &Arc<Load>) -> Vec<JoinHandle<Option<LeaseRecord>>> {
+pub(super) fn start(sites: &[Site], load: &Arc<RoundLoad>) -> Vec<JoinHandle<Option<LeaseRecord>>> {
     (0..LEASES)
         .map(|number| {
             let sites: Vec<_> =
@@ -40,7 +40,7 @@ pub(super) fn start(sites: &[Site], load: &Arc<Load>) -> Vec<JoinHandle<Option<L
             let (load, key) = (Arc::clone(load), format!("{}lease{number}", load.prefix()));
             let renewals = if number % 2 == 0 { usize::MAX } else { RENEWALS_OF_THE_SHORT };
             tokio::spawn(async move {
-                let mut client = Client { sites, load, asked: 0 };
+                let mut client = LeaseUser { sites, load, asked: 0 };
                 // Without a lease there is nothing to judge.
                 client.hold(key, renewals).await.ok()
             })
@@ -48,13 +48,13 @@ pub(super) fn start(sites: &[Site], load: &Arc<Load>) -> Vec<JoinHandle<Option<L
         .collect()
 }
 
-struct Client {
+struct LeaseUser {
     sites: Vec<Site>,
-    load: Arc<Load>,
+    load: Arc<RoundLoad>,
     asked: usize,
 }
 
-impl Client {
+impl LeaseUser {
     /// Takes a lease, puts a key under it and renews it up to `renewals` times.
     async fn hold(&mut self, key: String, renewals: usize) -> Result<LeaseRecord> {
         let sent_ns = self.load.now_ns();

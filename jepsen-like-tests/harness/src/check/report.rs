@@ -185,7 +185,7 @@ pub(super) fn seconds(at_ns: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use checkers::history::Action;
+    use checkers::history::ClientAction;
 
     fn finding(promise: Promise) -> Finding {
         let shown_by = vec!["what was told".to_owned()];
@@ -216,7 +216,7 @@ mod tests {
             invoked_ns: 0,
             returned_ns,
             revision: 2,
-            action: Action::Write { value: "v".into() },
+            action: ClientAction::Write { value: "v".into() },
         };
         let operations = [write(Some(5)), write(None), write(Some(1)), write(Some(12))];
         assert_eq!(longest_gap(&operations), 7);

@@ -9,20 +9,20 @@
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use checkers::history::Change;
+use checkers::history::StoreChange;
 
 /// What all watches together were told.
 #[derive(Debug)]
 pub(crate) struct StoreOrder {
-    inner: Mutex<Inner>,
+    inner: Mutex<OrderState>,
 }
 
 #[derive(Debug)]
-struct Inner {
+struct OrderState {
     /// Whether every revision must be there: nobody else writes, and all keys are watched.
     is_whole: bool,
     first: i64,
-    by_revision: BTreeMap<i64, (u64, Vec<Change>)>,
+    by_revision: BTreeMap<i64, (u64, Vec<StoreChange>)>,
     complete_to: i64,
     compacted: i64,
 }
@@ -40,12 +40,13 @@ impl StoreOrder {
 
     fn new(first: i64, is_whole: bool) -> Self {
         let by_revision = BTreeMap::new();
-        let inner = Inner { is_whole, first, by_revision, complete_to: first - 1, compacted: 0 };
+        let inner =
+            OrderState { is_whole, first, by_revision, complete_to: first - 1, compacted: 0 };
         Self { inner: Mutex::new(inner) }
     }
 
     /// Takes what one response told; whole revisions.
-    pub(crate) fn add(&self, at_ns: u64, changes: &[Change]) {
+    pub(crate) fn add(&self, at_ns: u64, changes: &[StoreChange]) {
         let mut inner = self.inner();
         for of_one in changes.chunk_by(|a, b| a.revision == b.revision) {
             let revision = of_one[0].revision;
@@ -75,7 +76,7 @@ impl StoreOrder {
     /// The newest revision that deletes a key, of those up to which no change is missing.
     pub(crate) fn newest_delete(&self) -> Option<i64> {
         let inner = self.inner();
-        let deletes = |changes: &[Change]| changes.iter().any(|change| change.value.is_none());
+        let deletes = |changes: &[StoreChange]| changes.iter().any(|change| change.value.is_none());
         let mut complete = inner.by_revision.range(..=inner.complete_to).rev();
         complete.find(|(_, (_, changes))| deletes(changes)).map(|(revision, _)| *revision)
     }
@@ -95,17 +96,17 @@ impl StoreOrder {
     pub(crate) fn delete_of(&self, key: &str) -> Option<(u64, i64)> {
         let inner = self.inner();
         inner.by_revision.iter().find_map(|(revision, (at_ns, changes))| {
-            let deletes = |change: &Change| change.key == key && change.value.is_none();
+            let deletes = |change: &StoreChange| change.key == key && change.value.is_none();
             changes.iter().any(deletes).then_some((*at_ns, *revision))
         })
     }
 
     /// All changes, in order.
-    pub(crate) fn changes(&self) -> Vec<Change> {
+    pub(crate) fn changes(&self) -> Vec<StoreChange> {
         self.inner().by_revision.values().flat_map(|(_, changes)| changes).cloned().collect()
     }
 
-    fn inner(&self) -> MutexGuard<'_, Inner> {
+    fn inner(&self) -> MutexGuard<'_, OrderState> {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -114,8 +115,8 @@ impl StoreOrder {
 mod tests {
     use super::*;
 
-    fn change(revision: i64, value: Option<&str>) -> Change {
-        Change { revision, key: "k".into(), value: value.map(str::to_owned) }
+    fn change(revision: i64, value: Option<&str>) -> StoreChange {
+        StoreChange { revision, key: "k".into(), value: value.map(str::to_owned) }
     }
 
     #[test]

@@ -26,7 +26,7 @@ use super::store_order::StoreOrder;
 use super::watch_stream::below;
 use super::watches::{self, WatchEnd, WatchPlan};
 use crate::pause;
-use crate::rounds::client::{self, Load};
+use crate::rounds::client::{self, RoundLoad};
 
 /// Time between two compactions.
 const BETWEEN_COMPACTIONS: Duration = Duration::from_millis(150);
@@ -65,7 +65,7 @@ pub(super) struct Evidence {
 }
 
 /// Ends the clients of a load with itself, however a round ends.
-struct StopsLoad(Arc<Load>);
+struct StopsLoad(Arc<RoundLoad>);
 
 impl Drop for StopsLoad {
     fn drop(&mut self) {
@@ -75,7 +75,7 @@ impl Drop for StopsLoad {
 
 /// Traffic under way.
 pub(super) struct Traffic {
-    pub(super) load: Arc<Load>,
+    pub(super) load: Arc<RoundLoad>,
     _stops: StopsLoad,
     sites: Vec<Site>,
     order: Arc<StoreOrder>,
@@ -92,7 +92,7 @@ impl Traffic {
     pub(super) async fn start(plan: TrafficPlan) -> Result<Self> {
         let TrafficPlan { sites, clock, prefix, seed, round, .. } = plan;
         let (count, between) = plan.clients;
-        let load = Load::below(&prefix, seed, round, clock).with_pauses(between);
+        let load = RoundLoad::below(&prefix, seed, round, clock).with_pauses(between);
         let load = Arc::new(load);
         let settled = format!("{}begun", load.prefix());
         let first = write_through_all(&sites, &settled).await? + 1;
@@ -186,7 +186,7 @@ pub(super) async fn write_through_all(sites: &[Site], key: &str) -> Result<i64> 
 /// Compacts again and again, mostly at a delete; gives how often.
 async fn compact_often(
     sites: Vec<Site>,
-    load: Arc<Load>,
+    load: Arc<RoundLoad>,
     order: Arc<StoreOrder>,
     seed: u64,
 ) -> u64 {

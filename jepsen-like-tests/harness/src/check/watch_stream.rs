@@ -9,7 +9,7 @@ use std::time::Instant;
 
 use anyhow::{Context as _, Result};
 use bytes::Bytes;
-use checkers::history::Change;
+use checkers::history::StoreChange;
 use checkers::watch_record::{KeyRange, ResponseKind, ResponseRecord, WatchRecord};
 use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::etcdserverpb::{WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse};
@@ -166,10 +166,10 @@ fn kind(response: &WatchResponse) -> Result<ResponseKind> {
     Ok(ResponseKind::Changes(response.events.iter().filter_map(change).collect()))
 }
 
-fn change(event: &Event) -> Option<Change> {
+fn change(event: &Event) -> Option<StoreChange> {
     let kv = event.kv.as_ref()?;
     let deleted = event.r#type == EventType::Delete as i32;
-    Some(Change {
+    Some(StoreChange {
         revision: kv.mod_revision,
         key: String::from_utf8_lossy(&kv.key).into_owned(),
         value: (!deleted).then(|| noted_value(&kv.value)),

@@ -21,7 +21,7 @@ use super::store_order::StoreOrder;
 use super::watch_stream::WatchStream;
 use crate::pause;
 use crate::process::POLL;
-use crate::rounds::client::Load;
+use crate::rounds::client::RoundLoad;
 
 /// Watches that are opened while a round runs, besides one on each member from its beginning.
 const OPENED_MAX: usize = 16;
@@ -158,7 +158,7 @@ fn resumes_at(record: &WatchRecord) -> i64 {
 /// Opens watches of all kinds until the load stops.
 pub(super) async fn open_many(
     sites: Vec<Site>,
-    load: Arc<Load>,
+    load: Arc<RoundLoad>,
     order: Arc<StoreOrder>,
     (clock, seed): (Instant, u64),
     end: watch::Receiver<WatchEnd>,

@@ -5,7 +5,7 @@
 
 /// One line for both programs.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Line {
+pub(super) struct CtlLine {
     /// The words, parted by blanks; `''` is an empty one.
     pub(super) words: &'static str,
     /// What is typed.
@@ -14,17 +14,17 @@ pub(super) struct Line {
     pub(super) better: bool,
 }
 
-const fn line(words: &'static str) -> Line {
-    Line { words, input: "", better: false }
+const fn line(words: &'static str) -> CtlLine {
+    CtlLine { words, input: "", better: false }
 }
 
-const fn typed(words: &'static str, input: &'static str) -> Line {
-    Line { words, input, better: false }
+const fn typed(words: &'static str, input: &'static str) -> CtlLine {
+    CtlLine { words, input, better: false }
 }
 
 /// etcdctl prints its sentence whatever the format; a document is what was asked for.
-const fn better(words: &'static str) -> Line {
-    Line { words, input: "", better: true }
+const fn better(words: &'static str) -> CtlLine {
+    CtlLine { words, input: "", better: true }
 }
 
 const BRANCHES: &str =
@@ -33,7 +33,7 @@ const COMPARES: &str =
     "ver(\"a\") > \"0\"\nval(\"a\") != \"x\"\ncreate(\"none\") = \"0\"\n\nget a\n\n\n";
 
 /// Each is run in every format.
-pub(super) const LINES: &[Line] = &[
+pub(super) const LINES: &[CtlLine] = &[
     line("put a 1"),
     line("put a 2 --prev-kv"),
     line("put b ''"),

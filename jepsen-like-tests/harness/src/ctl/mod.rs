@@ -19,13 +19,13 @@ use anyhow::{Context, Result};
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
 
-use lines::{LINES, Line};
+use lines::{CtlLine, LINES};
 
 /// How long one command may take.
 const DEADLINE: Duration = Duration::from_secs(20);
 
 /// One of the two programs, with what its server told it.
-struct Side<'a> {
+struct CtlSide<'a> {
     program: &'a Path,
     endpoint: &'a str,
     lease: String,
@@ -34,7 +34,7 @@ struct Side<'a> {
 
 /// What a command line came to.
 #[derive(Debug, PartialEq, Eq)]
-struct Outcome {
+struct CtlOutcome {
     code: Option<i32>,
     text: String,
 }
@@ -45,7 +45,7 @@ pub async fn run(
     engram: (&Path, &str),
     format: &str,
 ) -> Result<(usize, Vec<String>)> {
-    let side = |(program, endpoint)| Side {
+    let side = |(program, endpoint)| CtlSide {
         program,
         endpoint,
         lease: "7f".to_owned(),
@@ -69,7 +69,7 @@ pub async fn run(
 }
 
 /// Whether the answer is there, and whole, where etcdctl prints a sentence, a part, or nothing.
-fn is_better(line: &Line, format: &str, expected: &Outcome, found: &Outcome) -> bool {
+fn is_better(line: &CtlLine, format: &str, expected: &CtlOutcome, found: &CtlOutcome) -> bool {
     let sentence = line.better && format != "simple" && expected.code == found.code;
     let refused = ["fields", "protobuf"].contains(&format)
         && (expected.code, found.code) == (Some(BAD_FEATURE), Some(0));
@@ -88,8 +88,8 @@ fn is_better(line: &Line, format: &str, expected: &Outcome, found: &Outcome) -> 
 /// etcdctl's exit code for a format that an answer does not have.
 const BAD_FEATURE: i32 = 4;
 
-impl Side<'_> {
-    async fn run(&mut self, line: &Line, format: &str) -> Result<Outcome> {
+impl CtlSide<'_> {
+    async fn run(&mut self, line: &CtlLine, format: &str) -> Result<CtlOutcome> {
         let words = line.words.split(' ').map(|word| match word {
             "''" => String::new(),
             "$LEASE" => self.lease.clone(),
@@ -122,11 +122,11 @@ impl Side<'_> {
             Some(message) => message,
             None => mask::mask(line.words, &text),
         };
-        Ok(Outcome { code: output.status.code(), text })
+        Ok(CtlOutcome { code: output.status.code(), text })
     }
 
     /// Keeps the ids that later lines name.
-    fn learn(&mut self, line: &Line, text: &str) {
+    fn learn(&mut self, line: &CtlLine, text: &str) {
         let in_fields = text.split_once("\"ID\" : ");
         let found = if let Some((_, after)) = in_fields.or(text.split_once("\"ID\":")) {
             let digits: String = after.chars().take_while(char::is_ascii_digit).collect();
@@ -145,7 +145,7 @@ impl Side<'_> {
 }
 
 /// Whether later lines name an id that this one tells.
-fn teaches(line: &Line) -> bool {
+fn teaches(line: &CtlLine) -> bool {
     matches!(line.words, "lease grant 300" | "member list")
 }
 

@@ -11,14 +11,15 @@ use tokio::io::{AsyncBufReadExt as _, AsyncRead, BufReader};
 use tokio::process::Command;
 
 use crate::pause::pause;
-use crate::process::{self, Kind, Member, POLL, Programs, free_ports};
+use crate::process::{self, Member, POLL, Programs, ServerKind, free_ports};
 
 /// How long a replacement may take.
 const DEADLINE: Duration = Duration::from_secs(90);
 
 /// Replaces a dead member and then the leader; what is wrong, if anything.
 pub async fn run(programs: &Programs, folder: &Path) -> Result<Vec<String>> {
-    let mut members = process::cluster(programs, Kind::Etcd, folder, 3, &["--unsafe-no-fsync"])?;
+    let mut members =
+        process::cluster(programs, ServerKind::Etcd, folder, 3, &["--unsafe-no-fsync"])?;
     for member in &mut members {
         member.start()?;
     }

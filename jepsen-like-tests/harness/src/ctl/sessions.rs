@@ -12,7 +12,7 @@ use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, Lines};
 use tokio::process::{Child, ChildStdout, Command};
 
 use crate::pause::pause;
-use crate::process::{self, Kind, Programs};
+use crate::process::{self, Programs, ServerKind};
 
 /// What the servers are told, and longer than that.
 const FORGETFUL: [&str; 2] = ["--auth-token-ttl", "2"];
@@ -23,7 +23,7 @@ pub const COUNT: u64 = 5;
 const DEADLINE: Duration = Duration::from_secs(15);
 
 /// Runs all of it at a server of this kind; what is wrong.
-pub async fn run(programs: &Programs, folder: &Path, kind: Kind) -> Result<Vec<String>> {
+pub async fn run(programs: &Programs, folder: &Path, kind: ServerKind) -> Result<Vec<String>> {
     let mut server = process::cluster(programs, kind, folder, 1, &FORGETFUL)?.remove(0);
     server.start()?;
     server.ready().await?;
@@ -76,22 +76,22 @@ impl Ctl<'_> {
         Ok(String::from_utf8_lossy(&output.stdout).into_owned())
     }
 
-    fn open(&self, words: &str) -> Result<Open> {
-        Open::of(self.words(words))
+    fn open(&self, words: &str) -> Result<OpenCommand> {
+        OpenCommand::of(self.words(words))
     }
 }
 
 /// A command that goes on.
-struct Open {
+struct OpenCommand {
     child: Child,
     lines: Lines<BufReader<ChildStdout>>,
 }
 
-impl Open {
+impl OpenCommand {
     fn of(mut command: Command) -> Result<Self> {
         let mut child = command.spawn()?;
         let output = child.stdout.take().context("a pipe")?;
-        Ok(Open { child, lines: BufReader::new(output).lines() })
+        Ok(OpenCommand { child, lines: BufReader::new(output).lines() })
     }
 
     async fn line(&mut self) -> Result<String> {
@@ -145,7 +145,7 @@ async fn watch(ctl: &Ctl<'_>) -> Result<()> {
     let mut watch = ctl.open("watch w")?;
     let mut typed = ctl.words("watch -i");
     typed.stdin(Stdio::piped());
-    let mut typed = Open::of(typed)?;
+    let mut typed = OpenCommand::of(typed)?;
     let mut input = typed.child.stdin.take().context("a pipe")?;
     input.write_all(b"watch v\n").await?;
     pause(IDLE).await;

@@ -25,14 +25,14 @@ pub(crate) const MEMBER_FIELDS: [&str; 4] = ["ID", "memberID", "targetID", "memb
 
 /// One call.
 #[derive(Clone, PartialEq)]
-pub struct Call {
+pub struct DiffCall {
     /// `package.Service/Method`
     pub rpc: &'static str,
     /// The request's bytes.
     pub request: Bytes,
 }
 
-impl fmt::Debug for Call {
+impl fmt::Debug for DiffCall {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let shown = method(self.rpc)
             .and_then(|method| decoded(method.input(), &self.request))
@@ -44,7 +44,7 @@ impl fmt::Debug for Call {
     }
 }
 
-impl Call {
+impl DiffCall {
     pub(crate) fn new(rpc: &'static str, request: &impl Message) -> Self {
         Self { rpc, request: request.encode_to_vec().into() }
     }

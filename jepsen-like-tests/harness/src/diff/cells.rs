@@ -8,8 +8,8 @@ use std::path::Path;
 use anyhow::Result;
 use clap::ValueEnum;
 
-use super::{Outcome, Plan, run};
-use crate::process::{self, Kind, Member, Programs};
+use super::{ConversationOutcome, ConversationPlan, run};
+use crate::process::{self, Member, Programs, ServerKind};
 
 /// Which RPCs a conversation is about.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -31,7 +31,7 @@ pub enum Auth {
 
 /// What is spoken.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum Wire {
+pub enum WireProtocol {
     /// gRPC.
     Grpc,
     /// The gateway's JSON, over HTTP and WebSockets.
@@ -48,7 +48,7 @@ fn members(text: &str) -> Result<usize, String> {
 
 /// Which cells are wanted; what is not said is every one.
 #[derive(Debug, Clone, Copy, clap::Args)]
-pub struct Wanted {
+pub struct CellFilter {
     /// Members of each cluster: 1 or 3.
     #[arg(long, value_parser = members)]
     members: Option<usize>,
@@ -57,7 +57,7 @@ pub struct Wanted {
     auth: Option<Auth>,
     /// What is spoken.
     #[arg(long)]
-    wire: Option<Wire>,
+    wire: Option<WireProtocol>,
     /// The RPCs; `keys` alone is one member, without authentication, over gRPC.
     #[arg(long, default_value = "all")]
     rpcs: Rpcs,
@@ -66,10 +66,10 @@ pub struct Wanted {
     trace: bool,
 }
 
-impl Wanted {
+impl CellFilter {
     /// The cells.
     #[must_use]
-    pub fn plans(&self) -> Vec<Plan> {
+    pub fn plans(&self) -> Vec<ConversationPlan> {
         let keys_only = self.rpcs == Rpcs::Keys;
         let one_of = |all: [usize; 2]| if keys_only { all[..1].to_vec() } else { all.to_vec() };
         let mut plans = Vec::new();
@@ -77,16 +77,18 @@ impl Wanted {
             for members in one_of([1, 3]) {
                 for auth in one_of([0, 1]) {
                     let (auth, json, trace) = (auth == 1, json == 1, self.trace);
-                    plans.push(Plan { members, auth, json, keys_only, trace });
+                    plans.push(ConversationPlan { members, auth, json, keys_only, trace });
                 }
             }
         }
-        let auth = |plan: &Plan| if plan.auth { Auth::On } else { Auth::Off };
-        let wire = |plan: &Plan| if plan.json { Wire::Json } else { Wire::Grpc };
+        let auth = |plan: &ConversationPlan| if plan.auth { Auth::On } else { Auth::Off };
+        let wire = |plan: &ConversationPlan| {
+            if plan.json { WireProtocol::Json } else { WireProtocol::Grpc }
+        };
         if keys_only {
             for plan in &mut plans {
                 plan.members = self.members.unwrap_or(plan.members);
-                plan.json = self.wire.map_or(plan.json, |wire| wire == Wire::Json);
+                plan.json = self.wire.map_or(plan.json, |wire| wire == WireProtocol::Json);
             }
         }
         plans.retain(|plan| {
@@ -99,7 +101,7 @@ impl Wanted {
 }
 
 /// The arguments that ask for this cell alone.
-fn arguments(plan: Plan) -> String {
+fn arguments(plan: ConversationPlan) -> String {
     let auth = if plan.auth { "on" } else { "off" };
     let wire = if plan.json { "json" } else { "grpc" };
     let rpcs = if plan.keys_only { " --rpcs keys" } else { "" };
@@ -111,12 +113,12 @@ fn arguments(plan: Plan) -> String {
 /// *Errors*: only what keeps the cell from being run.
 pub async fn converse(
     programs: &Programs,
-    plan: Plan,
+    plan: ConversationPlan,
     (seed, requests): (u64, u64),
 ) -> Result<bool> {
     let folder = tempfile::tempdir()?;
-    let etcd = start(programs, Kind::Etcd, &folder.path().join("etcd"), plan).await?;
-    let engram = start(programs, Kind::Engram, &folder.path().join("engram"), plan).await?;
+    let etcd = start(programs, ServerKind::Etcd, &folder.path().join("etcd"), plan).await?;
+    let engram = start(programs, ServerKind::Engram, &folder.path().join("engram"), plan).await?;
     let urls = |members: &'_ [Member]| -> Vec<String> {
         members.iter().map(|member| member.client_url().to_owned()).collect()
     };
@@ -134,7 +136,7 @@ pub async fn converse(
             return Ok(false);
         }
     };
-    let Outcome { requests, rpcs, watch_lines, hashes, difference } = outcome;
+    let ConversationOutcome { requests, rpcs, watch_lines, hashes, difference } = outcome;
     let agree = difference.is_none();
     let all = super::call::rpcs();
     let asked = all.iter().filter(|rpc| rpcs.contains(rpc.as_str())).count();
@@ -158,10 +160,15 @@ fn tails(engram: &[Member]) {
     }
 }
 
-async fn start(programs: &Programs, kind: Kind, folder: &Path, plan: Plan) -> Result<Vec<Member>> {
+async fn start(
+    programs: &Programs,
+    kind: ServerKind,
+    folder: &Path,
+    plan: ConversationPlan,
+) -> Result<Vec<Member>> {
     std::fs::create_dir_all(folder)?;
     let mut flags = vec!["--bcrypt-cost=4"];
-    if kind == Kind::Etcd {
+    if kind == ServerKind::Etcd {
         flags.push("--unsafe-no-fsync");
     }
     if plan.members > 1 {
@@ -185,14 +192,20 @@ mod tests {
     #[test]
     fn a_run_without_arguments_is_every_cell_and_keys_alone_are_one() {
         let mut wanted =
-            Wanted { members: None, auth: None, wire: None, rpcs: Rpcs::All, trace: false };
+            CellFilter { members: None, auth: None, wire: None, rpcs: Rpcs::All, trace: false };
         assert_eq!(wanted.plans().len(), 8);
         wanted.members = Some(3);
         wanted.auth = Some(Auth::On);
         assert_eq!(wanted.plans().len(), 2);
         let wanted =
-            Wanted { members: Some(3), auth: None, wire: None, rpcs: Rpcs::Keys, trace: false };
-        let keys = Plan { members: 3, auth: false, json: false, keys_only: true, trace: false };
+            CellFilter { members: Some(3), auth: None, wire: None, rpcs: Rpcs::Keys, trace: false };
+        let keys = ConversationPlan {
+            members: 3,
+            auth: false,
+            json: false,
+            keys_only: true,
+            trace: false,
+        };
         assert_eq!(wanted.plans(), [keys]);
     }
 }

@@ -11,12 +11,12 @@ use prost::Message as _;
 use proto::etcdserverpb::{PutRequest, StatusResponse};
 use tokio::time::timeout;
 
-use super::generate::{Position, STREAMS, Step};
-use super::peer::{Answer, Peer};
+use super::generate::{ConversationPosition, DiffStep, STREAMS};
+use super::peer::{DiffPeer, PeerAnswer};
 use super::queue;
-use super::streams::Delivered;
-use super::talk::{Plan, Talk, Turn};
-use super::who::Who;
+use super::streams::DeliveredLines;
+use super::talk::{ConversationPlan, Talk, Turn};
+use super::who::CallerKind;
 use crate::process;
 
 /// A request that takes longer is a difference of its own.
@@ -44,7 +44,7 @@ pub struct Difference {
 
 /// How a conversation went.
 #[derive(Debug, Default)]
-pub struct Outcome {
+pub struct ConversationOutcome {
     /// Requests sent to each server.
     pub requests: u64,
     /// The RPCs that were asked for.
@@ -63,15 +63,17 @@ pub struct Outcome {
 pub async fn run(
     etcd_urls: &[&str],
     engram_urls: &[&str],
-    plan: Plan,
+    plan: ConversationPlan,
     (seed, steps): (u64, u64),
-) -> Result<Outcome> {
+) -> Result<ConversationOutcome> {
     let json = plan.json.then_some(seed);
-    let mut peers =
-        [Peer::of_members(etcd_urls, json).await?, Peer::of_members(engram_urls, json).await?];
+    let mut peers = [
+        DiffPeer::of_members(etcd_urls, json).await?,
+        DiffPeer::of_members(engram_urls, json).await?,
+    ];
     let mut talk = Talk::new(seed, plan);
-    let mut at = Position { revision: 1, compacted: 0 };
-    let mut outcome = Outcome::default();
+    let mut at = ConversationPosition { revision: 1, compacted: 0 };
+    let mut outcome = ConversationOutcome::default();
     for number in 0..steps {
         let turn = talk.turn(at);
         let difference = match is_at_rest(&turn.step) || number % QUIET_EVERY == 0 {
@@ -86,7 +88,7 @@ pub async fn run(
         };
         outcome.requests += 1;
         outcome.rpcs.insert(turn.step.rpc());
-        outcome.hashes += u64::from(matches!(turn.step, Step::HashKv(_)));
+        outcome.hashes += u64::from(matches!(turn.step, DiffStep::HashKv(_)));
         if difference.is_some() {
             outcome.difference = difference;
             return Ok(outcome);
@@ -94,27 +96,27 @@ pub async fn run(
     }
     outcome.difference = settle(&mut peers, at, steps, &mut outcome).await?;
     // One more revision, so that the hash is not asked for at just the compacted one.
-    let last = Step::Put(PutRequest { key: "last".into(), ..PutRequest::default() });
-    for step in [last, Step::HashKv(0)] {
+    let last = DiffStep::Put(PutRequest { key: "last".into(), ..PutRequest::default() });
+    for step in [last, DiffStep::HashKv(0)] {
         if outcome.difference.is_none() && (at.revision > at.compacted || is_put(&step)) {
             outcome.hashes += u64::from(!is_put(&step));
-            let turn = Turn { who: Who::Keeper, member: 0, step };
+            let turn = Turn { who: CallerKind::Keeper, member: 0, step };
             outcome.difference = take_turn(&mut peers, &turn, steps, &mut at, &mut talk).await?;
         }
     }
     Ok(outcome)
 }
 
-fn is_put(step: &Step) -> bool {
-    matches!(step, Step::Put(_))
+fn is_put(step: &DiffStep) -> bool {
+    matches!(step, DiffStep::Put(_))
 }
 
 /// A compaction and a hash are met at rest: what a catching-up watch sees of them is open. So is
 /// what opens the streams anew.
-fn is_at_rest(step: &Step) -> bool {
+fn is_at_rest(step: &DiffStep) -> bool {
     match step {
-        Step::Compact(_) | Step::HashKv(_) => true,
-        Step::Other(call) => {
+        DiffStep::Compact(_) | DiffStep::HashKv(_) => true,
+        DiffStep::Other(call) => {
             call.rpc.ends_with("/AuthEnable") || call.rpc.ends_with("/AuthDisable")
         }
         _ => false,
@@ -123,10 +125,10 @@ fn is_at_rest(step: &Step) -> bool {
 
 /// Takes the turn with both and compares the answers; moves the position.
 async fn take_turn(
-    peers: &mut [Peer; 2],
+    peers: &mut [DiffPeer; 2],
     turn: &Turn,
     number: u64,
-    at: &mut Position,
+    at: &mut ConversationPosition,
     talk: &mut Talk,
 ) -> Result<Option<Difference>> {
     for peer in peers.iter() {
@@ -146,7 +148,7 @@ async fn take_turn(
         }));
     }
     at.revision = at.revision.max(theirs.revision);
-    if let (Step::Compact(request), true) = (&turn.step, theirs.succeeded) {
+    if let (DiffStep::Compact(request), true) = (&turn.step, theirs.succeeded) {
         at.compacted = request.revision;
     }
     talk.heard(&turn.step, theirs.message.as_ref());
@@ -154,22 +156,22 @@ async fn take_turn(
 }
 
 /// Both answers; `None` when the turn cannot be compared now.
-async fn ask_both(peers: &mut [Peer; 2], turn: &Turn) -> Result<Option<[Answer; 2]>> {
+async fn ask_both(peers: &mut [DiffPeer; 2], turn: &Turn) -> Result<Option<[PeerAnswer; 2]>> {
     match &turn.step {
-        Step::Queue(call, place) => return queue::ask(peers, turn, call, place).await,
+        DiffStep::Queue(call, place) => return queue::ask(peers, turn, call, place).await,
         // It would wait for a leader.
-        Step::Observe(request) => {
+        DiffStep::Observe(request) => {
             let queue = [request.name.as_ref(), b"/"].concat();
             if peers[0].queue(&queue).await?.is_empty() {
                 return Ok(None);
             }
         }
         step if step.rpc().starts_with("etcdserverpb.Cluster/Member") => {
-            let early = |answer: &Answer| answer.text.contains("unhealthy cluster");
+            let early = |answer: &PeerAnswer| answer.text.contains("unhealthy cluster");
             return ask_settled(peers, turn, early).await.map(Some);
         }
         step if step.rpc() == "etcdserverpb.Maintenance/Status" => {
-            let early = |answer: &Answer| answer.message.as_ref().is_some_and(is_of_the_start);
+            let early = |answer: &PeerAnswer| answer.message.as_ref().is_some_and(is_of_the_start);
             return ask_settled(peers, turn, early).await.map(Some);
         }
         _ => {}
@@ -186,10 +188,10 @@ async fn ask_both(peers: &mut [Peer; 2], turn: &Turn) -> Result<Option<[Answer; 
 /// In the first seconds both call the cluster unhealthy, and etcd tells an older version of its
 /// storage; each is asked until they are over.
 async fn ask_settled(
-    peers: &mut [Peer; 2],
+    peers: &mut [DiffPeer; 2],
     turn: &Turn,
-    is_early: impl Fn(&Answer) -> bool,
-) -> Result<[Answer; 2]> {
+    is_early: impl Fn(&PeerAnswer) -> bool,
+) -> Result<[PeerAnswer; 2]> {
     let deadline = Instant::now() + SETTLED_DEADLINE;
     let [etcd, engram] = peers;
     let theirs = take_settled(etcd, turn, &is_early, deadline).await?;
@@ -197,11 +199,11 @@ async fn ask_settled(
 }
 
 async fn take_settled(
-    peer: &mut Peer,
+    peer: &mut DiffPeer,
     turn: &Turn,
-    is_early: impl Fn(&Answer) -> bool,
+    is_early: impl Fn(&PeerAnswer) -> bool,
     deadline: Instant,
-) -> Result<Answer> {
+) -> Result<PeerAnswer> {
     let mut answer = peer.take(turn).await?;
     while is_early(&answer) && Instant::now() < deadline {
         crate::pause::pause(process::POLL).await;
@@ -219,10 +221,10 @@ fn is_of_the_start(status: &Bytes) -> bool {
 
 /// Waits until both servers delivered all they have, then compares each watch.
 async fn settle(
-    peers: &mut [Peer; 2],
-    at: Position,
+    peers: &mut [DiffPeer; 2],
+    at: ConversationPosition,
     number: u64,
-    outcome: &mut Outcome,
+    outcome: &mut ConversationOutcome,
 ) -> Result<Option<Difference>> {
     // The answer to a revoke does not tell of the revision it made, so the revision is asked for.
     let revision = peers[0].revision().await?.max(at.revision);
@@ -249,12 +251,12 @@ async fn settle(
 
 /// Watches of the future owe the same lines, but nothing says when: they are waited for.
 async fn settle_future(
-    peers: &mut [Peer; 2],
+    peers: &mut [DiffPeer; 2],
     number: u64,
-    outcome: &mut Outcome,
+    outcome: &mut ConversationOutcome,
 ) -> Result<Option<Difference>> {
     let deadline = Instant::now() + ANSWER_DEADLINE;
-    let mut lines = [Delivered::new(), Delivered::new()];
+    let mut lines = [DeliveredLines::new(), DeliveredLines::new()];
     loop {
         for (peer, lines) in peers.iter().zip(&mut lines) {
             for (watch, more) in peer.streams[STREAMS - 1].take() {
@@ -277,7 +279,7 @@ async fn settle_future(
     }
 }
 
-fn first_difference(theirs: &Delivered, ours: &Delivered) -> Option<(String, String)> {
+fn first_difference(theirs: &DeliveredLines, ours: &DeliveredLines) -> Option<(String, String)> {
     let watches: BTreeSet<_> = theirs.keys().chain(ours.keys()).collect();
     let none = Vec::new();
     for watch in watches {

@@ -17,7 +17,7 @@ use proto::etcdserverpb::{
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
-pub use super::step::{Move, Place, Step};
+pub use super::step::{DiffStep, Move, WaiterPlace};
 
 /// Watch streams held open beside the conversation; the last is for starts in the future and for
 /// compacted ones.
@@ -28,7 +28,7 @@ const TXN_DEPTH_MAX: u32 = 3;
 
 /// Where the conversation stands.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Position {
+pub struct ConversationPosition {
     /// The revision of the last answer.
     pub revision: i64,
     /// The revision of the last compaction that succeeded.
@@ -49,34 +49,35 @@ impl Generator {
     }
 
     /// The next step.
-    pub fn step(&mut self, at: Position) -> Step {
+    pub fn step(&mut self, at: ConversationPosition) -> DiffStep {
         match self.random.random_range(0..1000) {
-            0..230 => Step::Range(self.range(at)),
-            230..250 => Step::RangeStream(self.plain_range(at)),
-            250..560 => Step::Put(self.put()),
-            560..640 => Step::Delete(self.delete()),
+            0..230 => DiffStep::Range(self.range(at)),
+            230..250 => DiffStep::RangeStream(self.plain_range(at)),
+            250..560 => DiffStep::Put(self.put()),
+            560..640 => DiffStep::Delete(self.delete()),
             640..860 => {
                 let mut txn = self.txn(at, 0);
                 spare_etcd(&mut txn);
-                Step::Txn(txn)
+                DiffStep::Txn(txn)
             }
-            860..872 => Step::Compact(self.compact(at)),
-            872..900 => Step::Grant(self.grant()),
-            900..915 => Step::Revoke(LeaseRevokeRequest { id: self.lease() }),
-            915..930 => {
-                Step::TimeToLive(LeaseTimeToLiveRequest { id: self.lease(), keys: self.one_in(2) })
-            }
-            930..938 => Step::Leases,
-            938..950 => Step::KeepAlive(self.lease()),
+            860..872 => DiffStep::Compact(self.compact(at)),
+            872..900 => DiffStep::Grant(self.grant()),
+            900..915 => DiffStep::Revoke(LeaseRevokeRequest { id: self.lease() }),
+            915..930 => DiffStep::TimeToLive(LeaseTimeToLiveRequest {
+                id: self.lease(),
+                keys: self.one_in(2),
+            }),
+            930..938 => DiffStep::Leases,
+            938..950 => DiffStep::KeepAlive(self.lease()),
             950..975 => self.watch(at),
             // Compat: etcd confirms the cancel of a watch that compaction had canceled; see
             // `MASKS`.
-            975..985 => Step::Cancel(
+            975..985 => DiffStep::Cancel(
                 self.random.random_range(0..STREAMS - 1),
                 self.random.random_range(0..40),
             ),
-            985..990 => Step::HashKv(self.hashed_revision(at)),
-            _ => Step::Put(self.put()),
+            985..990 => DiffStep::HashKv(self.hashed_revision(at)),
+            _ => DiffStep::Put(self.put()),
         }
     }
 
@@ -124,7 +125,7 @@ impl Generator {
         if self.one_in(4) { self.lease() } else { 0 }
     }
 
-    fn revision(&mut self, at: Position) -> i64 {
+    fn revision(&mut self, at: ConversationPosition) -> i64 {
         match self.random.random_range(0..20) {
             0 => at.revision + 1,
             1 => at.compacted,
@@ -137,7 +138,7 @@ impl Generator {
     }
 
     /// Never one that may have been compacted at; see `MASKS`.
-    fn hashed_revision(&mut self, at: Position) -> i64 {
+    fn hashed_revision(&mut self, at: ConversationPosition) -> i64 {
         match self.revision(at) {
             0 if at.revision == at.compacted => at.revision + 1,
             revision if (1..=at.compacted).contains(&revision) => at.revision + 1,
@@ -145,7 +146,7 @@ impl Generator {
         }
     }
 
-    fn plain_range(&mut self, at: Position) -> RangeRequest {
+    fn plain_range(&mut self, at: ConversationPosition) -> RangeRequest {
         RangeRequest {
             key: self.key().into(),
             range_end: self.range_end().into(),
@@ -158,7 +159,7 @@ impl Generator {
         }
     }
 
-    fn range(&mut self, at: Position) -> RangeRequest {
+    fn range(&mut self, at: ConversationPosition) -> RangeRequest {
         let mut range = self.plain_range(at);
         if self.one_in(12) {
             range.limit = self.pick(&[-1, -7]);
@@ -201,7 +202,7 @@ impl Generator {
         }
     }
 
-    fn txn(&mut self, at: Position, depth: u32) -> TxnRequest {
+    fn txn(&mut self, at: ConversationPosition, depth: u32) -> TxnRequest {
         let mut txn = TxnRequest::default();
         for _ in 0..self.random.random_range(0..3) {
             txn.compare.push(self.compare(at));
@@ -228,7 +229,7 @@ impl Generator {
         txn
     }
 
-    fn operation(&mut self, at: Position, depth: u32) -> RequestOp {
+    fn operation(&mut self, at: ConversationPosition, depth: u32) -> RequestOp {
         let request = match self.random.random_range(0..100) {
             // No sort inside: the mask for unstable order knows top-level ranges only.
             0..30 => Op::RequestRange(self.plain_range(at)),
@@ -241,7 +242,7 @@ impl Generator {
         RequestOp { request: Some(request) }
     }
 
-    fn compare(&mut self, at: Position) -> Compare {
+    fn compare(&mut self, at: ConversationPosition) -> Compare {
         let target = self.pick(&[
             CompareTarget::Version,
             CompareTarget::Create,
@@ -273,7 +274,7 @@ impl Generator {
         }
     }
 
-    fn compact(&mut self, at: Position) -> CompactionRequest {
+    fn compact(&mut self, at: ConversationPosition) -> CompactionRequest {
         let revision = match self.random.random_range(0..10) {
             0 => at.revision + 5,
             1 => at.compacted.max(1),
@@ -291,7 +292,7 @@ impl Generator {
         LeaseGrantRequest { id: self.random.random_range(1..=8), ttl }
     }
 
-    fn watch(&mut self, at: Position) -> Step {
+    fn watch(&mut self, at: ConversationPosition) -> DiffStep {
         let choice = self.random.random_range(0..7);
         let start_revision = match choice {
             0 => at.revision + self.random.random_range(1..20),
@@ -324,7 +325,7 @@ impl Generator {
             },
             ..WatchCreateRequest::default()
         };
-        Step::Watch(stream, create)
+        DiffStep::Watch(stream, create)
     }
 }
 
@@ -359,13 +360,13 @@ fn keep_nothing(txn: &mut TxnRequest) {
 
 #[cfg(test)]
 mod tests {
-    use super::{Generator, Position};
+    use super::{ConversationPosition, Generator};
 
     #[test]
     fn the_same_seed_draws_the_same_steps() {
         let draw = |seed| {
             let mut generator = Generator::new(seed);
-            let at = Position { revision: 40, compacted: 10 };
+            let at = ConversationPosition { revision: 40, compacted: 10 };
             (0..500).map(|_| format!("{:?}", generator.step(at))).collect::<Vec<_>>()
         };
         assert_eq!(draw(7), draw(7));

@@ -27,9 +27,9 @@ mod streams;
 pub mod talk;
 pub mod who;
 
-pub use conversation::{Difference, Outcome, run};
-pub(crate) use peer::{Answer, Peer};
-pub use talk::Plan;
+pub use conversation::{ConversationOutcome, Difference, run};
+pub(crate) use peer::{DiffPeer, PeerAnswer};
+pub use talk::ConversationPlan;
 
 /// The seed of a run without arguments.
 pub const STANDARD_SEED: u64 = 1;

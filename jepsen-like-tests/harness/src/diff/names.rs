@@ -12,7 +12,7 @@ use prost_reflect::Value as Field;
 use proto::etcdserverpb::{Member, MemberAddResponse};
 use serde_json::Value;
 
-use super::call::{ADDED, Call, MEMBER, MEMBER_FIELDS, decoded, method};
+use super::call::{ADDED, DiffCall, MEMBER, MEMBER_FIELDS, decoded, method};
 
 /// The names of one side.
 #[derive(Debug, Default)]
@@ -42,7 +42,7 @@ impl Names {
     }
 
     /// The request with this side's own ids.
-    pub(crate) fn own(&self, call: &Call) -> Result<Bytes> {
+    pub(crate) fn own(&self, call: &DiffCall) -> Result<Bytes> {
         let Ok(method) = method(call.rpc) else { return Ok(call.request.clone()) };
         let input = method.input();
         if !MEMBER_FIELDS.iter().any(|field| input.get_field_by_name(field).is_some()) {
@@ -128,8 +128,10 @@ mod tests {
     #[test]
     fn a_request_gets_the_ids_of_its_side_and_an_answer_loses_them() {
         let names = names();
-        let call =
-            Call::new("etcdserverpb.Cluster/MemberRemove", &MemberRemoveRequest { id: MEMBER + 1 });
+        let call = DiffCall::new(
+            "etcdserverpb.Cluster/MemberRemove",
+            &MemberRemoveRequest { id: MEMBER + 1 },
+        );
         let own = MemberRemoveRequest::decode(names.own(&call).expect("it is read"));
         assert_eq!(own.expect("a request").id, 77);
         let mut answer =
@@ -143,8 +145,10 @@ mod tests {
     #[test]
     fn ids_that_are_no_members_stay() {
         let names = names();
-        let call =
-            Call::new("etcdserverpb.Cluster/MemberPromote", &MemberPromoteRequest { id: 12_345 });
+        let call = DiffCall::new(
+            "etcdserverpb.Cluster/MemberPromote",
+            &MemberPromoteRequest { id: 12_345 },
+        );
         assert_eq!(names.own(&call).expect("it is read"), call.request);
         let mut answer = serde_json::json!({"ID": "5", "lease": "77"});
         names.put(&mut answer);

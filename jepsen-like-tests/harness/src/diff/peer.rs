@@ -17,13 +17,13 @@ use services::etcdserverpb::maintenance_client::MaintenanceClient;
 use tonic::Request;
 use tonic::transport::Channel;
 
-use super::call::{self, ADDED, Call};
-use super::generate::{Move, STREAMS, Step};
+use super::call::{self, ADDED, DiffCall};
+use super::generate::{DiffStep, Move, STREAMS};
 use super::names::Names;
-use super::send::{Letter, Read, Reply, To};
-use super::streams::{Source, Stream};
+use super::send::{DecodedAnswer, Letter, Reply, To};
+use super::streams::{DiffStream, StreamSource};
 use super::talk::Turn;
-use super::who::{FORGED_TOKEN, KEEPER, Who, password};
+use super::who::{CallerKind, FORGED_TOKEN, KEEPER, password};
 use crate::gateway::spell::Speller;
 use crate::process;
 
@@ -31,14 +31,14 @@ use crate::process;
 const LEADER_DEADLINE: Duration = Duration::from_secs(20);
 
 #[derive(Debug)]
-struct Door {
+struct MemberChannel {
     url: String,
     channel: Channel,
 }
 
 /// An answer as text, and what moves the conversation.
 #[derive(Debug)]
-pub(crate) struct Answer {
+pub(crate) struct PeerAnswer {
     pub(crate) text: String,
     pub(crate) revision: i64,
     pub(crate) succeeded: bool,
@@ -47,18 +47,18 @@ pub(crate) struct Answer {
 }
 
 /// One server, or a cluster of them.
-pub(crate) struct Peer {
-    doors: Vec<Door>,
+pub(crate) struct DiffPeer {
+    doors: Vec<MemberChannel>,
     /// Writes JSON, where that is spoken.
     speller: Option<Speller>,
     names: Names,
     /// The last token of each user, and the first.
     tokens: BTreeMap<&'static str, [String; 2]>,
     keeper: Option<String>,
-    pub(crate) streams: Vec<Stream>,
+    pub(crate) streams: Vec<DiffStream>,
 }
 
-impl Peer {
+impl DiffPeer {
     /// A single member, over gRPC.
     pub(crate) async fn open(url: &str) -> Result<Self> {
         Self::of_members(&[url], None).await
@@ -68,7 +68,7 @@ impl Peer {
     pub(crate) async fn of_members(urls: &[&str], json_seed: Option<u64>) -> Result<Self> {
         let mut doors = Vec::new();
         for &url in urls {
-            doors.push(Door { url: url.to_owned(), channel: process::dial(url).await? });
+            doors.push(MemberChannel { url: url.to_owned(), channel: process::dial(url).await? });
         }
         let mut cluster = ClusterClient::new(doors[0].channel.clone());
         let list = cluster.member_list(pb::MemberListRequest { linearizable: true }).await?;
@@ -90,16 +90,16 @@ impl Peer {
         for number in 0..STREAMS {
             let url = &self.doors[number % self.doors.len()].url;
             let source = match self.speller {
-                Some(_) => Source::Json(url.clone()),
-                None => Source::Grpc(process::dial(url).await?),
+                Some(_) => StreamSource::Json(url.clone()),
+                None => StreamSource::Grpc(process::dial(url).await?),
             };
-            self.streams.push(Stream::open(source, self.keeper.as_deref()).await?);
+            self.streams.push(DiffStream::open(source, self.keeper.as_deref()).await?);
         }
         Ok(())
     }
 
-    pub(crate) fn stream_without_watches(&self) -> Stream {
-        Stream::without_watches(Source::Grpc(self.doors[0].channel.clone()), None)
+    pub(crate) fn stream_without_watches(&self) -> DiffStream {
+        DiffStream::without_watches(StreamSource::Grpc(self.doors[0].channel.clone()), None)
     }
 
     /// Waits until a member has applied what was answered before, where there are several: this
@@ -112,22 +112,27 @@ impl Peer {
         Ok(())
     }
 
-    fn token(&self, who: Who) -> Option<String> {
+    fn token(&self, who: CallerKind) -> Option<String> {
         let of = |name, which: usize| self.tokens.get(name).map(|tokens| tokens[which].clone());
         match who {
-            Who::Nobody => None,
-            Who::Forged => Some(FORGED_TOKEN.to_owned()),
-            Who::Keeper => self.keeper.clone(),
-            Who::User(name) => of(name, 0),
-            Who::Stale(name) => of(name, 1),
+            CallerKind::Nobody => None,
+            CallerKind::Forged => Some(FORGED_TOKEN.to_owned()),
+            CallerKind::Keeper => self.keeper.clone(),
+            CallerKind::User(name) => of(name, 0),
+            CallerKind::Stale(name) => of(name, 1),
         }
     }
 
     /// The call as this side is asked it.
     ///
     /// *Errors*: a request that is none of its RPC.
-    pub(super) fn letter(&mut self, who: Who, member: usize, call: &Call) -> Result<Letter> {
-        let call = Call { rpc: call.rpc, request: self.names.own(call)? };
+    pub(super) fn letter(
+        &mut self,
+        who: CallerKind,
+        member: usize,
+        call: &DiffCall,
+    ) -> Result<Letter> {
+        let call = DiffCall { rpc: call.rpc, request: self.names.own(call)? };
         let door = &self.doors[member];
         let mut to = To::Grpc(door.url.clone(), door.channel.clone());
         // Not of etcd's descriptors: health, which the gateway does not know either.
@@ -141,17 +146,21 @@ impl Peer {
     }
 
     /// Reads what a letter brought back, and remembers what later turns need.
-    pub(super) async fn read(&mut self, call: &Call, reply: Reply) -> Result<Answer> {
+    pub(super) async fn read(&mut self, call: &DiffCall, reply: Reply) -> Result<PeerAnswer> {
         if call.rpc == "etcdserverpb.Cluster/MemberAdd" {
             // So that the new member has a name in this very answer.
-            if let Some(message) = Read::new(call, reply.clone(), &self.names)?.message {
+            if let Some(message) = DecodedAnswer::new(call, reply.clone(), &self.names)?.message {
                 self.names.added(&message);
             }
         }
-        let read = Read::new(call, reply, &self.names)?;
+        let read = DecodedAnswer::new(call, reply, &self.names)?;
         let succeeded = read.message.is_some();
-        let answer =
-            Answer { text: read.text, revision: read.revision, succeeded, message: read.message };
+        let answer = PeerAnswer {
+            text: read.text,
+            revision: read.revision,
+            succeeded,
+            message: read.message,
+        };
         if !succeeded {
             return Ok(answer);
         }
@@ -174,19 +183,19 @@ impl Peer {
     }
 
     /// The answer to a step that is no stream's, as nobody gets it.
-    pub(crate) async fn answer(&mut self, step: &Step) -> Result<Answer> {
-        let turn = Turn { who: Who::Nobody, member: 0, step: step.clone() };
+    pub(crate) async fn answer(&mut self, step: &DiffStep) -> Result<PeerAnswer> {
+        let turn = Turn { who: CallerKind::Nobody, member: 0, step: step.clone() };
         self.take(&turn).await
     }
 
     /// Takes one turn.
-    pub(super) async fn take(&mut self, turn: &Turn) -> Result<Answer> {
+    pub(super) async fn take(&mut self, turn: &Turn) -> Result<PeerAnswer> {
         match &turn.step {
-            Step::Watch(stream, create) => {
+            DiffStep::Watch(stream, create) => {
                 self.streams[*stream].create(create.clone()).await?;
                 return Ok(nothing());
             }
-            Step::Cancel(stream, watch_id) => {
+            DiffStep::Cancel(stream, watch_id) => {
                 // What a watch of the past was not told yet depends on the moment; see `MASKS`.
                 let now = self.revision().await?;
                 self.streams[*stream].quiet(now).await?;
@@ -196,13 +205,13 @@ impl Peer {
                 self.streams[*stream].quiet(1).await?;
                 return Ok(nothing());
             }
-            Step::MoveLeader(asked) => return self.move_leader(turn.who, *asked).await,
+            DiffStep::MoveLeader(asked) => return self.move_leader(turn.who, *asked).await,
             _ => {}
         }
         let call = turn.step.call().context("a step that is one call")?;
         let reply = self.letter(turn.who, turn.member, &call)?.send().await;
         let answer = self.read(&call, reply).await?;
-        if let (Step::Login(name, _), Some(message)) = (&turn.step, &answer.message) {
+        if let (DiffStep::Login(name, _), Some(message)) = (&turn.step, &answer.message) {
             let token = pb::AuthenticateResponse::decode(message.clone())?.token;
             let tokens = self.tokens.entry(name).or_insert_with(|| [token.clone(), token.clone()]);
             tokens[0] = token;
@@ -210,7 +219,7 @@ impl Peer {
         Ok(answer)
     }
 
-    async fn move_leader(&mut self, who: Who, asked: Move) -> Result<Answer> {
+    async fn move_leader(&mut self, who: CallerKind, asked: Move) -> Result<PeerAnswer> {
         let leader = self.leader(0).await?.context("there is no leader")?;
         let next = (leader + 1) % self.doors.len();
         let member = |number| super::call::MEMBER + number as u64;
@@ -222,7 +231,7 @@ impl Peer {
             Move::ToNext => (leader, member(next)),
         };
         let request = pb::MoveLeaderRequest { target_id };
-        let call = Call::new("etcdserverpb.Maintenance/MoveLeader", &request);
+        let call = DiffCall::new("etcdserverpb.Maintenance/MoveLeader", &request);
         let reply = self.letter(who, to, &call)?.send().await;
         let answer = self.read(&call, reply).await?;
         if answer.succeeded && asked == Move::ToNext {
@@ -296,6 +305,6 @@ impl Peer {
     }
 }
 
-fn nothing() -> Answer {
-    Answer { text: String::new(), revision: 0, succeeded: true, message: None }
+fn nothing() -> PeerAnswer {
+    PeerAnswer { text: String::new(), revision: 0, succeeded: true, message: None }
 }

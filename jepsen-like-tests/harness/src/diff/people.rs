@@ -10,10 +10,10 @@ use proto::authpb::permission::Type;
 use proto::authpb::{Permission, UserAddOptions};
 use proto::etcdserverpb as pb;
 
-use super::call::Call;
-use super::generate::Step;
+use super::call::DiffCall;
+use super::generate::DiffStep;
 use super::talk::Talk;
-use super::who::{KEEPER, USERS, Who, password};
+use super::who::{CallerKind, KEEPER, USERS, password};
 
 const ROLES: [&str; 4] = ["root", "r1", "r2", "r3"];
 
@@ -21,37 +21,37 @@ const ROLES: [&str; 4] = ["root", "r1", "r2", "r3"];
 const GRANTS: [(&str, &str); 6] =
     [("a", ""), ("b", "d"), ("c", ""), ("d", "f"), ("e", "\0"), ("lock/", "lock0")];
 
-fn user(name: &str) -> Step {
+fn user(name: &str) -> DiffStep {
     let (name, password) = (name.to_owned(), password(name));
     let request = pb::AuthUserAddRequest { name, password, ..Default::default() };
-    Step::Other(Call::new("etcdserverpb.Auth/UserAdd", &request))
+    DiffStep::Other(DiffCall::new("etcdserverpb.Auth/UserAdd", &request))
 }
 
-fn role(name: &str) -> Step {
+fn role(name: &str) -> DiffStep {
     let request = pb::AuthRoleAddRequest { name: name.to_owned() };
-    Step::Other(Call::new("etcdserverpb.Auth/RoleAdd", &request))
+    DiffStep::Other(DiffCall::new("etcdserverpb.Auth/RoleAdd", &request))
 }
 
-fn give(user: &str, role: &str) -> Step {
+fn give(user: &str, role: &str) -> DiffStep {
     let request = pb::AuthUserGrantRoleRequest { user: user.to_owned(), role: role.to_owned() };
-    Step::Other(Call::new("etcdserverpb.Auth/UserGrantRole", &request))
+    DiffStep::Other(DiffCall::new("etcdserverpb.Auth/UserGrantRole", &request))
 }
 
-fn permit(role: &str, kind: i32, key: &str, range_end: &str) -> Step {
+fn permit(role: &str, kind: i32, key: &str, range_end: &str) -> DiffStep {
     let (key, range_end) = (key.to_owned().into(), range_end.to_owned().into());
     let perm = Some(Permission { perm_type: kind, key, range_end });
     let request = pb::AuthRoleGrantPermissionRequest { name: role.to_owned(), perm };
-    Step::Other(Call::new("etcdserverpb.Auth/RoleGrantPermission", &request))
+    DiffStep::Other(DiffCall::new("etcdserverpb.Auth/RoleGrantPermission", &request))
 }
 
 /// Switches authentication on.
-pub(super) fn enable() -> Step {
-    Step::Other(Call { rpc: "etcdserverpb.Auth/AuthEnable", request: Bytes::new() })
+pub(super) fn enable() -> DiffStep {
+    DiffStep::Other(DiffCall { rpc: "etcdserverpb.Auth/AuthEnable", request: Bytes::new() })
 }
 
 /// Users with and without permissions, and authentication switched on.
-pub(super) fn prelude() -> VecDeque<(Who, Step)> {
-    let mut steps: Vec<Step> = USERS.into_iter().chain([KEEPER]).map(user).collect();
+pub(super) fn prelude() -> VecDeque<(CallerKind, DiffStep)> {
+    let mut steps: Vec<DiffStep> = USERS.into_iter().chain([KEEPER]).map(user).collect();
     steps.extend(ROLES.into_iter().map(role));
     steps.extend([
         give("root", "root"),
@@ -63,11 +63,11 @@ pub(super) fn prelude() -> VecDeque<(Who, Step)> {
         permit("r2", Type::Write as i32, "c", ""),
         enable(),
     ]);
-    steps.into_iter().map(|step| (Who::Nobody, step)).collect()
+    steps.into_iter().map(|step| (CallerKind::Nobody, step)).collect()
 }
 
 /// One change or question; `root` takes part only where there is one.
-pub(super) fn administration(talk: &mut Talk, with_root: bool) -> Step {
+pub(super) fn administration(talk: &mut Talk, with_root: bool) -> DiffStep {
     let name = if with_root { talk.pick(&USERS) } else { talk.pick(&USERS[1..]) };
     let role_name = talk.pick(&ROLES);
     let (key, range_end) = talk.pick(&GRANTS);
@@ -78,11 +78,11 @@ pub(super) fn administration(talk: &mut Talk, with_root: bool) -> Step {
         2 if !is_root => {
             let options = Some(UserAddOptions { no_password: true });
             let request = pb::AuthUserAddRequest { name: user_name, options, ..Default::default() };
-            Call::new("etcdserverpb.Auth/UserAdd", &request)
+            DiffCall::new("etcdserverpb.Auth/UserAdd", &request)
         }
         3 if !is_root => {
             let request = pb::AuthUserDeleteRequest { name: user_name };
-            Call::new("etcdserverpb.Auth/UserDelete", &request)
+            DiffCall::new("etcdserverpb.Auth/UserDelete", &request)
         }
         4 => {
             let request = pb::AuthUserChangePasswordRequest {
@@ -90,17 +90,17 @@ pub(super) fn administration(talk: &mut Talk, with_root: bool) -> Step {
                 password: password(name),
                 ..Default::default()
             };
-            Call::new("etcdserverpb.Auth/UserChangePassword", &request)
+            DiffCall::new("etcdserverpb.Auth/UserChangePassword", &request)
         }
         5..8 if role_name != "root" || is_root => return give(name, role_name),
         8 | 9 if !is_root => {
             let request = pb::AuthUserRevokeRoleRequest { name: user_name, role: role_text };
-            Call::new("etcdserverpb.Auth/UserRevokeRole", &request)
+            DiffCall::new("etcdserverpb.Auth/UserRevokeRole", &request)
         }
         10 => return role(role_name),
         11 if role_name != "root" => {
             let request = pb::AuthRoleDeleteRequest { role: role_text };
-            Call::new("etcdserverpb.Auth/RoleDelete", &request)
+            DiffCall::new("etcdserverpb.Auth/RoleDelete", &request)
         }
         12..15 => {
             let kind = talk.pick(&[0, 1, 2, 2]);
@@ -109,17 +109,21 @@ pub(super) fn administration(talk: &mut Talk, with_root: bool) -> Step {
         15 | 16 => {
             let (key, range_end) = (key.into(), range_end.into());
             let request = pb::AuthRoleRevokePermissionRequest { role: role_text, key, range_end };
-            Call::new("etcdserverpb.Auth/RoleRevokePermission", &request)
+            DiffCall::new("etcdserverpb.Auth/RoleRevokePermission", &request)
         }
-        17 => Call::new("etcdserverpb.Auth/UserGet", &pb::AuthUserGetRequest { name: user_name }),
-        18 => Call::new("etcdserverpb.Auth/RoleGet", &pb::AuthRoleGetRequest { role: role_text }),
-        19 => Call { rpc: "etcdserverpb.Auth/UserList", request: Bytes::new() },
-        20 => Call { rpc: "etcdserverpb.Auth/RoleList", request: Bytes::new() },
-        21 => Call { rpc: "etcdserverpb.Auth/AuthStatus", request: Bytes::new() },
+        17 => {
+            DiffCall::new("etcdserverpb.Auth/UserGet", &pb::AuthUserGetRequest { name: user_name })
+        }
+        18 => {
+            DiffCall::new("etcdserverpb.Auth/RoleGet", &pb::AuthRoleGetRequest { role: role_text })
+        }
+        19 => DiffCall { rpc: "etcdserverpb.Auth/UserList", request: Bytes::new() },
+        20 => DiffCall { rpc: "etcdserverpb.Auth/RoleList", request: Bytes::new() },
+        21 => DiffCall { rpc: "etcdserverpb.Auth/AuthStatus", request: Bytes::new() },
         22 if talk.one_in(3) => {
-            Call { rpc: "etcdserverpb.Auth/AuthDisable", request: Bytes::new() }
+            DiffCall { rpc: "etcdserverpb.Auth/AuthDisable", request: Bytes::new() }
         }
         _ => return enable(),
     };
-    Step::Other(call)
+    DiffStep::Other(call)
 }

@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
 
-use super::call::Call;
-use super::generate::Place;
-use super::peer::{Answer, Peer};
+use super::call::DiffCall;
+use super::generate::WaiterPlace;
+use super::peer::{DiffPeer, PeerAnswer};
 use super::talk::Turn;
 
 /// How long a call may take to take its place or to be answered.
@@ -26,11 +26,11 @@ const REFUSED_WATCHES: [&str; 2] =
 /// and whether it is heard before these are gone would be chance. Also when etcd judged a wait by
 /// the token of another; see `MASKS`.
 pub(super) async fn ask(
-    peers: &mut [Peer; 2],
+    peers: &mut [DiffPeer; 2],
     turn: &Turn,
-    call: &Call,
-    place: &Place,
-) -> Result<Option<[Answer; 2]>> {
+    call: &DiffCall,
+    place: &WaiterPlace,
+) -> Result<Option<[PeerAnswer; 2]>> {
     let keys = peers[0].queue(&place.queue).await?;
     let before: Vec<_> = keys.iter().take_while(|key| **key != place.key).cloned().collect();
     if !before.is_empty() && before.len() < keys.len() {
@@ -71,5 +71,5 @@ pub(super) async fn ask(
     if etcd_waits && answers[1].succeeded && REFUSED_WATCHES.iter().any(refused) {
         return Ok(None);
     }
-    Ok(<[Answer; 2]>::try_from(answers).ok())
+    Ok(<[PeerAnswer; 2]>::try_from(answers).ok())
 }

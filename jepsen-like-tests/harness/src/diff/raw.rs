@@ -10,7 +10,7 @@ use tonic::{Request, Status, Streaming};
 
 /// Which messages of the answer are wanted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Wanted {
+pub(crate) enum WantedMessages {
     /// The answer is one message.
     One,
     /// The first of a stream.
@@ -20,24 +20,24 @@ pub(crate) enum Wanted {
 }
 
 #[derive(Debug, Clone, Copy, Default)]
-struct Raw;
+struct RawCodec;
 
-impl Codec for Raw {
+impl Codec for RawCodec {
     type Encode = Bytes;
     type Decode = Bytes;
-    type Encoder = Raw;
-    type Decoder = Raw;
+    type Encoder = RawCodec;
+    type Decoder = RawCodec;
 
-    fn encoder(&mut self) -> Raw {
-        Raw
+    fn encoder(&mut self) -> RawCodec {
+        RawCodec
     }
 
-    fn decoder(&mut self) -> Raw {
-        Raw
+    fn decoder(&mut self) -> RawCodec {
+        RawCodec
     }
 }
 
-impl Encoder for Raw {
+impl Encoder for RawCodec {
     type Item = Bytes;
     type Error = Status;
 
@@ -47,7 +47,7 @@ impl Encoder for Raw {
     }
 }
 
-impl Decoder for Raw {
+impl Decoder for RawCodec {
     type Item = Bytes;
     type Error = Status;
 
@@ -63,30 +63,30 @@ pub(crate) async fn ask(
     rpc: &'static str,
     request: Bytes,
     token: Option<&str>,
-    wanted: Wanted,
+    wanted: WantedMessages,
 ) -> Result<Vec<Bytes>, Status> {
     let mut grpc = Grpc::new(channel).max_decoding_message_size(usize::MAX);
     grpc.ready().await.map_err(|error| Status::unknown(error.to_string()))?;
     let path = format!("/{rpc}").parse().map_err(|_| Status::internal("no path"))?;
-    if wanted == Wanted::One {
-        let answer = grpc.unary(with_token(request, token), path, Raw).await?;
+    if wanted == WantedMessages::One {
+        let answer = grpc.unary(with_token(request, token), path, RawCodec).await?;
         return Ok(vec![answer.into_inner()]);
     }
     // A watch is open until the answer is there: etcd ends a stream that its client is done with.
     let open = usize::from(rpc == "etcdserverpb.Watch/Watch");
     let rest = tokio_stream::StreamExt::take(tokio_stream::pending(), open);
     let requests = tokio_stream::StreamExt::chain(tokio_stream::once(request), rest);
-    let answers = grpc.streaming(with_token(requests, token), path, Raw).await?;
+    let answers = grpc.streaming(with_token(requests, token), path, RawCodec).await?;
     let mut answers: Streaming<Bytes> = answers.into_inner();
     let mut all = Vec::new();
     while let Some(answer) = answers.message().await? {
         all.push(answer);
-        if wanted == Wanted::First {
+        if wanted == WantedMessages::First {
             return Ok(all);
         }
     }
     match wanted {
-        Wanted::First => Err(Status::unknown("the stream ended without an answer")),
+        WantedMessages::First => Err(Status::unknown("the stream ended without an answer")),
         _ => Ok(all),
     }
 }

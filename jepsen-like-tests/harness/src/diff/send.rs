@@ -12,12 +12,12 @@ use sha2::{Digest as _, Sha256};
 use tonic::Status;
 use tonic::transport::Channel;
 
-use super::call::{self, Call};
+use super::call::{self, DiffCall};
 use super::masked;
 use super::names::Names;
-use super::raw::{self, Wanted};
+use super::raw::{self, WantedMessages};
 use crate::gateway::compare::head;
-use crate::gateway::http::{self, Open};
+use crate::gateway::http::{self, OpenResponse};
 use crate::process;
 
 /// Where a call goes to.
@@ -32,7 +32,7 @@ pub(super) enum To {
 /// One call to one member.
 #[derive(Debug)]
 pub(super) struct Letter {
-    pub(super) call: Call,
+    pub(super) call: DiffCall,
     pub(super) to: To,
     pub(super) token: Option<String>,
 }
@@ -41,7 +41,7 @@ pub(super) struct Letter {
 #[derive(Debug, Clone)]
 pub(super) enum Reply {
     Grpc(Result<Vec<Bytes>, Status>),
-    Json(http::Answer),
+    Json(http::GatewayAnswer),
     /// The first line of a stream.
     Line(String),
     /// No answer of HTTP.
@@ -54,7 +54,7 @@ impl Letter {
         let wanted = wanted(self.call.rpc);
         let (url, path, body) = match self.to {
             To::Grpc(url, mut channel) => {
-                if wanted == Wanted::First {
+                if wanted == WantedMessages::First {
                     // The rest is never read, and our HTTP/2 counts what is not: the hundredth such
                     // call would end the connection of all.
                     channel = match process::dial(&url).await {
@@ -71,7 +71,7 @@ impl Letter {
         let headers =
             self.token.map(|token| format!("Authorization: {token}\r\n")).unwrap_or_default();
         // A renewal's stream ends with its one request; those of the others stay open.
-        if wanted == Wanted::First && !path.ends_with("keepalive") {
+        if wanted == WantedMessages::First && !path.ends_with("keepalive") {
             return match first(&url, path, &headers, &body).await {
                 Ok(line) => Reply::Line(line),
                 Err(error) => Reply::Broken(format!("{error:#}")),
@@ -85,34 +85,34 @@ impl Letter {
 }
 
 async fn first(url: &str, path: &str, headers: &str, body: &str) -> Result<String> {
-    Open::post(url, path, headers, body).await?.next().await
+    OpenResponse::post(url, path, headers, body).await?.next().await
 }
 
-fn wanted(rpc: &str) -> Wanted {
+fn wanted(rpc: &str) -> WantedMessages {
     match rpc {
-        "etcdserverpb.KV/RangeStream" | "etcdserverpb.Maintenance/Snapshot" => Wanted::All,
+        "etcdserverpb.KV/RangeStream" | "etcdserverpb.Maintenance/Snapshot" => WantedMessages::All,
         "etcdserverpb.Watch/Watch"
         | "etcdserverpb.Lease/LeaseKeepAlive"
-        | "v3electionpb.Election/Observe" => Wanted::First,
-        _ => Wanted::One,
+        | "v3electionpb.Election/Observe" => WantedMessages::First,
+        _ => WantedMessages::One,
     }
 }
 
 /// An answer as text, and the message that it was when it was none of an error.
 #[derive(Debug)]
-pub(super) struct Read {
+pub(super) struct DecodedAnswer {
     pub(super) text: String,
     pub(super) message: Option<Bytes>,
     pub(super) revision: i64,
 }
 
-impl Read {
+impl DecodedAnswer {
     fn only(text: String) -> Self {
         Self { text, message: None, revision: 0 }
     }
 
     /// Reads an answer to the call as the side with these names gave it.
-    pub(super) fn new(call: &Call, reply: Reply, names: &Names) -> Result<Self> {
+    pub(super) fn new(call: &DiffCall, reply: Reply, names: &Names) -> Result<Self> {
         match reply {
             Reply::Grpc(Err(status)) => {
                 Ok(Self::only(format!("error {:?}: {}", status.code(), status.message())))
@@ -127,7 +127,7 @@ impl Read {
         }
     }
 
-    fn message(call: &Call, message: Bytes, names: &Names) -> Result<Self> {
+    fn message(call: &DiffCall, message: Bytes, names: &Names) -> Result<Self> {
         let Ok(method) = call::method(call.rpc) else {
             return Ok(Self { text: format!("{message:?}"), message: Some(message), revision: 0 });
         };
@@ -137,8 +137,8 @@ impl Read {
     }
 
     /// The answer of the gateway to a call that is no stream, or to one that has ended.
-    fn json(call: &Call, answer: &http::Answer, names: &Names) -> Result<Self> {
-        let is_stream = wanted(call.rpc) != Wanted::One;
+    fn json(call: &DiffCall, answer: &http::GatewayAnswer, names: &Names) -> Result<Self> {
+        let is_stream = wanted(call.rpc) != WantedMessages::One;
         if is_stream && answer.code == 200 && call.rpc.ends_with("/Snapshot") {
             let lines: Vec<_> = answer.body.lines().map(|line| of_line(call, line)).collect();
             let read = Self::snapshot(&lines.into_iter().collect::<Result<Vec<_>>>()?)?;
@@ -161,7 +161,7 @@ impl Read {
         Ok(Self { text: texts.join("\n"), message, revision: at })
     }
 
-    fn line(call: &Call, line: &str, names: &Names) -> Result<Self> {
+    fn line(call: &DiffCall, line: &str, names: &Names) -> Result<Self> {
         let value: Value = serde_json::from_str(line)?;
         let result = &value["result"];
         let (message, at) = (read(call, result).ok(), revision(result));
@@ -187,12 +187,12 @@ impl Read {
     }
 }
 
-fn of_line(call: &Call, line: &str) -> Result<Bytes> {
+fn of_line(call: &DiffCall, line: &str) -> Result<Bytes> {
     let value: Value = serde_json::from_str(line)?;
     read(call, &value["result"])
 }
 
-fn read(call: &Call, value: &Value) -> Result<Bytes> {
+fn read(call: &DiffCall, value: &Value) -> Result<Bytes> {
     let message = call::read(call::method(call.rpc)?.output(), value)?;
     Ok(message.encode_to_vec().into())
 }
@@ -215,7 +215,7 @@ fn revision(value: &Value) -> i64 {
     revision.and_then(Value::as_str).and_then(|text| text.parse().ok()).unwrap_or(0)
 }
 
-fn text(call: &Call, mut value: Value, names: &Names) -> Result<String> {
+fn text(call: &DiffCall, mut value: Value, names: &Names) -> Result<String> {
     names.put(&mut value);
     masked::mask(call.rpc, &mut value);
     if call.rpc == "etcdserverpb.KV/Range" {

@@ -9,11 +9,11 @@ use proto::etcdserverpb::{
 };
 use proto::v3electionpb::LeaderRequest;
 
-use super::call::Call;
+use super::call::DiffCall;
 
 /// One step of the conversation.
 #[derive(Debug, Clone)]
-pub enum Step {
+pub enum DiffStep {
     /// `KV.Range`.
     Range(RangeRequest),
     /// `KV.Put`.
@@ -43,10 +43,10 @@ pub enum Step {
     /// `KV.RangeStream`, its pieces merged.
     RangeStream(RangeRequest),
     /// Any other call.
-    Other(Call),
+    Other(DiffCall),
     /// A call that may wait until those before it in its queue are gone: the queue's name, and
     /// the place that the call takes.
-    Queue(Call, Place),
+    Queue(DiffCall, WaiterPlace),
     /// `Election.Observe`, if somebody leads.
     Observe(LeaderRequest),
     /// `Auth.Authenticate` of a user with a password.
@@ -57,7 +57,7 @@ pub enum Step {
 
 /// A place in the queue of a lock or an election.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Place {
+pub struct WaiterPlace {
     /// What the keys of the whole queue begin with.
     pub queue: Vec<u8>,
     /// The key of this place.
@@ -79,37 +79,41 @@ pub enum Move {
     ToNext,
 }
 
-impl Step {
+impl DiffStep {
     /// The one call that the step consists of; `None` where it is more, or a stream.
     #[must_use]
-    pub fn call(&self) -> Option<Call> {
+    pub fn call(&self) -> Option<DiffCall> {
         Some(match self {
-            Step::Range(request) => Call::new("etcdserverpb.KV/Range", request),
-            Step::Put(request) => Call::new("etcdserverpb.KV/Put", request),
-            Step::Delete(request) => Call::new("etcdserverpb.KV/DeleteRange", request),
-            Step::Txn(request) => Call::new("etcdserverpb.KV/Txn", request),
-            Step::Compact(request) => Call::new("etcdserverpb.KV/Compact", request),
-            Step::RangeStream(request) => Call::new("etcdserverpb.KV/RangeStream", request),
-            Step::Grant(request) => Call::new("etcdserverpb.Lease/LeaseGrant", request),
-            Step::Revoke(request) => Call::new("etcdserverpb.Lease/LeaseRevoke", request),
-            Step::TimeToLive(request) => Call::new("etcdserverpb.Lease/LeaseTimeToLive", request),
-            Step::Leases => Call::new("etcdserverpb.Lease/LeaseLeases", &LeaseLeasesRequest {}),
-            Step::KeepAlive(id) => {
+            DiffStep::Range(request) => DiffCall::new("etcdserverpb.KV/Range", request),
+            DiffStep::Put(request) => DiffCall::new("etcdserverpb.KV/Put", request),
+            DiffStep::Delete(request) => DiffCall::new("etcdserverpb.KV/DeleteRange", request),
+            DiffStep::Txn(request) => DiffCall::new("etcdserverpb.KV/Txn", request),
+            DiffStep::Compact(request) => DiffCall::new("etcdserverpb.KV/Compact", request),
+            DiffStep::RangeStream(request) => DiffCall::new("etcdserverpb.KV/RangeStream", request),
+            DiffStep::Grant(request) => DiffCall::new("etcdserverpb.Lease/LeaseGrant", request),
+            DiffStep::Revoke(request) => DiffCall::new("etcdserverpb.Lease/LeaseRevoke", request),
+            DiffStep::TimeToLive(request) => {
+                DiffCall::new("etcdserverpb.Lease/LeaseTimeToLive", request)
+            }
+            DiffStep::Leases => {
+                DiffCall::new("etcdserverpb.Lease/LeaseLeases", &LeaseLeasesRequest {})
+            }
+            DiffStep::KeepAlive(id) => {
                 let request = LeaseKeepAliveRequest { id: *id };
-                Call::new("etcdserverpb.Lease/LeaseKeepAlive", &request)
+                DiffCall::new("etcdserverpb.Lease/LeaseKeepAlive", &request)
             }
-            Step::HashKv(revision) => {
+            DiffStep::HashKv(revision) => {
                 let request = HashKvRequest { revision: *revision };
-                Call::new("etcdserverpb.Maintenance/HashKV", &request)
+                DiffCall::new("etcdserverpb.Maintenance/HashKV", &request)
             }
-            Step::Observe(request) => Call::new("v3electionpb.Election/Observe", request),
-            Step::Login(name, password) => {
+            DiffStep::Observe(request) => DiffCall::new("v3electionpb.Election/Observe", request),
+            DiffStep::Login(name, password) => {
                 let (name, password) = ((*name).to_owned(), password.clone());
                 let request = AuthenticateRequest { name, password };
-                Call::new("etcdserverpb.Auth/Authenticate", &request)
+                DiffCall::new("etcdserverpb.Auth/Authenticate", &request)
             }
-            Step::Other(call) | Step::Queue(call, _) => call.clone(),
-            Step::Watch(..) | Step::Cancel(..) | Step::MoveLeader(_) => return None,
+            DiffStep::Other(call) | DiffStep::Queue(call, _) => call.clone(),
+            DiffStep::Watch(..) | DiffStep::Cancel(..) | DiffStep::MoveLeader(_) => return None,
         })
     }
 
@@ -117,8 +121,8 @@ impl Step {
     #[must_use]
     pub fn rpc(&self) -> &'static str {
         match self {
-            Step::Watch(..) | Step::Cancel(..) => "etcdserverpb.Watch/Watch",
-            Step::MoveLeader(_) => "etcdserverpb.Maintenance/MoveLeader",
+            DiffStep::Watch(..) | DiffStep::Cancel(..) => "etcdserverpb.Watch/Watch",
+            DiffStep::MoveLeader(_) => "etcdserverpb.Maintenance/MoveLeader",
             other => other.call().map_or("", |call| call.rpc),
         }
     }

@@ -21,7 +21,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 use tonic::{Request, Status};
 
-use super::call::{self, Call};
+use super::call::{self, DiffCall};
 use crate::gateway::streams as websocket;
 use crate::process::POLL;
 
@@ -35,11 +35,11 @@ const PROGRESS_AGAIN: Duration = Duration::from_millis(100);
 const IDLE_WATCH: i64 = 1_000_000;
 
 /// What each watch delivered, by watch id, as comparable lines.
-pub(crate) type Delivered = BTreeMap<i64, Vec<String>>;
+pub(crate) type DeliveredLines = BTreeMap<i64, Vec<String>>;
 
 /// How a stream is held.
 #[derive(Debug, Clone)]
-pub(crate) enum Source {
+pub(crate) enum StreamSource {
     /// Over gRPC.
     Grpc(Channel),
     /// As JSON over a WebSocket of the member with this URL.
@@ -47,14 +47,14 @@ pub(crate) enum Source {
 }
 
 /// One stream and what it delivered since it was last taken.
-pub(crate) struct Stream {
+pub(crate) struct DiffStream {
     requests: mpsc::Sender<WatchRequest>,
-    collected: Arc<Mutex<Collected>>,
+    collected: Arc<Mutex<StreamRecord>>,
 }
 
 #[derive(Default)]
-struct Collected {
-    delivered: Delivered,
+struct StreamRecord {
+    delivered: DeliveredLines,
     /// Answers to create requests so far.
     created: usize,
     progress_revision: i64,
@@ -62,12 +62,12 @@ struct Collected {
     ended: Option<String>,
 }
 
-impl Stream {
+impl DiffStream {
     /// Opens a stream with one watch on a key that nobody writes.
     ///
     /// Compat: etcd answers a progress request through one of the stream's watches, so there must
     /// be one.
-    pub(crate) async fn open(source: Source, token: Option<&str>) -> Result<Self> {
+    pub(crate) async fn open(source: StreamSource, token: Option<&str>) -> Result<Self> {
         let stream = Self::without_watches(source, token);
         let key = "nobody writes this".into();
         let idle =
@@ -77,9 +77,9 @@ impl Stream {
     }
 
     /// Opens a stream that has no watch yet.
-    pub(crate) fn without_watches(source: Source, token: Option<&str>) -> Self {
+    pub(crate) fn without_watches(source: StreamSource, token: Option<&str>) -> Self {
         let (requests, outgoing) = mpsc::channel(64);
-        let collected = Arc::new(Mutex::new(Collected::default()));
+        let collected = Arc::new(Mutex::new(StreamRecord::default()));
         let token = token.map(str::to_owned);
         tokio::spawn(collect(source, token, outgoing, Arc::clone(&collected)));
         Self { requests, collected }
@@ -124,11 +124,11 @@ impl Stream {
     }
 
     /// Takes what was delivered since the last time.
-    pub(crate) fn take(&self) -> Delivered {
+    pub(crate) fn take(&self) -> DeliveredLines {
         self.look(|collected| std::mem::take(&mut collected.delivered))
     }
 
-    async fn until(&self, what: &str, mut met: impl FnMut(&Collected) -> bool) -> Result<()> {
+    async fn until(&self, what: &str, mut met: impl FnMut(&StreamRecord) -> bool) -> Result<()> {
         let deadline = Instant::now() + QUIET_DEADLINE;
         while !self.look(|collected| met(collected)) {
             if Instant::now() > deadline {
@@ -146,20 +146,20 @@ impl Stream {
         Ok(self.requests.send(WatchRequest { request_union: Some(request) }).await?)
     }
 
-    fn look<T>(&self, read: impl FnOnce(&mut Collected) -> T) -> T {
+    fn look<T>(&self, read: impl FnOnce(&mut StreamRecord) -> T) -> T {
         read(&mut self.collected.lock().unwrap_or_else(std::sync::PoisonError::into_inner))
     }
 }
 
 async fn collect(
-    source: Source,
+    source: StreamSource,
     token: Option<String>,
     requests: mpsc::Receiver<WatchRequest>,
-    collected: Arc<Mutex<Collected>>,
+    collected: Arc<Mutex<StreamRecord>>,
 ) {
     let end = match source {
-        Source::Grpc(channel) => over_grpc(channel, token, requests, &collected).await,
-        Source::Json(url) => match over_json(&url, token, requests, &collected).await {
+        StreamSource::Grpc(channel) => over_grpc(channel, token, requests, &collected).await,
+        StreamSource::Json(url) => match over_json(&url, token, requests, &collected).await {
             Ok(()) => Status::ok("the server closed it"),
             Err(error) => Status::unknown(format!("{error:#}")),
         },
@@ -167,7 +167,7 @@ async fn collect(
     lock(&collected).ended = Some(format!("{:?}: {}", end.code(), end.message()));
 }
 
-fn lock(collected: &Mutex<Collected>) -> std::sync::MutexGuard<'_, Collected> {
+fn lock(collected: &Mutex<StreamRecord>) -> std::sync::MutexGuard<'_, StreamRecord> {
     collected.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
 }
 
@@ -175,7 +175,7 @@ async fn over_grpc(
     channel: Channel,
     token: Option<String>,
     requests: mpsc::Receiver<WatchRequest>,
-    collected: &Mutex<Collected>,
+    collected: &Mutex<StreamRecord>,
 ) -> Status {
     let mut client = WatchClient::new(channel).max_decoding_message_size(usize::MAX);
     let mut requests = Request::new(ReceiverStream::new(requests));
@@ -202,7 +202,7 @@ async fn over_json(
     url: &str,
     token: Option<String>,
     mut requests: mpsc::Receiver<WatchRequest>,
-    collected: &Mutex<Collected>,
+    collected: &Mutex<StreamRecord>,
 ) -> Result<()> {
     let mut socket = websocket::socket(url, "/v3/watch", token.as_deref()).await?;
     let method = call::method("etcdserverpb.Watch/Watch")?;
@@ -210,7 +210,7 @@ async fn over_json(
         tokio::select! {
             request = requests.recv() => {
                 let Some(request) = request else { return Ok(()) };
-                let call = Call::new("etcdserverpb.Watch/Watch", &request);
+                let call = DiffCall::new("etcdserverpb.Watch/Watch", &request);
                 let request = call::value(&call::decoded(method.input(), &call.request)?)?;
                 websocket::send(&mut socket, request.to_string()).await?;
             }
@@ -228,7 +228,7 @@ async fn over_json(
     }
 }
 
-fn note(collected: &mut Collected, answer: &WatchResponse, events: Vec<String>) {
+fn note(collected: &mut StreamRecord, answer: &WatchResponse, events: Vec<String>) {
     let bare = answer.events.is_empty() && !answer.created && !answer.canceled;
     if bare && answer.watch_id == -1 {
         let revision = answer.header.as_ref().map_or(0, |header| header.revision);

@@ -21,14 +21,14 @@ use proto::v3lockpb::{LockRequest, LockResponse, UnlockRequest};
 use rand::{Rng as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 
-use super::call::{ADDED, Call, MEMBER};
-use super::generate::{Generator, Move, Place, Position, Step};
+use super::call::{ADDED, DiffCall, MEMBER};
+use super::generate::{ConversationPosition, DiffStep, Generator, Move, WaiterPlace};
 use super::people;
-use super::who::{USERS, Who, password};
+use super::who::{CallerKind, USERS, password};
 
 /// What a conversation is held with.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Plan {
+pub struct ConversationPlan {
     /// Members of each cluster: 1 or 3.
     pub members: usize,
     /// Whether authentication is on.
@@ -45,21 +45,21 @@ pub struct Plan {
 #[derive(Debug, Clone)]
 pub struct Turn {
     /// Who asks.
-    pub who: Who,
+    pub who: CallerKind,
     /// The member's number.
     pub member: usize,
     /// What is asked.
-    pub step: Step,
+    pub step: DiffStep,
 }
 
 /// Draws turns from a seed.
 #[derive(Debug)]
 pub struct Talk {
-    plan: Plan,
+    plan: ConversationPlan,
     generator: Generator,
     pub(super) random: ChaCha8Rng,
     /// What comes before anything is drawn.
-    next: VecDeque<(Who, Step)>,
+    next: VecDeque<(CallerKind, DiffStep)>,
     auth_enabled: bool,
     alarms: Vec<(u64, i32)>,
     locks: Vec<Bytes>,
@@ -75,7 +75,7 @@ const QUEUES: [&str; 3] = ["lock", "elect", "f"];
 impl Talk {
     /// The conversation of this seed.
     #[must_use]
-    pub fn new(seed: u64, plan: Plan) -> Self {
+    pub fn new(seed: u64, plan: ConversationPlan) -> Self {
         let next = if plan.auth { people::prelude() } else { VecDeque::new() };
         Self {
             plan,
@@ -99,10 +99,10 @@ impl Talk {
     }
 
     /// The next turn.
-    pub fn turn(&mut self, at: Position) -> Turn {
+    pub fn turn(&mut self, at: ConversationPosition) -> Turn {
         if self.plan.keys_only {
             let member = self.below(self.plan.members);
-            return Turn { who: Who::Nobody, member, step: self.generator.step(at) };
+            return Turn { who: CallerKind::Nobody, member, step: self.generator.step(at) };
         }
         let member = self.below(self.plan.members);
         let (who, step) = match self.next.pop_front() {
@@ -112,12 +112,12 @@ impl Talk {
         Turn { who, member, step }
     }
 
-    fn drawn(&mut self, at: Position) -> (Who, Step) {
+    fn drawn(&mut self, at: ConversationPosition) -> (CallerKind, DiffStep) {
         if !self.alarms.is_empty() && self.one_in(4) {
-            return (Who::User("root"), self.disarm());
+            return (CallerKind::User("root"), self.disarm());
         }
         if self.plan.auth && !self.auth_enabled && self.one_in(10) {
-            return (Who::Nobody, people::enable());
+            return (CallerKind::Nobody, people::enable());
         }
         match self.below(100) {
             0..60 => {
@@ -132,7 +132,7 @@ impl Talk {
             70..75 => (self.administrator(), self.members()),
             75..83 => (self.administrator(), self.maintenance()),
             83..88 => (self.anybody(), self.watch_once()),
-            88..92 => (Who::Nobody, self.login()),
+            88..92 => (CallerKind::Nobody, self.login()),
             _ => {
                 let with_root = self.plan.auth;
                 (self.administrator(), people::administration(self, with_root))
@@ -152,37 +152,37 @@ impl Talk {
         of[self.below(of.len())]
     }
 
-    fn anybody(&mut self) -> Who {
+    fn anybody(&mut self) -> CallerKind {
         if !self.plan.auth {
-            return if self.one_in(30) { Who::Forged } else { Who::Nobody };
+            return if self.one_in(30) { CallerKind::Forged } else { CallerKind::Nobody };
         }
         match self.below(24) {
-            0 => Who::Nobody,
-            1 => Who::Forged,
-            2 => Who::Stale(self.pick(&USERS)),
-            3..12 => Who::User("root"),
-            _ => Who::User(self.pick(&USERS)),
+            0 => CallerKind::Nobody,
+            1 => CallerKind::Forged,
+            2 => CallerKind::Stale(self.pick(&USERS)),
+            3..12 => CallerKind::User("root"),
+            _ => CallerKind::User(self.pick(&USERS)),
         }
     }
 
-    fn administrator(&mut self) -> Who {
-        if self.plan.auth && !self.one_in(6) { Who::User("root") } else { self.anybody() }
+    fn administrator(&mut self) -> CallerKind {
+        if self.plan.auth && !self.one_in(6) { CallerKind::User("root") } else { self.anybody() }
     }
 
-    fn asking_for(&mut self, step: &Step) -> Who {
+    fn asking_for(&mut self, step: &DiffStep) -> CallerKind {
         match step {
-            Step::Compact(_) | Step::HashKv(_) => self.administrator(),
+            DiffStep::Compact(_) | DiffStep::HashKv(_) => self.administrator(),
             _ => self.anybody(),
         }
     }
 
-    fn login(&mut self) -> Step {
+    fn login(&mut self) -> DiffStep {
         let user = self.pick(&USERS);
         let wrong = self.one_in(6);
-        Step::Login(user, if wrong { "wrong".to_owned() } else { password(user) })
+        DiffStep::Login(user, if wrong { "wrong".to_owned() } else { password(user) })
     }
 
-    fn watch_once(&mut self) -> Step {
+    fn watch_once(&mut self) -> DiffStep {
         let key = self.pick(&["a", "b", "d", "h", "lock"]);
         let create = pb::WatchCreateRequest {
             key: key.into(),
@@ -193,49 +193,49 @@ impl Talk {
         };
         let union = Some(pb::watch_request::RequestUnion::CreateRequest(create));
         let request = pb::WatchRequest { request_union: union };
-        Step::Other(Call::new("etcdserverpb.Watch/Watch", &request))
+        DiffStep::Other(DiffCall::new("etcdserverpb.Watch/Watch", &request))
     }
 
     fn lease(&mut self) -> i64 {
         self.pick(&[1, 2, 3, 4, 5, 6, 7, 8, 9999])
     }
 
-    fn coordination(&mut self) -> Step {
+    fn coordination(&mut self) -> DiffStep {
         let name = self.pick(&QUEUES);
         let lease = self.lease();
         let queue = format!("{name}/").into_bytes();
-        let place = Place { queue, key: format!("{name}/{lease:x}").into_bytes() };
+        let place = WaiterPlace { queue, key: format!("{name}/{lease:x}").into_bytes() };
         match self.below(12) {
             0..3 => {
                 let request = LockRequest { name: name.into(), lease };
-                Step::Queue(Call::new("v3lockpb.Lock/Lock", &request), place)
+                DiffStep::Queue(DiffCall::new("v3lockpb.Lock/Lock", &request), place)
             }
             3 => {
                 let key = match self.below(self.locks.len() + 1) {
                     0 => Bytes::from_static(b"lock/nobody"),
                     number => self.locks[number - 1].clone(),
                 };
-                Step::Other(Call::new("v3lockpb.Lock/Unlock", &UnlockRequest { key }))
+                DiffStep::Other(DiffCall::new("v3lockpb.Lock/Unlock", &UnlockRequest { key }))
             }
             4..7 => {
                 let value = self.pick(&["one", "two", ""]).into();
                 let request = CampaignRequest { name: name.into(), lease, value };
-                Step::Queue(Call::new("v3electionpb.Election/Campaign", &request), place)
+                DiffStep::Queue(DiffCall::new("v3electionpb.Election/Campaign", &request), place)
             }
             7 | 8 => {
                 let value = self.pick(&["three", "four"]).into();
                 let request = ProclaimRequest { leader: self.leader(), value };
-                Step::Other(Call::new("v3electionpb.Election/Proclaim", &request))
+                DiffStep::Other(DiffCall::new("v3electionpb.Election/Proclaim", &request))
             }
             9 => {
                 let request = ResignRequest { leader: self.leader() };
-                Step::Other(Call::new("v3electionpb.Election/Resign", &request))
+                DiffStep::Other(DiffCall::new("v3electionpb.Election/Resign", &request))
             }
             10 => {
                 let request = LeaderRequest { name: name.into() };
-                Step::Other(Call::new("v3electionpb.Election/Leader", &request))
+                DiffStep::Other(DiffCall::new("v3electionpb.Election/Leader", &request))
             }
-            _ => Step::Observe(LeaderRequest { name: name.into() }),
+            _ => DiffStep::Observe(LeaderRequest { name: name.into() }),
         }
     }
 
@@ -261,12 +261,12 @@ impl Talk {
         format!("http://127.0.0.1:{}", self.urls_drawn)
     }
 
-    fn members(&mut self) -> Step {
+    fn members(&mut self) -> DiffStep {
         let url = self.peer_url();
-        Step::Other(match self.below(12) {
+        DiffStep::Other(match self.below(12) {
             0..3 => {
                 let request = pb::MemberListRequest { linearizable: self.one_in(2) };
-                Call::new("etcdserverpb.Cluster/MemberList", &request)
+                DiffCall::new("etcdserverpb.Cluster/MemberList", &request)
             }
             3..6 => {
                 let peer_urls = match self.below(8) {
@@ -278,26 +278,29 @@ impl Talk {
                     _ => vec![url],
                 };
                 let request = pb::MemberAddRequest { peer_urls, is_learner: true };
-                Call::new("etcdserverpb.Cluster/MemberAdd", &request)
+                DiffCall::new("etcdserverpb.Cluster/MemberAdd", &request)
             }
             6 | 7 => {
                 let id = self.pick(&[ADDED, ADDED, ADDED, 12_345]);
-                Call::new("etcdserverpb.Cluster/MemberRemove", &pb::MemberRemoveRequest { id })
+                DiffCall::new("etcdserverpb.Cluster/MemberRemove", &pb::MemberRemoveRequest { id })
             }
             8 | 9 => {
                 let id = self.pick(&[ADDED, ADDED, 12_345]);
                 let request = pb::MemberUpdateRequest { id, peer_urls: vec![url] };
-                Call::new("etcdserverpb.Cluster/MemberUpdate", &request)
+                DiffCall::new("etcdserverpb.Cluster/MemberUpdate", &request)
             }
             _ => {
                 let id = self.pick(&[ADDED, ADDED, MEMBER, 12_345]);
-                Call::new("etcdserverpb.Cluster/MemberPromote", &pb::MemberPromoteRequest { id })
+                DiffCall::new(
+                    "etcdserverpb.Cluster/MemberPromote",
+                    &pb::MemberPromoteRequest { id },
+                )
             }
         })
     }
 
-    fn maintenance(&mut self) -> Step {
-        let bare = |rpc| Step::Other(Call { rpc, request: Bytes::new() });
+    fn maintenance(&mut self) -> DiffStep {
+        let bare = |rpc| DiffStep::Other(DiffCall { rpc, request: Bytes::new() });
         match self.below(20) {
             0..4 => bare("etcdserverpb.Maintenance/Status"),
             4..7 => self.alarm(),
@@ -307,7 +310,7 @@ impl Talk {
             12..14 => self.downgrade(),
             14 => bare("etcdserverpb.Auth/AuthStatus"),
             15 => bare("grpc.health.v1.Health/Check"),
-            _ => Step::MoveLeader(self.pick(&[
+            _ => DiffStep::MoveLeader(self.pick(&[
                 Move::NotLeading,
                 Move::ToItself,
                 Move::ToNobody,
@@ -317,7 +320,7 @@ impl Talk {
         }
     }
 
-    fn alarm(&mut self) -> Step {
+    fn alarm(&mut self) -> DiffStep {
         let member_id = self.pick(&[0, MEMBER, 12_345]);
         let (action, alarm) = match self.below(12) {
             0 => (1, 1),
@@ -328,18 +331,18 @@ impl Talk {
             _ => (0, self.pick(&[0, 1, 2])),
         };
         let request = pb::AlarmRequest { action, member_id, alarm };
-        Step::Other(Call::new("etcdserverpb.Maintenance/Alarm", &request))
+        DiffStep::Other(DiffCall::new("etcdserverpb.Maintenance/Alarm", &request))
     }
 
-    fn disarm(&mut self) -> Step {
+    fn disarm(&mut self) -> DiffStep {
         let number = self.below(self.alarms.len());
         let (member_id, alarm) = self.alarms[number];
         let request = pb::AlarmRequest { action: 2, member_id, alarm };
-        Step::Other(Call::new("etcdserverpb.Maintenance/Alarm", &request))
+        DiffStep::Other(DiffCall::new("etcdserverpb.Maintenance/Alarm", &request))
     }
 
     /// Never one that is begun: it would change versions at a time of its own.
-    fn downgrade(&mut self) -> Step {
+    fn downgrade(&mut self) -> DiffStep {
         let (action, versions): (_, &[&str]) = match self.below(4) {
             0 => (1, &["3.5.0", "x", "", "3.8.0"]),
             1 => (2, &["", "3.6.0"]),
@@ -347,17 +350,18 @@ impl Talk {
         };
         let version = self.pick(versions).to_owned();
         let request = pb::DowngradeRequest { action, version };
-        Step::Other(Call::new("etcdserverpb.Maintenance/Downgrade", &request))
+        DiffStep::Other(DiffCall::new("etcdserverpb.Maintenance/Downgrade", &request))
     }
 
     /// Learns from what both answered.
-    pub fn heard(&mut self, step: &Step, message: Option<&Bytes>) {
+    pub fn heard(&mut self, step: &DiffStep, message: Option<&Bytes>) {
         let (Some(call), Some(message)) = (step.call(), message) else { return };
         match call.rpc {
             "etcdserverpb.Auth/AuthEnable" => {
                 self.auth_enabled = true;
                 for user in USERS {
-                    self.next.push_back((Who::Nobody, Step::Login(user, password(user))));
+                    self.next
+                        .push_back((CallerKind::Nobody, DiffStep::Login(user, password(user))));
                 }
             }
             "etcdserverpb.Cluster/MemberAdd" => {
@@ -372,7 +376,8 @@ impl Talk {
             "etcdserverpb.Auth/AuthDisable" => self.auth_enabled = false,
             // What root had before is refused now, and root does most of what is done.
             "etcdserverpb.Auth/UserChangePassword" => {
-                self.next.push_back((Who::Nobody, Step::Login("root", password("root"))));
+                self.next
+                    .push_back((CallerKind::Nobody, DiffStep::Login("root", password("root"))));
             }
             "v3lockpb.Lock/Lock" => {
                 let lock = LockResponse::decode(message.clone()).unwrap_or_default();
@@ -397,11 +402,13 @@ impl Talk {
 }
 
 /// Compat: what etcd permits of a range that ends before it begins is chance; see `MASKS`.
-fn put_upright(step: &mut Step) {
+fn put_upright(step: &mut DiffStep) {
     match step {
-        Step::Range(range) | Step::RangeStream(range) => upright(&range.key, &mut range.range_end),
-        Step::Delete(delete) => upright(&delete.key, &mut delete.range_end),
-        Step::Txn(txn) => put_txn_upright(txn),
+        DiffStep::Range(range) | DiffStep::RangeStream(range) => {
+            upright(&range.key, &mut range.range_end)
+        }
+        DiffStep::Delete(delete) => upright(&delete.key, &mut delete.range_end),
+        DiffStep::Txn(txn) => put_txn_upright(txn),
         _ => {}
     }
 }
@@ -439,9 +446,9 @@ mod tests {
     /// What no conversation asks for, with the reason.
     const NEVER: &[(&str, &str)] = &[];
 
-    fn drawn(plan: Plan) -> BTreeSet<String> {
+    fn drawn(plan: ConversationPlan) -> BTreeSet<String> {
         let mut talk = Talk::new(super::super::STANDARD_SEED, plan);
-        let at = Position { revision: 40, compacted: 10 };
+        let at = ConversationPosition { revision: 40, compacted: 10 };
         (0..super::super::STANDARD_REQUESTS).map(|_| talk.turn(at).step.rpc().to_owned()).collect()
     }
 
@@ -449,7 +456,8 @@ mod tests {
     fn a_standard_run_asks_for_every_rpc_of_the_descriptors() {
         let mut asked = BTreeSet::new();
         for auth in [false, true] {
-            let plan = Plan { members: 3, auth, json: false, keys_only: false, trace: false };
+            let plan =
+                ConversationPlan { members: 3, auth, json: false, keys_only: false, trace: false };
             asked.extend(drawn(plan));
         }
         let never = |rpc: &str| NEVER.iter().any(|(known, _)| *known == rpc);
@@ -461,9 +469,15 @@ mod tests {
     #[test]
     fn the_same_seed_draws_the_same_turns() {
         let draw = |seed| {
-            let plan = Plan { members: 3, auth: true, json: false, keys_only: false, trace: false };
+            let plan = ConversationPlan {
+                members: 3,
+                auth: true,
+                json: false,
+                keys_only: false,
+                trace: false,
+            };
             let mut talk = Talk::new(seed, plan);
-            let at = Position { revision: 40, compacted: 10 };
+            let at = ConversationPosition { revision: 40, compacted: 10 };
             (0..300).map(|_| format!("{:?}", talk.turn(at))).collect::<Vec<_>>()
         };
         assert_eq!(draw(7), draw(7));

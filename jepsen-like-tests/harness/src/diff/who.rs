@@ -7,7 +7,7 @@ pub(crate) const USERS: [&str; 4] = ["root", "ann", "bob", "eve"];
 
 /// Who asks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Who {
+pub enum CallerKind {
     /// Without a token.
     Nobody,
     /// With a token that nobody gave.

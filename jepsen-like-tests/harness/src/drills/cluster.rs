@@ -21,9 +21,9 @@ use crate::rounds::RECOVERY_DEADLINE;
 
 /// Log that is kept for a member that lags, in entries: few, so that a snapshot is soon needed.
 const KEPT_ENTRIES: u32 = 50;
-/// One value of [`Cluster::write_much`], in bytes.
+/// One value of [`DrillCluster::write_much`], in bytes.
 const MUCH_BYTES: usize = 1 << 20;
-/// Writes of [`Cluster::write_much`]: together more than a member applies between two flushes.
+/// Writes of [`DrillCluster::write_much`]: together more than a member applies between two flushes.
 const MUCH_WRITES: usize = 72;
 /// How long a flush of the state and the cut of the log after it may take.
 const CUT_DEADLINE: Duration = Duration::from_secs(30);
@@ -40,20 +40,21 @@ struct Site {
 }
 
 /// The members there are.
-pub(super) struct Cluster {
+pub(super) struct DrillCluster {
     program: PathBuf,
     folder: PathBuf,
     sites: Vec<Site>,
     made: usize,
 }
 
-impl Cluster {
+impl DrillCluster {
     /// Three fresh members that serve.
     pub(super) async fn start(programs: &Programs, folder: &Path) -> Result<Self> {
         let (program, folder) = (programs.engram.clone(), folder.to_owned());
         let mut cluster = Self { program, folder, sites: Vec::new(), made: 0 };
-        let places = (0..3).map(|_| Place::draw(&mut cluster.made)).collect::<Result<Vec<_>>>()?;
-        let founders = places.iter().map(Place::founder).collect::<Vec<_>>().join(",");
+        let places =
+            (0..3).map(|_| MemberSite::draw(&mut cluster.made)).collect::<Result<Vec<_>>>()?;
+        let founders = places.iter().map(MemberSite::founder).collect::<Vec<_>>().join(",");
         for place in places {
             let mut site = place.site(&cluster, &founders, "new");
             site.member.start()?;
@@ -100,7 +101,7 @@ impl Cluster {
 
     /// Adds a fresh member, starts it, and waits until it votes and serves.
     pub(super) async fn add(&mut self, asked: usize, is_learner: bool) -> Result<()> {
-        let place = Place::draw(&mut self.made)?;
+        let place = MemberSite::draw(&mut self.made)?;
         let request = pb::MemberAddRequest { peer_urls: vec![place.peer_url.clone()], is_learner };
         let mut client = ClusterClient::new(self.channel(asked).await?);
         let deadline = Instant::now() + RECOVERY_DEADLINE;
@@ -235,13 +236,13 @@ impl Cluster {
 }
 
 /// Where a fresh member will be.
-struct Place {
+struct MemberSite {
     name: String,
     client_url: String,
     peer_url: String,
 }
 
-impl Place {
+impl MemberSite {
     fn draw(made: &mut usize) -> Result<Self> {
         let ports = process::free_ports(2)?;
         let name = format!("m{made}");
@@ -254,7 +255,7 @@ impl Place {
         format!("{}={}", self.name, self.peer_url)
     }
 
-    fn site(self, cluster: &Cluster, initial_cluster: &str, state: &str) -> Site {
+    fn site(self, cluster: &DrillCluster, initial_cluster: &str, state: &str) -> Site {
         let Self { name, client_url, peer_url } = self;
         let arguments = vec![
             "server".to_owned(),

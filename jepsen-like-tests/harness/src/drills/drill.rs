@@ -11,8 +11,8 @@ use anyhow::{Result, ensure};
 use rand::Rng;
 use rand_chacha::ChaCha8Rng;
 
-use super::cluster::Cluster;
-use crate::rounds::client::Load;
+use super::cluster::DrillCluster;
+use crate::rounds::client::RoundLoad;
 use crate::rounds::{acknowledged, writes_again};
 
 /// Members there are at least between two drills.
@@ -118,9 +118,9 @@ impl Drill {
     /// Does it; returns when all members serve again.
     pub(super) async fn carry_out(
         self,
-        cluster: &mut Cluster,
+        cluster: &mut DrillCluster,
         random: &mut ChaCha8Rng,
-        load: &Load,
+        load: &RoundLoad,
     ) -> Result<()> {
         let leader = cluster.leader().await?;
         let others = cluster.size() - 1;
@@ -158,7 +158,7 @@ impl Drill {
     }
 }
 
-async fn kill(cluster: &mut Cluster, at: usize, load: &Load) -> Result<()> {
+async fn kill(cluster: &mut DrillCluster, at: usize, load: &RoundLoad) -> Result<()> {
     cluster.kill(at)?;
     writes_again(load).await?;
     acknowledged(load, load.acknowledged() + 50, "while a member is away").await?;

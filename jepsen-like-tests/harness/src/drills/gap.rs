@@ -9,7 +9,7 @@ use anyhow::Result;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-use crate::rounds::client::Load;
+use crate::rounds::client::RoundLoad;
 
 /// Time between two looks at the load's counter: how exact the answer is.
 const LOOK: Duration = Duration::from_millis(2);
@@ -22,7 +22,7 @@ pub(super) struct GapMeter {
 
 impl GapMeter {
     /// Begins to look at the load's acknowledged writes.
-    pub(super) fn start(load: &Arc<Load>) -> Self {
+    pub(super) fn start(load: &Arc<RoundLoad>) -> Self {
         let (stop, stopped) = watch::channel(false);
         Self { stop, task: tokio::spawn(measure(Arc::clone(load), stopped)) }
     }
@@ -34,7 +34,7 @@ impl GapMeter {
     }
 }
 
-async fn measure(load: Arc<Load>, stopped: watch::Receiver<bool>) -> Duration {
+async fn measure(load: Arc<RoundLoad>, stopped: watch::Receiver<bool>) -> Duration {
     let (mut longest, mut last, mut since) = (Duration::ZERO, load.acknowledged(), Instant::now());
     while !*stopped.borrow() {
         crate::pause::pause(LOOK).await;

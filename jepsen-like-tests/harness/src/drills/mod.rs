@@ -27,10 +27,10 @@ pub use drill::Drill;
 
 use crate::access::ClientAccess;
 use crate::process::Programs;
-use crate::rounds::client::{self, Load};
-use crate::rounds::watcher::Watcher;
+use crate::rounds::client::{self, RoundLoad};
+use crate::rounds::watcher::RoundsWatcher;
 use crate::rounds::{Summary, acknowledged, verdict};
-use cluster::Cluster;
+use cluster::DrillCluster;
 use gap::GapMeter;
 
 /// Clients that load the cluster, spread over the members there are when a drill begins.
@@ -41,7 +41,7 @@ const WRITES_AROUND_DRILL: u64 = 60;
 
 /// Runs `drills` drills on one cluster in `folder`, drawn from `seed`.
 pub async fn run(programs: &Programs, folder: &Path, seed: u64, drills: u64) -> Result<Summary> {
-    let mut cluster = Cluster::start(programs, folder).await?;
+    let mut cluster = DrillCluster::start(programs, folder).await?;
     let mut random = ChaCha8Rng::seed_from_u64(seed);
     let mut summary = Summary::default();
     for number in 0..drills {
@@ -65,7 +65,7 @@ pub async fn run(programs: &Programs, folder: &Path, seed: u64, drills: u64) -> 
 }
 
 async fn one_drill(
-    cluster: &mut Cluster,
+    cluster: &mut DrillCluster,
     random: &mut ChaCha8Rng,
     seed: u64,
     number: u64,
@@ -74,9 +74,9 @@ async fn one_drill(
 ) -> Result<(Vec<String>, u128)> {
     let before = cluster.urls();
     let first_revision = verdict::agreed_revision(&before).await? + 1;
-    let watch = |url: &String| (url.clone(), Watcher::start(url.clone(), first_revision));
-    let mut watchers: Vec<(String, Watcher)> = before.iter().map(watch).collect();
-    let load = Arc::new(Load::new(seed, number));
+    let watch = |url: &String| (url.clone(), RoundsWatcher::start(url.clone(), first_revision));
+    let mut watchers: Vec<(String, RoundsWatcher)> = before.iter().map(watch).collect();
+    let load = Arc::new(RoundLoad::new(seed, number));
     let clients = client::start(&load, &ClientAccess::all_plain(&before), CLIENTS)?;
     let meter = GapMeter::start(&load);
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use programs::transcript::script::{self, Section};
-use programs::transcript::{Comparable, Outcome, Side, Transcript};
+use programs::transcript::{Comparable, Transcript, TranscriptOutcome, TranscriptSide};
 use proto::etcdserverpb::MemberListRequest;
 use services::etcdserverpb::cluster_client::ClusterClient;
 
@@ -34,7 +34,7 @@ pub async fn run(
     folder: &Path,
     [etcd, engram]: [&Member; 2],
     only: Option<&str>,
-) -> Result<Outcome> {
+) -> Result<TranscriptOutcome> {
     let sides =
         [side(etcd, folder.join("etcd")).await?, side(engram, folder.join("engram")).await?];
     let mut transcript = Transcript {
@@ -44,7 +44,7 @@ pub async fn run(
         watches_print_first: false,
         accepted: ACCEPTED,
         sides,
-        outcome: Outcome::default(),
+        outcome: TranscriptOutcome::default(),
     };
     for section in script()?.iter().filter(|it| only.is_none_or(|only| it.name.contains(only))) {
         transcript.run(section).await?;
@@ -53,7 +53,7 @@ pub async fn run(
 }
 
 /// A member as etcdctl meets it; its ids are its own.
-async fn side(member: &Member, folder: std::path::PathBuf) -> Result<Side> {
+async fn side(member: &Member, folder: std::path::PathBuf) -> Result<TranscriptSide> {
     let mut client = ClusterClient::new(dial(member.client_url()).await?);
     let list = client.member_list(MemberListRequest::default()).await?.into_inner();
     let header = list.header.context("a member list without a header")?;
@@ -69,7 +69,7 @@ async fn side(member: &Member, folder: std::path::PathBuf) -> Result<Side> {
         ("ETCDCTL_ENDPOINTS".to_owned(), member.client_url().replace("http://", "")),
     ];
     let comparable: Comparable = Box::new(move |line, output| own.comparable(line, output));
-    Ok(Side::new(folder, environment, comparable))
+    Ok(TranscriptSide::new(folder, environment, comparable))
 }
 
 #[cfg(test)]

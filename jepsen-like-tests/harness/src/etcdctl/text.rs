@@ -2,7 +2,7 @@
 //!
 //! Must not know: how it was run.
 
-use programs::transcript::script::Line;
+use programs::transcript::script::ScriptLine;
 
 /// What is a member's own.
 pub(super) struct Own {
@@ -30,7 +30,7 @@ const OWN_NUMBERS: &[&str] = &[
 
 impl Own {
     /// The output, comparable line by line.
-    pub(super) fn comparable(&self, line: &Line, output: &str) -> Vec<String> {
+    pub(super) fn comparable(&self, line: &ScriptLine, output: &str) -> Vec<String> {
         let is = |words: &[&str]| line.words.iter().zip(words).all(|(word, other)| word == other);
         let measures = is(&["endpoint", "status"]) || is(&["endpoint", "health"]);
         let grants = is(&["lease", "grant"]);
@@ -159,9 +159,9 @@ mod tests {
             client_url: "http://127.0.0.1:2379".to_owned(),
             peer_url: "http://127.0.0.1:2380".to_owned(),
         };
-        let line = |words: &str| Line {
+        let line = |words: &str| ScriptLine {
             words: words.split(' ').map(str::to_owned).collect(),
-            ..Line::default()
+            ..ScriptLine::default()
         };
         for (words, output, shown) in [
             (

@@ -5,7 +5,7 @@
 use anyhow::{Context, Result};
 use serde_json::Value;
 
-use super::http::{Answer, ask};
+use super::http::{GatewayAnswer, ask};
 
 /// What is left out of the comparison over HTTP, and why.
 pub const LEFT_OUT: &[(&str, &str)] = &[
@@ -30,13 +30,13 @@ const HEADERS: &[&str] = &[
 ];
 
 /// Both answers when they differ.
-pub(super) fn compared(path: &str, theirs: &Answer, ours: &Answer) -> Option<String> {
+pub(super) fn compared(path: &str, theirs: &GatewayAnswer, ours: &GatewayAnswer) -> Option<String> {
     let (etcd, engram) = (shown(path, theirs), shown(path, ours));
     (etcd != engram).then(|| format!("    etcd:   {etcd}\n    engram: {engram}"))
 }
 
 /// An answer as text that is equal exactly when the answers are.
-fn shown(path: &str, answer: &Answer) -> String {
+fn shown(path: &str, answer: &GatewayAnswer) -> String {
     let text = head(answer);
     let body = match answer.code {
         421 => "…".to_owned(),
@@ -47,7 +47,7 @@ fn shown(path: &str, answer: &Answer) -> String {
 }
 
 /// The code and the headers that clients see.
-pub(crate) fn head(answer: &Answer) -> String {
+pub(crate) fn head(answer: &GatewayAnswer) -> String {
     let mut text = answer.code.to_string();
     for name in HEADERS {
         if let Some(value) = answer.header(name) {
@@ -126,7 +126,8 @@ mod tests {
 
     #[test]
     fn ids_are_no_difference_and_all_else_is() {
-        let answer = |body: &str| Answer { code: 200, headers: Vec::new(), body: body.to_owned() };
+        let answer =
+            |body: &str| GatewayAnswer { code: 200, headers: Vec::new(), body: body.to_owned() };
         let one = answer(r#"{"header":{"cluster_id":"1","revision":"2"},"count":"1"}"#);
         let two = answer(r#"{"header":{"revision":"2","member_id":"5"},"count":"1"}"#);
         assert_eq!(compared("/v3/kv/range", &one, &two), None);

@@ -10,7 +10,7 @@ use hyper::Request;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 
 use super::http::address;
-use super::{Outcome, Pair};
+use super::{GatewayOutcome, UrlPair};
 
 /// A range of the key `foo`, and the same compressed with gzip.
 const RANGE: &[u8] = b"\x0a\x03foo";
@@ -20,14 +20,15 @@ const RANGE_GZIP: &[u8] = &[
 ];
 
 /// A call's name, path, more headers, the flag of its frame, and the message.
-type Row = (&'static str, &'static str, &'static [(&'static str, &'static str)], u8, &'static [u8]);
+type FrameCase =
+    (&'static str, &'static str, &'static [(&'static str, &'static str)], u8, &'static [u8]);
 
 const PATH: &str = "/etcdserverpb.KV/Range";
 
 /// An empty text in field 1.
 const NOTHING: &[u8] = b"\x0a\0";
 
-const ROWS: &[Row] = &[
+const ROWS: &[FrameCase] = &[
     ("plain", PATH, &[], 0, RANGE),
     ("plain, gzip readable", PATH, &[("grpc-accept-encoding", "gzip")], 0, RANGE),
     ("gzip", PATH, &[("grpc-encoding", "gzip")], 1, RANGE_GZIP),
@@ -45,9 +46,9 @@ const ROWS: &[Row] = &[
 ];
 
 /// Compares all rows, and a message above the limit.
-pub(super) async fn run(pair: Pair<'_>, outcome: &mut Outcome) -> Result<()> {
+pub(super) async fn run(pair: UrlPair<'_>, outcome: &mut GatewayOutcome) -> Result<()> {
     let too_large = vec![b'a'; 3 << 20];
-    let large: Row = ("a message above the limit", PATH, &[], 0, &[]);
+    let large: FrameCase = ("a message above the limit", PATH, &[], 0, &[]);
     for row in ROWS.iter().chain([&large]) {
         let message = if row.4.is_empty() { too_large.as_slice() } else { row.4 };
         let (theirs, ours) = tokio::join!(call(pair[0], row, message), call(pair[1], row, message));
@@ -61,7 +62,7 @@ pub(super) async fn run(pair: Pair<'_>, outcome: &mut Outcome) -> Result<()> {
 }
 
 /// Status, message and encoding of one call.
-async fn call(url: &str, row: &Row, message: &[u8]) -> Result<String> {
+async fn call(url: &str, row: &FrameCase, message: &[u8]) -> Result<String> {
     let stream = tokio::net::TcpStream::connect(address(url)).await?;
     let http2 = hyper::client::conn::http2::handshake(TokioExecutor::new(), TokioIo::new(stream));
     let (mut sender, connection) = http2.await?;

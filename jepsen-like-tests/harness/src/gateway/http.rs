@@ -14,14 +14,14 @@ const DEADLINE: Duration = Duration::from_secs(20);
 
 /// One answer.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Answer {
+pub(crate) struct GatewayAnswer {
     pub(crate) code: u16,
     /// Names in lower case.
     pub(crate) headers: Vec<(String, String)>,
     pub(crate) body: String,
 }
 
-impl Answer {
+impl GatewayAnswer {
     pub(crate) fn header(&self, name: &str) -> Option<&str> {
         self.headers.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str())
     }
@@ -41,7 +41,7 @@ pub(crate) async fn ask(
     path: &str,
     headers: &str,
     body: &[u8],
-) -> Result<Answer> {
+) -> Result<GatewayAnswer> {
     let asked = async {
         let mut stream = TcpStream::connect(address(url)).await?;
         let host = if headers.contains("Host:") {
@@ -71,7 +71,7 @@ pub(crate) async fn ask(
     answer.map_err(|_| anyhow!("{method} {path}: no answer"))?.context(path.to_owned())
 }
 
-fn parse(answer: &[u8]) -> Result<Answer> {
+fn parse(answer: &[u8]) -> Result<GatewayAnswer> {
     let text = String::from_utf8_lossy(answer);
     let (head, body) = text.split_once("\r\n\r\n").context("no head")?;
     let mut lines = head.lines();
@@ -81,7 +81,7 @@ fn parse(answer: &[u8]) -> Result<Answer> {
         .filter_map(|line| line.split_once(':'))
         .map(|(name, value)| (name.to_ascii_lowercase(), value.trim().to_owned()))
         .collect();
-    let mut answer = Answer { code, headers, body: body.to_owned() };
+    let mut answer = GatewayAnswer { code, headers, body: body.to_owned() };
     if answer.header("transfer-encoding") == Some("chunked") {
         answer.body = joined(body)?;
     }
@@ -105,12 +105,12 @@ fn joined(mut chunks: &str) -> Result<String> {
 
 /// A request whose answer stays open; it is read line by line. The body is sent whole: Go's server
 /// answers nothing before it has read all of it.
-pub(crate) struct Open {
+pub(crate) struct OpenResponse {
     lines: Lines<BufReader<tokio::net::tcp::OwnedReadHalf>>,
     _sending: tokio::net::tcp::OwnedWriteHalf,
 }
 
-impl Open {
+impl OpenResponse {
     /// Sends the request.
     pub(crate) async fn post(url: &str, path: &str, headers: &str, body: &str) -> Result<Self> {
         let (receiving, mut sending) = TcpStream::connect(address(url)).await?.into_split();
@@ -120,7 +120,7 @@ impl Open {
             body.len()
         );
         sending.write_all(request.as_bytes()).await?;
-        Ok(Open { lines: BufReader::new(receiving).lines(), _sending: sending })
+        Ok(OpenResponse { lines: BufReader::new(receiving).lines(), _sending: sending })
     }
 
     /// The next line that is JSON: sizes of chunks and headers are passed over.

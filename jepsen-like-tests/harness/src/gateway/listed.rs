@@ -5,7 +5,7 @@
 
 use anyhow::Result;
 
-use super::{Outcome, Pair, ask_both, http};
+use super::{GatewayOutcome, UrlPair, ask_both, http};
 
 const PAGE: &str = include_str!("../../../../docs/compatibility/etcd.md");
 
@@ -13,7 +13,7 @@ const PAGE: &str = include_str!("../../../../docs/compatibility/etcd.md");
 const SILENT: &str = "/v3/watch";
 
 /// Asks both.
-pub(super) async fn run(pair: Pair<'_>, outcome: &mut Outcome) -> Result<()> {
+pub(super) async fn run(pair: UrlPair<'_>, outcome: &mut GatewayOutcome) -> Result<()> {
     for path in paths() {
         // Nothing that a service could act on: who has the path reads it, and refuses it.
         if path != SILENT {

@@ -17,7 +17,7 @@ pub(crate) mod streams;
 use anyhow::Result;
 
 use crate::diff::call;
-use crate::diff::generate::{Generator, Position, Step};
+use crate::diff::generate::{ConversationPosition, DiffStep, Generator};
 pub use compare::LEFT_OUT;
 use compare::{compared, revision};
 pub use rows::GUARDED;
@@ -25,14 +25,14 @@ use spell::Speller;
 
 /// How the comparison went.
 #[derive(Debug, Default)]
-pub struct Outcome {
+pub struct GatewayOutcome {
     /// Requests whose answers were equal.
     pub passed: u64,
     /// What differed.
     pub findings: Vec<String>,
 }
 
-impl Outcome {
+impl GatewayOutcome {
     fn add(&mut self, finding: Option<String>) {
         match finding {
             None => self.passed += 1,
@@ -42,13 +42,18 @@ impl Outcome {
 }
 
 /// Two servers' URLs: the real etcd's and ours.
-pub type Pair<'a> = [&'a str; 2];
+pub type UrlPair<'a> = [&'a str; 2];
 
 /// Compares two fresh members, and two with [`GUARDED`] flags.
 ///
 /// *Errors*: only what keeps the run from working; a difference is a finding.
-pub async fn run(plain: Pair<'_>, guarded: Pair<'_>, seed: u64, requests: u64) -> Result<Outcome> {
-    let mut outcome = Outcome::default();
+pub async fn run(
+    plain: UrlPair<'_>,
+    guarded: UrlPair<'_>,
+    seed: u64,
+    requests: u64,
+) -> Result<GatewayOutcome> {
+    let mut outcome = GatewayOutcome::default();
     for (pair, rows) in [(plain, rows::ROWS), (guarded, rows::GUARDED_ROWS)] {
         for (method, path, headers, body) in rows {
             let name = format!("{method} {path} {headers:?} {body}");
@@ -63,9 +68,14 @@ pub async fn run(plain: Pair<'_>, guarded: Pair<'_>, seed: u64, requests: u64) -
 }
 
 /// A seeded conversation over JSON; every fourth body is broken as well.
-async fn converse(pair: Pair<'_>, seed: u64, requests: u64, outcome: &mut Outcome) -> Result<()> {
+async fn converse(
+    pair: UrlPair<'_>,
+    seed: u64,
+    requests: u64,
+    outcome: &mut GatewayOutcome,
+) -> Result<()> {
     let (mut generator, mut speller) = (Generator::new(seed), Speller::new(seed));
-    let mut at = Position { revision: revision(pair[0]).await?, compacted: 0 };
+    let mut at = ConversationPosition { revision: revision(pair[0]).await?, compacted: 0 };
     for number in 0..requests {
         let mut step = generator.step(at);
         by_keys_alone(&mut step);
@@ -81,7 +91,7 @@ async fn converse(pair: Pair<'_>, seed: u64, requests: u64, outcome: &mut Outcom
         let (finding, code) = ask_both(pair, "POST", path, "", body.as_bytes(), &name).await?;
         outcome.add(finding);
         at.revision = revision(pair[0]).await?;
-        if let (Step::Compact(compact), 200) = (&step, code) {
+        if let (DiffStep::Compact(compact), 200) = (&step, code) {
             at.compacted = compact.revision;
         }
     }
@@ -89,21 +99,21 @@ async fn converse(pair: Pair<'_>, seed: u64, requests: u64, outcome: &mut Outcom
 }
 
 /// Equal pairs of another sort come in any order.
-fn by_keys_alone(step: &mut Step) {
-    if let Step::Range(range) = step {
+fn by_keys_alone(step: &mut DiffStep) {
+    if let DiffStep::Range(range) = step {
         range.sort_target = 0;
     }
 }
 
 /// What is left of these might mean something that the two servers need not agree on: a lease
 /// without an id gets any, and see the conversation's own masks.
-fn may_break(step: &Step) -> bool {
-    !matches!(step, Step::Compact(_) | Step::Grant(_) | Step::HashKv(_))
+fn may_break(step: &DiffStep) -> bool {
+    !matches!(step, DiffStep::Compact(_) | DiffStep::Grant(_) | DiffStep::HashKv(_))
 }
 
 /// What differs, if anything, and the real etcd's code.
 async fn ask_both(
-    [etcd, engram]: Pair<'_>,
+    [etcd, engram]: UrlPair<'_>,
     method: &str,
     path: &str,
     headers: &str,

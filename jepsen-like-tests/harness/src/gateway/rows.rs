@@ -3,11 +3,11 @@
 //! Must not know: what the right answer is.
 
 /// Method, path, more headers, body.
-pub(super) type Row = (&'static str, &'static str, &'static str, &'static str);
+pub(super) type GatewayCase = (&'static str, &'static str, &'static str, &'static str);
 
 /// What fresh members are asked.
 #[rustfmt::skip]
-pub(super) const ROWS: &[Row] = &[
+pub(super) const ROWS: &[GatewayCase] = &[
     ("GET", "/health", "", ""),
     ("GET", "/health?serializable=true&exclude=NOSPACE", "", ""),
     ("POST", "/health", "", ""),
@@ -143,7 +143,7 @@ pub const GUARDED: &[&str] = &[
 
 /// What members with those flags are asked.
 #[rustfmt::skip]
-pub(super) const GUARDED_ROWS: &[Row] = &[
+pub(super) const GUARDED_ROWS: &[GatewayCase] = &[
     ("POST", "/v3/kv/range", "", "{\"key\":\"YQ==\"}"),
     ("GET", "/v3/", "", ""),
     ("GET", "/health", "Host: good\r\n", ""),

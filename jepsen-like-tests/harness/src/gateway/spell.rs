@@ -185,7 +185,7 @@ pub(crate) fn base64(bytes: &[u8], url: bool) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::diff::call::{self, Call};
+    use crate::diff::call::{self, DiffCall};
     use proto::etcdserverpb::PutRequest;
 
     #[test]
@@ -201,7 +201,7 @@ mod tests {
         let mut speller = Speller::new(7);
         for lease in [0, 12] {
             let put = PutRequest { key: "a".into(), lease, ..PutRequest::default() };
-            let call = Call::new("etcdserverpb.KV/Put", &put);
+            let call = DiffCall::new("etcdserverpb.KV/Put", &put);
             let input = call::method(call.rpc).expect("it is an RPC").input();
             let put = call::decoded(input, &call.request).expect("it is one");
             for _ in 0..400 {

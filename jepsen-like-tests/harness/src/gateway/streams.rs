@@ -8,8 +8,8 @@ use tokio_tungstenite::tungstenite::Message;
 use tokio_tungstenite::tungstenite::client::IntoClientRequest as _;
 
 use super::compare::{masked, revision};
-use super::http::{Open, address, ask};
-use super::{Outcome, Pair};
+use super::http::{OpenResponse, address, ask};
+use super::{GatewayOutcome, UrlPair};
 
 /// A watch of everything from a revision.
 fn create(from: i64) -> String {
@@ -20,7 +20,7 @@ fn create(from: i64) -> String {
 }
 
 /// Compares both kinds of streams.
-pub(super) async fn run(pair: Pair<'_>, outcome: &mut Outcome) -> Result<()> {
+pub(super) async fn run(pair: UrlPair<'_>, outcome: &mut GatewayOutcome) -> Result<()> {
     let from = revision(pair[0]).await? + 1;
     for url in pair {
         for body in
@@ -76,7 +76,7 @@ fn without_revision(line: &str) -> String {
 }
 
 async fn lines(url: &str, from: i64) -> Result<Vec<String>> {
-    let mut open = Open::post(url, "/v3/watch", "", &create(from)).await?;
+    let mut open = OpenResponse::post(url, "/v3/watch", "", &create(from)).await?;
     let mut events = Events(Vec::new());
     while !events.is_complete() {
         events.take(&open.next().await?)?;

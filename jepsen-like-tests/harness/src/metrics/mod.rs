@@ -11,8 +11,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
 
-use crate::gateway::http::{self, Open};
-use crate::process::{self, Kind, Member, POLL, Programs};
+use crate::gateway::http::{self, OpenResponse};
+use crate::process::{self, Member, POLL, Programs, ServerKind};
 use expressions::{ALERTS, Calm, PANELS, filled};
 use prometheus::{Prometheus, Sample};
 
@@ -21,14 +21,14 @@ const DEADLINE: Duration = Duration::from_secs(40);
 
 /// How it went.
 #[derive(Debug, Default)]
-pub struct Outcome {
+pub struct MetricsOutcome {
     /// Expressions that told what they should.
     pub passed: u64,
     /// Those that did not.
     pub findings: Vec<String>,
 }
 
-impl Outcome {
+impl MetricsOutcome {
     fn add(&mut self, name: &str, wrong: Option<String>) {
         match wrong {
             None => self.passed += 1,
@@ -44,7 +44,7 @@ pub async fn run(
     programs: &Programs,
     folder: &Path,
     prometheus: Option<PathBuf>,
-) -> Result<Outcome> {
+) -> Result<MetricsOutcome> {
     let program = match prometheus {
         Some(program) => program,
         None => programs::cache()?.join("prometheus/usr/bin/prometheus"),
@@ -52,7 +52,7 @@ pub async fn run(
     if !program.is_file() {
         bail!("{} is missing: build/prometheus.sh fetches it", program.display());
     }
-    let mut members = process::cluster(programs, Kind::Engram, folder, 3, &[])?;
+    let mut members = process::cluster(programs, ServerKind::Engram, folder, 3, &[])?;
     for member in &mut members {
         member.start()?;
     }
@@ -61,7 +61,7 @@ pub async fn run(
     }
     let urls: Vec<String> = members.iter().map(|member| member.client_url().to_owned()).collect();
     let prometheus = Prometheus::start(&program, folder, &urls).await?;
-    let mut outcome = Outcome::default();
+    let mut outcome = MetricsOutcome::default();
     let streams = load(&urls).await?;
     look_at_panels(&prometheus, &urls, &mut outcome).await?;
     look_at_alerts(&prometheus, &mut outcome).await?;
@@ -71,11 +71,11 @@ pub async fn run(
 }
 
 /// Streams that stay open beside the requests.
-async fn load(urls: &[String]) -> Result<Vec<Open>> {
+async fn load(urls: &[String]) -> Result<Vec<OpenResponse>> {
     let mut streams = Vec::new();
     for url in urls {
         let watch = r#"{"create_request":{"key":"bG9hZA=="}}"#;
-        streams.push(Open::post(url, "/v3/watch", "", watch).await?);
+        streams.push(OpenResponse::post(url, "/v3/watch", "", watch).await?);
         put(url).await?;
     }
     Ok(streams)
@@ -92,7 +92,7 @@ async fn put(url: &str) -> Result<()> {
 async fn look_at_panels(
     prometheus: &Prometheus,
     urls: &[String],
-    outcome: &mut Outcome,
+    outcome: &mut MetricsOutcome,
 ) -> Result<()> {
     for (title, expression) in PANELS {
         let expression = filled(expression);
@@ -130,7 +130,7 @@ fn says_enough(title: &str, samples: &[Sample], members: usize) -> bool {
     }
 }
 
-async fn look_at_alerts(prometheus: &Prometheus, outcome: &mut Outcome) -> Result<()> {
+async fn look_at_alerts(prometheus: &Prometheus, outcome: &mut MetricsOutcome) -> Result<()> {
     for (name, left, condition, calm) in ALERTS {
         let whole = filled(&format!("{left} {condition}"));
         let fired = prometheus.query(&whole).await?;
@@ -147,7 +147,7 @@ async fn look_at_alerts(prometheus: &Prometheus, outcome: &mut Outcome) -> Resul
 async fn lose_members(
     prometheus: &Prometheus,
     mut members: Vec<Member>,
-    outcome: &mut Outcome,
+    outcome: &mut MetricsOutcome,
 ) -> Result<()> {
     members.remove(2).kill()?;
     fires(prometheus, "etcdMembersDown", outcome).await?;
@@ -156,7 +156,7 @@ async fn lose_members(
     fires(prometheus, "etcdNoLeader", outcome).await
 }
 
-async fn fires(prometheus: &Prometheus, name: &str, outcome: &mut Outcome) -> Result<()> {
+async fn fires(prometheus: &Prometheus, name: &str, outcome: &mut MetricsOutcome) -> Result<()> {
     let alert = ALERTS.iter().find(|alert| alert.0 == name);
     let Some((_, left, condition, _)) = alert else { bail!("no alert is called {name}") };
     let whole = filled(&format!("{left} {condition}"));

@@ -24,7 +24,7 @@ use tokio::task::JoinHandle;
 use tonic::{Request, Status};
 
 use crate::access::{ClientAccess, ClientLine};
-use checkers::history::{Action, Found, Operation, Swapped};
+use checkers::history::{ClientAction, Operation, ReadValue, SwapOutcome};
 
 /// How long a client waits for an answer.
 const ANSWER_DEADLINE: Duration = Duration::from_secs(3);
@@ -33,7 +33,7 @@ const ANSWER_DEADLINE: Duration = Duration::from_secs(3);
 const KEYS: u64 = 12;
 
 /// What the clients of a round share.
-pub(crate) struct Load {
+pub(crate) struct RoundLoad {
     seed: u64,
     round: u64,
     /// What the keys begin with.
@@ -48,7 +48,7 @@ pub(crate) struct Load {
     acknowledged_of_epoch: Mutex<(u64, u64)>,
 }
 
-impl Load {
+impl RoundLoad {
     pub(crate) fn new(seed: u64, round: u64) -> Self {
         Self::below("", seed, round, Instant::now())
     }
@@ -122,22 +122,22 @@ impl Load {
     }
 }
 
-/// Starts the clients; each ends soon after [`Load::stop`] with its operations.
+/// Starts the clients; each ends soon after [`RoundLoad::stop`] with its operations.
 pub(crate) fn start(
-    load: &Arc<Load>,
+    load: &Arc<RoundLoad>,
     endpoints: &[ClientAccess],
     clients: usize,
 ) -> Result<Vec<JoinHandle<Vec<Operation>>>> {
     (0..clients)
         .map(|number| {
             let kv = KvClient::new(endpoints[number % endpoints.len()].line_when_asked()?);
-            Ok(tokio::spawn(Client::new(Arc::clone(load), number).work(kv)))
+            Ok(tokio::spawn(RoundClient::new(Arc::clone(load), number).work(kv)))
         })
         .collect()
 }
 
-struct Client {
-    load: Arc<Load>,
+struct RoundClient {
+    load: Arc<RoundLoad>,
     number: usize,
     random: ChaCha8Rng,
     written: u64,
@@ -145,10 +145,10 @@ struct Client {
 }
 
 /// An answer's revision and what it said.
-pub(crate) type Told = (i64, Action);
+pub(crate) type RoundAnswer = (i64, ClientAction);
 
-impl Client {
-    fn new(load: Arc<Load>, number: usize) -> Self {
+impl RoundClient {
+    fn new(load: Arc<RoundLoad>, number: usize) -> Self {
         let seed = load.seed ^ (load.round << 16) ^ ((number as u64) << 48);
         let random = ChaCha8Rng::seed_from_u64(seed);
         Self { load, number, random, written: 0, operations: Vec::new() }
@@ -176,12 +176,12 @@ impl Client {
             0..3 => (None, read(kv, &key).await),
             3..7 => {
                 let value = self.value();
-                let unknown = Action::Write { value: value.clone() };
+                let unknown = ClientAction::Write { value: value.clone() };
                 (Some(unknown), write(kv, &key, value).await)
             }
             7 => return self.pair(kv, key).await,
             8 => return self.swap(kv, key).await,
-            _ => (Some(Action::Delete { existed: None }), delete(kv, &key).await),
+            _ => (Some(ClientAction::Delete { existed: None }), delete(kv, &key).await),
         };
         self.note(key, invoked_ns, sent_in, unknown, told)
     }
@@ -200,7 +200,7 @@ impl Client {
         let pair = [(key, self.value()), (other, self.value())];
         let told = write_pair(kv, &pair).await;
         for (key, value) in pair {
-            let write = Action::Write { value };
+            let write = ClientAction::Write { value };
             let told = told.clone().map(|revision| (revision, write.clone()));
             self.note(key, invoked_ns, sent_in, Some(write), told);
         }
@@ -210,13 +210,15 @@ impl Client {
     /// Reads, then swaps what was read: two operations.
     async fn swap(&mut self, kv: &mut KvClient<ClientLine>, key: String) -> bool {
         let invoked_ns = self.load.now_ns();
-        let Ok((revision, Action::Read { found })) = read(kv, &key).await else { return false };
-        let action = Action::Read { found: found.clone() };
+        let Ok((revision, ClientAction::Read { found })) = read(kv, &key).await else {
+            return false;
+        };
+        let action = ClientAction::Read { found: found.clone() };
         self.note(key.clone(), invoked_ns, u64::MAX, None, Ok((revision, action)));
         let (sent_in, invoked_ns) = (self.load.epoch.load(Ordering::Acquire), self.load.now_ns());
         let value = self.value();
         let expected = found.as_ref().map(|found| found.value.clone());
-        let unknown = Action::Swap { expected, value: value.clone(), outcome: None };
+        let unknown = ClientAction::Swap { expected, value: value.clone(), outcome: None };
         let told = swap(kv, &key, found, value).await;
         self.note(key, invoked_ns, sent_in, Some(unknown), told)
     }
@@ -231,8 +233,8 @@ impl Client {
         key: String,
         invoked_ns: u64,
         sent_in: u64,
-        unknown: Option<Action>,
-        told: Result<Told, Status>,
+        unknown: Option<ClientAction>,
+        told: Result<RoundAnswer, Status>,
     ) -> bool {
         let client = self.number;
         match (told, unknown) {
@@ -296,39 +298,42 @@ fn revision(header: Option<&ResponseHeader>) -> i64 {
     header.map_or(0, |header| header.revision)
 }
 
-fn found(range: &RangeResponse) -> Option<Found> {
-    range.kvs.first().map(|kv| Found {
+fn found(range: &RangeResponse) -> Option<ReadValue> {
+    range.kvs.first().map(|kv| ReadValue {
         value: String::from_utf8_lossy(&kv.value).into_owned(),
         mod_revision: kv.mod_revision,
     })
 }
 
-pub(crate) async fn read(kv: &mut KvClient<ClientLine>, key: &str) -> Result<Told, Status> {
+pub(crate) async fn read(kv: &mut KvClient<ClientLine>, key: &str) -> Result<RoundAnswer, Status> {
     let request = RangeRequest { key: key.to_owned().into(), ..RangeRequest::default() };
     let answer = kv.range(timed(request)).await?.into_inner();
-    Ok((revision(answer.header.as_ref()), Action::Read { found: found(&answer) }))
+    Ok((revision(answer.header.as_ref()), ClientAction::Read { found: found(&answer) }))
 }
 
 pub(crate) async fn write(
     kv: &mut KvClient<ClientLine>,
     key: &str,
     value: String,
-) -> Result<Told, Status> {
+) -> Result<RoundAnswer, Status> {
     let request = PutRequest {
         key: key.to_owned().into(),
         value: value.clone().into(),
         ..PutRequest::default()
     };
     let answer = kv.put(timed(request)).await?.into_inner();
-    Ok((revision(answer.header.as_ref()), Action::Write { value }))
+    Ok((revision(answer.header.as_ref()), ClientAction::Write { value }))
 }
 
-pub(crate) async fn delete(kv: &mut KvClient<ClientLine>, key: &str) -> Result<Told, Status> {
+pub(crate) async fn delete(
+    kv: &mut KvClient<ClientLine>,
+    key: &str,
+) -> Result<RoundAnswer, Status> {
     let request =
         DeleteRangeRequest { key: key.to_owned().into(), ..DeleteRangeRequest::default() };
     let answer = kv.delete_range(timed(request)).await?.into_inner();
     let existed = Some(answer.deleted == 1);
-    Ok((revision(answer.header.as_ref()), Action::Delete { existed }))
+    Ok((revision(answer.header.as_ref()), ClientAction::Delete { existed }))
 }
 
 /// Puts two keys at once; gives the revision.
@@ -349,9 +354,9 @@ async fn write_pair(
 async fn swap(
     kv: &mut KvClient<ClientLine>,
     key: &str,
-    seen: Option<Found>,
+    seen: Option<ReadValue>,
     value: String,
-) -> Result<Told, Status> {
+) -> Result<RoundAnswer, Status> {
     let mod_revision = seen.as_ref().map_or(0, |found| found.mod_revision);
     let key = bytes::Bytes::copy_from_slice(key.as_bytes());
     let put = PutRequest { key: key.clone(), value: value.clone().into(), ..PutRequest::default() };
@@ -369,14 +374,14 @@ async fn swap(
     };
     let answer = kv.txn(timed(request)).await?.into_inner();
     let outcome = if answer.succeeded {
-        Swapped::Done
+        SwapOutcome::Done
     } else {
         match answer.responses.first().and_then(|operation| operation.response.as_ref()) {
-            Some(OpResponse::ResponseRange(range)) => Swapped::Refused(found(range)),
+            Some(OpResponse::ResponseRange(range)) => SwapOutcome::Refused(found(range)),
             other => return Err(Status::internal(format!("a range was asked for, not {other:?}"))),
         }
     };
     let expected = seen.map(|found| found.value);
     let revision = revision(answer.header.as_ref());
-    Ok((revision, Action::Swap { expected, value, outcome: Some(outcome) }))
+    Ok((revision, ClientAction::Swap { expected, value, outcome: Some(outcome) }))
 }

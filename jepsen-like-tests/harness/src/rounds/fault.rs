@@ -10,7 +10,7 @@ use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use services::etcdserverpb::maintenance_client::MaintenanceClient;
 
-use super::client::Load;
+use super::client::RoundLoad;
 use super::{RECOVERY_DEADLINE, acknowledged};
 use crate::process::{self, Member, POLL};
 
@@ -47,7 +47,7 @@ impl Fault {
 
     /// Installs the fault, waits until writes are acknowledged in spite of it where they can be,
     /// and ends it; returns how long no write was acknowledged.
-    pub(super) async fn strike(self, members: &mut [Member], load: &Load) -> Result<Duration> {
+    pub(super) async fn strike(self, members: &mut [Member], load: &RoundLoad) -> Result<Duration> {
         let leader = leader(members).await?;
         let follower = (leader + 1) % members.len();
         let gap = match self {
@@ -117,7 +117,7 @@ async fn leader(members: &[Member]) -> Result<usize> {
 }
 
 /// How long until the next write is acknowledged that was sent after now.
-pub(crate) async fn writes_again(load: &Load) -> Result<Duration> {
+pub(crate) async fn writes_again(load: &RoundLoad) -> Result<Duration> {
     let started = Instant::now();
     let epoch = load.next_epoch();
     while load.acknowledged_in(epoch) == 0 {

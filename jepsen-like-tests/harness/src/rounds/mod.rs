@@ -25,9 +25,9 @@ pub use fault::Fault;
 pub(crate) use fault::writes_again;
 
 use crate::access::ClientAccess;
-use crate::process::{self, Kind, Member, POLL, Programs};
-use client::Load;
-use watcher::Watcher;
+use crate::process::{self, Member, POLL, Programs, ServerKind};
+use client::RoundLoad;
+use watcher::RoundsWatcher;
 
 /// Clients that load the cluster, spread over its members.
 const CLIENTS: usize = 9;
@@ -59,7 +59,7 @@ pub struct Summary {
 pub async fn run(programs: &Programs, folder: &Path, seed: u64, rounds: u64) -> Result<Summary> {
     // Short timers: a round waits for an election, and thirty rounds must fit into minutes.
     let timers = ["--heartbeat-interval=100", "--election-timeout=1000"];
-    let mut members = process::cluster(programs, Kind::Engram, folder, 3, &timers)?;
+    let mut members = process::cluster(programs, ServerKind::Engram, folder, 3, &timers)?;
     for member in &mut members {
         member.start()?;
     }
@@ -95,9 +95,9 @@ async fn one_round(
 ) -> Result<Vec<String>> {
     let urls: Vec<String> = members.iter().map(|member| member.client_url().to_owned()).collect();
     let first_revision = verdict::agreed_revision(&urls).await? + 1;
-    let watchers: Vec<Watcher> =
-        urls.iter().map(|url| Watcher::start(url.clone(), first_revision)).collect();
-    let load = Arc::new(Load::new(seed, round));
+    let watchers: Vec<RoundsWatcher> =
+        urls.iter().map(|url| RoundsWatcher::start(url.clone(), first_revision)).collect();
+    let load = Arc::new(RoundLoad::new(seed, round));
     let clients = client::start(&load, &ClientAccess::all_plain(&urls), CLIENTS)?;
 
     acknowledged(&load, load.acknowledged() + WRITES_AROUND_FAULT, "before the fault").await?;
@@ -114,7 +114,7 @@ async fn one_round(
 }
 
 /// Waits until the load has this many acknowledged writes.
-pub(crate) async fn acknowledged(load: &Load, count: u64, when: &str) -> Result<()> {
+pub(crate) async fn acknowledged(load: &RoundLoad, count: u64, when: &str) -> Result<()> {
     let deadline = Instant::now() + RECOVERY_DEADLINE;
     while load.acknowledged() < count {
         if Instant::now() > deadline {

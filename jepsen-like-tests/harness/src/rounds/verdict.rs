@@ -10,12 +10,12 @@ use proto::etcdserverpb::{HashKvRequest, PutRequest};
 use services::etcdserverpb::kv_client::KvClient;
 use services::etcdserverpb::maintenance_client::MaintenanceClient;
 
-use super::watcher::Watcher;
+use super::watcher::RoundsWatcher;
 use super::{RECOVERY_DEADLINE, Summary};
 use crate::process::{self, POLL};
 use checkers::finding::{Finding, Promise};
-use checkers::history::{Action, Operation};
-use checkers::linear::{self, Refusal};
+use checkers::history::{ClientAction, Operation};
+use checkers::linear::{self, HistoryRefusal};
 use checkers::{revision, watch};
 
 /// Operations of a key that are shown when it has no order.
@@ -54,7 +54,7 @@ async fn hashes(urls: &[String], revision: i64) -> Result<Vec<u32>> {
 /// Every finding of a round, in words; empty is a pass.
 pub(crate) async fn judge(
     urls: &[String],
-    watchers: Vec<Watcher>,
+    watchers: Vec<RoundsWatcher>,
     first_revision: i64,
     operations: Vec<Operation>,
     summary: &mut Summary,
@@ -66,8 +66,9 @@ pub(crate) async fn judge(
         findings.push(format!("HashKV at revision {last} differs: {hashes:?}"));
     }
     findings.extend(crate::digest::disagreement(urls, RECOVERY_DEADLINE).await?);
-    let order =
-        Watcher::start(urls[0].clone(), first_revision).finish(last, RECOVERY_DEADLINE).await?;
+    let order = RoundsWatcher::start(urls[0].clone(), first_revision)
+        .finish(last, RECOVERY_DEADLINE)
+        .await?;
     for (watcher, url) in watchers.into_iter().zip(urls) {
         let seen = watcher.finish(last, RECOVERY_DEADLINE).await.context(url.clone())?;
         summary.events += seen.len() as u64;
@@ -95,14 +96,17 @@ fn leave_out_what_did_not_happen(
     key: &str,
     operations: &mut Vec<Operation>,
 ) {
-    let told =
-        |operation: &&Operation| matches!(operation.action, Action::Delete { existed: Some(true) });
+    let told = |operation: &&Operation| {
+        matches!(operation.action, ClientAction::Delete { existed: Some(true) })
+    };
     let all_told = operations.iter().filter(told).count() == order.deletes(key);
     operations.retain(|operation| match &operation.action {
         _ if operation.returned_ns.is_some() => true,
-        Action::Write { value } | Action::Swap { value, .. } => order.wrote(value).is_some(),
-        Action::Delete { .. } => !all_told,
-        Action::Read { .. } => false,
+        ClientAction::Write { value } | ClientAction::Swap { value, .. } => {
+            order.wrote(value).is_some()
+        }
+        ClientAction::Delete { .. } => !all_told,
+        ClientAction::Read { .. } => false,
     });
 }
 
@@ -121,11 +125,11 @@ pub(crate) fn unlinearizable(order: &revision::Order, operations: Vec<Operation>
         .iter()
         .filter_map(|(key, operations)| match linear::check(operations) {
             Ok(()) => None,
-            Err(Refusal::Undecided) => {
+            Err(HistoryRefusal::Undecided) => {
                 let text = format!("{key}: the search for an order ran out of its budget.");
                 Some(finding(text, Vec::new()))
             }
-            Err(Refusal::Illegal { explained, stuck_at }) => {
+            Err(HistoryRefusal::Illegal { explained, stuck_at }) => {
                 let text = format!(
                     "The history of {key} has no order: {explained} of its {} operations can be \
                      explained, and none can that includes the last one shown here.",

@@ -15,15 +15,15 @@ use services::etcdserverpb::watch_client::WatchClient;
 use tokio::task::JoinHandle;
 
 use crate::process::{self, POLL};
-use checkers::history::Change;
+use checkers::history::StoreChange;
 
 /// What one watcher was told since it started.
-pub(crate) struct Watcher {
-    changes: Arc<Mutex<Vec<Change>>>,
+pub(crate) struct RoundsWatcher {
+    changes: Arc<Mutex<Vec<StoreChange>>>,
     task: JoinHandle<()>,
 }
 
-impl Watcher {
+impl RoundsWatcher {
     /// Watches every key from the revision on.
     pub(crate) fn start(url: String, start_revision: i64) -> Self {
         let changes = Arc::new(Mutex::new(Vec::new()));
@@ -37,7 +37,11 @@ impl Watcher {
     }
 
     /// Waits until the revision was delivered, then ends and gives what was seen.
-    pub(crate) async fn finish(self, revision: i64, deadline: Duration) -> Result<Vec<Change>> {
+    pub(crate) async fn finish(
+        self,
+        revision: i64,
+        deadline: Duration,
+    ) -> Result<Vec<StoreChange>> {
         let until = Instant::now() + deadline;
         while last_revision(&self.changes) < revision {
             if Instant::now() > until {
@@ -53,12 +57,12 @@ impl Watcher {
     }
 }
 
-fn last_revision(changes: &Mutex<Vec<Change>>) -> i64 {
+fn last_revision(changes: &Mutex<Vec<StoreChange>>) -> i64 {
     let changes = changes.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
     changes.last().map_or(0, |change| change.revision)
 }
 
-async fn follow(url: String, start_revision: i64, changes: Arc<Mutex<Vec<Change>>>) {
+async fn follow(url: String, start_revision: i64, changes: Arc<Mutex<Vec<StoreChange>>>) {
     loop {
         let next = last_revision(&changes).max(start_revision - 1) + 1;
         // Whatever ended the stream, the next one starts after the last revision seen.
@@ -67,7 +71,11 @@ async fn follow(url: String, start_revision: i64, changes: Arc<Mutex<Vec<Change>
     }
 }
 
-async fn one_stream(url: &str, start_revision: i64, changes: &Mutex<Vec<Change>>) -> Result<()> {
+async fn one_stream(
+    url: &str,
+    start_revision: i64,
+    changes: &Mutex<Vec<StoreChange>>,
+) -> Result<()> {
     let everything = Bytes::from_static(b"\0");
     let create = WatchCreateRequest {
         key: everything.clone(),
@@ -92,10 +100,10 @@ async fn one_stream(url: &str, start_revision: i64, changes: &Mutex<Vec<Change>>
     Ok(())
 }
 
-fn change(event: &Event) -> Option<Change> {
+fn change(event: &Event) -> Option<StoreChange> {
     let kv = event.kv.as_ref()?;
     let deleted = event.r#type == EventType::Delete as i32;
-    Some(Change {
+    Some(StoreChange {
         revision: kv.mod_revision,
         key: String::from_utf8_lossy(&kv.key).into_owned(),
         value: (!deleted).then(|| String::from_utf8_lossy(&kv.value).into_owned()),

@@ -11,7 +11,7 @@ use services::etcdserverpb::kv_client::KvClient;
 use services::etcdserverpb::lease_client::LeaseClient;
 use tonic::transport::Channel;
 
-use super::Plan;
+use super::SnapshotsPlan;
 use super::tools::Tools;
 use crate::process::dial;
 
@@ -19,7 +19,7 @@ use crate::process::dial;
 const LATER_CHANGES: u64 = 200;
 
 /// Makes a history on a fresh server.
-pub(super) async fn make(url: &str, plan: Plan) -> Result<()> {
+pub(super) async fn make(url: &str, plan: SnapshotsPlan) -> Result<()> {
     let channel = dial(url).await?;
     let mut kv = KvClient::new(channel.clone());
     let mut leases = LeaseClient::new(channel);
@@ -89,19 +89,19 @@ fn delete(key: &str) -> pb::DeleteRangeRequest {
 
 /// What a server holds, as etcdctl tells it.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Held {
+pub(super) struct ServerContents {
     keys: Value,
     leases: Vec<String>,
 }
 
 /// Asks a server for all keys and leases.
-pub(super) fn holds(tools: &Tools, url: &str) -> Result<Held> {
+pub(super) fn holds(tools: &Tools, url: &str) -> Result<ServerContents> {
     let all = tools.etcdctl(url, &["get", "", "--prefix", "-w", "json"])?;
     let keys = serde_json::from_str::<Value>(&all)?["kvs"].take();
     let mut leases: Vec<String> =
         tools.etcdctl(url, &["lease", "list"])?.lines().map(str::to_owned).collect();
     leases.sort();
-    Ok(Held { keys, leases })
+    Ok(ServerContents { keys, leases })
 }
 
 /// Users and roles, which stay switched off.

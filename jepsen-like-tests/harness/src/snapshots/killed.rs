@@ -12,10 +12,10 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, Result, ensure};
 
 use super::history::{make, make_users, rights};
-use super::load::{Load, token};
+use super::load::{WriteLoad, token};
 use super::tools::{Tools, on, on_guarded, on_with};
-use super::{Hash, Outcome, Plan, equal, single};
-use crate::process::{Kind, Member, Programs, cluster};
+use super::{Hash, SnapshotsOutcome, SnapshotsPlan, equal, single};
+use crate::process::{Member, Programs, ServerKind, cluster};
 
 /// etcd's flags that keep its database behind its log.
 const LAGGING: [&str; 2] = ["--backend-batch-interval=1h", "--backend-batch-limit=1000000"];
@@ -31,8 +31,8 @@ pub(super) async fn killed(
     tools: &Tools,
     programs: &Programs,
     folder: &Path,
-    plan: Plan,
-    outcome: &mut Outcome,
+    plan: SnapshotsPlan,
+    outcome: &mut SnapshotsOutcome,
 ) -> Result<()> {
     let folder = folder.join("killed");
     let alone = alone(tools, programs, &folder.join("one"), plan, outcome).await?;
@@ -45,17 +45,18 @@ async fn alone(
     tools: &Tools,
     programs: &Programs,
     folder: &Path,
-    plan: Plan,
-    outcome: &mut Outcome,
+    plan: SnapshotsPlan,
+    outcome: &mut SnapshotsOutcome,
 ) -> Result<PathBuf> {
-    let mut etcd = single(programs, Kind::Etcd, folder, &LAGGING).await?;
+    let mut etcd = single(programs, ServerKind::Etcd, folder, &LAGGING).await?;
     let url = etcd.client_url().to_owned();
     make(&url, plan).await?;
     make_users(tools, &url)?;
     tools.etcdctl(&url, &["auth", "enable"])?;
     tools.etcdctl_as(&url, ROOT, &["user", "add", "bob:secret"])?;
     tools.etcdctl_as(&url, ROOT, &["user", "delete", "bob"])?;
-    let load = Load::begin(&url, Some(&token(&url, "root", "secret").await?), plan.seed).await?;
+    let load =
+        WriteLoad::begin(&url, Some(&token(&url, "root", "secret").await?), plan.seed).await?;
     load.reach(WRITES).await?;
     load.leave_behind(WRITES_BEHIND).await?;
     etcd.kill()?;
@@ -64,7 +65,7 @@ async fn alone(
     let data = folder.join("m0");
     let copy = tools.path("killed-copy");
     copy_folder(&data, Path::new(&copy))?;
-    let mut etcd = on_guarded(tools, Kind::Etcd, &copy, ROOT).await?;
+    let mut etcd = on_guarded(tools, ServerKind::Etcd, &copy, ROOT).await?;
     let theirs = known(tools, etcd.client_url())?;
     etcd.terminate().await?;
     let hash = tools.etcdutl_hash(&format!("{copy}/member/snap/db"))?;
@@ -78,7 +79,7 @@ async fn alone(
         let (_, revision, _): Hash = hash;
         held(revision >= answered, || format!("{answered} was answered, {revision} is there"))
     });
-    let mut engram = on_guarded(tools, Kind::Engram, &into, ROOT).await?;
+    let mut engram = on_guarded(tools, ServerKind::Engram, &into, ROOT).await?;
     let ours = known(tools, engram.client_url())?;
     outcome
         .check("keys, leases, users and roles are as after etcd's restart", equal(&ours, &theirs));
@@ -94,18 +95,18 @@ async fn of_three(
     tools: &Tools,
     programs: &Programs,
     folder: &Path,
-    plan: Plan,
-    outcome: &mut Outcome,
+    plan: SnapshotsPlan,
+    outcome: &mut SnapshotsOutcome,
 ) -> Result<PathBuf> {
     fs::create_dir_all(folder)?;
-    let mut members = cluster(programs, Kind::Etcd, folder, 3, &LAGGING)?;
+    let mut members = cluster(programs, ServerKind::Etcd, folder, 3, &LAGGING)?;
     members.iter_mut().try_for_each(Member::start)?;
     for member in &mut members {
         member.ready().await?;
     }
     let url = members[1].client_url().to_owned();
-    make(&url, Plan { keys: plan.keys / 4 + 50, ..plan }).await?;
-    let load = Load::begin(&url, None, plan.seed).await?;
+    make(&url, SnapshotsPlan { keys: plan.keys / 4 + 50, ..plan }).await?;
+    let load = WriteLoad::begin(&url, None, plan.seed).await?;
     load.reach(WRITES).await?;
     load.leave_behind(WRITES_BEHIND).await?;
     members.iter_mut().try_for_each(Member::kill)?;
@@ -114,7 +115,7 @@ async fn of_three(
     let data = folder.join("m0");
     let copy = tools.path("three-copy");
     copy_folder(&data, Path::new(&copy))?;
-    let mut etcd = on_with(programs, Kind::Etcd, &copy, &["--force-new-cluster"]).await?;
+    let mut etcd = on_with(programs, ServerKind::Etcd, &copy, &["--force-new-cluster"]).await?;
     etcd.terminate().await?;
     let hash = tools.etcdutl_hash(&format!("{copy}/member/snap/db"))?;
 
@@ -123,7 +124,7 @@ async fn of_three(
     outcome.check("one member of three hashes as etcd that goes on alone", {
         equal(tools.engram_hash(&into)?, hash)
     });
-    let mut engram = on(programs, Kind::Engram, &into).await?;
+    let mut engram = on(programs, ServerKind::Engram, &into).await?;
     let url = engram.client_url();
     outcome.check("Engram answers that hash", equal(tools.endpoint_hash(url)?, hash));
     engram.terminate().await?;
@@ -136,7 +137,7 @@ fn bad_logs(
     folder: &Path,
     data: &Path,
     other: &Path,
-    outcome: &mut Outcome,
+    outcome: &mut SnapshotsOutcome,
 ) -> Result<()> {
     let files = |of: &Path| -> Result<Vec<(String, Vec<u8>)>> {
         let mut files = Vec::new();

@@ -5,17 +5,17 @@ use std::path::Path;
 use anyhow::{Context as _, Result, ensure};
 
 use super::tools::{Tools, on};
-use super::{Outcome, single};
-use crate::process::{Kind, Programs};
+use super::{SnapshotsOutcome, single};
+use crate::process::{Programs, ServerKind};
 
 /// Adds a learner, removes it, and looks for its id in what is saved.
 pub(super) async fn left(
     tools: &Tools,
     programs: &Programs,
     folder: &Path,
-    outcome: &mut Outcome,
+    outcome: &mut SnapshotsOutcome,
 ) -> Result<()> {
-    let mut engram = single(programs, Kind::Engram, &folder.join("left"), &[]).await?;
+    let mut engram = single(programs, ServerKind::Engram, &folder.join("left"), &[]).await?;
     let url = engram.client_url().to_owned();
     let peer = "--peer-urls=http://127.0.0.1:1";
     let added = tools.etcdctl(&url, &["member", "add", "gone", "--learner", peer])?;
@@ -38,7 +38,7 @@ pub(super) async fn left(
     engram.terminate().await?;
     outcome.check("both tools tell the same of that file", tools.statuses_agree(&after));
     let data = tools.etcdutl_restore(&after, "left-restored", &[])?;
-    let mut etcd = on(programs, Kind::Etcd, &data).await?;
+    let mut etcd = on(programs, ServerKind::Etcd, &data).await?;
     let value = tools.etcdctl(etcd.client_url(), &["get", "key", "--print-value-only"])?;
     etcd.terminate().await?;
     outcome.check("etcd serves that file", {

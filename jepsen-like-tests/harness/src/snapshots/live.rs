@@ -13,9 +13,9 @@ use tonic::transport::Channel;
 
 use super::history::{self, make};
 use super::tools::{Tools, on};
-use super::{Outcome, Plan, single};
+use super::{SnapshotsOutcome, SnapshotsPlan, single};
 use crate::pause::until;
-use crate::process::{Kind, Programs, dial};
+use crate::process::{Programs, ServerKind, dial};
 
 /// Changes while the copy stands still: more than etcd keeps for a watcher that does not read (1024
 /// answers), and than the connection holds (by their size).
@@ -31,14 +31,14 @@ pub(super) async fn followed(
     tools: &Tools,
     programs: &Programs,
     folder: &Path,
-    plan: Plan,
-    outcome: &mut Outcome,
+    plan: SnapshotsPlan,
+    outcome: &mut SnapshotsOutcome,
 ) -> Result<()> {
     let mut etcd =
-        single(programs, Kind::Etcd, &folder.join("live"), &["--unsafe-no-fsync"]).await?;
+        single(programs, ServerKind::Etcd, &folder.join("live"), &["--unsafe-no-fsync"]).await?;
     let url = etcd.client_url().to_owned();
     make(&url, plan).await?;
-    let mut empty = single(programs, Kind::Engram, &folder.join("empty"), &[]).await?;
+    let mut empty = single(programs, ServerKind::Engram, &folder.join("empty"), &[]).await?;
     let writer = tokio::spawn(history::go_on(dial(&url).await?, plan.seed, true));
     let copied = tools.migrate(&url, empty.client_url(), &[]);
     outcome.check("a live copy into an empty member is equal", copied.map(drop));
@@ -48,7 +48,7 @@ pub(super) async fn followed(
     empty.terminate().await?;
     let file = tools.save(&url, "live.db")?;
     let into = tools.import(&file, "followed")?;
-    let mut engram = on(programs, Kind::Engram, &into).await?;
+    let mut engram = on(programs, ServerKind::Engram, &into).await?;
     let imported = tools.endpoint_hash(&url)?.1;
     history::go_on(dial(&url).await?, plan.seed + 1, false).await?;
     // What the import brought is compacted in the source alone; the copy does it too.
@@ -68,14 +68,14 @@ pub(super) async fn followed(
 pub(super) async fn stalled(
     programs: &Programs,
     folder: &Path,
-    plan: Plan,
-    outcome: &mut Outcome,
+    plan: SnapshotsPlan,
+    outcome: &mut SnapshotsOutcome,
 ) -> Result<()> {
     let mut etcd =
-        single(programs, Kind::Etcd, &folder.join("ahead"), &["--unsafe-no-fsync"]).await?;
+        single(programs, ServerKind::Etcd, &folder.join("ahead"), &["--unsafe-no-fsync"]).await?;
     let url = etcd.client_url().to_owned();
     make(&url, plan).await?;
-    let mut engram = single(programs, Kind::Engram, &folder.join("behind"), &[]).await?;
+    let mut engram = single(programs, ServerKind::Engram, &folder.join("behind"), &[]).await?;
     let log = folder.join("stalled.log");
     let mut command = with_this_thread(&programs.engram);
     let endpoints = format!("--endpoints={}", engram.client_url());

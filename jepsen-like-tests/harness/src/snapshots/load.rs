@@ -25,14 +25,14 @@ use crate::process::{POLL, dial};
 const DEADLINE: Duration = Duration::from_secs(60);
 
 /// Writers of one server.
-pub(super) struct Load {
+pub(super) struct WriteLoad {
     writers: Vec<JoinHandle<()>>,
-    seen: Arc<Seen>,
+    seen: Arc<AcknowledgedWrites>,
 }
 
 /// What was answered.
 #[derive(Default)]
-struct Seen {
+struct AcknowledgedWrites {
     writes: AtomicU64,
     revision: AtomicI64,
     /// No compaction is asked for any more.
@@ -46,13 +46,13 @@ pub(super) async fn token(url: &str, name: &str, password: &str) -> Result<Strin
     Ok(answer.into_inner().token)
 }
 
-impl Load {
+impl WriteLoad {
     /// Begins to write, with a token where the server wants one.
     pub(super) async fn begin(url: &str, token: Option<&str>, seed: u64) -> Result<Self> {
-        let seen = Arc::new(Seen::default());
+        let seen = Arc::new(AcknowledgedWrites::default());
         let channel = dial(url).await?;
         let writer = |number: u64| {
-            let writer = Writer {
+            let writer = LoadWriter {
                 kv: KvClient::new(channel.clone()),
                 leases: LeaseClient::new(channel.clone()),
                 token: token.map(str::to_owned),
@@ -92,16 +92,16 @@ impl Load {
     }
 }
 
-struct Writer {
+struct LoadWriter {
     kv: KvClient<Channel>,
     leases: LeaseClient<Channel>,
     token: Option<String>,
     dice: ChaCha8Rng,
     number: u64,
-    seen: Arc<Seen>,
+    seen: Arc<AcknowledgedWrites>,
 }
 
-impl Writer {
+impl LoadWriter {
     async fn write(mut self) {
         let mut count = 0;
         while let Some(revision) = self.step(count).await {

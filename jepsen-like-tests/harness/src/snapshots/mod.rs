@@ -18,11 +18,11 @@ use anyhow::{Result, ensure};
 
 use self::history::{holds, make, make_users, users};
 use self::tools::{Tools, on, on_guarded};
-use crate::process::{Kind, Member, Programs, cluster};
+use crate::process::{Member, Programs, ServerKind, cluster};
 
 /// What a run is told.
 #[derive(Debug, Clone, Copy)]
-pub struct Plan {
+pub struct SnapshotsPlan {
     /// Keys of the history beside its odd ones; their values come to half a kilobyte each.
     pub keys: u64,
     /// What keys, values and the order of changes are drawn from.
@@ -31,14 +31,14 @@ pub struct Plan {
 
 /// What happened.
 #[derive(Debug, Default)]
-pub struct Outcome {
+pub struct SnapshotsOutcome {
     /// Checks that held.
     pub passed: u64,
     /// What did not, in words.
     pub failed: Vec<String>,
 }
 
-impl Outcome {
+impl SnapshotsOutcome {
     fn check(&mut self, what: &str, held: Result<()>) {
         match held {
             Ok(()) => self.passed += 1,
@@ -50,9 +50,13 @@ impl Outcome {
 /// Runs every check.
 ///
 /// *Errors*: a server or a file could not be made at all.
-pub async fn run(programs: &Programs, folder: &Path, plan: Plan) -> Result<Outcome> {
+pub async fn run(
+    programs: &Programs,
+    folder: &Path,
+    plan: SnapshotsPlan,
+) -> Result<SnapshotsOutcome> {
     let tools = Tools::new(programs, folder);
-    let mut outcome = Outcome::default();
+    let mut outcome = SnapshotsOutcome::default();
     let saved = out(&tools, programs, folder, plan, &mut outcome).await?;
     back(&tools, programs, &saved, &mut outcome).await?;
     guarded(&tools, programs, &saved, &mut outcome).await?;
@@ -67,10 +71,10 @@ pub async fn run(programs: &Programs, folder: &Path, plan: Plan) -> Result<Outco
 }
 
 /// A saved snapshot, and what the server said that it is of.
-struct Saved {
+struct SavedSnapshot {
     file: String,
     hash: Hash,
-    held: history::Held,
+    held: history::ServerContents,
 }
 
 /// `HashKV`: hash, revision, compacted revision.
@@ -81,10 +85,10 @@ async fn out(
     tools: &Tools,
     programs: &Programs,
     folder: &Path,
-    plan: Plan,
-    outcome: &mut Outcome,
-) -> Result<Saved> {
-    let mut engram = single(programs, Kind::Engram, &folder.join("first"), &[]).await?;
+    plan: SnapshotsPlan,
+    outcome: &mut SnapshotsOutcome,
+) -> Result<SavedSnapshot> {
+    let mut engram = single(programs, ServerKind::Engram, &folder.join("first"), &[]).await?;
     make(engram.client_url(), plan).await?;
     let file = tools.save(engram.client_url(), "engram.db")?;
     let hash = tools.endpoint_hash(engram.client_url())?;
@@ -98,24 +102,24 @@ async fn out(
     );
     outcome.check("engram util hashes it so too", equal(tools.engram_hash(&file)?, hash));
     let data = tools.etcdutl_restore(&file, "restored", &[])?;
-    let mut etcd = on(programs, Kind::Etcd, &data).await?;
+    let mut etcd = on(programs, ServerKind::Etcd, &data).await?;
     let url = etcd.client_url().to_owned();
     outcome.check("etcd answers the same HashKV", equal(tools.endpoint_hash(&url)?, hash));
     outcome.check("etcd holds the same", equal(&holds(tools, &url)?, &held));
     outcome.check("etcd takes writes", tools.etcdctl(&url, &["put", "later", "x"]).map(drop));
     etcd.terminate().await?;
-    Ok(Saved { file, hash, held })
+    Ok(SavedSnapshot { file, hash, held })
 }
 
 /// etcd's files into Engram: a snapshot, a data directory, one in use, one that was killed.
 async fn back(
     tools: &Tools,
     programs: &Programs,
-    saved: &Saved,
-    outcome: &mut Outcome,
+    saved: &SavedSnapshot,
+    outcome: &mut SnapshotsOutcome,
 ) -> Result<()> {
     let data = tools.etcdutl_restore(&saved.file, "source", &[])?;
-    let mut etcd = on(programs, Kind::Etcd, &data).await?;
+    let mut etcd = on(programs, ServerKind::Etcd, &data).await?;
     let url = etcd.client_url().to_owned();
     tools.etcdctl(&url, &["put", "only/etcd", "wrote this"])?;
     make_users(tools, &url)?;
@@ -139,7 +143,7 @@ async fn back(
             &format!("the directory made of {what} hashes as etcd"),
             equal(tools.engram_hash(&into)?, hash),
         );
-        let mut engram = on(programs, Kind::Engram, &into).await?;
+        let mut engram = on(programs, ServerKind::Engram, &into).await?;
         let url = engram.client_url().to_owned();
         outcome.check(
             &format!("Engram answers etcd's HashKV after {what}"),
@@ -154,7 +158,7 @@ async fn back(
         engram.terminate().await?;
         outcome.check("the directory is sound", tools.verify(&into));
         let data = tools.etcdutl_restore(&again, &format!("returned {what}"), &[])?;
-        let mut etcd = on(programs, Kind::Etcd, &data).await?;
+        let mut etcd = on(programs, ServerKind::Etcd, &data).await?;
         let kept = users(tools, etcd.client_url())?;
         outcome.check(&format!("users and roles came through after {what}"), equal(&kept, &known));
         etcd.terminate().await?;
@@ -166,12 +170,12 @@ async fn back(
 async fn guarded(
     tools: &Tools,
     programs: &Programs,
-    saved: &Saved,
-    outcome: &mut Outcome,
+    saved: &SavedSnapshot,
+    outcome: &mut SnapshotsOutcome,
 ) -> Result<()> {
     let root = "root:secret";
     let data = tools.etcdutl_restore(&saved.file, "guarded", &[])?;
-    let mut etcd = on(programs, Kind::Etcd, &data).await?;
+    let mut etcd = on(programs, ServerKind::Etcd, &data).await?;
     let url = etcd.client_url().to_owned();
     make_users(tools, &url)?;
     tools.etcdctl(&url, &["auth", "enable"])?;
@@ -179,13 +183,13 @@ async fn guarded(
     let file = tools.save_as(&url, root, "guarded.db")?;
     etcd.terminate().await?;
     let into = tools.import(&file, "guarded-engram")?;
-    let mut engram = on_guarded(tools, Kind::Engram, &into, root).await?;
+    let mut engram = on_guarded(tools, ServerKind::Engram, &into, root).await?;
     let ours = history::rights(tools, engram.client_url())?;
     outcome.check("Engram guards what etcd guarded", equal(&ours, &rights));
     let back = tools.save_as(engram.client_url(), root, "guarded-back.db")?;
     engram.terminate().await?;
     let data = tools.etcdutl_restore(&back, "guarded-back", &[])?;
-    let mut etcd = on_guarded(tools, Kind::Etcd, &data, root).await?;
+    let mut etcd = on_guarded(tools, ServerKind::Etcd, &data, root).await?;
     let theirs = history::rights(tools, etcd.client_url())?;
     outcome.check("etcd guards what Engram guarded", equal(&theirs, &rights));
     etcd.terminate().await?;
@@ -196,8 +200,8 @@ async fn guarded(
 async fn three(
     tools: &Tools,
     programs: &Programs,
-    saved: &Saved,
-    outcome: &mut Outcome,
+    saved: &SavedSnapshot,
+    outcome: &mut SnapshotsOutcome,
 ) -> Result<()> {
     let founders = tools::founders(3)?;
     let cluster: Vec<String> =
@@ -205,7 +209,7 @@ async fn three(
     let mut members = Vec::new();
     for founder in &founders {
         let data = tools.import_as(&saved.file, founder, &cluster.join(","))?;
-        members.push(tools::described(programs, Kind::Engram, &data, founder));
+        members.push(tools::described(programs, ServerKind::Engram, &data, founder));
     }
     members.iter_mut().try_for_each(Member::start)?;
     for member in &mut members {
@@ -226,12 +230,12 @@ async fn three(
 async fn raised(
     tools: &Tools,
     programs: &Programs,
-    saved: &Saved,
-    outcome: &mut Outcome,
+    saved: &SavedSnapshot,
+    outcome: &mut SnapshotsOutcome,
 ) -> Result<()> {
     let flags = ["--bump-revision", "1000000", "--mark-compacted"];
     let theirs = tools.etcdutl_restore(&saved.file, "raised-etcd", &flags)?;
-    let mut etcd = on(programs, Kind::Etcd, &theirs).await?;
+    let mut etcd = on(programs, ServerKind::Etcd, &theirs).await?;
     let hash = tools.endpoint_hash(etcd.client_url())?;
     etcd.terminate().await?;
     let ours = tools.engram_restore(&saved.file, "raised-engram", &flags)?;
@@ -241,7 +245,7 @@ async fn raised(
 }
 
 /// Files that are no snapshots.
-fn refused(tools: &Tools, saved: &Saved, outcome: &mut Outcome) -> Result<()> {
+fn refused(tools: &Tools, saved: &SavedSnapshot, outcome: &mut SnapshotsOutcome) -> Result<()> {
     let whole = std::fs::read(&saved.file)?;
     let mut altered = 0;
     for at in (0..whole.len()).step_by((whole.len() / 24).max(4096)) {
@@ -258,7 +262,12 @@ fn refused(tools: &Tools, saved: &Saved, outcome: &mut Outcome) -> Result<()> {
 }
 
 /// One fresh member, ready.
-async fn single(programs: &Programs, kind: Kind, folder: &Path, extra: &[&str]) -> Result<Member> {
+async fn single(
+    programs: &Programs,
+    kind: ServerKind,
+    folder: &Path,
+    extra: &[&str],
+) -> Result<Member> {
     std::fs::create_dir_all(folder)?;
     let mut member = cluster(programs, kind, folder, 1, extra)?.remove(0);
     member.start()?;

@@ -8,7 +8,7 @@ use anyhow::{Context, Result, bail, ensure};
 use serde_json::Value;
 
 use super::Hash;
-use crate::process::{Kind, Member, Programs, free_ports};
+use crate::process::{Member, Programs, ServerKind, free_ports};
 
 /// How long a server may take until it answers a user.
 const READY_DEADLINE: Duration = Duration::from_secs(60);
@@ -248,14 +248,14 @@ pub(super) fn founders(count: usize) -> Result<Vec<Founder>> {
 }
 
 /// A server on a directory that is there already, ready.
-pub(super) async fn on(programs: &Programs, kind: Kind, data: &str) -> Result<Member> {
+pub(super) async fn on(programs: &Programs, kind: ServerKind, data: &str) -> Result<Member> {
     on_with(programs, kind, data, &[]).await
 }
 
 /// As [`on`], with more flags.
 pub(super) async fn on_with(
     programs: &Programs,
-    kind: Kind,
+    kind: ServerKind,
     data: &str,
     flags: &[&str],
 ) -> Result<Member> {
@@ -270,7 +270,7 @@ pub(super) async fn on_with(
 /// As [`on`], where nobody is answered who does not say who it is.
 pub(super) async fn on_guarded(
     tools: &Tools,
-    kind: Kind,
+    kind: ServerKind,
     data: &str,
     user: &str,
 ) -> Result<Member> {
@@ -286,11 +286,16 @@ pub(super) async fn on_guarded(
 }
 
 /// A server on a directory that is there already, not started.
-pub(super) fn described(programs: &Programs, kind: Kind, data: &str, founder: &Founder) -> Member {
+pub(super) fn described(
+    programs: &Programs,
+    kind: ServerKind,
+    data: &str,
+    founder: &Founder,
+) -> Member {
     let Founder { client, peer, .. } = founder;
     let mut arguments = match kind {
-        Kind::Etcd => Vec::new(),
-        Kind::Engram => vec!["server".to_owned()],
+        ServerKind::Etcd => Vec::new(),
+        ServerKind::Engram => vec!["server".to_owned()],
     };
     arguments.extend([
         format!("--data-dir={data}"),
@@ -299,8 +304,8 @@ pub(super) fn described(programs: &Programs, kind: Kind, data: &str, founder: &F
         format!("--listen-peer-urls={peer}"),
     ]);
     let program = match kind {
-        Kind::Etcd => programs.peer("etcd"),
-        Kind::Engram => programs.engram.clone(),
+        ServerKind::Etcd => programs.peer("etcd"),
+        ServerKind::Engram => programs.engram.clone(),
     };
     let log = PathBuf::from(format!("{data}.log"));
     Member::new(program, arguments, log, client.clone())

@@ -14,15 +14,15 @@ use anyhow::Result;
 
 /// The error lines of a run.
 #[derive(Debug, Default)]
-pub(super) struct Seen {
+pub(super) struct ErrorLines {
     /// Masked lines, each with the first real one.
     pub(super) lines: BTreeMap<String, String>,
     /// How many lines each row of [`CHANCE`] left out, by what it looks for.
     pub(super) chance: BTreeMap<&'static str, usize>,
 }
 
-impl Seen {
-    fn append(&mut self, mut other: Seen) {
+impl ErrorLines {
+    fn append(&mut self, mut other: ErrorLines) {
         self.lines.append(&mut other.lines);
         for (row, count) in other.chance {
             *self.chance.entry(row).or_default() += count;
@@ -61,8 +61,8 @@ const WITHOUT_REASON: (&str, [&str; 2]) = (
 );
 
 /// Reads the logs of the real components below a folder.
-pub(super) fn read(folder: &Path) -> Result<Seen> {
-    let mut seen = Seen::default();
+pub(super) fn read(folder: &Path) -> Result<ErrorLines> {
+    let mut seen = ErrorLines::default();
     for entry in std::fs::read_dir(folder)? {
         let path = entry?.path();
         if path.is_dir() {
@@ -77,9 +77,9 @@ pub(super) fn read(folder: &Path) -> Result<Seen> {
         let text = std::fs::read(&path)?;
         for (read, line) in read_log(&String::from_utf8_lossy(&text)) {
             match read {
-                Line::NoError => {}
-                Line::Chance(row) => *seen.chance.entry(row).or_default() += 1,
-                Line::Error(masked) => {
+                LineClass::NoError => {}
+                LineClass::Chance(row) => *seen.chance.entry(row).or_default() += 1,
+                LineClass::Error(masked) => {
                     let key = format!("{component} {masked}");
                     seen.lines.entry(key).or_insert_with(|| line.to_owned());
                 }
@@ -90,7 +90,7 @@ pub(super) fn read(folder: &Path) -> Result<Seen> {
 }
 
 /// What each line of a log is; one that only repeats that something failed is what its reason is.
-fn read_log(text: &str) -> Vec<(Line, &str)> {
+fn read_log(text: &str) -> Vec<(LineClass, &str)> {
     let (repeats, reasons) = WITHOUT_REASON;
     let mut read = Vec::new();
     // Of the last reason, until it is repeated.
@@ -99,9 +99,9 @@ fn read_log(text: &str) -> Vec<(Line, &str)> {
         let mut this = read_line(line);
         let said = klog_error(line).map_or("", |(_, text)| text);
         if reasons.iter().any(|reason| said.contains(reason)) {
-            chance = if let Line::Chance(row) = this { Some(row) } else { None };
+            chance = if let LineClass::Chance(row) = this { Some(row) } else { None };
         } else if said.starts_with(repeats) {
-            this = chance.take().map_or(this, Line::Chance);
+            this = chance.take().map_or(this, LineClass::Chance);
         }
         read.push((this, line));
     }
@@ -110,7 +110,7 @@ fn read_log(text: &str) -> Vec<(Line, &str)> {
 
 /// What a line of a log is.
 #[derive(Debug, PartialEq, Eq)]
-enum Line {
+enum LineClass {
     NoError,
     /// It belongs to this row of [`CHANCE`].
     Chance(&'static str),
@@ -119,17 +119,17 @@ enum Line {
 }
 
 /// *Shape*: `E1121 16:10:24.123456   123 place.go:12] text` becomes `place.go:12] text`.
-fn read_line(line: &str) -> Line {
+fn read_line(line: &str) -> LineClass {
     if line.starts_with("panic: ") || line.starts_with("fatal error: ") {
-        return Line::Error(line.to_owned());
+        return LineClass::Error(line.to_owned());
     }
-    let Some((place, text)) = klog_error(line) else { return Line::NoError };
+    let Some((place, text)) = klog_error(line) else { return LineClass::NoError };
     if let Some((row, _)) = CHANCE.iter().find(|(part, _)| text.contains(part)) {
-        return Line::Chance(row);
+        return LineClass::Chance(row);
     }
     let text = text.split_once("desc = ").map_or(text, |(before, _)| before);
     let words: Vec<_> = text.split(' ').map(word).collect();
-    Line::Error(format!("{place}] {}", words.join(" ")))
+    LineClass::Error(format!("{place}] {}", words.join(" ")))
 }
 
 /// The place and the text of an error's line.
@@ -158,12 +158,12 @@ fn word(word: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{Line, read_line, read_log};
+    use super::{LineClass, read_line, read_log};
 
     fn masked(line: &str) -> Option<String> {
         match read_line(line) {
-            Line::Error(masked) => Some(masked),
-            Line::NoError | Line::Chance(_) => None,
+            LineClass::Error(masked) => Some(masked),
+            LineClass::NoError | LineClass::Chance(_) => None,
         }
     }
 
@@ -195,13 +195,13 @@ mod tests {
                         requeue it\" err=\"failed to swap taints\"\n";
         let read =
             |text: &str| read_log(text).into_iter().map(|(read, _)| read).collect::<Vec<_>>();
-        let timed_out = Line::Chance("etcdserver: request timed out");
+        let timed_out = LineClass::Chance("etcdserver: request timed out");
         let [of_chance, other] = [reason("etcdserver: request timed out"), reason("no such node")];
         let lines = read(&format!("{of_chance}{repeated}{repeated}"));
-        assert_eq!(lines[..2], [timed_out, Line::Chance("etcdserver: request timed out")]);
-        assert!(matches!(lines[2], Line::Error(_)), "it has no reason of its own");
-        assert!(matches!(read(&format!("{other}{repeated}"))[1], Line::Error(_)));
-        assert!(matches!(read(&format!("{of_chance}{other}{repeated}"))[2], Line::Error(_)));
+        assert_eq!(lines[..2], [timed_out, LineClass::Chance("etcdserver: request timed out")]);
+        assert!(matches!(lines[2], LineClass::Error(_)), "it has no reason of its own");
+        assert!(matches!(read(&format!("{other}{repeated}"))[1], LineClass::Error(_)));
+        assert!(matches!(read(&format!("{of_chance}{other}{repeated}"))[2], LineClass::Error(_)));
     }
 
     #[test]
@@ -209,11 +209,11 @@ mod tests {
         assert_eq!(masked("I1121 16:10:24.1 77 wr.go:12] Error"), None);
         assert_eq!(masked("W1121 16:10:24.1 77 wr.go:12] Error"), None);
         let unreachable = "E1121 16:10:24.1 77 wr.go:12] \"Failed\" err=\"code = Unavailable\"";
-        assert_eq!(read_line(unreachable), Line::Chance("code = Unavailable"));
+        assert_eq!(read_line(unreachable), LineClass::Chance("code = Unavailable"));
         let early = "E1121 19:18:30.405115   20205 controller.go:208] \"Failed to ensure lease \
                      exists, will retry\" err=\"namespaces \\\"kube-system\\\" not found\" \
                      interval=\"200ms\"";
-        assert!(matches!(read_line(early), Line::Chance(_)));
+        assert!(matches!(read_line(early), LineClass::Chance(_)));
         assert_eq!(masked("Each of them"), None);
         assert_eq!(masked("Error: no"), None);
         assert!(masked("panic: runtime error").is_some());

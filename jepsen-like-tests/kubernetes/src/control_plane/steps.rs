@@ -16,11 +16,11 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::task::JoinSet;
 
 use super::{PAGE, PATIENCE};
-use crate::client::{Answer, Client};
-use crate::cluster::{Cluster, etcdctl};
+use crate::client::{ApiAnswer, Client};
+use crate::cluster::{ApiCluster, etcdctl};
 use crate::pause;
 use crate::process::Programs;
-use crate::walk::{Walked, note};
+use crate::walk::{WalkOutcome, note};
 use crate::workload::get;
 
 const MAPS: &str = "/api/v1/namespaces/default/configmaps";
@@ -30,7 +30,7 @@ const CLIENTS: usize = 8;
 const QUIET_LISTS: usize = 5;
 
 /// What the API server makes of itself is there.
-pub(super) async fn bootstrap(client: &Client, walked: &mut Walked) -> Result<()> {
+pub(super) async fn bootstrap(client: &Client, walked: &mut WalkOutcome) -> Result<()> {
     for path in [
         "/api/v1/namespaces/kube-system",
         "/api/v1/namespaces/kube-node-lease",
@@ -116,7 +116,11 @@ fn items(list: &Value) -> &[Value] {
 }
 
 /// Every pod was bound to a node, by the scheduler.
-pub(super) async fn bound(client: &Client, replicas: usize, walked: &mut Walked) -> Result<()> {
+pub(super) async fn bound(
+    client: &Client,
+    replicas: usize,
+    walked: &mut WalkOutcome,
+) -> Result<()> {
     let path = "/api/v1/namespaces/default/pods?labelSelector=app%3Dweb";
     let pods = get(client, path).await?;
     let bound = items(&pods).iter().filter(|pod| pod["spec"]["nodeName"].is_string()).count();
@@ -138,7 +142,11 @@ pub(super) async fn bound(client: &Client, replicas: usize, walked: &mut Walked)
 }
 
 /// Nothing that was acknowledged is lost.
-pub(super) async fn all_there(client: &Client, count: usize, walked: &mut Walked) -> Result<()> {
+pub(super) async fn all_there(
+    client: &Client,
+    count: usize,
+    walked: &mut WalkOutcome,
+) -> Result<()> {
     let list = get(client, &format!("{MAPS}?labelSelector=of%3Dwalk")).await?;
     let whole = (0..count).filter(|number| {
         let (name, text) = (map_name(*number), number.to_string().repeat(50));
@@ -156,9 +164,9 @@ pub(super) async fn all_there(client: &Client, count: usize, walked: &mut Walked
 pub(super) async fn pages(
     client: &Client,
     programs: &Programs,
-    cluster: &Cluster,
+    cluster: &ApiCluster,
     count: usize,
-    walked: &mut Walked,
+    walked: &mut WalkOutcome,
 ) -> Result<()> {
     let mut seen = Vec::new();
     let (mut token, mut answers) = (String::new(), Vec::new());
@@ -194,7 +202,7 @@ pub(super) async fn pages(
 }
 
 /// Lists stay right though they come from the API server's cache.
-pub(super) async fn progress(client: &Client, walked: &mut Walked) -> Result<()> {
+pub(super) async fn progress(client: &Client, walked: &mut WalkOutcome) -> Result<()> {
     let (mut right, mut newest) = (0, 0);
     for number in 0..QUIET_LISTS {
         let name = format!("newer-{number}");
@@ -225,8 +233,8 @@ pub(super) async fn progress(client: &Client, walked: &mut Walked) -> Result<()>
 /// The killed member has caught up: all hashes are the same.
 pub(super) async fn members_agree(
     programs: &Programs,
-    cluster: &Cluster,
-    walked: &mut Walked,
+    cluster: &ApiCluster,
+    walked: &mut WalkOutcome,
 ) -> Result<()> {
     let endpoints = cluster.endpoints.join(",");
     let arguments = ["endpoint", "hashkv", "-w", "json", "--endpoints", &endpoints];
@@ -246,7 +254,7 @@ pub(super) async fn members_agree(
 }
 
 /// The API server has listed with the streaming RPC.
-pub(super) async fn streamed(cluster: &Cluster, walked: &mut Walked) -> Result<()> {
+pub(super) async fn streamed(cluster: &ApiCluster, walked: &mut WalkOutcome) -> Result<()> {
     let mut calls = 0.0;
     for endpoint in &cluster.endpoints {
         let text = scrape(endpoint).await.with_context(|| format!("metrics of {endpoint}"))?;
@@ -259,7 +267,7 @@ pub(super) async fn streamed(cluster: &Cluster, walked: &mut Walked) -> Result<(
     Ok(())
 }
 
-async fn ask(client: &Client, path: &str) -> Result<Answer> {
+async fn ask(client: &Client, path: &str) -> Result<ApiAnswer> {
     client.ask("GET", path, &[("Accept", "application/json")], Bytes::new()).await
 }
 

@@ -11,7 +11,7 @@ use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use super::stage;
-use crate::cluster::Cluster;
+use crate::cluster::ApiCluster;
 use crate::pause;
 use crate::process::{Process, Programs};
 use crate::sides::{Api, Side};
@@ -42,7 +42,7 @@ impl FaultClock {
 /// Keeps two elected controller processes running, and causes the faults. Returns only an error.
 pub(super) async fn cause(
     programs: &Programs,
-    store: &mut Cluster,
+    store: &mut ApiCluster,
     side: &Side,
     clock: &FaultClock,
     seed: u64,

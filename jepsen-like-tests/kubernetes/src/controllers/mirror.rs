@@ -8,7 +8,7 @@ use anyhow::{Context, Result};
 use bytes::Bytes;
 use serde_json::Value;
 
-use crate::client::{Client, Stream};
+use crate::client::{Client, WatchStream};
 use crate::pause;
 
 /// A resource, as discovery describes it.
@@ -49,14 +49,14 @@ pub(super) struct NamespaceCopy {
 
 /// The copy of one cluster.
 #[derive(Debug)]
-pub(super) struct Mirror {
+pub(super) struct ClusterMirror {
     kinds: Vec<ServedKind>,
     namespaces: RefCell<HashMap<String, NamespaceCopy>>,
     /// The kinds of which the first state has arrived.
     complete: RefCell<BTreeSet<String>>,
 }
 
-impl Mirror {
+impl ClusterMirror {
     /// An empty copy that knows the server's resources.
     pub(super) async fn discover(client: &Client) -> Result<Self> {
         let get = async |path: &str| -> Result<Value> {
@@ -127,7 +127,7 @@ impl Mirror {
         }
     }
 
-    async fn open(&self, client: &Client, kind: &ServedKind) -> Result<Stream> {
+    async fn open(&self, client: &Client, kind: &ServedKind) -> Result<WatchStream> {
         for copy in self.namespaces.borrow_mut().values_mut() {
             copy.objects.retain(|_, object| object["kind"] != kind.kind);
         }

@@ -12,12 +12,12 @@ use rand_chacha::ChaCha8Rng;
 
 use super::accepted::{ACCEPTED, CHANCE};
 use super::faults::{self, FaultClock};
-use super::mirror::Mirror;
+use super::mirror::ClusterMirror;
 use super::player::{PACE, Player};
 use super::script::{self, Script, ScriptStep};
 use super::snapshot::ClusterState;
 use super::{ScenarioFlags, stage};
-use crate::cluster::Cluster;
+use crate::cluster::ApiCluster;
 use crate::pause;
 use crate::process::Programs;
 use crate::sides::{Api, Side, Store};
@@ -45,7 +45,7 @@ node node-3 $LARGE
 struct ClusterPair<'a> {
     flags: &'a ScenarioFlags,
     sides: [Side; 2],
-    mirrors: [Mirror; 2],
+    mirrors: [ClusterMirror; 2],
     faults: FaultClock,
 }
 
@@ -74,12 +74,12 @@ pub(super) async fn play_all(
                 .await;
         }
         let cluster =
-            Cluster::start(programs, folder, Api::Ours, Store::Engram, 1, stage::API_FLAGS);
+            ApiCluster::start(programs, folder, Api::Ours, Store::Engram, 1, stage::API_FLAGS);
         store.insert(cluster.await?).sides.pop().context("no API server")
     };
     let mut sides: [Side; 2] = tokio::try_join!(start("real", Api::Real), other)?.into();
     sides.iter_mut().try_for_each(|side| stage::start_nodes(programs, side, 0))?;
-    let [real, ours] = sides.each_ref().map(|side| Mirror::discover(&side.client));
+    let [real, ours] = sides.each_ref().map(|side| ClusterMirror::discover(&side.client));
     let mirrors = tokio::try_join!(real, ours)?.into();
     let pair = ClusterPair { flags, sides, mirrors, faults: FaultClock::default() };
     let faults = async {
@@ -135,7 +135,11 @@ impl ClusterPair<'_> {
         )?;
         scripts[0].namespace = "warm-up".to_owned();
         pause::until("all objects are listed", START_PATIENCE, async || {
-            self.mirrors.iter().all(Mirror::is_complete).then_some(()).ok_or_else(String::new)
+            self.mirrors
+                .iter()
+                .all(ClusterMirror::is_complete)
+                .then_some(())
+                .ok_or_else(String::new)
         })
         .await?;
         both(&self.players(&scripts[0], START_PATIENCE), async |player| {

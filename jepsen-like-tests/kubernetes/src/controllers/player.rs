@@ -9,7 +9,7 @@ use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
 use serde_json::{Value, json};
 
-use super::mirror::{Mirror, ServedKind, items, text};
+use super::mirror::{ClusterMirror, ServedKind, items, text};
 use super::script::{self, AT_ONCE, Expectation, ObjectWrite, Script, ScriptStep};
 use crate::client::Client;
 use crate::pause;
@@ -20,7 +20,7 @@ pub(super) const PACE: Duration = Duration::from_millis(100);
 
 /// One scenario on one cluster.
 pub(super) struct Player<'a> {
-    pub(super) mirror: &'a Mirror,
+    pub(super) mirror: &'a ClusterMirror,
     pub(super) script: &'a Script,
     pub(super) patience: Duration,
     client: Client,
@@ -31,7 +31,7 @@ pub(super) struct Player<'a> {
 impl<'a> Player<'a> {
     pub(super) fn new(
         client: &Client,
-        mirror: &'a Mirror,
+        mirror: &'a ClusterMirror,
         script: &'a Script,
         patience: Duration,
     ) -> Self {

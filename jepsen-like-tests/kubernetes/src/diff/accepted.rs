@@ -4,7 +4,7 @@
 
 /// A difference that stands.
 #[derive(Debug)]
-pub struct Accepted {
+pub struct AcceptedDifference {
     /// Method and resource, with `*`.
     pub asked: &'static str,
     /// Where in the answer, with `*`.
@@ -16,105 +16,105 @@ pub struct Accepted {
 }
 
 /// All of them.
-pub const ACCEPTED: &[Accepted] = &[
-    Accepted {
+pub const ACCEPTED: &[AcceptedDifference] = &[
+    AcceptedDifference {
         asked: "GET version",
         place: "body.compiler",
         values: None,
         reason: "the compiler that built it",
     },
-    Accepted {
+    AcceptedDifference {
         asked: "GET version",
         place: "body.goVersion",
         values: None,
         reason: "the compiler that built it",
     },
-    Accepted {
+    AcceptedDifference {
         asked: "GET version",
         place: "body.gitCommit",
         values: None,
         reason: "what it was built from",
     },
-    Accepted {
+    AcceptedDifference {
         asked: "GET version",
         place: "body.engramVersion",
         values: None,
         reason: "our own version, beside that of the API",
     },
-    Accepted {
+    AcceptedDifference {
         asked: "*",
         place: "*columnDefinitions[].description",
         values: None,
         reason: "what a Table says of its columns is in our words; names, types, formats and priorities are theirs",
     },
-    Accepted {
+    AcceptedDifference {
         asked: "GET apis*",
         place: "body.*versions[*v1beta1]",
         values: Some("nothing | an object"),
         reason: "`batch/v1beta1` is served beside `batch/v1`",
     },
-    Accepted {
+    AcceptedDifference {
         asked: "GET ",
         place: "body.paths*",
         values: None,
         reason: "the list of paths: ours has those that it serves",
     },
-    Accepted {
+    AcceptedDifference {
         asked: "GET componentstatuses",
         place: "body.items[*",
         values: Some("an object | nothing"),
         reason: "the one component that ours knows is its store",
     },
-    Accepted {
+    AcceptedDifference {
         asked: "GET openapi/v3",
         place: "body",
         values: None,
         reason: "paths and hashes of documents are each server's own",
     },
-    Accepted {
+    AcceptedDifference {
         asked: "* pods*",
         place: "*message",
         values: Some("*pod updates may not change fields*"),
         reason: "the real one shows how its internal forms of both objects differ",
     },
-    Accepted {
+    AcceptedDifference {
         asked: "* jobs",
         place: "*message",
         values: Some("*Invalid value: {*"),
         reason: "the real one tells it in its internal forms, as Go prints them",
     },
-    Accepted {
+    AcceptedDifference {
         asked: "* persistentvolume*",
         place: "*message",
         values: Some("*immutable after creation*"),
         reason: "the real one tells it in its internal forms, as Go prints them",
     },
-    Accepted {
+    AcceptedDifference {
         asked: "GET namespaces",
         place: "body.items[*",
         values: Some("*object*"),
         reason: "the ConfigMaps that the real one makes for itself",
     },
-    Accepted {
+    AcceptedDifference {
         asked: "* configmaps",
         place: "*message",
         values: Some("*found a tab*"),
         reason: "the words of Go's YAML parser",
     },
-    Accepted {
+    AcceptedDifference {
         asked: "WATCH configmaps",
         place: "events length",
         values: Some("0 | 1"),
         reason: "a watch whose time is up at once: the real one says so or says nothing, as it \
                  happens; ours says so",
     },
-    Accepted {
+    AcceptedDifference {
         asked: "* persistentvolumes",
         place: "*message",
         values: Some("*Unsupported value: {}* | *Unsupported value: null*"),
         reason: "an empty map of capacities is taken for an absent one",
     },
-    Accepted {
+    AcceptedDifference {
         asked: "PATCH deployments",
         place: "header.warning",
         values: Some("*$setElementOrder/* | nothing"),

@@ -11,7 +11,7 @@ use serde_json::Value;
 
 /// One place where two values differ.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Place {
+pub struct ValueDifference {
     /// The JSON path, with `[]` for every index.
     pub path: String,
     /// The real one's value there, if there is one.
@@ -22,30 +22,34 @@ pub struct Place {
 
 /// Every place where two values differ.
 #[must_use]
-pub fn compare(theirs: &Value, ours: &Value) -> Vec<Place> {
+pub fn compare(theirs: &Value, ours: &Value) -> Vec<ValueDifference> {
     let mut places = Vec::new();
     walk("$", theirs, ours, &mut places);
     places
 }
 
-fn walk(path: &str, theirs: &Value, ours: &Value, places: &mut Vec<Place>) {
+fn walk(path: &str, theirs: &Value, ours: &Value, places: &mut Vec<ValueDifference>) {
     match (theirs, ours) {
         (Value::Object(a), Value::Object(b)) => {
             for (name, value) in a {
                 let path = format!("{path}.{name}");
                 match b.get(name) {
                     Some(other) => walk(&path, value, other, places),
-                    None => places.push(Place { path, theirs: Some(value.clone()), ours: None }),
+                    None => places.push(ValueDifference {
+                        path,
+                        theirs: Some(value.clone()),
+                        ours: None,
+                    }),
                 }
             }
             for (name, value) in b.iter().filter(|(name, _)| !a.contains_key(*name)) {
                 let path = format!("{path}.{name}");
-                places.push(Place { path, theirs: None, ours: Some(value.clone()) });
+                places.push(ValueDifference { path, theirs: None, ours: Some(value.clone()) });
             }
         }
         (Value::Array(a), Value::Array(b)) => arrays(path, a, b, places),
         _ if theirs == ours => {}
-        _ => places.push(Place {
+        _ => places.push(ValueDifference {
             path: path.to_owned(),
             theirs: Some(theirs.clone()),
             ours: Some(ours.clone()),
@@ -53,13 +57,13 @@ fn walk(path: &str, theirs: &Value, ours: &Value, places: &mut Vec<Place>) {
     }
 }
 
-fn arrays(path: &str, theirs: &[Value], ours: &[Value], places: &mut Vec<Place>) {
+fn arrays(path: &str, theirs: &[Value], ours: &[Value], places: &mut Vec<ValueDifference>) {
     if let (Some(a), Some(b)) = (by_name(theirs), by_name(ours)) {
         let (order_a, order_b): (Vec<_>, Vec<_>) = (names(theirs).collect(), names(ours).collect());
         for (name, value) in &a {
             match b.get(name) {
                 Some(other) => walk(&format!("{path}[]"), value, other, places),
-                None => places.push(Place {
+                None => places.push(ValueDifference {
                     path: format!("{path}[{name}]"),
                     theirs: Some((*value).clone()),
                     ours: None,
@@ -68,7 +72,7 @@ fn arrays(path: &str, theirs: &[Value], ours: &[Value], places: &mut Vec<Place>)
         }
         for (name, value) in b.iter().filter(|(name, _)| !a.contains_key(*name)) {
             let path = format!("{path}[{name}]");
-            places.push(Place { path, theirs: None, ours: Some((*value).clone()) });
+            places.push(ValueDifference { path, theirs: None, ours: Some((*value).clone()) });
         }
         let kept = |order: &[String], other: &BTreeMap<String, &Value>| -> Vec<String> {
             order.iter().filter(|name| other.contains_key(*name)).cloned().collect()
@@ -76,7 +80,7 @@ fn arrays(path: &str, theirs: &[Value], ours: &[Value], places: &mut Vec<Place>)
         let (a, b) = (kept(&order_a, &b), kept(&order_b, &a));
         if a != b {
             let path = format!("{path} order");
-            places.push(Place { path, theirs: Some(a.into()), ours: Some(b.into()) });
+            places.push(ValueDifference { path, theirs: Some(a.into()), ours: Some(b.into()) });
         }
         return;
     }
@@ -84,7 +88,7 @@ fn arrays(path: &str, theirs: &[Value], ours: &[Value], places: &mut Vec<Place>)
         walk(&format!("{path}[]"), a, b, places);
     }
     if theirs.len() != ours.len() {
-        places.push(Place {
+        places.push(ValueDifference {
             path: format!("{path} length"),
             theirs: Some(theirs.len().into()),
             ours: Some(ours.len().into()),

@@ -13,13 +13,13 @@ use anyhow::{Context, Result, bail};
 use bytes::Bytes;
 use serde_json::{Value, json};
 
-use super::compare::{Place, compare};
+use super::compare::{ValueDifference, compare};
 use super::mask::{mask, mask_text};
 use super::memory::{Memory, object_path};
 use super::protobuf;
-use super::report::{Difference, Report};
+use super::report::{DiffReport, Difference};
 use super::steps::{Act, Request, Scenario};
-use crate::client::{Answer, Client, Stream};
+use crate::client::{ApiAnswer, Client, WatchStream};
 use crate::pause;
 use crate::webhook_server::{WebhookIdentity, WebhookServer};
 
@@ -66,7 +66,7 @@ const WAIT_PATIENCE: Duration = Duration::from_secs(30);
 pub struct Conversation<'a> {
     pub(super) sides: [Speaker<'a>; 2],
     /// What was found.
-    pub report: Report,
+    pub report: DiffReport,
     /// How many requests were held.
     pub requests: u64,
     /// How many watch events were compared.
@@ -81,7 +81,7 @@ pub(super) struct Speaker<'a> {
     /// Sends the requests while a scenario acts as another user.
     pub(super) other_user: Option<Client>,
     webhooks: Option<WebhookServer>,
-    streams: Vec<(String, String, Stream)>,
+    streams: Vec<(String, String, WatchStream)>,
 }
 
 impl<'a> Conversation<'a> {
@@ -97,7 +97,7 @@ impl<'a> Conversation<'a> {
         };
         Self {
             sides: [speaker(theirs), speaker(ours)],
-            report: Report::default(),
+            report: DiffReport::default(),
             requests: 0,
             events: 0,
             parted: HashSet::new(),
@@ -306,7 +306,7 @@ impl Speaker<'_> {
         self.webhooks.as_ref().context("no webhooks take part in this conversation")
     }
 
-    async fn ask(&self, request: &Request) -> Result<Answer> {
+    async fn ask(&self, request: &Request) -> Result<ApiAnswer> {
         let target = self.memory.fill(&request.target);
         let body = match std::str::from_utf8(&request.body) {
             Ok(text) if text.contains("{{") => Bytes::from(self.memory.fill(text)),
@@ -324,7 +324,7 @@ impl Speaker<'_> {
     }
 
     /// What of an answer is compared, as one value.
-    fn view(&mut self, method: &str, path: &str, answer: &Answer, step: usize) -> Value {
+    fn view(&mut self, method: &str, path: &str, answer: &ApiAnswer, step: usize) -> Value {
         let mut headers = json!({});
         for name in HEADERS {
             let values = answer.headers.get_all(*name).iter();
@@ -341,7 +341,7 @@ impl Speaker<'_> {
         json!({"status": answer.status.as_u16(), "header": headers, "body": body})
     }
 
-    fn body(&mut self, method: &str, path: &str, answer: &Answer, step: usize) -> Value {
+    fn body(&mut self, method: &str, path: &str, answer: &ApiAnswer, step: usize) -> Value {
         let text = String::from_utf8_lossy(&answer.body);
         let content_type = answer.headers.get("content-type").and_then(|it| it.to_str().ok());
         let content_type = content_type.unwrap_or_default();
@@ -365,7 +365,7 @@ impl Speaker<'_> {
     }
 
     /// What of a stream is compared, as one value.
-    fn view_stream(&mut self, path: &str, stream: &Stream, step: usize) -> Value {
+    fn view_stream(&mut self, path: &str, stream: &WatchStream, step: usize) -> Value {
         let (lines, ended) = stream.seen();
         let mut events = Vec::new();
         for line in lines {
@@ -396,12 +396,12 @@ impl Speaker<'_> {
 }
 
 /// The one difference between an answer and a refusal.
-fn parted(views: &[Value]) -> Place {
+fn parted(views: &[Value]) -> ValueDifference {
     let [theirs, ours] = [0, 1].map(|side| {
         let message = views[side]["body"]["message"].as_str().unwrap_or_default();
         Some(format!("{} {message}", views[side]["status"]).trim_end().into())
     });
-    Place { path: "$.status".to_owned(), theirs, ours }
+    ValueDifference { path: "$.status".to_owned(), theirs, ours }
 }
 
 fn describe(request: &Request) -> String {

@@ -8,7 +8,7 @@ use serde_json::Value;
 
 /// One kind.
 #[derive(Debug, Clone, Deserialize)]
-pub struct Kind {
+pub struct ComparedKind {
     /// The first part of its paths: `api/v1` or `apis/<group>/<version>`.
     pub at: String,
     /// The resource's name.
@@ -32,7 +32,7 @@ pub struct Kind {
     pub wrong: Value,
 }
 
-impl Kind {
+impl ComparedKind {
     /// The kind's name.
     #[must_use]
     pub fn kind(&self) -> &str {
@@ -81,7 +81,7 @@ fn in_namespace(value: &Value, namespace: &str) -> Value {
 }
 
 /// All of them, in the file's order.
-pub fn all() -> Result<Vec<Kind>> {
+pub fn all() -> Result<Vec<ComparedKind>> {
     serde_saphyr::from_str(include_str!("kinds.yaml")).context("kinds.yaml")
 }
 

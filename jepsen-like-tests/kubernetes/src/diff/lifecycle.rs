@@ -4,7 +4,7 @@
 
 use serde_json::{Value, json};
 
-use super::kinds::Kind;
+use super::kinds::ComparedKind;
 use super::steps::{
     CONTINUE, JSON_PATCH, LIST_VERSION, MERGE, PARTIAL, PARTIAL_LIST, STRATEGIC, Scenario, TABLE,
     uid_of, version_of,
@@ -12,7 +12,7 @@ use super::steps::{
 
 /// The namespace that a scenario about a kind has for itself.
 #[must_use]
-pub fn namespace_of(kind: &Kind) -> String {
+pub fn namespace_of(kind: &ComparedKind) -> String {
     format!("life-{}-{}", kind.plural, kind.kind().len())
 }
 
@@ -24,11 +24,11 @@ pub fn create_namespace(scenario: &mut Scenario, namespace: &str) {
 
 /// The life of a kind.
 #[must_use]
-pub fn of(kind: &Kind) -> Scenario {
+pub fn of(kind: &ComparedKind) -> Scenario {
     let mut scenario = Scenario::new(format!("life of {}.{}", kind.plural, kind.api_version()));
     let namespace = namespace_of(kind);
     create_namespace(&mut scenario, &namespace);
-    let life = Life {
+    let life = ObjectLifecycle {
         kind,
         all: kind.collection(&namespace),
         one: format!("{}/{}-a", kind.collection(&namespace), kind.plural),
@@ -44,14 +44,14 @@ pub fn of(kind: &Kind) -> Scenario {
     scenario
 }
 
-struct Life<'a> {
-    kind: &'a Kind,
+struct ObjectLifecycle<'a> {
+    kind: &'a ComparedKind,
     namespace: String,
     all: String,
     one: String,
 }
 
-impl Life<'_> {
+impl ObjectLifecycle<'_> {
     fn labels(&self, tier: &str) -> Value {
         json!({"suite": self.namespace, "tier": tier})
     }

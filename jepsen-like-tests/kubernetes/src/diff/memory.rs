@@ -12,7 +12,7 @@ use serde_json::Value;
 /// One side's memory.
 #[derive(Debug, Default)]
 pub struct Memory {
-    objects: HashMap<String, Known>,
+    objects: HashMap<String, KnownObject>,
     labels: BTreeMap<u64, String>,
     bases: BTreeSet<String>,
     own_port: u16,
@@ -25,7 +25,7 @@ pub struct Memory {
 }
 
 #[derive(Debug, Default)]
-struct Known {
+struct KnownObject {
     version: String,
     uid: String,
 }

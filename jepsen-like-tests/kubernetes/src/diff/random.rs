@@ -10,7 +10,7 @@ use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use serde_json::{Value, json};
 
-use super::kinds::Kind;
+use super::kinds::ComparedKind;
 use super::lifecycle::create_namespace;
 use super::steps::{APPLY, JSON_PATCH, MERGE, PARTIAL, STRATEGIC, Scenario, TABLE, version_of};
 
@@ -19,19 +19,24 @@ const REQUESTS: usize = 40;
 
 /// So many requests, in scenarios.
 #[must_use]
-pub fn all(seed: u64, requests: usize, kinds: &[Kind]) -> Vec<Scenario> {
+pub fn all(seed: u64, requests: usize, kinds: &[ComparedKind]) -> Vec<Scenario> {
     let mut random = ChaCha8Rng::seed_from_u64(seed);
-    let drawn: Vec<&Kind> = kinds.iter().filter(|kind| !kind.later).collect();
+    let drawn: Vec<&ComparedKind> = kinds.iter().filter(|kind| !kind.later).collect();
     (0..requests.div_ceil(REQUESTS))
         .map(|number| scenario(&mut random, seed, number, &drawn))
         .collect()
 }
 
-fn scenario(random: &mut ChaCha8Rng, seed: u64, number: usize, kinds: &[&Kind]) -> Scenario {
+fn scenario(
+    random: &mut ChaCha8Rng,
+    seed: u64,
+    number: usize,
+    kinds: &[&ComparedKind],
+) -> Scenario {
     let mut to = Scenario::new(format!("random {seed}-{number}"));
     let namespace = format!("random-{seed}-{number}");
     create_namespace(&mut to, &namespace);
-    let chosen: Vec<&Kind> = (0..3).filter_map(|_| kinds.choose(random).copied()).collect();
+    let chosen: Vec<&ComparedKind> = (0..3).filter_map(|_| kinds.choose(random).copied()).collect();
     for _ in 0..REQUESTS {
         let Some(kind) = chosen.choose(random) else { continue };
         request(random, &mut to, kind, &namespace);
@@ -43,7 +48,7 @@ fn scenario(random: &mut ChaCha8Rng, seed: u64, number: usize, kinds: &[&Kind]) 
     to
 }
 
-fn request(random: &mut ChaCha8Rng, to: &mut Scenario, kind: &Kind, namespace: &str) {
+fn request(random: &mut ChaCha8Rng, to: &mut Scenario, kind: &ComparedKind, namespace: &str) {
     let name = format!("{namespace}-{}", random.random_range(0..3));
     let labels = json!({"suite": namespace, "l": random.random_range(0..3).to_string()});
     let all = kind.collection(namespace);

@@ -12,7 +12,7 @@ use std::fmt::Write as _;
 use programs::glob;
 use serde_json::Value;
 
-use super::accepted::{ACCEPTED, Accepted};
+use super::accepted::{ACCEPTED, AcceptedDifference};
 
 /// Values longer than this are cut in the key of a group.
 const KEY_CHARACTERS: usize = 90;
@@ -36,7 +36,7 @@ pub struct Difference {
 
 /// All differences of a run, grouped.
 #[derive(Debug, Default)]
-pub struct Report {
+pub struct DiffReport {
     groups: BTreeMap<String, Group>,
     accepted: BTreeMap<usize, u64>,
     /// Differences on an object on which the sides had already parted.
@@ -53,7 +53,7 @@ struct Group {
     example: Difference,
 }
 
-impl Report {
+impl DiffReport {
     /// Takes in a difference.
     pub fn add(&mut self, difference: Difference) {
         if let Some(row) = ACCEPTED.iter().position(|row| covers(row, &difference)) {
@@ -91,7 +91,7 @@ impl Report {
     }
 
     /// Accepted rows that did not occur.
-    pub fn stale(&self) -> impl Iterator<Item = &'static Accepted> {
+    pub fn stale(&self) -> impl Iterator<Item = &'static AcceptedDifference> {
         // Webhooks take part in conversations of their own.
         let seen = |number: &usize| {
             !self.accepted.contains_key(number) && ACCEPTED[*number].asked != "WEBHOOK"
@@ -140,7 +140,7 @@ impl Report {
     }
 }
 
-fn covers(row: &Accepted, difference: &Difference) -> bool {
+fn covers(row: &AcceptedDifference, difference: &Difference) -> bool {
     let whole = |value| brief(value, usize::MAX);
     let values = format!("{} | {}", whole(&difference.theirs), whole(&difference.ours));
     glob(row.asked, &difference.asked)
@@ -219,8 +219,9 @@ fn cut(text: &str, characters: usize) -> String {
 mod tests {
     #[test]
     fn an_accepted_row_covers_only_its_place() {
-        use super::super::accepted::Accepted;
-        let row = Accepted { asked: "GET *", place: "header ETag", values: None, reason: "" };
+        use super::super::accepted::AcceptedDifference;
+        let row =
+            AcceptedDifference { asked: "GET *", place: "header ETag", values: None, reason: "" };
         let mut difference = super::Difference {
             scenario: String::new(),
             asked: "GET pods".to_owned(),
@@ -236,9 +237,9 @@ mod tests {
 
     #[test]
     fn a_row_sees_the_end_of_a_long_message() {
-        use super::super::accepted::Accepted;
+        use super::super::accepted::AcceptedDifference;
         let values = Some("*the end | nothing");
-        let row = Accepted { asked: "*", place: "*", values, reason: "" };
+        let row = AcceptedDifference { asked: "*", place: "*", values, reason: "" };
         let long = format!("{} the end", "x".repeat(super::KEY_CHARACTERS));
         let difference = super::Difference {
             scenario: String::new(),

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use programs::transcript::script::{self, Section};
-use programs::transcript::{Comparable, Outcome, Side as Home, Transcript};
+use programs::transcript::{Comparable, Transcript, TranscriptOutcome, TranscriptSide as Home};
 
 use crate::sides::Side;
 
@@ -46,7 +46,7 @@ pub fn transcript(kubectl: &Path, theirs: &Side, ours: &Side) -> Transcript {
         watches_print_first: true,
         accepted: ACCEPTED,
         sides: [home(theirs), home(ours)],
-        outcome: Outcome::default(),
+        outcome: TranscriptOutcome::default(),
     }
 }
 

@@ -16,8 +16,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result};
 use tokio::process::Command;
 
-use script::{Line, Section, Step};
-use watching::{Seen, Watching};
+use script::{ScriptLine, ScriptStep, Section};
+use watching::{WatchOutput, WatchPair};
 
 /// A line that takes longer is told.
 const SLOW: Duration = Duration::from_secs(3);
@@ -25,10 +25,10 @@ const SLOW: Duration = Duration::from_secs(3);
 const SHOWN: usize = 8;
 
 /// What makes one side's output comparable with the other's.
-pub type Comparable = Box<dyn Fn(&Line, &str) -> Vec<String> + Send + Sync>;
+pub type Comparable = Box<dyn Fn(&ScriptLine, &str) -> Vec<String> + Send + Sync>;
 
 /// One server, as the program meets it.
-pub struct Side {
+pub struct TranscriptSide {
     /// Where its lines run.
     pub folder: PathBuf,
     /// The whole environment of its lines, but for `PATH`.
@@ -39,7 +39,7 @@ pub struct Side {
     kept: Vec<(String, String)>,
 }
 
-impl Side {
+impl TranscriptSide {
     /// A side whose lines have printed nothing yet.
     #[must_use]
     pub fn new(
@@ -64,14 +64,14 @@ pub struct Transcript {
     /// Lines whose difference stands: the line with `*`, and why.
     pub accepted: &'static [(&'static str, &'static str)],
     /// The two servers.
-    pub sides: [Side; 2],
+    pub sides: [TranscriptSide; 2],
     /// What came of the lines so far.
-    pub outcome: Outcome,
+    pub outcome: TranscriptOutcome,
 }
 
 /// What came of lines.
 #[derive(Debug, Default)]
-pub struct Outcome {
+pub struct TranscriptOutcome {
     /// Lines whose output was the same.
     pub passed: u64,
     /// Lines whose output differed.
@@ -84,7 +84,7 @@ pub struct Outcome {
 
 /// What a line printed.
 #[derive(Debug, PartialEq, Eq)]
-struct Printed {
+struct LineOutput {
     code: Option<i32>,
     stdout: Vec<String>,
     stderr: Vec<String>,
@@ -101,12 +101,12 @@ impl Transcript {
                 std::fs::write(side.folder.join(name), text)?;
             }
         }
-        let mut watches: Vec<Watching> = Vec::new();
+        let mut watches: Vec<WatchPair> = Vec::new();
         for step in &section.steps {
             match step {
-                Step::Run(line) => self.line(section, line).await?,
-                Step::Watch(line) => watches.push(self.watch(line, watches.len()).await?),
-                Step::End => {
+                ScriptStep::Run(line) => self.line(section, line).await?,
+                ScriptStep::Watch(line) => watches.push(self.watch(line, watches.len()).await?),
+                ScriptStep::End => {
                     watching::settle(&watches).await;
                     for watch in watches.drain(..) {
                         let line = watch.line.clone();
@@ -119,7 +119,7 @@ impl Transcript {
         Ok(())
     }
 
-    async fn line(&mut self, section: &Section, line: &Line) -> Result<()> {
+    async fn line(&mut self, section: &Section, line: &ScriptLine) -> Result<()> {
         let started = Instant::now();
         let [theirs, ours] = &self.sides;
         let (theirs, ours) = tokio::join!(self.run_line(theirs, line), self.run_line(ours, line));
@@ -139,11 +139,11 @@ impl Transcript {
         Ok(())
     }
 
-    async fn watch(&self, line: &Line, number: usize) -> Result<Watching> {
+    async fn watch(&self, line: &ScriptLine, number: usize) -> Result<WatchPair> {
         let [theirs, ours] = &self.sides;
         let commands = [self.command(theirs, line), self.command(ours, line)];
         let folders = [theirs.folder.as_path(), ours.folder.as_path()];
-        let watch = Watching::start(line, commands, folders, number)?;
+        let watch = WatchPair::start(line, commands, folders, number)?;
         if self.watches_print_first {
             watch.printed().await;
         }
@@ -151,7 +151,7 @@ impl Transcript {
     }
 
     /// A line on one side, ready to be started.
-    fn command(&self, side: &Side, line: &Line) -> Command {
+    fn command(&self, side: &TranscriptSide, line: &ScriptLine) -> Command {
         let words = line.words.iter().map(|word| {
             side.kept.iter().fold(word.clone(), |word, (name, value)| {
                 word.replace(&format!("{{{name}}}"), value)
@@ -165,7 +165,7 @@ impl Transcript {
         command
     }
 
-    async fn run_line(&self, side: &Side, line: &Line) -> Result<Seen> {
+    async fn run_line(&self, side: &TranscriptSide, line: &ScriptLine) -> Result<WatchOutput> {
         let mut command = self.command(side, line);
         command.stdin(match &line.input {
             Some(name) => std::fs::File::open(side.folder.join(name))
@@ -175,14 +175,14 @@ impl Transcript {
         });
         let Ok(output) = tokio::time::timeout(self.patience, command.output()).await else {
             let stderr = format!("did not end in {} s", self.patience.as_secs());
-            return Ok(Seen { code: None, stdout: Vec::new(), stderr: stderr.into_bytes() });
+            return Ok(WatchOutput { code: None, stdout: Vec::new(), stderr: stderr.into_bytes() });
         };
         let output = output.with_context(|| format!("starting {}", self.program.display()))?;
         let (stdout, stderr) = (output.stdout, output.stderr);
-        Ok(Seen { code: output.status.code(), stdout, stderr })
+        Ok(WatchOutput { code: output.status.code(), stdout, stderr })
     }
 
-    fn compare(&mut self, section: &Section, line: &Line, seen: &[Seen; 2]) {
+    fn compare(&mut self, section: &Section, line: &ScriptLine, seen: &[WatchOutput; 2]) {
         let [theirs, ours] = &self.sides;
         let (theirs, ours) = (printed(theirs, line, &seen[0]), printed(ours, line, &seen[1]));
         let command = line.shown();
@@ -200,13 +200,13 @@ impl Transcript {
 }
 
 /// What a line printed, comparable.
-fn printed(side: &Side, line: &Line, seen: &Seen) -> Printed {
+fn printed(side: &TranscriptSide, line: &ScriptLine, seen: &WatchOutput) -> LineOutput {
     let text = |bytes: &[u8]| {
         let text = String::from_utf8_lossy(bytes).into_owned();
         let text = side.kept.iter().fold(text, |text, (name, value)| named(text, name, value));
         (side.comparable)(line, &text)
     };
-    Printed { code: seen.code, stdout: text(&seen.stdout), stderr: text(&seen.stderr) }
+    LineOutput { code: seen.code, stdout: text(&seen.stdout), stderr: text(&seen.stderr) }
 }
 
 /// A kept value by its name, also where it is a number in hexadecimal digits and stands in decimal
@@ -222,7 +222,7 @@ fn named(text: String, name: &str, value: &str) -> String {
     }
 }
 
-fn difference(theirs: &Printed, ours: &Printed) -> String {
+fn difference(theirs: &LineOutput, ours: &LineOutput) -> String {
     let mut text = String::new();
     if theirs.code != ours.code {
         text += &format!("   exit {:?} -> {:?}\n", theirs.code, ours.code);
@@ -268,7 +268,7 @@ mod tests {
         let side = |name: &str| {
             let plain: Comparable = Box::new(|_, text| text.lines().map(str::to_owned).collect());
             let environment = vec![("SIDE".to_owned(), name.to_owned())];
-            Side::new(folder.join(name), environment, plain)
+            TranscriptSide::new(folder.join(name), environment, plain)
         };
         Transcript {
             program: "sh".into(),
@@ -277,11 +277,11 @@ mod tests {
             watches_print_first: false,
             accepted: &[("-c echo accepted*", "a test")],
             sides: [side("one"), side("two")],
-            outcome: Outcome::default(),
+            outcome: TranscriptOutcome::default(),
         }
     }
 
-    async fn outcome(script: &str) -> Outcome {
+    async fn outcome(script: &str) -> TranscriptOutcome {
         let folder = tempfile::tempdir().expect("a folder");
         let mut transcript = transcript(folder.path());
         for section in script::parse(script).expect("a script") {

@@ -25,23 +25,23 @@ pub struct Section {
     /// Files that its lines name, with their text.
     pub files: Vec<(String, String)>,
     /// What is done, in order.
-    pub steps: Vec<Step>,
+    pub steps: Vec<ScriptStep>,
 }
 
 /// One line of a section.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Step {
+pub enum ScriptStep {
     /// A command line that ends by itself.
-    Run(Line),
+    Run(ScriptLine),
     /// One that goes on beside those that follow.
-    Watch(Line),
+    Watch(ScriptLine),
     /// Those that go on are ended.
     End,
 }
 
 /// A command line, without the program.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
-pub struct Line {
+pub struct ScriptLine {
     /// Variables of its environment.
     pub variables: Vec<(String, String)>,
     /// Its words.
@@ -54,15 +54,15 @@ pub struct Line {
 
 impl Section {
     /// Its command lines.
-    pub fn lines(&self) -> impl Iterator<Item = &Line> {
+    pub fn lines(&self) -> impl Iterator<Item = &ScriptLine> {
         self.steps.iter().filter_map(|step| match step {
-            Step::Run(line) | Step::Watch(line) => Some(line),
-            Step::End => None,
+            ScriptStep::Run(line) | ScriptStep::Watch(line) => Some(line),
+            ScriptStep::End => None,
         })
     }
 }
 
-impl Line {
+impl ScriptLine {
     fn read(text: &str) -> Result<Self> {
         let (text, keeps) = match text.split_once(" => ") {
             Some((text, kept)) => (text, Some(kept)),
@@ -116,18 +116,18 @@ pub fn parse(text: &str) -> Result<Vec<Section>> {
             let text: Vec<&str> = lines.by_ref().take_while(|line| *line != "end").collect();
             section.files.push((name.to_owned(), text.join("\n") + "\n"));
         } else if let Some(command) = line.strip_prefix("$ ") {
-            section.steps.push(Step::Run(Line::read(command)?));
+            section.steps.push(ScriptStep::Run(ScriptLine::read(command)?));
         } else if let Some(command) = line.strip_prefix("& ") {
-            section.steps.push(Step::Watch(Line::read(command)?));
+            section.steps.push(ScriptStep::Watch(ScriptLine::read(command)?));
         } else if line == "end watches" {
-            section.steps.push(Step::End);
+            section.steps.push(ScriptStep::End);
         } else {
             bail!("neither a section, a file nor a command: {line}");
         }
     }
     for section in &sections {
-        let last = section.steps.iter().rfind(|step| !matches!(step, Step::Run(_)));
-        if matches!(last, Some(Step::Watch(_))) {
+        let last = section.steps.iter().rfind(|step| !matches!(step, ScriptStep::Run(_)));
+        if matches!(last, Some(ScriptStep::Watch(_))) {
             bail!("{}: a watch is not ended", section.name);
         }
     }
@@ -151,7 +151,7 @@ fn words(line: &str) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Line, Step, parse, words};
+    use super::{ScriptLine, ScriptStep, parse, words};
 
     #[test]
     fn quotes_hold_words_together() {
@@ -162,7 +162,7 @@ mod tests {
 
     #[test]
     fn variables_stand_before_the_words() {
-        let line = Line::read("\"EDITOR=sh change.sh\" edit cm a -l x=y").expect("a line");
+        let line = ScriptLine::read("\"EDITOR=sh change.sh\" edit cm a -l x=y").expect("a line");
         assert_eq!(line.variables, [("EDITOR".to_owned(), "sh change.sh".to_owned())]);
         assert_eq!(line.words, ["edit", "cm", "a", "-l", "x=y"]);
         assert_eq!(line.shown(), "EDITOR=\"sh change.sh\" edit cm a -l x=y");
@@ -170,12 +170,12 @@ mod tests {
 
     #[test]
     fn input_and_what_is_kept_stand_behind_the_words() {
-        let line = Line::read("put a <value.txt").expect("a line");
+        let line = ScriptLine::read("put a <value.txt").expect("a line");
         assert_eq!((line.words.len(), line.input.as_deref()), (2, Some("value.txt")));
-        let line = Line::read("lease grant 60 => L 2").expect("a line");
+        let line = ScriptLine::read("lease grant 60 => L 2").expect("a line");
         assert_eq!(line.words, ["lease", "grant", "60"]);
         assert_eq!(line.keeps, Some(("L".to_owned(), 2)));
-        assert!(Line::read("lease grant 60 => L").is_err());
+        assert!(ScriptLine::read("lease grant 60 => L").is_err());
     }
 
     #[test]
@@ -189,6 +189,9 @@ mod tests {
         assert!(parse("== a\n& get -w\n$ put").is_err());
         let read = parse("== a, b\n& get -w\n$ put\nend watches").expect("ended");
         assert_eq!((read[0].name.as_str(), read[0].needs.as_str()), ("a", "b"));
-        assert!(matches!(read[0].steps[..], [Step::Watch(_), Step::Run(_), Step::End]));
+        assert!(matches!(
+            read[0].steps[..],
+            [ScriptStep::Watch(_), ScriptStep::Run(_), ScriptStep::End]
+        ));
     }
 }

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result};
 use tokio::process::{Child, Command};
 
-use super::script::Line;
+use super::script::ScriptLine;
 use crate::pause;
 
 /// How long a watch may take to print something, and all of them to print the same.
@@ -22,15 +22,15 @@ const QUIET: Duration = Duration::from_millis(500);
 
 /// One line that goes on, on both sides.
 #[derive(Debug)]
-pub(super) struct Watching {
+pub(super) struct WatchPair {
     /// The line.
-    pub(super) line: Line,
-    sides: [Running; 2],
+    pub(super) line: ScriptLine,
+    sides: [RunningCommand; 2],
 }
 
 /// What one side's line printed.
 #[derive(Debug)]
-pub(super) struct Seen {
+pub(super) struct WatchOutput {
     /// How it ended; none when it had to be ended.
     pub(super) code: Option<i32>,
     /// Its output.
@@ -40,13 +40,13 @@ pub(super) struct Seen {
 }
 
 #[derive(Debug)]
-struct Running {
+struct RunningCommand {
     child: Child,
     stdout: PathBuf,
     stderr: PathBuf,
 }
 
-impl Running {
+impl RunningCommand {
     fn start(mut command: Command, folder: &Path, number: usize) -> Result<Self> {
         let file = |kind: &str| folder.join(format!("watch-{number}.{kind}"));
         let (stdout, stderr) = (file("out"), file("err"));
@@ -61,12 +61,12 @@ impl Running {
         text.iter().filter(|byte| **byte == b'\n').count()
     }
 
-    async fn end(mut self) -> Result<Seen> {
+    async fn end(mut self) -> Result<WatchOutput> {
         let ended = self.child.try_wait()?;
         if ended.is_none() {
             self.child.kill().await.context("ending a watch")?;
         }
-        Ok(Seen {
+        Ok(WatchOutput {
             code: ended.and_then(|status| status.code()),
             stdout: std::fs::read(&self.stdout)?,
             stderr: std::fs::read(&self.stderr)?,
@@ -74,20 +74,20 @@ impl Running {
     }
 }
 
-impl Watching {
+impl WatchPair {
     /// Starts a line on both sides.
     ///
     /// *Errors*: the program could not be started.
     pub(super) fn start(
-        line: &Line,
+        line: &ScriptLine,
         commands: [Command; 2],
         folders: [&Path; 2],
         number: usize,
     ) -> Result<Self> {
         let [theirs, ours] = commands;
         let sides = [
-            Running::start(theirs, folders[0], number)?,
-            Running::start(ours, folders[1], number)?,
+            RunningCommand::start(theirs, folders[0], number)?,
+            RunningCommand::start(ours, folders[1], number)?,
         ];
         Ok(Self { line: line.clone(), sides })
     }
@@ -105,16 +105,16 @@ impl Watching {
     }
 
     /// Ends both sides; what they printed, the real one's first.
-    pub(super) async fn end(self) -> Result<[Seen; 2]> {
+    pub(super) async fn end(self) -> Result<[WatchOutput; 2]> {
         let [theirs, ours] = self.sides;
         Ok([theirs.end().await?, ours.end().await?])
     }
 }
 
 /// Waits until all have printed the same number of lines on both sides and are quiet.
-pub(super) async fn settle(watches: &[Watching]) {
+pub(super) async fn settle(watches: &[WatchPair]) {
     let deadline = Instant::now() + PATIENCE;
-    let counts = || watches.iter().map(Watching::lines).collect::<Vec<_>>();
+    let counts = || watches.iter().map(WatchPair::lines).collect::<Vec<_>>();
     let (mut last, mut since) = (counts(), Instant::now());
     while Instant::now() < deadline {
         let same = last.iter().all(|[theirs, ours]| theirs == ours && *theirs > 0);

@@ -11,7 +11,7 @@ use serde::Deserialize;
 
 use super::action::{Action, ActionObject};
 use super::authz::{Authorizer, KnownRules};
-use super::rule::Rule;
+use super::rule::PolicyRule;
 use super::user::{AUTHENTICATED, User};
 use crate::status::quoted;
 
@@ -123,18 +123,21 @@ impl AbacPolicy {
         }
     }
 
-    fn rules(&self) -> impl Iterator<Item = Rule> {
+    fn rules(&self) -> impl Iterator<Item = PolicyRule> {
         let verbs = if self.readonly { &READING[..] } else { &[ALL][..] };
         let verbs: Vec<String> = verbs.iter().map(|verb| (*verb).to_owned()).collect();
-        let objects = (!self.resource.is_empty()).then(|| Rule {
+        let objects = (!self.resource.is_empty()).then(|| PolicyRule {
             verbs: verbs.clone(),
             groups: vec![self.api_group.clone()],
             resources: vec![self.resource.clone()],
-            ..Rule::default()
+            ..PolicyRule::default()
         });
         let paths = vec![self.non_resource_path.clone()];
-        let pages =
-            (!self.non_resource_path.is_empty()).then(|| Rule { verbs, paths, ..Rule::default() });
+        let pages = (!self.non_resource_path.is_empty()).then(|| PolicyRule {
+            verbs,
+            paths,
+            ..PolicyRule::default()
+        });
         objects.into_iter().chain(pages)
     }
 }

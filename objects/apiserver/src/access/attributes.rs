@@ -73,7 +73,7 @@ impl Verb {
 
 /// What the query of a request says of the objects that it asks for.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Selected<'a> {
+pub(crate) struct QuerySelection<'a> {
     /// `watch`
     pub(crate) watch: bool,
     /// `fieldSelector`
@@ -105,7 +105,7 @@ impl Attributes {
         user: Arc<User>,
         method: &Method,
         path: Path,
-        selected: Selected<'_>,
+        selected: QuerySelection<'_>,
         find: FindServed<'_>,
     ) -> Self {
         let Path::Resource(asked) = &path else {
@@ -204,7 +204,7 @@ mod tests {
     /// The resource and the verb, as far as there are such.
     fn shown(method: &Method, path: &str, watch: bool) -> (Option<String>, Option<Verb>) {
         let path = Path::parse(path).expect("no odd escapes");
-        let selected = Selected { watch, fields: "" };
+        let selected = QuerySelection { watch, fields: "" };
         let user = Arc::new(User::anonymous());
         let attributes = Attributes::new(user, method, path, selected, &builtin);
         (attributes.facts.map(|facts| facts.plural.to_string()), attributes.verb)
@@ -234,7 +234,7 @@ mod tests {
     /// `verb group resource subresource namespace name`, or `verb path`.
     fn right(method: &Method, path: &str, watch: bool, fields: &str) -> String {
         let path = Path::parse(path).expect("no odd escapes");
-        let selected = Selected { watch, fields };
+        let selected = QuerySelection { watch, fields };
         let user = Arc::new(User::anonymous());
         let asked = Attributes::new(user, method, path, selected, &builtin);
         let Action { verb, object, .. } = asked.action();

@@ -25,7 +25,7 @@ use super::user::{CREDENTIAL_ID, User};
 
 /// What a connection's client showed in the handshake.
 #[derive(Debug, Clone, Default)]
-pub(crate) enum Shown {
+pub(crate) enum ClientCertificates {
     /// No certificate.
     #[default]
     Nothing,
@@ -34,7 +34,7 @@ pub(crate) enum Shown {
     /// One that is worth nothing.
     BadCertificate,
     /// That of a proxy that may name users, and what it is worth in a request that names none.
-    FrontProxy(Box<Shown>),
+    FrontProxy(Box<ClientCertificates>),
 }
 
 /// A credential that is wrong.
@@ -116,35 +116,36 @@ impl Authenticator {
     }
 
     /// What a certificate is worth; asked once for each connection.
-    pub(crate) fn shown(&self, chain: Option<&[CertificateDer<'_>]>) -> Shown {
-        let Some([leaf, intermediates @ ..]) = chain else { return Shown::Nothing };
+    pub(crate) fn shown(&self, chain: Option<&[CertificateDer<'_>]>) -> ClientCertificates {
+        let Some([leaf, intermediates @ ..]) = chain else { return ClientCertificates::Nothing };
         let owner_by = |verifier: &Arc<dyn ClientCertVerifier>| {
             verifier.verify_client_cert(leaf, intermediates, UnixTime::now()).ok()?;
             owner(leaf)
         };
-        let shown = owner_by(&self.verifier).map_or(Shown::BadCertificate, Shown::Certificate);
+        let shown = owner_by(&self.verifier)
+            .map_or(ClientCertificates::BadCertificate, ClientCertificates::Certificate);
         let is_proxy = self.front_proxy.as_ref().is_some_and(|(headers, verifier)| {
             let names = &headers.allowed_names;
             owner_by(verifier).is_some_and(|it| names.is_empty() || names.contains(&it.name))
         });
-        if is_proxy { Shown::FrontProxy(Box::new(shown)) } else { shown }
+        if is_proxy { ClientCertificates::FrontProxy(Box::new(shown)) } else { shown }
     }
 
     /// Who asks. *Errors*: a credential was shown, and none that was shown is good; or there is
     /// none, and there must be one.
     pub(crate) async fn user(
         &self,
-        mut shown: &Shown,
+        mut shown: &ClientCertificates,
         headers: &HeaderMap,
         authorization: Option<&str>,
     ) -> Result<User, BadCredential> {
-        if let Shown::FrontProxy(otherwise) = shown {
+        if let ClientCertificates::FrontProxy(otherwise) = shown {
             match self.request_headers().and_then(|names| names.user(headers)) {
                 Some(user) => return Ok(user),
                 None => shown = otherwise,
             }
         }
-        if let Shown::Certificate(user) = shown {
+        if let ClientCertificates::Certificate(user) = shown {
             return Ok(user.clone());
         }
         let token = authorization.and_then(|header| {
@@ -159,7 +160,7 @@ impl Authenticator {
                     Err(BadCredential)
                 }
             },
-            (_, Shown::BadCertificate) => Err(BadCredential),
+            (_, ClientCertificates::BadCertificate) => Err(BadCredential),
             _ if !self.anonymous => Err(BadCredential),
             _ => Ok(User::anonymous()),
         }

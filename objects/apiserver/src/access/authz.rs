@@ -14,7 +14,7 @@ use futures::FutureExt as _;
 
 use super::action::{Action, ActionObject};
 use super::attributes::Attributes;
-use super::rule::Rule;
+use super::rule::PolicyRule;
 use super::user::{MASTERS, User};
 use crate::status::Status;
 
@@ -45,7 +45,7 @@ pub(crate) trait Authorizer: Debug + Send + Sync {
 /// The rules that a user has.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct KnownRules {
-    pub(crate) rules: Vec<Rule>,
+    pub(crate) rules: Vec<PolicyRule>,
     /// What kept others from being listed.
     pub(crate) errors: Vec<String>,
     /// Whether there may be more.
@@ -185,8 +185,9 @@ impl Authorizer for AlwaysAllow {
 
     fn rules(&self, _: &User, _: &str) -> KnownRules {
         let all = || vec!["*".to_owned()];
-        let objects = Rule { verbs: all(), groups: all(), resources: all(), ..Rule::default() };
-        let pages = Rule { verbs: all(), paths: all(), ..Rule::default() };
+        let objects =
+            PolicyRule { verbs: all(), groups: all(), resources: all(), ..PolicyRule::default() };
+        let pages = PolicyRule { verbs: all(), paths: all(), ..PolicyRule::default() };
         KnownRules { rules: vec![objects, pages], ..KnownRules::default() }
     }
 }

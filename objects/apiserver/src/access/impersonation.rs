@@ -136,25 +136,26 @@ impl Mode {
     ) -> Result<User, Status> {
         let by = &*asked.user;
         if self == Mode::Unrestricted {
-            return Parts { authorizers, by, verb: "impersonate", mode: self }.check(wanted);
+            return ImpersonationRights { authorizers, by, verb: "impersonate", mode: self }
+                .check(wanted);
         }
         let action = asked.action();
         let verb = format!("impersonate-on:{}:{}", self.name(), action.verb);
         authorizers.check(&Action { verb: &verb, ..action })?;
         let verb = format!("impersonate:{}", self.name());
-        Parts { authorizers, by, verb: &verb, mode: self }.check(wanted)
+        ImpersonationRights { authorizers, by, verb: &verb, mode: self }.check(wanted)
     }
 }
 
 /// The rights to the parts of another user.
-struct Parts<'a> {
+struct ImpersonationRights<'a> {
     authorizers: &'a Authorizers,
     by: &'a User,
     verb: &'a str,
     mode: Mode,
 }
 
-impl Parts<'_> {
+impl ImpersonationRights<'_> {
     /// The whole user, with the groups that everybody of its sort is in.
     fn check(&self, wanted: &User) -> Result<User, Status> {
         let mut user = wanted.clone();
@@ -307,8 +308,8 @@ mod tests {
     use super::*;
     use crate::access::authz::{Authorizer, KnownRules};
     use crate::access::path::Path;
-    use crate::access::rule::Rule;
-    use crate::access::{Attributes, Selected};
+    use crate::access::rule::PolicyRule;
+    use crate::access::{Attributes, QuerySelection};
 
     fn headers(pairs: &[(&'static str, &'static str)]) -> HeaderMap {
         let pairs = pairs
@@ -339,10 +340,10 @@ mod tests {
 
     /// Everybody has these rules.
     #[derive(Debug)]
-    struct Given(Vec<Rule>);
+    struct FixedRules(Vec<PolicyRule>);
 
     #[async_trait::async_trait]
-    impl Authorizer for Given {
+    impl Authorizer for FixedRules {
         fn name(&self) -> &'static str {
             "given"
         }
@@ -367,16 +368,17 @@ mod tests {
             let [verb, group, resource] = &words[..] else { panic!("{text}") };
             let list = |word: &String| vec![word.clone()];
             let (verbs, groups, resources) = (list(verb), list(group), list(resource));
-            Rule { verbs, groups, resources, ..Rule::default() }
+            PolicyRule { verbs, groups, resources, ..PolicyRule::default() }
         };
-        let authorizers = Authorizers::new(vec![Arc::new(Given(rules.iter().map(rule).collect()))]);
+        let authorizers =
+            Authorizers::new(vec![Arc::new(FixedRules(rules.iter().map(rule).collect()))]);
         let path = Path::parse("/api/v1/pods").expect("a path");
         let by = Arc::new(User::named("ann", "staff"));
         let asked = Attributes::new(
             by,
             &Method::GET,
             path,
-            Selected::default(),
+            QuerySelection::default(),
             &crate::access::attributes::builtin,
         );
         let groups = groups.iter().map(|group| (*group).to_owned()).collect();

@@ -19,4 +19,4 @@ pub(crate) mod rule;
 pub mod tokens;
 pub mod user;
 
-pub(crate) use attributes::{Attributes, Selected, Verb};
+pub(crate) use attributes::{Attributes, QuerySelection, Verb};

@@ -15,7 +15,7 @@ const ALL: &str = "*";
 
 /// What a role allows: verbs on resources, or on paths.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Rule {
+pub(crate) struct PolicyRule {
     pub(crate) verbs: Vec<String>,
     pub(crate) groups: Vec<String>,
     pub(crate) resources: Vec<String>,
@@ -24,18 +24,18 @@ pub(crate) struct Rule {
     pub(crate) paths: Vec<String>,
 }
 
-impl Rule {
+impl PolicyRule {
     /// The rules of a role.
-    pub(crate) fn all_of(role: &Value) -> Vec<Rule> {
-        role["rules"].as_array().into_iter().flatten().map(Rule::read).collect()
+    pub(crate) fn all_of(role: &Value) -> Vec<PolicyRule> {
+        role["rules"].as_array().into_iter().flatten().map(PolicyRule::read).collect()
     }
 
-    fn read(rule: &Value) -> Rule {
+    fn read(rule: &Value) -> PolicyRule {
         let list = |field: &str| {
             let list = rule[field].as_array().into_iter().flatten();
             list.filter_map(Value::as_str).map(str::to_owned).collect()
         };
-        Rule {
+        PolicyRule {
             verbs: list("verbs"),
             groups: list("apiGroups"),
             resources: list("resources"),
@@ -75,7 +75,7 @@ impl Rule {
     }
 
     /// Rules of one verb, group, resource and name each that together are this one.
-    fn parts(&self) -> Vec<Rule> {
+    fn parts(&self) -> Vec<PolicyRule> {
         let one = |text: &String| vec![text.clone()];
         let names: Vec<Vec<String>> = match self.names.as_slice() {
             [] => vec![Vec::new()],
@@ -85,7 +85,7 @@ impl Rule {
         for group in &self.groups {
             for resource in &self.resources {
                 for verb in &self.verbs {
-                    parts.extend(names.iter().map(|names| Rule {
+                    parts.extend(names.iter().map(|names| PolicyRule {
                         verbs: one(verb),
                         groups: one(group),
                         resources: one(resource),
@@ -96,14 +96,15 @@ impl Rule {
             }
         }
         for path in &self.paths {
-            let of_path = |verb| Rule { verbs: one(verb), paths: one(path), ..Rule::default() };
+            let of_path =
+                |verb| PolicyRule { verbs: one(verb), paths: one(path), ..PolicyRule::default() };
             parts.extend(self.verbs.iter().map(of_path));
         }
         parts
     }
 
     /// Whether it allows all that one of the parts of a rule does.
-    fn covers(&self, part: &Rule) -> bool {
+    fn covers(&self, part: &PolicyRule) -> bool {
         let is_named = match part.names.first() {
             None => self.names.is_empty(),
             Some(name) => self.names.is_empty() || self.names.contains(name),
@@ -142,15 +143,15 @@ impl Rule {
 
 /// The rights in `wanted` that nothing in `owned` gives: rules of one verb, group, resource and
 /// name each.
-pub(crate) fn missing(owned: &[Rule], wanted: &[Rule]) -> Vec<Rule> {
-    let parts = wanted.iter().flat_map(Rule::parts);
+pub(crate) fn missing(owned: &[PolicyRule], wanted: &[PolicyRule]) -> Vec<PolicyRule> {
+    let parts = wanted.iter().flat_map(PolicyRule::parts);
     parts.filter(|part| !owned.iter().any(|rule| rule.covers(part))).collect()
 }
 
 /// Missing rights as refusals show them: a line for the verbs on each resource, in order.
-pub(crate) fn shown(missing: &[Rule]) -> String {
+pub(crate) fn shown(missing: &[PolicyRule]) -> String {
     let mut lines = BTreeSet::new();
-    let mut by_resource: BTreeMap<_, Rule> = BTreeMap::new();
+    let mut by_resource: BTreeMap<_, PolicyRule> = BTreeMap::new();
     for rule in missing {
         if !rule.paths.is_empty() {
             lines.insert(rule.shown());
@@ -161,7 +162,7 @@ pub(crate) fn shown(missing: &[Rule]) -> String {
             .and_modify(|known| known.verbs.extend(rule.verbs.iter().cloned()))
             .or_insert_with(|| rule.clone());
     }
-    lines.extend(by_resource.values().map(Rule::shown));
+    lines.extend(by_resource.values().map(PolicyRule::shown));
     lines.into_iter().collect::<Vec<_>>().join("\n")
 }
 
@@ -197,21 +198,21 @@ mod tests {
 
     /// `groups resources verbs [names]`, or `url paths verbs`; lists by commas, a dash for the core
     /// group.
-    fn rule(text: &str) -> Rule {
+    fn rule(text: &str) -> PolicyRule {
         let words: Vec<&str> = text.split(' ').collect();
         let list = |at: usize| {
             let words = words.get(at).into_iter().flat_map(|list: &&str| list.split(','));
             words.map(|word| word.replace('-', "")).collect::<Vec<_>>()
         };
         if words[0] == "url" {
-            return Rule { paths: list(1), verbs: list(2), ..Rule::default() };
+            return PolicyRule { paths: list(1), verbs: list(2), ..PolicyRule::default() };
         }
-        Rule {
+        PolicyRule {
             groups: list(0),
             resources: list(1),
             verbs: list(2),
             names: list(3),
-            ..Rule::default()
+            ..PolicyRule::default()
         }
     }
 

@@ -14,11 +14,11 @@ use std::time::Duration;
 
 pub use annotations::Annotations;
 pub use policy::AuditPolicy;
-pub(crate) use record::{AnswerFacts, Followed, Record, RequestHead};
+pub(crate) use record::{AnswerFacts, AuditedBody, Record, RequestHead};
 pub(crate) use subject::{AuditSubject, AuditedObject};
 pub use writer::AuditMode;
 
-use writer::Lines;
+use writer::AuditQueue;
 
 /// How long a request waits for the disk at most.
 const WAIT_MAX: Duration = Duration::from_secs(5);
@@ -27,7 +27,7 @@ const WAIT_MAX: Duration = Duration::from_secs(5);
 #[derive(Debug)]
 pub struct AuditLog {
     policy: AuditPolicy,
-    lines: Lines,
+    lines: AuditQueue,
 }
 
 impl AuditLog {
@@ -39,7 +39,7 @@ impl AuditLog {
         mode: AuditMode,
         file: Box<dyn Write + Send>,
     ) -> io::Result<Self> {
-        Ok(AuditLog { policy, lines: Lines::start(mode, WAIT_MAX, file)? })
+        Ok(AuditLog { policy, lines: AuditQueue::start(mode, WAIT_MAX, file)? })
     }
 
     /// What `/metrics` tells of it, by kube-apiserver's names.

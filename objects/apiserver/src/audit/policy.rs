@@ -12,7 +12,7 @@ use crate::status::{FieldErrors, FieldPath};
 
 /// How much of a request is recorded.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Level {
+pub(super) enum AuditLevel {
     #[default]
     None,
     Metadata,
@@ -20,7 +20,7 @@ pub(super) enum Level {
     RequestResponse,
 }
 
-impl Level {
+impl AuditLevel {
     const ALL: [Self; 4] = [Self::None, Self::Metadata, Self::Request, Self::RequestResponse];
 
     pub(super) fn name(self) -> &'static str {
@@ -60,7 +60,7 @@ impl Stage {
 /// What is recorded of a request.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Scope {
-    pub(super) level: Level,
+    pub(super) level: AuditLevel,
     pub(super) omit_stages: Vec<Stage>,
     pub(super) omit_managed_fields: bool,
 }
@@ -162,7 +162,7 @@ impl AuditPolicy {
     /// What is recorded of a request; nothing where no rule matches.
     pub(super) fn scope(&self, subject: &AuditSubject<'_>) -> Option<&Scope> {
         let found = self.rules.iter().find(|(rule, _)| rule.matches(subject));
-        found.map(|(_, scope)| scope).filter(|scope| scope.level != Level::None)
+        found.map(|(_, scope)| scope).filter(|scope| scope.level != AuditLevel::None)
     }
 }
 
@@ -186,12 +186,12 @@ fn unknown_member(policy: &Value) -> Option<String> {
     })
 }
 
-fn level(text: &str, path: &FieldPath, errors: &mut FieldErrors) -> Level {
-    let found = Level::ALL.into_iter().find(|level| level.name() == text);
+fn level(text: &str, path: &FieldPath, errors: &mut FieldErrors) -> AuditLevel {
+    let found = AuditLevel::ALL.into_iter().find(|level| level.name() == text);
     if text.is_empty() {
         errors.required(path, "");
     } else if found.is_none() {
-        errors.not_supported(path, text, &Level::ALL.map(Level::name));
+        errors.not_supported(path, text, &AuditLevel::ALL.map(AuditLevel::name));
     }
     found.unwrap_or_default()
 }
@@ -364,7 +364,7 @@ mod tests {
         let subject = |verb| AuditSubject { user: None, verb, path: "/", object: None };
         assert_eq!(policy.scope(&subject("get")), None);
         let scope = Scope {
-            level: Level::Request,
+            level: AuditLevel::Request,
             omit_stages: vec![Stage::RequestReceived, Stage::Panic],
             omit_managed_fields: false,
         };

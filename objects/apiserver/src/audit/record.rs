@@ -19,7 +19,7 @@ use schema::types::Schema;
 use schema::{Value, protobuf};
 use serde_json::{Map, json};
 
-use super::policy::{Level, Scope, Stage};
+use super::policy::{AuditLevel, Scope, Stage};
 use super::writer::AuditMode;
 use super::{Annotations, AuditLog, AuditSubject};
 use crate::access::user::User;
@@ -99,7 +99,7 @@ impl AuditLog {
             }
         }
         let object = if object.is_empty() { Value::Null } else { Value::Object(object) };
-        let annotations = Annotations::new(scope.level >= Level::Request);
+        let annotations = Annotations::new(scope.level >= AuditLevel::Request);
         Some(Record {
             log: Arc::clone(self),
             scope,
@@ -245,7 +245,7 @@ impl Record {
     fn add_bodies(&self, line: &mut Members, facts: &AnswerFacts) {
         let mut object = self.object.clone();
         let is_unnamed = object.is_object() && object.get("name").is_none();
-        let wants_body = self.scope.level >= Level::Request && object.is_object();
+        let wants_body = self.scope.level >= AuditLevel::Request && object.is_object();
         let body = (wants_body || is_unnamed).then(|| self.request_object()).flatten();
         if let (Some(body), Some(object)) = (&body, object.as_object_mut()) {
             for name in ["name", "namespace", "uid", "resourceVersion"] {
@@ -261,7 +261,10 @@ impl Record {
         if let Some(body) = body.filter(|_| wants_body) {
             line.add("requestObject", &body);
         }
-        if self.scope.level >= Level::RequestResponse && object.is_object() && !answer.is_empty() {
+        if self.scope.level >= AuditLevel::RequestResponse
+            && object.is_object()
+            && !answer.is_empty()
+        {
             let omits = self.scope.omit_managed_fields;
             match omits.then(|| serde_json::from_slice::<Value>(&answer)) {
                 Some(Ok(mut answer)) => {
@@ -369,13 +372,13 @@ impl Drop for RecordEnd {
 }
 
 /// A request's body, of which a record keeps what is read.
-pub(crate) struct Followed<B> {
+pub(crate) struct AuditedBody<B> {
     pub(crate) body: B,
     /// Where it is kept; nowhere for what is not recorded.
     pub(crate) frames: Option<Frames>,
 }
 
-impl<B: http_body::Body<Data = Bytes> + Unpin> http_body::Body for Followed<B> {
+impl<B: http_body::Body<Data = Bytes> + Unpin> http_body::Body for AuditedBody<B> {
     type Data = Bytes;
     type Error = B::Error;
 

@@ -25,7 +25,7 @@ pub enum AuditMode {
     BlockingStrict,
 }
 
-struct Line {
+struct AuditLine {
     bytes: Vec<u8>,
     _room: OwnedSemaphorePermit,
     written: Option<oneshot::Sender<bool>>,
@@ -33,12 +33,12 @@ struct Line {
 
 /// Hands lines to the thread that writes them.
 #[derive(Debug)]
-pub(super) struct Lines {
+pub(super) struct AuditQueue {
     mode: AuditMode,
     /// How long a request waits until its line is written.
     wait_max: Duration,
     room: Arc<Semaphore>,
-    sender: mpsc::UnboundedSender<Line>,
+    sender: mpsc::UnboundedSender<AuditLine>,
     counts: Arc<LineCounts>,
 }
 
@@ -55,7 +55,7 @@ impl LineCounts {
     }
 }
 
-impl Lines {
+impl AuditQueue {
     /// Starts the thread. *Errors*: the system gives none.
     pub(super) fn start(
         mode: AuditMode,
@@ -68,7 +68,7 @@ impl Lines {
         let thread = std::thread::Builder::new().name("audit".to_owned());
         thread.spawn(move || write(file, receiver, &of_thread))?;
         let room = Arc::new(Semaphore::new(WAITING_KIB_MAX as usize));
-        Ok(Lines { mode, wait_max, room, sender, counts })
+        Ok(AuditQueue { mode, wait_max, room, sender, counts })
     }
 
     pub(super) fn mode(&self) -> AuditMode {
@@ -87,7 +87,7 @@ impl Lines {
         let write = async {
             let room = Arc::clone(&self.room).acquire_many_owned(kib(&bytes)).await.ok()?;
             let (written, done) = oneshot::channel();
-            let line = Line { bytes, _room: room, written: Some(written) };
+            let line = AuditLine { bytes, _room: room, written: Some(written) };
             self.sender.send(line).ok()?;
             done.await.ok()
         };
@@ -102,7 +102,7 @@ impl Lines {
     /// Records a line without waiting, if there is room.
     pub(super) fn leave(&self, bytes: Vec<u8>) -> bool {
         let room = Arc::clone(&self.room).try_acquire_many_owned(kib(&bytes));
-        let line = room.map(|room| Line { bytes, _room: room, written: None });
+        let line = room.map(|room| AuditLine { bytes, _room: room, written: None });
         let is_sent = line.is_ok_and(|line| self.sender.send(line).is_ok());
         if !is_sent {
             self.lose();
@@ -126,7 +126,7 @@ fn kib(bytes: &[u8]) -> u32 {
 
 fn write(
     mut file: Box<dyn Write + Send>,
-    mut lines: mpsc::UnboundedReceiver<Line>,
+    mut lines: mpsc::UnboundedReceiver<AuditLine>,
     counts: &LineCounts,
 ) {
     while let Some(line) = lines.blocking_recv() {
@@ -148,9 +148,9 @@ mod tests {
     use super::*;
 
     /// A file that takes nothing until it is told to.
-    struct Stuck(std::sync::mpsc::Receiver<()>);
+    struct StuckFile(std::sync::mpsc::Receiver<()>);
 
-    impl Write for Stuck {
+    impl Write for StuckFile {
         fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
             self.0.recv().map(|()| bytes.len()).map_err(io::Error::other)
         }
@@ -160,9 +160,9 @@ mod tests {
         }
     }
 
-    fn stuck(mode: AuditMode) -> (std::sync::mpsc::Sender<()>, Lines) {
+    fn stuck(mode: AuditMode) -> (std::sync::mpsc::Sender<()>, AuditQueue) {
         let (go, stuck) = std::sync::mpsc::channel();
-        let lines = Lines::start(mode, Duration::from_millis(10), Box::new(Stuck(stuck)));
+        let lines = AuditQueue::start(mode, Duration::from_millis(10), Box::new(StuckFile(stuck)));
         (go, lines.expect("a thread"))
     }
 

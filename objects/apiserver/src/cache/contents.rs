@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::state::State;
+use super::state::CacheState;
 use super::{Cache, CacheError, Object};
 
 /// Changes when a cache's objects change, but not when the store moves on without them.
@@ -10,7 +10,7 @@ use super::{Cache, CacheError, Object};
 pub(crate) struct ContentsVersion(u64, u64);
 
 impl ContentsVersion {
-    fn of(state: &State) -> Self {
+    fn of(state: &CacheState) -> Self {
         Self(state.life, state.recent.end())
     }
 }

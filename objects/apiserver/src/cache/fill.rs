@@ -14,16 +14,17 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::limits::{ASK_AGAIN, FILL_PAGE, IDLE_PROGRESS, RETRY_PAUSE, RETRY_PAUSE_MAX};
-use super::recent::{Event, Kind};
-use super::snapshot::Snapshot;
-use super::state::{Shared, Step};
+use super::recent::{Event, EventKind};
+use super::snapshot::CacheSnapshot;
+use super::state::{CacheUpdate, SharedCache};
 use super::{Object, ObjectError};
 use crate::storage::{
-    Batch, Change, ChangeKind, Page, Revision, StorageError, Stored, WatchFrom, Watching,
+    ChangeBatch, ChangeKind, KeyChange, PageRequest, Revision, StorageError, StorageWatch,
+    StoredValue, WatchFrom,
 };
 
 /// Runs until it is aborted.
-pub(super) async fn run(shared: Arc<Shared>) {
+pub(super) async fn run(shared: Arc<SharedCache>) {
     let prefix = shared.shape.prefix.clone();
     let mut pause = RETRY_PAUSE;
     loop {
@@ -48,22 +49,22 @@ async fn wait(pause: &mut Duration) {
 }
 
 /// Everything under the prefix, at one revision.
-async fn read_all(shared: &Shared) -> Result<(Snapshot, Revision), StorageError> {
+async fn read_all(shared: &SharedCache) -> Result<(CacheSnapshot, Revision), StorageError> {
     let prefix = &shared.shape.prefix;
     let (mut objects, mut revision, mut start) = (Vec::new(), Revision::NONE, None::<String>);
     loop {
-        let page = Page { prefix, start: start.as_deref(), limit: FILL_PAGE, revision };
+        let page = PageRequest { prefix, start: start.as_deref(), limit: FILL_PAGE, revision };
         let answer = shared.storage.page(page).await?;
         revision = answer.revision;
         start = answer.items.last().map(|last| format!("{}\0", last.key));
         objects.extend(answer.items.iter().filter_map(|stored| read(shared, stored)));
         if !answer.more {
-            return Ok((Snapshot::of_sorted(objects), revision));
+            return Ok((CacheSnapshot::of_sorted(objects), revision));
         }
     }
 }
 
-fn read(shared: &Shared, stored: &Stored) -> Option<Arc<Object>> {
+fn read(shared: &SharedCache, stored: &StoredValue) -> Option<Arc<Object>> {
     let read = Object::read(&shared.shape, stored);
     read.inspect_err(report).ok()
 }
@@ -74,7 +75,7 @@ fn report(error: &ObjectError) {
 }
 
 /// Follows the watch over losses; ends when changes are lost for good.
-async fn follow(shared: &Shared) -> StorageError {
+async fn follow(shared: &SharedCache) -> StorageError {
     let mut pause = RETRY_PAUSE;
     loop {
         let revision = shared.passed().next();
@@ -106,8 +107,8 @@ async fn follow(shared: &Shared) -> StorageError {
 
 /// One watch that is followed.
 struct Follower<'a> {
-    shared: &'a Shared,
-    watching: Watching,
+    shared: &'a SharedCache,
+    watching: StorageWatch,
     /// Since when an answer to a request for progress is awaited.
     asked: Option<Instant>,
     /// Somebody asked after that: its answer may be too early for them.
@@ -117,7 +118,7 @@ struct Follower<'a> {
 }
 
 impl<'a> Follower<'a> {
-    fn new(shared: &'a Shared, watching: Watching) -> Self {
+    fn new(shared: &'a SharedCache, watching: StorageWatch) -> Self {
         Follower { shared, watching, asked: None, again: false, heard: false }
     }
 
@@ -146,7 +147,7 @@ impl<'a> Follower<'a> {
         }
     }
 
-    fn apply(&mut self, batch: &Batch) {
+    fn apply(&mut self, batch: &ChangeBatch) {
         self.heard = true;
         if batch.progress.is_some() {
             self.asked = None;
@@ -161,16 +162,20 @@ impl<'a> Follower<'a> {
         }
         let last = batch.changes.last().map_or(Revision::NONE, |change| change.revision);
         let passed = last.max(batch.progress.unwrap_or(Revision::NONE));
-        self.shared.advance(Step { snapshot, events, passed });
+        self.shared.advance(CacheUpdate { snapshot, events, passed });
     }
 }
 
 /// Applies one change; none if there is nothing to tell of it.
-fn apply(shared: &Shared, snapshot: &mut Snapshot, change: &Change) -> Option<Arc<Event>> {
+fn apply(
+    shared: &SharedCache,
+    snapshot: &mut CacheSnapshot,
+    change: &KeyChange,
+) -> Option<Arc<Event>> {
     if change.kind == ChangeKind::Deleted {
         return delete(shared, snapshot, change);
     }
-    let stored = Stored {
+    let stored = StoredValue {
         key: change.key.clone(),
         value: change.value.clone(),
         revision: change.revision,
@@ -178,13 +183,17 @@ fn apply(shared: &Shared, snapshot: &mut Snapshot, change: &Change) -> Option<Ar
     };
     let object = read(shared, &stored)?;
     let previous = snapshot.insert(Arc::clone(&object));
-    let kind = if previous.is_some() { Kind::Modified } else { Kind::Added };
+    let kind = if previous.is_some() { EventKind::Modified } else { EventKind::Added };
     Some(Event::new(kind, object, previous))
 }
 
-fn delete(shared: &Shared, snapshot: &mut Snapshot, change: &Change) -> Option<Arc<Event>> {
+fn delete(
+    shared: &SharedCache,
+    snapshot: &mut CacheSnapshot,
+    change: &KeyChange,
+) -> Option<Arc<Event>> {
     let place = change.key.strip_prefix(&shared.shape.prefix)?;
     let previous = snapshot.remove(place)?;
     let last = Arc::new(previous.at_revision(change.revision));
-    Some(Event::new(Kind::Deleted, last, Some(previous)))
+    Some(Event::new(EventKind::Deleted, last, Some(previous)))
 }

@@ -13,7 +13,7 @@ const AGAIN: Duration = Duration::from_millis(200);
 
 /// What a follower is told.
 #[derive(Debug)]
-pub(crate) enum Followed {
+pub(crate) enum FollowEvent {
     /// These are all objects.
     All(Vec<Arc<Object>>),
     /// An object is new, or is so now.
@@ -24,7 +24,7 @@ pub(crate) enum Followed {
 
 impl Cache {
     /// Tells everything that there is and every change, for ever.
-    pub(crate) async fn follow(&self, mut tell: impl FnMut(Followed)) {
+    pub(crate) async fn follow(&self, mut tell: impl FnMut(FollowEvent)) {
         let query = WatchQuery {
             send_initial_events: Some(true),
             bookmarks: true,
@@ -39,13 +39,13 @@ impl Cache {
                             first.push(Arc::clone(object.object()));
                         }
                         (WatchEvent::Bookmark { initial_events_end: true, .. }, first) => {
-                            tell(Followed::All(first.take().unwrap_or_default()));
+                            tell(FollowEvent::All(first.take().unwrap_or_default()));
                         }
                         (WatchEvent::Added(object) | WatchEvent::Modified(object), _) => {
-                            tell(Followed::Put(Arc::clone(object.object())));
+                            tell(FollowEvent::Put(Arc::clone(object.object())));
                         }
                         (WatchEvent::Deleted(object), _) => {
-                            tell(Followed::Gone(Arc::clone(object.object())));
+                            tell(FollowEvent::Gone(Arc::clone(object.object())));
                         }
                         (WatchEvent::Bookmark { .. }, _) => {}
                         (WatchEvent::Error(_), _) => break,

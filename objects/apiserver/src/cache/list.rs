@@ -11,15 +11,15 @@ use std::sync::atomic::Ordering;
 
 use super::limits::PAGE_MAX;
 use super::query::{invalid_resource_version, parse_resource_version};
-use super::snapshot::Snapshot;
-use super::state::Shared;
-use super::token::Token;
-use super::{CacheError, ListQuery, Listed, Match, Object};
-use crate::storage::{Page, Revision, StorageError};
+use super::snapshot::CacheSnapshot;
+use super::state::SharedCache;
+use super::token::ContinueToken;
+use super::{CacheError, ListPage, ListQuery, Match, Object};
+use crate::storage::{PageRequest, Revision, StorageError};
 
 /// The state that a list means.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Meant {
+enum ListState {
     /// The newest at the time of the request.
     Newest,
     /// Any that is at least this new.
@@ -29,9 +29,9 @@ enum Meant {
 }
 
 /// A list with everything read that was text.
-struct Plan<'a> {
+struct ListPlan<'a> {
     query: &'a ListQuery,
-    meant: Meant,
+    meant: ListState,
     /// What the places listed begin with: `namespace/`, or nothing.
     scope: String,
     /// Where the list begins, behind the scope.
@@ -39,22 +39,22 @@ struct Plan<'a> {
     limit: usize,
 }
 
-impl<'a> Plan<'a> {
-    fn new(shared: &Shared, query: &'a ListQuery) -> Result<Self, CacheError> {
+impl<'a> ListPlan<'a> {
+    fn new(shared: &SharedCache, query: &'a ListQuery) -> Result<Self, CacheError> {
         let scope = match &query.namespace {
             Some(namespace) if shared.shape.namespaced => format!("{namespace}/"),
             _ => String::new(),
         };
         let version = query.resource_version.as_deref();
         if let Some(token) = &query.continue_token {
-            let token = Token::decode(token)?;
+            let token = ContinueToken::decode(token)?;
             if !matches!(version, None | Some("" | "0")) {
                 return Err(CacheError::BadRequest(
                     "specifying resource version is not allowed when using continue".to_owned(),
                 ));
             }
-            let meant = token.revision.map_or(Meant::Newest, Meant::Exact);
-            return Ok(Plan { query, meant, scope, start: token.start, limit: query.limit });
+            let meant = token.revision.map_or(ListState::Newest, ListState::Exact);
+            return Ok(ListPlan { query, meant, scope, start: token.start, limit: query.limit });
         }
         let revision = parse_resource_version(version).map_err(|_| {
             let text = invalid_resource_version(version.unwrap_or_default());
@@ -62,15 +62,15 @@ impl<'a> Plan<'a> {
         })?;
         let unset = matches!(version, None | Some(""));
         let meant = match query.resource_version_match {
-            Some(Match::Exact) => Meant::Exact(revision),
-            None if unset => Meant::Newest,
+            Some(Match::Exact) => ListState::Exact(revision),
+            None if unset => ListState::Newest,
             // Compat: with a limit, a revision without a match means exactly that one.
-            None if query.limit > 0 && revision != Revision::NONE => Meant::Exact(revision),
-            None | Some(Match::NotOlderThan) => Meant::NotOlder(revision),
+            None if query.limit > 0 && revision != Revision::NONE => ListState::Exact(revision),
+            None | Some(Match::NotOlderThan) => ListState::NotOlder(revision),
         };
         // Compat: a list that may be as old as it likes is answered whole.
         let limit = if version == Some("0") { 0 } else { query.limit };
-        Ok(Plan { query, meant, scope, start: String::new(), limit })
+        Ok(ListPlan { query, meant, scope, start: String::new(), limit })
     }
 
     fn matches(&self, object: &Object) -> bool {
@@ -83,7 +83,7 @@ impl<'a> Plan<'a> {
     }
 
     /// The part of a snapshot that is meant.
-    fn cut(&self, snapshot: &Snapshot, revision: Revision) -> Listed {
+    fn cut(&self, snapshot: &CacheSnapshot, revision: Revision) -> ListPage {
         let (mut from, to) = snapshot.range(&self.scope);
         if !self.start.is_empty() {
             from = from.max(snapshot.seek(&format!("{}{}", self.scope, self.start))).min(to);
@@ -108,39 +108,39 @@ impl<'a> Plan<'a> {
     }
 
     /// Puts the answer together; `left` objects stand behind the last one.
-    fn listed(&self, items: Vec<Arc<Object>>, revision: Revision, left: usize) -> Listed {
+    fn listed(&self, items: Vec<Arc<Object>>, revision: Revision, left: usize) -> ListPage {
         let last = items.last().filter(|_| left > 0);
         let continue_token = last.map(|last| {
             let key = last.place().strip_prefix(&self.scope).unwrap_or(last.place());
-            Token::behind(key, revision).encode()
+            ContinueToken::behind(key, revision).encode()
         });
         let remaining = (continue_token.is_some() && self.selects_all()).then_some(left);
-        Listed { items, revision, continue_token, remaining }
+        ListPage { items, revision, continue_token, remaining }
     }
 }
 
 /// Answers a list.
-pub(super) async fn list(shared: &Shared, query: &ListQuery) -> Result<Listed, CacheError> {
-    let plan = Plan::new(shared, query)?;
+pub(super) async fn list(shared: &SharedCache, query: &ListQuery) -> Result<ListPage, CacheError> {
+    let plan = ListPlan::new(shared, query)?;
     match plan.meant {
-        Meant::Newest => newest(shared, &plan).await,
-        Meant::NotOlder(revision) => {
+        ListState::Newest => newest(shared, &plan).await,
+        ListState::NotOlder(revision) => {
             shared.wait_ready().await?;
             shared.wait_passed(revision).await?;
             Ok(present(shared, &plan))
         }
-        Meant::Exact(revision) => exact(shared, &plan, revision).await,
+        ListState::Exact(revision) => exact(shared, &plan, revision).await,
     }
 }
 
-fn present(shared: &Shared, plan: &Plan<'_>) -> Listed {
+fn present(shared: &SharedCache, plan: &ListPlan<'_>) -> ListPage {
     let (snapshot, revision) = shared.look(|state| (state.snapshot.clone(), state.passed));
     plan.cut(&snapshot, revision)
 }
 
 /// From the cache once it has caught up; from the store itself where it does not in time, or cannot
 /// know that it has.
-async fn newest(shared: &Shared, plan: &Plan<'_>) -> Result<Listed, CacheError> {
+async fn newest(shared: &SharedCache, plan: &ListPlan<'_>) -> Result<ListPage, CacheError> {
     if shared.tells_progress.load(Ordering::Relaxed) && shared.look(|state| state.ready) {
         let revision = shared.storage.current_revision().await?;
         if shared.wait_passed(revision).await.is_ok() {
@@ -150,7 +150,11 @@ async fn newest(shared: &Shared, plan: &Plan<'_>) -> Result<Listed, CacheError> 
     stored(shared, plan, Revision::NONE).await
 }
 
-async fn exact(shared: &Shared, plan: &Plan<'_>, revision: Revision) -> Result<Listed, CacheError> {
+async fn exact(
+    shared: &SharedCache,
+    plan: &ListPlan<'_>,
+    revision: Revision,
+) -> Result<ListPage, CacheError> {
     if shared.look(|state| state.ready) {
         shared.wait_passed(revision).await?;
         if let Some(snapshot) = shared.look(|state| state.at(revision)) {
@@ -162,16 +166,16 @@ async fn exact(shared: &Shared, plan: &Plan<'_>, revision: Revision) -> Result<L
 
 /// Reads from the store, page by page until the limit is filled.
 async fn stored(
-    shared: &Shared,
-    plan: &Plan<'_>,
+    shared: &SharedCache,
+    plan: &ListPlan<'_>,
     revision: Revision,
-) -> Result<Listed, CacheError> {
+) -> Result<ListPage, CacheError> {
     let prefix = format!("{}{}", shared.shape.prefix, plan.scope);
     let mut start = (!plan.start.is_empty()).then(|| format!("{prefix}{}", plan.start));
     let (mut items, mut revision) = (Vec::new(), revision);
     let mut size = if plan.limit == 0 { PAGE_MAX } else { plan.limit };
     loop {
-        let page = Page { prefix: &prefix, start: start.as_deref(), limit: size, revision };
+        let page = PageRequest { prefix: &prefix, start: start.as_deref(), limit: size, revision };
         let answer = match shared.storage.page(page).await {
             Ok(answer) => answer,
             Err(error) => return Err(refused(shared, plan, revision, error)),
@@ -199,14 +203,14 @@ async fn stored(
 }
 
 fn refused(
-    shared: &Shared,
-    plan: &Plan<'_>,
+    shared: &SharedCache,
+    plan: &ListPlan<'_>,
     revision: Revision,
     error: StorageError,
 ) -> CacheError {
     match error {
         StorageError::Compacted { .. } if plan.query.continue_token.is_some() => {
-            let token = Token { revision: None, start: plan.start.clone() };
+            let token = ContinueToken { revision: None, start: plan.start.clone() };
             CacheError::continue_expired(token.encode())
         }
         StorageError::Compacted { .. } => CacheError::list_expired(),

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 
-use super::{Listed, Object};
+use super::{ListPage, Object};
 
 /// A piece stays in the processor's cache until it is encrypted. A larger object is a piece alone.
 const PIECE_BYTES: usize = 64 * 1024;
@@ -30,7 +30,7 @@ impl ListJson {
     /// Compat: only the items of custom resources name their kind, `item_kind`; and only their
     /// lists have `continue` even when it is empty.
     #[must_use]
-    pub fn new(list: &Listed, kind: &str, api_version: &str, item_kind: Option<&str>) -> Self {
+    pub fn new(list: &ListPage, kind: &str, api_version: &str, item_kind: Option<&str>) -> Self {
         let mut metadata = format!("\"resourceVersion\":\"{}\"", list.revision);
         match &list.continue_token {
             Some(token) => metadata += &format!(",\"continue\":\"{token}\""),
@@ -103,7 +103,7 @@ mod tests {
         for (count, item_kind) in [(0, None), (1, None), (3000, None), (3000, Some("Thing"))] {
             let items = (0..count).map(|number| object(&format!("a/x{number}"), 7)).collect();
             let revision = Revision::NONE;
-            let list = Listed { items, revision, continue_token: None, remaining: None };
+            let list = ListPage { items, revision, continue_token: None, remaining: None };
             let json = ListJson::new(&list, "ThingList", "v1", item_kind);
             let pieces: Vec<Bytes> = json.clone().collect();
             assert!(pieces.iter().all(|piece| piece.len() <= PIECE_BYTES));

@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use tokio::sync::Notify;
 
-use super::{Cache, Followed, Object};
+use super::{Cache, FollowEvent, Object};
 
 /// Parsed objects by their names.
 pub(crate) type ByName<T> = BTreeMap<String, Arc<T>>;
@@ -36,9 +36,9 @@ impl<T: DeserializeOwned> Mirror<T> {
             let mut objects = self.0.lock();
             let objects = objects.get_or_insert_default();
             match change {
-                Followed::All(all) => *objects = all.iter().filter_map(parse).collect(),
-                Followed::Put(object) => objects.extend(parse(&object)),
-                Followed::Gone(object) => drop(objects.remove(object.place())),
+                FollowEvent::All(all) => *objects = all.iter().filter_map(parse).collect(),
+                FollowEvent::Put(object) => objects.extend(parse(&object)),
+                FollowEvent::Gone(object) => drop(objects.remove(object.place())),
             }
             changed.notify_one();
         };

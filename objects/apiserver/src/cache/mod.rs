@@ -40,24 +40,24 @@ use std::sync::Arc;
 
 pub(crate) use contents::ContentsVersion;
 pub use error::CacheError;
-pub(crate) use follow::Followed;
+pub(crate) use follow::FollowEvent;
 pub use list_json::ListJson;
 pub(crate) use mirror::{ByName, Mirror};
 pub(crate) use object::EncodedPart;
 pub use object::{
-    Decode, Extract, Object, ObjectError, ReadObject, SelectableFields, Shape, StoredReader,
+    Decode, Extract, Object, ObjectError, ObjectShape, ReadObject, SelectableFields, StoredReader,
 };
 pub(crate) use query::parsed_as_uint;
-pub use query::{ListQuery, Listed, Match, Selection, WatchQuery};
+pub use query::{ListPage, ListQuery, Match, Selection, WatchQuery};
 pub use watcher::{WatchEvent, WatchedObject, Watcher};
 
 use self::query::parse_resource_version;
-use self::state::Shared;
-use crate::storage::{Revision, Storage, Stored};
+use self::state::SharedCache;
+use crate::storage::{Revision, Storage, StoredValue};
 
 /// The watch cache of one resource.
 pub struct Cache {
-    shared: Arc<Shared>,
+    shared: Arc<SharedCache>,
     task: tokio::task::JoinHandle<()>,
 }
 
@@ -77,8 +77,8 @@ impl Cache {
     /// Starts the cache's task on the current runtime. The cache fills itself from then on, and
     /// stops when the last `Arc` of it is dropped; its watchers end then.
     #[must_use]
-    pub fn start(storage: Arc<dyn Storage>, shape: Shape) -> Arc<Cache> {
-        let shared = Arc::new(Shared::new(storage, shape));
+    pub fn start(storage: Arc<dyn Storage>, shape: ObjectShape) -> Arc<Cache> {
+        let shared = Arc::new(SharedCache::new(storage, shape));
         let task = tokio::spawn(fill::run(Arc::clone(&shared)));
         Arc::new(Cache { shared, task })
     }
@@ -91,12 +91,12 @@ impl Cache {
 
     /// How this resource's objects are read and named.
     #[must_use]
-    pub fn shape(&self) -> &Shape {
+    pub fn shape(&self) -> &ObjectShape {
         &self.shared.shape
     }
 
     /// Reads a stored value as this resource's object.
-    pub fn read(&self, stored: &Stored) -> Result<Arc<Object>, CacheError> {
+    pub fn read(&self, stored: &StoredValue) -> Result<Arc<Object>, CacheError> {
         Object::read(self.shape(), stored)
             .map_err(|error| CacheError::Corrupt { message: error.to_string() })
     }
@@ -158,7 +158,7 @@ impl Cache {
     }
 
     /// A list.
-    pub async fn list(&self, query: ListQuery) -> Result<Listed, CacheError> {
+    pub async fn list(&self, query: ListQuery) -> Result<ListPage, CacheError> {
         list::list(&self.shared, &query).await
     }
 

@@ -18,8 +18,8 @@ use std::sync::{Arc, OnceLock};
 use bytes::{BufMut as _, Bytes, BytesMut};
 use serde::Deserialize;
 
-use super::scan::{Member, members};
-use crate::storage::{Revision, Stored};
+use super::scan::{JsonMember, members};
+use crate::storage::{Revision, StoredValue};
 
 /// Reads the selectable fields of an object, apart from `metadata.name` and `metadata.namespace`.
 pub type Extract = fn(&serde_json::Value) -> Vec<(&'static str, String)>;
@@ -49,7 +49,7 @@ pub type SelectableFields = Vec<(Cow<'static, str>, String)>;
 
 /// How the objects of one resource are read.
 #[derive(Debug, Clone)]
-pub struct Shape {
+pub struct ObjectShape {
     /// The prefix of all keys: `/pods/`; ends with `/`.
     pub prefix: String,
     /// Whether keys are `namespace/name`, or the name alone.
@@ -62,7 +62,7 @@ pub struct Shape {
     pub reader: Option<Arc<dyn StoredReader>>,
 }
 
-impl Shape {
+impl ObjectShape {
     /// The key of an object.
     #[must_use]
     pub fn key(&self, namespace: Option<&str>, name: &str) -> String {
@@ -124,7 +124,7 @@ impl Object {
     /// Reads a stored value.
     ///
     /// *Errors*: it is neither JSON nor decodable, or its key is not one of this resource.
-    pub fn read(shape: &Shape, stored: &Stored) -> Result<Arc<Object>, ObjectError> {
+    pub fn read(shape: &ObjectShape, stored: &StoredValue) -> Result<Arc<Object>, ObjectError> {
         let fail = |reason: String| ObjectError { key: stored.key.clone(), reason };
         let place = stored
             .key
@@ -148,7 +148,7 @@ impl Object {
     }
 
     fn lay_out(
-        shape: &Shape,
+        shape: &ObjectShape,
         place: &str,
         name_at: usize,
         json: &[u8],
@@ -316,8 +316,8 @@ impl fmt::Debug for Object {
 /// The members besides kind and version, with the revision put into the metadata.
 fn body(
     json: &[u8],
-    top: &[Member<'_>],
-    metadata: &Member<'_>,
+    top: &[JsonMember<'_>],
+    metadata: &JsonMember<'_>,
     revision: Revision,
 ) -> Result<(Bytes, Range<usize>), String> {
     let inner = members(json, metadata.value.start).ok_or("metadata is no object")?;

@@ -77,7 +77,7 @@ pub struct ListQuery {
 
 /// The answer to a list.
 #[derive(Debug, Clone)]
-pub struct Listed {
+pub struct ListPage {
     /// The objects, in the order of namespace and name.
     pub items: Vec<Arc<Object>>,
     /// The revision of the whole list.

@@ -19,18 +19,18 @@ use crate::storage::Revision;
 
 /// What a watcher may be told of a change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum EventKind {
     Added,
     Modified,
     Deleted,
 }
 
-impl Kind {
+impl EventKind {
     fn head(self) -> &'static [u8] {
         match self {
-            Kind::Added => b"{\"type\":\"ADDED\",\"object\":",
-            Kind::Modified => b"{\"type\":\"MODIFIED\",\"object\":",
-            Kind::Deleted => b"{\"type\":\"DELETED\",\"object\":",
+            EventKind::Added => b"{\"type\":\"ADDED\",\"object\":",
+            EventKind::Modified => b"{\"type\":\"MODIFIED\",\"object\":",
+            EventKind::Deleted => b"{\"type\":\"DELETED\",\"object\":",
         }
     }
 
@@ -47,7 +47,7 @@ impl Kind {
 /// One change of one object.
 #[derive(Debug)]
 pub(super) struct Event {
-    pub(super) kind: Kind,
+    pub(super) kind: EventKind,
     /// The object after the change; of a deletion the last state, at the deletion's revision.
     pub(super) object: Arc<Object>,
     /// The object before the change.
@@ -60,13 +60,17 @@ pub(super) struct Event {
 }
 
 impl Event {
-    pub(super) fn new(kind: Kind, object: Arc<Object>, previous: Option<Arc<Object>>) -> Arc<Self> {
+    pub(super) fn new(
+        kind: EventKind,
+        object: Arc<Object>,
+        previous: Option<Arc<Object>>,
+    ) -> Arc<Self> {
         Arc::new(Event { kind, object, previous, left: OnceLock::new(), lines: Default::default() })
     }
 
     /// The object that a watcher is shown with this kind.
-    pub(super) fn shown(&self, kind: Kind) -> Arc<Object> {
-        if kind != Kind::Deleted || self.kind == Kind::Deleted {
+    pub(super) fn shown(&self, kind: EventKind) -> Arc<Object> {
+        if kind != EventKind::Deleted || self.kind == EventKind::Deleted {
             return Arc::clone(&self.object);
         }
         let revision = self.object.revision();
@@ -75,7 +79,7 @@ impl Event {
     }
 
     /// The line with the stored form, shared by all watchers that are told this kind.
-    pub(super) fn line(&self, kind: Kind) -> Bytes {
+    pub(super) fn line(&self, kind: EventKind) -> Bytes {
         let line = &self.lines[kind as usize];
         line.get_or_init(|| {
             let object = self.shown(kind);
@@ -165,7 +169,7 @@ mod tests {
     use crate::cache::testing::object;
 
     fn push(recent: &mut Recent, revision: u64, now: Instant) {
-        recent.push(Event::new(Kind::Added, object("n/a", revision), None), now);
+        recent.push(Event::new(EventKind::Added, object("n/a", revision), None), now);
     }
 
     #[test]
@@ -205,10 +209,10 @@ mod tests {
     #[test]
     fn watchers_share_one_line_per_kind() {
         let before = object("n/a", 3);
-        let event = Event::new(Kind::Modified, object("n/a", 7), Some(before));
-        let (one, two) = (event.line(Kind::Modified), event.line(Kind::Modified));
+        let event = Event::new(EventKind::Modified, object("n/a", 7), Some(before));
+        let (one, two) = (event.line(EventKind::Modified), event.line(EventKind::Modified));
         assert_eq!(one.as_ptr(), two.as_ptr());
-        let left = event.line(Kind::Deleted);
+        let left = event.line(EventKind::Deleted);
         let left: serde_json::Value = serde_json::from_slice(&left).expect("JSON");
         assert_eq!(left["type"], "DELETED");
         assert_eq!(left["object"]["metadata"]["resourceVersion"], "7");

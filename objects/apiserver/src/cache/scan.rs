@@ -9,7 +9,7 @@ use std::ops::Range;
 
 /// A member of an object: where it and its value stand.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Member<'a> {
+pub(super) struct JsonMember<'a> {
     /// The name, as written between the quotes.
     pub(super) name: &'a [u8],
     /// From the name's quote to the end of the value.
@@ -19,7 +19,7 @@ pub(super) struct Member<'a> {
 }
 
 /// The members of the object that begins at `at`; none if it is no whole object.
-pub(super) fn members(json: &[u8], at: usize) -> Option<Vec<Member<'_>>> {
+pub(super) fn members(json: &[u8], at: usize) -> Option<Vec<JsonMember<'_>>> {
     let mut found = Vec::new();
     let mut at = skip_space(json, expect(json, skip_space(json, at), b'{')?);
     if json.get(at) == Some(&b'}') {
@@ -31,7 +31,7 @@ pub(super) fn members(json: &[u8], at: usize) -> Option<Vec<Member<'_>>> {
         let name = &json[start + 1..name_end - 1];
         let value_start = skip_space(json, expect(json, skip_space(json, name_end), b':')?);
         let value_end = skip_value(json, value_start)?;
-        found.push(Member { name, whole: start..value_end, value: value_start..value_end });
+        found.push(JsonMember { name, whole: start..value_end, value: value_start..value_end });
         at = skip_space(json, value_end);
         match json.get(at)? {
             b',' => at = skip_space(json, at + 1),

@@ -17,26 +17,26 @@ type Chunk = Vec<Arc<Object>>;
 
 /// All objects at one moment. Cloning is free.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Snapshot {
+pub(super) struct CacheSnapshot {
     chunks: Arc<Vec<Arc<Chunk>>>,
     count: usize,
 }
 
 /// A place between two objects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Position {
+pub(super) struct SnapshotPosition {
     chunk: usize,
     index: usize,
 }
 
-impl Snapshot {
+impl CacheSnapshot {
     /// From objects in order.
     pub(super) fn of_sorted(objects: Vec<Arc<Object>>) -> Self {
         debug_assert!(objects.is_sorted_by(|a, b| a.place() < b.place()));
         let count = objects.len();
         // Half full: room for what comes.
         let chunks = objects.chunks(CHUNK_MAX / 2).map(|chunk| Arc::new(chunk.to_vec())).collect();
-        Snapshot { chunks: Arc::new(chunks), count }
+        CacheSnapshot { chunks: Arc::new(chunks), count }
     }
 
     /// How many there are.
@@ -94,37 +94,42 @@ impl Snapshot {
     }
 
     /// Where the first object at or behind a place stands.
-    pub(super) fn seek(&self, place: &str) -> Position {
-        let Some(chunk) = self.chunk_of(place) else { return Position { chunk: 0, index: 0 } };
+    pub(super) fn seek(&self, place: &str) -> SnapshotPosition {
+        let Some(chunk) = self.chunk_of(place) else {
+            return SnapshotPosition { chunk: 0, index: 0 };
+        };
         let index = self.chunks[chunk].partition_point(|object| object.place() < place);
-        self.normal(Position { chunk, index })
+        self.normal(SnapshotPosition { chunk, index })
     }
 
     /// Behind the last object.
-    pub(super) fn end(&self) -> Position {
-        Position { chunk: self.chunks.len(), index: 0 }
+    pub(super) fn end(&self) -> SnapshotPosition {
+        SnapshotPosition { chunk: self.chunks.len(), index: 0 }
     }
 
     /// The first and the end position of all places with a prefix.
-    pub(super) fn range(&self, prefix: &str) -> (Position, Position) {
+    pub(super) fn range(&self, prefix: &str) -> (SnapshotPosition, SnapshotPosition) {
         if prefix.is_empty() {
-            return (Position { chunk: 0, index: 0 }, self.end());
+            return (SnapshotPosition { chunk: 0, index: 0 }, self.end());
         }
         (self.seek(prefix), self.seek(&behind(prefix)))
     }
 
     /// The object at a position, and the position behind it.
-    pub(super) fn at(&self, position: Position) -> Option<(&Arc<Object>, Position)> {
+    pub(super) fn at(
+        &self,
+        position: SnapshotPosition,
+    ) -> Option<(&Arc<Object>, SnapshotPosition)> {
         let object = self.chunks.get(position.chunk)?.get(position.index)?;
-        let next = Position { index: position.index + 1, ..position };
+        let next = SnapshotPosition { index: position.index + 1, ..position };
         Some((object, self.normal(next)))
     }
 
     /// The objects from one position to another.
     pub(super) fn between(
         &self,
-        from: Position,
-        to: Position,
+        from: SnapshotPosition,
+        to: SnapshotPosition,
     ) -> impl Iterator<Item = &Arc<Object>> {
         let mut position = from;
         std::iter::from_fn(move || {
@@ -135,20 +140,20 @@ impl Snapshot {
     }
 
     /// How many objects stand between two positions.
-    pub(super) fn distance(&self, from: Position, to: Position) -> usize {
+    pub(super) fn distance(&self, from: SnapshotPosition, to: SnapshotPosition) -> usize {
         self.before(to).saturating_sub(self.before(from))
     }
 
-    fn before(&self, position: Position) -> usize {
+    fn before(&self, position: SnapshotPosition) -> usize {
         let whole: usize = self.chunks.iter().take(position.chunk).map(|chunk| chunk.len()).sum();
         whole + position.index
     }
 
     /// A position at a chunk's end is the next chunk's beginning.
-    fn normal(&self, position: Position) -> Position {
+    fn normal(&self, position: SnapshotPosition) -> SnapshotPosition {
         match self.chunks.get(position.chunk) {
             Some(chunk) if position.index >= chunk.len() => {
-                Position { chunk: position.chunk + 1, index: 0 }
+                SnapshotPosition { chunk: position.chunk + 1, index: 0 }
             }
             _ => position,
         }
@@ -178,17 +183,17 @@ mod tests {
     use crate::cache::testing::object;
 
     #[derive(Debug, Clone)]
-    enum Step {
+    enum SnapshotStep {
         Insert(u16),
         Remove(u16),
         Keep,
     }
 
-    fn step() -> impl Strategy<Value = Step> {
+    fn step() -> impl Strategy<Value = SnapshotStep> {
         prop_oneof![
-            6 => (0_u16..1500).prop_map(Step::Insert),
-            3 => (0_u16..1500).prop_map(Step::Remove),
-            1 => Just(Step::Keep),
+            6 => (0_u16..1500).prop_map(SnapshotStep::Insert),
+            3 => (0_u16..1500).prop_map(SnapshotStep::Remove),
+            1 => Just(SnapshotStep::Keep),
         ]
     }
 
@@ -200,7 +205,7 @@ mod tests {
 
     type Model = BTreeMap<String, u64>;
 
-    fn check(snapshot: &Snapshot, model: &Model) {
+    fn check(snapshot: &CacheSnapshot, model: &Model) {
         let all = snapshot.range("");
         let seen = snapshot.between(all.0, all.1);
         let seen: Vec<_> = seen.map(|o| (o.place().to_owned(), o.revision().0)).collect();
@@ -226,24 +231,26 @@ mod tests {
         fn a_snapshot_is_an_ordered_map_and_later_changes_do_not_touch_it(
             steps in proptest::collection::vec(step(), 1..3000)
         ) {
-            let (mut snapshot, mut model) = (Snapshot::default(), Model::new());
+            let (mut snapshot, mut model) = (CacheSnapshot::default(), Model::new());
             let mut kept = Vec::new();
             for (at, step) in steps.into_iter().enumerate() {
                 let revision = at as u64 + 1;
                 match step {
-                    Step::Insert(number) => {
+                    SnapshotStep::Insert(number) => {
                         let place = place(number);
                         let before = snapshot.insert(object(&place, revision));
                         let expected = model.insert(place, revision);
                         prop_assert_eq!(before.map(|o| o.revision().0), expected);
                     }
-                    Step::Remove(number) => {
+                    SnapshotStep::Remove(number) => {
                         let place = place(number);
                         let before = snapshot.remove(&place).map(|o| o.revision().0);
                         prop_assert_eq!(before, model.remove(&place));
                     }
-                    Step::Keep if kept.len() < 20 => kept.push((snapshot.clone(), model.clone())),
-                    Step::Keep => {}
+                    SnapshotStep::Keep if kept.len() < 20 => {
+                        kept.push((snapshot.clone(), model.clone()));
+                    }
+                    SnapshotStep::Keep => {}
                 }
             }
             check(&snapshot, &model);
@@ -256,7 +263,7 @@ mod tests {
     #[test]
     fn objects_in_order_make_the_snapshot_that_inserting_them_makes() {
         let objects: Vec<_> = (0..1000).map(|at| object(&format!("n/{at:04}"), at + 1)).collect();
-        let snapshot = Snapshot::of_sorted(objects);
+        let snapshot = CacheSnapshot::of_sorted(objects);
         let model = (0..1000).map(|at| (format!("n/{at:04}"), at + 1)).collect();
         check(&snapshot, &model);
     }

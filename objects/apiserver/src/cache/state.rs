@@ -15,15 +15,15 @@ use tokio::sync::{Notify, watch};
 
 use super::limits::{ASK_AGAIN, FRESH_TIMEOUT, RETRY_AFTER_SECONDS, STATES_MAX};
 use super::recent::{Event, Recent};
-use super::snapshot::Snapshot;
-use super::{CacheError, Shape};
+use super::snapshot::CacheSnapshot;
+use super::{CacheError, ObjectShape};
 use crate::storage::{Revision, Storage};
 
 /// The shared parts of a cache.
-pub(super) struct Shared {
-    pub(super) shape: Shape,
+pub(super) struct SharedCache {
+    pub(super) shape: ObjectShape,
     pub(super) storage: Arc<dyn Storage>,
-    state: RwLock<State>,
+    state: RwLock<CacheState>,
     /// The revision that was passed: the state of `state`, for waiting.
     passed: watch::Sender<Revision>,
     /// Raised with every change and every new life, for watchers to wait on.
@@ -35,43 +35,43 @@ pub(super) struct Shared {
 }
 
 #[derive(Debug)]
-pub(super) struct State {
+pub(super) struct CacheState {
     /// Raised when the cache was filled anew: watchers of an earlier life have missed changes.
     pub(super) life: u64,
     pub(super) ready: bool,
     pub(super) closed: bool,
     pub(super) passed: Revision,
-    pub(super) snapshot: Snapshot,
+    pub(super) snapshot: CacheSnapshot,
     pub(super) recent: Recent,
     /// Earlier states, and from which to which revision each was the state.
-    earlier: VecDeque<(Revision, Revision, Snapshot)>,
+    earlier: VecDeque<(Revision, Revision, CacheSnapshot)>,
     /// Since when the present one is.
     since: Revision,
     compacted: Revision,
 }
 
 /// Changes that were applied to a copy of the snapshot.
-pub(super) struct Step {
-    pub(super) snapshot: Snapshot,
+pub(super) struct CacheUpdate {
+    pub(super) snapshot: CacheSnapshot,
     pub(super) events: Vec<Arc<Event>>,
     /// What the watch has passed now, if it says so.
     pub(super) passed: Revision,
 }
 
-impl Shared {
-    pub(super) fn new(storage: Arc<dyn Storage>, shape: Shape) -> Self {
-        let state = State {
+impl SharedCache {
+    pub(super) fn new(storage: Arc<dyn Storage>, shape: ObjectShape) -> Self {
+        let state = CacheState {
             life: 0,
             ready: false,
             closed: false,
             passed: Revision::NONE,
-            snapshot: Snapshot::default(),
+            snapshot: CacheSnapshot::default(),
             recent: Recent::new(Revision::NONE, 0),
             earlier: VecDeque::new(),
             since: Revision::NONE,
             compacted: Revision::NONE,
         };
-        Shared {
+        SharedCache {
             shape,
             storage,
             state: RwLock::new(state),
@@ -83,7 +83,7 @@ impl Shared {
     }
 
     /// Looks at the state. Nothing that takes long may be done in it.
-    pub(super) fn look<T>(&self, at: impl FnOnce(&State) -> T) -> T {
+    pub(super) fn look<T>(&self, at: impl FnOnce(&CacheState) -> T) -> T {
         at(&self.state.read())
     }
 
@@ -93,7 +93,7 @@ impl Shared {
     }
 
     /// Begins a new life with everything that there is at a revision.
-    pub(super) fn fill(&self, snapshot: Snapshot, revision: Revision) {
+    pub(super) fn fill(&self, snapshot: CacheSnapshot, revision: Revision) {
         let mut state = self.state.write();
         state.life += 1;
         state.ready = true;
@@ -107,7 +107,7 @@ impl Shared {
     }
 
     /// Goes on by some changes.
-    pub(super) fn advance(&self, step: Step) {
+    pub(super) fn advance(&self, step: CacheUpdate) {
         let mut state = self.state.write();
         if let Some(first) = step.events.first() {
             let until = Revision(first.object.revision().0.saturating_sub(1));
@@ -190,9 +190,9 @@ impl Shared {
     }
 }
 
-impl State {
+impl CacheState {
     /// The state at exactly this revision, if it is still here.
-    pub(super) fn at(&self, revision: Revision) -> Option<Snapshot> {
+    pub(super) fn at(&self, revision: Revision) -> Option<CacheSnapshot> {
         if revision > self.passed || revision < self.compacted || !self.ready {
             return None;
         }

@@ -6,16 +6,16 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::{Cache, Object, Shape, WatchEvent, Watcher};
+use super::{Cache, Object, ObjectShape, WatchEvent, Watcher};
 pub(super) use crate::storage::testing::Breakable;
-use crate::storage::{Revision, Storage, StorageError, Stored, Written};
+use crate::storage::{Revision, Storage, StorageError, StoredValue, WriteOutcome};
 
 /// The longest anything may take here.
 pub(super) const PATIENCE: Duration = Duration::from_secs(10);
 
 /// A resource with namespaces, whose one selectable field is `spec.node`.
-pub(super) fn shape() -> Shape {
-    Shape {
+pub(super) fn shape() -> ObjectShape {
+    ObjectShape {
         prefix: "/things/".to_owned(),
         namespaced: true,
         fields: Some(|value| {
@@ -38,7 +38,7 @@ pub(super) fn value(name: &str, app: &str, node: &str) -> Bytes {
 
 /// An object at a place and a revision.
 pub(super) fn object(place: &str, revision: u64) -> Arc<Object> {
-    let stored = Stored {
+    let stored = StoredValue {
         key: format!("/things/{place}"),
         value: value(place, "web", "n1"),
         revision: Revision(revision),
@@ -72,9 +72,9 @@ impl Breakable {
     }
 }
 
-fn done(written: Result<Written, StorageError>) -> Revision {
+fn done(written: Result<WriteOutcome, StorageError>) -> Revision {
     match written {
-        Ok(Written::Done { revision }) => revision,
+        Ok(WriteOutcome::Done { revision }) => revision,
         other => panic!("not written: {other:?}"),
     }
 }

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use super::limits::{RECENT_BYTES_MAX, RECENT_MIN, STATES_MAX};
 use super::testing::{Breakable, PATIENCE, shape, told, value};
-use super::{Cache, CacheError, ListQuery, Listed, Match, Selection, WatchQuery};
-use crate::storage::{Revision, Storage, Stored};
+use super::{Cache, CacheError, ListPage, ListQuery, Match, Selection, WatchQuery};
+use crate::storage::{Revision, Storage, StoredValue};
 
-fn places(listed: &Listed) -> Vec<&str> {
+fn places(listed: &ListPage) -> Vec<&str> {
     listed.items.iter().map(|item| item.place()).collect()
 }
 
@@ -21,7 +21,7 @@ fn app(name: &'static str) -> Selection {
     Selection::by(move |object| object.labels().get("app").is_some_and(|app| app == name))
 }
 
-async fn list(cache: &Cache, query: ListQuery) -> Listed {
+async fn list(cache: &Cache, query: ListQuery) -> ListPage {
     cache.list(query).await.expect("listed")
 }
 
@@ -270,7 +270,7 @@ async fn a_list_is_json_in_which_items_carry_no_kind() {
     let item = &json["items"][0];
     assert_eq!(item["metadata"]["resourceVersion"], first.to_string());
     assert_eq!((item.get("kind"), &item["metadata"]["name"]), (None, &"x".into()));
-    let none = Listed { items: Vec::new(), ..listed };
+    let none = ListPage { items: Vec::new(), ..listed };
     let json: serde_json::Value =
         serde_json::from_slice(&super::ListJson::new(&none, "L", "v1", None).whole())
             .expect("JSON");
@@ -283,7 +283,7 @@ async fn a_list_is_json_in_which_items_carry_no_kind() {
 fn an_object_has_its_revision_and_loses_nothing() {
     let json = r#" {"data":{"a\"}":"{"},"apiVersion":"v1", "metadata":{"name":"x",
         "resourceVersion":"99","labels":null,"uid":"u"},"kind":"Thing","spec":{"node":"n7"}} "#;
-    let stored = |value: &str| Stored {
+    let stored = |value: &str| StoredValue {
         key: "/things/a/x".to_owned(),
         value: value.to_owned().into_bytes().into(),
         revision: Revision(7),

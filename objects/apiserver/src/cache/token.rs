@@ -20,7 +20,7 @@ const VERSION: &str = "meta.k8s.io/v1";
 
 /// Where a list goes on.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Token {
+pub(super) struct ContinueToken {
     /// At which revision; none for the newest.
     pub(super) revision: Option<Revision>,
     /// At which key, relative to what is listed; inclusive.
@@ -28,14 +28,14 @@ pub(super) struct Token {
 }
 
 #[derive(Serialize)]
-struct Written<'a> {
+struct EncodedToken<'a> {
     v: &'a str,
     rv: i64,
     start: &'a str,
 }
 
 #[derive(Deserialize)]
-struct Read {
+struct DecodedToken {
     #[serde(default)]
     v: String,
     #[serde(default)]
@@ -44,15 +44,15 @@ struct Read {
     start: String,
 }
 
-impl Token {
+impl ContinueToken {
     /// The token of what stands behind a key.
     pub(super) fn behind(key: &str, revision: Revision) -> Self {
-        Token { revision: Some(revision), start: format!("{key}\0") }
+        ContinueToken { revision: Some(revision), start: format!("{key}\0") }
     }
 
     pub(super) fn encode(&self) -> String {
         let rv = self.revision.map_or(-1, Revision::signed);
-        let token = Written { v: VERSION, rv, start: &self.start };
+        let token = EncodedToken { v: VERSION, rv, start: &self.start };
         URL_SAFE_NO_PAD.encode(serde_json::to_string(&token).expect("strings and a number"))
     }
 
@@ -68,7 +68,8 @@ impl Token {
 
     fn read(text: &str) -> Result<Self, String> {
         let json = AS_GO.decode(text).map_err(|_| no_base64(text))?;
-        let token: Read = serde_json::from_slice(&json).map_err(|error| parsing(&json, &error))?;
+        let token: DecodedToken =
+            serde_json::from_slice(&json).map_err(|error| parsing(&json, &error))?;
         if token.v != VERSION {
             return Err(format!("server does not recognize this encoded version {}", token.v));
         }
@@ -85,7 +86,7 @@ impl Token {
             return Err(token.start);
         }
         let revision = (token.rv > 0).then(|| Revision::of(token.rv));
-        Ok(Token { revision, start })
+        Ok(ContinueToken { revision, start })
     }
 }
 
@@ -122,19 +123,19 @@ mod tests {
     use super::*;
 
     fn refusal(json: &str) -> String {
-        Token::decode(&URL_SAFE_NO_PAD.encode(json)).expect_err("refused").to_string()
+        ContinueToken::decode(&URL_SAFE_NO_PAD.encode(json)).expect_err("refused").to_string()
     }
 
     #[test]
     fn a_token_is_kubernetes_own_and_reads_back() {
-        let token = Token::behind("default/web", Revision(7));
+        let token = ContinueToken::behind("default/web", Revision(7));
         let text = token.encode();
         let json = URL_SAFE_NO_PAD.decode(&text).expect("base64");
         let wanted = r#"{"v":"meta.k8s.io/v1","rv":7,"start":"default/web\u0000"}"#;
         assert_eq!(String::from_utf8(json).expect("text"), wanted);
-        assert_eq!(Token::decode(&text), Ok(token));
-        let newest = Token { revision: None, start: "a".to_owned() };
-        assert_eq!(Token::decode(&newest.encode()), Ok(newest));
+        assert_eq!(ContinueToken::decode(&text), Ok(token));
+        let newest = ContinueToken { revision: None, start: "a".to_owned() };
+        assert_eq!(ContinueToken::decode(&newest.encode()), Ok(newest));
     }
 
     #[test]
@@ -162,7 +163,7 @@ mod tests {
         for (json, tail) in rows {
             assert_eq!(refusal(json), format!("{head}{tail}"), "{json}");
         }
-        let refusal = Token::decode("nonsense").expect_err("refused").to_string();
+        let refusal = ContinueToken::decode("nonsense").expect_err("refused").to_string();
         assert_eq!(
             refusal,
             format!("{head}: invalid character '\\u009e' looking for beginning of value")
@@ -174,7 +175,7 @@ mod tests {
             ("forged", "invalid character '~' looking for beginning of value"),
         ];
         for (text, why) in rows {
-            let refusal = Token::decode(text).expect_err("refused").to_string();
+            let refusal = ContinueToken::decode(text).expect_err("refused").to_string();
             assert_eq!(refusal, format!("{head}: {why}"), "{text}");
         }
     }

@@ -18,9 +18,9 @@ use tokio::time::{Instant, Sleep};
 
 use super::limits::{BOOKMARK_BEFORE_END, BOOKMARK_INTERVAL, TAKE_MAX};
 use super::query::parse_resource_version;
-use super::recent::{Event, Kind};
-use super::snapshot::{Position, Snapshot};
-use super::state::{Shared, State};
+use super::recent::{Event, EventKind};
+use super::snapshot::{CacheSnapshot, SnapshotPosition};
+use super::state::{CacheState, SharedCache};
 use super::{CacheError, Object, Selection, WatchQuery};
 use crate::storage::Revision;
 
@@ -49,7 +49,7 @@ pub enum WatchEvent {
 /// An object in a watch event, and the event's line, which all its watchers share.
 #[derive(Debug, Clone)]
 pub struct WatchedObject {
-    kind: Kind,
+    kind: EventKind,
     object: Arc<Object>,
     event: Option<Arc<Event>>,
 }
@@ -76,7 +76,7 @@ impl WatchedObject {
 
 /// A watch that is under way.
 pub struct Watcher {
-    shared: Arc<Shared>,
+    shared: Arc<SharedCache>,
     moved: watch::Receiver<u64>,
     life: u64,
     namespace: Option<String>,
@@ -96,17 +96,17 @@ pub struct Watcher {
 
 /// The objects that are told first.
 struct Initial {
-    snapshot: Snapshot,
-    at: Position,
-    to: Position,
+    snapshot: CacheSnapshot,
+    at: SnapshotPosition,
+    to: SnapshotPosition,
     /// The bookmark that follows them, if it was asked for.
     bookmark: Option<Revision>,
 }
 
 /// Where a watch begins.
-enum Beginning {
+enum WatchOrigin {
     /// With everything that there is.
-    State(Snapshot, Revision),
+    State(CacheSnapshot, Revision),
     /// Behind the revision that was asked for.
     Behind,
 }
@@ -121,7 +121,10 @@ impl std::fmt::Debug for Watcher {
 ///
 /// *Errors*: a revision that is no number, or a cache that is not filled in time. All else is told
 /// as an event, as the real server does once a watch was accepted.
-pub(super) async fn open(shared: &Arc<Shared>, query: WatchQuery) -> Result<Watcher, CacheError> {
+pub(super) async fn open(
+    shared: &Arc<SharedCache>,
+    query: WatchQuery,
+) -> Result<Watcher, CacheError> {
     parse_resource_version(query.resource_version.as_deref())?;
     shared.wait_ready().await?;
     let asked = in_time(shared, &query).await;
@@ -129,13 +132,13 @@ pub(super) async fn open(shared: &Arc<Shared>, query: WatchQuery) -> Result<Watc
     let initial = query.send_initial_events;
     let begin = |asked| shared.look(|state| watcher.begin(state, asked, initial));
     match asked.and_then(begin) {
-        Ok(Beginning::State(snapshot, revision)) => {
+        Ok(WatchOrigin::State(snapshot, revision)) => {
             let bookmark = (query.bookmarks && initial == Some(true)).then_some(revision);
             let scope = watcher.namespace.as_ref().map(|namespace| format!("{namespace}/"));
             let (at, to) = snapshot.range(scope.as_deref().unwrap_or_default());
             watcher.initial = Some(Initial { snapshot, at, to, bookmark });
         }
-        Ok(Beginning::Behind) => {}
+        Ok(WatchOrigin::Behind) => {}
         Err(error) => watcher.fail(error),
     }
     Ok(watcher)
@@ -144,7 +147,7 @@ pub(super) async fn open(shared: &Arc<Shared>, query: WatchQuery) -> Result<Watc
 /// The revision a watch asks for, once the cache can begin with it.
 ///
 /// Compat: a watch whose time is up before that ends with an error, not just so.
-async fn in_time(shared: &Shared, query: &WatchQuery) -> Result<Revision, CacheError> {
+async fn in_time(shared: &SharedCache, query: &WatchQuery) -> Result<Revision, CacheError> {
     match query.timeout {
         Some(timeout) if !timeout.is_zero() => {
             let asked = tokio::time::timeout(timeout, asked(shared, query)).await;
@@ -161,7 +164,7 @@ fn reads_store(query: &WatchQuery) -> bool {
     unset && query.send_initial_events.is_some()
 }
 
-async fn asked(shared: &Shared, query: &WatchQuery) -> Result<Revision, CacheError> {
+async fn asked(shared: &SharedCache, query: &WatchQuery) -> Result<Revision, CacheError> {
     let asked = match reads_store(query) {
         true => shared.storage.current_revision().await?,
         false => parse_resource_version(query.resource_version.as_deref())?,
@@ -173,7 +176,7 @@ async fn asked(shared: &Shared, query: &WatchQuery) -> Result<Revision, CacheErr
 }
 
 impl Watcher {
-    fn new(shared: &Arc<Shared>, query: &WatchQuery) -> Self {
+    fn new(shared: &Arc<SharedCache>, query: &WatchQuery) -> Self {
         let namespaced = shared.shape.namespaced;
         let end = query.timeout.map(|timeout| Instant::now() + timeout);
         let mut watcher = Watcher {
@@ -201,10 +204,10 @@ impl Watcher {
     /// Takes a place in the ring.
     fn begin(
         &mut self,
-        state: &State,
+        state: &CacheState,
         asked: Revision,
         initial: Option<bool>,
-    ) -> Result<Beginning, CacheError> {
+    ) -> Result<WatchOrigin, CacheError> {
         self.life = state.life;
         self.next = state.recent.end();
         match initial {
@@ -216,11 +219,11 @@ impl Watcher {
                 let next = state.recent.after(behind);
                 self.next = next.ok_or_else(|| CacheError::watch_expired(behind, floor))?;
                 self.after = behind;
-                return Ok(Beginning::Behind);
+                return Ok(WatchOrigin::Behind);
             }
         }
         self.after = state.passed;
-        Ok(Beginning::State(state.snapshot.clone(), state.passed))
+        Ok(WatchOrigin::State(state.snapshot.clone(), state.passed))
     }
 
     fn fail(&mut self, error: CacheError) {
@@ -269,7 +272,7 @@ impl Watcher {
                 let object = Arc::clone(object);
                 self.initial = Some(initial);
                 return Some(WatchEvent::Added(WatchedObject {
-                    kind: Kind::Added,
+                    kind: EventKind::Added,
                     object,
                     event: None,
                 }));
@@ -281,25 +284,25 @@ impl Watcher {
 
     /// Reads on in the ring; false if there is nothing new.
     fn read(&mut self) -> bool {
-        enum Found {
+        enum RecentLookup {
             Closed,
             Expired(Revision),
             Events(Option<Vec<Arc<Event>>>),
         }
         let found = self.shared.look(|state| {
             if state.closed {
-                Found::Closed
+                RecentLookup::Closed
             } else if state.life != self.life {
-                Found::Expired(state.recent.floor())
+                RecentLookup::Expired(state.recent.floor())
             } else {
-                Found::Events(state.recent.take(self.next, TAKE_MAX))
+                RecentLookup::Events(state.recent.take(self.next, TAKE_MAX))
             }
         });
         match found {
-            Found::Closed | Found::Events(None) => self.over = true,
-            Found::Expired(floor) => self.fail(CacheError::watch_expired(self.after, floor)),
-            Found::Events(Some(events)) if events.is_empty() => return false,
-            Found::Events(Some(events)) => {
+            RecentLookup::Closed | RecentLookup::Events(None) => self.over = true,
+            RecentLookup::Expired(floor) => self.fail(CacheError::watch_expired(self.after, floor)),
+            RecentLookup::Events(Some(events)) if events.is_empty() => return false,
+            RecentLookup::Events(Some(events)) => {
                 self.next += events.len() as u64;
                 let told = events.iter().filter(|e| e.object.revision() > self.after);
                 let told: Vec<_> = told.filter_map(|event| self.tell(event)).collect();
@@ -314,20 +317,20 @@ impl Watcher {
 
     /// What a change means to this watcher.
     fn tell(&self, event: &Arc<Event>) -> Option<WatchEvent> {
-        let is = event.kind != Kind::Deleted && self.selects(&event.object);
+        let is = event.kind != EventKind::Deleted && self.selects(&event.object);
         let was = event.previous.as_ref().is_some_and(|previous| self.selects(previous));
         let kind = match (was, is) {
             (false, false) => return None,
-            (false, true) => Kind::Added,
-            (true, true) => Kind::Modified,
-            (true, false) => Kind::Deleted,
+            (false, true) => EventKind::Added,
+            (true, true) => EventKind::Modified,
+            (true, false) => EventKind::Deleted,
         };
         let object = event.shown(kind);
         let told = WatchedObject { kind, object, event: Some(Arc::clone(event)) };
         Some(match kind {
-            Kind::Added => WatchEvent::Added(told),
-            Kind::Modified => WatchEvent::Modified(told),
-            Kind::Deleted => WatchEvent::Deleted(told),
+            EventKind::Added => WatchEvent::Added(told),
+            EventKind::Modified => WatchEvent::Modified(told),
+            EventKind::Deleted => WatchEvent::Deleted(told),
         })
     }
 

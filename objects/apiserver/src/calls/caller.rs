@@ -135,10 +135,10 @@ mod tests {
     use super::*;
 
     /// One endpoint for all services.
-    struct Fixed(u16);
+    struct FixedEndpoint(u16);
 
     #[async_trait]
-    impl FindEndpoint for Fixed {
+    impl FindEndpoint for FixedEndpoint {
         async fn endpoint(&self, _: &ServicePort) -> Result<(String, u16), CallError> {
             Ok(("127.0.0.1".to_owned(), self.0))
         }
@@ -148,7 +148,7 @@ mod tests {
         CallLimits { timeout: Duration::from_secs(5), answer_bytes_max: 1000 };
 
     async fn post(caller: &Caller, to: &Destination, port: u16) -> Result<CallAnswer, CallError> {
-        caller.post(to, &Fixed(port), "timeout=5s", Bytes::from_static(b"{}"), LIMITS).await
+        caller.post(to, &FixedEndpoint(port), "timeout=5s", Bytes::from_static(b"{}"), LIMITS).await
     }
 
     #[tokio::test]
@@ -194,7 +194,7 @@ mod tests {
         let refused = post(&caller, &to("/endless"), 0).await.expect_err("too long");
         assert_eq!(refused, CallError::TooLarge(1000));
         let short = CallLimits { timeout: Duration::from_millis(50), ..LIMITS };
-        let hangs = caller.post(&to("/hangs"), &Fixed(0), "", Bytes::new(), short).await;
+        let hangs = caller.post(&to("/hangs"), &FixedEndpoint(0), "", Bytes::new(), short).await;
         assert_eq!(hangs.expect_err("nobody answers"), CallError::Timeout);
     }
 

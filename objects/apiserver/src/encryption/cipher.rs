@@ -29,12 +29,12 @@ pub(super) enum OpenError {
 }
 
 /// A cipher that tells whether a value is what was sealed.
-pub(super) trait Authenticated: Send + Sync {
+pub(super) trait AeadCipher: Send + Sync {
     fn seal(&self, nonce: &[u8], place: &[u8], value: &mut Vec<u8>) -> Result<(), aead::Error>;
     fn open(&self, nonce: &[u8], place: &[u8], value: &mut Vec<u8>) -> Result<(), aead::Error>;
 }
 
-impl<A: AeadInPlace + Send + Sync> Authenticated for A {
+impl<A: AeadInPlace + Send + Sync> AeadCipher for A {
     fn seal(&self, nonce: &[u8], place: &[u8], value: &mut Vec<u8>) -> Result<(), aead::Error> {
         self.encrypt_in_place(GenericArray::from_slice(nonce), place, value)
     }
@@ -48,11 +48,11 @@ impl<A: AeadInPlace + Send + Sync> Authenticated for A {
 pub(super) enum Cipher {
     /// AES-GCM: fast, and a value that was moved to another place is not taken. One key is good for
     /// some billion writes.
-    Gcm(Box<dyn Authenticated>),
+    Gcm(Box<dyn AeadCipher>),
     /// AES-CBC: not authenticated.
     Cbc(Vec<u8>),
     /// XSalsa20 and Poly1305; the place does not count.
-    Secretbox(Box<dyn Authenticated>),
+    Secretbox(Box<dyn AeadCipher>),
 }
 
 impl std::fmt::Debug for Cipher {
@@ -68,7 +68,7 @@ impl std::fmt::Debug for Cipher {
 impl Cipher {
     /// AES-GCM; none for a key that is not 16, 24 or 32 bytes long.
     pub(super) fn gcm(key: &[u8]) -> Option<Self> {
-        let cipher: Box<dyn Authenticated> = match key.len() {
+        let cipher: Box<dyn AeadCipher> = match key.len() {
             16 => Box::new(AesGcm::<Aes128, U12>::new(GenericArray::from_slice(key))),
             24 => Box::new(AesGcm::<Aes192, U12>::new(GenericArray::from_slice(key))),
             32 => Box::new(AesGcm::<Aes256, U12>::new(GenericArray::from_slice(key))),

@@ -28,8 +28,8 @@ impl Provider {
     }
 
     /// What it makes of a stored value; none if it was not this one that stored it.
-    async fn open(&self, stored: &[u8], place: &str) -> Option<Result<Opened, String>> {
-        let opened = |value| Opened { value, is_stale: false };
+    async fn open(&self, stored: &[u8], place: &str) -> Option<Result<DecryptedValue, String>> {
+        let opened = |value| DecryptedValue { value, is_stale: false };
         match self {
             Self::Identity => (!stored.starts_with(SEALED)).then(|| Ok(opened(stored.to_vec()))),
             Self::Sealing { mark, cipher } => {
@@ -73,7 +73,7 @@ pub(super) struct Rules {
 
 /// A value that was opened.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Opened {
+pub(super) struct DecryptedValue {
     pub(super) value: Vec<u8>,
     /// Whether another provider or key than the first sealed it: the next write seals it anew, also
     /// when it changes nothing.
@@ -131,7 +131,7 @@ impl Rules {
         resource: &GroupResource,
         stored: &[u8],
         place: &str,
-    ) -> Result<Opened, String> {
+    ) -> Result<DecryptedValue, String> {
         let (providers, mut faults) = (self.of(resource), Vec::new());
         if providers.is_empty() {
             let plain = Provider::Identity.open(stored, place).await;
@@ -140,7 +140,7 @@ impl Rules {
         for (at, provider) in providers.iter().enumerate() {
             match provider.open(stored, place).await {
                 Some(Ok(opened)) => {
-                    return Ok(Opened { is_stale: opened.is_stale || at != 0, ..opened });
+                    return Ok(DecryptedValue { is_stale: opened.is_stale || at != 0, ..opened });
                 }
                 // Another key may have the same name.
                 Some(Err(fault)) => faults.push(fault),
@@ -177,7 +177,7 @@ mod tests {
         let opened = |rules: &Rules, stored: &[u8]| {
             rules.open(&secrets, stored, place).now_or_never().expect("no call")
         };
-        let current = |is_stale| Ok(Opened { value: b"{}".to_vec(), is_stale });
+        let current = |is_stale| Ok(DecryptedValue { value: b"{}".to_vec(), is_stale });
         assert_eq!(opened(&old, &stored), current(false));
         assert_eq!(opened(&old, b"{}"), current(true), "written before it was encrypted");
         let rotated = rules("secrets", vec![key("new", 2), key("old", 1)]);

@@ -12,10 +12,10 @@ use bytes::Bytes;
 use futures::StreamExt as _;
 
 use super::configuration::EncryptionConfiguration;
-use super::rules::{GroupResource, Opened};
+use super::rules::{DecryptedValue, GroupResource};
 use crate::storage::{
-    Batch, CompactionRound, Got, Page, PageAnswer, Revision, Storage, StorageError, Stored,
-    WatchFrom, Watching, Written,
+    ChangeBatch, CompactionRound, KeyState, PageAnswer, PageRequest, Revision, Storage,
+    StorageError, StorageWatch, StoredValue, WatchFrom, WriteOutcome,
 };
 
 /// How often the file of a storage that follows it is looked at.
@@ -79,7 +79,7 @@ impl Seals {
         Ok(sealed.map_err(|reason| StorageError::NoKey { reason })?.map_or(value, Bytes::from))
     }
 
-    async fn try_open(&self, key: &str, value: &[u8]) -> Result<Opened, String> {
+    async fn try_open(&self, key: &str, value: &[u8]) -> Result<DecryptedValue, String> {
         self.rules.load_full().rules.open(&self.resource(key), value, &self.path(key)).await
     }
 
@@ -92,7 +92,7 @@ impl Seals {
     }
 
     /// *Errors*: names the values that cannot be opened, so that an operator can mend them all.
-    async fn open_page(&self, items: &mut [Stored]) -> Result<(), StorageError> {
+    async fn open_page(&self, items: &mut [StoredValue]) -> Result<(), StorageError> {
         let mut unreadable = Vec::new();
         for stored in items {
             match self.try_open(&stored.key, &stored.value).await {
@@ -106,14 +106,17 @@ impl Seals {
         if unreadable.is_empty() { Ok(()) } else { Err(StorageError::Unreadable(unreadable)) }
     }
 
-    async fn open_written(&self, mut written: Written) -> Result<Written, StorageError> {
-        if let Written::Changed { current: Some(current), .. } = &mut written {
+    async fn open_written(&self, mut written: WriteOutcome) -> Result<WriteOutcome, StorageError> {
+        if let WriteOutcome::Changed { current: Some(current), .. } = &mut written {
             self.open(&current.key, &mut current.value).await?;
         }
         Ok(written)
     }
 
-    async fn open_batch(self, batch: Result<Batch, StorageError>) -> Result<Batch, StorageError> {
+    async fn open_batch(
+        self,
+        batch: Result<ChangeBatch, StorageError>,
+    ) -> Result<ChangeBatch, StorageError> {
         let mut batch = batch?;
         for change in &mut batch.changes {
             if !change.value.is_empty() {
@@ -195,7 +198,7 @@ impl EncryptedStorage {
 
 #[async_trait]
 impl Storage for EncryptedStorage {
-    async fn get(&self, key: &str) -> Result<Got, StorageError> {
+    async fn get(&self, key: &str) -> Result<KeyState, StorageError> {
         let mut got = self.inner.get(key).await?;
         if let Some(stored) = &mut got.stored {
             self.seals.open(key, &mut stored.value).await?;
@@ -203,7 +206,7 @@ impl Storage for EncryptedStorage {
         Ok(got)
     }
 
-    async fn page(&self, page: Page<'_>) -> Result<PageAnswer, StorageError> {
+    async fn page(&self, page: PageRequest<'_>) -> Result<PageAnswer, StorageError> {
         let mut answer = self.inner.page(page).await?;
         self.seals.open_page(&mut answer.items).await?;
         Ok(answer)
@@ -214,7 +217,7 @@ impl Storage for EncryptedStorage {
         key: &str,
         value: Bytes,
         ttl: Option<Duration>,
-    ) -> Result<Written, StorageError> {
+    ) -> Result<WriteOutcome, StorageError> {
         let written = self.inner.create(key, self.seals.seal(key, value)?, ttl).await?;
         self.seals.open_written(written).await
     }
@@ -225,12 +228,12 @@ impl Storage for EncryptedStorage {
         expected: Revision,
         value: Bytes,
         ttl: Option<Duration>,
-    ) -> Result<Written, StorageError> {
+    ) -> Result<WriteOutcome, StorageError> {
         let written = self.inner.replace(key, expected, self.seals.seal(key, value)?, ttl).await?;
         self.seals.open_written(written).await
     }
 
-    async fn delete_if(&self, key: &str, expected: Revision) -> Result<Written, StorageError> {
+    async fn delete_if(&self, key: &str, expected: Revision) -> Result<WriteOutcome, StorageError> {
         self.seals.open_written(self.inner.delete_if(key, expected).await?).await
     }
 
@@ -239,13 +242,13 @@ impl Storage for EncryptedStorage {
         self.seals.open(key, &mut stored.value).await
     }
 
-    async fn watch(&self, watch: WatchFrom<'_>) -> Result<Watching, StorageError> {
+    async fn watch(&self, watch: WatchFrom<'_>) -> Result<StorageWatch, StorageError> {
         let watching = self.inner.watch(watch).await?;
         let tells_progress = watching.tells_progress();
         let (batches, request_progress) = watching.into_parts();
         let seals = self.seals.clone();
         let opened = batches.then(move |batch| seals.clone().open_batch(batch));
-        let watching = Watching::new(opened.boxed(), request_progress);
+        let watching = StorageWatch::new(opened.boxed(), request_progress);
         Ok(if tells_progress { watching } else { watching.without_progress() })
     }
 

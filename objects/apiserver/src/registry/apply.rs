@@ -4,24 +4,24 @@
 //! others wrote.
 
 use schema::Value;
-use schema::decode::{self, Decoded, Limits, type_name};
+use schema::decode::{self, DecodedDocument, Limits, type_name};
 
-use super::fields::apply::Applied;
+use super::fields::apply::ApplyConfiguration;
 use super::fields::{Author, scale};
 use super::object;
 use super::options::{FieldValidation, PatchOptions};
-use super::request::{Answer, RequestContext, Target};
-use super::row::BodyType;
+use super::request::{RequestContext, Target, VerbAnswer};
+use super::served_resource::BodyType;
 use super::serving::Registry;
 use super::state::Current;
 use super::strict;
-use super::update::{Change, Part};
+use super::update::{UpdatePart, UpdateSpec};
 use crate::status::Status;
 
 /// An apply as read.
 struct Application<'a> {
     body: BodyType<'a>,
-    applied: Applied,
+    applied: ApplyConfiguration,
     /// Keys that came twice.
     duplicates: Vec<String>,
     mode: FieldValidation,
@@ -33,16 +33,16 @@ impl Registry {
         &self,
         context: &RequestContext,
         target: &Target,
-        part: Part,
+        part: UpdatePart,
         bytes: &[u8],
         options: &PatchOptions,
-    ) -> Result<Answer, Status> {
+    ) -> Result<VerbAnswer, Status> {
         let application = self.read_application(context, target, bytes, options)?;
-        let change = Change {
+        let change = UpdateSpec {
             target,
             part,
             dry_run: options.write.dry_run,
-            may_create: matches!(part, Part::Whole),
+            may_create: matches!(part, UpdatePart::Whole),
             has_empty_parts: None,
         };
         let changed = self
@@ -66,7 +66,7 @@ impl Registry {
         target: &Target,
         bytes: &[u8],
         options: &PatchOptions,
-    ) -> Result<Answer, Status> {
+    ) -> Result<VerbAnswer, Status> {
         let application = self.read_application(context, target, bytes, options)?;
         let row = scale::row(target)?;
         self.change_scale(context, target, options.write.dry_run, |current, live| {
@@ -85,19 +85,19 @@ impl Registry {
         bytes: &[u8],
         options: &PatchOptions,
     ) -> Result<Application<'a>, Status> {
-        let Decoded { value, duplicates } = read(bytes)?;
+        let DecodedDocument { value, duplicates } = read(bytes)?;
         let now = self.seams().now_text();
         let author = Author::of(context, target, &options.write.field_manager, now);
         Ok(Application {
             body: self.body_type(target)?,
-            applied: Applied { value, author, force: options.force },
+            applied: ApplyConfiguration { value, author, force: options.force },
             duplicates,
             mode: options.write.field_validation,
         })
     }
 }
 
-fn read(bytes: &[u8]) -> Result<Decoded, Status> {
+fn read(bytes: &[u8]) -> Result<DecodedDocument, Status> {
     let refused = |why: &str| Status::bad_request(format!("error decoding patch: {why}"));
     let limits = Limits { merge_duplicates: false, ..Limits::default() };
     let mut decoded = decode::yaml(bytes, limits)

@@ -8,10 +8,10 @@ use async_trait::async_trait;
 use schema::Value;
 
 use super::options::{GetOptions, ListOptions};
-use super::request::{Answer, Creation, RequestContext, Target};
-use super::row::Resource;
+use super::request::{Creation, RequestContext, Target, VerbAnswer};
+use super::served_resource::ServedResource;
 use super::serving::Registry;
-use crate::cache::Listed;
+use crate::cache::ListPage;
 use crate::status::Status;
 
 /// The behaviour of one kind.
@@ -78,7 +78,7 @@ pub trait Behaviour: Send + Sync {
     async fn reserve(
         &self,
         _registry: &Registry,
-        _row: &Resource,
+        _row: &ServedResource,
         _new: &mut Value,
         _old: Option<&Value>,
         _dry_run: bool,
@@ -95,7 +95,7 @@ pub trait Behaviour: Send + Sync {
         registry: &Registry,
         target: &Target,
         options: &GetOptions,
-    ) -> Result<Answer, Status> {
+    ) -> Result<VerbAnswer, Status> {
         registry.get_object(target, options).await
     }
 
@@ -105,12 +105,16 @@ pub trait Behaviour: Send + Sync {
         registry: &Registry,
         target: &Target,
         options: &ListOptions,
-    ) -> Result<Listed, Status> {
+    ) -> Result<ListPage, Status> {
         registry.list_objects(target, options).await
     }
 
     /// A POST to the resource or to a subresource.
-    async fn create(&self, registry: &Registry, creation: Creation<'_>) -> Result<Answer, Status> {
+    async fn create(
+        &self,
+        registry: &Registry,
+        creation: Creation<'_>,
+    ) -> Result<VerbAnswer, Status> {
         registry.create_object(creation).await
     }
 }

@@ -13,14 +13,14 @@ use values::versions;
 
 use super::custom::CustomResource;
 use super::kind::Kinds;
-use super::row::{CacheSlot, Resource, Standing};
+use super::served_resource::{CacheSlot, ResourceOrigin, ServedResource};
 
 /// See the module's page.
 #[derive(Debug, Default)]
 pub struct Catalogue {
-    rows: Vec<Arc<Resource>>,
+    rows: Vec<Arc<ServedResource>>,
     /// The same and the versions of custom resources that are not served, sorted by [`name_of`].
-    by_name: Vec<Arc<Resource>>,
+    by_name: Vec<Arc<ServedResource>>,
 }
 
 /// A path that something else has already.
@@ -30,7 +30,7 @@ pub struct PathTaken(pub String);
 
 impl Catalogue {
     /// With these rows in place of the served ones.
-    fn serving(&self, rows: Vec<Arc<Resource>>) -> Self {
+    fn serving(&self, rows: Vec<Arc<ServedResource>>) -> Self {
         let mut by_name = rows.clone();
         by_name.extend(self.by_name.iter().filter(|row| !is_served(row)).cloned());
         by_name.sort_by(|one, other| name_of(one).cmp(&name_of(other)));
@@ -41,7 +41,7 @@ impl Catalogue {
     ///
     /// *Errors*: two of them have one path.
     pub(crate) fn built_in(schema: &Arc<Schema>, kinds: Kinds) -> Result<Self, PathTaken> {
-        Self::default().with(schema, kinds, Standing::BuiltIn)
+        Self::default().with(schema, kinds, ResourceOrigin::BuiltIn)
     }
 
     /// With the resources of one more schema behind the other built-in ones.
@@ -51,7 +51,7 @@ impl Catalogue {
         &self,
         schema: &Arc<Schema>,
         kinds: Kinds,
-        standing: Standing,
+        standing: ResourceOrigin,
     ) -> Result<Self, PathTaken> {
         let mut rows = self.rows.clone();
         let mut slots: HashMap<String, Arc<CacheSlot>> = HashMap::new();
@@ -59,7 +59,9 @@ impl Catalogue {
             if self.resource(&facts.group, &facts.version, &facts.plural).is_some() {
                 return Err(PathTaken(format!("{}/{}", facts.api_version(), facts.plural)));
             }
-            let Some(mut row) = Resource::new(schema, kinds, facts, standing) else { continue };
+            let Some(mut row) = ServedResource::new(schema, kinds, facts, standing) else {
+                continue;
+            };
             row.slot = Arc::clone(slots.entry(row.folder.clone()).or_default());
             rows.insert(rows.partition_point(|row| row.custom.is_none()), Arc::new(row));
         }
@@ -67,8 +69,8 @@ impl Catalogue {
     }
 
     /// Without the resources of a schema, and those.
-    pub(super) fn without(&self, schema: &Arc<Schema>) -> (Self, Vec<Arc<Resource>>) {
-        let is_of_it = |row: &Arc<Resource>| Arc::ptr_eq(&row.schema, schema);
+    pub(super) fn without(&self, schema: &Arc<Schema>) -> (Self, Vec<Arc<ServedResource>>) {
+        let is_of_it = |row: &Arc<ServedResource>| Arc::ptr_eq(&row.schema, schema);
         let (gone, left) = self.rows.iter().cloned().partition(is_of_it);
         (self.serving(left), gone)
     }
@@ -81,16 +83,16 @@ impl Catalogue {
         &self,
         old: &[Arc<Schema>],
         new: &[CustomResource],
-    ) -> (Self, Vec<Arc<Resource>>) {
+    ) -> (Self, Vec<Arc<ServedResource>>) {
         let old: HashSet<*const Schema> = old.iter().map(Arc::as_ptr).collect();
-        let is_old = |row: &Arc<Resource>| old.contains(&Arc::as_ptr(&row.schema));
+        let is_old = |row: &Arc<ServedResource>| old.contains(&Arc::as_ptr(&row.schema));
         let (mut gone, by_name): (Vec<_>, _) = self.by_name.iter().cloned().partition(is_old);
         let rows = self.rows.iter().filter(|row| !is_old(row)).cloned().collect();
         let mut next = Self { rows, by_name };
         let mut kept: HashSet<*const CacheSlot> = HashSet::new();
         for custom in new {
             for (facts, rules) in custom.schema.resources().iter().zip(&custom.rules) {
-                let Some(mut row) = Resource::custom(&custom.schema, facts, rules) else {
+                let Some(mut row) = ServedResource::custom(&custom.schema, facts, rules) else {
                     continue;
                 };
                 let mut versions = self.versions(&facts.group, &facts.plural).iter();
@@ -109,8 +111,8 @@ impl Catalogue {
         (next, gone)
     }
 
-    fn insert(&mut self, row: Arc<Resource>) {
-        let rank = |row: &Resource| {
+    fn insert(&mut self, row: Arc<ServedResource>) {
+        let rank = |row: &ServedResource| {
             let version = Reverse(versions::priority(&row.facts.version));
             row.custom
                 .as_ref()
@@ -127,7 +129,7 @@ impl Catalogue {
 
     /// Every row, in discovery order.
     #[must_use]
-    pub fn resources(&self) -> &[Arc<Resource>] {
+    pub fn resources(&self) -> &[Arc<ServedResource>] {
         &self.rows
     }
 
@@ -145,33 +147,38 @@ impl Catalogue {
 
     /// The row of a path.
     #[must_use]
-    pub fn resource(&self, group: &str, version: &str, plural: &str) -> Option<&Arc<Resource>> {
+    pub fn resource(
+        &self,
+        group: &str,
+        version: &str,
+        plural: &str,
+    ) -> Option<&Arc<ServedResource>> {
         let mut versions = self.versions(group, plural).iter();
         versions.find(|row| row.facts.version == version && is_served(row))
     }
 
     /// The rows of a resource, also of versions that are not served.
-    pub(crate) fn versions(&self, group: &str, plural: &str) -> &[Arc<Resource>] {
+    pub(crate) fn versions(&self, group: &str, plural: &str) -> &[Arc<ServedResource>] {
         let start = self.by_name.partition_point(|row| name_of(row) < (group, plural));
         let rest = &self.by_name[start..];
         &rest[..rest.iter().take_while(|row| name_of(row) == (group, plural)).count()]
     }
 
-    fn of_group(&self, group: &str) -> &[Arc<Resource>] {
+    fn of_group(&self, group: &str) -> &[Arc<ServedResource>] {
         let rest = &self.by_name[self.by_name.partition_point(|row| row.group() < group)..];
         &rest[..rest.partition_point(|row| row.group() == group)]
     }
 }
 
-fn name_of(row: &Resource) -> (&str, &str) {
+fn name_of(row: &ServedResource) -> (&str, &str) {
     (row.group(), row.plural())
 }
 
-fn is_served(row: &Resource) -> bool {
+fn is_served(row: &ServedResource) -> bool {
     row.custom.as_ref().is_none_or(|rules| rules.is_served)
 }
 
 /// Rows of one path with the same digest read stored objects alike, so the cache can stay.
-fn digest_of(row: &Resource) -> Option<[u8; 32]> {
+fn digest_of(row: &ServedResource) -> Option<[u8; 32]> {
     row.custom.as_ref().map(|rules| rules.versions.digest)
 }

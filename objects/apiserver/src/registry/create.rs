@@ -6,20 +6,20 @@ use super::object;
 use super::plugin::Admission;
 use super::prepare;
 use super::refusals;
-use super::request::{Answer, Body, Creation, RequestContext};
-use super::row::Resource;
+use super::request::{Body, Creation, RequestContext, VerbAnswer};
+use super::served_resource::ServedResource;
 use super::serving::Registry;
-use super::update::{Change, Part};
+use super::update::{UpdatePart, UpdateSpec};
 use super::{stages, strict};
 use crate::status::{Reason, Status};
-use crate::storage::{Outcome, Revision, StorageError, Written};
+use crate::storage::{Revision, StorageError, WriteCertainty, WriteOutcome};
 
 /// How many names are tried for a `generateName`.
 const NAMES_MAX: usize = 8;
 const VERSION_ON_CREATE: &str = "resourceVersion should not be set on objects to be created";
 
 impl Registry {
-    pub(crate) async fn create_object(&self, creation: Creation<'_>) -> Result<Answer, Status> {
+    pub(crate) async fn create_object(&self, creation: Creation<'_>) -> Result<VerbAnswer, Status> {
         let Creation { context, target, input, options } = creation;
         let row = &*target.resource;
         if let Some(subresource) = target.subresource.as_deref() {
@@ -37,8 +37,8 @@ impl Registry {
         context.told.add(&warnings);
         self.check_namespace_alive(row, &target.namespace, object::text(&new, "name")).await?;
         let dry_run = options.dry_run;
-        let part = Part::Whole;
-        let change = Change { target, part, dry_run, may_create: true, has_empty_parts: None };
+        let part = UpdatePart::Whole;
+        let change = UpdateSpec { target, part, dry_run, may_create: true, has_empty_parts: None };
         self.admit(context, &change, &mut new, None).await?;
         let is_generated = object::text(&new, "name").is_empty();
         let mut attempts = 0;
@@ -74,7 +74,7 @@ impl Registry {
                     warnings.extend(stages::warnings(&change, &object, None));
                     warnings.extend(admitted);
                     let bytes = self.answer_bytes(row, row.read_back(object).await?, revision)?;
-                    return Ok(Answer { code: 201, body: Body::Object(bytes), warnings });
+                    return Ok(VerbAnswer { code: 201, body: Body::Object(bytes), warnings });
                 }
                 Err(refusal) if !is_generated || refusal.reason != Reason::AlreadyExists => {
                     return Err(refusal);
@@ -92,7 +92,7 @@ impl Registry {
     async fn charge_and_store(
         &self,
         context: &RequestContext,
-        change: &Change<'_>,
+        change: &UpdateSpec<'_>,
         new: &mut Value,
     ) -> Result<Revision, Status> {
         let (target, dry_run) = (change.target, change.dry_run);
@@ -111,7 +111,7 @@ impl Registry {
     /// Writes a key that is not there.
     async fn store_new(
         &self,
-        row: &Resource,
+        row: &ServedResource,
         namespace: &str,
         new: &mut Value,
         dry_run: bool,
@@ -127,13 +127,13 @@ impl Registry {
         }
         let bytes = serde_json::to_vec(new).map_err(Status::internal)?;
         match self.storage_of(row).create(&key, bytes.into(), row.rule.ttl).await {
-            Ok(Written::Done { revision }) => Ok(revision),
-            Ok(Written::Changed { current, .. }) => {
+            Ok(WriteOutcome::Done { revision }) => Ok(revision),
+            Ok(WriteOutcome::Changed { current, .. }) => {
                 let there = current.map(|stored| self.read_stored(row, &stored)).transpose()?;
                 let value = there.map(|current| current.value).unwrap_or_default();
                 Err(taken(row, name, &value))
             }
-            Err(StorageError::Unavailable { outcome: Outcome::Unknown, reason }) => {
+            Err(StorageError::Unavailable { outcome: WriteCertainty::Unknown, reason }) => {
                 self.look_for(row, namespace, new, &reason).await
             }
             Err(error) => Err(refusals::of_storage(row, "create", &error)),
@@ -143,7 +143,7 @@ impl Registry {
     /// A creation whose outcome is not known: the uid tells whether what is there is ours.
     async fn look_for(
         &self,
-        row: &Resource,
+        row: &ServedResource,
         namespace: &str,
         new: &Value,
         reason: &str,
@@ -164,7 +164,7 @@ impl Registry {
     }
 }
 
-fn taken(row: &Resource, name: &str, there: &Value) -> Status {
+fn taken(row: &ServedResource, name: &str, there: &Value) -> Status {
     let mut status = Status::already_exists(row.group(), row.plural(), name);
     if object::is_deleting(there) {
         status.message = format!("object is being deleted: {}", status.message);

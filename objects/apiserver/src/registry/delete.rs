@@ -15,21 +15,21 @@ use super::deletion::DeletionStep;
 use super::object;
 use super::options::{DeleteOptions, ListOptions};
 use super::plugin::Admission;
-use super::request::{Answer, RequestContext, Target};
-use super::row::Resource;
+use super::request::{RequestContext, Target, VerbAnswer};
 use super::rules::Grace;
+use super::served_resource::ServedResource;
 use super::serving::Registry;
-use super::state::{Attempt, Current, Writing};
-use crate::cache::Listed;
+use super::state::{Attempt, Current, PendingWrite};
+use crate::cache::ListPage;
 use crate::status::{Details, Reason, Status, success};
 use crate::storage::Revision;
 
 /// A deletion under way.
-struct Deleting<'a> {
+struct PendingDeletion<'a> {
     context: &'a RequestContext,
     target: &'a Target,
     options: DeleteOptions,
-    writing: Writing<'a>,
+    writing: PendingWrite<'a>,
 }
 
 impl Registry {
@@ -40,12 +40,12 @@ impl Registry {
         context: &RequestContext,
         target: &Target,
         options: &DeleteOptions,
-    ) -> Result<Answer, Status> {
+    ) -> Result<VerbAnswer, Status> {
         target.check_namespace()?;
         self.check_plugins(Admission { context, target, new: None, old: None }).await?;
         let writing =
             self.writing(&target.resource, "delete", &target.namespace, &target.name).await?;
-        let mut deleting = Deleting { context, target, options: options.clone(), writing };
+        let mut deleting = PendingDeletion { context, target, options: options.clone(), writing };
         loop {
             match self.attempt_deletion(&mut deleting).await {
                 Ok(Some(answer)) => return Ok(answer),
@@ -69,9 +69,9 @@ impl Registry {
     /// One attempt, from the present object to the answer; `None` if there is more to do.
     async fn attempt_deletion(
         &self,
-        deleting: &mut Deleting<'_>,
-    ) -> Result<Option<Answer>, Status> {
-        let Deleting { context, target, options, writing } = deleting;
+        deleting: &mut PendingDeletion<'_>,
+    ) -> Result<Option<VerbAnswer>, Status> {
+        let PendingDeletion { context, target, options, writing } = deleting;
         let row = &*target.resource;
         let Some(current) = writing.current.clone() else {
             return Err(Status::not_found(row.group(), row.plural(), &target.name));
@@ -94,11 +94,11 @@ impl Registry {
                 let done = writing.write(&marked, options.dry_run, row.rule.ttl).await?;
                 let Attempt::Done(revision) = done else { return Ok(None) };
                 let bytes = self.answer_bytes(row, *marked, revision)?;
-                Ok(Some(Answer::object(bytes).with_code(code(false, options))))
+                Ok(Some(VerbAnswer::object(bytes).with_code(code(false, options))))
             }
             DeletionStep::End(marked) if options.dry_run => {
                 let bytes = self.answer_bytes(row, *marked, current.revision)?;
-                Ok(Some(Answer::object(bytes)))
+                Ok(Some(VerbAnswer::object(bytes)))
             }
             // Order: watchers see the mark before the end, as they would of a longer grace.
             DeletionStep::End(marked) => {
@@ -147,15 +147,15 @@ impl Registry {
     /// The answer about an object that is gone, or whose deletion is under way.
     fn deleted(
         &self,
-        row: &Resource,
+        row: &ServedResource,
         last: Value,
         revision: Revision,
         gone: bool,
         options: &DeleteOptions,
-    ) -> Result<Answer, Status> {
+    ) -> Result<VerbAnswer, Status> {
         let code = code(gone, options);
         if row.rule.returns_deleted {
-            return Ok(Answer::object(self.answer_bytes(row, last, revision)?).with_code(code));
+            return Ok(VerbAnswer::object(self.answer_bytes(row, last, revision)?).with_code(code));
         }
         let details = Details {
             name: object::text(&last, "name").to_owned(),
@@ -164,7 +164,7 @@ impl Registry {
             uid: object::text(&last, "uid").to_owned(),
             ..Details::default()
         };
-        Ok(Answer::status(code, success(None, Some(&details))))
+        Ok(VerbAnswer::status(code, success(None, Some(&details))))
     }
 
     pub(crate) async fn delete_all(
@@ -173,7 +173,7 @@ impl Registry {
         target: &Target,
         options: &DeleteOptions,
         list: &ListOptions,
-    ) -> Result<Answer, Status> {
+    ) -> Result<VerbAnswer, Status> {
         let row = &*target.resource;
         let listed = self.list(context, target, list).await?;
         let answer = if row.is_stored_version() {
@@ -198,7 +198,7 @@ impl Registry {
         for one in &each {
             self.delete_one(context, one, options).await?;
         }
-        Ok(Answer::object(answer))
+        Ok(VerbAnswer::object(answer))
     }
 }
 
@@ -208,7 +208,7 @@ fn code(gone: bool, options: &DeleteOptions) -> u16 {
 }
 
 /// The list in the version that was asked for, where it is not the stored one.
-fn presented_list(row: &Resource, listed: &Listed) -> Result<Bytes, Status> {
+fn presented_list(row: &ServedResource, listed: &ListPage) -> Result<Bytes, Status> {
     let items = listed.items.iter().map(|item| {
         let mut object: Value =
             serde_json::from_slice(&row.presented(item)).map_err(Status::internal)?;

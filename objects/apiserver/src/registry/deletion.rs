@@ -10,8 +10,8 @@ use schema::Value;
 use super::names::{parse_time, time_text};
 use super::object;
 use super::options::{DeleteOptions, Propagation};
-use super::row::Resource;
 use super::rules::{DefaultPropagation, Grace};
+use super::served_resource::ServedResource;
 use super::state::Current;
 use crate::status::Status;
 
@@ -42,13 +42,13 @@ impl DeletionStep {
 
 /// How a kind decides it.
 pub(crate) type Deletion =
-    fn(&Resource, &DeleteOptions, &Current, Timestamp) -> Result<DeletionStep, Status>;
+    fn(&ServedResource, &DeleteOptions, &Current, Timestamp) -> Result<DeletionStep, Status>;
 
 /// What a deletion does to an object of most kinds.
 ///
 /// *Errors*: 409, when it is meant for another state of the object.
 pub(crate) fn plain(
-    row: &Resource,
+    row: &ServedResource,
     options: &DeleteOptions,
     current: &Current,
     now: Timestamp,
@@ -80,7 +80,7 @@ pub(crate) fn plain(
 
 /// Compat: the words name the kind where others name the resource.
 pub(crate) fn check_preconditions(
-    row: &Resource,
+    row: &ServedResource,
     options: &DeleteOptions,
     current: &Current,
 ) -> Result<(), Status> {
@@ -178,7 +178,7 @@ fn shorten(object: &mut Value, asked: Option<i64>, now: Timestamp) -> GraceStep 
 /// The finalizers with those of the garbage collector as this deletion wants them; none if they
 /// are so already.
 pub(crate) fn collector_finalizers(
-    row: &Resource,
+    row: &ServedResource,
     object: &Value,
     options: &DeleteOptions,
 ) -> Option<Vec<String>> {
@@ -197,7 +197,7 @@ pub(crate) fn collector_finalizers(
 
 /// What this deletion does with dependents: as the client says, else as a finalizer says, else as
 /// the row says.
-fn wanted(row: &Resource, present: &[&str], options: &DeleteOptions) -> Propagation {
+fn wanted(row: &ServedResource, present: &[&str], options: &DeleteOptions) -> Propagation {
     if row.rule.propagation == DefaultPropagation::Unsupported {
         return Propagation::Background;
     }

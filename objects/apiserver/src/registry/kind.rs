@@ -17,7 +17,7 @@ use serde_json::Map;
 
 use super::behaviour::{Behaviour, Generic};
 use super::deletion::{self, Deletion};
-use super::rules::Rule;
+use super::rules::ResourceRule;
 use crate::status::FieldErrors;
 use crate::tables::Printer;
 use crate::validation::at::At;
@@ -35,7 +35,7 @@ pub struct Kind {
     /// Its defaults, and what makes it valid.
     pub hooks: Hooks,
     /// What is special about its resource.
-    pub rule: Rule,
+    pub rule: ResourceRule,
     /// How its objects are shown as a table.
     pub printer: Printer,
     /// Its versions that have another shape than the stored one.
@@ -53,7 +53,7 @@ impl Kind {
             group,
             name,
             hooks: GENERIC,
-            rule: Rule::BASE,
+            rule: ResourceRule::BASE,
             printer: Printer::CREATION,
             conversions: &[],
             parts: &[],

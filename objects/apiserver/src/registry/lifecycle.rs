@@ -3,7 +3,7 @@
 //! Invariant: a namespace that the cache does not have is looked for in the storage before anybody
 //! is refused.
 
-use super::row::Resource;
+use super::served_resource::ServedResource;
 use super::serving::Registry;
 use crate::status::Status;
 
@@ -14,7 +14,7 @@ impl Registry {
     /// Refuses a creation in a namespace that is absent or ending.
     pub(crate) async fn check_namespace_alive(
         &self,
-        row: &Resource,
+        row: &ServedResource,
         namespace: &str,
         name: &str,
     ) -> Result<(), Status> {

@@ -2,7 +2,7 @@
 //!
 //! A request comes in as a `Target` (the row, the namespace, the name, the subresource), options
 //! and a normalised value; it is prepared, checked and written by compare-and-swap, and leaves as
-//! an `Answer` or as a `Status`.
+//! an `VerbAnswer` or as a `Status`.
 //!
 //! Invariants:
 //! - It names no kind: whoever makes a registry gives it the kinds ([`Kinds`]), and what a kind
@@ -32,11 +32,11 @@ pub(crate) mod prepare;
 mod read;
 pub(crate) mod refusals;
 pub(crate) mod request;
-pub(crate) mod row;
 pub(crate) mod rules;
 mod scale;
 mod seams;
 pub(crate) mod selectable;
+pub(crate) mod served_resource;
 pub(crate) mod serving;
 mod shown;
 mod stages;
@@ -60,8 +60,8 @@ pub use options::{
 };
 pub use plugin::{Admission, GiveBack, Mutation, MutationRounds, Plugin};
 pub use refusals::of_watch as watch_refusal;
-pub use request::{Answer, Body, Creation, Input, PatchKind, RequestContext, Target};
-pub use row::{BodyType, Resource};
-pub use rules::{DefaultPropagation, Generation, Grace, Rule, Scale, StatusMetadata};
+pub use request::{Body, Creation, Input, PatchKind, RequestContext, Target, VerbAnswer};
+pub use rules::{DefaultPropagation, Generation, Grace, ResourceRule, Scale, StatusMetadata};
 pub use seams::{Clock, Entropy, Seams, SystemClock, SystemEntropy};
+pub use served_resource::{BodyType, ServedResource};
 pub use serving::{Registry, RegistryOptions};

@@ -16,12 +16,12 @@ use super::fields::{self, Author};
 use super::options::{FieldValidation, PatchOptions};
 use super::prepare;
 use super::refusals;
-use super::request::{Answer, PatchKind, RequestContext, Target};
-use super::row::BodyType;
+use super::request::{PatchKind, RequestContext, Target, VerbAnswer};
+use super::served_resource::BodyType;
 use super::serving::Registry;
 use super::state::Current;
 use super::strict;
-use super::update::{Change, Made, Part};
+use super::update::{UpdatePart, UpdateSpec, UpdatedObject};
 use crate::status::Status;
 
 /// The patches that custom objects take: they have no types to merge by.
@@ -29,7 +29,7 @@ const OF_CUSTOM: [&str; 3] =
     ["application/json-patch+json", "application/merge-patch+json", "application/apply-patch+yaml"];
 
 /// A patch as read.
-pub(crate) struct Patching<'a> {
+pub(crate) struct ParsedPatch<'a> {
     pub(crate) patch: Patch,
     kind: PatchKind,
     /// The patch as it came, to be shown in refusals.
@@ -49,7 +49,7 @@ impl Registry {
         kind: PatchKind,
         bytes: &'a [u8],
         options: &PatchOptions,
-    ) -> Result<Patching<'a>, Status> {
+    ) -> Result<ParsedPatch<'a>, Status> {
         let patch = match kind {
             PatchKind::Json => Patch::json(bytes),
             PatchKind::Merge => Patch::merge(bytes),
@@ -61,7 +61,7 @@ impl Registry {
                 return Err(refusals::unsupported_patch());
             }
         };
-        Ok(Patching {
+        Ok(ParsedPatch {
             patch: patch.map_err(refusals::of_patch)?,
             kind,
             bytes,
@@ -76,12 +76,12 @@ impl Registry {
         &self,
         context: &RequestContext,
         target: &Target,
-        part: Part,
-        patching: &Patching<'_>,
+        part: UpdatePart,
+        patching: &ParsedPatch<'_>,
         options: &PatchOptions,
-    ) -> Result<Answer, Status> {
+    ) -> Result<VerbAnswer, Status> {
         let row = &target.resource;
-        let change = Change {
+        let change = UpdateSpec {
             target,
             part,
             dry_run: options.write.dry_run,
@@ -102,7 +102,11 @@ impl Registry {
     }
 
     /// What a patch leaves of an object.
-    fn patched(&self, patching: &Patching<'_>, current: &Current) -> Result<Made, Status> {
+    fn patched(
+        &self,
+        patching: &ParsedPatch<'_>,
+        current: &Current,
+    ) -> Result<UpdatedObject, Status> {
         let row = &patching.target.resource;
         let served = || self.served(row, current.value.clone(), current.revision);
         let (new, mut warnings) = self.patch_value(patching, served)?;
@@ -116,10 +120,10 @@ impl Registry {
     /// `served` makes the object: a second time only if a refusal has to show what the patch left.
     pub(crate) fn patch_value(
         &self,
-        patching: &Patching<'_>,
+        patching: &ParsedPatch<'_>,
         served: impl Fn() -> Result<Value, Status>,
     ) -> Result<(Value, Vec<String>), Status> {
-        let Patching { patch, body, mode, .. } = patching;
+        let ParsedPatch { patch, body, mode, .. } = patching;
         let schema = &*patching.target.resource.schema;
         let mut left = patching.left_of(schema, served()?)?;
         if left.is_object() && left["apiVersion"].is_null() {
@@ -159,7 +163,7 @@ impl Registry {
     }
 }
 
-impl Patching<'_> {
+impl ParsedPatch<'_> {
     /// What the patch leaves of a served object.
     fn left_of(&self, schema: &Schema, served: Value) -> Result<Value, Status> {
         // Compat: a strategic patch works on the typed object, which has neither.

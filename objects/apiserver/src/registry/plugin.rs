@@ -13,7 +13,7 @@ use futures::future::BoxFuture;
 use schema::Value;
 
 use super::request::{RequestContext, Target};
-use super::row::Resource;
+use super::served_resource::ServedResource;
 use super::serving::Registry;
 use crate::status::Status;
 
@@ -145,7 +145,7 @@ pub trait Plugin: Debug + Send + Sync {
     }
 
     /// Whether [`Plugin::check_valid`] has something to say of a resource's objects.
-    fn concerns(&self, _row: &Resource) -> bool {
+    fn concerns(&self, _row: &ServedResource) -> bool {
         false
     }
 

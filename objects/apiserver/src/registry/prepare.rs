@@ -7,15 +7,15 @@ use schema::Value;
 use serde_json::Map;
 
 use super::object;
-use super::row::Resource;
 use super::rules::{Generation, StatusMetadata};
 use super::seams::Seams;
+use super::served_resource::ServedResource;
 use super::serving::Registry;
 use crate::status::Status;
 
 /// What a name and a namespace in the body must be, for the request's.
 pub(crate) fn check_namespace(
-    row: &Resource,
+    row: &ServedResource,
     namespace: &str,
     object: &mut Value,
 ) -> Result<(), Status> {
@@ -102,7 +102,11 @@ pub(crate) fn fill_system_metadata(seams: &Seams, object: &mut Value) {
 
 impl Registry {
     /// The generic part of what becomes of a new object, then the kind's own.
-    pub(crate) fn prepare_create(&self, row: &Resource, new: &mut Value) -> Result<(), Status> {
+    pub(crate) fn prepare_create(
+        &self,
+        row: &ServedResource,
+        new: &mut Value,
+    ) -> Result<(), Status> {
         if row.rule.named_by_uid && object::text(new, "name").is_empty() {
             object::set(new, "name", Value::from(self.seams().uid()));
         }
@@ -119,7 +123,7 @@ impl Registry {
     /// The same for an object that replaces another through the resource itself.
     pub(crate) fn prepare_update(
         &self,
-        row: &Resource,
+        row: &ServedResource,
         new: &mut Value,
         old: &Value,
     ) -> Result<(), Status> {
@@ -137,7 +141,7 @@ impl Registry {
     /// The same for one that replaces another through its status.
     pub(crate) fn prepare_status(
         &self,
-        row: &Resource,
+        row: &ServedResource,
         new: &mut Value,
         old: &Value,
     ) -> Result<(), Status> {
@@ -173,7 +177,7 @@ impl Registry {
     /// Brings an object of the stored version into its canonical form.
     pub(crate) fn normalize_stored(
         &self,
-        row: &Resource,
+        row: &ServedResource,
         object: &mut Value,
     ) -> Result<(), Status> {
         let taken = std::mem::take(object);
@@ -184,7 +188,7 @@ impl Registry {
 }
 
 /// Counts the change, where the row says that it is one.
-pub(crate) fn count_generation(row: &Resource, new: &mut Value, old: &Value) {
+pub(crate) fn count_generation(row: &ServedResource, new: &mut Value, old: &Value) {
     if counts(row.rule.generation, new, old) {
         next_generation(new, old);
     }

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use super::options::{GetOptions, ListOptions};
 use super::refusals;
-use super::request::{Answer, Target};
+use super::request::{Target, VerbAnswer};
 use super::serving::Registry;
-use crate::cache::{ListQuery, Listed, Match, Object, Selection, WatchQuery, Watcher};
+use crate::cache::{ListPage, ListQuery, Match, Object, Selection, WatchQuery, Watcher};
 use crate::selector::{FieldLabels, Lookup, Selector};
 use crate::status::Status;
 
@@ -18,7 +18,7 @@ impl Registry {
         &self,
         target: &Target,
         options: &GetOptions,
-    ) -> Result<Answer, Status> {
+    ) -> Result<VerbAnswer, Status> {
         let row = &*target.resource;
         let namespace = row.namespaced().then_some(target.namespace.as_str());
         let version = Some(options.resource_version.as_str()).filter(|text| !text.is_empty());
@@ -28,7 +28,7 @@ impl Registry {
             .await
             .map_err(|error| refusals::of_cache(row, "get", error))?;
         match found {
-            Some(object) => Ok(Answer::object(row.presented(&object))),
+            Some(object) => Ok(VerbAnswer::object(row.presented(&object))),
             None => Err(Status::not_found(row.group(), row.plural(), &target.name)),
         }
     }
@@ -37,9 +37,9 @@ impl Registry {
         &self,
         target: &Target,
         options: &ListOptions,
-    ) -> Result<Listed, Status> {
+    ) -> Result<ListPage, Status> {
         let row = &*target.resource;
-        let asked = Asked::read(target, options)?;
+        let asked = ReadScope::read(target, options)?;
         let some = |text: &String| (!text.is_empty()).then(|| text.clone());
         let query = ListQuery {
             namespace: asked.namespace,
@@ -64,7 +64,7 @@ impl Registry {
         options: &ListOptions,
     ) -> Result<Watcher, Status> {
         let row = &*target.resource;
-        let asked = Asked::read(target, options)?;
+        let asked = ReadScope::read(target, options)?;
         let seconds = match options.timeout_seconds {
             // Compat: nothing is a timeout that the client did not choose.
             None | Some(0) => WATCH_SECONDS_MIN + self.seams().entropy.next() % WATCH_SECONDS_MIN,
@@ -85,13 +85,13 @@ impl Registry {
 }
 
 /// What a list or watch is of.
-struct Asked {
+struct ReadScope {
     namespace: Option<String>,
     name: Option<String>,
     selection: Selection,
 }
 
-impl Asked {
+impl ReadScope {
     fn read(target: &Target, options: &ListOptions) -> Result<Self, Status> {
         let row = &*target.resource;
         let own: Vec<&str>;

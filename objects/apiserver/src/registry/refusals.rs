@@ -4,13 +4,13 @@ use schema::Value;
 use schema::patch::{PatchError, PatchErrorClass};
 
 use super::object;
-use super::row::{BodyType, Resource};
+use super::served_resource::{BodyType, ServedResource};
 use crate::cache::CacheError;
 use crate::status::{Details, FieldErrors, FieldPath, Reason, Status};
 use crate::storage::StorageError;
 
 /// An error of the storage during a verb (`get`, `update` …) on a resource.
-pub(crate) fn of_storage(row: &Resource, verb: &str, error: &StorageError) -> Status {
+pub(crate) fn of_storage(row: &ServedResource, verb: &str, error: &StorageError) -> Status {
     match error {
         StorageError::Unavailable { .. } => {
             let mut status = Status::server_timeout(row.group(), row.plural(), verb);
@@ -34,14 +34,14 @@ pub(crate) fn is_too_large(refusal: &Status) -> bool {
 }
 
 /// 403 of an admission plugin, with the name that the object has or will begin with.
-pub(crate) fn of_admission(row: &Resource, object: &Value, why: &str) -> Status {
+pub(crate) fn of_admission(row: &ServedResource, object: &Value, why: &str) -> Status {
     let names = ["name", "generateName"].map(|field| object::text(object, field));
     let name = names.into_iter().find(|name| !name.is_empty()).unwrap_or("Unknown");
     Status::forbidden(row.group(), row.plural(), name, why)
 }
 
 /// An error of the cache during a verb on a resource.
-pub(crate) fn of_cache(row: &Resource, verb: &str, error: CacheError) -> Status {
+pub(crate) fn of_cache(row: &ServedResource, verb: &str, error: CacheError) -> Status {
     let text = error.to_string();
     match error {
         CacheError::BadRequest(message) => Status::bad_request(message),
@@ -68,7 +68,7 @@ pub(crate) fn of_cache(row: &Resource, verb: &str, error: CacheError) -> Status 
 
 /// An event that ends a watch, as the error it is.
 #[must_use]
-pub fn of_watch(row: &Resource, error: CacheError) -> Status {
+pub fn of_watch(row: &ServedResource, error: CacheError) -> Status {
     of_cache(row, "watch", error)
 }
 
@@ -121,7 +121,7 @@ pub(crate) fn is_stored<T>(ended: &Result<T, Status>) -> Option<bool> {
 }
 
 /// Objects that no key opens. A list names each of them as a cause.
-fn of_unreadable(row: &Resource, verb: &str, values: &[(String, String)]) -> Status {
+fn of_unreadable(row: &ServedResource, verb: &str, values: &[(String, String)]) -> Status {
     let sentence = |(key, why): &(String, String)| {
         format!(
             "StorageError: corrupt object, Code: 7, Key: {key}, ResourceVersion: 0, \

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use schema::Value;
 
 use super::options::CreateOptions;
-use super::row::Resource;
+use super::served_resource::ServedResource;
 use crate::access::authz::Authorizers;
 use crate::access::user::User;
 use crate::audit::Annotations;
@@ -63,7 +63,7 @@ impl Warnings {
 #[derive(Debug, Clone)]
 pub struct Target {
     /// The row, of the version asked for.
-    pub resource: Arc<Resource>,
+    pub resource: Arc<ServedResource>,
     /// The namespace of the path; empty for cluster resources and for lists over all namespaces.
     pub namespace: String,
     /// The name of the path; empty for collections and creations.
@@ -148,7 +148,7 @@ impl PatchKind {
 
 /// What a verb answers.
 #[derive(Debug, Clone)]
-pub struct Answer {
+pub struct VerbAnswer {
     /// The HTTP status code: 200 or 201, 202 for a deletion under way where asked so.
     pub code: u16,
     /// The answer itself.
@@ -177,7 +177,7 @@ impl Body {
     }
 }
 
-impl Answer {
+impl VerbAnswer {
     /// 200 with an object.
     #[must_use]
     pub fn object(bytes: Bytes) -> Self {

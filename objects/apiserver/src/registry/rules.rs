@@ -78,7 +78,7 @@ pub enum Scale {
 
 /// What is special about a resource. See the fields.
 #[derive(Clone, Copy, Debug)]
-pub struct Rule {
+pub struct ResourceRule {
     /// Where objects are kept, below the storage's root; empty for the resource's own name.
     pub prefix: &'static str,
     /// Whether an object without a name is given a uid for one.
@@ -129,7 +129,7 @@ pub struct Rule {
     pub default_labels: Option<&'static str>,
 }
 
-impl Rule {
+impl ResourceRule {
     /// The rule of a resource that is special in nothing.
     pub(crate) const BASE: Self = Self {
         prefix: "",

@@ -8,15 +8,15 @@ use serde_json::json;
 use super::fields::{self, Author};
 use super::object;
 use super::options::{GetOptions, PatchOptions, UpdateOptions};
-use super::patch::Patching;
+use super::patch::ParsedPatch;
 use super::prepare;
 use super::refusals;
-use super::request::{Answer, Body, Input, RequestContext, Target};
+use super::request::{Body, Input, RequestContext, Target, VerbAnswer};
 use super::rules::Scale;
 use super::serving::Registry;
 use super::state::Current;
 use super::strict;
-use super::update::{Change, Changed, Made, Part};
+use super::update::{UpdateOutcome, UpdatePart, UpdateSpec, UpdatedObject};
 use crate::selector::LabelSelector;
 use crate::status::{FieldErrors, FieldPath, Status};
 use crate::storage::Revision;
@@ -29,7 +29,7 @@ impl Registry {
         &self,
         target: &Target,
         options: &GetOptions,
-    ) -> Result<Answer, Status> {
+    ) -> Result<VerbAnswer, Status> {
         let row = &*target.resource;
         let version = Some(options.resource_version.as_str()).filter(|text| !text.is_empty());
         let found = self.cache(row).get(Some(&target.namespace), &target.name, version).await;
@@ -41,7 +41,7 @@ impl Registry {
         if let Some(paths) = row.custom.as_ref().and_then(|rules| rules.scale.as_ref()) {
             paths.read(&value, true)?;
         }
-        Ok(Answer::object(answer(target, &value, found.revision())))
+        Ok(VerbAnswer::object(answer(target, &value, found.revision())))
     }
 
     pub(crate) async fn put_scale(
@@ -50,7 +50,7 @@ impl Registry {
         target: &Target,
         input: Input,
         options: &UpdateOptions,
-    ) -> Result<Answer, Status> {
+    ) -> Result<VerbAnswer, Status> {
         let body = self.body_type(target)?;
         let said = strict::judge(input.findings, options.field_validation, &body)?;
         let mut scale = input.value;
@@ -76,9 +76,9 @@ impl Registry {
         target: &Target,
         dry_run: bool,
         mut make: F,
-    ) -> Result<Answer, Status>
+    ) -> Result<VerbAnswer, Status>
     where
-        F: FnMut(&Current, Value) -> Result<Made, Status> + Send,
+        F: FnMut(&Current, Value) -> Result<UpdatedObject, Status> + Send,
     {
         let row = fields::scale::row(target)?;
         let changed = self
@@ -103,9 +103,9 @@ impl Registry {
         &self,
         context: &RequestContext,
         target: &Target,
-        patching: &Patching<'_>,
+        patching: &ParsedPatch<'_>,
         options: &PatchOptions,
-    ) -> Result<Answer, Status> {
+    ) -> Result<VerbAnswer, Status> {
         let author =
             Author::of(context, target, &options.write.field_manager, self.seams().now_text());
         let row = fields::scale::row(target)?;
@@ -121,14 +121,20 @@ impl Registry {
     }
 }
 
-fn change(target: &Target, dry_run: bool) -> Change<'_> {
-    Change { target, part: Part::Whole, dry_run, may_create: false, has_empty_parts: None }
+fn change(target: &Target, dry_run: bool) -> UpdateSpec<'_> {
+    UpdateSpec {
+        target,
+        part: UpdatePart::Whole,
+        dry_run,
+        may_create: false,
+        has_empty_parts: None,
+    }
 }
 
-fn changed_answer(target: &Target, changed: &Changed) -> Answer {
+fn changed_answer(target: &Target, changed: &UpdateOutcome) -> VerbAnswer {
     let warnings = changed.warnings.clone();
     let body = Body::Object(answer(target, &changed.object, changed.revision));
-    Answer { code: 200, body, warnings }
+    VerbAnswer { code: 200, body, warnings }
 }
 
 fn answer(target: &Target, object: &Value, revision: Revision) -> bytes::Bytes {
@@ -187,7 +193,7 @@ fn check_patched_uid(target: &Target, scale: &Value, current: &Current) -> Resul
 }
 
 /// The object with the replicas of a scale.
-fn scaled(target: &Target, scale: &Value, current: &Current) -> Result<Made, Status> {
+fn scaled(target: &Target, scale: &Value, current: &Current) -> Result<UpdatedObject, Status> {
     let replicas = scale["spec"]["replicas"].as_i64().unwrap_or(0);
     if replicas < 0 {
         let mut errors = FieldErrors::new();

@@ -18,12 +18,12 @@ use super::options::{
     CreateOptions, DeleteOptions, GetOptions, ListOptions, PatchOptions, UpdateOptions,
 };
 use super::plugin::{Admission, Plugin};
-use super::request::{Answer, Creation, Input, PatchKind, RequestContext, Target};
-use super::row::{BodyType, Resource, Standing};
+use super::request::{Creation, Input, PatchKind, RequestContext, Target, VerbAnswer};
 use super::seams::Seams;
-use super::update::Part;
+use super::served_resource::{BodyType, ResourceOrigin, ServedResource};
+use super::update::UpdatePart;
 use crate::access::issuer::Issuer;
-use crate::cache::{Cache, Listed, Shape, Watcher};
+use crate::cache::{Cache, ListPage, ObjectShape, Watcher};
 use crate::status::Status;
 use crate::storage::{Revision, Storage};
 
@@ -124,7 +124,7 @@ impl Registry {
     /// *Errors*: one of their paths is taken; then none of them is served.
     pub fn add(&self, schema: &Arc<Schema>) -> Result<(), PathTaken> {
         let _changing = self.changing.lock();
-        let catalogue = self.catalogue.load().with(schema, self.kinds, Standing::Added)?;
+        let catalogue = self.catalogue.load().with(schema, self.kinds, ResourceOrigin::Added)?;
         self.catalogue.store(Arc::new(catalogue));
         Ok(())
     }
@@ -160,14 +160,19 @@ impl Registry {
 
     /// The row of a path, if it is served now.
     #[must_use]
-    pub fn resource(&self, group: &str, version: &str, plural: &str) -> Option<Arc<Resource>> {
+    pub fn resource(
+        &self,
+        group: &str,
+        version: &str,
+        plural: &str,
+    ) -> Option<Arc<ServedResource>> {
         self.catalogue.load().resource(group, version, plural).cloned()
     }
 
     /// The cache of a row; started when it is first asked for.
-    pub fn cache<'row>(&self, row: &'row Resource) -> &'row Arc<Cache> {
+    pub fn cache<'row>(&self, row: &'row ServedResource) -> &'row Arc<Cache> {
         row.slot.get_or_init(|| {
-            let shape = Shape {
+            let shape = ObjectShape {
                 prefix: row.folder.clone(),
                 namespaced: row.namespaced(),
                 fields: row.rule.extract,
@@ -192,7 +197,7 @@ impl Registry {
     }
 
     /// The storage that has the objects of a row in the row's stored version.
-    pub(crate) fn storage_of(&self, row: &Resource) -> Arc<dyn Storage> {
+    pub(crate) fn storage_of(&self, row: &ServedResource) -> Arc<dyn Storage> {
         let inner = Arc::clone(&self.storage);
         match row.custom.as_ref().filter(|rules| rules.versions.are_several()) {
             Some(rules) => Arc::new(VersionStorage { inner, rules: Arc::clone(rules) }),
@@ -223,7 +228,7 @@ impl Registry {
     }
 
     /// The row of namespaces.
-    pub(crate) fn namespaces(&self) -> Option<Arc<Resource>> {
+    pub(crate) fn namespaces(&self) -> Option<Arc<ServedResource>> {
         let catalogue = self.catalogue.load();
         catalogue.resources().iter().find(|row| row.rule.is_namespace).cloned()
     }
@@ -241,7 +246,7 @@ impl Registry {
         target: &Target,
         mut input: Input,
         options: &CreateOptions,
-    ) -> Result<Answer, Status> {
+    ) -> Result<VerbAnswer, Status> {
         target.check_namespace()?;
         let admission = Admission { context, target, new: Some(&input.value), old: None };
         self.check_plugins(admission).await?;
@@ -262,7 +267,7 @@ impl Registry {
         _context: &RequestContext,
         target: &Target,
         options: &GetOptions,
-    ) -> Result<Answer, Status> {
+    ) -> Result<VerbAnswer, Status> {
         target.check_namespace()?;
         match target.subresource.as_deref() {
             Some("scale") => self.get_scale(target, options).await,
@@ -277,7 +282,7 @@ impl Registry {
         _context: &RequestContext,
         target: &Target,
         options: &ListOptions,
-    ) -> Result<Listed, Status> {
+    ) -> Result<ListPage, Status> {
         target.resource.behaviour.list(self, target, options).await
     }
 
@@ -298,7 +303,7 @@ impl Registry {
         target: &Target,
         input: Input,
         options: &UpdateOptions,
-    ) -> Result<Answer, Status> {
+    ) -> Result<VerbAnswer, Status> {
         target.check_namespace()?;
         let omits_version = super::object::text(&input.value, "resourceVersion").is_empty();
         let marked = (omits_version && self.has_rules_for(context))
@@ -322,7 +327,7 @@ impl Registry {
         kind: PatchKind,
         patch: &[u8],
         options: &PatchOptions,
-    ) -> Result<Answer, Status> {
+    ) -> Result<VerbAnswer, Status> {
         if kind == PatchKind::ApplyYaml {
             return self.apply_part(context, target, patch, options).await;
         }
@@ -345,7 +350,7 @@ impl Registry {
         target: &Target,
         patch: &[u8],
         options: &PatchOptions,
-    ) -> Result<Answer, Status> {
+    ) -> Result<VerbAnswer, Status> {
         target.check_namespace()?;
         match target.subresource.as_deref() {
             Some("scale") => self.apply_scale(context, target, patch, options).await,
@@ -363,7 +368,7 @@ impl Registry {
         context: &RequestContext,
         target: &Target,
         options: &DeleteOptions,
-    ) -> Result<Answer, Status> {
+    ) -> Result<VerbAnswer, Status> {
         self.delete_object(context, target, options).await
     }
 
@@ -374,7 +379,7 @@ impl Registry {
         target: &Target,
         options: &DeleteOptions,
         list: &ListOptions,
-    ) -> Result<Answer, Status> {
+    ) -> Result<VerbAnswer, Status> {
         self.delete_all(context, target, options, list).await
     }
 
@@ -390,11 +395,11 @@ impl Registry {
     }
 }
 
-fn part_of(row: &Resource, subresource: Option<&str>) -> Option<Part> {
+fn part_of(row: &ServedResource, subresource: Option<&str>) -> Option<UpdatePart> {
     match subresource {
-        None => Some(Part::Whole),
-        Some("status") => Some(Part::Status),
-        Some("finalize") => Some(Part::Finalizers),
-        Some(name) => row.parts.iter().find(|part| part.name == name).map(Part::Own),
+        None => Some(UpdatePart::Whole),
+        Some("status") => Some(UpdatePart::Status),
+        Some("finalize") => Some(UpdatePart::Finalizers),
+        Some(name) => row.parts.iter().find(|part| part.name == name).map(UpdatePart::Own),
     }
 }

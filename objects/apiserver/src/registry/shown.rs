@@ -1,21 +1,21 @@
 //! Objects as those see them who are asked about a request, and what they make of them.
 //!
 //! Invariant: whatever is taken back is decoded, defaulted and converted like a client's body.
-//! Callers of `shown` stand inside `Resource::with_conversions`.
+//! Callers of `shown` stand inside `ServedResource::with_conversions`.
 
 use schema::{Value, typed};
 
 use super::object;
 use super::prepare;
 use super::request::Target;
-use super::row::Resource;
 use super::scale;
+use super::served_resource::ServedResource;
 use super::serving::Registry;
 use crate::status::Status;
 use crate::storage::Revision;
 
 /// What a subresource takes and gives.
-enum Form {
+enum SubresourceForm {
     /// The whole object.
     Whole,
     /// A view of it.
@@ -24,8 +24,8 @@ enum Form {
     Own,
 }
 
-impl Form {
-    fn of(target: &Target, row: &Resource) -> Self {
+impl SubresourceForm {
+    fn of(target: &Target, row: &ServedResource) -> Self {
         let subresource = target.subresource.as_deref();
         match row.body_type(subresource) {
             _ if subresource == Some("scale") => Self::Scale,
@@ -40,22 +40,22 @@ impl Registry {
     pub(crate) fn shown(
         &self,
         target: &Target,
-        row: &Resource,
+        row: &ServedResource,
         object: &Value,
         revision: Revision,
     ) -> Result<Value, Status> {
-        match Form::of(target, row) {
-            Form::Whole => {
+        match SubresourceForm::of(target, row) {
+            SubresourceForm::Whole => {
                 let object = row.convert_custom(object.clone()).map_err(Status::internal)?;
                 self.served(row, object, revision)
             }
-            Form::Scale if revision == Revision::NONE => {
+            SubresourceForm::Scale if revision == Revision::NONE => {
                 let own =
                     object::text(object, "resourceVersion").parse().map_or(revision, Revision);
                 Ok(scale::scale_of(target, object, own))
             }
-            Form::Scale => Ok(scale::scale_of(target, object, revision)),
-            Form::Own => Ok(object.clone()),
+            SubresourceForm::Scale => Ok(scale::scale_of(target, object, revision)),
+            SubresourceForm::Own => Ok(object.clone()),
         }
     }
 
@@ -65,7 +65,7 @@ impl Registry {
     pub(crate) fn read_shown(
         &self,
         target: &Target,
-        row: &Resource,
+        row: &ServedResource,
         changed: Value,
     ) -> Result<Value, Status> {
         let body = row.body_type(target.subresource.as_deref()).ok_or_else(Status::no_such_path)?;
@@ -83,18 +83,18 @@ impl Registry {
     pub(crate) async fn take_back(
         &self,
         target: &Target,
-        row: &Resource,
+        row: &ServedResource,
         mut changed: Value,
         new: &mut Value,
     ) -> Result<Vec<String>, Status> {
-        let form = Form::of(target, row);
-        if matches!(form, Form::Scale) {
+        let form = SubresourceForm::of(target, row);
+        if matches!(form, SubresourceForm::Scale) {
             scale::set_replicas(target, new, changed["spec"]["replicas"].as_i64().unwrap_or(0));
             return Ok(Vec::new());
         }
         let double = prepare::drop_double_owners(&mut changed);
         prepare::check_namespace(&target.resource, &target.namespace, &mut changed)?;
-        if matches!(form, Form::Whole) {
+        if matches!(form, SubresourceForm::Whole) {
             changed = self.stored_version(row, changed)?;
             if row.custom.is_some() {
                 let convert = || target.resource.convert_custom(changed.clone());

@@ -17,15 +17,15 @@ use super::object;
 use super::plugin::{Admission, Mutation, MutationRounds, PluginCharges};
 use super::prepare::{self, count_generation};
 use super::request::{RequestContext, Target};
-use super::row::Resource;
+use super::served_resource::ServedResource;
 use super::serving::Registry;
-use super::update::{Change, Made, Part};
+use super::update::{UpdatePart, UpdateSpec, UpdatedObject};
 use crate::status::{FieldErrors, Status};
 
 impl Registry {
     /// Brings what a client sent, or what its patch left, into the stored version and fills in the
     /// defaults.
-    pub(crate) fn convert(&self, target: &Target, mut new: Value) -> Result<Made, Status> {
+    pub(crate) fn convert(&self, target: &Target, mut new: Value) -> Result<UpdatedObject, Status> {
         let row = &target.resource;
         let warnings = prepare::drop_double_owners(&mut new).into_iter().collect();
         prepare::check_namespace(row, &target.namespace, &mut new)?;
@@ -42,18 +42,18 @@ impl Registry {
     pub(crate) async fn admit(
         &self,
         context: &RequestContext,
-        change: &Change<'_>,
+        change: &UpdateSpec<'_>,
         new: &mut Value,
         old: Option<&Value>,
     ) -> Result<(), Status> {
-        if matches!(change.part, Part::Made) {
+        if matches!(change.part, UpdatePart::Made) {
             return Ok(());
         }
         if old.is_none() {
             prepare::drop_system_metadata(new);
         }
         self.fill(context, change, new, old).await?;
-        let Change { target, dry_run, .. } = *change;
+        let UpdateSpec { target, dry_run, .. } = *change;
         let rounds = MutationRounds::default();
         let mutation = Mutation { context, target, new: &mut *new, old, dry_run, rounds };
         self.let_mutate(mutation, Some(change)).await?;
@@ -90,7 +90,7 @@ impl Registry {
     async fn let_mutate(
         &self,
         mut mutation: Mutation<'_>,
-        change: Option<&Change<'_>>,
+        change: Option<&UpdateSpec<'_>>,
     ) -> Result<(), Status> {
         let Mutation { context, old, .. } = mutation;
         if context.is_admitted {
@@ -112,15 +112,15 @@ impl Registry {
     async fn fill(
         &self,
         context: &RequestContext,
-        change: &Change<'_>,
+        change: &UpdateSpec<'_>,
         new: &mut Value,
         old: Option<&Value>,
     ) -> Result<(), Status> {
         let row = &*change.target.resource;
         let is_part = match change.part {
-            Part::Whole => false,
-            Part::Status | Part::Own(_) => true,
-            Part::Finalizers | Part::Made => return Ok(()),
+            UpdatePart::Whole => false,
+            UpdatePart::Status | UpdatePart::Own(_) => true,
+            UpdatePart::Finalizers | UpdatePart::Made => return Ok(()),
         };
         for plugin in self.plugins() {
             plugin.fill(self, change.target, new, old).await?;
@@ -139,7 +139,7 @@ impl Registry {
     /// Returns warnings about what is dropped here.
     pub(crate) fn prepare(
         &self,
-        change: &Change<'_>,
+        change: &UpdateSpec<'_>,
         new: &mut Value,
         old: Option<&Value>,
     ) -> Result<Vec<String>, Status> {
@@ -151,29 +151,34 @@ impl Registry {
             return Ok(warnings);
         };
         match change.part {
-            Part::Whole => {
+            UpdatePart::Whole => {
                 self.prepare_update(row, new, old)?;
                 if change.has_empty_parts() {
                     prepare::next_generation(new, old);
                 }
             }
-            Part::Status => self.prepare_status(row, new, old)?,
-            Part::Finalizers => {
+            UpdatePart::Status => self.prepare_status(row, new, old)?,
+            UpdatePart::Finalizers => {
                 object::keep_top(new, old, "status");
                 object::keep(new, old, "generation");
                 self.prepare_made(row, new, old)?;
             }
-            Part::Own(part) => {
+            UpdatePart::Own(part) => {
                 (part.keep_others)(new, old);
                 self.prepare_made(row, new, old)?;
                 count_generation(row, new, old);
             }
-            Part::Made => self.prepare_made(row, new, old)?,
+            UpdatePart::Made => self.prepare_made(row, new, old)?,
         }
         Ok(Vec::new())
     }
 
-    fn prepare_made(&self, row: &Resource, new: &mut Value, old: &Value) -> Result<(), Status> {
+    fn prepare_made(
+        &self,
+        row: &ServedResource,
+        new: &mut Value,
+        old: &Value,
+    ) -> Result<(), Status> {
         self.normalize_stored(row, new)?;
         prepare::keep_system_metadata(new, old);
         Ok(())
@@ -182,13 +187,13 @@ impl Registry {
     /// Takes what the object needs besides itself, such as addresses.
     pub(crate) async fn reserve(
         &self,
-        change: &Change<'_>,
+        change: &UpdateSpec<'_>,
         new: &mut Value,
         old: Option<&Value>,
     ) -> Result<(), Status> {
         let row = &*change.target.resource;
         match change.part {
-            Part::Whole => row.behaviour.reserve(self, row, new, old, change.dry_run).await,
+            UpdatePart::Whole => row.behaviour.reserve(self, row, new, old, change.dry_run).await,
             _ => Ok(()),
         }
     }
@@ -198,7 +203,7 @@ impl Registry {
     pub(crate) async fn validate(
         &self,
         context: &RequestContext,
-        change: &Change<'_>,
+        change: &UpdateSpec<'_>,
         new: &Value,
         old: Option<&Value>,
     ) -> Result<Vec<String>, Status> {
@@ -207,18 +212,20 @@ impl Registry {
         let mut errors = FieldErrors::new();
         match (change.part, old) {
             (_, None) => hooks.validate_create(new, namespaced, &mut errors),
-            (Part::Whole, Some(old)) => hooks.validate_update(new, old, namespaced, &mut errors),
-            (Part::Status | Part::Finalizers, Some(old)) => {
+            (UpdatePart::Whole, Some(old)) => {
+                hooks.validate_update(new, old, namespaced, &mut errors)
+            }
+            (UpdatePart::Status | UpdatePart::Finalizers, Some(old)) => {
                 hooks.validate_status_update(new, old, namespaced, &mut errors);
             }
-            (Part::Own(part), Some(old)) => {
+            (UpdatePart::Own(part), Some(old)) => {
                 hooks.validate_part(part, new, old, namespaced, &mut errors);
             }
-            (Part::Made, Some(_)) => {}
+            (UpdatePart::Made, Some(_)) => {}
         }
         let mut said = Vec::new();
-        if let (Some(rules), false) = (&row.custom, matches!(change.part, Part::Made)) {
-            let is_status = matches!(change.part, Part::Status);
+        if let (Some(rules), false) = (&row.custom, matches!(change.part, UpdatePart::Made)) {
+            let is_status = matches!(change.part, UpdatePart::Status);
             said = rules.validate(new, old, is_status, &mut errors);
             context.told.add(&said);
         }
@@ -227,10 +234,10 @@ impl Registry {
         }
         context.told.add(&warnings(change, new, old));
         let target = change.target;
-        if let (Part::Status, Some(old)) = (change.part, old) {
+        if let (UpdatePart::Status, Some(old)) = (change.part, old) {
             row.behaviour.check_status(self, context, target, new, old).await?;
         }
-        if !matches!(change.part, Part::Whole | Part::Own(_)) {
+        if !matches!(change.part, UpdatePart::Whole | UpdatePart::Own(_)) {
             return Ok(said);
         }
         row.behaviour.check(self, context, target, new, old).await?;
@@ -242,20 +249,25 @@ impl Registry {
     pub(super) async fn judge(
         &self,
         context: &RequestContext,
-        change: &Change<'_>,
+        change: &UpdateSpec<'_>,
         new: &Value,
         old: Option<&Value>,
     ) -> Result<(Vec<String>, PluginCharges<'_>), Status> {
         let said = self.validate(context, change, new, old).await?;
         let admission = Admission { context, target: change.target, new: Some(new), old };
-        if !matches!(change.part, Part::Made) {
+        if !matches!(change.part, UpdatePart::Made) {
             self.review(admission, change.dry_run).await?;
         }
         Ok((said, self.charge(admission, change.dry_run).await?))
     }
 
     /// 422 for what validation found.
-    pub(crate) fn invalid(&self, row: &Resource, object: &Value, errors: FieldErrors) -> Status {
+    pub(crate) fn invalid(
+        &self,
+        row: &ServedResource,
+        object: &Value,
+        errors: FieldErrors,
+    ) -> Status {
         // Compat: the group is that of the stored form.
         Status::invalid(&row.stored.0, row.kind(), object::text(object, "name"), errors)
     }
@@ -265,7 +277,7 @@ impl Registry {
     /// (`None`).
     pub(crate) async fn settle(
         &self,
-        row: &Resource,
+        row: &ServedResource,
         old: Option<&Value>,
         new: Option<&Value>,
         is_stored: Option<bool>,
@@ -282,9 +294,9 @@ impl Registry {
 }
 
 /// What the client is told of a stored object.
-pub(crate) fn warnings(change: &Change<'_>, new: &Value, old: Option<&Value>) -> Vec<String> {
+pub(crate) fn warnings(change: &UpdateSpec<'_>, new: &Value, old: Option<&Value>) -> Vec<String> {
     match change.part {
-        Part::Whole => (change.target.resource.hooks.warnings)(new, old),
+        UpdatePart::Whole => (change.target.resource.hooks.warnings)(new, old),
         _ => Vec::new(),
     }
 }

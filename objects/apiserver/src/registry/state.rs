@@ -15,11 +15,11 @@ use schema::Value;
 
 use super::object;
 use super::refusals;
-use super::row::Resource;
+use super::served_resource::ServedResource;
 use super::serving::Registry;
 use crate::cache::{ListQuery, Object};
 use crate::status::Status;
-use crate::storage::{Outcome, Revision, StorageError, Stored, Written};
+use crate::storage::{Revision, StorageError, StoredValue, WriteCertainty, WriteOutcome};
 
 /// How often a write begins again because others wrote before it.
 const ATTEMPTS_MAX: usize = 1000;
@@ -34,9 +34,9 @@ pub(crate) struct Current {
 }
 
 /// A write under way.
-pub(crate) struct Writing<'a> {
+pub(crate) struct PendingWrite<'a> {
     registry: &'a Registry,
-    row: &'a Resource,
+    row: &'a ServedResource,
     verb: &'static str,
     key: String,
     namespace: String,
@@ -60,12 +60,12 @@ impl Registry {
     /// Begins a write with the best guess of what is there.
     pub(crate) async fn writing<'a>(
         &'a self,
-        row: &'a Resource,
+        row: &'a ServedResource,
         verb: &'static str,
         namespace: &str,
         name: &str,
-    ) -> Result<Writing<'a>, Status> {
-        let mut writing = Writing {
+    ) -> Result<PendingWrite<'a>, Status> {
+        let mut writing = PendingWrite {
             registry: self,
             row,
             verb,
@@ -85,7 +85,11 @@ impl Registry {
     }
 
     /// Reads a stored value of a row.
-    pub(crate) fn read_stored(&self, row: &Resource, stored: &Stored) -> Result<Current, Status> {
+    pub(crate) fn read_stored(
+        &self,
+        row: &ServedResource,
+        stored: &StoredValue,
+    ) -> Result<Current, Status> {
         let object =
             self.cache(row).read(stored).map_err(|error| refusals::of_cache(row, "get", error))?;
         of_cached(&object)
@@ -94,7 +98,7 @@ impl Registry {
     /// The newest state of an object, from the storage.
     pub(crate) async fn newest(
         &self,
-        row: &Resource,
+        row: &ServedResource,
         namespace: &str,
         name: &str,
     ) -> Result<Option<Current>, Status> {
@@ -144,7 +148,7 @@ fn of_cached(object: &Object) -> Result<Current, Status> {
     Ok(Current { value, revision: object.revision() })
 }
 
-impl Writing<'_> {
+impl PendingWrite<'_> {
     /// Reads what is there from the storage.
     async fn read_again(&mut self) -> Result<(), Status> {
         let newest = self.registry.newest(self.row, &self.namespace, &self.name).await?;
@@ -222,12 +226,12 @@ impl Writing<'_> {
     /// What became of a write, whose object is given unless it was a deletion.
     async fn settle(
         &mut self,
-        written: Result<Written, StorageError>,
+        written: Result<WriteOutcome, StorageError>,
         object: Option<&Value>,
     ) -> Result<Attempt, Status> {
         match written {
-            Ok(Written::Done { revision }) => Ok(Attempt::Done(revision)),
-            Ok(Written::Changed { current, .. }) => {
+            Ok(WriteOutcome::Done { revision }) => Ok(Attempt::Done(revision)),
+            Ok(WriteOutcome::Changed { current, .. }) => {
                 self.attempts += 1;
                 if self.attempts >= ATTEMPTS_MAX {
                     return Err(Status::too_many_requests("too many writers of one object", 1));
@@ -237,7 +241,7 @@ impl Writing<'_> {
                 self.current = read.transpose()?.map(Arc::new);
                 Ok(Attempt::Again)
             }
-            Err(error @ StorageError::Unavailable { outcome: Outcome::Unknown, .. }) => {
+            Err(error @ StorageError::Unavailable { outcome: WriteCertainty::Unknown, .. }) => {
                 self.look(object, &error).await
             }
             Err(error) => Err(refusals::of_storage(self.row, self.verb, &error)),

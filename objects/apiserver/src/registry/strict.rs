@@ -1,7 +1,7 @@
 //! What strict decoding found, as the request wants it told.
 
 use super::options::FieldValidation;
-use super::row::BodyType;
+use super::served_resource::BodyType;
 use crate::status::Status;
 
 /// Warnings for the findings, or the refusal of a strict request.

@@ -9,8 +9,8 @@ use schema::{Value, typed};
 
 use super::names::time_text;
 use super::{
-    DeleteOptions, Input, PatchKind, PatchOptions, Registry, RequestContext, Resource, Target,
-    WriteOptions,
+    DeleteOptions, Input, PatchKind, PatchOptions, Registry, RequestContext, ServedResource,
+    Target, WriteOptions,
 };
 use crate::access::user::{MASTERS, User};
 use crate::cache::Cache;
@@ -30,7 +30,7 @@ pub(crate) enum SystemWrite {
 /// The objects of one resource, as the server itself writes them.
 pub(crate) struct SystemObjects<'a> {
     registry: &'a Registry,
-    row: Arc<Resource>,
+    row: Arc<ServedResource>,
     /// The name in `managedFields`.
     manager: &'static str,
 }

@@ -15,10 +15,10 @@ use super::options::UpdateOptions;
 use super::plugin::Admission;
 use super::prepare;
 use super::refusals;
-use super::request::{Answer, Body, Input, RequestContext, Target};
-use super::row::Resource;
+use super::request::{Body, Input, RequestContext, Target, VerbAnswer};
+use super::served_resource::ServedResource;
 use super::serving::Registry;
-use super::state::{Attempt, Current, Writing};
+use super::state::{Attempt, Current, PendingWrite};
 use super::{stages, strict};
 use crate::access::action::{ActedOn, Action};
 use crate::status::{FieldErrors, FieldPath, Status};
@@ -26,7 +26,7 @@ use crate::storage::Revision;
 
 /// Which part of an object an update is of.
 #[derive(Clone, Copy)]
-pub(crate) enum Part {
+pub(crate) enum UpdatePart {
     /// Everything but the status.
     Whole,
     /// The status.
@@ -41,12 +41,12 @@ pub(crate) enum Part {
 
 /// What a change makes of the present state: the new object in the stored version, with the
 /// resourceVersion it insists on, if any, and what the client is told.
-pub(crate) type Made = (Value, Vec<String>);
+pub(crate) type UpdatedObject = (Value, Vec<String>);
 
 /// How an update goes.
-pub(crate) struct Change<'a> {
+pub(crate) struct UpdateSpec<'a> {
     pub(crate) target: &'a Target,
-    pub(crate) part: Part,
+    pub(crate) part: UpdatePart,
     pub(crate) dry_run: bool,
     /// Whether the object may be created if it is not there.
     pub(crate) may_create: bool,
@@ -54,14 +54,14 @@ pub(crate) struct Change<'a> {
     pub(crate) has_empty_parts: Option<&'a AtomicBool>,
 }
 
-impl Change<'_> {
+impl UpdateSpec<'_> {
     pub(crate) fn has_empty_parts(&self) -> bool {
         self.has_empty_parts.is_some_and(|has| has.load(Ordering::Relaxed))
     }
 }
 
 /// The end of an update.
-pub(crate) struct Changed {
+pub(crate) struct UpdateOutcome {
     pub(crate) object: Value,
     pub(crate) revision: Revision,
     pub(crate) created: bool,
@@ -73,10 +73,10 @@ impl Registry {
         &self,
         context: &RequestContext,
         target: &Target,
-        part: Part,
+        part: UpdatePart,
         input: Input,
         options: &UpdateOptions,
-    ) -> Result<Answer, Status> {
+    ) -> Result<VerbAnswer, Status> {
         let row = &target.resource;
         let body = self.body_type(target)?;
         let mut said = strict::judge(input.findings, options.field_validation, &body)?;
@@ -84,11 +84,11 @@ impl Registry {
         said.extend(more);
         let uid = object::text(&new, "uid").to_owned();
         let has_empty_parts = AtomicBool::new(input.has_empty_parts);
-        let change = Change {
+        let change = UpdateSpec {
             target,
             part,
             dry_run: options.dry_run,
-            may_create: row.rule.create_on_update && matches!(part, Part::Whole),
+            may_create: row.rule.create_on_update && matches!(part, UpdatePart::Whole),
             has_empty_parts: Some(&has_empty_parts),
         };
         let author = Author::of(context, target, &options.field_manager, self.seams().now_text());
@@ -108,12 +108,12 @@ impl Registry {
     /// The answer of an update.
     pub(crate) fn changed_answer(
         &self,
-        row: &Resource,
-        changed: Changed,
-    ) -> Result<Answer, Status> {
+        row: &ServedResource,
+        changed: UpdateOutcome,
+    ) -> Result<VerbAnswer, Status> {
         let bytes = self.answer_bytes(row, changed.object, changed.revision)?;
         let code = if changed.created { 201 } else { 200 };
-        Ok(Answer { code, body: Body::Object(bytes), warnings: changed.warnings })
+        Ok(VerbAnswer { code, body: Body::Object(bytes), warnings: changed.warnings })
     }
 
     /// Like `change`, but an object that is too large for the store is tried again without its
@@ -121,9 +121,9 @@ impl Registry {
     pub(super) async fn change_or_drop_owners(
         &self,
         context: &RequestContext,
-        change: &Change<'_>,
-        mut make: impl FnMut(Option<&Current>) -> Result<Made, Status> + Send,
-    ) -> Result<Changed, Status> {
+        change: &UpdateSpec<'_>,
+        mut make: impl FnMut(Option<&Current>) -> Result<UpdatedObject, Status> + Send,
+    ) -> Result<UpdateOutcome, Status> {
         let mut keeps_owners = true;
         loop {
             let changing = self.change(context, change, |current| {
@@ -146,11 +146,11 @@ impl Registry {
     pub(crate) async fn change<F>(
         &self,
         context: &RequestContext,
-        change: &Change<'_>,
+        change: &UpdateSpec<'_>,
         mut make: F,
-    ) -> Result<Changed, Status>
+    ) -> Result<UpdateOutcome, Status>
     where
-        F: FnMut(Option<&Current>) -> Result<Made, Status> + Send,
+        F: FnMut(Option<&Current>) -> Result<UpdatedObject, Status> + Send,
     {
         let target = change.target;
         let row = &*target.resource;
@@ -158,7 +158,10 @@ impl Registry {
         loop {
             match self.attempt(context, change, &mut writing, &mut make).await {
                 Ok(Some(changed)) => {
-                    return Ok(Changed { object: row.read_back(changed.object).await?, ..changed });
+                    return Ok(UpdateOutcome {
+                        object: row.read_back(changed.object).await?,
+                        ..changed
+                    });
                 }
                 Ok(None) => {}
                 Err(refusal) => match writing.was_stale().await {
@@ -176,12 +179,12 @@ impl Registry {
     async fn attempt<F>(
         &self,
         context: &RequestContext,
-        change: &Change<'_>,
-        writing: &mut Writing<'_>,
+        change: &UpdateSpec<'_>,
+        writing: &mut PendingWrite<'_>,
         make: &mut F,
-    ) -> Result<Option<Changed>, Status>
+    ) -> Result<Option<UpdateOutcome>, Status>
     where
-        F: FnMut(Option<&Current>) -> Result<Made, Status> + Send,
+        F: FnMut(Option<&Current>) -> Result<UpdatedObject, Status> + Send,
     {
         let row = &*change.target.resource;
         let current = writing.current.clone();
@@ -224,13 +227,13 @@ impl Registry {
         warnings.extend(stages::warnings(change, &new, old));
         warnings.extend(admitted);
         let revision = current.as_ref().filter(|_| ends).map_or(written, |old| old.revision);
-        Ok(Some(Changed { object: new, revision, created: old.is_none(), warnings }))
+        Ok(Some(UpdateOutcome { object: new, revision, created: old.is_none(), warnings }))
     }
 
     /// Whether the new object is meant for what is there.
     async fn check_meant(
         &self,
-        change: &Change<'_>,
+        change: &UpdateSpec<'_>,
         new: &mut Value,
         current: Option<&Current>,
     ) -> Result<(), Status> {
@@ -280,7 +283,7 @@ pub(crate) fn check_uid(
 }
 
 /// Compat: the real one's words name its own storage.
-fn uid_conflict(row: &Resource, target: &Target, wanted: &str, there: &str) -> Status {
+fn uid_conflict(row: &ServedResource, target: &Target, wanted: &str, there: &str) -> Status {
     let key = row.key(&target.namespace, &target.name);
     let why = format!(
         "StorageError: invalid object, Code: 4, Key: /registry{key}, ResourceVersion: 0, \
@@ -290,7 +293,12 @@ fn uid_conflict(row: &Resource, target: &Target, wanted: &str, there: &str) -> S
     Status::conflict(row.group(), row.plural(), &target.name, &why)
 }
 
-fn check_version(row: &Resource, name: &str, new: &Value, old: &Current) -> Result<(), Status> {
+fn check_version(
+    row: &ServedResource,
+    name: &str,
+    new: &Value,
+    old: &Current,
+) -> Result<(), Status> {
     match object::text(new, "resourceVersion") {
         "" | "0" if row.rule.unconditional_update => Ok(()),
         "" | "0" => {
@@ -317,7 +325,7 @@ fn is_stored(attempt: &Result<Attempt, Status>) -> Option<bool> {
 
 /// Whether an update ends the object: it is being deleted, nothing waits, and the last finalizer is
 /// gone.
-fn deletes(row: &Resource, new: &Value, old: &Value) -> bool {
+fn deletes(row: &ServedResource, new: &Value, old: &Value) -> bool {
     let waits = object::integer(old, "deletionGracePeriodSeconds").unwrap_or(0) != 0;
     let held = row.rule.is_namespace
         && new["spec"]["finalizers"].as_array().is_some_and(|list| !list.is_empty());

@@ -8,13 +8,13 @@ use schema::Value;
 use schema::typed;
 
 use super::object;
-use super::row::Resource;
+use super::served_resource::ServedResource;
 use super::serving::Registry;
-use crate::cache::{ListJson, Listed, Object};
+use crate::cache::{ListJson, ListPage, Object};
 use crate::status::Status;
 use crate::storage::Revision;
 
-impl Resource {
+impl ServedResource {
     /// A cached object as this version shows it.
     #[must_use]
     pub fn presented(&self, object: &Object) -> Bytes {
@@ -37,7 +37,7 @@ impl Resource {
 
     /// The JSON of a list of objects, whose stored version is this one.
     #[must_use]
-    pub fn list(&self, listed: &Listed) -> ListJson {
+    pub fn list(&self, listed: &ListPage) -> ListJson {
         let item_kind = self.custom.as_ref().map(|_| self.kind());
         ListJson::new(listed, &self.list_kind(), &self.facts.api_version(), item_kind)
     }
@@ -65,7 +65,7 @@ impl Registry {
     /// A normalised object of the row's version in the stored one.
     pub(crate) fn stored_version(
         &self,
-        row: &Resource,
+        row: &ServedResource,
         mut object: Value,
     ) -> Result<Value, Status> {
         let Value::Object(map) = &mut object else {
@@ -83,7 +83,7 @@ impl Registry {
     /// A stored object in the row's version, with its resourceVersion.
     pub(crate) fn served(
         &self,
-        row: &Resource,
+        row: &ServedResource,
         mut object: Value,
         revision: Revision,
     ) -> Result<Value, Status> {
@@ -105,7 +105,7 @@ impl Registry {
     /// The answer's JSON of a stored object.
     pub(crate) fn answer_bytes(
         &self,
-        row: &Resource,
+        row: &ServedResource,
         object: Value,
         revision: Revision,
     ) -> Result<Bytes, Status> {

@@ -53,8 +53,8 @@ pub(super) fn rules(authorizers: &Authorizers, user: &User, namespace: &str) -> 
     let known = authorizers.rules(user, namespace);
     let (objects, pages): (Vec<_>, Vec<_>) =
         known.rules.iter().partition(|rule| !rule.resources.is_empty());
-    let values = |rules: Vec<&crate::access::rule::Rule>| -> Vec<Value> {
-        rules.into_iter().map(crate::access::rule::Rule::to_value).collect()
+    let values = |rules: Vec<&crate::access::rule::PolicyRule>| -> Vec<Value> {
+        rules.into_iter().map(crate::access::rule::PolicyRule::to_value).collect()
     };
     let mut status = json!({
         "resourceRules": values(objects),

@@ -17,7 +17,7 @@ use http::{HeaderName, HeaderValue, Response, StatusCode};
 use http_body::{Body as HttpBody, Frame, SizeHint};
 use schema::Value;
 
-use super::negotiate::{Encoding, Form};
+use super::negotiate::{Encoding, ResponseForm};
 use super::{protobuf, yaml};
 use crate::cache::ListJson;
 use crate::status::Status;
@@ -169,7 +169,7 @@ pub(crate) fn too_many() -> Answer {
 }
 
 /// A document in the form that was asked for.
-pub(crate) fn document(code: StatusCode, form: Form, value: &Value) -> Answer {
+pub(crate) fn document(code: StatusCode, form: ResponseForm, value: &Value) -> Answer {
     let text = match form.encoding {
         Encoding::Protobuf => return in_protobuf(code, form, value, value.to_string().into()),
         Encoding::Yaml => yaml::print(value),
@@ -180,7 +180,7 @@ pub(crate) fn document(code: StatusCode, form: Form, value: &Value) -> Answer {
 }
 
 /// A document that is JSON already.
-pub(crate) fn json(code: StatusCode, form: Form, json: Bytes) -> Answer {
+pub(crate) fn json(code: StatusCode, form: ResponseForm, json: Bytes) -> Answer {
     if form.encoding == Encoding::Json && !form.pretty {
         return typed(code, form.content_type(), json);
     }
@@ -193,7 +193,7 @@ pub(crate) fn json(code: StatusCode, form: Form, json: Bytes) -> Answer {
 }
 
 /// A list of cached objects.
-pub(crate) fn list(form: Form, list: ListJson) -> Answer {
+pub(crate) fn list(form: ResponseForm, list: ListJson) -> Answer {
     if form.encoding == Encoding::Json && !form.pretty {
         return typed(StatusCode::OK, form.content_type(), Body(Content::List(Box::new(list))));
     }
@@ -201,7 +201,7 @@ pub(crate) fn list(form: Form, list: ListJson) -> Answer {
 }
 
 /// A refusal.
-pub(crate) fn refusal(status: &Status, form: Form) -> Answer {
+pub(crate) fn refusal(status: &Status, form: ResponseForm) -> Answer {
     let code = StatusCode::from_u16(status.code).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
     let mut answer = json(code, form, Bytes::from(status.to_json()));
     if let Some(seconds) = status.retry_after_seconds() {
@@ -211,7 +211,7 @@ pub(crate) fn refusal(status: &Status, form: Form) -> Answer {
 }
 
 /// A refusal by an authorizer.
-pub(crate) fn refusal_of_access(status: &Status, form: Form) -> Answer {
+pub(crate) fn refusal_of_access(status: &Status, form: ResponseForm) -> Answer {
     let mut answer = refusal(status, form);
     if status.code == 403 {
         let name = HeaderName::from_static("x-content-type-options");
@@ -225,9 +225,9 @@ pub(crate) fn refusal_of_access(status: &Status, form: Form) -> Answer {
 pub(crate) struct AuditedJson(pub(crate) Bytes);
 
 /// Compat: what has no form in protobuf, such as the list of paths, is sent as JSON.
-fn in_protobuf(code: StatusCode, form: Form, value: &Value, json: Bytes) -> Answer {
+fn in_protobuf(code: StatusCode, form: ResponseForm, value: &Value, json: Bytes) -> Answer {
     let Ok(bytes) = protobuf::document(value) else {
-        return typed(code, Form::PLAIN.content_type(), json);
+        return typed(code, ResponseForm::PLAIN.content_type(), json);
     };
     let mut answer = typed(code, form.content_type(), bytes);
     answer.extensions_mut().insert(AuditedJson(json));

@@ -18,12 +18,12 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 use tokio_util::sync::CancellationToken;
 
-use super::ask::Peer;
-use super::door::Door;
+use super::door::ApiState;
 use super::limits::{
     CONNECTION_WINDOW_BYTES, HANDSHAKE_TIMEOUT, HEAD_BYTES_MAX, IDLE_TIMEOUT, REQUEST_TIMEOUT,
     STREAM_WINDOW_BYTES, STREAMS_PER_CONNECTION_MAX,
 };
+use super::request_info::Peer;
 
 /// After a failed accept (often: no file descriptors left) others get time to close some.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
@@ -34,7 +34,7 @@ const KEEP_ALIVE: Duration = Duration::from_secs(30);
 pub(crate) async fn serve(
     listener: TcpListener,
     acceptor: TlsAcceptor,
-    door: Arc<Door>,
+    door: Arc<ApiState>,
     shutdown: CancellationToken,
 ) {
     let mut connections = JoinSet::new();
@@ -63,7 +63,7 @@ pub(crate) async fn serve(
 async fn connection(
     stream: TcpStream,
     acceptor: TlsAcceptor,
-    door: Arc<Door>,
+    door: Arc<ApiState>,
     shutdown: CancellationToken,
 ) {
     let handshake = async {
@@ -85,7 +85,7 @@ async fn connection(
 
 async fn spoken(
     stream: TlsStream<TcpStream>,
-    door: Arc<Door>,
+    door: Arc<ApiState>,
     shutdown: CancellationToken,
 ) -> Result<(), hyper::Error> {
     let (socket, session) = stream.get_ref();

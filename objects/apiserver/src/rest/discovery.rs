@@ -21,13 +21,13 @@ use crate::aggregation::{Extension, Extensions};
 pub(crate) struct Discovery {
     groups: Vec<Group>,
     by_name: HashMap<Name, usize>,
-    core: OnceLock<Tagged>,
-    named: OnceLock<Tagged>,
+    core: OnceLock<TaggedDocument>,
+    named: OnceLock<TaggedDocument>,
 }
 
 /// A document with its ETag.
 #[derive(Debug)]
-pub(crate) struct Tagged {
+pub(crate) struct TaggedDocument {
     pub(crate) document: Bytes,
     /// With its quotation marks.
     pub(crate) etag: String,
@@ -36,11 +36,11 @@ pub(crate) struct Tagged {
 #[derive(Debug)]
 struct Group {
     name: Name,
-    versions: Vec<Version>,
+    versions: Vec<ServedVersion>,
 }
 
 #[derive(Debug)]
-struct Version {
+struct ServedVersion {
     name: Name,
     resources: Vec<Arc<ResourceFacts>>,
     /// The server that serves it in place of `resources`.
@@ -68,13 +68,13 @@ impl Discovery {
     }
 
     /// `/api`, aggregated, and its ETag.
-    pub(crate) fn core(&self) -> &Tagged {
+    pub(crate) fn core(&self) -> &TaggedDocument {
         let core = self.groups.iter().filter(|group| group.name.is_empty());
         self.core.get_or_init(|| aggregated(core))
     }
 
     /// `/apis`, aggregated, and its ETag.
-    pub(crate) fn named(&self) -> &Tagged {
+    pub(crate) fn named(&self) -> &TaggedDocument {
         let named = self.groups.iter().filter(|group| !group.name.is_empty());
         self.named.get_or_init(|| aggregated(named))
     }
@@ -157,7 +157,7 @@ impl Discovery {
     }
 }
 
-impl Version {
+impl ServedVersion {
     fn priorities(&self, group: &str) -> Priorities {
         let local = || priorities::of_local(group, &self.name);
         self.extension.as_ref().map_or_else(local, |extension| extension.priorities)
@@ -166,20 +166,20 @@ impl Version {
 
 /// Finds a version of a group, or adds it.
 fn version_in<'a>(
-    groups: &'a mut HashMap<Name, Vec<Version>>,
+    groups: &'a mut HashMap<Name, Vec<ServedVersion>>,
     group: &str,
     name: &str,
-) -> &'a mut Version {
+) -> &'a mut ServedVersion {
     let versions = groups.entry(group.into()).or_default();
     let index = versions.iter().position(|version| version.name == name).unwrap_or_else(|| {
-        versions.push(Version { name: name.into(), resources: Vec::new(), extension: None });
+        versions.push(ServedVersion { name: name.into(), resources: Vec::new(), extension: None });
         versions.len() - 1
     });
     &mut versions[index]
 }
 
 impl Group {
-    fn new((name, mut versions): (Name, Vec<Version>)) -> Self {
+    fn new((name, mut versions): (Name, Vec<ServedVersion>)) -> Self {
         versions.sort_by_cached_key(|version| {
             Reverse((version.priorities(&name).version, versions::priority(&version.name)))
         });
@@ -196,8 +196,7 @@ impl Group {
     }
 
     fn document(&self) -> Map<String, Value> {
-        let version =
-            |one: &Version| json!({"groupVersion": self.with(&one.name), "version": one.name});
+        let version = |one: &ServedVersion| json!({"groupVersion": self.with(&one.name), "version": one.name});
         let versions: Vec<Value> = self.versions.iter().map(version).collect();
         let mut document = Map::new();
         document.insert("name".to_owned(), self.name.as_str().into());
@@ -250,7 +249,7 @@ fn names(row: &mut Value, facts: &ResourceFacts) {
     }
 }
 
-fn aggregated<'a>(groups: impl Iterator<Item = &'a Group>) -> Tagged {
+fn aggregated<'a>(groups: impl Iterator<Item = &'a Group>) -> TaggedDocument {
     let groups: Vec<Value> = groups.map(aggregated_group).collect();
     let document = json!({
         "kind": "APIGroupDiscoveryList",
@@ -261,11 +260,11 @@ fn aggregated<'a>(groups: impl Iterator<Item = &'a Group>) -> Tagged {
     let document = Bytes::from(document.to_string());
     let hash = Sha512::digest(&document);
     let hex: String = hash.iter().map(|byte| format!("{byte:02X}")).collect();
-    Tagged { document, etag: format!("\"{hex}\"") }
+    TaggedDocument { document, etag: format!("\"{hex}\"") }
 }
 
 fn aggregated_group(group: &Group) -> Value {
-    let version = |version: &Version| {
+    let version = |version: &ServedVersion| {
         if let Some(extension) = &version.extension {
             let resources = extension.findings.resources.as_ref();
             let freshness = if resources.is_some() { "Current" } else { "Stale" };

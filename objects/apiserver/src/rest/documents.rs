@@ -7,11 +7,11 @@ use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
-use schema::openapi::{Described, OpenApi, v2_in_protobuf};
+use schema::openapi::{DescribedResource, OpenApi, v2_in_protobuf};
 
 use super::discovery::Discovery;
 use crate::aggregation::{Aggregator, Extensions, open_api};
-use crate::registry::{Catalogue, Registry, Resource};
+use crate::registry::{Catalogue, Registry, ServedResource};
 
 /// The documents as they were made last.
 #[derive(Debug)]
@@ -73,9 +73,9 @@ impl OfOneMoment {
 
     fn describe(&self) -> OpenApi {
         let rows = self.catalogue.resources();
-        let described = |row: &Arc<Resource>| {
+        let described = |row: &Arc<ServedResource>| {
             let (schema, facts) = (Arc::clone(&row.schema), Arc::clone(&row.facts));
-            Described { schema, facts }
+            DescribedResource { schema, facts }
         };
         let described: Vec<_> = rows.iter().map(described).collect();
         OpenApi::new(&described, self.before.as_deref())

@@ -16,22 +16,22 @@ use http_body_util::BodyExt as _;
 use tokio_util::sync::CancellationToken;
 
 use super::answer::{self, Answer};
-use super::ask::{self, Ask};
 use super::documents::Documents;
 use super::health::Health;
+use super::inflight::{self, InflightLimits};
 use super::limits::{REQUEST_TIMEOUT, UNREAD_BYTES_MAX, UNREAD_TIMEOUT};
-use super::metrics::{Counted, Labels, Metrics};
-use super::negotiate::Form;
-use super::seats::{self, Seats};
+use super::metrics::{ApiMetrics, GaugeGuard, Labels};
+use super::negotiate::ResponseForm;
+use super::request_info::{self, RequestInfo};
 use super::watch_turns::WatchTurns;
 use super::{body, pages, proxy, recorded, verbs, websocket};
-use crate::access::authn::{Authenticator, Shown};
+use crate::access::authn::{Authenticator, ClientCertificates};
 use crate::access::authz::Authorizers;
 use crate::access::impersonation;
 use crate::access::path::{self, Path};
 use crate::access::user::User;
 use crate::aggregation::Aggregator;
-use crate::audit::{AnswerFacts, AuditLog, Followed, Record};
+use crate::audit::{AnswerFacts, AuditLog, AuditedBody, Record};
 use crate::fairness::RequestClass;
 use crate::registry::Registry;
 use crate::status::Status;
@@ -39,7 +39,7 @@ use crate::status::Status;
 const TOO_LATE: &str = "request did not complete within the allotted timeout";
 
 /// What the door is made of.
-pub(crate) struct Door {
+pub(crate) struct ApiState {
     pub(crate) registry: Arc<Registry>,
     pub(crate) authenticator: Authenticator,
     pub(crate) authorizers: Arc<Authorizers>,
@@ -47,9 +47,9 @@ pub(crate) struct Door {
     /// What is told of the resources.
     pub(crate) documents: Documents,
     pub(crate) health: Health,
-    pub(crate) metrics: Metrics,
+    pub(crate) metrics: ApiMetrics,
     pub(crate) audit: Option<Arc<AuditLog>>,
-    pub(crate) seats: Seats,
+    pub(crate) seats: InflightLimits,
     pub(crate) watch_turns: WatchTurns,
     /// `host:port`, as discovery tells it.
     pub(crate) address: String,
@@ -57,15 +57,19 @@ pub(crate) struct Door {
     pub(crate) shutdown: CancellationToken,
 }
 
-impl std::fmt::Debug for Door {
+impl std::fmt::Debug for ApiState {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Door").field("address", &self.address).finish_non_exhaustive()
     }
 }
 
-impl Door {
+impl ApiState {
     /// Answers one request.
-    pub(crate) async fn answer<B>(self: &Arc<Self>, request: Request<B>, shown: &Shown) -> Answer
+    pub(crate) async fn answer<B>(
+        self: &Arc<Self>,
+        request: Request<B>,
+        shown: &ClientCertificates,
+    ) -> Answer
     where
         B: http_body::Body<Data = Bytes> + Send + Unpin,
         B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
@@ -78,13 +82,17 @@ impl Door {
         answer
     }
 
-    async fn answer_to<B>(self: &Arc<Self>, request: Request<B>, shown: &Shown) -> Answer
+    async fn answer_to<B>(
+        self: &Arc<Self>,
+        request: Request<B>,
+        shown: &ClientCertificates,
+    ) -> Answer
     where
         B: http_body::Body<Data = Bytes> + Send + Unpin,
         B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
     {
         let began = Instant::now();
-        let accept_encoding = ask::header(request.headers(), ACCEPT_ENCODING).to_owned();
+        let accept_encoding = request_info::header(request.headers(), ACCEPT_ENCODING).to_owned();
         let mut notes = Notes { id: audit_id(request.headers()), ..Notes::default() };
         let answered = AssertUnwindSafe(self.filtered(request, shown, &mut notes));
         let answered = answered.catch_unwind().await;
@@ -104,7 +112,7 @@ impl Door {
             stamp(answer.headers_mut(), &id);
         }
         if let Some(class) = class {
-            seats::name_class(&class, answer.headers_mut());
+            inflight::name_class(&class, answer.headers_mut());
         }
         self.metrics.answered(labels, answer.status().as_u16(), began.elapsed());
         answer::compressed(answer, &accept_encoding).await
@@ -114,7 +122,7 @@ impl Door {
     async fn filtered<B>(
         self: &Arc<Self>,
         request: Request<B>,
-        shown: &Shown,
+        shown: &ClientCertificates,
         notes: &mut Notes,
     ) -> Answer
     where
@@ -122,12 +130,12 @@ impl Door {
         B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
     {
         let (mut head, body) = request.into_parts();
-        let plain = ask::refusal_form(&head.headers, None);
+        let plain = request_info::refusal_form(&head.headers, None);
         let user = match self.user(&mut head.headers, shown).await {
             Ok(user) => Arc::new(user),
             Err(status) => return self.unknown(head, &status, plain, notes),
         };
-        let ask = Ask::read(head, Arc::clone(&user), &self.registry.catalogue());
+        let ask = RequestInfo::read(head, Arc::clone(&user), &self.registry.catalogue());
         let Ok(mut ask) = ask else { return answer::of_no_request("400 Bad Request") };
         let log = self.audit.as_ref();
         notes.record = log.and_then(|log| recorded::begin(log, &ask, Some(&user), &notes.id));
@@ -154,14 +162,14 @@ impl Door {
             return answer::refusal_of_access(&status, ask.refusal_form());
         }
         notes.labels = Labels::of(&ask.attributes);
-        let body = Followed { body, frames: notes.record.as_ref().map(Record::follow) };
+        let body = AuditedBody { body, frames: notes.record.as_ref().map(Record::follow) };
         self.limited(&ask, body, notes.class.as_deref(), &notes.id).await
     }
 
     /// Answers within the limits of number and time.
     async fn limited<B>(
         self: &Arc<Self>,
-        ask: &Ask,
+        ask: &RequestInfo,
         body: B,
         class: Option<&RequestClass>,
         id: &str,
@@ -180,7 +188,7 @@ impl Door {
             return self.routed(ask, body).await;
         }
         let gauge = if ask.writes() { &self.metrics.mutating } else { &self.metrics.reading };
-        let _counted = Counted::new(gauge);
+        let _counted = GaugeGuard::new(gauge);
         let answer = async {
             let Some(extension) = extension else { return Ok(self.routed(ask, body).await) };
             let body = body::read(body).await?;
@@ -193,7 +201,7 @@ impl Door {
         answer.unwrap_or_else(|status| answer::refusal(&status, ask.refusal_form()))
     }
 
-    async fn routed<B>(self: &Arc<Self>, ask: &Ask, body: B) -> Answer
+    async fn routed<B>(self: &Arc<Self>, ask: &RequestInfo, body: B) -> Answer
     where
         B: http_body::Body<Data = Bytes> + Send,
         B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
@@ -206,18 +214,28 @@ impl Door {
     }
 
     /// Who asks. *Errors*: 401.
-    async fn user(&self, headers: &mut HeaderMap, shown: &Shown) -> Result<User, Status> {
+    async fn user(
+        &self,
+        headers: &mut HeaderMap,
+        shown: &ClientCertificates,
+    ) -> Result<User, Status> {
         websocket::move_token(headers)?;
-        let authorization = Some(ask::header(headers, AUTHORIZATION));
+        let authorization = Some(request_info::header(headers, AUTHORIZATION));
         let authorization = authorization.filter(|text| !text.is_empty());
         let user = self.authenticator.user(shown, headers, authorization).await;
         user.map_err(|_| Status::unauthorized())
     }
 
     /// The answer to somebody whose credential is wrong.
-    fn unknown(&self, head: Parts, status: &Status, form: Form, notes: &mut Notes) -> Answer {
+    fn unknown(
+        &self,
+        head: Parts,
+        status: &Status,
+        form: ResponseForm,
+        notes: &mut Notes,
+    ) -> Answer {
         if let Some(log) = &self.audit
-            && let Ok(ask) = Ask::read(head, Arc::default(), &self.registry.catalogue())
+            && let Ok(ask) = RequestInfo::read(head, Arc::default(), &self.registry.catalogue())
         {
             notes.record = recorded::begin(log, &ask, None, &notes.id).map(Record::of_refused);
         }
@@ -225,7 +243,7 @@ impl Door {
     }
 
     /// Whether the user may, as the one that the request names. *Errors*: 400, 401, 403.
-    async fn authorize(&self, ask: &mut Ask) -> Result<(), Status> {
+    async fn authorize(&self, ask: &mut RequestInfo) -> Result<(), Status> {
         self.authorizers.check_known(&ask.attributes)?;
         if let Some(wanted) = impersonation::wanted(&ask.headers)? {
             self.authorizers.ready().await?;
@@ -290,7 +308,7 @@ fn audit_id(headers: &HeaderMap) -> String {
 }
 
 /// `timeout` of the query, as Go writes durations: no longer than ours.
-fn timeout(ask: &Ask) -> Option<Duration> {
+fn timeout(ask: &RequestInfo) -> Option<Duration> {
     let nanos = values::duration::parse(ask.query.first("timeout")?).ok()?;
     let limit = Duration::from_nanos(u64::try_from(nanos).ok()?);
     Some(limit.min(REQUEST_TIMEOUT)).filter(|limit| !limit.is_zero())

@@ -10,7 +10,7 @@ use super::answer::{self, Answer};
 use super::query::Query;
 
 /// One thing that can be in order or not.
-pub trait Check: Send + Sync {
+pub trait HealthCheck: Send + Sync {
     /// Its name in paths: `etcd`.
     fn name(&self) -> &'static str;
     /// What is wrong, if something is.
@@ -21,22 +21,22 @@ pub trait Check: Send + Sync {
 
 /// A step of the start, or something that is asked now and then: in order once it is done.
 #[derive(Debug)]
-pub struct Step {
+pub struct StartupStep {
     name: &'static str,
     vital: bool,
     open: watch::Sender<Option<String>>,
 }
 
-impl Step {
+impl StartupStep {
     /// A step that is not done yet, and why.
     pub fn new(name: &'static str, why: &str) -> Arc<Self> {
-        Arc::new(Step { name, vital: false, open: watch::Sender::new(Some(why.to_owned())) })
+        Arc::new(StartupStep { name, vital: false, open: watch::Sender::new(Some(why.to_owned())) })
     }
 
     /// The same for something without which the process is of no use.
     pub fn vital(name: &'static str, why: &str) -> Arc<Self> {
         let open = watch::Sender::new(Some(why.to_owned()));
-        Arc::new(Step { name, vital: true, open })
+        Arc::new(StartupStep { name, vital: true, open })
     }
 
     /// Done.
@@ -56,7 +56,7 @@ impl Step {
     }
 }
 
-impl Check for Step {
+impl HealthCheck for StartupStep {
     fn name(&self) -> &'static str {
         self.name
     }
@@ -74,7 +74,7 @@ impl Check for Step {
 #[derive(Debug)]
 pub struct Ping;
 
-impl Check for Ping {
+impl HealthCheck for Ping {
     fn name(&self) -> &'static str {
         "ping"
     }
@@ -90,7 +90,7 @@ impl Check for Ping {
 
 /// All checks.
 #[derive(Clone, Default)]
-pub struct Health(Vec<Arc<dyn Check>>);
+pub struct Health(Vec<Arc<dyn HealthCheck>>);
 
 impl std::fmt::Debug for Health {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -100,7 +100,7 @@ impl std::fmt::Debug for Health {
 
 impl Health {
     /// These checks, in the order in which they are shown.
-    pub fn new(checks: Vec<Arc<dyn Check>>) -> Self {
+    pub fn new(checks: Vec<Arc<dyn HealthCheck>>) -> Self {
         Health(checks)
     }
 
@@ -111,7 +111,8 @@ impl Health {
 
     /// What keeps the server from being ready.
     pub fn faults(&self) -> Vec<String> {
-        let fault = |check: &Arc<dyn Check>| Some(format!("{}: {}", check.name(), check.fault()?));
+        let fault =
+            |check: &Arc<dyn HealthCheck>| Some(format!("{}: {}", check.name(), check.fault()?));
         self.0.iter().filter_map(fault).collect()
     }
 
@@ -141,7 +142,7 @@ impl Health {
     }
 }
 
-fn single(check: &dyn Check) -> Answer {
+fn single(check: &dyn HealthCheck) -> Answer {
     match check.fault() {
         // Compat: without the header that other plain texts have.
         None => answer::typed(StatusCode::OK, "text/plain; charset=utf-8", Bytes::from("ok")),
@@ -153,7 +154,7 @@ fn single(check: &dyn Check) -> Answer {
 }
 
 /// Compat: failing checks are told without their reasons, which the log has.
-fn report(page: &str, checks: &[&Arc<dyn Check>], query: &Query) -> Answer {
+fn report(page: &str, checks: &[&Arc<dyn HealthCheck>], query: &Query) -> Answer {
     let excluded: Vec<&str> = query.all("exclude").collect();
     let mut text = String::new();
     let mut failed = false;
@@ -193,7 +194,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_step_that_is_open_makes_it_unready_but_not_dead() {
-        let step = Step::new("informer-sync", "caches are being filled");
+        let step = StartupStep::new("informer-sync", "caches are being filled");
         let health = Health::new(vec![Arc::new(Ping), step.clone()]);
         let (code, text) = get(&health, "readyz", None, "").await;
         assert_eq!(code, 500);

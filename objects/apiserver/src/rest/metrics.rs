@@ -75,7 +75,7 @@ struct Durations {
 
 /// The counters.
 #[derive(Debug)]
-pub(crate) struct Metrics {
+pub(crate) struct ApiMetrics {
     began: Instant,
     requests: Mutex<BTreeMap<(Labels, u16), u64>>,
     durations: Mutex<BTreeMap<&'static str, Durations>>,
@@ -84,9 +84,9 @@ pub(crate) struct Metrics {
     watching: Arc<AtomicI64>,
 }
 
-impl Metrics {
+impl ApiMetrics {
     pub(crate) fn new() -> Self {
-        Metrics {
+        ApiMetrics {
             began: Instant::now(),
             requests: Mutex::default(),
             durations: Mutex::default(),
@@ -172,16 +172,16 @@ impl Drop for WatchCounted {
 }
 
 /// A gauge that is one higher as long as this lives.
-pub(crate) struct Counted<'a>(&'a AtomicI64);
+pub(crate) struct GaugeGuard<'a>(&'a AtomicI64);
 
-impl<'a> Counted<'a> {
+impl<'a> GaugeGuard<'a> {
     pub(crate) fn new(gauge: &'a AtomicI64) -> Self {
         gauge.fetch_add(1, Ordering::Relaxed);
-        Counted(gauge)
+        GaugeGuard(gauge)
     }
 }
 
-impl Drop for Counted<'_> {
+impl Drop for GaugeGuard<'_> {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::Relaxed);
     }

@@ -9,13 +9,13 @@
 
 mod access_reviews;
 mod answer;
-mod ask;
 mod body;
 mod connections;
 mod discovery;
 mod documents;
 mod door;
 mod health;
+mod inflight;
 mod limits;
 mod lists;
 mod metrics;
@@ -25,8 +25,8 @@ mod protobuf;
 mod proxy;
 mod query;
 mod recorded;
+mod request_info;
 mod reviews;
-mod seats;
 mod shapes;
 mod token_review;
 mod verbs;
@@ -38,9 +38,9 @@ mod yaml;
 
 pub(crate) use connections::{listen, serve};
 pub(crate) use documents::Documents;
-pub(crate) use door::Door;
-pub use health::{Check, Health, Ping, Step};
-pub(crate) use metrics::Metrics;
+pub(crate) use door::ApiState;
+pub use health::{Health, HealthCheck, Ping, StartupStep};
+pub(crate) use inflight::InflightLimits;
+pub(crate) use metrics::ApiMetrics;
 pub use pages::KUBERNETES_VERSION;
-pub(crate) use seats::Seats;
 pub(crate) use watch_turns::WatchTurns;

@@ -16,7 +16,7 @@ pub(crate) enum Encoding {
 
 /// What the objects are made into.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Shape {
+pub(crate) enum ResponseShape {
     /// As they are.
     Object,
     /// Rows of a table; the version of `meta.k8s.io` that was asked for.
@@ -31,16 +31,16 @@ pub(crate) enum Shape {
 
 /// The form of one answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Form {
+pub(crate) struct ResponseForm {
     pub(crate) encoding: Encoding,
-    pub(crate) shape: Shape,
+    pub(crate) shape: ResponseShape,
     pub(crate) pretty: bool,
 }
 
-impl Form {
+impl ResponseForm {
     /// Plain JSON, the form of last resort.
-    pub(crate) const PLAIN: Form =
-        Form { encoding: Encoding::Json, shape: Shape::Object, pretty: false };
+    pub(crate) const PLAIN: ResponseForm =
+        ResponseForm { encoding: Encoding::Json, shape: ResponseShape::Object, pretty: false };
 
     /// The value of `Content-Type`.
     pub(crate) fn content_type(&self) -> &'static str {
@@ -71,7 +71,7 @@ pub(crate) enum Offer {
 
 /// Why nothing can be served.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Refusal {
+pub(crate) enum NegotiationError {
     /// No media type that is known.
     UnknownType,
     /// A known one, but not in this shape or place.
@@ -83,7 +83,11 @@ const YAML: &str = "application/yaml";
 const PROTOBUF: &str = "application/vnd.kubernetes.protobuf";
 
 /// Picks the form of an answer. `pretty` is what the query and the client's name suggest.
-pub(crate) fn choose(accept: &str, offer: Offer, pretty: Option<bool>) -> Result<Form, Refusal> {
+pub(crate) fn choose(
+    accept: &str,
+    offer: Offer,
+    pretty: Option<bool>,
+) -> Result<ResponseForm, NegotiationError> {
     choose_among(accept, offer, pretty, true)
 }
 
@@ -93,36 +97,36 @@ pub(crate) fn choose_among(
     offer: Offer,
     pretty: Option<bool>,
     has_messages: bool,
-) -> Result<Form, Refusal> {
+) -> Result<ResponseForm, NegotiationError> {
     if accept.trim().is_empty() {
-        return Ok(Form { pretty: pretty.unwrap_or(false), ..Form::PLAIN });
+        return Ok(ResponseForm { pretty: pretty.unwrap_or(false), ..ResponseForm::PLAIN });
     }
     let mut clauses: Vec<Clause<'_>> = accept.split(',').filter_map(Clause::parse).collect();
     clauses.sort_by(|a, b| b.quality.total_cmp(&a.quality));
-    let mut refusal = Refusal::UnknownType;
+    let mut refusal = NegotiationError::UnknownType;
     for clause in &clauses {
         let encoding = match clause.media {
             "*/*" | JSON => Encoding::Json,
             YAML if !matches!(offer, Offer::Watch | Offer::Json) => Encoding::Yaml,
             PROTOBUF if offer != Offer::Json => Encoding::Protobuf,
             YAML if offer != Offer::Json => {
-                refusal = Refusal::UnknownShape;
+                refusal = NegotiationError::UnknownShape;
                 continue;
             }
             _ => continue,
         };
-        let exists = |shape: &Shape| match (encoding, shape) {
-            (Encoding::Protobuf, Shape::Table(_)) => false,
-            (Encoding::Protobuf, Shape::Object) => has_messages,
+        let exists = |shape: &ResponseShape| match (encoding, shape) {
+            (Encoding::Protobuf, ResponseShape::Table(_)) => false,
+            (Encoding::Protobuf, ResponseShape::Object) => has_messages,
             _ => true,
         };
         let Some(shape) = clause.shape(offer).filter(exists) else {
-            refusal = Refusal::UnknownShape;
+            refusal = NegotiationError::UnknownShape;
             continue;
         };
         let asked = clause.parameter("pretty").map(|value| value == "1" || value == "true");
         let pretty = asked.or(pretty).unwrap_or(false);
-        return Ok(Form { encoding, shape, pretty });
+        return Ok(ResponseForm { encoding, shape, pretty });
     }
     Err(refusal)
 }
@@ -165,7 +169,7 @@ impl<'a> Clause<'a> {
     }
 
     /// The shape asked for, when it is offered here.
-    fn shape(&self, offer: Offer) -> Option<Shape> {
+    fn shape(&self, offer: Offer) -> Option<ResponseShape> {
         let part = |name| self.parameter(name).unwrap_or_default();
         let version = match part("v") {
             "v1" => "meta.k8s.io/v1",
@@ -174,15 +178,17 @@ impl<'a> Clause<'a> {
         };
         let objects = matches!(offer, Offer::Objects | Offer::Watch);
         match (part("as"), part("g")) {
-            ("", _) => Some(Shape::Object),
+            ("", _) => Some(ResponseShape::Object),
             ("APIGroupDiscoveryList", "apidiscovery.k8s.io") => {
                 let offered = matches!(offer, Offer::Discovery | Offer::CoreDiscovery);
-                (offered && part("v") == "v2").then_some(Shape::Discovery)
+                (offered && part("v") == "v2").then_some(ResponseShape::Discovery)
             }
             (_, "meta.k8s.io") if !objects || version.is_empty() => None,
-            ("Table", "meta.k8s.io") => Some(Shape::Table(version)),
-            ("PartialObjectMetadata", "meta.k8s.io") => Some(Shape::Metadata(version)),
-            ("PartialObjectMetadataList", "meta.k8s.io") => Some(Shape::MetadataList(version)),
+            ("Table", "meta.k8s.io") => Some(ResponseShape::Table(version)),
+            ("PartialObjectMetadata", "meta.k8s.io") => Some(ResponseShape::Metadata(version)),
+            ("PartialObjectMetadataList", "meta.k8s.io") => {
+                Some(ResponseShape::MetadataList(version))
+            }
             _ => None,
         }
     }
@@ -192,13 +198,13 @@ impl<'a> Clause<'a> {
 mod tests {
     use super::*;
 
-    fn form(accept: &str, offer: Offer) -> Result<(Encoding, Shape), Refusal> {
+    fn form(accept: &str, offer: Offer) -> Result<(Encoding, ResponseShape), NegotiationError> {
         choose(accept, offer, None).map(|form| (form.encoding, form.shape))
     }
 
     #[test]
     fn the_first_clause_that_can_be_served_wins_by_quality() {
-        let object = |encoding| Ok((encoding, Shape::Object));
+        let object = |encoding| Ok((encoding, ResponseShape::Object));
         let table = [
             ("", object(Encoding::Json)),
             ("*/*", object(Encoding::Json)),
@@ -209,11 +215,11 @@ mod tests {
             ("application/vnd.kubernetes.protobuf,application/json", object(Encoding::Protobuf)),
             (
                 "application/vnd.kubernetes.protobuf;as=Table;g=meta.k8s.io;v=v1",
-                Err(Refusal::UnknownShape),
+                Err(NegotiationError::UnknownShape),
             ),
-            ("text/plain", Err(Refusal::UnknownType)),
-            ("application/*", Err(Refusal::UnknownType)),
-            ("application/json;as=Foo;g=meta.k8s.io;v=v1", Err(Refusal::UnknownShape)),
+            ("text/plain", Err(NegotiationError::UnknownType)),
+            ("application/*", Err(NegotiationError::UnknownType)),
+            ("application/json;as=Foo;g=meta.k8s.io;v=v1", Err(NegotiationError::UnknownShape)),
         ];
         for (accept, wanted) in table {
             assert_eq!(form(accept, Offer::Objects), wanted, "{accept}");
@@ -224,30 +230,30 @@ mod tests {
     fn kubectl_and_the_metadata_client_get_their_shapes() {
         let kubectl = "application/json;as=Table;v=v1;g=meta.k8s.io,application/json";
         let shape = form(kubectl, Offer::Objects).map(|(_, shape)| shape);
-        assert_eq!(shape, Ok(Shape::Table("meta.k8s.io/v1")));
+        assert_eq!(shape, Ok(ResponseShape::Table("meta.k8s.io/v1")));
         let metadata = "application/vnd.kubernetes.protobuf;as=PartialObjectMetadataList;\
                         g=meta.k8s.io;v=v1,application/json;as=PartialObjectMetadataList;\
                         g=meta.k8s.io;v=v1,application/json";
         let shape = form(metadata, Offer::Objects).map(|(_, shape)| shape);
-        assert_eq!(shape, Ok(Shape::MetadataList("meta.k8s.io/v1")));
+        assert_eq!(shape, Ok(ResponseShape::MetadataList("meta.k8s.io/v1")));
     }
 
     #[test]
     fn aggregated_discovery_is_served_in_its_last_version_alone() {
         let accept = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList;\
                       profile=nopeer,application/json";
-        assert_eq!(form(accept, Offer::Discovery), Ok((Encoding::Json, Shape::Discovery)));
+        assert_eq!(form(accept, Offer::Discovery), Ok((Encoding::Json, ResponseShape::Discovery)));
         let old = "application/json;g=apidiscovery.k8s.io;v=v2beta1;as=APIGroupDiscoveryList,\
                    application/json";
-        assert_eq!(form(old, Offer::Discovery), Ok((Encoding::Json, Shape::Object)));
+        assert_eq!(form(old, Offer::Discovery), Ok((Encoding::Json, ResponseShape::Object)));
     }
 
     #[test]
     fn a_watch_is_never_yaml() {
-        assert_eq!(form("application/yaml", Offer::Watch), Err(Refusal::UnknownShape));
+        assert_eq!(form("application/yaml", Offer::Watch), Err(NegotiationError::UnknownShape));
         assert_eq!(
             form("application/json;stream=watch", Offer::Watch),
-            Ok((Encoding::Json, Shape::Object))
+            Ok((Encoding::Json, ResponseShape::Object))
         );
     }
 

@@ -7,11 +7,11 @@ use schema::Value;
 use serde_json::json;
 
 use super::answer::{self, Answer};
-use super::ask::Ask;
-use super::discovery::{Discovery, Tagged};
+use super::discovery::{Discovery, TaggedDocument};
 use super::documents::OfOneMoment;
-use super::door::Door;
-use super::negotiate::{Offer, Shape};
+use super::door::ApiState;
+use super::negotiate::{Offer, ResponseShape};
+use super::request_info::RequestInfo;
 use crate::access::issuer::Issuer;
 use crate::status::Status;
 
@@ -19,7 +19,11 @@ use crate::status::Status;
 pub const KUBERNETES_VERSION: &str = "v1.37.0";
 
 /// Answers a page. *Errors*: refusals; a page that does not exist is an answer.
-pub(crate) fn answer(door: &Door, ask: &Ask, segments: &[&str]) -> Result<Answer, Status> {
+pub(crate) fn answer(
+    door: &ApiState,
+    ask: &RequestInfo,
+    segments: &[&str],
+) -> Result<Answer, Status> {
     let documents = door.documents.now(&door.registry);
     match segments {
         ["healthz" | "livez" | "readyz"] => Ok(door.health.answer(segments[0], None, &ask.query)),
@@ -70,12 +74,16 @@ pub(crate) fn answer(door: &Door, ask: &Ask, segments: &[&str]) -> Result<Answer
     }
 }
 
-fn only_get(ask: &Ask) -> Result<(), Status> {
+fn only_get(ask: &RequestInfo) -> Result<(), Status> {
     if ask.method == Method::GET { Ok(()) } else { Err(Status::method_not_allowed()) }
 }
 
 /// A page by which others check tokens of service accounts.
-fn of_issuer(ask: &Ask, media: &'static str, page: Option<Value>) -> Result<Answer, Status> {
+fn of_issuer(
+    ask: &RequestInfo,
+    media: &'static str,
+    page: Option<Value>,
+) -> Result<Answer, Status> {
     let Some(page) = page else { return Ok(answer::no_such_page()) };
     only_get(ask)?;
     let mut answer = answer::typed(StatusCode::OK, media, Bytes::from(page.to_string()));
@@ -84,14 +92,14 @@ fn of_issuer(ask: &Ask, media: &'static str, page: Option<Value>) -> Result<Answ
     Ok(answer)
 }
 
-fn plain(ask: &Ask, document: Option<Value>) -> Result<Answer, Status> {
+fn plain(ask: &RequestInfo, document: Option<Value>) -> Result<Answer, Status> {
     let form = ask.form(Offer::Documents)?;
     let document = document.map(|document| answer::document(StatusCode::OK, form, &document));
     Ok(document.unwrap_or_else(answer::no_such_page))
 }
 
 fn resources(
-    ask: &Ask,
+    ask: &RequestInfo,
     discovery: &Discovery,
     (group, version): (&str, &str),
     is_built_in: bool,
@@ -104,13 +112,13 @@ fn resources(
 }
 
 fn aggregated(
-    ask: &Ask,
+    ask: &RequestInfo,
     offer: Offer,
-    tagged: &Tagged,
+    tagged: &TaggedDocument,
     plain_document: impl Fn() -> Value,
 ) -> Result<Answer, Status> {
     let form = ask.form(offer)?;
-    if form.shape != Shape::Discovery {
+    if form.shape != ResponseShape::Discovery {
         return plain(ask, Some(plain_document()));
     }
     let mut answer = if ask.header(IF_NONE_MATCH) == tagged.etag {
@@ -130,7 +138,7 @@ fn aggregated(
     Ok(answer)
 }
 
-fn version(ask: &Ask) -> Result<Answer, Status> {
+fn version(ask: &RequestInfo) -> Result<Answer, Status> {
     only_get(ask)?;
     let form = ask.form(Offer::Json)?;
     let document = json!({
@@ -161,7 +169,7 @@ fn concat_platform() -> String {
     format!("{}/{machine}", std::env::consts::OS)
 }
 
-fn paths(door: &Door, ask: &Ask, discovery: &Discovery) -> Result<Answer, Status> {
+fn paths(door: &ApiState, ask: &RequestInfo, discovery: &Discovery) -> Result<Answer, Status> {
     let form = ask.form(Offer::Documents)?;
     let mut paths = discovery.paths();
     paths.extend(door.health.paths());
@@ -175,7 +183,7 @@ fn paths(door: &Door, ask: &Ask, discovery: &Discovery) -> Result<Answer, Status
 }
 
 /// The old document. client-go asks for it in protobuf.
-fn open_api_v2(ask: &Ask, served: &OfOneMoment) -> Answer {
+fn open_api_v2(ask: &RequestInfo, served: &OfOneMoment) -> Answer {
     const PROTOBUF: &str = "application/com.github.proto-openapi.spec.v2.v1.0+protobuf";
     if ask.header(ACCEPT).contains("proto-openapi.spec.v2") {
         return answer::typed(StatusCode::OK, PROTOBUF, served.open_api_v2(true));
@@ -183,7 +191,7 @@ fn open_api_v2(ask: &Ask, served: &OfOneMoment) -> Answer {
     answer::typed(StatusCode::OK, "application/json", served.open_api_v2(false))
 }
 
-fn open_api(ask: &Ask, served: &OfOneMoment, path: &[&str]) -> Result<Answer, Status> {
+fn open_api(ask: &RequestInfo, served: &OfOneMoment, path: &[&str]) -> Result<Answer, Status> {
     if path.iter().all(|segment| segment.is_empty()) {
         let index = served.open_api_index();
         // Compat: the index says that it is text.

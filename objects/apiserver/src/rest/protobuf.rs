@@ -16,11 +16,11 @@ use schema::Value;
 use schema::protobuf::{MAGIC, encode_message};
 use schema::types::{Schema, TypeId};
 
-use super::negotiate::{Encoding, Form, Shape};
+use super::negotiate::{Encoding, ResponseForm, ResponseShape};
 use super::shapes::Shaper;
-use super::verbs::Asked;
+use super::verbs::ResourceRequest;
 use crate::cache::{EncodedPart, Object};
-use crate::registry::Resource;
+use crate::registry::ServedResource;
 use crate::status::Status;
 use crate::tables::Headers;
 
@@ -56,7 +56,7 @@ pub(super) fn event(word: &str, object: &[u8]) -> Bytes {
 
 /// Encodes the cached objects of one request, whole or as metadata.
 pub(super) struct CachedEncoder {
-    resource: Arc<Resource>,
+    resource: Arc<ServedResource>,
     shaper: Shaper,
     part: EncodedPart,
     head: TypeHead,
@@ -64,16 +64,21 @@ pub(super) struct CachedEncoder {
 
 impl CachedEncoder {
     /// For a list or for single objects. None where the cached form is not what is asked for.
-    pub(super) fn new(asked: &Asked<'_>, form: Form, is_list: bool) -> Option<Self> {
+    pub(super) fn new(
+        asked: &ResourceRequest<'_>,
+        form: ResponseForm,
+        is_list: bool,
+    ) -> Option<Self> {
         let resource = &asked.target.resource;
         if form.encoding != Encoding::Protobuf || !resource.is_stored_version() {
             return None;
         }
         let (part, api_version, kind) = match (form.shape, is_list) {
-            (Shape::Object, _) => {
+            (ResponseShape::Object, _) => {
                 (EncodedPart::Whole, resource.facts.api_version(), resource.kind())
             }
-            (Shape::Metadata(version), false) | (Shape::MetadataList(version), true) => {
+            (ResponseShape::Metadata(version), false)
+            | (ResponseShape::MetadataList(version), true) => {
                 (EncodedPart::Metadata, version.to_owned(), METADATA)
             }
             _ => return None,
@@ -113,7 +118,8 @@ impl CachedEncoder {
                     .map_err(Status::internal)?
             }
             EncodedPart::Metadata => {
-                let form = Form { shape: Shape::Metadata(META_V1), ..Form::PLAIN };
+                let form =
+                    ResponseForm { shape: ResponseShape::Metadata(META_V1), ..ResponseForm::PLAIN };
                 let metadata = self.shaper.single(&value, form, Headers::Hidden)?;
                 message(type_of(META_V1, METADATA)?, &metadata)?
             }

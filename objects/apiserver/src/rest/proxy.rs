@@ -17,9 +17,9 @@ use hyper_util::rt::TokioIo;
 use tokio::time::{Instant, timeout_at};
 
 use super::answer::{self, Answer, Body};
-use super::ask::Ask;
-use super::door::Door;
+use super::door::ApiState;
 use super::limits::REQUEST_TIMEOUT;
+use super::request_info::RequestInfo;
 use crate::access::front_proxy::{RequestHeaders, name_user};
 use crate::aggregation::Extension;
 
@@ -39,8 +39,8 @@ const UNAVAILABLE: &str = "service unavailable";
 
 /// The answer of the extension server, or why there is none.
 pub(super) async fn answer(
-    door: &Door,
-    ask: &Ask,
+    door: &ApiState,
+    ask: &RequestInfo,
     extension: &Extension,
     audit_id: &str,
     body: Bytes,
@@ -51,8 +51,8 @@ pub(super) async fn answer(
 }
 
 async fn exchange(
-    door: &Door,
-    ask: &Ask,
+    door: &ApiState,
+    ask: &RequestInfo,
     extension: &Extension,
     audit_id: &str,
     body: Bytes,
@@ -89,8 +89,8 @@ async fn exchange(
 }
 
 fn request(
-    door: &Door,
-    ask: &Ask,
+    door: &ApiState,
+    ask: &RequestInfo,
     address: &str,
     audit_id: &str,
     body: Bytes,
@@ -136,7 +136,7 @@ fn end_to_end(headers: &HeaderMap, is_dropped: &dyn Fn(&HeaderName) -> bool) -> 
 }
 
 /// A watch or a log ends with this server; any other answer must end in time.
-fn streamed(door: &Door, ask: &Ask, response: Response<Incoming>) -> Answer {
+fn streamed(door: &ApiState, ask: &RequestInfo, response: Response<Incoming>) -> Answer {
     let (head, body) = response.into_parts();
     let chunks = body.into_data_stream().map(|chunk| chunk.map_err(io::Error::other));
     let body = if ask.is_connection() || ask.attributes.action().verb == "watch" {

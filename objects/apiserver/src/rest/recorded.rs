@@ -3,7 +3,7 @@
 use http::header::CONTENT_TYPE;
 
 use super::answer::{Answer, AuditedJson};
-use super::ask::Ask;
+use super::request_info::RequestInfo;
 use crate::access::path::Path;
 use crate::access::user::User;
 use crate::audit::{AnswerFacts, AuditLog, AuditSubject, AuditedObject, Record, RequestHead};
@@ -11,7 +11,7 @@ use crate::audit::{AnswerFacts, AuditLog, AuditSubject, AuditedObject, Record, R
 /// Begins the record of a request. `user` is none for somebody with a wrong credential.
 pub(super) fn begin(
     log: &std::sync::Arc<AuditLog>,
-    ask: &Ask,
+    ask: &RequestInfo,
     user: Option<&User>,
     id: &str,
 ) -> Option<Record> {

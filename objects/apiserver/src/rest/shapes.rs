@@ -10,8 +10,8 @@ use schema::types::ResourceFacts;
 use serde_json::json;
 
 use super::answer::{self, Answer};
-use super::negotiate::{Form, Shape};
-use super::verbs::Asked;
+use super::negotiate::{ResponseForm, ResponseShape};
+use super::verbs::ResourceRequest;
 use crate::registry::{CustomRules, Kinds};
 use crate::status::{Reason, Status};
 use crate::tables::{self, Columns, Headers, IncludeObject};
@@ -24,14 +24,14 @@ pub(crate) struct Shaper {
     list_kind: String,
     /// What says how custom resources are shown.
     custom: Option<Arc<CustomRules>>,
-    /// See [`crate::registry::Rule::internal_annotation`].
+    /// See [`crate::registry::ResourceRule::internal_annotation`].
     internal_annotation: Option<&'static str>,
     include: IncludeObject,
 }
 
 impl Shaper {
     /// For a request. *Errors*: `includeObject` is no known word.
-    pub(crate) fn new(asked: &Asked<'_>) -> Result<Self, Status> {
+    pub(crate) fn new(asked: &ResourceRequest<'_>) -> Result<Self, Status> {
         let include = asked.ask.query.first("includeObject").unwrap_or_default();
         let include = IncludeObject::parse(include).map_err(Status::bad_request)?;
         let internal_annotation = asked.resource().rule.internal_annotation.map(|(name, _)| name);
@@ -46,9 +46,9 @@ impl Shaper {
         &self,
         code: StatusCode,
         bytes: Bytes,
-        form: Form,
+        form: ResponseForm,
     ) -> Result<Answer, Status> {
-        if form.shape == Shape::Object || form.shape == Shape::Discovery {
+        if form.shape == ResponseShape::Object || form.shape == ResponseShape::Discovery {
             return Ok(answer::json(code, form, bytes));
         }
         let value: Value = serde_json::from_slice(&bytes).map_err(Status::internal)?;
@@ -63,21 +63,23 @@ impl Shaper {
     pub(crate) fn single(
         &self,
         value: &Value,
-        form: Form,
+        form: ResponseForm,
         headers: Headers,
     ) -> Result<Value, Status> {
-        if form.shape == Shape::Object || form.shape == Shape::Discovery {
+        if form.shape == ResponseShape::Object || form.shape == ResponseShape::Discovery {
             return Ok(value.clone());
         }
         let value = &*self.internal(value);
         match form.shape {
-            Shape::Object | Shape::Discovery => Ok(value.clone()),
-            Shape::Table(version) => {
+            ResponseShape::Object | ResponseShape::Discovery => Ok(value.clone()),
+            ResponseShape::Table(version) => {
                 let printer = self.printer_of(value);
                 Ok(self.table(printer, [value], &value["metadata"], version, headers))
             }
-            Shape::Metadata(version) => Ok(versioned(tables::partial_object(value), version)),
-            Shape::MetadataList(_) => {
+            ResponseShape::Metadata(version) => {
+                Ok(versioned(tables::partial_object(value), version))
+            }
+            ResponseShape::MetadataList(_) => {
                 Err(self.wrong("PartialObjectMetadataList", "not a list", ""))
             }
         }
@@ -88,25 +90,27 @@ impl Shaper {
         &self,
         items: impl Iterator<Item = &'a Value>,
         metadata: &Value,
-        form: Form,
+        form: ResponseForm,
     ) -> Result<Value, Status> {
         let internal = |items| -> Vec<Cow<'a, Value>> {
             Iterator::map(items, |item| self.internal(item)).collect()
         };
         match form.shape {
-            Shape::Table(version) => {
+            ResponseShape::Table(version) => {
                 let printer = self.printer(&self.facts.group, &self.facts.kind);
                 let items = internal(items);
                 let items = items.iter().map(|item| &**item);
                 Ok(self.table(printer, items, metadata, version, Headers::Shown))
             }
-            Shape::Metadata(_) => Err(self.wrong("PartialObjectMetadata", "a list", "List")),
-            Shape::MetadataList(version) => {
+            ResponseShape::Metadata(_) => {
+                Err(self.wrong("PartialObjectMetadata", "a list", "List"))
+            }
+            ResponseShape::MetadataList(version) => {
                 let items = internal(items);
                 let items = items.iter().map(|item| &**item);
                 Ok(versioned(tables::partial_object_list(items, metadata), version))
             }
-            Shape::Object | Shape::Discovery => Ok(json!({
+            ResponseShape::Object | ResponseShape::Discovery => Ok(json!({
                 "kind": self.list_kind,
                 "apiVersion": self.facts.api_version(),
                 "metadata": metadata,
@@ -135,9 +139,14 @@ impl Shaper {
     }
 
     /// A table without rows, for a bookmark.
-    pub(crate) fn bookmark_table(&self, metadata: &Value, form: Form, headers: Headers) -> Value {
+    pub(crate) fn bookmark_table(
+        &self,
+        metadata: &Value,
+        form: ResponseForm,
+        headers: Headers,
+    ) -> Value {
         let version = match form.shape {
-            Shape::Table(version) => version,
+            ResponseShape::Table(version) => version,
             _ => "meta.k8s.io/v1",
         };
         let printer = self.printer(&self.facts.group, &self.facts.kind);

@@ -6,11 +6,11 @@
 use schema::Value;
 use serde_json::json;
 
-use super::door::Door;
+use super::door::ApiState;
 use crate::status::Status;
 
 /// Answers a review: the same object with its status.
-pub(crate) async fn answer(door: &Door, mut review: Value) -> Result<Value, Status> {
+pub(crate) async fn answer(door: &ApiState, mut review: Value) -> Result<Value, Status> {
     let token = review["spec"]["token"].as_str().unwrap_or_default();
     if token.is_empty() {
         return Err(Status::bad_request("token is required for TokenReview in authentication"));

@@ -12,11 +12,11 @@ use schema::types::ResourceFacts;
 use serde_json::json;
 
 use super::answer::{self, Answer};
-use super::ask::{self, Ask};
 use super::body::{self, Media};
-use super::door::Door;
-use super::negotiate::{Encoding, Form, Offer, Refusal};
+use super::door::ApiState;
+use super::negotiate::{Encoding, NegotiationError, Offer, ResponseForm};
 use super::protobuf::CachedEncoder;
+use super::request_info::{self, RequestInfo};
 use super::shapes::Shaper;
 use super::warnings::{warn, warn_of_version};
 use super::{lists, reviews, token_review, watches};
@@ -25,14 +25,14 @@ use crate::access::path::{ResourcePath, why_no_segment};
 use crate::registry::options;
 use crate::registry::{
     self, CreateOptions, DeleteOptions, FieldValidation, GetOptions, ListOptions, PatchKind,
-    PatchOptions, RequestContext, Resource, Target, UpdateOptions,
+    PatchOptions, RequestContext, ServedResource, Target, UpdateOptions,
 };
 use crate::status::{Reason, Status};
 
 /// Answers a request about a resource.
 pub(crate) async fn answer<B>(
-    door: &Arc<Door>,
-    ask: &Ask,
+    door: &Arc<ApiState>,
+    ask: &RequestInfo,
     path: &ResourcePath,
     body: B,
 ) -> Result<Answer, Status>
@@ -52,11 +52,11 @@ where
         let text = format!("Namespace parameter invalid: {namespace:?}: {why}");
         return Err(Status::bad_request(text));
     }
-    let named = Named { facts, path };
+    let named = ResourceRoute { facts, path };
     let mut answer = match dispatched(door, ask, &named, verb, body).await {
         Ok(answer) => answer,
-        Err(Refused::ByRouter(status)) => return Err(status),
-        Err(Refused::ByResource(status)) => answer::refusal(&status, ask.refusal_form()),
+        Err(VerbRefusal::ByRouter(status)) => return Err(status),
+        Err(VerbRefusal::ByResource(status)) => answer::refusal(&status, ask.refusal_form()),
     };
     // Compat: whoever asks for an old version is told so whatever the resource answers.
     let row = door.registry.resource(&facts.group, &facts.version, &facts.plural);
@@ -67,7 +67,7 @@ where
 }
 
 /// Compat: groups of custom resources alone are another server's, in whose words it is not there.
-fn no_such_resource(door: &Door, path: &ResourcePath) -> Result<Answer, Status> {
+fn no_such_resource(door: &ApiState, path: &ResourcePath) -> Result<Answer, Status> {
     let catalogue = door.registry.catalogue();
     let row = catalogue.resource(&path.group, &path.version, &path.resource);
     if let (Some(row), Some(_)) = (row.filter(|row| row.custom.is_some()), &path.subresource) {
@@ -81,31 +81,31 @@ fn no_such_resource(door: &Door, path: &ResourcePath) -> Result<Answer, Status> 
 }
 
 /// A resource that is served, and the path that names it.
-struct Named<'a> {
+struct ResourceRoute<'a> {
     facts: &'a ResourceFacts,
     path: &'a ResourcePath,
 }
 
 /// A refusal, by who refuses.
-enum Refused {
+enum VerbRefusal {
     /// Compat: media types that nobody knows do not reach the resource, which could warn.
     ByRouter(Status),
     ByResource(Status),
 }
 
-impl From<Status> for Refused {
+impl From<Status> for VerbRefusal {
     fn from(status: Status) -> Self {
-        Refused::ByResource(status)
+        VerbRefusal::ByResource(status)
     }
 }
 
 async fn dispatched<B>(
-    door: &Arc<Door>,
-    ask: &Ask,
-    named: &Named<'_>,
+    door: &Arc<ApiState>,
+    ask: &RequestInfo,
+    named: &ResourceRoute<'_>,
     verb: Verb,
     body: B,
-) -> Result<Answer, Refused>
+) -> Result<Answer, VerbRefusal>
 where
     B: http_body::Body<Data = Bytes> + Send,
     B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
@@ -128,14 +128,19 @@ where
     }
     let asked = asked(door, ask, named)?;
     if verb == Verb::Patch {
-        let kind = patch_kind(ask).ok_or_else(|| Refused::ByRouter(unknown_patch()))?;
+        let kind = patch_kind(ask).ok_or_else(|| VerbRefusal::ByRouter(unknown_patch()))?;
         return Ok(asked.patch(kind, body, form).await?);
     }
     Ok(asked.answer(verb, body, form).await?)
 }
 
 /// The form of the answer. Custom resources have none in protobuf.
-fn form_for(door: &Door, ask: &Ask, path: &ResourcePath, offer: Offer) -> Result<Form, Refused> {
+fn form_for(
+    door: &ApiState,
+    ask: &RequestInfo,
+    path: &ResourcePath,
+    offer: Offer,
+) -> Result<ResponseForm, VerbRefusal> {
     let is_custom = || {
         let row = door.registry.resource(&path.group, &path.version, &path.resource);
         row.is_some_and(|row| row.custom.is_some())
@@ -145,17 +150,19 @@ fn form_for(door: &Door, ask: &Ask, path: &ResourcePath, offer: Offer) -> Result
         form => form,
     };
     choose(offer).map_err(|refusal| match refusal {
-        Refusal::UnknownType => Refused::ByRouter(ask::no_form(refusal, offer)),
+        NegotiationError::UnknownType => {
+            VerbRefusal::ByRouter(request_info::no_form(refusal, offer))
+        }
         // Compat: a watch is refused as a list would be, before streams are looked at.
-        Refusal::UnknownShape => {
+        NegotiationError::UnknownShape => {
             let offer = choose(Offer::Objects).map_or(Offer::Objects, |_| offer);
-            Refused::ByResource(ask::no_form(refusal, offer))
+            VerbRefusal::ByResource(request_info::no_form(refusal, offer))
         }
     })
 }
 
 /// The kind of patch that a body is, by its media type.
-fn patch_kind(ask: &Ask) -> Option<PatchKind> {
+fn patch_kind(ask: &RequestInfo) -> Option<PatchKind> {
     let media = body::media_type(ask.content_type());
     let kind = media.as_deref().and_then(PatchKind::of_media_type);
     kind.filter(|kind| *kind != PatchKind::ApplyCbor)
@@ -173,7 +180,7 @@ pub(super) fn connects(path: &ResourcePath) -> Option<&str> {
     ["proxy", "exec", "attach", "portforward", "log"].into_iter().find(|name| *name == first)
 }
 
-async fn no_connection(asked: &Asked<'_>, subresource: &str) -> Status {
+async fn no_connection(asked: &ResourceRequest<'_>, subresource: &str) -> Status {
     let target = Target { subresource: None, ..asked.target.clone() };
     let registry = &asked.door.registry;
     // What is not there is not found; only then it matters that it cannot be reached.
@@ -186,14 +193,18 @@ async fn no_connection(asked: &Asked<'_>, subresource: &str) -> Status {
 }
 
 /// A request about a resource, ready for its verb.
-pub(crate) struct Asked<'a> {
-    pub(crate) door: &'a Arc<Door>,
-    pub(crate) ask: &'a Ask,
+pub(crate) struct ResourceRequest<'a> {
+    pub(crate) door: &'a Arc<ApiState>,
+    pub(crate) ask: &'a RequestInfo,
     pub(crate) context: RequestContext,
     pub(crate) target: Target,
 }
 
-fn asked<'a>(door: &'a Arc<Door>, ask: &'a Ask, named: &Named<'_>) -> Result<Asked<'a>, Status> {
+fn asked<'a>(
+    door: &'a Arc<ApiState>,
+    ask: &'a RequestInfo,
+    named: &ResourceRoute<'_>,
+) -> Result<ResourceRequest<'a>, Status> {
     let (facts, path) = (named.facts, named.path);
     let resource = door.registry.resource(&facts.group, &facts.version, &facts.plural);
     let resource = resource.ok_or_else(Status::no_such_path)?;
@@ -203,10 +214,10 @@ fn asked<'a>(door: &'a Arc<Door>, ask: &'a Ask, named: &Named<'_>) -> Result<Ask
         name: path.name.clone().unwrap_or_default(),
         subresource: path.subresource.clone(),
     };
-    Ok(Asked { door, ask, context: context(door, ask), target })
+    Ok(ResourceRequest { door, ask, context: context(door, ask), target })
 }
 
-fn context(door: &Door, ask: &Ask) -> RequestContext {
+fn context(door: &ApiState, ask: &RequestInfo) -> RequestContext {
     RequestContext {
         user: Arc::clone(&ask.attributes.user),
         user_agent: ask.header(USER_AGENT).to_owned(),
@@ -217,13 +228,13 @@ fn context(door: &Door, ask: &Ask) -> RequestContext {
     }
 }
 
-impl Asked<'_> {
+impl ResourceRequest<'_> {
     /// The row.
-    pub(crate) fn resource(&self) -> &Resource {
+    pub(crate) fn resource(&self) -> &ServedResource {
         &self.target.resource
     }
 
-    async fn answer<B>(&self, verb: Verb, body: B, form: Form) -> Result<Answer, Status>
+    async fn answer<B>(&self, verb: Verb, body: B, form: ResponseForm) -> Result<Answer, Status>
     where
         B: http_body::Body<Data = Bytes> + Send,
         B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
@@ -281,7 +292,7 @@ impl Asked<'_> {
         }
     }
 
-    async fn patch<B>(&self, kind: PatchKind, body: B, form: Form) -> Result<Answer, Status>
+    async fn patch<B>(&self, kind: PatchKind, body: B, form: ResponseForm) -> Result<Answer, Status>
     where
         B: http_body::Body<Data = Bytes> + Send,
         B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
@@ -336,9 +347,9 @@ impl Asked<'_> {
     /// What became of a write. What is to be told of the request is so when it is refused, too.
     fn written(
         &self,
-        outcome: Result<registry::Answer, Status>,
+        outcome: Result<registry::VerbAnswer, Status>,
         said: &[String],
-        form: Form,
+        form: ResponseForm,
     ) -> Result<Answer, Status> {
         let mut answer = match outcome {
             Ok(mut answered) => {
@@ -362,7 +373,7 @@ impl Asked<'_> {
     }
 
     /// One object, or a report.
-    fn one(&self, answered: registry::Answer, form: Form) -> Result<Answer, Status> {
+    fn one(&self, answered: registry::VerbAnswer, form: ResponseForm) -> Result<Answer, Status> {
         let code = StatusCode::from_u16(answered.code).unwrap_or(StatusCode::OK);
         let mut answer = match answered.body {
             registry::Body::Status(bytes) => answer::json(code, form, bytes),
@@ -382,11 +393,11 @@ fn told(input: &registry::Input, mode: FieldValidation) -> Vec<String> {
 }
 
 async fn review<B>(
-    door: &Arc<Door>,
-    ask: &Ask,
-    named: &Named<'_>,
+    door: &Arc<ApiState>,
+    ask: &RequestInfo,
+    named: &ResourceRoute<'_>,
     body: B,
-    form: Form,
+    form: ResponseForm,
 ) -> Result<Answer, Status>
 where
     B: http_body::Body<Data = Bytes> + Send,
@@ -411,7 +422,11 @@ where
 }
 
 /// Compat: deprecated since 1.19; the store is the one component that is known here.
-fn component_statuses(door: &Door, path: &ResourcePath, form: Form) -> Result<Answer, Status> {
+fn component_statuses(
+    door: &ApiState,
+    path: &ResourcePath,
+    form: ResponseForm,
+) -> Result<Answer, Status> {
     const STORE: &str = "etcd-0";
     let (status, message) = match door.health.fault("etcd") {
         None => ("True", "ok".to_owned()),

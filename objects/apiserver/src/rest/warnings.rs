@@ -3,7 +3,7 @@
 use http::header::WARNING;
 
 use super::answer::{self, Answer};
-use crate::registry::Resource;
+use crate::registry::ServedResource;
 
 /// Adds warnings, each once. Compat: what cannot stand in a quoted string is left out.
 pub(crate) fn warn(answer: &mut Answer, warnings: &[String]) {
@@ -20,7 +20,7 @@ pub(crate) fn warn(answer: &mut Answer, warnings: &[String]) {
 }
 
 /// Compat: the warning of a version stands before all others.
-pub(crate) fn warn_of_version(answer: &mut Answer, row: &Resource) {
+pub(crate) fn warn_of_version(answer: &mut Answer, row: &ServedResource) {
     let Some(warning) = row.deprecation_warning() else { return };
     let headers = answer.headers_mut();
     let others: Vec<_> = headers.get_all(WARNING).iter().cloned().collect();

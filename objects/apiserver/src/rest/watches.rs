@@ -14,16 +14,16 @@ use schema::typed::normalize;
 use serde_json::json;
 
 use super::answer::{self, Answer, Body};
-use super::ask::Ask;
-use super::door::Door;
+use super::door::ApiState;
 use super::metrics::WatchCounted;
-use super::negotiate::{Encoding, Form, Shape};
+use super::negotiate::{Encoding, ResponseForm, ResponseShape};
 use super::protobuf::{self, CachedEncoder};
+use super::request_info::RequestInfo;
 use super::shapes::Shaper;
-use super::verbs::Asked;
+use super::verbs::ResourceRequest;
 use super::websocket;
 use crate::cache::{WatchEvent, WatchedObject, Watcher};
-use crate::registry::{self, ListOptions, Resource};
+use crate::registry::{self, ListOptions, ServedResource};
 use crate::status::{Reason, Status};
 use crate::tables::Headers;
 
@@ -33,10 +33,10 @@ const DEADLINE: &str = "context deadline exceeded";
 
 /// Opens a watch.
 pub(crate) async fn answer(
-    door: &Arc<Door>,
-    ask: &Ask,
-    asked: &Asked<'_>,
-    form: Form,
+    door: &Arc<ApiState>,
+    ask: &RequestInfo,
+    asked: &ResourceRequest<'_>,
+    form: ResponseForm,
 ) -> Result<Answer, Status> {
     let mut pairs = ask.query.pairs().to_vec();
     // The legacy path says so without the parameter.
@@ -52,10 +52,10 @@ pub(crate) async fn answer(
         return Ok(answer::typed(StatusCode::OK, media, line));
     }
     let watcher = asked.door.registry.watch(&asked.context, &asked.target, &options).await?;
-    let lines = Lines {
+    let lines = WatchLines {
         door: Arc::clone(door),
         watcher,
-        writer: Writer::new(asked, form)?,
+        writer: EventWriter::new(asked, form)?,
         over: false,
         _counted: door.metrics.watch_begins(),
     };
@@ -66,15 +66,15 @@ pub(crate) async fn answer(
     Ok(answer::typed(StatusCode::OK, media, Body::stream(lines.stream())))
 }
 
-struct Lines {
-    door: Arc<Door>,
+struct WatchLines {
+    door: Arc<ApiState>,
     watcher: Watcher,
-    writer: Writer,
+    writer: EventWriter,
     over: bool,
     _counted: WatchCounted,
 }
 
-impl Lines {
+impl WatchLines {
     fn stream(self) -> impl futures::Stream<Item = Bytes> + Send {
         stream::unfold(self, |mut lines| async move {
             let batch = lines.batch().await?;
@@ -137,21 +137,21 @@ impl Lines {
 }
 
 /// Writes events as lines in the shape that was asked for.
-struct Writer {
+struct EventWriter {
     shaper: Shaper,
     /// For protobuf of the objects as they are cached.
     encoder: Option<CachedEncoder>,
-    resource: Arc<Resource>,
-    form: Form,
+    resource: Arc<ServedResource>,
+    form: ResponseForm,
     /// Whether the columns have been told.
     told: bool,
 }
 
-impl Writer {
-    fn new(asked: &Asked<'_>, form: Form) -> Result<Self, Status> {
+impl EventWriter {
+    fn new(asked: &ResourceRequest<'_>, form: ResponseForm) -> Result<Self, Status> {
         let resource = Arc::clone(&asked.target.resource);
         let encoder = CachedEncoder::new(asked, form, false);
-        Ok(Writer { shaper: Shaper::new(asked)?, encoder, resource, form, told: false })
+        Ok(EventWriter { shaper: Shaper::new(asked)?, encoder, resource, form, told: false })
     }
 
     fn line(&mut self, event: WatchEvent) -> Result<Bytes, Status> {
@@ -171,7 +171,7 @@ impl Writer {
         if let Some(encoder) = &self.encoder {
             return Ok(protobuf::event(word, &encoder.object(watched.object())?));
         }
-        if self.form.shape == Shape::Object {
+        if self.form.shape == ResponseShape::Object {
             if self.resource.is_stored_version() {
                 return Ok(watched.line());
             }
@@ -202,11 +202,11 @@ impl Writer {
             "metadata": metadata,
         });
         // Compat: a bookmark is a table without rows, and tells the columns when it comes first.
-        if let Shape::Table(_) = self.form.shape {
+        if let ResponseShape::Table(_) = self.form.shape {
             let told = std::mem::replace(&mut self.told, true);
             let headers = if told { Headers::Hidden } else { Headers::Shown };
             object = self.shaper.bookmark_table(&object["metadata"], self.form, headers);
-        } else if self.form.shape == Shape::Object {
+        } else if self.form.shape == ResponseShape::Object {
             // Compat: a bookmark is an empty object of its kind, with what Go writes even then.
             let typed = normalize(&self.resource.schema, self.resource.type_id, object);
             object = typed.map_err(|error| Status::internal(error.message))?;
@@ -226,7 +226,7 @@ impl Writer {
 }
 
 /// An event in the encoding that was asked for, of an object in JSON.
-fn event_of(form: Form, word: &str, object: &[u8]) -> Result<Bytes, Status> {
+fn event_of(form: ResponseForm, word: &str, object: &[u8]) -> Result<Bytes, Status> {
     if form.encoding != Encoding::Protobuf {
         return Ok(line_of(word, object));
     }
@@ -244,6 +244,6 @@ fn line_of(word: &str, object: &[u8]) -> Bytes {
     line.freeze()
 }
 
-fn error_line(form: Form, status: &Status) -> Bytes {
+fn error_line(form: ResponseForm, status: &Status) -> Bytes {
     event_of(form, "ERROR", &status.to_json()).expect("a Status has every encoding")
 }

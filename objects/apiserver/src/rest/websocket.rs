@@ -22,10 +22,10 @@ use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
 use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Role, WebSocketConfig};
 
 use super::answer::{self, Answer};
-use super::ask::{self, Ask};
 use super::limits::{REQUEST_TIMEOUT, UNREAD_TIMEOUT};
 use super::negotiate::Encoding;
 use super::protobuf::LENGTH_BYTES;
+use super::request_info::{self, RequestInfo};
 use crate::status::Status;
 
 /// Browsers cannot set headers, so they send their token as the name of a subprotocol.
@@ -38,7 +38,7 @@ const UNSENT_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// Whether a request asks for a WebSocket.
 pub(super) fn is_asked(headers: &HeaderMap) -> bool {
-    ask::header(headers, UPGRADE).eq_ignore_ascii_case("websocket")
+    request_info::header(headers, UPGRADE).eq_ignore_ascii_case("websocket")
 }
 
 /// Moves a token from the subprotocols to `Authorization`, so that it is never echoed or passed on.
@@ -73,7 +73,7 @@ fn protocols(headers: &HeaderMap) -> impl Iterator<Item = &str> {
 
 /// Answers the handshake, and sends the events after it.
 pub(super) fn answer(
-    ask: &Ask,
+    ask: &RequestInfo,
     upgrade: OnUpgrade,
     encoding: Encoding,
     events: BoxStream<'static, Bytes>,

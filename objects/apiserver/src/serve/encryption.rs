@@ -7,7 +7,7 @@ use schema::types::Schema;
 use crate::encryption::{EncryptedStorage, EncryptionConfiguration, StoreFolder};
 use crate::registry::Catalogue;
 use crate::resources::KINDS;
-use crate::rest::Check;
+use crate::rest::HealthCheck;
 use crate::storage::Storage;
 
 /// A storage whose objects are sealed as a configuration says; `prefix` is what its keys begin with
@@ -29,7 +29,7 @@ pub fn encrypted(
 }
 
 /// A server whose KMS plugin fails is not ready. Restarting it would not help, so it stays live.
-impl Check for EncryptedStorage {
+impl HealthCheck for EncryptedStorage {
     fn name(&self) -> &'static str {
         "kms-providers"
     }

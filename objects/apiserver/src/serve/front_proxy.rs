@@ -7,7 +7,7 @@ use rustls::crypto::ring;
 use rustls::sign::CertifiedKey;
 
 use super::ServeError;
-use super::pki::{self, Pair, Pki, PkiError};
+use super::pki::{self, PemPair, Pki, PkiError};
 use crate::access::front_proxy::RequestHeaders;
 use crate::access::user::User;
 use crate::aggregation::Aggregator;
@@ -22,7 +22,7 @@ pub struct FrontProxyOptions {
     /// and `headers`. They are made when they are missing.
     pub generates: bool,
     /// The certificate that is shown to extension servers.
-    pub client: Option<Pair>,
+    pub client: Option<PemPair>,
     /// Which proxies may name users in headers; extension servers are told the same.
     pub headers: Option<RequestHeaders>,
     /// Whether redirects of extension servers reach clients.
@@ -46,7 +46,7 @@ impl FrontProxyOptions {
     /// *Errors*: the client certificate or its key is invalid, or they do not belong together.
     pub(super) fn aggregator(&self) -> Result<Arc<Aggregator>, ServeError> {
         let mut identity = None;
-        if let Some(Pair { certificate, key }) = &self.client {
+        if let Some(PemPair { certificate, key }) = &self.client {
             let chain = pki::certificates(certificate, "--proxy-client-cert-file")?;
             let key = pki::private_key(key, "--proxy-client-key-file")?;
             identity = Some(CertifiedKey::from_der(chain, key, &ring::default_provider())?);

@@ -6,7 +6,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
-use super::pki::Pair;
+use super::pki::PemPair;
 use super::private_file;
 
 /// The parts of a kubeconfig with one cluster, one user and one context.
@@ -21,7 +21,7 @@ pub struct Kubeconfig {
     /// What signed the server's certificate, as PEM.
     pub ca_certificate: String,
     /// What the client shows.
-    pub client: Pair,
+    pub client: PemPair,
 }
 
 impl Kubeconfig {

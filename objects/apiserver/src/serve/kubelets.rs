@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::pki::Pair;
+use super::pki::PemPair;
 
 /// Compat: kube-apiserver's order.
 const ADDRESS_TYPES: [&str; 5] =
@@ -12,7 +12,7 @@ const ADDRESS_TYPES: [&str; 5] =
 #[derive(Debug, Clone)]
 pub struct KubeletOptions {
     /// The certificate that is shown to kubelets.
-    pub client: Option<Pair>,
+    pub client: Option<PemPair>,
     /// Whether an administrator's certificate from the server's own CA takes the place of `client`.
     pub generates_client: bool,
     /// The CA of kubelets' serving certificates, as PEM. Without one, any certificate is accepted.

@@ -32,7 +32,7 @@ const RENEW_BEFORE_SECONDS: i64 = 30 * 24 * 3600;
 
 /// A certificate chain and its key, as PEM.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Pair {
+pub struct PemPair {
     /// The chain.
     pub certificate: String,
     /// The private key.
@@ -69,7 +69,7 @@ pub struct Pki {
     folder: PathBuf,
     /// The name of the CA's files.
     ca_file: &'static str,
-    ca: Pair,
+    ca: PemPair,
     ca_key: KeyPair,
 }
 
@@ -88,7 +88,7 @@ impl Pki {
             _ => {
                 let key = KeyPair::generate()?;
                 let certificate = ca_params(ca_file)?.self_signed(&key)?.pem();
-                let ca = Pair { certificate, key: key.serialize_pem() };
+                let ca = PemPair { certificate, key: key.serialize_pem() };
                 write_pair(&files.0, &files.1, &ca)?;
                 ca
             }
@@ -103,7 +103,7 @@ impl Pki {
     }
 
     /// What the server shows, valid for these names and addresses.
-    pub fn server(&self, names: &[String]) -> Result<Pair, PkiError> {
+    pub fn server(&self, names: &[String]) -> Result<PemPair, PkiError> {
         let mut params = CertificateParams::new(names.to_vec())?;
         params.distinguished_name.push(DnType::CommonName, "kube-apiserver");
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
@@ -111,7 +111,7 @@ impl Pki {
     }
 
     /// What a client shows to be this user.
-    pub fn client(&self, file: &str, user: &User) -> Result<Pair, PkiError> {
+    pub fn client(&self, file: &str, user: &User) -> Result<PemPair, PkiError> {
         let mut params = CertificateParams::default();
         params.distinguished_name = rcgen::DistinguishedName::new();
         for group in &user.groups {
@@ -123,7 +123,7 @@ impl Pki {
     }
 
     /// The CA itself, to sign what others ask for.
-    pub(super) fn ca(&self) -> &Pair {
+    pub(super) fn ca(&self) -> &PemPair {
         &self.ca
     }
 
@@ -144,7 +144,7 @@ impl Pki {
         file: &str,
         mut params: CertificateParams,
         names: &[String],
-    ) -> Result<Pair, PkiError> {
+    ) -> Result<PemPair, PkiError> {
         let certificate_file = self.folder.join(format!("{file}.crt"));
         let key_file = self.folder.join(format!("{file}.key"));
         if let Some(pair) = read_pair(&certificate_file, &key_file)?
@@ -162,7 +162,7 @@ impl Pki {
         let ca = ca_params(self.ca_file)?;
         let issuer = Issuer::from_params(&ca, &self.ca_key);
         let certificate = params.signed_by(&key, &issuer)?.pem();
-        let pair = Pair { certificate, key: key.serialize_pem() };
+        let pair = PemPair { certificate, key: key.serialize_pem() };
         write_pair(&certificate_file, &key_file, &pair)?;
         Ok(pair)
     }
@@ -265,17 +265,17 @@ fn first_der(pem: &str) -> Option<CertificateDer<'static>> {
     CertificateDer::from_pem_slice(pem.as_bytes()).ok()
 }
 
-fn read_pair(certificate: &Path, key: &Path) -> Result<Option<Pair>, PkiError> {
+fn read_pair(certificate: &Path, key: &Path) -> Result<Option<PemPair>, PkiError> {
     let read = |path: &Path| match std::fs::read_to_string(path) {
         Ok(text) => Ok(Some(text)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(source) => Err(at(path, source)),
     };
     let (certificate, key) = (read(certificate)?, read(key)?);
-    Ok(certificate.zip(key).map(|(certificate, key)| Pair { certificate, key }))
+    Ok(certificate.zip(key).map(|(certificate, key)| PemPair { certificate, key }))
 }
 
-fn write_pair(certificate: &Path, key: &Path, pair: &Pair) -> Result<(), PkiError> {
+fn write_pair(certificate: &Path, key: &Path, pair: &PemPair) -> Result<(), PkiError> {
     private_file::write(key, &pair.key).map_err(|source| at(key, source))?;
     private_file::write(certificate, &pair.certificate).map_err(|source| at(certificate, source))
 }

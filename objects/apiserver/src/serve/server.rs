@@ -16,11 +16,11 @@ use tonic::body::Body;
 use tower::ServiceExt as _;
 
 use super::authorization::{self, AuthorizationMode};
-use super::bootstrap::{self, Assumed};
+use super::bootstrap::{self, ClusterAssumptions};
 use super::front_proxy::FrontProxyOptions;
 use super::kubeconfig::Kubeconfig;
 use super::kubelets::KubeletOptions;
-use super::pki::{self, Pair, Pki, PkiError};
+use super::pki::{self, PemPair, Pki, PkiError};
 use super::tls_limits::TlsLimits;
 use crate::access::abac::AbacPolicies;
 use crate::access::authn::{Authenticator, TokenCheck};
@@ -35,7 +35,10 @@ use crate::resources::{
     AccountTokenCheck, BootstrapTokenCheck, KINDS, LegacyTokenCheck, admission, apiextensions,
     apiregistration, flowcontrol,
 };
-use crate::rest::{self, Check, Documents, Door, Health, Metrics, Ping, Seats, Step, WatchTurns};
+use crate::rest::{
+    self, ApiMetrics, ApiState, Documents, Health, HealthCheck, InflightLimits, Ping, StartupStep,
+    WatchTurns,
+};
 use crate::storage::{Compactor, GrpcService, ServiceError, Storage};
 
 /// How often the store is asked whether it is there, and how long it may take.
@@ -179,7 +182,7 @@ pub enum ServeError {
 #[derive(Debug)]
 pub struct Server {
     address: SocketAddr,
-    identity: Identity,
+    identity: ServerIdentity,
     health: Health,
     steps: Steps,
     shutdown: CancellationToken,
@@ -189,26 +192,29 @@ pub struct Server {
 /// What has to be done until a server is ready.
 #[derive(Debug, Clone)]
 struct Steps {
-    store: Arc<Step>,
-    caches: Arc<Step>,
-    objects: Arc<Step>,
+    store: Arc<StartupStep>,
+    caches: Arc<StartupStep>,
+    objects: Arc<StartupStep>,
     /// None when roles decide nothing: then kube-apiserver makes none either.
-    roles: Option<Arc<Step>>,
+    roles: Option<Arc<StartupStep>>,
 }
 
 impl Steps {
     fn new(authorization: &[AuthorizationMode]) -> Self {
         let by_roles = authorization.contains(&AuthorizationMode::Rbac);
-        let roles = || Step::new("poststarthook/rbac/bootstrap-roles", "not yet");
+        let roles = || StartupStep::new("poststarthook/rbac/bootstrap-roles", "not yet");
         Steps {
-            store: Step::vital("etcd", "not reached yet"),
-            caches: Step::new("informer-sync", "caches are being filled"),
-            objects: Step::new("poststarthook/start-system-namespaces-controller", "not yet"),
+            store: StartupStep::vital("etcd", "not reached yet"),
+            caches: StartupStep::new("informer-sync", "caches are being filled"),
+            objects: StartupStep::new(
+                "poststarthook/start-system-namespaces-controller",
+                "not yet",
+            ),
             roles: by_roles.then(roles),
         }
     }
 
-    fn all(&self) -> impl Iterator<Item = &Arc<Step>> {
+    fn all(&self) -> impl Iterator<Item = &Arc<StartupStep>> {
         [&self.store, &self.caches, &self.objects].into_iter().chain(&self.roles)
     }
 
@@ -219,9 +225,9 @@ impl Steps {
     }
 
     fn health(&self, kms_check: Option<EncryptedStorage>) -> Health {
-        let mut checks: Vec<Arc<dyn Check>> = vec![Arc::new(Ping)];
-        checks.extend(self.all().map(|step| Arc::clone(step) as Arc<dyn Check>));
-        checks.extend(kms_check.map(|it| Arc::new(it) as Arc<dyn Check>));
+        let mut checks: Vec<Arc<dyn HealthCheck>> = vec![Arc::new(Ping)];
+        checks.extend(self.all().map(|step| Arc::clone(step) as Arc<dyn HealthCheck>));
+        checks.extend(kms_check.map(|it| Arc::new(it) as Arc<dyn HealthCheck>));
         Health::new(checks)
     }
 }
@@ -237,7 +243,7 @@ pub async fn serve(options: Options, storage: Arc<dyn Storage>) -> Result<Server
     let listener = rest::listen(options.address)
         .map_err(|source| ServeError::Listen { address: options.address, source })?;
     let address = listener.local_addr().unwrap_or(options.address);
-    let identity = Identity::make(&options, cidr, address)?;
+    let identity = ServerIdentity::make(&options, cidr, address)?;
     let provider = Arc::new(ring::default_provider());
     let authenticator = identity.authenticator(&options, &provider)?;
     let tls = identity.tls(&authenticator, &options.tls)?;
@@ -265,14 +271,14 @@ pub async fn serve(options: Options, storage: Arc<dyn Storage>) -> Result<Server
     let health = steps.health(options.kms_check);
     let shutdown = CancellationToken::new();
     let aggregator = identity.front_proxy.aggregator()?;
-    let door = Arc::new(Door {
+    let door = Arc::new(ApiState {
         watch_turns: WatchTurns::start(),
         documents: Documents::new(&registry, Arc::clone(&aggregator)),
         aggregator,
         authenticator,
         authorizers,
         health: health.clone(),
-        metrics: Metrics::new(),
+        metrics: ApiMetrics::new(),
         audit: options.audit,
         seats,
         address: advertised(options.advertise, address),
@@ -299,14 +305,14 @@ pub async fn serve(options: Options, storage: Arc<dyn Storage>) -> Result<Server
     Ok(Server { address, identity, health, steps, shutdown, serving })
 }
 
-fn seats(options: &Options) -> Result<Seats, ServeError> {
+fn seats(options: &Options) -> Result<InflightLimits, ServeError> {
     match options.reads_max.saturating_add(options.writes_max) {
-        _ if !options.fairness => Ok(Seats::plain(options.reads_max, options.writes_max)),
+        _ if !options.fairness => Ok(InflightLimits::plain(options.reads_max, options.writes_max)),
         0 => Err(ServeError::Option(
             "--max-requests-inflight and --max-mutating-requests-inflight must add up to something \
              positive".to_owned(),
         )),
-        seats => Ok(Seats::Fair(flowcontrol::upkeep::with_defaults(seats))),
+        seats => Ok(InflightLimits::Fair(flowcontrol::upkeep::with_defaults(seats))),
     }
 }
 
@@ -341,7 +347,7 @@ async fn forget(registry: Arc<Registry>, storage: Arc<dyn Storage>, interval: Op
 }
 
 /// What goes on while the server answers.
-async fn background(door: Arc<Door>, steps: Steps) {
+async fn background(door: Arc<ApiState>, steps: Steps) {
     let (registry, aggregator) = (Arc::clone(&door.registry), Arc::clone(&door.aggregator));
     let (ready, routed) = tokio::sync::oneshot::channel();
     let extensions = apiregistration::extensions::keep(Arc::clone(&registry), aggregator, ready);
@@ -371,7 +377,7 @@ async fn background(door: Arc<Door>, steps: Steps) {
 }
 
 /// Asks the store now and then whether it is there.
-async fn ask_store(storage: Arc<dyn Storage>, step: Arc<Step>) {
+async fn ask_store(storage: Arc<dyn Storage>, step: Arc<StartupStep>) {
     let mut pulse = tokio::time::interval(ASK_STORE);
     loop {
         pulse.tick().await;
@@ -400,7 +406,7 @@ impl Server {
     }
 
     /// The CA and its key, for whoever signs certificates of clients.
-    pub fn ca(&self) -> &Pair {
+    pub fn ca(&self) -> &PemPair {
         &self.identity.ca
     }
 
@@ -453,18 +459,18 @@ fn url_of(address: SocketAddr) -> String {
 
 /// Who the server is, and who its first clients are.
 #[derive(Debug)]
-struct Identity {
-    ca: Pair,
+struct ServerIdentity {
+    ca: PemPair,
     /// All CAs of clients' certificates, as PEM.
     client_cas: String,
     front_proxy: FrontProxyOptions,
     token_key: String,
-    serving: Pair,
+    serving: PemPair,
     serving_path: String,
     controllers: Kubeconfig,
 }
 
-impl Identity {
+impl ServerIdentity {
     fn make(options: &Options, cidr: Cidr, address: SocketAddr) -> Result<Self, ServeError> {
         // Beside the other certificates, because each new file waits for the disk.
         let (front_proxy, folder) = (options.front_proxy.clone(), options.cert_dir.clone());
@@ -472,7 +478,7 @@ impl Identity {
         let pki = Pki::open(&options.cert_dir)?;
         let (serving, serving_path) = match &options.serving {
             Some((certificate, key)) => {
-                let pair = Pair { certificate: pki::read(certificate)?, key: pki::read(key)? };
+                let pair = PemPair { certificate: pki::read(certificate)?, key: pki::read(key)? };
                 (pair, certificate.display().to_string())
             }
             None => (pki.server(&names(options, cidr, address))?, "apiserver.crt".to_owned()),
@@ -482,7 +488,7 @@ impl Identity {
             User { name: "system:kube-controller-manager".to_owned(), ..User::default() };
         let controllers = pki.client("controller-manager", &controllers)?;
         let ca = pki.ca().clone();
-        let kubeconfig = |user: &str, client: Pair| Kubeconfig {
+        let kubeconfig = |user: &str, client: PemPair| Kubeconfig {
             name: "engram".to_owned(),
             user: user.to_owned(),
             server: url_of(address),
@@ -502,11 +508,24 @@ impl Identity {
             client_cas = format!("{client_cas}\n{pem}");
         }
         let front_proxy = front_proxy.join().expect("making certificates does not panic")?;
-        Ok(Identity { ca, client_cas, front_proxy, token_key, serving, serving_path, controllers })
+        Ok(ServerIdentity {
+            ca,
+            client_cas,
+            front_proxy,
+            token_key,
+            serving,
+            serving_path,
+            controllers,
+        })
     }
 
-    fn assumed(&self, cidr: Cidr, advertise: Option<IpAddr>, address: SocketAddr) -> Assumed {
-        Assumed {
+    fn assumed(
+        &self,
+        cidr: Cidr,
+        advertise: Option<IpAddr>,
+        address: SocketAddr,
+    ) -> ClusterAssumptions {
+        ClusterAssumptions {
             service_cidr: cidr.to_string(),
             service_ip: cidr.first().to_string(),
             port: address.port(),

@@ -92,7 +92,7 @@ async fn round(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::storage::{MemoryStorage, Page};
+    use crate::storage::{MemoryStorage, PageRequest};
 
     #[tokio::test]
     async fn servers_that_take_turns_forget_what_is_older_than_their_rounds() {
@@ -109,10 +109,10 @@ mod tests {
             let told = tokio::time::timeout(Duration::from_secs(10), told).await;
             assert!(told.is_ok_and(|told| told.is_ok()));
         }
-        let page = Page { prefix: "/a/", start: None, limit: 0, revision: old };
+        let page = PageRequest { prefix: "/a/", start: None, limit: 0, revision: old };
         let gone = storage.page(page).await;
         assert!(matches!(gone, Err(StorageError::Compacted { .. })), "{gone:?}");
-        let now = storage.page(Page { revision: Revision::NONE, ..page }).await;
+        let now = storage.page(PageRequest { revision: Revision::NONE, ..page }).await;
         assert_eq!(now.map(|page| page.items.len()), Ok(1));
     }
 }

@@ -6,7 +6,7 @@ use super::Revision;
 
 /// Whether a write that failed may have happened all the same.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Outcome {
+pub enum WriteCertainty {
     /// Nothing was written: trying again is safe.
     NotApplied,
     /// Nobody knows: the caller has to look before it tries again.
@@ -21,8 +21,8 @@ pub enum StorageError {
     Unavailable {
         /// What the store or the connection said.
         reason: String,
-        /// What is known of a write; [`Outcome::NotApplied`] for reads.
-        outcome: Outcome,
+        /// What is known of a write; [`WriteCertainty::NotApplied`] for reads.
+        outcome: WriteCertainty,
     },
     /// The revision that was asked for has been compacted away.
     #[error("the revision has been compacted (up to {compacted})")]
@@ -74,7 +74,7 @@ impl StorageError {
 
     /// A failure of a read, or of a write that was certainly not made.
     pub(crate) fn unavailable(reason: impl Into<String>) -> Self {
-        StorageError::Unavailable { reason: reason.into(), outcome: Outcome::NotApplied }
+        StorageError::Unavailable { reason: reason.into(), outcome: WriteCertainty::NotApplied }
     }
 
     /// Whether the same request may be sent again without looking first.
@@ -82,7 +82,7 @@ impl StorageError {
     pub fn may_retry(&self) -> bool {
         matches!(
             self,
-            StorageError::Unavailable { outcome: Outcome::NotApplied, .. }
+            StorageError::Unavailable { outcome: WriteCertainty::NotApplied, .. }
                 | StorageError::Overloaded { .. }
         )
     }

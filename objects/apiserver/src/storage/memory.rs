@@ -18,8 +18,8 @@ use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 
 use super::{
-    Batch, Change, ChangeKind, CompactionRound, Got, Page, PageAnswer, Revision, Storage,
-    StorageError, Stored, WatchFrom, Watching, Written,
+    ChangeBatch, ChangeKind, CompactionRound, KeyChange, KeyState, PageAnswer, PageRequest,
+    Revision, Storage, StorageError, StorageWatch, StoredValue, WatchFrom, WriteOutcome,
 };
 
 /// The most changes a watch is given at once.
@@ -28,29 +28,29 @@ const BATCH_MAX: usize = 1000;
 /// A storage in memory. Clones share it.
 #[derive(Debug, Clone)]
 pub struct MemoryStorage {
-    shared: Arc<Shared>,
+    shared: Arc<SharedMemory>,
 }
 
 #[derive(Debug)]
-struct Shared {
-    state: Mutex<State>,
+struct SharedMemory {
+    state: Mutex<StorageState>,
     /// The newest revision, for watches to wait on.
     newest: watch::Sender<Revision>,
 }
 
 #[derive(Debug)]
-struct State {
+struct StorageState {
     revision: Revision,
     compacted: Revision,
     round: CompactionRound,
     /// The versions of every key, oldest first; no value is a deletion.
-    keys: BTreeMap<String, Vec<Version>>,
+    keys: BTreeMap<String, Vec<KeyVersion>>,
     /// All changes since the compaction, in order.
-    log: Vec<Change>,
+    log: Vec<KeyChange>,
 }
 
 #[derive(Debug, Clone)]
-struct Version {
+struct KeyVersion {
     revision: Revision,
     create_revision: Revision,
     value: Option<Bytes>,
@@ -66,7 +66,7 @@ impl MemoryStorage {
     /// An empty storage, at revision 1 as a new etcd is.
     #[must_use]
     pub fn new() -> Self {
-        let state = State {
+        let state = StorageState {
             revision: Revision(1),
             compacted: Revision::NONE,
             round: CompactionRound::default(),
@@ -74,27 +74,27 @@ impl MemoryStorage {
             log: Vec::new(),
         };
         let newest = watch::Sender::new(state.revision);
-        MemoryStorage { shared: Arc::new(Shared { state: Mutex::new(state), newest }) }
+        MemoryStorage { shared: Arc::new(SharedMemory { state: Mutex::new(state), newest }) }
     }
 
     /// Writes if the key is at `expected`, where none means that it does not exist.
-    fn write(&self, key: &str, expected: Revision, value: Option<Bytes>) -> Written {
+    fn write(&self, key: &str, expected: Revision, value: Option<Bytes>) -> WriteOutcome {
         let mut state = self.shared.state.lock();
         let current = state.read(key, state.revision);
         if current.as_ref().map_or(Revision::NONE, |stored| stored.revision) != expected {
-            return Written::Changed { current, revision: state.revision };
+            return WriteOutcome::Changed { current, revision: state.revision };
         }
         if current.is_none() && value.is_none() {
-            return Written::Changed { current, revision: state.revision };
+            return WriteOutcome::Changed { current, revision: state.revision };
         }
         let revision = state.write(key, current, value);
         self.shared.newest.send_replace(revision);
-        Written::Done { revision }
+        WriteOutcome::Done { revision }
     }
 
     /// Removes the key after its time, unless it was written again.
-    fn expire(&self, key: &str, written: &Written, ttl: Option<Duration>) {
-        let (Written::Done { revision }, Some(ttl)) = (written, ttl) else { return };
+    fn expire(&self, key: &str, written: &WriteOutcome, ttl: Option<Duration>) {
+        let (WriteOutcome::Done { revision }, Some(ttl)) = (written, ttl) else { return };
         let (storage, key, revision) = (self.clone(), key.to_owned(), *revision);
         tokio::spawn(async move {
             tokio::time::sleep(ttl).await;
@@ -103,13 +103,13 @@ impl MemoryStorage {
     }
 }
 
-impl State {
-    fn read(&self, key: &str, at: Revision) -> Option<Stored> {
+impl StorageState {
+    fn read(&self, key: &str, at: Revision) -> Option<StoredValue> {
         let versions = self.keys.get(key)?;
         stored(key, versions, at)
     }
 
-    fn write(&mut self, key: &str, before: Option<Stored>, value: Option<Bytes>) -> Revision {
+    fn write(&mut self, key: &str, before: Option<StoredValue>, value: Option<Bytes>) -> Revision {
         let revision = self.revision.next();
         self.revision = revision;
         let kind = match (&before, &value) {
@@ -118,14 +118,14 @@ impl State {
             _ => ChangeKind::Replaced,
         };
         let create_revision = before.as_ref().map_or(revision, |stored| stored.create_revision);
-        self.log.push(Change {
+        self.log.push(KeyChange {
             kind,
             key: key.to_owned(),
             revision,
             value: value.clone().unwrap_or_default(),
             previous: before.map(|stored| stored.value),
         });
-        let version = Version { revision, create_revision, value };
+        let version = KeyVersion { revision, create_revision, value };
         match self.keys.entry(key.to_owned()) {
             Entry::Vacant(entry) => drop(entry.insert(vec![version])),
             Entry::Occupied(mut entry) => entry.get_mut().push(version),
@@ -162,7 +162,7 @@ impl State {
         &self,
         prefix: &str,
         from: Revision,
-    ) -> Result<(Vec<Change>, Revision), StorageError> {
+    ) -> Result<(Vec<KeyChange>, Revision), StorageError> {
         if from <= self.compacted {
             return Err(StorageError::Compacted { compacted: self.compacted });
         }
@@ -174,9 +174,9 @@ impl State {
     }
 }
 
-fn stored(key: &str, versions: &[Version], at: Revision) -> Option<Stored> {
+fn stored(key: &str, versions: &[KeyVersion], at: Revision) -> Option<StoredValue> {
     let version = versions.iter().rfind(|version| version.revision <= at)?;
-    Some(Stored {
+    Some(StoredValue {
         key: key.to_owned(),
         value: version.value.clone()?,
         revision: version.revision,
@@ -186,12 +186,12 @@ fn stored(key: &str, versions: &[Version], at: Revision) -> Option<Stored> {
 
 #[async_trait]
 impl Storage for MemoryStorage {
-    async fn get(&self, key: &str) -> Result<Got, StorageError> {
+    async fn get(&self, key: &str) -> Result<KeyState, StorageError> {
         let state = self.shared.state.lock();
-        Ok(Got { stored: state.read(key, state.revision), revision: state.revision })
+        Ok(KeyState { stored: state.read(key, state.revision), revision: state.revision })
     }
 
-    async fn page(&self, page: Page<'_>) -> Result<PageAnswer, StorageError> {
+    async fn page(&self, page: PageRequest<'_>) -> Result<PageAnswer, StorageError> {
         let state = self.shared.state.lock();
         let revision = state.at(page.revision)?;
         let start = page.start.unwrap_or(page.prefix).max(page.prefix);
@@ -201,7 +201,7 @@ impl Storage for MemoryStorage {
             .take_while(|(key, _)| key.starts_with(page.prefix))
             .filter_map(|(key, versions)| stored(key, versions, revision));
         let limit = if page.limit == 0 { usize::MAX } else { page.limit };
-        let items: Vec<Stored> = range.by_ref().take(limit).collect();
+        let items: Vec<StoredValue> = range.by_ref().take(limit).collect();
         let left = range.count();
         Ok(PageAnswer { count: items.len() + left, more: left > 0, items, revision })
     }
@@ -211,7 +211,7 @@ impl Storage for MemoryStorage {
         key: &str,
         value: Bytes,
         ttl: Option<Duration>,
-    ) -> Result<Written, StorageError> {
+    ) -> Result<WriteOutcome, StorageError> {
         self.replace(key, Revision::NONE, value, ttl).await
     }
 
@@ -221,20 +221,20 @@ impl Storage for MemoryStorage {
         expected: Revision,
         value: Bytes,
         ttl: Option<Duration>,
-    ) -> Result<Written, StorageError> {
+    ) -> Result<WriteOutcome, StorageError> {
         let written = self.write(key, expected, Some(value));
         self.expire(key, &written, ttl);
         Ok(written)
     }
 
-    async fn delete_if(&self, key: &str, expected: Revision) -> Result<Written, StorageError> {
+    async fn delete_if(&self, key: &str, expected: Revision) -> Result<WriteOutcome, StorageError> {
         Ok(self.write(key, expected, None))
     }
 
-    async fn watch(&self, watch: WatchFrom<'_>) -> Result<Watching, StorageError> {
+    async fn watch(&self, watch: WatchFrom<'_>) -> Result<StorageWatch, StorageError> {
         // One request waits at most: the next answer serves all that were made before it.
         let (ask, asked) = mpsc::channel(1);
-        let watcher = Watcher {
+        let watcher = LogCursor {
             shared: Arc::clone(&self.shared),
             newest: self.shared.newest.subscribe(),
             prefix: watch.prefix.to_owned(),
@@ -248,7 +248,7 @@ impl Storage for MemoryStorage {
                 Err(error) => Some((Err(error), None)),
             }
         });
-        Ok(Watching::new(batches.boxed(), move || {
+        Ok(StorageWatch::new(batches.boxed(), move || {
             let _ = ask.try_send(());
         }))
     }
@@ -290,16 +290,16 @@ impl Storage for MemoryStorage {
 }
 
 /// A watch's place in the log.
-struct Watcher {
-    shared: Arc<Shared>,
+struct LogCursor {
+    shared: Arc<SharedMemory>,
     newest: watch::Receiver<Revision>,
     prefix: String,
     next: Revision,
     asked: mpsc::Receiver<()>,
 }
 
-impl Watcher {
-    async fn next(&mut self) -> Result<Batch, StorageError> {
+impl LogCursor {
+    async fn next(&mut self) -> Result<ChangeBatch, StorageError> {
         loop {
             self.newest.borrow_and_update();
             if let Some(batch) = self.read()? {
@@ -314,7 +314,7 @@ impl Watcher {
                     if let Some(batch) = self.read()? {
                         return Ok(batch);
                     }
-                    return Ok(Batch { changes: Vec::new(), progress: Some(self.passed()) });
+                    return Ok(ChangeBatch { changes: Vec::new(), progress: Some(self.passed()) });
                 }
             }
         }
@@ -324,7 +324,7 @@ impl Watcher {
         Revision(self.next.0.saturating_sub(1))
     }
 
-    fn read(&mut self) -> Result<Option<Batch>, StorageError> {
+    fn read(&mut self) -> Result<Option<ChangeBatch>, StorageError> {
         let state = self.shared.state.lock();
         let (changes, next) = state.changes(&self.prefix, self.next)?;
         let caught_up = state.log.last().is_none_or(|last| last.revision < next);
@@ -333,7 +333,7 @@ impl Watcher {
             return Ok(None);
         }
         let progress = caught_up.then(|| self.passed());
-        Ok(Some(Batch { changes, progress }))
+        Ok(Some(ChangeBatch { changes, progress }))
     }
 }
 

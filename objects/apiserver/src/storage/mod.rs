@@ -26,12 +26,12 @@ use async_trait::async_trait;
 use bytes::Bytes;
 
 pub use compaction::{CompactionRound, Compactor};
-pub use error::{Outcome, StorageError};
+pub use error::{StorageError, WriteCertainty};
 pub use etcd::{EtcdOptions, EtcdStorage, EtcdTls, GrpcService, ServiceError};
 pub use memory::MemoryStorage;
 pub use types::{
-    Batch, Change, ChangeKind, Got, Page, PageAnswer, Revision, Stored, WatchFrom, Watching,
-    WatchingParts, Written,
+    ChangeBatch, ChangeKind, KeyChange, KeyState, PageAnswer, PageRequest, Revision, StorageWatch,
+    StoredValue, WatchFrom, WatchingParts, WriteOutcome,
 };
 
 /// What the API server asks of its storage.
@@ -41,13 +41,13 @@ pub use types::{
 #[async_trait]
 pub trait Storage: Send + Sync + 'static {
     /// The newest state of a key, linearizable.
-    async fn get(&self, key: &str) -> Result<Got, StorageError>;
+    async fn get(&self, key: &str) -> Result<KeyState, StorageError>;
 
     /// Part of a key range in key order, all of it at one revision.
     ///
     /// *Errors*: [`StorageError::Compacted`] and [`StorageError::FutureRevision`] about the
     /// revision that was asked for.
-    async fn page(&self, page: Page<'_>) -> Result<PageAnswer, StorageError>;
+    async fn page(&self, page: PageRequest<'_>) -> Result<PageAnswer, StorageError>;
 
     /// Writes a key that does not exist; with `ttl` the store removes it that long afterwards, or
     /// a little later.
@@ -56,7 +56,7 @@ pub trait Storage: Send + Sync + 'static {
         key: &str,
         value: Bytes,
         ttl: Option<Duration>,
-    ) -> Result<Written, StorageError>;
+    ) -> Result<WriteOutcome, StorageError>;
 
     /// Replaces the value of a key that is at revision `expected`.
     async fn replace(
@@ -65,18 +65,19 @@ pub trait Storage: Send + Sync + 'static {
         expected: Revision,
         value: Bytes,
         ttl: Option<Duration>,
-    ) -> Result<Written, StorageError>;
+    ) -> Result<WriteOutcome, StorageError>;
 
-    /// Removes a key that is at revision `expected`; [`Written::Done`] has the deletion's revision.
-    async fn delete_if(&self, key: &str, expected: Revision) -> Result<Written, StorageError>;
+    /// Removes a key that is at revision `expected`; [`WriteOutcome::Done`] has the deletion's
+    /// revision.
+    async fn delete_if(&self, key: &str, expected: Revision) -> Result<WriteOutcome, StorageError>;
 
     /// Whether the value of a key is to be written anew, also when it stays the same.
     async fn is_stale(&self, _key: &str) -> Result<bool, StorageError> {
         Ok(false)
     }
 
-    /// Opens a watch of all keys under a prefix. See [`Watching`].
-    async fn watch(&self, watch: WatchFrom<'_>) -> Result<Watching, StorageError>;
+    /// Opens a watch of all keys under a prefix. See [`StorageWatch`].
+    async fn watch(&self, watch: WatchFrom<'_>) -> Result<StorageWatch, StorageError>;
 
     /// The newest revision, linearizable: no smaller than that of any write that was answered
     /// before the call. Calls at the same time share one read.

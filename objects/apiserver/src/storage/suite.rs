@@ -11,8 +11,8 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::{
-    Batch, Change, ChangeKind, CompactionRound, Page, Revision, Storage, StorageError, WatchFrom,
-    Watching, Written,
+    ChangeBatch, ChangeKind, CompactionRound, KeyChange, PageRequest, Revision, Storage,
+    StorageError, StorageWatch, WatchFrom, WriteOutcome,
 };
 
 /// The longest a watch may take to tell what happened.
@@ -40,10 +40,10 @@ fn value(text: &str) -> Bytes {
     Bytes::copy_from_slice(text.as_bytes())
 }
 
-fn done(written: Written) -> Revision {
+fn done(written: WriteOutcome) -> Revision {
     match written {
-        Written::Done { revision } => revision,
-        Written::Changed { .. } => panic!("the write was not done: {written:?}"),
+        WriteOutcome::Done { revision } => revision,
+        WriteOutcome::Changed { .. } => panic!("the write was not done: {written:?}"),
     }
 }
 
@@ -63,7 +63,7 @@ async fn a_key_is_created_once(storage: &dyn Storage) {
     assert_eq!((stored.revision, stored.create_revision), (revision, revision));
     assert!(got.revision >= revision);
     match storage.create(key, value("2"), None).await.expect("answered") {
-        Written::Changed { current, .. } => assert_eq!(current, Some(stored)),
+        WriteOutcome::Changed { current, .. } => assert_eq!(current, Some(stored)),
         other => panic!("created twice: {other:?}"),
     }
 }
@@ -74,7 +74,7 @@ async fn a_write_happens_only_at_the_expected_revision(storage: &dyn Storage) {
     let second = done(storage.replace(key, first, value("2"), None).await.expect("written"));
     assert!(second > first);
     match storage.replace(key, first, value("3"), None).await.expect("answered") {
-        Written::Changed { current: Some(current), revision } => {
+        WriteOutcome::Changed { current: Some(current), revision } => {
             assert_eq!((&current.value[..], current.revision), (&b"2"[..], second));
             assert_eq!(current.create_revision, first);
             assert!(revision >= second);
@@ -82,19 +82,19 @@ async fn a_write_happens_only_at_the_expected_revision(storage: &dyn Storage) {
         other => panic!("written over: {other:?}"),
     }
     let absent = storage.replace("/suite-replace/b", first, value("3"), None).await;
-    assert!(matches!(absent, Ok(Written::Changed { current: None, .. })), "{absent:?}");
+    assert!(matches!(absent, Ok(WriteOutcome::Changed { current: None, .. })), "{absent:?}");
 }
 
 async fn a_deletion_has_a_revision_and_is_conditional(storage: &dyn Storage) {
     let key = "/suite-delete/a";
     let first = put(storage, key, "1").await;
     let stale = storage.delete_if(key, Revision(first.0 - 1)).await;
-    assert!(matches!(stale, Ok(Written::Changed { current: Some(_), .. })), "{stale:?}");
+    assert!(matches!(stale, Ok(WriteOutcome::Changed { current: Some(_), .. })), "{stale:?}");
     let deleted = done(storage.delete_if(key, first).await.expect("deleted"));
     assert!(deleted > first);
     assert_eq!(storage.get(key).await.expect("read").stored, None);
     let again = storage.delete_if(key, first).await;
-    assert!(matches!(again, Ok(Written::Changed { current: None, .. })), "{again:?}");
+    assert!(matches!(again, Ok(WriteOutcome::Changed { current: None, .. })), "{again:?}");
 }
 
 async fn pages_walk_a_range_at_one_revision(storage: &dyn Storage) {
@@ -103,7 +103,7 @@ async fn pages_walk_a_range_at_one_revision(storage: &dyn Storage) {
         put(storage, &format!("{prefix}{at}"), "old").await;
     }
     put(storage, "/suite-page-behind/x", "other").await;
-    let first = Page { prefix, start: None, limit: 4, revision: Revision::NONE };
+    let first = PageRequest { prefix, start: None, limit: 4, revision: Revision::NONE };
     let answer = storage.page(first).await.expect("read");
     assert_eq!((answer.items.len(), answer.more, answer.count), (4, true, 10));
     let revision = answer.revision;
@@ -112,7 +112,7 @@ async fn pages_walk_a_range_at_one_revision(storage: &dyn Storage) {
     let eight = storage.get("/suite-page/8").await.expect("read").stored.expect("there");
     done(storage.delete_if("/suite-page/8", eight.revision).await.expect("deleted"));
 
-    let rest = Page { start: Some("/suite-page/3\0"), limit: 100, revision, ..first };
+    let rest = PageRequest { start: Some("/suite-page/3\0"), limit: 100, revision, ..first };
     let rest = storage.page(rest).await.expect("read");
     assert_eq!((rest.more, rest.count, rest.revision), (false, 6, revision));
     let seen: Vec<_> = rest.items.iter().map(|item| (&*item.key, &item.value[..])).collect();
@@ -122,19 +122,19 @@ async fn pages_walk_a_range_at_one_revision(storage: &dyn Storage) {
     let keys = ["/suite-page/7", "/suite-page/8", "/suite-page/9"];
     assert_eq!(seen[3..], keys.map(old));
 
-    let future = Page { revision: Revision(revision.0 + 1_000_000), ..first };
+    let future = PageRequest { revision: Revision(revision.0 + 1_000_000), ..first };
     assert_eq!(storage.page(future).await, Err(StorageError::FutureRevision));
-    let newest = storage.page(Page { limit: 0, ..first }).await.expect("read");
+    let newest = storage.page(PageRequest { limit: 0, ..first }).await.expect("read");
     assert_eq!((newest.items.len(), newest.more), (10, false));
     assert!(newest.revision > revision);
 }
 
-async fn next_batch(watching: &mut Watching) -> Batch {
+async fn next_batch(watching: &mut StorageWatch) -> ChangeBatch {
     let next = tokio::time::timeout(PATIENCE, watching.next()).await;
     next.expect("the watch tells in time").expect("the watch goes on").expect("no error")
 }
 
-async fn changes(watching: &mut Watching, count: usize) -> Vec<Change> {
+async fn changes(watching: &mut StorageWatch, count: usize) -> Vec<KeyChange> {
     let mut seen = Vec::new();
     while seen.len() < count {
         seen.extend(next_batch(watching).await.changes);
@@ -160,7 +160,7 @@ async fn a_watch_delivers_every_change_once_in_order(storage: &dyn Storage) {
         (ChangeKind::Created, fourth, value("4"), None),
     ];
     for (change, (kind, revision, value, previous)) in seen.into_iter().zip(expected) {
-        let wanted = Change { kind, key: key.to_owned(), revision, value, previous };
+        let wanted = KeyChange { kind, key: key.to_owned(), revision, value, previous };
         assert_eq!(change, wanted);
     }
     assert!(first < second);
@@ -197,7 +197,7 @@ async fn of_writers_at_one_revision_one_wins(storage: &dyn Storage) {
     let first = put(storage, key, "0").await;
     let race = (0..8).map(|at| storage.replace(key, first, value(&at.to_string()), None));
     let ended = futures::future::join_all(race).await;
-    let won = |written: &&Result<Written, _>| matches!(written, Ok(Written::Done { .. }));
+    let won = |written: &&Result<WriteOutcome, _>| matches!(written, Ok(WriteOutcome::Done { .. }));
     assert_eq!(ended.iter().filter(won).count(), 1, "{ended:?}");
 }
 
@@ -236,7 +236,7 @@ async fn compaction_ends_old_reads_and_watches(storage: &dyn Storage) {
     let second = put(storage, "/suite-compact/a", "2").await;
     let third = put(storage, "/suite-compact/b", "3").await;
     storage.compact(second).await.expect("compacted");
-    let page = |revision| Page { prefix, start: None, limit: 0, revision };
+    let page = |revision| PageRequest { prefix, start: None, limit: 0, revision };
     let old = storage.page(page(first)).await;
     assert!(matches!(old, Err(StorageError::Compacted { .. })), "{old:?}");
     let kept = storage.page(page(second)).await.expect("the compacted revision itself is kept");

@@ -11,13 +11,13 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::{
-    CompactionRound, Got, MemoryStorage, Outcome, Page, PageAnswer, Revision, Storage,
-    StorageError, WatchFrom, Watching, Written,
+    CompactionRound, KeyState, MemoryStorage, PageAnswer, PageRequest, Revision, Storage,
+    StorageError, StorageWatch, WatchFrom, WriteCertainty, WriteOutcome,
 };
 
 /// What becomes of a write whose answer is lost.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Lost {
+pub(crate) enum LostWrite {
     /// It is made.
     Done,
     /// It is not.
@@ -37,7 +37,7 @@ pub(crate) struct Breakable {
     /// While set, new watches do not tell their progress.
     silent: AtomicBool,
     /// What becomes of the next write; the ones after it are well again.
-    lose: Mutex<Option<Lost>>,
+    lose: Mutex<Option<LostWrite>>,
 }
 
 impl Breakable {
@@ -68,35 +68,35 @@ impl Breakable {
         self.silent.store(true, Ordering::Relaxed);
     }
 
-    pub(crate) fn lose_next_answer(&self, lost: Lost) {
+    pub(crate) fn lose_next_answer(&self, lost: LostWrite) {
         *self.lose.lock() = Some(lost);
     }
 
     /// Makes a write, or does not, and answers it as it is to be answered.
     async fn write(
         &self,
-        write: impl Future<Output = Result<Written, StorageError>> + Send,
-    ) -> Result<Written, StorageError> {
+        write: impl Future<Output = Result<WriteOutcome, StorageError>> + Send,
+    ) -> Result<WriteOutcome, StorageError> {
         // Others go on meanwhile, as while a real store writes.
         tokio::task::yield_now().await;
         let lost = self.lose.lock().take();
         match lost {
             None => return write.await,
-            Some(Lost::Done) => drop(write.await?),
-            Some(Lost::NotDone) => {}
+            Some(LostWrite::Done) => drop(write.await?),
+            Some(LostWrite::NotDone) => {}
         }
         let reason = "the leader is gone".into();
-        Err(StorageError::Unavailable { reason, outcome: Outcome::Unknown })
+        Err(StorageError::Unavailable { reason, outcome: WriteCertainty::Unknown })
     }
 }
 
 #[async_trait]
 impl Storage for Breakable {
-    async fn get(&self, key: &str) -> Result<Got, StorageError> {
+    async fn get(&self, key: &str) -> Result<KeyState, StorageError> {
         self.memory.get(key).await
     }
 
-    async fn page(&self, page: Page<'_>) -> Result<PageAnswer, StorageError> {
+    async fn page(&self, page: PageRequest<'_>) -> Result<PageAnswer, StorageError> {
         self.memory.page(page).await
     }
 
@@ -105,7 +105,7 @@ impl Storage for Breakable {
         key: &str,
         value: Bytes,
         ttl: Option<Duration>,
-    ) -> Result<Written, StorageError> {
+    ) -> Result<WriteOutcome, StorageError> {
         self.write(self.memory.create(key, value, ttl)).await
     }
 
@@ -115,15 +115,15 @@ impl Storage for Breakable {
         expected: Revision,
         value: Bytes,
         ttl: Option<Duration>,
-    ) -> Result<Written, StorageError> {
+    ) -> Result<WriteOutcome, StorageError> {
         self.write(self.memory.replace(key, expected, value, ttl)).await
     }
 
-    async fn delete_if(&self, key: &str, expected: Revision) -> Result<Written, StorageError> {
+    async fn delete_if(&self, key: &str, expected: Revision) -> Result<WriteOutcome, StorageError> {
         self.write(self.memory.delete_if(key, expected)).await
     }
 
-    async fn watch(&self, watch: WatchFrom<'_>) -> Result<Watching, StorageError> {
+    async fn watch(&self, watch: WatchFrom<'_>) -> Result<StorageWatch, StorageError> {
         if *self.refuse.borrow() {
             return Err(StorageError::unavailable("refused on purpose"));
         }
@@ -143,7 +143,7 @@ impl Storage for Breakable {
             };
             Some((batch?, open))
         });
-        let watching = Watching::new(batches.boxed(), request_progress);
+        let watching = StorageWatch::new(batches.boxed(), request_progress);
         let silent = self.silent.load(Ordering::Relaxed);
         Ok(if silent { watching.without_progress() } else { watching })
     }

@@ -55,7 +55,7 @@ impl FromStr for Revision {
 
 /// A key with its value and revisions.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Stored {
+pub struct StoredValue {
     /// The key, relative to the storage's prefix.
     pub key: String,
     /// The value. It may share a larger buffer: copy what is kept for long.
@@ -68,16 +68,16 @@ pub struct Stored {
 
 /// The state of one key.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Got {
+pub struct KeyState {
     /// The key's value, if it exists.
-    pub stored: Option<Stored>,
+    pub stored: Option<StoredValue>,
     /// The store's revision at which this was read.
     pub revision: Revision,
 }
 
 /// A range of keys to be read.
 #[derive(Debug, Clone, Copy)]
-pub struct Page<'a> {
+pub struct PageRequest<'a> {
     /// All keys that begin with this; ends with `/` where a folder is meant.
     pub prefix: &'a str,
     /// The first key, where reading goes on in the middle of the range; inclusive.
@@ -92,7 +92,7 @@ pub struct Page<'a> {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PageAnswer {
     /// The keys, in order.
-    pub items: Vec<Stored>,
+    pub items: Vec<StoredValue>,
     /// Whether the limit left some out.
     pub more: bool,
     /// How many keys the range has from the page's start to its end, page included.
@@ -103,7 +103,7 @@ pub struct PageAnswer {
 
 /// How a write on a condition ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Written {
+pub enum WriteOutcome {
     /// It was done, at this revision.
     Done {
         /// The revision of the write.
@@ -112,7 +112,7 @@ pub enum Written {
     /// The key was not as expected, and nothing was changed.
     Changed {
         /// What the key is now, read in the same transaction; none if it does not exist.
-        current: Option<Stored>,
+        current: Option<StoredValue>,
         /// The store's revision of that.
         revision: Revision,
     },
@@ -140,7 +140,7 @@ pub enum ChangeKind {
 
 /// One change of one key.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Change {
+pub struct KeyChange {
     /// What happened.
     pub kind: ChangeKind,
     /// The key, relative to the storage's prefix.
@@ -155,16 +155,16 @@ pub struct Change {
 
 /// Some changes, or word of how far the watch has come.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Batch {
+pub struct ChangeBatch {
     /// Changes in the order of their revisions.
-    pub changes: Vec<Change>,
+    pub changes: Vec<KeyChange>,
     /// When given: everything up to and with this revision has been delivered.
     pub progress: Option<Revision>,
 }
 
 /// The batches of a watch, and how to ask for progress.
 pub type WatchingParts =
-    (BoxStream<'static, Result<Batch, StorageError>>, Box<dyn Fn() + Send + Sync>);
+    (BoxStream<'static, Result<ChangeBatch, StorageError>>, Box<dyn Fn() + Send + Sync>);
 
 /// An open watch.
 ///
@@ -172,25 +172,25 @@ pub type WatchingParts =
 /// *Errors*: [`StorageError::Compacted`] when the next revision is gone: list anew;
 /// [`StorageError::Unavailable`] when the store was lost: open again from the revision after the
 /// last one that was seen. *Cancellation*: dropping it ends the watch.
-pub struct Watching {
-    batches: BoxStream<'static, Result<Batch, StorageError>>,
+pub struct StorageWatch {
+    batches: BoxStream<'static, Result<ChangeBatch, StorageError>>,
     request_progress: Box<dyn Fn() + Send + Sync>,
     tells_progress: bool,
 }
 
-impl Watching {
+impl StorageWatch {
     /// Puts a watch together: its batches, and how to ask for progress.
     pub fn new(
-        batches: BoxStream<'static, Result<Batch, StorageError>>,
+        batches: BoxStream<'static, Result<ChangeBatch, StorageError>>,
         request_progress: impl Fn() + Send + Sync + 'static,
     ) -> Self {
-        Watching { batches, request_progress: Box::new(request_progress), tells_progress: true }
+        StorageWatch { batches, request_progress: Box::new(request_progress), tells_progress: true }
     }
 
     /// The same watch, which is never asked how far it has come: the store is not right about it.
     #[must_use]
     pub fn without_progress(self) -> Self {
-        Watching { tells_progress: false, ..self }
+        StorageWatch { tells_progress: false, ..self }
     }
 
     /// Whether it can be asked how far it has come.
@@ -208,7 +208,7 @@ impl Watching {
     /// The next batch; none when the watch is over.
     ///
     /// *Cancellation*: safe, nothing is lost.
-    pub async fn next(&mut self) -> Option<Result<Batch, StorageError>> {
+    pub async fn next(&mut self) -> Option<Result<ChangeBatch, StorageError>> {
         self.batches.next().await
     }
 
@@ -221,7 +221,7 @@ impl Watching {
     }
 }
 
-impl fmt::Debug for Watching {
+impl fmt::Debug for StorageWatch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Watching").finish_non_exhaustive()
     }

@@ -8,10 +8,10 @@ use schema::Value;
 
 /// A path that was read.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct JsonPath(Vec<Step>);
+pub(crate) struct JsonPath(Vec<JsonPathStep>);
 
 #[derive(Clone, Debug, PartialEq)]
-enum Step {
+enum JsonPathStep {
     /// A member.
     Field(String),
     /// An element; from the end, if negative.
@@ -52,7 +52,7 @@ impl JsonPath {
         while !rest.is_empty() {
             let step;
             (step, rest) = match rest.as_bytes()[0] {
-                b'.' if rest.starts_with("..") => (Some(Step::Below), &rest[1..]),
+                b'.' if rest.starts_with("..") => (Some(JsonPathStep::Below), &rest[1..]),
                 b'.' => field(&rest[1..]),
                 b'[' => {
                     let end = closing(rest)?;
@@ -78,7 +78,7 @@ impl JsonPath {
 }
 
 /// A member's name, up to the next step; a path may end in a dot.
-fn field(rest: &str) -> (Option<Step>, &str) {
+fn field(rest: &str) -> (Option<JsonPathStep>, &str) {
     let mut is_escaped = false;
     let end = rest.find(|c| {
         let ends = !is_escaped && (c == '.' || c == '[');
@@ -88,8 +88,8 @@ fn field(rest: &str) -> (Option<Step>, &str) {
     let (name, rest) = rest.split_at(end.unwrap_or(rest.len()));
     let step = match name {
         "" => None,
-        "*" => Some(Step::All),
-        name => Some(Step::Field(name.replace('\\', ""))),
+        "*" => Some(JsonPathStep::All),
+        name => Some(JsonPathStep::Field(name.replace('\\', ""))),
     };
     (step, rest)
 }
@@ -110,16 +110,16 @@ fn closing(text: &str) -> Option<usize> {
     None
 }
 
-fn bracket(inner: &str) -> Option<Step> {
+fn bracket(inner: &str) -> Option<JsonPathStep> {
     let inner = inner.trim();
     if inner == "*" {
-        return Some(Step::All);
+        return Some(JsonPathStep::All);
     }
     if let Ok(index) = inner.parse() {
-        return Some(Step::Index(index));
+        return Some(JsonPathStep::Index(index));
     }
     if let Some(name) = unquoted(inner) {
-        return Some(Step::Field(name.to_owned()));
+        return Some(JsonPathStep::Field(name.to_owned()));
     }
     let condition = inner.strip_prefix("?(")?.strip_suffix(')')?.trim().strip_prefix('@')?;
     let found = OPERATORS.iter().filter_map(|(word, it)| Some((condition.find(word)?, word, it)));
@@ -127,7 +127,7 @@ fn bracket(inner: &str) -> Option<Step> {
         found.min_by_key(|(at, word, _)| (*at, usize::MAX - word.len()))
     else {
         let path = JsonPath::read(condition)?;
-        return Some(Step::Filter { path, operator: Operator::Exists, value: Value::Null });
+        return Some(JsonPathStep::Filter { path, operator: Operator::Exists, value: Value::Null });
     };
     let right = condition[at + word.len()..].trim();
     let value = match unquoted(right) {
@@ -135,7 +135,7 @@ fn bracket(inner: &str) -> Option<Step> {
         None => serde_json::from_str(right).ok()?,
     };
     let path = JsonPath::read(&condition[..at])?;
-    Some(Step::Filter { path, operator: *operator, value })
+    Some(JsonPathStep::Filter { path, operator: *operator, value })
 }
 
 fn unquoted(text: &str) -> Option<&str> {
@@ -143,7 +143,7 @@ fn unquoted(text: &str) -> Option<&str> {
     inside('\'').or_else(|| inside('"'))
 }
 
-impl Step {
+impl JsonPathStep {
     fn take<'a>(&self, value: &'a Value) -> Vec<&'a Value> {
         let list = value.as_array().map_or(&[][..], Vec::as_slice);
         let members = || value.as_object().into_iter().flat_map(|map| map.values());

@@ -13,7 +13,7 @@ use crate::status::{BadValue, FieldError, FieldErrorKind, FieldErrors};
 static NULL: Value = Value::Null;
 
 #[derive(Clone, Copy)]
-enum Step<'a> {
+enum FieldStep<'a> {
     /// A field, or several joined by dots.
     Field(&'a str),
     Index(usize),
@@ -26,30 +26,30 @@ pub(crate) struct At<'p, 'v> {
     /// What stands there; null when nothing does.
     pub(crate) value: &'v Value,
     above: Option<&'p At<'p, 'v>>,
-    step: Step<'p>,
+    step: FieldStep<'p>,
 }
 
 impl<'p, 'v> At<'p, 'v> {
     /// The whole object.
     pub(crate) fn root(value: &'v Value) -> Self {
-        At { value, above: None, step: Step::Field("") }
+        At { value, above: None, step: FieldStep::Field("") }
     }
 
     /// The place of a field, or of a field of a field (`"spec.template"`).
     pub(crate) fn at<'b>(&'b self, fields: &'b str) -> At<'b, 'v> {
-        At { value: reach(self.value, fields), above: Some(self), step: Step::Field(fields) }
+        At { value: reach(self.value, fields), above: Some(self), step: FieldStep::Field(fields) }
     }
 
     /// An element of a list, or the place where it would stand.
     pub(crate) fn index<'b>(&'b self, index: usize) -> At<'b, 'v> {
         let value = self.value.get(index).unwrap_or(&NULL);
-        At { value, above: Some(self), step: Step::Index(index) }
+        At { value, above: Some(self), step: FieldStep::Index(index) }
     }
 
     /// An entry of a map, shown in brackets.
     pub(crate) fn key<'b>(&'b self, key: &'b str) -> At<'b, 'v> {
         let value = self.value.get(key).unwrap_or(&NULL);
-        At { value, above: Some(self), step: Step::Key(key) }
+        At { value, above: Some(self), step: FieldStep::Key(key) }
     }
 
     /// The same path with another value, for what is computed.
@@ -71,7 +71,7 @@ impl<'p, 'v> At<'p, 'v> {
     ) -> impl Iterator<Item = (&'v str, At<'b, 'v>)> + use<'b, 'p, 'v> {
         let map = self.value.as_object();
         map.into_iter().flatten().map(|(key, value)| {
-            (key.as_str(), At { value, above: Some(self), step: Step::Key(key) })
+            (key.as_str(), At { value, above: Some(self), step: FieldStep::Key(key) })
         })
     }
 
@@ -137,14 +137,14 @@ impl<'p, 'v> At<'p, 'v> {
             above.write_path(text);
         }
         match self.step {
-            Step::Field(field) => {
+            FieldStep::Field(field) => {
                 if !text.is_empty() && !field.is_empty() {
                     text.push('.');
                 }
                 text.push_str(field);
             }
-            Step::Index(index) => write!(text, "[{index}]").expect("a string takes any text"),
-            Step::Key(key) => write!(text, "[{key}]").expect("a string takes any text"),
+            FieldStep::Index(index) => write!(text, "[{index}]").expect("a string takes any text"),
+            FieldStep::Key(key) => write!(text, "[{key}]").expect("a string takes any text"),
         }
     }
 }

@@ -11,7 +11,8 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use engram_apiserver::storage::{
-    EtcdOptions, EtcdStorage, Outcome, Revision, Storage, StorageError, WatchFrom, Written, suite,
+    EtcdOptions, EtcdStorage, Revision, Storage, StorageError, WatchFrom, WriteCertainty,
+    WriteOutcome, suite,
 };
 use etcd::Etcd;
 
@@ -59,7 +60,7 @@ async fn a_dead_endpoint_is_left_for_the_next_one() {
     etcd.ready(&storage).await;
     // Nothing could be sent to the dead one, so that even writes may go on to the next.
     let written = storage.create("/a", Bytes::from_static(b"1"), None).await;
-    assert!(matches!(written, Ok(Written::Done { .. })), "{written:?}");
+    assert!(matches!(written, Ok(WriteOutcome::Done { .. })), "{written:?}");
     let from = WatchFrom { prefix: "/", revision: Revision(1) };
     let mut watching = storage.watch(from).await.expect("opened");
     let first = watching.next().await.expect("open").expect("told");
@@ -83,7 +84,10 @@ async fn a_store_that_is_gone_is_told_in_time_and_found_again_when_it_is_back() 
     let began = Instant::now();
     let failed = storage.get("/a").await;
     assert!(
-        matches!(failed, Err(StorageError::Unavailable { outcome: Outcome::NotApplied, .. })),
+        matches!(
+            failed,
+            Err(StorageError::Unavailable { outcome: WriteCertainty::NotApplied, .. })
+        ),
         "{failed:?}"
     );
     assert!(began.elapsed() < options().deadline + Duration::from_secs(1));
@@ -94,5 +98,7 @@ async fn a_store_that_is_gone_is_told_in_time_and_found_again_when_it_is_back() 
     let mut watching = storage.watch(from).await.expect("opened");
     let second = storage.create("/b", Bytes::from_static(b"2"), None).await.expect("written");
     let batch = watching.next().await.expect("open").expect("told");
-    assert!(matches!(second, Written::Done { revision } if revision == batch.changes[0].revision));
+    assert!(
+        matches!(second, WriteOutcome::Done { revision } if revision == batch.changes[0].revision)
+    );
 }

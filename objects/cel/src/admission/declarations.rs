@@ -3,7 +3,7 @@
 use std::sync::{Arc, LazyLock};
 
 use crate::environment::Environment;
-use crate::shape::{ANY, Kind, Shape};
+use crate::shape::{ANY, Shape, ShapeKind};
 
 /// What every expression about a request may name.
 pub(super) static COMMON: LazyLock<Environment> = LazyLock::new(|| {
@@ -44,7 +44,7 @@ fn request() -> Arc<Shape> {
 
 fn namespace() -> Arc<Shape> {
     let (texts, labels) = (Shape::list(Shape::string(), 0), Shape::map(Shape::string(), 0));
-    let time = Arc::new(Shape { kind: Kind::Timestamp, ..ANY.clone() });
+    let time = Arc::new(Shape { kind: ShapeKind::Timestamp, ..ANY.clone() });
     let metadata = object(
         "NamespaceMetadata",
         &["name", "generateName", "namespace", "UID", "resourceVersion"],

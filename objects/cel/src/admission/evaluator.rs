@@ -13,7 +13,7 @@ use values::quote::quoted;
 use super::compiler::{Expression, PolicyVariables};
 use crate::authorizer::{Authorizer, Question, authorizer_value, resource_check_value};
 use crate::limits::{CALL_COST_MAX, NESTING_MAX, OBJECT_COST_MAX};
-use crate::run::{self, Outcome};
+use crate::run::{self, EvalResult};
 use crate::shape::ANY;
 use crate::value::{Entries, Key};
 use crate::{Bindings, Failure, List, Map, Program, Text, Value};
@@ -49,14 +49,14 @@ pub struct Evaluator<'a> {
     bindings: Bindings<'a>,
     variables: &'a PolicyVariables,
     /// The values of the variables that were needed so far, by their places.
-    values: Vec<Option<Outcome<'a>>>,
+    values: Vec<Option<EvalResult<'a>>>,
     budget: u64,
     overhead: u64,
 }
 
 /// How a run of one program ends.
 enum RunEnd<'a> {
-    Done(Outcome<'a>),
+    Done(EvalResult<'a>),
     /// It needs the variable at this place first.
     Needs(usize),
 }
@@ -137,7 +137,7 @@ impl<'a> Evaluator<'a> {
     /// Runs a program that sees the first `visible` variables.
     fn run(&mut self, program: &'a Program, visible: usize) -> Result<RunEnd<'a>, BudgetExceeded> {
         let (variables, needed) = (self.variables, Cell::new(None));
-        let lookup = |name: Option<&str>| -> Outcome<'a> {
+        let lookup = |name: Option<&str>| -> EvalResult<'a> {
             let places = match name.map(|name| variables.places.get(name)) {
                 None => 0..visible,
                 Some(Some(&place)) if place < visible => place..place + 1,

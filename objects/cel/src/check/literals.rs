@@ -3,15 +3,19 @@
 //!
 //! *Source*: `cel/validator.go` of cel-go, and the validator of `ext/formatting.go`.
 
-use super::Checked;
+use super::CheckedTree;
 use super::types::Type;
 use crate::library::{regex, string_format, time};
-use crate::syntax::Parsed;
+use crate::syntax::ParsedExpression;
 use crate::syntax::source::Problem;
-use crate::syntax::tree::{Call, Element, Expr, ExprKind, Literal};
+use crate::syntax::tree::{CallExpr, Element, Expr, ExprKind, Literal};
 
 /// Notes all such constants.
-pub(super) fn validate(parsed: &Parsed, checked: &Checked, problems: &mut Vec<Problem>) {
+pub(super) fn validate(
+    parsed: &ParsedExpression,
+    checked: &CheckedTree,
+    problems: &mut Vec<Problem>,
+) {
     let mut check = Validation { parsed, checked, problems };
     // Whether the node is an argument of `format`, whose list may be mixed.
     let mut nodes = vec![(&checked.root, false)];
@@ -23,8 +27,8 @@ pub(super) fn validate(parsed: &Parsed, checked: &Checked, problems: &mut Vec<Pr
 }
 
 struct Validation<'v> {
-    parsed: &'v Parsed,
-    checked: &'v Checked,
+    parsed: &'v ParsedExpression,
+    checked: &'v CheckedTree,
     problems: &'v mut Vec<Problem>,
 }
 
@@ -68,7 +72,7 @@ impl Validation<'_> {
         }
     }
 
-    fn call(&mut self, node: &Expr, call: &Call) {
+    fn call(&mut self, node: &Expr, call: &CallExpr) {
         if call.function == "format" {
             self.format(node, call);
         }
@@ -86,7 +90,7 @@ impl Validation<'_> {
     }
 
     /// A format string that is known, with its arguments.
-    fn format(&mut self, node: &Expr, call: &Call) {
+    fn format(&mut self, node: &Expr, call: &CallExpr) {
         let Some(Expr { kind: ExprKind::Literal(Literal::String(text)), .. }) = &call.target else {
             return;
         };

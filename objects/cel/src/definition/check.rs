@@ -21,14 +21,14 @@ const NAMED_MAX: usize = 4;
 /// `path` is where the schema stands.
 #[must_use]
 pub fn check_rules(schema: &Json, path: &str) -> Vec<RuleFault> {
-    let mut check = Check { faults: Vec::new(), total: 0, expensive: Vec::new() };
-    let root = Part { schema, path: path.to_owned(), times_max: Some(1), lost_at: None };
+    let mut check = RuleChecker { faults: Vec::new(), total: 0, expensive: Vec::new() };
+    let root = SchemaPart { schema, path: path.to_owned(), times_max: Some(1), lost_at: None };
     check.part(&root, true);
     check.finish(path)
 }
 
 /// A part of the schema.
-struct Part<'j> {
+struct SchemaPart<'j> {
     schema: &'j Json,
     path: String,
     /// How often it may be in an object, none where nothing limits that.
@@ -37,15 +37,15 @@ struct Part<'j> {
     lost_at: Option<String>,
 }
 
-struct Check {
+struct RuleChecker {
     faults: Vec<RuleFault>,
     total: u64,
     /// Paths of rules with what they cost.
     expensive: Vec<(u64, String)>,
 }
 
-impl Check {
-    fn part(&mut self, part: &Part<'_>, is_resource: bool) {
+impl RuleChecker {
+    fn part(&mut self, part: &SchemaPart<'_>, is_resource: bool) {
         for inner in part.inner() {
             self.part(&inner, false);
         }
@@ -72,7 +72,7 @@ impl Check {
         self.faults.push(RuleFault { path, reason, value, detail, is_unchanged: false });
     }
 
-    fn rule(&mut self, part: &Part<'_>, rule: &Json, place: &str, shape: &Arc<Shape>) {
+    fn rule(&mut self, part: &SchemaPart<'_>, rule: &Json, place: &str, shape: &Arc<Shape>) {
         let source = text(rule, "rule");
         let environment = environment(rule, shape);
         let path = format!("{place}.rule");
@@ -159,9 +159,9 @@ impl Check {
     }
 }
 
-impl<'j> Part<'j> {
+impl<'j> SchemaPart<'j> {
     /// The parts right below this one.
-    fn inner(&self) -> Vec<Part<'j>> {
+    fn inner(&self) -> Vec<SchemaPart<'j>> {
         let schema = self.schema;
         let limit = |name: &str| schema.get(name).map(|limit| limit.as_u64().unwrap_or(0));
         let values = schema.get("additionalProperties").filter(|values| values.is_object());
@@ -171,7 +171,7 @@ impl<'j> Part<'j> {
             _ => Some(1),
         };
         let times_max = self.times_max.zip(more).map(|(times, more)| times.saturating_mul(more));
-        let part = |schema: &'j Json, path: String| Part {
+        let part = |schema: &'j Json, path: String| SchemaPart {
             schema,
             path,
             times_max,
@@ -185,7 +185,7 @@ impl<'j> Part<'j> {
             // Only elements with keys can be found again after a change.
             let is_lost = text(schema, "x-kubernetes-list-type") != "map";
             let lost_at = self.lost_at.clone().or_else(|| is_lost.then(|| self.path.clone()));
-            Part { lost_at, ..part(inner, format!("{}.items", self.path)) }
+            SchemaPart { lost_at, ..part(inner, format!("{}.items", self.path)) }
         });
         properties.chain(values).chain(items).collect()
     }

@@ -5,7 +5,7 @@
 
 use serde_json::{Map, Value as Json, json};
 
-use super::{FaultReason, FaultValue, Node, Rule, RuleFault, SchemaRules};
+use super::{CompiledRule, FaultReason, FaultValue, RuleFault, RuleNode, SchemaRules};
 use crate::limits::{CALL_COST_MAX, MESSAGE_BYTES_MAX, OBJECT_COST_MAX};
 use crate::program::{Bindings, Failure};
 use crate::shape::Shape;
@@ -24,9 +24,9 @@ struct Before<'j> {
 }
 
 /// The budget is spent: nothing more is evaluated.
-struct Spent;
+struct OutOfBudget;
 
-struct Run<'r> {
+struct RuleRun<'r> {
     budget: u64,
     faults: &'r mut Vec<RuleFault>,
 }
@@ -36,7 +36,7 @@ impl SchemaRules {
     #[must_use]
     pub fn evaluate(&self, object: &Json, old: Option<&Json>) -> Vec<RuleFault> {
         let mut faults = Vec::new();
-        let mut run = Run { budget: OBJECT_COST_MAX, faults: &mut faults };
+        let mut run = RuleRun { budget: OBJECT_COST_MAX, faults: &mut faults };
         let before = Before { value: old, is_unchanged: old == Some(object) };
         // What was found until the budget was spent stands.
         let _ = run.node(&self.root, "", object, before);
@@ -44,14 +44,14 @@ impl SchemaRules {
     }
 }
 
-impl Run<'_> {
+impl RuleRun<'_> {
     fn node(
         &mut self,
-        node: &Node,
+        node: &RuleNode,
         path: &str,
         value: &Json,
         before: Before<'_>,
-    ) -> Result<(), Spent> {
+    ) -> Result<(), OutOfBudget> {
         if value.is_null() {
             return Ok(());
         }
@@ -69,11 +69,11 @@ impl Run<'_> {
 
     fn elements(
         &mut self,
-        node: &Node,
+        node: &RuleNode,
         path: &str,
         elements: &[Json],
         before: Before<'_>,
-    ) -> Result<(), Spent> {
+    ) -> Result<(), OutOfBudget> {
         let Some(inner) = &node.items else { return Ok(()) };
         let old = before.value.and_then(Json::as_array);
         for (index, element) in elements.iter().enumerate() {
@@ -89,11 +89,11 @@ impl Run<'_> {
 
     fn fields(
         &mut self,
-        node: &Node,
+        node: &RuleNode,
         path: &str,
         fields: &Map<String, Json>,
         before: Before<'_>,
-    ) -> Result<(), Spent> {
+    ) -> Result<(), OutOfBudget> {
         let old = before.value.and_then(Json::as_object);
         for (name, value) in fields {
             let before = before.within(old.and_then(|old| old.get(name)), value);
@@ -109,13 +109,13 @@ impl Run<'_> {
 
     fn rule(
         &mut self,
-        rule: &Rule,
-        node: &Node,
+        rule: &CompiledRule,
+        node: &RuleNode,
         shape: &Shape,
         path: &str,
         value: &Json,
         before: Before<'_>,
-    ) -> Result<(), Spent> {
+    ) -> Result<(), OutOfBudget> {
         if rule.uses_old && before.value.is_none() && !rule.optional_old {
             return Ok(());
         }
@@ -165,26 +165,26 @@ impl Run<'_> {
     }
 
     /// A fault of the part itself, which shows its type in place of its value.
-    fn invalid(&mut self, path: &str, node: &Node, detail: String) {
+    fn invalid(&mut self, path: &str, node: &RuleNode, detail: String) {
         let (path, value) = (path.to_owned(), Some(FaultValue::Json(json!(node.kind))));
         let reason = FaultReason::Invalid;
         self.faults.push(RuleFault { path, reason, value, detail, is_unchanged: false });
     }
 
-    fn stop(&mut self, path: &str, node: &Node, detail: String) -> Spent {
+    fn stop(&mut self, path: &str, node: &RuleNode, detail: String) -> OutOfBudget {
         self.invalid(path, node, detail);
-        Spent
+        OutOfBudget
     }
 
     fn broken(
         &mut self,
-        rule: &Rule,
-        node: &Node,
+        rule: &CompiledRule,
+        node: &RuleNode,
         path: &str,
         value: &Json,
         before: Before<'_>,
         bindings: &Bindings<'_>,
-    ) -> Result<(), Spent> {
+    ) -> Result<(), OutOfBudget> {
         let message = self.message(rule, bindings);
         let path = if rule.field_path.starts_with('[') {
             format!("{path}{}", rule.field_path)
@@ -205,7 +205,7 @@ impl Run<'_> {
                     is_unchanged,
                 };
                 self.faults.push(fault);
-                return Err(Spent);
+                return Err(OutOfBudget);
             }
         };
         let shows_value = !matches!(node.kind.as_str(), "object" | "array")
@@ -220,7 +220,7 @@ impl Run<'_> {
     /// What is said of an object that breaks the rule.
     ///
     /// *Errors*: the expression for it has spent the budget.
-    fn message(&mut self, rule: &Rule, bindings: &Bindings<'_>) -> Result<String, String> {
+    fn message(&mut self, rule: &CompiledRule, bindings: &Bindings<'_>) -> Result<String, String> {
         let Some(program) = &rule.message_program else { return Ok(rule.message.clone()) };
         let evaluation = program.evaluate(bindings, CALL_COST_MAX);
         let Some(budget) = self.budget.checked_sub(evaluation.cost) else {

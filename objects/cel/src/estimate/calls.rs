@@ -3,10 +3,10 @@
 //! *Source*: `functionCost` in `checker/cost.go` of cel-go, `EstimateCallCost` in
 //! `pkg/cel/library/cost.go` of k8s.io/apiserver.
 
-use super::{Estimator, Into, Place, Range, constant_int, size_of_place};
+use super::{Estimator, Into, Range, ValueOrigin, constant_int, size_of_place};
 use crate::check::types::Type;
 use crate::price::{PATTERN_FACTOR, by_factor, selector_cost};
-use crate::syntax::tree::{Call, Expr};
+use crate::syntax::tree::{CallExpr, Expr};
 
 /// The cost of a call without its arguments, and the size of its result where that is known.
 type Estimate = (Range, Option<Range>);
@@ -65,7 +65,7 @@ impl<'s> Estimator<'s> {
     pub(super) fn overload(
         &mut self,
         expr: &'s Expr,
-        call: &'s Call,
+        call: &'s CallExpr,
         overload: &str,
         costs: &[Range],
     ) -> Estimate {
@@ -85,7 +85,7 @@ impl<'s> Estimator<'s> {
         }
     }
 
-    fn conditional(&mut self, expr: &'s Expr, call: &'s Call, costs: &[Range]) -> Estimate {
+    fn conditional(&mut self, expr: &'s Expr, call: &'s CallExpr, costs: &[Range]) -> Estimate {
         let size = self.size_or_any(&call.args[1]).union(self.size_or_any(&call.args[2]));
         if let (Some(one), Some(other)) = (self.entry(&call.args[1]), self.entry(&call.args[2])) {
             self.entries[expr.id as usize] = Some(one.union(other));
@@ -93,15 +93,15 @@ impl<'s> Estimator<'s> {
         (costs[0] + costs[1].union(costs[2]), Some(size))
     }
 
-    fn arg(&mut self, call: &'s Call, at: usize) -> Range {
+    fn arg(&mut self, call: &'s CallExpr, at: usize) -> Range {
         call.args.get(at).map_or(Range::ANY, |arg| self.size_or_any(arg))
     }
 
-    fn target(&mut self, call: &'s Call) -> Range {
+    fn target(&mut self, call: &'s CallExpr) -> Range {
         call.target.as_ref().map_or(Range::ANY, |target| self.size_or_any(target))
     }
 
-    fn of_language(&mut self, expr: &'s Expr, call: &'s Call, overload: &str) -> Estimate {
+    fn of_language(&mut self, expr: &'s Expr, call: &'s CallExpr, overload: &str) -> Estimate {
         match overload {
             "string_format" => (self.target(call).as_text(), None),
             "string_to_bytes" => {
@@ -141,7 +141,7 @@ impl<'s> Estimator<'s> {
         }
     }
 
-    fn sum_of_two(&mut self, expr: &'s Expr, call: &'s Call, overload: &str) -> Estimate {
+    fn sum_of_two(&mut self, expr: &'s Expr, call: &'s CallExpr, overload: &str) -> Estimate {
         let size = self.arg(call, 0) + self.arg(call, 1);
         if let (Some(one), Some(other)) = (self.entry(&call.args[0]), self.entry(&call.args[1])) {
             self.entries[expr.id as usize] = Some(one.union(other));
@@ -152,7 +152,7 @@ impl<'s> Estimator<'s> {
     /// What the extensions of cel-go say of their functions.
     ///
     /// *Source*: `ext/lists.go` and `ext/sets.go`.
-    fn of_extension(&mut self, call: &'s Call, overload: &str) -> Option<Estimate> {
+    fn of_extension(&mut self, call: &'s CallExpr, overload: &str) -> Option<Estimate> {
         let int = |at: usize, other: u64| {
             let value = call.args.get(at).and_then(constant_int);
             value.map_or(other, |value| u64::try_from(value).unwrap_or(0))
@@ -191,7 +191,7 @@ impl<'s> Estimator<'s> {
     }
 
     /// What Kubernetes says of its own functions and of those that it adds; none for others.
-    fn of_kubernetes(&mut self, call: &'s Call, overload: &str) -> Option<Estimate> {
+    fn of_kubernetes(&mut self, call: &'s CallExpr, overload: &str) -> Option<Estimate> {
         let has_target = call.target.is_some();
         Some(match call.function.as_str() {
             "check" => (Range::fixed(350_000), None),
@@ -246,7 +246,7 @@ impl<'s> Estimator<'s> {
     }
 
     /// Functions that look at each element of a list, or at a text.
-    fn over_elements(&mut self, call: &'s Call) -> Estimate {
+    fn over_elements(&mut self, call: &'s CallExpr) -> Estimate {
         let size = self.target(call);
         match call.target.as_ref().and_then(|target| self.element_size(target)) {
             Some((Type::String | Type::Bytes, element)) => (size * (ONE + element.as_text()), None),
@@ -261,13 +261,13 @@ impl<'s> Estimator<'s> {
         let parts = self.checked.type_of(list).parts();
         let element = (*parts.first()?).clone();
         let size = match self.place(list) {
-            Place::Made => None,
-            place @ Place::Given(_) => size_of_place(self.within(place, &Into::Element)),
+            ValueOrigin::Made => None,
+            place @ ValueOrigin::Given(_) => size_of_place(self.within(place, &Into::Element)),
         };
         Some((element, size.unwrap_or(Range::ANY)))
     }
 
-    fn join(&mut self, call: &'s Call) -> Estimate {
+    fn join(&mut self, call: &'s CallExpr) -> Estimate {
         let count = self.target(call);
         let element = call.target.as_ref().and_then(|target| self.element_size(target));
         let mut size = element.map_or(Range::fixed(0), |(_, element)| count * element);
@@ -278,7 +278,7 @@ impl<'s> Estimator<'s> {
         (size.as_text(), Some(size))
     }
 
-    fn contains(&mut self, call: &'s Call, overload: &str) -> Estimate {
+    fn contains(&mut self, call: &'s CallExpr, overload: &str) -> Estimate {
         let mut cost = (ADDRESS + ADDRESS).as_text();
         if call.function == "containsCIDR" {
             cost = cost + ADDRESS.as_text() + ONE;
@@ -290,7 +290,7 @@ impl<'s> Estimator<'s> {
     }
 
     /// Kubernetes' own types have a fixed size, whatever is in them.
-    fn equality(&mut self, call: &'s Call) -> Option<Estimate> {
+    fn equality(&mut self, call: &'s CallExpr) -> Option<Estimate> {
         let [one, other] = call.args.as_slice() else { return None };
         let (one, of_type) = (self.checked.type_of(one), self.checked.type_of(other));
         let Type::Object(name) = of_type else { return None };

@@ -3,7 +3,7 @@
 use std::ops::{Add, Mul};
 
 use crate::price::by_factor;
-use crate::shape::{Kind, Shape};
+use crate::shape::{Shape, ShapeKind};
 use crate::syntax::tree::{Expr, ExprKind, Literal};
 
 /// The least and the most of a size or of a cost, both included.
@@ -17,15 +17,19 @@ pub struct Range {
 
 /// The sizes of the keys and of the values within a list or a map.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Entry {
+pub(super) struct EntrySizes {
     pub(super) in_list: bool,
     pub(super) key: Range,
     pub(super) value: Range,
 }
 
 /// The shape of a map's keys.
-pub(super) static KEY: Shape =
-    Shape { kind: Kind::String, elements_max: 0, bytes_min: 2, fit: crate::shape::Fit::Unchecked };
+pub(super) static KEY: Shape = Shape {
+    kind: ShapeKind::String,
+    elements_max: 0,
+    bytes_min: 2,
+    fit: crate::shape::Fit::Unchecked,
+};
 
 impl Range {
     /// Nothing is known.
@@ -68,10 +72,10 @@ impl Mul for Range {
     }
 }
 
-impl Entry {
-    pub(super) fn union(self, other: Entry) -> Entry {
+impl EntrySizes {
+    pub(super) fn union(self, other: EntrySizes) -> EntrySizes {
         let (key, value) = (self.key.union(other.key), self.value.union(other.value));
-        Entry { in_list: self.in_list, key, value }
+        EntrySizes { in_list: self.in_list, key, value }
     }
 }
 

@@ -5,15 +5,15 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use values::quote::quoted;
 
-use super::extended::{Extended, outcome};
+use super::extended::{ExtensionValue, outcome};
 use super::{Arguments, Functions};
 use crate::program::Failure;
 use crate::value::Value;
 
 pub(super) const FUNCTIONS: Functions = &[
     ("ip", |a| match a.get(0)? {
-        Value::Extended(Extended::Cidr(cidr)) => outcome(Extended::Ip(cidr.address)),
-        _ => outcome(Extended::Ip(parsed_ip(a.text(0)?)?)),
+        Value::Extended(ExtensionValue::Cidr(cidr)) => outcome(ExtensionValue::Ip(cidr.address)),
+        _ => outcome(ExtensionValue::Ip(parsed_ip(a.text(0)?)?)),
     }),
     ("isIP", |a| Ok(Value::Bool(parsed_ip(a.text(0)?).is_ok()))),
     ("ip.isCanonical", |a| {
@@ -26,13 +26,13 @@ pub(super) const FUNCTIONS: Functions = &[
     ("isLinkLocalMulticast", |a| Ok(Value::Bool(is_link_local_multicast(address(a)?)))),
     ("isLinkLocalUnicast", |a| Ok(Value::Bool(is_link_local(address(a)?)))),
     ("isGlobalUnicast", |a| Ok(Value::Bool(is_global_unicast(address(a)?)))),
-    ("cidr", |a| outcome(Extended::Cidr(parsed_cidr(a.text(0)?)?))),
+    ("cidr", |a| outcome(ExtensionValue::Cidr(parsed_cidr(a.text(0)?)?))),
     ("isCIDR", |a| Ok(Value::Bool(parsed_cidr(a.text(0)?).is_ok()))),
     ("prefixLength", |a| Ok(Value::Int(cidr(a, 0)?.prefix.into()))),
-    ("masked", |a| outcome(Extended::Cidr(cidr(a, 0)?.masked()))),
+    ("masked", |a| outcome(ExtensionValue::Cidr(cidr(a, 0)?.masked()))),
     ("containsIP", |a| {
         let other = match a.get(1)? {
-            Value::Extended(Extended::Ip(address)) => *address,
+            Value::Extended(ExtensionValue::Ip(address)) => *address,
             // Compat: of a text that is no address nothing is said but this.
             _ => parsed_ip(a.text(1)?).map_err(|_| Failure::no_overload())?,
         };
@@ -40,7 +40,7 @@ pub(super) const FUNCTIONS: Functions = &[
     }),
     ("containsCIDR", |a| {
         let other = match a.get(1)? {
-            Value::Extended(Extended::Cidr(cidr)) => *cidr,
+            Value::Extended(ExtensionValue::Cidr(cidr)) => *cidr,
             _ => parsed_cidr(a.text(1)?)?,
         };
         let this = cidr(a, 0)?;
@@ -86,14 +86,14 @@ impl Cidr {
 
 fn address(arguments: &Arguments<'_, '_>) -> Result<IpAddr, Failure> {
     match arguments.get(0)? {
-        Value::Extended(Extended::Ip(address)) => Ok(*address),
+        Value::Extended(ExtensionValue::Ip(address)) => Ok(*address),
         _ => Err(Failure::no_overload()),
     }
 }
 
 fn cidr(arguments: &Arguments<'_, '_>, at: usize) -> Result<Cidr, Failure> {
     match arguments.get(at)? {
-        Value::Extended(Extended::Cidr(cidr)) => Ok(*cidr),
+        Value::Extended(ExtensionValue::Cidr(cidr)) => Ok(*cidr),
         _ => Err(Failure::no_overload()),
     }
 }

@@ -7,10 +7,10 @@ use std::sync::Arc;
 
 use values::formats;
 
-use super::extended::{Extended, outcome};
+use super::extended::{ExtensionValue, outcome};
 use super::{Arguments, Functions};
 use crate::program::Failure;
-use crate::run::Outcome;
+use crate::run::EvalResult;
 use crate::value::Value;
 
 /// Who answers whether somebody may do something.
@@ -113,7 +113,7 @@ impl Access {
 #[must_use]
 pub fn authorizer_value<'a>(authorizer: Arc<dyn Authorizer>) -> Value<'a> {
     let question = Question::default();
-    Value::Extended(Extended::Access(Arc::new(Access {
+    Value::Extended(ExtensionValue::Access(Arc::new(Access {
         authorizer,
         question,
         stage: Stage::Authorizer,
@@ -123,7 +123,7 @@ pub fn authorizer_value<'a>(authorizer: Arc<dyn Authorizer>) -> Value<'a> {
 /// The value of `authorizer.requestResource`: a question that has everything but its verb.
 #[must_use]
 pub fn resource_check_value<'a>(authorizer: Arc<dyn Authorizer>, question: Question) -> Value<'a> {
-    Value::Extended(Extended::Access(Arc::new(Access {
+    Value::Extended(ExtensionValue::Access(Arc::new(Access {
         authorizer,
         question,
         stage: Stage::Resource,
@@ -164,7 +164,7 @@ pub(super) const FUNCTIONS: Functions = &[
 
 fn access<'v>(arguments: &Arguments<'v, '_>) -> Result<&'v Access, Failure> {
     match arguments.get(0)? {
-        Value::Extended(Extended::Access(access)) => Ok(access),
+        Value::Extended(ExtensionValue::Access(access)) => Ok(access),
         _ => Err(Failure::no_overload()),
     }
 }
@@ -190,18 +190,18 @@ fn next<'a>(
     arguments: &Arguments<'_, 'a>,
     stage: Stage,
     change: impl FnOnce(&mut Question),
-) -> Outcome<'a> {
+) -> EvalResult<'a> {
     let mut next = Access { stage, ..access(arguments)?.clone() };
     change(&mut next.question);
-    outcome(Extended::Access(Arc::new(next)))
+    outcome(ExtensionValue::Access(Arc::new(next)))
 }
 
-fn with<'a>(arguments: &Arguments<'_, 'a>, change: fn(&mut Question, String)) -> Outcome<'a> {
+fn with<'a>(arguments: &Arguments<'_, 'a>, change: fn(&mut Question, String)) -> EvalResult<'a> {
     let text = arguments.text(1)?.to_string();
     next(arguments, Stage::Resource, |question| change(question, text))
 }
 
-fn service_account<'a>(arguments: &Arguments<'_, 'a>) -> Outcome<'a> {
+fn service_account<'a>(arguments: &Arguments<'_, 'a>) -> EvalResult<'a> {
     let (namespace, name) = (arguments.text(1)?.to_string(), arguments.text(2)?.to_string());
     if !formats::dns_subdomain(&name).is_empty() {
         return Err(Failure::error("Invalid service account name"));

@@ -3,7 +3,7 @@
 use super::{Arguments, Functions, time};
 use crate::check::types::Type;
 use crate::program::Failure;
-use crate::run::Outcome;
+use crate::run::EvalResult;
 use crate::value::Value;
 
 pub(super) const FUNCTIONS: Functions = &[
@@ -29,7 +29,7 @@ pub(super) fn no_conversion(from: &Value<'_>, to: &Type) -> Failure {
     Failure::error(format!("type conversion error from '{}' to '{to}'", from.runtime_name()))
 }
 
-fn to_bool<'a>(arguments: &Arguments<'_, 'a>) -> Outcome<'a> {
+fn to_bool<'a>(arguments: &Arguments<'_, 'a>) -> EvalResult<'a> {
     match arguments.get(0)? {
         Value::Bool(value) => Ok(Value::Bool(*value)),
         value @ Value::String(text) => match &**text {
@@ -41,7 +41,7 @@ fn to_bool<'a>(arguments: &Arguments<'_, 'a>) -> Outcome<'a> {
     }
 }
 
-fn to_bytes<'a>(arguments: &Arguments<'_, 'a>) -> Outcome<'a> {
+fn to_bytes<'a>(arguments: &Arguments<'_, 'a>) -> EvalResult<'a> {
     match arguments.get(0)? {
         Value::Bytes(bytes) => Ok(Value::Bytes(bytes.clone())),
         Value::String(text) => Ok(Value::Bytes(text.as_bytes().into())),
@@ -49,7 +49,7 @@ fn to_bytes<'a>(arguments: &Arguments<'_, 'a>) -> Outcome<'a> {
     }
 }
 
-fn to_double<'a>(arguments: &Arguments<'_, 'a>) -> Outcome<'a> {
+fn to_double<'a>(arguments: &Arguments<'_, 'a>) -> EvalResult<'a> {
     match arguments.get(0)? {
         Value::Double(value) => Ok(Value::Double(*value)),
         Value::Int(value) => Ok(Value::Double(*value as f64)),
@@ -62,7 +62,7 @@ fn to_double<'a>(arguments: &Arguments<'_, 'a>) -> Outcome<'a> {
     }
 }
 
-fn to_int<'a>(arguments: &Arguments<'_, 'a>) -> Outcome<'a> {
+fn to_int<'a>(arguments: &Arguments<'_, 'a>) -> EvalResult<'a> {
     let overflow = || Failure::error("integer overflow");
     match arguments.get(0)? {
         Value::Int(value) => Ok(Value::Int(*value)),
@@ -80,7 +80,7 @@ fn to_int<'a>(arguments: &Arguments<'_, 'a>) -> Outcome<'a> {
     }
 }
 
-fn to_uint<'a>(arguments: &Arguments<'_, 'a>) -> Outcome<'a> {
+fn to_uint<'a>(arguments: &Arguments<'_, 'a>) -> EvalResult<'a> {
     let overflow = || Failure::error("unsigned integer overflow");
     match arguments.get(0)? {
         Value::Uint(value) => Ok(Value::Uint(*value)),
@@ -96,7 +96,7 @@ fn to_uint<'a>(arguments: &Arguments<'_, 'a>) -> Outcome<'a> {
     }
 }
 
-pub(super) fn to_string<'a>(arguments: &Arguments<'_, 'a>) -> Outcome<'a> {
+pub(super) fn to_string<'a>(arguments: &Arguments<'_, 'a>) -> EvalResult<'a> {
     match arguments.get(0)? {
         Value::String(text) => Ok(Value::String(text.clone())),
         value @ (Value::Bool(_)

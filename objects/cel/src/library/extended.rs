@@ -9,7 +9,7 @@ use super::authorizer::Access;
 use super::{Arguments, Functions, address, format, semver, url};
 use crate::check::types::Type;
 use crate::program::Failure;
-use crate::run::Outcome;
+use crate::run::EvalResult;
 use crate::value::Value;
 
 /// Methods that more than one of these types has.
@@ -22,12 +22,12 @@ pub(super) const FUNCTIONS: Functions = &[
 /// A value of such a type.
 #[derive(Clone, Debug)]
 #[doc(hidden)]
-pub enum Extended {
+pub enum ExtensionValue {
     Quantity(Arc<Quantity>),
     Ip(IpAddr),
     Cidr(address::Cidr),
     Url(Arc<url::Url>),
-    Semver(Arc<semver::Version>),
+    Semver(Arc<semver::SemanticVersion>),
     Format(format::NamedFormat),
     Access(Arc<Access>),
 }
@@ -51,42 +51,44 @@ pub(crate) fn is_extended(name: &str) -> bool {
     NAMES.contains(&name)
 }
 
-impl Extended {
+impl ExtensionValue {
     pub(crate) fn type_of(&self) -> Type {
         Type::object(match self {
-            Extended::Quantity(_) => NAMES[0],
-            Extended::Ip(_) => NAMES[1],
-            Extended::Cidr(_) => NAMES[2],
-            Extended::Url(_) => NAMES[3],
-            Extended::Semver(_) => NAMES[4],
-            Extended::Format(_) => NAMES[5],
-            Extended::Access(access) => access.type_name(),
+            ExtensionValue::Quantity(_) => NAMES[0],
+            ExtensionValue::Ip(_) => NAMES[1],
+            ExtensionValue::Cidr(_) => NAMES[2],
+            ExtensionValue::Url(_) => NAMES[3],
+            ExtensionValue::Semver(_) => NAMES[4],
+            ExtensionValue::Format(_) => NAMES[5],
+            ExtensionValue::Access(access) => access.type_name(),
         })
     }
 
     pub(crate) fn cost_size(&self) -> u64 {
         match self {
-            Extended::Ip(address) => {
+            ExtensionValue::Ip(address) => {
                 if address.is_ipv4() {
                     4
                 } else {
                     16
                 }
             }
-            Extended::Cidr(cidr) => u64::from(cidr.prefix).div_ceil(8),
+            ExtensionValue::Cidr(cidr) => u64::from(cidr.prefix).div_ceil(8),
             _ => 1,
         }
     }
 
-    pub(crate) fn equals(&self, other: &Extended) -> bool {
+    pub(crate) fn equals(&self, other: &ExtensionValue) -> bool {
         match (self, other) {
-            (Extended::Quantity(one), Extended::Quantity(other)) => one == other,
-            (Extended::Ip(one), Extended::Ip(other)) => one == other,
-            (Extended::Cidr(one), Extended::Cidr(other)) => one == other,
-            (Extended::Url(one), Extended::Url(other)) => one == other,
-            (Extended::Semver(one), Extended::Semver(other)) => one == other,
-            (Extended::Format(one), Extended::Format(other)) => one.name() == other.name(),
-            (Extended::Access(one), Extended::Access(other)) => Arc::ptr_eq(one, other),
+            (ExtensionValue::Quantity(one), ExtensionValue::Quantity(other)) => one == other,
+            (ExtensionValue::Ip(one), ExtensionValue::Ip(other)) => one == other,
+            (ExtensionValue::Cidr(one), ExtensionValue::Cidr(other)) => one == other,
+            (ExtensionValue::Url(one), ExtensionValue::Url(other)) => one == other,
+            (ExtensionValue::Semver(one), ExtensionValue::Semver(other)) => one == other,
+            (ExtensionValue::Format(one), ExtensionValue::Format(other)) => {
+                one.name() == other.name()
+            }
+            (ExtensionValue::Access(one), ExtensionValue::Access(other)) => Arc::ptr_eq(one, other),
             _ => false,
         }
     }
@@ -94,8 +96,8 @@ impl Extended {
     /// What `string(x)` gives, for the types that have it.
     pub(crate) fn text(&self) -> Option<String> {
         match self {
-            Extended::Ip(address) => Some(address.to_string()),
-            Extended::Cidr(cidr) => Some(cidr.to_string()),
+            ExtensionValue::Ip(address) => Some(address.to_string()),
+            ExtensionValue::Cidr(cidr) => Some(cidr.to_string()),
             _ => None,
         }
     }
@@ -103,17 +105,19 @@ impl Extended {
 
 fn ordering(arguments: &Arguments<'_, '_>) -> Result<std::cmp::Ordering, Failure> {
     match (arguments.get(0)?, arguments.get(1)?) {
-        (Value::Extended(Extended::Quantity(one)), Value::Extended(Extended::Quantity(other))) => {
-            Ok(one.cmp(other))
-        }
-        (Value::Extended(Extended::Semver(one)), Value::Extended(Extended::Semver(other))) => {
-            Ok(one.cmp(other))
-        }
+        (
+            Value::Extended(ExtensionValue::Quantity(one)),
+            Value::Extended(ExtensionValue::Quantity(other)),
+        ) => Ok(one.cmp(other)),
+        (
+            Value::Extended(ExtensionValue::Semver(one)),
+            Value::Extended(ExtensionValue::Semver(other)),
+        ) => Ok(one.cmp(other)),
         _ => Err(Failure::no_overload()),
     }
 }
 
 /// A value of such a type as the outcome of a function.
-pub(super) fn outcome<'a>(value: Extended) -> Outcome<'a> {
+pub(super) fn outcome<'a>(value: ExtensionValue) -> EvalResult<'a> {
     Ok(Value::Extended(value))
 }

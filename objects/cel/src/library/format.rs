@@ -5,10 +5,10 @@ use std::borrow::Cow;
 use base64::Engine as _;
 use values::formats::{self, Faults};
 
-use super::extended::{Extended, outcome};
+use super::extended::{ExtensionValue, outcome};
 use super::{Arguments, Functions, optional, time, url};
 use crate::program::Failure;
-use crate::run::Outcome;
+use crate::run::EvalResult;
 use crate::value::Value;
 
 /// What a pattern counts as whose length is not known, in characters.
@@ -17,12 +17,12 @@ pub(crate) const NAMED_REGEX_SIZE: u64 = 128;
 /// A form by its name.
 #[derive(Clone, Copy, Debug)]
 #[doc(hidden)]
-pub struct NamedFormat(&'static Row);
+pub struct NamedFormat(&'static FormatEntry);
 
-type Row = (&'static str, fn(&str) -> Faults, u64);
+type FormatEntry = (&'static str, fn(&str) -> Faults, u64);
 
 /// The forms, with the lengths of the patterns that Kubernetes counts their costs by.
-const ROWS: [Row; 13] = [
+const ROWS: [FormatEntry; 13] = [
     ("dns1123Label", formats::dns_label, 30),
     ("dns1123Subdomain", formats::dns_subdomain, 60),
     ("dns1035Label", formats::dns_1035_label, 30),
@@ -66,12 +66,12 @@ impl NamedFormat {
     }
 }
 
-fn named(name: &str) -> Option<Extended> {
-    static TABLE: [Row; 13] = ROWS;
-    TABLE.iter().find(|row| row.0 == name).map(|row| Extended::Format(NamedFormat(row)))
+fn named(name: &str) -> Option<ExtensionValue> {
+    static TABLE: [FormatEntry; 13] = ROWS;
+    TABLE.iter().find(|row| row.0 == name).map(|row| ExtensionValue::Format(NamedFormat(row)))
 }
 
-fn known<'a>(name: &str) -> Outcome<'a> {
+fn known<'a>(name: &str) -> EvalResult<'a> {
     named(name).map_or_else(|| Err(Failure::no_overload()), outcome)
 }
 
@@ -103,8 +103,8 @@ fn is_time(text: &str) -> bool {
 }
 
 /// What is wrong with a text, none where it has the form.
-fn validate<'a>(arguments: &Arguments<'_, 'a>) -> Outcome<'a> {
-    let Value::Extended(Extended::Format(format)) = arguments.get(0)? else {
+fn validate<'a>(arguments: &Arguments<'_, 'a>) -> EvalResult<'a> {
+    let Value::Extended(ExtensionValue::Format(format)) = arguments.get(0)? else {
         return Err(Failure::no_overload());
     };
     let faults = (format.0.1)(arguments.text(1)?);

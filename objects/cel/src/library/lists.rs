@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 
 use super::{Arguments, Functions, operators};
 use crate::program::Failure;
-use crate::run::Outcome;
+use crate::run::EvalResult;
 use crate::value::{Key, List, Value, compare, equal};
 
 /// The longest list that `lists.range` makes.
@@ -47,11 +47,11 @@ fn int<'a>(value: Option<usize>) -> Value<'a> {
     Value::Int(value.and_then(|value| i64::try_from(value).ok()).unwrap_or(-1))
 }
 
-pub(super) fn index_of<'a>(list: &List<'a>, wanted: &Value<'a>) -> Outcome<'a> {
+pub(super) fn index_of<'a>(list: &List<'a>, wanted: &Value<'a>) -> EvalResult<'a> {
     Ok(int(list.iter().position(|element| equal(&element, wanted))))
 }
 
-pub(super) fn last_index_of<'a>(list: &List<'a>, wanted: &Value<'a>) -> Outcome<'a> {
+pub(super) fn last_index_of<'a>(list: &List<'a>, wanted: &Value<'a>) -> EvalResult<'a> {
     let is_wanted = |at: &usize| list.get(*at).is_some_and(|element| equal(&element, wanted));
     Ok(int((0..list.len()).rev().find(is_wanted)))
 }
@@ -64,7 +64,7 @@ fn ordering(one: &Value<'_>, other: &Value<'_>) -> Result<Ordering, Failure> {
     }
 }
 
-fn is_sorted<'a>(arguments: &Arguments<'_, 'a>) -> Outcome<'a> {
+fn is_sorted<'a>(arguments: &Arguments<'_, 'a>) -> EvalResult<'a> {
     let mut before: Option<Value<'a>> = None;
     for element in arguments.list(0)?.iter() {
         if let Some(before) = &before
@@ -77,7 +77,7 @@ fn is_sorted<'a>(arguments: &Arguments<'_, 'a>) -> Outcome<'a> {
     Ok(Value::Bool(true))
 }
 
-fn sum<'a>(arguments: &Arguments<'_, 'a>) -> Outcome<'a> {
+fn sum<'a>(arguments: &Arguments<'_, 'a>) -> EvalResult<'a> {
     let mut sum: Option<Value<'a>> = None;
     for element in arguments.list(0)?.iter() {
         let is_number = matches!(
@@ -101,7 +101,7 @@ fn sum<'a>(arguments: &Arguments<'_, 'a>) -> Outcome<'a> {
 }
 
 /// The element that no other one beats; `worse` is how one compares that is beaten.
-fn extreme<'a>(arguments: &Arguments<'_, 'a>, name: &str, worse: Ordering) -> Outcome<'a> {
+fn extreme<'a>(arguments: &Arguments<'_, 'a>, name: &str, worse: Ordering) -> EvalResult<'a> {
     let mut best: Option<Value<'a>> = None;
     for element in arguments.list(0)?.iter() {
         best = match best {
@@ -112,7 +112,7 @@ fn extreme<'a>(arguments: &Arguments<'_, 'a>, name: &str, worse: Ordering) -> Ou
     best.ok_or_else(|| Failure::error(format!("{name} called on empty list")))
 }
 
-fn includes<'a>(arguments: &Arguments<'_, 'a>) -> Outcome<'a> {
+fn includes<'a>(arguments: &Arguments<'_, 'a>) -> EvalResult<'a> {
     let wanted = arguments.get(1)?;
     Ok(Value::Bool(match arguments.get(0)? {
         Value::List(list) => has(list, wanted),
@@ -120,7 +120,7 @@ fn includes<'a>(arguments: &Arguments<'_, 'a>) -> Outcome<'a> {
     }))
 }
 
-fn slice<'a>(arguments: &Arguments<'_, 'a>) -> Outcome<'a> {
+fn slice<'a>(arguments: &Arguments<'_, 'a>) -> EvalResult<'a> {
     let (list, start, end) = (arguments.list(0)?, arguments.int(1)?, arguments.int(2)?);
     let fail = |why: &str| Err(Failure::error(format!("cannot slice({start}, {end}), {why}")));
     let (Ok(from), Ok(to)) = (usize::try_from(start), usize::try_from(end)) else {
@@ -135,7 +135,7 @@ fn slice<'a>(arguments: &Arguments<'_, 'a>) -> Outcome<'a> {
     Ok(Value::list((from..to).filter_map(|at| list.get(at)).collect()))
 }
 
-fn flatten<'a>(arguments: &Arguments<'_, 'a>) -> Outcome<'a> {
+fn flatten<'a>(arguments: &Arguments<'_, 'a>) -> EvalResult<'a> {
     let levels = if arguments.len() == 2 { arguments.int(1)? } else { 1 };
     if levels < 0 {
         return Err(Failure::error("level must be non-negative"));
@@ -155,7 +155,7 @@ fn push_flat<'a>(list: &List<'a>, levels: i64, flat: &mut Vec<Value<'a>>) {
 }
 
 /// The elements in the order of their keys.
-fn sorted<'a>(list: &List<'a>, keys: &List<'a>) -> Outcome<'a> {
+fn sorted<'a>(list: &List<'a>, keys: &List<'a>) -> EvalResult<'a> {
     let mut pairs: Vec<(Value<'a>, Value<'a>)> = keys.iter().zip(list.iter()).collect();
     let mut failure = None;
     if let Some((first, _)) = pairs.first() {
@@ -176,7 +176,7 @@ fn sorted<'a>(list: &List<'a>, keys: &List<'a>) -> Outcome<'a> {
     failure.map_or(Ok(Value::list(pairs.into_iter().map(|(_, element)| element).collect())), Err)
 }
 
-fn range<'a>(arguments: &Arguments<'_, 'a>) -> Outcome<'a> {
+fn range<'a>(arguments: &Arguments<'_, 'a>) -> EvalResult<'a> {
     let size = arguments.int(0)?;
     if size < 0 {
         let message = format!("lists.range: size must be non-negative, got {size}");
@@ -189,7 +189,7 @@ fn range<'a>(arguments: &Arguments<'_, 'a>) -> Outcome<'a> {
     Ok(Value::list((0..size).map(Value::Int).collect()))
 }
 
-fn distinct<'a>(arguments: &Arguments<'_, 'a>) -> Outcome<'a> {
+fn distinct<'a>(arguments: &Arguments<'_, 'a>) -> EvalResult<'a> {
     let mut keys = std::collections::BTreeSet::new();
     let mut unique: Vec<Value<'a>> = Vec::new();
     for element in arguments.list(0)?.iter() {

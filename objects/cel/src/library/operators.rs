@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 
 use super::{Arguments, Functions, time};
 use crate::program::Failure;
-use crate::run::{self, Outcome};
+use crate::run::{self, EvalResult};
 use crate::value::{Value, compare, equal};
 
 pub(super) const FUNCTIONS: Functions = &[
@@ -29,11 +29,11 @@ pub(super) const FUNCTIONS: Functions = &[
 const INT: &str = "integer overflow";
 const UINT: &str = "unsigned integer overflow";
 
-fn checked<'a, N>(value: Option<N>, into: fn(N) -> Value<'a>, message: &str) -> Outcome<'a> {
+fn checked<'a, N>(value: Option<N>, into: fn(N) -> Value<'a>, message: &str) -> EvalResult<'a> {
     value.map(into).ok_or_else(|| Failure::error(message))
 }
 
-pub(super) fn add<'a>(arguments: &Arguments<'_, 'a>) -> Outcome<'a> {
+pub(super) fn add<'a>(arguments: &Arguments<'_, 'a>) -> EvalResult<'a> {
     match (arguments.get(0)?, arguments.get(1)?) {
         (Value::Int(one), Value::Int(other)) => checked(one.checked_add(*other), Value::Int, INT),
         (Value::Uint(one), Value::Uint(other)) => {
@@ -58,7 +58,7 @@ pub(super) fn add<'a>(arguments: &Arguments<'_, 'a>) -> Outcome<'a> {
     }
 }
 
-fn subtract<'a>(arguments: &Arguments<'_, 'a>) -> Outcome<'a> {
+fn subtract<'a>(arguments: &Arguments<'_, 'a>) -> EvalResult<'a> {
     match (arguments.get(0)?, arguments.get(1)?) {
         (Value::Int(one), Value::Int(other)) => checked(one.checked_sub(*other), Value::Int, INT),
         (Value::Uint(one), Value::Uint(other)) => {
@@ -79,7 +79,7 @@ fn subtract<'a>(arguments: &Arguments<'_, 'a>) -> Outcome<'a> {
     }
 }
 
-fn multiply<'a>(arguments: &Arguments<'_, 'a>) -> Outcome<'a> {
+fn multiply<'a>(arguments: &Arguments<'_, 'a>) -> EvalResult<'a> {
     match (arguments.get(0)?, arguments.get(1)?) {
         (Value::Int(one), Value::Int(other)) => checked(one.checked_mul(*other), Value::Int, INT),
         (Value::Uint(one), Value::Uint(other)) => {
@@ -90,7 +90,7 @@ fn multiply<'a>(arguments: &Arguments<'_, 'a>) -> Outcome<'a> {
     }
 }
 
-fn divide<'a>(arguments: &Arguments<'_, 'a>) -> Outcome<'a> {
+fn divide<'a>(arguments: &Arguments<'_, 'a>) -> EvalResult<'a> {
     match (arguments.get(0)?, arguments.get(1)?) {
         (Value::Int(_), Value::Int(0)) | (Value::Uint(_), Value::Uint(0)) => {
             Err(Failure::error("division by zero"))
@@ -102,7 +102,7 @@ fn divide<'a>(arguments: &Arguments<'_, 'a>) -> Outcome<'a> {
     }
 }
 
-fn modulo<'a>(arguments: &Arguments<'_, 'a>) -> Outcome<'a> {
+fn modulo<'a>(arguments: &Arguments<'_, 'a>) -> EvalResult<'a> {
     match (arguments.get(0)?, arguments.get(1)?) {
         (Value::Int(_), Value::Int(0)) | (Value::Uint(_), Value::Uint(0)) => {
             Err(Failure::error("modulus by zero"))
@@ -113,7 +113,7 @@ fn modulo<'a>(arguments: &Arguments<'_, 'a>) -> Outcome<'a> {
     }
 }
 
-fn negate<'a>(arguments: &Arguments<'_, 'a>) -> Outcome<'a> {
+fn negate<'a>(arguments: &Arguments<'_, 'a>) -> EvalResult<'a> {
     match arguments.get(0)? {
         Value::Int(value) => checked(value.checked_neg(), Value::Int, INT),
         Value::Double(value) => Ok(Value::Double(-value)),
@@ -121,14 +121,14 @@ fn negate<'a>(arguments: &Arguments<'_, 'a>) -> Outcome<'a> {
     }
 }
 
-fn not<'a>(arguments: &Arguments<'_, 'a>) -> Outcome<'a> {
+fn not<'a>(arguments: &Arguments<'_, 'a>) -> EvalResult<'a> {
     match arguments.get(0)? {
         Value::Bool(value) => Ok(Value::Bool(!value)),
         _ => Err(Failure::no_overload()),
     }
 }
 
-fn ordered<'a>(arguments: &Arguments<'_, 'a>, accepts: fn(Ordering) -> bool) -> Outcome<'a> {
+fn ordered<'a>(arguments: &Arguments<'_, 'a>, accepts: fn(Ordering) -> bool) -> EvalResult<'a> {
     match compare(arguments.get(0)?, arguments.get(1)?) {
         Some(Some(order)) => Ok(Value::Bool(accepts(order))),
         Some(None) => Err(Failure::error("NaN values cannot be ordered")),
@@ -136,7 +136,7 @@ fn ordered<'a>(arguments: &Arguments<'_, 'a>, accepts: fn(Ordering) -> bool) -> 
     }
 }
 
-fn is_in<'a>(arguments: &Arguments<'_, 'a>) -> Outcome<'a> {
+fn is_in<'a>(arguments: &Arguments<'_, 'a>) -> EvalResult<'a> {
     let value = arguments.get(0)?;
     match arguments.get(1)? {
         Value::List(list) => Ok(Value::Bool(list.iter().any(|element| equal(value, &element)))),
@@ -145,7 +145,7 @@ fn is_in<'a>(arguments: &Arguments<'_, 'a>) -> Outcome<'a> {
     }
 }
 
-fn size<'a>(arguments: &Arguments<'_, 'a>) -> Outcome<'a> {
+fn size<'a>(arguments: &Arguments<'_, 'a>) -> EvalResult<'a> {
     match arguments.get(0)? {
         value @ (Value::String(_) | Value::Bytes(_) | Value::List(_) | Value::Map(_)) => {
             Ok(Value::Int(i64::try_from(value.cost_size()).unwrap_or(i64::MAX)))
@@ -155,7 +155,7 @@ fn size<'a>(arguments: &Arguments<'_, 'a>) -> Outcome<'a> {
 }
 
 /// What `transformMap` and `transformMapEntry` build their maps with.
-fn insert<'a>(arguments: &Arguments<'_, 'a>) -> Outcome<'a> {
+fn insert<'a>(arguments: &Arguments<'_, 'a>) -> EvalResult<'a> {
     let Value::Map(map) = arguments.get(0)? else { return Err(Failure::no_overload()) };
     run::with_entries(map.clone(), &arguments.values[1..])
 }

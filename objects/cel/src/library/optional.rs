@@ -2,7 +2,7 @@
 
 use super::{Arguments, Functions};
 use crate::program::Failure;
-use crate::run::Outcome;
+use crate::run::EvalResult;
 use crate::value::Value;
 
 pub(super) const FUNCTIONS: Functions = &[
@@ -52,7 +52,7 @@ fn is_zero(value: &Value<'_>) -> bool {
 }
 
 /// The values of those that have one.
-fn unwrap<'a>(arguments: &Arguments<'_, 'a>) -> Outcome<'a> {
+fn unwrap<'a>(arguments: &Arguments<'_, 'a>) -> EvalResult<'a> {
     let mut found = Vec::new();
     for element in arguments.list(0)?.iter() {
         match element {

@@ -4,17 +4,17 @@ use std::sync::Arc;
 
 use values::quantity::Quantity;
 
-use super::extended::{Extended, outcome};
+use super::extended::{ExtensionValue, outcome};
 use super::{Arguments, Functions};
 use crate::program::Failure;
-use crate::run::Outcome;
+use crate::run::EvalResult;
 use crate::value::Value;
 
 pub(super) const FUNCTIONS: Functions = &[
     ("quantity", |a| {
         let parsed =
             Quantity::parse(a.text(0)?).map_err(|error| Failure::error(error.to_string()))?;
-        outcome(Extended::Quantity(Arc::new(parsed)))
+        outcome(ExtensionValue::Quantity(Arc::new(parsed)))
     }),
     ("isQuantity", |a| Ok(Value::Bool(Quantity::parse(a.text(0)?).is_ok()))),
     ("isInteger", |a| Ok(Value::Bool(whole(of(a, 0)?).is_some()))),
@@ -34,7 +34,7 @@ pub(super) const FUNCTIONS: Functions = &[
 
 fn of<'v>(arguments: &Arguments<'v, '_>, at: usize) -> Result<&'v Quantity, Failure> {
     match arguments.get(at)? {
-        Value::Extended(Extended::Quantity(quantity)) => Ok(quantity),
+        Value::Extended(ExtensionValue::Quantity(quantity)) => Ok(quantity),
         _ => Err(Failure::no_overload()),
     }
 }
@@ -58,7 +58,7 @@ fn approximate(quantity: &Quantity) -> f64 {
 fn combined<'a>(
     arguments: &Arguments<'_, 'a>,
     change: fn(&mut Quantity, &Quantity),
-) -> Outcome<'a> {
+) -> EvalResult<'a> {
     let mut result = of(arguments, 0)?.clone();
     match arguments.get(1)? {
         Value::Int(value) => {
@@ -67,5 +67,5 @@ fn combined<'a>(
         }
         _ => change(&mut result, of(arguments, 1)?),
     }
-    outcome(Extended::Quantity(Arc::new(result)))
+    outcome(ExtensionValue::Quantity(Arc::new(result)))
 }

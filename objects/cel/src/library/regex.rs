@@ -6,9 +6,9 @@
 use regex::{Regex, RegexBuilder};
 
 use super::{Arguments, Functions};
-use crate::plan::Node;
+use crate::plan::PlanNode;
 use crate::program::Failure;
-use crate::run::Outcome;
+use crate::run::EvalResult;
 use crate::value::Value;
 
 /// Bytes that one compiled pattern may take.
@@ -37,9 +37,9 @@ pub(super) const FUNCTIONS: Functions = &[
 ];
 
 /// The pattern of a call where it is a constant: compiled once, not for every evaluation.
-pub(crate) fn constant_pattern(function: &str, args: &[Node]) -> Option<Result<Regex, String>> {
+pub(crate) fn constant_pattern(function: &str, args: &[PlanNode]) -> Option<Result<Regex, String>> {
     match args.get(1) {
-        Some(Node::Constant(Value::String(pattern)))
+        Some(PlanNode::Constant(Value::String(pattern)))
             if matches!(function, "matches" | "find" | "findAll") =>
         {
             Some(compiled(pattern))
@@ -51,7 +51,7 @@ pub(crate) fn constant_pattern(function: &str, args: &[Node]) -> Option<Result<R
 fn with_pattern<'a>(
     arguments: &Arguments<'_, 'a>,
     run: impl Fn(&Regex) -> Value<'a>,
-) -> Outcome<'a> {
+) -> EvalResult<'a> {
     if let Some(pattern) = arguments.pattern {
         return Ok(run(pattern));
     }

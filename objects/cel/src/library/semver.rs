@@ -3,13 +3,13 @@
 use std::cmp::Ordering;
 use std::sync::Arc;
 
-use super::extended::{Extended, outcome};
+use super::extended::{ExtensionValue, outcome};
 use super::{Arguments, Functions};
 use crate::program::Failure;
 use crate::value::Value;
 
 pub(super) const FUNCTIONS: Functions = &[
-    ("semver", |a| outcome(Extended::Semver(Arc::new(parsed(a)?.map_err(Failure::error)?)))),
+    ("semver", |a| outcome(ExtensionValue::Semver(Arc::new(parsed(a)?.map_err(Failure::error)?)))),
     ("isSemver", |a| Ok(Value::Bool(parsed(a)?.is_ok()))),
     ("major", |a| Ok(number(version(a)?.numbers[0]))),
     ("minor", |a| Ok(number(version(a)?.numbers[1]))),
@@ -19,26 +19,26 @@ pub(super) const FUNCTIONS: Functions = &[
 /// A version. The build metadata has no meaning when two are compared.
 #[derive(Clone, Debug)]
 #[doc(hidden)]
-pub struct Version {
+pub struct SemanticVersion {
     numbers: [u64; 3],
     prerelease: Vec<String>,
 }
 
-impl PartialEq for Version {
+impl PartialEq for SemanticVersion {
     fn eq(&self, other: &Self) -> bool {
         self.cmp(other).is_eq()
     }
 }
 
-impl Eq for Version {}
+impl Eq for SemanticVersion {}
 
-impl PartialOrd for Version {
+impl PartialOrd for SemanticVersion {
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
         Some(self.cmp(other))
     }
 }
 
-impl Ord for Version {
+impl Ord for SemanticVersion {
     fn cmp(&self, other: &Self) -> Ordering {
         // A version comes after all its prereleases.
         let release = self.prerelease.is_empty().cmp(&other.prerelease.is_empty());
@@ -66,15 +66,15 @@ fn number<'a>(value: u64) -> Value<'a> {
     Value::Int(i64::try_from(value).unwrap_or(i64::MAX))
 }
 
-fn version<'v>(arguments: &Arguments<'v, '_>) -> Result<&'v Version, Failure> {
+fn version<'v>(arguments: &Arguments<'v, '_>) -> Result<&'v SemanticVersion, Failure> {
     match arguments.get(0)? {
-        Value::Extended(Extended::Semver(version)) => Ok(version),
+        Value::Extended(ExtensionValue::Semver(version)) => Ok(version),
         _ => Err(Failure::no_overload()),
     }
 }
 
 /// The version of the first argument; the second one allows `v1` and `1.2`.
-fn parsed(arguments: &Arguments<'_, '_>) -> Result<Result<Version, String>, Failure> {
+fn parsed(arguments: &Arguments<'_, '_>) -> Result<Result<SemanticVersion, String>, Failure> {
     let text = arguments.text(0)?;
     let lenient = match arguments.values.get(1) {
         None | Some(Value::Bool(false)) => false,
@@ -108,7 +108,7 @@ fn without_zeros(part: &str) -> String {
     }
 }
 
-pub(crate) fn parse(text: &str) -> Result<Version, String> {
+pub(crate) fn parse(text: &str) -> Result<SemanticVersion, String> {
     if text.is_empty() {
         return Err("Version string empty".to_owned());
     }
@@ -137,7 +137,7 @@ pub(crate) fn parse(text: &str) -> Result<Version, String> {
     for part in build.into_iter().flat_map(|text| text.split('.')) {
         identifier(part, "Build meta data")?;
     }
-    Ok(Version { numbers, prerelease })
+    Ok(SemanticVersion { numbers, prerelease })
 }
 
 fn plain_number(text: &str, name: &str) -> Result<u64, String> {

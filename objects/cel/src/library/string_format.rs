@@ -8,7 +8,7 @@ use values::quote::{quoted, quoted_bytes};
 
 use super::{Arguments, Functions, convert};
 use crate::program::Failure;
-use crate::run::Outcome;
+use crate::run::EvalResult;
 use crate::value::Value;
 
 pub(super) const FUNCTIONS: Functions = &[("format", format)];
@@ -64,7 +64,7 @@ pub(crate) fn clauses(text: &str) -> Result<Vec<Clause<'_>>, String> {
     Ok(clauses)
 }
 
-fn format<'a>(arguments: &Arguments<'_, 'a>) -> Outcome<'a> {
+fn format<'a>(arguments: &Arguments<'_, 'a>) -> EvalResult<'a> {
     let (text, list) = (arguments.text(0)?, arguments.list(1)?);
     let mut out = String::new();
     let mut next = 0;

@@ -2,7 +2,7 @@
 
 use super::{Arguments, Functions, lists};
 use crate::program::Failure;
-use crate::run::Outcome;
+use crate::run::EvalResult;
 use crate::value::Value;
 
 pub(super) const FUNCTIONS: Functions = &[
@@ -41,7 +41,7 @@ fn int<'a>(value: usize) -> Value<'a> {
     Value::Int(i64::try_from(value).unwrap_or(i64::MAX))
 }
 
-fn char_at<'a>(arguments: &Arguments<'_, 'a>) -> Outcome<'a> {
+fn char_at<'a>(arguments: &Arguments<'_, 'a>) -> EvalResult<'a> {
     let (text, index) = (arguments.text(0)?, arguments.int(1)?);
     match text.chars().nth(place(index)?) {
         Some(character) => Ok(Value::text(character.to_string())),
@@ -60,7 +60,7 @@ fn byte_at(text: &str, index: usize) -> usize {
     text.char_indices().nth(index).map_or(text.len(), |(at, _)| at)
 }
 
-fn index_of<'a>(arguments: &Arguments<'_, 'a>) -> Outcome<'a> {
+fn index_of<'a>(arguments: &Arguments<'_, 'a>) -> EvalResult<'a> {
     if let Value::List(list) = arguments.get(0)? {
         return lists::index_of(list, arguments.get(1)?);
     }
@@ -70,7 +70,7 @@ fn index_of<'a>(arguments: &Arguments<'_, 'a>) -> Outcome<'a> {
     Ok(found(text, text[start..].find(&**part).map(|at| start + at)))
 }
 
-fn last_index_of<'a>(arguments: &Arguments<'_, 'a>) -> Outcome<'a> {
+fn last_index_of<'a>(arguments: &Arguments<'_, 'a>) -> EvalResult<'a> {
     if let Value::List(list) = arguments.get(0)? {
         return lists::last_index_of(list, arguments.get(1)?);
     }
@@ -91,7 +91,7 @@ fn last_index_of<'a>(arguments: &Arguments<'_, 'a>) -> Outcome<'a> {
     Ok(found(text, at))
 }
 
-fn replace<'a>(arguments: &Arguments<'_, 'a>) -> Outcome<'a> {
+fn replace<'a>(arguments: &Arguments<'_, 'a>) -> EvalResult<'a> {
     let (text, old, new) = (arguments.text(0)?, arguments.text(1)?, arguments.text(2)?);
     let count = if arguments.len() == 4 { arguments.int(3)? } else { -1 };
     let replaced = match usize::try_from(count) {
@@ -101,7 +101,7 @@ fn replace<'a>(arguments: &Arguments<'_, 'a>) -> Outcome<'a> {
     Ok(Value::text(replaced))
 }
 
-fn split<'a>(arguments: &Arguments<'_, 'a>) -> Outcome<'a> {
+fn split<'a>(arguments: &Arguments<'_, 'a>) -> EvalResult<'a> {
     let (text, separator) = (arguments.text(0)?, arguments.text(1)?);
     let count = if arguments.len() == 3 { arguments.int(2)? } else { -1 };
     let count = usize::try_from(count).unwrap_or(usize::MAX);
@@ -122,7 +122,7 @@ fn split<'a>(arguments: &Arguments<'_, 'a>) -> Outcome<'a> {
     Ok(Value::list(parts))
 }
 
-fn substring<'a>(arguments: &Arguments<'_, 'a>) -> Outcome<'a> {
+fn substring<'a>(arguments: &Arguments<'_, 'a>) -> EvalResult<'a> {
     let (text, start) = (arguments.text(0)?, arguments.int(1)?);
     let length = text.chars().count();
     let end = if arguments.len() == 3 {
@@ -142,7 +142,7 @@ fn substring<'a>(arguments: &Arguments<'_, 'a>) -> Outcome<'a> {
     Ok(Value::text(&text[start..end]))
 }
 
-fn join<'a>(arguments: &Arguments<'_, 'a>) -> Outcome<'a> {
+fn join<'a>(arguments: &Arguments<'_, 'a>) -> EvalResult<'a> {
     let list = arguments.list(0)?;
     let separator = if arguments.len() == 2 { &**arguments.text(1)? } else { "" };
     let mut joined = String::new();
@@ -156,7 +156,7 @@ fn join<'a>(arguments: &Arguments<'_, 'a>) -> Outcome<'a> {
     Ok(Value::text(joined))
 }
 
-fn reverse<'a>(arguments: &Arguments<'_, 'a>) -> Outcome<'a> {
+fn reverse<'a>(arguments: &Arguments<'_, 'a>) -> EvalResult<'a> {
     match arguments.get(0)? {
         Value::List(list) => {
             let mut elements: Vec<Value<'a>> = list.iter().collect();
@@ -167,7 +167,7 @@ fn reverse<'a>(arguments: &Arguments<'_, 'a>) -> Outcome<'a> {
     }
 }
 
-fn quote<'a>(arguments: &Arguments<'_, 'a>) -> Outcome<'a> {
+fn quote<'a>(arguments: &Arguments<'_, 'a>) -> EvalResult<'a> {
     let mut quoted = String::from("\"");
     for character in arguments.text(0)?.chars() {
         match character {
@@ -188,6 +188,6 @@ fn quote<'a>(arguments: &Arguments<'_, 'a>) -> Outcome<'a> {
 }
 
 /// A key as a JSON pointer has it.
-fn escape_key<'a>(arguments: &Arguments<'_, 'a>) -> Outcome<'a> {
+fn escape_key<'a>(arguments: &Arguments<'_, 'a>) -> EvalResult<'a> {
     Ok(Value::text(arguments.text(0)?.replace('~', "~0").replace('/', "~1")))
 }

@@ -11,7 +11,7 @@ use super::convert::no_conversion;
 use super::{Arguments, Functions};
 use crate::check::types::Type;
 use crate::program::Failure;
-use crate::run::Outcome;
+use crate::run::EvalResult;
 use crate::value::{Moment, Value};
 
 const TIMESTAMP_OVERFLOW: &str = "timestamp overflow";
@@ -45,7 +45,7 @@ pub(crate) fn duration_text(nanos: i64) -> String {
     format!("{seconds}s")
 }
 
-pub(super) fn to_duration<'a>(arguments: &Arguments<'_, 'a>) -> Outcome<'a> {
+pub(super) fn to_duration<'a>(arguments: &Arguments<'_, 'a>) -> EvalResult<'a> {
     match arguments.get(0)? {
         Value::Duration(nanos) => Ok(Value::Duration(*nanos)),
         value @ Value::String(text) => {
@@ -56,7 +56,7 @@ pub(super) fn to_duration<'a>(arguments: &Arguments<'_, 'a>) -> Outcome<'a> {
     }
 }
 
-pub(super) fn to_timestamp<'a>(arguments: &Arguments<'_, 'a>) -> Outcome<'a> {
+pub(super) fn to_timestamp<'a>(arguments: &Arguments<'_, 'a>) -> EvalResult<'a> {
     let moment = match arguments.get(0)? {
         Value::Timestamp(moment) => return Ok(Value::Timestamp(*moment)),
         Value::Int(seconds) => at_second(*seconds),
@@ -135,7 +135,7 @@ pub(crate) fn moment_text(moment: &Moment) -> String {
 }
 
 /// A time that is later by this much.
-pub(super) fn moved<'a>(moment: &Moment, nanos: i128) -> Outcome<'a> {
+pub(super) fn moved<'a>(moment: &Moment, nanos: i128) -> EvalResult<'a> {
     let moved = Moment { nanos: moment.nanos + nanos, ..*moment };
     if is_in_range(&moved) {
         Ok(Value::Timestamp(moved))
@@ -183,7 +183,7 @@ fn zone_offset(text: &str) -> Result<i32, Failure> {
     Ok(hours_value * 3600 + sign * minutes * 60)
 }
 
-fn part<'a>(arguments: &Arguments<'_, 'a>, of: fn(&DateTime) -> i64) -> Outcome<'a> {
+fn part<'a>(arguments: &Arguments<'_, 'a>, of: fn(&DateTime) -> i64) -> EvalResult<'a> {
     local(arguments).map(|time| Value::Int(of(&time)))
 }
 
@@ -191,13 +191,13 @@ fn span_or_part<'a>(
     arguments: &Arguments<'_, 'a>,
     unit_nanos: i64,
     of: fn(&DateTime) -> i64,
-) -> Outcome<'a> {
+) -> EvalResult<'a> {
     match arguments.get(0)? {
         Value::Duration(nanos) => Ok(Value::Int(nanos / unit_nanos)),
         _ => part(arguments, of),
     }
 }
 
-fn milliseconds<'a>(arguments: &Arguments<'_, 'a>) -> Outcome<'a> {
+fn milliseconds<'a>(arguments: &Arguments<'_, 'a>) -> EvalResult<'a> {
     span_or_part(arguments, 1_000_000, |time| time.millisecond().into())
 }

@@ -5,15 +5,15 @@ use std::sync::Arc;
 
 use values::quote::quoted;
 
-use super::extended::{Extended, outcome};
+use super::extended::{ExtensionValue, outcome};
 use super::{Arguments, Functions};
 use crate::program::Failure;
-use crate::run::Outcome;
+use crate::run::EvalResult;
 use crate::value::{Entries, Key, Map, Text, Value};
 
 pub(super) const FUNCTIONS: Functions = &[
     ("url", |a| match parse(a.text(0)?) {
-        Ok(url) => outcome(Extended::Url(Arc::new(url))),
+        Ok(url) => outcome(ExtensionValue::Url(Arc::new(url))),
         Err(why) => {
             Err(Failure::error(format!("URL parse error during conversion from string: {why}")))
         }
@@ -50,7 +50,7 @@ impl Url {
 
 fn url<'v>(arguments: &Arguments<'v, '_>) -> Result<&'v Url, Failure> {
     match arguments.get(0)? {
-        Value::Extended(Extended::Url(url)) => Ok(url),
+        Value::Extended(ExtensionValue::Url(url)) => Ok(url),
         _ => Err(Failure::no_overload()),
     }
 }
@@ -169,7 +169,7 @@ fn unescaped(text: &str) -> Option<String> {
     Some(String::from_utf8_lossy(&bytes).into_owned())
 }
 
-fn query<'a>(arguments: &Arguments<'_, 'a>) -> Outcome<'a> {
+fn query<'a>(arguments: &Arguments<'_, 'a>) -> EvalResult<'a> {
     let mut found: BTreeMap<String, Vec<Value<'a>>> = BTreeMap::new();
     for pair in
         url(arguments)?.query.split('&').filter(|pair| !pair.is_empty() && !pair.contains(';'))

@@ -2,19 +2,19 @@
 
 use std::sync::Arc;
 
-use super::{Local, Outcome, Run};
+use super::{EvalResult, Local, Run};
 use crate::environment::VARIABLES;
-use crate::plan::{Attribute, Root, Step, StepKey};
+use crate::plan::{AccessStep, Attribute, Root, StepKey};
 use crate::program::Failure;
 use crate::value::{Value, misfit};
 
 /// What a step finds; none where an optional one finds nothing.
-type Found<'a> = Result<Option<Value<'a>>, Failure>;
+type StepResult<'a> = Result<Option<Value<'a>>, Failure>;
 
 impl<'a> Run<'a, '_> {
     /// An attribute that stands for itself: it costs one more than its steps. A choice costs what
     /// its parts do, and so does a test for presence.
-    pub(super) fn charged_attribute(&mut self, attribute: &'a Attribute) -> Outcome<'a> {
+    pub(super) fn charged_attribute(&mut self, attribute: &'a Attribute) -> EvalResult<'a> {
         let outcome = self.attribute(attribute);
         if matches!(outcome, Err(Failure::TooExpensive)) {
             return outcome;
@@ -25,7 +25,7 @@ impl<'a> Run<'a, '_> {
         outcome
     }
 
-    fn attribute(&mut self, attribute: &'a Attribute) -> Outcome<'a> {
+    fn attribute(&mut self, attribute: &'a Attribute) -> EvalResult<'a> {
         let root = match (&attribute.root, self.lookup) {
             (Root::Global(name), Some(lookup)) if name == VARIABLES => {
                 match attribute.steps.first().map(|step| &step.key) {
@@ -38,7 +38,7 @@ impl<'a> Run<'a, '_> {
         self.steps(root, attribute)
     }
 
-    fn root(&mut self, root: &'a Root) -> Outcome<'a> {
+    fn root(&mut self, root: &'a Root) -> EvalResult<'a> {
         match root {
             Root::Global(name) => {
                 let value = self.bindings.get(name);
@@ -54,7 +54,7 @@ impl<'a> Run<'a, '_> {
         }
     }
 
-    fn local(&mut self, place: usize) -> Outcome<'a> {
+    fn local(&mut self, place: usize) -> EvalResult<'a> {
         let node = match &self.locals[place] {
             Local::Known(outcome) => return outcome.clone(),
             Local::Waiting(node) => *node,
@@ -68,7 +68,7 @@ impl<'a> Run<'a, '_> {
         outcome
     }
 
-    fn steps(&mut self, root: Value<'a>, attribute: &'a Attribute) -> Outcome<'a> {
+    fn steps(&mut self, root: Value<'a>, attribute: &'a Attribute) -> EvalResult<'a> {
         let Some((last, before)) = attribute.steps.split_last() else { return Ok(root) };
         let (mut value, mut optional) = match root {
             Value::Optional(None) if attribute.test_only => return Ok(Value::Bool(false)),
@@ -100,7 +100,7 @@ impl<'a> Run<'a, '_> {
     }
 
     /// A field or an element. With `optional`, one that is missing is no error, and costs nothing.
-    fn step(&mut self, of: &Value<'a>, step: &'a Step, optional: bool) -> Found<'a> {
+    fn step(&mut self, of: &Value<'a>, step: &'a AccessStep, optional: bool) -> StepResult<'a> {
         let key = match &step.key {
             StepKey::Constant(key) => key.clone(),
             StepKey::Computed(attribute) => self.attribute(attribute)?,
@@ -119,7 +119,7 @@ impl<'a> Run<'a, '_> {
 }
 
 /// What a map has for the key, or a list at the index.
-fn taken<'a>(of: &Value<'a>, key: &Value<'a>, optional: bool) -> Found<'a> {
+fn taken<'a>(of: &Value<'a>, key: &Value<'a>, optional: bool) -> StepResult<'a> {
     let missing = |message: String| if optional { Ok(None) } else { Err(Failure::error(message)) };
     match of {
         Value::Map(map) => match map.get(key).or_else(|| map.fallback()) {

@@ -3,8 +3,8 @@
 //! *Source*: `interpreter/runtimecost.go` of cel-go, `CallCost` in `pkg/cel/library/cost.go` of
 //! k8s.io/apiserver.
 
-use super::Outcome;
-use crate::library::extended::Extended;
+use super::EvalResult;
+use crate::library::extended::ExtensionValue;
 use crate::library::format::NAMED_REGEX_SIZE;
 use crate::plan::CallNode;
 use crate::price::{by_factor, regex_cost, selector_cost, text_cost};
@@ -24,7 +24,7 @@ pub(super) fn of_equality(one: &Value<'_>, other: &Value<'_>, is_equals: bool) -
 }
 
 /// The cost of a call that is priced by its result.
-pub(super) fn of_result(call: &CallNode, outcome: &Outcome<'_>) -> u64 {
+pub(super) fn of_result(call: &CallNode, outcome: &EvalResult<'_>) -> u64 {
     let size = outcome.as_ref().map_or(1, Value::cost_size);
     if call.name == "join" { by_factor(size, 0.2) } else { size.saturating_add(1 + LIST) }
 }
@@ -72,7 +72,7 @@ pub(super) fn of_call(call: &CallNode, values: &[Value<'_>]) -> Option<u64> {
             text_cost(2 * size(0)) + text_cost(size(0)) + 1 + parse
         }
         "validate" => match values.first() {
-            Some(Value::Extended(Extended::Format(format))) => {
+            Some(Value::Extended(ExtensionValue::Format(format))) => {
                 regex_cost(size(1), format.regex_size().unwrap_or(NAMED_REGEX_SIZE))
             }
             _ => 1,

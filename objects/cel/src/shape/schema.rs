@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use serde_json::{Map, Value as Json};
 
-use super::{Field, Fit, Kind, ListKind, ObjectShape, Shape};
+use super::{Fit, ListKind, ObjectShape, Shape, ShapeField, ShapeKind};
 use crate::limits::REQUEST_BYTES_MAX;
 
 /// Bytes of a duration or a time in JSON: the longest, and the shortest of each.
@@ -48,15 +48,15 @@ fn by_type(schema: &Json, name: &str, is_resource: bool) -> Option<Shape> {
     };
     if flag(schema, "x-kubernetes-int-or-string") {
         let longest = number(schema, "maxLength").map_or(TEXT_MAX, |max| max.saturating_mul(4));
-        return simple(Kind::Any, longest, 1);
+        return simple(ShapeKind::Any, longest, 1);
     }
     let is_resource = is_resource || flag(schema, "x-kubernetes-embedded-resource");
     match schema.get("type").and_then(Json::as_str) {
         Some("array") => list(schema, name),
         Some("string") => Some(text(schema)),
-        Some("boolean") => simple(Kind::Bool, 0, 4),
-        Some("number") => simple(Kind::Double, 0, 1),
-        Some("integer") => simple(Kind::Int, 0, 1),
+        Some("boolean") => simple(ShapeKind::Bool, 0, 4),
+        Some("number") => simple(ShapeKind::Double, 0, 1),
+        Some("integer") => simple(ShapeKind::Int, 0, 1),
         Some("object") => object(schema, name, is_resource),
         // A resource without a type still has the fields of every resource.
         _ if is_resource => object(schema, name, is_resource),
@@ -78,7 +78,7 @@ fn list(schema: &Json, name: &str) -> Option<Shape> {
         _ => ListKind::Atomic,
     };
     Some(Shape {
-        kind: Kind::List(Arc::new(element), kind),
+        kind: ShapeKind::List(Arc::new(element), kind),
         elements_max,
         bytes_min: 2,
         fit: Fit::Unchecked,
@@ -88,11 +88,11 @@ fn list(schema: &Json, name: &str) -> Option<Shape> {
 fn text(schema: &Json) -> Shape {
     let length = number(schema, "maxLength");
     let (kind, elements_max, bytes_min) = match schema.get("format").and_then(Json::as_str) {
-        Some("byte") => (Kind::Bytes, length.unwrap_or(TEXT_MAX), 2),
-        Some("duration") => (Kind::Duration, TIME_BYTES_MAX, DURATION_BYTES_MIN),
-        Some("date") => (Kind::Timestamp, DATE_BYTES, DATE_BYTES),
-        Some("date-time") => (Kind::Timestamp, TIME_BYTES_MAX, TIME_BYTES_MIN),
-        _ => (Kind::String, text_max(schema, length), 2),
+        Some("byte") => (ShapeKind::Bytes, length.unwrap_or(TEXT_MAX), 2),
+        Some("duration") => (ShapeKind::Duration, TIME_BYTES_MAX, DURATION_BYTES_MIN),
+        Some("date") => (ShapeKind::Timestamp, DATE_BYTES, DATE_BYTES),
+        Some("date-time") => (ShapeKind::Timestamp, TIME_BYTES_MAX, TIME_BYTES_MIN),
+        _ => (ShapeKind::String, text_max(schema, length), 2),
     };
     Shape { kind, elements_max, bytes_min, fit: Fit::Unchecked }
 }
@@ -118,7 +118,7 @@ fn object(schema: &Json, name: &str, is_resource: bool) -> Option<Shape> {
         let most = (REQUEST_BYTES_MAX - 2) / (value.bytes_min + 6);
         let elements_max = number(schema, "maxProperties").unwrap_or(most);
         return Some(Shape {
-            kind: Kind::Map(Arc::new(value)),
+            kind: ShapeKind::Map(Arc::new(value)),
             elements_max,
             bytes_min: 2,
             fit: Fit::Unchecked,
@@ -134,12 +134,12 @@ fn object(schema: &Json, name: &str, is_resource: bool) -> Option<Shape> {
             bytes_min += json_name.len() as u64 + inner.bytes_min + 4;
         }
         if let Some(escaped) = field_name(&json_name) {
-            fields.insert(escaped, Field { json_name, shape: Arc::new(inner) });
+            fields.insert(escaped, ShapeField { json_name, shape: Arc::new(inner) });
         }
     }
     let object = ObjectShape { name: name.into(), fields };
     Some(Shape {
-        kind: Kind::Object(Arc::new(object)),
+        kind: ShapeKind::Object(Arc::new(object)),
         elements_max: 0,
         bytes_min,
         fit: Fit::Unchecked,

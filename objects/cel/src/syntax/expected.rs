@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use super::token::{Token, Word};
+use super::token::{SyntaxToken, Word};
 
 /// The words by their numbers in the grammar; messages list them in this order.
 const ORDER: [&str; 37] = [
@@ -47,10 +47,10 @@ const ORDER: [&str; 37] = [
 
 /// A set of words, one bit for each of [`ORDER`].
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Expected(u64);
+pub(crate) struct ExpectedTokens(u64);
 
 /// What an expression starts with.
-pub(crate) const PRIMARY: Expected = Expected::of(&[
+pub(crate) const PRIMARY: ExpectedTokens = ExpectedTokens::of(&[
     "'['",
     "'{'",
     "'('",
@@ -69,21 +69,21 @@ pub(crate) const PRIMARY: Expected = Expected::of(&[
 ]);
 
 /// What may follow an expression.
-pub(crate) const FOLLOWING: Expected = Expected::of(&[
+pub(crate) const FOLLOWING: ExpectedTokens = ExpectedTokens::of(&[
     "<EOF>", "'['", "']'", "'}'", "')'", "'.'", "','", "'-'", "'?'", "':'", "'||'", "'&&'", "'=='",
     "'!='", "'<'", "'<='", "'>'", "'>='", "'in'", "'+'", "'*'", "'/'", "'%'",
 ]);
 
-impl Expected {
-    pub(crate) fn one(word: &'static str) -> Expected {
-        Expected::of(&[word])
+impl ExpectedTokens {
+    pub(crate) fn one(word: &'static str) -> ExpectedTokens {
+        ExpectedTokens::of(&[word])
     }
 
-    pub(crate) fn and(self, words: &[&'static str]) -> Expected {
-        Expected(self.0 | Expected::of(words).0)
+    pub(crate) fn and(self, words: &[&'static str]) -> ExpectedTokens {
+        ExpectedTokens(self.0 | ExpectedTokens::of(words).0)
     }
 
-    pub(crate) const fn of(words: &[&'static str]) -> Expected {
+    pub(crate) const fn of(words: &[&'static str]) -> ExpectedTokens {
         let mut bits = 0;
         let mut word = 0;
         while word < words.len() {
@@ -96,7 +96,7 @@ impl Expected {
             }
             word += 1;
         }
-        Expected(bits)
+        ExpectedTokens(bits)
     }
 
     fn words(self) -> impl Iterator<Item = &'static str> {
@@ -104,7 +104,7 @@ impl Expected {
     }
 
     /// Whether the token is one of them.
-    pub(crate) fn accepts(self, token: Token<'_>) -> bool {
+    pub(crate) fn accepts(self, token: SyntaxToken<'_>) -> bool {
         self.words().any(|word| match token.word {
             Word::Sign => {
                 word.strip_prefix('\'').and_then(|w| w.strip_suffix('\'')) == Some(token.text)
@@ -121,7 +121,7 @@ impl Expected {
     }
 }
 
-impl fmt::Display for Expected {
+impl fmt::Display for ExpectedTokens {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let words: Vec<&str> = self.words().collect();
         match words.as_slice() {

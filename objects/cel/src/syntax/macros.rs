@@ -4,12 +4,14 @@
 //! places follow from the trees that these make, so the trees are the same.
 
 use super::parser::Parser;
-use super::tree::{ACCUMULATOR, Call, Comprehension, Element, Expr, ExprKind, Id, Literal, Select};
+use super::tree::{
+    ACCUMULATOR, CallExpr, Comprehension, Element, Expr, ExprKind, Id, Literal, Select,
+};
 
 const OVERWRITES: &str = "iteration variable overwrites accumulator variable";
 
 /// What a call was before the expansion that did not happen.
-type Unchanged = (Option<Expr>, Vec<Expr>);
+type UnexpandedCall = (Option<Expr>, Vec<Expr>);
 
 /// Which loop a macro writes.
 #[derive(Clone, Copy, PartialEq)]
@@ -34,7 +36,7 @@ pub(super) fn expand(
     function: &str,
     target: Option<Expr>,
     args: Vec<Expr>,
-) -> Result<Expr, Unchanged> {
+) -> Result<Expr, UnexpandedCall> {
     let mut builder = Builder { place: parser.places[id as usize], parser };
     let Some(target) = target else {
         return if function == "has" && args.len() == 1 {
@@ -86,7 +88,7 @@ impl Builder<'_, '_> {
     }
 
     fn call(&mut self, function: &str, args: Vec<Expr>) -> Expr {
-        self.node(ExprKind::Call(Box::new(Call {
+        self.node(ExprKind::Call(Box::new(CallExpr {
             function: function.to_owned(),
             target: None,
             args,
@@ -94,7 +96,8 @@ impl Builder<'_, '_> {
     }
 
     fn method(&mut self, function: &str, target: Expr) -> Expr {
-        let call = Call { function: function.to_owned(), target: Some(target), args: Vec::new() };
+        let call =
+            CallExpr { function: function.to_owned(), target: Some(target), args: Vec::new() };
         self.node(ExprKind::Call(Box::new(call)))
     }
 
@@ -235,7 +238,7 @@ impl Builder<'_, '_> {
         }
         let input = self.ident(INPUT);
         let keys = self.fold(Loop::List, 1, input, args);
-        let sorted = Call {
+        let sorted = CallExpr {
             function: "@sortByAssociatedKeys".to_owned(),
             target: Some(self.ident(INPUT)),
             args: vec![keys],

@@ -1,13 +1,13 @@
 //! The operators: how close they bind, and how long chains of them become trees.
 
-use super::token::{Token, Word};
-use super::tree::{Call, Expr, ExprKind, Id};
+use super::token::{SyntaxToken, Word};
+use super::tree::{CallExpr, Expr, ExprKind, Id};
 
 /// `||` and `&&` bind at most so close.
 pub(super) const LOGIC: u8 = 2;
 
 /// The function of an operator, and how close it binds.
-pub(super) fn operator(token: Token<'_>) -> Option<(&'static str, u8)> {
+pub(super) fn operator(token: SyntaxToken<'_>) -> Option<(&'static str, u8)> {
     if token.word != Word::Sign {
         return None;
     }
@@ -38,7 +38,7 @@ pub(super) fn balanced(function: &str, ids: &[Id], terms: &mut impl Iterator<Ite
     let middle = ids.len() / 2;
     let left = balanced(function, &ids[..middle], terms);
     let right = balanced(function, &ids[middle + 1..], terms);
-    let call = Call { function: function.to_owned(), target: None, args: vec![left, right] };
+    let call = CallExpr { function: function.to_owned(), target: None, args: vec![left, right] };
     Expr { id: ids[middle], kind: ExprKind::Call(Box::new(call)) }
 }
 

@@ -4,24 +4,26 @@
 //! the messages are the same; until a word fits again it reports nothing more. Recursion is bounded
 //! by [`limits::NESTING_MAX`].
 
-use super::expected::{Expected, FOLLOWING, PRIMARY};
+use super::expected::{ExpectedTokens, FOLLOWING, PRIMARY};
 use super::operators::{LOGIC, balanced, is_reserved, operator};
-use super::source::{CompileError, Problem, Source};
-use super::token::{Token, Word, tokens};
-use super::tree::{Call, Element, Entry, Expr, ExprKind, Id, Literal, Select, Struct, StructField};
+use super::source::{CompileError, Problem, SourceText};
+use super::token::{SyntaxToken, Word, tokens};
+use super::tree::{
+    CallExpr, Element, Expr, ExprKind, Id, Literal, MapEntry, Select, Struct, StructField,
+};
 use super::{literal, macros};
 use crate::limits;
 
 /// A parsed expression with the places of its nodes.
 #[derive(Clone, Debug)]
-pub(crate) struct Parsed {
+pub(crate) struct ParsedExpression {
     pub(crate) root: Expr,
-    pub(crate) source: Source,
+    pub(crate) source: SourceText,
     /// By node id, the code points before it.
     pub(crate) places: Vec<u32>,
 }
 
-impl Parsed {
+impl ParsedExpression {
     /// A problem at a node.
     pub(crate) fn problem(&self, id: Id, message: impl Into<String>) -> Problem {
         self.source.problem(self.places[id as usize], message)
@@ -35,8 +37,8 @@ pub(crate) struct Stop;
 pub(super) type Parse<T> = Result<T, Stop>;
 
 pub(crate) struct Parser<'s> {
-    source: &'s Source,
-    tokens: Vec<Token<'s>>,
+    source: &'s SourceText,
+    tokens: Vec<SyntaxToken<'s>>,
     at: usize,
     /// How many expressions are around this place.
     depth: usize,
@@ -49,14 +51,14 @@ pub(crate) struct Parser<'s> {
 }
 
 /// Parses an expression and expands its macros, `cel.bind` among them where `binds` says so.
-pub(crate) fn parse(text: &str, binds: bool) -> Result<Parsed, CompileError> {
-    let source = Source::new(text);
+pub(crate) fn parse(text: &str, binds: bool) -> Result<ParsedExpression, CompileError> {
+    let source = SourceText::new(text);
     let length = text.chars().count();
     if length > limits::EXPRESSION_LENGTH_MAX {
         let limit = limits::EXPRESSION_LENGTH_MAX;
         let message =
             format!("expression code point size exceeds limit: size: {length}, limit {limit}");
-        return Err(source.error(vec![Source::problem_without_place(message)]));
+        return Err(source.error(vec![SourceText::problem_without_place(message)]));
     }
     let mut problems = Vec::new();
     let tokens = tokens(&source, &mut problems);
@@ -66,7 +68,7 @@ pub(crate) fn parse(text: &str, binds: bool) -> Result<Parsed, CompileError> {
     let root = parser.whole();
     let (places, problems) = (parser.places, parser.problems);
     match root {
-        Ok(root) if problems.is_empty() => Ok(Parsed { root, source, places }),
+        Ok(root) if problems.is_empty() => Ok(ParsedExpression { root, source, places }),
         _ => Err(source.error(problems)),
     }
 }
@@ -75,7 +77,7 @@ impl<'s> Parser<'s> {
     fn whole(&mut self) -> Parse<Expr> {
         let root = self.expr()?;
         if self.peek().word != Word::End {
-            self.unexpected(Expected::one("<EOF>"));
+            self.unexpected(ExpectedTokens::one("<EOF>"));
         }
         if root.is_deeper_than(limits::TREE_DEPTH_MAX) {
             return Err(self.too_deep("max recursion depth exceeded".to_owned()));
@@ -83,33 +85,33 @@ impl<'s> Parser<'s> {
         Ok(root)
     }
 
-    fn peek(&self) -> Token<'s> {
+    fn peek(&self) -> SyntaxToken<'s> {
         self.tokens[self.at]
     }
 
-    fn after(&self) -> Token<'s> {
+    fn after(&self) -> SyntaxToken<'s> {
         self.tokens[(self.at + 1).min(self.tokens.len() - 1)]
     }
 
     /// The word here, which fits.
-    fn next(&mut self) -> Token<'s> {
+    fn next(&mut self) -> SyntaxToken<'s> {
         self.recovers = false;
         self.skip()
     }
 
-    fn skip(&mut self) -> Token<'s> {
+    fn skip(&mut self) -> SyntaxToken<'s> {
         let token = self.peek();
         self.at = (self.at + 1).min(self.tokens.len() - 1);
         token
     }
 
-    fn skip_to(&mut self, expected: Expected) {
+    fn skip_to(&mut self, expected: ExpectedTokens) {
         while self.peek().word != Word::End && !expected.accepts(self.peek()) {
             self.skip();
         }
     }
 
-    fn accept(&mut self, sign: &str) -> Option<Token<'s>> {
+    fn accept(&mut self, sign: &str) -> Option<SyntaxToken<'s>> {
         self.peek().is(sign).then(|| self.next())
     }
 
@@ -119,13 +121,13 @@ impl<'s> Parser<'s> {
         &mut self,
         sign: &'static str,
         name: &'static str,
-        then: Expected,
-    ) -> Option<Token<'s>> {
+        then: ExpectedTokens,
+    ) -> Option<SyntaxToken<'s>> {
         let token = self.peek();
         if token.is(sign) {
             return Some(self.next());
         }
-        let expected = Expected::one(name);
+        let expected = ExpectedTokens::one(name);
         if !expected.accepts(self.after()) && then.accepts(token) {
             self.complain(token, format!("missing {name} at '{}'", token.text));
             return Some(token);
@@ -142,7 +144,7 @@ impl<'s> Parser<'s> {
     fn close(&mut self, sign: &'static str, name: &'static str) {
         let after_comma = self.at > 0 && self.tokens[self.at - 1].is(",");
         let comma: &[&str] = if after_comma { &[] } else { &["','"] };
-        let expected = Expected::one(name).and(comma);
+        let expected = ExpectedTokens::one(name).and(comma);
         if self.accept(sign).is_none() {
             if self.unexpected(expected) {
                 self.next();
@@ -153,7 +155,7 @@ impl<'s> Parser<'s> {
     }
 
     /// Notes that the word here is wrong. It is passed over where the one after it would do: true.
-    fn unexpected(&mut self, expected: Expected) -> bool {
+    fn unexpected(&mut self, expected: ExpectedTokens) -> bool {
         let (token, after) = (self.peek(), self.after());
         let passes = token.word != Word::End && expected.accepts(after);
         let fault = if passes { "extraneous" } else { "mismatched" };
@@ -165,7 +167,7 @@ impl<'s> Parser<'s> {
     }
 
     /// Notes a mistake, unless it follows from one that is noted.
-    fn complain(&mut self, token: Token<'s>, message: String) {
+    fn complain(&mut self, token: SyntaxToken<'s>, message: String) {
         if !self.recovers {
             let message = format!("Syntax error: {message}");
             self.problems.push(self.source.problem(token.offset, message));
@@ -181,7 +183,7 @@ impl<'s> Parser<'s> {
     }
 
     fn too_deep(&mut self, message: String) -> Stop {
-        self.problems.push(Source::problem_without_place(message));
+        self.problems.push(SourceText::problem_without_place(message));
         Stop
     }
 
@@ -292,7 +294,7 @@ impl<'s> Parser<'s> {
         }
     }
 
-    fn field_or_method(&mut self, target: Expr, dot: Token<'s>) -> Parse<Expr> {
+    fn field_or_method(&mut self, target: Expr, dot: SyntaxToken<'s>) -> Parse<Expr> {
         let optional = self.accept("?").is_some();
         let name = self.peek();
         if !matches!(name.word, Word::Identifier | Word::Escaped) {
@@ -301,7 +303,7 @@ impl<'s> Parser<'s> {
         }
         self.next();
         let is_method = name.word == Word::Identifier;
-        let name = Token { text: name.text.trim_matches('`'), ..name };
+        let name = SyntaxToken { text: name.text.trim_matches('`'), ..name };
         if optional {
             let id = self.id(dot.offset);
             let field = ExprKind::Literal(Literal::String(name.text.to_owned()));
@@ -317,7 +319,7 @@ impl<'s> Parser<'s> {
         Ok(self.node(dot.offset, ExprKind::Select(Box::new(select))))
     }
 
-    fn no_field_name(&mut self, dot: Token<'s>, name: Token<'s>) {
+    fn no_field_name(&mut self, dot: SyntaxToken<'s>, name: SyntaxToken<'s>) {
         let text = if name.word == Word::End { "" } else { name.text };
         let message = if matches!(text, "true" | "false" | "null") {
             format!("mismatched input '{text}' expecting IDENTIFIER")
@@ -328,7 +330,7 @@ impl<'s> Parser<'s> {
         self.skip_to(FOLLOWING);
     }
 
-    fn index(&mut self, target: Expr, open: Token<'s>) -> Parse<Expr> {
+    fn index(&mut self, target: Expr, open: SyntaxToken<'s>) -> Parse<Expr> {
         let id = self.id(open.offset);
         let function = if self.accept("?").is_some() { "_[?_]" } else { "_[_]" };
         self.start(&["'?'"]);
@@ -389,7 +391,7 @@ impl<'s> Parser<'s> {
     }
 
     /// A number with its minus; nothing else may have a sign after another one.
-    fn negative(&mut self, sign: Token<'s>) -> Expr {
+    fn negative(&mut self, sign: SyntaxToken<'s>) -> Expr {
         let number = self.peek();
         if sign.is("-") && matches!(number.word, Word::Int | Word::Float) {
             self.next();
@@ -401,7 +403,7 @@ impl<'s> Parser<'s> {
     }
 
     /// A number or a quoted text; `start` is the minus where there is one.
-    fn constant(&mut self, start: Token<'s>, token: Token<'s>, negative: bool) -> Expr {
+    fn constant(&mut self, start: SyntaxToken<'s>, token: SyntaxToken<'s>, negative: bool) -> Expr {
         let text = token.text;
         let value = match token.word {
             Word::Int => {
@@ -421,7 +423,7 @@ impl<'s> Parser<'s> {
         }
     }
 
-    fn rooted_name(&mut self, dot: Token<'s>) -> Parse<Expr> {
+    fn rooted_name(&mut self, dot: SyntaxToken<'s>) -> Parse<Expr> {
         if self.peek().word != Word::Identifier {
             let name = self.peek();
             self.no_field_name(dot, name);
@@ -432,7 +434,7 @@ impl<'s> Parser<'s> {
     }
 
     /// A variable, a function call or an object with its type's name.
-    fn name(&mut self, name: Token<'s>, dot: Option<Token<'s>>) -> Parse<Expr> {
+    fn name(&mut self, name: SyntaxToken<'s>, dot: Option<SyntaxToken<'s>>) -> Parse<Expr> {
         if let Some(open) = self.object_brace() {
             return self.object(name, dot, open);
         }
@@ -463,7 +465,12 @@ impl<'s> Parser<'s> {
         self.tokens[at].is("{").then_some(at)
     }
 
-    fn object(&mut self, name: Token<'s>, dot: Option<Token<'s>>, open: usize) -> Parse<Expr> {
+    fn object(
+        &mut self,
+        name: SyntaxToken<'s>,
+        dot: Option<SyntaxToken<'s>>,
+        open: usize,
+    ) -> Parse<Expr> {
         let mut full = format!("{}{}", if dot.is_some() { "." } else { "" }, name.text);
         while self.at < open {
             full.push_str(self.next().text);
@@ -473,8 +480,9 @@ impl<'s> Parser<'s> {
         let mut fields = Vec::new();
         while !self.peek().is("}") {
             let optional = self.accept("?").is_some();
-            let is_name = |token: Token<'_>| matches!(token.word, Word::Identifier | Word::Escaped);
-            let names = Expected::of(&["'}'", "','", "'?'", "IDENTIFIER", "ESC_IDENTIFIER"]);
+            let is_name =
+                |token: SyntaxToken<'_>| matches!(token.word, Word::Identifier | Word::Escaped);
+            let names = ExpectedTokens::of(&["'}'", "','", "'?'", "IDENTIFIER", "ESC_IDENTIFIER"]);
             if !is_name(self.peek()) {
                 self.unexpected(names);
             }
@@ -494,7 +502,7 @@ impl<'s> Parser<'s> {
         Ok(Expr { id, kind: ExprKind::Struct(Box::new(Struct { name: full, fields })) })
     }
 
-    fn list(&mut self, open: Token<'s>) -> Parse<Expr> {
+    fn list(&mut self, open: SyntaxToken<'s>) -> Parse<Expr> {
         let id = self.id(open.offset);
         let mut elements = Vec::new();
         if self.accept(",").is_none() {
@@ -511,7 +519,7 @@ impl<'s> Parser<'s> {
         Ok(Expr { id, kind: ExprKind::List(elements) })
     }
 
-    fn map(&mut self, open: Token<'s>) -> Parse<Expr> {
+    fn map(&mut self, open: SyntaxToken<'s>) -> Parse<Expr> {
         let id = self.id(open.offset);
         let mut entries = Vec::new();
         if self.accept(",").is_none() {
@@ -522,7 +530,7 @@ impl<'s> Parser<'s> {
                 if self.expect(":", "':'", PRIMARY).is_none() {
                     break;
                 }
-                entries.push(Entry { key, value: self.expr()?, optional });
+                entries.push(MapEntry { key, value: self.expr()?, optional });
                 if self.is_last_element() {
                     break;
                 }
@@ -537,7 +545,7 @@ impl<'s> Parser<'s> {
         match macros::expand(self, id, function, target, args) {
             Ok(expanded) => expanded,
             Err((target, args)) => {
-                let call = Call { function: function.to_owned(), target, args };
+                let call = CallExpr { function: function.to_owned(), target, args };
                 Expr { id, kind: ExprKind::Call(Box::new(call)) }
             }
         }

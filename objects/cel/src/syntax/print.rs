@@ -4,7 +4,7 @@
 
 use std::fmt::Write as _;
 
-use super::tree::{Call, Expr, ExprKind, Literal};
+use super::tree::{CallExpr, Expr, ExprKind, Literal};
 
 /// Writes an expression without comprehensions; none where it has one, as only macros make those.
 pub(crate) fn print(expr: &Expr) -> Option<String> {
@@ -62,7 +62,7 @@ fn write(expr: &Expr, out: &mut String) -> Option<()> {
     Some(())
 }
 
-fn write_call(call: &Call, out: &mut String) -> Option<()> {
+fn write_call(call: &CallExpr, out: &mut String) -> Option<()> {
     let operator = call.function.trim_matches('_');
     match (call.function.as_str(), call.args.as_slice()) {
         ("_[_]" | "_[?_]", [target, index]) => {

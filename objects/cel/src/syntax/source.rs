@@ -11,7 +11,7 @@ const SHOWN_PROBLEMS_MAX: usize = 100;
 
 /// The text of one expression.
 #[derive(Clone, Debug)]
-pub(crate) struct Source {
+pub(crate) struct SourceText {
     text: String,
 }
 
@@ -49,9 +49,9 @@ impl std::fmt::Display for CompileError {
 
 impl std::error::Error for CompileError {}
 
-impl Source {
-    pub(crate) fn new(text: &str) -> Source {
-        Source { text: text.to_owned() }
+impl SourceText {
+    pub(crate) fn new(text: &str) -> SourceText {
+        SourceText { text: text.to_owned() }
     }
 
     pub(crate) fn text(&self) -> &str {

@@ -3,7 +3,7 @@
 //! Invariant: every character of the source is in a token, in white space, in a comment, or
 //! reported as one that nothing starts with.
 
-use super::source::{Problem, Source};
+use super::source::{Problem, SourceText};
 
 /// What kind of word a token is. Names are those that cel-go's messages show.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,14 +23,14 @@ pub(crate) enum Word {
 
 /// A word with its place.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Token<'s> {
+pub(crate) struct SyntaxToken<'s> {
     pub(crate) word: Word,
     pub(crate) text: &'s str,
     /// Code points before it.
     pub(crate) offset: u32,
 }
 
-impl Token<'_> {
+impl SyntaxToken<'_> {
     /// Whether this is the operator, bracket or keyword `sign`.
     pub(crate) fn is(&self, sign: &str) -> bool {
         self.word == Word::Sign && self.text == sign
@@ -43,20 +43,23 @@ const SIGNS: [&str; 25] = [
 ];
 
 /// Splits the source into tokens, the last of them [`Word::End`], and notes what is no token.
-pub(crate) fn tokens<'s>(source: &'s Source, problems: &mut Vec<Problem>) -> Vec<Token<'s>> {
+pub(crate) fn tokens<'s>(
+    source: &'s SourceText,
+    problems: &mut Vec<Problem>,
+) -> Vec<SyntaxToken<'s>> {
     let mut lexer = Lexer { rest: source.text(), offset: 0 };
     let mut tokens = Vec::new();
     loop {
         lexer.skip_blanks();
         if lexer.rest.is_empty() {
-            tokens.push(Token { word: Word::End, text: "<EOF>", offset: lexer.offset });
+            tokens.push(SyntaxToken { word: Word::End, text: "<EOF>", offset: lexer.offset });
             return tokens;
         }
         let offset = lexer.offset;
         match lexer.word() {
             Ok((word, bytes)) => {
                 let text = lexer.take(bytes);
-                tokens.push(Token { word, text, offset });
+                tokens.push(SyntaxToken { word, text, offset });
             }
             Err(bytes) => {
                 let text = lexer.take(bytes);

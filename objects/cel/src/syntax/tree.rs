@@ -22,9 +22,9 @@ pub(crate) enum ExprKind {
     Literal(Literal),
     Ident(String),
     Select(Box<Select>),
-    Call(Box<Call>),
+    Call(Box<CallExpr>),
     List(Vec<Element>),
-    Map(Vec<Entry>),
+    Map(Vec<MapEntry>),
     Struct(Box<Struct>),
     Comprehension(Box<Comprehension>),
 }
@@ -51,7 +51,7 @@ pub(crate) struct Select {
 
 /// A function or an operator with its arguments; a method has a target.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Call {
+pub(crate) struct CallExpr {
     pub(crate) function: String,
     pub(crate) target: Option<Expr>,
     pub(crate) args: Vec<Expr>,
@@ -66,7 +66,7 @@ pub(crate) struct Element {
 
 /// An entry of a map.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Entry {
+pub(crate) struct MapEntry {
     pub(crate) key: Expr,
     pub(crate) value: Expr,
     pub(crate) optional: bool,

@@ -7,7 +7,7 @@ use super::list::JsonList;
 use super::map::{FieldShapes, JsonMap};
 use super::{List, Map, Text, Value};
 use crate::library::time;
-use crate::shape::{ANY, Fit, Kind, ListKind, Shape};
+use crate::shape::{ANY, Fit, ListKind, Shape, ShapeKind};
 
 const ATOMIC: &ListKind = &ListKind::Atomic;
 
@@ -18,18 +18,18 @@ pub(crate) fn read<'a>(json: &'a Json, shape: &'a Shape) -> Value<'a> {
         (Json::Null, _) => Value::Null,
         (Json::Bool(value), _) => Value::Bool(*value),
         (Json::Number(number), kind) => number_value(number, kind),
-        (Json::String(text), Kind::Bytes) => {
+        (Json::String(text), ShapeKind::Bytes) => {
             let bytes = base64::engine::general_purpose::STANDARD.decode(text);
             bytes.map_or_else(|_| borrowed(text), |bytes| Value::Bytes(bytes.into()))
         }
-        (Json::String(text), Kind::Duration) => {
+        (Json::String(text), ShapeKind::Duration) => {
             time::parse_duration(text).map_or_else(|| borrowed(text), Value::Duration)
         }
-        (Json::String(text), Kind::Timestamp) => {
+        (Json::String(text), ShapeKind::Timestamp) => {
             time::parse_date_or_moment(text).map_or_else(|| borrowed(text), Value::Timestamp)
         }
         (Json::String(text), _) => borrowed(text),
-        (Json::Array(elements), Kind::List(shape, kind)) => {
+        (Json::Array(elements), ShapeKind::List(shape, kind)) => {
             Value::List(List::Json(JsonList { elements, shape, kind }))
         }
         (Json::Array(elements), _) => {
@@ -37,8 +37,8 @@ pub(crate) fn read<'a>(json: &'a Json, shape: &'a Shape) -> Value<'a> {
         }
         (Json::Object(fields), kind) => {
             let shape = match kind {
-                Kind::Map(inner) => FieldShapes::Same(inner),
-                Kind::Object(object) => FieldShapes::Named(object),
+                ShapeKind::Map(inner) => FieldShapes::Same(inner),
+                ShapeKind::Object(object) => FieldShapes::Named(object),
                 _ => FieldShapes::Same(&ANY),
             };
             Value::Map(Map::Json(JsonMap { fields, shape }))
@@ -64,20 +64,22 @@ pub(crate) fn misfit(of: &Value<'_>, key: &Value<'_>, found: &Value<'_>) -> Opti
         _ if shape.fit == Fit::Unchecked => return None,
         (_, Value::Null) if shape.fit == Fit::Nullable => return None,
         (_, Value::Null) => "got null for schema with nullable=false".to_owned(),
-        (Kind::Any | Kind::Int, Value::Int(_))
-        | (Kind::Any | Kind::String, Value::String(_))
-        | (Kind::Bool, Value::Bool(_))
-        | (Kind::Double, Value::Double(_))
-        | (Kind::List(..), Value::List(_))
-        | (Kind::Map(_) | Kind::Object(_), Value::Map(_))
-        | (Kind::Bytes | Kind::Duration | Kind::Timestamp, _) => return None,
-        (Kind::Any, _) => "expected XIntOrString value to be either a string or integer".to_owned(),
-        (Kind::List(..), _) => of_schema("an array", "array"),
-        (Kind::Map(_) | Kind::Object(_), _) => of_schema("a map", "object"),
-        (Kind::String, _) => expected("string"),
-        (Kind::Int, _) => expected("int"),
-        (Kind::Double, _) => expected("float"),
-        (Kind::Bool, _) => expected("bool"),
+        (ShapeKind::Any | ShapeKind::Int, Value::Int(_))
+        | (ShapeKind::Any | ShapeKind::String, Value::String(_))
+        | (ShapeKind::Bool, Value::Bool(_))
+        | (ShapeKind::Double, Value::Double(_))
+        | (ShapeKind::List(..), Value::List(_))
+        | (ShapeKind::Map(_) | ShapeKind::Object(_), Value::Map(_))
+        | (ShapeKind::Bytes | ShapeKind::Duration | ShapeKind::Timestamp, _) => return None,
+        (ShapeKind::Any, _) => {
+            "expected XIntOrString value to be either a string or integer".to_owned()
+        }
+        (ShapeKind::List(..), _) => of_schema("an array", "array"),
+        (ShapeKind::Map(_) | ShapeKind::Object(_), _) => of_schema("a map", "object"),
+        (ShapeKind::String, _) => expected("string"),
+        (ShapeKind::Int, _) => expected("int"),
+        (ShapeKind::Double, _) => expected("float"),
+        (ShapeKind::Bool, _) => expected("bool"),
     })
 }
 
@@ -96,14 +98,14 @@ fn borrowed(text: &str) -> Value<'_> {
     Value::String(Text::Borrowed(text))
 }
 
-fn number_value<'a>(number: &serde_json::Number, kind: &Kind) -> Value<'a> {
+fn number_value<'a>(number: &serde_json::Number, kind: &ShapeKind) -> Value<'a> {
     let double = number.as_f64().unwrap_or_default();
-    if *kind == Kind::Double {
+    if *kind == ShapeKind::Double {
         return Value::Double(double);
     }
     match number.as_i64() {
         Some(whole) => Value::Int(whole),
-        None if *kind == Kind::Int && double.fract() == 0.0 && double.abs() < 9e18 => {
+        None if *kind == ShapeKind::Int && double.fract() == 0.0 && double.abs() < 9e18 => {
             Value::Int(double as i64)
         }
         None => Value::Double(double),

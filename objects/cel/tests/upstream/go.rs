@@ -15,7 +15,7 @@ pub(crate) enum Go {
 pub(crate) fn rows(source: &str, start: &str) -> Vec<Go> {
     let at = source.find(start).expect("the function is there");
     let table = source[at..].find("}{\n").expect("a table follows") + at + 1;
-    let mut reader = Reader { rest: &source[table..] };
+    let mut reader = GoReader { rest: &source[table..] };
     reader.composite().elements()
 }
 
@@ -117,11 +117,11 @@ pub(crate) fn number(value: &Go) -> Option<(f64, Option<i128>)> {
     }
 }
 
-struct Reader<'s> {
+struct GoReader<'s> {
     rest: &'s str,
 }
 
-impl Reader<'_> {
+impl GoReader<'_> {
     fn blanks(&mut self) {
         loop {
             self.rest = self.rest.trim_start();

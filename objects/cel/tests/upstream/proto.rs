@@ -2,24 +2,24 @@
 
 /// A field's value.
 #[derive(Clone, Debug)]
-pub(crate) enum Field {
+pub(crate) enum ProtoField {
     Word(String),
     Text(Vec<u8>),
     Message(Message),
 }
 
 /// The fields of a message in their order.
-pub(crate) type Message = Vec<(String, Field)>;
+pub(crate) type Message = Vec<(String, ProtoField)>;
 
 /// All tests of a file.
 pub(crate) fn tests(source: &str) -> Vec<Message> {
-    let file = Reader { rest: source }.message();
+    let file = ProtoReader { rest: source }.message();
     let sections = file.into_iter().filter_map(|(name, field)| match field {
-        Field::Message(section) if name == "section" => Some(section),
+        ProtoField::Message(section) if name == "section" => Some(section),
         _ => None,
     });
     let tests = sections.flatten().filter_map(|(name, field)| match field {
-        Field::Message(test) if name == "test" => Some(test),
+        ProtoField::Message(test) if name == "test" => Some(test),
         _ => None,
     });
     tests.collect()
@@ -30,14 +30,14 @@ pub(crate) fn tests(source: &str) -> Vec<Message> {
 pub(crate) fn expectation(test: &Message) -> Option<(String, Option<String>)> {
     let known = ["name", "description", "expr", "value", "eval_error"];
     let expression = match get(test, "expr")? {
-        Field::Text(text) => String::from_utf8(text.clone()).ok()?,
+        ProtoField::Text(text) => String::from_utf8(text.clone()).ok()?,
         _ => return None,
     };
     if test.iter().any(|(name, _)| !known.contains(&name.as_str())) || of_other_parts(&expression) {
         return None;
     }
     match (get(test, "value"), get(test, "eval_error")) {
-        (Some(Field::Message(value)), _) => Some((expression, Some(literal(value)?))),
+        (Some(ProtoField::Message(value)), _) => Some((expression, Some(literal(value)?))),
         (_, Some(_)) => Some((expression, None)),
         // What has no value given must be true.
         _ => Some((expression, Some("true".to_owned()))),
@@ -52,7 +52,7 @@ fn of_other_parts(expression: &str) -> bool {
     newer.iter().chain(&others).any(|part| expression.contains(part))
 }
 
-fn get<'m>(message: &'m Message, name: &str) -> Option<&'m Field> {
+fn get<'m>(message: &'m Message, name: &str) -> Option<&'m ProtoField> {
     message.iter().find(|(known, _)| known == name).map(|(_, field)| field)
 }
 
@@ -60,32 +60,32 @@ fn get<'m>(message: &'m Message, name: &str) -> Option<&'m Field> {
 fn literal(value: &Message) -> Option<String> {
     let (kind, field) = value.first()?;
     Some(match (kind.as_str(), field) {
-        ("bool_value" | "int64_value", Field::Word(word)) => word.clone(),
+        ("bool_value" | "int64_value", ProtoField::Word(word)) => word.clone(),
         ("null_value", _) => "null".to_owned(),
-        ("uint64_value", Field::Word(word)) => format!("{word}u"),
-        ("double_value", Field::Word(word)) if !word.contains(['n', 'i']) => {
+        ("uint64_value", ProtoField::Word(word)) => format!("{word}u"),
+        ("double_value", ProtoField::Word(word)) if !word.contains(['n', 'i']) => {
             format!("double('{word}')")
         }
-        ("string_value", Field::Text(text)) => {
+        ("string_value", ProtoField::Text(text)) => {
             let text = std::str::from_utf8(text).ok()?;
             let escaped = text.chars().map(|c| format!("\\U{:08x}", u32::from(c)));
             format!("'{}'", escaped.collect::<String>())
         }
-        ("bytes_value", Field::Text(text)) => {
+        ("bytes_value", ProtoField::Text(text)) => {
             format!("b'{}'", text.iter().map(|byte| format!("\\x{byte:02x}")).collect::<String>())
         }
-        ("type_value", Field::Text(text)) => String::from_utf8(text.clone()).ok()?,
-        ("list_value", Field::Message(list)) => {
+        ("type_value", ProtoField::Text(text)) => String::from_utf8(text.clone()).ok()?,
+        ("list_value", ProtoField::Message(list)) => {
             let elements = list.iter().map(|(_, element)| match element {
-                Field::Message(element) => Some(format!("dyn({})", literal(element)?)),
+                ProtoField::Message(element) => Some(format!("dyn({})", literal(element)?)),
                 _ => None,
             });
             format!("[{}]", elements.collect::<Option<Vec<String>>>()?.join(", "))
         }
-        ("map_value", Field::Message(map)) => {
+        ("map_value", ProtoField::Message(map)) => {
             let entries = map.iter().map(|(_, entry)| {
-                let Field::Message(entry) = entry else { return None };
-                let (Field::Message(key), Field::Message(value)) =
+                let ProtoField::Message(entry) = entry else { return None };
+                let (ProtoField::Message(key), ProtoField::Message(value)) =
                     (get(entry, "key")?, get(entry, "value")?)
                 else {
                     return None;
@@ -98,11 +98,11 @@ fn literal(value: &Message) -> Option<String> {
     })
 }
 
-struct Reader<'s> {
+struct ProtoReader<'s> {
     rest: &'s str,
 }
 
-impl Reader<'_> {
+impl ProtoReader<'_> {
     fn blanks(&mut self) {
         self.rest =
             self.rest.trim_start_matches(|c: char| c.is_whitespace() || matches!(c, ',' | ';'));
@@ -153,19 +153,19 @@ impl Reader<'_> {
         }
     }
 
-    fn field(&mut self) -> Field {
+    fn field(&mut self) -> ProtoField {
         if self.accept('{') || self.accept('<') {
-            return Field::Message(self.message());
+            return ProtoField::Message(self.message());
         }
         if !self.rest.starts_with(['"', '\'']) {
-            return Field::Word(self.word());
+            return ProtoField::Word(self.word());
         }
         let mut text = Vec::new();
         while self.rest.starts_with(['"', '\'']) {
             self.quoted(&mut text);
             self.blanks();
         }
-        Field::Text(text)
+        ProtoField::Text(text)
     }
 
     fn quoted(&mut self, out: &mut Vec<u8>) {

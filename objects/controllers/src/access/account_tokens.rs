@@ -15,7 +15,7 @@ use kube::{Client, ResourceExt};
 use serde_json::{Value, json};
 
 use crate::runtime::context::Context;
-use crate::runtime::error::{Error, Reconciled, ignore_not_found, is_conflict};
+use crate::runtime::error::{Error, ReconcileResult, ignore_not_found, is_conflict};
 use crate::runtime::informer::{Change, Informer};
 use crate::runtime::key::ObjectKey;
 use crate::runtime::queue::Queue;
@@ -84,7 +84,7 @@ struct Filler {
 }
 
 impl Filler {
-    async fn reconcile(&self, key: &ObjectKey) -> Reconciled {
+    async fn reconcile(&self, key: &ObjectKey) -> ReconcileResult {
         let Some(secret) = self.secrets.get(key) else {
             self.forget(key).await?;
             return Ok(None);

@@ -13,7 +13,7 @@ use crate::runtime::expiry::delete_expired;
 use crate::runtime::lookup::Lookup;
 use crate::runtime::requests::update;
 use crate::runtime::wiring::{on_change, queue_changes, reconcile_keys};
-use crate::{Context, ObjectKey, Queue, Reconciled};
+use crate::{Context, ObjectKey, Queue, ReconcileResult};
 
 const SIGNATURE_PREFIX: &str = "jws-kubeconfig-";
 
@@ -58,7 +58,7 @@ struct ClusterInfoSigner {
 }
 
 impl ClusterInfoSigner {
-    async fn sign(&self, key: &ObjectKey) -> Reconciled {
+    async fn sign(&self, key: &ObjectKey) -> ReconcileResult {
         // The informer does not keep the data of ConfigMaps.
         let api = Api::<ConfigMap>::namespaced(self.client.clone(), &key.namespace);
         let Some(mut info) = api.get_opt(&key.name).await? else { return Ok(None) };

@@ -10,7 +10,7 @@ use kube::{Client, ResourceExt};
 use serde_json::json;
 
 use crate::runtime::context::Context;
-use crate::runtime::error::Reconciled;
+use crate::runtime::error::ReconcileResult;
 use crate::runtime::informer::Informer;
 use crate::runtime::key::ObjectKey;
 use crate::runtime::queue::Queue;
@@ -53,7 +53,7 @@ impl RuleGatherer {
         }
     }
 
-    async fn reconcile(&self, name: &str) -> Reconciled {
+    async fn reconcile(&self, name: &str) -> ReconcileResult {
         let Some(role) = self.roles.get(&ObjectKey::new("", name)) else { return Ok(None) };
         let Some(rules) = gathered(&role, self.roles.list()) else { return Ok(None) };
         if role.rules.as_deref().unwrap_or_default() == rules {

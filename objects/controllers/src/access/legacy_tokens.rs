@@ -18,7 +18,7 @@ use super::account_tokens::is_token;
 use crate::runtime::ownership::is_being_deleted;
 use crate::runtime::requests::{delete, patch};
 use crate::runtime::wiring::{all_synced, queue_changes, reconcile_keys};
-use crate::{Change, Context, Informer, ObjectKey, Queue, Reconciled};
+use crate::{Change, Context, Informer, ObjectKey, Queue, ReconcileResult};
 
 const TRACKING: &str = "kube-apiserver-legacy-service-account-token-tracking";
 const LAST_USED: &str = "kubernetes.io/legacy-token-last-used";
@@ -58,7 +58,7 @@ struct LegacyTokenCleaner {
 }
 
 impl LegacyTokenCleaner {
-    async fn reconcile(&self, key: &ObjectKey) -> Reconciled {
+    async fn reconcile(&self, key: &ObjectKey) -> ReconcileResult {
         let secret =
             self.secrets.get(key).filter(|it| is_token(it) && !is_being_deleted(&it.metadata));
         let now = Timestamp::now();

@@ -15,9 +15,9 @@ use serde::Serialize;
 
 use crate::runtime::context::Context;
 use crate::runtime::error::{
-    Reconciled, ignore_not_found, is_already_exists, is_namespace_terminating,
+    ReconcileResult, ignore_not_found, is_already_exists, is_namespace_terminating,
 };
-use crate::runtime::informer::{Informed, Informer};
+use crate::runtime::informer::{Informer, InformerKind};
 use crate::runtime::key::ObjectKey;
 use crate::runtime::ownership::is_being_deleted;
 use crate::runtime::queue::Queue;
@@ -85,7 +85,7 @@ struct NamespaceDefault<K> {
     queue: Queue<ObjectKey>,
 }
 
-impl<K: Informed + Serialize> NamespaceDefault<K> {
+impl<K: InformerKind + Serialize> NamespaceDefault<K> {
     fn new(context: &Context, name: &'static str) -> Arc<Self> {
         let (client, namespaces, objects) =
             (context.client.clone(), context.informer(), context.informer());
@@ -101,7 +101,7 @@ impl<K: Informed + Serialize> NamespaceDefault<K> {
         it
     }
 
-    async fn create(&self, key: &ObjectKey, mut object: K) -> Reconciled {
+    async fn create(&self, key: &ObjectKey, mut object: K) -> ReconcileResult {
         let namespace = self.namespaces.get(&ObjectKey::new("", &key.namespace));
         if namespace.is_none_or(|namespace| is_being_deleted(&namespace.metadata)) {
             return Ok(None);
@@ -118,7 +118,7 @@ impl<K: Informed + Serialize> NamespaceDefault<K> {
 }
 
 impl NamespaceDefault<ServiceAccount> {
-    async fn ensure(&self, key: &ObjectKey) -> Reconciled {
+    async fn ensure(&self, key: &ObjectKey) -> ReconcileResult {
         match self.objects.get(key) {
             Some(_) => Ok(None),
             None => self.create(key, ServiceAccount::default()).await,
@@ -127,7 +127,7 @@ impl NamespaceDefault<ServiceAccount> {
 }
 
 impl NamespaceDefault<ConfigMap> {
-    async fn publish(&self, key: &ObjectKey, pem: &str) -> Reconciled {
+    async fn publish(&self, key: &ObjectKey, pem: &str) -> ReconcileResult {
         let known = self.objects.get(key);
         let mut wanted = known.as_deref().cloned().unwrap_or_default();
         wanted.annotations_mut().entry(DESCRIPTION.into()).or_insert_with(description);

@@ -20,8 +20,8 @@ use serde_json::{Value, json};
 
 use self::shapes::{KindName, KindShapes};
 use crate::runtime::context::Context;
-use crate::runtime::error::{Error, Reconciled, ignore_not_found};
-use crate::runtime::informer::Informed;
+use crate::runtime::error::{Error, ReconcileResult, ignore_not_found};
+use crate::runtime::informer::InformerKind;
 use crate::runtime::key::ObjectKey;
 use crate::runtime::queue::Queue;
 use crate::runtime::worker::work;
@@ -30,7 +30,7 @@ const NAME: &str = "validatingadmissionpolicy-status";
 /// Compat: no more kinds are checked after one rule has named this many.
 const KINDS_MAX: usize = 10;
 
-impl Informed for ValidatingAdmissionPolicy {}
+impl InformerKind for ValidatingAdmissionPolicy {}
 
 /// Runs the controller until the shutdown.
 pub async fn run(context: Context) {
@@ -47,7 +47,10 @@ pub async fn run(context: Context) {
     .await;
 }
 
-async fn reconcile(client: Client, policy: Option<Arc<ValidatingAdmissionPolicy>>) -> Reconciled {
+async fn reconcile(
+    client: Client,
+    policy: Option<Arc<ValidatingAdmissionPolicy>>,
+) -> ReconcileResult {
     let Some(policy) = policy else { return Ok(None) };
     let generation = policy.metadata.generation;
     let observed = policy.status.as_ref().and_then(|status| status.observed_generation);

@@ -25,10 +25,10 @@ use crate::runtime::error::{Error, is_already_exists};
 use crate::runtime::informer::Informer;
 use crate::runtime::key::ObjectKey;
 use crate::runtime::lookup::both_states;
+use crate::runtime::own_writes::OwnWrites;
 use crate::runtime::ownership::{controller_of, controller_reference};
 use crate::runtime::queue::Queue;
 use crate::runtime::requests;
-use crate::runtime::written::Written;
 
 /// The label that names the revision of a pod.
 pub(super) const REVISION_LABEL: &str = "controller-revision-hash";
@@ -41,7 +41,7 @@ pub(super) struct TemplateHistory {
     pub(super) revisions: Informer<ControllerRevision>,
     /// The label in which revisions of this kind carry their hash.
     hash_label: &'static str,
-    written: Written,
+    written: OwnWrites,
 }
 
 /// The revisions of one owner.
@@ -72,7 +72,12 @@ impl TemplateHistory {
                 keys.into_iter().for_each(|key| queue.add(key));
             }
         });
-        Self { client: context.client.clone(), revisions, hash_label, written: Written::default() }
+        Self {
+            client: context.client.clone(),
+            revisions,
+            hash_label,
+            written: OwnWrites::default(),
+        }
     }
 
     pub(super) fn forget(&self, owner: &ObjectKey) {

@@ -13,7 +13,7 @@ use kube::Resource;
 use serde::Serialize;
 
 use crate::runtime::context::Context;
-use crate::runtime::informer::{Change, Informed, Informer};
+use crate::runtime::informer::{Change, Informer, InformerKind};
 use crate::runtime::key::ObjectKey;
 use crate::runtime::owned_pods::{OwnedPods, PodOwners};
 use crate::runtime::ownership::controller_of;
@@ -26,7 +26,7 @@ pub(super) const RECHECK: Duration = Duration::from_secs(60);
 
 /// A kind that owns the pods which it selects.
 pub(super) trait Workload:
-    Informed + Resource<Scope = NamespaceResourceScope> + Serialize
+    InformerKind + Resource<Scope = NamespaceResourceScope> + Serialize
 {
     fn selector(&self) -> Cow<'_, LabelSelector>;
 }

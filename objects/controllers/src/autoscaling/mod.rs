@@ -27,15 +27,15 @@ use parking_lot::Mutex;
 use values::selector::LabelSelector;
 
 use crate::runtime::context::Context;
-use crate::runtime::error::{Reconciled, is_conflict, is_not_found, message_of};
+use crate::runtime::error::{ReconcileResult, is_conflict, is_not_found, message_of};
 use crate::runtime::informer::{Change, Informer};
 use crate::runtime::key::ObjectKey;
+use crate::runtime::own_writes::OwnWrites;
 use crate::runtime::pods_by_label::PodsByLabel;
 use crate::runtime::queue::Queue;
 use crate::runtime::recorder::Recorder;
 use crate::runtime::requests;
 use crate::runtime::wiring::{all_synced, every, queue_all, queue_changes, reconcile_keys};
-use crate::runtime::written::Written;
 
 use behavior::ScalingHistory;
 use evaluation::AutoscalerEvaluation;
@@ -75,7 +75,7 @@ struct Autoscalers {
     /// Built for the first autoscaler: a cluster without any does not pay for it.
     pods_by_label: OnceLock<PodsByLabel>,
     sources: MetricSources,
-    statuses: Written,
+    statuses: OwnWrites,
     histories: Mutex<HashMap<ObjectKey, ScalingHistory>>,
     /// The selector of each autoscaler's target, as it was last read.
     selectors: Mutex<BTreeMap<ObjectKey, LabelSelector>>,
@@ -91,13 +91,13 @@ impl Autoscalers {
             pods: context.informer(),
             pods_by_label: OnceLock::new(),
             sources: MetricSources::new(context.client.clone()),
-            statuses: Written::default(),
+            statuses: OwnWrites::default(),
             histories: Mutex::default(),
             selectors: Mutex::default(),
         }
     }
 
-    async fn reconcile(&self, key: &ObjectKey) -> Reconciled {
+    async fn reconcile(&self, key: &ObjectKey) -> ReconcileResult {
         let is_behind = self.statuses.unseen(key, |key| self.autoscalers.get(key)).is_some();
         let Some(autoscaler) = self.autoscalers.get(key) else {
             self.statuses.forget(key);

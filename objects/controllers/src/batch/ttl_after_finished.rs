@@ -12,7 +12,7 @@ use kube::{Client, ResourceExt};
 
 use super::job::end_of;
 use crate::runtime::context::Context;
-use crate::runtime::error::{Reconciled, ignore_not_found};
+use crate::runtime::error::{ReconcileResult, ignore_not_found};
 use crate::runtime::informer::Informer;
 use crate::runtime::key::ObjectKey;
 use crate::runtime::ownership::is_being_deleted;
@@ -37,7 +37,7 @@ struct JobExpiry {
 }
 
 impl JobExpiry {
-    async fn reconcile(&self, key: &ObjectKey) -> Reconciled {
+    async fn reconcile(&self, key: &ObjectKey) -> ReconcileResult {
         let Some(job) = self.jobs.get(key) else { return Ok(None) };
         let Some(expiry) = expiry(&job) else { return Ok(None) };
         let left = expiry.duration_since(Timestamp::now());

@@ -69,10 +69,13 @@ pub(super) fn client(config: &Config) -> Result<Client, kube::Error> {
 }
 
 /// An answer: of a watch as it comes, else whole.
-pub(super) type Answered = Response<Either<BoxBody<Bytes, hyper::Error>, Body>>;
+pub(super) type TransportResponse = Response<Either<BoxBody<Bytes, hyper::Error>, Body>>;
 
 /// The answer to a request: whole, or, of a watch, as it comes.
-async fn answer<C>(http: HttpClient<C, Body>, request: Request<Body>) -> Result<Answered, BoxError>
+async fn answer<C>(
+    http: HttpClient<C, Body>,
+    request: Request<Body>,
+) -> Result<TransportResponse, BoxError>
 where
     C: Connect + Clone + Send + Sync + 'static,
 {

@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 use serde_json::Value;
 use tower::BoxError;
 
-use super::transport::Answered;
+use super::transport::TransportResponse;
 
 /// How often an update begins again because others wrote before it.
 const ATTEMPTS_MAX: usize = 5;
@@ -43,9 +43,9 @@ impl Updates {
         &self,
         request: Request<Body>,
         answer: impl Fn(Request<Body>) -> F,
-    ) -> Result<Answered, BoxError>
+    ) -> Result<TransportResponse, BoxError>
     where
-        F: Future<Output = Result<Answered, BoxError>>,
+        F: Future<Output = Result<TransportResponse, BoxError>>,
     {
         let Some(patch) = merge_patch(&request) else { return answer(request).await };
         let (head, _) = request.into_parts();
@@ -86,9 +86,9 @@ async fn update<F>(
     head: &Parts,
     patch: &Value,
     answer: &impl Fn(Request<Body>) -> F,
-) -> Result<Option<Answered>, BoxError>
+) -> Result<Option<TransportResponse>, BoxError>
 where
-    F: Future<Output = Result<Answered, BoxError>>,
+    F: Future<Output = Result<TransportResponse, BoxError>>,
 {
     let insists = !patch["metadata"]["resourceVersion"].is_null();
     let mut attempts = 1;

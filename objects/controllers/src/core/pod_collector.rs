@@ -20,7 +20,7 @@ use kube::{Client, ResourceExt};
 use serde_json::json;
 
 use crate::runtime::context::Context;
-use crate::runtime::error::{Error, Reconciled, ignore_not_found};
+use crate::runtime::error::{Error, ReconcileResult, ignore_not_found};
 use crate::runtime::informer::{Change, Informer};
 use crate::runtime::key::ObjectKey;
 use crate::runtime::lookup::Lookup;
@@ -153,7 +153,7 @@ impl PodCollector {
         }
     }
 
-    async fn sweep(&self) -> Reconciled {
+    async fn sweep(&self) -> ReconcileResult {
         // Order: what changes from here on asks for the next one.
         self.sweep_is_due.store(false, Ordering::SeqCst);
         let pods = self.ending.all();
@@ -162,7 +162,7 @@ impl PodCollector {
         self.delete_all(&victims, None).await
     }
 
-    async fn collect_orphans(&self, node: &str) -> Reconciled {
+    async fn collect_orphans(&self, node: &str) -> ReconcileResult {
         let lost = self.pods.indexed(node);
         if lost.is_empty() || self.node(node).is_some() {
             return Ok(None);
@@ -173,7 +173,7 @@ impl PodCollector {
         self.delete_all(&lost, Some("PodGC: node no longer exists")).await
     }
 
-    async fn delete_all(&self, pods: &[Arc<Pod>], why: Option<&str>) -> Reconciled {
+    async fn delete_all(&self, pods: &[Arc<Pod>], why: Option<&str>) -> ReconcileResult {
         let deletions =
             stream::iter(pods.to_vec()).map(|pod| async move { self.delete(&pod, why).await });
         let results: Vec<_> = deletions.buffer_unordered(DELETIONS).collect().await;

@@ -21,8 +21,8 @@ use kube::api::{Api, PostParams};
 use self::definition::MigratedDefinition;
 use self::objects::{MigratedResource, RewriteProgress};
 use crate::runtime::context::Context;
-use crate::runtime::error::{Error, Reconciled, ignore_not_found, message_of, status_of};
-use crate::runtime::informer::{Informed, Informer};
+use crate::runtime::error::{Error, ReconcileResult, ignore_not_found, message_of, status_of};
+use crate::runtime::informer::{Informer, InformerKind};
 use crate::runtime::key::ObjectKey;
 use crate::runtime::queue::Queue;
 use crate::runtime::worker::work;
@@ -32,7 +32,7 @@ const NAME: &str = "storage-version-migrator-controller";
 const DISCOVERY_SECONDS_MAX: i64 = 60;
 const DISCOVERY_INTERVAL: Duration = Duration::from_secs(1);
 
-impl Informed for StorageVersionMigration {}
+impl InformerKind for StorageVersionMigration {}
 
 /// Runs the controller until the shutdown.
 pub async fn run(context: Context) {
@@ -57,7 +57,7 @@ struct Migrator {
 
 impl Migrator {
     /// Takes the next step of the migration whose turn it is.
-    async fn reconcile(self, resource: String) -> Reconciled {
+    async fn reconcile(self, resource: String) -> ReconcileResult {
         let open = self.migrations.list().into_iter().filter(|migration| {
             resource_of(migration) == resource
                 && (is(migration, "Running") || !has_ended(migration))
@@ -75,7 +75,11 @@ impl Migrator {
         result
     }
 
-    async fn step(&self, resource: &str, migration: &mut StorageVersionMigration) -> Reconciled {
+    async fn step(
+        &self,
+        resource: &str,
+        migration: &mut StorageVersionMigration,
+    ) -> ReconcileResult {
         let definition = MigratedDefinition::get(&self.context.client, resource).await?;
         if !is(migration, "Running") {
             if let Some(definition) = definition {
@@ -111,7 +115,7 @@ impl Migrator {
         &self,
         resource: &MigratedResource,
         migration: &mut StorageVersionMigration,
-    ) -> Reconciled {
+    ) -> ReconcileResult {
         if let Some(why) = resource.why_not_migratable() {
             set_failed(migration, &why);
             return Ok(None);
@@ -135,7 +139,7 @@ impl Migrator {
 }
 
 /// Notes how far a migration got. *Errors*: one that may pass, so that it is tried again.
-fn report(migration: &mut StorageVersionMigration, progress: RewriteProgress) -> Reconciled {
+fn report(migration: &mut StorageVersionMigration, progress: RewriteProgress) -> ReconcileResult {
     let RewriteProgress { left, total, error } = progress;
     match error {
         None if left > 0 => {}

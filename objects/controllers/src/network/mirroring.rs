@@ -13,7 +13,7 @@ use super::slices::{EndpointGroup, SliceTemplate, SliceWriter, TRIGGER_TIME};
 use super::subsets;
 use crate::runtime::ownership::{controller_reference, is_being_deleted};
 use crate::runtime::wiring::{all_synced, queue_changes, reconcile_keys};
-use crate::{Context, Informer, ObjectKey, Queue, Reconciled, Recorder};
+use crate::{Context, Informer, ObjectKey, Queue, ReconcileResult, Recorder};
 
 const MANAGER: &str = "endpointslicemirroring-controller.k8s.io";
 const SKIP: &str = "endpointslice.kubernetes.io/skip-mirror";
@@ -50,7 +50,7 @@ struct EndpointsMirror {
 }
 
 impl EndpointsMirror {
-    async fn reconcile(&self, key: &ObjectKey) -> Reconciled {
+    async fn reconcile(&self, key: &ObjectKey) -> ReconcileResult {
         let (template, groups) = match self.source(key) {
             Some(source) => (template(&source), self.groups(&source)),
             None => (SliceTemplate::default(), Vec::new()),

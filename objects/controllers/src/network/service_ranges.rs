@@ -15,7 +15,7 @@ use super::ip_range::IpRange;
 use crate::runtime::ownership::is_being_deleted;
 use crate::runtime::requests::{update, update_status};
 use crate::runtime::wiring::{all_synced, on_change, queue_all, reconcile_keys};
-use crate::{Context, Informer, ObjectKey, Queue, Reconciled};
+use crate::{Context, Informer, ObjectKey, Queue, ReconcileResult};
 
 const FINALIZER: &str = "networking.k8s.io/service-cidr-finalizer";
 const MANAGED_BY: &str = "ipaddress.kubernetes.io/managed-by";
@@ -51,7 +51,7 @@ struct ServiceRanges {
 }
 
 impl ServiceRanges {
-    async fn reconcile(&self, key: &ObjectKey) -> Reconciled {
+    async fn reconcile(&self, key: &ObjectKey) -> ReconcileResult {
         let Some(mut range) = self.ranges.get(key).map(Arc::unwrap_or_clone) else {
             return Ok(None);
         };
@@ -91,7 +91,7 @@ impl ServiceRanges {
             .any(|ip| covers(&own, ip) && !covers(&others, ip))
     }
 
-    async fn show(&self, mut range: ServiceCIDR, ready: [&str; 3]) -> Reconciled {
+    async fn show(&self, mut range: ServiceCIDR, ready: [&str; 3]) -> ReconcileResult {
         let conditions = range.status.get_or_insert_default().conditions.get_or_insert_default();
         let shown = conditions.iter().find(|condition| condition.type_ == "Ready");
         if shown.is_some_and(|it| [it.status.as_str(), &it.reason, &it.message] == ready) {

@@ -10,7 +10,7 @@ use serde_json::json;
 
 use crate::runtime::requests::patch;
 use crate::runtime::wiring::{queue_changes, reconcile_keys};
-use crate::{Context, Informer, ObjectKey, Queue, Reconciled};
+use crate::{Context, Informer, ObjectKey, Queue, ReconcileResult};
 
 const TTL: &str = "node.alpha.kubernetes.io/ttl";
 /// Above so many nodes, so many seconds. *Source*: kube-controller-manager 1.37.
@@ -35,7 +35,7 @@ struct TtlAnnotator {
 }
 
 impl TtlAnnotator {
-    async fn reconcile(&self, key: &ObjectKey) -> Reconciled {
+    async fn reconcile(&self, key: &ObjectKey) -> ReconcileResult {
         let seconds = ttl_seconds(self.nodes.count(), *self.seconds.lock());
         *self.seconds.lock() = seconds;
         let text = seconds.to_string();

@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 
 use super::claims;
 use crate::runtime::context::Context;
-use crate::runtime::error::{Error, Reconciled, ignore_not_found, message_of};
+use crate::runtime::error::{Error, ReconcileResult, ignore_not_found, message_of};
 use crate::runtime::informer::{Change, Informer};
 use crate::runtime::key::ObjectKey;
 use crate::runtime::ownership::{controller_of, is_being_deleted, is_controlled_by};
@@ -112,7 +112,7 @@ impl ResourceClaimController {
         }
     }
 
-    async fn provide(&self, key: &ObjectKey) -> Reconciled {
+    async fn provide(&self, key: &ObjectKey) -> ReconcileResult {
         let Some(pod) = self.pods.get(key).filter(|pod| pods::is_active(pod)) else {
             self.created.lock().remove(key);
             return Ok(None);
@@ -204,7 +204,7 @@ impl ResourceClaimController {
         Ok(())
     }
 
-    async fn release(&self, key: &ObjectKey) -> Reconciled {
+    async fn release(&self, key: &ObjectKey) -> ReconcileResult {
         let Some(mut claim) = self.claims.get(key) else { return Ok(None) };
         let mut remaining = Vec::new();
         for consumer in claims::consumers(&claim) {

@@ -66,7 +66,7 @@ impl Accounts {
     }
 }
 
-struct Token {
+struct AccountToken {
     header: HeaderValue,
     renewed_at: Instant,
 }
@@ -74,7 +74,7 @@ struct Token {
 struct Account {
     name: &'static str,
     accounts: Api<ServiceAccount>,
-    token: Mutex<Option<Token>>,
+    token: Mutex<Option<AccountToken>>,
 }
 
 impl Account {
@@ -113,7 +113,7 @@ impl Account {
         let seconds = asked.spec.and_then(|spec| spec.expiration_seconds);
         let seconds = seconds.and_then(|seconds| u32::try_from(seconds).ok());
         let lifetime = Duration::from_secs(seconds.unwrap_or(TOKEN_SECONDS).into());
-        let token = Token { header: header.clone(), renewed_at: now + lifetime * 3 / 4 };
+        let token = AccountToken { header: header.clone(), renewed_at: now + lifetime * 3 / 4 };
         *self.token.lock() = Some(token);
         Ok(header)
     }

@@ -15,7 +15,7 @@ use serde::de::DeserializeOwned;
 use serde_json::json;
 
 use crate::runtime::error::{Error, is_not_found, status_of};
-use crate::runtime::informer::{Informed, Informer};
+use crate::runtime::informer::{Informer, InformerKind};
 use crate::runtime::ownership::{controller_of, controller_reference, is_being_deleted};
 use crate::runtime::selector::selects;
 
@@ -62,7 +62,7 @@ where
         + Clone
         + DeserializeOwned
         + Debug,
-    K: Informed + Resource<Scope = NamespaceResourceScope>,
+    K: InformerKind + Resource<Scope = NamespaceResourceScope>,
 {
     claim_tracked(client, owner, selector, informer, None).await
 }
@@ -83,7 +83,7 @@ where
         + Clone
         + DeserializeOwned
         + Debug,
-    K: Informed + Resource<Scope = NamespaceResourceScope>,
+    K: InformerKind + Resource<Scope = NamespaceResourceScope>,
 {
     claim_eligible(client, owner, selector, informer, finalizer, &|_| true).await
 }
@@ -102,7 +102,7 @@ where
         + Clone
         + DeserializeOwned
         + Debug,
-    K: Informed + Resource<Scope = NamespaceResourceScope>,
+    K: InformerKind + Resource<Scope = NamespaceResourceScope>,
 {
     let meta = owner.meta();
     let namespace = meta.namespace.as_deref().unwrap_or_default();
@@ -163,7 +163,7 @@ async fn adopt<O, K>(
 ) -> Result<Option<K>, kube::Error>
 where
     O: Resource<DynamicType = ()>,
-    K: Informed,
+    K: InformerKind,
 {
     let mut owners = object.meta().owner_references.clone().unwrap_or_default();
     owners.push(controller_reference(owner));
@@ -181,7 +181,7 @@ async fn release<O, K>(
 ) -> Result<(), kube::Error>
 where
     O: Resource,
-    K: Informed,
+    K: InformerKind,
 {
     let mut owners = object.meta().owner_references.clone().unwrap_or_default();
     owners.retain(|of| Some(&of.uid) != owner.meta().uid.as_ref());
@@ -191,7 +191,7 @@ where
 }
 
 /// Nothing if the object is gone or is another one by now.
-async fn patch_owners<K: Informed>(
+async fn patch_owners<K: InformerKind>(
     api: &Api<K>,
     object: &K,
     owners: &[OwnerReference],

@@ -8,7 +8,7 @@ use tokio_util::task::TaskTracker;
 
 use crate::options::Options;
 use crate::runtime::accounts::Accounts;
-use crate::runtime::informer::{Informed, Informer, Informers};
+use crate::runtime::informer::{Informer, InformerKind, Informers};
 use crate::runtime::recorder::{EventSink, Recorder};
 
 /// What every controller is handed. Cheap to clone.
@@ -59,7 +59,7 @@ impl Context {
     }
 
     /// The shared informer of a kind.
-    pub fn informer<K: Informed>(&self) -> Informer<K> {
+    pub fn informer<K: InformerKind>(&self) -> Informer<K> {
         self.informers.of::<K>()
     }
 
@@ -69,7 +69,7 @@ impl Context {
     }
 
     /// Waits for an informer's first whole state; `false` if shutdown came first.
-    pub async fn synced<K: Informed>(&self, informer: &Informer<K>) -> bool {
+    pub async fn synced<K: InformerKind>(&self, informer: &Informer<K>) -> bool {
         tokio::select! {
             () = self.shutdown.cancelled() => false,
             () = informer.synced() => true,

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 /// What a reconciler answers: `Some(delay)` asks to be called again then, `None` waits for events.
-pub type Reconciled = Result<Option<Duration>, Error>;
+pub type ReconcileResult = Result<Option<Duration>, Error>;
 
 /// Why a controller could not do its work.
 #[derive(Debug, thiserror::Error)]

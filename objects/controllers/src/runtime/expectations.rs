@@ -20,18 +20,18 @@ const LAPSE: Duration = Duration::from_secs(5 * 60);
 /// The expectations of all owners of one controller.
 #[derive(Debug, Default)]
 pub struct Expectations {
-    owners: Mutex<HashMap<ObjectKey, Expected>>,
+    owners: Mutex<HashMap<ObjectKey, PendingChanges>>,
 }
 
 #[derive(Debug)]
-struct Expected {
+struct PendingChanges {
     creations: i64,
     /// By uid: a pod's end is seen twice, as a deletion timestamp and as its disappearance.
     deletions: HashSet<String>,
     since: Instant,
 }
 
-impl Default for Expected {
+impl Default for PendingChanges {
     fn default() -> Self {
         Self { creations: 0, deletions: HashSet::new(), since: Instant::now() }
     }

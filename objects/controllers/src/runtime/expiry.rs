@@ -8,13 +8,13 @@ use jiff::Timestamp;
 use crate::runtime::ownership::is_being_deleted;
 use crate::runtime::requests::delete;
 use crate::runtime::wiring::reconcile_keys;
-use crate::{Context, Informed, ObjectKey, Queue};
+use crate::{Context, InformerKind, ObjectKey, Queue};
 
 /// The wall clock may be set while a key waits.
 const WAIT_MAX: Duration = Duration::from_secs(3600);
 
 /// Runs until shutdown. Objects for which `expiry` returns none stay.
-pub(crate) async fn delete_expired<K: Informed>(
+pub(crate) async fn delete_expired<K: InformerKind>(
     context: Context,
     name: &'static str,
     expiry: fn(&K) -> Option<Timestamp>,

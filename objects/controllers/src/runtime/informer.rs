@@ -27,7 +27,7 @@ use crate::runtime::ownership::controller_of;
 use crate::runtime::reflector::{self, Update};
 
 /// A kind that an informer can hold.
-pub trait Informed:
+pub trait InformerKind:
     Resource<DynamicType = ()> + Clone + DeserializeOwned + Debug + Send + Sync + 'static
 {
     /// Drops what no controller reads, to save memory. `managedFields` are dropped anyway.
@@ -72,7 +72,7 @@ type Handler<K> = Box<dyn Fn(&Change<K>) + Send + Sync>;
 /// A live copy of all objects of one kind. Cheap to clone; all clones are the same copy.
 #[derive(Debug)]
 pub struct Informer<K> {
-    inner: Arc<Inner<K>>,
+    inner: Arc<InformerState<K>>,
 }
 
 impl<K> Clone for Informer<K> {
@@ -81,7 +81,7 @@ impl<K> Clone for Informer<K> {
     }
 }
 
-struct Inner<K> {
+struct InformerState<K> {
     store: RwLock<Store<K>>,
     /// Held while a change is stored and told, so that late handlers miss and repeat nothing.
     /// Order: `handlers` before `store`.
@@ -89,15 +89,15 @@ struct Inner<K> {
     synced: watch::Sender<bool>,
 }
 
-impl<K> Debug for Inner<K> {
+impl<K> Debug for InformerState<K> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Informer").field("objects", &self.store.read().objects.len()).finish()
     }
 }
 
-impl<K: Informed> Informer<K> {
+impl<K: InformerKind> Informer<K> {
     fn new() -> Self {
-        let inner = Inner {
+        let inner = InformerState {
             store: RwLock::new(Store::default()),
             handlers: Mutex::new(Vec::new()),
             synced: watch::Sender::new(false),
@@ -143,7 +143,7 @@ impl<K: Informed> Informer<K> {
         store.look_up(&store.by_controller, &nobody_in(namespace))
     }
 
-    /// All objects with this [`Informed::index`], in no order.
+    /// All objects with this [`InformerKind::index`], in no order.
     pub fn indexed(&self, value: &str) -> Vec<Arc<K>> {
         let store = self.inner.store.read();
         store.look_up(&store.by_index, value)
@@ -190,7 +190,7 @@ impl<K: Informed> Informer<K> {
     }
 }
 
-fn trimmed<K: Informed>(mut object: K) -> K {
+fn trimmed<K: InformerKind>(mut object: K) -> K {
     object.meta_mut().managed_fields = None;
     object.trim();
     object
@@ -217,7 +217,7 @@ impl<K> Default for Store<K> {
     }
 }
 
-impl<K: Informed> Store<K> {
+impl<K: InformerKind> Store<K> {
     fn look_up(&self, index: &Index, value: &str) -> Vec<Arc<K>> {
         let keys = index.get(value).into_iter().flatten();
         keys.filter_map(|key| self.objects.get(key).cloned()).collect()
@@ -313,7 +313,7 @@ impl Informers {
     }
 
     /// The one informer of a kind, over all namespaces.
-    pub fn of<K: Informed>(&self) -> Informer<K> {
+    pub fn of<K: InformerKind>(&self) -> Informer<K> {
         let mut kinds = self.kinds.lock();
         let known = kinds.get(&TypeId::of::<K>()).and_then(|any| any.downcast_ref::<Informer<K>>());
         if let Some(informer) = known {

@@ -27,9 +27,9 @@ use k8s_openapi::api::storage::v1::{
 
 use crate::access::account_tokens::is_token;
 use crate::access::bootstrap_tokens::is_bootstrap_token;
-use crate::runtime::informer::Informed;
+use crate::runtime::informer::InformerKind;
 
-impl Informed for Pod {
+impl InformerKind for Pod {
     /// A parsed list has room for four items, and a container or a volume takes kilobytes.
     fn trim(&mut self) {
         if let Some(spec) = &mut self.spec {
@@ -50,7 +50,7 @@ impl Informed for Pod {
     }
 }
 
-impl Informed for ConfigMap {
+impl InformerKind for ConfigMap {
     /// Only the CA's ConfigMap is read, and that one is known by name.
     fn trim(&mut self) {
         if self.metadata.name.as_deref() != Some("kube-root-ca.crt") {
@@ -60,7 +60,7 @@ impl Informed for ConfigMap {
     }
 }
 
-impl Informed for Secret {
+impl InformerKind for Secret {
     /// Only tokens of service accounts and bootstrap tokens are read.
     fn trim(&mut self) {
         if !is_token(self) && !is_bootstrap_token(self) {
@@ -69,20 +69,20 @@ impl Informed for Secret {
     }
 }
 
-impl Informed for CSIStorageCapacity {
+impl InformerKind for CSIStorageCapacity {
     fn index(&self) -> Option<&str> {
         Some(&self.storage_class_name)
     }
 }
 
-impl Informed for ResourceSlice {
+impl InformerKind for ResourceSlice {
     fn index(&self) -> Option<&str> {
         Some(&self.spec.pool.name)
     }
 }
 
 macro_rules! informed {
-    ($($kind:ty),* $(,)?) => { $(impl Informed for $kind {})* };
+    ($($kind:ty),* $(,)?) => { $(impl InformerKind for $kind {})* };
 }
 
 informed!(

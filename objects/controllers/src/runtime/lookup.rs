@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use parking_lot::RwLock;
 
-use crate::runtime::informer::{Change, Informed, Informer};
+use crate::runtime::informer::{Change, Informer, InformerKind};
 use crate::runtime::key::ObjectKey;
 
 /// An index over one informer. An object may have any number of values; without one it costs no
@@ -21,7 +21,7 @@ struct LookupEntries<K> {
     keys: HashMap<String, HashSet<Arc<ObjectKey>>>,
 }
 
-impl<K: Informed> Lookup<K> {
+impl<K: InformerKind> Lookup<K> {
     pub(crate) fn new(informer: &Informer<K>, values_of: fn(&K) -> Vec<String>) -> Self {
         let entries = LookupEntries { objects: HashMap::new(), keys: HashMap::new() };
         let entries = Arc::new(RwLock::new(entries));
@@ -49,7 +49,7 @@ impl<K: Informed> Lookup<K> {
     }
 }
 
-impl<K: Informed> LookupEntries<K> {
+impl<K: InformerKind> LookupEntries<K> {
     fn apply(&mut self, change: &Change<K>, values_of: fn(&K) -> Vec<String>) {
         let object = change.object();
         let values =

@@ -3,7 +3,7 @@
 use futures::future::BoxFuture;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
-use crate::runtime::informer::{Change, Informed, Informer};
+use crate::runtime::informer::{Change, Informer, InformerKind};
 
 /// Gets an object's metadata before and after a change; none where the object does not exist.
 pub(crate) type MetadataHandler =
@@ -16,7 +16,7 @@ pub(crate) trait MetadataFeed: Send + Sync {
     fn follow(&self, handler: MetadataHandler) -> BoxFuture<'static, ()>;
 }
 
-impl<K: Informed> MetadataFeed for Informer<K> {
+impl<K: InformerKind> MetadataFeed for Informer<K> {
     fn is_of(&self, group: &str, plural: &str) -> bool {
         K::group(&()) == group && K::plural(&()) == plural
     }

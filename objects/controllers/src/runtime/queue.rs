@@ -27,7 +27,7 @@ const RETRY_MAX: Duration = Duration::from_secs(60);
 /// A queue of keys. Cheap to clone; all clones are the same queue.
 #[derive(Debug)]
 pub struct Queue<T> {
-    inner: Arc<Inner<T>>,
+    inner: Arc<SharedQueue<T>>,
 }
 
 impl<T> Clone for Queue<T> {
@@ -37,15 +37,15 @@ impl<T> Clone for Queue<T> {
 }
 
 #[derive(Debug)]
-struct Inner<T> {
-    state: Mutex<State<T>>,
+struct SharedQueue<T> {
+    state: Mutex<QueueState<T>>,
     changed: Notify,
     /// How long a key rests; zero for a queue that is not paced.
     pace: Duration,
 }
 
 #[derive(Debug)]
-struct State<T> {
+struct QueueState<T> {
     ready: VecDeque<T>,
     /// Keys in `ready`, and keys being worked on that were added again.
     dirty: HashSet<T>,
@@ -70,7 +70,7 @@ impl<T: Eq + Hash + Ord + Clone> Queue<T> {
 
     /// An empty queue whose keys rest for `pace` where they would follow upon themselves.
     pub fn paced(pace: Duration) -> Self {
-        let state = State {
+        let state = QueueState {
             ready: VecDeque::new(),
             dirty: HashSet::new(),
             working: HashSet::new(),
@@ -78,7 +78,9 @@ impl<T: Eq + Hash + Ord + Clone> Queue<T> {
             resting: BTreeSet::new(),
             failures: HashMap::new(),
         };
-        Self { inner: Arc::new(Inner { state: Mutex::new(state), changed: Notify::new(), pace }) }
+        Self {
+            inner: Arc::new(SharedQueue { state: Mutex::new(state), changed: Notify::new(), pace }),
+        }
     }
 
     /// Asks for the key to be looked at.
@@ -167,7 +169,7 @@ impl<T: Eq + Hash + Ord + Clone> Queue<T> {
     }
 }
 
-impl<T: Eq + Hash + Ord + Clone> State<T> {
+impl<T: Eq + Hash + Ord + Clone> QueueState<T> {
     /// Whether a worker has something new to take.
     fn add(&mut self, key: T) -> bool {
         if !self.dirty.insert(key.clone()) || self.working.contains(&key) {

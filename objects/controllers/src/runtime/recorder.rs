@@ -86,8 +86,13 @@ impl Recorder {
         reason: &str,
         message: String,
     ) {
-        let news =
-            News { component: self.component, about, severity, reason: reason.into(), message };
+        let news = EventReport {
+            component: self.component,
+            about,
+            severity,
+            reason: reason.into(),
+            message,
+        };
         // A full channel drops the event: telling people must not slow the work down.
         let _ = self.sink.to.try_send(news);
     }
@@ -110,7 +115,7 @@ pub fn reference_to<K: Resource<DynamicType = ()>>(object: &K) -> ObjectReferenc
 /// Where the recorders of one controller send to; one task writes for them.
 #[derive(Debug, Clone)]
 pub struct EventSink {
-    to: mpsc::Sender<News>,
+    to: mpsc::Sender<EventReport>,
 }
 
 impl EventSink {
@@ -138,7 +143,7 @@ impl EventSink {
 
 /// What a recorder was told.
 #[derive(Debug)]
-struct News {
+struct EventReport {
     component: &'static str,
     about: ObjectReference,
     severity: Severity,
@@ -162,7 +167,7 @@ struct EventKey {
 #[derive(Debug)]
 struct Write {
     key: EventKey,
-    news: News,
+    news: EventReport,
     count: i32,
     first: Timestamp,
     /// The event to raise the count of; none to create one.
@@ -178,7 +183,7 @@ struct Correlator {
 
 impl Correlator {
     /// What is to be written of this news, if anything.
-    fn correlate(&mut self, mut news: News, now: Instant) -> Option<Write> {
+    fn correlate(&mut self, mut news: EventReport, now: Instant) -> Option<Write> {
         self.bound();
         let object = [&news.about.kind, &news.about.namespace, &news.about.name, &news.about.uid]
             .map(|part| part.clone().unwrap_or_default());
@@ -309,8 +314,8 @@ fn event_of(write: &Write, namespace: String) -> Event {
 mod tests {
     use super::*;
 
-    fn news(message: &str) -> News {
-        News {
+    fn news(message: &str) -> EventReport {
+        EventReport {
             component: "test",
             about: ObjectReference { name: Some("a".into()), ..ObjectReference::default() },
             severity: Severity::Normal,

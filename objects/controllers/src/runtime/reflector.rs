@@ -46,7 +46,7 @@ pub enum Update<K> {
 }
 
 /// Why one watch ended.
-enum End {
+enum WatchEnd {
     /// The server closed it, as it does after a while.
     Closed,
     /// The revision is too old: list again.
@@ -73,16 +73,18 @@ pub async fn follow<K>(
         let began = Instant::now();
         let end = tokio::select! {
             () = shutdown.cancelled() => return,
-            end = reflector.once(&mut tell) => end.unwrap_or_else(End::Failed),
+            end = reflector.once(&mut tell) => end.unwrap_or_else(WatchEnd::Failed),
         };
         let pause_max = match end {
-            End::Closed if began.elapsed() >= WATCH_MIN && reflector.revision.is_some() => continue,
-            End::Closed => PAUSE_MAX,
-            End::Expired => {
+            WatchEnd::Closed if began.elapsed() >= WATCH_MIN && reflector.revision.is_some() => {
+                continue;
+            }
+            WatchEnd::Closed => PAUSE_MAX,
+            WatchEnd::Expired => {
                 reflector.revision = None;
                 PAUSE_MAX
             }
-            End::Failed(error) => {
+            WatchEnd::Failed(error) => {
                 if !had_state && reflector.streaming && refuses_streaming(&error) {
                     reflector.streaming = false;
                     continue;
@@ -120,7 +122,7 @@ where
     async fn once(
         &mut self,
         tell: &mut (impl FnMut(Update<K>) + Send),
-    ) -> Result<End, kube::Error> {
+    ) -> Result<WatchEnd, kube::Error> {
         if self.revision.is_none() && !self.streaming {
             self.list(tell).await?;
         }
@@ -132,7 +134,7 @@ where
         let from = self.revision.clone().unwrap_or_default();
         match self.api.watch(&params, &from).await {
             Ok(stream) => Ok(self.drain(stream.boxed(), tell).await),
-            Err(e) if status_of(&e) == Some(410) => Ok(End::Expired),
+            Err(e) if status_of(&e) == Some(410) => Ok(WatchEnd::Expired),
             Err(e) => Err(e),
         }
     }
@@ -153,14 +155,14 @@ where
         &mut self,
         mut stream: impl Stream<Item = Result<WatchEvent<K>, kube::Error>> + Unpin,
         tell: &mut (impl FnMut(Update<K>) + Send),
-    ) -> End {
+    ) -> WatchEnd {
         let mut initial: Option<Vec<K>> = self.revision.is_none().then(Vec::new);
         loop {
             let idle_max = if self.has_bookmarks { BOOKMARK_IDLE } else { WATCH_IDLE };
             let event = match tokio::time::timeout(idle_max, stream.next()).await {
                 Ok(Some(Ok(event))) => event,
-                Ok(Some(Err(error))) => return End::Failed(error),
-                Ok(None) | Err(_) => return End::Closed,
+                Ok(Some(Err(error))) => return WatchEnd::Failed(error),
+                Ok(None) | Err(_) => return WatchEnd::Closed,
             };
             match event {
                 WatchEvent::Added(object) | WatchEvent::Modified(object) => match &mut initial {
@@ -187,8 +189,8 @@ where
                         self.revision = Some(bookmark.metadata.resource_version);
                     }
                 }
-                WatchEvent::Error(status) if status.code == 410 => return End::Expired,
-                WatchEvent::Error(status) => return End::Failed(kube::Error::Api(status)),
+                WatchEvent::Error(status) if status.code == 410 => return WatchEnd::Expired,
+                WatchEvent::Error(status) => return WatchEnd::Failed(kube::Error::Api(status)),
             }
         }
     }
@@ -224,7 +226,7 @@ mod tests {
         });
         let (stream, began) = (iter(events).chain(pending()), Instant::now());
         let end = reflector.drain(Box::pin(stream), &mut |_| {}).await;
-        assert!(matches!(end, End::Closed));
+        assert!(matches!(end, WatchEnd::Closed));
         began.elapsed()
     }
 

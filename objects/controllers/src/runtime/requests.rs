@@ -11,9 +11,9 @@ use serde::Serialize;
 use serde_json::Value;
 
 use crate::runtime::error::ignore_not_found;
-use crate::runtime::informer::Informed;
+use crate::runtime::informer::InformerKind;
 
-pub(crate) async fn create<K: Informed + Serialize>(
+pub(crate) async fn create<K: InformerKind + Serialize>(
     client: &Client,
     object: &K,
 ) -> Result<K, Error> {
@@ -22,7 +22,7 @@ pub(crate) async fn create<K: Informed + Serialize>(
 }
 
 /// Not for objects whose informer trims them: the trimmed fields would be removed.
-pub(crate) async fn update<K: Informed + Serialize>(
+pub(crate) async fn update<K: InformerKind + Serialize>(
     client: &Client,
     object: &K,
 ) -> Result<K, Error> {
@@ -31,7 +31,7 @@ pub(crate) async fn update<K: Informed + Serialize>(
     client.request(request.map_err(Error::BuildRequest)?).await
 }
 
-pub(crate) async fn update_status<K: Informed + Serialize>(
+pub(crate) async fn update_status<K: InformerKind + Serialize>(
     client: &Client,
     object: &K,
 ) -> Result<K, Error> {
@@ -41,7 +41,7 @@ pub(crate) async fn update_status<K: Informed + Serialize>(
 }
 
 /// Sends a merge patch. An object that is gone counts as patched.
-pub(crate) async fn patch<K: Informed>(
+pub(crate) async fn patch<K: InformerKind>(
     client: &Client,
     object: &K,
     patch: Value,
@@ -52,7 +52,7 @@ pub(crate) async fn patch<K: Informed>(
 }
 
 /// An object that is gone counts as deleted.
-pub(crate) async fn delete<K: Informed>(client: &Client, object: &K) -> Result<(), Error> {
+pub(crate) async fn delete<K: InformerKind>(client: &Client, object: &K) -> Result<(), Error> {
     let unchanged =
         Preconditions { uid: object.uid(), resource_version: object.resource_version() };
     let params = DeleteParams::default().preconditions(unchanged);
@@ -60,7 +60,7 @@ pub(crate) async fn delete<K: Informed>(client: &Client, object: &K) -> Result<(
     ignore_not_found(client.request_text(request.map_err(Error::BuildRequest)?).await).map(drop)
 }
 
-fn collection<K: Informed>(object: &K) -> Request {
+fn collection<K: InformerKind>(object: &K) -> Request {
     Request::new(K::url_path(&(), object.meta().namespace.as_deref()))
 }
 

@@ -6,8 +6,8 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 
 use crate::runtime::context::Context;
-use crate::runtime::error::Reconciled;
-use crate::runtime::informer::{Change, Informed, Informer};
+use crate::runtime::error::ReconcileResult;
+use crate::runtime::informer::{Change, Informer, InformerKind};
 use crate::runtime::key::ObjectKey;
 use crate::runtime::queue::Queue;
 use crate::runtime::worker::work;
@@ -19,7 +19,7 @@ macro_rules! all_synced {
 pub(crate) use all_synced;
 
 /// Calls a method of `controller` for each change.
-pub(crate) fn on_change<K: Informed, C: Send + Sync + 'static>(
+pub(crate) fn on_change<K: InformerKind, C: Send + Sync + 'static>(
     informer: &Informer<K>,
     controller: &Arc<C>,
     handler: fn(&C, &Change<K>),
@@ -29,7 +29,7 @@ pub(crate) fn on_change<K: Informed, C: Send + Sync + 'static>(
 }
 
 /// Queues the key of each object whose change `matters`.
-pub(crate) fn queue_changes<K: Informed>(
+pub(crate) fn queue_changes<K: InformerKind>(
     informer: &Informer<K>,
     queue: &Queue<ObjectKey>,
     matters: fn(&Change<K>) -> bool,
@@ -43,7 +43,7 @@ pub(crate) fn queue_changes<K: Informed>(
 }
 
 /// Queues the keys of these objects.
-pub(crate) fn queue_all<K: Informed>(queue: &Queue<ObjectKey>, objects: Vec<Arc<K>>) {
+pub(crate) fn queue_all<K: InformerKind>(queue: &Queue<ObjectKey>, objects: Vec<Arc<K>>) {
     objects.iter().for_each(|object| queue.add(ObjectKey::of(&**object)));
 }
 
@@ -61,7 +61,7 @@ pub(crate) async fn reconcile_keys<C: Send + Sync + 'static>(
     workers: usize,
     queue: &Queue<ObjectKey>,
     controller: &Arc<C>,
-    reconcile: for<'a> fn(&'a C, &'a ObjectKey) -> BoxFuture<'a, Reconciled>,
+    reconcile: for<'a> fn(&'a C, &'a ObjectKey) -> BoxFuture<'a, ReconcileResult>,
 ) {
     let controller = controller.clone();
     let boxed: BoxedReconciler = Arc::new(move |key| {
@@ -71,7 +71,7 @@ pub(crate) async fn reconcile_keys<C: Send + Sync + 'static>(
     work_boxed(context, name, workers, queue.clone(), boxed).await;
 }
 
-type BoxedReconciler = Arc<dyn Fn(ObjectKey) -> BoxFuture<'static, Reconciled> + Send + Sync>;
+type BoxedReconciler = Arc<dyn Fn(ObjectKey) -> BoxFuture<'static, ReconcileResult> + Send + Sync>;
 
 /// Not generic, so that the binary holds one copy of the workers for all callers.
 fn work_boxed(

@@ -10,7 +10,7 @@ use std::hash::Hash;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::runtime::error::Reconciled;
+use crate::runtime::error::ReconcileResult;
 use crate::runtime::queue::Queue;
 
 /// Runs `workers` loops over `queue` until `shutdown`, and returns when all are done.
@@ -24,7 +24,7 @@ pub async fn work<T, F, R>(
 ) where
     T: Eq + Hash + Ord + Clone + Display + Send + Sync + 'static,
     F: Fn(T) -> R + Clone + Send + Sync + 'static,
-    R: Future<Output = Reconciled> + Send,
+    R: Future<Output = ReconcileResult> + Send,
 {
     let tasks = TaskTracker::new();
     for _ in 0..workers.max(1) {
@@ -45,7 +45,7 @@ pub async fn work<T, F, R>(
     tasks.wait().await;
 }
 
-fn settle<T>(name: &'static str, queue: &Queue<T>, key: T, result: Reconciled)
+fn settle<T>(name: &'static str, queue: &Queue<T>, key: T, result: ReconcileResult)
 where
     T: Eq + Hash + Ord + Clone + Display,
 {

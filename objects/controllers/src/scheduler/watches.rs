@@ -16,7 +16,7 @@ use tokio::sync::mpsc::UnboundedSender;
 use super::binding::Placement;
 use super::queue::Trigger;
 use crate::runtime::context::Context;
-use crate::runtime::informer::{Change, Informed, Informer};
+use crate::runtime::informer::{Change, Informer, InformerKind};
 use crate::runtime::key::ObjectKey;
 
 /// Unbounded, as informers must not wait. The loop empties it before each decision.
@@ -116,7 +116,7 @@ fn watch_devices(context: &Context, inbox: &SchedulerInbox) -> Informer<Resource
     context.informer()
 }
 
-fn forward<K: Informed>(
+fn forward<K: InformerKind>(
     context: &Context,
     inbox: &SchedulerInbox,
     input: fn(Change<K>) -> SchedulerInput,

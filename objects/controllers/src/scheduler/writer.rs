@@ -18,7 +18,7 @@ use super::snapshot::{PodInfo, nominated_node};
 use super::watches::{ClusterObjects, SchedulerInbox, SchedulerInput};
 use crate::runtime::context::Context;
 use crate::runtime::error::{is_conflict, message_of};
-use crate::runtime::informer::Informed;
+use crate::runtime::informer::InformerKind;
 use crate::runtime::pods;
 
 /// Enough for the store to commit many bindings with each sync.
@@ -74,7 +74,7 @@ impl SchedulerWriter {
 
     /// Patches an object, or its status if the patch has one, unless somebody wrote in between.
     /// After a conflict it reads the object and makes the patch again.
-    pub(super) async fn edit<K: Informed>(
+    pub(super) async fn edit<K: InformerKind>(
         &self,
         api: Api<K>,
         cached: &K,

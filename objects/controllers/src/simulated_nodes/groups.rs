@@ -19,7 +19,7 @@ use super::node::{self, HOSTNAME, MARK};
 use super::program::after;
 use super::room::NodeRoom;
 use crate::runtime::context::Context;
-use crate::runtime::error::{self, Error, Reconciled};
+use crate::runtime::error::{self, Error, ReconcileResult};
 use crate::runtime::informer::Informer;
 use crate::runtime::key::ObjectKey;
 use crate::runtime::ownership::{controller_of, controller_reference};
@@ -87,7 +87,7 @@ pub(super) async fn run(context: &Context) {
 }
 
 impl NodeGroups {
-    async fn reconcile(&self, key: ObjectKey) -> Reconciled {
+    async fn reconcile(&self, key: ObjectKey) -> ReconcileResult {
         let (model, mut memory) = {
             let mut memories = self.memories.lock();
             let is_model = |it: &Arc<Node>| {

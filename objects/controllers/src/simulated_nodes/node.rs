@@ -23,7 +23,7 @@ use values::time::text as time_text;
 use super::WORKERS;
 use super::addresses::{ADDED_NODES, Addresses, NUMBERED_NODES};
 use crate::runtime::context::Context;
-use crate::runtime::error::{self, Error, Reconciled};
+use crate::runtime::error::{self, Error, ReconcileResult};
 use crate::runtime::informer::{Change, Informer};
 use crate::runtime::key::ObjectKey;
 use crate::runtime::queue::Queue;
@@ -115,7 +115,7 @@ impl Kubelets {
         self.queue.add(key);
     }
 
-    async fn beat(&self, key: ObjectKey) -> Reconciled {
+    async fn beat(&self, key: ObjectKey) -> ReconcileResult {
         let api: Api<Node> = Api::all(self.context.client.clone());
         let now = Timestamp::now();
         if self.unregistered.lock().contains(&key) {

@@ -18,7 +18,7 @@ use super::addresses::{self, Addresses};
 use super::life::{self, Circumstances, Effects, KubeletEvent, PodAction};
 use super::{WORKERS, node, probes, resize};
 use crate::runtime::context::Context;
-use crate::runtime::error::{self, Reconciled};
+use crate::runtime::error::{self, ReconcileResult};
 use crate::runtime::informer::{Change, Informer};
 use crate::runtime::key::ObjectKey;
 use crate::runtime::pods::node_name;
@@ -100,7 +100,7 @@ impl PodRunner {
         self.queue.add(ObjectKey::of(&**pod));
     }
 
-    async fn reconcile(&self, key: &ObjectKey) -> Reconciled {
+    async fn reconcile(&self, key: &ObjectKey) -> ReconcileResult {
         let Some(pod) = self.pods.get(key) else { return Ok(None) };
         let node = node_name(&pod).and_then(|name| self.nodes.get(&ObjectKey::new("", name)));
         let Some(node) = node.filter(|it| self.runs_pods(it)) else { return Ok(None) };

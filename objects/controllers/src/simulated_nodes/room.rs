@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::{Node, Pod, PodSpec};
 use serde_json::json;
-use values::usage::{Amounts, Side, asked_of_spec};
+use values::usage::{Amounts, ResourceSide, asked_of_spec};
 
 use super::container::status_of;
 use crate::runtime::pods::is_finished;
@@ -27,7 +27,7 @@ impl NodeRoom {
     /// What a pod with this spec needs.
     pub(super) fn asked(spec: Option<&PodSpec>) -> Self {
         let pod = json!({ "spec": spec });
-        let mut requests = asked_of_spec(&pod, Side::Requests);
+        let mut requests = asked_of_spec(&pod, ResourceSide::Requests);
         requests.add(&Amounts::of_json(&pod["spec"]["overhead"]));
         requests.set("pods", 1.into());
         Self::of(&requests)

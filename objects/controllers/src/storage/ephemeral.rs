@@ -15,7 +15,7 @@ use crate::runtime::lookup::Lookup;
 use crate::runtime::ownership::{controller_reference, is_being_deleted, is_controlled_by};
 use crate::runtime::requests::create;
 use crate::runtime::wiring::{all_synced, on_change, queue_all, queue_changes, reconcile_keys};
-use crate::{Change, Context, Error, Informer, ObjectKey, Queue, Reconciled, Recorder};
+use crate::{Change, Context, Error, Informer, ObjectKey, Queue, ReconcileResult, Recorder};
 
 /// Runs until shutdown.
 pub async fn run(context: Context) {
@@ -61,7 +61,7 @@ struct EphemeralVolumes {
 }
 
 impl EphemeralVolumes {
-    async fn reconcile(&self, key: &ObjectKey) -> Reconciled {
+    async fn reconcile(&self, key: &ObjectKey) -> ReconcileResult {
         let pod = self.pods.get(key).filter(|pod| !is_being_deleted(&pod.metadata));
         let Some(pod) = pod else { return Ok(None) };
         for volume in volumes_of(&pod) {

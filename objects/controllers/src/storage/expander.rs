@@ -12,7 +12,7 @@ use super::fields::{ClaimFields, SIZE_BEFORE_RESIZE, VolumeFields};
 use super::migration::MigratedVolume;
 use crate::runtime::requests::update_status;
 use crate::runtime::wiring::{all_synced, queue_changes, reconcile_keys};
-use crate::{Change, Context, Error, Informer, ObjectKey, Queue, Reconciled, Recorder};
+use crate::{Change, Context, Error, Informer, ObjectKey, Queue, ReconcileResult, Recorder};
 
 const RESIZER: &str = "volume.kubernetes.io/storage-resizer";
 
@@ -48,7 +48,7 @@ struct VolumeExpander {
 }
 
 impl VolumeExpander {
-    async fn reconcile(&self, key: &ObjectKey) -> Reconciled {
+    async fn reconcile(&self, key: &ObjectKey) -> ReconcileResult {
         let claim = self.claims.get(key).filter(|claim| claim.phase() == "Bound");
         let Some(claim) = claim else { return Ok(None) };
         let volume = claim.volume_key().and_then(|key| self.volumes.get(&key));

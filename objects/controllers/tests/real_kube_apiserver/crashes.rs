@@ -10,9 +10,9 @@ use tokio_util::sync::CancellationToken;
 use crate::world::{World, image, serving};
 
 /// Controllers with a runtime of their own, so that they can be cut off in the middle of anything.
-struct Life(Runtime);
+struct ControllerProcess(Runtime);
 
-impl Life {
+impl ControllerProcess {
     fn begin(client: &Client) -> Self {
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(1)
@@ -34,7 +34,7 @@ pub(crate) async fn crashes_in_a_rollout_double_and_lose_nothing(
     // Each life has connections of its own.
     connect: impl Fn() -> Client,
 ) {
-    let mut life = Life::begin(&connect());
+    let mut life = ControllerProcess::begin(&connect());
     let how = json!({"maxSurge": 2, "maxUnavailable": 1});
     world.deploy(5, json!({"type": "RollingUpdate", "rollingUpdate": how})).await;
     world.rolled_out().await;
@@ -51,7 +51,7 @@ pub(crate) async fn crashes_in_a_rollout_double_and_lose_nothing(
             })
             .await;
         life.crash();
-        life = Life::begin(&connect());
+        life = ControllerProcess::begin(&connect());
     }
     world.rolled_out().await;
     watch.must_be_content().await;

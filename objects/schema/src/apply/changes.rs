@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use serde_json::Map;
 
-use super::element::{self, Unnamed};
-use super::layout::{Form, Layout};
+use super::element::{self, UnnamedElement};
+use super::layout::{Layout, LayoutForm};
 use super::set::{FieldSet, Mask};
 use crate::Value;
 
@@ -22,7 +22,7 @@ pub struct Changes {
 
 /// In which of the sets a field itself is.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Fate {
+enum FieldMembership {
     Same,
     Removed,
     Modified,
@@ -42,11 +42,11 @@ impl Changes {
         }
     }
 
-    fn put(&mut self, name: String, fate: Fate, inner: Changes) {
+    fn put(&mut self, name: String, fate: FieldMembership, inner: Changes) {
         for (set, inner, own) in [
-            (&mut self.removed, inner.removed, Fate::Removed),
-            (&mut self.modified, inner.modified, Fate::Modified),
-            (&mut self.added, inner.added, Fate::Added),
+            (&mut self.removed, inner.removed, FieldMembership::Removed),
+            (&mut self.modified, inner.modified, FieldMembership::Modified),
+            (&mut self.added, inner.added, FieldMembership::Added),
         ] {
             if fate == own || !inner.is_empty() {
                 set.put(name.clone(), fate == own, inner);
@@ -66,30 +66,40 @@ impl Changes {
 /// What differs between two objects of one layout.
 ///
 /// *Errors*: a list has an element that nothing tells from others.
-pub fn changes(layout: Layout<'_>, old: &Value, new: &Value) -> Result<Changes, Unnamed> {
+pub fn changes(layout: Layout<'_>, old: &Value, new: &Value) -> Result<Changes, UnnamedElement> {
     compare(layout, old, new).map(|(_, changes)| changes)
 }
 
-fn compare(layout: Layout<'_>, old: &Value, new: &Value) -> Result<(Fate, Changes), Unnamed> {
+fn compare(
+    layout: Layout<'_>,
+    old: &Value,
+    new: &Value,
+) -> Result<(FieldMembership, Changes), UnnamedElement> {
     if old == new {
-        return Ok((Fate::Same, Changes::default()));
+        return Ok((FieldMembership::Same, Changes::default()));
     }
     let (before, after) = (layout.form(old), layout.form(new));
     if is_empty(old) && is_empty(new) {
-        return Ok((Fate::Modified, Changes::default()));
+        return Ok((FieldMembership::Modified, Changes::default()));
     }
     match (before, after) {
-        (Form::Whole, Form::Whole) => Ok((Fate::Modified, Changes::default())),
-        (Form::Members, Form::Members) => Ok((Fate::Same, members(layout, old, new)?)),
-        // Where no type is known, null counts as an object without members.
-        (Form::Members, _) | (_, Form::Members) if old.is_null() || new.is_null() => {
-            Ok((Fate::Same, members(layout, old, new)?))
+        (LayoutForm::Whole, LayoutForm::Whole) => {
+            Ok((FieldMembership::Modified, Changes::default()))
         }
-        (before, after) if before == after => Ok((Fate::Same, items(layout, after, old, new)?)),
+        (LayoutForm::Members, LayoutForm::Members) => {
+            Ok((FieldMembership::Same, members(layout, old, new)?))
+        }
+        // Where no type is known, null counts as an object without members.
+        (LayoutForm::Members, _) | (_, LayoutForm::Members) if old.is_null() || new.is_null() => {
+            Ok((FieldMembership::Same, members(layout, old, new)?))
+        }
+        (before, after) if before == after => {
+            Ok((FieldMembership::Same, items(layout, after, old, new)?))
+        }
         // Something of another sort is there now.
         _ => {
             let (removed, added) = (all_inside(layout, old)?, all_inside(layout, new)?);
-            Ok((Fate::Modified, Changes { removed, added, ..Changes::default() }))
+            Ok((FieldMembership::Modified, Changes { removed, added, ..Changes::default() }))
         }
     }
 }
@@ -103,7 +113,7 @@ fn is_empty(value: &Value) -> bool {
     }
 }
 
-fn members(layout: Layout<'_>, old: &Value, new: &Value) -> Result<Changes, Unnamed> {
+fn members(layout: Layout<'_>, old: &Value, new: &Value) -> Result<Changes, UnnamedElement> {
     let none = Map::new();
     let (old, new) = (old.as_object().unwrap_or(&none), new.as_object().unwrap_or(&none));
     let mut found = Changes::default();
@@ -126,17 +136,17 @@ fn members(layout: Layout<'_>, old: &Value, new: &Value) -> Result<Changes, Unna
 }
 
 /// The elements of a list by their names, with those that came again.
-pub(super) type Named<'v> = BTreeMap<String, (&'v Value, Vec<&'v Value>)>;
+pub(super) type ElementsByName<'v> = BTreeMap<String, (&'v Value, Vec<&'v Value>)>;
 
 pub(super) fn by_name<'v>(
     layout: Layout<'_>,
-    form: Form<'_>,
+    form: LayoutForm<'_>,
     list: &'v Value,
-) -> Result<Named<'v>, Unnamed> {
-    let mut named = Named::new();
+) -> Result<ElementsByName<'v>, UnnamedElement> {
+    let mut named = ElementsByName::new();
     for (index, item) in list.as_array().into_iter().flatten().enumerate() {
         let name = element::of(layout, form, item)
-            .map_err(|Unnamed(why)| Unnamed(format!("element {index}: {why}")))?;
+            .map_err(|UnnamedElement(why)| UnnamedElement(format!("element {index}: {why}")))?;
         named
             .entry(name)
             .and_modify(|(_, again): &mut (&Value, Vec<&Value>)| again.push(item))
@@ -145,7 +155,12 @@ pub(super) fn by_name<'v>(
     Ok(named)
 }
 
-fn items(layout: Layout<'_>, form: Form<'_>, old: &Value, new: &Value) -> Result<Changes, Unnamed> {
+fn items(
+    layout: Layout<'_>,
+    form: LayoutForm<'_>,
+    old: &Value,
+    new: &Value,
+) -> Result<Changes, UnnamedElement> {
     let mut old = by_name(layout, form, old)?;
     let element = layout.element();
     let mut found = Changes::default();
@@ -159,7 +174,7 @@ fn items(layout: Layout<'_>, form: Form<'_>, old: &Value, new: &Value) -> Result
                     found.put(name, fate, inner);
                 }
                 (false, false) if before == item && before_again == again => {}
-                (false, false) => found.put(name, Fate::Modified, Changes::default()),
+                (false, false) => found.put(name, FieldMembership::Modified, Changes::default()),
                 // What was there twice has no fields of its own.
                 (false, true) => {
                     found.put_removed(name.clone(), FieldSet::default());
@@ -180,17 +195,17 @@ fn items(layout: Layout<'_>, form: Form<'_>, old: &Value, new: &Value) -> Result
 }
 
 /// All fields inside a value that only one of the states has.
-fn all_inside(layout: Layout<'_>, value: &Value) -> Result<FieldSet, Unnamed> {
+fn all_inside(layout: Layout<'_>, value: &Value) -> Result<FieldSet, UnnamedElement> {
     let mut all = FieldSet::default();
     match (layout.form(value), value) {
-        (Form::Members, Value::Object(members)) => {
+        (LayoutForm::Members, Value::Object(members)) => {
             for (name, value) in members {
                 if let Some((inside, _)) = layout.member(name) {
                     all.put(element::member(name), true, all_inside(inside, value)?);
                 }
             }
         }
-        (form @ (Form::Set | Form::Keyed(_)), Value::Array(_)) => {
+        (form @ (LayoutForm::Set | LayoutForm::Keyed(_)), Value::Array(_)) => {
             for (name, (item, again)) in by_name(layout, form, value)? {
                 let is_one = again.is_empty();
                 let inner =

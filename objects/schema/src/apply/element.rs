@@ -6,13 +6,13 @@
 use serde_json::Map;
 use values::quote::{html_safe, quoted};
 
-use super::layout::{Form, Layout};
+use super::layout::{Layout, LayoutForm};
 use crate::Value;
 
 /// An element of a list that nothing tells from others.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
-pub struct Unnamed(pub(super) String);
+pub struct UnnamedElement(pub(super) String);
 
 /// The name of a member.
 pub(super) fn member(name: &str) -> String {
@@ -23,31 +23,35 @@ pub(super) fn member(name: &str) -> String {
 }
 
 /// The name of a list's element.
-pub(super) fn of(list: Layout<'_>, form: Form<'_>, item: &Value) -> Result<String, Unnamed> {
+pub(super) fn of(
+    list: Layout<'_>,
+    form: LayoutForm<'_>,
+    item: &Value,
+) -> Result<String, UnnamedElement> {
     match form {
-        Form::Keyed(keys) => keyed(list.element(), keys, item),
+        LayoutForm::Keyed(keys) => keyed(list.element(), keys, item),
         _ => scalar(item),
     }
 }
 
-fn scalar(item: &Value) -> Result<String, Unnamed> {
+fn scalar(item: &Value) -> Result<String, UnnamedElement> {
     let why = match item {
         Value::Object(_) => "associative list without keys has an element that's a map type",
         Value::Array(_) => "not supported: associative list with lists as elements",
         Value::Null => "associative list without keys has an element that's an explicit null",
         item => return Ok(json_name("v:", item)),
     };
-    Err(Unnamed(why.to_owned()))
+    Err(UnnamedElement(why.to_owned()))
 }
 
 fn keyed(
     element: Layout<'_>,
     keys: &[crate::types::Name],
     item: &Value,
-) -> Result<String, Unnamed> {
+) -> Result<String, UnnamedElement> {
     let Value::Object(members) = item else {
         let what = if item.is_null() { "a null element" } else { "non-map elements" };
-        return Err(Unnamed(format!("associative list with keys may not have {what}")));
+        return Err(UnnamedElement(format!("associative list with keys may not have {what}")));
     };
     let mut named = Map::new();
     for key in keys {
@@ -59,7 +63,7 @@ fn keyed(
     }
     if named.is_empty() {
         let keys: Vec<String> = keys.iter().map(|key| quoted(key)).collect();
-        return Err(Unnamed(format!(
+        return Err(UnnamedElement(format!(
             "associative list with keys has an element that omits all key fields [{}] (and \
              doesn't have default values for any key fields)",
             keys.join(" ")

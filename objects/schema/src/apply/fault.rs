@@ -3,7 +3,7 @@
 //! Invariant: an object without a fault can be merged.
 
 use super::element;
-use super::layout::{Form, Layout, Scalar};
+use super::layout::{Layout, LayoutForm, Scalar};
 use crate::Value;
 use crate::patch::{go_text, go_type};
 
@@ -91,7 +91,7 @@ fn check_items(
     let mut seen = std::collections::HashSet::new();
     for (index, item) in items.iter().enumerate() {
         let place = match form {
-            Form::Whole | Form::Members => format!("[{index}]"),
+            LayoutForm::Whole | LayoutForm::Members => format!("[{index}]"),
             form => match element::of(layout, form, item) {
                 Ok(name) => {
                     let place = element::in_path(&name);

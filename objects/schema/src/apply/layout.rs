@@ -13,7 +13,7 @@ use crate::types::{Field, ListType, MapType, Name, RawForm, Schema, Shape, TypeI
 
 /// What stands at a place.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Form<'s> {
+pub enum LayoutForm<'s> {
     /// One value, which has one set of owners.
     Whole,
     /// Members with owners of their own.
@@ -55,16 +55,16 @@ pub(super) enum Scalar {
 
 impl<'s> Layout<'s> {
     /// How a value is merged that stands here.
-    pub fn form(self, value: &Value) -> Form<'s> {
+    pub fn form(self, value: &Value) -> LayoutForm<'s> {
         match self {
             Self::Type(schema, id) => members_unless(schema.get(id).map),
-            Self::Custom(..) => Form::Members,
+            Self::Custom(..) => LayoutForm::Members,
             // A set of fields is walked without the values.
             Self::Structural(schema) if schema.kind() == "array" || value.is_array() => {
                 match schema.list_type() {
-                    ListType::Set => Form::Set,
-                    ListType::Map(keys) => Form::Keyed(keys),
-                    ListType::Unstated | ListType::Atomic => Form::Whole,
+                    ListType::Set => LayoutForm::Set,
+                    ListType::Map(keys) => LayoutForm::Keyed(keys),
+                    ListType::Unstated | ListType::Atomic => LayoutForm::Whole,
                 }
             }
             Self::Structural(schema) if schema.kind() == "object" || value.is_object() => {
@@ -76,13 +76,13 @@ impl<'s> Layout<'s> {
                     members_unless(schema.get(*id).map)
                 }
                 Shape::Object(_) | Shape::Map(_) => members_unless(field.map),
-                _ if self.is_free() && value.is_object() => Form::Members,
-                _ => Form::Whole,
+                _ if self.is_free() && value.is_object() => LayoutForm::Members,
+                _ => LayoutForm::Whole,
             },
             Self::Element(schema, Shape::Object(id)) => members_unless(schema.get(*id).map),
-            Self::Element(_, Shape::Map(_)) => Form::Members,
-            _ if self.is_free() && value.is_object() => Form::Members,
-            _ => Form::Whole,
+            Self::Element(_, Shape::Map(_)) => LayoutForm::Members,
+            _ if self.is_free() && value.is_object() => LayoutForm::Members,
+            _ => LayoutForm::Whole,
         }
     }
 
@@ -198,21 +198,21 @@ impl<'s> Layout<'s> {
     }
 }
 
-fn members_unless(map: MapType) -> Form<'static> {
-    if map == MapType::Atomic { Form::Whole } else { Form::Members }
+fn members_unless(map: MapType) -> LayoutForm<'static> {
+    if map == MapType::Atomic { LayoutForm::Whole } else { LayoutForm::Members }
 }
 
 /// Compat: where OpenAPI says nothing of server-side apply, it is merged as a strategic merge patch
 /// merges it.
-fn list_form(field: &Field) -> Form<'_> {
+fn list_form(field: &Field) -> LayoutForm<'_> {
     match &field.list {
-        ListType::Atomic => Form::Whole,
-        ListType::Set => Form::Set,
-        ListType::Map(keys) => Form::Keyed(keys),
-        ListType::Unstated if !field.patch.merges() => Form::Whole,
+        ListType::Atomic => LayoutForm::Whole,
+        ListType::Set => LayoutForm::Set,
+        ListType::Map(keys) => LayoutForm::Keyed(keys),
+        ListType::Unstated if !field.patch.merges() => LayoutForm::Whole,
         ListType::Unstated => match &field.merge_key {
-            Some(key) => Form::Keyed(std::slice::from_ref(key)),
-            None => Form::Set,
+            Some(key) => LayoutForm::Keyed(std::slice::from_ref(key)),
+            None => LayoutForm::Set,
         },
     }
 }

@@ -2,17 +2,17 @@
 
 use std::collections::{HashMap, HashSet};
 
-use super::element::{self, Unnamed};
-use super::layout::{Form, Layout};
+use super::element::{self, UnnamedElement};
+use super::layout::{Layout, LayoutForm};
 use crate::Value;
 
 /// Puts an applied value into a live one: what it does not name stays.
 ///
 /// *Errors*: a list has an element that nothing tells from others.
-pub fn merge(layout: Layout<'_>, live: &mut Value, applied: &Value) -> Result<(), Unnamed> {
+pub fn merge(layout: Layout<'_>, live: &mut Value, applied: &Value) -> Result<(), UnnamedElement> {
     let form = layout.form(applied);
     match (form, &mut *live, applied) {
-        (Form::Members, Value::Object(members), Value::Object(applied))
+        (LayoutForm::Members, Value::Object(members), Value::Object(applied))
             if !(members.is_empty() && applied.is_empty()) =>
         {
             for (name, value) in applied {
@@ -24,21 +24,22 @@ pub fn merge(layout: Layout<'_>, live: &mut Value, applied: &Value) -> Result<()
                 }
             }
         }
-        (Form::Set | Form::Keyed(_), Value::Array(items), Value::Array(applied))
+        (LayoutForm::Set | LayoutForm::Keyed(_), Value::Array(items), Value::Array(applied))
             if !(items.is_empty() && applied.is_empty()) =>
         {
             *items = merged_list(layout, form, std::mem::take(items), applied)?;
         }
         // Compat: null says nothing of what has parts.
-        (Form::Members, Value::Object(members), Value::Null) if !members.is_empty() => {}
-        (Form::Set | Form::Keyed(_), Value::Array(items), Value::Null) if !items.is_empty() => {}
+        (LayoutForm::Members, Value::Object(members), Value::Null) if !members.is_empty() => {}
+        (LayoutForm::Set | LayoutForm::Keyed(_), Value::Array(items), Value::Null)
+            if !items.is_empty() => {}
         _ => live.clone_from(applied),
     }
     Ok(())
 }
 
 /// An element of a merged list, by its place in one of the two.
-enum Source {
+enum ElementSource {
     Live(usize),
     Applied(usize),
 }
@@ -46,10 +47,10 @@ enum Source {
 /// The elements of both lists, those that both have merged.
 fn merged_list(
     layout: Layout<'_>,
-    form: Form<'_>,
+    form: LayoutForm<'_>,
     live: Vec<Value>,
     applied: &[Value],
-) -> Result<Vec<Value>, Unnamed> {
+) -> Result<Vec<Value>, UnnamedElement> {
     let name = |item: &Value| element::of(layout, form, item);
     let live_names = live.iter().map(name).collect::<Result<Vec<_>, _>>()?;
     let names = applied.iter().map(name).collect::<Result<Vec<_>, _>>()?;
@@ -67,11 +68,11 @@ fn merged_list(
     let mut merged = Vec::with_capacity(live.len() + names.len());
     for source in order(&live_names, &names) {
         let at = match source {
-            Source::Live(at) => {
+            ElementSource::Live(at) => {
                 merged.extend(live[at].take());
                 continue;
             }
-            Source::Applied(at) => at,
+            ElementSource::Applied(at) => at,
         };
         let place = places.get(names[at].as_str()).copied().flatten();
         let mut item = place.and_then(|index| live[index].take());
@@ -86,7 +87,7 @@ fn merged_list(
 
 /// The order of a merged list: what is applied comes in its own order, everything else keeps its
 /// place between those that it stood between.
-fn order(live: &[String], applied: &[String]) -> Vec<Source> {
+fn order(live: &[String], applied: &[String]) -> Vec<ElementSource> {
     let known: HashSet<&str> = live.iter().map(String::as_str).collect();
     let wanted: HashSet<&str> = applied.iter().map(String::as_str).collect();
     // Those of both lists that are still to come.
@@ -97,7 +98,7 @@ fn order(live: &[String], applied: &[String]) -> Vec<Source> {
     while left < live.len() || right < applied.len() {
         if let Some(at) = live.get(left) {
             if !wanted.contains(at.as_str()) {
-                order.push(Source::Live(left));
+                order.push(ElementSource::Live(left));
                 left += 1;
                 continue;
             }
@@ -111,7 +112,7 @@ fn order(live: &[String], applied: &[String]) -> Vec<Source> {
             }
         }
         let Some(name) = applied.get(right) else { continue };
-        order.push(Source::Applied(right));
+        order.push(ElementSource::Applied(right));
         done.insert(name.as_str());
         right += 1;
         both.next_if(|next| *next == name);

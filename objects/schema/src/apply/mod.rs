@@ -21,9 +21,9 @@ mod prune;
 mod set;
 
 pub use changes::{Changes, changes};
-pub use element::Unnamed;
+pub use element::UnnamedElement;
 pub use fault::fault;
-pub use layout::{Form, Layout};
+pub use layout::{Layout, LayoutForm};
 pub use merge::merge;
 pub use owned::{fields_of, settled, with_named_fields};
 pub use prune::prune;

@@ -1,25 +1,25 @@
 //! The fields of a value, and sets of fields seen by the layout of an object.
 
 use super::changes::by_name;
-use super::element::{self, Unnamed};
-use super::layout::{Form, Layout};
-use super::set::{FieldSet, Node};
+use super::element::{self, UnnamedElement};
+use super::layout::{Layout, LayoutForm};
+use super::set::{FieldSet, SetNode};
 use crate::Value;
 
 /// The fields that whoever applies an object owns: its values; the structs around them are
 /// nobody's, but for elements of lists and entries of maps.
 ///
 /// *Errors*: a list has an element that nothing tells from others.
-pub fn fields_of(layout: Layout<'_>, value: &Value) -> Result<FieldSet, Unnamed> {
+pub fn fields_of(layout: Layout<'_>, value: &Value) -> Result<FieldSet, UnnamedElement> {
     inside(layout, value).map(|(_, fields)| fields)
 }
 
 /// Whether a value is a field itself, and the fields inside it.
-fn inside(layout: Layout<'_>, value: &Value) -> Result<(bool, FieldSet), Unnamed> {
+fn inside(layout: Layout<'_>, value: &Value) -> Result<(bool, FieldSet), UnnamedElement> {
     let mut fields = FieldSet::default();
     match (layout.form(value), value) {
-        (Form::Whole, _) => return Ok((true, fields)),
-        (Form::Members, Value::Object(members)) => {
+        (LayoutForm::Whole, _) => return Ok((true, fields)),
+        (LayoutForm::Members, Value::Object(members)) => {
             for (name, value) in members {
                 let Some((member, is_declared)) = layout.member(name) else { continue };
                 let (is_field, inner) = inside(member, value)?;
@@ -27,7 +27,7 @@ fn inside(layout: Layout<'_>, value: &Value) -> Result<(bool, FieldSet), Unnamed
                 fields.put(element::member(name), is_field || is_bare || !is_declared, inner);
             }
         }
-        (form @ (Form::Set | Form::Keyed(_)), Value::Array(_)) => {
+        (form @ (LayoutForm::Set | LayoutForm::Keyed(_)), Value::Array(_)) => {
             for (name, (item, again)) in by_name(layout, form, value)? {
                 let inner = match again.is_empty() {
                     true => inside(layout.element(), item)?.1,
@@ -47,7 +47,7 @@ pub fn with_named_fields(layout: Layout<'_>, fields: &FieldSet) -> FieldSet {
     named(layout, fields.root())
 }
 
-fn named(layout: Layout<'_>, fields: Node<'_>) -> FieldSet {
+fn named(layout: Layout<'_>, fields: SetNode<'_>) -> FieldSet {
     let mut all = FieldSet::default();
     for (name, node) in fields.nodes() {
         let (inside, is_declared) = entered(layout, name);
@@ -65,14 +65,14 @@ pub fn settled(layout: Layout<'_>, fields: &FieldSet) -> Option<FieldSet> {
 }
 
 /// Whether parts of one value are in the set.
-fn has_divided(layout: Layout<'_>, fields: Node<'_>) -> bool {
+fn has_divided(layout: Layout<'_>, fields: SetNode<'_>) -> bool {
     fields.nodes().any(|(name, node)| {
         let (inside, _) = entered(layout, name);
         node.has_inner() && (is_one_value(inside) || has_divided(inside, node))
     })
 }
 
-fn undivided(layout: Layout<'_>, fields: Node<'_>) -> FieldSet {
+fn undivided(layout: Layout<'_>, fields: SetNode<'_>) -> FieldSet {
     let mut all = FieldSet::default();
     for (name, node) in fields.nodes() {
         let (inside, _) = entered(layout, name);
@@ -86,7 +86,7 @@ fn undivided(layout: Layout<'_>, fields: Node<'_>) -> FieldSet {
 
 /// Whether a map or list has owners as a whole.
 fn is_one_value(layout: Layout<'_>) -> bool {
-    (layout.is_map() || layout.is_list()) && layout.form(&Value::Null) == Form::Whole
+    (layout.is_map() || layout.is_list()) && layout.form(&Value::Null) == LayoutForm::Whole
 }
 
 /// The layout of a field of a set by its name, and whether a type declares it.

@@ -1,8 +1,8 @@
 //! Taking fields out of an object.
 
 use super::element;
-use super::layout::{Form, Layout};
-use super::set::{FieldSet, Node};
+use super::layout::{Layout, LayoutForm};
+use super::set::{FieldSet, SetNode};
 use crate::Value;
 
 /// Takes the fields of a set out of a value. A map or list that nothing is left of becomes null.
@@ -10,9 +10,9 @@ pub fn prune(layout: Layout<'_>, value: &mut Value, fields: &FieldSet) {
     take_out(layout, value, fields.root());
 }
 
-fn take_out(layout: Layout<'_>, value: &mut Value, fields: Node<'_>) {
+fn take_out(layout: Layout<'_>, value: &mut Value, fields: SetNode<'_>) {
     match (layout.form(value), &mut *value) {
-        (Form::Members, Value::Object(members)) => {
+        (LayoutForm::Members, Value::Object(members)) => {
             for (name, node) in fields.nodes() {
                 let Some(name) = name.strip_prefix("f:") else { continue };
                 if node.is_member() {
@@ -27,7 +27,7 @@ fn take_out(layout: Layout<'_>, value: &mut Value, fields: Node<'_>) {
                 *value = Value::Null;
             }
         }
-        (form @ (Form::Set | Form::Keyed(_)), Value::Array(items)) => {
+        (form @ (LayoutForm::Set | LayoutForm::Keyed(_)), Value::Array(items)) => {
             items.retain_mut(|item| {
                 let name = element::of(layout, form, item).unwrap_or_default();
                 let Some(node) = fields.node(&name) else { return true };

@@ -80,8 +80,8 @@ impl FieldSet {
     }
 
     /// The set as what is inside of the whole object.
-    pub(super) fn root(&self) -> Node<'_> {
-        Node(&self.0)
+    pub(super) fn root(&self) -> SetNode<'_> {
+        SetNode(&self.0)
     }
 
     /// Whether a field is in the set. The path is made of members: `["spec", "replicas"]`.
@@ -159,18 +159,18 @@ impl FieldSet {
 
 /// A field of a set.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Node<'a>(&'a Map<String, Value>);
+pub(super) struct SetNode<'a>(&'a Map<String, Value>);
 
-impl<'a> Node<'a> {
+impl<'a> SetNode<'a> {
     /// The fields inside it, with their names.
-    pub(super) fn nodes(self) -> impl Iterator<Item = (&'a str, Node<'a>)> {
+    pub(super) fn nodes(self) -> impl Iterator<Item = (&'a str, SetNode<'a>)> {
         let inner = self.0.iter().filter(|(name, _)| *name != SELF);
-        inner.filter_map(|(name, value)| Some((name.as_str(), Node(value.as_object()?))))
+        inner.filter_map(|(name, value)| Some((name.as_str(), SetNode(value.as_object()?))))
     }
 
     /// A field inside it, by its name.
-    pub(super) fn node(self, name: &str) -> Option<Node<'a>> {
-        self.0.get(name)?.as_object().map(Node)
+    pub(super) fn node(self, name: &str) -> Option<SetNode<'a>> {
+        self.0.get(name)?.as_object().map(SetNode)
     }
 
     /// Whether the field itself is in the set.
@@ -185,7 +185,7 @@ impl<'a> Node<'a> {
 }
 
 fn is_member(node: &Value) -> bool {
-    node.as_object().is_none_or(|members| Node(members).is_member())
+    node.as_object().is_none_or(|members| SetNode(members).is_member())
 }
 
 fn node(is_member: bool, mut inner: Map<String, Value>) -> Value {
@@ -216,7 +216,7 @@ fn take(from: &mut Map<String, Value>, other: &Map<String, Value>) {
     for (name, gone) in other.iter().filter(|(name, _)| *name != SELF) {
         let Some(Value::Object(there)) = from.get_mut(name) else { continue };
         let Value::Object(gone) = gone else { continue };
-        let stays = Node(there).is_member() && !Node(gone).is_member();
+        let stays = SetNode(there).is_member() && !SetNode(gone).is_member();
         there.remove(SELF);
         take(there, gone);
         match (there.is_empty(), stays) {
@@ -237,7 +237,7 @@ fn shared(one: &Map<String, Value>, other: &Map<String, Value>) -> Map<String, V
         let (Value::Object(inner), Some(Value::Object(others))) = (inner, other.get(name)) else {
             continue;
         };
-        let is_member = Node(inner).is_member() && Node(others).is_member();
+        let is_member = SetNode(inner).is_member() && SetNode(others).is_member();
         let inside = shared(inner, others);
         if is_member || !inside.is_empty() {
             both.insert(name.clone(), node(is_member, inside));
@@ -255,7 +255,7 @@ fn cut(from: &mut Map<String, Value>, path: &[&str]) {
         return;
     }
     let Some(Value::Object(there)) = from.get_mut(&name) else { return };
-    let was_member = Node(there).is_member();
+    let was_member = SetNode(there).is_member();
     cut(there, rest);
     if there.is_empty() && !was_member {
         from.remove(&name);
@@ -280,7 +280,7 @@ fn keep_only(fields: &mut Map<String, Value>, paths: &[&[&str]]) {
             return true;
         }
         let Value::Object(inner) = inner else { return false };
-        let stays = !rest.is_empty() && Node(inner).is_member();
+        let stays = !rest.is_empty() && SetNode(inner).is_member();
         keep_only(inner, &rest);
         if stays && !inner.is_empty() {
             inner.insert(SELF.to_owned(), Value::Object(Map::new()));

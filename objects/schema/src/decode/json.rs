@@ -7,12 +7,12 @@
 use serde_json::{Map, Number};
 use values::quote::{quoted, quoted_byte};
 
-use super::{DecodeError, Decoded, Limits};
+use super::{DecodeError, DecodedDocument, Limits};
 use crate::Value;
 
 /// Reads one document.
-pub(super) fn read(bytes: &[u8], limits: Limits) -> Result<Decoded, DecodeError> {
-    let mut reader = Reader {
+pub(super) fn read(bytes: &[u8], limits: Limits) -> Result<DecodedDocument, DecodeError> {
+    let mut reader = JsonReader {
         bytes,
         at: 0,
         depth: 0,
@@ -29,30 +29,30 @@ pub(super) fn read(bytes: &[u8], limits: Limits) -> Result<Decoded, DecodeError>
             Some(number) => Err(DecodeError::Json(format!(
                 "json: cannot unmarshal number {number} into Go value of type float64"
             ))),
-            None => Ok(Decoded { value, duplicates: reader.duplicates }),
+            None => Ok(DecodedDocument { value, duplicates: reader.duplicates }),
         },
         Some(_) => Err(reader.unexpected("after top-level value")),
     }
 }
 
-struct Reader<'a> {
+struct JsonReader<'a> {
     bytes: &'a [u8],
     at: usize,
     depth: usize,
     limits: Limits,
     /// Where the value being read stands: the keys and indexes of the containers around it.
-    path: Vec<Step>,
+    path: Vec<JsonStep>,
     duplicates: Vec<String>,
     /// The first number that no float holds. It is told of only when all else is JSON.
     too_large: Option<String>,
 }
 
-enum Step {
+enum JsonStep {
     Key(String),
     Index(usize),
 }
 
-impl Reader<'_> {
+impl JsonReader<'_> {
     fn peek(&self) -> Option<u8> {
         self.bytes.get(self.at).copied()
     }
@@ -136,7 +136,7 @@ impl Reader<'_> {
         if !matches!(self.peek(), Some(b'{' | b'[')) {
             return self.value();
         }
-        self.path.push(Step::Key(key.to_owned()));
+        self.path.push(JsonStep::Key(key.to_owned()));
         let value = self.value();
         self.path.pop();
         value
@@ -149,7 +149,7 @@ impl Reader<'_> {
             return Ok(Value::Array(items));
         }
         loop {
-            self.path.push(Step::Index(items.len()));
+            self.path.push(JsonStep::Index(items.len()));
             let item = self.value();
             self.path.pop();
             items.push(item?);
@@ -302,12 +302,12 @@ impl Reader<'_> {
         let mut path = String::new();
         for step in &self.path {
             match step {
-                Step::Key(key) if path.is_empty() => path.push_str(key),
-                Step::Key(key) => {
+                JsonStep::Key(key) if path.is_empty() => path.push_str(key),
+                JsonStep::Key(key) => {
                     path.push('.');
                     path.push_str(key);
                 }
-                Step::Index(index) => {
+                JsonStep::Index(index) => {
                     path.push_str(&format!("[{index}]"));
                 }
             }

@@ -14,13 +14,13 @@ use granit_parser::{Event, Options, Parser, ScalarStyle, StrInput, Tag};
 use serde_json::Map;
 use values::quote::quoted;
 
-use super::yaml_scalar::{self, Kind};
+use super::yaml_scalar::{self, ScalarKind};
 use super::yaml_words;
-use super::{DecodeError, Decoded, Limits};
+use super::{DecodeError, DecodedDocument, Limits};
 use crate::Value;
 
 /// Reads the first document of a stream.
-pub(super) fn read(bytes: &[u8], limits: Limits) -> Result<Decoded, DecodeError> {
+pub(super) fn read(bytes: &[u8], limits: Limits) -> Result<DecodedDocument, DecodeError> {
     let text = readable(bytes)?;
     let text = text.as_ref();
     let mut options = Options::default();
@@ -45,7 +45,7 @@ pub(super) fn read(bytes: &[u8], limits: Limits) -> Result<Decoded, DecodeError>
         (Event::StreamEnd, _) => Value::Null,
         (event, line) => loader.node(event, line)?,
     };
-    Ok(Decoded { value, duplicates: loader.duplicates })
+    Ok(DecodedDocument { value, duplicates: loader.duplicates })
 }
 
 /// The text, without a byte order mark, which tells UTF-16 from UTF-8.
@@ -291,11 +291,11 @@ fn depth(value: &Value) -> usize {
 
 fn scalar(text: &str, style: ScalarStyle, tag: Option<&Tag>) -> Result<Value, DecodeError> {
     let kind = match tag {
-        None if style == ScalarStyle::Plain => Kind::Untold,
-        None => Kind::Text,
+        None if style == ScalarStyle::Plain => ScalarKind::Untold,
+        None => ScalarKind::Text,
         Some(tag) => match (tag.handle(), tag.suffix()) {
-            ("tag:yaml.org,2002:", suffix) => Kind::of_suffix(suffix),
-            _ => Kind::Text,
+            ("tag:yaml.org,2002:", suffix) => ScalarKind::of_suffix(suffix),
+            _ => ScalarKind::Text,
         },
     };
     yaml_scalar::value(text, kind).map_err(DecodeError::Yaml)

@@ -9,7 +9,7 @@ use crate::Value;
 
 /// What a scalar's tag says of its type.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) enum Kind {
+pub(super) enum ScalarKind {
     /// Plain and without a tag: its text tells.
     Untold,
     Text,
@@ -21,7 +21,7 @@ pub(super) enum Kind {
     Binary,
 }
 
-impl Kind {
+impl ScalarKind {
     /// The type of a tag of YAML's own; all that are not known leave a text.
     pub(super) fn of_suffix(suffix: &str) -> Self {
         match suffix {
@@ -58,11 +58,11 @@ enum Plain {
 }
 
 /// The value of a scalar, or the whole text of the error.
-pub(super) fn value(text: &str, kind: Kind) -> Result<Value, String> {
-    if kind == Kind::Text {
+pub(super) fn value(text: &str, kind: ScalarKind) -> Result<Value, String> {
+    if kind == ScalarKind::Text {
         return Ok(Value::from(text));
     }
-    if kind == Kind::Binary {
+    if kind == ScalarKind::Binary {
         let compact: String = text.chars().filter(|c| !c.is_ascii_whitespace()).collect();
         let bytes = STANDARD
             .decode(compact)
@@ -71,16 +71,16 @@ pub(super) fn value(text: &str, kind: Kind) -> Result<Value, String> {
     }
     let plain = plain(text);
     let found = match plain {
-        Plain::Text => Kind::Text,
-        Plain::Null => Kind::Null,
-        Plain::Bool(_) => Kind::Bool,
-        Plain::Int(_) => Kind::Int,
-        Plain::Float(_) => Kind::Float,
+        Plain::Text => ScalarKind::Text,
+        Plain::Null => ScalarKind::Null,
+        Plain::Bool(_) => ScalarKind::Bool,
+        Plain::Int(_) => ScalarKind::Int,
+        Plain::Float(_) => ScalarKind::Float,
     };
-    let fits = kind == Kind::Untold
+    let fits = kind == ScalarKind::Untold
         || kind == found
-        || (kind, found) == (Kind::Float, Kind::Int)
-        || (kind, found) == (Kind::Timestamp, Kind::Text);
+        || (kind, found) == (ScalarKind::Float, ScalarKind::Int)
+        || (kind, found) == (ScalarKind::Timestamp, ScalarKind::Text);
     if !fits {
         return Err(format!("yaml: cannot decode {} `{text}` as a {}", found.tag(), kind.tag()));
     }

@@ -62,7 +62,7 @@ const DELETE_COLLECTION: &[Parameter] = &[
 
 /// What an operation does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Action {
+pub(super) enum OperationAction {
     Get,
     List,
     Create,
@@ -73,7 +73,7 @@ pub(super) enum Action {
     Connect,
 }
 
-impl Action {
+impl OperationAction {
     /// `x-kubernetes-action`.
     fn name(self) -> &'static str {
         match self {
@@ -101,7 +101,7 @@ impl Action {
 }
 
 /// The schemas that an operation speaks.
-pub(super) struct Spoken {
+pub(super) struct OperationSchemas {
     /// The body of the request, if it has one.
     pub(super) request: Option<Value>,
     /// The answer.
@@ -111,7 +111,12 @@ pub(super) struct Spoken {
 }
 
 /// One operation.
-pub(super) fn operation(action: Action, id: String, kind: &Gvk, spoken: Spoken) -> Value {
+pub(super) fn operation(
+    action: OperationAction,
+    id: String,
+    kind: &Gvk,
+    spoken: OperationSchemas,
+) -> Value {
     let mut operation = Map::new();
     operation.insert("operationId".to_owned(), id.into());
     let parameters: Vec<Value> = action.parameters().iter().map(query).collect();
@@ -120,9 +125,9 @@ pub(super) fn operation(action: Action, id: String, kind: &Gvk, spoken: Spoken) 
     }
     if let Some(schema) = spoken.request {
         let (types, required) = match action {
-            Action::Patch if spoken.is_custom => (&PATCHES[..2], true),
-            Action::Patch => (&PATCHES[..], true),
-            Action::Delete | Action::DeleteCollection => (&["*/*"][..], false),
+            OperationAction::Patch if spoken.is_custom => (&PATCHES[..2], true),
+            OperationAction::Patch => (&PATCHES[..], true),
+            OperationAction::Delete | OperationAction::DeleteCollection => (&["*/*"][..], false),
             _ => (&["*/*"][..], true),
         };
         let mut body = json!({"content": content(types, &schema)});
@@ -151,10 +156,10 @@ pub(super) fn answer_text(operation: &mut Value) {
     operation["responses"]["200"]["content"] = content(&types, &text).into();
 }
 
-fn responses(action: Action, answer: &Value) -> Value {
-    let types = if action == Action::Connect { &["*/*"][..] } else { ANSWERED };
+fn responses(action: OperationAction, answer: &Value) -> Value {
+    let types = if action == OperationAction::Connect { &["*/*"][..] } else { ANSWERED };
     let mut content = content(types, answer);
-    if action == Action::List {
+    if action == OperationAction::List {
         let stream = json!({"schema": answer});
         content.insert("application/json;stream=watch".to_owned(), stream);
     }
@@ -162,9 +167,9 @@ fn responses(action: Action, answer: &Value) -> Value {
     let mut responses = Map::new();
     responses.insert("200".to_owned(), answered.clone());
     let others: &[&str] = match action {
-        Action::Create => &["201", "202"],
-        Action::Replace | Action::Patch => &["201"],
-        Action::Delete => &["202"],
+        OperationAction::Create => &["201", "202"],
+        OperationAction::Replace | OperationAction::Patch => &["201"],
+        OperationAction::Delete => &["202"],
         _ => &[],
     };
     responses.extend(others.iter().map(|code| ((*code).to_owned(), answered.clone())));

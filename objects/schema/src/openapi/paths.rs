@@ -5,7 +5,7 @@
 
 use serde_json::{Map, json};
 
-use super::operations::{self, Action, Spoken};
+use super::operations::{self, OperationAction, OperationSchemas};
 use super::schemas::Roots;
 use crate::Value;
 use crate::types::{Gvk, ResourceFacts, Schema, SubresourceFacts};
@@ -92,34 +92,52 @@ impl Paths<'_, '_> {
         };
         let one = format!("{within}/{{name}}");
         let (words, name) = (self.words.clone(), &row.kind);
-        let ways: [(&str, &str, &str, Action, String); 7] = [
-            ("list", &within, "get", Action::List, format!("list{words}{scope}{name}")),
-            ("create", &within, "post", Action::Create, format!("create{words}{scope}{name}")),
+        let ways: [(&str, &str, &str, OperationAction, String); 7] = [
+            ("list", &within, "get", OperationAction::List, format!("list{words}{scope}{name}")),
+            (
+                "create",
+                &within,
+                "post",
+                OperationAction::Create,
+                format!("create{words}{scope}{name}"),
+            ),
             (
                 "deletecollection",
                 &within,
                 "delete",
-                Action::DeleteCollection,
+                OperationAction::DeleteCollection,
                 format!("delete{words}Collection{scope}{name}"),
             ),
-            ("get", &one, "get", Action::Get, format!("read{words}{scope}{name}")),
-            ("update", &one, "put", Action::Replace, format!("replace{words}{scope}{name}")),
-            ("patch", &one, "patch", Action::Patch, format!("patch{words}{scope}{name}")),
-            ("delete", &one, "delete", Action::Delete, format!("delete{words}{scope}{name}")),
+            ("get", &one, "get", OperationAction::Get, format!("read{words}{scope}{name}")),
+            (
+                "update",
+                &one,
+                "put",
+                OperationAction::Replace,
+                format!("replace{words}{scope}{name}"),
+            ),
+            ("patch", &one, "patch", OperationAction::Patch, format!("patch{words}{scope}{name}")),
+            (
+                "delete",
+                &one,
+                "delete",
+                OperationAction::Delete,
+                format!("delete{words}{scope}{name}"),
+            ),
         ];
         for (verb, path, method, action, id) in ways {
             if row.has_verb(verb) {
                 let mut spoken = self.spoken(action, &kind);
-                if action == Action::Delete && row.returns_deleted {
-                    spoken.answer = self.spoken(Action::Get, &kind).answer;
+                if action == OperationAction::Delete && row.returns_deleted {
+                    spoken.answer = self.spoken(OperationAction::Get, &kind).answer;
                 }
                 self.add(path, method, operations::operation(action, id, &kind, spoken));
             }
         }
         if row.namespaced && row.has_verb("list") {
             let id = format!("list{words}{name}ForAllNamespaces");
-            let spoken = self.spoken(Action::List, &kind);
-            let operation = operations::operation(Action::List, id, &kind, spoken);
+            let spoken = self.spoken(OperationAction::List, &kind);
+            let operation = operations::operation(OperationAction::List, id, &kind, spoken);
             self.add(&(root.to_owned() + &row.plural), "get", operation);
         }
         if row.has_verb("watch") {
@@ -141,10 +159,10 @@ impl Paths<'_, '_> {
             return;
         }
         let ways = [
-            ("get", "get", Action::Get, "read"),
-            ("create", "post", Action::Create, "create"),
-            ("update", "put", Action::Replace, "replace"),
-            ("patch", "patch", Action::Patch, "patch"),
+            ("get", "get", OperationAction::Get, "read"),
+            ("create", "post", OperationAction::Create, "create"),
+            ("update", "put", OperationAction::Replace, "replace"),
+            ("patch", "patch", OperationAction::Patch, "patch"),
         ];
         for (verb, method, action, word) in ways {
             if sub.has_verb(verb) {
@@ -180,8 +198,12 @@ impl Paths<'_, '_> {
             for method in methods {
                 let id = format!("connect{}{}{words}{ending}", self.words, capitalised(method));
                 let answer = json!({"type": "string"});
-                let spoken = Spoken { request: None, answer, is_custom: false };
-                self.add(&path, method, operations::operation(Action::Connect, id, kind, spoken));
+                let spoken = OperationSchemas { request: None, answer, is_custom: false };
+                self.add(
+                    &path,
+                    method,
+                    operations::operation(OperationAction::Connect, id, kind, spoken),
+                );
             }
             let mut parameters = operations::of_path(&path, false);
             parameters.extend(options.iter().flatten().cloned());
@@ -189,7 +211,7 @@ impl Paths<'_, '_> {
         }
     }
 
-    fn spoken(&mut self, action: Action, kind: &Gvk) -> Spoken {
+    fn spoken(&mut self, action: OperationAction, kind: &Gvk) -> OperationSchemas {
         let Gvk { group, version, kind } = kind;
         let object = self.roots.kind(group, version, kind).unwrap_or_default();
         let list = || match self.schema.custom(version, kind) {
@@ -197,19 +219,19 @@ impl Paths<'_, '_> {
             None => format!("{kind}List"),
         };
         let (request, answer) = match action {
-            Action::Get | Action::Connect => (None, object),
-            Action::List => {
+            OperationAction::Get | OperationAction::Connect => (None, object),
+            OperationAction::List => {
                 let list = list();
                 (None, self.roots.kind(group, version, &list).unwrap_or_default())
             }
-            Action::Create | Action::Replace => (Some(object.clone()), object),
-            Action::Patch => (Some(self.roots.patch()), object),
-            Action::Delete | Action::DeleteCollection => (
+            OperationAction::Create | OperationAction::Replace => (Some(object.clone()), object),
+            OperationAction::Patch => (Some(self.roots.patch()), object),
+            OperationAction::Delete | OperationAction::DeleteCollection => (
                 self.roots.kind("", "v1", "DeleteOptions"),
                 self.roots.kind("", "v1", "Status").unwrap_or_default(),
             ),
         };
-        Spoken { request, answer, is_custom: !self.schema.custom.is_empty() }
+        OperationSchemas { request, answer, is_custom: !self.schema.custom.is_empty() }
     }
 }
 

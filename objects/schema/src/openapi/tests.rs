@@ -5,7 +5,7 @@ use super::*;
 /// The documents of the built-in resources.
 fn builtin() -> &'static OpenApi {
     static DOCUMENTS: OnceLock<OpenApi> = OnceLock::new();
-    DOCUMENTS.get_or_init(|| OpenApi::new(&Described::all_of(Schema::builtin()), None))
+    DOCUMENTS.get_or_init(|| OpenApi::new(&DescribedResource::all_of(Schema::builtin()), None))
 }
 
 fn document(path: &str) -> Option<Document> {

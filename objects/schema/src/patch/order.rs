@@ -7,14 +7,14 @@ use crate::Value;
 
 /// How elements of a list are told apart.
 #[derive(Clone, Copy)]
-pub(super) enum Identity<'a> {
+pub(super) enum ElementIdentity<'a> {
     /// By the value itself.
     Scalar,
     /// By the value under a key.
     Key(&'a str),
 }
 
-impl Identity<'_> {
+impl ElementIdentity<'_> {
     /// What identifies an element; elements without a key are alike.
     pub(super) fn of<'a>(&self, element: &'a Value) -> &'a Value {
         match self {
@@ -27,12 +27,12 @@ impl Identity<'_> {
 /// Where the elements of a list stand, the first of each identity. Looked up by hash: a list may
 /// have as many elements as a body has room for.
 struct Positions<'a> {
-    identity: Identity<'a>,
+    identity: ElementIdentity<'a>,
     first: HashMap<&'a Value, usize>,
 }
 
 impl<'a> Positions<'a> {
-    fn new(list: &'a [Value], identity: Identity<'a>) -> Self {
+    fn new(list: &'a [Value], identity: ElementIdentity<'a>) -> Self {
         let mut first = HashMap::with_capacity(list.len());
         for (index, element) in list.iter().enumerate() {
             first.entry(identity.of(element)).or_insert(index);
@@ -51,7 +51,7 @@ pub(super) fn ordered(
     merged: Vec<Value>,
     wanted: &[Value],
     before: &[Value],
-    identity: Identity<'_>,
+    identity: ElementIdentity<'_>,
 ) -> Vec<Value> {
     let wanted = Positions::new(wanted, identity);
     let before = Positions::new(before, identity);

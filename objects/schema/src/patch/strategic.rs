@@ -10,7 +10,7 @@ use std::collections::{HashMap, HashSet};
 use serde_json::Map;
 
 use super::go_text::go_type;
-use super::order::{Identity, ordered};
+use super::order::{ElementIdentity, ordered};
 use super::strategic_words::{
     bad_directive, expected, kind_name, no_field, no_merge_key, unknown_field,
 };
@@ -23,7 +23,7 @@ const RETAIN_KEYS: &str = "$retainKeys";
 const SET_ELEMENT_ORDER: &str = "$setElementOrder";
 const DELETE_FROM_PRIMITIVE_LIST: &str = "$deleteFromPrimitiveList";
 
-type Object = Map<String, Value>;
+type JsonObject = Map<String, Value>;
 
 /// Does a strategic merge patch, and sees to it that its outcome still is of the kind's types.
 pub(super) fn apply(
@@ -34,7 +34,7 @@ pub(super) fn apply(
 ) -> Result<Value, PatchError> {
     let original = match document {
         Value::Object(object) => object,
-        _ => Object::new(),
+        _ => JsonObject::new(),
     };
     let mut patch = patch.as_object().cloned().unwrap_or_default();
     let merger = Merger { schema };
@@ -44,7 +44,7 @@ pub(super) fn apply(
     Ok(merged)
 }
 
-fn invalid(patch: &Object, wrong: String) -> PatchError {
+fn invalid(patch: &JsonObject, wrong: String) -> PatchError {
     let value = go_text(&Value::Object(patch.clone()));
     PatchError::new(super::PatchErrorClass::Invalid { value }, wrong)
 }
@@ -54,7 +54,7 @@ struct Merger<'a> {
 }
 
 /// What the schema says of a field: what it holds, and what to do with it.
-struct Place<'a> {
+struct FieldStrategy<'a> {
     shape: &'a Shape,
     strategy: PatchStrategy,
     merge_key: Option<&'a str>,
@@ -64,17 +64,17 @@ impl<'a> Merger<'a> {
     /// Merges a patch into an object. What the patch's directives have said is taken out of it.
     fn map(
         &self,
-        mut original: Object,
-        patch: &mut Object,
+        mut original: JsonObject,
+        patch: &mut JsonObject,
         shape: &Shape,
-    ) -> Result<Object, PatchError> {
+    ) -> Result<JsonObject, PatchError> {
         if let Some(directive) = patch.get(DIRECTIVE) {
             return match directive.as_str() {
                 Some("replace") => {
                     patch.remove(DIRECTIVE);
                     Ok(patch.clone())
                 }
-                Some("delete") => Ok(Object::new()),
+                Some("delete") => Ok(JsonObject::new()),
                 _ => Err(bad_directive(directive, patch)),
             };
         }
@@ -88,7 +88,7 @@ impl<'a> Merger<'a> {
 
     fn member(
         &self,
-        original: &mut Object,
+        original: &mut JsonObject,
         name: &str,
         value: &mut Value,
         shape: &Shape,
@@ -141,19 +141,19 @@ impl<'a> Merger<'a> {
         &self,
         original: Vec<Value>,
         patch: &mut [Value],
-        place: &Place<'_>,
+        place: &FieldStrategy<'_>,
         deletes: bool,
     ) -> Result<Vec<Value>, PatchError> {
         if original.is_empty() && patch.is_empty() {
             return Ok(original);
         }
-        if element_type(&original, patch)? != go_type(&Value::Object(Object::new())) {
+        if element_type(&original, patch)? != go_type(&Value::Object(JsonObject::new())) {
             if deletes {
                 let gone: HashSet<_> = patch.iter().collect();
                 return Ok(original.into_iter().filter(|value| !gone.contains(value)).collect());
             }
             let merged = distinct(original.iter().chain(patch.iter()));
-            return Ok(ordered(merged, patch, &original, Identity::Scalar));
+            return Ok(ordered(merged, patch, &original, ElementIdentity::Scalar));
         }
         let Some(merge_key) = place.merge_key else {
             return Err(PatchError::internal(format!(
@@ -165,7 +165,7 @@ impl<'a> Merger<'a> {
         let merged = self.elements(original.clone(), &mut patch, merge_key, place.shape)?;
         require_merge_key(&merged, merge_key)?;
         require_merge_key(&original, merge_key)?;
-        Ok(ordered(merged, &patch, &original, Identity::Key(merge_key)))
+        Ok(ordered(merged, &patch, &original, ElementIdentity::Key(merge_key)))
     }
 
     /// Merges elements that have the same key, and adds the others.
@@ -192,7 +192,7 @@ impl<'a> Merger<'a> {
                 Some(old) => {
                     let old_map = match old.take() {
                         Value::Object(old_map) => old_map,
-                        _ => Object::new(),
+                        _ => JsonObject::new(),
                     };
                     *old = Value::Object(self.map(old_map, patch, shape)?);
                 }
@@ -208,8 +208,8 @@ impl<'a> Merger<'a> {
     /// Does the lists for which the patch says the order of elements, and takes them out of it.
     fn set_element_orders(
         &self,
-        original: &mut Object,
-        patch: &mut Object,
+        original: &mut JsonObject,
+        patch: &mut JsonObject,
         shape: &Shape,
     ) -> Result<(), PatchError> {
         let names: Vec<_> =
@@ -252,16 +252,16 @@ impl<'a> Merger<'a> {
         merge_key: Option<&str>,
     ) -> Result<Vec<Value>, PatchError> {
         let Some(merge_key) = merge_key else {
-            return Ok(ordered(merged, wanted, before, Identity::Scalar));
+            return Ok(ordered(merged, wanted, before, ElementIdentity::Scalar));
         };
         for list in [&merged[..], wanted, before] {
             require_merge_key(list, merge_key)?;
         }
-        Ok(ordered(merged, wanted, before, Identity::Key(merge_key)))
+        Ok(ordered(merged, wanted, before, ElementIdentity::Key(merge_key)))
     }
 
     /// What is known of a field of a struct; nothing else has fields that can be merged.
-    fn place<'s>(&'s self, shape: &'s Shape, name: &str) -> Result<Place<'s>, PatchError> {
+    fn place<'s>(&'s self, shape: &'s Shape, name: &str) -> Result<FieldStrategy<'s>, PatchError> {
         let id = match shape {
             Shape::Object(id) => *id,
             other => return Err(no_field(other, name)),
@@ -272,11 +272,15 @@ impl<'a> Merger<'a> {
             .or_else(|| of.fields.iter().find(|field| field.json.eq_ignore_ascii_case(name)));
         let field = field.ok_or_else(|| unknown_field(of.short_name(), name))?;
         let merge_key = field.merge_key.as_deref();
-        Ok(Place { shape: &field.shape, strategy: field.patch, merge_key })
+        Ok(FieldStrategy { shape: &field.shape, strategy: field.patch, merge_key })
     }
 
     /// What is known of a field that is a list, with the shape of its elements.
-    fn list_place<'s>(&'s self, shape: &'s Shape, name: &str) -> Result<Place<'s>, PatchError> {
+    fn list_place<'s>(
+        &'s self,
+        shape: &'s Shape,
+        name: &str,
+    ) -> Result<FieldStrategy<'s>, PatchError> {
         let place = self.place(shape, name)?;
         let element = match place.shape {
             Shape::List(element) | Shape::WrappedList(element) => element,
@@ -287,12 +291,12 @@ impl<'a> Merger<'a> {
                 )));
             }
         };
-        Ok(Place { shape: element, ..place })
+        Ok(FieldStrategy { shape: element, ..place })
     }
 }
 
 /// Sets a member to what a patch has for it, unless that is a directive and nothing else.
-fn set(original: &mut Object, name: &str, value: &Value) {
+fn set(original: &mut JsonObject, name: &str, value: &Value) {
     match kept(value) {
         Some(value) => {
             original.insert(name.to_owned(), value);
@@ -332,7 +336,7 @@ fn discard_nulls(value: &mut Value) {
 }
 
 /// Takes away the members that `$retainKeys` does not name.
-fn retain_keys(original: &mut Object, patch: &mut Object) -> Result<(), PatchError> {
+fn retain_keys(original: &mut JsonObject, patch: &mut JsonObject) -> Result<(), PatchError> {
     let Some(retained) = patch.remove(RETAIN_KEYS) else { return Ok(()) };
     let wrong = || PatchError::bad_request("invalid patch format of retainKeys");
     let Value::Array(retained) = retained else { return Err(wrong()) };
@@ -416,7 +420,7 @@ fn check_order(
     if change.is_empty() || wanted.is_empty() {
         return Ok(());
     }
-    let identity = merge_key.map_or(Identity::Scalar, Identity::Key);
+    let identity = merge_key.map_or(ElementIdentity::Scalar, ElementIdentity::Key);
     let mut wanted_left = wanted.iter();
     for element in change.iter().filter(|element| element.get(DIRECTIVE).is_none()) {
         if let Some(key) = merge_key {

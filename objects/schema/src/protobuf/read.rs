@@ -8,7 +8,7 @@ use serde_json::{Map, Number};
 use values::duration;
 use values::time::Time;
 
-use super::wire::{Reader, Wire, malformed};
+use super::wire::{WireField, WireReader, malformed};
 use super::{Envelope, MAGIC, ProtobufError};
 use crate::Value;
 use crate::types::{Field, RawForm, Schema, SchemaOr, Shape, Type, TypeId, WireMember};
@@ -25,16 +25,16 @@ pub(super) const SECOND: u32 = 2;
 pub(super) const THIRD: u32 = 3;
 pub(super) const FOURTH: u32 = 4;
 
-type Outcome<T = ()> = Result<T, ProtobufError>;
+type DecodeResult<T = ()> = Result<T, ProtobufError>;
 
-pub(super) fn envelope(body: &[u8]) -> Outcome<Envelope<'_>> {
+pub(super) fn envelope(body: &[u8]) -> DecodeResult<Envelope<'_>> {
     let mut envelope = Envelope::default();
-    let mut reader = Reader::new(body, "Unknown");
+    let mut reader = WireReader::new(body, "Unknown");
     while let Some((tag, wire)) = reader.next()? {
         match (tag, wire) {
-            (FIRST, Wire::Bytes(data)) => type_meta(data, &mut envelope)?,
-            (RAW, Wire::Bytes(raw)) => envelope.raw = raw,
-            (THIRD | FOURTH, Wire::Bytes(_)) => {}
+            (FIRST, WireField::Bytes(data)) => type_meta(data, &mut envelope)?,
+            (RAW, WireField::Bytes(raw)) => envelope.raw = raw,
+            (THIRD | FOURTH, WireField::Bytes(_)) => {}
             (FIRST, wire) => return Err(wrong_wire(wire, "TypeMeta")),
             (RAW, wire) => return Err(wrong_wire(wire, "Raw")),
             (THIRD, wire) => return Err(wrong_wire(wire, "ContentEncoding")),
@@ -45,12 +45,12 @@ pub(super) fn envelope(body: &[u8]) -> Outcome<Envelope<'_>> {
     Ok(envelope)
 }
 
-fn type_meta(data: &[u8], envelope: &mut Envelope<'_>) -> Outcome {
-    let mut reader = Reader::new(data, "TypeMeta");
+fn type_meta(data: &[u8], envelope: &mut Envelope<'_>) -> DecodeResult {
+    let mut reader = WireReader::new(data, "TypeMeta");
     while let Some((tag, wire)) = reader.next()? {
         match (tag, wire) {
-            (FIRST, Wire::Bytes(bytes)) => envelope.api_version = text(bytes),
-            (SECOND, Wire::Bytes(bytes)) => envelope.kind = text(bytes),
+            (FIRST, WireField::Bytes(bytes)) => envelope.api_version = text(bytes),
+            (SECOND, WireField::Bytes(bytes)) => envelope.kind = text(bytes),
             (FIRST, wire) => return Err(wrong_wire(wire, "APIVersion")),
             (SECOND, wire) => return Err(wrong_wire(wire, "Kind")),
             (_, wire) => reader.skip(wire)?,
@@ -59,25 +59,30 @@ fn type_meta(data: &[u8], envelope: &mut Envelope<'_>) -> Outcome {
     Ok(())
 }
 
-pub(super) struct Read<'schema> {
+pub(super) struct MessageDecoder<'schema> {
     schema: &'schema Schema,
     depth: usize,
     messages: usize,
 }
 
-impl<'schema> Read<'schema> {
+impl<'schema> MessageDecoder<'schema> {
     pub(super) fn new(schema: &'schema Schema) -> Self {
         Self { schema, depth: 0, messages: 0 }
     }
 
-    pub(super) fn message(&mut self, id: TypeId, data: &[u8]) -> Outcome<Value> {
+    pub(super) fn message(&mut self, id: TypeId, data: &[u8]) -> DecodeResult<Value> {
         let mut map = Map::new();
         self.message_into(id, data, &mut map)?;
         Ok(Value::Object(map))
     }
 
     /// A message that comes twice is merged, as protobuf wants it.
-    fn message_into(&mut self, id: TypeId, data: &[u8], map: &mut Map<String, Value>) -> Outcome {
+    fn message_into(
+        &mut self,
+        id: TypeId,
+        data: &[u8],
+        map: &mut Map<String, Value>,
+    ) -> DecodeResult {
         let facts = self.schema.get(id);
         self.members(facts, &facts.wire, data, map)
     }
@@ -88,13 +93,13 @@ impl<'schema> Read<'schema> {
         members: &'schema [WireMember],
         data: &[u8],
         map: &mut Map<String, Value>,
-    ) -> Outcome {
+    ) -> DecodeResult {
         self.messages += 1;
         if self.depth == DEPTH_MAX || self.messages > MESSAGES_MAX {
             return Err(malformed("proto: message is too deep or has too many parts"));
         }
         self.depth += 1;
-        let mut reader = Reader::new(data, facts.short_name());
+        let mut reader = WireReader::new(data, facts.short_name());
         while let Some((tag, wire)) = reader.next()? {
             let tag_of = |member: &WireMember| match member {
                 WireMember::Field(index) => facts.fields[usize::from(*index)].tag,
@@ -108,7 +113,7 @@ impl<'schema> Read<'schema> {
                 (WireMember::Field(index), wire) => {
                     self.field(&facts.fields[usize::from(*index)], wire, map)?;
                 }
-                (WireMember::Inline { members, .. }, Wire::Bytes(data)) => {
+                (WireMember::Inline { members, .. }, WireField::Bytes(data)) => {
                     self.members(facts, members, data, map)?;
                 }
                 (WireMember::Inline { .. }, wire) => return Err(wrong_wire(wire, "Inline")),
@@ -121,14 +126,14 @@ impl<'schema> Read<'schema> {
     fn field(
         &mut self,
         field: &'schema Field,
-        wire: Wire<'_>,
+        wire: WireField<'_>,
         map: &mut Map<String, Value>,
-    ) -> Outcome {
+    ) -> DecodeResult {
         let slot = map.entry(&*field.json).or_insert(Value::Null);
         let read = match (&field.shape, wire) {
             (Shape::List(element), wire) => self.list(element, wire, slot),
-            (Shape::Map(element), Wire::Bytes(data)) => self.map_entry(element, data, slot),
-            (Shape::Object(id), Wire::Bytes(data)) => {
+            (Shape::Map(element), WireField::Bytes(data)) => self.map_entry(element, data, slot),
+            (Shape::Object(id), WireField::Bytes(data)) => {
                 if !slot.is_object() {
                     *slot = Value::Object(Map::new());
                 }
@@ -145,16 +150,21 @@ impl<'schema> Read<'schema> {
         })
     }
 
-    fn list(&mut self, element: &'schema Shape, wire: Wire<'_>, slot: &mut Value) -> Outcome {
+    fn list(
+        &mut self,
+        element: &'schema Shape,
+        wire: WireField<'_>,
+        slot: &mut Value,
+    ) -> DecodeResult {
         if !slot.is_array() {
             *slot = Value::Array(Vec::new());
         }
         let Value::Array(items) = slot else { return Ok(()) };
         let packable = matches!(element, Shape::Bool | Shape::Int32 | Shape::Int64);
-        if let (true, Wire::Bytes(data)) = (packable, wire) {
-            let mut reader = Reader::new(data, "");
+        if let (true, WireField::Bytes(data)) = (packable, wire) {
+            let mut reader = WireReader::new(data, "");
             while let Some(varint) = reader.packed()? {
-                items.push(self.single(element, Wire::Varint(varint))?);
+                items.push(self.single(element, WireField::Varint(varint))?);
             }
             return Ok(());
         }
@@ -162,13 +172,18 @@ impl<'schema> Read<'schema> {
         Ok(())
     }
 
-    fn map_entry(&mut self, element: &'schema Shape, data: &[u8], slot: &mut Value) -> Outcome {
+    fn map_entry(
+        &mut self,
+        element: &'schema Shape,
+        data: &[u8],
+        slot: &mut Value,
+    ) -> DecodeResult {
         let mut key = String::new();
         let mut value = Value::Null;
-        let mut reader = Reader::new(data, "");
+        let mut reader = WireReader::new(data, "");
         while let Some((tag, wire)) = reader.next()? {
             match (tag, wire) {
-                (FIRST, Wire::Bytes(bytes)) => key = text(bytes),
+                (FIRST, WireField::Bytes(bytes)) => key = text(bytes),
                 (SECOND, wire) => value = self.single(element, wire)?,
                 (_, wire) => reader.skip(wire)?,
             }
@@ -182,28 +197,30 @@ impl<'schema> Read<'schema> {
         Ok(())
     }
 
-    fn single(&mut self, shape: &'schema Shape, wire: Wire<'_>) -> Outcome<Value> {
+    fn single(&mut self, shape: &'schema Shape, wire: WireField<'_>) -> DecodeResult<Value> {
         Ok(match (shape, wire) {
-            (Shape::Bool, Wire::Varint(varint)) => Value::Bool(varint != 0),
-            (Shape::Int32, Wire::Varint(varint)) => Value::from(int32(varint)),
-            (Shape::Int64, Wire::Varint(varint)) => Value::from(varint.cast_signed()),
-            (Shape::Float64, Wire::Fixed64(bits)) => {
+            (Shape::Bool, WireField::Varint(varint)) => Value::Bool(varint != 0),
+            (Shape::Int32, WireField::Varint(varint)) => Value::from(int32(varint)),
+            (Shape::Int64, WireField::Varint(varint)) => Value::from(varint.cast_signed()),
+            (Shape::Float64, WireField::Fixed64(bits)) => {
                 Number::from_f64(f64::from_bits(bits)).map_or(Value::Null, Value::Number)
             }
-            (Shape::String, Wire::Bytes(bytes)) => Value::String(text(bytes)),
-            (Shape::Bytes, Wire::Bytes(bytes)) => Value::String(STANDARD.encode(bytes)),
-            (Shape::Time, Wire::Bytes(data)) => time(data, Time::to_seconds_text)?,
-            (Shape::MicroTime, Wire::Bytes(data)) => time(data, Time::to_micros_text)?,
-            (Shape::Duration, Wire::Bytes(data)) => {
+            (Shape::String, WireField::Bytes(bytes)) => Value::String(text(bytes)),
+            (Shape::Bytes, WireField::Bytes(bytes)) => Value::String(STANDARD.encode(bytes)),
+            (Shape::Time, WireField::Bytes(data)) => time(data, Time::to_seconds_text)?,
+            (Shape::MicroTime, WireField::Bytes(data)) => time(data, Time::to_micros_text)?,
+            (Shape::Duration, WireField::Bytes(data)) => {
                 let (nanos, ..) = numbers(data)?;
                 Value::String(duration::print(nanos.cast_signed()))
             }
-            (Shape::Quantity, Wire::Bytes(data)) => quantity(data)?,
-            (Shape::IntOrString, Wire::Bytes(data)) => int_or_string(data)?,
-            (Shape::Raw(form), Wire::Bytes(data)) => self.raw(*form, data)?,
-            (Shape::WrappedList(element), Wire::Bytes(data)) => self.wrapped(element, data)?,
-            (Shape::Object(id), Wire::Bytes(data)) => self.message(*id, data)?,
-            (Shape::SchemaOr(id, other), Wire::Bytes(data)) => self.schema_or(*id, *other, data)?,
+            (Shape::Quantity, WireField::Bytes(data)) => quantity(data)?,
+            (Shape::IntOrString, WireField::Bytes(data)) => int_or_string(data)?,
+            (Shape::Raw(form), WireField::Bytes(data)) => self.raw(*form, data)?,
+            (Shape::WrappedList(element), WireField::Bytes(data)) => self.wrapped(element, data)?,
+            (Shape::Object(id), WireField::Bytes(data)) => self.message(*id, data)?,
+            (Shape::SchemaOr(id, other), WireField::Bytes(data)) => {
+                self.schema_or(*id, *other, data)?
+            }
             (Shape::List(element), wire) => {
                 let mut list = Value::Array(Vec::new());
                 self.list(element, wire, &mut list)?;
@@ -213,9 +230,9 @@ impl<'schema> Read<'schema> {
         })
     }
 
-    fn wrapped(&mut self, element: &'schema Shape, data: &[u8]) -> Outcome<Value> {
+    fn wrapped(&mut self, element: &'schema Shape, data: &[u8]) -> DecodeResult<Value> {
         let mut list = Value::Array(Vec::new());
-        let mut reader = Reader::new(data, "");
+        let mut reader = WireReader::new(data, "");
         while let Some((tag, wire)) = reader.next()? {
             if tag == FIRST {
                 self.list(element, wire, &mut list)?;
@@ -226,21 +243,25 @@ impl<'schema> Read<'schema> {
         Ok(list)
     }
 
-    fn schema_or(&mut self, id: TypeId, other: SchemaOr, data: &[u8]) -> Outcome<Value> {
+    fn schema_or(&mut self, id: TypeId, other: SchemaOr, data: &[u8]) -> DecodeResult<Value> {
         let schema_tag = if other == SchemaOr::Bool { SECOND } else { FIRST };
         let mut value = if other == SchemaOr::Bool { Value::Bool(false) } else { Value::Null };
         let mut items = Vec::new();
-        let mut reader = Reader::new(data, "");
+        let mut reader = WireReader::new(data, "");
         while let Some((tag, wire)) = reader.next()? {
             match (other, wire) {
-                (_, Wire::Bytes(data)) if tag == schema_tag => value = self.message(id, data)?,
-                (SchemaOr::Bool, Wire::Varint(varint)) if tag == FIRST && !value.is_object() => {
+                (_, WireField::Bytes(data)) if tag == schema_tag => {
+                    value = self.message(id, data)?
+                }
+                (SchemaOr::Bool, WireField::Varint(varint))
+                    if tag == FIRST && !value.is_object() =>
+                {
                     value = Value::Bool(varint != 0);
                 }
-                (SchemaOr::Array, Wire::Bytes(data)) if tag == SECOND => {
+                (SchemaOr::Array, WireField::Bytes(data)) if tag == SECOND => {
                     items.push(self.message(id, data)?);
                 }
-                (SchemaOr::StringArray, Wire::Bytes(bytes)) if tag == SECOND => {
+                (SchemaOr::StringArray, WireField::Bytes(bytes)) if tag == SECOND => {
                     items.push(Value::String(text(bytes)));
                 }
                 (_, wire) => reader.skip(wire)?,
@@ -250,7 +271,7 @@ impl<'schema> Read<'schema> {
     }
 
     /// Any JSON as text; an extension may hold an envelope of its own.
-    fn raw(&mut self, form: RawForm, data: &[u8]) -> Outcome<Value> {
+    fn raw(&mut self, form: RawForm, data: &[u8]) -> DecodeResult<Value> {
         let Some(raw) = first_bytes(data)?.filter(|raw| !raw.is_empty()) else {
             return Ok(Value::Null);
         };
@@ -265,7 +286,7 @@ impl<'schema> Read<'schema> {
         }
     }
 
-    fn nested(&mut self, data: &[u8]) -> Outcome<Value> {
+    fn nested(&mut self, data: &[u8]) -> DecodeResult<Value> {
         let envelope = super::envelope(data)?;
         let (_, id) = super::kind_of(self.schema, &envelope)?;
         let mut map = Map::new();
@@ -287,7 +308,7 @@ fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
-fn wrong_wire(wire: Wire<'_>, field: &str) -> ProtobufError {
+fn wrong_wire(wire: WireField<'_>, field: &str) -> ProtobufError {
     malformed(&format!("proto: wrong wireType = {} for field {field}", wire.wire_type()))
 }
 
@@ -297,12 +318,12 @@ fn capitalised(json: &str) -> String {
 }
 
 /// The bytes of the first field: what a message holds that holds only one thing.
-fn first_bytes(data: &[u8]) -> Outcome<Option<&[u8]>> {
+fn first_bytes(data: &[u8]) -> DecodeResult<Option<&[u8]>> {
     let mut found = None;
-    let mut reader = Reader::new(data, "");
+    let mut reader = WireReader::new(data, "");
     while let Some((tag, wire)) = reader.next()? {
         match (tag, wire) {
-            (FIRST, Wire::Bytes(bytes)) => found = Some(bytes),
+            (FIRST, WireField::Bytes(bytes)) => found = Some(bytes),
             (_, wire) => reader.skip(wire)?,
         }
     }
@@ -310,14 +331,14 @@ fn first_bytes(data: &[u8]) -> Outcome<Option<&[u8]>> {
 }
 
 /// The first two numbers and the third text of a message.
-fn numbers(data: &[u8]) -> Outcome<(u64, u64, String)> {
+fn numbers(data: &[u8]) -> DecodeResult<(u64, u64, String)> {
     let mut found = (0, 0, String::new());
-    let mut reader = Reader::new(data, "");
+    let mut reader = WireReader::new(data, "");
     while let Some((tag, wire)) = reader.next()? {
         match (tag, wire) {
-            (FIRST, Wire::Varint(varint)) => found.0 = varint,
-            (SECOND, Wire::Varint(varint)) => found.1 = varint,
-            (THIRD, Wire::Bytes(bytes)) => found.2 = text(bytes),
+            (FIRST, WireField::Varint(varint)) => found.0 = varint,
+            (SECOND, WireField::Varint(varint)) => found.1 = varint,
+            (THIRD, WireField::Bytes(bytes)) => found.2 = text(bytes),
             (_, wire) => reader.skip(wire)?,
         }
     }
@@ -325,7 +346,7 @@ fn numbers(data: &[u8]) -> Outcome<(u64, u64, String)> {
 }
 
 /// Go's zero time is an empty message, and null in JSON.
-fn time(data: &[u8], print: impl Fn(Time) -> String) -> Outcome<Value> {
+fn time(data: &[u8], print: impl Fn(Time) -> String) -> DecodeResult<Value> {
     if data.is_empty() {
         return Ok(Value::Null);
     }
@@ -335,13 +356,13 @@ fn time(data: &[u8], print: impl Fn(Time) -> String) -> Outcome<Value> {
     Ok(if time == Time::ZERO { Value::Null } else { Value::String(print(time)) })
 }
 
-fn quantity(data: &[u8]) -> Outcome<Value> {
+fn quantity(data: &[u8]) -> DecodeResult<Value> {
     Ok(first_bytes(data)?
         .filter(|bytes| !bytes.is_empty())
         .map_or(Value::Null, |bytes| Value::String(text(bytes))))
 }
 
-fn int_or_string(data: &[u8]) -> Outcome<Value> {
+fn int_or_string(data: &[u8]) -> DecodeResult<Value> {
     let (kind, number, text) = numbers(data)?;
     Ok(if kind == 0 { Value::from(int32(number)) } else { Value::String(text) })
 }

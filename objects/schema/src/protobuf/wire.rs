@@ -9,7 +9,7 @@ const GROUP_DEPTH_MAX: usize = 100;
 
 /// A field as it stands in a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Wire<'data> {
+pub(super) enum WireField<'data> {
     Varint(u64),
     Fixed64(u64),
     Bytes(&'data [u8]),
@@ -17,7 +17,7 @@ pub(super) enum Wire<'data> {
     Other(u8),
 }
 
-impl Wire<'_> {
+impl WireField<'_> {
     /// The number by which protobuf calls it.
     pub(super) fn wire_type(&self) -> u8 {
         match self {
@@ -30,13 +30,13 @@ impl Wire<'_> {
 }
 
 /// Reads the fields of a message one by one.
-pub(super) struct Reader<'data, 'name> {
+pub(super) struct WireReader<'data, 'name> {
     rest: &'data [u8],
     /// What Go calls the message, for errors; empty for parts that have no name.
     name: &'name str,
 }
 
-impl<'data, 'name> Reader<'data, 'name> {
+impl<'data, 'name> WireReader<'data, 'name> {
     pub(super) fn new(data: &'data [u8], name: &'name str) -> Self {
         Self { rest: data, name }
     }
@@ -44,7 +44,7 @@ impl<'data, 'name> Reader<'data, 'name> {
     /// The next tag and its value; none at the end.
     ///
     /// Order: a field of a type that is not read must be skipped before the next.
-    pub(super) fn next(&mut self) -> Result<Option<(u32, Wire<'data>)>, ProtobufError> {
+    pub(super) fn next(&mut self) -> Result<Option<(u32, WireField<'data>)>, ProtobufError> {
         if self.rest.is_empty() {
             return Ok(None);
         }
@@ -56,20 +56,20 @@ impl<'data, 'name> Reader<'data, 'name> {
             }));
         }
         let value = match wire_type {
-            0 => Wire::Varint(self.varint()?),
-            1 => Wire::Fixed64(self.fixed64()?),
-            2 => Wire::Bytes(self.bytes()?),
-            other => Wire::Other(other),
+            0 => WireField::Varint(self.varint()?),
+            1 => WireField::Fixed64(self.fixed64()?),
+            2 => WireField::Bytes(self.bytes()?),
+            other => WireField::Other(other),
         };
         Ok(Some((tag, value)))
     }
 
     /// Passes over a field that is not known.
-    pub(super) fn skip(&mut self, wire: Wire<'data>) -> Result<(), ProtobufError> {
+    pub(super) fn skip(&mut self, wire: WireField<'data>) -> Result<(), ProtobufError> {
         match wire {
-            Wire::Other(3) => self.skip_group(),
-            Wire::Other(5) => self.take(4).map(drop),
-            Wire::Other(other) => Err(malformed(&format!("proto: illegal wireType {other}"))),
+            WireField::Other(3) => self.skip_group(),
+            WireField::Other(5) => self.take(4).map(drop),
+            WireField::Other(other) => Err(malformed(&format!("proto: illegal wireType {other}"))),
             _ => Ok(()),
         }
     }

@@ -14,7 +14,7 @@ use super::{MAGIC, ProtobufError};
 use crate::Value;
 use crate::types::{Field, Schema, SchemaOr, Shape, Type, TypeId, WireMember};
 
-type Outcome = Result<(), ProtobufError>;
+type EncodeResult = Result<(), ProtobufError>;
 
 pub(super) fn message(schema: &Schema, id: TypeId, value: &Value) -> Result<Bytes, ProtobufError> {
     let mut write = Write { schema, out: Backwards::default() };
@@ -49,7 +49,7 @@ struct Write<'schema> {
 }
 
 impl<'schema> Write<'schema> {
-    fn message(&mut self, id: TypeId, value: &Value) -> Outcome {
+    fn message(&mut self, id: TypeId, value: &Value) -> EncodeResult {
         if !value.is_object() && !value.is_null() {
             return Err(mismatch(value, "an object"));
         }
@@ -62,7 +62,7 @@ impl<'schema> Write<'schema> {
         facts: &'schema Type,
         members: &'schema [WireMember],
         value: &Value,
-    ) -> Outcome {
+    ) -> EncodeResult {
         for member in members.iter().rev() {
             match member {
                 WireMember::Field(index) => {
@@ -81,7 +81,7 @@ impl<'schema> Write<'schema> {
         Ok(())
     }
 
-    fn field(&mut self, field: &'schema Field, value: &Value) -> Outcome {
+    fn field(&mut self, field: &'schema Field, value: &Value) -> EncodeResult {
         match (&field.shape, value) {
             // Absent lists and maps, and what has an absent form in Go, are not written.
             (
@@ -109,7 +109,7 @@ impl<'schema> Write<'schema> {
     }
 
     /// A value with its key. Null is the zero value.
-    fn tagged(&mut self, tag: u32, shape: &'schema Shape, value: &Value) -> Outcome {
+    fn tagged(&mut self, tag: u32, shape: &'schema Shape, value: &Value) -> EncodeResult {
         match shape {
             Shape::Bool => {
                 let varint = zero_or(value, value.as_bool(), "a boolean")?;
@@ -136,7 +136,7 @@ impl<'schema> Write<'schema> {
     }
 
     /// What has a length before it.
-    fn delimited(&mut self, shape: &'schema Shape, value: &Value) -> Outcome {
+    fn delimited(&mut self, shape: &'schema Shape, value: &Value) -> EncodeResult {
         match shape {
             Shape::String => self.out.bytes(text(value)?.as_bytes()),
             Shape::Bytes => {
@@ -175,7 +175,7 @@ impl<'schema> Write<'schema> {
         Ok(())
     }
 
-    fn time(&mut self, value: &Value, parse: fn(&str) -> Result<Time, String>) -> Outcome {
+    fn time(&mut self, value: &Value, parse: fn(&str) -> Result<Time, String>) -> EncodeResult {
         if value.is_null() {
             return Ok(());
         }
@@ -187,7 +187,7 @@ impl<'schema> Write<'schema> {
         Ok(())
     }
 
-    fn int_or_string(&mut self, value: &Value) -> Outcome {
+    fn int_or_string(&mut self, value: &Value) -> EncodeResult {
         let (kind, number, text) = match value {
             Value::String(text) => (1, 0, text.as_str()),
             other => (0, zero_or(other, other.as_i64(), "an integer or a string")?, ""),
@@ -198,7 +198,7 @@ impl<'schema> Write<'schema> {
         Ok(())
     }
 
-    fn schema_or(&mut self, id: TypeId, other: SchemaOr, value: &Value) -> Outcome {
+    fn schema_or(&mut self, id: TypeId, other: SchemaOr, value: &Value) -> EncodeResult {
         let schema_tag = if other == SchemaOr::Bool { SECOND } else { FIRST };
         match value {
             Value::Object(_) => {

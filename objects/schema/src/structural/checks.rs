@@ -14,7 +14,7 @@ mod structure;
 
 use serde_json::Map;
 
-use super::{Fault, Place, StructuralSchema};
+use super::{Fault, SchemaPath, StructuralSchema};
 use crate::Value;
 
 static NULL: Value = Value::Null;
@@ -49,7 +49,7 @@ const AT_ROOT: [&str; 22] = [
 /// What is wrong with the schema of one version. `has_status` says that its objects have the
 /// subresource.
 #[must_use]
-pub fn check(at: &Place<'_>, schema: &Value, has_status: bool) -> Vec<Fault> {
+pub fn check(at: &SchemaPath<'_>, schema: &Value, has_status: bool) -> Vec<Fault> {
     let mut faults = Vec::new();
     let map = members(schema);
     if has_status {
@@ -76,11 +76,11 @@ pub fn check(at: &Place<'_>, schema: &Value, has_status: bool) -> Vec<Fault> {
 
 /// Whether a schema is structural: what is wrong with it otherwise.
 #[must_use]
-pub fn check_structure(at: &Place<'_>, schema: &Value) -> Vec<Fault> {
+pub fn check_structure(at: &SchemaPath<'_>, schema: &Value) -> Vec<Fault> {
     structure::check(at, schema)
 }
 
-fn beside_status(at: &Place<'_>, schema: &Value, map: &Map<String, Value>) -> Option<Fault> {
+fn beside_status(at: &SchemaPath<'_>, schema: &Value, map: &Map<String, Value>) -> Option<Fault> {
     let kind = map.get("type").and_then(Value::as_str).unwrap_or_default();
     if !kind.is_empty() && kind != "object" {
         let words = "only \"object\" is allowed as the type at the root of the schema if the \

@@ -2,7 +2,7 @@
 //!
 //! Must not know: how a refusal is answered.
 
-use super::Place;
+use super::SchemaPath;
 use crate::Value;
 
 /// The sort of a fault, as the causes of a refusal name it.
@@ -41,7 +41,7 @@ pub struct Fault {
 
 impl Fault {
     pub(super) fn new(
-        at: &Place<'_>,
+        at: &SchemaPath<'_>,
         kind: FaultKind,
         value: Option<Value>,
         detail: impl Into<String>,
@@ -49,16 +49,16 @@ impl Fault {
         Self { path: at.text(), kind, value, detail: detail.into() }
     }
 
-    pub(super) fn required(at: &Place<'_>, detail: impl Into<String>) -> Self {
+    pub(super) fn required(at: &SchemaPath<'_>, detail: impl Into<String>) -> Self {
         Self::new(at, FaultKind::Required, None, detail)
     }
 
-    pub(super) fn forbidden(at: &Place<'_>, detail: impl Into<String>) -> Self {
+    pub(super) fn forbidden(at: &SchemaPath<'_>, detail: impl Into<String>) -> Self {
         Self::new(at, FaultKind::Forbidden, None, detail)
     }
 
     pub(super) fn invalid(
-        at: &Place<'_>,
+        at: &SchemaPath<'_>,
         value: impl Into<Value>,
         detail: impl Into<String>,
     ) -> Self {
@@ -66,7 +66,7 @@ impl Fault {
     }
 
     pub(super) fn unsupported<T: AsRef<str>>(
-        at: &Place<'_>,
+        at: &SchemaPath<'_>,
         value: Value,
         supported: impl IntoIterator<Item = T>,
     ) -> Self {

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use super::{Fault, Place, StructuralSchema};
+use super::{Fault, SchemaPath, StructuralSchema};
 use crate::Value;
 use crate::types::ListType;
 
@@ -11,11 +11,11 @@ impl StructuralSchema {
     #[must_use]
     pub fn duplicates(&self, value: &Value) -> Vec<Fault> {
         let mut faults = Vec::new();
-        self.find_duplicates(&Place::Root(""), value, &mut faults);
+        self.find_duplicates(&SchemaPath::Root(""), value, &mut faults);
         faults
     }
 
-    fn find_duplicates(&self, at: &Place<'_>, value: &Value, faults: &mut Vec<Fault>) {
+    fn find_duplicates(&self, at: &SchemaPath<'_>, value: &Value, faults: &mut Vec<Fault>) {
         match value {
             Value::Object(map) => {
                 for (name, value) in map {
@@ -43,7 +43,12 @@ impl StructuralSchema {
     }
 }
 
-fn by_keys(at: &Place<'_>, keys: &[crate::types::Name], items: &[Value], faults: &mut Vec<Fault>) {
+fn by_keys(
+    at: &SchemaPath<'_>,
+    keys: &[crate::types::Name],
+    items: &[Value],
+    faults: &mut Vec<Fault>,
+) {
     let odd = items.iter().position(|item| !item.is_object() && !item.is_null());
     if let Some(index) = odd {
         let words = "must be an object for an array of list-type map";
@@ -58,7 +63,7 @@ fn by_keys(at: &Place<'_>, keys: &[crate::types::Name], items: &[Value], faults:
 }
 
 /// Compat: what is there many times is told once, at its second place.
-fn repeated(at: &Place<'_>, items: impl Iterator<Item = Value>, faults: &mut Vec<Fault>) {
+fn repeated(at: &SchemaPath<'_>, items: impl Iterator<Item = Value>, faults: &mut Vec<Fault>) {
     let mut seen: HashMap<String, usize> = HashMap::new();
     for (index, item) in items.enumerate() {
         let times = seen.entry(item.to_string()).or_default();

@@ -26,7 +26,7 @@ pub(super) struct Pattern {
 impl Pattern {
     /// *Errors*: in Go's words, what is wrong with the text.
     pub(super) fn read(text: &str) -> Result<Self, String> {
-        Reader::new(text).read()?;
+        PatternReader::new(text).read()?;
         Ok(Self { text: text.into(), compiled: Arc::default() })
     }
 
@@ -39,7 +39,7 @@ impl Pattern {
     /// compiled.
     pub(super) fn matches(&self, text: &str) -> bool {
         let compile = || {
-            let written = Reader::new(&self.text).read().ok()?;
+            let written = PatternReader::new(&self.text).read().ok()?;
             RegexBuilder::new(&written).size_limit(COMPILED_BYTES_MAX).build().ok()
         };
         self.compiled.get_or_init(compile).as_ref().is_some_and(|regex| regex.is_match(text))
@@ -57,7 +57,7 @@ enum Before {
     Repeated(usize),
 }
 
-struct Reader<'a> {
+struct PatternReader<'a> {
     text: &'a str,
     rest: Peekable<CharIndices<'a>>,
     written: String,
@@ -65,19 +65,19 @@ struct Reader<'a> {
     open_groups: usize,
 }
 
-type Outcome<T = ()> = Result<T, String>;
+type PatternResult<T = ()> = Result<T, String>;
 
-fn refused<T>(why: &str, part: &str) -> Outcome<T> {
+fn refused<T>(why: &str, part: &str) -> PatternResult<T> {
     Err(format!("error parsing regexp: {why}: `{part}`"))
 }
 
-impl<'a> Reader<'a> {
+impl<'a> PatternReader<'a> {
     fn new(text: &'a str) -> Self {
         let (rest, written) = (text.char_indices().peekable(), String::with_capacity(text.len()));
         Self { text, rest, written, before: Before::Nothing, open_groups: 0 }
     }
 
-    fn read(mut self) -> Outcome<String> {
+    fn read(mut self) -> PatternResult<String> {
         while let Some((at, c)) = self.rest.next() {
             match c {
                 '\\' => self.escape(at, false)?,
@@ -122,7 +122,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    fn repeat(&mut self, at: usize, operator: &str) -> Outcome {
+    fn repeat(&mut self, at: usize, operator: &str) -> PatternResult {
         self.written.push_str(operator);
         if self.rest.next_if(|(_, c)| *c == '?').is_some() {
             self.written.push('?');
@@ -143,7 +143,7 @@ impl<'a> Reader<'a> {
     }
 
     /// `{2}`, `{2,}` or `{2,5}`; anything else is a brace.
-    fn counts(&mut self, at: usize) -> Outcome<Option<&'a str>> {
+    fn counts(&mut self, at: usize) -> PatternResult<Option<&'a str>> {
         let Some(length) = self.text[at..].find('}') else { return Ok(None) };
         let operator = &self.text[at..=at + length];
         let inner = &operator[1..length];
@@ -162,7 +162,7 @@ impl<'a> Reader<'a> {
     }
 
     /// `(`, `(?:`, `(?i)`, `(?P<name>` and their like.
-    fn group(&mut self, at: usize) -> Outcome {
+    fn group(&mut self, at: usize) -> PatternResult {
         self.written.push('(');
         self.before = Before::Nothing;
         let Some(rest) = self.text[at..].strip_prefix("(?") else {
@@ -203,7 +203,7 @@ impl<'a> Reader<'a> {
     }
 
     /// What follows a backslash, which is read.
-    fn escape(&mut self, at: usize, in_class: bool) -> Outcome {
+    fn escape(&mut self, at: usize, in_class: bool) -> PatternResult {
         let Some((_, c)) = self.rest.next() else {
             return refused("trailing backslash at end of expression", "");
         };
@@ -232,7 +232,7 @@ impl<'a> Reader<'a> {
     }
 
     /// `\Q…\E`: everything between stands for itself.
-    fn literal(&mut self) -> Outcome {
+    fn literal(&mut self) -> PatternResult {
         let from = self.here();
         let length = self.text[from..].find("\\E");
         let end = length.map_or(self.text.len(), |length| from + length);
@@ -249,7 +249,7 @@ impl<'a> Reader<'a> {
     }
 
     /// `\pL`, `\p{Greek}`, `\p{^Greek}`.
-    fn unicode_class(&mut self, at: usize, letter: char) -> Outcome {
+    fn unicode_class(&mut self, at: usize, letter: char) -> PatternResult {
         let from = self.here();
         let length = match self.text[from..].strip_prefix('{') {
             Some(rest) => rest.find('}').map(|end| end + 2),
@@ -271,7 +271,7 @@ impl<'a> Reader<'a> {
     }
 
     /// The one character that an escape stands for.
-    fn escaped(&mut self, at: usize, c: char) -> Outcome<char> {
+    fn escaped(&mut self, at: usize, c: char) -> PatternResult<char> {
         let from = self.here();
         let is_octal = |text: &str| text.starts_with(|c: char| ('0'..='7').contains(&c));
         let number = |digits: &str, radix| u32::from_str_radix(digits, radix).ok();
@@ -306,7 +306,7 @@ impl<'a> Reader<'a> {
     }
 
     /// `[…]`, whose first bracket is read.
-    fn class(&mut self, at: usize) -> Outcome {
+    fn class(&mut self, at: usize) -> PatternResult {
         self.written.push('[');
         if self.rest.next_if(|(_, c)| *c == '^').is_some() {
             self.written.push('^');
@@ -330,7 +330,7 @@ impl<'a> Reader<'a> {
     }
 
     /// `[:alpha:]`
-    fn named_class(&mut self, from: usize) -> Outcome {
+    fn named_class(&mut self, from: usize) -> PatternResult {
         let Some(length) = self.text[from..].find(":]") else {
             self.push_literal('[');
             return Ok(());
@@ -346,7 +346,7 @@ impl<'a> Reader<'a> {
     }
 
     /// A character of a class, or the first of a range.
-    fn range(&mut self, from: usize, c: char) -> Outcome {
+    fn range(&mut self, from: usize, c: char) -> PatternResult {
         let first = if c == '\\' { self.escaped_in_class(from)? } else { c };
         let rest = &self.text[self.here()..];
         self.push_literal(first);
@@ -369,7 +369,7 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    fn escaped_in_class(&mut self, at: usize) -> Outcome<char> {
+    fn escaped_in_class(&mut self, at: usize) -> PatternResult<char> {
         match self.rest.next() {
             Some((_, c)) => self.escaped(at, c),
             None => refused("trailing backslash at end of expression", ""),

@@ -6,18 +6,18 @@ use std::fmt::Write as _;
 
 /// A path, chained to its beginning by references.
 #[derive(Clone, Copy, Debug)]
-pub enum Place<'a> {
+pub enum SchemaPath<'a> {
     /// The beginning; empty for the object itself.
     Root(&'a str),
     /// A member, or several joined by dots.
-    Field(&'a Place<'a>, &'a str),
+    Field(&'a SchemaPath<'a>, &'a str),
     /// An element of a list.
-    Index(&'a Place<'a>, usize),
+    Index(&'a SchemaPath<'a>, usize),
     /// An entry of a map, in brackets.
-    Key(&'a Place<'a>, &'a str),
+    Key(&'a SchemaPath<'a>, &'a str),
 }
 
-impl<'a> Place<'a> {
+impl<'a> SchemaPath<'a> {
     /// A member of what stands here.
     #[must_use]
     pub fn field(&'a self, name: &'a str) -> Self {

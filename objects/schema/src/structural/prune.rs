@@ -2,7 +2,7 @@
 
 use serde_json::Map;
 
-use super::{AdditionalProperties, Place, StructuralSchema};
+use super::{AdditionalProperties, SchemaPath, StructuralSchema};
 use crate::Value;
 
 /// What every resource has, whatever its schema says.
@@ -13,7 +13,7 @@ impl StructuralSchema {
     pub fn prune(&self, object: &mut Value) -> Vec<String> {
         let mut pruning = Pruning { dropped: Some(Vec::new()) };
         if let Value::Object(map) = object {
-            pruning.members(self, true, self.keeps_unknown, map, &Place::Root(""));
+            pruning.members(self, true, self.keeps_unknown, map, &SchemaPath::Root(""));
         }
         let mut dropped = pruning.dropped.unwrap_or_default();
         dropped.sort_unstable();
@@ -22,7 +22,7 @@ impl StructuralSchema {
 
     /// The same for a part of an object, of which nobody wants to know what is dropped.
     pub(super) fn prune_part(&self, value: &mut Value) {
-        Pruning { dropped: None }.value(Some(self), false, value, &Place::Root(""));
+        Pruning { dropped: None }.value(Some(self), false, value, &SchemaPath::Root(""));
     }
 
     /// Drops nulls where none may stand, unless a default takes their place.
@@ -59,7 +59,7 @@ impl Pruning {
         schema: Option<&StructuralSchema>,
         keeps: bool,
         value: &mut Value,
-        at: &Place<'_>,
+        at: &SchemaPath<'_>,
     ) {
         let keeps = keeps || schema.is_some_and(|schema| schema.keeps_unknown);
         match (value, schema) {
@@ -88,7 +88,7 @@ impl Pruning {
         is_resource: bool,
         keeps: bool,
         map: &mut Map<String, Value>,
-        at: &Place<'_>,
+        at: &SchemaPath<'_>,
     ) {
         map.retain(|name, value| {
             if is_resource && OF_EVERY_RESOURCE.contains(&name.as_str()) {

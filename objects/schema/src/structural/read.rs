@@ -89,9 +89,9 @@ fn list_type(map: &Map<String, Value>) -> ListType {
     }
 }
 
-type Boxed = Option<Box<StructuralSchema>>;
+type ChildSchema = Option<Box<StructuralSchema>>;
 
-fn one(schema: Option<&Value>) -> Result<Boxed, String> {
+fn one(schema: Option<&Value>) -> Result<ChildSchema, String> {
     let schema = schema.filter(|schema| schema.is_object());
     schema.map(|schema| StructuralSchema::read(schema).map(Box::new)).transpose()
 }

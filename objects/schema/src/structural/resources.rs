@@ -2,7 +2,7 @@
 
 use values::formats;
 
-use super::{AdditionalProperties, Fault, Place, StructuralSchema};
+use super::{AdditionalProperties, Fault, SchemaPath, StructuralSchema};
 use crate::Value;
 use crate::typed;
 use crate::types::Schema;
@@ -14,7 +14,7 @@ impl StructuralSchema {
     /// *Errors*: metadata that has values of wrong types.
     pub fn normalize_resources(&self, object: &mut Value) -> Result<Vec<String>, Fault> {
         let mut dropped = Vec::new();
-        self.each_resource(&Place::Root(""), object, &mut |at, resource| {
+        self.each_resource(&SchemaPath::Root(""), object, &mut |at, resource| {
             normalize(at, resource, &mut dropped)
         })?;
         dropped.sort_unstable();
@@ -25,10 +25,10 @@ impl StructuralSchema {
     pub fn check_resources(
         &self,
         object: &mut Value,
-        look: &mut dyn FnMut(&Place<'_>, &Value),
+        look: &mut dyn FnMut(&SchemaPath<'_>, &Value),
     ) -> Vec<Fault> {
         let mut faults = Vec::new();
-        let visited = self.each_resource(&Place::Root(""), object, &mut |at, resource| {
+        let visited = self.each_resource(&SchemaPath::Root(""), object, &mut |at, resource| {
             check_type(at, resource, &mut faults);
             if let Some(metadata) = resource.get("metadata") {
                 look(&at.field("metadata"), metadata);
@@ -50,9 +50,9 @@ impl StructuralSchema {
 
     fn each_resource(
         &self,
-        at: &Place<'_>,
+        at: &SchemaPath<'_>,
         value: &mut Value,
-        visit: &mut dyn FnMut(&Place<'_>, &mut Value) -> Result<(), Fault>,
+        visit: &mut dyn FnMut(&SchemaPath<'_>, &mut Value) -> Result<(), Fault>,
     ) -> Result<(), Fault> {
         if self.is_resource && value.is_object() {
             visit(at, value)?;
@@ -82,7 +82,11 @@ impl StructuralSchema {
     }
 }
 
-fn normalize(at: &Place<'_>, resource: &mut Value, dropped: &mut Vec<String>) -> Result<(), Fault> {
+fn normalize(
+    at: &SchemaPath<'_>,
+    resource: &mut Value,
+    dropped: &mut Vec<String>,
+) -> Result<(), Fault> {
     for name in ["apiVersion", "kind"] {
         if let Some(value) = resource.get(name).filter(|value| !value.is_string()) {
             return Err(Fault::invalid(&at.field(name), value.clone(), "must be a string"));
@@ -104,7 +108,7 @@ fn normalize(at: &Place<'_>, resource: &mut Value, dropped: &mut Vec<String>) ->
 }
 
 /// An object says what it is.
-fn check_type(at: &Place<'_>, resource: &Value, faults: &mut Vec<Fault>) {
+fn check_type(at: &SchemaPath<'_>, resource: &Value, faults: &mut Vec<Fault>) {
     for name in ["apiVersion", "kind"] {
         let place = at.field(name);
         let Some(text) = resource.get(name).map(|value| value.as_str().unwrap_or_default()) else {

@@ -110,7 +110,7 @@ fn a_schema_that_is_not_structural_is_refused() {
         "default": {"type": "integer", "default": "a"},
         "odd": {"type": "strange", "uniqueItems": true},
     }});
-    let found = told(&checks::check(&Place::Root("s"), &schema, false));
+    let found = told(&checks::check(&SchemaPath::Root("s"), &schema, false));
     let wanted = [
         "s.properties[limited].anyOf[0].type: Forbidden: must be empty to be structural",
         "s.properties[limited].pattern: Invalid: must be a valid regular expression, but isn't: \
@@ -125,7 +125,7 @@ fn a_schema_that_is_not_structural_is_refused() {
     assert_eq!(found, wanted);
     let default =
         json!({"type": "object", "properties": {"a": {"type": "integer", "default": "b"}}});
-    let found = told(&checks::check(&Place::Root("s"), &default, false));
+    let found = told(&checks::check(&SchemaPath::Root("s"), &default, false));
     let wanted =
         ["s.properties[a].default: InvalidType:  in body must be of type integer: \"string\""];
     assert_eq!(found, wanted);

@@ -7,7 +7,9 @@
 //! the metadata of an object must be.
 
 use super::numbers::{Number, go_text, is_integral, truncated};
-use super::{AdditionalProperties, Fault, FaultKind, Limits, Place, StructuralSchema, formats};
+use super::{
+    AdditionalProperties, Fault, FaultKind, Limits, SchemaPath, StructuralSchema, formats,
+};
 use crate::Value;
 use crate::types::ListType;
 
@@ -16,7 +18,7 @@ impl StructuralSchema {
     #[must_use]
     pub fn validate(&self, root: &str, value: &Value, old: Option<&Value>) -> Vec<Fault> {
         let old = old.map(|value| Old { value, schema: self });
-        let mut faults = self.judge(&Place::Root(""), value, old).faults;
+        let mut faults = self.judge(&SchemaPath::Root(""), value, old).faults;
         if !root.is_empty() {
             for fault in &mut faults {
                 let separator = if fault.path.is_empty() { "" } else { "." };
@@ -27,7 +29,7 @@ impl StructuralSchema {
     }
 
     /// The judgement of a value; nothing is wrong with what did not change.
-    fn judge(&self, at: &Place<'_>, value: &Value, old: Option<Old<'_>>) -> Judgement {
+    fn judge(&self, at: &SchemaPath<'_>, value: &Value, old: Option<Old<'_>>) -> Judgement {
         let mut judgement = self.check(at, value, old);
         if !judgement.faults.is_empty() && old.is_some_and(|old| old.value == value) {
             judgement.faults.clear();
@@ -35,7 +37,7 @@ impl StructuralSchema {
         judgement
     }
 
-    fn check(&self, at: &Place<'_>, value: &Value, old: Option<Old<'_>>) -> Judgement {
+    fn check(&self, at: &SchemaPath<'_>, value: &Value, old: Option<Old<'_>>) -> Judgement {
         static NONE: std::sync::LazyLock<Limits> = std::sync::LazyLock::new(Limits::default);
         let limits = self.limits.as_deref().unwrap_or(&NONE);
         let mut judgement = Judgement::default();
@@ -100,7 +102,7 @@ impl StructuralSchema {
         }
     }
 
-    fn type_fault(&self, limits: &Limits, at: &Place<'_>, value: &Value) -> Option<Fault> {
+    fn type_fault(&self, limits: &Limits, at: &SchemaPath<'_>, value: &Value) -> Option<Fault> {
         let (types, format) = (self.types(), limits.format.as_str());
         let has = |name: &str| types.contains(&name);
         let (found, own_format) = match value {
@@ -136,7 +138,7 @@ impl StructuralSchema {
     fn number_faults(
         &self,
         limits: &Limits,
-        at: &Place<'_>,
+        at: &SchemaPath<'_>,
         value: &Value,
         number: Number,
     ) -> Vec<Fault> {
@@ -188,7 +190,7 @@ impl StructuralSchema {
     }
 
     /// A number that its format cannot hold.
-    fn range_fault(&self, limits: &Limits, at: &Place<'_>, number: Number) -> Option<Fault> {
+    fn range_fault(&self, limits: &Limits, at: &SchemaPath<'_>, number: Number) -> Option<Fault> {
         let format = limits.format.as_str();
         let fits = match (self.kind.as_str(), format, number) {
             ("integer", "int32", Number::Integer(value)) => i32::try_from(value).is_ok(),
@@ -208,13 +210,13 @@ impl StructuralSchema {
         };
         let detail =
             format!("Checked value must be of type {} {format} in {}", self.kind, at.text());
-        Some(Fault::invalid(&Place::Root(""), "", detail))
+        Some(Fault::invalid(&SchemaPath::Root(""), "", detail))
     }
 
     fn check_items(
         &self,
         limits: &Limits,
-        at: &Place<'_>,
+        at: &SchemaPath<'_>,
         items: &[Value],
         old: Option<Old<'_>>,
         judgement: &mut Judgement,
@@ -238,7 +240,7 @@ impl StructuralSchema {
     fn check_members(
         &self,
         limits: &Limits,
-        at: &Place<'_>,
+        at: &SchemaPath<'_>,
         map: &serde_json::Map<String, Value>,
         old: Option<Old<'_>>,
         judgement: &mut Judgement,
@@ -265,7 +267,7 @@ impl StructuralSchema {
             };
             // Compat: the version of an object is not the same one in the old and in the new.
             let is_type =
-                matches!(at, Place::Root("")) && ["kind", "apiVersion"].contains(&&**name);
+                matches!(at, SchemaPath::Root("")) && ["kind", "apiVersion"].contains(&&**name);
             let old = old.filter(|_| !is_type).and_then(|old| old.member(name));
             judgement.merge(schema.judge(&place, value, old));
         }
@@ -321,11 +323,16 @@ impl Judgement {
 }
 
 /// `allOf`, `anyOf`, `oneOf` and `not`.
-fn alternatives(limits: &Limits, at: &Place<'_>, value: &Value, old: Option<Old<'_>>) -> Judgement {
+fn alternatives(
+    limits: &Limits,
+    at: &SchemaPath<'_>,
+    value: &Value,
+    old: Option<Old<'_>>,
+) -> Judgement {
     let mut judgement = Judgement { passes: 1, ..Judgement::default() };
     let words = |words: &str| {
         let detail = format!("{} must {words}", values::quote::quoted(&at.text()));
-        Some(Fault::invalid(&Place::Root(""), "", detail))
+        Some(Fault::invalid(&SchemaPath::Root(""), "", detail))
     };
     if !limits.any_of.is_empty() {
         let (valid, told) = try_each(&limits.any_of, at, value, old, true);
@@ -368,7 +375,7 @@ fn alternatives(limits: &Limits, at: &Place<'_>, value: &Value, old: Option<Old<
 /// most checks, if none does.
 fn try_each(
     schemas: &[StructuralSchema],
-    at: &Place<'_>,
+    at: &SchemaPath<'_>,
     value: &Value,
     old: Option<Old<'_>>,
     only_first: bool,
@@ -391,20 +398,20 @@ fn try_each(
     (valid, told.unwrap_or_default())
 }
 
-fn wrong_type(at: &Place<'_>, wanted: &str, found: &str) -> Fault {
+fn wrong_type(at: &SchemaPath<'_>, wanted: &str, found: &str) -> Fault {
     let quoted = values::quote::quoted(found);
     let detail = format!("{} in body must be of type {wanted}: {quoted}", at.text());
     Fault::new(at, FaultKind::InvalidType, Some(found.into()), detail)
 }
 
-fn too_many(at: &Place<'_>, count: i64, most: i64) -> Fault {
+fn too_many(at: &SchemaPath<'_>, count: i64, most: i64) -> Fault {
     let plural = if most == 1 { "" } else { "s" };
     let detail = format!("must have at most {most} item{plural}");
     Fault::new(at, FaultKind::TooMany, Some(count.into()), detail)
 }
 
 /// One of `enum`.
-fn allowed(limits: &Limits, at: &Place<'_>, value: &Value) -> Option<Fault> {
+fn allowed(limits: &Limits, at: &SchemaPath<'_>, value: &Value) -> Option<Fault> {
     let is_same = |allowed: &Value| match (Number::of(allowed), Number::of(value)) {
         (Some(one), Some(other)) => one.as_float().total_cmp(&other.as_float()).is_eq(),
         _ => !allowed.is_null() && allowed == value,
@@ -420,7 +427,7 @@ fn allowed(limits: &Limits, at: &Place<'_>, value: &Value) -> Option<Fault> {
 }
 
 /// Compat: the first of the three that fails is told alone.
-fn text_fault(limits: &Limits, at: &Place<'_>, text: &str) -> Option<Fault> {
+fn text_fault(limits: &Limits, at: &SchemaPath<'_>, text: &str) -> Option<Fault> {
     if limits.length_max.is_none() && limits.length_min.is_none() && limits.pattern.is_none() {
         return None;
     }
@@ -439,7 +446,7 @@ fn text_fault(limits: &Limits, at: &Place<'_>, text: &str) -> Option<Fault> {
     Some(Fault::invalid(at, text, detail))
 }
 
-fn format_fault(limits: &Limits, at: &Place<'_>, text: &str) -> Option<Fault> {
+fn format_fault(limits: &Limits, at: &SchemaPath<'_>, text: &str) -> Option<Fault> {
     let fits = formats::of(&limits.format).is_none_or(|fits| fits(text));
     if fits {
         return None;
@@ -458,7 +465,7 @@ fn fits_bound(number: Number, bound: f64, is_excluded: bool, is_least: bool) -> 
 }
 
 /// A number that is not what it should be.
-fn should_be(at: &Place<'_>, value: &Value, words: &str) -> Fault {
+fn should_be(at: &SchemaPath<'_>, value: &Value, words: &str) -> Fault {
     Fault::invalid(at, value.clone(), format!("{} in body should be {words}", at.text()))
 }
 

@@ -10,12 +10,12 @@ use values::duration;
 use values::quantity::Quantity;
 use values::time::Time;
 
-use super::{Mismatch, Outcome};
+use super::{Mismatch, WalkResult};
 use crate::Value;
 use crate::types::{RawForm, Shape};
 
 /// Brings a value that is not null into the form in which Go prints it.
-pub(super) fn normalize(shape: &Shape, value: &mut Value) -> Outcome {
+pub(super) fn normalize(shape: &Shape, value: &mut Value) -> WalkResult {
     match shape {
         Shape::Bool if value.is_boolean() => Ok(()),
         Shape::String if value.is_string() => Ok(()),
@@ -73,7 +73,7 @@ pub(super) fn go_type(shape: &Shape) -> &'static str {
     }
 }
 
-fn integer(value: &Value, min: i64, max: i64, expected: Option<&'static str>) -> Outcome {
+fn integer(value: &Value, min: i64, max: i64, expected: Option<&'static str>) -> WalkResult {
     let Value::Number(number) = value else { return Err(Mismatch::of(value, expected)) };
     match number.as_i64() {
         Some(whole) if (min..=max).contains(&whole) => Ok(()),
@@ -91,7 +91,7 @@ fn whole_float(value: &mut Value) {
     }
 }
 
-fn bytes(value: &mut Value) -> Outcome {
+fn bytes(value: &mut Value) -> WalkResult {
     match value {
         Value::String(text) => base64_text(text),
         Value::Array(items) => {
@@ -115,7 +115,7 @@ fn byte(value: &Value) -> Result<u8, Mismatch> {
     }
 }
 
-fn base64_text(text: &mut String) -> Outcome {
+fn base64_text(text: &mut String) -> WalkResult {
     // Compat: Go's decoder skips line ends within the text.
     if text.contains(['\r', '\n']) {
         text.retain(|letter| letter != '\r' && letter != '\n');
@@ -138,26 +138,26 @@ fn text(value: &Value) -> Result<&str, Mismatch> {
     value.as_str().ok_or_else(|| Mismatch::of(value, Some("string")))
 }
 
-fn time(value: &mut Value) -> Outcome {
+fn time(value: &mut Value) -> WalkResult {
     let time = Time::parse(text(value)?).map_err(Mismatch::Whole)?;
     *value = if time == Time::ZERO { Value::Null } else { Value::String(time.to_seconds_text()) };
     Ok(())
 }
 
-fn micro_time(value: &mut Value) -> Outcome {
+fn micro_time(value: &mut Value) -> WalkResult {
     let time = Time::parse_micros(text(value)?).map_err(Mismatch::Whole)?;
     *value = if time == Time::ZERO { Value::Null } else { Value::String(time.to_micros_text()) };
     Ok(())
 }
 
-fn elapsed(value: &mut Value) -> Outcome {
+fn elapsed(value: &mut Value) -> WalkResult {
     let nanos = duration::parse(text(value)?).map_err(Mismatch::Whole)?;
     *value = Value::String(duration::print(nanos));
     Ok(())
 }
 
 /// Numbers and texts are read alike: what Kubernetes parses is the JSON itself.
-fn quantity(value: &mut Value) -> Outcome {
+fn quantity(value: &mut Value) -> WalkResult {
     whole_float(value);
     let parsed = match &*value {
         Value::String(text) => Quantity::parse(text),

@@ -29,7 +29,7 @@ pub fn strict_findings(
         return unknown;
     }
     let mut search =
-        Search { schema, path: String::new(), seen: HashSet::new(), found: Vec::new() };
+        StrictSearch { schema, path: String::new(), seen: HashSet::new(), found: Vec::new() };
     let walk = Walk { search: &mut search, inside: Inside::Object(id) };
     let mut reader = serde_json::Deserializer::from_slice(text);
     if walk.deserialize(&mut reader).is_ok() {
@@ -40,14 +40,14 @@ pub fn strict_findings(
     unknown
 }
 
-struct Search<'schema> {
+struct StrictSearch<'schema> {
     schema: &'schema Schema,
     path: String,
     seen: HashSet<String>,
     found: Vec<String>,
 }
 
-impl Search<'_> {
+impl StrictSearch<'_> {
     /// Adds a part to the path; the length to which it is cut afterwards.
     fn enter(&mut self, name: &str) -> usize {
         let length = self.path.len();
@@ -87,13 +87,13 @@ impl<'schema> Inside<'schema> {
 }
 
 struct Walk<'walk, 'schema> {
-    search: &'walk mut Search<'schema>,
+    search: &'walk mut StrictSearch<'schema>,
     inside: Inside<'schema>,
 }
 
 impl<'schema> Walk<'_, 'schema> {
     fn value<'text, A: MapAccess<'text>>(
-        search: &mut Search<'schema>,
+        search: &mut StrictSearch<'schema>,
         shape: Option<&'schema Shape>,
         map: &mut A,
     ) -> Result<(), A::Error> {

@@ -16,29 +16,29 @@ pub(super) const FINDINGS_MAX: usize = 100;
 /// *Shape*: at most 100, sorted by name within an object. Compat: Kubernetes names them in the
 /// order of the text. Values of the wrong type are passed over: [`super::normalize`] refuses them.
 pub fn unknown_fields(schema: &Schema, id: TypeId, value: &Value) -> Vec<String> {
-    let mut search = Search { schema, path: Vec::new(), found: Vec::new() };
+    let mut search = UnknownFieldSearch { schema, path: Vec::new(), found: Vec::new() };
     search.object(id, value);
     search.found
 }
 
 #[derive(Clone, Copy)]
-enum Step<'value> {
+enum PathStep<'value> {
     Name(&'value str),
     Index(usize),
 }
 
-struct Search<'value> {
+struct UnknownFieldSearch<'value> {
     schema: &'value Schema,
-    path: Vec<Step<'value>>,
+    path: Vec<PathStep<'value>>,
     found: Vec<String>,
 }
 
-impl<'value> Search<'value> {
+impl<'value> UnknownFieldSearch<'value> {
     fn object(&mut self, id: TypeId, value: &'value Value) {
         let Value::Object(map) = value else { return };
         let facts = self.schema.get(id);
         for (name, inner) in map {
-            self.path.push(Step::Name(name));
+            self.path.push(PathStep::Name(name));
             match facts.field(name) {
                 Some(field) => self.shape(&field.shape, inner),
                 None if facts.is_open => {}
@@ -53,14 +53,14 @@ impl<'value> Search<'value> {
             (Shape::Object(id), _) => self.object(*id, value),
             (Shape::List(element), Value::Array(items)) if has_fields(element) => {
                 for (index, item) in items.iter().enumerate() {
-                    self.path.push(Step::Index(index));
+                    self.path.push(PathStep::Index(index));
                     self.shape(element, item);
                     self.path.pop();
                 }
             }
             (Shape::Map(element), Value::Object(entries)) if has_fields(element) => {
                 for (key, item) in entries {
-                    self.path.push(Step::Name(key));
+                    self.path.push(PathStep::Name(key));
                     self.shape(element, item);
                     self.path.pop();
                 }
@@ -77,9 +77,9 @@ impl<'value> Search<'value> {
         let mut path = String::new();
         for step in &self.path {
             match step {
-                Step::Name(name) if path.is_empty() => path.push_str(name),
-                Step::Name(name) => path.extend([".", name]),
-                Step::Index(index) => write!(path, "[{index}]").expect("a string takes all"),
+                PathStep::Name(name) if path.is_empty() => path.push_str(name),
+                PathStep::Name(name) => path.extend([".", name]),
+                PathStep::Index(index) => write!(path, "[{index}]").expect("a string takes all"),
             }
         }
         self.found.push(format!("unknown field {}", quoted(&path)));

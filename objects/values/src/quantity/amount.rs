@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::grammar::{Form, Parts};
+use super::grammar::{QuantityForm, QuantityParts};
 use super::{Quantity, QuantityError};
 
 /// One, in billionths.
@@ -32,7 +32,7 @@ impl Amount {
     ///
     /// *Errors*: as [`Quantity::parse`].
     pub fn parse(text: &str) -> Result<Self, QuantityError> {
-        let parts = Parts::read(text.trim())?;
+        let parts = QuantityParts::read(text.trim())?;
         match magnitude(&parts) {
             Some(magnitude) => Ok(Self::signed(parts.negative, magnitude)),
             None => Quantity::parse(text).map(|quantity| Self::of(&quantity)),
@@ -96,7 +96,7 @@ impl Amount {
 }
 
 /// The magnitude in billionths; `None` if it or a step on the way needs more than 128 bits.
-fn magnitude(parts: &Parts<'_>) -> Option<i128> {
+fn magnitude(parts: &QuantityParts<'_>) -> Option<i128> {
     let places = parts.fraction.len();
     if parts.whole.len() + places > SHORT_DIGITS_MAX {
         return None;
@@ -104,8 +104,8 @@ fn magnitude(parts: &Parts<'_>) -> Option<i128> {
     let digits = parts.whole.bytes().chain(parts.fraction.bytes());
     let number = digits.fold(0, |number, digit| number * 10 + i128::from(digit - b'0'));
     let (number, exponent) = match parts.form {
-        Form::BinarySi => (number << parts.exponent, 0),
-        Form::DecimalSi | Form::DecimalExponent => (number, parts.exponent),
+        QuantityForm::BinarySi => (number << parts.exponent, 0),
+        QuantityForm::DecimalSi | QuantityForm::DecimalExponent => (number, parts.exponent),
     };
     let exponent = i64::from(exponent) + PLACES - i64::try_from(places).ok()?;
     let power = 10_i128.checked_pow(u32::try_from(exponent.unsigned_abs()).ok()?)?;
@@ -115,6 +115,6 @@ fn magnitude(parts: &Parts<'_>) -> Option<i128> {
         number / power + i128::from(number % power != 0)
     };
     // Compat: a binary quantity is capped at 64 bits.
-    let is_capped = parts.form == Form::BinarySi;
+    let is_capped = parts.form == QuantityForm::BinarySi;
     Some(if is_capped { magnitude.min(ONES_MAX * ONE) } else { magnitude })
 }

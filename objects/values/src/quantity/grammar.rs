@@ -4,7 +4,7 @@ use super::QuantityError;
 
 /// How a quantity is written, and so how it is printed again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Form {
+pub(super) enum QuantityForm {
     /// With a suffix by thousands, such as `m` or `M`, or with none.
     DecimalSi,
     /// With a power of ten, such as `e3`.
@@ -14,18 +14,18 @@ pub(super) enum Form {
 }
 
 /// The parts of a text.
-pub(super) struct Parts<'text> {
+pub(super) struct QuantityParts<'text> {
     pub(super) negative: bool,
     /// The digits before the point, without leading zeros; `0` for none.
     pub(super) whole: &'text str,
     /// The digits behind it.
     pub(super) fraction: &'text str,
-    pub(super) form: Form,
-    /// Of ten, or of two for [`Form::BinarySi`].
+    pub(super) form: QuantityForm,
+    /// Of ten, or of two for [`QuantityForm::BinarySi`].
     pub(super) exponent: i32,
 }
 
-impl<'text> Parts<'text> {
+impl<'text> QuantityParts<'text> {
     /// Reads a text without spaces around it.
     pub(super) fn read(text: &'text str) -> Result<Self, QuantityError> {
         if text.is_empty() {
@@ -49,9 +49,9 @@ fn split_digits(text: &str) -> (&str, &str) {
     text.split_at(text.bytes().take_while(u8::is_ascii_digit).count())
 }
 
-fn scale(suffix: &str) -> Option<(Form, i32)> {
-    let decimal = |exponent| Some((Form::DecimalSi, exponent));
-    let binary = |exponent| Some((Form::BinarySi, exponent));
+fn scale(suffix: &str) -> Option<(QuantityForm, i32)> {
+    let decimal = |exponent| Some((QuantityForm::DecimalSi, exponent));
+    let binary = |exponent| Some((QuantityForm::BinarySi, exponent));
     match suffix {
         "n" => decimal(-9),
         "u" => decimal(-6),
@@ -74,7 +74,7 @@ fn scale(suffix: &str) -> Option<(Form, i32)> {
             // Compat: Kubernetes cuts the exponent to 32 bits.
             #[expect(clippy::cast_possible_truncation, reason = "as Kubernetes cuts it")]
             let exponent = exponent as i32;
-            Some((Form::DecimalExponent, exponent))
+            Some((QuantityForm::DecimalExponent, exponent))
         }
     }
 }

@@ -4,7 +4,7 @@
 
 use std::ops::{AddAssign, SubAssign};
 
-use super::{Amount, Form, NANO, Quantity};
+use super::{Amount, NANO, Quantity, QuantityForm};
 
 impl Quantity {
     /// Its value.
@@ -29,7 +29,7 @@ impl Quantity {
 impl From<u32> for Quantity {
     fn from(count: u32) -> Self {
         let digits = count.to_string().into_bytes();
-        let form = Form::DecimalSi;
+        let form = QuantityForm::DecimalSi;
         let mut count = Self { negative: false, digits, exponent: 0, form, kept: None };
         count.trim();
         count

@@ -1,11 +1,12 @@
 //! The words of a label selector.
 //!
-//! Invariant: never fails; what is no word of the language comes out as [`Token::Error`], and the
-//! last token is [`Token::End`]. A NUL byte ends the text, as it does for kube-apiserver.
+//! Invariant: never fails; what is no word of the language comes out as [`SelectorToken::Error`],
+//! and the last token is [`SelectorToken::End`]. A NUL byte ends the text, as it does for
+//! kube-apiserver.
 
 /// The kind of one word.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Token {
+pub(super) enum SelectorToken {
     Error,
     End,
     Close,
@@ -25,7 +26,7 @@ pub(super) enum Token {
 /// One word: its kind, and the text it was written as.
 #[derive(Clone, Debug)]
 pub(super) struct Word {
-    pub(super) token: Token,
+    pub(super) token: SelectorToken,
     pub(super) text: String,
 }
 
@@ -36,7 +37,7 @@ pub(super) fn words(selector: &str) -> Vec<Word> {
     loop {
         rest = rest.trim_start_matches(is_blank);
         let Some(first) = rest.chars().next() else {
-            words.push(Word { token: Token::End, text: String::new() });
+            words.push(Word { token: SelectorToken::End, text: String::new() });
             return words;
         };
         let length = if is_symbol(first) { symbol_length(rest) } else { name_length(rest) };
@@ -49,26 +50,27 @@ pub(super) fn words(selector: &str) -> Vec<Word> {
 fn word(text: &str) -> Word {
     match token(text) {
         Some(token) => Word { token, text: text.to_owned() },
-        None if text.starts_with(is_symbol) => {
-            Word { token: Token::Error, text: format!("error expected: keyword found '{text}'") }
-        }
-        None => Word { token: Token::Identifier, text: text.to_owned() },
+        None if text.starts_with(is_symbol) => Word {
+            token: SelectorToken::Error,
+            text: format!("error expected: keyword found '{text}'"),
+        },
+        None => Word { token: SelectorToken::Identifier, text: text.to_owned() },
     }
 }
 
-fn token(text: &str) -> Option<Token> {
+fn token(text: &str) -> Option<SelectorToken> {
     Some(match text {
-        ")" => Token::Close,
-        "," => Token::Comma,
-        "!" => Token::Not,
-        "==" => Token::DoubleEquals,
-        "=" => Token::Equals,
-        ">" => Token::Greater,
-        "in" => Token::In,
-        "<" => Token::Less,
-        "!=" => Token::NotEquals,
-        "notin" => Token::NotIn,
-        "(" => Token::Open,
+        ")" => SelectorToken::Close,
+        "," => SelectorToken::Comma,
+        "!" => SelectorToken::Not,
+        "==" => SelectorToken::DoubleEquals,
+        "=" => SelectorToken::Equals,
+        ">" => SelectorToken::Greater,
+        "in" => SelectorToken::In,
+        "<" => SelectorToken::Less,
+        "!=" => SelectorToken::NotEquals,
+        "notin" => SelectorToken::NotIn,
+        "(" => SelectorToken::Open,
         _ => return None,
     })
 }

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use super::SelectorError;
 use super::labels::{Operator, Requirement, check_key};
-use super::lexer::{Token, Word, words};
+use super::lexer::{SelectorToken, Word, words};
 
 /// Reads words into requirements.
 pub(super) struct Parser {
@@ -17,7 +17,7 @@ pub(super) struct Parser {
 
 /// Whether `in` and `notin` are operators here, or just names.
 #[derive(Clone, Copy, PartialEq)]
-enum Place {
+enum KeywordMode {
     Operator,
     Value,
 }
@@ -31,32 +31,35 @@ impl Parser {
     pub(super) fn selector(&mut self) -> Result<Vec<Requirement>, SelectorError> {
         let mut requirements = Vec::new();
         loop {
-            match self.peek(Place::Value) {
-                Token::End => return Ok(requirements),
-                Token::Identifier | Token::Not => {}
+            match self.peek(KeywordMode::Value) {
+                SelectorToken::End => return Ok(requirements),
+                SelectorToken::Identifier | SelectorToken::Not => {}
                 _ => return Err(self.found("expected: !, identifier, or 'end of string'")),
             }
             let requirement = self.requirement();
             requirements.push(requirement.map_err(|error| {
                 SelectorError::new(format_args!("unable to parse requirement: {error}"))
             })?);
-            match self.peek(Place::Value) {
-                Token::End => return Ok(requirements),
-                Token::Comma => self.at += 1,
+            match self.peek(KeywordMode::Value) {
+                SelectorToken::End => return Ok(requirements),
+                SelectorToken::Comma => self.at += 1,
                 _ => return Err(self.found("expected: ',' or 'end of string'")),
             }
-            if !matches!(self.peek(Place::Value), Token::Identifier | Token::Not) {
+            if !matches!(
+                self.peek(KeywordMode::Value),
+                SelectorToken::Identifier | SelectorToken::Not
+            ) {
                 return Err(self.found("expected: identifier after ','"));
             }
         }
     }
 
     fn requirement(&mut self) -> Result<Requirement, SelectorError> {
-        let absent = self.peek(Place::Value) == Token::Not;
+        let absent = self.peek(KeywordMode::Value) == SelectorToken::Not;
         if absent {
             self.at += 1;
         }
-        if self.peek(Place::Value) != Token::Identifier {
+        if self.peek(KeywordMode::Value) != SelectorToken::Identifier {
             return Err(self.found("expected: identifier"));
         }
         let key = self.take();
@@ -64,7 +67,7 @@ impl Parser {
         if absent {
             return Requirement::new(&key, Operator::DoesNotExist, Vec::new());
         }
-        if matches!(self.peek(Place::Value), Token::End | Token::Comma) {
+        if matches!(self.peek(KeywordMode::Value), SelectorToken::End | SelectorToken::Comma) {
             return Requirement::new(&key, Operator::Exists, Vec::new());
         }
         let operator = self.operator()?;
@@ -76,14 +79,14 @@ impl Parser {
     }
 
     fn operator(&mut self) -> Result<Operator, SelectorError> {
-        let operator = match self.peek(Place::Operator) {
-            Token::In => Operator::In,
-            Token::NotIn => Operator::NotIn,
-            Token::Equals => Operator::Equals,
-            Token::DoubleEquals => Operator::DoubleEquals,
-            Token::NotEquals => Operator::NotEquals,
-            Token::Greater => Operator::GreaterThan,
-            Token::Less => Operator::LessThan,
+        let operator = match self.peek(KeywordMode::Operator) {
+            SelectorToken::In => Operator::In,
+            SelectorToken::NotIn => Operator::NotIn,
+            SelectorToken::Equals => Operator::Equals,
+            SelectorToken::DoubleEquals => Operator::DoubleEquals,
+            SelectorToken::NotEquals => Operator::NotEquals,
+            SelectorToken::Greater => Operator::GreaterThan,
+            SelectorToken::Less => Operator::LessThan,
             _ => return Err(self.found("expected: in, notin, =, ==, !=, gt, lt")),
         };
         self.at += 1;
@@ -91,17 +94,17 @@ impl Parser {
     }
 
     fn values(&mut self) -> Result<BTreeSet<String>, SelectorError> {
-        if self.peek(Place::Value) != Token::Open {
+        if self.peek(KeywordMode::Value) != SelectorToken::Open {
             // Compat: this one text of kube-apiserver has no comma.
             return Err(SelectorError(format!("found '{}' expected: '('", self.text())));
         }
         self.at += 1;
-        match self.peek(Place::Value) {
-            Token::Close => {
+        match self.peek(KeywordMode::Value) {
+            SelectorToken::Close => {
                 self.at += 1;
                 Ok(BTreeSet::from([String::new()]))
             }
-            Token::Identifier | Token::Comma => self.value_list(),
+            SelectorToken::Identifier | SelectorToken::Comma => self.value_list(),
             _ => Err(self.found("expected: ',', ')' or identifier")),
         }
     }
@@ -111,22 +114,24 @@ impl Parser {
     fn value_list(&mut self) -> Result<BTreeSet<String>, SelectorError> {
         let mut values = BTreeSet::new();
         loop {
-            match self.peek(Place::Value) {
-                Token::Identifier => {
+            match self.peek(KeywordMode::Value) {
+                SelectorToken::Identifier => {
                     values.insert(self.take());
-                    match self.peek(Place::Value) {
-                        Token::Comma => {}
-                        Token::Close => break,
+                    match self.peek(KeywordMode::Value) {
+                        SelectorToken::Comma => {}
+                        SelectorToken::Close => break,
                         _ => return Err(self.found("expected: ',' or ')'")),
                     }
                 }
-                Token::Comma => {
+                SelectorToken::Comma => {
                     self.at += 1;
-                    let next = self.peek(Place::Value);
-                    if values.is_empty() || matches!(next, Token::Close | Token::Comma) {
+                    let next = self.peek(KeywordMode::Value);
+                    if values.is_empty()
+                        || matches!(next, SelectorToken::Close | SelectorToken::Comma)
+                    {
                         values.insert(String::new());
                     }
-                    if next == Token::Close {
+                    if next == SelectorToken::Close {
                         break;
                     }
                 }
@@ -138,16 +143,18 @@ impl Parser {
     }
 
     fn exact_value(&mut self) -> Result<BTreeSet<String>, SelectorError> {
-        match self.peek(Place::Value) {
-            Token::End | Token::Comma => Ok(BTreeSet::from([String::new()])),
-            Token::Identifier => Ok(BTreeSet::from([self.take()])),
+        match self.peek(KeywordMode::Value) {
+            SelectorToken::End | SelectorToken::Comma => Ok(BTreeSet::from([String::new()])),
+            SelectorToken::Identifier => Ok(BTreeSet::from([self.take()])),
             _ => Err(self.found("expected: identifier")),
         }
     }
 
-    fn peek(&self, place: Place) -> Token {
-        match self.words.get(self.at).map_or(Token::End, |word| word.token) {
-            Token::In | Token::NotIn if place == Place::Value => Token::Identifier,
+    fn peek(&self, place: KeywordMode) -> SelectorToken {
+        match self.words.get(self.at).map_or(SelectorToken::End, |word| word.token) {
+            SelectorToken::In | SelectorToken::NotIn if place == KeywordMode::Value => {
+                SelectorToken::Identifier
+            }
             token => token,
         }
     }

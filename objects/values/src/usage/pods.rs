@@ -10,14 +10,14 @@ use super::{Amounts, items};
 
 /// Which of its resources.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Side {
+pub enum ResourceSide {
     /// What it is given at least.
     Requests,
     /// What it may use at most.
     Limits,
 }
 
-impl Side {
+impl ResourceSide {
     /// The field of `resources`.
     pub fn field(self) -> &'static str {
         match self {
@@ -28,7 +28,7 @@ impl Side {
 }
 
 /// What a pod's spec asks for, without what the pod costs besides.
-pub fn asked_of_spec(pod: &Value, side: Side) -> Amounts {
+pub fn asked_of_spec(pod: &Value, side: ResourceSide) -> Amounts {
     let spec = &pod["spec"];
     let of_container = |it: &Value| Amounts::of_json(&it["resources"][side.field()]);
     let mut sum = total(spec, of_container);
@@ -37,7 +37,7 @@ pub fn asked_of_spec(pod: &Value, side: Side) -> Amounts {
 }
 
 /// Sets what the pod says of itself as a whole.
-pub(super) fn put_whole(sum: &mut Amounts, spec: &Value, side: Side) {
+pub(super) fn put_whole(sum: &mut Amounts, spec: &Value, side: ResourceSide) {
     let whole = Amounts::of_json(&spec["resources"][side.field()]);
     for (name, amount) in whole.iter().filter(|(name, _)| is_of_whole_pods(name)) {
         sum.set(name, amount.clone());
@@ -80,7 +80,7 @@ mod tests {
     }
 
     fn asked(spec: Value) -> String {
-        asked_of_spec(&json!({"spec": spec}), Side::Requests).to_string()
+        asked_of_spec(&json!({"spec": spec}), ResourceSide::Requests).to_string()
     }
 
     #[test]

@@ -12,7 +12,7 @@ use serde_json::Value;
 use super::devices::DeviceNames;
 use super::resized::taken_up;
 use super::scopes::{ScopeDemand, has_deadline};
-use super::{Amounts, Side, is_extended, is_native, items, text};
+use super::{Amounts, ResourceSide, is_extended, is_native, items, text};
 use crate::quantity::Quantity;
 use crate::time::Time;
 
@@ -29,13 +29,13 @@ const OF_STORAGE_CLASS: &str = ".storageclass.storage.k8s.io/";
 /// Resources whose numbers also go by the bare name.
 const BARE: [&str; 4] = ["configmaps", "replicationcontrollers", "resourcequotas", "secrets"];
 /// Of these every container must say what it asks for, where a quota limits them.
-const REQUIRED: [(&str, Side, &str); 6] = [
-    ("cpu", Side::Requests, "cpu"),
-    ("limits.cpu", Side::Limits, "cpu"),
-    ("limits.memory", Side::Limits, "memory"),
-    ("memory", Side::Requests, "memory"),
-    ("requests.cpu", Side::Requests, "cpu"),
-    ("requests.memory", Side::Requests, "memory"),
+const REQUIRED: [(&str, ResourceSide, &str); 6] = [
+    ("cpu", ResourceSide::Requests, "cpu"),
+    ("limits.cpu", ResourceSide::Limits, "cpu"),
+    ("limits.memory", ResourceSide::Limits, "memory"),
+    ("memory", ResourceSide::Requests, "memory"),
+    ("requests.cpu", ResourceSide::Requests, "cpu"),
+    ("requests.memory", ResourceSide::Requests, "memory"),
 ];
 
 /// How the objects of one resource are measured.
@@ -182,7 +182,7 @@ fn is_of_pods(name: &str) -> bool {
 
 /// Whether the pod says itself what it asks for, so that its containers need not.
 fn is_sized_as_a_whole(pod: &Value) -> bool {
-    let sides = [Side::Requests, Side::Limits];
+    let sides = [ResourceSide::Requests, ResourceSide::Limits];
     let amounts = sides.map(|side| pod["spec"]["resources"][side.field()].as_object());
     let mut names = amounts.into_iter().flatten().flat_map(|amounts| amounts.keys());
     names.any(|name| super::pods::is_of_whole_pods(name))
@@ -194,7 +194,7 @@ pub(super) fn usage_of_pod(pod: &Value, now: Timestamp) -> Amounts {
         return usage;
     }
     usage.set("pods", Quantity::from(1));
-    for (name, request) in taken_up(pod, Side::Requests).iter() {
+    for (name, request) in taken_up(pod, ResourceSide::Requests).iter() {
         if COMPUTE.contains(&name) || name.starts_with(HUGE_PAGES) {
             usage.set(name, request.clone());
         } else if !is_extended(name) && !name.starts_with(DEVICES) {
@@ -202,7 +202,7 @@ pub(super) fn usage_of_pod(pod: &Value, now: Timestamp) -> Amounts {
         }
         usage.set(format!("{REQUESTS}{name}"), request.clone());
     }
-    for (name, limit) in taken_up(pod, Side::Limits).iter() {
+    for (name, limit) in taken_up(pod, ResourceSide::Limits).iter() {
         if COMPUTE.contains(&name) {
             usage.set(format!("{LIMITS}{name}"), limit.clone());
         }

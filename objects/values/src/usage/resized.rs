@@ -6,10 +6,10 @@
 use serde_json::Value;
 
 use super::pods::{put_whole, total};
-use super::{Amounts, Side, items};
+use super::{Amounts, ResourceSide, items};
 
 /// What a pod takes up.
-pub(super) fn taken_up(pod: &Value, side: Side) -> Amounts {
+pub(super) fn taken_up(pod: &Value, side: ResourceSide) -> Amounts {
     let (spec, field) = (&pod["spec"], side.field());
     let asked = |container: &Value| Amounts::of_json(&container["resources"][field]);
     let (node, is_infeasible) = (NodeReport(&pod["status"]), is_infeasible(&pod["status"]));
@@ -24,13 +24,13 @@ pub(super) fn taken_up(pod: &Value, side: Side) -> Amounts {
         sum.raise_to(&total(spec, |container| {
             let report = node.of(container);
             match &report["resources"][field] {
-                Value::Null if side == Side::Requests => {
+                Value::Null if side == ResourceSide::Requests => {
                     or_asked(&report["allocatedResources"], container)
                 }
                 has => or_asked(has, container),
             }
         }));
-        if side == Side::Requests {
+        if side == ResourceSide::Requests {
             let promised = |container: &Value| &node.of(container)["allocatedResources"];
             sum.raise_to(&total(spec, |container| or_asked(promised(container), container)));
         }
@@ -38,7 +38,7 @@ pub(super) fn taken_up(pod: &Value, side: Side) -> Amounts {
     put_whole(&mut sum, spec, side);
     let besides = Amounts::of_json(&spec["overhead"]);
     let is_limited = |name: &str| sum.get(name).is_some_and(|limit| !limit.is_zero());
-    let besides = besides.only(|name| side == Side::Requests || is_limited(name));
+    let besides = besides.only(|name| side == ResourceSide::Requests || is_limited(name));
     sum.add(&besides);
     sum
 }
@@ -80,7 +80,7 @@ mod tests {
         let resources = json!({"requests": {"cpu": "1"}});
         let container = json!({"name": "c", "resources": resources});
         let spec = json!({"containers": [container], "overhead": {"cpu": "10m"}});
-        taken_up(&json!({"spec": spec, "status": status}), Side::Requests).to_string()
+        taken_up(&json!({"spec": spec, "status": status}), ResourceSide::Requests).to_string()
     }
 
     #[test]
@@ -102,7 +102,7 @@ mod tests {
         let resources = json!({"limits": {"cpu": "1"}});
         let spec = json!({"containers": [{"name": "c", "resources": resources}],
             "overhead": {"cpu": "10m", "memory": "1Mi"}});
-        let limits = taken_up(&json!({"spec": spec}), Side::Limits);
+        let limits = taken_up(&json!({"spec": spec}), ResourceSide::Limits);
         assert_eq!(limits.to_string(), "cpu=1010m");
     }
 }

@@ -11,12 +11,12 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{mpsc, watch};
 
 /// See the module's page. Ends when dropped.
-pub(crate) struct Line {
+pub(crate) struct PeerProxy {
     brought: Arc<AtomicU64>,
     cuts: watch::Sender<u64>,
 }
 
-impl Line {
+impl PeerProxy {
     /// Brings what comes to `listener` on to `to`.
     pub(crate) fn open(listener: TcpListener, to: SocketAddr, bytes_per_s: u64) -> Self {
         let line = Self { brought: Arc::default(), cuts: watch::Sender::new(0) };

@@ -9,7 +9,7 @@ use proto::etcdserverpb::PutRequest;
 use proto::log::{Command, command};
 use raft::log::{LogFiles, LogLimits, MemoryLogFiles};
 use raft::{
-    Bootstrap, Consensus, InitialMember, MemberConfig, MembershipRules, Parts, Publisher,
+    Bootstrap, Consensus, ConsensusParts, InitialMember, MemberConfig, MembershipRules, Publisher,
     Retention, RuntimeChoice, Timing,
 };
 use store::engine::MemoryEngines;
@@ -25,14 +25,14 @@ impl Publisher for Nobody {
 
 /// What outlives a member's process.
 #[derive(Clone)]
-pub(crate) struct Disk {
+pub(crate) struct MemberDisk {
     pub(crate) engines: MemoryEngines,
     pub(crate) log_files: Arc<dyn LogFiles>,
     pub(crate) log_limits: LogLimits,
     pub(crate) retention: Retention,
 }
 
-impl Default for Disk {
+impl Default for MemberDisk {
     fn default() -> Self {
         Self {
             engines: MemoryEngines::new(),
@@ -65,7 +65,7 @@ pub(crate) async fn start(
     number: usize,
     cluster: &[InitialMember],
     listener: TcpListener,
-    disk: &Disk,
+    disk: &MemberDisk,
 ) -> (Consensus, Reader) {
     let config = MemberConfig {
         name: format!("m{number}"),
@@ -80,7 +80,7 @@ pub(crate) async fn start(
         bootstrap_timeout: Duration::from_millis(100),
         seed: number as u64 + 1,
     };
-    let parts = Parts {
+    let parts = ConsensusParts {
         engines: Arc::new(disk.engines.clone()),
         log_files: Arc::clone(&disk.log_files),
         transport: Arc::new(TonicTransport::new()),
@@ -100,7 +100,7 @@ pub(crate) async fn start(
 }
 
 /// Three members on these disks.
-pub(crate) async fn started(disks: &[Disk; 3]) -> Vec<(Consensus, Reader)> {
+pub(crate) async fn started(disks: &[MemberDisk; 3]) -> Vec<(Consensus, Reader)> {
     let listeners = listeners(3).await;
     let cluster = cluster_of(&listeners);
     let mut members = Vec::new();

@@ -8,8 +8,8 @@ use std::time::Duration;
 use raft::Retention;
 use raft::log::{LogFile, LogFiles, LogLimits, MemoryLogFiles};
 
-use crate::line::Line;
-use crate::members::{Disk, cluster_of, eventually, leader, listeners, put, start, started};
+use crate::line::PeerProxy;
+use crate::members::{MemberDisk, cluster_of, eventually, leader, listeners, put, start, started};
 
 /// Bytes that do not repeat, so that nothing on the way makes them fewer.
 fn noise(bytes: usize, seed: u64) -> Vec<u8> {
@@ -32,13 +32,13 @@ async fn a_snapshot_reaches_a_member_over_a_narrow_line_and_goes_on_where_it_bro
         keep_bytes: 1_000_000,
         ..Retention::default()
     };
-    let disk = || Disk { retention, ..Disk::default() };
+    let disk = || MemberDisk { retention, ..MemberDisk::default() };
     let mut entrances = listeners(3).await;
     let cluster = cluster_of(&entrances);
     let behind = listeners(1).await.remove(0);
     // 400 KB a second: eight seconds for what follows, twice as long as a ping is waited for.
     let to = behind.local_addr().expect("bound");
-    let line = Line::open(entrances.remove(2), to, 400_000);
+    let line = PeerProxy::open(entrances.remove(2), to, 400_000);
     let mut members = Vec::new();
     for (number, listener) in entrances.into_iter().enumerate() {
         members.push(start(number, &cluster, listener, &disk()).await);
@@ -159,9 +159,9 @@ impl LogFile for SlowFile {
     }
 }
 
-fn on_slow_disk(hanging: &Arc<HangingDisk>, log_limits: LogLimits) -> Disk {
+fn on_slow_disk(hanging: &Arc<HangingDisk>, log_limits: LogLimits) -> MemberDisk {
     let log_files = Arc::new(SlowFiles(MemoryLogFiles::new(), Arc::clone(hanging)));
-    Disk { log_files, log_limits, ..Disk::default() }
+    MemberDisk { log_files, log_limits, ..MemberDisk::default() }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

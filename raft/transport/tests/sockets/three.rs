@@ -6,7 +6,7 @@ use engram_raft_transport::TonicTransport;
 use raft::Transport as _;
 use store::MemberId;
 
-use crate::members::{Disk, cluster_of, leader, listeners, put, start, started};
+use crate::members::{MemberDisk, cluster_of, leader, listeners, put, start, started};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn three_members_agree_over_sockets_and_hand_over_on_a_clean_stop() {
@@ -34,7 +34,7 @@ async fn a_peer_that_does_not_run_is_told_from_one_that_does_not_answer() {
     let cluster = cluster_of(&listeners);
     let mut listeners = listeners.into_iter();
     let running = listeners.next().expect("two");
-    let (consensus, _) = start(0, &cluster[..1], running, &Disk::default()).await;
+    let (consensus, _) = start(0, &cluster[..1], running, &MemberDisk::default()).await;
     drop(listeners);
     let transport = TonicTransport::new();
     let hello = |urls: &[String]| {

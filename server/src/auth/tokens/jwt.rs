@@ -12,8 +12,8 @@ use jsonwebtoken::{Header, Validation, decode, encode};
 use proto::status::EtcdError;
 use serde::{Deserialize, Serialize};
 
-use super::keys::Keys;
-use super::{AuthTokenError, Claims, JwtOptions};
+use super::keys::JwtKeys;
+use super::{AuthTokenError, JwtOptions, TokenClaims};
 use crate::clock::since_1970;
 use crate::errors::ServeError;
 use crate::tls::read_file;
@@ -22,14 +22,14 @@ use crate::tls::read_file;
 const VERIFY_ONLY: &str = "auth: token signing attempted with verify-only key";
 
 #[derive(Serialize)]
-struct Signed<'a> {
+struct IssuedClaims<'a> {
     exp: u64,
     revision: u64,
     username: &'a str,
 }
 
 #[derive(Deserialize)]
-struct Given {
+struct ReceivedClaims {
     /// Compat: Go reads every JSON number as a float.
     revision: f64,
     username: String,
@@ -39,7 +39,7 @@ struct Given {
 pub(crate) struct JwtTokens {
     header: Header,
     validation: Validation,
-    keys: Keys,
+    keys: JwtKeys,
     ttl: Duration,
 }
 
@@ -53,7 +53,7 @@ impl JwtTokens {
         };
         let public = read(&options.public_key).map_err(|_| AuthTokenError::Options)?;
         let private = read(&options.private_key).map_err(|_| AuthTokenError::Options)?;
-        let keys = Keys::read(options.method, public.as_deref(), private.as_deref())?;
+        let keys = JwtKeys::read(options.method, public.as_deref(), private.as_deref())?;
         let mut validation = Validation::new(options.method);
         validation.leeway = 0;
         // Compat: what is not there is not looked at, also the end of the token.
@@ -67,20 +67,20 @@ impl JwtTokens {
     pub(crate) fn sign(&self, username: &str, revision: u64) -> Result<String, ServeError> {
         let key = self.keys.signing.as_ref().ok_or(ServeError::Unknown(VERIFY_ONLY))?;
         let exp = since_1970().saturating_add(self.ttl).as_secs();
-        let claims = Signed { exp, revision, username };
+        let claims = IssuedClaims { exp, revision, username };
         encode(&self.header, &claims, key)
             .map_err(|_| ServeError::Unknown("the token is not signed"))
     }
 
     /// What a token says, if it is one of ours and has not ended.
-    pub(crate) fn read(&self, token: &str) -> Result<Claims, EtcdError> {
-        let given = decode::<Given>(token, &self.keys.verifying, &self.validation)
+    pub(crate) fn read(&self, token: &str) -> Result<TokenClaims, EtcdError> {
+        let given = decode::<ReceivedClaims>(token, &self.keys.verifying, &self.validation)
             .map_err(|_| EtcdError::InvalidAuthToken)?
             .claims;
         // Rounds as Go's conversion does, towards zero.
         // Compat: 0 means "nobody"; below it lies no revision, so it is an old one.
         let auth_revision = if given.revision < 0.0 { 1 } else { given.revision as u64 };
-        Ok(Claims { username: given.username.into(), auth_revision })
+        Ok(TokenClaims { username: given.username.into(), auth_revision })
     }
 }
 
@@ -146,7 +146,7 @@ mod tests {
         });
         for (at, signer) in signers.iter().enumerate() {
             let token = signer.sign("ann", 7).expect("signed");
-            let expected = Claims { username: "ann".into(), auth_revision: 7 };
+            let expected = TokenClaims { username: "ann".into(), auth_revision: 7 };
             assert_eq!(signer.read(&token), Ok(expected), "{:?}", rows[at].0);
             for (other, verifier) in signers.iter().enumerate().filter(|(other, _)| *other != at) {
                 let refused = verifier.read(&token);

@@ -17,7 +17,7 @@ use x509_parser::x509::SubjectPublicKeyInfo;
 use super::AuthTokenError;
 
 /// What signs and what verifies.
-pub(super) struct Keys {
+pub(super) struct JwtKeys {
     /// `None`: tokens are made elsewhere.
     pub(super) signing: Option<EncodingKey>,
     pub(super) verifying: DecodingKey,
@@ -41,7 +41,7 @@ fn family(method: Algorithm) -> Family {
     }
 }
 
-impl Keys {
+impl JwtKeys {
     /// Reads the content of the two files, either of which may be missing.
     pub(super) fn read(
         method: Algorithm,
@@ -52,7 +52,7 @@ impl Keys {
         let family = family(method);
         if family == Family::Hmac {
             let secret = private.ok_or(AuthTokenError::MissingKey)?;
-            return Ok(Keys {
+            return Ok(JwtKeys {
                 signing: Some(EncodingKey::from_secret(secret)),
                 verifying: DecodingKey::from_secret(secret),
             });
@@ -72,7 +72,7 @@ impl Keys {
             Family::Ec => DecodingKey::from_ec_der(verifying),
             Family::Ed | Family::Hmac => DecodingKey::from_ed_der(verifying),
         };
-        Ok(Keys { signing: private.map(|private| private.signing), verifying })
+        Ok(JwtKeys { signing: private.map(|private| private.signing), verifying })
     }
 }
 

@@ -40,7 +40,7 @@ impl TokenKind {
 
 /// What a token said.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Claims {
+pub(crate) struct TokenClaims {
     pub(crate) username: Arc<str>,
     /// The auth revision at which the token was given.
     pub(crate) auth_revision: u64,

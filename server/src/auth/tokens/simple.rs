@@ -24,7 +24,7 @@ const ALPHABET: &[u8; 52] = b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWX
 /// Ended tokens are swept when there are more than this, and twice what the last sweep left.
 const SWEEP_MIN: usize = 1024;
 
-struct Known {
+struct TokenRecord {
     username: Arc<str>,
     /// Milliseconds on the member's clock.
     until_ms: AtomicU64,
@@ -32,7 +32,7 @@ struct Known {
 
 #[derive(Default)]
 struct Table {
-    by_token: HashMap<String, Known>,
+    by_token: HashMap<String, TokenRecord>,
     sweep_above: usize,
 }
 
@@ -111,7 +111,9 @@ impl SimpleTokens {
             table.by_token.retain(|_, known| *known.until_ms.get_mut() >= now_ms);
             table.sweep_above = SWEEP_MIN.max(2 * table.by_token.len());
         }
-        table.by_token.insert(token.to_owned(), Known { username: username.into(), until_ms });
+        table
+            .by_token
+            .insert(token.to_owned(), TokenRecord { username: username.into(), until_ms });
     }
 
     fn now_ms(&self) -> u64 {
@@ -129,16 +131,16 @@ mod tests {
     use crate::clock::Moment;
 
     #[derive(Default)]
-    struct Stepped(AtomicU64);
+    struct SteppedClock(AtomicU64);
 
-    impl Clock for Stepped {
+    impl Clock for SteppedClock {
         fn now(&self) -> Moment {
             Moment(Duration::from_millis(self.0.load(Ordering::Relaxed)))
         }
     }
 
-    fn tokens() -> (SimpleTokens, Arc<Stepped>) {
-        let clock = Arc::new(Stepped::default());
+    fn tokens() -> (SimpleTokens, Arc<SteppedClock>) {
+        let clock = Arc::new(SteppedClock::default());
         (SimpleTokens::new(Duration::from_secs(2), clock.clone()), clock)
     }
 

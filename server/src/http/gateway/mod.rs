@@ -42,9 +42,9 @@ use schema::{MessageIndex, Schema};
 
 /// The gateway of a member. A clone is one pointer.
 #[derive(Clone)]
-pub(crate) struct Gateway(Arc<Inner>);
+pub(crate) struct Gateway(Arc<GatewayState>);
 
-struct Inner {
+struct GatewayState {
     grpc: GrpcDoor,
     schema: Arc<Schema>,
     routes: HashMap<&'static str, Route>,
@@ -71,7 +71,7 @@ impl Gateway {
             (path.path, route.expect("a test holds every path against the descriptors"))
         });
         let routes = routes.collect();
-        Gateway(Arc::new(Inner {
+        Gateway(Arc::new(GatewayState {
             grpc,
             schema: Arc::new(schema),
             routes,
@@ -104,7 +104,7 @@ impl Gateway {
         if parts.method != Method::POST {
             return answer::refusal(&Status::unimplemented("Method Not Allowed"));
         }
-        let call = Call { gateway: &self.0, route, headers: &parts.headers };
+        let call = GatewayCall { gateway: &self.0, route, headers: &parts.headers };
         let deadline = match call.deadline() {
             Ok(deadline) => deadline,
             Err(refused) => return answer::refusal(&refused),
@@ -147,13 +147,13 @@ impl Route {
 }
 
 /// One call under way.
-struct Call<'a> {
-    gateway: &'a Inner,
+struct GatewayCall<'a> {
+    gateway: &'a GatewayState,
     route: &'a Route,
     headers: &'a HeaderMap,
 }
 
-impl Call<'_> {
+impl GatewayCall<'_> {
     async fn answer(&self, body: Body, rest: Rest) -> Response {
         let body = if self.route.client_streams {
             tonic::body::Body::new(self.requests(body))
@@ -241,8 +241,8 @@ impl Call<'_> {
         let schema = Arc::clone(&self.gateway.schema);
         let output = self.route.output;
         let line = move |message: &[u8]| result_line(&schema, output, message);
-        let lines = Lines { first: Some(first), messages: Some(messages), line };
-        answer::success(Body::from_stream(futures::stream::unfold(lines, Lines::next)))
+        let lines = ResponseLines { first: Some(first), messages: Some(messages), line };
+        answer::success(Body::from_stream(futures::stream::unfold(lines, ResponseLines::next)))
     }
 
     /// How long the client wants to wait; `None` for ever.
@@ -279,14 +279,14 @@ fn result_line(schema: &Schema, output: MessageIndex, message: &[u8]) -> Result<
 }
 
 /// The lines of a streaming answer; one message is held at a time.
-struct Lines<F> {
+struct ResponseLines<F> {
     first: Option<Bytes>,
     /// `None` after the end.
     messages: Option<Messages>,
     line: F,
 }
 
-impl<F: Fn(&[u8]) -> Result<String, Status>> Lines<F> {
+impl<F: Fn(&[u8]) -> Result<String, Status>> ResponseLines<F> {
     async fn next(mut self) -> Option<(Result<String, std::convert::Infallible>, Self)> {
         let message = match self.first.take() {
             Some(first) => Ok(Some(first)),

@@ -13,7 +13,7 @@ use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use prost::encoding::{WireType, encode_key, encode_varint};
 
 use super::number;
-use super::schema::{Field, Kind, MessageIndex, Schema};
+use super::schema::{FieldKind, MessageField, MessageIndex, Schema};
 
 /// Deepest nesting of messages: what the decoder behind the services takes.
 const DEPTH_MAX: usize = 100;
@@ -26,22 +26,22 @@ pub(super) fn message(
     index: MessageIndex,
     text: &[u8],
 ) -> Result<Vec<u8>, String> {
-    let mut reader = Reader { schema, text, at: 0 };
+    let mut reader = RequestReader { schema, text, at: 0 };
     let mut encoded = Vec::with_capacity(text.len());
     reader.message(index, DEPTH_MAX, &mut encoded)?;
     Ok(encoded)
 }
 
-struct Reader<'a> {
+struct RequestReader<'a> {
     schema: &'a Schema,
     text: &'a [u8],
     at: usize,
 }
 
-type Read<T> = Result<T, String>;
+type ReadResult<T> = Result<T, String>;
 
-impl<'a> Reader<'a> {
-    fn message(&mut self, index: MessageIndex, depth: usize, out: &mut Vec<u8>) -> Read<()> {
+impl<'a> RequestReader<'a> {
+    fn message(&mut self, index: MessageIndex, depth: usize, out: &mut Vec<u8>) -> ReadResult<()> {
         if depth == 0 {
             return Err("proto: exceeded max recursion depth".to_owned());
         }
@@ -53,7 +53,7 @@ impl<'a> Reader<'a> {
             self.at += 1;
             return Ok(());
         }
-        let mut seen = Seen::default();
+        let mut seen = SeenFields::default();
         loop {
             self.member(index, depth, &mut seen, out)?;
             let after = self.peek();
@@ -71,9 +71,9 @@ impl<'a> Reader<'a> {
         &mut self,
         index: MessageIndex,
         depth: usize,
-        seen: &mut Seen,
+        seen: &mut SeenFields,
         out: &mut Vec<u8>,
-    ) -> Read<()> {
+    ) -> ReadResult<()> {
         self.skip_spaces();
         let start = self.at;
         let name = self.string()?;
@@ -105,7 +105,7 @@ impl<'a> Reader<'a> {
         self.single(field, depth, field.presence, out)
     }
 
-    fn list(&mut self, field: &Field, depth: usize, out: &mut Vec<u8>) -> Read<()> {
+    fn list(&mut self, field: &MessageField, depth: usize, out: &mut Vec<u8>) -> ReadResult<()> {
         if self.peek() != b'[' {
             return Err(self.unexpected_token());
         }
@@ -129,18 +129,18 @@ impl<'a> Reader<'a> {
     /// One value of a field; zero is written only where it differs from absent.
     fn single(
         &mut self,
-        field: &Field,
+        field: &MessageField,
         depth: usize,
         zero_counts: bool,
         out: &mut Vec<u8>,
-    ) -> Read<()> {
+    ) -> ReadResult<()> {
         match &field.kind {
-            Kind::Message(index) => {
+            FieldKind::Message(index) => {
                 let mut inner = Vec::new();
                 self.message(*index, depth - 1, &mut inner)?;
                 write_bytes(field.number, &inner, out);
             }
-            Kind::Text | Kind::Bytes => {
+            FieldKind::Text | FieldKind::Bytes => {
                 let bytes = self.text_or_bytes(field)?;
                 if zero_counts || !bytes.is_empty() {
                     write_bytes(field.number, &bytes, out);
@@ -157,14 +157,14 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    fn text_or_bytes(&mut self, field: &Field) -> Read<Vec<u8>> {
+    fn text_or_bytes(&mut self, field: &MessageField) -> ReadResult<Vec<u8>> {
         self.skip_spaces();
         let start = self.at;
         if self.peek() != b'"' {
             return Err(self.invalid_value(field));
         }
         let text = self.string()?;
-        if matches!(field.kind, Kind::Text) {
+        if matches!(field.kind, FieldKind::Text) {
             return Ok(text.into_owned().into_bytes());
         }
         decode_base64(&text).ok_or_else(|| {
@@ -174,18 +174,18 @@ impl<'a> Reader<'a> {
     }
 
     /// `None` for the name of an enum value that nobody knows.
-    fn varint(&mut self, field: &Field) -> Read<Option<u64>> {
+    fn varint(&mut self, field: &MessageField) -> ReadResult<Option<u64>> {
         self.skip_spaces();
         let start = self.at;
         let value = match (&field.kind, self.peek()) {
-            (Kind::Bool, b't') => Some(1),
-            (Kind::Bool, b'f') => Some(0),
-            (Kind::Enum(values), b'"') => {
+            (FieldKind::Bool, b't') => Some(1),
+            (FieldKind::Bool, b'f') => Some(0),
+            (FieldKind::Enum(values), b'"') => {
                 let name = self.string()?;
                 let known = values.iter().find(|(_, known)| *known == *name);
                 return Ok(known.map(|(number, _)| i64::from(*number) as u64));
             }
-            (Kind::Bool, _) | (Kind::Enum(_), b'{' | b'[' | b't' | b'f' | b'n') => None,
+            (FieldKind::Bool, _) | (FieldKind::Enum(_), b'{' | b'[' | b't' | b'f' | b'n') => None,
             (kind, b'"') => {
                 let text = self.string()?;
                 let number = if text.trim().len() == text.len() { text.as_bytes() } else { b"" };
@@ -207,7 +207,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Skips a value that nobody asked for; its strings are checked all the same.
-    fn skip_value(&mut self) -> Read<()> {
+    fn skip_value(&mut self) -> ReadResult<()> {
         let mut depth = 0_usize;
         loop {
             match self.peek() {
@@ -249,7 +249,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads the string that begins here.
-    fn string(&mut self) -> Read<Cow<'a, str>> {
+    fn string(&mut self) -> ReadResult<Cow<'a, str>> {
         let start = self.at;
         let rest = self.text.get(start + 1..).unwrap_or_default();
         let end = rest.iter().position(|byte| matches!(byte, b'"' | b'\\'));
@@ -262,7 +262,7 @@ impl<'a> Reader<'a> {
         self.escaped_string(start).map(Cow::Owned)
     }
 
-    fn escaped_string(&mut self, start: usize) -> Read<String> {
+    fn escaped_string(&mut self, start: usize) -> ReadResult<String> {
         let mut text = String::new();
         self.at = start + 1;
         loop {
@@ -281,7 +281,7 @@ impl<'a> Reader<'a> {
     }
 
     /// The character of the escape that begins here.
-    fn escape(&mut self, start: usize) -> Read<char> {
+    fn escape(&mut self, start: usize) -> ReadResult<char> {
         let rest = &self.text[self.at..];
         let simple = match rest.get(1) {
             Some(b'b') => '\u{8}',
@@ -297,7 +297,7 @@ impl<'a> Reader<'a> {
         Ok(simple)
     }
 
-    fn unicode(&mut self, start: usize) -> Read<char> {
+    fn unicode(&mut self, start: usize) -> ReadResult<char> {
         let first = self.hex(self.at).ok_or_else(|| ENDED.to_owned())?;
         self.at += 6;
         if !(0xd800..0xe000).contains(&first) {
@@ -338,7 +338,7 @@ impl<'a> Reader<'a> {
         self.syntax_error_at(self.at, &format!("unexpected token {token}"))
     }
 
-    fn invalid_value(&mut self, field: &Field) -> String {
+    fn invalid_value(&mut self, field: &MessageField) -> String {
         self.skip_spaces();
         let start = self.at;
         if self.peek() == b'"'
@@ -386,7 +386,7 @@ const ENDED: &str = "proto: unexpected EOF";
 
 /// Which fields and oneofs of one message were seen; etcd's messages are small.
 #[derive(Default)]
-struct Seen {
+struct SeenFields {
     numbers: Vec<u32>,
     oneofs: Vec<String>,
 }
@@ -420,13 +420,15 @@ fn write_bytes(number: u32, bytes: &[u8], out: &mut Vec<u8>) {
 }
 
 /// A whole number that fits the kind, as protobuf writes it.
-fn whole(kind: &Kind, token: &[u8]) -> Option<u64> {
+fn whole(kind: &FieldKind, token: &[u8]) -> Option<u64> {
     let value = number::integer(token)?;
     match kind {
-        Kind::Int64 => i64::try_from(value).ok().map(|value| value as u64),
-        Kind::Int32 | Kind::Enum(_) => i32::try_from(value).ok().map(|v| i64::from(v) as u64),
-        Kind::Uint64 => u64::try_from(value).ok(),
-        Kind::Uint32 => u32::try_from(value).ok().map(u64::from),
+        FieldKind::Int64 => i64::try_from(value).ok().map(|value| value as u64),
+        FieldKind::Int32 | FieldKind::Enum(_) => {
+            i32::try_from(value).ok().map(|v| i64::from(v) as u64)
+        }
+        FieldKind::Uint64 => u64::try_from(value).ok(),
+        FieldKind::Uint32 => u32::try_from(value).ok().map(u64::from),
         _ => None,
     }
 }

@@ -40,7 +40,7 @@ enum Inside {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum State {
+enum ScanState {
     BeginValue,
     BeginValueOrEmpty,
     BeginKeyOrEmpty,
@@ -63,7 +63,7 @@ enum State {
 }
 
 /// What one byte did.
-enum Step {
+enum ScanStep {
     Inside,
     /// The value is complete with this byte.
     Complete,
@@ -74,7 +74,7 @@ enum Step {
 /// Cuts values out of a stream of bytes.
 #[derive(Debug)]
 pub(super) struct Scanner {
-    state: State,
+    state: ScanState,
     open: Vec<Inside>,
     value: Vec<u8>,
     bytes_max: usize,
@@ -83,7 +83,7 @@ pub(super) struct Scanner {
 impl Scanner {
     /// A scanner for values of at most `bytes_max` bytes.
     pub(super) fn new(bytes_max: usize) -> Self {
-        Scanner { state: State::BeginValue, open: Vec::new(), value: Vec::new(), bytes_max }
+        Scanner { state: ScanState::BeginValue, open: Vec::new(), value: Vec::new(), bytes_max }
     }
 
     /// Takes bytes up to the end of a value; what follows it stays in `bytes`.
@@ -96,12 +96,12 @@ impl Scanner {
                 continue;
             }
             let end = match self.step(byte)? {
-                Step::Inside => {
+                ScanStep::Inside => {
                     at += 1;
                     continue;
                 }
-                Step::Complete => at + 1,
-                Step::CompleteBefore => at,
+                ScanStep::Complete => at + 1,
+                ScanStep::CompleteBefore => at,
             };
             self.keep(&bytes[..end])?;
             bytes.advance(end);
@@ -118,7 +118,7 @@ impl Scanner {
             return Ok(None);
         }
         match self.step(b' ') {
-            Ok(Step::CompleteBefore) => Ok(Some(self.take())),
+            Ok(ScanStep::CompleteBefore) => Ok(Some(self.take())),
             _ => Err(ScanError::UnexpectedEnd),
         }
     }
@@ -132,13 +132,13 @@ impl Scanner {
     }
 
     fn take(&mut self) -> Vec<u8> {
-        self.state = State::BeginValue;
+        self.state = ScanState::BeginValue;
         self.open.clear();
         std::mem::take(&mut self.value)
     }
 
-    fn step(&mut self, byte: u8) -> Result<Step, ScanError> {
-        use State::*;
+    fn step(&mut self, byte: u8) -> Result<ScanStep, ScanError> {
+        use ScanState::*;
         match self.state {
             InString => self.in_string(byte),
             BeginValue => self.begin_value(byte),
@@ -153,36 +153,36 @@ impl Scanner {
         }
     }
 
-    fn go(&mut self, state: State) -> Result<Step, ScanError> {
+    fn go(&mut self, state: ScanState) -> Result<ScanStep, ScanError> {
         self.state = state;
-        Ok(Step::Inside)
+        Ok(ScanStep::Inside)
     }
 
-    fn begin_value(&mut self, byte: u8) -> Result<Step, ScanError> {
+    fn begin_value(&mut self, byte: u8) -> Result<ScanStep, ScanError> {
         match byte {
-            _ if is_space(byte) => Ok(Step::Inside),
-            b'{' => self.open(Inside::ObjectKey, State::BeginKeyOrEmpty, byte),
-            b'[' => self.open(Inside::Array, State::BeginValueOrEmpty, byte),
-            b'"' => self.go(State::InString),
-            b'-' => self.go(State::Minus),
-            b'0' => self.go(State::Zero),
-            b'1'..=b'9' => self.go(State::Digits),
-            b't' => self.go(State::Word("true", 1)),
-            b'f' => self.go(State::Word("false", 1)),
-            b'n' => self.go(State::Word("null", 1)),
+            _ if is_space(byte) => Ok(ScanStep::Inside),
+            b'{' => self.open(Inside::ObjectKey, ScanState::BeginKeyOrEmpty, byte),
+            b'[' => self.open(Inside::Array, ScanState::BeginValueOrEmpty, byte),
+            b'"' => self.go(ScanState::InString),
+            b'-' => self.go(ScanState::Minus),
+            b'0' => self.go(ScanState::Zero),
+            b'1'..=b'9' => self.go(ScanState::Digits),
+            b't' => self.go(ScanState::Word("true", 1)),
+            b'f' => self.go(ScanState::Word("false", 1)),
+            b'n' => self.go(ScanState::Word("null", 1)),
             _ => Err(invalid(byte, "looking for beginning of value")),
         }
     }
 
-    fn begin_key(&mut self, byte: u8) -> Result<Step, ScanError> {
+    fn begin_key(&mut self, byte: u8) -> Result<ScanStep, ScanError> {
         match byte {
-            _ if is_space(byte) => Ok(Step::Inside),
-            b'"' => self.go(State::InString),
+            _ if is_space(byte) => Ok(ScanStep::Inside),
+            b'"' => self.go(ScanState::InString),
             _ => Err(invalid(byte, "looking for beginning of object key string")),
         }
     }
 
-    fn open(&mut self, inside: Inside, next: State, byte: u8) -> Result<Step, ScanError> {
+    fn open(&mut self, inside: Inside, next: ScanState, byte: u8) -> Result<ScanStep, ScanError> {
         if self.open.len() >= DEPTH_MAX {
             return Err(invalid(byte, "exceeded max depth"));
         }
@@ -190,32 +190,32 @@ impl Scanner {
         self.go(next)
     }
 
-    fn close(&mut self) -> Result<Step, ScanError> {
+    fn close(&mut self) -> Result<ScanStep, ScanError> {
         self.open.pop();
         self.ended()
     }
 
     /// A string, word or container has ended with this byte.
-    fn ended(&mut self) -> Result<Step, ScanError> {
-        self.state = State::EndValue;
-        Ok(if self.open.is_empty() { Step::Complete } else { Step::Inside })
+    fn ended(&mut self) -> Result<ScanStep, ScanError> {
+        self.state = ScanState::EndValue;
+        Ok(if self.open.is_empty() { ScanStep::Complete } else { ScanStep::Inside })
     }
 
-    fn end_value(&mut self, byte: u8) -> Result<Step, ScanError> {
-        let Some(inside) = self.open.last_mut() else { return Ok(Step::CompleteBefore) };
+    fn end_value(&mut self, byte: u8) -> Result<ScanStep, ScanError> {
+        let Some(inside) = self.open.last_mut() else { return Ok(ScanStep::CompleteBefore) };
         if is_space(byte) {
-            return Ok(Step::Inside);
+            return Ok(ScanStep::Inside);
         }
         match (*inside, byte) {
             (Inside::ObjectKey, b':') => {
                 *inside = Inside::ObjectValue;
-                self.go(State::BeginValue)
+                self.go(ScanState::BeginValue)
             }
             (Inside::ObjectValue, b',') => {
                 *inside = Inside::ObjectKey;
-                self.go(State::BeginKey)
+                self.go(ScanState::BeginKey)
             }
-            (Inside::Array, b',') => self.go(State::BeginValue),
+            (Inside::Array, b',') => self.go(ScanState::BeginValue),
             (Inside::ObjectValue, b'}') | (Inside::Array, b']') => self.close(),
             (Inside::ObjectKey, _) => Err(invalid(byte, "after object key")),
             (Inside::ObjectValue, _) => Err(invalid(byte, "after object key:value pair")),
@@ -223,31 +223,33 @@ impl Scanner {
         }
     }
 
-    fn in_string(&mut self, byte: u8) -> Result<Step, ScanError> {
+    fn in_string(&mut self, byte: u8) -> Result<ScanStep, ScanError> {
         match byte {
             b'"' => self.ended(),
-            b'\\' => self.go(State::Escape),
+            b'\\' => self.go(ScanState::Escape),
             0..=0x1f => Err(invalid(byte, "in string literal")),
-            _ => Ok(Step::Inside),
+            _ => Ok(ScanStep::Inside),
         }
     }
 
-    fn escape(&mut self, byte: u8) -> Result<Step, ScanError> {
+    fn escape(&mut self, byte: u8) -> Result<ScanStep, ScanError> {
         match self.state {
-            State::EscapeHex(left) if byte.is_ascii_hexdigit() => self.go(match left {
-                1 => State::InString,
-                _ => State::EscapeHex(left - 1),
+            ScanState::EscapeHex(left) if byte.is_ascii_hexdigit() => self.go(match left {
+                1 => ScanState::InString,
+                _ => ScanState::EscapeHex(left - 1),
             }),
-            State::EscapeHex(_) => Err(invalid(byte, "in \\u hexadecimal character escape")),
+            ScanState::EscapeHex(_) => Err(invalid(byte, "in \\u hexadecimal character escape")),
             _ => match byte {
-                b'b' | b'f' | b'n' | b'r' | b't' | b'\\' | b'/' | b'"' => self.go(State::InString),
-                b'u' => self.go(State::EscapeHex(4)),
+                b'b' | b'f' | b'n' | b'r' | b't' | b'\\' | b'/' | b'"' => {
+                    self.go(ScanState::InString)
+                }
+                b'u' => self.go(ScanState::EscapeHex(4)),
                 _ => Err(invalid(byte, "in string escape code")),
             },
         }
     }
 
-    fn word(&mut self, word: &'static str, seen: usize, byte: u8) -> Result<Step, ScanError> {
+    fn word(&mut self, word: &'static str, seen: usize, byte: u8) -> Result<ScanStep, ScanError> {
         let expected = word.as_bytes()[seen];
         if byte != expected {
             let expected = char::from(expected);
@@ -256,11 +258,11 @@ impl Scanner {
         if seen + 1 == word.len() {
             return self.ended();
         }
-        self.go(State::Word(word, seen + 1))
+        self.go(ScanState::Word(word, seen + 1))
     }
 
-    fn number(&mut self, byte: u8) -> Result<Step, ScanError> {
-        use State::*;
+    fn number(&mut self, byte: u8) -> Result<ScanStep, ScanError> {
+        use ScanState::*;
         match (self.state, byte) {
             (Minus, b'0') => self.go(Zero),
             (Minus, b'1'..=b'9') | (Digits, b'0'..=b'9') => self.go(Digits),

@@ -21,12 +21,12 @@ pub(super) struct Schema {
 /// One message.
 #[derive(Debug, Default)]
 pub(super) struct Message {
-    pub(super) fields: Vec<Field>,
+    pub(super) fields: Vec<MessageField>,
 }
 
 /// One field.
 #[derive(Debug)]
-pub(super) struct Field {
+pub(super) struct MessageField {
     pub(super) number: u32,
     /// As the `.proto` file spells it; this is what answers show.
     pub(super) name: String,
@@ -37,12 +37,12 @@ pub(super) struct Field {
     pub(super) presence: bool,
     /// The full name of the oneof it belongs to.
     pub(super) oneof: Option<String>,
-    pub(super) kind: Kind,
+    pub(super) kind: FieldKind,
 }
 
 /// What a field holds: the kinds that etcd's API has.
 #[derive(Debug, Clone)]
-pub(super) enum Kind {
+pub(super) enum FieldKind {
     Bool,
     Int32,
     Int64,
@@ -54,26 +54,26 @@ pub(super) enum Kind {
     Message(MessageIndex),
 }
 
-impl Kind {
+impl FieldKind {
     /// As errors name it.
     pub(super) fn name(&self) -> &'static str {
         match self {
-            Kind::Bool => "bool",
-            Kind::Int32 => "int32",
-            Kind::Int64 => "int64",
-            Kind::Uint32 => "uint32",
-            Kind::Uint64 => "uint64",
-            Kind::Text => "string",
-            Kind::Bytes => "bytes",
-            Kind::Enum(_) => "enum",
-            Kind::Message(_) => "message",
+            FieldKind::Bool => "bool",
+            FieldKind::Int32 => "int32",
+            FieldKind::Int64 => "int64",
+            FieldKind::Uint32 => "uint32",
+            FieldKind::Uint64 => "uint64",
+            FieldKind::Text => "string",
+            FieldKind::Bytes => "bytes",
+            FieldKind::Enum(_) => "enum",
+            FieldKind::Message(_) => "message",
         }
     }
 }
 
 impl Message {
     /// The field that a request means by a name.
-    pub(super) fn named(&self, name: &str) -> Option<&Field> {
+    pub(super) fn named(&self, name: &str) -> Option<&MessageField> {
         let json = self.fields.iter().find(|field| field.json_name == name);
         json.or_else(|| self.fields.iter().find(|field| field.name == name))
     }
@@ -110,27 +110,27 @@ impl Schema {
     }
 
     /// `None` for a kind that etcd's API does not have; a test holds that there is none.
-    fn field(&mut self, field: &FieldDescriptor) -> Option<Field> {
+    fn field(&mut self, field: &FieldDescriptor) -> Option<MessageField> {
         let kind = match field.kind() {
-            Described::Bool => Kind::Bool,
-            Described::Int32 => Kind::Int32,
-            Described::Int64 => Kind::Int64,
-            Described::Uint32 => Kind::Uint32,
-            Described::Uint64 => Kind::Uint64,
-            Described::String => Kind::Text,
-            Described::Bytes => Kind::Bytes,
+            Described::Bool => FieldKind::Bool,
+            Described::Int32 => FieldKind::Int32,
+            Described::Int64 => FieldKind::Int64,
+            Described::Uint32 => FieldKind::Uint32,
+            Described::Uint64 => FieldKind::Uint64,
+            Described::String => FieldKind::Text,
+            Described::Bytes => FieldKind::Bytes,
             Described::Enum(values) => {
                 let row = |value: prost_reflect::EnumValueDescriptor| {
                     (value.number(), value.name().to_owned())
                 };
-                Kind::Enum(values.values().map(row).collect())
+                FieldKind::Enum(values.values().map(row).collect())
             }
             Described::Message(message) if !message.is_map_entry() => {
-                Kind::Message(self.add(&message))
+                FieldKind::Message(self.add(&message))
             }
             _ => return None,
         };
-        Some(Field {
+        Some(MessageField {
             number: field.number(),
             name: published(field),
             json_name: field.json_name().to_owned(),

@@ -10,7 +10,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use prost::encoding::{WireType, decode_key, decode_varint};
 
-use super::schema::{Field, Kind, MessageIndex, Schema};
+use super::schema::{FieldKind, MessageField, MessageIndex, Schema};
 
 /// Our own services wrote bytes that are no message: a defect, told as an error.
 #[derive(Debug, PartialEq, Eq)]
@@ -57,21 +57,21 @@ pub(super) fn message(
 
 fn elements(
     schema: &Schema,
-    field: &Field,
-    values: &[(usize, Wire<'_>)],
+    field: &MessageField,
+    values: &[(usize, WireValue<'_>)],
     out: &mut String,
 ) -> Result<(), NoMessage> {
     out.push('[');
     let start = out.len();
     for (_, element) in values {
-        if let Wire::Bytes(packed) = element
+        if let WireValue::Bytes(packed) = element
             && is_varint(&field.kind)
         {
             let mut packed = *packed;
             while !packed.is_empty() {
                 let number = decode_varint(&mut packed).map_err(|_| NoMessage)?;
                 comma(out, start);
-                value(schema, field, &Wire::Varint(number), out)?;
+                value(schema, field, &WireValue::Varint(number), out)?;
             }
             continue;
         }
@@ -88,34 +88,36 @@ fn comma(out: &mut String, start: usize) {
     }
 }
 
-fn is_varint(kind: &Kind) -> bool {
-    !matches!(kind, Kind::Text | Kind::Bytes | Kind::Message(_))
+fn is_varint(kind: &FieldKind) -> bool {
+    !matches!(kind, FieldKind::Text | FieldKind::Bytes | FieldKind::Message(_))
 }
 
 fn value(
     schema: &Schema,
-    field: &Field,
-    value: &Wire<'_>,
+    field: &MessageField,
+    value: &WireValue<'_>,
     out: &mut String,
 ) -> Result<(), NoMessage> {
     match (&field.kind, value) {
-        (Kind::Message(index), Wire::Bytes(bytes)) => return message(schema, *index, bytes, out),
-        (Kind::Bytes, Wire::Bytes(bytes)) => {
+        (FieldKind::Message(index), WireValue::Bytes(bytes)) => {
+            return message(schema, *index, bytes, out);
+        }
+        (FieldKind::Bytes, WireValue::Bytes(bytes)) => {
             out.push('"');
             STANDARD.encode_string(bytes, out);
             out.push('"');
             Ok(())
         }
-        (Kind::Text, Wire::Bytes(bytes)) => {
+        (FieldKind::Text, WireValue::Bytes(bytes)) => {
             text(std::str::from_utf8(bytes).map_err(|_| NoMessage)?, out);
             Ok(())
         }
-        (Kind::Bool, Wire::Varint(number)) => write!(out, "{}", *number != 0),
-        (Kind::Int64, Wire::Varint(number)) => write!(out, "\"{}\"", *number as i64),
-        (Kind::Uint64, Wire::Varint(number)) => write!(out, "\"{number}\""),
-        (Kind::Int32, Wire::Varint(number)) => write!(out, "{}", *number as i32),
-        (Kind::Uint32, Wire::Varint(number)) => write!(out, "{}", *number as u32),
-        (Kind::Enum(values), Wire::Varint(number)) => {
+        (FieldKind::Bool, WireValue::Varint(number)) => write!(out, "{}", *number != 0),
+        (FieldKind::Int64, WireValue::Varint(number)) => write!(out, "\"{}\"", *number as i64),
+        (FieldKind::Uint64, WireValue::Varint(number)) => write!(out, "\"{number}\""),
+        (FieldKind::Int32, WireValue::Varint(number)) => write!(out, "{}", *number as i32),
+        (FieldKind::Uint32, WireValue::Varint(number)) => write!(out, "{}", *number as u32),
+        (FieldKind::Enum(values), WireValue::Varint(number)) => {
             let number = *number as i32;
             match values.iter().find(|(known, _)| *known == number) {
                 Some((_, name)) => write!(out, "\"{name}\""),
@@ -152,31 +154,34 @@ pub(super) fn text(text: &str, out: &mut String) {
 
 /// A value as it is on the wire.
 #[derive(Debug, Clone, Copy)]
-enum Wire<'a> {
+enum WireValue<'a> {
     Varint(u64),
     Bytes(&'a [u8]),
 }
 
-impl Wire<'_> {
+impl WireValue<'_> {
     fn is_zero(&self) -> bool {
         match self {
-            Wire::Varint(number) => *number == 0,
-            Wire::Bytes(bytes) => bytes.is_empty(),
+            WireValue::Varint(number) => *number == 0,
+            WireValue::Bytes(bytes) => bytes.is_empty(),
         }
     }
 }
 
-fn split<'a>(mut bytes: &'a [u8], mut each: impl FnMut(u32, Wire<'a>)) -> Result<(), NoMessage> {
+fn split<'a>(
+    mut bytes: &'a [u8],
+    mut each: impl FnMut(u32, WireValue<'a>),
+) -> Result<(), NoMessage> {
     while !bytes.is_empty() {
         let (number, wire_type) = decode_key(&mut bytes).map_err(|_| NoMessage)?;
         match wire_type {
             WireType::Varint => {
-                each(number, Wire::Varint(decode_varint(&mut bytes).map_err(|_| NoMessage)?));
+                each(number, WireValue::Varint(decode_varint(&mut bytes).map_err(|_| NoMessage)?));
             }
             WireType::LengthDelimited => {
                 let length = decode_varint(&mut bytes).map_err(|_| NoMessage)?;
                 let length = usize::try_from(length).map_err(|_| NoMessage)?;
-                each(number, Wire::Bytes(take(&mut bytes, length)?));
+                each(number, WireValue::Bytes(take(&mut bytes, length)?));
             }
             // No field of etcd's is of these; an unknown one is passed over.
             WireType::SixtyFourBit => drop(take(&mut bytes, 8)?),

@@ -20,7 +20,7 @@ mod write;
 use proto::authpb::{Role, User};
 use proto::etcdserverpb::AlarmMember;
 
-pub use read::{Change, contents, each_change};
+pub use read::{HistoryChange, contents, each_change};
 pub use summary::{Summary, summary};
 pub use write::write;
 
@@ -62,7 +62,7 @@ pub mod names {
 ///
 /// *Source*: etcd's `leasepb.Lease`.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
-pub struct Lease {
+pub struct EtcdLease {
     /// Its id.
     #[prost(int64, tag = "1")]
     pub id: i64,
@@ -76,7 +76,7 @@ pub struct Lease {
 
 /// A member as etcd stores it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Member {
+pub struct EtcdMember {
     /// Its id.
     pub id: u64,
     /// Empty until it was started.
@@ -105,7 +105,7 @@ pub struct Contents {
     /// The cluster's version, as `3.7.0`.
     pub cluster_version: String,
     /// By rising id, read as unsigned.
-    pub leases: Vec<Lease>,
+    pub leases: Vec<EtcdLease>,
     /// Active alarms.
     pub alarms: Vec<AlarmMember>,
     /// Whether requests need permissions.
@@ -117,7 +117,7 @@ pub struct Contents {
     /// By name.
     pub roles: Vec<Role>,
     /// By id, as hexadecimal text.
-    pub members: Vec<Member>,
+    pub members: Vec<EtcdMember>,
     /// Ids that will not be used again.
     pub removed_members: Vec<u64>,
 }

@@ -7,14 +7,14 @@ use proto::authpb::{Role, User};
 use proto::etcdserverpb::AlarmMember;
 use serde_json::Value;
 
-use super::{Contents, Lease, Member, names};
+use super::{Contents, EtcdLease, EtcdMember, names};
 use crate::error::BboltError;
-use crate::reader::{Database, Row};
-use crate::source::Source;
+use crate::reader::{BucketValue, Database};
+use crate::source::ByteSource;
 
 /// A change of a key, as the history keeps it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Change<'a> {
+pub struct HistoryChange<'a> {
     /// The row's name: 17 bytes, 18 for a tombstone.
     pub name: &'a [u8],
     /// The revision.
@@ -30,28 +30,28 @@ pub struct Change<'a> {
 /// Visits the whole history, in the order in which it happened.
 ///
 /// *Errors*: damage, names that are none; and the visitor's.
-pub fn each_change<S: Source, E: From<BboltError>>(
+pub fn each_change<S: ByteSource, E: From<BboltError>>(
     database: &Database<S>,
-    visit: &mut dyn FnMut(Change<'_>) -> Result<(), E>,
+    visit: &mut dyn FnMut(HistoryChange<'_>) -> Result<(), E>,
 ) -> Result<(), E> {
     let Some(bucket) = database.bucket(names::KEY.as_bytes())? else {
         return Err(BboltError::row(names::KEY, "is missing: this is no etcd database").into());
     };
     database.rows(&bucket, &mut |name, row| {
         let (main, sub, tombstone) = revision(names::KEY, name)?;
-        let Row::Value(value) = row else { return Err(not_a_bucket(names::KEY).into()) };
-        visit(Change { name, main, sub, tombstone, value })
+        let BucketValue::Value(value) = row else { return Err(not_a_bucket(names::KEY).into()) };
+        visit(HistoryChange { name, main, sub, tombstone, value })
     })
 }
 
 /// Reads everything but the history.
 ///
 /// *Errors*: damage, and rows that are none of etcd's. A missing bucket is an empty one.
-pub fn contents<S: Source>(database: &Database<S>) -> Result<Contents, BboltError> {
+pub fn contents<S: ByteSource>(database: &Database<S>) -> Result<Contents, BboltError> {
     let mut contents = Contents::default();
     each(database, names::META, |key, value| contents.meta(key, value))?;
     each(database, names::LEASE, |key, value| {
-        let lease: Lease = message(names::LEASE, value)?;
+        let lease: EtcdLease = message(names::LEASE, value)?;
         if key != lease.id.to_be_bytes() {
             return Err(BboltError::row(names::LEASE, format!("{:x} has another key", lease.id)));
         }
@@ -116,15 +116,15 @@ impl Contents {
 }
 
 /// Visits the plain rows of an outermost bucket.
-fn each<S: Source>(
+fn each<S: ByteSource>(
     database: &Database<S>,
     name: &'static str,
     mut visit: impl FnMut(&[u8], &[u8]) -> Result<(), BboltError>,
 ) -> Result<(), BboltError> {
     let Some(bucket) = database.bucket(name.as_bytes())? else { return Ok(()) };
     database.rows(&bucket, &mut |key, row| match row {
-        Row::Value(value) => visit(key, value),
-        Row::Bucket(_) => Err(not_a_bucket(name)),
+        BucketValue::Value(value) => visit(key, value),
+        BucketValue::Bucket(_) => Err(not_a_bucket(name)),
     })
 }
 
@@ -169,7 +169,7 @@ fn message<M: prost::Message + Default>(
     M::decode(bytes).map_err(|_| odd(bucket, bytes))
 }
 
-fn member(json: &[u8]) -> Option<Member> {
+fn member(json: &[u8]) -> Option<EtcdMember> {
     let value: Value = serde_json::from_slice(json).ok()?;
     let urls = |name: &str| match value.get(name) {
         None | Some(Value::Null) => Some(Vec::new()),
@@ -178,7 +178,7 @@ fn member(json: &[u8]) -> Option<Member> {
         }
         Some(_) => None,
     };
-    Some(Member {
+    Some(EtcdMember {
         id: value.get("id")?.as_u64()?,
         name: value.get("name").and_then(Value::as_str).unwrap_or_default().to_owned(),
         peer_urls: urls("peerURLs")?,

@@ -7,8 +7,8 @@ use proto::mvccpb::KeyValue;
 
 use super::names;
 use crate::error::BboltError;
-use crate::reader::{Database, Row};
-use crate::source::Source;
+use crate::reader::{BucketValue, Database};
+use crate::source::ByteSource;
 
 /// A database file in numbers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -28,23 +28,23 @@ pub struct Summary {
 /// Checks how the file's pages hang together, then reads every row.
 ///
 /// *Errors*: damage. *Units*: it takes memory for every key.
-pub fn summary<S: Source>(database: &Database<S>) -> Result<Summary, BboltError> {
+pub fn summary<S: ByteSource>(database: &Database<S>) -> Result<Summary, BboltError> {
     database.check()?;
     let mut sum = Summary { total_bytes: database.bytes(), ..Summary::default() };
     let mut buckets = Vec::new();
     database.rows(&database.root(), &mut |name, row| match row {
-        Row::Bucket(bucket) => {
+        BucketValue::Bucket(bucket) => {
             buckets.push((name.to_vec(), bucket));
             Ok(())
         }
-        Row::Value(_) => Err(BboltError::row(names::KEY, "the root holds a value")),
+        BucketValue::Value(_) => Err(BboltError::row(names::KEY, "the root holds a value")),
     })?;
     let mut keys: BTreeSet<Vec<u8>> = BTreeSet::new();
     for (name, bucket) in buckets {
         sum.hash = crc32c::crc32c_append(sum.hash, &name);
         let history = name == names::KEY.as_bytes();
         database.rows(&bucket, &mut |key, row| {
-            let Row::Value(value) = row else {
+            let BucketValue::Value(value) = row else {
                 return Err(BboltError::row(names::KEY, "a bucket holds another one"));
             };
             sum.hash = crc32c::crc32c_append(crc32c::crc32c_append(sum.hash, key), value);

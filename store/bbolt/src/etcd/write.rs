@@ -6,9 +6,9 @@ use std::io::{Seek, Write};
 use prost::Message as _;
 use serde_json::{Map, Value, json};
 
-use super::{Contents, Member, names};
+use super::{Contents, EtcdMember, names};
 use crate::error::BboltError;
-use crate::writer::{BucketWriter, Writer};
+use crate::writer::{BboltWriter, BucketWriter};
 
 /// Writes a whole database: the history first, as `key_values` gives it, then all else. Returns the
 /// file and its length in bytes.
@@ -18,7 +18,7 @@ pub fn write<W: Write + Seek, E: From<BboltError>>(
     file: W,
     key_values: impl FnOnce(&mut BucketWriter<'_, W>) -> Result<Contents, E>,
 ) -> Result<(W, u64), E> {
-    let mut writer = Writer::new(file)?;
+    let mut writer = BboltWriter::new(file)?;
     let mut history = writer.bucket(names::KEY.as_bytes())?;
     let contents = key_values(&mut history)?;
     history.finish()?;
@@ -27,13 +27,14 @@ pub fn write<W: Write + Seek, E: From<BboltError>>(
 }
 
 /// Sorted rows.
-type Rows = BTreeMap<Vec<u8>, Vec<u8>>;
+type SortedRows = BTreeMap<Vec<u8>, Vec<u8>>;
 
 impl Contents {
-    fn write<W: Write + Seek>(&self, writer: &mut Writer<W>) -> Result<(), BboltError> {
-        let mut bucket = |name: &str, rows: Rows| writer.whole_bucket(name.as_bytes(), rows);
+    fn write<W: Write + Seek>(&self, writer: &mut BboltWriter<W>) -> Result<(), BboltError> {
+        let mut bucket = |name: &str, rows: SortedRows| writer.whole_bucket(name.as_bytes(), rows);
         bucket(names::META, self.meta_rows())?;
-        let lease = |lease: &super::Lease| (lease.id.to_be_bytes().to_vec(), lease.encode_to_vec());
+        let lease =
+            |lease: &super::EtcdLease| (lease.id.to_be_bytes().to_vec(), lease.encode_to_vec());
         bucket(names::LEASE, self.leases.iter().map(lease).collect())?;
         // Compat: an alarm of no member and no kind would be an empty key, which bbolt refuses.
         let alarms = self.alarms.iter().map(|alarm| (alarm.encode_to_vec(), Vec::new()));
@@ -43,15 +44,15 @@ impl Contents {
         bucket(names::AUTH_USERS, users.collect())?;
         let roles = self.roles.iter().map(|role| (role.name.to_vec(), role.encode_to_vec()));
         bucket(names::AUTH_ROLES, roles.collect())?;
-        let member = |member: &Member| (id_text(member.id), member_json(member));
+        let member = |member: &EtcdMember| (id_text(member.id), member_json(member));
         bucket(names::MEMBERS, self.members.iter().map(member).collect())?;
         let removed = self.removed_members.iter().map(|id| (id_text(*id), b"removed".to_vec()));
         bucket(names::MEMBERS_REMOVED, removed.collect())?;
         bucket(names::CLUSTER, self.cluster_rows())
     }
 
-    fn meta_rows(&self) -> Rows {
-        let mut rows = Rows::new();
+    fn meta_rows(&self) -> SortedRows {
+        let mut rows = SortedRows::new();
         let mut put = |name: &[u8], value: Vec<u8>| rows.insert(name.to_vec(), value);
         put(names::CONSISTENT_INDEX, self.consistent_index.to_be_bytes().to_vec());
         put(names::TERM, self.term.to_be_bytes().to_vec());
@@ -85,8 +86,8 @@ impl Contents {
         Value::Object(state)
     }
 
-    fn auth_rows(&self) -> Rows {
-        let mut rows = Rows::new();
+    fn auth_rows(&self) -> SortedRows {
+        let mut rows = SortedRows::new();
         // Compat: etcd writes the switch when it is first turned.
         if self.auth_enabled {
             rows.insert(names::AUTH_ENABLED.to_vec(), vec![1]);
@@ -98,7 +99,7 @@ impl Contents {
         rows
     }
 
-    fn cluster_rows(&self) -> Rows {
+    fn cluster_rows(&self) -> SortedRows {
         let version = self.cluster_version.clone().into_bytes();
         let row = (names::CLUSTER_VERSION.to_vec(), version);
         (!self.cluster_version.is_empty()).then_some(row).into_iter().collect()
@@ -117,7 +118,7 @@ fn id_text(id: u64) -> Vec<u8> {
     format!("{id:x}").into_bytes()
 }
 
-fn member_json(member: &Member) -> Vec<u8> {
+fn member_json(member: &EtcdMember) -> Vec<u8> {
     let mut json = Map::new();
     json.insert("id".into(), json!(member.id));
     json.insert("peerURLs".into(), json!(member.peer_urls));

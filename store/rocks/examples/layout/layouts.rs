@@ -9,27 +9,27 @@ use rocksdb::{
 };
 use store::{Revision, RowRevision};
 
-use crate::Outcome;
-use crate::workload::{Put, Superseded, Workload};
+use crate::BenchResult;
+use crate::workload::{Put, SupersededRow, Workload};
 
 /// Families in the database; a layout uses as many as it needs.
 const FAMILIES: [&str; 3] = ["one", "two", "three"];
 
 /// A key with its value, or a row with the key of its version.
-type Pair = (Box<[u8]>, Box<[u8]>);
+type BytesPair = (Box<[u8]>, Box<[u8]>);
 
 /// What a layout must be able to do. `list` answers the bytes of the values read.
 pub(crate) trait Layout: Sized {
     const NAME: &str;
-    fn open(path: &Path, block_bytes: usize) -> Outcome<Self>;
+    fn open(path: &Path, block_bytes: usize) -> BenchResult<Self>;
     fn database(&self) -> &Database;
-    fn write(&self, workload: &Workload, puts: &[Put]) -> Outcome<()>;
-    fn list(&self, workload: &Workload, at: Revision, limit: usize) -> Outcome<usize>;
-    fn get(&self, workload: &Workload, number: usize) -> Outcome<usize>;
-    fn events(&self, workload: &Workload, from: Revision, limit: usize) -> Outcome<usize>;
+    fn write(&self, workload: &Workload, puts: &[Put]) -> BenchResult<()>;
+    fn list(&self, workload: &Workload, at: Revision, limit: usize) -> BenchResult<usize>;
+    fn get(&self, workload: &Workload, number: usize) -> BenchResult<usize>;
+    fn events(&self, workload: &Workload, from: Revision, limit: usize) -> BenchResult<usize>;
     /// Every revision in the order of revisions.
-    fn in_order(&self, visit: &mut dyn FnMut(&[u8], &[u8])) -> Outcome<()>;
-    fn compact(&self, workload: &Workload, rows: &[Superseded]) -> Outcome<()>;
+    fn in_order(&self, visit: &mut dyn FnMut(&[u8], &[u8])) -> BenchResult<()>;
+    fn compact(&self, workload: &Workload, rows: &[SupersededRow]) -> BenchResult<()>;
 }
 
 /// A database with the engine's settings for the history of keys, in every family.
@@ -40,7 +40,7 @@ pub(crate) struct Database {
 }
 
 impl Database {
-    fn open(path: &Path, block_bytes: usize) -> Outcome<Self> {
+    fn open(path: &Path, block_bytes: usize) -> BenchResult<Self> {
         let mut options = Options::default();
         options.create_if_missing(true);
         options.create_missing_column_families(true);
@@ -70,23 +70,23 @@ impl Database {
         self.db.cf_handle(FAMILIES[number]).expect("the families are opened with the database")
     }
 
-    fn write(&self, batch: WriteBatch) -> Outcome<()> {
+    fn write(&self, batch: WriteBatch) -> BenchResult<()> {
         Ok(self.db.write_opt(batch, &self.write_options)?)
     }
 
-    fn read(&self, family: usize, key: &[u8]) -> Outcome<usize> {
+    fn read(&self, family: usize, key: &[u8]) -> BenchResult<usize> {
         let row = self.db.get_pinned_cf(self.family(family), key)?;
         Ok(row.ok_or("a row that must be there is not")?.len())
     }
 
-    fn read_many<K: AsRef<[u8]>>(&self, family: usize, keys: &[K]) -> Outcome<Vec<Vec<u8>>> {
+    fn read_many<K: AsRef<[u8]>>(&self, family: usize, keys: &[K]) -> BenchResult<Vec<Vec<u8>>> {
         let rows = self.db.batched_multi_get_cf(self.family(family), keys, false);
         rows.into_iter()
             .map(|row| Ok(row?.ok_or("a row that must be there is not")?.to_vec()))
             .collect()
     }
 
-    fn read_lengths<K: AsRef<[u8]>>(&self, family: usize, keys: &[K]) -> Outcome<usize> {
+    fn read_lengths<K: AsRef<[u8]>>(&self, family: usize, keys: &[K]) -> BenchResult<usize> {
         Ok(self.read_many(family, keys)?.iter().map(Vec::len).sum())
     }
 
@@ -94,18 +94,18 @@ impl Database {
         &self,
         family: usize,
         from: &[u8],
-    ) -> impl Iterator<Item = Result<Pair, rocksdb::Error>> {
+    ) -> impl Iterator<Item = Result<BytesPair, rocksdb::Error>> {
         let mode = IteratorMode::From(from, rocksdb::Direction::Forward);
         self.db.iterator_cf(self.family(family), mode)
     }
 
-    pub(crate) fn flush(&self) -> Outcome<()> {
+    pub(crate) fn flush(&self) -> BenchResult<()> {
         let families = [0, 1, 2].map(|number| self.family(number));
         Ok(self.db.flush_cfs_opt(&families.each_ref(), &FlushOptions::default())?)
     }
 
     /// Waits until no compaction is left to do.
-    pub(crate) fn settle(&self) -> Outcome<()> {
+    pub(crate) fn settle(&self) -> BenchResult<()> {
         Ok(self.db.wait_for_compact(&WaitForCompactOptions::default())?)
     }
 
@@ -118,7 +118,7 @@ impl Database {
         }
     }
 
-    pub(crate) fn disk_bytes(&self) -> Outcome<u64> {
+    pub(crate) fn disk_bytes(&self) -> BenchResult<u64> {
         let mut bytes = 0;
         for entry in std::fs::read_dir(&self.path)? {
             let entry = entry?;
@@ -160,7 +160,7 @@ pub(crate) struct Revisions(Database);
 impl Layout for Revisions {
     const NAME: &str = "a";
 
-    fn open(path: &Path, block_bytes: usize) -> Outcome<Self> {
+    fn open(path: &Path, block_bytes: usize) -> BenchResult<Self> {
         Database::open(path, block_bytes).map(Self)
     }
 
@@ -168,7 +168,7 @@ impl Layout for Revisions {
         &self.0
     }
 
-    fn write(&self, _: &Workload, puts: &[Put]) -> Outcome<()> {
+    fn write(&self, _: &Workload, puts: &[Put]) -> BenchResult<()> {
         let mut batch = WriteBatch::default();
         for put in puts {
             batch.put_cf(self.0.family(0), row_key(put.at), &put.encoded);
@@ -176,24 +176,24 @@ impl Layout for Revisions {
         self.0.write(batch)
     }
 
-    fn list(&self, workload: &Workload, at: Revision, limit: usize) -> Outcome<usize> {
+    fn list(&self, workload: &Workload, at: Revision, limit: usize) -> BenchResult<usize> {
         let page = workload.page(at, limit);
         let keys: Vec<Vec<u8>> = page.into_iter().map(|(_, at)| row_key(at)).collect();
         self.0.read_lengths(0, &keys)
     }
 
-    fn get(&self, workload: &Workload, number: usize) -> Outcome<usize> {
+    fn get(&self, workload: &Workload, number: usize) -> BenchResult<usize> {
         let rows = workload.index.history(&Workload::key(number));
         self.0.read(0, &row_key(rows.last().ok_or("unknown key")?.at))
     }
 
-    fn events(&self, _: &Workload, from: Revision, limit: usize) -> Outcome<usize> {
+    fn events(&self, _: &Workload, from: Revision, limit: usize) -> BenchResult<usize> {
         let from = first_row(from);
         let rows = self.0.rows_from(0, &from).take(limit);
         rows.map(|row| Ok(row?.1.len())).sum()
     }
 
-    fn in_order(&self, visit: &mut dyn FnMut(&[u8], &[u8])) -> Outcome<()> {
+    fn in_order(&self, visit: &mut dyn FnMut(&[u8], &[u8])) -> BenchResult<()> {
         for row in self.0.rows_from(0, &[]) {
             let (key, value) = row?;
             visit(&key, &value);
@@ -201,7 +201,7 @@ impl Layout for Revisions {
         Ok(())
     }
 
-    fn compact(&self, _: &Workload, rows: &[Superseded]) -> Outcome<()> {
+    fn compact(&self, _: &Workload, rows: &[SupersededRow]) -> BenchResult<()> {
         let mut batch = WriteBatch::default();
         for row in rows {
             batch.delete_cf(self.0.family(0), row_key(row.at));
@@ -215,7 +215,7 @@ pub(crate) struct Versions(Database);
 
 impl Versions {
     /// The version keys of rows of the second family.
-    fn version_keys(&self, from: &[u8], limit: usize) -> Outcome<Vec<Pair>> {
+    fn version_keys(&self, from: &[u8], limit: usize) -> BenchResult<Vec<BytesPair>> {
         let rows = self.0.rows_from(1, from).take(limit);
         rows.map(|row| {
             let (row, key) = row?;
@@ -229,7 +229,7 @@ impl Versions {
 impl Layout for Versions {
     const NAME: &str = "b";
 
-    fn open(path: &Path, block_bytes: usize) -> Outcome<Self> {
+    fn open(path: &Path, block_bytes: usize) -> BenchResult<Self> {
         Database::open(path, block_bytes).map(Self)
     }
 
@@ -237,7 +237,7 @@ impl Layout for Versions {
         &self.0
     }
 
-    fn write(&self, _: &Workload, puts: &[Put]) -> Outcome<()> {
+    fn write(&self, _: &Workload, puts: &[Put]) -> BenchResult<()> {
         let mut batch = WriteBatch::default();
         for put in puts {
             batch.put_cf(self.0.family(0), version_key(&put.key, put.at), &put.encoded);
@@ -247,7 +247,7 @@ impl Layout for Versions {
     }
 
     /// Reads on through the versions: each is met, the wanted one of each key is taken.
-    fn list(&self, workload: &Workload, at: Revision, limit: usize) -> Outcome<usize> {
+    fn list(&self, workload: &Workload, at: Revision, limit: usize) -> BenchResult<usize> {
         let page = workload.page(at, limit);
         let Some((first, _)) = page.first() else { return Ok(0) };
         let mut rows = self.0.rows_from(0, first);
@@ -265,19 +265,19 @@ impl Layout for Versions {
         Ok(bytes)
     }
 
-    fn get(&self, workload: &Workload, number: usize) -> Outcome<usize> {
+    fn get(&self, workload: &Workload, number: usize) -> BenchResult<usize> {
         let key = Workload::key(number);
         let rows = workload.index.history(&key);
         self.0.read(0, &version_key(&key, rows.last().ok_or("unknown key")?.at))
     }
 
-    fn events(&self, _: &Workload, from: Revision, limit: usize) -> Outcome<usize> {
+    fn events(&self, _: &Workload, from: Revision, limit: usize) -> BenchResult<usize> {
         let keys = self.version_keys(&first_row(from), limit)?;
         let keys: Vec<Box<[u8]>> = keys.into_iter().map(|(_, version)| version).collect();
         self.0.read_lengths(0, &keys)
     }
 
-    fn in_order(&self, visit: &mut dyn FnMut(&[u8], &[u8])) -> Outcome<()> {
+    fn in_order(&self, visit: &mut dyn FnMut(&[u8], &[u8])) -> BenchResult<()> {
         let mut from = Vec::new();
         loop {
             let keys = self.version_keys(&from, 1000)?;
@@ -289,7 +289,7 @@ impl Layout for Versions {
         }
     }
 
-    fn compact(&self, _: &Workload, rows: &[Superseded]) -> Outcome<()> {
+    fn compact(&self, _: &Workload, rows: &[SupersededRow]) -> BenchResult<()> {
         let mut batch = WriteBatch::default();
         for row in rows {
             batch.delete_cf(self.0.family(0), version_key(&row.key, row.at));
@@ -308,7 +308,7 @@ impl Current {
         &self,
         workload: &Workload,
         rows: &[(Vec<u8>, RowRevision)],
-    ) -> Outcome<Vec<Vec<u8>>> {
+    ) -> BenchResult<Vec<Vec<u8>>> {
         let is_newest = |row: &&(Vec<u8>, RowRevision)| workload.is_newest(&row.0, row.1);
         let (newest, older): (Vec<_>, Vec<_>) = rows.iter().partition(is_newest);
         let newest: Vec<Vec<u8>> = newest.into_iter().map(|(key, _)| key.clone()).collect();
@@ -319,7 +319,7 @@ impl Current {
         Ok(values)
     }
 
-    fn changes(&self, from: &[u8], limit: usize) -> Outcome<Vec<(Vec<u8>, RowRevision)>> {
+    fn changes(&self, from: &[u8], limit: usize) -> BenchResult<Vec<(Vec<u8>, RowRevision)>> {
         let rows = self.0.rows_from(2, from).take(limit);
         rows.map(|row| row.map(|(row, key)| (key.to_vec(), row_of(&row))).map_err(Into::into))
             .collect()
@@ -329,7 +329,7 @@ impl Current {
 impl Layout for Current {
     const NAME: &str = "c";
 
-    fn open(path: &Path, block_bytes: usize) -> Outcome<Self> {
+    fn open(path: &Path, block_bytes: usize) -> BenchResult<Self> {
         Database::open(path, block_bytes).map(Self)
     }
 
@@ -338,7 +338,7 @@ impl Layout for Current {
     }
 
     /// An overwrite reads the value that it moves to the history.
-    fn write(&self, _: &Workload, puts: &[Put]) -> Outcome<()> {
+    fn write(&self, _: &Workload, puts: &[Put]) -> BenchResult<()> {
         let mut batch = WriteBatch::default();
         for put in puts {
             if let Some(before) = put.before {
@@ -352,7 +352,7 @@ impl Layout for Current {
         self.0.write(batch)
     }
 
-    fn list(&self, workload: &Workload, at: Revision, limit: usize) -> Outcome<usize> {
+    fn list(&self, workload: &Workload, at: Revision, limit: usize) -> BenchResult<usize> {
         let page = workload.page(at, limit);
         if at != workload.newest() {
             return Ok(self.read_rows(workload, &page)?.iter().map(Vec::len).sum());
@@ -362,16 +362,16 @@ impl Layout for Current {
         rows.map(|row| Ok(row?.1.len())).sum()
     }
 
-    fn get(&self, _: &Workload, number: usize) -> Outcome<usize> {
+    fn get(&self, _: &Workload, number: usize) -> BenchResult<usize> {
         self.0.read(0, &Workload::key(number))
     }
 
-    fn events(&self, workload: &Workload, from: Revision, limit: usize) -> Outcome<usize> {
+    fn events(&self, workload: &Workload, from: Revision, limit: usize) -> BenchResult<usize> {
         let rows = self.changes(&first_row(from), limit)?;
         Ok(self.read_rows(workload, &rows)?.iter().map(Vec::len).sum())
     }
 
-    fn in_order(&self, visit: &mut dyn FnMut(&[u8], &[u8])) -> Outcome<()> {
+    fn in_order(&self, visit: &mut dyn FnMut(&[u8], &[u8])) -> BenchResult<()> {
         let mut from = Vec::new();
         loop {
             let rows = self.changes(&from, 1000)?;
@@ -392,7 +392,7 @@ impl Layout for Current {
         }
     }
 
-    fn compact(&self, _: &Workload, rows: &[Superseded]) -> Outcome<()> {
+    fn compact(&self, _: &Workload, rows: &[SupersededRow]) -> BenchResult<()> {
         let mut batch = WriteBatch::default();
         for row in rows {
             batch.delete_cf(self.0.family(1), version_key(&row.key, row.at));

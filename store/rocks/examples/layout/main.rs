@@ -19,22 +19,22 @@ use std::time::Instant;
 use layouts::{Current, Layout, Revisions, Versions};
 use workload::Workload;
 
-type Outcome<T> = Result<T, Box<dyn Error>>;
+type BenchResult<T> = Result<T, Box<dyn Error>>;
 
 /// Puts in one write batch: what one log entry carries under load.
 const BATCH_PUTS: usize = 64;
 
 /// One line of the table: what was measured, the number with its unit, per layout.
-struct Measured(Vec<(&'static str, f64)>);
+struct LayoutMeasurement(Vec<(&'static str, f64)>);
 
-impl Measured {
+impl LayoutMeasurement {
     /// Runs something and notes the time per item. *Units*: microseconds.
     fn time<T>(
         &mut self,
         what: &'static str,
         items: usize,
-        run: impl FnOnce() -> Outcome<T>,
-    ) -> Outcome<T> {
+        run: impl FnOnce() -> BenchResult<T>,
+    ) -> BenchResult<T> {
         let start = Instant::now();
         let result = run()?;
         let micros = start.elapsed().as_secs_f64() * 1e6;
@@ -47,8 +47,8 @@ impl Measured {
         &mut self,
         what: &'static str,
         items: usize,
-        mut run: impl FnMut() -> Outcome<T>,
-    ) -> Outcome<()> {
+        mut run: impl FnMut() -> BenchResult<T>,
+    ) -> BenchResult<()> {
         let mut best = f64::MAX;
         for _ in 0..3 {
             let start = Instant::now();
@@ -60,7 +60,7 @@ impl Measured {
     }
 }
 
-fn main() -> Outcome<()> {
+fn main() -> BenchResult<()> {
     let mut arguments = std::env::args().skip(1).map(|argument| argument.parse::<usize>());
     let keys = arguments.next().transpose()?.unwrap_or(200_000);
     let value_bytes = arguments.next().transpose()?.unwrap_or(256);
@@ -89,8 +89,8 @@ fn measure<L: Layout>(
     keys: usize,
     value_bytes: usize,
     block_bytes: usize,
-) -> Outcome<Measured> {
-    let mut measured = Measured(Vec::new());
+) -> BenchResult<LayoutMeasurement> {
+    let mut measured = LayoutMeasurement(Vec::new());
     let mut workload = Workload::new(keys, value_bytes);
     let path = scratch.join(L::NAME);
     let layout = L::open(&path, block_bytes)?;
@@ -107,8 +107,8 @@ fn measure<L: Layout>(
 fn write_all<L: Layout>(
     layout: &L,
     workload: &mut Workload,
-    measured: &mut Measured,
-) -> Outcome<()> {
+    measured: &mut LayoutMeasurement,
+) -> BenchResult<()> {
     let keys = workload.keys;
     let before = written_bytes();
     let puts = workload.puts(0);
@@ -133,7 +133,11 @@ fn write_all<L: Layout>(
     Ok(())
 }
 
-fn read_all<L: Layout>(layout: &L, workload: &Workload, measured: &mut Measured) -> Outcome<()> {
+fn read_all<L: Layout>(
+    layout: &L,
+    workload: &Workload,
+    measured: &mut LayoutMeasurement,
+) -> BenchResult<()> {
     let keys = workload.keys;
     let listed = (keys / 4).min(10_000);
     measured.best("list of 10 k keys at the latest revision, us/key", listed, || {
@@ -168,7 +172,11 @@ fn read_all<L: Layout>(layout: &L, workload: &Workload, measured: &mut Measured)
     })
 }
 
-fn compact<L: Layout>(layout: &L, workload: &mut Workload, measured: &mut Measured) -> Outcome<()> {
+fn compact<L: Layout>(
+    layout: &L,
+    workload: &mut Workload,
+    measured: &mut LayoutMeasurement,
+) -> BenchResult<()> {
     let superseded = workload.superseded();
     measured.time("compaction, us per superseded revision", superseded.len(), || {
         for batch in superseded.chunks(1000) {

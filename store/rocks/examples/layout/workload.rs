@@ -18,7 +18,7 @@ pub(crate) struct Put {
 }
 
 /// A superseded row and its key.
-pub(crate) struct Superseded {
+pub(crate) struct SupersededRow {
     pub(crate) key: Vec<u8>,
     pub(crate) at: RowRevision,
 }
@@ -105,14 +105,14 @@ impl Workload {
     }
 
     /// Every row that a compaction at the newest revision drops, in the order of keys.
-    pub(crate) fn superseded(&mut self) -> Vec<Superseded> {
+    pub(crate) fn superseded(&mut self) -> Vec<SupersededRow> {
         let keys = self.page_all();
         let old: Vec<_> = keys
             .into_iter()
             .flat_map(|key| {
                 let mut rows = self.index.history(&key);
                 rows.pop();
-                rows.into_iter().map(move |row| Superseded { key: key.clone(), at: row.at })
+                rows.into_iter().map(move |row| SupersededRow { key: key.clone(), at: row.at })
             })
             .collect();
         self.index.compact(&mut Compaction::new(self.newest()), usize::MAX);

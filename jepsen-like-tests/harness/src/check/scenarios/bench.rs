@@ -10,11 +10,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
 use checkers::finding::Finding;
-use checkers::history::{Action, Change, Operation};
+use checkers::history::{ClientAction, Operation, StoreChange};
 use checkers::watch_record::{KeyRange, ResponseKind, WatchRecord};
 use checkers::{revision, watch_record};
 use proto::etcdserverpb::{PutRequest, RequestOp, TxnRequest, request_op};
 use services::etcdserverpb::kv_client::KvClient;
+use tonic::Status;
 
 use crate::access::ClientLine;
 use crate::check::own_cluster::{ClusterPlan, OwnCluster};
@@ -36,7 +37,7 @@ pub(super) struct ScenarioBench {
     pub(super) asked: usize,
     operations: Vec<Operation>,
     /// The store's changes, where they are not what was acknowledged here.
-    known: Option<Vec<Change>>,
+    known: Option<Vec<StoreChange>>,
     line: Option<(usize, ClientLine)>,
 }
 
@@ -53,7 +54,7 @@ impl ScenarioBench {
 
     /// Puts a key; gives the revision.
     pub(super) async fn put(&mut self, key: &str, value: &str) -> Result<i64> {
-        let noted = Action::Write { value: noted_value(value.as_bytes()) };
+        let noted = ClientAction::Write { value: noted_value(value.as_bytes()) };
         let value = value.to_owned();
         self.note(key, Some(noted), async |kv, key| client::write(kv, key, value.clone()).await)
             .await
@@ -77,7 +78,7 @@ impl ScenarioBench {
             invoked_ns,
             returned_ns,
             revision,
-            action: Action::Write { value: format!("v{number}") },
+            action: ClientAction::Write { value: format!("v{number}") },
         }));
         Ok(())
     }
@@ -102,8 +103,8 @@ impl ScenarioBench {
     async fn note(
         &mut self,
         key: &str,
-        noted: Option<Action>,
-        ask: impl AsyncFn(&mut KvClient<ClientLine>, &str) -> Result<client::Told, tonic::Status>,
+        noted: Option<ClientAction>,
+        ask: impl AsyncFn(&mut KvClient<ClientLine>, &str) -> Result<client::RoundAnswer, Status>,
     ) -> Result<i64> {
         let mut kv = KvClient::new(self.line()?);
         let (invoked_ns, (revision, action)) = pause::until(key, PATIENCE, async || {
@@ -163,17 +164,17 @@ impl ScenarioBench {
     }
 
     /// The store's changes.
-    fn order(&self) -> Vec<Change> {
+    fn order(&self) -> Vec<StoreChange> {
         if let Some(known) = &self.known {
             return known.clone();
         }
         let changes = self.operations.iter().filter_map(|operation| {
             let value = match &operation.action {
-                Action::Write { value } => Some(value.clone()),
-                Action::Delete { existed: Some(true) } => None,
+                ClientAction::Write { value } => Some(value.clone()),
+                ClientAction::Delete { existed: Some(true) } => None,
                 _ => return None,
             };
-            Some(Change { revision: operation.revision, key: operation.key.clone(), value })
+            Some(StoreChange { revision: operation.revision, key: operation.key.clone(), value })
         });
         changes.collect()
     }

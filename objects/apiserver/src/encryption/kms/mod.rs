@@ -20,7 +20,7 @@ use tokio::time::Instant;
 
 use self::client::{KmsClient, WrappedSecret};
 use self::envelope::{SEED_BYTES, SealedValue};
-use super::rules::Opened;
+use super::rules::DecryptedValue;
 
 /// How often a healthy plugin is asked for its status.
 const PROBE_INTERVAL: Duration = Duration::from_secs(10);
@@ -140,7 +140,7 @@ impl KmsProvider {
     }
 
     /// Opens what follows the mark. It is stale if the plugin has another key by now.
-    pub(super) async fn open(&self, stored: &[u8], place: &str) -> Result<Opened, String> {
+    pub(super) async fn open(&self, stored: &[u8], place: &str) -> Result<DecryptedValue, String> {
         let sealed = SealedValue::read(stored)?;
         let decryption = self.decryption(&sealed.wrapped);
         let decrypt = || async {
@@ -150,7 +150,7 @@ impl KmsProvider {
         let secret = secret.map_err(|(_, why)| format!("failed to decrypt DEK, error: {why}"))?;
         let seed = self.seed.lock().clone();
         let is_current = seed.is_some_and(|(it, _)| it.wrapped.key_id == sealed.wrapped.key_id);
-        Ok(Opened {
+        Ok(DecryptedValue {
             value: sealed.open(secret, place)?,
             is_stale: !(is_current && sealed.has_seed),
         })

@@ -9,25 +9,29 @@ use crate::registry::behaviour::Behaviour;
 use crate::registry::kind::{Hooks, Kind, NAMED};
 use crate::registry::object;
 use crate::registry::request::{RequestContext, Target};
-use crate::registry::rules::{Generation, Rule, StatusMetadata};
+use crate::registry::rules::{Generation, ResourceRule, StatusMetadata};
 use crate::registry::serving::Registry;
 use crate::status::Status;
 
 /// A kind whose status is a member as any other.
 pub(crate) static CUSTOM: Kind = Kind {
     hooks: Hooks { known_finalizers: false, warnings: of_finalizers, ..NAMED },
-    rule: Rule { generation: Generation::Everything, unconditional_update: false, ..Rule::BASE },
+    rule: ResourceRule {
+        generation: Generation::Everything,
+        unconditional_update: false,
+        ..ResourceRule::BASE
+    },
     behaviour: &CustomBehaviour,
     ..Kind::of("", "")
 };
 
 /// A kind whose status is a part of its own.
 pub(crate) static CUSTOM_WITH_STATUS: Kind = Kind {
-    rule: Rule {
+    rule: ResourceRule {
         generation: Generation::Content,
         status_metadata: StatusMetadata::KeepAll,
         unconditional_update: false,
-        ..Rule::BASE
+        ..ResourceRule::BASE
     },
     ..CUSTOM
 };

@@ -10,7 +10,7 @@ use std::cell::RefCell;
 
 use schema::Value;
 
-use crate::registry::row::Resource;
+use crate::registry::served_resource::ServedResource;
 use crate::status::Status;
 
 /// A write needs four conversions for each version in which somebody owns fields, and three more.
@@ -30,7 +30,7 @@ tokio::task_local! {
     static RESULTS: RefCell<ConversionResults>;
 }
 
-impl Resource {
+impl ServedResource {
     /// Whether a webhook converts between the versions of this resource.
     pub(crate) fn has_converter(&self) -> bool {
         self.custom.as_ref().is_some_and(|rules| rules.versions.converter.is_some())

@@ -15,8 +15,8 @@ use schema::Value;
 
 use super::CustomRules;
 use crate::storage::{
-    Batch, CompactionRound, Got, Page, PageAnswer, Revision, Storage, StorageError, WatchFrom,
-    Watching, Written,
+    ChangeBatch, CompactionRound, KeyState, PageAnswer, PageRequest, Revision, Storage,
+    StorageError, StorageWatch, WatchFrom, WriteOutcome,
 };
 
 /// How much is converted in one call, unless a single object is larger.
@@ -52,14 +52,20 @@ impl VersionStorage {
         Ok(())
     }
 
-    async fn decode_written(&self, mut written: Written) -> Result<Written, StorageError> {
-        if let Written::Changed { current: Some(current), .. } = &mut written {
+    async fn decode_written(
+        &self,
+        mut written: WriteOutcome,
+    ) -> Result<WriteOutcome, StorageError> {
+        if let WriteOutcome::Changed { current: Some(current), .. } = &mut written {
             self.decode(vec![&mut current.value]).await?;
         }
         Ok(written)
     }
 
-    async fn decode_batch(self, batch: Result<Batch, StorageError>) -> Result<Batch, StorageError> {
+    async fn decode_batch(
+        self,
+        batch: Result<ChangeBatch, StorageError>,
+    ) -> Result<ChangeBatch, StorageError> {
         let mut batch = batch?;
         // The cache has the previous values already.
         batch.changes.iter_mut().for_each(|change| change.previous = None);
@@ -84,7 +90,7 @@ fn parse(value: &[u8]) -> Value {
 
 #[async_trait]
 impl Storage for VersionStorage {
-    async fn get(&self, key: &str) -> Result<Got, StorageError> {
+    async fn get(&self, key: &str) -> Result<KeyState, StorageError> {
         let mut got = self.inner.get(key).await?;
         if let Some(stored) = &mut got.stored {
             let revision = stored.revision;
@@ -99,7 +105,7 @@ impl Storage for VersionStorage {
         Ok(got)
     }
 
-    async fn page(&self, page: Page<'_>) -> Result<PageAnswer, StorageError> {
+    async fn page(&self, page: PageRequest<'_>) -> Result<PageAnswer, StorageError> {
         let mut answer = self.inner.page(page).await?;
         let values = answer.items.iter_mut().map(|stored| &mut stored.value).collect();
         self.decode(values).await?;
@@ -111,7 +117,7 @@ impl Storage for VersionStorage {
         key: &str,
         value: Bytes,
         ttl: Option<Duration>,
-    ) -> Result<Written, StorageError> {
+    ) -> Result<WriteOutcome, StorageError> {
         let value = self.encode(value).await?;
         self.decode_written(self.inner.create(key, value, ttl).await?).await
     }
@@ -122,7 +128,7 @@ impl Storage for VersionStorage {
         expected: Revision,
         value: Bytes,
         ttl: Option<Duration>,
-    ) -> Result<Written, StorageError> {
+    ) -> Result<WriteOutcome, StorageError> {
         let value = self.encode(value).await?;
         // The stored version may have no place for what changed.
         if !self.rules.is_stored()
@@ -130,12 +136,12 @@ impl Storage for VersionStorage {
             && (stored.revision, &stored.value) == (expected, &value)
             && !self.inner.is_stale(key).await?
         {
-            return Ok(Written::Done { revision: expected });
+            return Ok(WriteOutcome::Done { revision: expected });
         }
         self.decode_written(self.inner.replace(key, expected, value, ttl).await?).await
     }
 
-    async fn delete_if(&self, key: &str, expected: Revision) -> Result<Written, StorageError> {
+    async fn delete_if(&self, key: &str, expected: Revision) -> Result<WriteOutcome, StorageError> {
         self.decode_written(self.inner.delete_if(key, expected).await?).await
     }
 
@@ -146,13 +152,13 @@ impl Storage for VersionStorage {
         Ok(has_other_version || self.inner.is_stale(key).await?)
     }
 
-    async fn watch(&self, watch: WatchFrom<'_>) -> Result<Watching, StorageError> {
+    async fn watch(&self, watch: WatchFrom<'_>) -> Result<StorageWatch, StorageError> {
         let watching = self.inner.watch(watch).await?;
         let tells_progress = watching.tells_progress();
         let (batches, request_progress) = watching.into_parts();
         let storage = self.clone();
         let batches = batches.then(move |batch| storage.clone().decode_batch(batch));
-        let watching = Watching::new(batches.boxed(), request_progress);
+        let watching = StorageWatch::new(batches.boxed(), request_progress);
         Ok(if tells_progress { watching } else { watching.without_progress() })
     }
 

@@ -2,7 +2,7 @@
 
 use cel_rules::definition::{FaultReason, FaultValue, RuleFault};
 use schema::Value;
-use schema::structural::{Fault, FaultKind, Place};
+use schema::structural::{Fault, FaultKind, SchemaPath};
 
 use super::CustomRules;
 use super::replicas;
@@ -119,20 +119,21 @@ impl CustomRules {
     /// Objects inside the object.
     fn validate_resources(&self, new: &Value, errors: &mut FieldErrors) {
         let mut of_metadata = FieldErrors::new();
-        let faults = self.schema.check_resources(&mut new.clone(), &mut |place: &Place<'_>, it| {
-            let mut it = it.clone();
-            if it["name"].as_str().unwrap_or_default().is_empty() {
-                it["name"] = "fakename".into();
-            }
-            let (path, root) = (place.text(), At::root(&it));
-            let is_namespaced = !root.text_of("namespace").is_empty();
-            let mut found = FieldErrors::new();
-            metadata::validate(&root, NameRule::PathSegment, is_namespaced, &mut found);
-            for mut error in found {
-                error.path = format!("{path}.{}", error.path);
-                of_metadata.push(error);
-            }
-        });
+        let faults =
+            self.schema.check_resources(&mut new.clone(), &mut |place: &SchemaPath<'_>, it| {
+                let mut it = it.clone();
+                if it["name"].as_str().unwrap_or_default().is_empty() {
+                    it["name"] = "fakename".into();
+                }
+                let (path, root) = (place.text(), At::root(&it));
+                let is_namespaced = !root.text_of("namespace").is_empty();
+                let mut found = FieldErrors::new();
+                metadata::validate(&root, NameRule::PathSegment, is_namespaced, &mut found);
+                for mut error in found {
+                    error.path = format!("{path}.{}", error.path);
+                    of_metadata.push(error);
+                }
+            });
         faults.into_iter().for_each(|fault| errors.push(fault.into()));
         errors.append(of_metadata);
     }

@@ -13,14 +13,14 @@ use super::owners::{Owners, Ownership};
 use super::track::{stand_in, take_nobodys};
 use super::{Author, mask};
 use crate::registry::object;
-use crate::registry::row::Resource;
+use crate::registry::served_resource::ServedResource;
 use crate::registry::serving::Registry;
 use crate::registry::state::Current;
 use crate::status::{Reason, Status};
 
 /// What somebody applies.
 #[derive(Debug)]
-pub(crate) struct Applied {
+pub(crate) struct ApplyConfiguration {
     /// The object, with its kind and version checked.
     pub(crate) value: Value,
     pub(crate) author: Author,
@@ -29,13 +29,13 @@ pub(crate) struct Applied {
 }
 
 /// Why something is not applied.
-enum Refusal {
+enum ApplyRefusal {
     /// Others own fields that it changes.
     Conflicts(Vec<Ownership>),
     Other(Status),
 }
 
-impl From<Status> for Refusal {
+impl From<Status> for ApplyRefusal {
     fn from(status: Status) -> Self {
         Self::Other(status)
     }
@@ -49,14 +49,14 @@ impl Registry {
     /// of the kind.
     pub(crate) fn apply_to(
         &self,
-        row: &Resource,
-        applied: &Applied,
+        row: &ServedResource,
+        applied: &ApplyConfiguration,
         live: Option<&Current>,
     ) -> Result<Value, Status> {
         let mut outcome = self.merged(row, applied, live, applied.force);
         let is_kubectl = applied.author.manager == last_applied::MANAGER;
         // Compat: what client-side apply set before is no conflict for the same program.
-        if let (true, Some(live), Err(Refusal::Conflicts(conflicts))) =
+        if let (true, Some(live), Err(ApplyRefusal::Conflicts(conflicts))) =
             (is_kubectl, live, &mut outcome)
             && let Some(allowed) = self.fields_of_client(row, live)
         {
@@ -73,19 +73,19 @@ impl Registry {
                 }
                 Ok(new)
             }
-            Err(Refusal::Conflicts(conflicts)) => Err(conflict(&conflicts)),
-            Err(Refusal::Other(status)) => Err(status),
+            Err(ApplyRefusal::Conflicts(conflicts)) => Err(conflict(&conflicts)),
+            Err(ApplyRefusal::Other(status)) => Err(status),
         }
     }
 
     fn merged(
         &self,
-        row: &Resource,
-        applied: &Applied,
+        row: &ServedResource,
+        applied: &ApplyConfiguration,
         live: Option<&Current>,
         force: bool,
-    ) -> Result<Value, Refusal> {
-        let Applied { value: patch, author, .. } = applied;
+    ) -> Result<Value, ApplyRefusal> {
+        let ApplyConfiguration { value: patch, author, .. } = applied;
         let stored = live.map(|live| &live.value);
         let mut owners = stored.map(Owners::of).unwrap_or_default();
         if let (true, Some(stored)) = (owners.is_empty(), stored) {
@@ -117,7 +117,7 @@ impl Registry {
             .map_err(|why| failed(&why))?;
         let conflicts = owners.conflicts(&owner, &comparisons);
         if !force && !conflicts.is_empty() {
-            return Err(Refusal::Conflicts(conflicts));
+            return Err(ApplyRefusal::Conflicts(conflicts));
         }
         owners.give_up(Some(&owner), &comparisons);
         if let Some(mut own) = owners.remove(&owner) {
@@ -142,7 +142,7 @@ impl Registry {
     /// Takes out what the applier named last time and now does not, as far as nobody else owns it.
     fn without_unnamed(
         &self,
-        row: &Resource,
+        row: &ServedResource,
         merged: Value,
         owners: &Owners,
         last: &Ownership,
@@ -179,8 +179,8 @@ impl Registry {
     /// *Errors*: a conversion webhook failed.
     pub(super) fn reshaped(
         &self,
-        from: &Resource,
-        to: &Resource,
+        from: &ServedResource,
+        to: &ServedResource,
         object: Value,
     ) -> Result<Value, String> {
         if has_same_shape(from, to) {
@@ -198,7 +198,7 @@ impl Registry {
     }
 
     /// What client-side apply set and nobody has changed since; none if it did not make the object.
-    fn fields_of_client(&self, row: &Resource, live: &Current) -> Option<FieldSet> {
+    fn fields_of_client(&self, row: &ServedResource, live: &Current) -> Option<FieldSet> {
         let last = last_applied::read(&live.value)?;
         let layout = row.layout();
         if last["apiVersion"] != row.facts.api_version() || fault(layout, &last).is_some() {
@@ -228,7 +228,7 @@ fn owned_by_version(owners: &Owners, first: &str) -> Vec<(String, FieldSet)> {
 }
 
 /// Takes out of an object what is neither in `left` nor owned.
-fn keep_owned(row: &Resource, mut all: Value, left: &Value, owned: &FieldSet) -> Value {
+fn keep_owned(row: &ServedResource, mut all: Value, left: &Value, owned: &FieldSet) -> Value {
     let layout = row.layout();
     let mut gone = all_fields(layout, &all);
     gone.take(&all_fields(layout, left));
@@ -242,7 +242,7 @@ fn all_fields(layout: Layout<'_>, value: &Value) -> FieldSet {
     with_named_fields(layout, &fields)
 }
 
-fn check(row: &Resource, layout: Layout<'_>, patch: &Value) -> Result<(), Status> {
+fn check(row: &ServedResource, layout: Layout<'_>, patch: &Value) -> Result<(), Status> {
     if !patch["metadata"]["managedFields"].is_null() {
         return Err(Status::bad_request("metadata.managedFields must be nil"));
     }
@@ -256,17 +256,17 @@ fn check(row: &Resource, layout: Layout<'_>, patch: &Value) -> Result<(), Status
 }
 
 /// `default/web; apps/v1, Kind=Deployment`.
-fn described(row: &Resource, patch: &Value) -> String {
+fn described(row: &ServedResource, patch: &Value) -> String {
     let [namespace, name] = ["namespace", "name"].map(|field| object::text(patch, field));
     format!("{namespace}/{name}; {}", type_text(row))
 }
 
-fn type_text(row: &Resource) -> String {
+fn type_text(row: &ServedResource) -> String {
     format!("{}/{}, Kind={}", row.group(), row.facts.version, row.kind())
 }
 
 /// Compat: a number that does not fit is told in other words here than in a body.
-fn unconverted(row: &Resource, patch: &Value, why: &str) -> String {
+fn unconverted(row: &ServedResource, patch: &Value, why: &str) -> String {
     let why = match why.strip_prefix("json: cannot unmarshal number ") {
         Some(rest) => {
             let wanted = rest.rsplit(' ').next().unwrap_or_default();

@@ -13,7 +13,7 @@ use serde_json::json;
 use super::mask;
 use super::owners::Owners;
 use crate::registry::object;
-use crate::registry::row::Resource;
+use crate::registry::served_resource::ServedResource;
 use crate::registry::serving::Registry;
 use crate::storage::Revision;
 
@@ -22,14 +22,14 @@ pub(super) struct Comparisons(Vec<(String, Arc<Changes>)>);
 
 /// A row, or that of the same objects in another version.
 pub(super) enum VersionRow<'row> {
-    Own(&'row Resource),
-    Other(Arc<Resource>),
+    Own(&'row ServedResource),
+    Other(Arc<ServedResource>),
 }
 
 impl Deref for VersionRow<'_> {
-    type Target = Resource;
+    type Target = ServedResource;
 
-    fn deref(&self) -> &Resource {
+    fn deref(&self) -> &ServedResource {
         match self {
             Self::Own(row) => row,
             Self::Other(row) => row,
@@ -55,7 +55,7 @@ impl Registry {
     /// What was not there is compared with Go's zero value.
     pub(super) fn compare(
         &self,
-        row: &Resource,
+        row: &ServedResource,
         door: &str,
         owners: &Owners,
         old: Option<&Value>,
@@ -74,7 +74,7 @@ impl Registry {
     /// Compat: an update changes no owners if the version of one lacks a field of the object.
     fn check_versions_of_owners(
         &self,
-        row: &Resource,
+        row: &ServedResource,
         owners: &Owners,
         new: &Value,
     ) -> Result<(), String> {
@@ -91,7 +91,7 @@ impl Registry {
     /// The same for states in the row's version.
     pub(super) fn compare_shown(
         &self,
-        row: &Resource,
+        row: &ServedResource,
         door: &str,
         owners: &Owners,
         old: &Value,
@@ -119,7 +119,7 @@ impl Registry {
     }
 
     /// A stored object in the row's version.
-    pub(super) fn stored_as<'v>(&self, row: &Resource, stored: &'v Value) -> Cow<'v, Value> {
+    pub(super) fn stored_as<'v>(&self, row: &ServedResource, stored: &'v Value) -> Cow<'v, Value> {
         if row.conversion.is_none() {
             return Cow::Borrowed(stored);
         }
@@ -132,7 +132,7 @@ impl Registry {
     /// Compat: the real one does not know there what other groups call it.
     pub(super) fn in_version<'row>(
         &self,
-        row: &'row Resource,
+        row: &'row ServedResource,
         api_version: &str,
     ) -> Option<VersionRow<'row>> {
         if row.facts.api_version() == api_version {
@@ -147,13 +147,13 @@ impl Registry {
 }
 
 /// Whether an object differs in nothing but `apiVersion` between two versions.
-pub(super) fn has_same_shape(one: &Resource, other: &Resource) -> bool {
+pub(super) fn has_same_shape(one: &ServedResource, other: &ServedResource) -> bool {
     one.facts.version == other.facts.version
         || one.conversion.is_none() && other.conversion.is_none() && !one.has_converter()
 }
 
 /// The writer owns the labels that an object without any is going to take from its template.
-fn fill_default_labels(row: &Resource, object: &mut Cow<'_, Value>) {
+fn fill_default_labels(row: &ServedResource, object: &mut Cow<'_, Value>) {
     let labels = row.rule.default_labels.and_then(|pointer| object.pointer(pointer));
     if let Some(labels) = labels.filter(|_| object["metadata"]["labels"].is_null()).cloned() {
         object::set(object.to_mut(), "labels", labels);
@@ -162,7 +162,7 @@ fn fill_default_labels(row: &Resource, object: &mut Cow<'_, Value>) {
 
 /// Compat: what the real one's internal form has as a field is an annotation in all versions, also
 /// where the client did not send it.
-fn fill_internal_annotation(row: &Resource, object: &mut Cow<'_, Value>) {
+fn fill_internal_annotation(row: &ServedResource, object: &mut Cow<'_, Value>) {
     let Some((name, zero)) = row.rule.internal_annotation else { return };
     if object["metadata"]["annotations"][name].is_null() {
         let metadata = object::metadata_mut(object.to_mut());
@@ -175,7 +175,7 @@ fn fill_internal_annotation(row: &Resource, object: &mut Cow<'_, Value>) {
 
 /// With a door, without the fields that a write through it cannot change.
 fn changes_in(
-    row: &Resource,
+    row: &ServedResource,
     door: Option<&str>,
     old: &Value,
     new: &Value,
@@ -188,6 +188,6 @@ fn changes_in(
 }
 
 /// What Go has of an object before anything is read into it.
-pub(super) fn zero(row: &Resource) -> Value {
+pub(super) fn zero(row: &ServedResource) -> Value {
     typed::normalize(&row.schema, row.type_id, Value::Null).unwrap_or_default()
 }

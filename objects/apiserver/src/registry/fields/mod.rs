@@ -18,15 +18,15 @@ pub(super) mod scale;
 mod times;
 mod track;
 
-pub(super) use owners::Owner;
+pub(super) use owners::FieldOwner;
 pub(super) use times::keep_times;
 pub(crate) use track::mark_reset;
 
 use schema::apply::Mask;
 
 use super::request::{RequestContext, Target};
-use super::row::Resource;
 use super::rules::StatusMetadata;
+use super::served_resource::ServedResource;
 use crate::validation::metadata::MANAGER_BYTES_MAX;
 
 /// Who writes, through which door, and when.
@@ -58,8 +58,8 @@ impl Author {
         Self { manager, door: target.subresource.clone().unwrap_or_default(), now }
     }
 
-    fn owner(&self, applies: bool, api_version: &str) -> Owner {
-        Owner {
+    fn owner(&self, applies: bool, api_version: &str) -> FieldOwner {
+        FieldOwner {
             manager: self.manager.clone(),
             applies,
             api_version: api_version.to_owned(),
@@ -82,7 +82,7 @@ fn of_user_agent(text: &str) -> String {
 }
 
 /// What a write through a door may own: not what the server takes from the old object there.
-fn mask(row: &Resource, door: &str) -> Option<Mask> {
+fn mask(row: &ServedResource, door: &str) -> Option<Mask> {
     if let Some((_, mask)) = row.rule.doors.iter().find(|(name, _)| *name == door) {
         return Some(*mask);
     }

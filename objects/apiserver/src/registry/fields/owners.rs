@@ -17,7 +17,7 @@ const ANCIENT: &str = "ancient-changes";
 
 /// Who may own fields.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Owner {
+pub(crate) struct FieldOwner {
     pub(crate) manager: String,
     /// Whether by applying, not by updates.
     pub(crate) applies: bool,
@@ -26,9 +26,9 @@ pub(crate) struct Owner {
     pub(crate) door: String,
 }
 
-impl Owner {
+impl FieldOwner {
     /// Whether both are the same.
-    fn is(&self, other: &Owner) -> bool {
+    fn is(&self, other: &FieldOwner) -> bool {
         self.identity() == other.identity()
     }
 
@@ -54,7 +54,7 @@ impl Owner {
 /// What somebody owns.
 #[derive(Clone, Debug)]
 pub(super) struct Ownership {
-    pub(super) owner: Owner,
+    pub(super) owner: FieldOwner,
     pub(super) fields: FieldSet,
     /// When the fields changed last; some have no time.
     pub(super) time: Option<String>,
@@ -128,7 +128,7 @@ impl Owners {
     }
 
     /// What an owner has.
-    pub(super) fn get(&self, owner: &Owner) -> Option<&Ownership> {
+    pub(super) fn get(&self, owner: &FieldOwner) -> Option<&Ownership> {
         self.0.iter().find(|it| it.owner.is(owner))
     }
 
@@ -146,7 +146,7 @@ impl Owners {
     }
 
     /// Takes an owner out.
-    pub(super) fn remove(&mut self, owner: &Owner) -> Option<Ownership> {
+    pub(super) fn remove(&mut self, owner: &FieldOwner) -> Option<Ownership> {
         let at = self.0.iter().position(|it| it.owner.is(owner))?;
         Some(self.0.remove(at))
     }
@@ -157,7 +157,11 @@ impl Owners {
     }
 
     /// What others own of the fields that changed.
-    pub(super) fn conflicts(&self, except: &Owner, comparisons: &Comparisons) -> Vec<Ownership> {
+    pub(super) fn conflicts(
+        &self,
+        except: &FieldOwner,
+        comparisons: &Comparisons,
+    ) -> Vec<Ownership> {
         let others = self.0.iter().filter(|it| !it.owner.is(except));
         let conflict = |it: &Ownership| {
             let changes = comparisons.of(&it.owner.api_version)?;
@@ -169,7 +173,7 @@ impl Owners {
     }
 
     /// Takes from everybody, but for one, what changed or is gone.
-    pub(super) fn give_up(&mut self, except: Option<&Owner>, comparisons: &Comparisons) {
+    pub(super) fn give_up(&mut self, except: Option<&FieldOwner>, comparisons: &Comparisons) {
         for it in &mut self.0 {
             if except.is_some_and(|except| it.owner.is(except)) {
                 continue;
@@ -218,13 +222,13 @@ impl Owners {
 fn key(it: &Ownership) -> (bool, &str, &str, &str, &str) {
     // Those without a time are from the beginning of all times.
     let time = it.time.as_deref().unwrap_or("1970-01-01T00:00:00Z");
-    let Owner { manager, applies, api_version, door } = &it.owner;
+    let FieldOwner { manager, applies, api_version, door } = &it.owner;
     (!applies, time, manager, api_version, door)
 }
 
-fn owner(entry: &Value) -> Owner {
+fn owner(entry: &Value) -> FieldOwner {
     let text = |name: &str| entry[name].as_str().unwrap_or_default().to_owned();
-    Owner {
+    FieldOwner {
         manager: text("manager"),
         applies: entry["operation"] == "Apply",
         api_version: text("apiVersion"),
@@ -237,7 +241,7 @@ fn time(entry: &Value) -> Option<String> {
 }
 
 fn write(it: Ownership) -> Value {
-    let Owner { manager, applies, api_version, door } = it.owner;
+    let FieldOwner { manager, applies, api_version, door } = it.owner;
     let mut entry = Map::new();
     let mut put = |name: &str, value: Value| entry.insert(name.to_owned(), value);
     put("apiVersion", api_version.into());

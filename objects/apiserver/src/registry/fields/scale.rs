@@ -10,25 +10,28 @@ use schema::Value;
 use schema::apply::FieldSet;
 use schema::types::ResourceFacts;
 
-use super::owners::{Owner, Owners, Ownership};
+use super::owners::{FieldOwner, Owners, Ownership};
 use crate::registry::behaviour::Generic;
 use crate::registry::kind::GENERIC;
 use crate::registry::request::Target;
-use crate::registry::row::Resource;
-use crate::registry::rules::Rule;
+use crate::registry::rules::ResourceRule;
+use crate::registry::served_resource::ServedResource;
 use crate::registry::serving::Registry;
 use crate::status::Status;
 
 const REPLICAS: &[&str] = &["spec", "replicas"];
 
 /// The scale of a resource as a resource: its own type in its own version.
-pub(crate) fn row(target: &Target) -> Result<Arc<Resource>, Status> {
+pub(crate) fn row(target: &Target) -> Result<Arc<ServedResource>, Status> {
     row_of(target, Some("scale"))
 }
 
 /// What a subresource takes, or a resource that stores nothing, as a resource of its own.
-pub(crate) fn row_of(target: &Target, subresource: Option<&str>) -> Result<Arc<Resource>, Status> {
-    const PLAIN: &Rule = &Rule::BASE;
+pub(crate) fn row_of(
+    target: &Target,
+    subresource: Option<&str>,
+) -> Result<Arc<ServedResource>, Status> {
+    const PLAIN: &ResourceRule = &ResourceRule::BASE;
     let resource = &target.resource;
     let body = resource.body_type(subresource).ok_or_else(Status::no_such_path)?;
     let facts = ResourceFacts {
@@ -38,7 +41,7 @@ pub(crate) fn row_of(target: &Target, subresource: Option<&str>) -> Result<Arc<R
         subresources: Vec::new(),
         ..(*resource.facts).clone()
     };
-    Ok(Arc::new(Resource {
+    Ok(Arc::new(ServedResource {
         custom: None,
         schema: Arc::clone(&resource.schema),
         type_id: body.type_id,
@@ -58,15 +61,15 @@ pub(crate) fn row_of(target: &Target, subresource: Option<&str>) -> Result<Arc<R
 /// The owners of the scale of an object.
 pub(crate) fn of_object(
     registry: &Registry,
-    row: &Resource,
-    scale: &Resource,
+    row: &ServedResource,
+    scale: &ServedResource,
     object: &Value,
 ) -> Value {
     let mut owners = Owners::default();
     for it in Owners::of(object).iter() {
         if owned_replicas(registry, row, it).is_some() {
             let api_version = scale.facts.api_version();
-            let owner = Owner { api_version, ..it.owner.clone() };
+            let owner = FieldOwner { api_version, ..it.owner.clone() };
             owners.put(Ownership {
                 owner,
                 fields: FieldSet::of_path(REPLICAS),
@@ -80,7 +83,7 @@ pub(crate) fn of_object(
 /// The owners of an object whose scale has these owners now.
 pub(crate) fn to_object(
     registry: &Registry,
-    row: &Resource,
+    row: &ServedResource,
     object: &Value,
     scale: &Value,
 ) -> Value {
@@ -98,7 +101,7 @@ pub(crate) fn to_object(
         }
     }
     for it in of_scale.iter().filter(|it| it.fields.has(REPLICAS)) {
-        let owner = Owner { api_version: row.facts.api_version(), ..it.owner.clone() };
+        let owner = FieldOwner { api_version: row.facts.api_version(), ..it.owner.clone() };
         owners.push(Ownership {
             owner,
             fields: FieldSet::of_path(&replicas_path(row)),
@@ -109,13 +112,17 @@ pub(crate) fn to_object(
 }
 
 /// The field of the replicas in an owner's version, if the owner has it.
-fn owned_replicas(registry: &Registry, row: &Resource, ownership: &Ownership) -> Option<FieldSet> {
+fn owned_replicas(
+    registry: &Registry,
+    row: &ServedResource,
+    ownership: &Ownership,
+) -> Option<FieldSet> {
     let row = registry.in_version(row, &ownership.owner.api_version)?;
     let path = replicas_path(&row);
     ownership.fields.has(&path).then(|| FieldSet::of_path(&path))
 }
 
-fn replicas_path(row: &Resource) -> Vec<&str> {
+fn replicas_path(row: &ServedResource) -> Vec<&str> {
     let custom = row.custom.as_ref().and_then(|rules| rules.scale.as_ref());
     custom.map_or_else(|| REPLICAS.to_vec(), |paths| paths.wanted_path())
 }

@@ -8,11 +8,11 @@ use serde_json::json;
 
 use super::Author;
 use super::comparison::Comparisons;
-use super::owners::{Owner, Owners, Ownership};
+use super::owners::{FieldOwner, Owners, Ownership};
 use crate::registry::object;
 use crate::registry::options::CreateOptions;
 use crate::registry::request::{RequestContext, Target};
-use crate::registry::row::Resource;
+use crate::registry::served_resource::ServedResource;
 use crate::registry::serving::Registry;
 
 /// What nobody owns.
@@ -76,7 +76,7 @@ impl Registry {
     /// created. Both are in the stored version.
     pub(crate) fn track(
         &self,
-        row: &Resource,
+        row: &ServedResource,
         author: &Author,
         old: Option<&Value>,
         new: &mut Value,
@@ -95,7 +95,7 @@ impl Registry {
     /// The owners after a write; none if the objects cannot be compared.
     pub(super) fn tracked(
         &self,
-        row: &Resource,
+        row: &ServedResource,
         author: &Author,
         mut owners: Owners,
         old: Option<&Value>,
@@ -109,7 +109,7 @@ impl Registry {
     }
 
     /// Owners of parts of what is one value now own all of it.
-    pub(super) fn settle_owners(&self, row: &Resource, owners: &mut Owners) {
+    pub(super) fn settle_owners(&self, row: &ServedResource, owners: &mut Owners) {
         for it in owners.iter_mut() {
             let Some(row) = self.in_version(row, &it.owner.api_version) else { continue };
             let layout = row.layout();
@@ -138,7 +138,7 @@ fn claimed(door: &str, given: Value, known: &Value) -> Owners {
 }
 
 /// Whoever updates takes what they change from everybody.
-pub(super) fn update(owners: &mut Owners, owner: Owner, now: &str, comparisons: &Comparisons) {
+pub(super) fn update(owners: &mut Owners, owner: FieldOwner, now: &str, comparisons: &Comparisons) {
     owners.give_up(None, comparisons);
     let Some(changes) = comparisons.of(&owner.api_version) else { return };
     let mut fields = changes.modified.clone();
@@ -161,7 +161,7 @@ pub(super) fn take_nobodys(fields: &mut FieldSet) {
 /// The owners of an object that came without any: what it has is nobody's in particular.
 pub(super) fn stand_in(
     registry: &Registry,
-    row: &Resource,
+    row: &ServedResource,
     author: &Author,
     live: &Value,
 ) -> Owners {

@@ -36,18 +36,18 @@ use crate::status::Status;
 use crate::storage::{MemoryStorage, Storage};
 
 /// A clock that stands until it is told to go on.
-struct Standing(AtomicI64);
+struct ManualClock(AtomicI64);
 
-impl Clock for Standing {
+impl Clock for ManualClock {
     fn now(&self) -> Timestamp {
         Timestamp::from_second(self.0.load(Ordering::SeqCst)).expect("within the calendar")
     }
 }
 
 /// Numbers that look random and are the same in every run.
-struct Counting(AtomicU64);
+struct RepeatableEntropy(AtomicU64);
 
-impl Entropy for Counting {
+impl Entropy for RepeatableEntropy {
     fn next(&self) -> u64 {
         let mut x = self.0.fetch_add(0x9e37_79b9_7f4a_7c15, Ordering::SeqCst);
         x = (x ^ (x >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -59,7 +59,7 @@ impl Entropy for Counting {
 /// A registry and who asks.
 struct Api {
     registry: Arc<Registry>,
-    clock: Arc<Standing>,
+    clock: Arc<ManualClock>,
     context: RequestContext,
 }
 
@@ -71,8 +71,8 @@ impl Api {
     }
 
     fn of(schema: &Arc<Schema>, storage: Arc<dyn Storage>, seed: u64) -> Self {
-        let clock = Arc::new(Standing(AtomicI64::new(START)));
-        let entropy = Arc::new(Counting(AtomicU64::new(seed)));
+        let clock = Arc::new(ManualClock(AtomicI64::new(START)));
+        let entropy = Arc::new(RepeatableEntropy(AtomicU64::new(seed)));
         let seams = Seams { clock: clock.clone(), entropy };
         let options = RegistryOptions {
             service_cidr: "10.0.0.0/24".to_owned(),
@@ -105,7 +105,7 @@ impl Api {
     }
 
     /// The row of `plural`, `group/plural` or `group/version/plural`.
-    fn row(&self, path: &str) -> Arc<Resource> {
+    fn row(&self, path: &str) -> Arc<ServedResource> {
         let parts: Vec<&str> = path.split('/').collect();
         let (group, version, plural) = match parts.as_slice() {
             [plural] => ("", "v1", *plural),
@@ -195,7 +195,7 @@ impl Api {
     }
 }
 
-fn read(answer: &Answer) -> Value {
+fn read(answer: &VerbAnswer) -> Value {
     serde_json::from_slice(answer.body.bytes()).expect("the answer is JSON")
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use schema::Value;
 
 use crate::cache::{Cache, CacheError, Object};
-use crate::registry::{Registry, Resource};
+use crate::registry::{Registry, ServedResource};
 use crate::selector::LabelSelector;
 use crate::storage::Revision;
 use crate::tables::read::text;
@@ -29,7 +29,7 @@ impl ParameterKind {
     }
 
     /// Returns the resource of this kind. *Errors*: none is served.
-    pub(crate) fn resolve(&self, registry: &Registry) -> Result<Arc<Resource>, String> {
+    pub(crate) fn resolve(&self, registry: &Registry) -> Result<Arc<ServedResource>, String> {
         let Self { group, version, kind } = self;
         let catalogue = registry.catalogue();
         let found = catalogue.resources().iter().find(|row| {
@@ -71,7 +71,7 @@ impl ParameterReference {
     pub(super) async fn find(
         &self,
         registry: &Registry,
-        row: &Resource,
+        row: &ServedResource,
         request_namespace: &str,
     ) -> Result<Vec<Value>, String> {
         let namespace = self.namespace_for(row, request_namespace)?;
@@ -91,7 +91,7 @@ impl ParameterReference {
 
     fn namespace_for<'a>(
         &'a self,
-        row: &Resource,
+        row: &ServedResource,
         of_request: &'a str,
     ) -> Result<Option<&'a str>, &'static str> {
         match (row.namespaced(), self.namespace.as_str(), of_request) {

@@ -1,10 +1,10 @@
 //! Applies the value of a mutation to an object.
 
-use schema::apply::{self, Form, Layout};
+use schema::apply::{self, Layout, LayoutForm};
 use schema::patch::{self, PatchError};
 use schema::{Value, typed};
 
-use crate::registry::{Resource, Target, strict};
+use crate::registry::{ServedResource, Target, strict};
 use crate::status::Status;
 
 /// Why a mutation is not applied.
@@ -30,7 +30,7 @@ impl From<Status> for MutationError {
 /// Applies a JSON patch to an object in the version of a row. A failed `test` leaves it as it is.
 pub(super) fn json_patch(
     target: &Target,
-    row: &Resource,
+    row: &ServedResource,
     object: &Value,
     operations: &Value,
 ) -> Result<Value, MutationError> {
@@ -55,7 +55,7 @@ pub(super) fn json_patch(
 /// Merges an apply configuration into an object, as server-side apply does but without owners.
 pub(super) fn apply_configuration(
     target: &Target,
-    row: &Resource,
+    row: &ServedResource,
     object: &Value,
     mut configuration: Value,
 ) -> Result<Value, MutationError> {
@@ -85,7 +85,7 @@ pub(super) fn apply_configuration(
 /// Collects the paths of lists and maps that a merge would replace whole, dropping what the client
 /// sent there. Compat: only fields that the schema names are looked into.
 fn find_atomic(layout: Layout<'_>, value: &Value, path: &str, found: &mut Vec<String>) {
-    if (value.is_object() || value.is_array()) && layout.form(value) == Form::Whole {
+    if (value.is_object() || value.is_array()) && layout.form(value) == LayoutForm::Whole {
         found.push(path.to_owned());
     }
     for (name, member) in value.as_object().into_iter().flatten() {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use schema::Value;
 
 use super::policy::{AdmissionPolicy, PolicyBinding};
-use crate::registry::{Registry, Resource};
+use crate::registry::{Registry, ServedResource};
 use crate::resources::admission_request::configured::Configurations;
 use crate::resources::admission_request::{AdmissionRequest, GROUP};
 use crate::status::{Reason, Status};
@@ -23,7 +23,7 @@ pub(super) struct Invocation {
     pub(super) policy: Arc<AdmissionPolicy>,
     pub(super) binding: Arc<PolicyBinding>,
     /// The version in which the policy sees the objects.
-    pub(super) row: Arc<Resource>,
+    pub(super) row: Arc<ServedResource>,
     /// Null for none.
     pub(super) params: Value,
 }
@@ -132,7 +132,7 @@ impl PolicySelection {
 async fn parameters(
     request: &AdmissionRequest<'_>,
     binding: &PolicyBinding,
-    row: Option<&Resource>,
+    row: Option<&ServedResource>,
 ) -> Result<Vec<Value>, String> {
     if let Some(filter) = &binding.filter
         && request.version_for(filter).await.map_err(|status| status.message)?.is_none()

@@ -11,7 +11,7 @@ use schema::Value;
 
 use super::GROUP;
 use crate::cache::ContentsVersion;
-use crate::registry::{Registry, Resource, refusals};
+use crate::registry::{Registry, ServedResource, refusals};
 use crate::status::Status;
 use crate::storage::Revision;
 
@@ -20,7 +20,7 @@ use crate::storage::Revision;
 pub(crate) struct Configurations<T> {
     plural: &'static str,
     read: fn(&Value) -> T,
-    row: OnceLock<Option<Arc<Resource>>>,
+    row: OnceLock<Option<Arc<ServedResource>>>,
     latest: Mutex<Arc<ConfigurationSet<T>>>,
 }
 
@@ -47,7 +47,7 @@ impl<T> Configurations<T> {
         Self { plural, read, row: OnceLock::new(), latest: Mutex::new(Arc::new(none)) }
     }
 
-    fn row(&self, registry: &Registry) -> Option<&Resource> {
+    fn row(&self, registry: &Registry) -> Option<&ServedResource> {
         self.row.get_or_init(|| registry.resource(GROUP, "v1", self.plural)).as_deref()
     }
 

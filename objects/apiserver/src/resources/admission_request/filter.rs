@@ -5,7 +5,7 @@ use std::sync::Arc;
 use schema::Value;
 
 use super::AdmissionRequest;
-use crate::registry::Resource;
+use crate::registry::ServedResource;
 use crate::selector::{LabelSelector, SelectorError};
 use crate::status::Status;
 use crate::tables::read::{items, text, text_or, texts};
@@ -80,7 +80,7 @@ impl AdmissionRequest<'_> {
     pub(crate) async fn version_for(
         &self,
         filter: &RequestFilter,
-    ) -> Result<Option<Arc<Resource>>, Status> {
+    ) -> Result<Option<Arc<ServedResource>>, Status> {
         let version = match &filter.rules {
             Some(rules) => self.matched_version(filter, rules),
             None => Some(Arc::clone(&self.target().resource)),
@@ -96,7 +96,7 @@ impl AdmissionRequest<'_> {
         &self,
         filter: &RequestFilter,
         rules: &[RequestRule],
-    ) -> Option<Arc<Resource>> {
+    ) -> Option<Arc<ServedResource>> {
         let row = &self.target().resource;
         if rules.iter().any(|rule| self.fits(rule, row)) {
             return Some(Arc::clone(row));
@@ -109,7 +109,7 @@ impl AdmissionRequest<'_> {
         }
         let catalogue = self.registry.catalogue();
         let subresource = self.target().subresource.as_deref();
-        let is_other = |other: &&Arc<Resource>| {
+        let is_other = |other: &&Arc<ServedResource>| {
             other.folder == row.folder
                 && !Arc::ptr_eq(other, row)
                 && subresource.is_none_or(|name| other.facts.subresource(name).is_some())
@@ -120,7 +120,7 @@ impl AdmissionRequest<'_> {
         rules.iter().find_map(first).map(|other| Arc::clone(other))
     }
 
-    fn fits(&self, rule: &RequestRule, row: &Resource) -> bool {
+    fn fits(&self, rule: &RequestRule, row: &ServedResource) -> bool {
         let has = |list: &[String], wanted: &str| list.iter().any(|it| it == "*" || it == wanted);
         let subresource = self.target().subresource.as_deref().unwrap_or_default();
         let is_resource = |(resource, sub): &(String, String)| {

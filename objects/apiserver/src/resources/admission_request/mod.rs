@@ -12,7 +12,7 @@ use schema::Value;
 use serde_json::json;
 
 use crate::registry::plugin::{Admission, Mutation};
-use crate::registry::{Registry, RequestContext, Resource, Target, object, refusals};
+use crate::registry::{Registry, RequestContext, ServedResource, Target, object, refusals};
 use crate::status::Status;
 use crate::storage::Revision;
 
@@ -82,7 +82,7 @@ impl<'a> AdmissionRequest<'a> {
     }
 
     /// The new and the old object in a version; null where there is none.
-    pub(super) async fn shown(&self, row: &Resource) -> Result<[Value; 2], Status> {
+    pub(super) async fn shown(&self, row: &ServedResource) -> Result<[Value; 2], Status> {
         let Admission { target, new, old, .. } = self.admission;
         // An update is of the version that it replaces.
         let version = old.into_iter().chain(new).map(|it| object::text(it, "resourceVersion"));
@@ -101,7 +101,7 @@ impl<'a> AdmissionRequest<'a> {
     }
 
     /// The member `request` of an AdmissionReview in the version of a row, without uid and objects.
-    pub(super) fn attributes(&self, row: &Resource) -> Value {
+    pub(super) fn attributes(&self, row: &ServedResource) -> Value {
         let asked = &self.target().resource;
         let subresource = self.target().subresource.as_deref();
         let mut attributes = json!({
@@ -146,12 +146,12 @@ impl<'a> AdmissionRequest<'a> {
     }
 }
 
-fn kind(row: &Resource, subresource: Option<&str>) -> Value {
+fn kind(row: &ServedResource, subresource: Option<&str>) -> Value {
     let Some(body) = row.body_type(subresource) else { return Value::Null };
     json!({"group": body.group, "version": body.version, "kind": body.kind})
 }
 
-fn resource(row: &Resource) -> Value {
+fn resource(row: &ServedResource) -> Value {
     json!({"group": row.group(), "version": row.facts.version, "resource": row.plural()})
 }
 

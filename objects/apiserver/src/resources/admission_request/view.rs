@@ -13,7 +13,7 @@ use super::AdmissionRequest;
 use crate::access::action::{ActedOn, Action, ActionObject};
 use crate::access::authz::Authorizers;
 use crate::access::user::{SERVICE_ACCOUNT, User, service_account_groups};
-use crate::registry::Resource;
+use crate::registry::ServedResource;
 use crate::selector::FieldSelector;
 use crate::status::aggregated;
 use crate::tables::read::{items, text};
@@ -36,7 +36,7 @@ pub(crate) fn compile_conditions(
 }
 
 impl RequestView {
-    pub(crate) fn new(request: &AdmissionRequest<'_>, row: &Resource) -> Self {
+    pub(crate) fn new(request: &AdmissionRequest<'_>, row: &ServedResource) -> Self {
         let (context, target) = (request.context(), request.target());
         let (user, authorizers) = (Arc::clone(&context.user), context.authorizers.clone());
         let resource = Question {

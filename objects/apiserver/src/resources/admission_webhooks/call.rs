@@ -9,7 +9,7 @@ use super::metrics::{CallLabels, WebhookMetrics};
 use super::review::{self, ReviewAnswer};
 use super::webhook::Webhook;
 use crate::calls::{CallAnswer, CallError, CallLimits, Caller};
-use crate::registry::Resource;
+use crate::registry::ServedResource;
 use crate::resources::admission_request::AdmissionRequest;
 use crate::resources::admission_request::view::RequestView;
 use crate::status::{Cause, Details, Reason, Status, quoted};
@@ -61,7 +61,7 @@ impl WebhookCaller {
         phase: &'static str,
         request: &AdmissionRequest<'_>,
         webhook: &Webhook,
-        row: &Resource,
+        row: &ServedResource,
         objects: &[Value; 2],
     ) -> Result<bool, Status> {
         if webhook.conditions.is_empty() {
@@ -85,7 +85,7 @@ impl WebhookCaller {
         &self,
         request: &AdmissionRequest<'_>,
         webhook: &Webhook,
-        row: &Resource,
+        row: &ServedResource,
         objects: [&Value; 2],
         mutates: bool,
     ) -> Result<ReviewAnswer, CallFailure> {

@@ -14,7 +14,7 @@ use super::call::{CallFailure, WebhookCaller};
 use super::review::ReviewAnswer;
 use super::webhook::Webhook;
 use crate::registry::plugin::Mutation;
-use crate::registry::{Registry, RequestContext, Resource};
+use crate::registry::{Registry, RequestContext, ServedResource};
 use crate::resources::admission_request::AdmissionRequest;
 use crate::status::{Status, quoted};
 
@@ -108,7 +108,7 @@ impl WebhookCaller {
         &self,
         request: &AdmissionRequest<'_>,
         note: &AuditNote<'_>,
-    ) -> Result<Option<(Arc<Resource>, Option<Value>)>, Status> {
+    ) -> Result<Option<(Arc<ServedResource>, Option<Value>)>, Status> {
         let webhook = note.webhook;
         let Some(row) = request.version_for(&webhook.filter).await? else { return Ok(None) };
         let objects = request.shown(&row).await?;
@@ -132,7 +132,7 @@ impl WebhookCaller {
 /// What the operations of an answer make of an object; none if that is the same.
 fn patched(
     request: &AdmissionRequest<'_>,
-    row: &Resource,
+    row: &ServedResource,
     note: &AuditNote<'_>,
     object: &Value,
     answer: &ReviewAnswer,

@@ -10,7 +10,7 @@ use schema::decode::{self, Limits};
 use serde_json::json;
 
 use super::webhook::ReviewVersion;
-use crate::registry::Resource;
+use crate::registry::ServedResource;
 use crate::resources::admission_request::{AdmissionRequest, bounded_warnings};
 use crate::status::quoted;
 
@@ -32,7 +32,7 @@ pub(super) struct ReviewAnswer {
 /// The question about the objects of a request, in the version of a row.
 pub(super) fn question(
     request: &AdmissionRequest<'_>,
-    row: &Resource,
+    row: &ServedResource,
     version: ReviewVersion,
     uid: &str,
     [new, old]: [&Value; 2],

@@ -11,7 +11,7 @@ use schema::Value;
 use super::KnownWebhooks;
 use super::call::WebhookCaller;
 use super::webhook::Webhook;
-use crate::registry::Resource;
+use crate::registry::ServedResource;
 use crate::resources::admission_request::AdmissionRequest;
 use crate::status::Status;
 
@@ -26,7 +26,7 @@ impl WebhookCaller {
         known: &KnownWebhooks,
         request: &AdmissionRequest<'_>,
     ) -> Result<(), Status> {
-        let mut asked: Vec<(Arc<Webhook>, Arc<Resource>)> = Vec::new();
+        let mut asked: Vec<(Arc<Webhook>, Arc<ServedResource>)> = Vec::new();
         let mut shown: HashMap<String, [Value; 2]> = HashMap::new();
         for webhook in known.all(request.registry).await? {
             let Some(row) = request.version_for(&webhook.filter).await? else { continue };

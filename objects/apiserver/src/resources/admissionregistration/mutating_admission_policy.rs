@@ -7,7 +7,7 @@ use super::expressions::trimmed_expression;
 use super::matching::only_writes;
 use super::validating_admission_policy::{PARAM_KIND, common, default_policy};
 use crate::registry::kind::{Hooks, Kind, NAMED};
-use crate::registry::rules::{Generation, Rule};
+use crate::registry::rules::{Generation, ResourceRule};
 use crate::status::FieldErrors;
 use crate::tables::columns::{AGE, Column, NAME, Printer};
 use crate::tables::read::count;
@@ -26,7 +26,11 @@ pub(crate) const KIND: Kind = Kind {
         update: |new, old, errors| policy(&new.at("spec"), Some(old), errors),
         ..NAMED
     },
-    rule: Rule { unconditional_update: false, generation: Generation::Content, ..Rule::BASE },
+    rule: ResourceRule {
+        unconditional_update: false,
+        generation: Generation::Content,
+        ..ResourceRule::BASE
+    },
     printer: COLUMNS,
     behaviour: &super::parameter_access::PolicyAccess,
     ..Kind::of("admissionregistration.k8s.io", "MutatingAdmissionPolicy")

@@ -3,7 +3,7 @@
 use super::matching::only_writes;
 use super::validating_admission_policy_binding::{COLUMNS, common, default_binding};
 use crate::registry::kind::{Hooks, Kind, NAMED};
-use crate::registry::rules::{Generation, Rule};
+use crate::registry::rules::{Generation, ResourceRule};
 use crate::status::FieldErrors;
 use crate::validation::at::At;
 
@@ -19,7 +19,11 @@ pub(crate) const KIND: Kind = Kind {
         update: |binding, _, errors| self::binding(&binding.at("spec"), errors),
         ..NAMED
     },
-    rule: Rule { unconditional_update: false, generation: Generation::Content, ..Rule::BASE },
+    rule: ResourceRule {
+        unconditional_update: false,
+        generation: Generation::Content,
+        ..ResourceRule::BASE
+    },
     printer: COLUMNS,
     behaviour: &super::parameter_access::BindingAccess { policies: "mutatingadmissionpolicies" },
     ..Kind::of("admissionregistration.k8s.io", "MutatingAdmissionPolicyBinding")

@@ -2,7 +2,7 @@
 
 use super::webhooks::{COLUMNS, default_webhook};
 use crate::registry::kind::{Hooks, Kind};
-use crate::registry::rules::{Generation, Rule};
+use crate::registry::rules::{Generation, ResourceRule};
 use crate::validation::edit::{each, fill};
 
 /// What the server knows of MutatingWebhookConfiguration.
@@ -16,11 +16,11 @@ pub(crate) const KIND: Kind = Kind {
         },
         ..super::validating_webhook_configuration::KIND.hooks
     },
-    rule: Rule {
+    rule: ResourceRule {
         unconditional_update: false,
         generation: Generation::Content,
         counts_empty_parts: true,
-        ..Rule::BASE
+        ..ResourceRule::BASE
     },
     printer: COLUMNS,
     ..Kind::of("admissionregistration.k8s.io", "MutatingWebhookConfiguration")

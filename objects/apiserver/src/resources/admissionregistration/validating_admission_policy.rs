@@ -9,7 +9,7 @@ use super::expressions::{match_conditions, report, variables};
 use super::matching::{default_match_resources, match_resources};
 use super::parameters;
 use crate::registry::kind::{Hooks, Kind, NAMED};
-use crate::registry::rules::{Generation, Rule, StatusMetadata};
+use crate::registry::rules::{Generation, ResourceRule, StatusMetadata};
 use crate::status::FieldErrors;
 use crate::tables::columns::{AGE, Column, NAME, Printer};
 use crate::tables::read::{at, count, text};
@@ -31,11 +31,11 @@ pub(crate) const KIND: Kind = Kind {
         status: |new, _, errors| status(&new.at("status"), errors),
         ..NAMED
     },
-    rule: Rule {
+    rule: ResourceRule {
         unconditional_update: false,
         generation: Generation::Content,
         status_metadata: StatusMetadata::KeepAll,
-        ..Rule::BASE
+        ..ResourceRule::BASE
     },
     printer: COLUMNS,
     behaviour: &super::parameter_access::PolicyAccess,

@@ -9,7 +9,7 @@ use values::formats;
 use super::matching::{default_match_resources, match_resources};
 use super::parameters;
 use crate::registry::kind::{Hooks, Kind, NAMED};
-use crate::registry::rules::{Generation, Rule};
+use crate::registry::rules::{Generation, ResourceRule};
 use crate::selector::LabelSelector;
 use crate::status::FieldErrors;
 use crate::tables::columns::{AGE, Column, NAME, Printer};
@@ -30,7 +30,11 @@ pub(crate) const KIND: Kind = Kind {
         update: |binding, _, errors| self::binding(&binding.at("spec"), errors),
         ..NAMED
     },
-    rule: Rule { unconditional_update: false, generation: Generation::Content, ..Rule::BASE },
+    rule: ResourceRule {
+        unconditional_update: false,
+        generation: Generation::Content,
+        ..ResourceRule::BASE
+    },
     printer: COLUMNS,
     behaviour: &super::parameter_access::BindingAccess { policies: "validatingadmissionpolicies" },
     ..Kind::of("admissionregistration.k8s.io", "ValidatingAdmissionPolicyBinding")

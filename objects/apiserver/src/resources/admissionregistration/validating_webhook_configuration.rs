@@ -2,7 +2,7 @@
 
 use super::webhooks::{COLUMNS, default_webhook, webhooks};
 use crate::registry::kind::{GENERIC, Hooks, Kind};
-use crate::registry::rules::{Generation, Rule};
+use crate::registry::rules::{Generation, ResourceRule};
 use crate::validation::edit::each;
 use crate::validation::metadata::NameRule;
 
@@ -19,11 +19,11 @@ pub(crate) const KIND: Kind = Kind {
         update: |object, old, errors| webhooks(object, Some(old), errors),
         ..GENERIC
     },
-    rule: Rule {
+    rule: ResourceRule {
         unconditional_update: false,
         generation: Generation::Content,
         counts_empty_parts: true,
-        ..Rule::BASE
+        ..ResourceRule::BASE
     },
     printer: COLUMNS,
     ..Kind::of("admissionregistration.k8s.io", "ValidatingWebhookConfiguration")

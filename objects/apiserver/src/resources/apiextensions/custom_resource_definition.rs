@@ -8,7 +8,7 @@ use values::formats;
 
 use super::{deletion, judgement, versions};
 use crate::registry::kind::{Hooks, Kind, NAMED};
-use crate::registry::rules::{Generation, Rule};
+use crate::registry::rules::{Generation, ResourceRule};
 use crate::resources::admissionregistration::webhooks;
 use crate::status::FieldErrors;
 use crate::tables::columns::{CREATED_AT, Column, NAME, Printer};
@@ -33,11 +33,11 @@ pub(crate) const KIND: Kind = Kind {
         deletion: deletion::step,
         ..NAMED
     },
-    rule: Rule {
+    rule: ResourceRule {
         generation: Generation::Spec,
         prefix: "apiextensions.k8s.io/customresourcedefinitions",
         unconditional_update: false,
-        ..Rule::BASE
+        ..ResourceRule::BASE
     },
     printer: COLUMNS,
     ..Kind::of("apiextensions.k8s.io", "CustomResourceDefinition")

@@ -7,12 +7,12 @@ use super::judgement::{self, FINALIZER};
 use crate::registry::deletion::{self, DeletionStep};
 use crate::registry::names::time_text;
 use crate::registry::state::Current;
-use crate::registry::{DeleteOptions, Resource, object};
+use crate::registry::{DeleteOptions, ServedResource, object};
 use crate::status::Status;
 
 /// Whoever deletes a definition that is marked already waits for its objects.
 pub(super) fn step(
-    row: &Resource,
+    row: &ServedResource,
     options: &DeleteOptions,
     current: &Current,
     now: Timestamp,
@@ -41,7 +41,7 @@ fn mark(definition: &mut Value, now: &str) {
 }
 
 fn check_preconditions(
-    row: &Resource,
+    row: &ServedResource,
     options: &DeleteOptions,
     current: &Current,
 ) -> Result<(), Status> {

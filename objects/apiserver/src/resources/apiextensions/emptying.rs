@@ -9,7 +9,7 @@ use tokio::sync::Notify;
 
 use super::judgement::{self, Condition, FINALIZER};
 use super::serving::{context, definitions, write_status};
-use crate::registry::{DeleteOptions, ListOptions, Registry, Resource, Target, object};
+use crate::registry::{DeleteOptions, ListOptions, Registry, ServedResource, Target, object};
 use crate::status::{Reason, Status};
 use crate::tables::read::{holds, text};
 
@@ -51,7 +51,7 @@ async fn step(registry: &Arc<Registry>, name: &str, uid: &str) -> Result<(), Sta
 /// The definition as it is stored, if it is still to be emptied.
 async fn ending(
     registry: &Registry,
-    row: &Resource,
+    row: &ServedResource,
     name: &str,
     uid: &str,
 ) -> Result<Option<Value>, Status> {
@@ -72,7 +72,7 @@ fn text_of_ending(definition: &Value) -> &str {
 
 async fn say(
     registry: &Registry,
-    row: &Arc<Resource>,
+    row: &Arc<ServedResource>,
     definition: &mut Value,
     condition: Condition<'_>,
     is_over: bool,
@@ -91,7 +91,8 @@ async fn delete_all(registry: &Arc<Registry>, definition: &Value) -> Result<(), 
     let (group, plural) = (text(definition, "spec.group"), text(definition, "spec.names.plural"));
     let catalogue = registry.catalogue();
     // The stored version needs no conversion webhook, which may be gone already.
-    let is_stored = |row: &&Arc<Resource>| row.custom.as_ref().is_some_and(|it| it.is_stored());
+    let is_stored =
+        |row: &&Arc<ServedResource>| row.custom.as_ref().is_some_and(|it| it.is_stored());
     let Some(row) = catalogue.versions(group, plural).iter().find(is_stored) else { return Ok(()) };
     let changed = Notify::new();
     let follow = registry.cache(row).follow(|_| changed.notify_one());

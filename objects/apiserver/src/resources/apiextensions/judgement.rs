@@ -4,7 +4,7 @@
 //! that whoever writes it down first has said what all would say.
 
 use schema::Value;
-use schema::structural::{Place, checks};
+use schema::structural::{SchemaPath, checks};
 use serde_json::json;
 use values::quote::quoted;
 
@@ -91,7 +91,7 @@ fn structure(definition: &Value) -> Option<String> {
         let schema = &version["schema"]["openAPIV3Schema"];
         let path = format!("spec.versions[{index}].schema.openAPIV3Schema");
         if schema.is_object() {
-            let faults = checks::check_structure(&Place::Root(&path), schema);
+            let faults = checks::check_structure(&SchemaPath::Root(&path), schema);
             faults.into_iter().for_each(|fault| errors.push(FieldError::from(fault)));
         }
     }

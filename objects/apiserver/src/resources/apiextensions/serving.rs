@@ -20,9 +20,9 @@ use tokio::task::JoinSet;
 use super::names::TakenNames;
 use super::{emptying, judgement, reading};
 use crate::access::user::{MASTERS, User};
-use crate::cache::{Followed, Object};
+use crate::cache::{FollowEvent, Object};
 use crate::registry::{
-    CustomResource, Input, Registry, RequestContext, Resource, Target, UpdateOptions, object,
+    CustomResource, Input, Registry, RequestContext, ServedResource, Target, UpdateOptions, object,
 };
 use crate::status::{Reason, Status};
 use crate::tables::read::{holds, text};
@@ -62,14 +62,14 @@ pub(crate) async fn keep(registry: Arc<Registry>, ready: oneshot::Sender<()>) {
 }
 
 /// The row of the definitions.
-pub(super) fn definitions(registry: &Registry) -> Option<Arc<Resource>> {
+pub(super) fn definitions(registry: &Registry) -> Option<Arc<ServedResource>> {
     registry.resource("apiextensions.k8s.io", "v1", "customresourcedefinitions")
 }
 
 /// Writes the status of a definition over the version that it was made from.
 pub(super) async fn write_status(
     registry: &Registry,
-    row: &Arc<Resource>,
+    row: &Arc<ServedResource>,
     definition: Value,
 ) -> Result<(), Status> {
     let target = Target {
@@ -94,15 +94,15 @@ pub(super) fn context() -> RequestContext {
 /// The definitions that there are, and what is served for them.
 struct Definitions {
     registry: Arc<Registry>,
-    row: Arc<Resource>,
-    known: HashMap<String, Known>,
+    row: Arc<ServedResource>,
+    known: HashMap<String, KnownDefinition>,
     names: TakenNames,
     /// Those whose judgement could not be written down.
     unsaid: Vec<String>,
     emptying: JoinSet<()>,
 }
 
-struct Known {
+struct KnownDefinition {
     object: Arc<Object>,
     group: String,
     /// Whether a name that it asks for was taken.
@@ -113,13 +113,13 @@ struct Known {
 }
 
 impl Definitions {
-    fn new(registry: Arc<Registry>, row: Arc<Resource>) -> Self {
+    fn new(registry: Arc<Registry>, row: Arc<ServedResource>) -> Self {
         let (known, names, unsaid) = (HashMap::new(), TakenNames::default(), Vec::new());
         Self { registry, row, known, names, unsaid, emptying: JoinSet::new() }
     }
 
     /// Takes over what changed, serves it, and returns what is to be written down.
-    fn take_over(&mut self, news: Vec<Followed>) -> Vec<Value> {
+    fn take_over(&mut self, news: Vec<FollowEvent>) -> Vec<Value> {
         let mut changed: BTreeMap<String, Option<Arc<Object>>> = BTreeMap::new();
         for name in std::mem::take(&mut self.unsaid) {
             let known = self.known.get(&name).map(|known| Arc::clone(&known.object));
@@ -127,12 +127,12 @@ impl Definitions {
         }
         for news in news {
             match news {
-                Followed::All(objects) => {
+                FollowEvent::All(objects) => {
                     changed = self.known.keys().map(|name| (name.clone(), None)).collect();
                     changed.extend(objects.into_iter().map(named));
                 }
-                Followed::Put(object) => changed.extend([named(object)]),
-                Followed::Gone(object) => changed.extend([(object.name().to_owned(), None)]),
+                FollowEvent::Put(object) => changed.extend([named(object)]),
+                FollowEvent::Gone(object) => changed.extend([(object.name().to_owned(), None)]),
             }
         }
         let mut exchange = Exchange::default();
@@ -152,7 +152,8 @@ impl Definitions {
             if freed.is_empty() {
                 break;
             }
-            let waits = |known: &&Known| known.has_conflict && freed.contains(&known.group);
+            let waits =
+                |known: &&KnownDefinition| known.has_conflict && freed.contains(&known.group);
             objects = self.known.values().filter(waits).map(|it| Arc::clone(&it.object)).collect();
             freed.clear();
         }
@@ -190,7 +191,7 @@ impl Definitions {
             freed.push(group.clone());
         }
         self.names.put(&name, &group, accepted);
-        let known = self.known.entry(name.clone()).or_insert_with(|| Known {
+        let known = self.known.entry(name.clone()).or_insert_with(|| KnownDefinition {
             object: Arc::clone(object),
             group,
             has_conflict: false,
@@ -240,7 +241,12 @@ struct Exchange {
 }
 
 /// Serves a definition, unless it is served as it is.
-fn serve(registry: &Arc<Registry>, known: &mut Known, definition: &Value, exchange: &mut Exchange) {
+fn serve(
+    registry: &Arc<Registry>,
+    known: &mut KnownDefinition,
+    definition: &Value,
+    exchange: &mut Exchange,
+) {
     let mut digest = Sha256::new();
     for part in [&definition["spec"], &definition["status"]["acceptedNames"]] {
         digest.update(part.to_string());

@@ -117,7 +117,7 @@ impl Server {
 
 const DEFINITIONS: &str = "apiextensions.k8s.io/v1/customresourcedefinitions";
 
-fn read(answer: &crate::registry::Answer) -> Result<Value, Status> {
+fn read(answer: &crate::registry::VerbAnswer) -> Result<Value, Status> {
     Ok(serde_json::from_slice(answer.body.bytes()).expect("JSON"))
 }
 

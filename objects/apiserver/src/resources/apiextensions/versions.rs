@@ -4,7 +4,7 @@ use std::collections::HashSet;
 
 use cel_rules::definition::check_rules;
 use schema::Value;
-use schema::structural::{Place, StructuralSchema, checks as schemas, is_known_format};
+use schema::structural::{SchemaPath, StructuralSchema, checks as schemas, is_known_format};
 use values::formats;
 use values::quote::quoted;
 
@@ -38,7 +38,7 @@ pub(super) fn check(spec: &At, old: Option<&At>, errors: &mut FieldErrors) {
             name.invalid(errors, faults.join(","));
         }
         deprecation(&version, errors);
-        Part::each_own(spec).for_each(|part| {
+        VersionPart::each_own(spec).for_each(|part| {
             let place = version.at(part.own);
             part.check(&place, version.value, before(&version).as_ref(), errors);
         });
@@ -70,28 +70,32 @@ pub(super) fn check_common(spec: &At, old: Option<&At>, errors: &mut FieldErrors
 
 /// A part of a version. Compat: the internal form says what all versions say alike once, beside
 /// them, and that is where faults are found.
-struct Part {
+struct VersionPart {
     own: &'static str,
     common: &'static str,
     check: fn(&At, &Value, Option<&Value>, &mut FieldErrors),
 }
 
-const PARTS: [Part; 4] = [
-    Part { own: "schema.openAPIV3Schema", common: "validation.openAPIV3Schema", check: schema },
-    Part {
+const PARTS: [VersionPart; 4] = [
+    VersionPart {
+        own: "schema.openAPIV3Schema",
+        common: "validation.openAPIV3Schema",
+        check: schema,
+    },
+    VersionPart {
         own: "subresources",
         common: "subresources",
         check: |place, _, _, errors| scale(place, errors),
     },
-    Part {
+    VersionPart {
         own: "additionalPrinterColumns",
         common: "additionalPrinterColumns",
         check: |place, _, _, errors| place.items().for_each(|one| column(&one, errors)),
     },
-    Part { own: "selectableFields", common: "selectableFields", check: selectable },
+    VersionPart { own: "selectableFields", common: "selectableFields", check: selectable },
 ];
 
-impl Part {
+impl VersionPart {
     /// The parts in which versions differ.
     fn each_own(spec: &At) -> impl Iterator<Item = &'static Self> {
         PARTS.iter().filter(|part| !part.is_common(spec))
@@ -118,7 +122,7 @@ fn schema(place: &At, version: &Value, before: Option<&Value>, errors: &mut Fiel
     }
     let has_status = version["subresources"]["status"].is_object();
     let path = place.path();
-    let faults = schemas::check(&Place::Root(&path), place.value, has_status);
+    let faults = schemas::check(&SchemaPath::Root(&path), place.value, has_status);
     if faults.is_empty() {
         // Expressions get their types from the schema, so it comes first.
         check_rules(place.value, &path).into_iter().for_each(|fault| errors.push(fault.into()));

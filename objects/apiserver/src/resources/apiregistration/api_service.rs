@@ -7,7 +7,7 @@ use serde_json::json;
 use values::formats;
 
 use crate::registry::kind::{GENERIC, Hooks, Kind};
-use crate::registry::rules::Rule;
+use crate::registry::rules::ResourceRule;
 use crate::status::FieldErrors;
 use crate::tables::columns::{AGE, Column, NAME, Printer};
 use crate::tables::read::{at, condition, items, text};
@@ -25,10 +25,10 @@ pub(crate) const KIND: Kind = Kind {
         update: |new, _, errors| service(new, errors),
         ..GENERIC
     },
-    rule: Rule {
+    rule: ResourceRule {
         prefix: "apiregistration.k8s.io/apiservices",
         unconditional_update: false,
-        ..Rule::BASE
+        ..ResourceRule::BASE
     },
     printer: COLUMNS,
     ..Kind::of("apiregistration.k8s.io", "APIService")

@@ -16,7 +16,7 @@ use tokio::task::JoinHandle;
 use super::availability::{self, SERVICE_LABEL};
 use crate::aggregation::priorities::{Priorities, REGISTRATION_GROUP};
 use crate::aggregation::{Aggregator, Extension, ExtensionFindings, ExtensionServer};
-use crate::cache::{Followed, Object};
+use crate::cache::{FollowEvent, Object};
 use crate::calls::{Relay, ServicePort};
 use crate::registry::Registry;
 use crate::registry::system_objects::SystemObjects;
@@ -74,11 +74,11 @@ fn service_of_slice(slice: &Object) -> &str {
 }
 
 impl CheckTasks {
-    fn follow(&self, change: Followed) {
+    fn follow(&self, change: FollowEvent) {
         match change {
-            Followed::Put(object) => self.put(&object),
-            Followed::Gone(object) => self.remove(object.name()),
-            Followed::All(objects) => {
+            FollowEvent::Put(object) => self.put(&object),
+            FollowEvent::Gone(object) => self.remove(object.name()),
+            FollowEvent::All(objects) => {
                 let mut gone: Vec<String> = self.by_name.lock().keys().cloned().collect();
                 gone.retain(|name| objects.iter().all(|object| object.name() != name));
                 gone.iter().for_each(|name| self.remove(name));
@@ -136,10 +136,10 @@ impl CheckTasks {
     }
 
     /// Has the servers checked at once whose Service or endpoints changed.
-    fn wake(&self, change: &Followed, service_of: fn(&Object) -> &str) {
+    fn wake(&self, change: &FollowEvent, service_of: fn(&Object) -> &str) {
         let concerns = |task: &&CheckTask| match change {
-            Followed::All(_) => true,
-            Followed::Put(object) | Followed::Gone(object) => {
+            FollowEvent::All(_) => true,
+            FollowEvent::Put(object) | FollowEvent::Gone(object) => {
                 object.namespace() == Some(text(&task.spec, "service.namespace"))
                     && service_of(object) == text(&task.spec, "service.name")
             }

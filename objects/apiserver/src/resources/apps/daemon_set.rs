@@ -8,7 +8,7 @@ use super::columns::{CONTAINERS, IMAGES, SELECTOR};
 use super::replicas::{amount, at_most_all, count_or_percent, counts, not_decremented};
 use super::template::{always_restarts, strategy_shown};
 use crate::registry::kind::{GENERIC, Hooks, Kind};
-use crate::registry::rules::{Generation, Rule};
+use crate::registry::rules::{Generation, ResourceRule};
 use crate::resources::core::pod;
 use crate::status::FieldErrors;
 use crate::tables::columns::{AGE, Column, NAME, Printer};
@@ -35,10 +35,10 @@ pub(crate) const KIND: Kind = Kind {
         status,
         ..GENERIC
     },
-    rule: Rule {
+    rule: ResourceRule {
         generation: Generation::Spec,
         internal_annotation: Some(("deprecated.daemonset.template.generation", "0")),
-        ..Rule::BASE
+        ..ResourceRule::BASE
     },
     printer: COLUMNS,
     ..Kind::of("apps", "DaemonSet")

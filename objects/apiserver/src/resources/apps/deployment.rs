@@ -9,7 +9,7 @@ use super::replicas::{
 };
 use super::template::{selector_and_template, strategy_shown};
 use crate::registry::kind::{GENERIC, Hooks, Kind};
-use crate::registry::rules::{Generation, Rule, Scale, StatusMetadata};
+use crate::registry::rules::{Generation, ResourceRule, Scale, StatusMetadata};
 use crate::resources::core::pod;
 use crate::status::FieldErrors;
 use crate::tables::columns::{AGE, Column, NAME, Printer};
@@ -34,11 +34,11 @@ pub(crate) const KIND: Kind = Kind {
         status,
         ..GENERIC
     },
-    rule: Rule {
+    rule: ResourceRule {
         generation: Generation::SpecOrAnnotations,
         status_metadata: StatusMetadata::KeepLabels,
         scale: Some(Scale::LabelSelector),
-        ..Rule::BASE
+        ..ResourceRule::BASE
     },
     printer: COLUMNS,
     ..Kind::of("apps", "Deployment")

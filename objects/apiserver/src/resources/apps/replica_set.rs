@@ -6,7 +6,7 @@ use super::columns::{CONTAINERS, CURRENT, DESIRED, IMAGES, READY, SELECTOR};
 use super::replicas::{counts, parts_of_replicas};
 use super::template::selector_and_template;
 use crate::registry::kind::{GENERIC, Hooks, Kind};
-use crate::registry::rules::{Generation, Rule, Scale};
+use crate::registry::rules::{Generation, ResourceRule, Scale};
 use crate::resources::core::pod;
 use crate::status::FieldErrors;
 use crate::tables::columns::{AGE, NAME, Printer};
@@ -27,7 +27,11 @@ pub(crate) const KIND: Kind = Kind {
         status,
         ..GENERIC
     },
-    rule: Rule { generation: Generation::Spec, scale: Some(Scale::LabelSelector), ..Rule::BASE },
+    rule: ResourceRule {
+        generation: Generation::Spec,
+        scale: Some(Scale::LabelSelector),
+        ..ResourceRule::BASE
+    },
     printer: COLUMNS,
     ..Kind::of("apps", "ReplicaSet")
 };

@@ -11,7 +11,7 @@ use super::replicas::{
 };
 use super::template::{always_restarts, strategy_shown};
 use crate::registry::kind::{GENERIC, Hooks, Kind};
-use crate::registry::rules::{Generation, Rule, Scale};
+use crate::registry::rules::{Generation, ResourceRule, Scale};
 use crate::resources::core::persistent_volume_claim::{default_claim, validate_claim_spec};
 use crate::resources::core::pod;
 use crate::status::{BadValue, FieldErrors};
@@ -33,7 +33,11 @@ pub(crate) const KIND: Kind = Kind {
         status,
         ..GENERIC
     },
-    rule: Rule { generation: Generation::Spec, scale: Some(Scale::LabelSelector), ..Rule::BASE },
+    rule: ResourceRule {
+        generation: Generation::Spec,
+        scale: Some(Scale::LabelSelector),
+        ..ResourceRule::BASE
+    },
     printer: COLUMNS,
     ..Kind::of("apps", "StatefulSet")
 };

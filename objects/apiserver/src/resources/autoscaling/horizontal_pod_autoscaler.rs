@@ -7,7 +7,7 @@ use values::quantity::Amount;
 
 use super::v1;
 use crate::registry::kind::{Conversion, GENERIC, Hooks, Kind};
-use crate::registry::rules::{Generation, Rule};
+use crate::registry::rules::{Generation, ResourceRule};
 use crate::resources::core::amounts;
 use crate::status::FieldErrors;
 use crate::tables::columns::{AGE, Column, NAME, Printer};
@@ -33,7 +33,11 @@ pub(crate) const KIND: Kind = Kind {
         },
         ..GENERIC
     },
-    rule: Rule { generation: Generation::Spec, stored: ("autoscaling", "v2"), ..Rule::BASE },
+    rule: ResourceRule {
+        generation: Generation::Spec,
+        stored: ("autoscaling", "v2"),
+        ..ResourceRule::BASE
+    },
     printer: COLUMNS,
     conversions: &[Conversion { version: "v1", to_stored: v1::to_v2, from_stored: v1::to_v1 }],
     ..Kind::of("autoscaling", "HorizontalPodAutoscaler")

@@ -6,7 +6,7 @@ use values::cron::Schedule;
 
 use super::job::{self, policies};
 use crate::registry::kind::{GENERIC, Hooks, Kind};
-use crate::registry::rules::{Generation, Rule};
+use crate::registry::rules::{Generation, ResourceRule};
 use crate::resources::core::pod;
 use crate::status::FieldErrors;
 use crate::tables::age::since;
@@ -28,11 +28,11 @@ pub(crate) const KIND: Kind = Kind {
         update: |new, old, errors| spec(&new.at("spec"), Some(&old.at("spec")), errors),
         ..GENERIC
     },
-    rule: Rule {
+    rule: ResourceRule {
         generation: Generation::Spec,
         orphan_versions: &["v1beta1"],
         stored: ("batch", "v1"),
-        ..Rule::BASE
+        ..ResourceRule::BASE
     },
     printer: COLUMNS,
     ..Kind::of("batch", "CronJob")

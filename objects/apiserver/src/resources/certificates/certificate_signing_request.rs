@@ -11,12 +11,12 @@ use schema::apply::Mask;
 use serde_json::json;
 use x509_parser::pem::Pem;
 
-use super::request_changes::{self as changes, Changed};
+use super::request_changes::{self as changes, RequestPart};
 use super::signers::{may, signer_name};
 use crate::access::user::MASTERS;
 use crate::registry::kind::{GENERIC, Hooks, Kind, ObjectPart, Requester};
 use crate::registry::request::{RequestContext, Target};
-use crate::registry::rules::Rule;
+use crate::registry::rules::ResourceRule;
 use crate::registry::selectable::{Fields, NAME_FIELD, scalars};
 use crate::registry::{Behaviour, Registry, refusals};
 use crate::selector::{FieldLabels, UnknownFieldWords};
@@ -41,11 +41,11 @@ pub(crate) const KIND: Kind = Kind {
         },
         prepare_status: changes::keep_decisions,
         create: request,
-        update: |new, old, errors| changed(new, old, Changed::Metadata, errors),
-        status: |new, old, errors| changed(new, old, Changed::Status, errors),
+        update: |new, old, errors| changed(new, old, RequestPart::Metadata, errors),
+        status: |new, old, errors| changed(new, old, RequestPart::Status, errors),
         ..GENERIC
     },
-    rule: Rule {
+    rule: ResourceRule {
         fields: FIELDS,
         extract: Some(selectable_fields),
         doors: &[
@@ -53,13 +53,13 @@ pub(crate) const KIND: Kind = Kind {
             ("status", Mask::Without(&["spec", "status.conditions"])),
             ("approval", Mask::Without(&["spec", "status.certificate"])),
         ],
-        ..Rule::BASE
+        ..ResourceRule::BASE
     },
     printer: COLUMNS,
     parts: &[ObjectPart {
         name: "approval",
         keep_others: changes::keep_all_but_conditions,
-        validate: |new, old, errors| changed(new, old, Changed::Approval, errors),
+        validate: |new, old, errors| changed(new, old, RequestPart::Approval, errors),
     }],
     behaviour: &Requests,
     ..Kind::of("certificates.k8s.io", "CertificateSigningRequest")
@@ -126,7 +126,7 @@ fn decoded(text: &Value) -> Vec<u8> {
     STANDARD.decode(text.as_str().unwrap_or_default()).unwrap_or_default()
 }
 
-fn changed(new: &At, old: &At, part: Changed, errors: &mut FieldErrors) {
+fn changed(new: &At, old: &At, part: RequestPart, errors: &mut FieldErrors) {
     request(new, errors);
     changes::validate(new, old, part, errors);
 }

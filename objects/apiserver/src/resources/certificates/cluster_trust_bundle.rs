@@ -10,7 +10,7 @@ use super::certificate_signing_request::{FIELDS, selectable_fields};
 use super::signers::{may, signer_name};
 use crate::registry::kind::{GENERIC, Hooks, Kind};
 use crate::registry::request::{RequestContext, Target};
-use crate::registry::rules::Rule;
+use crate::registry::rules::ResourceRule;
 use crate::registry::{Behaviour, Registry, refusals};
 use crate::resources::rbac::is_only_let_go;
 use crate::status::{FieldErrors, Status, quoted};
@@ -26,11 +26,11 @@ pub(crate) const KIND: Kind = Kind {
         update: |new, old, errors| bundle(new, Some(old), errors),
         ..GENERIC
     },
-    rule: Rule {
+    rule: ResourceRule {
         unconditional_update: false,
         fields: FIELDS,
         extract: Some(selectable_fields),
-        ..Rule::BASE
+        ..ResourceRule::BASE
     },
     printer: COLUMNS,
     behaviour: &Bundles,

@@ -12,7 +12,7 @@ use super::pod_certificate;
 use super::signers::{may, signer_name};
 use crate::registry::kind::{Hooks, Kind, NAMED};
 use crate::registry::request::{RequestContext, Target};
-use crate::registry::rules::{Rule, StatusMetadata};
+use crate::registry::rules::{ResourceRule, StatusMetadata};
 use crate::registry::selectable::{Fields, NAME_FIELD, NAMESPACE_FIELD, scalars};
 use crate::registry::{Behaviour, Registry};
 use crate::selector::{FieldLabels, UnknownFieldWords};
@@ -33,12 +33,12 @@ pub(crate) const KIND: Kind = Kind {
         update: |new, old, errors| checks::immutable(&new.at("spec"), &old.at("spec"), errors),
         ..NAMED
     },
-    rule: Rule {
+    rule: ResourceRule {
         unconditional_update: false,
         status_metadata: StatusMetadata::KeepAll,
         fields: FIELDS,
         extract: Some(selectable_fields),
-        ..Rule::BASE
+        ..ResourceRule::BASE
     },
     printer: COLUMNS,
     behaviour: &PodRequests,

@@ -74,14 +74,14 @@ pub(super) fn keep_all_but_conditions(new: &mut Value, old: &Value) {
 
 /// Which part of a request a write is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Changed {
+pub(super) enum RequestPart {
     Metadata,
     Approval,
     Status,
 }
 
 /// Whether a request may replace the old one.
-pub(super) fn validate(new: &At, old: &At, changed: Changed, errors: &mut FieldErrors) {
+pub(super) fn validate(new: &At, old: &At, changed: RequestPart, errors: &mut FieldErrors) {
     let list = new.at("status.conditions");
     let count = |request: &At, kind: &str| of_type(conditions(request.value), kind).count();
     for kind in DECISIONS.into_iter().chain([FAILED]) {
@@ -90,7 +90,7 @@ pub(super) fn validate(new: &At, old: &At, changed: Changed, errors: &mut FieldE
             list.forbidden(errors, words);
         }
     }
-    if changed != Changed::Approval {
+    if changed != RequestPart::Approval {
         for kind in DECISIONS.into_iter().filter(|kind| count(new, kind) > count(old, kind)) {
             list.forbidden(errors, format!("updates may not add a condition of type \"{kind}\""));
         }
@@ -99,7 +99,7 @@ pub(super) fn validate(new: &At, old: &At, changed: Changed, errors: &mut FieldE
     if certificate.text() == before {
         return;
     }
-    if changed != Changed::Status {
+    if changed != RequestPart::Status {
         certificate.forbidden(errors, "updates may not set certificate content");
     } else if !before.is_empty() {
         certificate.forbidden(errors, "updates may not modify existing certificate content");
@@ -143,7 +143,7 @@ mod tests {
 
     #[test]
     fn decisions_and_certificates_are_added_by_those_who_may_and_never_taken_back() {
-        use Changed::{Approval, Metadata, Status};
+        use RequestPart::{Approval, Metadata, Status};
         let fresh = request(&[], "");
         let approved = request(&["Approved"], "");
         let issued = request(&["Approved"], "a");

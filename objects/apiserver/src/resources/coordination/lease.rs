@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use crate::registry::kind::{GENERIC, Hooks, Kind};
-use crate::registry::rules::Rule;
+use crate::registry::rules::ResourceRule;
 use crate::status::FieldErrors;
 use crate::tables::columns::{AGE, Column, NAME, Printer};
 use crate::tables::read::text;
@@ -20,7 +20,11 @@ pub(crate) const KIND: Kind = Kind {
         update: |lease, _, errors| self::lease(&lease.at("spec"), errors),
         ..GENERIC
     },
-    rule: Rule { create_on_update: true, unconditional_update: false, ..Rule::BASE },
+    rule: ResourceRule {
+        create_on_update: true,
+        unconditional_update: false,
+        ..ResourceRule::BASE
+    },
     printer: COLUMNS,
     ..Kind::of("coordination.k8s.io", "Lease")
 };

@@ -3,7 +3,7 @@
 use async_trait::async_trait;
 
 use super::pod::binding::{bind, bound_pod};
-use crate::registry::request::{Answer, Creation};
+use crate::registry::request::{Creation, VerbAnswer};
 use crate::registry::{Behaviour, Kind, Registry};
 use crate::status::Status;
 
@@ -14,7 +14,11 @@ struct Bindings;
 
 #[async_trait]
 impl Behaviour for Bindings {
-    async fn create(&self, registry: &Registry, creation: Creation<'_>) -> Result<Answer, Status> {
+    async fn create(
+        &self,
+        registry: &Registry,
+        creation: Creation<'_>,
+    ) -> Result<VerbAnswer, Status> {
         let target = &bound_pod(registry, creation.target, &creation.input)?;
         bind(registry, Creation { target, ..creation }).await
     }

@@ -5,7 +5,7 @@ use serde_json::json;
 use values::formats;
 
 use crate::registry::kind::{GENERIC, Hooks, Kind};
-use crate::registry::rules::Rule;
+use crate::registry::rules::ResourceRule;
 use crate::status::FieldErrors;
 use crate::tables::columns::{AGE, Column, NAME, Printer};
 use crate::tables::read::{SHOWN_MAX, integer, items, text, with_more};
@@ -31,7 +31,11 @@ pub(crate) const KIND: Kind = Kind {
         },
         ..GENERIC
     },
-    rule: Rule { prefix: "services/endpoints", create_on_update: true, ..Rule::BASE },
+    rule: ResourceRule {
+        prefix: "services/endpoints",
+        create_on_update: true,
+        ..ResourceRule::BASE
+    },
     printer: COLUMNS,
     ..Kind::of("", "Endpoints")
 };

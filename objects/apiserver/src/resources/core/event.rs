@@ -8,7 +8,7 @@ use serde_json::json;
 use values::formats;
 
 use crate::registry::kind::{GENERIC, Hooks, Kind};
-use crate::registry::rules::{DefaultPropagation, Rule};
+use crate::registry::rules::{DefaultPropagation, ResourceRule};
 use crate::registry::selectable::{Fields, NAME_FIELD, NAMESPACE_FIELD, scalar, scalars};
 use crate::selector::FieldLabels;
 use crate::status::FieldErrors;
@@ -28,13 +28,13 @@ pub(crate) const KIND: Kind = Kind {
         update: |event, _, errors| shared(event, "reportingComponent", errors),
         ..GENERIC
     },
-    rule: Rule {
+    rule: ResourceRule {
         create_on_update: true,
         propagation: DefaultPropagation::Unsupported,
         ttl: Some(TTL),
         fields: FIELDS,
         extract: Some(selectable_fields),
-        ..Rule::BASE
+        ..ResourceRule::BASE
     },
     printer: COLUMNS,
     ..Kind::of("", "Event")

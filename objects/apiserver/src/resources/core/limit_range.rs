@@ -8,7 +8,7 @@ use values::quantity::Amount;
 
 use super::amounts;
 use crate::registry::kind::{GENERIC, Hooks, Kind};
-use crate::registry::rules::Rule;
+use crate::registry::rules::ResourceRule;
 use crate::status::FieldErrors;
 use crate::validation::at::At;
 use crate::validation::edit::{self, each, fill, make};
@@ -23,7 +23,7 @@ pub(crate) const KIND: Kind = Kind {
         update: |object, _, errors| limits(&object.at("spec.limits"), errors),
         ..GENERIC
     },
-    rule: Rule { create_on_update: true, named_by_uid: true, ..Rule::BASE },
+    rule: ResourceRule { create_on_update: true, named_by_uid: true, ..ResourceRule::BASE },
     ..Kind::of("", "LimitRange")
 };
 

@@ -9,10 +9,10 @@ use std::collections::BTreeMap;
 use async_trait::async_trait;
 use schema::Value;
 use values::quantity::Quantity;
-use values::usage::{Amounts, Side, asked_of_spec};
+use values::usage::{Amounts, ResourceSide, asked_of_spec};
 
 use crate::registry::request::Target;
-use crate::registry::{Admission, Plugin, Registry, Resource, object, refusals};
+use crate::registry::{Admission, Plugin, Registry, ServedResource, object, refusals};
 use crate::status::{Status, aggregated};
 use crate::validation::edit;
 
@@ -63,7 +63,7 @@ impl Plugin for LimitRanger {
         Ok(())
     }
 
-    fn concerns(&self, row: &Resource) -> bool {
+    fn concerns(&self, row: &ServedResource) -> bool {
         row.group().is_empty() && matches!(row.plural(), "pods" | "persistentvolumeclaims")
     }
 
@@ -157,15 +157,21 @@ fn faults_of_pod(pod: &Value, range: &[Value]) -> Vec<String> {
         if limit["type"] == "Container" {
             let lists = CONTAINERS.map(|(list, _)| pod["spec"][list].as_array());
             for container in lists.into_iter().flatten().flatten() {
-                let of = |side: Side| Amounts::of_json(&container["resources"][side.field()]);
-                let demand =
-                    ResourceDemand { requests: of(Side::Requests), limits: of(Side::Limits) };
+                let of =
+                    |side: ResourceSide| Amounts::of_json(&container["resources"][side.field()]);
+                let demand = ResourceDemand {
+                    requests: of(ResourceSide::Requests),
+                    limits: of(ResourceSide::Limits),
+                };
                 demand.check("Container", limit, &mut faults);
             }
         }
         if limit["type"] == "Pod" {
             let of = |side| asked_of_spec(pod, side);
-            let demand = ResourceDemand { requests: of(Side::Requests), limits: of(Side::Limits) };
+            let demand = ResourceDemand {
+                requests: of(ResourceSide::Requests),
+                limits: of(ResourceSide::Limits),
+            };
             demand.check("Pod", limit, &mut faults);
         }
     }

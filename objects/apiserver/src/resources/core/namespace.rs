@@ -10,9 +10,9 @@ use crate::registry::kind::{GENERIC, Hooks, Kind};
 use crate::registry::names::time_text;
 use crate::registry::object;
 use crate::registry::options::DeleteOptions;
-use crate::registry::row::Resource;
-use crate::registry::rules::Rule;
+use crate::registry::rules::ResourceRule;
 use crate::registry::selectable::{Fields, NAME_FIELD, scalars};
+use crate::registry::served_resource::ServedResource;
 use crate::registry::state::Current;
 use crate::selector::FieldLabels;
 use crate::status::{FieldErrors, Status};
@@ -36,12 +36,12 @@ pub(crate) const KIND: Kind = Kind {
         deletion,
         ..GENERIC
     },
-    rule: Rule {
+    rule: ResourceRule {
         is_namespace: true,
         returns_deleted: true,
         fields: FIELDS,
         extract: Some(selectable_fields),
-        ..Rule::BASE
+        ..ResourceRule::BASE
     },
     printer: COLUMNS,
     ..Kind::of("", "Namespace")
@@ -52,7 +52,7 @@ const IMMORTAL: [&str; 3] = ["default", "kube-system", "kube-public"];
 
 /// The first deletion of a namespace marks it; it goes when its `spec.finalizers` are gone.
 fn deletion(
-    row: &Resource,
+    row: &ServedResource,
     options: &DeleteOptions,
     current: &Current,
     now: Timestamp,
@@ -80,7 +80,7 @@ fn deletion(
 }
 
 fn check_preconditions(
-    row: &Resource,
+    row: &ServedResource,
     name: &str,
     options: &DeleteOptions,
     current: &Current,

@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::{amounts, taints};
 use crate::registry::kind::{GENERIC, Hooks, Kind, OwnAdmission};
-use crate::registry::rules::Rule;
+use crate::registry::rules::ResourceRule;
 use crate::registry::selectable::{Fields, NAME_FIELD, scalar_or_absent};
 use crate::selector::FieldLabels;
 use crate::status::{BadValue, FieldErrors, quoted};
@@ -33,12 +33,12 @@ pub(crate) const KIND: Kind = Kind {
         status: update,
         ..GENERIC
     },
-    rule: Rule {
+    rule: ResourceRule {
         prefix: "minions",
         status_on_create: true,
         fields: FIELDS,
         extract: Some(selectable_fields),
-        ..Rule::BASE
+        ..ResourceRule::BASE
     },
     printer: COLUMNS,
     ..Kind::of("", "Node")

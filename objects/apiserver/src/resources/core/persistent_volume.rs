@@ -8,7 +8,7 @@ use super::persistent_volume_claim::{OLD_CLASS, access_modes};
 use super::volume_columns::{ATTRIBUTES, MODE, STATUS, STORAGE_CLASS, short_access_modes};
 use super::{amounts, pod, volumes};
 use crate::registry::kind::{GENERIC, Hooks, Kind, OwnAdmission};
-use crate::registry::rules::Rule;
+use crate::registry::rules::ResourceRule;
 use crate::status::FieldErrors;
 use crate::tables::columns::{AGE, Column, NAME, Printer};
 use crate::tables::read::{at, scalar_or, text, texts};
@@ -53,7 +53,7 @@ pub(crate) const KIND: Kind = Kind {
         warnings: |volume, _| warnings(&At::root(volume)),
         ..GENERIC
     },
-    rule: Rule { returns_deleted: true, ..Rule::BASE },
+    rule: ResourceRule { returns_deleted: true, ..ResourceRule::BASE },
     printer: COLUMNS,
     ..Kind::of("", "PersistentVolume")
 };

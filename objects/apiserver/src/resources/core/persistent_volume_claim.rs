@@ -8,8 +8,8 @@ use values::quantity::Amount;
 use super::amounts;
 use super::volume_columns::{ATTRIBUTES, MODE, STATUS, STORAGE_CLASS, short_access_modes};
 use crate::registry::kind::{GENERIC, Hooks, Kind, OwnAdmission};
-use crate::registry::rules::Rule;
-use crate::resources::storage::claim_class::Claims;
+use crate::registry::rules::ResourceRule;
+use crate::resources::storage::claim_class::ClaimClasses;
 use crate::status::FieldErrors;
 use crate::tables::columns::{AGE, Column, NAME, Printer};
 use crate::tables::read::{at, scalar_or, text, texts};
@@ -36,9 +36,9 @@ pub(crate) const KIND: Kind = Kind {
         warnings: |claim, _| warnings(&At::root(claim)),
         ..GENERIC
     },
-    rule: Rule { returns_deleted: true, ..Rule::BASE },
+    rule: ResourceRule { returns_deleted: true, ..ResourceRule::BASE },
     printer: COLUMNS,
-    behaviour: &Claims,
+    behaviour: &ClaimClasses,
     ..Kind::of("", "PersistentVolumeClaim")
 };
 

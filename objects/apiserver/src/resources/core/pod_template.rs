@@ -4,7 +4,7 @@ use serde_json::json;
 
 use super::pod::{default_template, template_warnings, validate_template};
 use crate::registry::kind::{GENERIC, Hooks, Kind};
-use crate::registry::rules::{Generation, Rule};
+use crate::registry::rules::{Generation, ResourceRule};
 use crate::tables::columns::{Column, NAME, Printer};
 use crate::tables::read::{labels, of_containers};
 use crate::validation::metadata::NameRule;
@@ -19,7 +19,11 @@ pub(crate) const KIND: Kind = Kind {
         update: |new, _, errors| validate_template(&new.at("template"), errors),
         ..GENERIC
     },
-    rule: Rule { generation: Generation::Content, returns_deleted: true, ..Rule::BASE },
+    rule: ResourceRule {
+        generation: Generation::Content,
+        returns_deleted: true,
+        ..ResourceRule::BASE
+    },
     printer: COLUMNS,
     ..Kind::of("", "PodTemplate")
 };

@@ -6,7 +6,7 @@ use values::formats;
 
 use super::pod;
 use crate::registry::kind::{GENERIC, Hooks, Kind};
-use crate::registry::rules::{DefaultPropagation, Generation, Rule, Scale};
+use crate::registry::rules::{DefaultPropagation, Generation, ResourceRule, Scale};
 use crate::registry::selectable::{Fields, NAME_FIELD, NAMESPACE_FIELD, scalar_or_absent};
 use crate::resources::apps::columns::{CONTAINERS, CURRENT, DESIRED, IMAGES, READY};
 use crate::resources::apps::replicas::{counts, parts_of_replicas};
@@ -36,14 +36,14 @@ pub(crate) const KIND: Kind = Kind {
         status,
         ..GENERIC
     },
-    rule: Rule {
+    rule: ResourceRule {
         prefix: "controllers",
         generation: Generation::Spec,
         propagation: DefaultPropagation::Orphan,
         fields: FIELDS,
         extract: Some(selectable_fields),
         scale: Some(Scale::LabelMap),
-        ..Rule::BASE
+        ..ResourceRule::BASE
     },
     printer: COLUMNS,
     ..Kind::of("", "ReplicationController")

@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::config_data::{DATA_BYTES_MAX, config_key, decoded_len, locked};
 use crate::registry::kind::{GENERIC, Hooks, Kind};
-use crate::registry::rules::Rule;
+use crate::registry::rules::ResourceRule;
 use crate::registry::selectable::{Fields, NAME_FIELD, NAMESPACE_FIELD, scalars};
 use crate::selector::FieldLabels;
 use crate::status::FieldErrors;
@@ -42,7 +42,7 @@ pub(crate) const KIND: Kind = Kind {
         },
         ..GENERIC
     },
-    rule: Rule { fields: FIELDS, extract: Some(selectable_fields), ..Rule::BASE },
+    rule: ResourceRule { fields: FIELDS, extract: Some(selectable_fields), ..ResourceRule::BASE },
     printer: COLUMNS,
     ..Kind::of("", "Secret")
 };

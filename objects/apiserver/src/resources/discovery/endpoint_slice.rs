@@ -7,7 +7,7 @@ use serde_json::json;
 use values::formats::{self, Format};
 
 use crate::registry::kind::{GENERIC, Hooks, Kind};
-use crate::registry::rules::{Generation, Rule};
+use crate::registry::rules::{Generation, ResourceRule};
 use crate::resources::core::endpoints::PROTOCOLS;
 use crate::status::FieldErrors;
 use crate::tables::columns::{AGE, Column, NAME, Printer};
@@ -29,7 +29,7 @@ pub(crate) const KIND: Kind = Kind {
         },
         ..GENERIC
     },
-    rule: Rule { generation: Generation::ContentOrLabels, ..Rule::BASE },
+    rule: ResourceRule { generation: Generation::ContentOrLabels, ..ResourceRule::BASE },
     printer: COLUMNS,
     ..Kind::of("discovery.k8s.io", "EndpointSlice")
 };

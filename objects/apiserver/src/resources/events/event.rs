@@ -6,7 +6,7 @@ use schema::Value;
 use serde_json::Map;
 
 use crate::registry::kind::{Conversion, GENERIC, Hooks, Kind};
-use crate::registry::rules::{DefaultPropagation, Rule};
+use crate::registry::rules::{DefaultPropagation, ResourceRule};
 use crate::resources::core::event::{
     COLUMNS, SELECTABLE, TTL, has_time, selectable_fields, shared,
 };
@@ -19,14 +19,14 @@ use crate::validation::metadata::{self, NameRule};
 /// What the server knows of Event.
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks { name: NameRule::Any, create, update, ..GENERIC },
-    rule: Rule {
+    rule: ResourceRule {
         create_on_update: true,
         propagation: DefaultPropagation::Unsupported,
         ttl: Some(TTL),
         stored: ("", "v1"),
         fields: FIELDS,
         extract: Some(selectable_fields),
-        ..Rule::BASE
+        ..ResourceRule::BASE
     },
     printer: COLUMNS,
     conversions: &[Conversion {

@@ -9,7 +9,7 @@ use values::formats;
 use super::defaults::{EXEMPT, SCHEMAS};
 use super::validation;
 use crate::registry::kind::{GENERIC, Hooks, Kind};
-use crate::registry::rules::{Generation, Rule, StatusMetadata};
+use crate::registry::rules::{Generation, ResourceRule, StatusMetadata};
 use crate::status::{BadValue, FieldErrors};
 use crate::tables::columns::{AGE, Column, NAME, Printer};
 use crate::tables::read::{at, condition, integer, items, text};
@@ -32,10 +32,10 @@ pub(crate) const KIND: Kind = Kind {
         update: |it, _, errors| schema(it, errors),
         ..GENERIC
     },
-    rule: Rule {
+    rule: ResourceRule {
         generation: Generation::Spec,
         status_metadata: StatusMetadata::KeepAll,
-        ..Rule::BASE
+        ..ResourceRule::BASE
     },
     printer: COLUMNS,
     ..Kind::of("flowcontrol.apiserver.k8s.io", "FlowSchema")

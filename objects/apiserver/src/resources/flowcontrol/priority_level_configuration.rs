@@ -6,7 +6,7 @@ use serde_json::json;
 use super::defaults::LEVELS;
 use super::validation;
 use crate::registry::kind::{GENERIC, Hooks, Kind};
-use crate::registry::rules::{Generation, Rule, StatusMetadata};
+use crate::registry::rules::{Generation, ResourceRule, StatusMetadata};
 use crate::status::FieldErrors;
 use crate::tables::columns::{AGE, Column, NAME, Printer};
 use crate::tables::read::{at, text};
@@ -25,10 +25,10 @@ pub(crate) const KIND: Kind = Kind {
         update: |it, _, errors| level(it, errors),
         ..GENERIC
     },
-    rule: Rule {
+    rule: ResourceRule {
         generation: Generation::Spec,
         status_metadata: StatusMetadata::KeepAll,
-        ..Rule::BASE
+        ..ResourceRule::BASE
     },
     printer: COLUMNS,
     ..Kind::of("flowcontrol.apiserver.k8s.io", "PriorityLevelConfiguration")

@@ -12,10 +12,10 @@ use async_trait::async_trait;
 use schema::Value;
 use serde_json::json;
 
-use crate::cache::{Listed, Object};
-use crate::registry::{Answer, Behaviour, GetOptions, Kind, ListOptions, Registry, Target};
+use crate::cache::{ListPage, Object};
+use crate::registry::{Behaviour, GetOptions, Kind, ListOptions, Registry, Target, VerbAnswer};
 use crate::status::Status;
-use crate::storage::Stored;
+use crate::storage::StoredValue;
 use crate::tables::columns::{Column, NAME, Printer};
 use crate::tables::read::{items, text};
 use usage::ResourceUsage;
@@ -56,11 +56,11 @@ impl Behaviour for InventedMetrics {
         registry: &Registry,
         target: &Target,
         _: &GetOptions,
-    ) -> Result<Answer, Status> {
+    ) -> Result<VerbAnswer, Status> {
         let row = &target.resource;
         let found = self.list(registry, target, &ListOptions::default()).await?.items.pop();
         let found = found.ok_or_else(|| Status::not_found(GROUP, row.plural(), &target.name))?;
-        Ok(Answer::object(found.json()))
+        Ok(VerbAnswer::object(found.json()))
     }
 
     async fn list(
@@ -68,7 +68,7 @@ impl Behaviour for InventedMetrics {
         registry: &Registry,
         target: &Target,
         options: &ListOptions,
-    ) -> Result<Listed, Status> {
+    ) -> Result<ListPage, Status> {
         let row = &target.resource;
         let core = |plural| registry.resource("", "v1", plural).ok_or_else(Status::no_such_path);
         let measured = Target { resource: core(row.plural())?, ..target.clone() };
@@ -94,7 +94,7 @@ impl Behaviour for InventedMetrics {
                 .items
                 .extend(metrics.map(|it| complete(registry, target, &object, it)).transpose()?);
         }
-        Ok(Listed { remaining: None, ..listed })
+        Ok(ListPage { remaining: None, ..listed })
     }
 }
 
@@ -148,6 +148,6 @@ fn complete(
     let (shape, revision) = (registry.cache(row).shape(), measured.revision());
     let key = shape.key(measured.namespace(), measured.name());
     let stored =
-        Stored { key, value: metrics.to_string().into(), revision, create_revision: revision };
+        StoredValue { key, value: metrics.to_string().into(), revision, create_revision: revision };
     Object::read(shape, &stored).map_err(Status::internal)
 }

@@ -8,7 +8,7 @@ use values::formats;
 use super::ingress_class::DEFAULT;
 use crate::registry::kind::{GENERIC, Hooks, Kind};
 use crate::registry::request::{RequestContext, Target};
-use crate::registry::rules::{Generation, Rule};
+use crate::registry::rules::{Generation, ResourceRule};
 use crate::registry::{Behaviour, Registry};
 use crate::resources::core::service::columns::load_balancer;
 use crate::resources::default_class;
@@ -29,7 +29,7 @@ pub(crate) const KIND: Kind = Kind {
         update: |object, _, errors| ingress(&object.at("spec"), errors),
         ..GENERIC
     },
-    rule: Rule { generation: Generation::Spec, prefix: "ingress", ..Rule::BASE },
+    rule: ResourceRule { generation: Generation::Spec, prefix: "ingress", ..ResourceRule::BASE },
     printer: COLUMNS,
     behaviour: &Ingresses,
     ..Kind::of("networking.k8s.io", "Ingress")

@@ -5,7 +5,7 @@ use serde_json::json;
 use values::formats;
 
 use crate::registry::kind::{GENERIC, Hooks, Kind};
-use crate::registry::rules::{Generation, Rule};
+use crate::registry::rules::{Generation, ResourceRule};
 use crate::status::FieldErrors;
 use crate::tables::columns::{AGE, Column, NAME, Printer};
 use crate::tables::read::{at, text};
@@ -29,7 +29,7 @@ pub(crate) const KIND: Kind = Kind {
         },
         ..GENERIC
     },
-    rule: Rule { generation: Generation::Spec, ..Rule::BASE },
+    rule: ResourceRule { generation: Generation::Spec, ..ResourceRule::BASE },
     printer: COLUMNS,
     ..Kind::of("networking.k8s.io", "IngressClass")
 };

@@ -4,7 +4,7 @@ use schema::Value;
 use serde_json::json;
 
 use crate::registry::kind::{GENERIC, Hooks, Kind};
-use crate::registry::rules::{Generation, Rule};
+use crate::registry::rules::{Generation, ResourceRule};
 use crate::status::FieldErrors;
 use crate::tables::columns::{AGE, Column, NAME, Printer};
 use crate::tables::read::selector;
@@ -22,7 +22,11 @@ pub(crate) const KIND: Kind = Kind {
         update: |policy, _, errors| self::policy(&policy.at("spec"), errors),
         ..GENERIC
     },
-    rule: Rule { generation: Generation::Spec, counts_empty_parts: true, ..Rule::BASE },
+    rule: ResourceRule {
+        generation: Generation::Spec,
+        counts_empty_parts: true,
+        ..ResourceRule::BASE
+    },
     printer: COLUMNS,
     ..Kind::of("networking.k8s.io", "NetworkPolicy")
 };

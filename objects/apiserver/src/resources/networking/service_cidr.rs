@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use crate::registry::kind::{GENERIC, Hooks, Kind};
-use crate::registry::rules::{Rule, StatusMetadata};
+use crate::registry::rules::{ResourceRule, StatusMetadata};
 use crate::status::{BadValue, FieldErrors};
 use crate::tables::columns::{AGE, Column, NAME, Printer};
 use crate::tables::read::texts;
@@ -24,7 +24,7 @@ pub(crate) const KIND: Kind = Kind {
         },
         ..GENERIC
     },
-    rule: Rule { status_metadata: StatusMetadata::KeepAll, ..Rule::BASE },
+    rule: ResourceRule { status_metadata: StatusMetadata::KeepAll, ..ResourceRule::BASE },
     printer: COLUMNS,
     ..Kind::of("networking.k8s.io", "ServiceCIDR")
 };

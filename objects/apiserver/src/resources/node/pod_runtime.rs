@@ -4,7 +4,7 @@
 use schema::Value;
 use values::quantity::Amount;
 
-use crate::registry::row::Resource;
+use crate::registry::served_resource::ServedResource;
 use crate::registry::{Registry, refusals};
 use crate::status::{Status, quoted};
 use crate::validation::edit::{is_zero, set, take_from};
@@ -19,7 +19,7 @@ const NAME: &str = "runtimeClassName";
 /// *Errors*: 403 if there is no such class, or the pod says something else.
 pub(crate) async fn fill(
     registry: &Registry,
-    row: &Resource,
+    row: &ServedResource,
     pod: &mut Value,
 ) -> Result<(), Status> {
     let Some(name) = pod["spec"][NAME].as_str().filter(|_| registry.runs_plugin(PLUGIN)) else {
@@ -35,7 +35,11 @@ pub(crate) async fn fill(
 }
 
 /// Refuses a new pod that says itself what it costs beside its containers.
-pub(crate) async fn check(registry: &Registry, row: &Resource, pod: &Value) -> Result<(), Status> {
+pub(crate) async fn check(
+    registry: &Registry,
+    row: &ServedResource,
+    pod: &Value,
+) -> Result<(), Status> {
     if pod["spec"]["overhead"].is_null() || !registry.runs_plugin(PLUGIN) {
         return Ok(());
     }

@@ -4,7 +4,7 @@ use serde_json::json;
 use values::formats;
 
 use crate::registry::kind::{GENERIC, Hooks, Kind};
-use crate::registry::rules::Rule;
+use crate::registry::rules::ResourceRule;
 use crate::resources::core::amounts;
 use crate::resources::core::pod::scheduling;
 use crate::status::FieldErrors;
@@ -32,7 +32,11 @@ pub(crate) const KIND: Kind = Kind {
         },
         ..GENERIC
     },
-    rule: Rule { create_on_update: true, unconditional_update: false, ..Rule::BASE },
+    rule: ResourceRule {
+        create_on_update: true,
+        unconditional_update: false,
+        ..ResourceRule::BASE
+    },
     printer: COLUMNS,
     ..Kind::of("node.k8s.io", "RuntimeClass")
 };

@@ -20,12 +20,12 @@ use parking_lot::RwLock;
 use schema::{Value, roles};
 use tokio::sync::watch;
 
-use self::relations::{End, Related, Relations};
+use self::relations::{RelatedObject, RelationEnd, Relations};
 use crate::access::action::{ActedOn, Action, ActionObject};
 use crate::access::authz::{Authorizer, KnownRules};
-use crate::access::rule::Rule;
+use crate::access::rule::PolicyRule;
 use crate::access::user::User;
-use crate::cache::{Followed, Object};
+use crate::cache::{FollowEvent, Object};
 use crate::registry::Registry;
 
 /// Whose objects lead to nodes, by group and resource.
@@ -43,14 +43,14 @@ const NAMED: [&str; 5] =
 const LEASES: &str = "kube-node-lease";
 
 /// Why a node may not do something; empty when there is nothing to tell.
-type Refusal = Cow<'static, str>;
+type DenialReason = Cow<'static, str>;
 
 /// Decides what nodes may do.
 #[derive(Debug)]
 pub(crate) struct NodeAuthorizer {
     relations: RwLock<Relations>,
     /// What every node may do where no object is asked about.
-    rules: Vec<Rule>,
+    rules: Vec<PolicyRule>,
     filled: watch::Sender<usize>,
 }
 
@@ -65,7 +65,7 @@ impl NodeAuthorizer {
         let role = roles::builtin().into_iter().find(|it| it["metadata"]["name"] == "system:node");
         Arc::new(NodeAuthorizer {
             relations: RwLock::default(),
-            rules: Rule::all_of(&role.unwrap_or_default()),
+            rules: PolicyRule::all_of(&role.unwrap_or_default()),
             filled: watch::Sender::default(),
         })
     }
@@ -88,27 +88,27 @@ impl NodeAuthorizer {
         futures::future::join_all(follow).await;
     }
 
-    fn take(&self, resource: &'static str, followed: Followed) {
+    fn take(&self, resource: &'static str, followed: FollowEvent) {
         let key = |object: &Object| {
-            Related::new(resource, object.namespace().unwrap_or_default(), object.name())
+            RelatedObject::new(resource, object.namespace().unwrap_or_default(), object.name())
         };
         match followed {
-            Followed::All(objects) => {
+            FollowEvent::All(objects) => {
                 let ways = objects.iter().map(|object| (key(object), ways(resource, object)));
                 let ways: Vec<_> = ways.collect();
                 let mut relations = self.relations.write();
                 relations.clear(resource);
                 ways.into_iter().for_each(|(reason, ways)| relations.put(reason, ways));
             }
-            Followed::Put(object) => {
+            FollowEvent::Put(object) => {
                 let ways = ways(resource, &object);
                 self.relations.write().put(key(&object), ways);
             }
-            Followed::Gone(object) => self.relations.write().remove(&key(&object)),
+            FollowEvent::Gone(object) => self.relations.write().remove(&key(&object)),
         }
     }
 
-    fn decide(&self, node: &str, action: &Action<'_>) -> Result<(), Refusal> {
+    fn decide(&self, node: &str, action: &Action<'_>) -> Result<(), DenialReason> {
         let ActionObject::Resource(on) = action.object else { return self.by_rules(action) };
         let verb = action.verb;
         match (on.group, on.resource) {
@@ -133,19 +133,19 @@ impl NodeAuthorizer {
         }
     }
 
-    fn by_rules(&self, action: &Action<'_>) -> Result<(), Refusal> {
+    fn by_rules(&self, action: &Action<'_>) -> Result<(), DenialReason> {
         let allows = self.rules.iter().any(|rule| rule.allows(action));
-        if allows { Ok(()) } else { Err(Refusal::default()) }
+        if allows { Ok(()) } else { Err(DenialReason::default()) }
     }
 
     /// Whether something on the node needs the object.
-    fn related(&self, node: &str, on: &ActedOn<'_>) -> Result<(), Refusal> {
+    fn related(&self, node: &str, on: &ActedOn<'_>) -> Result<(), DenialReason> {
         if on.name.is_empty() {
             return Err("No Object name found".into());
         }
         let mut known = NAMED.into_iter().chain(FOLLOWED.map(|(_, plural)| plural));
         let leads = known.find(|resource| *resource == on.resource).is_some_and(|resource| {
-            let object = Related::new(resource, on.namespace, on.name);
+            let object = RelatedObject::new(resource, on.namespace, on.name);
             self.relations.read().leads_to(&object, node)
         });
         if leads {
@@ -154,7 +154,7 @@ impl NodeAuthorizer {
         Err(format!("no relationship found between node '{node}' and this object").into())
     }
 
-    fn read_named(&self, node: &str, verb: &str, on: &ActedOn<'_>) -> Result<(), Refusal> {
+    fn read_named(&self, node: &str, verb: &str, on: &ActedOn<'_>) -> Result<(), DenialReason> {
         if !["get", "list", "watch"].contains(&verb) {
             return Err("can only read resources of this type".into());
         }
@@ -167,7 +167,7 @@ impl NodeAuthorizer {
         self.related(node, on)
     }
 
-    fn get(&self, node: &str, verb: &str, on: &ActedOn<'_>) -> Result<(), Refusal> {
+    fn get(&self, node: &str, verb: &str, on: &ActedOn<'_>) -> Result<(), DenialReason> {
         if verb != "get" {
             return Err("can only get individual resources of this type".into());
         }
@@ -177,7 +177,7 @@ impl NodeAuthorizer {
         self.related(node, on)
     }
 
-    fn account(&self, node: &str, verb: &str, on: &ActedOn<'_>) -> Result<(), Refusal> {
+    fn account(&self, node: &str, verb: &str, on: &ActedOn<'_>) -> Result<(), DenialReason> {
         match (verb, on.subresource) {
             ("get", "") => self.read_named(node, verb, on),
             ("create", "token") if !on.name.is_empty() => self.related(node, on),
@@ -188,7 +188,7 @@ impl NodeAuthorizer {
         }
     }
 
-    fn slice(&self, node: &str, verb: &str, on: &ActedOn<'_>) -> Result<(), Refusal> {
+    fn slice(&self, node: &str, verb: &str, on: &ActedOn<'_>) -> Result<(), DenialReason> {
         if !on.subresource.is_empty() {
             return Err("cannot authorize ResourceSlice subresources".into());
         }
@@ -207,7 +207,7 @@ impl NodeAuthorizer {
         }
     }
 
-    fn pod(&self, node: &str, verb: &str, on: &ActedOn<'_>) -> Result<(), Refusal> {
+    fn pod(&self, node: &str, verb: &str, on: &ActedOn<'_>) -> Result<(), DenialReason> {
         match (on.subresource, verb) {
             ("", "get") => self.get(node, verb, on),
             ("", "list" | "watch") if selects(on, node) => Ok(()),
@@ -218,11 +218,16 @@ impl NodeAuthorizer {
             ("", "create" | "delete") | ("status", "update" | "patch") | ("eviction", "create") => {
                 Ok(())
             }
-            _ => Err(Refusal::default()),
+            _ => Err(DenialReason::default()),
         }
     }
 
-    fn certificate_request(&self, node: &str, verb: &str, on: &ActedOn<'_>) -> Result<(), Refusal> {
+    fn certificate_request(
+        &self,
+        node: &str,
+        verb: &str,
+        on: &ActedOn<'_>,
+    ) -> Result<(), DenialReason> {
         if !on.subresource.is_empty() {
             let why = "nodes may not access the status subresource of PodCertificateRequests";
             return Err(why.into());
@@ -244,7 +249,7 @@ fn selects(on: &ActedOn<'_>, node: &str) -> bool {
     on.fields.iter().any(|it| it.equal && it.field == "spec.nodeName" && it.value == node)
 }
 
-fn lease(node: &str, verb: &str, on: &ActedOn<'_>) -> Result<(), Refusal> {
+fn lease(node: &str, verb: &str, on: &ActedOn<'_>) -> Result<(), DenialReason> {
     if !["get", "create", "update", "patch", "delete"].contains(&verb) {
         return Err("can only get, create, update, patch, or delete a node lease".into());
     }
@@ -258,7 +263,7 @@ fn lease(node: &str, verb: &str, on: &ActedOn<'_>) -> Result<(), Refusal> {
     Ok(())
 }
 
-fn csi_node(node: &str, verb: &str, on: &ActedOn<'_>) -> Result<(), Refusal> {
+fn csi_node(node: &str, verb: &str, on: &ActedOn<'_>) -> Result<(), DenialReason> {
     match on.subresource {
         "" if !["get", "create", "update", "patch", "delete"].contains(&verb) => {
             Err("can only get, create, update, patch, or delete a CSINode".into())
@@ -272,7 +277,7 @@ fn csi_node(node: &str, verb: &str, on: &ActedOn<'_>) -> Result<(), Refusal> {
     }
 }
 
-fn own_node(node: &str, verb: &str, on: &ActedOn<'_>) -> Result<(), Refusal> {
+fn own_node(node: &str, verb: &str, on: &ActedOn<'_>) -> Result<(), DenialReason> {
     match (on.subresource, verb) {
         ("", "create" | "update" | "patch") | ("status", "update" | "patch") => Ok(()),
         ("", "get" | "list" | "watch") => match on.name {
@@ -284,21 +289,21 @@ fn own_node(node: &str, verb: &str, on: &ActedOn<'_>) -> Result<(), Refusal> {
                 Err(format!("node '{node}' cannot read '{other}', only its own Node object").into())
             }
         },
-        _ => Err(Refusal::default()),
+        _ => Err(DenialReason::default()),
     }
 }
 
 /// The ways to nodes that an object is the reason for.
-fn ways(resource: &'static str, object: &Object) -> Vec<(Related, End)> {
+fn ways(resource: &'static str, object: &Object) -> Vec<(RelatedObject, RelationEnd)> {
     // An object that is no JSON cannot be in a cache.
     let value: Value = serde_json::from_slice(&object.json()).unwrap_or_default();
-    let own = Related::new(resource, object.namespace().unwrap_or_default(), object.name());
+    let own = RelatedObject::new(resource, object.namespace().unwrap_or_default(), object.name());
     if resource == "persistentvolumes" {
         let Some((claim, secrets)) = references::of_persistent_volume(&value) else {
             return Vec::new();
         };
-        let secrets = secrets.into_iter().map(|secret| (secret, End::Object(own.clone())));
-        return secrets.chain([(own.clone(), End::Object(claim))]).collect();
+        let secrets = secrets.into_iter().map(|secret| (secret, RelationEnd::Object(own.clone())));
+        return secrets.chain([(own.clone(), RelationEnd::Object(claim))]).collect();
     }
     let Some(node) = value["spec"]["nodeName"].as_str().filter(|node| !node.is_empty()) else {
         return Vec::new();
@@ -307,7 +312,7 @@ fn ways(resource: &'static str, object: &Object) -> Vec<(Related, End)> {
     if resource == "pods" {
         needed.extend(references::of_pod(&value));
     }
-    needed.into_iter().map(|object| (object, End::Node(node.to_owned()))).collect()
+    needed.into_iter().map(|object| (object, RelationEnd::Node(node.to_owned()))).collect()
 }
 
 #[async_trait]

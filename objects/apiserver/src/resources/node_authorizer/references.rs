@@ -4,7 +4,7 @@
 
 use schema::Value;
 
-use super::relations::Related;
+use super::relations::RelatedObject;
 
 fn text<'a>(value: &'a Value, field: &str) -> &'a str {
     value[field].as_str().unwrap_or_default()
@@ -15,7 +15,7 @@ fn items<'a>(value: &'a Value, field: &str) -> impl Iterator<Item = &'a Value> {
 }
 
 /// What a pod names in its own namespace; nothing for a mirror.
-pub(super) fn of_pod(pod: &Value) -> Vec<Related> {
+pub(super) fn of_pod(pod: &Value) -> Vec<RelatedObject> {
     let mirrored = &pod["metadata"]["annotations"]["kubernetes.io/config.mirror"];
     // A node makes these itself: they must not open anything to it.
     if mirrored.is_null() { all_of_pod(pod) } else { Vec::new() }
@@ -52,7 +52,7 @@ pub(super) fn first_named(pod: &Value) -> Option<&'static str> {
     })
 }
 
-fn all_of_pod(pod: &Value) -> Vec<Related> {
+fn all_of_pod(pod: &Value) -> Vec<RelatedObject> {
     let namespace = text(&pod["metadata"], "namespace");
     let spec = &pod["spec"];
     let mut named = vec![("serviceaccounts", text(spec, "serviceAccountName"))];
@@ -75,7 +75,7 @@ fn all_of_pod(pod: &Value) -> Vec<Related> {
         .chain([text(&status["extendedResourceClaimStatus"], "resourceClaimName")]);
     named.extend(claims.map(|name| ("resourceclaims", name)));
     let named = named.into_iter().filter(|(_, name)| !name.is_empty());
-    named.map(|(resource, name)| Related::new(resource, namespace, name)).collect()
+    named.map(|(resource, name)| RelatedObject::new(resource, namespace, name)).collect()
 }
 
 fn of_container<'a>(container: &'a Value, named: &mut Vec<(&'static str, &'a str)>) {
@@ -106,16 +106,16 @@ fn of_volume<'a>(volume: &'a Value, named: &mut Vec<(&'static str, &'a str)>) {
 }
 
 /// The claim that a volume is bound to, and the secrets that a node needs to use the volume.
-pub(super) fn of_persistent_volume(volume: &Value) -> Option<(Related, Vec<Related>)> {
+pub(super) fn of_persistent_volume(volume: &Value) -> Option<(RelatedObject, Vec<RelatedObject>)> {
     let spec = &volume["spec"];
     let claim = Some(&spec["claimRef"]).filter(|claim| claim.is_object())?;
     let namespace = text(claim, "namespace");
     let secret = |reference: &Value| {
         let own = text(reference, "namespace");
         let namespace = if own.is_empty() { namespace } else { own };
-        Related::new("secrets", namespace, text(reference, "name"))
+        RelatedObject::new("secrets", namespace, text(reference, "name"))
     };
-    let mut secrets: Vec<Related> =
+    let mut secrets: Vec<RelatedObject> =
         ["cephfs", "cinder", "flexVolume", "rbd", "scaleIO", "iscsi", "storageos"]
             .iter()
             .map(|source| secret(&spec[*source]["secretRef"]))
@@ -126,7 +126,7 @@ pub(super) fn of_persistent_volume(volume: &Value) -> Option<(Related, Vec<Relat
     let file = &spec["azureFile"];
     let own = text(file, "secretNamespace");
     let own = if own.is_empty() { namespace } else { own };
-    secrets.push(Related::new("secrets", own, text(file, "secretName")));
-    secrets.retain(Related::is_named);
-    Some((Related::new("persistentvolumeclaims", namespace, text(claim, "name")), secrets))
+    secrets.push(RelatedObject::new("secrets", own, text(file, "secretName")));
+    secrets.retain(RelatedObject::is_named);
+    Some((RelatedObject::new("persistentvolumeclaims", namespace, text(claim, "name")), secrets))
 }

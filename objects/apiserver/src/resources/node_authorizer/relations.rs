@@ -9,16 +9,16 @@ use std::collections::HashMap;
 
 /// An object that a node may need.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub(super) struct Related {
+pub(super) struct RelatedObject {
     resource: &'static str,
     /// Empty for objects of no namespace.
     namespace: String,
     name: String,
 }
 
-impl Related {
+impl RelatedObject {
     pub(super) fn new(resource: &'static str, namespace: &str, name: &str) -> Self {
-        Related { resource, namespace: namespace.to_owned(), name: name.to_owned() }
+        RelatedObject { resource, namespace: namespace.to_owned(), name: name.to_owned() }
     }
 
     pub(super) fn resource(&self) -> &'static str {
@@ -34,33 +34,35 @@ impl Related {
 #[derive(Debug, Default)]
 struct Ways {
     nodes: HashMap<String, usize>,
-    objects: HashMap<Related, usize>,
+    objects: HashMap<RelatedObject, usize>,
 }
 
 /// The end of a way.
 #[derive(Debug, Clone)]
-pub(super) enum End {
+pub(super) enum RelationEnd {
     Node(String),
-    Object(Related),
+    Object(RelatedObject),
 }
 
 /// All ways from objects to nodes.
 #[derive(Debug, Default)]
 pub(super) struct Relations {
-    ways: HashMap<Related, Ways>,
+    ways: HashMap<RelatedObject, Ways>,
     /// The ways that an object is the reason for.
-    by_reason: HashMap<Related, Vec<(Related, End)>>,
+    by_reason: HashMap<RelatedObject, Vec<(RelatedObject, RelationEnd)>>,
 }
 
 impl Relations {
     /// Makes these ways the ones that an object is the reason for.
-    pub(super) fn put(&mut self, reason: Related, ways: Vec<(Related, End)>) {
+    pub(super) fn put(&mut self, reason: RelatedObject, ways: Vec<(RelatedObject, RelationEnd)>) {
         self.remove(&reason);
         for (from, to) in &ways {
             let ways = self.ways.entry(from.clone()).or_default();
             match to {
-                End::Node(node) => *ways.nodes.entry(node.clone()).or_default() += 1,
-                End::Object(object) => *ways.objects.entry(object.clone()).or_default() += 1,
+                RelationEnd::Node(node) => *ways.nodes.entry(node.clone()).or_default() += 1,
+                RelationEnd::Object(object) => {
+                    *ways.objects.entry(object.clone()).or_default() += 1
+                }
             }
         }
         if !ways.is_empty() {
@@ -69,12 +71,12 @@ impl Relations {
     }
 
     /// Forgets the ways that an object is the reason for.
-    pub(super) fn remove(&mut self, reason: &Related) {
+    pub(super) fn remove(&mut self, reason: &RelatedObject) {
         for (from, to) in self.by_reason.remove(reason).unwrap_or_default() {
             let Some(ways) = self.ways.get_mut(&from) else { continue };
             match to {
-                End::Node(node) => take_one(&mut ways.nodes, &node),
-                End::Object(object) => take_one(&mut ways.objects, &object),
+                RelationEnd::Node(node) => take_one(&mut ways.nodes, &node),
+                RelationEnd::Object(object) => take_one(&mut ways.objects, &object),
             }
             if ways.nodes.is_empty() && ways.objects.is_empty() {
                 self.ways.remove(&from);
@@ -91,7 +93,7 @@ impl Relations {
     }
 
     /// Whether an object leads to a node.
-    pub(super) fn leads_to(&self, object: &Related, node: &str) -> bool {
+    pub(super) fn leads_to(&self, object: &RelatedObject, node: &str) -> bool {
         // A volume leads to a claim, and a secret to a volume: nothing can lead back.
         self.ways.get(object).is_some_and(|ways| {
             ways.nodes.contains_key(node) || ways.objects.keys().any(|it| self.leads_to(it, node))

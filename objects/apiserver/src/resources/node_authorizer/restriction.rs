@@ -39,14 +39,14 @@ const OWN_DOMAINS: [&str; 2] = ["kubelet.kubernetes.io", "node.kubernetes.io"];
 pub(crate) struct NodeRestriction;
 
 /// A refusal: its reason, or a whole answer.
-enum Refused {
+enum NodeRefusal {
     Because(String),
     With(Status),
 }
 
-impl From<String> for Refused {
+impl From<String> for NodeRefusal {
     fn from(why: String) -> Self {
-        Refused::Because(why)
+        NodeRefusal::Because(why)
     }
 }
 
@@ -57,11 +57,11 @@ impl Plugin for NodeRestriction {
         let Some(name) = node_of(user) else { return Ok(()) };
         let checked = match name {
             "" => Err(format!("could not determine node from user {}", quoted(&user.name)).into()),
-            name => Node { name, registry, admission }.check(),
+            name => RequestingNode { name, registry, admission }.check(),
         };
         checked.map_err(|refused| match refused {
-            Refused::With(status) => status,
-            Refused::Because(why) => {
+            NodeRefusal::With(status) => status,
+            NodeRefusal::Because(why) => {
                 let row = &admission.target.resource;
                 let of_object = admission.new.map_or("", |new| object::text(new, "name"));
                 let names = [of_object, &admission.target.name];
@@ -73,14 +73,14 @@ impl Plugin for NodeRestriction {
 }
 
 /// A node that asks for something.
-struct Node<'a> {
+struct RequestingNode<'a> {
     name: &'a str,
     registry: &'a Registry,
     admission: Admission<'a>,
 }
 
-impl Node<'_> {
-    fn check(&self) -> Result<(), Refused> {
+impl RequestingNode<'_> {
+    fn check(&self) -> Result<(), NodeRefusal> {
         let target = self.admission.target;
         let row = &target.resource;
         let subresource = target.subresource.as_deref().unwrap_or_default();
@@ -110,7 +110,7 @@ impl Node<'_> {
         }
     }
 
-    fn refuse<T>(&self, why: &str) -> Result<T, Refused> {
+    fn refuse<T>(&self, why: &str) -> Result<T, NodeRefusal> {
         Err(format!("node {} {why}", quoted(self.name)).into())
     }
 
@@ -122,7 +122,7 @@ impl Node<'_> {
             .unwrap_or(of_object)
     }
 
-    fn named_as_itself(&self, what: &str) -> Result<(), Refused> {
+    fn named_as_itself(&self, what: &str) -> Result<(), NodeRefusal> {
         if self.asked_name() == self.name {
             return Ok(());
         }
@@ -130,7 +130,12 @@ impl Node<'_> {
     }
 
     /// What the caches have of an object. *Errors*: 404.
-    fn peek(&self, plural: &str, namespace: Option<&str>, name: &str) -> Result<Value, Refused> {
+    fn peek(
+        &self,
+        plural: &str,
+        namespace: Option<&str>,
+        name: &str,
+    ) -> Result<Value, NodeRefusal> {
         self.peek_in("", plural, namespace, name)
     }
 
@@ -141,14 +146,15 @@ impl Node<'_> {
         plural: &str,
         namespace: Option<&str>,
         name: &str,
-    ) -> Result<Value, Refused> {
+    ) -> Result<Value, NodeRefusal> {
         let row = self.registry.resource(group, "v1", plural);
         let there = row.and_then(|row| self.registry.cache(&row).peek(namespace, name));
-        let there = there.ok_or_else(|| Refused::With(Status::not_found(group, plural, name)))?;
-        serde_json::from_slice(&there.json()).map_err(|it| Refused::With(Status::internal(it)))
+        let there =
+            there.ok_or_else(|| NodeRefusal::With(Status::not_found(group, plural, name)))?;
+        serde_json::from_slice(&there.json()).map_err(|it| NodeRefusal::With(Status::internal(it)))
     }
 
-    fn owns_pod(&self, name: &str, what: &str) -> Result<(), Refused> {
+    fn owns_pod(&self, name: &str, what: &str) -> Result<(), NodeRefusal> {
         let pod = self.peek("pods", Some(&self.admission.target.namespace), name)?;
         if pod["spec"]["nodeName"] == self.name {
             return Ok(());
@@ -157,7 +163,7 @@ impl Node<'_> {
     }
 
     /// A node makes and deletes the mirrors of pods that it has from files.
-    fn pod(&self) -> Result<(), Refused> {
+    fn pod(&self) -> Result<(), NodeRefusal> {
         let pod = match (self.admission.new, self.admission.old) {
             (Some(pod), None) => pod,
             (None, _) => {
@@ -190,7 +196,7 @@ impl Node<'_> {
     }
 
     /// The one owner of a mirror is the node.
-    fn owner(&self, pod: &Value) -> Result<(), Refused> {
+    fn owner(&self, pod: &Value) -> Result<(), NodeRefusal> {
         let owners = pod["metadata"]["ownerReferences"].as_array();
         let owner = match owners.map(Vec::as_slice).unwrap_or_default() {
             [owner] => owner,
@@ -220,7 +226,7 @@ impl Node<'_> {
         Ok(())
     }
 
-    fn pod_status(&self) -> Result<(), Refused> {
+    fn pod_status(&self) -> Result<(), NodeRefusal> {
         let (Some(new), Some(old)) = (self.admission.new, self.admission.old) else {
             return Err("unexpected operation \"CREATE\"".to_owned().into());
         };
@@ -242,7 +248,7 @@ impl Node<'_> {
         Ok(())
     }
 
-    fn node(&self) -> Result<(), Refused> {
+    fn node(&self) -> Result<(), NodeRefusal> {
         let asked = self.asked_name();
         if asked != self.name {
             return self.refuse(&format!("is not allowed to modify node {}", quoted(asked)));
@@ -271,7 +277,7 @@ impl Node<'_> {
         }
     }
 
-    fn claim_status(&self) -> Result<(), Refused> {
+    fn claim_status(&self) -> Result<(), NodeRefusal> {
         let (Some(new), Some(old)) = (self.admission.new, self.admission.old) else {
             return Err("unexpected operation \"CREATE\"".to_owned().into());
         };
@@ -295,7 +301,7 @@ impl Node<'_> {
         )
     }
 
-    fn slice(&self) -> Result<(), Refused> {
+    fn slice(&self) -> Result<(), NodeRefusal> {
         let Some(new) = self.admission.new.filter(|_| self.admission.old.is_none()) else {
             return Ok(());
         };

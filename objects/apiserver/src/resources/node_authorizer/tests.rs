@@ -9,12 +9,12 @@ use super::NodeAuthorizer;
 use crate::access::action::{ActedOn, Action};
 use crate::access::authz::Authorizer as _;
 use crate::access::user::User;
-use crate::cache::{Followed, Object, Shape};
+use crate::cache::{FollowEvent, Object, ObjectShape};
 use crate::selector::FieldTerm;
-use crate::storage::{Revision, Stored};
+use crate::storage::{Revision, StoredValue};
 
 fn object(place: &str, value: Value) -> Arc<Object> {
-    let shape = Shape {
+    let shape = ObjectShape {
         prefix: "/x/".to_owned(),
         namespaced: place.contains('/'),
         fields: None,
@@ -23,7 +23,7 @@ fn object(place: &str, value: Value) -> Arc<Object> {
     };
     let value = serde_json::to_vec(&value).expect("a value").into();
     let (revision, create_revision) = (Revision(1), Revision(1));
-    let stored = Stored { key: format!("/x/{place}"), value, revision, create_revision };
+    let stored = StoredValue { key: format!("/x/{place}"), value, revision, create_revision };
     Object::read(&shape, &stored).expect("an object")
 }
 
@@ -49,7 +49,7 @@ fn authorizer() -> Arc<NodeAuthorizer> {
         {"name": "x", "valueFrom": {"configMapKeyRef": {"name": "settings"}}},
     ]}]});
     let pods = vec![pod("web", "n1", volumes), pod("db", "n2", variables)];
-    authorizer.take("pods", Followed::All(pods));
+    authorizer.take("pods", FollowEvent::All(pods));
     let volume = json!({
         "metadata": {"name": "disk"},
         "spec": {
@@ -57,7 +57,7 @@ fn authorizer() -> Arc<NodeAuthorizer> {
             "csi": {"nodeStageSecretRef": {"namespace": "b", "name": "disk-key"}},
         },
     });
-    authorizer.take("persistentvolumes", Followed::Put(object("disk", volume)));
+    authorizer.take("persistentvolumes", FollowEvent::Put(object("disk", volume)));
     authorizer
 }
 
@@ -97,10 +97,10 @@ fn what_a_pod_no_longer_needs_is_closed_to_its_node() {
     let authorizer = authorizer();
     let key = ActedOn { resource: "secrets", namespace: "a", name: "key", ..ActedOn::default() };
     let second = pod("second", "n1", json!({"imagePullSecrets": [{"name": "key"}]}));
-    authorizer.take("pods", Followed::Put(Arc::clone(&second)));
-    authorizer.take("pods", Followed::Gone(pod("web", "n1", Value::Null)));
+    authorizer.take("pods", FollowEvent::Put(Arc::clone(&second)));
+    authorizer.take("pods", FollowEvent::Gone(pod("web", "n1", Value::Null)));
     assert_eq!(asked(&authorizer, "get", key), Ok(()));
-    authorizer.take("pods", Followed::Gone(second));
+    authorizer.take("pods", FollowEvent::Gone(second));
     assert!(asked(&authorizer, "get", key).is_err());
 }
 

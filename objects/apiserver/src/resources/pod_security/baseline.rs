@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use schema::Value;
 
-use super::checks::{Named, Pod, Violation, items, listed, plural, text};
+use super::checks::{ContainerNames, Pod, Violation, items, listed, plural, text};
 use crate::status::quoted;
 
 /// Capabilities that containers have anyway.
@@ -114,7 +114,7 @@ pub(super) fn adds_other<'a>(
     !added.is_empty()
 }
 
-pub(super) fn must_not_add(containers: &Named, added: &BTreeSet<&str>) -> String {
+pub(super) fn must_not_add(containers: &ContainerNames, added: &BTreeSet<&str>) -> String {
     let (who, what) = (&containers.text, listed(added));
     format!("{who} must not include {what} in securityContext.capabilities.add")
 }
@@ -146,7 +146,7 @@ pub(super) fn host_ports(pod: Pod<'_>, _: u64) -> Option<Violation> {
     })?;
     let word = plural(ports.len(), "hostPort", "hostPorts");
     let ports: Vec<String> = ports.into_iter().collect();
-    let Named { text, use_word } = containers;
+    let ContainerNames { text, use_word } = containers;
     Some(Violation {
         reason: "hostPort",
         detail: format!("{text} {use_word} {word} {}", ports.join(", ")),
@@ -171,7 +171,7 @@ pub(super) fn probe_hosts(pod: Pod<'_>, _: u64) -> Option<Violation> {
             hosts.insert(host);
         }
     }
-    let Named { text, use_word } = Named::sorted(names)?;
+    let ContainerNames { text, use_word } = ContainerNames::sorted(names)?;
     let word = plural(hosts.len(), "probe or lifecycle host", "probe or lifecycle hosts");
     Some(Violation {
         reason: "probe or lifecycle host",

@@ -7,7 +7,7 @@ use std::ops::Range;
 
 use schema::Value;
 
-use super::policy::{Level, Standard, Version};
+use super::policy::{PolicyVersion, SecurityLevel, Standard};
 use super::{baseline, restricted};
 
 /// A pod, or the one that a template makes.
@@ -27,7 +27,7 @@ pub(super) struct Violation {
 }
 
 /// A rule. It is told the minor version whose rules count.
-struct Check {
+struct SecurityCheck {
     /// In which minor versions it counts at the level `baseline`.
     baseline: Range<u64>,
     /// The same for `restricted`.
@@ -42,30 +42,30 @@ const fn since(minor: u64) -> Range<u64> {
     minor..u64::MAX
 }
 
-const fn both(find: fn(Pod<'_>, u64) -> Option<Violation>) -> Check {
-    Check { baseline: ALWAYS, restricted: ALWAYS, find }
+const fn both(find: fn(Pod<'_>, u64) -> Option<Violation>) -> SecurityCheck {
+    SecurityCheck { baseline: ALWAYS, restricted: ALWAYS, find }
 }
 
 /// A rule that is replaced by a stricter one at the level `restricted` from a version on.
-const fn weak(until: u64, find: fn(Pod<'_>, u64) -> Option<Violation>) -> Check {
-    Check { baseline: ALWAYS, restricted: 0..until, find }
+const fn weak(until: u64, find: fn(Pod<'_>, u64) -> Option<Violation>) -> SecurityCheck {
+    SecurityCheck { baseline: ALWAYS, restricted: 0..until, find }
 }
 
-const fn strict(from: u64, find: fn(Pod<'_>, u64) -> Option<Violation>) -> Check {
-    Check { baseline: NEVER, restricted: since(from), find }
+const fn strict(from: u64, find: fn(Pod<'_>, u64) -> Option<Violation>) -> SecurityCheck {
+    SecurityCheck { baseline: NEVER, restricted: since(from), find }
 }
 
 /// The last version that changed a rule: later ones are judged by it.
 const NEWEST: u64 = 37;
 
 /// The rules, in the order in which violations are told.
-const CHECKS: [Check; 19] = [
+const CHECKS: [SecurityCheck; 19] = [
     both(baseline::app_armor),
     weak(22, baseline::capabilities),
     both(baseline::host_namespaces),
     weak(0, baseline::host_paths),
     both(baseline::host_ports),
-    Check { baseline: since(34), restricted: since(34), find: baseline::probe_hosts },
+    SecurityCheck { baseline: since(34), restricted: since(34), find: baseline::probe_hosts },
     both(baseline::privileged),
     weak(35, baseline::proc_mount),
     both(baseline::selinux),
@@ -85,13 +85,13 @@ impl Standard {
     /// What a pod does that this forbids.
     pub(super) fn violations(self, pod: Pod<'_>) -> Vec<Violation> {
         let minor = match self.version {
-            Version::Latest => NEWEST,
-            Version::Minor(minor) => minor.min(NEWEST),
+            PolicyVersion::Latest => NEWEST,
+            PolicyVersion::Minor(minor) => minor.min(NEWEST),
         };
-        let counts = |check: &&Check| match self.level {
-            Level::Privileged => false,
-            Level::Baseline => check.baseline.contains(&minor),
-            Level::Restricted => check.restricted.contains(&minor),
+        let counts = |check: &&SecurityCheck| match self.level {
+            SecurityLevel::Privileged => false,
+            SecurityLevel::Baseline => check.baseline.contains(&minor),
+            SecurityLevel::Restricted => check.restricted.contains(&minor),
         };
         CHECKS.iter().filter(counts).filter_map(|check| (check.find)(pod, minor)).collect()
     }
@@ -124,9 +124,12 @@ impl<'a> Pod<'a> {
 
     /// Names the containers that `is_so` picks, as `container "a"`. *Shape*: `None` when it picks
     /// no container.
-    pub(super) fn containers_that(self, mut is_so: impl FnMut(&'a Value) -> bool) -> Option<Named> {
+    pub(super) fn containers_that(
+        self,
+        mut is_so: impl FnMut(&'a Value) -> bool,
+    ) -> Option<ContainerNames> {
         let found = self.containers().filter(|container| is_so(container));
-        Named::of(found.map(|container| text(&container["name"])).collect())
+        ContainerNames::of(found.map(|container| text(&container["name"])).collect())
     }
 
     /// Names the pod and the containers whose security context `is_so` picks.
@@ -149,18 +152,19 @@ impl<'a> Pod<'a> {
 
 /// Some containers, as a sentence names them.
 #[derive(Debug)]
-pub(super) struct Named {
+pub(super) struct ContainerNames {
     /// `containers "a", "b"`.
     pub(super) text: String,
     /// `use` or `uses`.
     pub(super) use_word: &'static str,
 }
 
-impl Named {
+impl ContainerNames {
     fn of(names: Vec<&str>) -> Option<Self> {
         let word = plural(names.len(), "container", "containers");
         let use_word = plural(names.len(), "uses", "use");
-        (!names.is_empty()).then(|| Named { text: format!("{word} {}", listed(&names)), use_word })
+        (!names.is_empty())
+            .then(|| ContainerNames { text: format!("{word} {}", listed(&names)), use_word })
     }
 
     /// The same, each once and sorted.

@@ -9,7 +9,7 @@ use schema::Value;
 use serde::Deserialize;
 use values::formats;
 
-use super::policy::{Level, Policy, Standard, Version};
+use super::policy::{Policy, PolicyVersion, SecurityLevel, Standard};
 use crate::status::{FieldErrors, FieldPath, aggregated};
 
 /// The group of the configuration.
@@ -49,14 +49,14 @@ impl PodSecurityConfiguration {
         let mut standard = |name: &str| {
             let version_name = format!("{name}-version");
             let text = |name: &str| defaults[name].as_str().filter(|text| !text.is_empty());
-            let level = Level::parse(text(name).unwrap_or("privileged"));
-            let version = Version::parse(text(&version_name).unwrap_or("latest"));
+            let level = SecurityLevel::parse(text(name).unwrap_or("privileged"));
+            let version = PolicyVersion::parse(text(&version_name).unwrap_or("latest"));
             let mut take = |name: &str, why: &str| faults.push(format!("{name}: {why}"));
             if level.is_none() {
-                take(name, Level::WORDS);
+                take(name, SecurityLevel::WORDS);
             }
             if version.is_none() {
-                take(&version_name, Version::WORDS);
+                take(&version_name, PolicyVersion::WORDS);
             }
             let none = Standard::default();
             Standard {

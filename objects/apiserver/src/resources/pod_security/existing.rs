@@ -35,7 +35,8 @@ pub(super) async fn warnings(
         return vec!["failed to list pods while checking new PodSecurity enforce level".to_owned()];
     };
     let clock = &registry.seams().clock;
-    let mut look = Look { enforce, end: clock.now() + TIME_MAX, seen: 0, faults: BTreeMap::new() };
+    let mut look =
+        PodSurvey { enforce, end: clock.now() + TIME_MAX, seen: 0, faults: BTreeMap::new() };
     let (mut controllers, mut siblings) = (HashSet::new(), Vec::new());
     // One pod of each controller first: they are alike.
     for pod in &listed.items {
@@ -61,7 +62,7 @@ fn controller(pod: &Value) -> Option<&str> {
 }
 
 /// A look at the pods of a namespace.
-struct Look {
+struct PodSurvey {
     enforce: Standard,
     end: Timestamp,
     seen: usize,
@@ -69,7 +70,7 @@ struct Look {
     faults: BTreeMap<String, (String, usize)>,
 }
 
-impl Look {
+impl PodSurvey {
     /// The pod, if there is time for another one.
     async fn read(&self, pod: &Arc<Object>, now: Timestamp) -> Option<Value> {
         if self.seen >= PODS_MAX || now > self.end {

@@ -17,9 +17,9 @@ use schema::Value;
 
 use self::checks::{Pod, items};
 use self::configuration::PodSecurityConfiguration;
-use self::policy::{BadLabel, Level, Policy};
+use self::policy::{BadLabel, Policy, SecurityLevel};
 use crate::registry::plugin::{Admission, Plugin};
-use crate::registry::{Registry, RequestContext, Resource, object};
+use crate::registry::{Registry, RequestContext, ServedResource, object};
 use crate::status::{Status, quoted};
 
 /// The name by which this plugin is switched off.
@@ -31,7 +31,7 @@ pub(super) struct PodSecurity(pub(super) PodSecurityConfiguration);
 
 /// What is looked at in an object.
 #[derive(Debug, Clone, Copy)]
-enum Subject {
+enum PodSubject {
     /// The labels of a namespace.
     Labels,
     /// The pod that it is.
@@ -40,25 +40,25 @@ enum Subject {
     Template(&'static str),
 }
 
-const SUBJECTS: [(&str, &str, Subject); 10] = [
-    ("", "pods", Subject::Pod),
-    ("", "namespaces", Subject::Labels),
-    ("", "podtemplates", Subject::Template("/template")),
-    ("", "replicationcontrollers", Subject::Template("/spec/template")),
-    ("apps", "daemonsets", Subject::Template("/spec/template")),
-    ("apps", "deployments", Subject::Template("/spec/template")),
-    ("apps", "replicasets", Subject::Template("/spec/template")),
-    ("apps", "statefulsets", Subject::Template("/spec/template")),
-    ("batch", "cronjobs", Subject::Template("/spec/jobTemplate/spec/template")),
-    ("batch", "jobs", Subject::Template("/spec/template")),
+const SUBJECTS: [(&str, &str, PodSubject); 10] = [
+    ("", "pods", PodSubject::Pod),
+    ("", "namespaces", PodSubject::Labels),
+    ("", "podtemplates", PodSubject::Template("/template")),
+    ("", "replicationcontrollers", PodSubject::Template("/spec/template")),
+    ("apps", "daemonsets", PodSubject::Template("/spec/template")),
+    ("apps", "deployments", PodSubject::Template("/spec/template")),
+    ("apps", "replicasets", PodSubject::Template("/spec/template")),
+    ("apps", "statefulsets", PodSubject::Template("/spec/template")),
+    ("batch", "cronjobs", PodSubject::Template("/spec/jobTemplate/spec/template")),
+    ("batch", "jobs", PodSubject::Template("/spec/template")),
 ];
 
 /// Subresources of pods that change nothing in what they may do.
 const HARMLESS: [&str; 8] =
     ["attach", "binding", "eviction", "exec", "log", "portforward", "proxy", "status"];
 
-impl Subject {
-    fn of(row: &Resource) -> Option<Self> {
+impl PodSubject {
+    fn of(row: &ServedResource) -> Option<Self> {
         let mut known = SUBJECTS.iter();
         let known =
             known.find(|(group, plural, _)| *plural == row.plural() && *group == row.group());
@@ -68,8 +68,8 @@ impl Subject {
 
 #[async_trait]
 impl Plugin for PodSecurity {
-    fn concerns(&self, row: &Resource) -> bool {
-        Subject::of(row).is_some()
+    fn concerns(&self, row: &ServedResource) -> bool {
+        PodSubject::of(row).is_some()
     }
 
     async fn check_valid(
@@ -82,11 +82,11 @@ impl Plugin for PodSecurity {
         };
         let row = &target.resource;
         let subresource = target.subresource.as_deref();
-        match Subject::of(row) {
-            Some(Subject::Labels) if subresource.is_none() => {
+        match PodSubject::of(row) {
+            Some(PodSubject::Labels) if subresource.is_none() => {
                 self.0.check_labels(registry, row, new, old).await
             }
-            Some(Subject::Pod) if subresource.is_none_or(|name| !HARMLESS.contains(&name)) => {
+            Some(PodSubject::Pod) if subresource.is_none_or(|name| !HARMLESS.contains(&name)) => {
                 if self.0.exempts(context, new, new)
                     || old.is_some_and(|old| !runs_something_else(new, old))
                 {
@@ -95,7 +95,7 @@ impl Plugin for PodSecurity {
                 let asked = self.0.asked(registry, object::text(new, "namespace")).await?;
                 asked.check_pod(context, row, new)
             }
-            Some(Subject::Template(place)) if subresource.is_none() => {
+            Some(PodSubject::Template(place)) if subresource.is_none() => {
                 let Some(template) = new.pointer(place) else { return Ok(Vec::new()) };
                 if self.0.exempts(context, new, template) {
                     return Ok(Vec::new());
@@ -130,7 +130,7 @@ impl PodSecurityConfiguration {
     async fn check_labels(
         &self,
         registry: &Registry,
-        row: &Resource,
+        row: &ServedResource,
         new: &Value,
         old: Option<&Value>,
     ) -> Result<Vec<String>, Status> {
@@ -150,7 +150,7 @@ impl PodSecurityConfiguration {
         };
         let (now, before) = (policy.enforce, before.enforce);
         let is_relaxed = now.version == before.version && now.level <= before.level;
-        if now.level == Level::Privileged || is_relaxed {
+        if now.level == SecurityLevel::Privileged || is_relaxed {
             return Ok(Vec::new());
         }
         if is_exempt {
@@ -170,7 +170,8 @@ impl PodSecurityConfiguration {
             let is_set = [label.clone(), format!("{label}-version")]
                 .iter()
                 .any(|label| labels[label.as_str()].is_string());
-            (is_set && standard.level > Level::Privileged).then(|| format!("{name}={standard}"))
+            (is_set && standard.level > SecurityLevel::Privileged)
+                .then(|| format!("{name}={standard}"))
         };
         let all = [("enforce", policy.enforce), ("audit", policy.audit), ("warn", policy.warn)];
         let told: Vec<String> = all.into_iter().filter_map(told).collect();
@@ -182,7 +183,7 @@ impl PodSecurityConfiguration {
     }
 
     /// What a namespace asks of its pods. *Errors*: there is no such namespace.
-    async fn asked(&self, registry: &Registry, namespace: &str) -> Result<Asked, Status> {
+    async fn asked(&self, registry: &Registry, namespace: &str) -> Result<NamespacePolicy, Status> {
         let missing =
             || Status::internal(format!("failed to lookup namespace {}", quoted(namespace)));
         let row = registry.namespaces().ok_or_else(missing)?;
@@ -197,7 +198,7 @@ impl PodSecurityConfiguration {
                 Policy::of(|name| labels[name].as_str(), defaults)
             }
         };
-        Ok(Asked { policy, bad })
+        Ok(NamespacePolicy { policy, bad })
     }
 }
 
@@ -218,17 +219,17 @@ fn runs_something_else(new: &Value, old: &Value) -> bool {
 }
 
 /// What a namespace asks of its pods.
-struct Asked {
+struct NamespacePolicy {
     policy: Policy,
     bad: Vec<BadLabel>,
 }
 
-impl Asked {
+impl NamespacePolicy {
     /// Refuses a pod that violates what is enforced; else warns.
     fn check_pod(
         &self,
         context: &RequestContext,
-        row: &Resource,
+        row: &ServedResource,
         pod: &Value,
     ) -> Result<Vec<String>, Status> {
         let enforce = self.policy.enforce;

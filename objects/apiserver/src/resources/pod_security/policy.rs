@@ -9,7 +9,7 @@ use crate::status::{FieldErrors, FieldPath};
 
 /// How strict a standard is.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Level {
+pub(super) enum SecurityLevel {
     /// Everything goes.
     #[default]
     Privileged,
@@ -19,7 +19,7 @@ pub(super) enum Level {
     Restricted,
 }
 
-impl Level {
+impl SecurityLevel {
     const ALL: [Self; 3] = [Self::Privileged, Self::Baseline, Self::Restricted];
     /// The reason that a client gets for an invalid level.
     pub(super) const WORDS: &'static str = "must be one of privileged, baseline, restricted";
@@ -39,7 +39,7 @@ impl Level {
 
 /// The release whose rules count.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) enum Version {
+pub(super) enum PolicyVersion {
     /// The newest that is known.
     #[default]
     Latest,
@@ -47,7 +47,7 @@ pub(super) enum Version {
     Minor(u64),
 }
 
-impl Version {
+impl PolicyVersion {
     /// The reason that a client gets for an invalid version.
     pub(super) const WORDS: &'static str = "must be \"latest\" or \"v1.x\"";
 
@@ -67,13 +67,13 @@ impl Version {
 /// A level as it was in a release.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Standard {
-    pub(super) level: Level,
-    pub(super) version: Version,
+    pub(super) level: SecurityLevel,
+    pub(super) version: PolicyVersion,
 }
 
 impl Standard {
     /// The same, but for what is given.
-    fn with(self, level: Option<Level>, version: Option<Version>) -> Self {
+    fn with(self, level: Option<SecurityLevel>, version: Option<PolicyVersion>) -> Self {
         Self { level: level.unwrap_or(self.level), version: version.unwrap_or(self.version) }
     }
 }
@@ -81,8 +81,8 @@ impl Standard {
 impl fmt::Display for Standard {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.version {
-            Version::Latest => write!(f, "{}:latest", self.level.name()),
-            Version::Minor(minor) => write!(f, "{}:v1.{minor}", self.level.name()),
+            PolicyVersion::Latest => write!(f, "{}:latest", self.level.name()),
+            PolicyVersion::Minor(minor) => write!(f, "{}:v1.{minor}", self.level.name()),
         }
     }
 }
@@ -129,14 +129,15 @@ impl Policy {
         defaults: &Self,
     ) -> (Self, Vec<BadLabel>) {
         let mut labels = Labels { get, bad: Vec::new() };
-        let enforced = labels.level("pod-security.kubernetes.io/enforce", Level::Restricted);
+        let enforced =
+            labels.level("pod-security.kubernetes.io/enforce", SecurityLevel::Restricted);
         let is_known = labels.bad.is_empty();
         let version = labels.version("pod-security.kubernetes.io/enforce-version");
         let enforce = defaults.enforce.with(enforced, version);
-        let audited = labels.level("pod-security.kubernetes.io/audit", Level::Privileged);
+        let audited = labels.level("pod-security.kubernetes.io/audit", SecurityLevel::Privileged);
         let version = labels.version("pod-security.kubernetes.io/audit-version");
         let audit = defaults.audit.with(audited, version);
-        let warned = labels.level("pod-security.kubernetes.io/warn", Level::Privileged);
+        let warned = labels.level("pod-security.kubernetes.io/warn", SecurityLevel::Privileged);
         let version = labels.version("pod-security.kubernetes.io/warn-version");
         let mut warn = defaults.warn.with(warned, version);
         let says_more = enforced.is_some() && is_known && enforce.level > warn.level;
@@ -148,7 +149,7 @@ impl Policy {
 
     /// Whether nothing is asked.
     pub(super) fn is_privileged(&self) -> bool {
-        [self.enforce, self.audit, self.warn].iter().all(|it| it.level == Level::Privileged)
+        [self.enforce, self.audit, self.warn].iter().all(|it| it.level == SecurityLevel::Privileged)
     }
 }
 
@@ -159,22 +160,22 @@ struct Labels<F> {
 }
 
 impl<'a, F: Fn(&str) -> Option<&'a str>> Labels<F> {
-    fn level(&mut self, name: &'static str, otherwise: Level) -> Option<Level> {
+    fn level(&mut self, name: &'static str, otherwise: SecurityLevel) -> Option<SecurityLevel> {
         let text = (self.get)(name)?;
-        let known = Level::parse(text);
+        let known = SecurityLevel::parse(text);
         if known.is_none() {
-            self.bad.push(BadLabel { name, value: text.to_owned(), why: Level::WORDS });
+            self.bad.push(BadLabel { name, value: text.to_owned(), why: SecurityLevel::WORDS });
         }
         known.or(Some(otherwise))
     }
 
-    fn version(&mut self, name: &'static str) -> Option<Version> {
+    fn version(&mut self, name: &'static str) -> Option<PolicyVersion> {
         let text = (self.get)(name)?;
-        let known = Version::parse(text);
+        let known = PolicyVersion::parse(text);
         if known.is_none() {
-            self.bad.push(BadLabel { name, value: text.to_owned(), why: Version::WORDS });
+            self.bad.push(BadLabel { name, value: text.to_owned(), why: PolicyVersion::WORDS });
         }
-        known.or(Some(Version::Latest))
+        known.or(Some(PolicyVersion::Latest))
     }
 }
 
@@ -232,9 +233,10 @@ mod tests {
 
     #[test]
     fn what_labels_do_not_say_is_asked_by_default() {
-        let standard = |level| Standard { level, version: Version::Minor(30) };
-        let warn = standard(Level::Restricted);
-        let defaults = Policy { enforce: standard(Level::Baseline), warn, ..Policy::default() };
+        let standard = |level| Standard { level, version: PolicyVersion::Minor(30) };
+        let warn = standard(SecurityLevel::Restricted);
+        let defaults =
+            Policy { enforce: standard(SecurityLevel::Baseline), warn, ..Policy::default() };
         let read = |name: &'static str, value: &'static str| {
             let get = |wanted: &str| wanted.ends_with(name).then_some(value);
             Policy::of(get, &defaults).0
@@ -248,10 +250,10 @@ mod tests {
     #[test]
     fn versions_are_those_of_releases() {
         for text in ["latest", "v1.0", "v1.37", "v1.99"] {
-            assert!(Version::parse(text).is_some(), "{text}");
+            assert!(PolicyVersion::parse(text).is_some(), "{text}");
         }
         for text in ["", "v1", "v1.", "1.37", "v2.0", "v1.+1", "v1.01", "v1.99999999999999999999"] {
-            assert_eq!(Version::parse(text), None, "{text}");
+            assert_eq!(PolicyVersion::parse(text), None, "{text}");
         }
     }
 }

@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use crate::registry::kind::{GENERIC, Hooks, Kind};
-use crate::registry::rules::{Generation, Rule};
+use crate::registry::rules::{Generation, ResourceRule};
 use crate::resources::apps::replicas::{at_most_all, count_or_percent, counts};
 use crate::status::{BadValue, FieldErrors};
 use crate::tables::columns::{AGE, Column, NAME, Printer};
@@ -29,7 +29,11 @@ pub(crate) const KIND: Kind = Kind {
         },
         ..GENERIC
     },
-    rule: Rule { generation: Generation::Spec, unconditional_update: false, ..Rule::BASE },
+    rule: ResourceRule {
+        generation: Generation::Spec,
+        unconditional_update: false,
+        ..ResourceRule::BASE
+    },
     printer: COLUMNS,
     ..Kind::of("policy", "PodDisruptionBudget")
 };

@@ -9,12 +9,12 @@ use parking_lot::RwLock;
 use schema::Value;
 use tokio::sync::watch;
 
-use super::grants::{Grants, Part};
+use super::grants::{Grants, RbacPart};
 use super::{GROUP, VERSION};
 use crate::access::action::Action;
 use crate::access::authz::{Authorizer, KnownRules};
 use crate::access::user::User;
-use crate::cache::{Cache, Followed, Object};
+use crate::cache::{Cache, FollowEvent, Object};
 use crate::registry::Registry;
 
 /// Decides by roles.
@@ -22,7 +22,7 @@ use crate::registry::Registry;
 pub(crate) struct Rbac {
     grants: RwLock<Grants>,
     /// The sorts of objects that were read once.
-    filled: watch::Sender<Vec<Part>>,
+    filled: watch::Sender<Vec<RbacPart>>,
 }
 
 impl Rbac {
@@ -33,18 +33,19 @@ impl Rbac {
 
     /// Follows the roles and bindings of a registry, for ever.
     pub(crate) async fn follow(self: Arc<Self>, registry: Arc<Registry>) {
-        let rows = Part::ALL.map(|part| (part, registry.resource(GROUP, VERSION, part.plural())));
+        let rows =
+            RbacPart::ALL.map(|part| (part, registry.resource(GROUP, VERSION, part.plural())));
         let follow = rows
             .iter()
             .filter_map(|(part, row)| Some(self.follow_part(*part, registry.cache(row.as_ref()?))));
         futures::future::join_all(follow).await;
     }
 
-    async fn follow_part(&self, part: Part, cache: &Cache) {
+    async fn follow_part(&self, part: RbacPart, cache: &Cache) {
         let take = |followed| {
             let mut grants = self.grants.write();
             match followed {
-                Followed::All(objects) => {
+                FollowEvent::All(objects) => {
                     grants.clear(part);
                     objects.iter().for_each(|object| put(&mut grants, part, object));
                     drop(grants);
@@ -54,8 +55,8 @@ impl Rbac {
                         }
                     });
                 }
-                Followed::Put(object) => put(&mut grants, part, &object),
-                Followed::Gone(object) => grants.remove(part, object.place()),
+                FollowEvent::Put(object) => put(&mut grants, part, &object),
+                FollowEvent::Gone(object) => grants.remove(part, object.place()),
             }
         };
         cache.follow(take).await;
@@ -63,7 +64,7 @@ impl Rbac {
 }
 
 /// An object that is no JSON cannot be in a cache.
-pub(super) fn put(grants: &mut Grants, part: Part, object: &Object) {
+pub(super) fn put(grants: &mut Grants, part: RbacPart, object: &Object) {
     let value: Value = serde_json::from_slice(&object.json()).unwrap_or_default();
     grants.put(part, object.place(), &value);
 }
@@ -89,6 +90,6 @@ impl Authorizer for Rbac {
     async fn filled(&self) {
         let mut filled = self.filled.subscribe();
         // The sender lives as long as `self`.
-        let _ = filled.wait_for(|filled| filled.len() == Part::ALL.len()).await;
+        let _ = filled.wait_for(|filled| filled.len() == RbacPart::ALL.len()).await;
     }
 }

@@ -6,7 +6,7 @@ use values::selector::LabelSelector;
 use super::escalation::Roles;
 use super::role::rules;
 use crate::registry::kind::{GENERIC, Hooks, Kind};
-use crate::registry::rules::Rule;
+use crate::registry::rules::ResourceRule;
 use crate::status::FieldErrors;
 use crate::validation::at::At;
 use crate::validation::checks;
@@ -20,7 +20,7 @@ pub(crate) const KIND: Kind = Kind {
         update: |role, _, errors| cluster_role(role, errors),
         ..GENERIC
     },
-    rule: Rule { create_on_update: true, ..Rule::BASE },
+    rule: ResourceRule { create_on_update: true, ..ResourceRule::BASE },
     behaviour: &Roles,
     ..Kind::of("rbac.authorization.k8s.io", "ClusterRole")
 };

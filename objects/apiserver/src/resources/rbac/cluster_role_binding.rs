@@ -3,7 +3,7 @@
 use super::escalation::RoleBindings;
 use super::role_binding::{COLUMNS, binding, default, role_kept};
 use crate::registry::kind::{GENERIC, Hooks, Kind};
-use crate::registry::rules::Rule;
+use crate::registry::rules::ResourceRule;
 use crate::validation::metadata::NameRule;
 
 /// What the server knows of ClusterRoleBinding.
@@ -18,7 +18,7 @@ pub(crate) const KIND: Kind = Kind {
         },
         ..GENERIC
     },
-    rule: Rule { create_on_update: true, ..Rule::BASE },
+    rule: ResourceRule { create_on_update: true, ..ResourceRule::BASE },
     printer: COLUMNS,
     behaviour: &RoleBindings,
     ..Kind::of("rbac.authorization.k8s.io", "ClusterRoleBinding")

@@ -12,10 +12,10 @@ use schema::Value;
 use serde_json::json;
 
 use super::authorizer::put;
-use super::grants::{Grants, Part};
+use super::grants::{Grants, RbacPart};
 use super::{GROUP, VERSION};
 use crate::access::action::{ActedOn, Action};
-use crate::access::rule::{self, Rule};
+use crate::access::rule::{self, PolicyRule};
 use crate::access::user::MASTERS;
 use crate::cache::ListQuery;
 use crate::registry::request::{RequestContext, Target};
@@ -44,7 +44,7 @@ impl Behaviour for Roles {
             return Ok(());
         }
         let grants = maker.grants().await?;
-        maker.check(&grants, &Rule::all_of(new), new)?;
+        maker.check(&grants, &PolicyRule::all_of(new), new)?;
         let gathers = |role: &Value| {
             let selectors = role["aggregationRule"]["clusterRoleSelectors"].as_array();
             selectors.is_some_and(|selectors| !selectors.is_empty())
@@ -54,7 +54,7 @@ impl Behaviour for Roles {
             {"verbs": ["*"], "nonResourceURLs": ["*"]},
         ]});
         if (gathers(new) || old.is_some_and(gathers))
-            && maker.check(&grants, &Rule::all_of(&everything), new).is_err()
+            && maker.check(&grants, &PolicyRule::all_of(&everything), new).is_err()
         {
             let why = "must have cluster-admin privileges to use the aggregationRule";
             return Err(maker.forbidden(new, why));
@@ -77,8 +77,8 @@ impl Behaviour for RoleBindings {
         let text = |field: &str| new["roleRef"][field].as_str().unwrap_or_default().to_owned();
         let (kind, name) = (text("kind"), text("name"));
         let (resource, place) = match kind.as_str() {
-            "ClusterRole" => (Part::ClusterRoles.plural(), name.clone()),
-            "Role" => (Part::Roles.plural(), format!("{}/{name}", target.namespace)),
+            "ClusterRole" => (RbacPart::ClusterRoles.plural(), name.clone()),
+            "Role" => (RbacPart::Roles.plural(), format!("{}/{name}", target.namespace)),
             _ => ("", String::new()),
         };
         let role = ActedOn { resource, name: &name, ..maker.here() };
@@ -122,7 +122,7 @@ impl Maker<'_> {
     /// All roles and bindings that may concern the maker, as they are stored now.
     async fn grants(&self) -> Result<Grants, Status> {
         let mut grants = Grants::default();
-        for part in Part::ALL {
+        for part in RbacPart::ALL {
             let Some(row) = self.registry.resource(GROUP, VERSION, part.plural()) else { continue };
             if row.namespaced() && self.target.namespace.is_empty() {
                 continue;
@@ -139,7 +139,7 @@ impl Maker<'_> {
     }
 
     /// *Errors*: 403 that lists the rights which the maker lacks.
-    fn check(&self, grants: &Grants, wanted: &[Rule], new: &Value) -> Result<(), Status> {
+    fn check(&self, grants: &Grants, wanted: &[PolicyRule], new: &Value) -> Result<(), Status> {
         let user = &self.context.user;
         let owned = grants.rules(user, &self.target.namespace);
         let missing = rule::missing(&owned.rules, wanted);

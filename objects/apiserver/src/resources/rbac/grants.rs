@@ -11,30 +11,30 @@ use schema::Value;
 
 use crate::access::action::Action;
 use crate::access::authz::KnownRules;
-use crate::access::rule::Rule;
+use crate::access::rule::PolicyRule;
 use crate::access::user::{SERVICE_ACCOUNT, User};
 use crate::status::quoted;
 
 /// Which objects say who has which rules.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Part {
+pub(super) enum RbacPart {
     ClusterRoles,
     Roles,
     ClusterBindings,
     Bindings,
 }
 
-impl Part {
-    pub(super) const ALL: [Part; 4] =
-        [Part::ClusterRoles, Part::Roles, Part::ClusterBindings, Part::Bindings];
+impl RbacPart {
+    pub(super) const ALL: [RbacPart; 4] =
+        [RbacPart::ClusterRoles, RbacPart::Roles, RbacPart::ClusterBindings, RbacPart::Bindings];
 
     /// The resource.
     pub(super) fn plural(self) -> &'static str {
         match self {
-            Part::ClusterRoles => "clusterroles",
-            Part::Roles => "roles",
-            Part::ClusterBindings => "clusterrolebindings",
-            Part::Bindings => "rolebindings",
+            RbacPart::ClusterRoles => "clusterroles",
+            RbacPart::Roles => "roles",
+            RbacPart::ClusterBindings => "clusterrolebindings",
+            RbacPart::Bindings => "rolebindings",
         }
     }
 }
@@ -43,14 +43,14 @@ impl Part {
 #[derive(Debug, Default)]
 pub(super) struct Grants {
     /// By name, or by `namespace/name`.
-    roles: HashMap<String, Vec<Rule>>,
+    roles: HashMap<String, Vec<PolicyRule>>,
     everywhere: Bindings,
     by_namespace: HashMap<String, Bindings>,
 }
 
 /// Somebody who has a role.
 #[derive(Debug)]
-enum Subject {
+enum RoleSubject {
     /// A name, also that of a service account.
     User {
         name: String,
@@ -70,7 +70,7 @@ struct Binding {
     shown: String,
     /// What to tell when there is no such role.
     no_role: String,
-    subjects: Vec<Subject>,
+    subjects: Vec<RoleSubject>,
 }
 
 /// The bindings of one namespace, or those that count everywhere.
@@ -84,14 +84,14 @@ struct Bindings {
 impl Grants {
     /// Takes a role or binding in, in place of what was there. The place is its name, with its
     /// namespace and a slash before it if it has one.
-    pub(super) fn put(&mut self, part: Part, place: &str, object: &Value) {
+    pub(super) fn put(&mut self, part: RbacPart, place: &str, object: &Value) {
         let (namespace, name) = place.split_once('/').unwrap_or(("", place));
         match part {
-            Part::ClusterRoles | Part::Roles => {
-                self.roles.insert(place.to_owned(), Rule::all_of(object));
+            RbacPart::ClusterRoles | RbacPart::Roles => {
+                self.roles.insert(place.to_owned(), PolicyRule::all_of(object));
             }
-            Part::ClusterBindings => self.everywhere.put(name, Binding::read("", name, object)),
-            Part::Bindings => {
+            RbacPart::ClusterBindings => self.everywhere.put(name, Binding::read("", name, object)),
+            RbacPart::Bindings => {
                 let bindings = self.by_namespace.entry(namespace.to_owned()).or_default();
                 bindings.put(name, Binding::read(namespace, name, object));
             }
@@ -99,10 +99,10 @@ impl Grants {
     }
 
     /// Forgets a role or binding.
-    pub(super) fn remove(&mut self, part: Part, place: &str) {
+    pub(super) fn remove(&mut self, part: RbacPart, place: &str) {
         match (part, place.split_once('/')) {
-            (Part::ClusterRoles | Part::Roles, _) => drop(self.roles.remove(place)),
-            (Part::Bindings, Some((namespace, name))) => {
+            (RbacPart::ClusterRoles | RbacPart::Roles, _) => drop(self.roles.remove(place)),
+            (RbacPart::Bindings, Some((namespace, name))) => {
                 if let Some(bindings) = self.by_namespace.get_mut(namespace) {
                     bindings.remove(name);
                     if bindings.by_name.is_empty() {
@@ -115,12 +115,12 @@ impl Grants {
     }
 
     /// Forgets all of one sort.
-    pub(super) fn clear(&mut self, part: Part) {
+    pub(super) fn clear(&mut self, part: RbacPart) {
         match part {
-            Part::ClusterRoles => self.roles.retain(|place, _| place.contains('/')),
-            Part::Roles => self.roles.retain(|place, _| !place.contains('/')),
-            Part::ClusterBindings => self.everywhere = Bindings::default(),
-            Part::Bindings => self.by_namespace.clear(),
+            RbacPart::ClusterRoles => self.roles.retain(|place, _| place.contains('/')),
+            RbacPart::Roles => self.roles.retain(|place, _| !place.contains('/')),
+            RbacPart::ClusterBindings => self.everywhere = Bindings::default(),
+            RbacPart::Bindings => self.by_namespace.clear(),
         }
     }
 
@@ -180,7 +180,7 @@ impl Grants {
     }
 
     /// The rules of a role: by its name, or by `namespace/name`.
-    pub(super) fn role(&self, place: &str) -> Option<&[Rule]> {
+    pub(super) fn role(&self, place: &str) -> Option<&[PolicyRule]> {
         self.roles.get(place).map(Vec::as_slice)
     }
 }
@@ -191,8 +191,8 @@ impl Bindings {
         let binding = Arc::new(binding);
         for subject in &binding.subjects {
             let of_name = match subject {
-                Subject::User { name, .. } => self.by_user.entry(name.clone()),
-                Subject::Group { name, .. } => self.by_group.entry(name.clone()),
+                RoleSubject::User { name, .. } => self.by_user.entry(name.clone()),
+                RoleSubject::Group { name, .. } => self.by_group.entry(name.clone()),
             };
             of_name.or_default().push(Arc::clone(&binding));
         }
@@ -203,8 +203,8 @@ impl Bindings {
         let Some(binding) = self.by_name.remove(name) else { return };
         for subject in &binding.subjects {
             let (map, name) = match subject {
-                Subject::User { name, .. } => (&mut self.by_user, name),
-                Subject::Group { name, .. } => (&mut self.by_group, name),
+                RoleSubject::User { name, .. } => (&mut self.by_user, name),
+                RoleSubject::Group { name, .. } => (&mut self.by_group, name),
             };
             if let Some(bindings) = map.get_mut(name) {
                 bindings.retain(|other| !Arc::ptr_eq(other, &binding));
@@ -239,30 +239,32 @@ impl Binding {
                 quoted(&role)
             ),
             role: if kind == "Role" { format!("{namespace}/{role}") } else { role },
-            subjects: subjects.filter_map(|subject| Subject::read(namespace, subject)).collect(),
+            subjects: subjects
+                .filter_map(|subject| RoleSubject::read(namespace, subject))
+                .collect(),
         }
     }
 
     /// The first subject that a user is, as reasons show it.
     fn subject(&self, user: &User) -> &str {
         let found = self.subjects.iter().find_map(|subject| match subject {
-            Subject::User { name, shown } if *name == user.name => Some(shown),
-            Subject::Group { name, shown } if user.is_in(name) => Some(shown),
+            RoleSubject::User { name, shown } if *name == user.name => Some(shown),
+            RoleSubject::Group { name, shown } if user.is_in(name) => Some(shown),
             _ => None,
         });
         found.map_or("", String::as_str)
     }
 }
 
-impl Subject {
+impl RoleSubject {
     /// Compat: a service account without a namespace is one of the binding's own.
-    fn read(namespace: &str, subject: &Value) -> Option<Subject> {
+    fn read(namespace: &str, subject: &Value) -> Option<RoleSubject> {
         let text = |field: &str| subject[field].as_str().unwrap_or_default();
         let (kind, name) = (text("kind"), text("name").to_owned());
         let shown = format!("{kind} {}", quoted(&name));
         match kind {
-            "User" => Some(Subject::User { name, shown }),
-            "Group" => Some(Subject::Group { name, shown }),
+            "User" => Some(RoleSubject::User { name, shown }),
+            "Group" => Some(RoleSubject::Group { name, shown }),
             "ServiceAccount" => {
                 let namespace = match text("namespace") {
                     "" if namespace.is_empty() => return None,
@@ -271,7 +273,7 @@ impl Subject {
                 };
                 let shown = format!("{kind} {}", quoted(&format!("{name}/{namespace}")));
                 let name = format!("{SERVICE_ACCOUNT}{namespace}:{name}");
-                Some(Subject::User { name, shown })
+                Some(RoleSubject::User { name, shown })
             }
             _ => None,
         }

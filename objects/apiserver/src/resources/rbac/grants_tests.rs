@@ -3,7 +3,7 @@
 use schema::Value;
 use serde_json::json;
 
-use super::grants::{Grants, Part};
+use super::grants::{Grants, RbacPart};
 use crate::access::action::{ActedOn, Action};
 use crate::access::user::User;
 
@@ -19,17 +19,17 @@ fn binding(kind: &str, role: &str, subjects: Value) -> Value {
 fn grants() -> Grants {
     let mut grants = Grants::default();
     let objects = [
-        (Part::ClusterRoles, "viewer", role("get", "pods")),
-        (Part::ClusterRoles, "secrets", role("get", "secrets")),
-        (Part::Roles, "a/editor", role("update", "pods")),
-        (Part::Roles, "b/editor", role("delete", "pods")),
+        (RbacPart::ClusterRoles, "viewer", role("get", "pods")),
+        (RbacPart::ClusterRoles, "secrets", role("get", "secrets")),
+        (RbacPart::Roles, "a/editor", role("update", "pods")),
+        (RbacPart::Roles, "b/editor", role("delete", "pods")),
         (
-            Part::ClusterBindings,
+            RbacPart::ClusterBindings,
             "viewers",
             binding("ClusterRole", "viewer", json!([{"kind": "Group", "name": "staff"}])),
         ),
         (
-            Part::Bindings,
+            RbacPart::Bindings,
             "a/editors",
             binding(
                 "Role",
@@ -38,12 +38,12 @@ fn grants() -> Grants {
             ),
         ),
         (
-            Part::Bindings,
+            RbacPart::Bindings,
             "a/secrets",
             binding("ClusterRole", "secrets", json!([{"kind": "User", "name": "ann"}])),
         ),
         (
-            Part::ClusterBindings,
+            RbacPart::ClusterBindings,
             "broken",
             binding("ClusterRole", "gone", json!([{"kind": "User", "name": "zoe"}])),
         ),
@@ -100,15 +100,15 @@ fn a_binding_gives_its_role_to_its_subjects_where_it_stands() {
 #[test]
 fn what_is_taken_back_counts_no_more() {
     let mut grants = grants();
-    grants.remove(Part::ClusterBindings, "viewers");
+    grants.remove(RbacPart::ClusterBindings, "viewers");
     assert_eq!(reason(&grants, "joe", "get", "pods", ""), "");
     let nobody = binding("Role", "editor", json!([]));
-    grants.put(Part::Bindings, "a/editors", &nobody);
+    grants.put(RbacPart::Bindings, "a/editors", &nobody);
     assert_eq!(reason(&grants, "ann", "update", "pods", "a"), "");
-    grants.clear(Part::ClusterRoles);
+    grants.clear(RbacPart::ClusterRoles);
     let gone = "RBAC: clusterrole.rbac.authorization.k8s.io \"secrets\" not found";
     assert_eq!(reason(&grants, "ann", "get", "secrets", "a"), gone);
-    grants.clear(Part::Bindings);
+    grants.clear(RbacPart::Bindings);
     assert_eq!(reason(&grants, "ann", "get", "secrets", "a"), "");
 }
 
@@ -116,7 +116,7 @@ fn what_is_taken_back_counts_no_more() {
 fn rules_are_listed_once_for_each_binding() {
     let mut grants = grants();
     let twice = json!([{"kind": "Group", "name": "staff"}, {"kind": "User", "name": "joe"}]);
-    grants.put(Part::ClusterBindings, "viewers", &binding("ClusterRole", "viewer", twice));
+    grants.put(RbacPart::ClusterBindings, "viewers", &binding("ClusterRole", "viewer", twice));
     assert_eq!(grants.rules(&user("joe"), "a").rules.len(), 1);
     assert_eq!(grants.rules(&user("ann"), "a").rules.len(), 2);
     assert_eq!(grants.rules(&user("ann"), "").rules.len(), 0);

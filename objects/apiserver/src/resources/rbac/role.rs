@@ -2,7 +2,7 @@
 
 use super::escalation::Roles;
 use crate::registry::kind::{GENERIC, Hooks, Kind};
-use crate::registry::rules::Rule;
+use crate::registry::rules::ResourceRule;
 use crate::status::FieldErrors;
 use crate::validation::at::At;
 use crate::validation::metadata::NameRule;
@@ -15,7 +15,7 @@ pub(crate) const KIND: Kind = Kind {
         update: |role, _, errors| rules(role, true, errors),
         ..GENERIC
     },
-    rule: Rule { create_on_update: true, ..Rule::BASE },
+    rule: ResourceRule { create_on_update: true, ..ResourceRule::BASE },
     behaviour: &Roles,
     ..Kind::of("rbac.authorization.k8s.io", "Role")
 };

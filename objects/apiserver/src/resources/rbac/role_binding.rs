@@ -6,7 +6,7 @@ use values::formats;
 
 use super::escalation::RoleBindings;
 use crate::registry::kind::{GENERIC, Hooks, Kind};
-use crate::registry::rules::Rule;
+use crate::registry::rules::ResourceRule;
 use crate::status::{BadValue, FieldErrors};
 use crate::tables::columns::{AGE, Column, NAME, Printer};
 use crate::tables::read::{items, text};
@@ -27,7 +27,7 @@ pub(crate) const KIND: Kind = Kind {
         },
         ..GENERIC
     },
-    rule: Rule { create_on_update: true, ..Rule::BASE },
+    rule: ResourceRule { create_on_update: true, ..ResourceRule::BASE },
     printer: COLUMNS,
     behaviour: &RoleBindings,
     ..Kind::of("rbac.authorization.k8s.io", "RoleBinding")

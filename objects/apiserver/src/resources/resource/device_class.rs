@@ -2,7 +2,7 @@
 
 use super::devices;
 use crate::registry::kind::{GENERIC, Hooks, Kind};
-use crate::registry::rules::{Generation, Rule};
+use crate::registry::rules::{Generation, ResourceRule};
 use crate::status::FieldErrors;
 use crate::tables::columns::{AGE, NAME, Printer};
 use crate::validation::at::At;
@@ -16,7 +16,11 @@ pub(crate) const KIND: Kind = Kind {
         update: |class, _, errors| self::class(&class.at("spec"), errors),
         ..GENERIC
     },
-    rule: Rule { generation: Generation::Content, returns_deleted: true, ..Rule::BASE },
+    rule: ResourceRule {
+        generation: Generation::Content,
+        returns_deleted: true,
+        ..ResourceRule::BASE
+    },
     printer: COLUMNS,
     ..Kind::of("resource.k8s.io", "DeviceClass")
 };

@@ -6,7 +6,7 @@ use values::formats;
 
 use super::devices;
 use crate::registry::kind::{Hooks, Kind, NAMED};
-use crate::registry::rules::{Generation, Rule, StatusMetadata};
+use crate::registry::rules::{Generation, ResourceRule, StatusMetadata};
 use crate::resources::core::volumes::driver_name;
 use crate::status::FieldErrors;
 use crate::tables::age::since;
@@ -27,10 +27,10 @@ pub(crate) const KIND: Kind = Kind {
         },
         ..NAMED
     },
-    rule: Rule {
+    rule: ResourceRule {
         generation: Generation::Spec,
         status_metadata: StatusMetadata::KeepAll,
-        ..Rule::BASE
+        ..ResourceRule::BASE
     },
     printer: COLUMNS,
     ..Kind::of("resource.k8s.io", "DeviceTaintRule")

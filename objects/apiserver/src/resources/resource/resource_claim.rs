@@ -5,7 +5,7 @@ use serde_json::json;
 
 use super::devices;
 use crate::registry::kind::{Hooks, Kind, NAMED};
-use crate::registry::rules::{Rule, StatusMetadata};
+use crate::registry::rules::{ResourceRule, StatusMetadata};
 use crate::status::FieldErrors;
 use crate::tables::columns::{AGE, Column, NAME, Printer};
 use crate::tables::read::{at, count, is_being_deleted};
@@ -24,7 +24,11 @@ pub(crate) const KIND: Kind = Kind {
         status: |new, _, errors| status(&new.at("status"), errors),
         ..NAMED
     },
-    rule: Rule { returns_deleted: true, status_metadata: StatusMetadata::KeepAll, ..Rule::BASE },
+    rule: ResourceRule {
+        returns_deleted: true,
+        status_metadata: StatusMetadata::KeepAll,
+        ..ResourceRule::BASE
+    },
     printer: COLUMNS,
     ..Kind::of("resource.k8s.io", "ResourceClaim")
 };

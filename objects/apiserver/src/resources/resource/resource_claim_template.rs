@@ -3,7 +3,7 @@
 use super::device_class::COLUMNS;
 use super::devices;
 use crate::registry::kind::{Hooks, Kind, NAMED};
-use crate::registry::rules::Rule;
+use crate::registry::rules::ResourceRule;
 use crate::validation::checks;
 use crate::validation::edit::with;
 
@@ -15,7 +15,7 @@ pub(crate) const KIND: Kind = Kind {
         update: |new, old, errors| checks::immutable(&new.at("spec"), &old.at("spec"), errors),
         ..NAMED
     },
-    rule: Rule { returns_deleted: true, ..Rule::BASE },
+    rule: ResourceRule { returns_deleted: true, ..ResourceRule::BASE },
     printer: COLUMNS,
     ..Kind::of("resource.k8s.io", "ResourceClaimTemplate")
 };

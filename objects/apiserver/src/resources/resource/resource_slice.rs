@@ -6,7 +6,7 @@ use values::formats;
 
 use super::devices;
 use crate::registry::kind::{Hooks, Kind, NAMED};
-use crate::registry::rules::{Generation, Rule};
+use crate::registry::rules::{Generation, ResourceRule};
 use crate::registry::selectable::{Fields, NAME_FIELD, scalars};
 use crate::resources::core::pod::scheduling::node_selector;
 use crate::resources::core::volumes::driver_name;
@@ -26,12 +26,12 @@ pub(crate) const KIND: Kind = Kind {
         update: change,
         ..NAMED
     },
-    rule: Rule {
+    rule: ResourceRule {
         generation: Generation::Spec,
         returns_deleted: true,
         fields: FIELDS,
         extract: Some(selectable_fields),
-        ..Rule::BASE
+        ..ResourceRule::BASE
     },
     printer: COLUMNS,
     ..Kind::of("resource.k8s.io", "ResourceSlice")

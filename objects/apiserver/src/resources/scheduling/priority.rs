@@ -8,7 +8,7 @@ use schema::Value;
 
 use crate::cache::{ListQuery, Selection};
 use crate::registry::refusals;
-use crate::registry::row::Resource;
+use crate::registry::served_resource::ServedResource;
 use crate::registry::serving::Registry;
 use crate::status::Status;
 
@@ -43,7 +43,7 @@ impl PodPriority {
 /// *Errors*: the class is not there, or the pod says something else.
 pub(crate) async fn fill(
     registry: &Registry,
-    row: &Resource,
+    row: &ServedResource,
     pod: &mut Value,
 ) -> Result<(), Status> {
     if !registry.runs_plugin(PLUGIN) {
@@ -105,7 +105,7 @@ pub(crate) fn keep(registry: &Registry, pod: &mut Value, old: &Value) {
 /// Refuses a second class for all pods that name none.
 pub(crate) async fn check_only_default(
     registry: &Registry,
-    row: &Resource,
+    row: &ServedResource,
     class: &Value,
 ) -> Result<(), Status> {
     if class[GLOBAL_DEFAULT] != true || !registry.runs_plugin(PLUGIN) {

@@ -7,7 +7,7 @@ use serde_json::json;
 use super::priority::check_only_default;
 use crate::registry::kind::{GENERIC, Hooks, Kind};
 use crate::registry::request::{RequestContext, Target};
-use crate::registry::rules::{Generation, Rule};
+use crate::registry::rules::{Generation, ResourceRule};
 use crate::registry::selectable::{Fields, scalars};
 use crate::registry::{Behaviour, Registry};
 use crate::status::{FieldErrors, Status};
@@ -33,7 +33,11 @@ pub(crate) const KIND: Kind = Kind {
         },
         ..GENERIC
     },
-    rule: Rule { generation: Generation::First, extract: Some(selectable_fields), ..Rule::BASE },
+    rule: ResourceRule {
+        generation: Generation::First,
+        extract: Some(selectable_fields),
+        ..ResourceRule::BASE
+    },
     printer: COLUMNS,
     behaviour: &PriorityClasses,
     ..Kind::of("scheduling.k8s.io", "PriorityClass")

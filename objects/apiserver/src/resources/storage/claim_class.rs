@@ -17,10 +17,10 @@ const CLASSES: (&str, &str, &str) = ("storage.k8s.io", "v1", "storageclasses");
 const CLASS: &str = "volume.beta.kubernetes.io/storage-class";
 
 /// What claims do that needs their classes.
-pub(crate) struct Claims;
+pub(crate) struct ClaimClasses;
 
 #[async_trait]
-impl Behaviour for Claims {
+impl Behaviour for ClaimClasses {
     async fn admit(
         &self,
         registry: &Registry,

@@ -6,7 +6,7 @@ use schema::Value;
 use serde_json::json;
 
 use crate::registry::kind::{GENERIC, Hooks, Kind};
-use crate::registry::rules::{Generation, Rule};
+use crate::registry::rules::{Generation, ResourceRule};
 use crate::status::FieldErrors;
 use crate::tables::columns::{AGE, Column, NAME, Printer};
 use crate::tables::read::{at, boolean_or, items, text, texts};
@@ -35,11 +35,11 @@ pub(crate) const KIND: Kind = Kind {
         },
         ..GENERIC
     },
-    rule: Rule {
+    rule: ResourceRule {
         generation: Generation::SpecFromNone,
         unconditional_update: false,
         returns_deleted: true,
-        ..Rule::BASE
+        ..ResourceRule::BASE
     },
     printer: COLUMNS,
     ..Kind::of("storage.k8s.io", "CSIDriver")

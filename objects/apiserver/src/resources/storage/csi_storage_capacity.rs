@@ -3,7 +3,7 @@
 use values::formats;
 
 use crate::registry::kind::{GENERIC, Hooks, Kind};
-use crate::registry::rules::Rule;
+use crate::registry::rules::ResourceRule;
 use crate::resources::core::amounts;
 use crate::status::FieldErrors;
 use crate::validation::at::At;
@@ -23,7 +23,7 @@ pub(crate) const KIND: Kind = Kind {
         },
         ..GENERIC
     },
-    rule: Rule { unconditional_update: false, ..Rule::BASE },
+    rule: ResourceRule { unconditional_update: false, ..ResourceRule::BASE },
     ..Kind::of("storage.k8s.io", "CSIStorageCapacity")
 };
 

@@ -6,7 +6,7 @@ use serde_json::json;
 use values::formats;
 
 use crate::registry::kind::{GENERIC, Hooks, Kind};
-use crate::registry::rules::Rule;
+use crate::registry::rules::ResourceRule;
 use crate::resources::default_class;
 use crate::status::FieldErrors;
 use crate::tables::columns::{AGE, Column, NAME, Printer};
@@ -37,7 +37,7 @@ pub(crate) const KIND: Kind = Kind {
         },
         ..GENERIC
     },
-    rule: Rule { returns_deleted: true, ..Rule::BASE },
+    rule: ResourceRule { returns_deleted: true, ..ResourceRule::BASE },
     printer: COLUMNS,
     ..Kind::of("storage.k8s.io", "StorageClass")
 };
@@ -82,12 +82,12 @@ fn parameters(map: &At, errors: &mut FieldErrors) {
 }
 
 /// What a term asks for: values by key.
-type Asked<'v> = BTreeMap<&'v str, BTreeSet<&'v str>>;
+type TermValues<'v> = BTreeMap<&'v str, BTreeSet<&'v str>>;
 
 /// Where volumes may be: no term asks for what another one does.
 fn topologies(terms: &At, errors: &mut FieldErrors) {
     // Compat: a term that asks for nothing counts as one that was there before.
-    let mut seen = vec![Asked::new()];
+    let mut seen = vec![TermValues::new()];
     for term in terms.items() {
         let asked = term_of(&term, errors);
         if seen.contains(&asked) {
@@ -98,8 +98,8 @@ fn topologies(terms: &At, errors: &mut FieldErrors) {
     }
 }
 
-fn term_of<'v>(term: &At<'_, 'v>, errors: &mut FieldErrors) -> Asked<'v> {
-    let mut asked = Asked::new();
+fn term_of<'v>(term: &At<'_, 'v>, errors: &mut FieldErrors) -> TermValues<'v> {
+    let mut asked = TermValues::new();
     for expression in term.at("matchLabelExpressions").items() {
         let (key, values) = (expression.at("key"), expression.at("values"));
         checks::required(&values, errors);

@@ -4,7 +4,7 @@ use serde_json::json;
 use values::formats;
 
 use crate::registry::kind::{GENERIC, Hooks, Kind};
-use crate::registry::rules::{Rule, StatusMetadata};
+use crate::registry::rules::{ResourceRule, StatusMetadata};
 use crate::status::FieldErrors;
 use crate::tables::columns::{AGE, Column, NAME, Printer};
 use crate::tables::read::{boolean_or, text};
@@ -23,11 +23,11 @@ pub(crate) const KIND: Kind = Kind {
         },
         ..GENERIC
     },
-    rule: Rule {
+    rule: ResourceRule {
         unconditional_update: false,
         returns_deleted: true,
         status_metadata: StatusMetadata::KeepAll,
-        ..Rule::BASE
+        ..ResourceRule::BASE
     },
     printer: COLUMNS,
     ..Kind::of("storage.k8s.io", "VolumeAttachment")

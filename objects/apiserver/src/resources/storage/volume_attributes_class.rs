@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use crate::registry::kind::{GENERIC, Hooks, Kind, OwnAdmission};
-use crate::registry::rules::Rule;
+use crate::registry::rules::ResourceRule;
 use crate::tables::columns::{AGE, Column, NAME, Printer};
 use crate::tables::read::text;
 use crate::validation::checks;
@@ -34,7 +34,7 @@ pub(crate) const KIND: Kind = Kind {
         },
         ..GENERIC
     },
-    rule: Rule { returns_deleted: true, ..Rule::BASE },
+    rule: ResourceRule { returns_deleted: true, ..ResourceRule::BASE },
     printer: COLUMNS,
     ..Kind::of("storage.k8s.io", "VolumeAttributesClass")
 };

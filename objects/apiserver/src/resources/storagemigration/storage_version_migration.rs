@@ -4,7 +4,7 @@ use serde_json::json;
 use values::formats::{self, Format};
 
 use crate::registry::kind::{Hooks, Kind, NAMED};
-use crate::registry::rules::{Rule, StatusMetadata};
+use crate::registry::rules::{ResourceRule, StatusMetadata};
 use crate::status::FieldErrors;
 use crate::tables::columns::{Column, NAME, Printer};
 use crate::tables::read::{at, items, text};
@@ -14,10 +14,10 @@ use crate::validation::checks;
 /// What the server knows of StorageVersionMigration.
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks { create: migration, update: change, status: change_status, ..NAMED },
-    rule: Rule {
+    rule: ResourceRule {
         unconditional_update: false,
         status_metadata: StatusMetadata::KeepAll,
-        ..Rule::BASE
+        ..ResourceRule::BASE
     },
     printer: COLUMNS,
     ..Kind::of("storagemigration.k8s.io", "StorageVersionMigration")

@@ -11,7 +11,7 @@ use schema::Value;
 use serde_json::json;
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 
-use super::Assumed;
+use super::ClusterAssumptions;
 use crate::registry::Registry;
 use crate::registry::system_objects::{SystemObjects, SystemWrite};
 use crate::status::Status;
@@ -20,7 +20,10 @@ const NAMESPACE: &str = "kube-system";
 const NAME: &str = "extension-apiserver-authentication";
 
 /// *Errors*: it could not be written.
-pub(super) async fn publish(registry: &Registry, assumed: &Assumed) -> Result<(), Status> {
+pub(super) async fn publish(
+    registry: &Registry,
+    assumed: &ClusterAssumptions,
+) -> Result<(), Status> {
     let Some(objects) = SystemObjects::of(registry, "", "configmaps") else { return Ok(()) };
     let old = objects.cached(Some(NAMESPACE), NAME);
     let empty = || json!({"metadata": {"name": NAME, "namespace": NAMESPACE}});

@@ -13,10 +13,10 @@ use std::time::Duration;
 use schema::{Value, typed};
 use serde_json::json;
 
-use super::{Wanted, context};
+use super::{BootstrapObject, context};
 use crate::registry::{CreateOptions, GetOptions, Input, Registry, Target, UpdateOptions};
 use crate::status::{Reason, Status};
-use crate::storage::{Page, Revision};
+use crate::storage::{PageRequest, Revision};
 
 const KEYS: &str = "/masterleases/";
 /// How long a server counts as alive after it said so.
@@ -54,7 +54,7 @@ fn failed(error: crate::storage::StorageError) -> Status {
 }
 
 async fn lead(registry: &Registry, port: u16) -> Result<(), Status> {
-    let page = Page { prefix: KEYS, start: None, limit: 0, revision: Revision::NONE };
+    let page = PageRequest { prefix: KEYS, start: None, limit: 0, revision: Revision::NONE };
     let living = registry.storage().page(page).await.map_err(failed)?;
     // In the order of their keys, which is that of kube-apiserver.
     let ips: Vec<&str> = living.items.iter().filter_map(|it| it.key.strip_prefix(KEYS)).collect();
@@ -64,7 +64,7 @@ async fn lead(registry: &Registry, port: u16) -> Result<(), Status> {
     Ok(())
 }
 
-fn endpoints(ips: &[&str], port: u16) -> [Wanted; 2] {
+fn endpoints(ips: &[&str], port: u16) -> [BootstrapObject; 2] {
     let ports = json!([{"name": "https", "port": port, "protocol": "TCP"}]);
     let ready = |ip: &&str| json!({"addresses": [ip], "conditions": {"ready": true}});
     let mut slice = json!({
@@ -96,13 +96,13 @@ fn endpoints(ips: &[&str], port: u16) -> [Wanted; 2] {
         slice["ports"] = Value::Null;
     }
     [
-        Wanted { group: "", plural: "endpoints", object: endpoints },
-        Wanted { group: "discovery.k8s.io", plural: "endpointslices", object: slice },
+        BootstrapObject { group: "", plural: "endpoints", object: endpoints },
+        BootstrapObject { group: "discovery.k8s.io", plural: "endpointslices", object: slice },
     ]
 }
 
 /// Creates the object, or gives the one that is there the parts that are wanted.
-async fn write(registry: &Registry, wanted: Wanted) -> Result<(), Status> {
+async fn write(registry: &Registry, wanted: BootstrapObject) -> Result<(), Status> {
     let Some(resource) = registry.resource(wanted.group, "v1", wanted.plural) else {
         return Ok(());
     };

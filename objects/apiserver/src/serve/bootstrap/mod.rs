@@ -19,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 use crate::access::front_proxy::RequestHeaders;
 use crate::access::user::{MASTERS, User};
 use crate::registry::{CreateOptions, GetOptions, Input, Registry, RequestContext, Target};
-use crate::rest::Step;
+use crate::rest::StartupStep;
 use crate::status::{Reason, Status};
 
 /// How often it is looked whether everything is there, once it was; and before.
@@ -32,7 +32,7 @@ const WITHDRAW: Duration = Duration::from_secs(2);
 
 /// What is assumed of the cluster's network and certificates.
 #[derive(Debug, Clone)]
-pub(crate) struct Assumed {
+pub(crate) struct ClusterAssumptions {
     pub(crate) service_cidr: String,
     /// The first address of the range: that of the service `kubernetes`.
     pub(crate) service_ip: String,
@@ -48,8 +48,8 @@ pub(crate) struct Assumed {
 /// Sees to it until the shutdown. The step is done when everything was there once.
 pub(crate) async fn keep(
     registry: Arc<Registry>,
-    assumed: Assumed,
-    step: Arc<Step>,
+    assumed: ClusterAssumptions,
+    step: Arc<StartupStep>,
     shutdown: CancellationToken,
 ) {
     let ensure = async {
@@ -78,7 +78,7 @@ pub(crate) async fn keep(
     }
 }
 
-async fn ensure(registry: &Registry, assumed: &Assumed) -> Result<(), Status> {
+async fn ensure(registry: &Registry, assumed: &ClusterAssumptions) -> Result<(), Status> {
     // Order: everything else lives in a namespace.
     let namespaces = namespaces().into_iter().map(|object| one(registry, object));
     futures::future::try_join_all(namespaces).await?;
@@ -92,14 +92,14 @@ async fn ensure(registry: &Registry, assumed: &Assumed) -> Result<(), Status> {
     }
 }
 
-struct Wanted {
+struct BootstrapObject {
     group: &'static str,
     plural: &'static str,
     object: Value,
 }
 
-async fn one(registry: &Registry, wanted: Wanted) -> Result<(), Status> {
-    let Wanted { group, plural, object } = wanted;
+async fn one(registry: &Registry, wanted: BootstrapObject) -> Result<(), Status> {
+    let BootstrapObject { group, plural, object } = wanted;
     let resource = registry.resource(group, "v1", plural);
     let Some(resource) = resource else { return Ok(()) };
     let text = |name: &str| {
@@ -140,9 +140,9 @@ fn context() -> RequestContext {
     }
 }
 
-fn namespaces() -> Vec<Wanted> {
+fn namespaces() -> Vec<BootstrapObject> {
     let names = ["kube-system", "kube-public", "kube-node-lease", "default"];
-    let namespace = |name: &str| Wanted {
+    let namespace = |name: &str| BootstrapObject {
         group: "",
         plural: "namespaces",
         object: json!({
@@ -155,7 +155,7 @@ fn namespaces() -> Vec<Wanted> {
 }
 
 /// Since which day the use of token Secrets is noted: their cleaner waits a whole period from then.
-fn token_tracking(registry: &Registry) -> Wanted {
+fn token_tracking(registry: &Registry) -> BootstrapObject {
     let name = "kube-apiserver-legacy-service-account-token-tracking";
     let object = json!({
         "apiVersion": "v1",
@@ -163,12 +163,12 @@ fn token_tracking(registry: &Registry) -> Wanted {
         "metadata": {"name": name, "namespace": "kube-system"},
         "data": {"since": registry.seams().now_text().split('T').next()},
     });
-    Wanted { group: "", plural: "configmaps", object }
+    BootstrapObject { group: "", plural: "configmaps", object }
 }
 
-fn objects(assumed: &Assumed) -> Vec<Wanted> {
+fn objects(assumed: &ClusterAssumptions) -> Vec<BootstrapObject> {
     vec![
-        Wanted {
+        BootstrapObject {
             group: "networking.k8s.io",
             plural: "servicecidrs",
             object: json!({
@@ -178,7 +178,7 @@ fn objects(assumed: &Assumed) -> Vec<Wanted> {
                 "spec": {"cidrs": [assumed.service_cidr]},
             }),
         },
-        Wanted { group: "", plural: "services", object: service(assumed) },
+        BootstrapObject { group: "", plural: "services", object: service(assumed) },
         priority_class(
             "system-node-critical",
             2_000_001_000,
@@ -193,7 +193,7 @@ fn objects(assumed: &Assumed) -> Vec<Wanted> {
     ]
 }
 
-fn service(assumed: &Assumed) -> Value {
+fn service(assumed: &ClusterAssumptions) -> Value {
     json!({
         "apiVersion": "v1",
         "kind": "Service",
@@ -214,8 +214,8 @@ fn service(assumed: &Assumed) -> Value {
     })
 }
 
-fn priority_class(name: &str, value: u32, description: &str) -> Wanted {
-    Wanted {
+fn priority_class(name: &str, value: u32, description: &str) -> BootstrapObject {
+    BootstrapObject {
         group: "scheduling.k8s.io",
         plural: "priorityclasses",
         object: json!({

@@ -13,11 +13,11 @@
 use std::sync::Arc;
 
 use super::{SOON, context};
-use crate::access::rule::{self, Rule};
+use crate::access::rule::{self, PolicyRule};
 use crate::registry::{
     CreateOptions, DeleteOptions, GetOptions, Input, Preconditions, Registry, Target, UpdateOptions,
 };
-use crate::rest::Step;
+use crate::rest::StartupStep;
 use crate::status::{Reason, Status};
 use schema::{Value, roles, typed};
 use serde_json::json;
@@ -32,7 +32,7 @@ const AUTO_UPDATE: &str = "rbac.authorization.kubernetes.io/autoupdate";
 
 /// What has to be done with an object that is there.
 #[derive(Debug, PartialEq)]
-enum Change {
+enum RoleChange {
     Nothing,
     /// It is written so.
     Update(Value),
@@ -41,7 +41,7 @@ enum Change {
 }
 
 /// Tries until all are as they should be. The step is done then.
-pub(in crate::serve) async fn reconcile(registry: Arc<Registry>, step: Arc<Step>) {
+pub(in crate::serve) async fn reconcile(registry: Arc<Registry>, step: Arc<StartupStep>) {
     loop {
         let own = OWN_ACCOUNTS.map(|(name, account, role)| binding(name, account, role));
         let objects = roles::builtin().into_iter().chain(own).map(|object| one(&registry, object));
@@ -92,12 +92,12 @@ async fn one(registry: &Registry, wanted: Value) -> Result<(), Status> {
     };
     let change = if there.is_null() { None } else { Some(change(&there, &wanted)) };
     match change {
-        Some(Change::Nothing) => return Ok(()),
-        Some(Change::Update(value)) => {
+        Some(RoleChange::Nothing) => return Ok(()),
+        Some(RoleChange::Update(value)) => {
             let (context, options) = (context(), UpdateOptions::default());
             return registry.update(&context, &target, input(value)?, &options).await.map(drop);
         }
-        Some(Change::Replace) => {
+        Some(RoleChange::Replace) => {
             let uid = there["metadata"]["uid"].as_str().map(str::to_owned);
             let preconditions = Preconditions { uid, ..Preconditions::default() };
             let options = DeleteOptions { preconditions, ..DeleteOptions::default() };
@@ -109,26 +109,26 @@ async fn one(registry: &Registry, wanted: Value) -> Result<(), Status> {
     registry.create(&context(), &all, input(wanted)?, &CreateOptions::default()).await.map(drop)
 }
 
-fn change(there: &Value, wanted: &Value) -> Change {
+fn change(there: &Value, wanted: &Value) -> RoleChange {
     if there["metadata"]["annotations"][AUTO_UPDATE] == "false" {
-        return Change::Nothing;
+        return RoleChange::Nothing;
     }
     if there["roleRef"] != wanted["roleRef"] {
-        return Change::Replace;
+        return RoleChange::Replace;
     }
     let mut new = there.clone();
     for field in ["annotations", "labels"] {
         add_members(&mut new["metadata"], field, &wanted["metadata"][field]);
     }
     if wanted["roleRef"].is_null() {
-        let missing = rule::missing(&Rule::all_of(there), &Rule::all_of(wanted));
-        add_items(&mut new, "rules", missing.iter().map(Rule::to_value));
+        let missing = rule::missing(&PolicyRule::all_of(there), &PolicyRule::all_of(wanted));
+        add_items(&mut new, "rules", missing.iter().map(PolicyRule::to_value));
         add_selectors(&mut new, wanted);
     } else {
         let subjects = wanted["subjects"].as_array().into_iter().flatten().cloned();
         add_items(&mut new, "subjects", subjects);
     }
-    if new == *there { Change::Nothing } else { Change::Update(new) }
+    if new == *there { RoleChange::Nothing } else { RoleChange::Update(new) }
 }
 
 /// A role gathers others if it is meant to, and by the selectors meant at least.
@@ -178,14 +178,14 @@ mod tests {
     #[test]
     fn a_role_gets_what_it_lacks_and_keeps_what_was_added() {
         let wanted = role(json!([rule(&["get", "list"])]), "true");
-        assert_eq!(change(&wanted, &wanted), Change::Nothing);
+        assert_eq!(change(&wanted, &wanted), RoleChange::Nothing);
         let more = role(json!([rule(&["*"])]), "true");
-        assert_eq!(change(&more, &wanted), Change::Nothing);
+        assert_eq!(change(&more, &wanted), RoleChange::Nothing);
         let less = role(json!([rule(&["get", "delete"])]), "true");
         let mended = role(json!([rule(&["get", "delete"]), rule(&["list"])]), "true");
-        assert_eq!(change(&less, &wanted), Change::Update(mended));
+        assert_eq!(change(&less, &wanted), RoleChange::Update(mended));
         let own = role(json!([]), "false");
-        assert_eq!(change(&own, &wanted), Change::Nothing);
+        assert_eq!(change(&own, &wanted), RoleChange::Nothing);
     }
 
     #[test]
@@ -198,13 +198,13 @@ mod tests {
             role
         };
         let plain = role(Value::Null, "true");
-        assert_eq!(change(&gathers(&["a"]), &gathers(&["a"])), Change::Nothing);
+        assert_eq!(change(&gathers(&["a"]), &gathers(&["a"])), RoleChange::Nothing);
         assert_eq!(
             change(&gathers(&["b"]), &gathers(&["a"])),
-            Change::Update(gathers(&["b", "a"]))
+            RoleChange::Update(gathers(&["b", "a"]))
         );
-        assert_eq!(change(&gathers(&["a"]), &plain), Change::Update(plain.clone()));
-        assert_eq!(change(&plain, &gathers(&["a"])), Change::Update(gathers(&["a"])));
+        assert_eq!(change(&gathers(&["a"]), &plain), RoleChange::Update(plain.clone()));
+        assert_eq!(change(&plain, &gathers(&["a"])), RoleChange::Update(gathers(&["a"])));
     }
 
     #[test]
@@ -215,7 +215,7 @@ mod tests {
         };
         let wanted = binding("x", &["ann"]);
         let mended = binding("x", &["joe", "ann"]);
-        assert_eq!(change(&binding("x", &["joe"]), &wanted), Change::Update(mended));
-        assert_eq!(change(&binding("y", &["ann"]), &wanted), Change::Replace);
+        assert_eq!(change(&binding("x", &["joe"]), &wanted), RoleChange::Update(mended));
+        assert_eq!(change(&binding("y", &["ann"]), &wanted), RoleChange::Replace);
     }
 }

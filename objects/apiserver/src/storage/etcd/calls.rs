@@ -21,8 +21,8 @@ use services::etcdserverpb::lease_client::LeaseClient;
 use tokio::time::Instant;
 use tonic::{Code, Response, Status};
 
-use super::endpoints::{Endpoints, GrpcService, Picked};
-use crate::storage::{Outcome, Revision, StorageError};
+use super::endpoints::{Endpoints, GrpcService, PickedEndpoint};
+use crate::storage::{Revision, StorageError, WriteCertainty};
 
 /// The pause before another try, once all endpoints were tried.
 const PAUSE: Duration = Duration::from_millis(50);
@@ -32,11 +32,11 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(5);
 const ANSWER_BYTES_MAX: usize = 1 << 30;
 
 /// An answer on its way.
-type Sent<T> = BoxFuture<'static, Result<Response<T>, Status>>;
+type PendingAnswer<T> = BoxFuture<'static, Result<Response<T>, Status>>;
 
 /// What may be done about a call that failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Nature {
+enum RetryClass {
     /// It changes nothing.
     Read,
     /// It does.
@@ -56,28 +56,29 @@ impl Calls {
     }
 
     pub(super) async fn range(&self, request: RangeRequest) -> Result<RangeResponse, StorageError> {
-        let send = move |service| -> Sent<_> {
+        let send = move |service| -> PendingAnswer<_> {
             let request = request.clone();
             async move { kv(service).range(request).await }.boxed()
         };
-        self.call(Nature::Read, send).await
+        self.call(RetryClass::Read, send).await
     }
 
     pub(super) async fn txn(&self, request: TxnRequest) -> Result<TxnResponse, StorageError> {
-        let send = move |service| -> Sent<_> {
+        let send = move |service| -> PendingAnswer<_> {
             let request = request.clone();
             async move { kv(service).txn(request).await }.boxed()
         };
-        self.call(Nature::Write, send).await
+        self.call(RetryClass::Write, send).await
     }
 
     pub(super) async fn compact(
         &self,
         request: CompactionRequest,
     ) -> Result<CompactionResponse, StorageError> {
-        let send =
-            move |service| -> Sent<_> { async move { kv(service).compact(request).await }.boxed() };
-        self.call(Nature::Write, send).await
+        let send = move |service| -> PendingAnswer<_> {
+            async move { kv(service).compact(request).await }.boxed()
+        };
+        self.call(RetryClass::Write, send).await
     }
 
     /// Granting is repeated like a read: a lease too many expires by itself.
@@ -85,18 +86,18 @@ impl Calls {
         &self,
         request: LeaseGrantRequest,
     ) -> Result<LeaseGrantResponse, StorageError> {
-        let send = move |service| -> Sent<_> {
+        let send = move |service| -> PendingAnswer<_> {
             async move { LeaseClient::new(service).lease_grant(request).await }.boxed()
         };
-        self.call(Nature::Read, send).await
+        self.call(RetryClass::Read, send).await
     }
 
     /// The endpoint to open a watch on, and the time it may take.
-    pub(super) fn pick(&self) -> (Picked, Duration) {
+    pub(super) fn pick(&self) -> (PickedEndpoint, Duration) {
         (self.endpoints.pick(), self.deadline)
     }
 
-    pub(super) fn failed(&self, picked: &Picked) {
+    pub(super) fn failed(&self, picked: &PickedEndpoint) {
         self.endpoints.failed(picked);
     }
 
@@ -111,8 +112,8 @@ impl Calls {
 
     async fn call<T>(
         &self,
-        nature: Nature,
-        send: impl Fn(GrpcService) -> Sent<T> + Send,
+        nature: RetryClass,
+        send: impl Fn(GrpcService) -> PendingAnswer<T> + Send,
     ) -> Result<T, StorageError> {
         let end = Instant::now() + self.deadline;
         let mut tries = 0;
@@ -149,20 +150,20 @@ fn kv(service: GrpcService) -> KvClient<GrpcService> {
     KvClient::new(service).max_decoding_message_size(ANSWER_BYTES_MAX)
 }
 
-fn timed_out(nature: Nature) -> StorageError {
+fn timed_out(nature: RetryClass) -> StorageError {
     let outcome = match nature {
-        Nature::Read => Outcome::NotApplied,
-        Nature::Write => Outcome::Unknown,
+        RetryClass::Read => WriteCertainty::NotApplied,
+        RetryClass::Write => WriteCertainty::Unknown,
     };
     StorageError::Unavailable { reason: "no answer in time".to_owned(), outcome }
 }
 
 /// What a watch's or a read's status means.
 pub(super) fn read_error(status: &Status) -> StorageError {
-    error(status, Nature::Read)
+    error(status, RetryClass::Read)
 }
 
-fn error(status: &Status, nature: Nature) -> StorageError {
+fn error(status: &Status, nature: RetryClass) -> StorageError {
     let reason = status.message().to_owned();
     match EtcdError::from_message(status.message()) {
         Some(EtcdError::Compacted) => return StorageError::Compacted { compacted: Revision::NONE },
@@ -173,9 +174,9 @@ fn error(status: &Status, nature: Nature) -> StorageError {
         _ => {}
     }
     let outcome = match nature {
-        Nature::Read => Outcome::NotApplied,
-        Nature::Write if was_not_sent(status) => Outcome::NotApplied,
-        Nature::Write => Outcome::Unknown,
+        RetryClass::Read => WriteCertainty::NotApplied,
+        RetryClass::Write if was_not_sent(status) => WriteCertainty::NotApplied,
+        RetryClass::Write => WriteCertainty::Unknown,
     };
     match status.code() {
         // grpc-go refuses a message above its limit with this code.
@@ -216,7 +217,7 @@ mod tests {
     #[test]
     fn errors_of_the_store_say_what_can_be_done() {
         let etcd = |error: EtcdError| Status::new(Code::from(error.code() as i32), error.message());
-        let unknown = |status: Status| error(&status, Nature::Write);
+        let unknown = |status: Status| error(&status, RetryClass::Write);
         assert!(matches!(unknown(etcd(EtcdError::Compacted)), StorageError::Compacted { .. }));
         assert_eq!(unknown(etcd(EtcdError::NoSpace)), StorageError::NoSpace);
         assert!(matches!(unknown(etcd(EtcdError::RequestTooLarge)), StorageError::TooLarge { .. }));
@@ -227,10 +228,10 @@ mod tests {
     #[test]
     fn a_write_whose_connection_broke_is_never_called_safe_to_repeat() {
         let broken = Status::unavailable("connection reset");
-        assert!(!error(&broken, Nature::Write).may_retry());
-        assert!(error(&broken, Nature::Read).may_retry());
+        assert!(!error(&broken, RetryClass::Write).may_retry());
+        assert!(error(&broken, RetryClass::Read).may_retry());
         let mut refused = Status::unavailable("transport error");
         refused.set_source(std::sync::Arc::new(tonic::ConnectError("refused".into())));
-        assert!(error(&refused, Nature::Write).may_retry());
+        assert!(error(&refused, RetryClass::Write).may_retry());
     }
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures::FutureExt as _;
 use http::{Request, Response, Uri};
 use hyper_util::rt::TokioIo;
-use services::gathered::Gathered;
+use services::gathered::GatheredWrites;
 use tonic::body::Body;
 use tonic::transport::{Channel, Endpoint};
 use tower::ServiceExt as _;
@@ -49,7 +49,7 @@ pub(super) struct Endpoints {
 }
 
 /// One endpoint, picked for one call.
-pub(super) struct Picked {
+pub(super) struct PickedEndpoint {
     pub(super) service: GrpcService,
     index: usize,
 }
@@ -77,13 +77,13 @@ impl Endpoints {
         self.all.len()
     }
 
-    pub(super) fn pick(&self) -> Picked {
+    pub(super) fn pick(&self) -> PickedEndpoint {
         let index = self.preferred.load(Ordering::Relaxed) % self.all.len();
-        Picked { service: self.all[index].clone(), index }
+        PickedEndpoint { service: self.all[index].clone(), index }
     }
 
     /// Prefers the next one, unless somebody else has already moved on from this one.
-    pub(super) fn failed(&self, picked: &Picked) {
+    pub(super) fn failed(&self, picked: &PickedEndpoint) {
         let next = (picked.index + 1) % self.all.len();
         let relaxed = Ordering::Relaxed;
         let _ = self.preferred.compare_exchange(picked.index, next, relaxed, relaxed);
@@ -102,7 +102,7 @@ fn connect(text: &str, tls: &EtcdTls) -> Result<GrpcService, StorageError> {
     }
     let connector = tower::service_fn(move |uri: Uri| {
         let dialling = dialer.clone().dial(uri).boxed();
-        async move { dialling.await.map(Gathered::requests).map(TokioIo::new) }
+        async move { dialling.await.map(GatheredWrites::requests).map(TokioIo::new) }
     });
     let channel: Channel = Endpoint::from(uri)
         .http2_keep_alive_interval(KEEPALIVE_INTERVAL)

@@ -23,18 +23,18 @@ const SHARED_OBJECTS_MAX: u32 = 1000;
 
 /// The leases in use, by the time to live that was asked for.
 #[derive(Default)]
-pub(super) struct Leases {
-    granted: Mutex<HashMap<u64, Lease>>,
+pub(super) struct LeasePool {
+    granted: Mutex<HashMap<u64, SharedLease>>,
 }
 
-struct Lease {
+struct SharedLease {
     id: i64,
     /// Until when further objects may be put on it.
     shared_until: Instant,
     objects: u32,
 }
 
-impl Leases {
+impl LeasePool {
     /// A lease that lasts for `ttl` from now.
     ///
     /// One caller grants and the others wait for it, or a burst of events would grant a lease each.
@@ -54,7 +54,7 @@ impl Leases {
         let answer = calls.grant(LeaseGrantRequest { ttl, id: 0 }).await?;
         // Counted from before the grant: the store's time began later.
         let shared_until = now + Duration::from_secs(shared);
-        granted.insert(seconds, Lease { id: answer.id, shared_until, objects: 1 });
+        granted.insert(seconds, SharedLease { id: answer.id, shared_until, objects: 1 });
         Ok(answer.id)
     }
 

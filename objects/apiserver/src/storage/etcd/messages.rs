@@ -11,20 +11,21 @@ use proto::etcdserverpb::{
 use proto::mvccpb::{Event, KeyValue, event::EventType};
 
 use crate::storage::{
-    Change, ChangeKind, CompactionRound, Page, PageAnswer, Revision, Stored, Written,
+    ChangeKind, CompactionRound, KeyChange, PageAnswer, PageRequest, Revision, StoredValue,
+    WriteOutcome,
 };
 
 /// Puts keys under the prefix, and takes it away.
 #[derive(Debug, Clone)]
-pub(super) struct Keys {
+pub(super) struct KeyPrefix {
     prefix: String,
 }
 
-impl Keys {
+impl KeyPrefix {
     /// Compat: kube-apiserver reads its prefix as a path: `registry/` is `/registry`.
     pub(super) fn new(prefix: &str) -> Self {
         let path = prefix.trim_matches('/');
-        Keys { prefix: if path.is_empty() { String::new() } else { format!("/{path}") } }
+        KeyPrefix { prefix: if path.is_empty() { String::new() } else { format!("/{path}") } }
     }
 
     pub(super) fn full(&self, key: &str) -> Bytes {
@@ -45,7 +46,7 @@ impl Keys {
         RangeRequest { count_only: true, ..self.get("/") }
     }
 
-    pub(super) fn range(&self, page: Page<'_>) -> RangeRequest {
+    pub(super) fn range(&self, page: PageRequest<'_>) -> RangeRequest {
         let start = page.start.unwrap_or(page.prefix).max(page.prefix);
         RangeRequest {
             key: self.full(start),
@@ -104,8 +105,8 @@ impl Keys {
         }
     }
 
-    fn stored(&self, kv: KeyValue) -> Stored {
-        Stored {
+    fn stored(&self, kv: KeyValue) -> StoredValue {
+        StoredValue {
             key: self.relative(&kv.key),
             value: kv.value,
             revision: Revision::of(kv.mod_revision),
@@ -113,16 +114,16 @@ impl Keys {
         }
     }
 
-    pub(super) fn written(&self, answer: TxnResponse) -> Written {
+    pub(super) fn written(&self, answer: TxnResponse) -> WriteOutcome {
         let revision = Revision::of(answer.header.as_ref().map_or(0, |header| header.revision));
         if answer.succeeded {
-            return Written::Done { revision };
+            return WriteOutcome::Done { revision };
         }
         let current = only_range(answer).and_then(|range| range.kvs.into_iter().next());
-        Written::Changed { current: current.map(|kv| self.stored(kv)), revision }
+        WriteOutcome::Changed { current: current.map(|kv| self.stored(kv)), revision }
     }
 
-    pub(super) fn change(&self, event: Event) -> Option<Change> {
+    pub(super) fn change(&self, event: Event) -> Option<KeyChange> {
         let deleted = event.r#type() == EventType::Delete;
         let kv = event.kv?;
         let kind = match (deleted, kv.create_revision == kv.mod_revision) {
@@ -130,7 +131,7 @@ impl Keys {
             (false, true) => ChangeKind::Created,
             (false, false) => ChangeKind::Replaced,
         };
-        Some(Change {
+        Some(KeyChange {
             kind,
             key: self.relative(&kv.key),
             revision: Revision::of(kv.mod_revision),

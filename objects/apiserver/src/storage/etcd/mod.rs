@@ -29,13 +29,13 @@ pub use endpoints::{GrpcService, ServiceError};
 
 use self::calls::Calls;
 use self::endpoints::Endpoints;
-use self::leases::Leases;
-use self::messages::Keys;
+use self::leases::LeasePool;
+use self::messages::KeyPrefix;
 use self::shared_read::SharedRead;
 use super::compaction::RECORD_KEY;
 use super::{
-    CompactionRound, Got, Page, PageAnswer, Revision, Storage, StorageError, WatchFrom, Watching,
-    Written,
+    CompactionRound, KeyState, PageAnswer, PageRequest, Revision, Storage, StorageError,
+    StorageWatch, WatchFrom, WriteOutcome,
 };
 
 /// How a store is reached.
@@ -61,12 +61,12 @@ impl Default for EtcdOptions {
 
 /// A storage over etcd's gRPC API. Clones share everything.
 #[derive(Clone)]
-pub struct EtcdStorage(Arc<Inner>);
+pub struct EtcdStorage(Arc<StorageParts>);
 
-struct Inner {
-    keys: Keys,
+struct StorageParts {
+    keys: KeyPrefix,
     calls: Calls,
-    leases: Leases,
+    leases: LeasePool,
     revision: SharedRead,
 }
 
@@ -86,16 +86,16 @@ impl EtcdStorage {
     }
 
     fn over(endpoints: Endpoints, options: EtcdOptions) -> Self {
-        EtcdStorage(Arc::new(Inner {
-            keys: Keys::new(&options.prefix),
+        EtcdStorage(Arc::new(StorageParts {
+            keys: KeyPrefix::new(&options.prefix),
             calls: Calls::new(endpoints, options.deadline),
-            leases: Leases::default(),
+            leases: LeasePool::default(),
             revision: SharedRead::default(),
         }))
     }
 }
 
-impl Inner {
+impl StorageParts {
     async fn range(&self, request: RangeRequest) -> Result<PageAnswer, StorageError> {
         let asked = Revision::of(request.revision);
         let answer = self.calls.range(request).await?;
@@ -110,7 +110,7 @@ impl Inner {
         expected: Revision,
         value: Option<Bytes>,
         ttl: Option<Duration>,
-    ) -> Result<Written, StorageError> {
+    ) -> Result<WriteOutcome, StorageError> {
         let mut again = true;
         loop {
             let lease = match ttl {
@@ -139,12 +139,12 @@ impl Inner {
 
 #[async_trait]
 impl Storage for EtcdStorage {
-    async fn get(&self, key: &str) -> Result<Got, StorageError> {
+    async fn get(&self, key: &str) -> Result<KeyState, StorageError> {
         let answer = self.0.range(self.0.keys.get(key)).await?;
-        Ok(Got { stored: answer.items.into_iter().next(), revision: answer.revision })
+        Ok(KeyState { stored: answer.items.into_iter().next(), revision: answer.revision })
     }
 
-    async fn page(&self, page: Page<'_>) -> Result<PageAnswer, StorageError> {
+    async fn page(&self, page: PageRequest<'_>) -> Result<PageAnswer, StorageError> {
         self.0.range(self.0.keys.range(page)).await
     }
 
@@ -153,7 +153,7 @@ impl Storage for EtcdStorage {
         key: &str,
         value: Bytes,
         ttl: Option<Duration>,
-    ) -> Result<Written, StorageError> {
+    ) -> Result<WriteOutcome, StorageError> {
         self.0.write(key, Revision::NONE, Some(value), ttl).await
     }
 
@@ -163,15 +163,15 @@ impl Storage for EtcdStorage {
         expected: Revision,
         value: Bytes,
         ttl: Option<Duration>,
-    ) -> Result<Written, StorageError> {
+    ) -> Result<WriteOutcome, StorageError> {
         self.0.write(key, expected, Some(value), ttl).await
     }
 
-    async fn delete_if(&self, key: &str, expected: Revision) -> Result<Written, StorageError> {
+    async fn delete_if(&self, key: &str, expected: Revision) -> Result<WriteOutcome, StorageError> {
         self.0.write(key, expected, None, None).await
     }
 
-    async fn watch(&self, watch: WatchFrom<'_>) -> Result<Watching, StorageError> {
+    async fn watch(&self, watch: WatchFrom<'_>) -> Result<StorageWatch, StorageError> {
         watching::open(&self.0.calls, self.0.keys.clone(), watch).await
     }
 

@@ -13,22 +13,22 @@ use parking_lot::Mutex;
 
 use crate::storage::{Revision, StorageError};
 
-type Read = Shared<BoxFuture<'static, Result<Revision, StorageError>>>;
+type RevisionFuture = Shared<BoxFuture<'static, Result<Revision, StorageError>>>;
 
 /// Joins callers. The read that waits begins when the one under way has ended.
 #[derive(Default)]
 pub(super) struct SharedRead {
-    state: Arc<Mutex<State>>,
+    state: Arc<Mutex<ReadState>>,
 }
 
 #[derive(Default)]
-struct State {
+struct ReadState {
     /// The last read that was begun, or waits to begin; the flag tells which.
-    last: Option<(Read, Arc<Began>)>,
+    last: Option<(RevisionFuture, Arc<StartFlag>)>,
 }
 
 #[derive(Default)]
-struct Began(std::sync::atomic::AtomicBool);
+struct StartFlag(std::sync::atomic::AtomicBool);
 
 impl SharedRead {
     /// The answer of a read that begins from now on.
@@ -42,7 +42,7 @@ impl SharedRead {
     fn join(
         &self,
         read: impl Future<Output = Result<Revision, StorageError>> + Send + 'static,
-    ) -> Read {
+    ) -> RevisionFuture {
         use std::sync::atomic::Ordering::SeqCst;
         let mut state = self.state.lock();
         let before = match &state.last {
@@ -50,7 +50,7 @@ impl SharedRead {
             Some((running, _)) => Some(running.clone()),
             None => None,
         };
-        let began = Arc::new(Began::default());
+        let began = Arc::new(StartFlag::default());
         let mark = Arc::clone(&began);
         let lock = Arc::clone(&self.state);
         let next = async move {

@@ -20,8 +20,8 @@ use tonic::{Request, Status};
 
 use super::calls::{Calls, read_error};
 use super::endpoints::GrpcService;
-use super::messages::{Keys, range_end};
-use crate::storage::{Batch, Revision, StorageError, WatchFrom, Watching};
+use super::messages::{KeyPrefix, range_end};
+use crate::storage::{ChangeBatch, Revision, StorageError, StorageWatch, WatchFrom};
 
 /// Requests that wait to be sent: the creation, and one for progress. When it is full, a further
 /// request for progress is not needed.
@@ -30,9 +30,9 @@ const ANSWER_BYTES_MAX: usize = 1 << 30;
 
 pub(super) async fn open(
     calls: &Calls,
-    keys: Keys,
+    keys: KeyPrefix,
     watch: WatchFrom<'_>,
-) -> Result<Watching, StorageError> {
+) -> Result<StorageWatch, StorageError> {
     let (sender, requests) = mpsc::channel(REQUESTS_MAX);
     let create = RequestUnion::CreateRequest(create(&keys, watch));
     drop(sender.try_send(WatchRequest { request_union: Some(create) }));
@@ -49,7 +49,7 @@ pub(super) async fn open(
         Ok((Ok(answer), tells_progress)) => {
             let batches = batches(answer.into_inner(), keys);
             let ask = move || drop(sender.try_send(progress()));
-            let watching = Watching::new(batches.boxed(), ask);
+            let watching = StorageWatch::new(batches.boxed(), ask);
             return Ok(if tells_progress { watching } else { watching.without_progress() });
         }
         Ok((Err(status), _)) => read_error(&status),
@@ -85,7 +85,7 @@ fn is_right_about_progress(version: &str) -> bool {
     version >= (3, 5, 13) || ((3, 4, 31)..(3, 5, 0)).contains(&version)
 }
 
-fn create(keys: &Keys, watch: WatchFrom<'_>) -> WatchCreateRequest {
+fn create(keys: &KeyPrefix, watch: WatchFrom<'_>) -> WatchCreateRequest {
     let key = keys.full(watch.prefix);
     WatchCreateRequest {
         range_end: range_end(&key),
@@ -103,8 +103,8 @@ fn progress() -> WatchRequest {
 
 fn batches(
     answers: impl Stream<Item = Result<WatchResponse, Status>> + Send + Unpin + 'static,
-    keys: Keys,
-) -> impl Stream<Item = Result<Batch, StorageError>> + Send + 'static {
+    keys: KeyPrefix,
+) -> impl Stream<Item = Result<ChangeBatch, StorageError>> + Send + 'static {
     futures::stream::unfold(Some((answers, keys)), |open| async move {
         let (mut answers, keys) = open?;
         loop {
@@ -123,7 +123,7 @@ fn batches(
 }
 
 /// An answer as a batch; none for the answer that the watch was created.
-fn batch(answer: WatchResponse, keys: &Keys) -> Option<Result<Batch, StorageError>> {
+fn batch(answer: WatchResponse, keys: &KeyPrefix) -> Option<Result<ChangeBatch, StorageError>> {
     if answer.canceled || answer.compact_revision != 0 {
         return Some(Err(canceled(&answer)));
     }
@@ -135,7 +135,7 @@ fn batch(answer: WatchResponse, keys: &Keys) -> Option<Result<Batch, StorageErro
     let revision = answer.header.map_or(0, |header| header.revision);
     let progress = answer.events.is_empty().then(|| Revision::of(revision));
     let changes = answer.events.into_iter().filter_map(|event| keys.change(event)).collect();
-    Some(Ok(Batch { changes, progress }))
+    Some(Ok(ChangeBatch { changes, progress }))
 }
 
 fn canceled(answer: &WatchResponse) -> StorageError {

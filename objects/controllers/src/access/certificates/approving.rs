@@ -13,7 +13,7 @@ use serde_json::json;
 
 use super::{KUBELET_CLIENT, conditions, has, is_issued, kubelet, queued};
 use crate::runtime::context::Context;
-use crate::runtime::error::{Error, Reconciled, ignore_not_found, is_conflict};
+use crate::runtime::error::{Error, ReconcileResult, ignore_not_found, is_conflict};
 use crate::runtime::key::ObjectKey;
 use crate::runtime::worker::work;
 
@@ -40,7 +40,7 @@ fn is_undecided(request: &CertificateSigningRequest) -> bool {
         && !has(request, "Denied")
 }
 
-async fn decide(client: &Client, request: &CertificateSigningRequest) -> Reconciled {
+async fn decide(client: &Client, request: &CertificateSigningRequest) -> ReconcileResult {
     let usages = request.spec.usages.as_deref().unwrap_or_default();
     let asked = CertificateRequest::from_pem(&request.spec.request.0).ok();
     let asked = asked.filter(|asked| kubelet::check_client(asked, usages).is_ok());
@@ -92,7 +92,7 @@ async fn approve(
     client: &Client,
     request: &CertificateSigningRequest,
     message: &str,
-) -> Reconciled {
+) -> ReconcileResult {
     let mut all = json!(conditions(request));
     let approved = json!({
         "type": "Approved", "status": "True", "reason": "AutoApproved", "message": message,

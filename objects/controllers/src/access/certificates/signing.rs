@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 
 use super::{CLIENT, KUBELET_CLIENT, KUBELET_SERVING, conditions, has, is_issued, kubelet, queued};
 use crate::runtime::context::Context;
-use crate::runtime::error::{Error, Reconciled, ignore_not_found, is_conflict};
+use crate::runtime::error::{Error, ReconcileResult, ignore_not_found, is_conflict};
 use crate::runtime::key::ObjectKey;
 use crate::runtime::worker::work;
 
@@ -114,7 +114,7 @@ async fn write(
     api: &Api<CertificateSigningRequest>,
     request: &CertificateSigningRequest,
     status: Value,
-) -> Reconciled {
+) -> ReconcileResult {
     let patch = Patch::Merge(json!({
         "metadata": {"uid": request.uid(), "resourceVersion": request.resource_version()},
         "status": status,

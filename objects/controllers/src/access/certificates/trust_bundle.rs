@@ -11,7 +11,7 @@ use kube::{Client, ResourceExt};
 
 use crate::runtime::requests::{create, delete, update};
 use crate::runtime::wiring::reconcile_keys;
-use crate::{Context, Informer, ObjectKey, Queue, Reconciled};
+use crate::{Context, Informer, ObjectKey, Queue, ReconcileResult};
 
 const SIGNER: &str = "kubernetes.io/kube-apiserver-serving";
 
@@ -44,7 +44,7 @@ struct TrustBundlePublisher {
 }
 
 impl TrustBundlePublisher {
-    async fn reconcile(&self, key: &ObjectKey) -> Reconciled {
+    async fn reconcile(&self, key: &ObjectKey) -> ReconcileResult {
         let mut bundle = self.bundles.get(key).map(Arc::unwrap_or_clone).unwrap_or_default();
         if bundle.spec != self.spec {
             bundle.spec = self.spec.clone();

@@ -22,7 +22,7 @@ use super::history::{OwnerRevisions, REVISION_LABEL, TemplateHistory};
 use super::workload::{self, Availability, RECHECK, label, unless_zero};
 use crate::runtime::claim::claim_all;
 use crate::runtime::context::Context;
-use crate::runtime::error::{Error, Reconciled, ignore_not_found};
+use crate::runtime::error::{Error, ReconcileResult, ignore_not_found};
 use crate::runtime::informer::{Change, Informer};
 use crate::runtime::key::ObjectKey;
 use crate::runtime::owned_pods::OwnedPods;
@@ -85,7 +85,7 @@ impl DaemonSets {
         }
     }
 
-    async fn reconcile(&self, key: &ObjectKey) -> Reconciled {
+    async fn reconcile(&self, key: &ObjectKey) -> ReconcileResult {
         let Some(set) = self.sets.get(key).filter(|set| !is_being_deleted(&set.metadata)) else {
             self.own.expectations.forget(key);
             self.history.forget(key);
@@ -113,7 +113,11 @@ impl DaemonSets {
         Ok(outcome?.into_iter().chain(availability.next_change(&pods)).min())
     }
 
-    async fn act(&self, template: &DaemonTemplate<'_>, layout: &DaemonLayout<'_>) -> Reconciled {
+    async fn act(
+        &self,
+        template: &DaemonTemplate<'_>,
+        layout: &DaemonLayout<'_>,
+    ) -> ReconcileResult {
         let (set, key) = (template.set, ObjectKey::of(template.set));
         let (mut plan, mut delays) = (layout.upkeep(), Vec::new());
         for pod in layout.finished() {

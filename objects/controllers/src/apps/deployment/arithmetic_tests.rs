@@ -78,7 +78,7 @@ fn a_rollout_grows_and_shrinks_in_proportion() {
 
 /// A Deployment's world: what the sets want, and how many of their pods run and serve.
 #[derive(Debug, Clone)]
-struct World {
+struct RolloutWorld {
     budget: Budget,
     /// The new set is the last.
     sets: Vec<Set>,
@@ -97,7 +97,7 @@ struct Set {
 
 /// One thing that happens next.
 #[derive(Debug, Clone, Copy)]
-enum Step {
+enum RolloutStep {
     /// The Deployment is looked at.
     Roll,
     /// A set brings its pods to what is wanted.
@@ -108,7 +108,7 @@ enum Step {
     Serve(usize),
 }
 
-impl World {
+impl RolloutWorld {
     fn serving(&self) -> i32 {
         self.sets.iter().map(|set| set.serving).sum()
     }
@@ -117,9 +117,9 @@ impl World {
         self.sets.iter().map(|set| set.serving + set.idle).sum()
     }
 
-    fn take(&mut self, step: Step) {
+    fn take(&mut self, step: RolloutStep) {
         match step {
-            Step::Roll => {
+            RolloutStep::Roll => {
                 let sizes: Vec<_> = self.sets.iter().map(|set| set.seen()).collect();
                 let (new, old) = sizes.split_last().expect("there is a new set");
                 let (next, others) = roll(self.budget, *new, old);
@@ -129,15 +129,15 @@ impl World {
                     set.wanted = wanted;
                 }
             }
-            Step::Report(at) => {
+            RolloutStep::Report(at) => {
                 let index = at % self.sets.len();
                 self.sets[index].report();
             }
-            Step::Act(at) => {
+            RolloutStep::Act(at) => {
                 let index = at % self.sets.len();
                 self.sets[index].act();
             }
-            Step::Serve(at) => {
+            RolloutStep::Serve(at) => {
                 let index = at % self.sets.len();
                 let set = &mut self.sets[index];
                 // One that its set is about to delete comes too late to count.
@@ -184,7 +184,7 @@ impl Set {
     }
 }
 
-fn worlds() -> impl Strategy<Value = World> {
+fn worlds() -> impl Strategy<Value = RolloutWorld> {
     let sets = prop::collection::vec((0..12i32, 0..=100i32), 1..4);
     (1..30i32, 0..8i32, 0..8i32, sets).prop_map(|(desired, surge, unavailable, mut parts)| {
         let unavailable = if surge == 0 { unavailable.max(1) } else { unavailable };
@@ -199,16 +199,16 @@ fn worlds() -> impl Strategy<Value = World> {
             sets.push(Set::reported(wanted, serving));
         }
         sets.push(Set::reported(0, 0));
-        World { budget, sets }
+        RolloutWorld { budget, sets }
     })
 }
 
-fn steps() -> impl Strategy<Value = Vec<Step>> {
+fn steps() -> impl Strategy<Value = Vec<RolloutStep>> {
     let step = prop_oneof![
-        Just(Step::Roll),
-        (0..8usize).prop_map(Step::Act),
-        (0..8usize).prop_map(Step::Report),
-        (0..8usize).prop_map(Step::Serve),
+        Just(RolloutStep::Roll),
+        (0..8usize).prop_map(RolloutStep::Act),
+        (0..8usize).prop_map(RolloutStep::Report),
+        (0..8usize).prop_map(RolloutStep::Serve),
     ];
     prop::collection::vec(step, 0..200)
 }
@@ -237,13 +237,13 @@ proptest! {
             world.take(step);
         }
         for _ in 0..400 {
-            world.take(Step::Roll);
+            world.take(RolloutStep::Roll);
             for at in 0..world.sets.len() {
-                world.take(Step::Act(at));
+                world.take(RolloutStep::Act(at));
                 while world.sets[at].idle > 0 {
-                    world.take(Step::Serve(at));
+                    world.take(RolloutStep::Serve(at));
                 }
-                world.take(Step::Report(at));
+                world.take(RolloutStep::Report(at));
             }
         }
         prop_assert!(world.is_done(), "stuck: {world:?}");

@@ -1,7 +1,7 @@
 //! Deployments: ReplicaSets for each version of a template, and the way from one to the next.
 //!
 //! Invariants: how many replicas a set gets is decided by [`arithmetic`] alone, on a state that
-//! shows all own writes ([`Written`]); every write names the resourceVersion it was decided on.
+//! shows all own writes ([`OwnWrites`]); every write names the resourceVersion it was decided on.
 //! Nothing is kept that cannot be read from the objects.
 
 pub mod arithmetic;
@@ -21,16 +21,16 @@ use kube::{Client, Resource, ResourceExt};
 
 use crate::runtime::claim::claim_all;
 use crate::runtime::context::Context;
-use crate::runtime::error::{Error, Reconciled, ignore_not_found};
+use crate::runtime::error::{Error, ReconcileResult, ignore_not_found};
 use crate::runtime::informer::{Change, Informer};
 use crate::runtime::key::ObjectKey;
+use crate::runtime::own_writes::OwnWrites;
 use crate::runtime::ownership::{controller_of, is_being_deleted};
 use crate::runtime::queue::Queue;
 use crate::runtime::recorder::Recorder;
 use crate::runtime::requests;
 use crate::runtime::selector::{is_empty, selects};
 use crate::runtime::worker::work;
-use crate::runtime::written::Written;
 
 /// A Deployment is looked at again at most this often while its sets change.
 const PACE: Duration = Duration::from_millis(20);
@@ -43,8 +43,8 @@ pub async fn run(context: Context) {
         deployments: context.informer(),
         sets: context.informer(),
         pods: context.informer(),
-        own: Written::default(),
-        written: Written::default(),
+        own: OwnWrites::default(),
+        written: OwnWrites::default(),
         queue: Queue::paced(PACE),
     });
     let synced = context.synced(&controller.deployments).await
@@ -74,8 +74,8 @@ struct Deployments {
     sets: Informer<ReplicaSet>,
     pods: Informer<Pod>,
     /// Writes to the Deployment itself, and to its ReplicaSets.
-    own: Written,
-    written: Written,
+    own: OwnWrites,
+    written: OwnWrites,
     queue: Queue<ObjectKey>,
 }
 
@@ -186,7 +186,7 @@ impl Deployments {
         }
     }
 
-    async fn reconcile(&self, key: &ObjectKey) -> Reconciled {
+    async fn reconcile(&self, key: &ObjectKey) -> ReconcileResult {
         let Some(deployment) = self.deployments.get(key) else {
             self.own.forget(key);
             self.written.forget(key);

@@ -10,7 +10,7 @@ use kube::api::{Api, DeleteParams, Patch, PatchParams, PostParams, Preconditions
 use serde_json::{Value, json};
 
 use super::rollout::size;
-use super::status::News;
+use super::status::NewSetOutcome;
 use super::{Deployments, View, arithmetic, revision, status, wanted};
 use crate::runtime::error::{
     Error, ignore_not_found, is_already_exists, is_namespace_terminating, message_of,
@@ -62,7 +62,7 @@ impl Deployments {
             self.patch_set(view, &new, patch).await?;
         }
         let (deployment, name) = (view.deployment.clone(), new.name_any());
-        status::note(&deployment, &mut view.status, &News::Found(&name), self.now());
+        status::note(&deployment, &mut view.status, &NewSetOutcome::Found(&name), self.now());
         view.revision = annotations.get(revision::REVISION).cloned();
         Ok(())
     }
@@ -81,7 +81,12 @@ impl Deployments {
                     self.recorder.normal(&*view.deployment, "ScalingReplicaSet", message);
                 }
                 let deployment = view.deployment.clone();
-                status::note(&deployment, &mut view.status, &News::Created(&name), self.now());
+                status::note(
+                    &deployment,
+                    &mut view.status,
+                    &NewSetOutcome::Created(&name),
+                    self.now(),
+                );
                 view.revision = revision::annotation(&set, revision::REVISION).map(Into::into);
                 Ok(())
             }
@@ -90,7 +95,7 @@ impl Deployments {
                 if !is_namespace_terminating(&error) {
                     let (name, why) = (set.name_any(), message_of(&error));
                     let message = format!("Failed to create new replica set {name:?}: {why}");
-                    let failed = News::Failed(&message);
+                    let failed = NewSetOutcome::Failed(&message);
                     let deployment = view.deployment.clone();
                     status::note(&deployment, &mut view.status, &failed, self.now());
                     self.recorder.warning(&*deployment, "ReplicaSetCreateError", message);

@@ -10,7 +10,7 @@ use k8s_openapi::api::apps::v1::ReplicaSet;
 
 use super::arithmetic::{self, Size};
 use super::{Deployments, View, revision, status, wanted};
-use crate::runtime::error::{Error, Reconciled};
+use crate::runtime::error::{Error, ReconcileResult};
 use crate::runtime::ownership::is_being_deleted;
 use crate::runtime::pods;
 
@@ -32,7 +32,7 @@ pub(super) fn is_counted(set: &ReplicaSet) -> bool {
 }
 
 impl Deployments {
-    pub(super) async fn act(&self, view: &mut View) -> Reconciled {
+    pub(super) async fn act(&self, view: &mut View) -> ReconcileResult {
         if is_being_deleted(&view.deployment.metadata) {
             self.count(view);
             return Ok(None);

@@ -173,28 +173,28 @@ pub(super) fn paused(deployment: &Deployment, status: &mut DeploymentStatus, now
 pub(super) fn note(
     deployment: &Deployment,
     status: &mut DeploymentStatus,
-    news: &News<'_>,
+    news: &NewSetOutcome<'_>,
     now: Timestamp,
 ) {
     if deadline(deployment).is_none() {
         return;
     }
     let (word, reason, message) = match news {
-        News::Found(_) if find(status, PROGRESSING).is_some() => return,
-        News::Found(name) => {
+        NewSetOutcome::Found(_) if find(status, PROGRESSING).is_some() => return,
+        NewSetOutcome::Found(name) => {
             ("True", "FoundNewReplicaSet", format!("Found new replica set {name:?}"))
         }
-        News::Created(name) => {
+        NewSetOutcome::Created(name) => {
             ("True", "NewReplicaSetCreated", format!("Created new replica set {name:?}"))
         }
-        News::Failed(message) => ("False", "ReplicaSetCreateError", (*message).to_owned()),
+        NewSetOutcome::Failed(message) => ("False", "ReplicaSetCreateError", (*message).to_owned()),
     };
     set(status, condition(PROGRESSING, word, reason, message, now));
 }
 
 /// What a look for the new set brought.
 #[derive(Debug)]
-pub(super) enum News<'a> {
+pub(super) enum NewSetOutcome<'a> {
     /// It was there.
     Found(&'a str),
     /// It was made.

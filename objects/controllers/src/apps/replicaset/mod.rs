@@ -18,7 +18,7 @@ use k8s_openapi::api::core::v1::{Pod, ReplicationController};
 use super::workload::{self, Availability};
 use crate::runtime::claim::claim_all;
 use crate::runtime::context::Context;
-use crate::runtime::error::{Error, Reconciled, ignore_not_found};
+use crate::runtime::error::{Error, ReconcileResult, ignore_not_found};
 use crate::runtime::informer::Informer;
 use crate::runtime::key::ObjectKey;
 use crate::runtime::owned_pods::OwnedPods;
@@ -62,7 +62,7 @@ struct ReplicaSets<K> {
 }
 
 impl<K: ReplicaKind> ReplicaSets<K> {
-    async fn reconcile(&self, key: &ObjectKey) -> Reconciled {
+    async fn reconcile(&self, key: &ObjectKey) -> ReconcileResult {
         let Some(owner) = self.sets.get(key) else {
             self.own.expectations.forget(key);
             return Ok(None);

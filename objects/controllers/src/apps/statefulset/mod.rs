@@ -21,14 +21,14 @@ use super::history::{OwnerRevisions, REVISION_LABEL, TemplateHistory, template_o
 use super::workload::{self, Availability, RECHECK, label};
 use crate::runtime::claim::claim_eligible;
 use crate::runtime::context::Context;
-use crate::runtime::error::{Error, Reconciled, ignore_not_found};
+use crate::runtime::error::{Error, ReconcileResult, ignore_not_found};
 use crate::runtime::informer::{Change, Informer};
 use crate::runtime::key::ObjectKey;
+use crate::runtime::own_writes::OwnWrites;
 use crate::runtime::owned_pods::{OwnedPods, slow_start};
 use crate::runtime::ownership::is_being_deleted;
 use crate::runtime::requests;
 use crate::runtime::wiring::{all_synced, on_change, reconcile_keys};
-use crate::runtime::written::Written;
 
 use plan::{NumberedPods, StatefulPlan};
 
@@ -45,7 +45,7 @@ pub async fn run(context: Context) {
             queue.clone(),
             "controller.kubernetes.io/hash",
         ),
-        statuses: Written::default(),
+        statuses: OwnWrites::default(),
         own,
     });
     let StatefulSets { sets, pods, claims, history, .. } = &*controller;
@@ -65,7 +65,7 @@ struct StatefulSets {
     pods: Informer<Pod>,
     claims: Informer<PersistentVolumeClaim>,
     history: TemplateHistory,
-    statuses: Written,
+    statuses: OwnWrites,
     own: Arc<OwnedPods>,
 }
 
@@ -81,7 +81,7 @@ impl StatefulSets {
         }
     }
 
-    async fn reconcile(&self, key: &ObjectKey) -> Reconciled {
+    async fn reconcile(&self, key: &ObjectKey) -> ReconcileResult {
         // Order: before the set is read, or the copy could be older than the one that was checked.
         let is_behind = self.statuses.unseen(key, |key| self.sets.get(key)).is_some();
         let Some(set) = self.sets.get(key) else {

@@ -20,17 +20,18 @@ use values::cron::Schedule;
 
 use crate::runtime::context::Context;
 use crate::runtime::error::{
-    Error, Reconciled, ignore_not_found, is_already_exists, is_namespace_terminating, message_of,
+    Error, ReconcileResult, ignore_not_found, is_already_exists, is_namespace_terminating,
+    message_of,
 };
 use crate::runtime::informer::{Change, Informer};
 use crate::runtime::key::ObjectKey;
+use crate::runtime::own_writes::OwnWrites;
 use crate::runtime::ownership::{
     controller_of, controller_reference, is_being_deleted, is_controlled_by,
 };
 use crate::runtime::queue::Queue;
 use crate::runtime::recorder::{Recorder, reference_to};
 use crate::runtime::worker::work;
-use crate::runtime::written::Written;
 
 use due::Due;
 
@@ -44,8 +45,8 @@ pub async fn run(context: Context) {
         recorder: context.recorder("cronjob-controller"),
         cron_jobs: context.informer(),
         jobs: context.informer(),
-        own: Written::default(),
-        written: Written::default(),
+        own: OwnWrites::default(),
+        written: OwnWrites::default(),
         queue: Queue::new(),
     });
     if !context.synced(&controller.cron_jobs).await || !context.synced(&controller.jobs).await {
@@ -68,8 +69,8 @@ struct CronJobs {
     recorder: Recorder,
     cron_jobs: Informer<CronJob>,
     jobs: Informer<Job>,
-    own: Written,
-    written: Written,
+    own: OwnWrites,
+    written: OwnWrites,
     queue: Queue<ObjectKey>,
 }
 
@@ -82,7 +83,7 @@ impl CronJobs {
         }
     }
 
-    async fn reconcile(&self, key: &ObjectKey) -> Reconciled {
+    async fn reconcile(&self, key: &ObjectKey) -> ReconcileResult {
         // Order: before it is read, or the copy could be older than the one that was checked.
         let unseen = self.own.unseen(key, |k| self.cron_jobs.get(k));
         let Some(cron_job) = self.cron_jobs.get(key) else {
@@ -153,7 +154,7 @@ impl CronJobs {
         cron_job: &CronJob,
         jobs: &[Arc<Job>],
         status: &mut CronJobStatus,
-    ) -> Reconciled {
+    ) -> ReconcileResult {
         let spec = &cron_job.spec;
         self.clean_up(cron_job, jobs).await?;
         if is_being_deleted(cron_job.meta()) || spec.suspend.unwrap_or_default() {

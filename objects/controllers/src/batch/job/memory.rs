@@ -18,11 +18,11 @@ use crate::runtime::key::ObjectKey;
 /// What is known of all Jobs.
 #[derive(Debug, Default)]
 pub(super) struct JobMemory {
-    jobs: Mutex<HashMap<ObjectKey, Known>>,
+    jobs: Mutex<HashMap<ObjectKey, JobRecord>>,
 }
 
 #[derive(Debug, Default)]
-struct Known {
+struct JobRecord {
     job: Option<String>,
     /// The resourceVersion of the last status that was written.
     written: u64,
@@ -39,11 +39,11 @@ fn version(job: &Job) -> u64 {
 }
 
 impl JobMemory {
-    fn with<R>(&self, job: &Job, use_it: impl FnOnce(&mut Known) -> R) -> R {
+    fn with<R>(&self, job: &Job, use_it: impl FnOnce(&mut JobRecord) -> R) -> R {
         let mut jobs = self.jobs.lock();
         let known = jobs.entry(ObjectKey::of(job)).or_default();
         if known.job != job.metadata.uid {
-            *known = Known { job: job.metadata.uid.clone(), ..Known::default() };
+            *known = JobRecord { job: job.metadata.uid.clone(), ..JobRecord::default() };
         }
         use_it(known)
     }

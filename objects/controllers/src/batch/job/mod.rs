@@ -38,7 +38,7 @@ use serde_json::json;
 
 use crate::runtime::claim::claim_tracked;
 use crate::runtime::context::Context;
-use crate::runtime::error::{Error, Reconciled, ignore_not_found, message_of};
+use crate::runtime::error::{Error, ReconcileResult, ignore_not_found, message_of};
 use crate::runtime::informer::Informer;
 use crate::runtime::key::ObjectKey;
 use crate::runtime::owned_pods::{OwnedPods, PodOwners};
@@ -122,7 +122,7 @@ impl PodOwners for Jobs {
 }
 
 impl Jobs {
-    async fn reconcile(&self, key: &ObjectKey) -> Reconciled {
+    async fn reconcile(&self, key: &ObjectKey) -> ReconcileResult {
         let Some(job) = self.jobs.get(key) else {
             self.own.expectations.forget(key);
             self.memory.forget(key);
@@ -158,7 +158,12 @@ impl Jobs {
         self.follow(key, view, is_current).await
     }
 
-    async fn follow(&self, key: &ObjectKey, mut view: JobView<'_>, is_current: bool) -> Reconciled {
+    async fn follow(
+        &self,
+        key: &ObjectKey,
+        mut view: JobView<'_>,
+        is_current: bool,
+    ) -> ReconcileResult {
         let (now, job) = (Timestamp::now(), view.job);
         let streak = self.memory.streak(job, || view.earlier_streak());
         let streak = streak.after(&view.newly_succeeded, &view.newly_failed);

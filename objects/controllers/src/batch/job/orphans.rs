@@ -13,7 +13,7 @@ use super::is_managed_elsewhere;
 use super::status::has_ended;
 use super::view::has_finalizer;
 use crate::runtime::context::Context;
-use crate::runtime::error::Reconciled;
+use crate::runtime::error::ReconcileResult;
 use crate::runtime::informer::{Change, Informer};
 use crate::runtime::key::ObjectKey;
 use crate::runtime::ownership::{controller_of, is_being_deleted};
@@ -72,7 +72,7 @@ impl Orphans {
         }
     }
 
-    async fn reconcile(&self, key: &ObjectKey) -> Reconciled {
+    async fn reconcile(&self, key: &ObjectKey) -> ReconcileResult {
         let Some(pod) = self.pods.get(key) else { return Ok(None) };
         let owner = controller_of(&pod.metadata);
         let job = owner.and_then(|owner| {

@@ -55,7 +55,7 @@ fn typed(pods: &[Value]) -> Vec<Arc<Pod>> {
 /// What one look at a Job comes to: indexes or dashes of new pods, names of deleted ones, the
 /// reason of its end, the status.
 #[derive(Debug)]
-struct Look {
+struct SyncSummary {
     created: Vec<String>,
     deleted: Vec<String>,
     reason: String,
@@ -64,7 +64,7 @@ struct Look {
     again: Option<u64>,
 }
 
-fn look(job: &Job, pods: &[Value], second: i64) -> Look {
+fn look(job: &Job, pods: &[Value], second: i64) -> SyncSummary {
     let (pods, now) = (typed(pods), at(second));
     let spec = job.spec.as_ref().expect("a specification");
     let view = JobView::of(job, spec, &pods, &HashSet::new());
@@ -85,7 +85,7 @@ fn look(job: &Job, pods: &[Value], second: i64) -> Look {
     };
     let update = status::after(&view, progress, now);
     let released = names(&update.counted);
-    Look { created, deleted, reason, status: update.status, released, again }
+    SyncSummary { created, deleted, reason, status: update.status, released, again }
 }
 
 fn shown(status: &JobStatus) -> Vec<(&str, &str)> {
@@ -318,7 +318,7 @@ fn of_each_index_one_pod_stays_the_one_that_came_farthest() {
 
 /// A Job on a server, with controllers that end at any moment and pods that meet anything.
 #[derive(Debug)]
-struct World {
+struct JobWorld {
     job: Job,
     pods: Vec<Value>,
     /// Uids of the pods that ended, by how.
@@ -331,7 +331,7 @@ struct World {
 
 /// One thing that happens next.
 #[derive(Debug, Clone, Copy)]
-enum Happening {
+enum JobEvent {
     /// The controller looks at the Job and is stopped after so many of its calls.
     Look { calls: usize },
     /// The controller's cache shows what it did.
@@ -344,13 +344,13 @@ enum Happening {
     Delete { pod: usize },
 }
 
-impl World {
-    fn happen(&mut self, happening: Happening) {
+impl JobWorld {
+    fn happen(&mut self, happening: JobEvent) {
         self.second += 700;
         match happening {
-            Happening::Look { calls } => self.look(calls),
-            Happening::Seen | Happening::Swap => self.released.clear(),
-            Happening::End { pod, code } => {
+            JobEvent::Look { calls } => self.look(calls),
+            JobEvent::Seen | JobEvent::Swap => self.released.clear(),
+            JobEvent::End { pod, code } => {
                 let running = |pod: &&mut Value| pod["status"]["phase"] == "Running";
                 let mut running: Vec<_> = self.pods.iter_mut().filter(running).collect();
                 let count = running.len();
@@ -362,7 +362,7 @@ impl World {
                     self.ended[usize::from(code != 0)].insert(uid);
                 }
             }
-            Happening::Delete { pod } => {
+            JobEvent::Delete { pod } => {
                 let count = self.pods.len();
                 if let Some(pod) = self.pods.get_mut(pod % count.max(1)) {
                     if pod["status"]["phase"] == "Running" {
@@ -425,13 +425,13 @@ impl World {
     }
 }
 
-fn happenings() -> impl Strategy<Value = Vec<Happening>> {
+fn happenings() -> impl Strategy<Value = Vec<JobEvent>> {
     let happening = prop_oneof![
-        3 => (0..9usize).prop_map(|calls| Happening::Look { calls }),
-        1 => Just(Happening::Seen),
-        1 => Just(Happening::Swap),
-        3 => (0..9usize, 0..2i32).prop_map(|(pod, code)| Happening::End { pod, code }),
-        2 => (0..9usize).prop_map(|pod| Happening::Delete { pod }),
+        3 => (0..9usize).prop_map(|calls| JobEvent::Look { calls }),
+        1 => Just(JobEvent::Seen),
+        1 => Just(JobEvent::Swap),
+        3 => (0..9usize, 0..2i32).prop_map(|(pod, code)| JobEvent::End { pod, code }),
+        2 => (0..9usize).prop_map(|pod| JobEvent::Delete { pod }),
     ];
     prop::collection::vec(happening, 0..60)
 }
@@ -440,7 +440,7 @@ proptest! {
     #[test]
     fn each_pod_counts_once_whoever_stops_in_between(happenings in happenings()) {
         let own = json!({"completions": 6, "parallelism": 3, "backoffLimit": i32::MAX});
-        let mut world = World {
+        let mut world = JobWorld {
             job: job(own), pods: Vec::new(), ended: <_>::default(), second: 0,
             released: HashSet::new(), made: 0,
         };
@@ -448,9 +448,9 @@ proptest! {
             world.happen(happening);
         }
         for _ in 0..20 {
-            world.happen(Happening::Look { calls: usize::MAX });
-            world.happen(Happening::Seen);
-            world.happen(Happening::End { pod: 0, code: 0 });
+            world.happen(JobEvent::Look { calls: usize::MAX });
+            world.happen(JobEvent::Seen);
+            world.happen(JobEvent::End { pod: 0, code: 0 });
         }
         let status = world.job.status.clone().unwrap_or_default();
         prop_assert!(has_ended(&world.job), "{world:?}");

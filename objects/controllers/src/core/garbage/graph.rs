@@ -20,7 +20,7 @@ pub(super) const ORPHAN: &str = "orphan";
 
 /// What the graph knows of an object.
 #[derive(Debug, Clone)]
-pub(super) struct Observed {
+pub(super) struct ObservedObject {
     pub(super) resource: Arc<ResourceType>,
     pub(super) uid: String,
     pub(super) namespace: String,
@@ -31,7 +31,7 @@ pub(super) struct Observed {
     pub(super) deleting: bool,
 }
 
-impl Observed {
+impl ObservedObject {
     /// An object by its metadata; none if it has no uid, which no server sends.
     pub(super) fn new(resource: &Arc<ResourceType>, meta: &ObjectMeta) -> Option<Self> {
         Some(Self {
@@ -69,7 +69,7 @@ impl Observed {
 /// All objects and the edges between them.
 #[derive(Debug, Default)]
 pub(super) struct Graph {
-    objects: HashMap<String, Arc<Observed>>,
+    objects: HashMap<String, Arc<ObservedObject>>,
     /// By owner.
     dependents: HashMap<String, HashSet<String>>,
     /// Owners that the server said are gone, with the namespace they were looked for in.
@@ -81,7 +81,7 @@ const GONE_MAX: usize = 10_000;
 
 impl Graph {
     /// An object as it is now. Returned are the uids that are to be examined.
-    pub(super) fn observe(&mut self, object: Observed) -> Vec<String> {
+    pub(super) fn observe(&mut self, object: ObservedObject) -> Vec<String> {
         let uid = object.uid.clone();
         let object = Arc::new(object);
         let old = self.objects.insert(uid.clone(), object.clone());
@@ -128,12 +128,12 @@ impl Graph {
     }
 
     /// The object of this uid, if it was seen.
-    pub(super) fn get(&self, uid: &str) -> Option<Arc<Observed>> {
+    pub(super) fn get(&self, uid: &str) -> Option<Arc<ObservedObject>> {
         self.objects.get(uid).cloned()
     }
 
     /// All that name this uid as an owner.
-    pub(super) fn dependents_of(&self, uid: &str) -> Vec<Arc<Observed>> {
+    pub(super) fn dependents_of(&self, uid: &str) -> Vec<Arc<ObservedObject>> {
         let uids = self.dependents.get(uid).into_iter().flatten();
         uids.filter_map(|uid| self.objects.get(uid).cloned()).collect()
     }
@@ -179,15 +179,15 @@ mod tests {
 
     use super::*;
 
-    fn observed(meta: Value) -> Observed {
+    fn observed(meta: Value) -> ObservedObject {
         let resource =
             Arc::new(crate::runtime::discovery::ResourceType::for_tests("v1", "ConfigMap"));
         let mut meta: ObjectMeta = serde_json::from_value(meta).expect("metadata");
         meta.name = meta.name.or(meta.uid.clone());
-        Observed::new(&resource, &meta).expect("a uid")
+        ObservedObject::new(&resource, &meta).expect("a uid")
     }
 
-    fn owned(uid: &str, owner: &str) -> Observed {
+    fn owned(uid: &str, owner: &str) -> ObservedObject {
         observed(json!({"uid": uid, "ownerReferences": [{
             "apiVersion": "v1", "kind": "ConfigMap", "name": owner, "uid": owner,
             "blockOwnerDeletion": true}]}))

@@ -8,8 +8,8 @@
 //! One watch of metadata per resource that can be listed, watched and deleted; resources that other
 //! controllers watch are shared with them.
 
+mod calls;
 mod graph;
-mod hands;
 mod monitors;
 mod verdict;
 
@@ -27,7 +27,7 @@ use crate::runtime::queue::Queue;
 use crate::runtime::recorder::Recorder;
 use crate::runtime::worker::work;
 
-use graph::{Graph, Observed};
+use graph::{Graph, ObservedObject};
 
 /// How often it is looked for new resources. Compat: as kube-controller-manager does.
 const REDISCOVERY: Duration = Duration::from_secs(30);
@@ -83,7 +83,7 @@ struct Collector {
 }
 
 impl Collector {
-    fn observe(&self, object: Observed) {
+    fn observe(&self, object: ObservedObject) {
         let work = self.graph.lock().observe(object);
         work.into_iter().for_each(|uid| self.queue.add(uid));
     }

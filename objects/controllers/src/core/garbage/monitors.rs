@@ -10,7 +10,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::Collector;
-use super::graph::Observed;
+use super::graph::ObservedObject;
 use crate::runtime::context::Context;
 use crate::runtime::discovery::{Metadata, ResourceType, discover};
 use crate::runtime::metadata_feed::MetadataFeed;
@@ -107,7 +107,7 @@ impl Monitors {
             if let Some(uid) = old_uid.filter(|_| old_uid != new_uid) {
                 collector.removed(uid);
             }
-            if let Some(object) = new.and_then(|meta| Observed::new(&resource, meta)) {
+            if let Some(object) = new.and_then(|meta| ObservedObject::new(&resource, meta)) {
                 collector.observe(object);
             }
         }));
@@ -149,7 +149,7 @@ fn take(
     seen: &mut HashSet<String>,
     update: Update<Metadata>,
 ) {
-    let observed = |object: &Metadata| Observed::new(resource, &object.metadata);
+    let observed = |object: &Metadata| ObservedObject::new(resource, &object.metadata);
     match update {
         Update::Applied(object) => {
             if let Some(object) = observed(&object) {

@@ -2,12 +2,12 @@
 //!
 //! Must not know: how owners are looked up, nor how a verdict is carried out.
 
-use super::graph::Observed;
+use super::graph::ObservedObject;
 use kube::api::PropagationPolicy;
 
 /// What is known of one owner.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Owner {
+pub(super) enum OwnerState {
     /// It is there and stays.
     Solid,
     /// It is there and waits for its dependents to go.
@@ -18,7 +18,7 @@ pub(super) enum Owner {
 
 /// What is to be done.
 #[derive(Debug, PartialEq)]
-pub(super) enum Verdict {
+pub(super) enum GarbageVerdict {
     /// Nothing.
     Keep,
     /// The references to these owners (uids) go, the object stays.
@@ -30,23 +30,27 @@ pub(super) enum Verdict {
 /// Judges an object that is not being deleted. `owners` are in the order of its references;
 /// `in_cycle`: some dependent of the object itself waits for its own dependents.
 pub(super) fn judge(
-    object: &Observed,
-    owners: &[Owner],
+    object: &ObservedObject,
+    owners: &[OwnerState],
     in_cycle: bool,
     has_dependents: bool,
-) -> Verdict {
-    let is = |owner: Owner| owners.contains(&owner);
+) -> GarbageVerdict {
+    let is = |owner: OwnerState| owners.contains(&owner);
     if owners.is_empty() {
-        return Verdict::Keep;
+        return GarbageVerdict::Keep;
     }
-    if is(Owner::Solid) {
+    if is(OwnerState::Solid) {
         let pairs = object.owners.iter().zip(owners);
-        let leaving = pairs.filter(|(_, owner)| **owner != Owner::Solid);
+        let leaving = pairs.filter(|(_, owner)| **owner != OwnerState::Solid);
         let leaving: Vec<_> = leaving.map(|(reference, _)| reference.uid.clone()).collect();
-        return if leaving.is_empty() { Verdict::Keep } else { Verdict::Drop(leaving) };
+        return if leaving.is_empty() {
+            GarbageVerdict::Keep
+        } else {
+            GarbageVerdict::Drop(leaving)
+        };
     }
-    if is(Owner::Waiting) && has_dependents {
-        return Verdict::Delete { policy: PropagationPolicy::Foreground, unblock: in_cycle };
+    if is(OwnerState::Waiting) && has_dependents {
+        return GarbageVerdict::Delete { policy: PropagationPolicy::Foreground, unblock: in_cycle };
     }
     let asked = |finalizer| object.finalizers.iter().any(|f| f == finalizer);
     let policy = if asked(super::graph::ORPHAN) {
@@ -56,7 +60,7 @@ pub(super) fn judge(
     } else {
         PropagationPolicy::Background
     };
-    Verdict::Delete { policy, unblock: false }
+    GarbageVerdict::Delete { policy, unblock: false }
 }
 
 #[cfg(test)]
@@ -68,32 +72,35 @@ mod tests {
     use super::*;
     use crate::runtime::discovery::ResourceType;
 
-    fn object(finalizers: &[&str]) -> Observed {
+    fn object(finalizers: &[&str]) -> ObservedObject {
         let meta = json!({"uid": "d", "finalizers": finalizers, "ownerReferences": [
             {"apiVersion": "v1", "kind": "ConfigMap", "name": "a", "uid": "a"},
             {"apiVersion": "v1", "kind": "ConfigMap", "name": "b", "uid": "b"}]});
         let resource = Arc::new(ResourceType::for_tests("v1", "ConfigMap"));
         let meta = serde_json::from_value(meta).expect("metadata");
-        Observed::new(&resource, &meta).expect("a uid")
+        ObservedObject::new(&resource, &meta).expect("a uid")
     }
 
-    fn delete(policy: PropagationPolicy, unblock: bool) -> Verdict {
-        Verdict::Delete { policy, unblock }
+    fn delete(policy: PropagationPolicy, unblock: bool) -> GarbageVerdict {
+        GarbageVerdict::Delete { policy, unblock }
     }
 
     #[test]
     fn one_solid_owner_keeps_an_object_and_the_others_are_dropped() {
         let plain = object(&[]);
-        assert_eq!(judge(&plain, &[Owner::Solid, Owner::Solid], false, false), Verdict::Keep);
-        let dropped = judge(&plain, &[Owner::Solid, Owner::Gone], false, false);
-        assert_eq!(dropped, Verdict::Drop(vec!["b".into()]));
-        let dropped = judge(&plain, &[Owner::Waiting, Owner::Solid], false, true);
-        assert_eq!(dropped, Verdict::Drop(vec!["a".into()]));
+        assert_eq!(
+            judge(&plain, &[OwnerState::Solid, OwnerState::Solid], false, false),
+            GarbageVerdict::Keep
+        );
+        let dropped = judge(&plain, &[OwnerState::Solid, OwnerState::Gone], false, false);
+        assert_eq!(dropped, GarbageVerdict::Drop(vec!["b".into()]));
+        let dropped = judge(&plain, &[OwnerState::Waiting, OwnerState::Solid], false, true);
+        assert_eq!(dropped, GarbageVerdict::Drop(vec!["a".into()]));
     }
 
     #[test]
     fn without_owners_left_an_object_goes_as_its_finalizers_ask() {
-        let gone = [Owner::Gone, Owner::Gone];
+        let gone = [OwnerState::Gone, OwnerState::Gone];
         let background = delete(PropagationPolicy::Background, false);
         assert_eq!(judge(&object(&[]), &gone, false, true), background);
         let orphan = delete(PropagationPolicy::Orphan, false);
@@ -104,7 +111,7 @@ mod tests {
 
     #[test]
     fn a_waiting_owner_passes_the_wait_on_and_cycles_are_cut() {
-        let owners = [Owner::Waiting, Owner::Gone];
+        let owners = [OwnerState::Waiting, OwnerState::Gone];
         let foreground = delete(PropagationPolicy::Foreground, false);
         assert_eq!(judge(&object(&[]), &owners, false, true), foreground);
         let cut = delete(PropagationPolicy::Foreground, true);

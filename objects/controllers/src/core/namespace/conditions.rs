@@ -8,7 +8,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::NamespaceCondition;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
-use super::contents::Left;
+use super::contents::RemainingContents;
 
 /// Type, and reason and message when all is well.
 const WELL: [(&str, &str, &str); 5] = [
@@ -38,7 +38,7 @@ const WELL: [(&str, &str, &str); 5] = [
 /// The conditions after a round; those of other types stay.
 pub(super) fn of(
     before: &[NamespaceCondition],
-    left: &Left,
+    left: &RemainingContents,
     now: Timestamp,
 ) -> Vec<NamespaceCondition> {
     let mut conditions = before.to_vec();
@@ -68,7 +68,7 @@ pub(super) fn of(
     conditions
 }
 
-fn trouble(type_: &str, left: &Left) -> Option<(&'static str, String)> {
+fn trouble(type_: &str, left: &RemainingContents) -> Option<(&'static str, String)> {
     match type_ {
         "NamespaceDeletionDiscoveryFailure" => {
             left.undiscovered.clone().map(|message| ("DiscoveryFailed", message))
@@ -107,7 +107,7 @@ mod tests {
     #[test]
     fn what_remains_is_named_and_times_move_only_with_the_status() {
         let (early, late) = (Timestamp::UNIX_EPOCH, Timestamp::MAX);
-        let mut left = Left::default();
+        let mut left = RemainingContents::default();
         left.objects.insert("pods.".into(), 2);
         left.finalizers.insert("example.com/hold".into(), 1);
         let first = of(&[], &left, early);
@@ -126,7 +126,7 @@ mod tests {
         left.objects.insert("pods.".into(), 1);
         let second = of(&first, &left, late);
         assert_eq!(second[3].last_transition_time, Some(Time(early)));
-        let last = of(&second, &Left::default(), late);
+        let last = of(&second, &RemainingContents::default(), late);
         assert_eq!((last[3].status.as_str(), last.len()), ("False", 5));
         assert_eq!(last[3].last_transition_time, Some(Time(late)));
     }

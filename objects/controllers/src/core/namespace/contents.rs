@@ -11,7 +11,7 @@ use crate::runtime::error::{ignore_not_found, is_not_found, message_of, status_o
 
 /// What a round of deleting left behind.
 #[derive(Debug, Default)]
-pub(super) struct Left {
+pub(super) struct RemainingContents {
     /// Objects, by resource as `plural.group`.
     pub(super) objects: BTreeMap<String, usize>,
     /// Objects held back, by finalizer.
@@ -22,7 +22,7 @@ pub(super) struct Left {
     pub(super) undiscovered: Option<String>,
 }
 
-impl Left {
+impl RemainingContents {
     /// Whether the namespace is known to be empty.
     pub(super) fn is_empty(&self) -> bool {
         self.objects.is_empty() && self.errors.is_empty() && self.undiscovered.is_none()
@@ -30,8 +30,8 @@ impl Left {
 }
 
 /// Deletes all contents of a namespace, and nothing but the pods while there are pods.
-pub(super) async fn delete(client: &Client, namespace: &str) -> Left {
-    let mut left = Left::default();
+pub(super) async fn delete(client: &Client, namespace: &str) -> RemainingContents {
+    let mut left = RemainingContents::default();
     // Order: a server that goes or comes back meanwhile is stale before or after the discovery.
     let before = discovery_failure(client).await;
     let resources = match discover(client).await {
@@ -78,7 +78,7 @@ async fn delete_all(
     client: &Client,
     namespace: &str,
     resource: &Arc<ResourceType>,
-    left: &mut Left,
+    left: &mut RemainingContents,
 ) {
     match try_delete_all(client, namespace, resource).await {
         Ok(remaining) => {

@@ -18,7 +18,7 @@ use kube::{Client, Resource, ResourceExt};
 use serde_json::json;
 
 use crate::runtime::context::Context;
-use crate::runtime::error::{Error, Reconciled, ignore_not_found};
+use crate::runtime::error::{Error, ReconcileResult, ignore_not_found};
 use crate::runtime::informer::{Change, Informer};
 use crate::runtime::key::ObjectKey;
 use crate::runtime::ownership::is_being_deleted;
@@ -76,7 +76,7 @@ impl Namespaces {
         }
     }
 
-    async fn reconcile(&self, key: &ObjectKey) -> Reconciled {
+    async fn reconcile(&self, key: &ObjectKey) -> ReconcileResult {
         let Some(namespace) = self.namespaces.get(key) else { return Ok(None) };
         let finalizers = namespace.spec.as_ref().and_then(|s| s.finalizers.as_deref());
         let has_ours = finalizers.unwrap_or_default().iter().any(|f| f == FINALIZER);
@@ -103,7 +103,11 @@ impl Namespaces {
         (waited / 4).clamp(Duration::from_millis(250), LOOK_AGAIN_MAX)
     }
 
-    async fn show(&self, namespace: &Namespace, left: &contents::Left) -> Result<(), Error> {
+    async fn show(
+        &self,
+        namespace: &Namespace,
+        left: &contents::RemainingContents,
+    ) -> Result<(), Error> {
         let before = namespace.status.clone().and_then(|s| s.conditions).unwrap_or_default();
         let after = conditions::of(&before, left, Timestamp::now());
         if before == after {

@@ -26,8 +26,8 @@ use values::quantity::Quantity;
 use values::usage::{Amounts, QuotaMeasure, paid_by_pod, pod_of_claim};
 
 use crate::runtime::context::Context;
-use crate::runtime::error::{Error, Reconciled, ignore_not_found};
-use crate::runtime::informer::{Change, Informed, Informer};
+use crate::runtime::error::{Error, ReconcileResult, ignore_not_found};
+use crate::runtime::informer::{Change, Informer, InformerKind};
 use crate::runtime::key::ObjectKey;
 use crate::runtime::queue::Queue;
 use crate::runtime::worker::work;
@@ -105,7 +105,7 @@ impl QuotaWaker {
     }
 
     /// Looks at the quotas of a namespace when an object of it is gone or uses less.
-    fn follow<K: Informed>(
+    fn follow<K: InformerKind>(
         &self,
         objects: &Informer<K>,
         uses_less: impl Fn(&K, &K) -> bool + Send + Sync + 'static,
@@ -175,7 +175,7 @@ impl QuotaCounter {
         }
     }
 
-    async fn reconcile(&self, key: &ObjectKey) -> Reconciled {
+    async fn reconcile(&self, key: &ObjectKey) -> ReconcileResult {
         let Some(quota) = self.wake.quotas.get(key) else { return Ok(None) };
         let (spec, status) = (json(&quota.spec), json(&quota.status));
         let hard = Amounts::of_json(&spec["hard"]);
@@ -265,7 +265,7 @@ struct QuotaLook<'a> {
 
 impl QuotaLook<'_> {
     /// What the objects of a core resource use of what the quota limits.
-    fn sum<K: Informed + Serialize>(&self, resource: &str, objects: &Informer<K>) -> Amounts {
+    fn sum<K: InformerKind + Serialize>(&self, resource: &str, objects: &Informer<K>) -> Amounts {
         let Some(measure) = QuotaMeasure::of("", resource) else { return Amounts::default() };
         let limited = self.hard.only(|name| measure.goes_by(name));
         if limited.is_empty() {

@@ -18,7 +18,7 @@ use crate::runtime::ownership::is_being_deleted;
 use crate::runtime::pods;
 use crate::runtime::requests::{create, delete, update};
 use crate::runtime::wiring::{all_synced, queue_changes, reconcile_keys};
-use crate::{Context, Error, Informer, ObjectKey, Queue, Reconciled, Recorder};
+use crate::{Context, Error, Informer, ObjectKey, Queue, ReconcileResult, Recorder};
 
 const MANAGED_BY: &str = "endpoints.kubernetes.io/managed-by";
 const MANAGER: &str = "endpoint-controller";
@@ -60,7 +60,7 @@ struct EndpointsPublisher {
 }
 
 impl EndpointsPublisher {
-    async fn reconcile(&self, key: &ObjectKey) -> Reconciled {
+    async fn reconcile(&self, key: &ObjectKey) -> ReconcileResult {
         let old = self.endpoints.get(key);
         let Some(service) = self.members.services.get(key) else {
             self.trigger_times.forget(key);

@@ -17,7 +17,7 @@ use crate::runtime::lookup::Lookup;
 use crate::runtime::ownership::{controller_reference, is_being_deleted};
 use crate::runtime::pods::node_name;
 use crate::runtime::wiring::{all_synced, on_change, queue_all, reconcile_keys};
-use crate::{Change, Context, Informer, ObjectKey, Queue, Reconciled, Recorder};
+use crate::{Change, Context, Informer, ObjectKey, Queue, ReconcileResult, Recorder};
 
 const MANAGER: &str = "endpointslice-controller.k8s.io";
 
@@ -77,7 +77,7 @@ impl SlicePublisher {
         }
     }
 
-    async fn reconcile(&self, key: &ObjectKey) -> Reconciled {
+    async fn reconcile(&self, key: &ObjectKey) -> ReconcileResult {
         let service = self.members.services.get(key).filter(|it| resolve::has_selector(it));
         let Some(service) = service else {
             // The garbage collector deletes the slices with their Service.

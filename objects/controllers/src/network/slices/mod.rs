@@ -13,10 +13,10 @@ use kube::{Client, ResourceExt};
 
 use crate::runtime::error::{is_namespace_terminating, is_not_found};
 use crate::runtime::lookup::{Lookup, both_states};
+use crate::runtime::own_writes::OwnWrites;
 use crate::runtime::ownership::is_being_deleted;
 use crate::runtime::requests::{create, delete, update};
 use crate::runtime::selector::Labels;
-use crate::runtime::written::Written;
 use crate::{Context, Error, ObjectKey, Queue};
 pub(super) use packing::EndpointGroup;
 use packing::SlicePlan;
@@ -44,7 +44,7 @@ pub(super) struct SliceWriter {
     manager: &'static str,
     size_max: usize,
     by_service: Lookup<EndpointSlice>,
-    written: Written,
+    written: OwnWrites,
 }
 
 impl SliceWriter {
@@ -61,7 +61,7 @@ impl SliceWriter {
         });
         let client = context.client.clone();
         let writer =
-            Arc::new(Self { client, manager, size_max, by_service, written: Written::default() });
+            Arc::new(Self { client, manager, size_max, by_service, written: OwnWrites::default() });
         let (it, queue) = (writer.clone(), queue.clone());
         slices.subscribe(move |change| {
             for service in

@@ -30,7 +30,7 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use crate::runtime::context::Context;
-use crate::runtime::error::{self, Error, Reconciled};
+use crate::runtime::error::{self, Error, ReconcileResult};
 use crate::runtime::informer::{Change, Informer};
 use crate::runtime::key::ObjectKey;
 use crate::runtime::queue::Queue;
@@ -123,7 +123,7 @@ impl NodeKeeper {
         }
     }
 
-    async fn look_after(&self, key: &ObjectKey) -> Reconciled {
+    async fn look_after(&self, key: &ObjectKey) -> ReconcileResult {
         let Some(node) = self.nodes.get(key) else {
             self.marked.lock().remove(key);
             return Ok(None);

@@ -17,7 +17,7 @@ use crate::network::ip_range::IpRange;
 use crate::runtime::ownership::is_being_deleted;
 use crate::runtime::requests::patch;
 use crate::runtime::wiring::{on_change, reconcile_keys};
-use crate::{Change, Context, Error, Informer, ObjectKey, Queue, Reconciled, Recorder};
+use crate::{Change, Context, Error, Informer, ObjectKey, Queue, ReconcileResult, Recorder};
 use pool::RangePool;
 
 /// Where the ranges of nodes come from.
@@ -67,7 +67,7 @@ impl NodeRanges {
         self.pool.lock().assign(&node.name_any(), ranges.collect());
     }
 
-    async fn reconcile(&self, key: &ObjectKey) -> Reconciled {
+    async fn reconcile(&self, key: &ObjectKey) -> ReconcileResult {
         let (node, ranges) = {
             // Order: locked first, so that the ranges of a node that appears now are not freed.
             let mut pool = self.pool.lock();

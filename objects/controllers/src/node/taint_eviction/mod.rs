@@ -22,7 +22,7 @@ use serde_json::json;
 use tokio::time::Instant;
 
 use crate::runtime::context::Context;
-use crate::runtime::error::{Error, Reconciled, ignore_not_found};
+use crate::runtime::error::{Error, ReconcileResult, ignore_not_found};
 use crate::runtime::informer::{Change, Informer};
 use crate::runtime::key::ObjectKey;
 use crate::runtime::ownership::is_being_deleted;
@@ -105,7 +105,7 @@ impl TaintEviction {
         node.map(|node| no_execute(&node)).unwrap_or_default()
     }
 
-    async fn reconcile(&self, key: &ObjectKey) -> Reconciled {
+    async fn reconcile(&self, key: &ObjectKey) -> ReconcileResult {
         let pod = self.pods.get(key).filter(|pod| !is_being_deleted(&pod.metadata));
         let Some(pod) = pod else {
             self.tainted.lock().remove(key);

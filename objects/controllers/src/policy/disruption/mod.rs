@@ -21,8 +21,8 @@ use kube::api::{Api, PostParams};
 use kube::{Client, ResourceExt};
 
 use crate::runtime::context::Context;
-use crate::runtime::error::{Error, Reconciled, ignore_not_found};
-use crate::runtime::informer::{Change, Informed, Informer};
+use crate::runtime::error::{Error, ReconcileResult, ignore_not_found};
+use crate::runtime::informer::{Change, Informer, InformerKind};
 use crate::runtime::key::ObjectKey;
 use crate::runtime::pods_by_label::PodsByLabel;
 use crate::runtime::queue::Queue;
@@ -112,7 +112,7 @@ impl Disruption {
 
     /// Looks at budgets that go by scale when an owner in their namespace is scaled: pods may
     /// follow late, or not at all.
-    fn follow_scale<K: Informed>(
+    fn follow_scale<K: InformerKind>(
         &self,
         owners: &Informer<K>,
         replicas: impl Fn(&K) -> Option<i32> + Send + Sync + 'static,
@@ -143,7 +143,7 @@ impl Disruption {
         index.select(&budget.namespace().unwrap_or_default(), &selector)
     }
 
-    async fn reconcile(self: &Arc<Self>, key: &ObjectKey) -> Reconciled {
+    async fn reconcile(self: &Arc<Self>, key: &ObjectKey) -> ReconcileResult {
         let Some(budget) = self.budgets.get(key) else { return Ok(None) };
         let pods = self.pods_of(&budget);
         if pods.is_empty() {
@@ -190,7 +190,12 @@ impl Disruption {
     }
 
     /// Forbids evictions until the numbers are known again.
-    async fn fail(&self, budget: &PodDisruptionBudget, error: Error, now: Timestamp) -> Reconciled {
+    async fn fail(
+        &self,
+        budget: &PodDisruptionBudget,
+        error: Error,
+        now: Timestamp,
+    ) -> ReconcileResult {
         let why = error.message();
         let message = format!("Failed to calculate the number of expected pods: {why}");
         self.recorder.warning(budget, "CalculateExpectedPodCountFailed", message);

@@ -20,7 +20,7 @@ use tokio::time::Instant;
 
 use crate::runtime::context::Context;
 use crate::runtime::error::{Error, ignore_not_found, is_not_found};
-use crate::runtime::informer::{Informed, Informer};
+use crate::runtime::informer::{Informer, InformerKind};
 use crate::runtime::key::ObjectKey;
 use crate::runtime::ownership::controller_of;
 
@@ -195,7 +195,7 @@ fn scale_of(owner: &OwnerReference, replicas: Option<i32>) -> OwnerScale {
 }
 
 /// The object that is meant, and not another of its name.
-fn look_up<K: Informed>(
+fn look_up<K: InformerKind>(
     informer: &Informer<K>,
     namespace: &str,
     owner: &OwnerReference,

@@ -14,7 +14,7 @@ use kube::api::{Api, Patch, PatchParams};
 use serde_json::json;
 
 use crate::runtime::context::Context;
-use crate::runtime::error::{Reconciled, ignore_not_found};
+use crate::runtime::error::{ReconcileResult, ignore_not_found};
 use crate::runtime::informer::Informer;
 use crate::runtime::key::ObjectKey;
 use crate::runtime::ownership::is_being_deleted;
@@ -65,7 +65,7 @@ struct StaleConditions {
 }
 
 impl StaleConditions {
-    async fn reconcile(&self, key: &ObjectKey) -> Reconciled {
+    async fn reconcile(&self, key: &ObjectKey) -> ReconcileResult {
         let Some(pod) = self.pods.get(key) else { return Ok(None) };
         let now = Timestamp::now();
         match stale_after(&pod, now) {

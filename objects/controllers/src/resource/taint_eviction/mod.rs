@@ -23,7 +23,7 @@ use super::pool::DeviceId;
 use super::taints::{rule_selects, tolerates};
 use crate::runtime::context::Context;
 use crate::runtime::disrupt::delete_with_condition;
-use crate::runtime::error::Reconciled;
+use crate::runtime::error::ReconcileResult;
 use crate::runtime::informer::{Change, Informer};
 use crate::runtime::key::ObjectKey;
 use crate::runtime::ownership::is_being_deleted;
@@ -121,7 +121,7 @@ impl DeviceEviction {
         }
     }
 
-    async fn reconcile(&self, key: &ObjectKey) -> Reconciled {
+    async fn reconcile(&self, key: &ObjectKey) -> ReconcileResult {
         let pod = self.pods.get(key).filter(|pod| !is_being_deleted(&pod.metadata));
         let devices = pod.as_ref().map(|pod| self.devices_of(pod)).unwrap_or_default();
         let mut rules = self.rules.list();

@@ -12,7 +12,7 @@ use super::{DeviceEviction, NO_EXECUTE, deadline_by_rule};
 use crate::resource::claims;
 use crate::resource::pool::DeviceId;
 use crate::resource::taints::rule_selects;
-use crate::runtime::error::{Reconciled, ignore_not_found};
+use crate::runtime::error::{ReconcileResult, ignore_not_found};
 use crate::runtime::key::ObjectKey;
 use crate::runtime::ownership::is_being_deleted;
 
@@ -20,7 +20,7 @@ const CONDITION: &str = "EvictionInProgress";
 const PENDING: &str = "PodsPendingEviction";
 
 impl DeviceEviction {
-    pub(super) async fn report(&self, key: &ObjectKey) -> Reconciled {
+    pub(super) async fn report(&self, key: &ObjectKey) -> ReconcileResult {
         let Some(rule) = self.rules.get(key) else { return Ok(None) };
         let (reason, message) = self.describe(&rule);
         let generation = rule.metadata.generation;

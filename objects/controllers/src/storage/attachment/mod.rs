@@ -29,7 +29,7 @@ use crate::runtime::lookup::{Lookup, both_states};
 use crate::runtime::ownership::is_controlled_by;
 use crate::runtime::pods::node_name;
 use crate::runtime::wiring::{all_synced, on_change, queue_changes, reconcile_keys};
-use crate::{Context, Error, Informer, ObjectKey, Queue, Reconciled, Recorder};
+use crate::{Context, Error, Informer, ObjectKey, Queue, ReconcileResult, Recorder};
 use disk::{AttachableDisk, DiskId};
 
 /// On nodes whose kubelet leaves attaching to this controller.
@@ -177,7 +177,7 @@ impl DiskAttacher {
         }
     }
 
-    async fn reconcile(&self, key: &ObjectKey) -> Reconciled {
+    async fn reconcile(&self, key: &ObjectKey) -> ReconcileResult {
         let mut disks = self.disks_by_node.lock().remove(&key.name).unwrap_or_default();
         let result = self.advance(key, &mut disks).await;
         if !disks.is_empty() {
@@ -187,7 +187,7 @@ impl DiskAttacher {
     }
 
     /// One disk that fails does not hold up the others.
-    async fn advance(&self, key: &ObjectKey, disks: &mut NodeDisks) -> Reconciled {
+    async fn advance(&self, key: &ObjectKey, disks: &mut NodeDisks) -> ReconcileResult {
         let node = self.nodes.get(key);
         let is_managed = node.as_ref().is_none_or(|node| node.annotations().contains_key(MANAGED));
         if disks.is_empty() && (node.is_none() || !is_managed) {

@@ -11,10 +11,10 @@ use super::{BIND_COMPLETED, BOUND_BY_CONTROLLER, VolumeBinder, matching, provisi
 use crate::runtime::recorder::reference_to;
 use crate::runtime::requests::{update, update_status};
 use crate::storage::fields::{ClaimFields, SIZE_BEFORE_RESIZE, VolumeFields};
-use crate::{Error, ObjectKey, Reconciled};
+use crate::{Error, ObjectKey, ReconcileResult};
 
 impl VolumeBinder {
-    pub(super) async fn reconcile_claim(&self, key: &ObjectKey) -> Reconciled {
+    pub(super) async fn reconcile_claim(&self, key: &ObjectKey) -> ReconcileResult {
         let Some(claim) = self.claims.get(key) else { return Ok(None) };
         if let Some(marked) = provisioning::with_claim_marks(&claim) {
             update(&self.client, &marked).await?;

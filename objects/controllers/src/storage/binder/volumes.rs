@@ -12,10 +12,10 @@ use super::{BOUND_BY_CONTROLLER, VolumeBinder, matching};
 use crate::runtime::ownership::is_being_deleted;
 use crate::runtime::requests::{delete, update, update_status};
 use crate::storage::fields::{ClaimFields, VolumeFields};
-use crate::{Error, ObjectKey, Reconciled};
+use crate::{Error, ObjectKey, ReconcileResult};
 
 impl VolumeBinder {
-    pub(super) async fn reconcile_volume(&self, key: &ObjectKey) -> Reconciled {
+    pub(super) async fn reconcile_volume(&self, key: &ObjectKey) -> ReconcileResult {
         let Some(volume) = self.volumes.get(key) else { return Ok(None) };
         if let Some(marked) = provisioning::with_volume_marks(&volume) {
             update(&self.client, &marked).await?;

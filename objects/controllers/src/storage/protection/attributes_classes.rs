@@ -11,7 +11,7 @@ use k8s_openapi::api::storage::v1::VolumeAttributesClass;
 
 use super::cluster_scoped::Protection;
 use crate::runtime::context::Context;
-use crate::runtime::informer::{Change, Informed, Informer};
+use crate::runtime::informer::{Change, Informer, InformerKind};
 use crate::runtime::lookup::Lookup;
 use crate::runtime::queue::Queue;
 
@@ -44,7 +44,7 @@ pub async fn run(context: Context) {
 }
 
 /// A kind whose objects name classes.
-trait NamesClasses: Informed {
+trait NamesClasses: InformerKind {
     /// The classes that the object has, is to have, or is being changed to.
     fn classes(&self) -> Vec<&str>;
 }

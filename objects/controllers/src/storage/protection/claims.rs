@@ -20,7 +20,7 @@ use parking_lot::Mutex;
 use serde_json::json;
 
 use crate::runtime::context::Context;
-use crate::runtime::error::{Error, Reconciled, ignore_not_found};
+use crate::runtime::error::{Error, ReconcileResult, ignore_not_found};
 use crate::runtime::informer::{Change, Informer};
 use crate::runtime::ownership::is_being_deleted;
 use crate::runtime::queue::Queue;
@@ -100,14 +100,14 @@ impl ClaimProtection {
         self.queue.add(claim.namespace);
     }
 
-    async fn reconcile(&self, namespace: &str) -> Reconciled {
+    async fn reconcile(&self, namespace: &str) -> ReconcileResult {
         let keys = self.changed.lock().remove(namespace).unwrap_or_default();
         let result = self.check(namespace, &keys).await;
         result
             .inspect_err(|_| self.changed.lock().entry(namespace.into()).or_default().extend(keys))
     }
 
-    async fn check(&self, namespace: &str, keys: &BTreeSet<ObjectKey>) -> Reconciled {
+    async fn check(&self, namespace: &str, keys: &BTreeSet<ObjectKey>) -> ReconcileResult {
         let claims: Vec<_> = keys.iter().filter_map(|key| self.claims.get(key)).collect();
         let known: Vec<_> =
             keys.iter().flat_map(|key| self.pods_by_claim.get(&key.to_string())).collect();

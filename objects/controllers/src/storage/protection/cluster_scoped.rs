@@ -8,8 +8,8 @@ use kube::core::ClusterResourceScope;
 use kube::{Api, ResourceExt};
 
 use crate::runtime::context::Context;
-use crate::runtime::error::Reconciled;
-use crate::runtime::informer::{Informed, Informer};
+use crate::runtime::error::ReconcileResult;
+use crate::runtime::informer::{Informer, InformerKind};
 use crate::runtime::key::ObjectKey;
 use crate::runtime::queue::Queue;
 use crate::runtime::worker::work;
@@ -24,7 +24,7 @@ pub(super) struct Protection<K> {
     pub(super) queue: Queue<String>,
 }
 
-impl<K: Informed> Protection<K>
+impl<K: InformerKind> Protection<K>
 where
     K: kube::Resource<Scope = ClusterResourceScope>,
 {
@@ -56,7 +56,7 @@ where
         api: &Api<K>,
         name: &str,
         is_used: impl Fn(&K) -> bool,
-    ) -> Reconciled {
+    ) -> ReconcileResult {
         let Some(object) = self.objects.get(&ObjectKey::new("", name)) else { return Ok(None) };
         if super::is_held_by(self.finalizer, object.meta()) && !is_used(&object) {
             super::remove(api, &*object, self.finalizer).await?;

@@ -17,7 +17,7 @@ use kube::api::{Api, Patch, PatchParams};
 use serde_json::json;
 
 use crate::runtime::error::{Error, ignore_not_found};
-use crate::runtime::informer::Informed;
+use crate::runtime::informer::InformerKind;
 use crate::runtime::ownership::is_being_deleted;
 
 /// Whether the object is being deleted and the finalizer holds it.
@@ -34,19 +34,23 @@ fn has(finalizer: &str, meta: &ObjectMeta) -> bool {
     meta.finalizers.iter().flatten().any(|f| f == finalizer)
 }
 
-async fn add<K: Informed>(api: &Api<K>, object: &K, finalizer: &str) -> Result<(), Error> {
+async fn add<K: InformerKind>(api: &Api<K>, object: &K, finalizer: &str) -> Result<(), Error> {
     let mut finalizers = object.meta().finalizers.clone().unwrap_or_default();
     finalizers.push(finalizer.to_owned());
     write(api, object, &finalizers).await
 }
 
-async fn remove<K: Informed>(api: &Api<K>, object: &K, finalizer: &str) -> Result<(), Error> {
+async fn remove<K: InformerKind>(api: &Api<K>, object: &K, finalizer: &str) -> Result<(), Error> {
     let mut finalizers = object.meta().finalizers.clone().unwrap_or_default();
     finalizers.retain(|f| f != finalizer);
     write(api, object, &finalizers).await
 }
 
-async fn write<K: Informed>(api: &Api<K>, object: &K, finalizers: &[String]) -> Result<(), Error> {
+async fn write<K: InformerKind>(
+    api: &Api<K>,
+    object: &K,
+    finalizers: &[String],
+) -> Result<(), Error> {
     let meta = object.meta();
     let patch = Patch::Merge(json!({"metadata": {
         "uid": meta.uid,

@@ -2,16 +2,16 @@
 
 use super::{below, members, properties};
 use crate::Value;
-use crate::structural::{Fault, Place, StructuralSchema};
+use crate::structural::{Fault, SchemaPath, StructuralSchema};
 
-pub(super) fn check(at: &Place<'_>, schema: &Value, read: &StructuralSchema) -> Vec<Fault> {
+pub(super) fn check(at: &SchemaPath<'_>, schema: &Value, read: &StructuralSchema) -> Vec<Fault> {
     let mut faults = Vec::new();
     node(at, schema, read, &mut faults);
     faults
 }
 
 /// Compat: members that are not named have no defaults that count, so that none is looked at.
-fn node(at: &Place<'_>, schema: &Value, read: &StructuralSchema, faults: &mut Vec<Fault>) {
+fn node(at: &SchemaPath<'_>, schema: &Value, read: &StructuralSchema, faults: &mut Vec<Fault>) {
     let map = members(schema);
     if let Some(default) = map.get("default").filter(|default| !default.is_null()) {
         one(&at.field("default"), default, read, faults);
@@ -27,7 +27,7 @@ fn node(at: &Place<'_>, schema: &Value, read: &StructuralSchema, faults: &mut Ve
     }
 }
 
-fn one(at: &Place<'_>, default: &Value, read: &StructuralSchema, faults: &mut Vec<Fault>) {
+fn one(at: &SchemaPath<'_>, default: &Value, read: &StructuralSchema, faults: &mut Vec<Fault>) {
     let mut pruned = default.clone();
     read.prune_part(&mut pruned);
     if pruned != *default {

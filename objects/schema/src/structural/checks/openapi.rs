@@ -4,29 +4,34 @@ use serde_json::Map;
 
 use super::{below, is_true, list, members, properties, rules, text};
 use crate::Value;
-use crate::structural::{Fault, Place};
+use crate::structural::{Fault, SchemaPath};
 
 const TYPES: [&str; 6] = ["array", "boolean", "integer", "number", "object", "string"];
 const OF_EVERY_OBJECT: [&str; 3] = ["metadata", "kind", "apiVersion"];
 
 /// What is wrong, from the root downwards.
-pub(super) fn check(at: &Place<'_>, schema: &Value) -> Vec<Fault> {
+pub(super) fn check(at: &SchemaPath<'_>, schema: &Value) -> Vec<Fault> {
     let mut faults = Vec::new();
-    let root = Context { is_root: true, ..Context::default() };
+    let root = SchemaContext { is_root: true, ..SchemaContext::default() };
     node(at, members(schema), &root, &mut faults);
     faults
 }
 
 /// What holds of everything below a schema.
 #[derive(Clone, Default)]
-struct Context {
+struct SchemaContext {
     is_root: bool,
     is_in_metadata: bool,
     /// Why no defaults may stand here.
     no_defaults: Option<String>,
 }
 
-fn node(at: &Place<'_>, map: &Map<String, Value>, context: &Context, faults: &mut Vec<Fault>) {
+fn node(
+    at: &SchemaPath<'_>,
+    map: &Map<String, Value>,
+    context: &SchemaContext,
+    faults: &mut Vec<Fault>,
+) {
     words_of_standard(at, map, context, faults);
     if is_true(map, "uniqueItems") {
         let words = "uniqueItems cannot be set to true since the runtime complexity becomes \
@@ -46,12 +51,12 @@ fn node(at: &Place<'_>, map: &Map<String, Value>, context: &Context, faults: &mu
 
 /// Everything that stands below, in the order in which it is looked at.
 fn below_node(
-    at: &Place<'_>,
+    at: &SchemaPath<'_>,
     map: &Map<String, Value>,
-    context: &Context,
+    context: &SchemaContext,
     faults: &mut Vec<Fault>,
 ) {
-    let inner = Context { is_root: false, ..context.clone() };
+    let inner = SchemaContext { is_root: false, ..context.clone() };
     if let Some(additional) = map.get("additionalProperties") {
         let place = at.field("additionalProperties");
         if !properties(map).is_empty() && *additional != true {
@@ -105,9 +110,9 @@ const UNSUPPORTED: [(&str, &str); 6] = [
 ];
 
 fn words_of_standard(
-    at: &Place<'_>,
+    at: &SchemaPath<'_>,
     map: &Map<String, Value>,
-    context: &Context,
+    context: &SchemaContext,
     faults: &mut Vec<Fault>,
 ) {
     let kind = text(map, "type");
@@ -138,7 +143,7 @@ fn words_of_standard(
 }
 
 /// `x-kubernetes-map-type` and `x-kubernetes-list-type`.
-fn collection_types(at: &Place<'_>, map: &Map<String, Value>, faults: &mut Vec<Fault>) {
+fn collection_types(at: &SchemaPath<'_>, map: &Map<String, Value>, faults: &mut Vec<Fault>) {
     let kind = text(map, "type");
     for (name, wanted, known) in [
         ("x-kubernetes-map-type", "object", &["atomic", "granular"][..]),
@@ -162,7 +167,7 @@ fn collection_types(at: &Place<'_>, map: &Map<String, Value>, faults: &mut Vec<F
 }
 
 /// The elements of a set are compared whole.
-fn element_of_set(at: &Place<'_>, map: &Map<String, Value>) -> Option<Fault> {
+fn element_of_set(at: &SchemaPath<'_>, map: &Map<String, Value>) -> Option<Fault> {
     let items = members(below(map, "items")?);
     let (name, is_atomic) = match text(items, "type") {
         "array" => ("x-kubernetes-list-type", ["", "atomic"].contains(&list_type(items))),
@@ -180,7 +185,7 @@ fn list_type(map: &Map<String, Value>) -> &str {
 }
 
 /// `x-kubernetes-list-map-keys`
-fn list_keys(at: &Place<'_>, map: &Map<String, Value>, faults: &mut Vec<Fault>) {
+fn list_keys(at: &SchemaPath<'_>, map: &Map<String, Value>, faults: &mut Vec<Fault>) {
     let keys = list(map, "x-kubernetes-list-map-keys");
     let (said, place) = (list_type(map), at.field("x-kubernetes-list-type"));
     if !keys.is_empty() && said != "map" {
@@ -232,7 +237,7 @@ fn list_keys(at: &Place<'_>, map: &Map<String, Value>, faults: &mut Vec<Fault>) 
 }
 
 /// What tells elements apart is there, and so are they.
-fn elements(at: &Place<'_>, map: &Map<String, Value>, faults: &mut Vec<Fault>) {
+fn elements(at: &SchemaPath<'_>, map: &Map<String, Value>, faults: &mut Vec<Fault>) {
     let said = list_type(map);
     let Some(items) = below(map, "items").map(members).filter(|_| ["set", "map"].contains(&said))
     else {

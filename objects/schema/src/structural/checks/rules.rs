@@ -5,12 +5,12 @@ use serde_json::Map;
 
 use super::{list, members, text};
 use crate::Value;
-use crate::structural::{Fault, Place, StructuralSchema};
+use crate::structural::{Fault, SchemaPath, StructuralSchema};
 
 const REASONS: [&str; 4] =
     ["FieldValueDuplicate", "FieldValueForbidden", "FieldValueInvalid", "FieldValueRequired"];
 
-pub(super) fn check(at: &Place<'_>, map: &Map<String, Value>, faults: &mut Vec<Fault>) {
+pub(super) fn check(at: &SchemaPath<'_>, map: &Map<String, Value>, faults: &mut Vec<Fault>) {
     let all = at.field("x-kubernetes-validations");
     for (index, rule) in list(map, "x-kubernetes-validations").iter().enumerate() {
         one(&all.index(index), members(rule), map, faults);
@@ -18,7 +18,7 @@ pub(super) fn check(at: &Place<'_>, map: &Map<String, Value>, faults: &mut Vec<F
 }
 
 fn one(
-    at: &Place<'_>,
+    at: &SchemaPath<'_>,
     rule: &Map<String, Value>,
     node: &Map<String, Value>,
     faults: &mut Vec<Fault>,

@@ -5,33 +5,38 @@ use serde_json::{Map, json};
 use super::{below, is_true, list, members, properties, text};
 use crate::Value;
 use crate::structural::pattern::Pattern;
-use crate::structural::{Fault, Place};
+use crate::structural::{Fault, SchemaPath};
 
 /// Where a schema stands.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Level {
+enum SchemaLevel {
     Root,
     Item,
     Field,
 }
 
 /// What is wrong, in the order of the paths.
-pub(super) fn check(at: &Place<'_>, schema: &Value) -> Vec<Fault> {
+pub(super) fn check(at: &SchemaPath<'_>, schema: &Value) -> Vec<Fault> {
     let mut faults = Vec::new();
-    node(at, members(schema), Level::Root, &mut faults);
+    node(at, members(schema), SchemaLevel::Root, &mut faults);
     complete(at, at, members(schema), Some(members(schema)), &mut faults);
     faults
         .sort_by_cached_key(|fault| format!("{}: {:?}: {}", fault.path, fault.kind, fault.detail));
     faults
 }
 
-fn node(at: &Place<'_>, map: &Map<String, Value>, level: Level, faults: &mut Vec<Fault>) {
+fn node(
+    at: &SchemaPath<'_>,
+    map: &Map<String, Value>,
+    level: SchemaLevel,
+    faults: &mut Vec<Fault>,
+) {
     let kind = text(map, "type");
     let is_resource = is_true(map, "x-kubernetes-embedded-resource");
     let keeps_unknown = is_true(map, "x-kubernetes-preserve-unknown-fields");
     let is_either = is_true(map, "x-kubernetes-int-or-string");
     match below(map, "items") {
-        Some(items) => node(&at.field("items"), members(items), Level::Item, faults),
+        Some(items) => node(&at.field("items"), members(items), SchemaLevel::Item, faults),
         None if kind == "array" => {
             faults.push(Fault::required(&at.field("items"), "must be specified"));
         }
@@ -39,15 +44,15 @@ fn node(at: &Place<'_>, map: &Map<String, Value>, level: Level, faults: &mut Vec
     }
     let all = at.field("properties");
     for (name, schema) in properties(map) {
-        node(&all.key(name), members(schema), Level::Field, faults);
+        node(&all.key(name), members(schema), SchemaLevel::Field, faults);
     }
     let additional = at.field("additionalProperties");
     if map.contains_key("additionalProperties") {
-        if level == Level::Root {
+        if level == SchemaLevel::Root {
             faults.push(Fault::forbidden(&additional, "must not be used at the root"));
         }
         if let Some(schema) = below(map, "additionalProperties") {
-            node(&additional, members(schema), Level::Field, faults);
+            node(&additional, members(schema), SchemaLevel::Field, faults);
         }
         if is_resource {
             let words = "must not be used if x-kubernetes-embedded-resource is set";
@@ -75,7 +80,12 @@ fn node(at: &Place<'_>, map: &Map<String, Value>, level: Level, faults: &mut Vec
     }
 }
 
-fn type_of_node(at: &Place<'_>, map: &Map<String, Value>, level: Level, faults: &mut Vec<Fault>) {
+fn type_of_node(
+    at: &SchemaPath<'_>,
+    map: &Map<String, Value>,
+    level: SchemaLevel,
+    faults: &mut Vec<Fault>,
+) {
     let (place, kind) = (at.field("type"), text(map, "type"));
     let is_untyped = is_true(map, "x-kubernetes-int-or-string")
         || is_true(map, "x-kubernetes-preserve-unknown-fields");
@@ -89,20 +99,25 @@ fn type_of_node(at: &Place<'_>, map: &Map<String, Value>, level: Level, faults: 
         faults.push(Fault::required(
             &place,
             match level {
-                Level::Root => "must not be empty at the root",
-                Level::Item => "must not be empty for specified array items",
-                Level::Field => "must not be empty for specified object fields",
+                SchemaLevel::Root => "must not be empty at the root",
+                SchemaLevel::Item => "must not be empty for specified array items",
+                SchemaLevel::Field => "must not be empty for specified object fields",
             },
         ));
     }
-    if level == Level::Root && !kind.is_empty() && kind != "object" {
+    if level == SchemaLevel::Root && !kind.is_empty() && kind != "object" {
         faults.push(Fault::invalid(&place, kind, "must be object at the root"));
     }
 }
 
 /// What every object has may not be described otherwise.
-fn metadata(at: &Place<'_>, map: &Map<String, Value>, level: Level, faults: &mut Vec<Fault>) {
-    let is_object = level == Level::Root || is_true(map, "x-kubernetes-embedded-resource");
+fn metadata(
+    at: &SchemaPath<'_>,
+    map: &Map<String, Value>,
+    level: SchemaLevel,
+    faults: &mut Vec<Fault>,
+) {
+    let is_object = level == SchemaLevel::Root || is_true(map, "x-kubernetes-embedded-resource");
     let all = at.field("properties");
     let wrong = |name: &str, wanted: &str| {
         let kind = text(members(properties(map).get(name)?), "type");
@@ -115,7 +130,8 @@ fn metadata(at: &Place<'_>, map: &Map<String, Value>, level: Level, faults: &mut
         faults.extend(wrong("apiVersion", "string"));
         faults.extend(wrong("metadata", "object"));
     }
-    let Some(schema) = properties(map).get("metadata").filter(|_| level == Level::Root) else {
+    let Some(schema) = properties(map).get("metadata").filter(|_| level == SchemaLevel::Root)
+    else {
         return;
     };
     let is_name = |name: &String| name == "name" || name == "generateName";
@@ -137,11 +153,11 @@ fn is_int_or_string(map: &Map<String, Value>) -> bool {
 }
 
 fn limits(
-    at: &Place<'_>,
+    at: &SchemaPath<'_>,
     map: &Map<String, Value>,
     skips_any_of: bool,
     skips_first: bool,
-    level: Level,
+    level: SchemaLevel,
     faults: &mut Vec<Fault>,
 ) {
     for name in ["anyOf", "allOf", "oneOf"] {
@@ -181,10 +197,10 @@ const ONLY_IN_STRUCTURE: [(&str, &str); 12] = [
 ];
 
 fn nested(
-    at: &Place<'_>,
+    at: &SchemaPath<'_>,
     map: &Map<String, Value>,
     skips_any_of: bool,
-    level: Level,
+    level: SchemaLevel,
     faults: &mut Vec<Fault>,
 ) {
     limits(at, map, skips_any_of, false, level, faults);
@@ -193,7 +209,7 @@ fn nested(
     }
     let all = at.field("properties");
     for (name, schema) in properties(map) {
-        nested(&all.key(name), members(schema), false, Level::Field, faults);
+        nested(&all.key(name), members(schema), false, SchemaLevel::Field, faults);
     }
     for (name, words) in ONLY_IN_STRUCTURE {
         if map.get(name).is_some_and(|value| *value != false && *value != "") {
@@ -212,13 +228,13 @@ fn nested(
 
 /// What a value must satisfy is said of a value that has a type.
 fn complete(
-    at: &Place<'_>,
-    from: &Place<'_>,
+    at: &SchemaPath<'_>,
+    from: &SchemaPath<'_>,
     map: &Map<String, Value>,
     structure: Option<&Map<String, Value>>,
     faults: &mut Vec<Fault>,
 ) {
-    let below_here = |place: &Place<'_>, schema: &Value, faults: &mut Vec<Fault>| {
+    let below_here = |place: &SchemaPath<'_>, schema: &Value, faults: &mut Vec<Fault>| {
         complete_nested(at, place, members(schema), structure, faults);
     };
     if let Some(schema) = below(map, "not") {
@@ -233,8 +249,8 @@ fn complete(
 }
 
 fn complete_nested(
-    at: &Place<'_>,
-    from: &Place<'_>,
+    at: &SchemaPath<'_>,
+    from: &SchemaPath<'_>,
     map: &Map<String, Value>,
     structure: Option<&Map<String, Value>>,
     faults: &mut Vec<Fault>,

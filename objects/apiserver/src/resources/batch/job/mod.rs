@@ -12,7 +12,7 @@ use values::selector::LabelSelector;
 use self::columns::COLUMNS;
 use self::status::holds;
 use crate::registry::kind::{GENERIC, Hooks, Kind};
-use crate::registry::rules::{DefaultPropagation, Generation, Rule};
+use crate::registry::rules::{DefaultPropagation, Generation, ResourceRule};
 use crate::registry::selectable::{Fields, NAME_FIELD, NAMESPACE_FIELD, scalar};
 use crate::resources::core::pod;
 use crate::selector::{FieldLabels, UnknownFieldWords};
@@ -36,7 +36,7 @@ pub(crate) const KIND: Kind = Kind {
         status: status::validate,
         ..GENERIC
     },
-    rule: Rule {
+    rule: ResourceRule {
         generation: Generation::Spec,
         propagation: DefaultPropagation::Orphan,
         delete_warning: Some(
@@ -47,7 +47,7 @@ pub(crate) const KIND: Kind = Kind {
         default_labels: Some(POD_LABELS),
         fields: FIELDS,
         extract: Some(selectable_fields),
-        ..Rule::BASE
+        ..ResourceRule::BASE
     },
     printer: COLUMNS,
     ..Kind::of("batch", "Job")

@@ -11,7 +11,7 @@ use crate::validation::checks;
 
 /// A job's status in place of another.
 pub(super) fn validate(new: &At, old: &At, errors: &mut FieldErrors) {
-    let change = Change { status: new.at("status"), was: old.at("status") };
+    let change = StatusChange { status: new.at("status"), was: old.at("status") };
     for field in ["active", "succeeded", "failed", "ready", "terminating"] {
         checks::non_negative(&change.status.at(field), errors);
     }
@@ -39,7 +39,7 @@ fn uncounted(pods: &At, errors: &mut FieldErrors) {
     }
 }
 
-struct Change<'p, 'v> {
+struct StatusChange<'p, 'v> {
     status: At<'p, 'v>,
     was: At<'p, 'v>,
 }
@@ -56,7 +56,7 @@ fn has_ended(status: &At) -> bool {
     holds(status, "Complete") || holds(status, "Failed")
 }
 
-impl Change<'_, '_> {
+impl StatusChange<'_, '_> {
     fn is(&self, condition: &str) -> bool {
         holds(&self.status, condition)
     }

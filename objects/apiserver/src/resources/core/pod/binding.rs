@@ -7,10 +7,10 @@ use serde_json::json;
 
 use super::topology_labels;
 use crate::registry::object::{self, set_condition};
-use crate::registry::request::{Answer, Creation, Input, Target};
+use crate::registry::request::{Creation, Input, Target, VerbAnswer};
 use crate::registry::serving::Registry;
 use crate::registry::state::Current;
-use crate::registry::update::{Change, Part, check_uid};
+use crate::registry::update::{UpdatePart, UpdateSpec, check_uid};
 use crate::registry::{prepare, strict};
 use crate::status::{FieldErrors, FieldPath, Status, success};
 
@@ -30,7 +30,10 @@ pub(crate) fn bound_pod(
 }
 
 /// Puts a pod on a node.
-pub(crate) async fn bind(registry: &Registry, creation: Creation<'_>) -> Result<Answer, Status> {
+pub(crate) async fn bind(
+    registry: &Registry,
+    creation: Creation<'_>,
+) -> Result<VerbAnswer, Status> {
     let Creation { context, target, input, options } = creation;
     let body = registry.body_type(target)?;
     let warnings = strict::judge(input.findings, options.field_validation, &body)?;
@@ -45,8 +48,8 @@ pub(crate) async fn bind(registry: &Registry, creation: Creation<'_>) -> Result<
         topology_labels::add(registry, &mut binding, &node);
     }
     registry.check_namespace_alive(&target.resource, &target.namespace, &target.name).await?;
-    let (part, dry_run) = (Part::Made, options.dry_run);
-    let change = Change { target, part, dry_run, may_create: false, has_empty_parts: None };
+    let (part, dry_run) = (UpdatePart::Made, options.dry_run);
+    let change = UpdateSpec { target, part, dry_run, may_create: false, has_empty_parts: None };
     let now = registry.seams().now_text();
     registry
         .change(context, &change, |current| {
@@ -54,7 +57,7 @@ pub(crate) async fn bind(registry: &Registry, creation: Creation<'_>) -> Result<
             Ok((bound(target, &binding, current, &now)?, Vec::new()))
         })
         .await?;
-    let mut answer = Answer::status(201, success(Some(201), None));
+    let mut answer = VerbAnswer::status(201, success(Some(201), None));
     answer.warnings = warnings;
     Ok(answer)
 }

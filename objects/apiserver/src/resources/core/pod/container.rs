@@ -4,14 +4,14 @@ use std::collections::HashSet;
 
 use values::formats;
 
-use super::spec::Context;
+use super::spec::PodContext;
 use super::{environment, mounts, probe, resources, security};
 use crate::status::FieldErrors;
 use crate::validation::at::At;
 use crate::validation::checks;
 
 /// The containers that make the pod; there is at least one.
-pub(super) fn regular(list: &At, context: &Context, errors: &mut FieldErrors) {
+pub(super) fn regular(list: &At, context: &PodContext, errors: &mut FieldErrors) {
     if list.is_empty() {
         return list.required(errors, "");
     }
@@ -30,7 +30,7 @@ pub(super) fn regular(list: &At, context: &Context, errors: &mut FieldErrors) {
 }
 
 /// The containers that run before the regular ones, or beside them (`restartPolicy: Always`).
-pub(super) fn init(list: &At, regular: &At, context: &Context, errors: &mut FieldErrors) {
+pub(super) fn init(list: &At, regular: &At, context: &PodContext, errors: &mut FieldErrors) {
     const SIDECARS_ONLY: &str = "may not be set for init containers without restartPolicy=Always";
     let mut names: HashSet<&str> = regular.items().map(|it| it.text_of("name")).collect();
     for container in list.items() {
@@ -57,7 +57,7 @@ pub(super) fn init(list: &At, regular: &At, context: &Context, errors: &mut Fiel
 }
 
 /// The containers that are added to a running pod.
-pub(super) fn ephemeral(spec: &At, context: &Context, errors: &mut FieldErrors) {
+pub(super) fn ephemeral(spec: &At, context: &PodContext, errors: &mut FieldErrors) {
     const NOT_HERE: &str = "cannot be set for an Ephemeral Container";
     const FORBIDDEN: [&str; 9] = [
         "ports",
@@ -109,7 +109,7 @@ pub(super) fn no_space_around_image(container: &At, errors: &mut FieldErrors) {
     }
 }
 
-fn shared(container: &At, context: &Context, errors: &mut FieldErrors) {
+fn shared(container: &At, context: &PodContext, errors: &mut FieldErrors) {
     checks::required_format(&container.at("name"), errors, formats::dns_label);
     checks::required(&container.at("image"), errors);
     let policy = container.at("terminationMessagePolicy");
@@ -206,7 +206,7 @@ fn restart_rule(rule: &At, errors: &mut FieldErrors) {
     }
 }
 
-fn resize_policy(list: &At, context: &Context, errors: &mut FieldErrors) {
+fn resize_policy(list: &At, context: &PodContext, errors: &mut FieldErrors) {
     let mut seen = HashSet::new();
     for policy in list.items() {
         let resource = policy.text_of("resourceName");

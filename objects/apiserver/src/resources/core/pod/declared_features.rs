@@ -3,7 +3,7 @@
 
 use schema::Value;
 
-use crate::registry::row::Resource;
+use crate::registry::served_resource::ServedResource;
 use crate::registry::{Registry, object, refusals};
 use crate::status::{Status, quoted};
 
@@ -13,7 +13,7 @@ const INIT_CONTAINERS: &str = "InPlacePodVerticalScalingInitContainers";
 /// Refuses a change that the pod's node does not know. *Errors*: 403.
 pub(super) async fn check(
     registry: &Registry,
-    row: &Resource,
+    row: &ServedResource,
     pod: &Value,
     old: &Value,
 ) -> Result<(), Status> {

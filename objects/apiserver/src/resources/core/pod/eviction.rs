@@ -9,11 +9,11 @@ use serde_json::{Map, json};
 use crate::registry::deletion::check_preconditions;
 use crate::registry::object::{self, set_condition};
 use crate::registry::options::DeleteOptions;
-use crate::registry::request::{Answer, Creation, RequestContext, Target};
+use crate::registry::request::{Creation, RequestContext, Target, VerbAnswer};
 use crate::registry::serving::Registry;
 use crate::registry::state::Attempt;
 use crate::registry::strict;
-use crate::registry::update::{Change, Part};
+use crate::registry::update::{UpdatePart, UpdateSpec};
 use crate::selector::LabelSelector;
 use crate::status::{FieldErrors, FieldPath, Reason, Status, success};
 
@@ -33,7 +33,10 @@ enum EvictionPermit {
 }
 
 /// Deletes a pod if its budget allows.
-pub(super) async fn evict(registry: &Registry, creation: Creation<'_>) -> Result<Answer, Status> {
+pub(super) async fn evict(
+    registry: &Registry,
+    creation: Creation<'_>,
+) -> Result<VerbAnswer, Status> {
     let Creation { context, target, input, options } = creation;
     let body = registry.body_type(target)?;
     strict::judge(input.findings, options.field_validation, &body)?;
@@ -66,7 +69,7 @@ pub(super) async fn evict(registry: &Registry, creation: Creation<'_>) -> Result
                 if may_judge_again
                     && refusal.reason == Reason::Conflict
                     && attempts < ATTEMPTS_MAX => {}
-            ended => return ended.map(|()| Answer::status(201, success(Some(201), None))),
+            ended => return ended.map(|()| VerbAnswer::status(201, success(Some(201), None))),
         }
     }
 }
@@ -108,8 +111,8 @@ impl Eviction<'_> {
         target: &Target,
         delete: &mut DeleteOptions,
     ) -> Result<(), Status> {
-        let (part, dry_run) = (Part::Made, false);
-        let change = Change { target, part, dry_run, may_create: false, has_empty_parts: None };
+        let (part, dry_run) = (UpdatePart::Made, false);
+        let change = UpdateSpec { target, part, dry_run, may_create: false, has_empty_parts: None };
         let now = self.registry.seams().now_text();
         let asked = delete.clone();
         let changed = self

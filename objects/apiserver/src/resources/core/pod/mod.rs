@@ -34,8 +34,8 @@ use values::quantity::Amount;
 
 use self::columns::COLUMNS;
 use crate::registry::kind::{GENERIC, Hooks, Kind, ObjectPart, OwnAdmission};
-use crate::registry::request::{Answer, Creation, RequestContext, Target};
-use crate::registry::rules::{Generation, Grace, Rule, StatusMetadata};
+use crate::registry::request::{Creation, RequestContext, Target, VerbAnswer};
+use crate::registry::rules::{Generation, Grace, ResourceRule, StatusMetadata};
 use crate::registry::selectable::{Fields, NAME_FIELD, NAMESPACE_FIELD, scalar_or_absent, scalars};
 use crate::registry::{Behaviour, Registry};
 use crate::resources::node::pod_runtime;
@@ -71,7 +71,7 @@ pub(crate) const KIND: Kind = Kind {
         status: update::validate_status,
         ..GENERIC
     },
-    rule: Rule {
+    rule: ResourceRule {
         generation: Generation::Spec,
         status_metadata: StatusMetadata::KeepOwners,
         doors: &[
@@ -90,7 +90,7 @@ pub(crate) const KIND: Kind = Kind {
         grace: Grace::Pod,
         fields: FIELDS,
         extract: Some(selectable_fields),
-        ..Rule::BASE
+        ..ResourceRule::BASE
     },
     printer: COLUMNS,
     parts: &[
@@ -161,7 +161,11 @@ impl Behaviour for Pods {
         }
     }
 
-    async fn create(&self, registry: &Registry, creation: Creation<'_>) -> Result<Answer, Status> {
+    async fn create(
+        &self,
+        registry: &Registry,
+        creation: Creation<'_>,
+    ) -> Result<VerbAnswer, Status> {
         match creation.target.subresource.as_deref() {
             Some("binding") => binding::bind(registry, creation).await,
             Some("eviction") => eviction::evict(registry, creation).await,

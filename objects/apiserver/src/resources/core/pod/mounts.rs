@@ -2,19 +2,19 @@
 
 use std::collections::HashSet;
 
-use super::spec::Context;
+use super::spec::PodContext;
 use crate::resources::core::volumes;
 use crate::status::FieldErrors;
 use crate::validation::at::At;
 use crate::validation::checks;
 
 /// All mounts and devices of a container.
-pub(super) fn of_container(container: &At, context: &Context, errors: &mut FieldErrors) {
+pub(super) fn of_container(container: &At, context: &PodContext, errors: &mut FieldErrors) {
     folders(container, context, errors);
     devices(container, context, errors);
 }
 
-fn folders(container: &At, context: &Context, errors: &mut FieldErrors) {
+fn folders(container: &At, context: &PodContext, errors: &mut FieldErrors) {
     let (list, devices) = (container.at("volumeMounts"), container.at("volumeDevices"));
     let mut points = HashSet::new();
     for mount in list.items() {
@@ -87,7 +87,7 @@ fn read_only_below(list: &At, mount: &At, errors: &mut FieldErrors) {
     }
 }
 
-fn devices(container: &At, context: &Context, errors: &mut FieldErrors) {
+fn devices(container: &At, context: &PodContext, errors: &mut FieldErrors) {
     let (list, mounts) = (container.at("volumeDevices"), container.at("volumeMounts"));
     let (mut paths, mut names) = (HashSet::new(), HashSet::new());
     for device in list.items() {

@@ -2,13 +2,13 @@
 
 use values::formats;
 
-use super::spec::Context;
+use super::spec::PodContext;
 use crate::status::FieldErrors;
 use crate::validation::at::At;
 use crate::validation::checks;
 
 /// The three probes of a container.
-pub(super) fn all_of(container: &At, context: &Context, errors: &mut FieldErrors) {
+pub(super) fn all_of(container: &At, context: &PodContext, errors: &mut FieldErrors) {
     for name in ["livenessProbe", "readinessProbe", "startupProbe"] {
         let probe = container.at(name);
         if !probe.is_set() {
@@ -27,7 +27,7 @@ pub(super) fn all_of(container: &At, context: &Context, errors: &mut FieldErrors
     }
 }
 
-fn probe(probe: &At, context: &Context, errors: &mut FieldErrors) {
+fn probe(probe: &At, context: &PodContext, errors: &mut FieldErrors) {
     handler(probe, context, errors);
     for field in [
         "initialDelaySeconds",
@@ -45,7 +45,7 @@ fn probe(probe: &At, context: &Context, errors: &mut FieldErrors) {
 }
 
 /// What happens after a container starts and before it stops.
-pub(super) fn lifecycle(lifecycle: &At, context: &Context, errors: &mut FieldErrors) {
+pub(super) fn lifecycle(lifecycle: &At, context: &PodContext, errors: &mut FieldErrors) {
     for event in ["postStart", "preStop"] {
         let event = lifecycle.at(event);
         if event.is_set() {
@@ -55,7 +55,7 @@ pub(super) fn lifecycle(lifecycle: &At, context: &Context, errors: &mut FieldErr
 }
 
 /// What is run or asked: one thing.
-fn handler(at: &At, context: &Context, errors: &mut FieldErrors) {
+fn handler(at: &At, context: &PodContext, errors: &mut FieldErrors) {
     let mut given = false;
     for (field, check) in HANDLERS {
         let action = at.at(field);
@@ -74,9 +74,9 @@ fn handler(at: &At, context: &Context, errors: &mut FieldErrors) {
     }
 }
 
-type Check = fn(&At, &Context, &mut FieldErrors);
+type HandlerCheck = fn(&At, &PodContext, &mut FieldErrors);
 
-const HANDLERS: [(&str, Check); 5] = [
+const HANDLERS: [(&str, HandlerCheck); 5] = [
     ("exec", |action, _, errors| {
         checks::required(&action.at("command"), errors);
     }),
@@ -98,7 +98,7 @@ fn http_get(action: &At, errors: &mut FieldErrors) {
     }
 }
 
-fn sleep(action: &At, context: &Context, errors: &mut FieldErrors) {
+fn sleep(action: &At, context: &PodContext, errors: &mut FieldErrors) {
     let Some(grace) = context.grace_seconds else { return };
     let seconds = action.at("seconds").int();
     if !(0..=grace).contains(&seconds) {

@@ -1,10 +1,10 @@
 //! The admission plugin PodResizeValidator: a running pod does not grow beyond its node.
 
 use schema::Value;
-use values::usage::{Amounts, Side, asked_of_spec};
+use values::usage::{Amounts, ResourceSide, asked_of_spec};
 
 use crate::registry::object;
-use crate::registry::row::Resource;
+use crate::registry::served_resource::ServedResource;
 use crate::registry::{Registry, refusals};
 use crate::status::{Status, quoted};
 
@@ -13,7 +13,7 @@ use crate::status::{Status, quoted};
 /// *Errors*: 403, with a cause that names what is missing.
 pub(super) async fn check(
     registry: &Registry,
-    row: &Resource,
+    row: &ServedResource,
     pod: &Value,
     old: &Value,
 ) -> Result<(), Status> {
@@ -43,7 +43,8 @@ pub(super) async fn check(
 
 /// What a pod asks for, with what it costs besides, and a node does not have.
 fn missing(pod: &Value, allocatable: &Value) -> Vec<String> {
-    let (mut asked, there) = (asked_of_spec(pod, Side::Requests), Amounts::of_json(allocatable));
+    let (mut asked, there) =
+        (asked_of_spec(pod, ResourceSide::Requests), Amounts::of_json(allocatable));
     asked.add(&Amounts::of_json(&pod["spec"]["overhead"]));
     // Cpu is told in thousandths, memory in bytes.
     let amounts = [("cpu", 1), ("memory", 1000)].map(|(name, unit)| {

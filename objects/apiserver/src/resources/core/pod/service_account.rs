@@ -9,7 +9,7 @@ use std::time::Duration;
 use schema::Value;
 use serde_json::json;
 
-use crate::registry::row::Resource;
+use crate::registry::served_resource::ServedResource;
 use crate::registry::serving::Registry;
 use crate::registry::{object, refusals};
 use crate::status::{Status, quoted};
@@ -35,7 +35,7 @@ const CONTAINERS: [&str; 2] = ["initContainers", "containers"];
 /// *Errors*: 403 if there is no such account, or it may not have what the pod asks for.
 pub(super) async fn fill(
     registry: &Registry,
-    row: &Resource,
+    row: &ServedResource,
     pod: &mut Value,
 ) -> Result<(), Status> {
     if !registry.runs_plugin(PLUGIN) || !pod["spec"].is_object() {

@@ -13,7 +13,7 @@ use crate::validation::at::At;
 use crate::validation::{checks, ip};
 
 /// What the parts of a pod need to know of each other.
-pub(super) struct Context<'p, 'v> {
+pub(super) struct PodContext<'p, 'v> {
     /// The volumes that are in order, by name.
     pub(super) volumes: Vec<(&'v str, At<'p, 'v>)>,
     pub(super) grace_seconds: Option<i64>,
@@ -31,7 +31,7 @@ pub(super) fn validate(spec: &At, pod_name: Option<&str>, errors: &mut FieldErro
     }
     let volume_list = spec.at("volumes");
     let claim_list = spec.at("resourceClaims");
-    let context = Context {
+    let context = PodContext {
         volumes: volumes::validate_all(&volume_list, pod_name, errors),
         grace_seconds: grace.value.as_i64(),
         host_users: spec.at("hostUsers").value.as_bool().unwrap_or(true),

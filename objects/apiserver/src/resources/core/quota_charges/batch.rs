@@ -10,26 +10,26 @@ use values::usage::Amounts;
 
 use super::bill::Bill;
 use crate::registry::Registry;
-use crate::registry::row::Resource;
-use crate::registry::state::{Attempt, Writing};
+use crate::registry::served_resource::ServedResource;
+use crate::registry::state::{Attempt, PendingWrite};
 use crate::status::Status;
 
 /// What a bill took, by the name of the quota; or why one of them does not allow it.
-pub(super) type Verdict = Result<Vec<(String, Amounts)>, String>;
+pub(super) type QuotaVerdict = Result<Vec<(String, Amounts)>, String>;
 
 /// A namespace whose quotas are charged.
 #[derive(Clone, Copy)]
 pub(super) struct Payer<'a> {
     pub(super) registry: &'a Registry,
     /// The row of ResourceQuotas.
-    pub(super) row: &'a Resource,
+    pub(super) row: &'a ServedResource,
     pub(super) namespace: &'a str,
 }
 
 /// A quota while bills are charged to it.
 struct Account<'a> {
     name: String,
-    writing: Writing<'a>,
+    writing: PendingWrite<'a>,
     /// What these bills have taken so far.
     charged: Amounts,
 }
@@ -72,7 +72,7 @@ impl<'a> Payer<'a> {
         self,
         bills: &[Arc<Bill>],
         dry_run: bool,
-    ) -> Result<Vec<Verdict>, Status> {
+    ) -> Result<Vec<QuotaVerdict>, Status> {
         let mut accounts = self.accounts().await?;
         let charged = charge(&mut accounts, bills, dry_run).await;
         if charged.is_err() {
@@ -125,7 +125,7 @@ async fn charge(
     accounts: &mut [Account<'_>],
     bills: &[Arc<Bill>],
     dry_run: bool,
-) -> Result<Vec<Verdict>, Status> {
+) -> Result<Vec<QuotaVerdict>, Status> {
     'anew: loop {
         let judged = judge(accounts, bills);
         let mut was_stale = false;
@@ -147,7 +147,7 @@ async fn charge(
             }
         }
         let named = |(at, asked): (usize, Amounts)| (accounts[at].name.clone(), asked);
-        let verdict = |judged: Judged| match judged {
+        let verdict = |judged: BillAssessment| match judged {
             Ok(asked) => Ok(asked.into_iter().map(named).collect()),
             Err((_, why)) => Err(why),
         };
@@ -156,10 +156,10 @@ async fn charge(
 }
 
 /// What a bill asks of each account, or which of them refuses it, and why.
-type Judged = Result<Vec<(usize, Amounts)>, (usize, String)>;
+type BillAssessment = Result<Vec<(usize, Amounts)>, (usize, String)>;
 
 /// Looks what the bills may take, one after the other.
-fn judge(accounts: &[Account<'_>], bills: &[Arc<Bill>]) -> Vec<Judged> {
+fn judge(accounts: &[Account<'_>], bills: &[Arc<Bill>]) -> Vec<BillAssessment> {
     let mut used: Vec<Option<Amounts>> = accounts.iter().map(Account::used).collect();
     let mut judge_one = |bill: &Arc<Bill>| {
         let mut all = Vec::new();

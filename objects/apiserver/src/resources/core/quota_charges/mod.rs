@@ -19,7 +19,7 @@ use tokio::sync::{Semaphore, oneshot};
 use crate::registry::{Admission, GiveBack, Plugin, Registry, refusals};
 use crate::status::Status;
 
-use batch::{Payer, Verdict};
+use batch::{Payer, QuotaVerdict};
 use bill::Bill;
 
 /// Writes in namespaces that share one of these take turns, so that they do not overtake each other
@@ -43,7 +43,7 @@ struct BillQueue {
 struct WaitingBill {
     namespace: String,
     bill: Arc<Bill>,
-    verdict: oneshot::Sender<Result<Verdict, Status>>,
+    verdict: oneshot::Sender<Result<QuotaVerdict, Status>>,
 }
 
 impl QuotaCharges {
@@ -102,7 +102,7 @@ impl Plugin for QuotaCharges {
 
 impl BillQueue {
     /// Has a bill charged: by whoever has the turn, or, with all others that wait, by this request.
-    async fn charge(&self, payer: Payer<'_>, bill: Arc<Bill>) -> Result<Verdict, Status> {
+    async fn charge(&self, payer: Payer<'_>, bill: Arc<Bill>) -> Result<QuotaVerdict, Status> {
         loop {
             let (verdict, mut judged) = oneshot::channel();
             let (namespace, bill) = (payer.namespace.to_owned(), Arc::clone(&bill));

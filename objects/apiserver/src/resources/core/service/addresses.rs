@@ -17,9 +17,9 @@ use serde_json::json;
 
 use super::ranges::{candidates, open_ranges};
 use super::service_type::{self, wants_address, wants_health_port, wants_ports};
-use crate::registry::{Cidr, Registry, Resource, object, refusals};
+use crate::registry::{Cidr, Registry, ServedResource, object, refusals};
 use crate::status::{FieldErrors, FieldPath, Status};
-use crate::storage::{Revision, Written};
+use crate::storage::{Revision, WriteOutcome};
 
 /// Where the node ports that are taken stand.
 const PORTS_KEY: &str = "/ranges/servicenodeports";
@@ -73,7 +73,7 @@ impl ServiceAddresses {
 pub(super) struct Allocator<'a> {
     pub(super) registry: &'a Registry,
     /// The resource of services, for refusals.
-    pub(super) row: &'a Resource,
+    pub(super) row: &'a ServedResource,
     pub(super) dry_run: bool,
 }
 
@@ -202,7 +202,7 @@ impl Allocator<'_> {
         let bytes = serde_json::to_vec(&object).map_err(Status::internal)?;
         let written =
             self.registry.storage().create(&key, bytes.into(), None).await.map_err(failed)?;
-        Ok(matches!(written, Written::Done { .. }))
+        Ok(matches!(written, WriteOutcome::Done { .. }))
     }
 
     async fn take_ports(
@@ -295,7 +295,7 @@ impl Allocator<'_> {
 /// Changes the ports that are taken, again and again until nobody else did at the same time.
 async fn change_ports<F>(
     registry: &Registry,
-    row: &Resource,
+    row: &ServedResource,
     dry_run: bool,
     mut f: F,
 ) -> Result<(), Status>
@@ -321,8 +321,8 @@ where
             at => storage.replace(PORTS_KEY, at, value.into(), None).await,
         };
         match written.map_err(failed)? {
-            Written::Done { .. } => return Ok(()),
-            Written::Changed { current, .. } => stored = current,
+            WriteOutcome::Done { .. } => return Ok(()),
+            WriteOutcome::Changed { current, .. } => stored = current,
         }
     }
     Err(Status::too_many_requests("too many services at the same time", 1))

@@ -14,9 +14,9 @@ use serde_json::json;
 use self::addresses::Allocator;
 use self::columns::COLUMNS;
 use crate::registry::kind::{GENERIC, Hooks, Kind};
-use crate::registry::rules::Rule;
+use crate::registry::rules::ResourceRule;
 use crate::registry::selectable::{Fields, NAME_FIELD, NAMESPACE_FIELD, scalars};
-use crate::registry::{Behaviour, Registry, Resource};
+use crate::registry::{Behaviour, Registry, ServedResource};
 use crate::selector::FieldLabels;
 use crate::status::Status;
 use crate::validation::edit::{self, each, fill, fill_zero, is_zero, make, set};
@@ -46,13 +46,13 @@ pub(crate) const KIND: Kind = Kind {
         },
         ..GENERIC
     },
-    rule: Rule {
+    rule: ResourceRule {
         prefix: "services/specs",
         create_on_update: true,
         returns_deleted: true,
         fields: FIELDS,
         extract: Some(selectable_fields),
-        ..Rule::BASE
+        ..ResourceRule::BASE
     },
     printer: COLUMNS,
     behaviour: &Services,
@@ -66,7 +66,7 @@ impl Behaviour for Services {
     async fn reserve(
         &self,
         registry: &Registry,
-        row: &Resource,
+        row: &ServedResource,
         new: &mut Value,
         old: Option<&Value>,
         dry_run: bool,

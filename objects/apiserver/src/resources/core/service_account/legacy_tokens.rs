@@ -32,19 +32,19 @@ pub(crate) struct LegacyTokenCheck {
 }
 
 /// What such a token claims.
-struct Claims<'a> {
+struct LegacyClaims<'a> {
     namespace: &'a str,
     secret: &'a str,
     account: &'a str,
     uid: &'a str,
 }
 
-impl<'a> Claims<'a> {
+impl<'a> LegacyClaims<'a> {
     fn read(claims: &'a Value) -> Result<Self, String> {
         let text = |claim: &str| claims[claim].as_str().unwrap_or_default();
         let own = |claim: &str| text(&format!("kubernetes.io/serviceaccount/{claim}"));
         let subject = text("sub");
-        let read = Claims {
+        let read = LegacyClaims {
             namespace: own("namespace"),
             secret: own("secret.name"),
             account: own("service-account.name"),
@@ -75,7 +75,7 @@ impl TokenCheck for LegacyTokenCheck {
         };
         let claims = self.issuer.verified(&read).map_err(|error| error.to_string())?;
         let audiences = shared_audiences(&self.issuer, claims, audiences)?;
-        let claims = Claims::read(claims)?;
+        let claims = LegacyClaims::read(claims)?;
         if self.issuer.options().lookup {
             self.check_secret(token, &claims).await?;
         }
@@ -85,8 +85,8 @@ impl TokenCheck for LegacyTokenCheck {
 }
 
 impl LegacyTokenCheck {
-    async fn check_secret(&self, token: &str, claims: &Claims<'_>) -> Result<(), String> {
-        let Claims { namespace, secret: name, account, uid } = *claims;
+    async fn check_secret(&self, token: &str, claims: &LegacyClaims<'_>) -> Result<(), String> {
+        let LegacyClaims { namespace, secret: name, account, uid } = *claims;
         let gone = || INVALIDATED.to_owned();
         let row = self.registry.resource("", "v1", "secrets").ok_or_else(gone)?;
         let secret = self.registry.newest(&row, namespace, name).await.map_err(|_| gone())?;

@@ -11,8 +11,8 @@ use async_trait::async_trait;
 use schema::Value;
 
 use crate::registry::kind::{GENERIC, Hooks, Kind};
-use crate::registry::request::{Answer, Creation};
-use crate::registry::rules::Rule;
+use crate::registry::request::{Creation, VerbAnswer};
+use crate::registry::rules::ResourceRule;
 use crate::registry::{Behaviour, Registry};
 use crate::status::Status;
 use crate::tables::columns::{AGE, NAME, Printer};
@@ -26,7 +26,7 @@ pub(crate) const KIND: Kind = Kind {
         prepare_update: |new, _| secrets_by_name(new),
         ..GENERIC
     },
-    rule: Rule { returns_deleted: true, ..Rule::BASE },
+    rule: ResourceRule { returns_deleted: true, ..ResourceRule::BASE },
     printer: COLUMNS,
     behaviour: &Accounts,
     ..Kind::of("", "ServiceAccount")
@@ -39,7 +39,11 @@ struct Accounts;
 
 #[async_trait]
 impl Behaviour for Accounts {
-    async fn create(&self, registry: &Registry, creation: Creation<'_>) -> Result<Answer, Status> {
+    async fn create(
+        &self,
+        registry: &Registry,
+        creation: Creation<'_>,
+    ) -> Result<VerbAnswer, Status> {
         match creation.target.subresource.as_deref() {
             Some("token") => token_request::create(registry, creation).await,
             _ => registry.create_object(creation).await,

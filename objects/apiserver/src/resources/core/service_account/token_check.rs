@@ -188,12 +188,12 @@ fn check_times(claims: &Value, now: i64) -> Result<(), String> {
 /// What is looked at of an object that a token needs.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub(super) struct Needed {
+pub(super) struct BoundMetadata {
     pub(super) uid: String,
     deletion_timestamp: Option<String>,
 }
 
-impl Needed {
+impl BoundMetadata {
     /// Whether its deletion began, and the leeway is over.
     pub(super) fn is_gone(&self, now: i64) -> bool {
         let deleted = self.deletion_timestamp.as_deref().and_then(names::parse_time);
@@ -211,10 +211,10 @@ pub(super) async fn find(
     plural: &str,
     namespace: &str,
     name: &str,
-) -> Result<Option<Needed>, String> {
+) -> Result<Option<BoundMetadata>, String> {
     #[derive(Deserialize)]
-    struct Object {
-        metadata: Needed,
+    struct BoundObject {
+        metadata: BoundMetadata,
     }
     let Some(row) = registry.resource("", "v1", plural) else { return Ok(None) };
     if name.is_empty() || (row.namespaced() && namespace.is_empty()) {
@@ -222,12 +222,12 @@ pub(super) async fn find(
     }
     let place = row.namespaced().then_some(namespace);
     if let Some(object) = registry.cache(&row).peek(place, name) {
-        let object: Object =
+        let object: BoundObject =
             serde_json::from_slice(&object.json()).map_err(|error| error.to_string())?;
         return Ok(Some(object.metadata));
     }
     let found = registry.newest(&row, namespace, name).await.map_err(|status| status.message)?;
-    let metadata = found.map(|found| Needed::deserialize(&found.value["metadata"]));
+    let metadata = found.map(|found| BoundMetadata::deserialize(&found.value["metadata"]));
     metadata.transpose().map_err(|error| error.to_string())
 }
 

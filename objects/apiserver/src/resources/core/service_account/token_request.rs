@@ -9,7 +9,7 @@ use serde_json::{Map, json};
 
 use crate::access::issuer::Issuer;
 use crate::registry::object::{self, set};
-use crate::registry::request::{Answer, Body, Creation, Target};
+use crate::registry::request::{Body, Creation, Target, VerbAnswer};
 use crate::registry::serving::Registry;
 use crate::registry::{names, prepare, strict};
 use crate::status::{FieldErrors, FieldPath, Status, quoted};
@@ -27,7 +27,10 @@ const POD_SECONDS: i64 = 3607;
 const POD_SECONDS_EXTENDED: i64 = 365 * 24 * 3600;
 
 /// Signs a token for the account that the request is sent to.
-pub(super) async fn create(registry: &Registry, creation: Creation<'_>) -> Result<Answer, Status> {
+pub(super) async fn create(
+    registry: &Registry,
+    creation: Creation<'_>,
+) -> Result<VerbAnswer, Status> {
     let Creation { target, input, options, .. } = creation;
     let Some(issuer) = registry.issuer() else { return Err(registry.later(target, "token")) };
     let body = registry.body_type(target)?;
@@ -41,7 +44,7 @@ pub(super) async fn create(registry: &Registry, creation: Creation<'_>) -> Resul
         set(&mut request, field, Value::from(value));
     }
     set(&mut request, "creationTimestamp", Value::from(names::time_text(now)));
-    let mut wanted = Wanted::read(&request, issuer)?;
+    let mut wanted = TokenSpec::read(&request, issuer)?;
     let bound = bound_object(registry, target, &request["spec"]["boundObjectRef"]).await?;
     if let Some(most) = issuer.options().seconds_max.filter(|most| wanted.seconds > *most) {
         let asked = wanted.seconds;
@@ -59,7 +62,7 @@ pub(super) async fn create(registry: &Registry, creation: Creation<'_>) -> Resul
         .map_err(Status::internal)?;
     let api_version = format!("{GROUP}/{}", body.version);
     let bytes = object::answer(&request, KIND, &api_version, Revision::NONE);
-    Ok(Answer { code: 201, body: Body::Object(bytes), warnings })
+    Ok(VerbAnswer { code: 201, body: Body::Object(bytes), warnings })
 }
 
 /// The uid of the account. *Errors*: it is not there, or the request means another one.
@@ -92,12 +95,12 @@ async fn account_uid(
 }
 
 /// What a request asks for.
-struct Wanted {
+struct TokenSpec {
     audiences: Vec<String>,
     seconds: i64,
 }
 
-impl Wanted {
+impl TokenSpec {
     /// *Errors*: 422 for a time that is too short or too long.
     fn read(request: &Value, issuer: &Issuer) -> Result<Self, Status> {
         let spec = &request["spec"];
@@ -123,7 +126,7 @@ impl Wanted {
             errors.invalid(&FieldPath::new("spec").child("attestations"), attestations, words);
         }
         if errors.is_empty() {
-            Ok(Wanted { audiences, seconds })
+            Ok(TokenSpec { audiences, seconds })
         } else {
             Err(Status::invalid(GROUP, KIND, "", errors))
         }
@@ -216,7 +219,7 @@ fn claims(
     target: &Target,
     uid: &str,
     bound: &Bound,
-    wanted: &Wanted,
+    wanted: &TokenSpec,
     now: Timestamp,
     id: String,
 ) -> Value {

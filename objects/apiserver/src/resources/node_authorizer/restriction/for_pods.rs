@@ -3,7 +3,7 @@
 
 use schema::Value;
 
-use super::{MIRROR, Node, Refused};
+use super::{MIRROR, NodeRefusal, RequestingNode};
 use crate::access::action::{ActedOn, Action};
 use crate::registry::object;
 use crate::status::{Status, quoted};
@@ -33,9 +33,9 @@ fn driver(volume: &Value) -> Option<&str> {
     own.or_else(|| MIGRATED.iter().find(|(kind, _)| !volume[*kind].is_null()).map(|it| it.1))
 }
 
-impl Node<'_> {
+impl RequestingNode<'_> {
     /// A token for a pod that runs on the node.
-    pub(super) fn token(&self) -> Result<(), Refused> {
+    pub(super) fn token(&self) -> Result<(), NodeRefusal> {
         let request = self.admission.new.unwrap_or(&Value::Null);
         let bound = &request["spec"]["boundObjectRef"];
         if (text(bound, "apiVersion"), text(bound, "kind")) != ("v1", "Pod")
@@ -64,7 +64,7 @@ impl Node<'_> {
     }
 
     /// A token is for an audience that the pod, or a driver of its volumes, asks tokens for.
-    fn audience(&self, pod: &Value, audiences: &Value) -> Result<(), Refused> {
+    fn audience(&self, pod: &Value, audiences: &Value) -> Result<(), NodeRefusal> {
         let audience = match audiences.as_array().map_or(&[][..], Vec::as_slice) {
             [] => "",
             [one] => one.as_str().unwrap_or_default(),
@@ -81,8 +81,8 @@ impl Node<'_> {
             match self.driver_wants(pod, volume, audience) {
                 Ok(true) => return Ok(()),
                 Ok(false) => {}
-                Err(Refused::With(status)) => missing.push(status.message),
-                Err(Refused::Because(why)) => missing.push(why),
+                Err(NodeRefusal::With(status)) => missing.push(status.message),
+                Err(NodeRefusal::Because(why)) => missing.push(why),
             }
         }
         let (user, account) = (&self.admission.context.user.name, &self.admission.target.name);
@@ -101,7 +101,12 @@ impl Node<'_> {
     }
 
     /// Whether the driver of a volume asks for tokens for an audience.
-    fn driver_wants(&self, pod: &Value, volume: &Value, audience: &str) -> Result<bool, Refused> {
+    fn driver_wants(
+        &self,
+        pod: &Value,
+        volume: &Value,
+        audience: &str,
+    ) -> Result<bool, NodeRefusal> {
         let claim = match &volume["persistentVolumeClaim"]["claimName"] {
             Value::String(name) => Some(name.clone()),
             _ if volume["ephemeral"]["volumeClaimTemplate"].is_object() => {
@@ -135,7 +140,7 @@ impl Node<'_> {
     }
 
     /// A certificate for a pod that runs on the node, of a signer that the pod names.
-    pub(super) fn pod_certificate(&self) -> Result<(), Refused> {
+    pub(super) fn pod_certificate(&self) -> Result<(), NodeRefusal> {
         let Some(request) = self.admission.new.filter(|_| self.admission.old.is_none()) else {
             let operation = if self.admission.new.is_some() { "UPDATE" } else { "DELETE" };
             return Err(format!("unexpected operation {operation}").into());
@@ -202,7 +207,13 @@ impl Node<'_> {
         self.signer(&pod, text(spec, "signerName"), account, &full)
     }
 
-    fn signer(&self, pod: &Value, signer: &str, account: &str, full: &str) -> Result<(), Refused> {
+    fn signer(
+        &self,
+        pod: &Value,
+        signer: &str,
+        account: &str,
+        full: &str,
+    ) -> Result<(), NodeRefusal> {
         let volumes = list(&pod["spec"], "volumes");
         let mut sources = volumes.flat_map(|volume| list(&volume["projected"], "sources"));
         // Compat: no role can name a resource with a slash.
@@ -226,9 +237,9 @@ impl Node<'_> {
         plural: &str,
         namespace: Option<&str>,
         name: &str,
-    ) -> Result<Value, Refused> {
+    ) -> Result<Value, NodeRefusal> {
         self.peek(plural, namespace, name).or_else(|refused| {
-            let Refused::With(status) = refused else { return Err(refused) };
+            let NodeRefusal::With(status) = refused else { return Err(refused) };
             let full = namespace.map_or(name.to_owned(), |it| format!("{it}/{name}"));
             let full = quoted(&full);
             later(format!(
@@ -240,6 +251,6 @@ impl Node<'_> {
 }
 
 /// Something that may be otherwise soon: the node tries it again. Compat: it has no reason.
-fn later<T>(why: String) -> Result<T, Refused> {
-    Err(Refused::With(Status::unknown(why)))
+fn later<T>(why: String) -> Result<T, NodeRefusal> {
+    Err(NodeRefusal::With(Status::unknown(why)))
 }

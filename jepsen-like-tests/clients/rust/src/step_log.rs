@@ -27,17 +27,17 @@ impl<E: Display> From<E> for Failure {
 }
 
 /// What a step saw: the text to compare.
-pub(crate) type Seen = Result<String, Failure>;
+pub(crate) type StepText = Result<String, Failure>;
 
 /// The steps so far.
 #[derive(Debug, Default)]
-pub(crate) struct Told {
+pub(crate) struct StepLog {
     failed: bool,
 }
 
-impl Told {
+impl StepLog {
     /// Waits for a step and prints its line.
-    pub(crate) async fn step(&mut self, name: &str, step: impl Future<Output = Seen>) {
+    pub(crate) async fn step(&mut self, name: &str, step: impl Future<Output = StepText>) {
         let seen = match tokio::time::timeout(PATIENCE, step).await {
             Ok(seen) => seen,
             Err(_) => Err(Failure("no end".into())),
@@ -58,7 +58,7 @@ impl Told {
 }
 
 /// The error that a call must end with: its code and text, or the crate's own words.
-pub(crate) fn refused<T>(answer: Result<T, Error>) -> Seen {
+pub(crate) fn refused<T>(answer: Result<T, Error>) -> StepText {
     match answer {
         Ok(_) => Err("not refused".into()),
         Err(Error::GRpcStatus(status)) => Ok(format!("{:?}: {}", status.code(), status.message())),

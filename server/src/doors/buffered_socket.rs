@@ -16,7 +16,7 @@ use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::runtime::Handle;
 
-use super::listen::Stream;
+use super::listen::SocketStream;
 use super::outbox::Outbox;
 
 /// *Units*: bytes; of a long answer, shorter pieces than this one are written here.
@@ -50,22 +50,22 @@ impl Drop for OnItsWay {
 
 /// See the module's page.
 #[derive(Debug)]
-pub(crate) struct Line {
-    stream: Stream,
+pub(crate) struct BufferedSocket {
+    stream: SocketStream,
     long_answers: LongAnswers,
     /// Where long answers are written.
     writers: Handle,
     outbox: Option<Outbox>,
 }
 
-impl Line {
+impl BufferedSocket {
     /// A socket; its long answers are written on this runtime.
-    pub(super) fn new(stream: Stream, writers: Handle) -> Self {
-        Line { stream, long_answers: LongAnswers::default(), writers, outbox: None }
+    pub(super) fn new(stream: SocketStream, writers: Handle) -> Self {
+        BufferedSocket { stream, long_answers: LongAnswers::default(), writers, outbox: None }
     }
 
     /// The socket.
-    pub(super) fn stream(&self) -> &Stream {
+    pub(super) fn stream(&self) -> &SocketStream {
         &self.stream
     }
 
@@ -90,7 +90,7 @@ impl Line {
     }
 }
 
-impl AsyncRead for Line {
+impl AsyncRead for BufferedSocket {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -100,7 +100,7 @@ impl AsyncRead for Line {
     }
 }
 
-impl AsyncWrite for Line {
+impl AsyncWrite for BufferedSocket {
     fn poll_write(
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -144,12 +144,12 @@ mod tests {
     use super::*;
 
     /// A line and the socket at its other end.
-    async fn connected() -> (Line, TcpStream) {
+    async fn connected() -> (BufferedSocket, TcpStream) {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let address = listener.local_addr().expect("it is bound");
         let other = TcpStream::connect(address).await.expect("somebody listens");
         let (stream, _) = listener.accept().await.expect("somebody dials");
-        (Line::new(Stream::Tcp(stream), Handle::current()), other)
+        (BufferedSocket::new(SocketStream::Tcp(stream), Handle::current()), other)
     }
 
     /// Numbers from one on, more than any socket buffers.

@@ -9,12 +9,12 @@ use http::header::{ACCEPT, CONNECTION, CONTENT_TYPE, USER_AGENT};
 use http::{HeaderMap, Method, Uri, request};
 use hyper::upgrade::OnUpgrade;
 
-use super::negotiate::{self, Form, Offer, Refusal};
+use super::negotiate::{self, NegotiationError, Offer, ResponseForm};
 use super::query::Query;
 use super::verbs;
 use crate::access::path::{BadEscape, Path};
 use crate::access::user::User;
-use crate::access::{Attributes, Selected, Verb};
+use crate::access::{Attributes, QuerySelection, Verb};
 use crate::audit::Annotations;
 use crate::registry::Catalogue;
 use crate::status::{Reason, Status};
@@ -27,7 +27,7 @@ const WATCH_TYPES: &str =
 
 /// The head of a request, read.
 #[derive(Debug)]
-pub(crate) struct Ask {
+pub(crate) struct RequestInfo {
     pub(crate) attributes: Attributes,
     pub(crate) method: Method,
     pub(crate) query: Query,
@@ -45,7 +45,7 @@ pub(crate) struct Ask {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Peer(pub(crate) IpAddr);
 
-impl Ask {
+impl RequestInfo {
     /// Reads the head. *Errors*: the path has an escape that is none.
     pub(crate) fn read(
         head: request::Parts,
@@ -54,7 +54,7 @@ impl Ask {
     ) -> Result<Self, BadEscape> {
         let path = Path::parse(head.uri.path())?;
         let query = Query::parse(head.uri.query());
-        let selected = Selected {
+        let selected = QuerySelection {
             watch: query.flag("watch").unwrap_or(false),
             fields: query.first("fieldSelector").unwrap_or_default(),
         };
@@ -66,7 +66,16 @@ impl Ask {
         let is_meant = || header(&head.headers, CONNECTION).to_lowercase().contains("upgrade");
         let upgrade = head.extensions.get::<OnUpgrade>().filter(|_| is_meant()).cloned();
         let request::Parts { method, headers, uri, .. } = head;
-        Ok(Ask { attributes, method, query, headers, uri, peer, annotations: None, upgrade })
+        Ok(RequestInfo {
+            attributes,
+            method,
+            query,
+            headers,
+            uri,
+            peer,
+            annotations: None,
+            upgrade,
+        })
     }
 
     /// Whether the answer goes on until somebody has enough of it.
@@ -95,17 +104,21 @@ impl Ask {
     }
 
     /// The form of the answer. *Errors*: 406, in the words of the real one.
-    pub(crate) fn form(&self, offer: Offer) -> Result<Form, Status> {
+    pub(crate) fn form(&self, offer: Offer) -> Result<ResponseForm, Status> {
         self.choose(offer, true).map_err(|refusal| no_form(refusal, offer))
     }
 
     /// The same with the reason why there is none. Only built-in kinds have `has_messages`.
-    pub(crate) fn choose(&self, offer: Offer, has_messages: bool) -> Result<Form, Refusal> {
+    pub(crate) fn choose(
+        &self,
+        offer: Offer,
+        has_messages: bool,
+    ) -> Result<ResponseForm, NegotiationError> {
         negotiate::choose_among(self.header(ACCEPT), offer, self.pretty(), has_messages)
     }
 
     /// The form of a refusal: what was asked for where that is possible, else JSON.
-    pub(crate) fn refusal_form(&self) -> Form {
+    pub(crate) fn refusal_form(&self) -> ResponseForm {
         refusal_form(&self.headers, self.query.first("pretty"))
     }
 
@@ -115,9 +128,9 @@ impl Ask {
 }
 
 /// The same before a request is read.
-pub(crate) fn refusal_form(headers: &HeaderMap, pretty: Option<&str>) -> Form {
+pub(crate) fn refusal_form(headers: &HeaderMap, pretty: Option<&str>) -> ResponseForm {
     let pretty = negotiate::wants_pretty(pretty, header(headers, USER_AGENT));
-    let plain = Form { pretty: pretty.unwrap_or(false), ..Form::PLAIN };
+    let plain = ResponseForm { pretty: pretty.unwrap_or(false), ..ResponseForm::PLAIN };
     let form = negotiate::choose(header(headers, ACCEPT), Offer::Documents, pretty);
     form.unwrap_or(plain)
 }
@@ -128,7 +141,7 @@ pub(crate) fn header(headers: &HeaderMap, name: http::HeaderName) -> &str {
 }
 
 /// 406, in the words of the real one.
-pub(crate) fn no_form(refusal: Refusal, offer: Offer) -> Status {
+pub(crate) fn no_form(refusal: NegotiationError, offer: Offer) -> Status {
     let mut types = match offer {
         Offer::Json => "application/json".to_owned(),
         Offer::Watch => format!("{OBJECT_TYPES}, {WATCH_TYPES}"),
@@ -136,7 +149,7 @@ pub(crate) fn no_form(refusal: Refusal, offer: Offer) -> Status {
     };
     match refusal {
         // Compat: another part of the real one answers here.
-        Refusal::UnknownType if offer != Offer::Discovery => {
+        NegotiationError::UnknownType if offer != Offer::Discovery => {
             let message = format!("406: Not Acceptable\n\nAvailable representations: {types}");
             let mut status = Status::plain(406, Reason::NotAcceptable, message);
             status.details = Some(Box::default());

@@ -20,7 +20,7 @@ const LAPSE: Duration = Duration::from_secs(30);
 
 /// The writes of one controller to one kind, by the key on whose behalf they were done.
 #[derive(Debug, Default)]
-pub struct Written {
+pub struct OwnWrites {
     by: Mutex<HashMap<ObjectKey, Writes>>,
 }
 
@@ -32,7 +32,7 @@ fn version<K: Resource>(object: &K) -> u64 {
     version.and_then(|v| v.parse().ok()).unwrap_or_default()
 }
 
-impl Written {
+impl OwnWrites {
     /// The server answered a write for `on_behalf_of` with `object`.
     pub fn wrote<K: Resource>(&self, on_behalf_of: &ObjectKey, object: &K) {
         let mut by = self.by.lock();
@@ -81,7 +81,7 @@ mod tests {
 
     #[test]
     fn a_write_is_waited_for_until_the_cache_shows_it_or_something_newer() {
-        let (written, owner) = (Written::default(), ObjectKey::new("n", "owner"));
+        let (written, owner) = (OwnWrites::default(), ObjectKey::new("n", "owner"));
         written.wrote(&owner, &at("10"));
         assert!(written.unseen(&owner, |_| None::<Arc<ConfigMap>>).is_some());
         assert!(written.unseen(&owner, |_| Some(Arc::new(at("9")))).is_some());

@@ -11,7 +11,7 @@ use schema::types::{Name, ResourceFacts, Schema, TypeId};
 use super::behaviour::Behaviour;
 use super::custom::{CUSTOM, CUSTOM_WITH_STATUS, CustomRules};
 use super::kind::{Conversion, Hooks, Kind, Kinds, ObjectPart};
-use super::rules::Rule;
+use super::rules::ResourceRule;
 use crate::cache::Cache;
 
 /// The cache of a folder, once somebody has asked for it.
@@ -19,7 +19,7 @@ pub(super) type CacheSlot = OnceLock<Arc<Cache>>;
 
 /// Where the resources of a schema come from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Standing {
+pub(super) enum ResourceOrigin {
     /// They are there from the start.
     BuiltIn,
     /// They came later, and may go.
@@ -27,7 +27,7 @@ pub(super) enum Standing {
 }
 
 /// One resource in one version.
-pub struct Resource {
+pub struct ServedResource {
     /// What has its types.
     pub schema: Arc<Schema>,
     /// What discovery says of it.
@@ -35,7 +35,7 @@ pub struct Resource {
     /// The type of its objects, in this version.
     pub type_id: TypeId,
     /// What the facts cannot say.
-    pub rule: &'static Rule,
+    pub rule: &'static ResourceRule,
     /// What its kind adds.
     pub hooks: &'static Hooks,
     /// How this version becomes the stored one and back, where its shape is another.
@@ -68,24 +68,24 @@ pub struct BodyType<'a> {
     pub kind: &'a str,
     /// The type in the schema.
     pub type_id: TypeId,
-    /// See [`Rule::counts_empty_parts`].
+    /// See [`ResourceRule::counts_empty_parts`].
     pub counts_empty_parts: bool,
 }
 
-impl std::fmt::Debug for Resource {
+impl std::fmt::Debug for ServedResource {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "Resource({} {})", self.facts.api_version(), self.facts.plural)
     }
 }
 
-impl Resource {
+impl ServedResource {
     /// The row of what discovery names; none when its kind is not in the schema or nothing of it
     /// is stored.
     pub(super) fn new(
         schema: &Arc<Schema>,
         kinds: Kinds,
         facts: &Arc<ResourceFacts>,
-        standing: Standing,
+        standing: ResourceOrigin,
     ) -> Option<Self> {
         Self::of_kind(schema, kinds.get(&facts.group, &facts.kind), facts, standing)
     }
@@ -98,7 +98,7 @@ impl Resource {
     ) -> Option<Self> {
         let has_status = facts.subresource("status").is_some();
         let kind = if has_status { &CUSTOM_WITH_STATUS } else { &CUSTOM };
-        let mut row = Self::of_kind(schema, kind, facts, Standing::Added)?;
+        let mut row = Self::of_kind(schema, kind, facts, ResourceOrigin::Added)?;
         row.custom = Some(Arc::clone(rules));
         Some(row)
     }
@@ -107,7 +107,7 @@ impl Resource {
         schema: &Arc<Schema>,
         kind: &'static Kind,
         facts: &Arc<ResourceFacts>,
-        standing: Standing,
+        standing: ResourceOrigin,
     ) -> Option<Self> {
         let rule = &kind.rule;
         let stored = match rule.stored {
@@ -115,9 +115,9 @@ impl Resource {
             (group, version) => (group.into(), version.into()),
         };
         let folder = match (rule.prefix, standing) {
-            ("", Standing::BuiltIn) => format!("/{}/", facts.plural),
+            ("", ResourceOrigin::BuiltIn) => format!("/{}/", facts.plural),
             // Compat: what others call theirs may have the name of a built-in resource.
-            ("", Standing::Added) => format!("/{}/{}/", facts.group, facts.plural),
+            ("", ResourceOrigin::Added) => format!("/{}/{}/", facts.group, facts.plural),
             (prefix, _) => format!("/{prefix}/"),
         };
         Some(Self {

@@ -11,7 +11,7 @@ use tokio::task::JoinHandle;
 use tonic::{Response, Status};
 
 use crate::clock;
-use crate::cluster::{Cluster, Process};
+use crate::cluster::{SimCluster, SimProcess};
 use crate::random::Dice;
 
 /// How long an operator waits before something is tried again.
@@ -20,14 +20,14 @@ pub(crate) const AGAIN: Duration = Duration::from_millis(300);
 const PATIENCE: Duration = Duration::from_secs(10);
 
 /// See the module's page.
-pub(crate) struct Desk {
-    pub(crate) cluster: Arc<Cluster>,
+pub(crate) struct OperatorClient {
+    pub(crate) cluster: Arc<SimCluster>,
     pub(crate) dice: Dice,
 }
 
-impl Desk {
+impl OperatorClient {
     /// The desk of somebody who is called so in the trace.
-    pub(crate) fn new(cluster: &Arc<Cluster>, name: &str) -> Self {
+    pub(crate) fn new(cluster: &Arc<SimCluster>, name: &str) -> Self {
         Self { cluster: Arc::clone(cluster), dice: cluster.world.dice(name) }
     }
 
@@ -35,7 +35,7 @@ impl Desk {
     pub(crate) async fn ask<T, F>(
         &mut self,
         what: &str,
-        call: impl FnOnce(&Process) -> F,
+        call: impl FnOnce(&SimProcess) -> F,
     ) -> Option<Result<T, Status>>
     where
         F: Future<Output = Result<Response<T>, Status>>,

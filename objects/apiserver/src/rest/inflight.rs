@@ -6,7 +6,7 @@ use std::time::Duration;
 use http::{HeaderMap, HeaderName};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-use super::ask::Ask;
+use super::request_info::RequestInfo;
 use crate::access::Verb;
 use crate::access::action::ActionObject;
 use crate::fairness::{Fairness, RequestClass, Ticket};
@@ -19,7 +19,7 @@ const LEVEL_UID: HeaderName = HeaderName::from_static("x-kubernetes-pf-priorityl
 
 /// The seats of requests under way.
 #[derive(Debug)]
-pub(crate) enum Seats {
+pub(crate) enum InflightLimits {
     Fair(Fairness),
     /// Nobody waits, and watches are not counted.
     Plain {
@@ -30,27 +30,27 @@ pub(crate) enum Seats {
 
 /// What a request holds while it runs.
 #[derive(Default)]
-pub(super) struct Seat<'a> {
+pub(super) struct InflightPermit<'a> {
     _ticket: Option<Ticket<'a>>,
     _permit: Option<SemaphorePermit<'a>>,
 }
 
-impl Seats {
+impl InflightLimits {
     /// So many requests at a time.
     pub(crate) fn plain(reads_max: usize, writes_max: usize) -> Self {
         let seats = |count: usize| Semaphore::new(count.min(Semaphore::MAX_PERMITS));
-        Seats::Plain { reads: seats(reads_max), writes: seats(writes_max) }
+        InflightLimits::Plain { reads: seats(reads_max), writes: seats(writes_max) }
     }
 
     pub(crate) fn fairness(&self) -> Option<&Fairness> {
         match self {
-            Seats::Fair(fairness) => Some(fairness),
-            Seats::Plain { .. } => None,
+            InflightLimits::Fair(fairness) => Some(fairness),
+            InflightLimits::Plain { .. } => None,
         }
     }
 
     /// The class of a request. Connections into pods and nodes have none, and take no seat.
-    pub(super) fn classify(&self, ask: &Ask) -> Option<Arc<RequestClass>> {
+    pub(super) fn classify(&self, ask: &RequestInfo) -> Option<Arc<RequestClass>> {
         self.fairness().filter(|_| !ask.is_connection())?.classify(&ask.attributes.action())
     }
 
@@ -59,20 +59,20 @@ impl Seats {
         &'a self,
         class: Option<&'a RequestClass>,
         registry: &Registry,
-        ask: &Ask,
+        ask: &RequestInfo,
         patience: Duration,
-    ) -> Option<Seat<'a>> {
+    ) -> Option<InflightPermit<'a>> {
         Some(match (self, class) {
             (_, Some(class)) => {
                 let seats = list_bytes(registry, ask).unwrap_or(0).div_ceil(BYTES_PER_SEAT);
                 let ticket = class.admit(&ask.attributes.action(), seats as u64, patience).await?;
-                Seat { _ticket: Some(ticket), _permit: None }
+                InflightPermit { _ticket: Some(ticket), _permit: None }
             }
-            (Seats::Plain { reads, writes }, _) if !ask.is_watch() => {
+            (InflightLimits::Plain { reads, writes }, _) if !ask.is_watch() => {
                 let permit = if ask.writes() { writes } else { reads }.try_acquire().ok()?;
-                Seat { _ticket: None, _permit: Some(permit) }
+                InflightPermit { _ticket: None, _permit: Some(permit) }
             }
-            _ => Seat::default(),
+            _ => InflightPermit::default(),
         })
     }
 }
@@ -85,7 +85,7 @@ pub(super) fn name_class(class: &RequestClass, headers: &mut HeaderMap) {
 }
 
 /// About how large the answer to a list is; none for other requests.
-fn list_bytes(registry: &Registry, ask: &Ask) -> Option<usize> {
+fn list_bytes(registry: &Registry, ask: &RequestInfo) -> Option<usize> {
     let facts =
         ask.attributes.facts.as_ref().filter(|_| ask.attributes.verb == Some(Verb::List))?;
     let ActionObject::Resource(objects) = ask.attributes.action().object else { return None };

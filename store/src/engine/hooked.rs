@@ -12,7 +12,7 @@ use super::{Checkpoint, Direction, Engine, EngineSizes, Space, Visitor, WriteBat
 use crate::error::StorageError;
 
 /// Who is called before an engine is asked.
-pub trait Attendant: Send + Sync {
+pub trait EngineHooks: Send + Sync {
     /// Before a write; returns what is written in its place.
     fn before_write(&self, batch: WriteBatch) -> WriteBatch {
         batch
@@ -23,30 +23,30 @@ pub trait Attendant: Send + Sync {
 }
 
 /// See the module's page.
-pub struct Attended<A> {
+pub struct HookedEngine<A> {
     engine: Arc<dyn Engine>,
-    attendant: A,
+    hooks: A,
 }
 
-impl<A: Attendant> Attended<A> {
+impl<A: EngineHooks> HookedEngine<A> {
     /// Puts somebody beside an engine.
-    pub fn new(engine: Arc<dyn Engine>, attendant: A) -> Self {
-        Self { engine, attendant }
+    pub fn new(engine: Arc<dyn Engine>, hooks: A) -> Self {
+        Self { engine, hooks }
     }
 }
 
-impl<A: Attendant> Engine for Attended<A> {
+impl<A: EngineHooks> Engine for HookedEngine<A> {
     fn write(&self, batch: WriteBatch) -> Result<(), StorageError> {
-        self.engine.write(self.attendant.before_write(batch))
+        self.engine.write(self.hooks.before_write(batch))
     }
 
     fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
-        self.attendant.before_read(space);
+        self.hooks.before_read(space);
         self.engine.get(space, key)
     }
 
     fn multi_get(&self, space: Space, keys: &[&[u8]]) -> Result<Vec<Option<Bytes>>, StorageError> {
-        self.attendant.before_read(space);
+        self.hooks.before_read(space);
         self.engine.multi_get(space, keys)
     }
 
@@ -58,7 +58,7 @@ impl<A: Attendant> Engine for Attended<A> {
         direction: Direction,
         visit: Visitor<'_>,
     ) -> Result<(), StorageError> {
-        self.attendant.before_read(space);
+        self.hooks.before_read(space);
         self.engine.scan(space, from, to, direction, visit)
     }
 

@@ -9,9 +9,9 @@ use kube::api::{DeleteParams, Patch, PatchParams, Preconditions, PropagationPoli
 use serde_json::{Value, json};
 
 use super::Collector;
-use super::graph::{FOREGROUND, ORPHAN, Observed};
-use super::verdict::{Owner, Verdict, judge};
-use crate::runtime::error::{Error, Reconciled, ignore_not_found, is_conflict};
+use super::graph::{FOREGROUND, ORPHAN, ObservedObject};
+use super::verdict::{GarbageVerdict, OwnerState, judge};
+use crate::runtime::error::{Error, ReconcileResult, ignore_not_found, is_conflict};
 use crate::runtime::recorder::Severity;
 
 /// An owner that is there and was not seen is looked for again after this long: its end might be
@@ -20,7 +20,7 @@ const UNSEEN_OWNER: Duration = Duration::from_secs(5);
 
 impl Collector {
     /// Looks at one object and does what is to be done with it.
-    pub(super) async fn examine(&self, uid: &str) -> Reconciled {
+    pub(super) async fn examine(&self, uid: &str) -> ReconcileResult {
         let Some(object) = self.graph.lock().get(uid) else { return Ok(None) };
         if object.leaves_dependents() {
             return self.orphan_dependents(&object).await;
@@ -35,24 +35,26 @@ impl Collector {
         let mut unseen = false;
         for reference in &object.owners {
             let (owner, was_seen) = self.look_up(&object, reference).await?;
-            unseen |= !was_seen && owner != Owner::Gone;
+            unseen |= !was_seen && owner != OwnerState::Gone;
             owners.push(owner);
         }
         let dependents = self.graph.lock().dependents_of(uid);
         let in_cycle = dependents.iter().any(|d| d.waits_for_dependents());
         match judge(&object, &owners, in_cycle, !dependents.is_empty()) {
-            Verdict::Keep => Ok(unseen.then_some(UNSEEN_OWNER)),
-            Verdict::Drop(owners) => self.drop_owners(&object, &owners).await,
-            Verdict::Delete { policy, unblock } => self.delete(&object, policy, unblock).await,
+            GarbageVerdict::Keep => Ok(unseen.then_some(UNSEEN_OWNER)),
+            GarbageVerdict::Drop(owners) => self.drop_owners(&object, &owners).await,
+            GarbageVerdict::Delete { policy, unblock } => {
+                self.delete(&object, policy, unblock).await
+            }
         }
     }
 
     /// What is known of an owner, and whether its watch showed it.
     async fn look_up(
         &self,
-        object: &Observed,
+        object: &ObservedObject,
         reference: &OwnerReference,
-    ) -> Result<(Owner, bool), Error> {
+    ) -> Result<(OwnerState, bool), Error> {
         let Some(resource) = self.resource(&reference.api_version, &reference.kind) else {
             let OwnerReference { api_version, kind, .. } = reference;
             return Err(Error::Object(format!("no resource is known for {api_version} {kind}")));
@@ -61,7 +63,7 @@ impl Collector {
         if is_misplaced {
             // Nobody can say in which namespace to look: the object stays.
             self.complain(object, reference);
-            return Ok((Owner::Solid, true));
+            return Ok((OwnerState::Solid, true));
         }
         let namespace = if resource.namespaced { object.namespace.as_str() } else { "" };
         let seen = self.graph.lock().get(&reference.uid);
@@ -78,20 +80,20 @@ impl Collector {
             }
         }
         if self.graph.lock().is_gone(&reference.uid, namespace) {
-            return Ok((Owner::Gone, true));
+            return Ok((OwnerState::Gone, true));
         }
         let found = resource.objects(&self.client, namespace).get_opt(&reference.name).await?;
         let owner = found
             .filter(|meta| meta.metadata.uid.as_ref() == Some(&reference.uid))
-            .and_then(|meta| Observed::new(&resource, &meta.metadata));
+            .and_then(|meta| ObservedObject::new(&resource, &meta.metadata));
         if owner.is_none() {
             self.graph.lock().note_gone(&reference.uid, namespace);
         }
-        Ok((owner.as_ref().map_or(Owner::Gone, standing), false))
+        Ok((owner.as_ref().map_or(OwnerState::Gone, standing), false))
     }
 
     /// Tells of an owner in another namespace than the object: such a reference does not hold.
-    fn complain(&self, object: &Observed, owner: &OwnerReference) {
+    fn complain(&self, object: &ObservedObject, owner: &OwnerReference) {
         let about = ObjectReference {
             api_version: Some(object.resource.api.api_version.clone()),
             kind: Some(object.resource.api.kind.clone()),
@@ -109,7 +111,7 @@ impl Collector {
         self.recorder.record(about, Severity::Warning, "OwnerRefInvalidNamespace", message);
     }
 
-    async fn orphan_dependents(&self, owner: &Observed) -> Reconciled {
+    async fn orphan_dependents(&self, owner: &ObservedObject) -> ReconcileResult {
         let dependents = self.graph.lock().dependents_of(&owner.uid);
         let drops =
             dependents.iter().map(|d| self.drop_owners(d, std::slice::from_ref(&owner.uid)));
@@ -118,7 +120,7 @@ impl Collector {
         self.remove_finalizer(owner, ORPHAN).await
     }
 
-    async fn wait_for_dependents(&self, owner: &Observed) -> Reconciled {
+    async fn wait_for_dependents(&self, owner: &ObservedObject) -> ReconcileResult {
         let dependents = self.graph.lock().dependents_of(&owner.uid);
         let blocking: Vec<_> = dependents.iter().filter(|d| d.blocks(&owner.uid)).collect();
         if blocking.is_empty() {
@@ -131,20 +133,20 @@ impl Collector {
         Ok(None)
     }
 
-    async fn remove_finalizer(&self, object: &Observed, finalizer: &str) -> Reconciled {
+    async fn remove_finalizer(&self, object: &ObservedObject, finalizer: &str) -> ReconcileResult {
         let mut left = object.finalizers.clone();
         left.retain(|f| f != finalizer);
         self.patch(object, json!({"finalizers": left})).await
     }
 
-    async fn drop_owners(&self, object: &Observed, owners: &[String]) -> Reconciled {
+    async fn drop_owners(&self, object: &ObservedObject, owners: &[String]) -> ReconcileResult {
         let mut left = object.owners.clone();
         left.retain(|reference| !owners.contains(&reference.uid));
         self.patch(object, json!({"ownerReferences": left})).await
     }
 
     /// Patches the metadata of an object that is still as it was seen.
-    async fn patch(&self, object: &Observed, mut metadata: Value) -> Reconciled {
+    async fn patch(&self, object: &ObservedObject, mut metadata: Value) -> ReconcileResult {
         metadata["uid"] = json!(object.uid);
         metadata["resourceVersion"] = json!(object.version);
         let api = object.resource.objects(&self.client, &object.namespace);
@@ -157,10 +159,10 @@ impl Collector {
 
     async fn delete(
         &self,
-        object: &Observed,
+        object: &ObservedObject,
         policy: PropagationPolicy,
         unblock: bool,
-    ) -> Reconciled {
+    ) -> ReconcileResult {
         if unblock {
             let mut owners = object.owners.clone();
             owners.iter_mut().for_each(|o| o.block_owner_deletion = Some(false));
@@ -186,7 +188,7 @@ impl Collector {
     /// A conflict means that the object changed and that its watch has told or will tell.
     fn unless_overtaken<T>(
         &self,
-        object: &Observed,
+        object: &ObservedObject,
         result: Result<T, kube::Error>,
     ) -> Result<Option<T>, Error> {
         match result {
@@ -197,6 +199,6 @@ impl Collector {
     }
 }
 
-fn standing(owner: &Observed) -> Owner {
-    if owner.waits_for_dependents() { Owner::Waiting } else { Owner::Solid }
+fn standing(owner: &ObservedObject) -> OwnerState {
+    if owner.waits_for_dependents() { OwnerState::Waiting } else { OwnerState::Solid }
 }
