@@ -10,6 +10,7 @@ mod code;
 mod kinds;
 pub(crate) mod rooms;
 mod text;
+mod type_names;
 pub(crate) mod wrap;
 
 #[cfg(test)]
@@ -40,6 +41,8 @@ pub(crate) enum Rule {
     Header,
     /// A file or module has a name that says nothing.
     Name,
+    /// Four or more files define a type of the same name.
+    TypeName,
     /// Time is read outside its seam.
     Clock,
     /// Randomness is taken outside its seam.
@@ -137,16 +140,18 @@ pub(crate) fn check(root: &Path) -> Result<Findings> {
     Ok(findings)
 }
 
-/// Looks at each source file by itself.
+/// Checks the source files.
 fn check_files(root: &Path) -> Result<Findings> {
     let mut findings = Findings::default();
+    let mut type_names = type_names::TypeNames::default();
     for (path, text) in sources(root)? {
         findings.files += 1;
         text::check(&path, &text, &mut findings);
         if path.ends_with(".rs") {
-            code::check(&path, &text, &mut findings);
+            code::check(&path, &text, &mut type_names, &mut findings);
         }
     }
+    type_names.check(&mut findings);
     Ok(findings)
 }
 

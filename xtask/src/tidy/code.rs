@@ -12,6 +12,7 @@ use syn::visit::{self, Visit};
 
 use super::bans::BANS;
 use super::rooms::room_of;
+use super::type_names::TypeNames;
 use super::{Findings, Rule, kinds};
 
 /// Lines of a function, from `fn` to its last brace.
@@ -34,7 +35,7 @@ const WAITING: &[&str] = &[
 ];
 
 /// Looks at the syntax tree of a Rust file.
-pub(crate) fn check(path: &str, text: &str, findings: &mut Findings) {
+pub(super) fn check(path: &str, text: &str, type_names: &mut TypeNames, findings: &mut Findings) {
     let file = match syn::parse_file(text) {
         Ok(file) => file,
         Err(error) => {
@@ -43,6 +44,7 @@ pub(crate) fn check(path: &str, text: &str, findings: &mut Findings) {
             return;
         }
     };
+    type_names.add(path, &file);
     let room = room_of(path).map_or("", |room| room.name);
     let mut look = FileVisitor {
         path,

@@ -51,7 +51,7 @@ fn clean_tree() -> TempDir {
     write(root, "store/Cargo.toml", &manifest("engram-store", proto));
     write(root, "raft/Cargo.toml", &manifest("engram-raft", proto));
     for room in ["proto/messages", "store", "raft"] {
-        write(root, &format!("{room}/src/lib.rs"), &file("fn nothing() {}"));
+        write(root, &format!("{room}/src/lib.rs"), &file("fn nothing() {}\nstruct Thrice;"));
     }
     let summary = "# Summary\n\n[A page](page.md)\n[Proven](compatibility/proven.md)\n";
     write(root, "docs/SUMMARY.md", summary);
@@ -135,6 +135,8 @@ fn code_seeds() -> Vec<Seed> {
             "store/src/a.rs",
             file("use std::collections::{BTreeMap, HashMap};"),
         ),
+        seed(Rule::TypeName, "raft/src/a.rs", file("enum Thrice {}")),
+        seed(Rule::TypeName, "raft/src/a.rs", file("fn a() { type Thrice = u8; }")),
         seed(Rule::Exit, "raft/src/a.rs", file("fn a() { std::process::exit(1) }")),
         seed(Rule::Codec, "raft/src/a.rs", file("fn a() { bincode::encode(b); }")),
         seed(Rule::KindName, "objects/apiserver/src/a.rs", file("fn a() { b(\"pods\"); }")),
@@ -200,6 +202,7 @@ fn what_only_looks_like_a_violation_passes() {
     let innocent = "\
 /// The clock's `Instant::now` is named in words alone, and so is `unwrap()`.
 fn a(b: Option<u8>) -> u8 { b.unwrap_or_default() }
+impl C for D { type Thrice = u8; }
 #[cfg(test)]
 mod tests {
     use std::collections::HashMap;
