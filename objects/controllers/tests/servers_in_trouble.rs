@@ -69,7 +69,7 @@ async fn followed(answer: fn(&str) -> String, seconds: u64) -> (usize, usize) {
     let (stop, states) = (CancellationToken::new(), Arc::new(AtomicUsize::new(0)));
     let told = Arc::clone(&states);
     let following = follow(
-        Api::<ConfigMap>::all(client),
+        engram_controllers::runtime::api::Api::<ConfigMap>::all(client),
         WatchParams::default(),
         stop.clone(),
         move |update| {

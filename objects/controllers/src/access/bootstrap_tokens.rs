@@ -7,8 +7,9 @@ use credentials::digest::detached_signature;
 use futures::FutureExt;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{ConfigMap, Secret};
-use kube::{Api, Client, ResourceExt};
+use kube::{Client, ResourceExt};
 
+use crate::runtime::api::Api;
 use crate::runtime::expiry::delete_expired;
 use crate::runtime::lookup::Lookup;
 use crate::runtime::requests::update;

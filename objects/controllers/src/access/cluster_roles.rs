@@ -5,10 +5,11 @@
 use std::sync::Arc;
 
 use k8s_openapi::api::rbac::v1::{ClusterRole, PolicyRule};
-use kube::api::{Api, Patch, PatchParams};
+use kube::api::{Patch, PatchParams};
 use kube::{Client, ResourceExt};
 use serde_json::json;
 
+use crate::runtime::api::Api;
 use crate::runtime::context::Context;
 use crate::runtime::error::ReconcileResult;
 use crate::runtime::informer::Informer;

@@ -11,10 +11,11 @@ use jiff::Timestamp;
 use jiff::civil::Date;
 use jiff::tz::Offset;
 use k8s_openapi::api::core::v1::{ConfigMap, Pod, Secret, ServiceAccount};
-use kube::{Api, Client, ResourceExt};
+use kube::{Client, ResourceExt};
 use serde_json::{Value, json};
 
 use super::account_tokens::is_token;
+use crate::runtime::api::Api;
 use crate::runtime::ownership::is_being_deleted;
 use crate::runtime::requests::{delete, patch};
 use crate::runtime::wiring::{all_synced, queue_changes, reconcile_keys};

@@ -4,15 +4,15 @@
 //! Invariant: both come back when they are deleted, and the ConfigMap's data are restored when they
 //! are changed, as long as the namespace is not on its way out.
 
-use std::pin::pin;
 use std::sync::Arc;
 
 use futures::{FutureExt as _, StreamExt as _};
 use k8s_openapi::api::core::v1::{ConfigMap, Namespace, ServiceAccount};
-use kube::api::{Api, WatchEvent, WatchParams};
+use kube::api::WatchParams;
 use kube::{Client, ResourceExt};
 use serde::Serialize;
 
+use crate::runtime::api::Api;
 use crate::runtime::context::Context;
 use crate::runtime::error::{
     ReconcileResult, ignore_not_found, is_already_exists, is_namespace_terminating,
@@ -21,6 +21,7 @@ use crate::runtime::informer::{Informer, InformerKind};
 use crate::runtime::key::ObjectKey;
 use crate::runtime::ownership::is_being_deleted;
 use crate::runtime::queue::Queue;
+use crate::runtime::reflector::{split_event, watch};
 use crate::runtime::requests::{create, update};
 use crate::runtime::wiring::{all_synced, on_change, reconcile_keys};
 
@@ -37,9 +38,9 @@ pub async fn pods_can_be_made(client: &Client) -> Result<(), kube::Error> {
     let accounts = Api::<ServiceAccount>::namespaced(client.clone(), "default");
     let this_one = WatchParams::default().fields(&format!("metadata.name={ACCOUNT}"));
     // From version 0 on, a watch begins with what is there.
-    let mut events = pin!(accounts.watch(&this_one, "0").await?);
+    let mut events = watch(&accounts.endpoint, &this_one, "0").await?;
     while let Some(event) = events.next().await {
-        if matches!(event?, WatchEvent::Added(_)) {
+        if split_event(&event.map_err(kube::Error::ReadEvents)?)?.0 == "ADDED" {
             break;
         }
     }

@@ -14,11 +14,12 @@ use cel_rules::admission::{AdmissionCompiler, ExpressionFault, Purpose};
 use k8s_openapi::api::admissionregistration::v1::{
     ValidatingAdmissionPolicy, ValidatingAdmissionPolicySpec,
 };
-use kube::api::{Api, Patch, PatchParams};
+use kube::api::{Patch, PatchParams};
 use kube::{Client, ResourceExt};
 use serde_json::{Value, json};
 
 use self::shapes::{KindName, KindShapes};
+use crate::runtime::api::Api;
 use crate::runtime::context::Context;
 use crate::runtime::error::{Error, ReconcileResult, ignore_not_found};
 use crate::runtime::informer::InformerKind;

@@ -12,13 +12,13 @@ use k8s_openapi::api::apps::v1::ControllerRevision;
 use k8s_openapi::api::core::v1::PodTemplateSpec;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use k8s_openapi::apimachinery::pkg::runtime::RawExtension;
-use kube::api::{Api, Patch, PatchParams, PostParams};
-use kube::core::Request;
+use kube::api::{Patch, PatchParams, PostParams};
 use kube::{Client, ResourceExt};
 use serde_json::{Value, json};
 use values::quote::html_safe;
 
 use super::workload::{Workload, adopter_keys, owner_key};
+use crate::runtime::api::Api;
 use crate::runtime::claim::claim_all;
 use crate::runtime::context::Context;
 use crate::runtime::error::{Error, is_already_exists};
@@ -164,8 +164,7 @@ impl TemplateHistory {
         revision: &ControllerRevision,
     ) -> Result<ControllerRevision, kube::Error> {
         let body = html_safe(&json!(revision).to_string()).into_bytes();
-        let request = Request::new(api.resource_url()).create(&PostParams::default(), body);
-        self.client.request(request.map_err(kube::Error::BuildRequest)?).await
+        api.call(|to| to.create(&PostParams::default(), body)).returning().await
     }
 }
 

@@ -77,7 +77,7 @@ pub(super) fn adopter_keys<K: Workload>(
     owners: &Informer<K>,
     object: &ObjectMeta,
 ) -> Vec<ObjectKey> {
-    let mut owners = owners.in_namespace(object.namespace.as_deref().unwrap_or_default());
+    let mut owners = owners.may_select(object);
     owners.retain(|owner| {
         let selector = owner.selector();
         !is_empty(&selector) && selects(&selector, object.labels.as_ref())

@@ -22,10 +22,11 @@ use std::sync::{Arc, OnceLock};
 
 use k8s_openapi::api::autoscaling::v2::{HorizontalPodAutoscaler, HorizontalPodAutoscalerStatus};
 use k8s_openapi::api::core::v1::Pod;
-use kube::{Api, Client, ResourceExt};
+use kube::{Client, ResourceExt};
 use parking_lot::Mutex;
 use values::selector::LabelSelector;
 
+use crate::runtime::api::Api;
 use crate::runtime::context::Context;
 use crate::runtime::error::{ReconcileResult, is_conflict, is_not_found, message_of};
 use crate::runtime::informer::{Change, Informer};

@@ -19,6 +19,7 @@ use values::quantity::Amount;
 use values::selector::LabelSelector;
 
 use super::samples::{PodSample, saturate};
+use crate::runtime::api::{body, parse};
 use crate::runtime::error::{ignore_not_found, message_of, reason_of, status_of};
 
 const CUSTOM_GROUP: &str = "custom.metrics.k8s.io";
@@ -41,12 +42,12 @@ impl MetricSources {
 
     pub(super) async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, kube::Error> {
         let request = http::Request::get(path).body(Vec::new());
-        self.client.request(request.map_err(kube::Error::HttpError)?).await
+        parse(&self.client.request_text(request.map_err(kube::Error::HttpError)?).await?)
     }
 
     pub(super) async fn put_scale(&self, path: &str, scale: &Scale) -> Result<(), kube::Error> {
         let request = http::Request::put(path).header("content-type", "application/json");
-        let request = request.body(serde_json::to_vec(scale).map_err(kube::Error::SerdeError)?);
+        let request = request.body(body(scale));
         self.client.request_text(request.map_err(kube::Error::HttpError)?).await.map(drop)
     }
 

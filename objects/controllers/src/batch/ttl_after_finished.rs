@@ -7,10 +7,11 @@ use std::sync::Arc;
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::batch::v1::Job;
-use kube::api::{Api, DeleteParams, Preconditions};
+use kube::api::{DeleteParams, Preconditions};
 use kube::{Client, ResourceExt};
 
 use super::job::end_of;
+use crate::runtime::api::Api;
 use crate::runtime::context::Context;
 use crate::runtime::error::{ReconcileResult, ignore_not_found};
 use crate::runtime::informer::Informer;

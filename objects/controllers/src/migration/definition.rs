@@ -3,10 +3,12 @@
 use jiff::Timestamp;
 use k8s_openapi::ByteString;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use kube::api::{Api, ApiResource, DynamicObject, GroupVersionKind, Patch, PatchParams};
+use kube::api::{ApiResource, DynamicObject, GroupVersionKind, Patch, PatchParams};
 use kube::{Client, ResourceExt};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
+
+use crate::runtime::api::Api;
 
 const CONDITION: &str = "StorageMigrating";
 /// Compat: the field manager of Kubernetes' controller, so that each can go on after the other.

@@ -16,10 +16,11 @@ use jiff::Timestamp;
 use k8s_openapi::api::storagemigration::v1::StorageVersionMigration;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use kube::ResourceExt;
-use kube::api::{Api, PostParams};
+use kube::api::PostParams;
 
 use self::definition::MigratedDefinition;
 use self::objects::{MigratedResource, RewriteProgress};
+use crate::runtime::api::Api;
 use crate::runtime::context::Context;
 use crate::runtime::error::{Error, ReconcileResult, ignore_not_found, message_of, status_of};
 use crate::runtime::informer::{Informer, InformerKind};

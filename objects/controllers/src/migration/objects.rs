@@ -2,10 +2,11 @@
 
 use futures::future::join_all;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::APIResource;
-use kube::api::{Api, ApiResource, GroupVersionKind, ListParams, Patch, PatchParams};
+use kube::api::{ApiResource, GroupVersionKind, ListParams, Patch, PatchParams};
 use kube::{Client, ResourceExt};
 use serde_json::json;
 
+use crate::runtime::api::Api;
 use crate::runtime::discovery::Metadata;
 use crate::runtime::error::{is_conflict, status_of};
 use crate::runtime::key::ObjectKey;
@@ -77,10 +78,7 @@ impl MigratedResource {
     }
 
     fn objects(&self, namespace: &str) -> Api<Metadata> {
-        match namespace {
-            "" => Api::all_with(self.client.clone(), &self.api),
-            _ => Api::namespaced_with(self.client.clone(), namespace, &self.api),
-        }
+        Api::namespaced_with(self.client.clone(), namespace, &self.api)
     }
 
     /// The resource version of now. What is written after it needs no migration.
@@ -119,7 +117,7 @@ impl MigratedResource {
         let (mut objects, mut options) = (Vec::new(), ListParams::default().limit(PAGE_OBJECTS));
         loop {
             let page = self.objects("").list(&options).await?;
-            for object in &page.items {
+            for object in page.items() {
                 objects
                     .push((ObjectKey::of(object), object.resource_version().unwrap_or_default()));
             }

@@ -17,13 +17,14 @@ use http::{HeaderValue, Request, Response, StatusCode};
 use k8s_openapi::api::authentication::v1::{TokenRequest, TokenRequestSpec};
 use k8s_openapi::api::core::v1::ServiceAccount;
 use kube::Client;
-use kube::api::{Api, PostParams};
+use kube::api::PostParams;
 use kube::client::Body;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use tower::{BoxError, service_fn};
 
 use crate::connect::Sender;
+use crate::runtime::api::{Api, body};
 use crate::runtime::error::{is_already_exists, is_not_found};
 
 const NAMESPACE: &str = "kube-system";
@@ -124,7 +125,10 @@ impl Account {
             ..TokenRequestSpec::default()
         };
         let request = TokenRequest { spec: Some(spec), ..TokenRequest::default() };
-        self.accounts.create_token_request(self.name, &PostParams::default(), &request).await
+        let (params, request) = (PostParams::default(), body(&request));
+        let call =
+            self.accounts.call(|to| to.create_subresource("token", self.name, &params, request));
+        call.returning().await
     }
 
     async fn make(&self) -> Result<(), kube::Error> {

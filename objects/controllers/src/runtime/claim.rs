@@ -4,16 +4,16 @@
 //! after the owner was read from the server itself, alive and with the same uid, so that an owner
 //! deleted meanwhile does not take orphans with it. Both writes fail if the object changed.
 
-use std::fmt::Debug;
 use std::sync::Arc;
 
 use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, OwnerReference};
-use kube::api::{Api, Patch, PatchParams};
+use kube::api::{Patch, PatchParams};
 use kube::{Client, Resource};
 use serde::de::DeserializeOwned;
 use serde_json::json;
 
+use crate::runtime::api::Api;
 use crate::runtime::error::{Error, is_not_found, status_of};
 use crate::runtime::informer::{Informer, InformerKind};
 use crate::runtime::ownership::{controller_of, controller_reference, is_being_deleted};
@@ -58,10 +58,7 @@ pub async fn claim_all<O, K>(
     informer: &Informer<K>,
 ) -> Result<Vec<Arc<K>>, Error>
 where
-    O: Resource<DynamicType = (), Scope = NamespaceResourceScope>
-        + Clone
-        + DeserializeOwned
-        + Debug,
+    O: Resource<DynamicType = (), Scope = NamespaceResourceScope> + DeserializeOwned,
     K: InformerKind + Resource<Scope = NamespaceResourceScope>,
 {
     claim_tracked(client, owner, selector, informer, None).await
@@ -79,10 +76,7 @@ pub async fn claim_tracked<O, K>(
     finalizer: Option<&str>,
 ) -> Result<Vec<Arc<K>>, Error>
 where
-    O: Resource<DynamicType = (), Scope = NamespaceResourceScope>
-        + Clone
-        + DeserializeOwned
-        + Debug,
+    O: Resource<DynamicType = (), Scope = NamespaceResourceScope> + DeserializeOwned,
     K: InformerKind + Resource<Scope = NamespaceResourceScope>,
 {
     claim_eligible(client, owner, selector, informer, finalizer, &|_| true).await
@@ -98,16 +92,13 @@ pub(crate) async fn claim_eligible<O, K>(
     is_eligible: &(dyn Fn(&K) -> bool + Sync),
 ) -> Result<Vec<Arc<K>>, Error>
 where
-    O: Resource<DynamicType = (), Scope = NamespaceResourceScope>
-        + Clone
-        + DeserializeOwned
-        + Debug,
+    O: Resource<DynamicType = (), Scope = NamespaceResourceScope> + DeserializeOwned,
     K: InformerKind + Resource<Scope = NamespaceResourceScope>,
 {
     let meta = owner.meta();
     let namespace = meta.namespace.as_deref().unwrap_or_default();
     let mut candidates = informer.controlled_by(meta.uid.as_deref().unwrap_or_default());
-    candidates.extend(informer.uncontrolled_in(namespace));
+    candidates.extend(informer.orphans(namespace, selector.match_labels.as_ref()));
     let api = Api::<K>::namespaced(client.clone(), namespace);
     let (mut mine, mut failure, mut alive) = (Vec::new(), None, None);
     for object in candidates {
@@ -141,10 +132,7 @@ where
 
 async fn is_alive<O>(client: &Client, owner: &O) -> Result<bool, kube::Error>
 where
-    O: Resource<DynamicType = (), Scope = NamespaceResourceScope>
-        + Clone
-        + DeserializeOwned
-        + Debug,
+    O: Resource<DynamicType = (), Scope = NamespaceResourceScope> + DeserializeOwned,
 {
     let namespace = owner.meta().namespace.as_deref().unwrap_or_default();
     let api = Api::<O>::namespaced(client.clone(), namespace);

@@ -8,6 +8,7 @@ use tokio_util::task::TaskTracker;
 
 use crate::options::Options;
 use crate::runtime::accounts::Accounts;
+use crate::runtime::cache::ObjectCache;
 use crate::runtime::informer::{Informer, InformerKind, Informers};
 use crate::runtime::recorder::{EventSink, Recorder};
 
@@ -69,10 +70,17 @@ impl Context {
     }
 
     /// Waits for an informer's first whole state; `false` if shutdown came first.
-    pub async fn synced<K: InformerKind>(&self, informer: &Informer<K>) -> bool {
+    pub fn synced<K: InformerKind>(
+        &self,
+        informer: &Informer<K>,
+    ) -> impl Future<Output = bool> + Send {
+        self.cache_synced(&informer.cache)
+    }
+
+    pub(crate) async fn cache_synced(&self, cache: &ObjectCache) -> bool {
         tokio::select! {
             () = self.shutdown.cancelled() => false,
-            () = informer.synced() => true,
+            () = cache.synced() => true,
         }
     }
 }

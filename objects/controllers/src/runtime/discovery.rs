@@ -5,10 +5,12 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use kube::api::{Api, PartialObjectMeta};
+use kube::api::PartialObjectMeta;
 use kube::core::DynamicObject;
 use kube::core::discovery::{ApiCapabilities, ApiResource, Scope};
 use kube::{Client, Discovery};
+
+use crate::runtime::api::Api;
 
 /// An object of any kind, of which only the metadata is known.
 pub type Metadata = PartialObjectMeta<DynamicObject>;

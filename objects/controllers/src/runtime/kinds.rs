@@ -28,6 +28,7 @@ use k8s_openapi::api::storage::v1::{
 use crate::access::account_tokens::is_token;
 use crate::access::bootstrap_tokens::is_bootstrap_token;
 use crate::runtime::informer::InformerKind;
+use crate::runtime::selector::Labels;
 
 impl InformerKind for Pod {
     /// A parsed list has room for four items, and a container or a volume takes kilobytes.
@@ -36,6 +37,11 @@ impl InformerKind for Pod {
             spec.containers.shrink_to_fit();
             spec.init_containers.iter_mut().for_each(Vec::shrink_to_fit);
             spec.volumes.iter_mut().for_each(Vec::shrink_to_fit);
+            spec.tolerations.iter_mut().for_each(Vec::shrink_to_fit);
+            for container in &mut spec.containers {
+                container.env.iter_mut().for_each(Vec::shrink_to_fit);
+                container.volume_mounts.iter_mut().for_each(Vec::shrink_to_fit);
+            }
         }
         if let Some(status) = &mut self.status {
             status.container_statuses.iter_mut().for_each(Vec::shrink_to_fit);
@@ -81,6 +87,36 @@ impl InformerKind for ResourceSlice {
     }
 }
 
+impl InformerKind for VolumeAttachment {
+    fn index(&self) -> Option<&str> {
+        Some(&self.spec.node_name)
+    }
+}
+
+static NO_LABELS: Labels = Labels::new();
+
+macro_rules! with_selector {
+    ($($kind:ty: |$it:ident| $labels:expr,)*) => {$(
+        impl InformerKind for $kind {
+            fn required_labels(&self) -> Option<&Labels> {
+                let $it = self;
+                Some($labels.as_ref().unwrap_or(&NO_LABELS))
+            }
+        }
+    )*};
+}
+
+with_selector! {
+    DaemonSet: |it| it.spec.selector.match_labels,
+    Deployment: |it| it.spec.selector.match_labels,
+    Job: |it| it.spec.as_ref()?.selector.as_ref()?.match_labels,
+    PodDisruptionBudget: |it| it.spec.as_ref()?.selector.as_ref()?.match_labels,
+    ReplicaSet: |it| it.spec.selector.match_labels,
+    ReplicationController: |it| it.spec.as_ref()?.selector,
+    Service: |it| it.spec.as_ref()?.selector,
+    StatefulSet: |it| it.spec.selector.match_labels,
+}
+
 macro_rules! informed {
     ($($kind:ty),* $(,)?) => { $(impl InformerKind for $kind {})* };
 }
@@ -93,33 +129,24 @@ informed!(
     ClusterTrustBundle,
     ControllerRevision,
     CronJob,
-    DaemonSet,
-    Deployment,
     DeviceClass,
     DeviceTaintRule,
     EndpointSlice,
     Endpoints,
     HorizontalPodAutoscaler,
     IPAddress,
-    Job,
     Lease,
     Namespace,
     Node,
     PersistentVolume,
     PersistentVolumeClaim,
     PodCertificateRequest,
-    PodDisruptionBudget,
     PriorityClass,
-    ReplicaSet,
-    ReplicationController,
     ResourceClaim,
     ResourceClaimTemplate,
     ResourceQuota,
-    Service,
     ServiceAccount,
     ServiceCIDR,
-    StatefulSet,
     StorageClass,
-    VolumeAttachment,
     VolumeAttributesClass,
 );

@@ -1,6 +1,8 @@
 //! What every controller is made of: informers, queues, workers, events and leader election.
 
 pub mod accounts;
+pub mod api;
+pub(crate) mod cache;
 pub mod claim;
 pub mod context;
 pub mod discovery;
@@ -13,7 +15,6 @@ pub mod key;
 pub(crate) mod kinds;
 pub mod leader;
 pub(crate) mod lookup;
-pub(crate) mod metadata_feed;
 pub mod node_selector;
 pub mod own_writes;
 pub mod owned_pods;

@@ -10,17 +10,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::stream::{self, StreamExt};
-use k8s_openapi::api::core::v1::Pod;
-use kube::api::{Api, DeleteParams, PostParams, Preconditions};
+use k8s_openapi::api::core::v1::{ObjectReference, Pod};
+use kube::api::{DeleteParams, PostParams, Preconditions};
 use kube::{Client, Resource};
+use serde::Deserialize;
 
+use crate::runtime::api::Api;
 use crate::runtime::error::{Error, is_namespace_terminating, is_not_found, message_of};
 use crate::runtime::expectations::Expectations;
 use crate::runtime::informer::Change;
 use crate::runtime::key::ObjectKey;
 use crate::runtime::ownership::{controller_of, is_being_deleted};
 use crate::runtime::queue::Queue;
-use crate::runtime::recorder::Recorder;
+use crate::runtime::recorder::{Recorder, Severity, reference_to};
 
 /// So many calls are under way at the same time: each takes a connection of its own.
 const CALLS_MAX: usize = 32;
@@ -47,6 +49,17 @@ pub struct OwnedPods {
     pub expectations: Expectations,
     /// The owners to be looked at.
     pub queue: Queue<ObjectKey>,
+}
+
+/// Only the name is read from the response to a creation.
+#[derive(Deserialize)]
+struct NewPod {
+    metadata: NewPodName,
+}
+
+#[derive(Deserialize)]
+struct NewPodName {
+    name: String,
 }
 
 impl OwnedPods {
@@ -117,6 +130,15 @@ impl OwnedPods {
     where
         K: Resource<DynamicType = ()>,
     {
+        self.create_for(key, &reference_to(owner), pods).await
+    }
+
+    async fn create_for(
+        &self,
+        key: &ObjectKey,
+        owner: &ObjectReference,
+        pods: Vec<Pod>,
+    ) -> Result<(), Error> {
         let api = Api::<Pod>::namespaced(self.client.clone(), &key.namespace);
         let count = pods.len();
         self.expectations.expect_creations(key, count);
@@ -130,20 +152,27 @@ impl OwnedPods {
         }
     }
 
-    async fn create_one<K>(&self, owner: &K, api: &Api<Pod>, pod: &Pod) -> Result<(), kube::Error>
-    where
-        K: Resource<DynamicType = ()>,
-    {
-        match api.create(&PostParams::default(), pod).await {
+    async fn create_one(
+        &self,
+        owner: &ObjectReference,
+        api: &Api<Pod>,
+        pod: &Pod,
+    ) -> Result<(), kube::Error> {
+        match api.create(&PostParams::default(), pod).returning::<NewPod>().await {
             Ok(created) => {
-                let name = created.metadata.name.unwrap_or_default();
-                self.recorder.normal(owner, "SuccessfulCreate", format!("Created pod: {name}"));
+                let name = created.metadata.name;
+                self.recorder.record(
+                    owner.clone(),
+                    Severity::Normal,
+                    "SuccessfulCreate",
+                    format!("Created pod: {name}"),
+                );
                 Ok(())
             }
             Err(error) => {
                 if !is_namespace_terminating(&error) {
                     let message = format!("Error creating: {}", message_of(&error));
-                    self.recorder.warning(owner, "FailedCreate", message);
+                    self.recorder.record(owner.clone(), Severity::Warning, "FailedCreate", message);
                 }
                 Err(error)
             }
@@ -163,6 +192,15 @@ impl OwnedPods {
     where
         K: Resource<DynamicType = ()>,
     {
+        self.delete_for(key, &reference_to(owner), pods).await
+    }
+
+    async fn delete_for(
+        &self,
+        key: &ObjectKey,
+        owner: &ObjectReference,
+        pods: &[Arc<Pod>],
+    ) -> Result<(), Error> {
         let uids = pods.iter().filter_map(|pod| pod.metadata.uid.clone());
         self.expectations.expect_deletions(key, uids);
         let api = Api::<Pod>::namespaced(self.client.clone(), &key.namespace);
@@ -180,16 +218,13 @@ impl OwnedPods {
         }
     }
 
-    async fn delete_one<K>(
+    async fn delete_one(
         &self,
         key: &ObjectKey,
-        owner: &K,
+        owner: &ObjectReference,
         api: &Api<Pod>,
         pod: &Pod,
-    ) -> Result<(), kube::Error>
-    where
-        K: Resource<DynamicType = ()>,
-    {
+    ) -> Result<(), kube::Error> {
         let name = pod.metadata.name.as_deref().unwrap_or_default();
         let uid = pod.metadata.uid.clone();
         // The uid keeps a new pod of the same name safe.
@@ -197,7 +232,12 @@ impl OwnedPods {
             .preconditions(Preconditions { uid: uid.clone(), resource_version: None });
         match api.delete(name, &params).await {
             Ok(_) => {
-                self.recorder.normal(owner, "SuccessfulDelete", format!("Deleted pod: {name}"));
+                self.recorder.record(
+                    owner.clone(),
+                    Severity::Normal,
+                    "SuccessfulDelete",
+                    format!("Deleted pod: {name}"),
+                );
                 Ok(())
             }
             Err(error) => {
@@ -206,7 +246,7 @@ impl OwnedPods {
                     return Ok(());
                 }
                 let message = format!("Error deleting: {}", message_of(&error));
-                self.recorder.warning(owner, "FailedDelete", message);
+                self.recorder.record(owner.clone(), Severity::Warning, "FailedDelete", message);
                 Err(error)
             }
         }

@@ -8,16 +8,22 @@
 //!
 //! Must not know: what is done with the objects.
 
-use std::fmt::Debug;
+use std::borrow::Cow;
+use std::io;
 use std::time::Duration;
 
-use futures::{Stream, StreamExt};
-use kube::api::{Api, ListParams, WatchEvent, WatchParams};
-use kube::{Resource, ResourceExt};
+use futures::stream::BoxStream;
+use futures::{AsyncBufReadExt, StreamExt};
+use kube::Resource;
+use kube::api::{ListParams, ObjectMeta, WatchParams};
+use kube::core::Request;
+use kube::core::watch::Bookmark;
 use serde::de::DeserializeOwned;
+use serde_json::Value;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use crate::runtime::api::{Api, ListPage, ResourceEndpoint, parse};
 use crate::runtime::error::status_of;
 use crate::runtime::pauses::{PAUSE_MAX, Pauses};
 
@@ -61,19 +67,47 @@ pub async fn follow<K>(
     api: Api<K>,
     selector: WatchParams,
     shutdown: CancellationToken,
-    mut tell: impl FnMut(Update<K>) + Send,
+    tell: impl FnMut(Update<K>) + Send + 'static,
 ) where
-    K: Resource + Clone + DeserializeOwned + Debug + Send + 'static,
+    K: Resource + DeserializeOwned + Send + 'static,
 {
-    let mut reflector =
-        Reflector { api, selector, revision: None, streaming: true, has_bookmarks: false };
+    let reader = ObjectReader { parse: parse::<K>, metadata: K::meta };
+    follow_with(reader, api.endpoint, selector, shutdown, Box::new(tell)).await;
+}
+
+/// Turns JSON into what a follower keeps. All informers keep one type, and so share this code.
+pub(crate) struct ObjectReader<K> {
+    pub(crate) parse: fn(&str) -> kube::Result<K>,
+    pub(crate) metadata: fn(&K) -> &ObjectMeta,
+}
+
+type UpdateHandler<K> = Box<dyn FnMut(Update<K>) + Send>;
+type EventLines = BoxStream<'static, io::Result<String>>;
+
+/// As [`follow`].
+pub(crate) async fn follow_with<K>(
+    reader: ObjectReader<K>,
+    endpoint: ResourceEndpoint,
+    selector: WatchParams,
+    shutdown: CancellationToken,
+    tell: UpdateHandler<K>,
+) {
+    let mut reflector = Reflector {
+        reader,
+        tell,
+        endpoint,
+        selector,
+        revision: None,
+        streaming: true,
+        has_bookmarks: false,
+    };
     let mut pauses = Pauses::default();
     loop {
         let had_state = reflector.revision.is_some();
         let began = Instant::now();
         let end = tokio::select! {
             () = shutdown.cancelled() => return,
-            end = reflector.once(&mut tell) => end.unwrap_or_else(WatchEnd::Failed),
+            end = reflector.once() => end.unwrap_or_else(WatchEnd::Failed),
         };
         let pause_max = match end {
             WatchEnd::Closed if began.elapsed() >= WATCH_MIN && reflector.revision.is_some() => {
@@ -89,7 +123,12 @@ pub async fn follow<K>(
                     reflector.streaming = false;
                     continue;
                 }
-                tracing::debug!(url = reflector.api.resource_url(), %error, "watch broke off");
+                let url = reflector.endpoint.requests.url_path.as_str();
+                if matches!(error, kube::Error::SerdeError(_)) {
+                    tracing::warn!(url, %error, "cannot read an object of a watch");
+                } else {
+                    tracing::debug!(url, %error, "watch broke off");
+                }
                 if status_of(&error).is_some() { PAUSE_MAX } else { ABSENT_PAUSE_MAX }
             }
         };
@@ -106,7 +145,9 @@ fn refuses_streaming(error: &kube::Error) -> bool {
 }
 
 struct Reflector<K> {
-    api: Api<K>,
+    reader: ObjectReader<K>,
+    tell: UpdateHandler<K>,
+    endpoint: ResourceEndpoint,
     selector: WatchParams,
     /// The last revision seen; none before the first whole state.
     revision: Option<String>,
@@ -115,16 +156,10 @@ struct Reflector<K> {
     has_bookmarks: bool,
 }
 
-impl<K> Reflector<K>
-where
-    K: Resource + Clone + DeserializeOwned + Debug + Send + 'static,
-{
-    async fn once(
-        &mut self,
-        tell: &mut (impl FnMut(Update<K>) + Send),
-    ) -> Result<WatchEnd, kube::Error> {
+impl<K> Reflector<K> {
+    async fn once(&mut self) -> Result<WatchEnd, kube::Error> {
         if self.revision.is_none() && !self.streaming {
-            self.list(tell).await?;
+            self.list().await?;
         }
         let mut params = self.selector.clone();
         params.timeout = Some(WATCH_SECONDS);
@@ -132,68 +167,108 @@ where
         params.send_initial_events = self.revision.is_none();
         // An empty revision beside sendInitialEvents asks for a consistent read.
         let from = self.revision.clone().unwrap_or_default();
-        match self.api.watch(&params, &from).await {
-            Ok(stream) => Ok(self.drain(stream.boxed(), tell).await),
-            Err(e) if status_of(&e) == Some(410) => Ok(WatchEnd::Expired),
-            Err(e) => Err(e),
+        let end = match watch(&self.endpoint, &params, &from).await {
+            Ok(lines) => self.drain(lines).await,
+            Err(error) => Err(error),
+        };
+        match end {
+            Err(error) if status_of(&error) == Some(410) => Ok(WatchEnd::Expired),
+            other => other.map(|()| WatchEnd::Closed),
         }
     }
 
-    async fn list(&mut self, tell: &mut (impl FnMut(Update<K>) + Send)) -> Result<(), kube::Error> {
+    async fn list(&mut self) -> Result<(), kube::Error> {
         let params = ListParams {
             label_selector: self.selector.label_selector.clone(),
             field_selector: self.selector.field_selector.clone(),
             ..ListParams::default()
         };
-        let list = self.api.list(&params).await?;
+        let list: ListPage<Value> = self.endpoint.list(&params).returning().await?;
+        let objects = list.items().iter().map(|object| (self.reader.parse)(&object.to_string()));
+        let state = objects.collect::<Result<_, _>>()?;
+        (self.tell)(Update::Restarted(state));
         self.revision = list.metadata.resource_version;
-        tell(Update::Restarted(list.items));
         Ok(())
     }
 
-    async fn drain(
-        &mut self,
-        mut stream: impl Stream<Item = Result<WatchEvent<K>, kube::Error>> + Unpin,
-        tell: &mut (impl FnMut(Update<K>) + Send),
-    ) -> WatchEnd {
+    /// Reads events until the watch is closed, cut off or silent.
+    async fn drain(&mut self, mut lines: EventLines) -> kube::Result<()> {
         let mut initial: Option<Vec<K>> = self.revision.is_none().then(Vec::new);
         loop {
             let idle_max = if self.has_bookmarks { BOOKMARK_IDLE } else { WATCH_IDLE };
-            let event = match tokio::time::timeout(idle_max, stream.next()).await {
-                Ok(Some(Ok(event))) => event,
-                Ok(Some(Err(error))) => return WatchEnd::Failed(error),
-                Ok(None) | Err(_) => return WatchEnd::Closed,
+            let Ok(Some(Ok(line))) = tokio::time::timeout(idle_max, lines.next()).await else {
+                return Ok(());
             };
-            match event {
-                WatchEvent::Added(object) | WatchEvent::Modified(object) => match &mut initial {
-                    Some(state) => state.push(object),
-                    None => {
-                        self.revision = object.resource_version().or(self.revision.take());
-                        tell(Update::Applied(object));
-                    }
-                },
-                WatchEvent::Deleted(object) => match &mut initial {
-                    Some(state) => state.retain(|o| o.uid() != object.uid()),
-                    None => {
-                        self.revision = object.resource_version().or(self.revision.take());
-                        tell(Update::Deleted(object));
-                    }
-                },
-                WatchEvent::Bookmark(bookmark) => {
-                    let ends = bookmark.metadata.annotations.contains_key(INITIAL_EVENTS_END);
-                    self.has_bookmarks |= !ends;
-                    if ends && let Some(state) = initial.take() {
-                        tell(Update::Restarted(state));
-                    }
-                    if initial.is_none() {
-                        self.revision = Some(bookmark.metadata.resource_version);
-                    }
-                }
-                WatchEvent::Error(status) if status.code == 410 => return WatchEnd::Expired,
-                WatchEvent::Error(status) => return WatchEnd::Failed(kube::Error::Api(status)),
+            if !line.is_empty()
+                && let Some(update) = self.read_event(&line, &mut initial)?
+            {
+                (self.tell)(update);
             }
         }
     }
+
+    /// `initial` collects the first state until its bookmark.
+    fn read_event(
+        &mut self,
+        line: &str,
+        initial: &mut Option<Vec<K>>,
+    ) -> kube::Result<Option<Update<K>>> {
+        let (kind, object) = split_event(line)?;
+        if kind == "BOOKMARK" {
+            let bookmark = parse::<Bookmark>(&object)?.metadata;
+            let ends = bookmark.annotations.contains_key(INITIAL_EVENTS_END);
+            self.has_bookmarks |= !ends;
+            let state = initial.take_if(|_| ends);
+            if initial.is_none() {
+                self.revision = Some(bookmark.resource_version);
+            }
+            return Ok(state.map(Update::Restarted));
+        }
+        let (object, metadata) = ((self.reader.parse)(&object)?, self.reader.metadata);
+        let is_gone = kind == "DELETED";
+        let Some(state) = initial else {
+            self.revision = metadata(&object).resource_version.clone().or(self.revision.take());
+            return Ok(Some(if is_gone {
+                Update::Deleted(object)
+            } else {
+                Update::Applied(object)
+            }));
+        };
+        if is_gone {
+            state.retain(|other| metadata(other).uid != metadata(&object).uid);
+        } else {
+            state.push(object);
+        }
+        Ok(None)
+    }
+}
+
+/// Opens one watch.
+pub(crate) async fn watch(
+    endpoint: &ResourceEndpoint,
+    params: &WatchParams,
+    from: &str,
+) -> kube::Result<EventLines> {
+    let request = if endpoint.metadata_only { Request::watch_metadata } else { Request::watch };
+    let request = request(&endpoint.requests, params, from).map_err(kube::Error::BuildRequest)?;
+    Ok(endpoint.client.request_stream(request).await?.lines().boxed())
+}
+
+/// The type of an event and the JSON of its object. An event of the type `ERROR` is an error.
+pub(crate) fn split_event(line: &str) -> kube::Result<(Cow<'_, str>, Cow<'_, str>)> {
+    // API servers write this layout, in which the object is found without parsing it twice.
+    let inner = line.strip_prefix(r#"{"type":""#).and_then(|rest| rest.strip_suffix('}'));
+    let usual = inner.and_then(|inner| inner.split_once('"'));
+    let (kind, object): (Cow<'_, str>, Cow<'_, str>) =
+        match usual.and_then(|(kind, rest)| Some((kind, rest.strip_prefix(r#","object":"#)?))) {
+            Some((kind, object)) => (kind.into(), object.into()),
+            None => {
+                let event: Value = parse(line)?;
+                let kind = event["type"].as_str().unwrap_or("ERROR").to_owned();
+                (kind.into(), event.get("object").unwrap_or(&event).to_string().into())
+            }
+        };
+    if kind == "ERROR" { Err(kube::Error::Api(parse(&object)?)) } else { Ok((kind, object)) }
 }
 
 /// The annotation on the bookmark after which a streaming list is whole.
@@ -211,7 +286,9 @@ mod tests {
     async fn listens(bookmarks: &[&str]) -> Duration {
         let client = crate::connect::connect_plainly("http://127.0.0.1:1").expect("a client");
         let mut reflector = Reflector {
-            api: Api::<ConfigMap>::all(client),
+            reader: ObjectReader { parse: parse::<ConfigMap>, metadata: ConfigMap::meta },
+            tell: Box::new(drop),
+            endpoint: Api::<ConfigMap>::all(client).endpoint,
             selector: WatchParams::default(),
             revision: None,
             streaming: true,
@@ -222,11 +299,11 @@ mod tests {
                 json!({ "resourceVersion": "7", "annotations": { *annotation: "true" } });
             let object = json!({ "apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata });
             let event = json!({ "type": "BOOKMARK", "object": object });
-            Ok(serde_json::from_value::<WatchEvent<ConfigMap>>(event).expect("a bookmark"))
+            io::Result::Ok(event.to_string())
         });
-        let (stream, began) = (iter(events).chain(pending()), Instant::now());
-        let end = reflector.drain(Box::pin(stream), &mut |_| {}).await;
-        assert!(matches!(end, WatchEnd::Closed));
+        let (stream, began) = (iter(Vec::from_iter(events)).chain(pending()), Instant::now());
+        let end = reflector.drain(Box::pin(stream)).await;
+        assert!(end.is_ok());
         began.elapsed()
     }
 

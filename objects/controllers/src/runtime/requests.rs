@@ -3,41 +3,29 @@
 //! Invariant: updates and deletions carry the object's resource version, so that the server refuses
 //! a decision that was made on an outdated copy.
 
-use kube::Client;
 use kube::api::{DeleteParams, Patch, PatchParams, PostParams, Preconditions};
-use kube::core::Request;
-use kube::{Error, ResourceExt};
+use kube::{Client, Error, ResourceExt};
 use serde::Serialize;
 use serde_json::Value;
 
+use crate::runtime::api::{Api, ApiCall};
 use crate::runtime::error::ignore_not_found;
 use crate::runtime::informer::InformerKind;
 
-pub(crate) async fn create<K: InformerKind + Serialize>(
-    client: &Client,
-    object: &K,
-) -> Result<K, Error> {
-    let request = collection(object).create(&PostParams::default(), body(object)?);
-    client.request(request.map_err(Error::BuildRequest)?).await
+pub(crate) fn create<K: InformerKind + Serialize>(client: &Client, object: &K) -> ApiCall<K> {
+    api_of(client, object).create(&PostParams::default(), object)
 }
 
 /// Not for objects whose informer trims them: the trimmed fields would be removed.
-pub(crate) async fn update<K: InformerKind + Serialize>(
-    client: &Client,
-    object: &K,
-) -> Result<K, Error> {
-    let request =
-        collection(object).replace(&object.name_any(), &PostParams::default(), body(object)?);
-    client.request(request.map_err(Error::BuildRequest)?).await
+pub(crate) fn update<K: InformerKind + Serialize>(client: &Client, object: &K) -> ApiCall<K> {
+    api_of(client, object).replace(&object.name_any(), &PostParams::default(), object)
 }
 
-pub(crate) async fn update_status<K: InformerKind + Serialize>(
+pub(crate) fn update_status<K: InformerKind + Serialize>(
     client: &Client,
     object: &K,
-) -> Result<K, Error> {
-    let (name, params) = (object.name_any(), PostParams::default());
-    let request = collection(object).replace_subresource("status", &name, &params, body(object)?);
-    client.request(request.map_err(Error::BuildRequest)?).await
+) -> ApiCall<K> {
+    api_of(client, object).replace_status(&object.name_any(), &PostParams::default(), object)
 }
 
 /// Sends a merge patch. An object that is gone counts as patched.
@@ -47,8 +35,8 @@ pub(crate) async fn patch<K: InformerKind>(
     patch: Value,
 ) -> Result<(), Error> {
     let (name, patch) = (object.name_any(), Patch::Merge(patch));
-    let request = collection(object).patch(&name, &PatchParams::default(), &patch);
-    ignore_not_found(client.request_text(request.map_err(Error::BuildRequest)?).await).map(drop)
+    let call = api_of(client, object).call(|to| to.patch(&name, &PatchParams::default(), &patch));
+    ignore_not_found(call.await).map(drop)
 }
 
 /// An object that is gone counts as deleted.
@@ -56,14 +44,10 @@ pub(crate) async fn delete<K: InformerKind>(client: &Client, object: &K) -> Resu
     let unchanged =
         Preconditions { uid: object.uid(), resource_version: object.resource_version() };
     let params = DeleteParams::default().preconditions(unchanged);
-    let request = collection(object).delete(&object.name_any(), &params);
-    ignore_not_found(client.request_text(request.map_err(Error::BuildRequest)?).await).map(drop)
+    let call = api_of(client, object).delete(&object.name_any(), &params);
+    ignore_not_found(call.await).map(drop)
 }
 
-fn collection<K: InformerKind>(object: &K) -> Request {
-    Request::new(K::url_path(&(), object.meta().namespace.as_deref()))
-}
-
-fn body(object: &impl Serialize) -> Result<Vec<u8>, Error> {
-    serde_json::to_vec(object).map_err(Error::SerdeError)
+fn api_of<K: InformerKind>(client: &Client, object: &K) -> Api<K> {
+    Api::namespaced(client.clone(), object.meta().namespace.as_deref().unwrap_or_default())
 }

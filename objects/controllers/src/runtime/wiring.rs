@@ -64,22 +64,9 @@ pub(crate) async fn reconcile_keys<C: Send + Sync + 'static>(
     reconcile: for<'a> fn(&'a C, &'a ObjectKey) -> BoxFuture<'a, ReconcileResult>,
 ) {
     let controller = controller.clone();
-    let boxed: BoxedReconciler = Arc::new(move |key| {
+    work(name, workers, queue.clone(), context.shutdown.clone(), move |key: ObjectKey| {
         let controller = controller.clone();
-        Box::pin(async move { reconcile(&controller, &key).await })
-    });
-    work_boxed(context, name, workers, queue.clone(), boxed).await;
-}
-
-type BoxedReconciler = Arc<dyn Fn(ObjectKey) -> BoxFuture<'static, ReconcileResult> + Send + Sync>;
-
-/// Not generic, so that the binary holds one copy of the workers for all callers.
-fn work_boxed(
-    context: &Context,
-    name: &'static str,
-    workers: usize,
-    queue: Queue<ObjectKey>,
-    reconcile: BoxedReconciler,
-) -> BoxFuture<'static, ()> {
-    Box::pin(work(name, workers, queue, context.shutdown.clone(), move |key| reconcile(key)))
+        async move { reconcile(&controller, &key).await }
+    })
+    .await;
 }

@@ -6,7 +6,9 @@
 use std::fmt::Display;
 use std::future::Future;
 use std::hash::Hash;
+use std::sync::Arc;
 
+use futures::future::BoxFuture;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -15,16 +17,33 @@ use crate::runtime::queue::Queue;
 
 /// Runs `workers` loops over `queue` until `shutdown`, and returns when all are done.
 /// `name` is the controller's name in the log.
-pub async fn work<T, F, R>(
+pub fn work<T, F, R>(
     name: &'static str,
     workers: usize,
     queue: Queue<T>,
     shutdown: CancellationToken,
     reconcile: F,
+) -> BoxFuture<'static, ()>
+where
+    T: Eq + Hash + Ord + Clone + Display + Send + Sync + 'static,
+    F: Fn(T) -> R + Send + Sync + 'static,
+    R: Future<Output = ReconcileResult> + Send + 'static,
+{
+    let boxed: BoxedReconciler<T> = Arc::new(move |key| Box::pin(reconcile(key)));
+    Box::pin(work_boxed(name, workers, queue, shutdown, boxed))
+}
+
+type BoxedReconciler<T> = Arc<dyn Fn(T) -> BoxFuture<'static, ReconcileResult> + Send + Sync>;
+
+/// Generic only in the key, so that the controllers share this code.
+async fn work_boxed<T>(
+    name: &'static str,
+    workers: usize,
+    queue: Queue<T>,
+    shutdown: CancellationToken,
+    reconcile: BoxedReconciler<T>,
 ) where
     T: Eq + Hash + Ord + Clone + Display + Send + Sync + 'static,
-    F: Fn(T) -> R + Clone + Send + Sync + 'static,
-    R: Future<Output = ReconcileResult> + Send,
 {
     let tasks = TaskTracker::new();
     for _ in 0..workers.max(1) {

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::api::core::v1::Pod;
-use kube::api::{Api, Patch, PatchParams};
+use kube::api::{Patch, PatchParams};
 use kube::{Resource, ResourceExt};
 use serde_json::{Value, json};
 use tokio::sync::{Semaphore, watch};
@@ -16,6 +16,7 @@ use tokio::sync::{Semaphore, watch};
 use super::events::PodEvents;
 use super::snapshot::{PodInfo, nominated_node};
 use super::watches::{ClusterObjects, SchedulerInbox, SchedulerInput};
+use crate::runtime::api::Api;
 use crate::runtime::context::Context;
 use crate::runtime::error::{is_conflict, message_of};
 use crate::runtime::informer::InformerKind;

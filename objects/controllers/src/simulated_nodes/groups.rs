@@ -10,14 +10,15 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, NodeSelectorTerm, NodeSpec, NodeStatus, Pod, Taint};
+use kube::ResourceExt as _;
 use kube::api::{DeleteParams, PostParams};
-use kube::{Api, ResourceExt as _};
 use parking_lot::Mutex;
 use values::selector::Operator;
 
 use super::node::{self, HOSTNAME, MARK};
 use super::program::after;
 use super::room::NodeRoom;
+use crate::runtime::api::Api;
 use crate::runtime::context::Context;
 use crate::runtime::error::{self, Error, ReconcileResult};
 use crate::runtime::informer::Informer;

@@ -14,14 +14,15 @@ use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, ObjectMeta, OwnerReference};
+use kube::ResourceExt as _;
 use kube::api::{Patch, PatchParams, PostParams};
-use kube::{Api, ResourceExt as _};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use values::time::text as time_text;
 
 use super::WORKERS;
 use super::addresses::{ADDED_NODES, Addresses, NUMBERED_NODES};
+use crate::runtime::api::{Api, body};
 use crate::runtime::context::Context;
 use crate::runtime::error::{self, Error, ReconcileResult};
 use crate::runtime::informer::{Change, Informer};
@@ -123,9 +124,9 @@ impl Kubelets {
             node.metadata.name = Some(key.name.to_string());
             let mut report = self.report(&node, now);
             report["metadata"]["annotations"][MARK] = "true".into();
-            let node = serde_json::from_value(report).expect("the fields of a Node");
+            (report["apiVersion"], report["kind"]) = ("v1".into(), "Node".into());
             // The watch brings it back for its first beat.
-            return match api.create(&PostParams::default(), &node).await {
+            return match api.call(|to| to.create(&PostParams::default(), body(&report))).await {
                 Err(error) if !error::is_already_exists(&error) => Err(error.into()),
                 _ => Ok(None),
             };

@@ -10,13 +10,14 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, ObjectReference, Pod};
 use kube::api::{DeleteParams, ListParams, Patch, PatchParams, Preconditions};
 use kube::core::Request;
-use kube::{Api, Resource as _, ResourceExt as _};
+use kube::{Resource as _, ResourceExt as _};
 use parking_lot::Mutex;
 use serde_json::json;
 
 use super::addresses::{self, Addresses};
 use super::life::{self, Circumstances, Effects, KubeletEvent, PodAction};
 use super::{WORKERS, node, probes, resize};
+use crate::runtime::api::Api;
 use crate::runtime::context::Context;
 use crate::runtime::error::{self, ReconcileResult};
 use crate::runtime::informer::{Change, Informer};
@@ -112,7 +113,7 @@ impl PodRunner {
             let on_node =
                 ListParams::default().fields(&format!("spec.nodeName={}", node.name_any()));
             let pods = Api::<Pod>::all(self.context.client.clone()).list(&on_node).await?;
-            around.resize_refusal = resize::refusal(&pod, &node, &pods.items);
+            around.resize_refusal = resize::refusal(&pod, &node, pods.items());
         }
         let effects = Effects::default();
         let action = life::next(&pod, &around, &effects);

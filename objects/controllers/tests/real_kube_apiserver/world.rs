@@ -161,7 +161,11 @@ impl World {
     {
         let stop = CancellationToken::new();
         let complaints = Arc::new(Mutex::new(Vec::new()));
-        let (to, api) = (complaints.clone(), self.api::<Pod>());
+        let to = complaints.clone();
+        let api = engram_controllers::runtime::api::Api::<Pod>::namespaced(
+            self.client.clone(),
+            &self.namespace,
+        );
         let mut pods: Vec<Pod> = Vec::new();
         let following = follow(api, WatchParams::default(), stop.clone(), move |update| {
             match update {

@@ -7,11 +7,12 @@ use k8s_openapi::api::authorization::v1::{
     ResourceAttributes, SubjectAccessReview, SubjectAccessReviewSpec,
 };
 use k8s_openapi::api::certificates::v1::CertificateSigningRequest;
-use kube::api::{Api, Patch, PatchParams, PostParams};
+use kube::api::{Patch, PatchParams, PostParams};
 use kube::{Client, ResourceExt};
 use serde_json::json;
 
 use super::{KUBELET_CLIENT, conditions, has, is_issued, kubelet, queued};
+use crate::runtime::api::Api;
 use crate::runtime::context::Context;
 use crate::runtime::error::{Error, ReconcileResult, ignore_not_found, is_conflict};
 use crate::runtime::key::ObjectKey;
@@ -103,7 +104,8 @@ async fn approve(
         "status": {"conditions": all},
     }));
     let api = Api::<CertificateSigningRequest>::all(client.clone());
-    let patched = api.patch_approval(&request.name_any(), &PatchParams::default(), &patch).await;
+    let (name, params) = (request.name_any(), PatchParams::default());
+    let patched = api.call(|to| to.patch_subresource("approval", &name, &params, &patch)).await;
     match ignore_not_found(patched) {
         Err(error) if is_conflict(&error) => Ok(None),
         other => Ok(other.map(|_| None)?),

@@ -6,9 +6,10 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::certificates::v1::CertificateSigningRequest;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt;
-use kube::api::{Api, DeleteParams};
+use kube::api::DeleteParams;
 
 use super::{conditions, is_issued};
+use crate::runtime::api::Api;
 use crate::runtime::context::Context;
 use crate::runtime::error::ignore_not_found;
 

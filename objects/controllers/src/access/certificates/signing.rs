@@ -10,10 +10,11 @@ use jiff::Timestamp;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::certificates::v1::CertificateSigningRequest;
 use kube::ResourceExt;
-use kube::api::{Api, Patch, PatchParams};
+use kube::api::{Patch, PatchParams};
 use serde_json::{Value, json};
 
 use super::{CLIENT, KUBELET_CLIENT, KUBELET_SERVING, conditions, has, is_issued, kubelet, queued};
+use crate::runtime::api::Api;
 use crate::runtime::context::Context;
 use crate::runtime::error::{Error, ReconcileResult, ignore_not_found, is_conflict};
 use crate::runtime::key::ObjectKey;

@@ -160,7 +160,7 @@ impl Deployments {
     }
 
     fn wake_adopters(&self, set: &ReplicaSet) {
-        for deployment in self.deployments.in_namespace(&set.namespace().unwrap_or_default()) {
+        for deployment in self.deployments.may_select(&set.metadata) {
             let selector = &deployment.spec.selector;
             let labels = set.metadata.labels.as_ref();
             if !is_empty(selector) && selects(selector, labels) {

@@ -6,12 +6,13 @@ use std::sync::Arc;
 use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet, ReplicaSetSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::ResourceExt;
-use kube::api::{Api, DeleteParams, Patch, PatchParams, PostParams, Preconditions};
+use kube::api::{DeleteParams, Patch, PatchParams, PostParams, Preconditions};
 use serde_json::{Value, json};
 
 use super::rollout::size;
 use super::status::NewSetOutcome;
 use super::{Deployments, View, arithmetic, revision, status, wanted};
+use crate::runtime::api::Api;
 use crate::runtime::error::{
     Error, ignore_not_found, is_already_exists, is_namespace_terminating, message_of,
 };

@@ -8,10 +8,11 @@ use std::sync::Arc;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
-use kube::{Api, ResourceExt};
+use kube::ResourceExt;
 
 use super::StatefulSets;
 use super::identity::{claim_name, claim_templates, ordinal, ordinals};
+use crate::runtime::api::Api;
 use crate::runtime::error::{Error, ignore_not_found, is_already_exists, message_of};
 use crate::runtime::key::ObjectKey;
 use crate::runtime::ownership::{controller_reference, is_being_deleted};

@@ -5,9 +5,10 @@ use std::sync::Arc;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
-use kube::api::{Api, DeleteParams, Preconditions};
+use kube::api::{DeleteParams, Preconditions};
 
 use super::{StatefulSets, identity};
+use crate::runtime::api::Api;
 use crate::runtime::error::{
     Error, is_already_exists, is_conflict, is_namespace_terminating, is_not_found,
 };

@@ -1,11 +1,12 @@
 //! What the Job controller asks of the API server about finalizers.
 
 use k8s_openapi::api::core::v1::Pod;
-use kube::api::{Api, Patch, PatchParams};
+use kube::api::{Patch, PatchParams};
 use kube::{Client, ResourceExt};
 use serde_json::json;
 
 use super::view::FINALIZER;
+use crate::runtime::api::Api;
 use crate::runtime::error::status_of;
 
 /// What must still hold of a pod when it loses its finalizer.

@@ -32,10 +32,11 @@ use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::{Job, JobStatus};
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
-use kube::api::{Api, Patch, PatchParams};
+use kube::api::{Patch, PatchParams};
 use kube::{Resource, ResourceExt};
 use serde_json::json;
 
+use crate::runtime::api::Api;
 use crate::runtime::claim::claim_tracked;
 use crate::runtime::context::Context;
 use crate::runtime::error::{Error, ReconcileResult, ignore_not_found, message_of};
@@ -112,7 +113,7 @@ impl PodOwners for Jobs {
     }
 
     fn adopters_of(&self, pod: &Pod) -> Vec<ObjectKey> {
-        let mut jobs = self.jobs.in_namespace(&pod.namespace().unwrap_or_default());
+        let mut jobs = self.jobs.may_select(&pod.metadata);
         jobs.retain(|job| {
             let selector = job.spec.as_ref().and_then(|spec| spec.selector.as_ref());
             selector.is_some_and(|selector| selects(selector, pod.metadata.labels.as_ref()))

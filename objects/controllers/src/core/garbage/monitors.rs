@@ -11,9 +11,10 @@ use tokio_util::sync::CancellationToken;
 
 use super::Collector;
 use super::graph::ObservedObject;
+use crate::runtime::cache::ObjectCache;
 use crate::runtime::context::Context;
 use crate::runtime::discovery::{Metadata, ResourceType, discover};
-use crate::runtime::metadata_feed::MetadataFeed;
+use crate::runtime::informer::Change;
 use crate::runtime::reflector::{self, Update};
 
 /// The verbs without which a resource cannot be collected.
@@ -89,7 +90,7 @@ impl Monitors {
         let (done, synced) = watch::channel(false);
         // Controllers ask for their informers when they start, long before discovery has answered.
         match self.context.informers.running(&resource.api.group, &resource.api.plural) {
-            Some(feed) => self.share(&*feed, resource, done),
+            Some(cache) => self.share(cache, resource, done),
             None => self.watch(resource, stop.clone(), done),
         }
         Monitor { stop, synced }
@@ -97,12 +98,17 @@ impl Monitors {
 
     fn share(
         &self,
-        feed: &dyn MetadataFeed,
+        cache: Arc<ObjectCache>,
         resource: Arc<ResourceType>,
         done: watch::Sender<bool>,
     ) {
         let collector = self.collector.clone();
-        let synced = feed.follow(Box::new(move |old, new| {
+        cache.subscribe(Box::new(move |change| {
+            let (old, new) = match change {
+                Change::Added(new) => (None, Some(new.metadata())),
+                Change::Updated { old, new } => (Some(old.metadata()), Some(new.metadata())),
+                Change::Deleted(old) => (Some(old.metadata()), None),
+            };
             let [old_uid, new_uid] = [old, new].map(|meta| meta?.uid.as_ref());
             if let Some(uid) = old_uid.filter(|_| old_uid != new_uid) {
                 collector.removed(uid);
@@ -111,13 +117,10 @@ impl Monitors {
                 collector.observe(object);
             }
         }));
-        let shutdown = self.context.shutdown.clone();
-        self.context.tasks.spawn(async move {
-            tokio::select! {
-                () = shutdown.cancelled() => {}
-                () = synced => { done.send_replace(true); }
-            }
-        });
+        let context = self.context.clone();
+        self.context
+            .tasks
+            .spawn(async move { done.send_replace(context.cache_synced(&cache).await) });
     }
 
     fn watch(

@@ -107,21 +107,21 @@ async fn try_delete_all(
     let api = resource.objects(client, namespace);
     let all = ListParams::default();
     let found = api.list(&all).await?;
-    if found.items.is_empty() {
+    if found.items().is_empty() {
         return Ok(Vec::new());
     }
     let params = DeleteParams::background();
     let at_once = resource.can(&["deletecollection"])
-        && match api.delete_collection(&params, &all).await {
+        && match api.call(|to| to.delete_collection(&params, &all)).await {
             Ok(_) => true,
             Err(error) if status_of(&error) == Some(405) => false,
             Err(error) => return Err(error),
         };
     if !at_once {
-        for object in found.items.iter().filter(|o| o.metadata.deletion_timestamp.is_none()) {
+        for object in found.items().iter().filter(|o| o.metadata.deletion_timestamp.is_none()) {
             ignore_not_found(api.delete(&object.name_any(), &params).await)?;
         }
     }
     let remaining = api.list(&all).await?;
-    Ok(remaining.items.into_iter().map(|o| o.metadata.finalizers.unwrap_or_default()).collect())
+    Ok(remaining.items().iter().map(|object| object.finalizers().to_vec()).collect())
 }

@@ -13,10 +13,11 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Namespace, Pod};
-use kube::api::{Api, Patch, PatchParams, PostParams};
+use kube::api::{Patch, PatchParams, PostParams};
 use kube::{Client, Resource, ResourceExt};
 use serde_json::json;
 
+use crate::runtime::api::{Api, body};
 use crate::runtime::context::Context;
 use crate::runtime::error::{Error, ReconcileResult, ignore_not_found};
 use crate::runtime::informer::{Change, Informer};
@@ -134,7 +135,8 @@ impl Namespaces {
         let spec = live.spec.get_or_insert_default();
         spec.finalizers.get_or_insert_default().retain(|f| f != FINALIZER);
         let params = PostParams::default();
-        ignore_not_found(api.replace_subresource("finalize", &name, &params, &live).await)?;
+        let call = api.call(|to| to.replace_subresource("finalize", &name, &params, body(&live)));
+        ignore_not_found(call.await)?;
         Ok(())
     }
 }

@@ -17,7 +17,7 @@ use std::time::Duration;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, ResourceQuota, Service};
 use k8s_openapi::api::resource::v1::{DeviceClass, ResourceClaim};
-use kube::api::{Api, PostParams};
+use kube::api::PostParams;
 use kube::{Client, ResourceExt};
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -25,6 +25,7 @@ use tokio_util::sync::CancellationToken;
 use values::quantity::Quantity;
 use values::usage::{Amounts, QuotaMeasure, paid_by_pod, pod_of_claim};
 
+use crate::runtime::api::{Api, parse};
 use crate::runtime::context::Context;
 use crate::runtime::error::{Error, ReconcileResult, ignore_not_found};
 use crate::runtime::informer::{Change, Informer, InformerKind};
@@ -244,7 +245,7 @@ impl QuotaCounter {
         used: &Amounts,
     ) -> Result<(), Error> {
         let status = json!({"hard": hard.to_json(), "used": used.to_json()});
-        let status = serde_json::from_value(status).map_err(kube::Error::SerdeError)?;
+        let status = parse(&status.to_string())?;
         let new = ResourceQuota { status: Some(status), ..quota.clone() };
         let namespace = quota.namespace().unwrap_or_default();
         let api = Api::<ResourceQuota>::namespaced(self.client.clone(), &namespace);

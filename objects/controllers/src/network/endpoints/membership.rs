@@ -18,22 +18,13 @@ use crate::{Change, Context, Informer, ObjectKey, Queue};
 pub(super) struct ServiceMembers {
     pub(super) services: Informer<Service>,
     pub(super) pods: Informer<Pod>,
-    /// By the first label of the selector: a pod that is selected has that one too.
-    services_by_label: Lookup<Service>,
     pods_by_label: Lookup<Pod>,
 }
 
 impl ServiceMembers {
     pub(super) fn new(context: &Context) -> Self {
         let (services, pods) = (context.informer(), context.informer());
-        Self {
-            services_by_label: Lookup::new(&services, |it| {
-                selector_terms(it).into_iter().take(1).collect()
-            }),
-            pods_by_label: Lookup::new(&pods, pod_terms),
-            services,
-            pods,
-        }
+        Self { pods_by_label: Lookup::new(&pods, pod_terms), services, pods }
     }
 
     /// Queues a Service whenever it or one of its pods changes.
@@ -48,8 +39,10 @@ impl ServiceMembers {
     }
 
     pub(super) fn services_of(&self, pod: &Pod) -> Vec<Arc<Service>> {
-        let candidates =
-            pod_terms(pod).into_iter().flat_map(|term| self.services_by_label.get(&term));
+        if pod_terms(pod).is_empty() {
+            return Vec::new();
+        }
+        let candidates = self.services.may_select(&pod.metadata).into_iter();
         candidates.filter(|service| resolve::selects(service, pod)).collect()
     }
 

@@ -8,10 +8,11 @@ use std::sync::Arc;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
-use kube::api::{Api, Patch, PatchParams};
+use kube::api::{Patch, PatchParams};
 use kube::{Client, ResourceExt};
 use serde_json::json;
 
+use crate::runtime::api::Api;
 use crate::runtime::error::{Error, ignore_not_found};
 use crate::runtime::pods;
 use crate::runtime::recorder::Recorder;

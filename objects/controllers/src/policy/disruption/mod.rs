@@ -17,9 +17,10 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::policy::v1::{PodDisruptionBudget, PodDisruptionBudgetStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
-use kube::api::{Api, PostParams};
+use kube::api::PostParams;
 use kube::{Client, ResourceExt};
 
+use crate::runtime::api::Api;
 use crate::runtime::context::Context;
 use crate::runtime::error::{Error, ReconcileResult, ignore_not_found};
 use crate::runtime::informer::{Change, Informer, InformerKind};
@@ -103,7 +104,7 @@ impl Disruption {
     }
 
     fn budgets_of(&self, pod: &Pod) -> Vec<ObjectKey> {
-        let budgets = self.budgets.in_namespace(pod.metadata.namespace.as_deref().unwrap_or(""));
+        let budgets = self.budgets.may_select(&pod.metadata);
         let guards = |budget: &&Arc<PodDisruptionBudget>| {
             guards(selector(budget), pod.metadata.labels.as_ref())
         };

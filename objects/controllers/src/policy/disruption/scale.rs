@@ -10,14 +10,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet, StatefulSet};
+use k8s_openapi::api::autoscaling::v1::Scale;
 use k8s_openapi::api::core::v1::{Pod, ReplicationController};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::Client;
-use kube::api::Api;
 use kube::core::{ApiResource, DynamicObject, GroupVersionKind};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use crate::runtime::api::Api;
 use crate::runtime::context::Context;
 use crate::runtime::error::{Error, ignore_not_found, is_not_found};
 use crate::runtime::informer::{Informer, InformerKind};
@@ -137,7 +138,8 @@ impl PodOwners {
     ) -> Result<Option<OwnerScale>, Error> {
         let resource = self.scalable_resource(owner).await?;
         let api = Api::<DynamicObject>::namespaced_with(self.client.clone(), namespace, &resource);
-        let scale = ignore_not_found(api.get_scale(&owner.name).await)?;
+        let scale = api.call(|to| to.get_subresource("scale", &owner.name));
+        let scale = ignore_not_found(scale.returning::<Scale>().await)?;
         let scale = scale.filter(|scale| scale.metadata.uid.as_ref() == Some(&owner.uid));
         // Compat: a scale leaves a zero out.
         Ok(scale.map(|scale| OwnerScale {

@@ -10,9 +10,10 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::Client;
-use kube::api::{Api, Patch, PatchParams};
+use kube::api::{Patch, PatchParams};
 use serde_json::json;
 
+use crate::runtime::api::Api;
 use crate::runtime::context::Context;
 use crate::runtime::error::{ReconcileResult, ignore_not_found};
 use crate::runtime::informer::Informer;

@@ -5,13 +5,14 @@ use std::collections::BTreeSet;
 use jiff::Timestamp;
 use k8s_openapi::api::resource::v1::DeviceTaintRule;
 use kube::ResourceExt;
-use kube::api::{Api, Patch, PatchParams};
+use kube::api::{Patch, PatchParams};
 use serde_json::json;
 
 use super::{DeviceEviction, NO_EXECUTE, deadline_by_rule};
 use crate::resource::claims;
 use crate::resource::pool::DeviceId;
 use crate::resource::taints::rule_selects;
+use crate::runtime::api::Api;
 use crate::runtime::error::{ReconcileResult, ignore_not_found};
 use crate::runtime::key::ObjectKey;
 use crate::runtime::ownership::is_being_deleted;

@@ -1,10 +1,11 @@
 //! Starts the binding of a pod's claims, and waits until the volume binder has completed it.
 
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
-use kube::{Api, ResourceExt};
+use kube::ResourceExt;
 use serde_json::{Value, json};
 
 use super::Placement;
+use crate::runtime::api::Api;
 use crate::runtime::key::ObjectKey;
 use crate::runtime::recorder::reference_to;
 use crate::scheduler::plugins::volume_binding::{

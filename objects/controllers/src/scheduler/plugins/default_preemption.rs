@@ -120,7 +120,7 @@ fn victims_on(
 
 /// Charges the pod to its budgets; `spent` has what other victims took of them.
 fn exceeds_budget(cycle: &Cycle<'_>, pod: &PodInfo, spent: &mut HashMap<ObjectKey, i32>) -> bool {
-    cycle.objects.budgets.in_namespace(&pod.key.namespace).iter().any(|budget| {
+    cycle.objects.budgets.may_select(&pod.object.metadata).iter().any(|budget| {
         let selector = budget.spec.as_ref().and_then(|spec| spec.selector.as_ref());
         let status = budget.status.as_ref();
         let charged = status.and_then(|status| status.disrupted_pods.as_ref());

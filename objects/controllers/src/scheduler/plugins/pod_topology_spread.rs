@@ -189,7 +189,7 @@ fn rules<'a>(cycle: &Cycle<'a>, action: &str) -> Vec<SpreadRule<'a>> {
 /// Selects the pods that have the same owner and all Services of the pod.
 fn related_pods(cycle: &Cycle<'_>) -> LabelSelector {
     let mut selector = owner_selector(cycle).unwrap_or_default();
-    for service in cycle.objects.services.in_namespace(&cycle.pod.key.namespace) {
+    for service in cycle.objects.services.may_select(&cycle.pod.object.metadata) {
         if let Some(labels) = service.spec.as_ref().and_then(|spec| spec.selector.as_ref())
             && labels.iter().all(|(key, value)| cycle.pod.labels().get(key) == Some(value))
         {

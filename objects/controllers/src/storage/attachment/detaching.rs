@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::api::storage::v1::VolumeAttachment;
-use kube::api::{Api, DeleteParams};
+use kube::api::DeleteParams;
 use tokio::time::Instant;
 
 use super::{DiskAttacher, DiskDemand, DiskId, DiskStage, NodeDisks};
+use crate::runtime::api::Api;
 use crate::runtime::error::ignore_not_found;
 use crate::runtime::ownership::is_being_deleted;
 use crate::{Error, ObjectKey};

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use futures::FutureExt;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod, Volume};
 use k8s_openapi::api::storage::v1::{CSIDriver, VolumeAttachment};
-use kube::api::{Api, Patch, PatchParams};
+use kube::api::{Patch, PatchParams};
 use kube::{Client, ResourceExt};
 use parking_lot::Mutex;
 use serde_json::json;
@@ -25,6 +25,7 @@ use tokio::time::Instant;
 
 use super::fields::{ClaimFields, VolumeFields};
 use super::pod_claims::{claim_key, claim_names, has_stopped, volumes_of};
+use crate::runtime::api::Api;
 use crate::runtime::lookup::{Lookup, both_states};
 use crate::runtime::ownership::is_controlled_by;
 use crate::runtime::pods::node_name;

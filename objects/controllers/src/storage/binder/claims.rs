@@ -4,10 +4,11 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::apimachinery::pkg::api::resource;
-use kube::{Api, ResourceExt};
+use kube::ResourceExt;
 use values::quantity::Quantity;
 
 use super::{BIND_COMPLETED, BOUND_BY_CONTROLLER, VolumeBinder, matching, provisioning};
+use crate::runtime::api::Api;
 use crate::runtime::recorder::reference_to;
 use crate::runtime::requests::{update, update_status};
 use crate::storage::fields::{ClaimFields, SIZE_BEFORE_RESIZE, VolumeFields};

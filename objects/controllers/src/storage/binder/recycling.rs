@@ -4,10 +4,11 @@
 //! released; only the success of a pod that was made for this release frees the volume.
 
 use k8s_openapi::api::core::v1::{PersistentVolume, Pod};
-use kube::{Api, ResourceExt};
+use kube::ResourceExt;
 use serde_json::json;
 
 use super::VolumeBinder;
+use crate::runtime::api::Api;
 use crate::runtime::error::message_of;
 use crate::runtime::pods;
 use crate::runtime::requests::{create, delete};

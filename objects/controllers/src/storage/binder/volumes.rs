@@ -5,10 +5,11 @@
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
-use kube::{Api, ResourceExt};
+use kube::ResourceExt;
 
 use super::provisioning::{self, BINDER_FINALIZER, BUILT_IN, MIGRATED_TO, PROVISIONED_BY};
 use super::{BOUND_BY_CONTROLLER, VolumeBinder, matching};
+use crate::runtime::api::Api;
 use crate::runtime::ownership::is_being_deleted;
 use crate::runtime::requests::{delete, update, update_status};
 use crate::storage::fields::{ClaimFields, VolumeFields};

@@ -14,11 +14,12 @@ use std::time::Duration;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, PersistentVolumeClaimCondition, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use kube::api::{Api, ListParams, Patch, PatchParams};
+use kube::api::{ListParams, Patch, PatchParams};
 use kube::{Client, ResourceExt};
 use parking_lot::Mutex;
 use serde_json::json;
 
+use crate::runtime::api::Api;
 use crate::runtime::context::Context;
 use crate::runtime::error::{Error, ReconcileResult, ignore_not_found};
 use crate::runtime::informer::{Change, Informer};
@@ -116,7 +117,7 @@ impl ClaimProtection {
         let mut changes = claims.iter().filter_map(|claim| due(claim, &usage));
         if changes.any(DueChange::rests_on_absence) {
             let api = Api::<Pod>::namespaced(self.client.clone(), namespace);
-            usage.count(&api.list(&ListParams::default()).await?.items);
+            usage.count(api.list(&ListParams::default()).await?.items());
         }
         let mut failure = None;
         for claim in &claims {

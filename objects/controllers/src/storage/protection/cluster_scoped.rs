@@ -4,9 +4,10 @@
 
 use std::sync::Arc;
 
+use kube::ResourceExt;
 use kube::core::ClusterResourceScope;
-use kube::{Api, ResourceExt};
 
+use crate::runtime::api::Api;
 use crate::runtime::context::Context;
 use crate::runtime::error::ReconcileResult;
 use crate::runtime::informer::{Informer, InformerKind};

@@ -13,9 +13,10 @@ mod cluster_scoped;
 pub mod volumes;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use kube::api::{Api, Patch, PatchParams};
+use kube::api::{Patch, PatchParams};
 use serde_json::json;
 
+use crate::runtime::api::Api;
 use crate::runtime::error::{Error, ignore_not_found};
 use crate::runtime::informer::InformerKind;
 use crate::runtime::ownership::is_being_deleted;
