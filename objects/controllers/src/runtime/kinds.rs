@@ -87,6 +87,14 @@ impl InformerKind for ResourceSlice {
     }
 }
 
+impl InformerKind for PersistentVolume {
+    /// Volumes are found by the name of their claim; free ones by the empty string.
+    fn index(&self) -> Option<&str> {
+        let claim = self.spec.as_ref()?.claim_ref.as_ref();
+        Some(claim.and_then(|claim| claim.name.as_deref()).unwrap_or_default())
+    }
+}
+
 impl InformerKind for VolumeAttachment {
     fn index(&self) -> Option<&str> {
         Some(&self.spec.node_name)
@@ -138,7 +146,6 @@ informed!(
     Lease,
     Namespace,
     Node,
-    PersistentVolume,
     PersistentVolumeClaim,
     PodCertificateRequest,
     PriorityClass,

@@ -4,6 +4,7 @@
 //! deletions. The scheduler binds the pods; each has an affinity to its one node. A change of a
 //! node queues only those sets whose fit it changes.
 
+mod hosts;
 mod plan;
 mod restarts;
 mod template;
@@ -30,6 +31,7 @@ use crate::runtime::ownership::is_being_deleted;
 use crate::runtime::wiring::{all_synced, on_change, reconcile_keys};
 use crate::runtime::{pods, requests};
 
+use hosts::DaemonHosts;
 use plan::DaemonLayout;
 use restarts::RestartDelays;
 use template::{DaemonTemplate, NodeFit, taints, target_node};
@@ -47,6 +49,7 @@ pub async fn run(context: Context) {
         nodes: context.informer(),
         history: TemplateHistory::new::<DaemonSet>(&context, queue.clone(), REVISION_LABEL),
         restarts: RestartDelays::default(),
+        hosts: DaemonHosts::default(),
         own,
     });
     let DaemonSets { sets, pods, nodes, history, .. } = &*controller;
@@ -67,6 +70,7 @@ struct DaemonSets {
     nodes: Informer<Node>,
     history: TemplateHistory,
     restarts: RestartDelays,
+    hosts: DaemonHosts,
     own: Arc<OwnedPods>,
 }
 
@@ -80,6 +84,7 @@ impl DaemonSets {
         for set in self.sets.list() {
             let template = DaemonTemplate::new(&set, "");
             if old.map_or(NodeFit::Unfit, |old| template.fit(old)) != template.fit(node) {
+                self.hosts.add(&ObjectKey::of(&*set), node);
                 self.own.queue.add(ObjectKey::of(&*set));
             }
         }
@@ -90,6 +95,7 @@ impl DaemonSets {
             self.own.expectations.forget(key);
             self.history.forget(key);
             self.restarts.forget(key);
+            self.hosts.forget(key);
             return Ok(None);
         };
         let mut status = set.status.clone().unwrap_or_default();
@@ -99,8 +105,8 @@ impl DaemonSets {
         // Order: before the pods are read, so that they include everything that was expected.
         let may_act = self.own.expectations.met(key);
         let pods = claim_all(&self.own.client, &*set, &set.spec.selector, &self.pods).await?;
-        let (template, nodes) =
-            (DaemonTemplate::new(&set, hash_of(&revisions.newest)), self.nodes.list());
+        let template = DaemonTemplate::new(&set, hash_of(&revisions.newest));
+        let nodes = self.hosts.of(&template, &self.nodes, &pods);
         let availability = Availability::at(Timestamp::now(), set.spec.min_ready_seconds);
         let layout = DaemonLayout::new(&template, &nodes, &pods, availability);
         let mut outcome = Ok(Some(RECHECK));

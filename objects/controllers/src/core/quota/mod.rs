@@ -9,6 +9,7 @@
 //! *Source*: kube-controller-manager 1.37: what is counted, and when.
 
 mod charges;
+mod ledger;
 mod numbers;
 
 use std::sync::Arc;
@@ -34,6 +35,7 @@ use crate::runtime::queue::Queue;
 use crate::runtime::worker::work;
 
 use charges::{RecentCharges, UNTIL_SEEN};
+use ledger::UsageLedger;
 use numbers::ObjectNumbers;
 
 /// Objects of one namespace come and go together: its quotas rest this long between two looks.
@@ -47,26 +49,28 @@ pub async fn run(context: Context) {
     let controller = Arc::new(QuotaCounter {
         client: context.client.clone(),
         wake: wake.clone(),
-        pods: context.informer(),
-        services: context.informer(),
-        claims: context.informer(),
+        pods: UsageLedger::new(context.informer()),
+        services: UsageLedger::new(context.informer()),
+        claims: UsageLedger::new(context.informer()),
         device_claims: context.informer(),
         device_classes: context.informer(),
         numbers: ObjectNumbers::new(context.clone(), wake.clone()),
         recent: RecentCharges::default(),
     });
     let synced = context.synced(&wake.quotas).await
-        && context.synced(&controller.pods).await
-        && context.synced(&controller.services).await
-        && context.synced(&controller.claims).await;
+        && context.synced(&controller.pods.objects).await
+        && context.synced(&controller.services.objects).await
+        && context.synced(&controller.claims.objects).await;
     if !synced {
         return;
     }
     let to = controller.clone();
     wake.quotas.subscribe(move |change| to.quota_changed(change));
-    wake.follow(&controller.pods, pod_uses_less);
-    wake.follow(&controller.services, |old, new| old.spec != new.spec);
-    wake.follow(&controller.claims, |old, new| old.spec != new.spec || old.status != new.status);
+    wake.follow(&controller.pods.objects, pod_uses_less);
+    wake.follow(&controller.services.objects, |old, new| old.spec != new.spec);
+    wake.follow(&controller.claims.objects, |old, new| {
+        old.spec != new.spec || old.status != new.status
+    });
     wake.follow(&controller.device_claims, |_, _| false);
     let to = wake.clone();
     controller.device_classes.subscribe(move |_| to.all());
@@ -152,9 +156,9 @@ fn pod_uses_less(old: &Pod, new: &Pod) -> bool {
 struct QuotaCounter {
     client: Client,
     wake: QuotaWaker,
-    pods: Informer<Pod>,
-    services: Informer<Service>,
-    claims: Informer<PersistentVolumeClaim>,
+    pods: UsageLedger<Pod>,
+    services: UsageLedger<Service>,
+    claims: UsageLedger<PersistentVolumeClaim>,
     device_claims: Informer<ResourceClaim>,
     device_classes: Informer<DeviceClass>,
     numbers: ObjectNumbers,
@@ -177,11 +181,16 @@ impl QuotaCounter {
     }
 
     async fn reconcile(&self, key: &ObjectKey) -> ReconcileResult {
-        let Some(quota) = self.wake.quotas.get(key) else { return Ok(None) };
+        let Some(quota) = self.wake.quotas.get(key) else {
+            self.pods.forget(key);
+            self.services.forget(key);
+            self.claims.forget(key);
+            return Ok(None);
+        };
         let (spec, status) = (json(&quota.spec), json(&quota.status));
         let hard = Amounts::of_json(&spec["hard"]);
         let shown = Amounts::of_json(&status["used"]);
-        let counted = self.count(&key.namespace, &spec, &hard).await?;
+        let counted = self.count(key, &spec, &hard).await?;
         // Order: after the quota was read, so that each charge in it is among them.
         let recent = self.recent.of(key);
         let mut used = shown.only(|name| hard.get(name).is_some());
@@ -193,8 +202,14 @@ impl QuotaCounter {
     }
 
     /// What is used of what a quota limits; without what is not known yet.
-    async fn count(&self, namespace: &str, spec: &Value, hard: &Amounts) -> Result<Amounts, Error> {
-        let look = QuotaLook { namespace, spec, hard, now: Timestamp::now() };
+    async fn count(
+        &self,
+        quota: &ObjectKey,
+        spec: &Value,
+        hard: &Amounts,
+    ) -> Result<Amounts, Error> {
+        let namespace = &quota.namespace;
+        let look = QuotaLook { quota, spec, hard, now: Timestamp::now() };
         let mut used = look.sum("pods", &self.pods);
         used.add(&look.sum("services", &self.services));
         used.add(&look.sum("persistentvolumeclaims", &self.claims));
@@ -225,12 +240,13 @@ impl QuotaCounter {
         if !self.device_claims.is_synced() {
             return Err(Error::Behind("resourceclaims are being listed".to_owned()));
         }
-        let claims = self.device_claims.in_namespace(look.namespace);
+        let claims = self.device_claims.in_namespace(&look.quota.namespace);
         let claims: Vec<_> = claims.iter().map(|claim| json(&**claim)).collect();
         for claim in &claims {
             let mut usage = measure.usage(claim, look.now).only(|name| used.get(name).is_some());
-            let key = pod_of_claim(claim).map(|(name, _)| ObjectKey::new(look.namespace, name));
-            if let Some(pod) = key.and_then(|key| self.pods.get(&key)) {
+            let key =
+                pod_of_claim(claim).map(|(name, _)| ObjectKey::new(&look.quota.namespace, name));
+            if let Some(pod) = key.and_then(|key| self.pods.objects.get(&key)) {
                 usage.reduce(&paid_by_pod(claim, &json(&*pod), &claims, look.now));
             }
             used.add(&usage);
@@ -257,7 +273,7 @@ impl QuotaCounter {
 
 /// A look at the objects of a namespace on behalf of a quota.
 struct QuotaLook<'a> {
-    namespace: &'a str,
+    quota: &'a ObjectKey,
     /// The quota's.
     spec: &'a Value,
     hard: &'a Amounts,
@@ -266,21 +282,21 @@ struct QuotaLook<'a> {
 
 impl QuotaLook<'_> {
     /// What the objects of a core resource use of what the quota limits.
-    fn sum<K: InformerKind + Serialize>(&self, resource: &str, objects: &Informer<K>) -> Amounts {
+    fn sum<K: InformerKind + Serialize>(&self, resource: &str, ledger: &UsageLedger<K>) -> Amounts {
         let Some(measure) = QuotaMeasure::of("", resource) else { return Amounts::default() };
         let limited = self.hard.only(|name| measure.goes_by(name));
         if limited.is_empty() {
+            ledger.forget(self.quota);
             return limited;
         }
         let nothing = limited.names().map(|name| (name.to_owned(), Quantity::from(0)));
         let mut used: Amounts = nothing.collect();
-        for object in objects.in_namespace(self.namespace) {
-            let object = json(&*object);
-            if measure.is_in_scope(self.spec, &object) {
-                used.add(&measure.usage(&object, self.now));
-            }
-        }
-        used.only(|name| limited.get(name).is_some())
+        used.add(&ledger.total(self.quota, self.spec, &|object| {
+            let object = json(object);
+            let is_in_scope = measure.is_in_scope(self.spec, &object);
+            measure.usage(&object, self.now).only(|name| is_in_scope && limited.get(name).is_some())
+        }));
+        used
     }
 }
 

@@ -1,7 +1,6 @@
 //! `NodeVolumeLimits`: a CSI driver attaches only as many volumes as the node's CSINode says.
 
-use std::cell::LazyCell;
-use std::collections::{BTreeSet, HashMap};
+use std::collections::BTreeSet;
 
 use super::volume_binding::{class_name, volume_key};
 use super::{Cycle, PreFilter, Rejection, occupied_if, per_node};
@@ -17,7 +16,6 @@ pub(super) fn filter<'a>(cycle: &'a Cycle<'a>) -> PreFilter<'a> {
         return Ok(None);
     }
     let drivers: BTreeSet<_> = wanted.iter().map(|(driver, _)| driver.clone()).collect();
-    let attachments = LazyCell::new(|| attachments_by_node(cycle));
     per_node(move |view| {
         let csi_node = cycle.objects.csi_nodes.get(&ObjectKey::new("", &view.node.name));
         for driver in &drivers {
@@ -32,7 +30,7 @@ pub(super) fn filter<'a>(cycle: &'a Cycle<'a>) -> PreFilter<'a> {
             };
             let mut used: BTreeSet<_> = view.pods().flat_map(|it| volumes_of(cycle, it)).collect();
             let new = wanted.difference(&used).filter(|volume| volume.0 == *driver).count();
-            used.extend(attachments.get(&view.node.name).into_iter().flatten().cloned());
+            used.extend(attached_to(cycle, &view.node.name));
             let total = new + used.iter().filter(|volume| volume.0 == *driver).count();
             occupied_if(new > 0 && total as i64 > limit.into(), "node(s) exceed max volume count")?;
         }
@@ -65,12 +63,8 @@ fn csi_volume(cycle: &Cycle<'_>, key: &ObjectKey) -> Option<DriverVolume> {
 }
 
 /// A volume stays attached for a while after its pod has left.
-fn attachments_by_node(cycle: &Cycle<'_>) -> HashMap<String, Vec<DriverVolume>> {
-    let mut by_node: HashMap<_, Vec<_>> = HashMap::new();
-    for attachment in cycle.objects.attachments.list() {
-        let name = attachment.spec.source.persistent_volume_name.as_ref();
-        let volume = name.and_then(|name| csi_volume(cycle, &ObjectKey::new("", name)));
-        by_node.entry(attachment.spec.node_name.clone()).or_default().extend(volume);
-    }
-    by_node
+fn attached_to(cycle: &Cycle<'_>, node: &str) -> Vec<DriverVolume> {
+    let attachments = cycle.objects.attachments.indexed(node);
+    let names = attachments.iter().filter_map(|it| it.spec.source.persistent_volume_name.as_ref());
+    names.filter_map(|name| csi_volume(cycle, &ObjectKey::new("", name))).collect()
 }

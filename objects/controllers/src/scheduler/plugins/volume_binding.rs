@@ -228,7 +228,9 @@ fn usable_claim(
 /// The volume that is set aside for the claim, or else the free ones that suit it.
 fn volumes_for(cycle: &Cycle<'_>, claim: &PersistentVolumeClaim) -> Vec<Arc<PersistentVolume>> {
     let (key, size_bytes, mut free) = (ObjectKey::of(claim), claim_bytes(claim), Vec::new());
-    for volume in cycle.objects.volumes.list() {
+    let volumes = &cycle.objects.volumes;
+    // Order: a volume that is bound to the claim between the two reads is in at least one of them.
+    for volume in volumes.indexed("").into_iter().chain(volumes.indexed(&key.name)) {
         let (Some(wanted), Some(offer)) = (&claim.spec, &volume.spec) else { continue };
         let class =
             volume.annotations().get(CLASS_ANNOTATION).or(offer.storage_class_name.as_ref());

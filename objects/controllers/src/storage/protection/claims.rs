@@ -1,9 +1,9 @@
 //! Claims: one that a pod uses stays until the pod is gone. A bound claim also shows since when no
 //! pod uses it, in the condition `Unused`.
 //!
-//! Invariant: a claim counts as unused only after the server itself listed the pods, as the
-//! informer may not know the newest pod yet. One such list serves all claims of a namespace that
-//! are looked at together: the queue's keys are namespaces.
+//! Invariant: a claim is released only after the server itself listed the pods, as the informer
+//! may not know the newest pod yet. One such list serves all claims of a namespace that are deleted
+//! together: the queue's keys are namespaces. The condition needs no list: a late pod corrects it.
 
 mod usage;
 
@@ -35,6 +35,7 @@ use usage::ClaimUsage;
 
 const FINALIZER: &str = "kubernetes.io/pvc-protection";
 const UNUSED: &str = "Unused";
+const PAGE_PODS: u32 = 500;
 /// Many pods of one namespace come and go together: a namespace rests this long between two looks.
 const PACE: Duration = Duration::from_millis(100);
 
@@ -115,9 +116,17 @@ impl ClaimProtection {
         let mut usage = ClaimUsage::default();
         usage.count(known.iter().map(|pod| &**pod));
         let mut changes = claims.iter().filter_map(|claim| due(claim, &usage));
-        if changes.any(DueChange::rests_on_absence) {
+        if changes.any(|change| change == DueChange::RemoveFinalizer) {
             let api = Api::<Pod>::namespaced(self.client.clone(), namespace);
-            usage.count(api.list(&ListParams::default()).await?.items());
+            let mut params = ListParams::default().limit(PAGE_PODS);
+            loop {
+                let page = api.list(&params).await?;
+                usage.count(page.items());
+                params.continue_token = page.metadata.continue_.filter(|token| !token.is_empty());
+                if params.continue_token.is_none() {
+                    break;
+                }
+            }
         }
         let mut failure = None;
         for claim in &claims {
@@ -169,13 +178,6 @@ enum DueChange {
     ShowUsed,
     /// The condition `Unused` becomes true.
     ShowUnused,
-}
-
-impl DueChange {
-    /// Whether a pod that is not known yet would make the change wrong.
-    fn rests_on_absence(self) -> bool {
-        matches!(self, Self::RemoveFinalizer | Self::ShowUnused)
-    }
 }
 
 /// The next change of a claim; the one after it is found when the first is seen.

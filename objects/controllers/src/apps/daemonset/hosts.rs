@@ -1,0 +1,53 @@
+//! The nodes that each DaemonSet fits, so that a pass over a set reads no other nodes.
+//!
+//! Invariant: all nodes are read once for each generation of a set. After that, a node is added
+//! before its change queues the set.
+
+use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
+
+use k8s_openapi::api::core::v1::{Node, Pod};
+use kube::ResourceExt;
+use parking_lot::Mutex;
+
+use super::template::{DaemonTemplate, NodeFit, target_node};
+use crate::runtime::informer::Informer;
+use crate::runtime::key::ObjectKey;
+
+/// The uid and the generation of a set.
+type SetVersion = (Option<String>, Option<i64>);
+
+#[derive(Default)]
+pub(super) struct DaemonHosts(Mutex<HashMap<ObjectKey, (SetVersion, BTreeSet<String>)>>);
+
+impl DaemonHosts {
+    /// The nodes that the template fits, and those that have one of its pods.
+    pub(super) fn of(
+        &self,
+        template: &DaemonTemplate<'_>,
+        nodes: &Informer<Node>,
+        pods: &[Arc<Pod>],
+    ) -> Vec<Arc<Node>> {
+        let mut sets = self.0.lock();
+        let (known, names) = sets.entry(ObjectKey::of(template.set)).or_default();
+        let version = (template.set.uid(), template.set.metadata.generation);
+        if *known != version {
+            (*known, *names) = (version, nodes.list().iter().map(|it| it.name_any()).collect());
+        }
+        let get = |name: &str| nodes.get(&ObjectKey::new("", name));
+        names.retain(|name| get(name).is_some_and(|node| template.fit(&node) == NodeFit::Fit));
+        let mut all: BTreeSet<&str> = names.iter().map(String::as_str).collect();
+        all.extend(pods.iter().filter_map(|pod| target_node(pod)));
+        all.into_iter().filter_map(get).collect()
+    }
+
+    pub(super) fn add(&self, set: &ObjectKey, node: &Node) {
+        if let Some((_, names)) = self.0.lock().get_mut(set) {
+            names.insert(node.name_any());
+        }
+    }
+
+    pub(super) fn forget(&self, set: &ObjectKey) {
+        self.0.lock().remove(set);
+    }
+}
