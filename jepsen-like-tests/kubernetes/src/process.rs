@@ -27,5 +27,7 @@ pub fn start(name: &str, program: &Path, arguments: &[String], folder: &Path) ->
     }
     let mut command = programs::with_this_thread(program);
     command.args(arguments).current_dir(folder);
+    // The real programs are measured with their own defaults.
+    command.env_remove("GOGC").env_remove("GOMEMLIMIT");
     Process::start(name, command, &folder.join(format!("{name}.log")))
 }

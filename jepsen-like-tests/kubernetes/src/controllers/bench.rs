@@ -79,7 +79,7 @@ async fn scheduling(programs: &Programs, sizes: &BenchSizes, who: Api) -> Result
     create_all(&side.client, PODS, sizes.pods, &pod).await?;
     let bound = format!("{PODS}?watch=true&fieldSelector=spec.nodeName!=");
     let bound = side.client.watch(&bound, &[]).await?;
-    let _scheduler = stage::start_scheduler(programs, &side, who)?;
+    let _scheduler = stage::start_scheduler(programs, &side, who, &[])?;
     let reached = async |wanted: usize| {
         let began = Instant::now();
         while bound.count().0 < wanted {
@@ -108,6 +108,7 @@ async fn workloads(programs: &Programs, sizes: &BenchSizes, who: Api) -> Result<
     )];
 
     let (began, cpu) = (Instant::now(), cpu_ms(&running));
+    let servers_cpu = cpu_ms(&side.processes);
     let count = pods.div_ceil(REPLICAS_MAX);
     let one_of_many =
         |at| deployment(&format!("d{at}"), "many", REPLICAS_MAX.min(pods - at * REPLICAS_MAX));
@@ -124,6 +125,8 @@ async fn workloads(programs: &Programs, sizes: &BenchSizes, who: Api) -> Result<
         "s",
     ));
     rows.push(("  their RSS".to_owned(), memory(), "MiB"));
+    let servers_cpu = (cpu_ms(&side.processes) - servers_cpu) / 1e3;
+    rows.push(("  CPU of store, API server and nodes".to_owned(), servers_cpu, "s"));
 
     let map = |number| json!({"metadata": {"name": format!("m{number}")}, "data": {"a": "b"}});
     create_all(client, "/api/v1/namespaces/default/configmaps", objects.saturating_sub(pods), &map)

@@ -48,7 +48,7 @@ pub(super) async fn cause(
     seed: u64,
 ) -> Result<()> {
     let mut random = ChaCha8Rng::seed_from_u64(seed);
-    let mut flags = stage::settings(&side.folder, Api::Ours)?;
+    let mut flags = stage::settings(side, Api::Ours).await?;
     flags.extend(ELECTION.map(str::to_owned));
     let mut running: Vec<Process> = Vec::new();
     let mut started = 0;

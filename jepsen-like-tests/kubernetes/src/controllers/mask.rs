@@ -92,6 +92,15 @@ impl Masks {
     }
 
     pub(super) fn text(&self, text: &str) -> String {
+        if let Some((head, names)) = text.split_once("multiple HPAs: ") {
+            // The real controller prints them in the order of a hash map.
+            let mut names: Vec<_> = names.split(['[', ']', ' ']).collect();
+            names.sort_unstable();
+            return format!("{head}{names:?}");
+        }
+        if !text.contains('-') && !text.contains("10.") {
+            return text.to_owned();
+        }
         let (mut masked, mut rest) = (String::new(), text);
         while let Some(first) = rest.chars().next() {
             let (length, mask) = self

@@ -7,6 +7,7 @@
 
 pub(crate) mod accepted;
 pub mod bench;
+mod extender;
 mod faults;
 mod mask;
 mod mirror;
@@ -58,6 +59,9 @@ pub struct ScenarioFlags {
     /// Print what the real controllers made, as it is compared.
     #[arg(long)]
     show: bool,
+    /// Print the differences that `ignore` hides at the end of each scenario.
+    #[arg(long)]
+    show_ignored: bool,
     /// Seconds that a wait or a comparison may take.
     #[arg(long, default_value_t = 90)]
     patience: u64,

@@ -33,6 +33,7 @@ create configmap owned {metadata: {ownerReferences: [{apiVersion: v1, kind: Pod,
 create pod first {spec: {containers: [{name: c, image: i}]}}
 wait pod first status.conditions[PodScheduled]
 wait 0 configmap owned
+wait 1 clustertrustbundle *
 delete pod first now
 ";
 const SHARED_NODES: &str = "define LARGE {status: {allocatable: {pods: '1000'}}}
@@ -62,7 +63,7 @@ pub(super) async fn play_all(
     let start = async |name, who| {
         let api = stage::API_FLAGS;
         let mut side = Side::start(programs, folder, name, Api::Ours, Store::Etcd, api).await?;
-        let settings = stage::settings(&side.folder, who)?;
+        let settings = stage::settings(&side, who).await?;
         let started = stage::start_controllers(programs, &side, who, "controllers", &settings)?;
         side.processes.extend(started);
         anyhow::Ok(side)
@@ -134,6 +135,7 @@ impl ClusterPair<'_> {
             &mut scripts,
         )?;
         scripts[0].namespace = "warm-up".to_owned();
+        scripts[0].is_alone = true;
         pause::until("all objects are listed", START_PATIENCE, async || {
             self.mirrors
                 .iter()
@@ -177,6 +179,14 @@ impl ClusterPair<'_> {
                 let lines: Vec<_> = lines.into_iter().take(LINES_SHOWN_MAX).collect();
                 bail!("step {}, {line}: {error:#}\n    {}", at + 1, lines.join("\n    "));
             }
+        }
+        if self.flags.show_ignored {
+            let accepted: Vec<_> =
+                ACCEPTED.iter().map(|(kind, place, _)| (*kind, *place)).collect();
+            let [real, ours] = players
+                .each_ref()
+                .map(|it| ClusterState::of(it.objects(), &accepted, !script.is_alone));
+            ours.differences(&real).iter().for_each(|line| println!("ignored: {line}"));
         }
         Ok(())
     }

@@ -97,6 +97,9 @@ impl<'a> Player<'a> {
 
     /// Removes what the scenario made, so that it costs nothing and the next finds nothing of it.
     pub(super) async fn clean_up(&self) -> Result<()> {
+        if self.script.stays && !self.script.is_alone {
+            return Ok(());
+        }
         let namespace = &self.script.namespace;
         self.ask("DELETE", &format!("/api/v1/namespaces/{namespace}"), JSON, "").await?;
         self.until(&["", namespace], async || {
@@ -194,8 +197,7 @@ impl<'a> Player<'a> {
         let Expectation { count, kind, which, tests } = expectation;
         let kind = self.mirror.kind(kind)?;
         let namespace = if kind.is_namespaced { self.script.namespace.as_str() } else { "" };
-        self.until(&[namespace], async || {
-            let objects = self.select(kind, which).await?;
+        let check = |objects: Vec<&Value>| {
             let passing = objects.iter().filter(|it| tests.iter().all(|test| test.holds(it)));
             let seen = objects.iter().map(|it| {
                 let values: Vec<_> =
@@ -205,6 +207,23 @@ impl<'a> Player<'a> {
             let wanted = count.unwrap_or(objects.len().max(1));
             ensure!(passing.count() == wanted, "{:?}", seen.collect::<Vec<_>>());
             Ok(())
+        };
+        let is_meant = |object: &&Value| {
+            object["kind"] == kind.kind
+                && match which.split_once('=') {
+                    Some((key, value)) => object["metadata"]["labels"][key] == value,
+                    None => which == "*" || object["metadata"]["name"] == *which,
+                }
+        };
+        self.until(&[namespace], async || {
+            // The server is asked only once the mirror agrees, where that can tell.
+            if kind.is_namespaced
+                && !which.contains([',', '!'])
+                && let Some(copy) = self.mirror.namespaces().get(namespace)
+            {
+                check(copy.objects.values().filter(is_meant).collect())?;
+            }
+            check(self.select(kind, which).await?.iter().collect())
         })
         .await
     }

@@ -21,7 +21,7 @@ pub(super) fn scenario(seed: u64, number: u64) -> String {
     let (kind, replicas) = (KINDS[random.random_range(0..KINDS.len())], random.random_range(1..=4));
     let mut story = Story { random, kind, replicas, version: 1, node: 1, lines: Vec::new() };
     let has_nodes = number % WITH_NODES == WITH_NODES - 1;
-    story.add("count pods");
+    story.add("count pods\nstays");
     if has_nodes {
         story.add("node n1");
     }
@@ -137,15 +137,17 @@ impl Story {
     fn roll(&mut self) -> &'static str {
         // Of three versions, so that some rolls go back to an old one.
         self.version = (self.version + self.random.random_range(0..2)) % 3 + 1;
-        self.add(format!(
-            "patch {} web {}",
-            self.kind,
-            json!({"spec": {"template": self.template()}})
-        ));
+        let mut spec = json!({"template": self.template()});
+        if self.kind == "deployment" {
+            // Without the pause, the real controller keeps the old set's name in the condition
+            // whenever none of its passes sees the roll under way.
+            self.add("patch deployment web {spec: {paused: true}}");
+            self.add("wait deployment web status.conditions[Progressing].reason=DeploymentPaused");
+            spec["paused"] = false.into();
+        }
+        self.add(format!("patch {} web {}", self.kind, json!({"spec": spec})));
         // The size of each step depends on how many pods are ready at that moment.
         self.add("ignore message ScalingReplicaSet");
-        // The real controller keeps the old set's name in it if no pass sees the roll under way.
-        self.add("ignore deployment status.conditions[Progressing].message");
         self.settle();
         "roll"
     }

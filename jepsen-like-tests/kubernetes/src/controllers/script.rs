@@ -13,6 +13,7 @@ pub(super) struct Script {
     pub(super) is_alone: bool,
     pub(super) is_undisturbed: bool,
     pub(super) counts_pods: bool,
+    pub(super) stays: bool,
     /// A kind and a path, or `event` or `message` and a reason.
     pub(super) ignored: Vec<(String, String)>,
     /// Each with its first line.
@@ -119,6 +120,7 @@ impl Script {
         match word(statement) {
             ("sample", "") => self.is_sample = true,
             ("alone", "") => self.is_alone = true,
+            ("stays", "") => self.stays = true,
             ("undisturbed", "") => self.is_undisturbed = true,
             ("count", "pods") => self.counts_pods = true,
             ("ignore", rest) => {

@@ -9,6 +9,7 @@ use std::sync::LazyLock;
 
 use anyhow::Result;
 
+use super::extender;
 use crate::process::{self, Process, Programs};
 use crate::sides::{Api, Side};
 
@@ -38,16 +39,25 @@ const SETTINGS: &[&str] = &[
 
 /// The certificate that both sides publish in each namespace.
 static ROOT_CA: LazyLock<String> = LazyLock::new(|| {
-    let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]);
-    made.expect("the name is valid").cert.pem()
+    let mut params = rcgen::CertificateParams::default();
+    params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+    let key = rcgen::KeyPair::generate().expect("the system has random numbers");
+    params.self_signed(&key).expect("the defaults are valid").pem()
 });
 
 /// The flags of the controllers in scenarios.
-pub(super) fn settings(folder: &Path, who: Api) -> Result<Vec<String>> {
-    let root_ca = folder.join("root-ca.crt");
+pub(super) async fn settings(side: &Side, who: Api) -> Result<Vec<String>> {
+    let config = std::fs::read_to_string(Path::new(super::FOLDER).join("scheduler-config.yaml"))?
+        .replace("$KUBECONFIG", &side.kubeconfig.to_string_lossy())
+        .replace("$EXTENDER", &extender::start().await?.to_string());
+    let config_file = side.folder.join("scheduler-config.yaml");
+    std::fs::write(&config_file, config)?;
+    let root_ca = side.folder.join("root-ca.crt");
     std::fs::write(&root_ca, &*ROOT_CA)?;
     let mut flags: Vec<String> = SETTINGS.iter().map(|&flag| flag.to_owned()).collect();
     flags.push(format!("--root-ca-file={}", root_ca.display()));
+    let config_flag = if who == Api::Ours { "--scheduler-config" } else { "--config" };
+    flags.push(format!("{config_flag}={}", config_file.display()));
     if who == Api::Ours {
         flags.push("--use-service-account-credentials".to_owned());
     }
@@ -74,19 +84,25 @@ pub(super) fn start_controllers(
         return Ok(vec![start(side, name, &programs.engram, &first, flags)?]);
     }
     let plugins = format!("--flex-volume-plugin-dir={}", side.folder.join("plugins").display());
-    let flags = [flags, &[plugins]].concat();
+    let (of_scheduler, flags): (Vec<_>, Vec<_>) =
+        flags.iter().cloned().chain([plugins]).partition(|it| it.starts_with("--config="));
     Ok(vec![
         start(side, name, &programs.peer("kube-controller-manager"), REAL_FLAGS, &flags)?,
-        start_scheduler(programs, side, who)?,
+        start_scheduler(programs, side, who, &of_scheduler)?,
     ])
 }
 
 /// Starts a scheduler alone.
-pub(super) fn start_scheduler(programs: &Programs, side: &Side, who: Api) -> Result<Process> {
+pub(super) fn start_scheduler(
+    programs: &Programs,
+    side: &Side,
+    who: Api,
+    flags: &[String],
+) -> Result<Process> {
     let ours = ["controllers", "--controllers=scheduler"];
     match who {
-        Api::Ours => start(side, "scheduler", &programs.engram, &ours, &[]),
-        Api::Real => start(side, "scheduler", &programs.peer("kube-scheduler"), REAL_FLAGS, &[]),
+        Api::Ours => start(side, "scheduler", &programs.engram, &ours, flags),
+        Api::Real => start(side, "scheduler", &programs.peer("kube-scheduler"), REAL_FLAGS, flags),
     }
 }
 

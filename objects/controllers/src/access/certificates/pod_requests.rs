@@ -15,3 +15,39 @@ pub async fn run(context: Context) {
     let expiry = |it: &PodCertificateRequest| it.creation_timestamp()?.0.checked_add(LIFETIME).ok();
     delete_expired(context, "podcertificaterequest-cleaner", expiry).await;
 }
+
+#[cfg(test)]
+mod tests {
+    use std::convert::Infallible;
+    use std::time::Duration;
+
+    use jiff::Timestamp;
+    use kube::client::Body;
+    use serde_json::json;
+    use tokio_util::sync::CancellationToken;
+
+    use super::*;
+    use crate::runtime::reflector::Update;
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_request_older_than_fifteen_minutes_is_deleted() {
+        let (sender, deletions) = std::sync::mpsc::channel();
+        let server = tower::service_fn(move |request: http::Request<Body>| {
+            if request.method() == http::Method::DELETE {
+                sender.send(request.uri().path().to_owned()).unwrap();
+            }
+            async { Ok::<_, Infallible>(http::Response::new(Body::from(Vec::new()))) }
+        });
+        let client = kube::Client::new(server, "default");
+        let context = Context::new(client, crate::Options::default(), CancellationToken::new());
+        for (name, minutes) in [("old", 16), ("young", 14)] {
+            let created = values::time::text(Timestamp::now() - SignedDuration::from_mins(minutes));
+            let metadata = json!({"namespace": "n", "name": name, "creationTimestamp": created});
+            let request = serde_json::from_value(json!({"metadata": metadata})).unwrap();
+            context.informer::<PodCertificateRequest>().take(Update::Applied(request));
+        }
+        assert!(tokio::time::timeout(Duration::from_secs(5), run(context)).await.is_err());
+        let old = "/apis/certificates.k8s.io/v1/namespaces/n/podcertificaterequests/old";
+        assert_eq!(Vec::from_iter(deletions.try_iter()), [old]);
+    }
+}

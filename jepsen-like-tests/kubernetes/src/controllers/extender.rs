@@ -1,0 +1,68 @@
+//! The scheduler extenders that `scenarios/scheduler-config.yaml` names.
+//!
+//! `licences` passes nodes whose label `licence` is a number, which is also their score, and allows
+//! no preemption on the node `spared`. `seats` passes the last node by name, and refuses to bind.
+
+use std::net::SocketAddr;
+
+use anyhow::Result;
+use bytes::Bytes;
+use http_body_util::{BodyExt, Full};
+use hyper::body::Incoming;
+use hyper::server::conn::http1::Builder;
+use hyper::service::service_fn;
+use hyper::{Request, Response};
+use hyper_util::rt::TokioIo;
+use serde_json::{Value, json};
+use tokio::net::TcpListener;
+
+use super::mirror::{items, text};
+
+/// Serves on a free loopback port for as long as the runtime lives.
+pub(super) async fn start() -> Result<SocketAddr> {
+    let listener = TcpListener::bind("127.0.0.1:0").await?;
+    let address = listener.local_addr()?;
+    tokio::spawn(async move {
+        while let Ok((tcp, _)) = listener.accept().await {
+            tokio::spawn(Builder::new().serve_connection(TokioIo::new(tcp), service_fn(respond)));
+        }
+    });
+    Ok(address)
+}
+
+async fn respond(request: Request<Incoming>) -> hyper::Result<Response<Full<Bytes>>> {
+    let (head, body) = request.into_parts();
+    let question = serde_json::from_slice(&body.collect().await?.to_bytes()).unwrap_or_default();
+    Ok(Response::new(Full::from(answer(head.uri.path(), &question).to_string())))
+}
+
+fn answer(path: &str, question: &Value) -> Value {
+    let nodes = items(&question["Nodes"]["items"]).iter();
+    let name = |node: &Value| text(&node["metadata"]["name"]).to_owned();
+    let licence = |node: &Value| text(&node["metadata"]["labels"]["licence"]).parse::<u8>().ok();
+    match path {
+        "/licences/filter" => {
+            let (passed, failed): (Vec<&Value>, Vec<&Value>) =
+                nodes.partition(|it| licence(it).is_some());
+            let failed: Value = failed.iter().map(|it| (name(it), "without a licence")).collect();
+            let error = text(&question["Pod"]["metadata"]["annotations"]["error"]);
+            json!({"Nodes": {"items": passed}, "FailedNodes": failed, "Error": error})
+        }
+        "/licences/prioritize" => {
+            nodes.map(|it| json!({"Host": name(it), "Score": licence(it)})).collect()
+        }
+        "/licences/preempt" => {
+            let candidates = question["NodeNameToVictims"].as_object().into_iter().flatten();
+            let kept = candidates.filter(|(node, _)| *node != "spared").map(|(node, victims)| {
+                let pods = items(&victims["Pods"]).iter();
+                let uids: Value = pods.map(|pod| json!({"UID": pod["metadata"]["uid"]})).collect();
+                (node.clone(), json!({"Pods": uids}))
+            });
+            json!({"NodeNameToMetaVictims": kept.collect::<Value>()})
+        }
+        "/seats/filter" => {
+            json!({"NodeNames": [items(&question["NodeNames"]).iter().map(text).max()]})
+        }
+        _ => json!({"Error": format!("{path} refuses {question}")}),
+    }
+}
