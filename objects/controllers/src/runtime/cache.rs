@@ -80,16 +80,21 @@ impl ObjectCache {
     }
 
     pub(super) fn find(&self, term: &IndexTerm) -> Vec<SharedObject> {
-        let contents = self.contents.read();
-        let keys = contents.index.get(term).into_iter().flatten();
-        keys.filter_map(|key| contents.objects.get(key).cloned()).collect()
+        self.contents.read().find(term)
     }
 
-    /// The objects without a managing owner that have the rarest of these labels.
-    pub(super) fn orphans(&self, namespace: &str, labels: Option<&Labels>) -> Vec<SharedObject> {
-        let count = |term: &IndexTerm| self.contents.read().index.get(term).map(BTreeSet::len);
-        let rarest = label_terms(namespace, labels).map(IndexTerm::Orphan).min_by_key(count);
-        rarest.map(|term| self.find(&term)).unwrap_or_default()
+    /// Under one lock: an object that is adopted between two reads would be missing in both.
+    pub(super) fn claimable(
+        &self,
+        owner: &ObjectMeta,
+        labels: Option<&Labels>,
+    ) -> Vec<SharedObject> {
+        let contents = self.contents.read();
+        let terms = label_terms(owner.namespace.as_deref().unwrap_or_default(), labels);
+        let count = |term: &IndexTerm| contents.index.get(term).map(BTreeSet::len);
+        let rarest = terms.map(IndexTerm::Orphan).min_by_key(count);
+        let own = owner.uid.clone().map(IndexTerm::Controller);
+        own.iter().chain(&rarest).flat_map(|term| contents.find(term)).collect()
     }
 
     pub(super) fn selectors_for(&self, object: &ObjectMeta) -> Vec<SharedObject> {
@@ -138,6 +143,11 @@ impl ObjectCache {
 }
 
 impl CacheContents {
+    fn find(&self, term: &IndexTerm) -> Vec<SharedObject> {
+        let keys = self.index.get(term).into_iter().flatten();
+        keys.filter_map(|key| self.objects.get(key).cloned()).collect()
+    }
+
     fn insert(&mut self, new: SharedObject) -> Change<dyn AnyObject> {
         let key = Arc::new(key_of(&new));
         if let Some(slot) = self.objects.get_mut(&key)

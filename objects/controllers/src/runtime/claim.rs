@@ -97,8 +97,7 @@ where
 {
     let meta = owner.meta();
     let namespace = meta.namespace.as_deref().unwrap_or_default();
-    let mut candidates = informer.controlled_by(meta.uid.as_deref().unwrap_or_default());
-    candidates.extend(informer.orphans(namespace, selector.match_labels.as_ref()));
+    let candidates = informer.claimable(meta, selector.match_labels.as_ref());
     let api = Api::<K>::namespaced(client.clone(), namespace);
     let (mut mine, mut failure, mut alive) = (Vec::new(), None, None);
     for object in candidates {

@@ -123,9 +123,10 @@ impl<K: InformerKind> Informer<K> {
         all_typed(self.cache.find(&IndexTerm::Controller(uid.to_owned())))
     }
 
-    /// Objects of a namespace without a managing owner: all with these labels, and maybe others.
-    pub fn orphans(&self, namespace: &str, labels: Option<&Labels>) -> Vec<Arc<K>> {
-        all_typed(self.cache.orphans(namespace, labels))
+    /// The objects that `owner` manages, then those of its namespace that have no managing owner:
+    /// all with these labels, and maybe others.
+    pub fn claimable(&self, owner: &ObjectMeta, labels: Option<&Labels>) -> Vec<Arc<K>> {
+        all_typed(self.cache.claimable(owner, labels))
     }
 
     /// All objects whose selector selects this one, and maybe others of its namespace, in no order.
@@ -279,6 +280,10 @@ mod tests {
         }
     }
 
+    fn owner() -> ObjectMeta {
+        config_map("owner", None).metadata
+    }
+
     fn seen(informer: &Informer<ConfigMap>) -> Arc<Mutex<Vec<String>>> {
         let log = Arc::new(Mutex::new(Vec::new()));
         let to = log.clone();
@@ -325,8 +330,8 @@ mod tests {
         let names = |sets: Vec<Arc<ReplicaSet>>| {
             Vec::from_iter(sets.iter().map(|it| ObjectKey::of(&**it).name))
         };
-        assert_eq!(names(informer.orphans("n", Some(&labels(7)))), ["7", "8"]);
-        assert!(informer.orphans("n", Some(&labels(8))).is_empty());
+        assert_eq!(names(informer.claimable(&owner(), Some(&labels(7)))), ["7", "8"]);
+        assert!(informer.claimable(&owner(), Some(&labels(8))).is_empty());
         let pod = set("pod".into(), Some(labels(7))).metadata;
         assert_eq!(names(informer.may_select(&pod)), ["7", "8", "by-expression"]);
     }
@@ -339,9 +344,9 @@ mod tests {
         informer.take(Update::Applied(config_map("a", Some("y"))));
         assert_eq!(informer.controlled_by("x").len(), 0);
         assert_eq!(informer.controlled_by("y").len(), 1);
-        assert_eq!(informer.orphans("n", None).len(), 0);
+        assert_eq!(informer.claimable(&owner(), None).len(), 0);
         informer.take(Update::Applied(config_map("a", None)));
-        assert_eq!(informer.orphans("n", None).len(), 1);
+        assert_eq!(informer.claimable(&owner(), None).len(), 1);
         informer.take(Update::Deleted(config_map("a", Some("y"))));
         assert_eq!(informer.controlled_by("y").len(), 0);
         assert_eq!(informer.in_namespace("n").len(), 0);
