@@ -34,7 +34,8 @@ pub(crate) fn one_member(
 
   Data        {data}{kept}
   etcd        {url}            API v3 (gRPC); /health /metrics /version
-{kubernetes}  Raft        term {term}, leader {name}, revision {revision}
+{kubernetes}  Console     {url}/console/
+  Raft        term {term}, leader {name}, revision {revision}
   Log         {log}
 
 Loopback only: for development, not for production. Ctrl-C stops it.
@@ -71,12 +72,14 @@ pub(crate) fn quorum(options: &Options, kubernetes: &Kubernetes, took: Duration)
 {members}
 
   Data        {data}{kept}; quorum {quorum} of {count}, can lose {spare}
+  Console     {url}/console/
 {kubernetes}
 Loopback only: for development, not for production. Ctrl-C stops all members.
 
 Try in another terminal:
 {copy}{lines}",
         count = nodes.len(),
+        url = nodes[0].client_url(),
         took = took.as_millis(),
         members = members.join("\n"),
         data = options.data_dir.display(),

@@ -8,6 +8,7 @@ mod audit_log;
 mod certificates;
 mod claims_and_budgets;
 mod config;
+mod console;
 mod controllers_rights;
 mod costs;
 mod ctl;

@@ -288,6 +288,8 @@ pub const FLAGS: &[Flag] = &[
     works("import-etcd-data", Bool, "false",
         "Of Engram alone: a data directory of a stopped etcd is taken over, and etcd's own files are put aside. \
          Without it such a directory is refused."),
+    works("console", Text, "loopback",
+        "Engram only: who is served the web console at `/console/`: `loopback`, `everywhere` or `off`."),
     long_gone("cluster-active-size"),
     long_gone("cluster-remove-delay"),
     long_gone("cluster-sync-interval"),

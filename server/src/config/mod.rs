@@ -6,6 +6,7 @@
 //! read by the binary. Must not know: sockets, files, the rooms below.
 
 mod cluster;
+mod console;
 mod discovery;
 mod file;
 mod flags;
@@ -22,6 +23,7 @@ mod urls;
 mod values;
 
 pub use cluster::{ClusterMember, InitialCluster};
+pub use console::ConsoleReach;
 pub use discovery::{DiscoveryDomain, DiscoverySettings, Secret};
 pub use file::FILE_BYTES_MAX;
 pub use flags::{FLAGS, Flag, FlagKind, Treatment, flags_page};

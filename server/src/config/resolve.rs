@@ -10,8 +10,8 @@ use super::text::{duration_problem, go_bool, go_duration};
 use super::tls::TlsSettings;
 use super::values::Values;
 use super::{
-    ConfigError, DiscoveryDomain, DiscoverySettings, Endpoint, FeatureGates, Flag, FlagValues,
-    InitialCluster, Machine, SpanSettings, Treatment, discovery, gates, logs, spans,
+    ConfigError, ConsoleReach, DiscoveryDomain, DiscoverySettings, Endpoint, FeatureGates, Flag,
+    FlagValues, InitialCluster, Machine, SpanSettings, Treatment, discovery, gates, logs, spans,
 };
 use crate::auth::AuthTokenOptions;
 use crate::limits::{
@@ -166,6 +166,8 @@ pub struct ServerConfig {
     pub metrics: MetricsDetail,
     /// Whether the JSON gateway is served.
     pub enable_grpc_gateway: bool,
+    /// Which clients are served the console.
+    pub console: ConsoleReach,
     /// Where calls are told to a collector; `None` when that is switched off.
     pub spans: Option<SpanSettings>,
     /// Whether `/debug/pprof/` is served.
@@ -243,6 +245,8 @@ pub fn resolve(mut given: FlagValues, machine: &dyn Machine) -> Result<Resolutio
     check_the_rest(&values, &mut warnings)?;
     let (initial_cluster, founding_error) =
         initial_cluster(&values, &name, &urls.advertise_peer, refused);
+    let compaction_mode = values.text("auto-compaction-mode");
+    let retention = values.text("auto-compaction-retention");
     let config = ServerConfig {
         data_dir: data_dir(&values, &name),
         import_etcd_data: values.switch("import-etcd-data"),
@@ -276,11 +280,7 @@ pub fn resolve(mut given: FlagValues, machine: &dyn Machine) -> Result<Resolutio
         keepalive_interval: keepalive_interval(&values),
         keepalive_timeout: Some(values.duration("grpc-keepalive-timeout")).filter(not_zero),
         watch_progress_interval: values.duration("watch-progress-notify-interval"),
-        auto_compaction: auto_compaction(
-            values.text("auto-compaction-mode"),
-            values.text("auto-compaction-retention"),
-            &mut warnings,
-        )?,
+        auto_compaction: auto_compaction(compaction_mode, retention, &mut warnings)?,
         log_level: logs::level(values.text("log-level"))?,
         log_format: logs::format(values.text("log-format"))?,
         log_rotation: logs::rotation(&values)?,
@@ -288,6 +288,7 @@ pub fn resolve(mut given: FlagValues, machine: &dyn Machine) -> Result<Resolutio
         slow_call: Some(values.duration("warning-unary-request-duration")).filter(not_zero),
         metrics: metrics_detail(values.text("metrics"), &mut warnings),
         enable_grpc_gateway: values.switch("enable-grpc-gateway"),
+        console: ConsoleReach::read(values.text("console"))?,
         spans: spans::read(&values)?,
         enable_pprof: values.switch("enable-pprof"),
         cors: origins(&values)?,

@@ -70,6 +70,7 @@ pub(super) const SHOWN: &[(&str, &[&str])] = &[
         &["enable-grpc-gateway", "enable-pprof"],
     ),
     ("services/gateway::unknown_hosts_and_origins_are_kept_out", &["cors", "host-whitelist"]),
+    ("binary/console::other_host_names_are_served_only_when_asked_for", &["console"]),
 ];
 
 /// What shows a flag.

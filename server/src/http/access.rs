@@ -78,7 +78,7 @@ pub(super) async fn guard(
 }
 
 /// The name that the client called us by, without the port.
-fn host_name(uri: &Uri, headers: &HeaderMap) -> String {
+pub(super) fn host_name(uri: &Uri, headers: &HeaderMap) -> String {
     let header = headers.get(header::HOST).map(|host| String::from_utf8_lossy(host.as_bytes()));
     let host = uri.authority().map(|host| host.as_str().into()).or(header).unwrap_or_default();
     match host.rsplit_once(':') {

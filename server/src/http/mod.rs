@@ -3,6 +3,7 @@
 //! Compat: paths, bodies and codes are etcd's. Must not know: gRPC, outside of `gateway`.
 
 mod access;
+mod console;
 mod debug;
 mod gateway;
 mod health;

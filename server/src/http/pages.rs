@@ -12,7 +12,8 @@ use axum::routing::{MethodRouter, any, get};
 
 use super::access::{Access, guard};
 use super::health::{ProbeCheck, health, run_checks};
-use super::{Gateway, debug};
+use super::{Gateway, console, debug};
+use crate::config::ConsoleReach;
 use crate::doors::GrpcDoor;
 use crate::limits::REQUEST_OVERHEAD_BYTES;
 use crate::member::Member;
@@ -38,6 +39,11 @@ pub(crate) fn client_pages(member: Arc<Member>, grpc: GrpcDoor) -> Router {
         let page = any(move |request: Request<Body>| async move { gateway.answer(request).await });
         for path in ["/v3/", "/v3/{*path}", "/v3beta/{*path}"] {
             router = router.route(path, page.clone());
+        }
+    }
+    if config.console != ConsoleReach::Off {
+        for path in ["/console", "/console/", "/console/{file}"] {
+            router = router.route(path, only_get(get(console_page)));
         }
     }
     let router = router.fallback(not_found).with_state(member);
@@ -150,6 +156,10 @@ async fn checks_page(
         (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
     ];
     (code, headers, body).into_response()
+}
+
+async fn console_page(State(member): MemberState, request: Request<Body>) -> Response {
+    console::serve(member.config(), &request)
 }
 
 async fn version() -> Response {

@@ -1,0 +1,72 @@
+//! Who is served the console, and with which headers. `jepsen-like-tests/console` tests the page
+//! itself, in a browser.
+
+use std::path::Path;
+
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+
+use crate::support::{Process, engram, free_ports, run};
+
+async fn member(folder: &Path, flags: &[&str]) -> Process {
+    let (port, words) = (free_ports(), [&["server"], flags].concat());
+    Process::server(engram(), &words, &folder.join(port.to_string()), port).await
+}
+
+/// The whole response, which must have this status.
+async fn response(member: &Process, request: &str, host: &str, status: u16) -> String {
+    let mut stream = TcpStream::connect(("127.0.0.1", member.port)).await.expect("open");
+    let head = format!("{request} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n");
+    stream.write_all(head.as_bytes()).await.expect("sent");
+    let mut text = String::new();
+    stream.read_to_string(&mut text).await.expect("text");
+    assert!(text.starts_with(&format!("HTTP/1.1 {status} ")), "{request} as {host}: {text}");
+    text
+}
+
+#[tokio::test]
+async fn every_file_is_served_as_written_under_a_strict_policy() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let member = member(folder.path(), &[]).await;
+    let files = Path::new(env!("CARGO_MANIFEST_DIR")).join("../server/console");
+    for file in std::fs::read_dir(files).expect("the console's folder") {
+        let file = file.expect("a file");
+        let request = format!("GET /console/{}", file.file_name().display());
+        let text = response(&member, &request, "localhost", 200).await;
+        let (head, body) = text.split_once("\r\n\r\n").expect("a head");
+        assert_eq!(body, std::fs::read_to_string(file.path()).expect("text"), "{request}");
+        for part in ["default-src 'none'", "frame-ancestors 'none'", "trusted-types", "nosniff"] {
+            assert!(head.contains(part) && !head.contains("unsafe"), "{head}");
+        }
+        let is_script = file.path().extension().is_some_and(|extension| extension == "js");
+        assert_eq!(head.contains("text/javascript"), is_script, "{head}");
+    }
+    assert!(response(&member, "GET /console/", "[::1]:1", 200).await.contains("text/html"));
+    assert!(response(&member, "GET /console", "127.0.0.1", 307).await.contains(": console/"));
+    response(&member, "GET /console/..%2fCargo.toml", "localhost", 404).await;
+    response(&member, "POST /console/", "localhost", 405).await;
+}
+
+#[tokio::test]
+async fn other_host_names_are_served_only_when_asked_for() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let rows: [(&[&str], &str, u16, &str); 5] = [
+        (&[], "store.example", 403, "--console=everywhere"),
+        (&["--console=everywhere"], "store.example", 200, "<title>Engram"),
+        (&["--console=everywhere", "--host-whitelist=a"], "store.example", 421, "rebinding"),
+        (&["--console=off"], "localhost", 404, "page not found"),
+        (&["--enable-grpc-gateway=false"], "localhost", 404, "--enable-grpc-gateway"),
+    ];
+    for (flags, host, status, expected) in rows {
+        let member = member(folder.path(), flags).await;
+        let text = response(&member, "GET /console/", host, status).await;
+        assert!(text.contains(expected), "{flags:?}: {text}");
+    }
+}
+
+#[tokio::test]
+async fn an_invalid_value_of_the_flag_names_the_valid_ones() {
+    let (code, _, error) = run(&["server", "--console=yes"]).await;
+    assert_eq!(code, 2, "{error}");
+    assert!(error.contains("loopback, everywhere or off"), "{error}");
+}
