@@ -77,10 +77,16 @@ impl Expectations {
 
     /// Whether the cache shows all that was done for this owner.
     pub fn met(&self, owner: &ObjectKey) -> bool {
-        self.owners.lock().get(owner).is_none_or(|expected| {
+        let mut owners = self.owners.lock();
+        let is_met = owners.get(owner).is_none_or(|expected| {
             let all_seen = expected.creations <= 0 && expected.deletions.is_empty();
             all_seen || expected.since.elapsed() > LAPSE
-        })
+        });
+        if is_met {
+            // A lost event must not count against the next changes too.
+            owners.remove(owner);
+        }
+        is_met
     }
 
     /// The owner is gone.

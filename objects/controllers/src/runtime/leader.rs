@@ -93,9 +93,11 @@ impl Candidate {
                 () = stop.cancelled() => return,
                 () = tokio::time::sleep(self.election.period()) => {}
             }
+            // Others count from the write, which may be long before its response.
+            let began = Instant::now();
             let deadline = renewed + self.election.renew_deadline();
             match tokio::time::timeout_at(deadline, self.try_hold()).await {
-                Ok(Ok(true)) => renewed = Instant::now(),
+                Ok(Ok(true)) => renewed = began,
                 Ok(Ok(false)) => return tracing::warn!("the lease was taken by another"),
                 Ok(Err(error)) => tracing::debug!(%error, "the lease was not renewed"),
                 Err(_) => {}

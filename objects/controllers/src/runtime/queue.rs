@@ -51,6 +51,8 @@ struct QueueState<T> {
     dirty: HashSet<T>,
     working: HashSet<T>,
     delayed: BTreeSet<(Instant, T)>,
+    /// The entries of `delayed` that [`Queue::revisit`] made.
+    revisits: HashMap<T, Instant>,
     /// Keys that were added again while worked on and rest now; they stay in `dirty`.
     resting: BTreeSet<(Instant, T)>,
     failures: HashMap<T, u32>,
@@ -75,6 +77,7 @@ impl<T: Eq + Hash + Ord + Clone> Queue<T> {
             dirty: HashSet::new(),
             working: HashSet::new(),
             delayed: BTreeSet::new(),
+            revisits: HashMap::new(),
             resting: BTreeSet::new(),
             failures: HashMap::new(),
         };
@@ -97,6 +100,17 @@ impl<T: Eq + Hash + Ord + Clone> Queue<T> {
         }
         self.inner.state.lock().delayed.insert((Instant::now() + delay, key));
         // A waiting worker must learn of an earlier time than the one it sleeps until.
+        self.inner.changed.notify_one();
+    }
+
+    /// As [`Self::add_after`], in place of the key's last revisit. Otherwise each change of an
+    /// object that is checked periodically would start one more series of checks.
+    pub fn revisit(&self, key: T, delay: Duration) {
+        let (mut state, at) = (self.inner.state.lock(), Instant::now() + delay);
+        if let Some(earlier) = state.revisits.insert(key.clone(), at) {
+            state.delayed.remove(&(earlier, key.clone()));
+        }
+        state.delayed.insert((at, key));
         self.inner.changed.notify_one();
     }
 
@@ -182,8 +196,11 @@ impl<T: Eq + Hash + Ord + Clone> QueueState<T> {
     fn ripen(&mut self, now: Instant) {
         while let Some((at, _)) = self.delayed.first()
             && *at <= now
-            && let Some((_, key)) = self.delayed.pop_first()
+            && let Some((at, key)) = self.delayed.pop_first()
         {
+            if self.revisits.get(&key) == Some(&at) {
+                self.revisits.remove(&key);
+            }
             self.add(key);
         }
         while let Some((at, _)) = self.resting.first()
@@ -215,6 +232,17 @@ fn retry_delay(failures: u32) -> Duration {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn only_the_last_revisit_of_a_key_counts() {
+        let (queue, start) = (Queue::new(), Instant::now());
+        for seconds in [1, 5, 3] {
+            queue.revisit("a", Duration::from_secs(seconds));
+        }
+        queue.done(&queue.next().await);
+        assert_eq!(start.elapsed().as_secs(), 3);
+        assert!(tokio::time::timeout(Duration::from_secs(9), queue.next()).await.is_err());
+    }
 
     #[tokio::test(start_paused = true)]
     async fn a_key_added_twice_is_worked_on_once() {

@@ -72,7 +72,7 @@ where
         Ok(again) => {
             queue.forget(&key);
             if let Some(delay) = again {
-                queue.add_after(key.clone(), delay);
+                queue.revisit(key.clone(), delay);
             }
         }
         Err(error) => {

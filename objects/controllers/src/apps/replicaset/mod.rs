@@ -15,7 +15,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{ReplicaSet, ReplicaSetStatus};
 use k8s_openapi::api::core::v1::{Pod, ReplicationController};
 
-use super::workload::{self, Availability};
+use super::workload::{self, Availability, RECHECK};
 use crate::runtime::claim::claim_all;
 use crate::runtime::context::Context;
 use crate::runtime::error::{Error, ReconcileResult, ignore_not_found};
@@ -87,7 +87,8 @@ impl<K: ReplicaKind> ReplicaSets<K> {
         if let Some(changed) = owner.with_status(wanted) {
             ignore_not_found(requests::update_status(&self.own.client, &changed).await)?;
         }
-        acted.map(|()| Availability::at(now, spec.min_ready_seconds).next_change(&active))
+        let next = Availability::at(now, spec.min_ready_seconds).next_change(&active);
+        acted.map(|()| next.or((!self.own.expectations.met(key)).then_some(RECHECK)))
     }
 
     async fn scale(

@@ -72,7 +72,7 @@ impl StatefulSets {
         }
         match result {
             Err(error) if is_not_found(&error) || is_conflict(&error) => Ok(()),
-            result => self.report(set, "Delete", &pod, result.map(drop).map_err(Error::from)),
+            result => self.report(set, "Delete", &pod, result.map_err(Error::from)),
         }
     }
 

@@ -13,9 +13,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, Pod, Taint};
-use kube::api::{DeleteParams, Patch, PatchParams, Preconditions};
 use kube::{Client, ResourceExt};
 use parking_lot::Mutex;
 use serde_json::json;
@@ -23,7 +21,8 @@ use tokio::time::Instant;
 
 use crate::runtime::api::Api;
 use crate::runtime::context::Context;
-use crate::runtime::error::{Error, ReconcileResult, ignore_not_found};
+use crate::runtime::disrupt::delete_with_condition;
+use crate::runtime::error::{Error, ReconcileResult};
 use crate::runtime::informer::{Change, Informer};
 use crate::runtime::key::ObjectKey;
 use crate::runtime::ownership::is_being_deleted;
@@ -149,24 +148,12 @@ impl TaintEviction {
     async fn evict(&self, pod: &Pod) -> Result<(), Error> {
         let key = ObjectKey::of(pod);
         self.recorder.normal(pod, EVENT, format!("Marking for deletion Pod {key}"));
-        let api = Api::<Pod>::namespaced(self.client.clone(), &key.namespace);
-        // Whoever follows the pod is to learn that it did not end by itself.
-        let condition = json!({
-            "type": "DisruptionTarget",
-            "status": "True",
+        let cause = json!({
             "reason": "DeletionByTaintManager",
             "message": "Taint manager: deleting due to NoExecute taint",
-            "lastTransitionTime": values::time::text(Timestamp::now()),
             "observedGeneration": pod.metadata.generation,
         });
-        let patch = Patch::Strategic(json!({
-            "metadata": { "uid": pod.uid() },
-            "status": { "conditions": [condition] },
-        }));
-        ignore_not_found(api.patch_status(&key.name, &PatchParams::default(), &patch).await)?;
-        let uid = Preconditions { uid: pod.uid(), resource_version: None };
-        let params = DeleteParams::default().preconditions(uid);
-        ignore_not_found(api.delete(&key.name, &params).await)?;
+        delete_with_condition(&self.client, pod, cause).await?;
         Ok(())
     }
 }
