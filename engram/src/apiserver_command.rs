@@ -160,6 +160,7 @@ fn store_options(given: &GivenFlags) -> Result<EtcdOptions, String> {
         return Err("--etcd-certfile and --etcd-keyfile belong together".to_owned());
     }
     let tls = EtcdTls { ca: file("etcd-cafile"), client: certificate.zip(key) };
+    tls.check()?;
     let mut store = EtcdOptions { tls, ..EtcdOptions::default() };
     if let Some(prefix) = given.last("etcd-prefix") {
         store.prefix = prefix.to_owned();

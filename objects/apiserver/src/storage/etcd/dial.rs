@@ -37,13 +37,18 @@ pub struct EtcdTls {
 
 impl EtcdTls {
     /// Whether any file is named.
-    #[must_use]
-    pub fn has_files(&self) -> bool {
+    pub(super) fn has_files(&self) -> bool {
         self.ca.is_some() || self.client.is_some()
     }
 
+    /// Reads the files once.
+    ///
     /// *Errors*: a file is missing or invalid; the text names it.
-    pub(super) fn config(&self) -> Result<Arc<ClientConfig>, String> {
+    pub fn check(&self) -> Result<(), String> {
+        if self.has_files() { self.config().map(drop) } else { Ok(()) }
+    }
+
+    fn config(&self) -> Result<Arc<ClientConfig>, String> {
         let cas = self.ca.as_deref().map(read_certificates).transpose()?.unwrap_or_default();
         let identity = self.client.as_ref().map(|(chain, key)| identity(chain, key)).transpose()?;
         let config = trust::config(Some(&cas), identity).map_err(|error| error.to_string())?;

@@ -60,9 +60,6 @@ impl Endpoints {
     }
 
     pub(super) fn remote(endpoints: &[String], tls: &EtcdTls) -> Result<Self, StorageError> {
-        if tls.has_files() {
-            tls.config().map_err(refused)?;
-        }
         let all = endpoints
             .iter()
             .map(|text| connect(text.trim(), tls))

@@ -74,7 +74,7 @@ impl EtcdStorage {
     /// Over remote endpoints: `http://host:port`, `https://host:port`, `host:port` or
     /// `unix://path`. Nothing is connected yet.
     ///
-    /// *Errors*: no endpoint, an invalid one, or an invalid TLS file.
+    /// *Errors*: no endpoint, or an invalid one.
     pub fn remote(endpoints: &[String], options: EtcdOptions) -> Result<Self, StorageError> {
         Ok(Self::over(Endpoints::remote(endpoints, &options.tls)?, options))
     }
