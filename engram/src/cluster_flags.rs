@@ -18,6 +18,10 @@ pub(crate) const CLUSTER_FLAGS: &[Flag] = &[
     works("node-cidr-mask-size-ipv4", "the prefix of a node's IPv4 range (24)"),
     works("node-cidr-mask-size-ipv6", "the prefix of a node's IPv6 range (64)"),
     works("service-cluster-ip-range", "the ranges of Services, which no node gets"),
+    works(
+        "load-balancer-range",
+        "the addresses for Services of type LoadBalancer; one range for each IP family",
+    ),
     works("max-endpoints-per-slice", "how many pods an EndpointSlice lists (100)"),
     works("enable-dynamic-provisioning", "whether provisioners are asked for volumes").switch(),
     works("pvclaimbinder-sync-period", "how often a pending claim repeats its event (15s)"),
@@ -32,6 +36,11 @@ pub(crate) fn read(given: &GivenFlags, options: &mut Options) -> Result<(), Stri
         && options.controllers.contains("node-ipam-controller")
     {
         options.node_ranges = node_ranges(given)?;
+    }
+    options.load_balancer_ranges = ranges(given, "load-balancer-range")?;
+    if let Some(range) = options.load_balancer_ranges.iter().find(|it| it.hosts().next().is_none())
+    {
+        return Err(format!("--load-balancer-range: {range} has no address for a host"));
     }
     match given.parsed("max-endpoints-per-slice")? {
         Some(size @ 1..=1000) => options.slice_endpoints_max = size,

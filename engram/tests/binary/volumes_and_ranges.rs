@@ -1,6 +1,8 @@
 //! Volumes, address ranges and old tokens, with each controller under the role of its own account.
 
+use controllers::storage::folders::serve_node;
 use tempfile::TempDir;
+use tokio_util::sync::CancellationToken;
 
 use crate::kubernetes::{ApiServer, Kubectl};
 use crate::support::{Process, command, engram, free_ports};
@@ -9,17 +11,21 @@ use crate::support::{Process, command, engram, free_ports};
 struct BareControlPlane {
     kubectl: Kubectl,
     port: u16,
-    _servers: (ApiServer, Process),
+    servers: (ApiServer, Process),
     folder: TempDir,
 }
 
 impl BareControlPlane {
     /// None when there is no kubectl.
     async fn start() -> Option<Self> {
+        Self::start_with("--service-cluster-ip-range=10.0.0.0/30").await
+    }
+
+    async fn start_with(flag: &str) -> Option<Self> {
         let (folder, port) = (tempfile::tempdir().expect("a folder"), free_ports());
         let (store, _) =
             Process::dev(&folder.path().join("store"), port, &["--no-kubernetes"]).await;
-        let flags = ["--authorization-mode=Node,RBAC", "--service-cluster-ip-range=10.0.0.0/30"];
+        let flags = ["--authorization-mode=Node,RBAC", flag];
         let api = ApiServer::start_with(
             folder.path(),
             "api",
@@ -28,12 +34,7 @@ impl BareControlPlane {
             &flags.map(str::to_owned),
         )
         .await;
-        Some(Self {
-            kubectl: Kubectl::find(&api.kubeconfig)?,
-            port,
-            _servers: (api, store),
-            folder,
-        })
+        Some(Self { kubectl: Kubectl::find(&api.kubeconfig)?, port, servers: (api, store), folder })
     }
 
     fn controllers(&self) -> Process {
@@ -48,6 +49,7 @@ impl BareControlPlane {
             "--allocate-node-cidrs",
             "--cluster-cidr=10.0.0.0/22",
             "--service-cluster-ip-range=10.0.0.0/30",
+            "--load-balancer-range=192.0.2.0/30",
             "--legacy-service-account-token-clean-up-period=1ms",
         ];
         Process { child: command(engram(), &words).spawn().expect("it starts"), port: self.port }
@@ -209,4 +211,72 @@ async fn bootstrap_tokens_sign_and_unused_or_expired_tokens_are_deleted() {
     it.kubectl.until("get clustertrustbundles", "kubernetes.io:kube-apiserver-serving:").await;
     it.kubectl.until("get secret idle --show-labels", "invalid-since").await;
     it.until_field("secrets", "..metadata.name", "idle manual mounted").await;
+}
+
+#[tokio::test]
+async fn load_balancers_keep_their_addresses_and_wait_for_a_free_one() {
+    let services = "--service-cluster-ip-range=10.0.0.0/24";
+    let Some(it) = BareControlPlane::start_with(services).await else { return };
+    let mut controllers = it.controllers();
+    let service = |name: &str, rest: &str| {
+        let spec = format!("type: LoadBalancer, ports: [{{port: 80}}], {rest}");
+        format!("Service, metadata: {{name: {name}}}, spec: {{{spec}}}")
+    };
+    let foreign = service("foreign", "loadBalancerClass: example.com/other");
+    it.apply(&[&foreign, &service("a", "loadBalancerIP: 192.0.2.2"), &service("b", "")]).await;
+    it.until_field("service a b foreign", "..ip", "192.0.2.2 192.0.2.1").await;
+
+    controllers.child.kill().await.expect("it ends");
+    let taken = service("d", "loadBalancerIP: 192.0.2.2");
+    it.apply(&[&service("c", ""), &taken, &service("e", "loadBalancerIP: 192.0.2.3")]).await;
+    let _controllers = it.controllers();
+    it.kubectl.until("get events", "all addresses of 192.0.2.0/30 are in use").await;
+    it.kubectl.until("get events", "another Service has the loadBalancerIP 192.0.2.2").await;
+    it.kubectl.until("get events", "is not an address of 192.0.2.0/30").await;
+    it.kubectl.ok(r#"patch service b -p {"spec":{"type":"NodePort"}}"#).await;
+    it.until_field("service c", "..ip", "192.0.2.1").await;
+    it.kubectl.ok("delete service a").await;
+    it.until_field("services", "..ip", "192.0.2.1 192.0.2.2").await;
+}
+
+#[tokio::test]
+async fn a_claim_gets_a_folder_on_its_node_which_is_reclaimed_by_the_policy() {
+    let Some(it) = BareControlPlane::start().await else { return };
+    let _controllers = it.controllers();
+    let root = it.folder.path().join("volumes");
+    let kubeconfig = std::fs::read_to_string(&it.servers.0.kubeconfig).expect("a kubeconfig");
+    let client = controllers::connect::connect(&kubeconfig, None).await.expect("a client");
+    tokio::spawn(serve_node(client, "a".to_owned(), root.clone(), CancellationToken::new()));
+    it.apply(&["Node, metadata: {name: a, labels: {kubernetes.io/hostname: a}}"]).await;
+    it.kubectl.until("get node a -o yaml", "folders-root").await;
+    let class = "{apiVersion: storage.k8s.io/v1, kind: StorageClass, metadata: {name: folders},
+        provisioner: engram.dev/folders, volumeBindingMode: WaitForFirstConsumer}";
+    assert_eq!(it.kubectl.apply(class).await.0, 0);
+    let claim = |name: &str, mode: &str| {
+        format!(
+            "PersistentVolumeClaim,
+             metadata: {{name: {name}, annotations: {{volume.kubernetes.io/selected-node: a}}}},
+             spec: {{storageClassName: folders, accessModes: [ReadWrite{mode}],
+                     resources: {{requests: {{storage: 1Gi}}}}}}"
+        )
+    };
+    std::fs::write(&root, "a file in the way").expect("a temporary file");
+    it.apply(&[&claim("kept", "Once"), &claim("shared", "Many")]).await;
+    it.kubectl.until("get events", "does not support ReadWriteMany").await;
+    it.kubectl.until("get events", "cannot create the folder: Not a directory").await;
+    std::fs::remove_file(&root).expect("it is there");
+    it.apply(&[&claim("plain", "Once")]).await;
+    it.until_field("pvc kept plain", "..phase", "Bound Bound").await;
+    it.kubectl.until_it("get pv -o yaml", "folders", |text| !text.contains("folder-pending")).await;
+    let folders = || std::fs::read_dir(&root).expect("the root").count();
+    assert_eq!(folders(), 2);
+
+    let kept = it.kubectl.ok("get pvc kept -o jsonpath={.spec.volumeName}").await;
+    let retain = r#"{"spec":{"persistentVolumeReclaimPolicy":"Retain"}}"#;
+    it.kubectl.ok(&format!("patch pv {kept} -p {retain}")).await;
+    // Before their claims: the folders must not be forgotten.
+    it.kubectl.ok("delete pv,pvc --all --wait=false").await;
+    it.until_field("pv", ".items[*].metadata.name", "").await;
+    assert_eq!((folders(), root.join(kept.trim()).is_dir()), (1, true));
+    it.kubectl.until_it("get node a -o yaml", "no task", |text| !text.contains("pvc-")).await;
 }

@@ -8,6 +8,7 @@ use credentials::SigningKey;
 use crate::access::certificates::Signers;
 use crate::autoscaling::AutoscalerSettings;
 use crate::names;
+use crate::network::ip_range::IpRange;
 use crate::node::lifecycle::NodeLifecycleSettings;
 use crate::node::ranges::NodeRangeSettings;
 use crate::runtime::accounts::AnonymousClient;
@@ -49,6 +50,8 @@ pub struct Options {
     pub slice_endpoints_max: usize,
     /// Where nodes get their ranges of pod addresses from.
     pub node_ranges: NodeRangeSettings,
+    /// Where Services of type LoadBalancer get their addresses from: a range for each IP family.
+    pub load_balancer_ranges: Vec<IpRange>,
     /// How volumes are provisioned and detached.
     pub volumes: VolumeSettings,
     /// How the horizontal autoscaler works.
@@ -77,6 +80,7 @@ impl Default for Options {
             legacy_token_period: Duration::from_secs(365 * 24 * 3600),
             slice_endpoints_max: 100,
             node_ranges: NodeRangeSettings::default(),
+            load_balancer_ranges: Vec::new(),
             volumes: VolumeSettings::default(),
             autoscaler: AutoscalerSettings::default(),
             finished_pods_max: 12_500,

@@ -93,6 +93,7 @@ pub static CONTROLLERS: &[Controller] = &[
     row!("storage-version-migrator-controller", migration::run),
     row!("endpointslice-controller", network::endpoints::run),
     row!("endpoints-controller", network::endpoints::run_legacy).account("endpoint-controller"),
+    row!("service-lb-controller", network::load_balancers::run).account("service-controller"),
     row!("endpointslice-mirroring-controller", network::mirroring::run)
         .account("endpointslicemirroring-controller"),
     row!("service-cidr-controller", network::service_ranges::run)
@@ -114,6 +115,7 @@ pub static CONTROLLERS: &[Controller] = &[
     row!("ephemeral-volume-controller", storage::ephemeral::run),
     row!("persistentvolume-expander-controller", storage::expander::run)
         .account("expand-controller"),
+    row!("folder-provisioner", storage::folders::run).account("persistent-volume-binder"),
     row!(
         "volumeattributesclass-protection-controller",
         storage::protection::attributes_classes::run

@@ -51,6 +51,22 @@ impl IpRange {
             && (self.is_v6 || host.last() != self.last())
     }
 
+    /// The addresses that hosts may have, in rising order.
+    pub fn hosts(self) -> impl Iterator<Item = IpAddr> {
+        let second = self.with_prefix(self.prefix_max()).next();
+        let following = std::iter::successors(second, |host| host.next());
+        following.map(Self::first_address).take_while(move |address| self.has_host(*address))
+    }
+
+    fn first_address(self) -> IpAddr {
+        let [a, b, c, d, ..] = self.first.to_be_bytes();
+        if self.is_v6 {
+            Ipv6Addr::from(self.first).into()
+        } else {
+            Ipv4Addr::new(a, b, c, d).into()
+        }
+    }
+
     fn last(self) -> u128 {
         self.first | host_bits(self.prefix)
     }
@@ -86,11 +102,7 @@ impl FromStr for IpRange {
 
 impl fmt::Display for IpRange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let [a, b, c, d, ..] = self.first.to_be_bytes();
-        match self.is_v6 {
-            true => write!(f, "{}/{}", Ipv6Addr::from(self.first), self.prefix),
-            false => write!(f, "{}/{}", Ipv4Addr::new(a, b, c, d), self.prefix),
-        }
+        write!(f, "{}/{}", self.first_address(), self.prefix)
     }
 }
 

@@ -5,6 +5,7 @@ pub mod binder;
 pub mod ephemeral;
 pub mod expander;
 mod fields;
+pub mod folders;
 mod migration;
 mod pod_claims;
 pub mod protection;

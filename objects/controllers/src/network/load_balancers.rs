@@ -1,0 +1,157 @@
+//! Gives each Service of type LoadBalancer an address of a range. kube-proxy forwards what arrives
+//! for that address; bringing it to a node is the network's part.
+//!
+//! Invariant: no two Services get the same address. There is one worker, and an address is reserved
+//! before it is written, since the cache shows a write later, even one that seemed to fail.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use futures::FutureExt;
+use k8s_openapi::api::core::v1::{LoadBalancerIngress, Service, ServiceSpec};
+use kube::Client;
+use parking_lot::Mutex;
+
+use super::ip_range::IpRange;
+use crate::runtime::requests::update_status;
+use crate::runtime::wiring::{on_change, reconcile_keys};
+use crate::{Change, Context, Informer, ObjectKey, Queue, ReconcileResult, Recorder};
+
+/// Runs until shutdown.
+pub async fn run(context: Context) {
+    if context.options.load_balancer_ranges.is_empty() {
+        return;
+    }
+    let it = Arc::new(LoadBalancers {
+        client: context.client.clone(),
+        recorder: context.recorder("service-controller"),
+        ranges: context.options.load_balancer_ranges.clone(),
+        services: context.informer(),
+        reservations: Mutex::default(),
+        queue: Queue::new(),
+    });
+    if !context.synced(&it.services).await {
+        return;
+    }
+    on_change(&it.services, &it, LoadBalancers::service_changed);
+    reconcile_keys(&context, "service-lb", 1, &it.queue, &it, |it, key| it.reconcile(key).boxed())
+        .await;
+}
+
+struct LoadBalancers {
+    client: Client,
+    recorder: Recorder,
+    ranges: Vec<IpRange>,
+    services: Informer<Service>,
+    reservations: Mutex<BTreeMap<ObjectKey, Vec<IpAddr>>>,
+    queue: Queue<ObjectKey>,
+}
+
+impl LoadBalancers {
+    fn service_changed(&self, change: &Change<Service>) {
+        // Order: the Service gives up its reservation before the others look for an address.
+        self.queue.add(ObjectKey::of(&**change.object()));
+        let frees_address = match change {
+            Change::Updated { old, new } => {
+                addresses(old).iter().any(|ip| !addresses(new).contains(ip))
+            }
+            Change::Deleted(old) => !addresses(old).is_empty(),
+            Change::Added(_) => false,
+        };
+        if frees_address {
+            self.queue_balancers();
+        }
+    }
+
+    fn queue_balancers(&self) {
+        for service in self.services.list().iter().filter(|it| balancer_spec(it).is_some()) {
+            self.queue.add(ObjectKey::of(&**service));
+        }
+    }
+
+    async fn reconcile(&self, key: &ObjectKey) -> ReconcileResult {
+        let mut service = self.services.get(key).map(Arc::unwrap_or_clone).unwrap_or_default();
+        let Some(spec) = balancer_spec(&service) else {
+            if self.reservations.lock().remove(key).is_some() {
+                self.queue_balancers();
+            }
+            return Ok(None);
+        };
+        let present = addresses(&service);
+        let chosen = match self.choose(key, spec, &present) {
+            Ok(chosen) => chosen,
+            Err(why) => {
+                self.recorder.warning(&service, "SyncLoadBalancerFailed", why);
+                return Ok(None);
+            }
+        };
+        self.reservations.lock().insert(key.clone(), chosen.clone());
+        if chosen != present {
+            let ingress = chosen.iter().map(|ip| LoadBalancerIngress {
+                ip: Some(ip.to_string()),
+                ..LoadBalancerIngress::default()
+            });
+            let status = service.status.get_or_insert_default();
+            status.load_balancer.get_or_insert_default().ingress = Some(ingress.collect());
+            update_status(&self.client, &service).await?;
+            self.recorder.normal(&service, "EnsuredLoadBalancer", "Ensured load balancer");
+        }
+        Ok(None)
+    }
+
+    /// One address for each of the Service's families that has a range.
+    fn choose(
+        &self,
+        key: &ObjectKey,
+        spec: &ServiceSpec,
+        present: &[IpAddr],
+    ) -> Result<Vec<IpAddr>, String> {
+        let families = spec.ip_families.as_deref().unwrap_or_default();
+        let range_of =
+            |family: &String| self.ranges.iter().find(|it| it.is_v6() == (family == "IPv6"));
+        let ranges: Vec<&IpRange> = families.iter().filter_map(range_of).collect();
+        let Some(first) = ranges.first() else {
+            return Err(format!(
+                "--load-balancer-range has no {} addresses",
+                families.join(" or ")
+            ));
+        };
+        let wish = spec.load_balancer_ip.as_ref().filter(|text| !text.is_empty()).map(|text| {
+            let ip = text.parse().ok().filter(|ip| ranges.iter().any(|it| it.has_host(*ip)));
+            ip.ok_or_else(|| format!("loadBalancerIP {text:?} is not an address of {first}"))
+        });
+        let wish = wish.transpose()?;
+        let mut own = present.to_vec();
+        own.extend(self.reservations.lock().get(key).into_iter().flatten());
+        let pick = |range: &IpRange| match wish.iter().chain(&own).find(|ip| range.has_host(**ip)) {
+            Some(ip) if own.contains(ip) || !self.in_use().contains(ip) => Ok(*ip),
+            Some(ip) => Err(format!("another Service has the loadBalancerIP {ip}")),
+            None => {
+                let in_use = self.in_use();
+                let free = range.hosts().find(|ip| !in_use.contains(ip));
+                free.ok_or_else(|| format!("all addresses of {range} are in use"))
+            }
+        };
+        ranges.into_iter().map(pick).collect()
+    }
+
+    fn in_use(&self) -> BTreeSet<IpAddr> {
+        let mut in_use = BTreeSet::new();
+        in_use.extend(self.services.list().iter().flat_map(|service| addresses(service)));
+        in_use.extend(self.reservations.lock().values().flatten().copied());
+        in_use
+    }
+}
+
+/// None for other types, and for a Service whose class names another controller.
+fn balancer_spec(service: &Service) -> Option<&ServiceSpec> {
+    let spec = service.spec.as_ref().filter(|spec| spec.load_balancer_class.is_none())?;
+    (spec.type_.as_deref() == Some("LoadBalancer")).then_some(spec)
+}
+
+fn addresses(service: &Service) -> Vec<IpAddr> {
+    let ingress =
+        service.status.as_ref().and_then(|it| it.load_balancer.as_ref()?.ingress.as_ref());
+    ingress.into_iter().flatten().filter_map(|it| it.ip.as_ref()?.parse().ok()).collect()
+}

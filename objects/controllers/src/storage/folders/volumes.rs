@@ -1,0 +1,90 @@
+//! Has a volume's node make its folder, and remove it when the volume is reclaimed.
+//!
+//! Invariant: a folder is deleted only for a Released volume whose policy is Delete.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::{Node, PersistentVolume};
+use kube::ResourceExt;
+use serde_json::json;
+
+use super::{
+    CREATE, DELETE, DONE, FINALIZER, FolderProvisioner, NODE, PENDING, TASK_PREFIX, tasks,
+};
+use crate::runtime::ownership::is_being_deleted;
+use crate::runtime::requests::{delete, patch, update};
+use crate::storage::fields::VolumeFields;
+use crate::{Error, ObjectKey, ReconcileResult};
+
+/// The pause after a failure that only a person can mend.
+pub(super) const RETRY_PERIOD: Duration = Duration::from_secs(15);
+
+impl FolderProvisioner {
+    pub(super) async fn reconcile_volume(&self, key: &ObjectKey) -> ReconcileResult {
+        let mut volume = self.volumes.get(key).map(Arc::unwrap_or_clone).unwrap_or_default();
+        let Some((task, node_name)) = task_for(&volume).zip(volume.annotations().get(NODE)) else {
+            for node in self.nodes.list().iter().filter(|node| task_on(node, key).is_some()) {
+                self.set_task(node, key, None).await?;
+            }
+            return self.let_go(volume).await;
+        };
+        let reason = if task == CREATE { "ProvisioningFailed" } else { "VolumeFailedDelete" };
+        let Some(node) = self.nodes.get(&ObjectKey::new("", node_name)) else {
+            let why = format!("node {node_name:?} is gone; if it stays so, delete this volume");
+            self.recorder.warning(&volume, reason, why);
+            return self.let_go(volume).await.map(|_| Some(RETRY_PERIOD));
+        };
+        let answer = task_on(&node, key).and_then(|text| text.strip_prefix(task));
+        match answer.map(|text| text.trim_start_matches(": ")) {
+            None => self.set_task(&node, key, Some(task)).await?,
+            Some("") => {}
+            Some(DONE) if task == CREATE => {
+                volume.annotations_mut().remove(PENDING);
+                update(&self.client, &volume).await?;
+            }
+            Some(DONE) if is_being_deleted(&volume.metadata) => return self.let_go(volume).await,
+            Some(DONE) => delete(&self.client, &volume).await?,
+            Some(error) => {
+                let why = format!("node {node_name:?} cannot {task} the folder: {error}");
+                match volume.claim_key().and_then(|claim| self.claims.get(&claim)) {
+                    Some(claim) if task == CREATE => self.recorder.warning(&*claim, reason, why),
+                    _ => self.recorder.warning(&volume, reason, why),
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    async fn set_task(
+        &self,
+        node: &Node,
+        volume: &ObjectKey,
+        task: Option<&str>,
+    ) -> Result<(), Error> {
+        let annotations = json!({format!("{TASK_PREFIX}{volume}"): task});
+        Ok(patch(&self.node_client, node, json!({"metadata": {"annotations": annotations}}))
+            .await?)
+    }
+
+    /// Removes the finalizer of a deleted volume that no claim uses.
+    async fn let_go(&self, mut volume: PersistentVolume) -> ReconcileResult {
+        let is_kept = volume.finalizers().iter().any(|name| name == FINALIZER);
+        if is_kept && is_being_deleted(&volume.metadata) && volume.phase() != "Bound" {
+            volume.finalizers_mut().retain(|name| name != FINALIZER);
+            update(&self.client, &volume).await?;
+        }
+        Ok(None)
+    }
+}
+
+fn task_for(volume: &PersistentVolume) -> Option<&'static str> {
+    match volume.phase() {
+        "Released" => (volume.reclaim_policy() == "Delete").then_some(DELETE),
+        _ => volume.annotations().contains_key(PENDING).then_some(CREATE),
+    }
+}
+
+fn task_on<'a>(node: &'a Node, volume: &ObjectKey) -> Option<&'a str> {
+    tasks(node).find(|(name, _)| *name == volume.name).map(|(_, task)| task)
+}
