@@ -1,11 +1,19 @@
-# Sourced before each block of a page that runs in the sandbox: the shell that the pages take for granted.
+# shellcheck shell=bash
+# Sourced before each block of a page that runs in the sandbox: the shell that docs/cluster/README.md describes.
+. "$(dirname "${BASH_SOURCE[0]}")/checks.sh"
+export KUBECONFIG=$PWD/engram-dev/kubeconfig HOME=$SANDBOX PATH=$PWD/bin/addons/bin:$PATH
+[ ! -e "$SANDBOX/.machines" ] || . "$SANDBOX/.machines"
 
-export KUBECONFIG=$PWD/engram-dev/kubeconfig KUBECACHEDIR=$PWD/kubectl-cache
-export PATH=${ENGRAM_CACHE:-$HOME/.cache/engram}/addons/bin:$PATH
+# A further machine, which the later blocks know too.
+keep_machine() {
+  add_machine "$1" >>"$SANDBOX/machines.log" 2>&1
+  declare -p machines >"$SANDBOX/.machines"
+}
 
 # Printed after a block that failed.
 describe_cluster() {
   set +e
   kubectl --request-timeout=10s get nodes,pods,services --all-namespaces -o wide
   kubectl --request-timeout=10s get events --all-namespaces --field-selector type=Warning | tail -n 15
+  tail -n 6 "$SANDBOX/last.log" /var/log/pods/*/*/*.log 2>/dev/null | cut -c1-400
 }

@@ -163,9 +163,7 @@ struct PageRun {
 impl PageRun {
     fn new(root: &Path) -> Result<Self> {
         let client_port = programs::free_port_with(&[1])?;
-        // Sandboxes share the temporary folder, but neither ports nor process ids.
-        let nanoseconds = std::time::UNIX_EPOCH.elapsed()?.subsec_nanos();
-        let folder = std::env::temp_dir().join(format!("engram-page-{client_port}-{nanoseconds}"));
+        let folder = std::env::temp_dir().join(format!("engram-documents-{client_port}"));
         std::fs::create_dir_all(&folder)?;
         let kube_port = programs::free_ports(1)?[0];
         let (root, background) = (root.to_owned(), Vec::new());
@@ -267,6 +265,10 @@ impl PageRun {
 
 impl Drop for PageRun {
     fn drop(&mut self) {
+        if self.is_in_sandbox {
+            // The sandbox ends the processes, and removes the folder once nothing is mounted in it.
+            return;
+        }
         for child in &mut self.background {
             stop(child);
         }

@@ -23,6 +23,7 @@ pub(super) fn run(root: &Path, pages: &[(String, String)]) -> Result<bool> {
     for (path, _) in pages {
         let start = Instant::now();
         let mut sandbox = Command::new(root.join("jepsen-like-tests/cluster/sandbox.sh"));
+        sandbox.args(["sh", "-c", r#"TMPDIR=$SANDBOX exec "$0" "$@""#]);
         sandbox.arg(std::env::current_exe()?).args(["readme", INSIDE, path]).current_dir(root);
         let passes = sandbox.status().context("starting the sandbox")?.success();
         let verdict = if passes { "ok" } else { "FAILED" };
