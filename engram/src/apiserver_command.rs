@@ -19,7 +19,10 @@ use crate::authorization_modes;
 use crate::component::Component;
 use crate::component_flags::{self, GivenFlags};
 use crate::signals::EndSignals;
-use crate::{admission_flags, audit_flags, front_proxy_flags, help, machine, notify, token_flags};
+use crate::{
+    admission_flags, audit_flags, front_proxy_flags, help, kubelet_flags, machine, notify,
+    token_flags,
+};
 
 /// The exit code of a wrong flag, as in kube-apiserver.
 const WRONG_FLAG: u8 = 1;
@@ -123,6 +126,7 @@ impl ApiServerSetup {
         admission_flags::read(&mut given, &mut options)?;
         options.client_ca = given.last("client-ca-file").map(PathBuf::from);
         options.front_proxy = front_proxy_flags::read(&given)?;
+        options.kubelets = kubelet_flags::read(&given)?;
         options.token_file = given.last("token-auth-file").map(PathBuf::from);
         token_flags::read(&mut given, &mut options)?;
         options.audit = audit_flags::open(&mut given)?;

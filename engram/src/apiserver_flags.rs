@@ -4,6 +4,7 @@ use crate::admission_flags::ADMISSION_FLAGS;
 use crate::audit_flags::AUDIT_FLAGS;
 use crate::component_flags::{Flag, ignored, not_enforced, refused, works};
 use crate::front_proxy_flags::FRONT_PROXY_FLAGS;
+use crate::kubelet_flags::KUBELET_FLAGS;
 use crate::token_flags::TOKEN_FLAGS;
 
 const LATER_AUTH: &str = "this way to authenticate comes later";
@@ -12,7 +13,6 @@ const NOT_HERE: &str = "it tunes a part that works otherwise here";
 const ADMISSION: &str = "pods tolerate lost nodes for five minutes";
 const METRICS: &str = "the metrics are few";
 const SIGNED_HERE: &str = "tokens are signed with the key of a file";
-const KUBELET: &str = "kubelets are not talked to yet";
 const NO_WEBHOOK: &str = "no webhook is asked: use RBAC";
 const NO_MORE_CHECKS: &str = "no admission plugins are added to those that always run";
 const NO_AUDIT: &str = "requests are recorded in a file, not sent to a server";
@@ -100,7 +100,7 @@ pub(crate) const REFUSED: &[Flag] = &[
     refused("oidc-username-prefix", LATER_AUTH),
     refused("authorization-config", "authorizers are named by --authorization-mode"),
     refused("authorization-webhook-config-file", NO_WEBHOOK),
-    refused("egress-selector-config-file", KUBELET),
+    refused("egress-selector-config-file", "kubelets, pods and webhooks are reached directly"),
     refused("tls-sni-cert-key", "one serving certificate is shown to everybody"),
 ];
 
@@ -122,11 +122,6 @@ pub(crate) const IGNORED: &[Flag] = &[
     ignored("audit-log-batch-buffer-size", AUDIT_ROOM),
     ignored("audit-log-batch-max-size", AUDIT_ROOM),
     ignored("audit-log-batch-max-wait", AUDIT_ROOM),
-    ignored("kubelet-certificate-authority", KUBELET),
-    ignored("kubelet-client-certificate", KUBELET),
-    ignored("kubelet-client-key", KUBELET),
-    ignored("kubelet-preferred-address-types", KUBELET),
-    ignored("kubelet-timeout", KUBELET),
     ignored("contention-profiling", NOT_HERE).switch(),
     ignored("coordinated-leadership-lease-duration", NOT_HERE),
     ignored("cors-allowed-origins", NOT_HERE),
@@ -170,12 +165,13 @@ pub(crate) const IGNORED: &[Flag] = &[
 ];
 
 /// All of it.
-pub(crate) const TABLES: [&[Flag]; 8] = [
+pub(crate) const TABLES: [&[Flag]; 9] = [
     HONOURED,
     ADMISSION_FLAGS,
     TOKEN_FLAGS,
     AUDIT_FLAGS,
     FRONT_PROXY_FLAGS,
+    KUBELET_FLAGS,
     NOT_ENFORCED,
     REFUSED,
     IGNORED,

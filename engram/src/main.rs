@@ -18,6 +18,7 @@ mod file_limit;
 mod founding;
 mod front_proxy_flags;
 mod help;
+mod kubelet_flags;
 mod log_file;
 mod logging;
 mod machine;

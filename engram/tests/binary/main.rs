@@ -42,6 +42,7 @@ mod spans;
 mod start;
 mod storage;
 mod store_tls;
+mod streams;
 mod support;
 mod take_over;
 mod tls;

@@ -378,7 +378,7 @@ pub(crate) const CRATES: &[(&str, CrateOwner)] = &[
     ("tonic-reflection", Rooms(&["server"])),
     (
         "tokio-tungstenite",
-        RoomsAndTests(&["apiserver", "harness", "kubernetes_harness"], &["server"]),
+        RoomsAndTests(&["apiserver", "harness", "kubernetes_harness"], &["server", "engram"]),
     ),
     ("prost-build", Rooms(&["proto"])),
     ("protox", RoomsAndTests(&["proto", "services"], &["server"])),

@@ -13,7 +13,7 @@ use tokio::sync::Semaphore;
 
 use crate::access::front_proxy::name_user;
 use crate::access::user::{MASTERS, User};
-use crate::calls::{CallError, FindEndpoint, Relay};
+use crate::calls::{CallBody, CallError, FindEndpoint, Relay};
 
 /// Compat: kube-apiserver's time for discovery.
 const QUESTION_TIMEOUT: Duration = Duration::from_secs(5);
@@ -86,7 +86,7 @@ impl ExtensionServer {
         etag: Option<&HeaderValue>,
     ) -> Result<Response<Bytes>, CallError> {
         let invalid = |error: http::Error| CallError::Setup(error.to_string());
-        let request = Request::get(path).header(ACCEPT, accept).body(Bytes::new());
+        let request = Request::get(path).header(ACCEPT, accept).body(CallBody::default());
         let mut request = request.map_err(invalid)?;
         request.headers_mut().extend(etag.map(|etag| (IF_NONE_MATCH, etag.clone())));
         let user = User::named("system:kube-aggregator", MASTERS);

@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::header::{CONTENT_TYPE, HOST};
 use http::{HeaderValue, Request};
-use http_body_util::{BodyExt as _, Full, Limited};
+use http_body_util::{BodyExt as _, Limited};
 use hyper_util::client::legacy::Client;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use parking_lot::Mutex;
@@ -18,15 +18,19 @@ use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 
 use super::line::LineMaker;
-use super::{CallError, Destination, FindEndpoint, trust};
+use super::{CallBody, CallError, Destination, FindEndpoint, host_and_port, trust};
 
 /// Servers to which connections are kept. Compat: kube-apiserver's number.
 const SERVERS_MAX: usize = 200;
 /// Connections to one endpoint that wait for the next call, and for how long.
-const IDLE_MAX: usize = 25;
+pub(super) const IDLE_MAX: usize = 25;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(90);
+/// How long connecting may take, with the handshake.
+pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
+/// What is read ahead of an answer, and what waits to be sent of a request.
+const BUFFER_BYTES_MAX: usize = 128 * 1024;
 
-pub(super) type HttpsClient = Client<LineMaker, Full<Bytes>>;
+pub(super) type HttpsClient = Client<LineMaker, CallBody>;
 
 /// How long a call may take, and how many bytes its answer may have.
 #[derive(Debug, Clone, Copy)]
@@ -71,13 +75,13 @@ impl Caller {
     ) -> Result<CallAnswer, CallError> {
         let call = async {
             let (host, port) = to.endpoint(services).await?;
-            let address = format!("{host}:{port}");
+            let address = host_and_port(&host, port);
             let target = format!("https://{address}{}?{query}", to.path());
             let request = Request::post(target)
                 .header(HOST, to.authority())
                 .header(CONTENT_TYPE, "application/json")
                 .header("Accept", "application/json, */*")
-                .body(Full::new(json))
+                .body(CallBody::Whole(json))
                 .map_err(|error| CallError::Setup(error.to_string()))?;
             let answered = self.client(to)?.request(request).await;
             let answer = answered.map_err(|error| CallError::of_connection(&error, &address))?;
@@ -117,11 +121,17 @@ impl Caller {
 pub(super) fn https_client(tls: Arc<ClientConfig>, name: &str) -> Result<HttpsClient, CallError> {
     let server = ServerName::try_from(name.to_owned())
         .map_err(|error| CallError::Setup(format!("{name}: {error}")))?;
-    Ok(Client::builder(TokioExecutor::new())
+    Ok(pool(LineMaker { tls, server: Some(server), timeout: CONNECT_TIMEOUT }, IDLE_MAX))
+}
+
+/// A pool that keeps so many idle connections to each address.
+pub(super) fn pool(lines: LineMaker, idle_max: usize) -> HttpsClient {
+    Client::builder(TokioExecutor::new())
         .pool_timer(TokioTimer::new())
         .pool_idle_timeout(IDLE_TIMEOUT)
-        .pool_max_idle_per_host(IDLE_MAX)
-        .build(LineMaker { tls, server }))
+        .pool_max_idle_per_host(idle_max)
+        .http1_max_buf_size(BUFFER_BYTES_MAX)
+        .build(lines)
 }
 
 #[cfg(test)]

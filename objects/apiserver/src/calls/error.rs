@@ -51,6 +51,10 @@ impl CallError {
             Some(io::ErrorKind::ConnectionRefused) => {
                 format!("dial tcp {address}: connect: connection refused")
             }
+            Some(io::ErrorKind::TimedOut) => format!("dial tcp {address}: i/o timeout"),
+            Some(io::ErrorKind::HostUnreachable | io::ErrorKind::NetworkUnreachable) => {
+                format!("dial tcp {address}: connect: no route to host")
+            }
             Some(io::ErrorKind::ConnectionReset) => "read: connection reset by peer".to_owned(),
             Some(io::ErrorKind::UnexpectedEof) => "EOF".to_owned(),
             _ if incomplete.is_some_and(hyper::Error::is_incomplete_message) => "EOF".to_owned(),

@@ -4,6 +4,7 @@ use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use futures::future::BoxFuture;
 use http::Uri;
@@ -12,15 +13,23 @@ use hyper_util::client::legacy::connect::{Connected, Connection};
 use hyper_util::rt::TokioIo;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
+use socket2::{SockRef, TcpKeepalive};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
+use tokio_util::either::Either;
+
+/// Finds a peer that vanished while its connection was silent, in less than three minutes.
+pub(crate) const TCP_KEEPALIVE: TcpKeepalive =
+    TcpKeepalive::new().with_time(Duration::from_secs(30)).with_interval(Duration::from_secs(15));
 
 /// Connects to the host and port of a URI, and believes who proves to be the server.
 #[derive(Clone)]
 pub(super) struct LineMaker {
     pub(super) tls: Arc<ClientConfig>,
-    pub(super) server: ServerName<'static>,
+    /// The name in the certificate; none for the host of the URI.
+    pub(super) server: Option<ServerName<'static>>,
+    pub(super) timeout: Duration,
 }
 
 impl tower::Service<Uri> for LineMaker {
@@ -34,17 +43,25 @@ impl tower::Service<Uri> for LineMaker {
 
     fn call(&mut self, to: Uri) -> Self::Future {
         let (tls, server) = (TlsConnector::from(Arc::clone(&self.tls)), self.server.clone());
-        Box::pin(async move {
+        let timeout = self.timeout;
+        let connect = async move {
             let host = to.host().unwrap_or_default().trim_matches(['[', ']']);
             let tcp = TcpStream::connect((host, to.port_u16().unwrap_or(443))).await?;
             tcp.set_nodelay(true)?;
-            Ok(Line(TokioIo::new(tls.connect(server, tcp).await?)))
-        })
+            SockRef::from(&tcp).set_tcp_keepalive(&TCP_KEEPALIVE)?;
+            if to.scheme_str() == Some("http") {
+                return Ok(Line(TokioIo::new(Either::Right(tcp))));
+            }
+            let server = server.map_or_else(|| ServerName::try_from(host.to_owned()), Ok);
+            let tls = tls.connect(server.map_err(io::Error::other)?, tcp).await?;
+            io::Result::Ok(Line(TokioIo::new(Either::Left(tls))))
+        };
+        Box::pin(async move { tokio::time::timeout(timeout, connect).await? })
     }
 }
 
 /// A connection.
-pub(super) struct Line(TokioIo<TlsStream<TcpStream>>);
+pub(super) struct Line(TokioIo<Either<TlsStream<TcpStream>, TcpStream>>);
 
 impl Connection for Line {
     fn connected(&self) -> Connected {

@@ -5,14 +5,12 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use http::{Request, Response};
-use http_body_util::Full;
 use hyper::body::Incoming;
 use rustls::sign::CertifiedKey;
 
 use super::caller::{HttpsClient, https_client};
-use super::{CallError, FindEndpoint, ServicePort, trust};
+use super::{CallBody, CallError, FindEndpoint, ServicePort, host_and_port, trust};
 
 /// The connections to one server.
 #[derive(Debug)]
@@ -40,20 +38,20 @@ impl Relay {
     /// `host:port` of an endpoint. *Errors*: the service has none that is ready.
     pub(crate) async fn address(&self, services: &dyn FindEndpoint) -> Result<String, CallError> {
         let (host, port) = services.endpoint(&self.service).await?;
-        Ok(if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") })
+        Ok(host_and_port(&host, port))
     }
 
     /// Sends a request to an address. *Errors*: no answer began.
     pub(crate) async fn send(
         &self,
         address: &str,
-        mut request: Request<Bytes>,
+        mut request: Request<CallBody>,
     ) -> Result<Response<Incoming>, CallError> {
         let client = self.client.as_ref().map_err(Clone::clone)?;
         let path = request.uri().path_and_query().map_or("/", |it| it.as_str());
         let uri = http::Uri::try_from(format!("https://{address}{path}"));
         *request.uri_mut() = uri.map_err(|error| CallError::Setup(error.to_string()))?;
-        let answer = client.request(request.map(Full::new)).await;
+        let answer = client.request(request).await;
         answer.map_err(|error| CallError::of_connection(&error, address))
     }
 }

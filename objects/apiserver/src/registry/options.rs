@@ -132,7 +132,7 @@ fn flag(query: &Query, name: &str) -> Option<bool> {
     first(query, name).map(|value| value != "0" && !value.eq_ignore_ascii_case("false"))
 }
 
-fn integer(query: &Query, name: &str) -> Result<Option<i64>, Status> {
+pub(crate) fn integer(query: &Query, name: &str) -> Result<Option<i64>, Status> {
     let Some(value) = first(query, name) else { return Ok(None) };
     value.parse::<i64>().map(Some).map_err(|error| {
         let why = match error.kind() {

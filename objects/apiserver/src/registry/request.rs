@@ -73,6 +73,11 @@ pub struct Target {
 }
 
 impl Target {
+    /// Whether it is a connection into the object, of which admission sees the options.
+    pub(crate) fn is_connection(&self) -> bool {
+        matches!(self.subresource.as_deref(), Some("attach" | "exec" | "portforward" | "proxy"))
+    }
+
     /// Whether the object would be in a namespace and none is named.
     pub(crate) fn lacks_namespace(&self) -> bool {
         self.resource.namespaced() && self.namespace.is_empty()

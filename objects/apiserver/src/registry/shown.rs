@@ -92,6 +92,10 @@ impl Registry {
             scale::set_replicas(target, new, changed["spec"]["replicas"].as_i64().unwrap_or(0));
             return Ok(Vec::new());
         }
+        if target.is_connection() {
+            *new = changed;
+            return Ok(Vec::new());
+        }
         let double = prepare::drop_double_owners(&mut changed);
         prepare::check_namespace(&target.resource, &target.namespace, &mut changed)?;
         if matches!(form, SubresourceForm::Whole) {

@@ -85,6 +85,19 @@ impl Registry {
         self.review(Admission { context, target, new: Some(new), old: None }, dry_run).await
     }
 
+    /// The same for the options of a connection into an object, which have no metadata.
+    pub(crate) async fn admit_connection(
+        &self,
+        context: &RequestContext,
+        target: &Target,
+        options: &mut Value,
+    ) -> Result<(), Status> {
+        let (rounds, new) = (MutationRounds::default(), &mut *options);
+        let mutation = Mutation { context, target, new, old: None, dry_run: false, rounds };
+        self.let_mutate(mutation, None).await?;
+        self.review(Admission { context, target, new: Some(options), old: None }, false).await
+    }
+
     /// Lets others change an object, and a second time those who want to see what was changed after
     /// them. In between, what the server itself adds to a change is filled in again.
     async fn let_mutate(

@@ -33,10 +33,12 @@ mod resource;
 mod scheduling;
 #[cfg(test)]
 mod shapes;
+pub(crate) mod simulated;
 mod storage;
 mod storagemigration;
 
 pub(crate) use self::core::bootstrap_token::BootstrapTokenCheck;
+pub(crate) use self::core::service::reach::{no_endpoints, port_name};
 pub(crate) use self::core::service_account::{AccountTokenCheck, LegacyTokenCheck};
 use crate::registry::{Kind, Kinds};
 

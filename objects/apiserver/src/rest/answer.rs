@@ -11,9 +11,10 @@ use std::task::{Context, Poll};
 use bytes::Bytes;
 use flate2::Compression;
 use flate2::write::GzEncoder;
-use futures::{Stream, StreamExt as _};
+use futures::future::BoxFuture;
+use futures::{Stream, StreamExt as _, stream};
 use http::header::{CONTENT_ENCODING, CONTENT_TYPE, VARY};
-use http::{HeaderName, HeaderValue, Response, StatusCode};
+use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode};
 use http_body::{Body as HttpBody, Frame, SizeHint};
 use schema::Value;
 
@@ -123,6 +124,32 @@ pub(crate) fn bare(code: StatusCode) -> Answer {
     let mut answer = Response::new(Body::empty());
     *answer.status_mut() = code;
     answer
+}
+
+/// 101, with the work on the upgraded connection as a body without bytes. So whatever ends a
+/// stream, or waits for its end, does the same for this connection.
+pub(crate) fn switching(headers: HeaderMap, work: BoxFuture<'static, ()>) -> Answer {
+    let mut answer = Response::new(Body::stream(stream::once(work).map(|()| Bytes::new())));
+    *answer.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
+    *answer.headers_mut() = headers;
+    answer
+}
+
+/// Starts the work of an answer that is [`switching`]: HTTP reads no body of it.
+pub(crate) fn start_upgraded(answer: &mut Answer) {
+    if answer.status() == StatusCode::SWITCHING_PROTOCOLS
+        && let Content::Stream(work) = std::mem::replace(answer.body_mut(), Body::empty()).0
+    {
+        tokio::spawn(work.count());
+    }
+}
+
+/// Changes the body of an answer, if that is a stream.
+pub(crate) fn map_stream(answer: Answer, change: impl FnOnce(Chunks) -> Chunks) -> Answer {
+    answer.map(|body| match body.0 {
+        Content::Stream(chunks) => Body(Content::Stream(change(chunks))),
+        whole => Body(whole),
+    })
 }
 
 /// An answer of a media type.

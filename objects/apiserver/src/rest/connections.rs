@@ -24,6 +24,7 @@ use super::limits::{
     STREAM_WINDOW_BYTES, STREAMS_PER_CONNECTION_MAX,
 };
 use super::request_info::Peer;
+use crate::calls::{CallBody, TCP_KEEPALIVE};
 
 /// After a failed accept (often: no file descriptors left) others get time to close some.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
@@ -68,6 +69,7 @@ async fn connection(
 ) {
     let handshake = async {
         stream.set_nodelay(true)?;
+        socket2::SockRef::from(&stream).set_tcp_keepalive(&TCP_KEEPALIVE)?;
         acceptor.accept(stream).await
     };
     let stream = tokio::select! {
@@ -97,7 +99,7 @@ async fn spoken(
         if let Some(peer) = peer {
             request.extensions_mut().insert(peer);
         }
-        async move { Ok::<_, Infallible>(door.answer(request, &shown).await) }
+        async move { Ok::<_, Infallible>(door.answer(request.map(CallBody::Client), &shown).await) }
     });
     let stream = TokioIo::new(stream);
     if is_http2 {

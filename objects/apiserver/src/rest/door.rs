@@ -23,8 +23,9 @@ use super::limits::{REQUEST_TIMEOUT, UNREAD_BYTES_MAX, UNREAD_TIMEOUT};
 use super::metrics::{ApiMetrics, GaugeGuard, Labels};
 use super::negotiate::ResponseForm;
 use super::request_info::{self, RequestInfo};
+use super::streams::StreamRequest;
 use super::watch_turns::WatchTurns;
-use super::{body, pages, proxy, recorded, verbs, websocket};
+use super::{pages, proxy, recorded, verbs, websocket};
 use crate::access::authn::{Authenticator, ClientCertificates};
 use crate::access::authz::Authorizers;
 use crate::access::impersonation;
@@ -32,6 +33,7 @@ use crate::access::path::{self, Path};
 use crate::access::user::User;
 use crate::aggregation::Aggregator;
 use crate::audit::{AnswerFacts, AuditLog, AuditedBody, Record};
+use crate::calls::{CallBody, NodeCaller};
 use crate::fairness::RequestClass;
 use crate::registry::Registry;
 use crate::status::Status;
@@ -44,6 +46,7 @@ pub(crate) struct ApiState {
     pub(crate) authenticator: Authenticator,
     pub(crate) authorizers: Arc<Authorizers>,
     pub(crate) aggregator: Arc<Aggregator>,
+    pub(crate) nodes: NodeCaller,
     /// What is told of the resources.
     pub(crate) documents: Documents,
     pub(crate) health: Health,
@@ -65,15 +68,11 @@ impl std::fmt::Debug for ApiState {
 
 impl ApiState {
     /// Answers one request.
-    pub(crate) async fn answer<B>(
+    pub(crate) async fn answer(
         self: &Arc<Self>,
-        request: Request<B>,
+        request: Request<CallBody>,
         shown: &ClientCertificates,
-    ) -> Answer
-    where
-        B: http_body::Body<Data = Bytes> + Send + Unpin,
-        B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
-    {
+    ) -> Answer {
         let (head, mut body) = request.into_parts();
         let answer = self.answer_to(Request::from_parts(head, &mut body), shown).await;
         // An HTTP/2 stream whose request is not read to its end is reset, often before its answer
@@ -82,15 +81,11 @@ impl ApiState {
         answer
     }
 
-    async fn answer_to<B>(
+    async fn answer_to(
         self: &Arc<Self>,
-        request: Request<B>,
+        request: Request<&mut CallBody>,
         shown: &ClientCertificates,
-    ) -> Answer
-    where
-        B: http_body::Body<Data = Bytes> + Send + Unpin,
-        B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
-    {
+    ) -> Answer {
         let began = Instant::now();
         let accept_encoding = request_info::header(request.headers(), ACCEPT_ENCODING).to_owned();
         let mut notes = Notes { id: audit_id(request.headers()), ..Notes::default() };
@@ -108,6 +103,7 @@ impl ApiState {
                 answer::text(StatusCode::INTERNAL_SERVER_ERROR, text)
             }
         };
+        answer::start_upgraded(&mut answer);
         if answer.extensions_mut().remove::<answer::Bare>().is_none() {
             stamp(answer.headers_mut(), &id);
         }
@@ -119,16 +115,12 @@ impl ApiState {
     }
 
     /// The filters, in their order.
-    async fn filtered<B>(
+    async fn filtered(
         self: &Arc<Self>,
-        request: Request<B>,
+        request: Request<&mut CallBody>,
         shown: &ClientCertificates,
         notes: &mut Notes,
-    ) -> Answer
-    where
-        B: http_body::Body<Data = Bytes> + Send + Unpin,
-        B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
-    {
+    ) -> Answer {
         let (mut head, body) = request.into_parts();
         let plain = request_info::refusal_form(&head.headers, None);
         let user = match self.user(&mut head.headers, shown).await {
@@ -162,22 +154,21 @@ impl ApiState {
             return answer::refusal_of_access(&status, ask.refusal_form());
         }
         notes.labels = Labels::of(&ask.attributes);
+        if let Some(stream) = StreamRequest::of(self, &ask) {
+            return Box::pin(stream.answer(body)).await;
+        }
         let body = AuditedBody { body, frames: notes.record.as_ref().map(Record::follow) };
         self.limited(&ask, body, notes.class.as_deref(), &notes.id).await
     }
 
     /// Answers within the limits of number and time.
-    async fn limited<B>(
+    async fn limited(
         self: &Arc<Self>,
         ask: &RequestInfo,
-        body: B,
+        body: AuditedBody<&mut CallBody>,
         class: Option<&RequestClass>,
         id: &str,
-    ) -> Answer
-    where
-        B: http_body::Body<Data = Bytes> + Send,
-        B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
-    {
+    ) -> Answer {
         let limit = timeout(ask).unwrap_or(REQUEST_TIMEOUT);
         let deadline = tokio::time::Instant::now() + limit;
         // Compat: a request waits for a quarter of its time at most.
@@ -190,15 +181,14 @@ impl ApiState {
         let gauge = if ask.writes() { &self.metrics.mutating } else { &self.metrics.reading };
         let _counted = GaugeGuard::new(gauge);
         let answer = async {
-            let Some(extension) = extension else { return Ok(self.routed(ask, body).await) };
-            let body = body::read(body).await?;
+            let Some(extension) = extension else { return self.routed(ask, body).await };
+            let body = std::mem::take(body.body);
             // An extension server has a limit of its own: one that hangs takes nobody's seat.
             drop(seat);
-            Ok(Box::pin(proxy::answer(self, ask, &extension, id, body)).await)
+            Box::pin(proxy::answer(self, ask, &extension, id, body)).await
         };
-        let late = |_| Err(Status::timeout(TOO_LATE, 0));
-        let answer = tokio::time::timeout_at(deadline, answer).await.unwrap_or_else(late);
-        answer.unwrap_or_else(|status| answer::refusal(&status, ask.refusal_form()))
+        let late = |_| answer::refusal(&Status::timeout(TOO_LATE, 0), ask.refusal_form());
+        tokio::time::timeout_at(deadline, answer).await.unwrap_or_else(late)
     }
 
     async fn routed<B>(self: &Arc<Self>, ask: &RequestInfo, body: B) -> Answer

@@ -41,9 +41,10 @@ impl Labels {
             (_, false) => "namespace",
             _ => "cluster",
         };
-        let sub = path.subresource.as_deref().and_then(|name| facts.subresource(name));
+        let connection = super::verbs::connects(path);
+        let sub = connection.or(path.subresource.as_deref()).and_then(|it| facts.subresource(it));
         Labels {
-            verb: asked.verb.map(verb).unwrap_or_default(),
+            verb: connection.map(|_| "CONNECT").or(asked.verb.map(verb)).unwrap_or_default(),
             group: facts.group.clone(),
             version: facts.version.clone(),
             resource: facts.plural.clone(),
@@ -82,6 +83,7 @@ pub(crate) struct ApiMetrics {
     pub(crate) reading: AtomicI64,
     pub(crate) mutating: AtomicI64,
     watching: Arc<AtomicI64>,
+    connections: Arc<AtomicI64>,
 }
 
 impl ApiMetrics {
@@ -93,6 +95,7 @@ impl ApiMetrics {
             reading: AtomicI64::new(0),
             mutating: AtomicI64::new(0),
             watching: Arc::default(),
+            connections: Arc::default(),
         }
     }
 
@@ -110,9 +113,15 @@ impl ApiMetrics {
     }
 
     /// Notes a watch until what is returned is dropped.
-    pub(crate) fn watch_begins(&self) -> WatchCounted {
+    pub(crate) fn watch_begins(&self) -> LongRunningGuard {
         self.watching.fetch_add(1, Ordering::Relaxed);
-        WatchCounted(Arc::clone(&self.watching))
+        LongRunningGuard(Arc::clone(&self.watching))
+    }
+
+    /// The same for a connection into a pod, a service or a node.
+    pub(crate) fn connection_begins(&self) -> LongRunningGuard {
+        self.connections.fetch_add(1, Ordering::Relaxed);
+        LongRunningGuard(Arc::clone(&self.connections))
     }
 
     /// The page, in Prometheus' text format.
@@ -150,8 +159,9 @@ impl ApiMetrics {
         writeln!(page, "{name}{{request_kind=\"readOnly\"}} {}", now(&self.reading))?;
         writeln!(page, "{name}{{request_kind=\"mutating\"}} {}", now(&self.mutating))?;
         let name = "apiserver_longrunning_requests";
-        head(page, name, "gauge", "Watches under way.")?;
+        head(page, name, "gauge", "Watches and connections into pods under way.")?;
         writeln!(page, "{name}{{verb=\"WATCH\"}} {}", now(&self.watching))?;
+        writeln!(page, "{name}{{verb=\"CONNECT\"}} {}", now(&self.connections))?;
         let name = "engram_apiserver_up_seconds";
         head(page, name, "gauge", "Time since the start.")?;
         writeln!(page, "{name} {}", self.began.elapsed().as_secs())
@@ -162,10 +172,10 @@ fn head(page: &mut String, name: &str, sort: &str, help: &str) -> std::fmt::Resu
     writeln!(page, "# HELP {name} {help}\n# TYPE {name} {sort}")
 }
 
-/// A watch that is under way.
-pub(crate) struct WatchCounted(Arc<AtomicI64>);
+/// A watch or a connection that is under way.
+pub(crate) struct LongRunningGuard(Arc<AtomicI64>);
 
-impl Drop for WatchCounted {
+impl Drop for LongRunningGuard {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::Relaxed);
     }

@@ -3,7 +3,7 @@
 //! A request passes `connections` (TLS and HTTP), `door` (who asks, how many, how long), then
 //! `verbs` for resources or `pages` for the rest. `ask`, `query` and `negotiate` read its head,
 //! `body` its body; it leaves as an `answer`, shaped by `lists`, `watches` and `shapes`.
-//! `proxy` passes on what an extension server answers.
+//! `proxy` passes on what an extension server answers, `streams` what a node or a pod does.
 //!
 //! Must not know: how the store works, what any single kind means.
 
@@ -14,6 +14,7 @@ mod connections;
 mod discovery;
 mod documents;
 mod door;
+mod forward;
 mod health;
 mod inflight;
 mod limits;
@@ -28,6 +29,7 @@ mod recorded;
 mod request_info;
 mod reviews;
 mod shapes;
+mod streams;
 mod token_review;
 mod verbs;
 mod warnings;

@@ -44,14 +44,7 @@ where
         return no_such_resource(door, path);
     };
     let verb = ask.attributes.verb.ok_or_else(Status::method_not_allowed)?;
-    if let Some((name, why)) = path.name.as_deref().and_then(|n| Some((n, why_no_segment(n)?))) {
-        return Err(Status::bad_request(format!("Name parameter invalid: {name:?}: {why}")));
-    }
-    if let Some(why) = why_no_segment(&path.namespace) {
-        let namespace = &path.namespace;
-        let text = format!("Namespace parameter invalid: {namespace:?}: {why}");
-        return Err(Status::bad_request(text));
-    }
+    check_names(path)?;
     let named = ResourceRoute { facts, path };
     let mut answer = match dispatched(door, ask, &named, verb, body).await {
         Ok(answer) => answer,
@@ -117,9 +110,6 @@ where
         return Ok(watches::answer(door, ask, &asked(door, ask, named)?, form).await?);
     }
     let facts = named.facts;
-    if let Some(sub) = connects(path) {
-        return Err(no_connection(&asked(door, ask, named)?, sub).await.into());
-    }
     if verb == Verb::Create && reviews::is_review(&facts.group, &facts.plural) {
         return Ok(Box::pin(review(door, ask, named, body, form)).await?);
     }
@@ -180,16 +170,17 @@ pub(super) fn connects(path: &ResourcePath) -> Option<&str> {
     ["proxy", "exec", "attach", "portforward", "log"].into_iter().find(|name| *name == first)
 }
 
-async fn no_connection(asked: &ResourceRequest<'_>, subresource: &str) -> Status {
-    let target = Target { subresource: None, ..asked.target.clone() };
-    let registry = &asked.door.registry;
-    // What is not there is not found; only then it matters that it cannot be reached.
-    if let Err(status) = registry.get(&asked.context, &target, &GetOptions::default()).await {
-        return status;
+/// *Errors*: 400 for a name or a namespace that cannot be a part of a path.
+pub(super) fn check_names(path: &ResourcePath) -> Result<(), Status> {
+    if let Some((name, why)) = path.name.as_deref().and_then(|n| Some((n, why_no_segment(n)?))) {
+        return Err(Status::bad_request(format!("Name parameter invalid: {name:?}: {why}")));
     }
-    let message =
-        format!("{subresource} needs a kubelet that can be reached; simulated nodes have none");
-    Status::plain(501, Reason::Unknown, message)
+    if let Some(why) = why_no_segment(&path.namespace) {
+        let namespace = &path.namespace;
+        let text = format!("Namespace parameter invalid: {namespace:?}: {why}");
+        return Err(Status::bad_request(text));
+    }
+    Ok(())
 }
 
 /// A request about a resource, ready for its verb.
@@ -217,7 +208,7 @@ fn asked<'a>(
     Ok(ResourceRequest { door, ask, context: context(door, ask), target })
 }
 
-fn context(door: &ApiState, ask: &RequestInfo) -> RequestContext {
+pub(super) fn context(door: &ApiState, ask: &RequestInfo) -> RequestContext {
     RequestContext {
         user: Arc::clone(&ask.attributes.user),
         user_agent: ask.header(USER_AGENT).to_owned(),

@@ -15,7 +15,7 @@ use serde_json::json;
 
 use super::answer::{self, Answer, Body};
 use super::door::ApiState;
-use super::metrics::WatchCounted;
+use super::metrics::LongRunningGuard;
 use super::negotiate::{Encoding, ResponseForm, ResponseShape};
 use super::protobuf::{self, CachedEncoder};
 use super::request_info::RequestInfo;
@@ -59,7 +59,7 @@ pub(crate) async fn answer(
         over: false,
         _counted: door.metrics.watch_begins(),
     };
-    if let Some(upgrade) = ask.upgrade.clone().filter(|_| websocket::is_asked(&ask.headers)) {
+    if let Some(upgrade) = websocket::upgrade_of(ask) {
         let events = stream::unfold(lines, |mut lines| async { Some((lines.one().await?, lines)) });
         return Ok(websocket::answer(ask, upgrade, form.encoding, events.boxed()));
     }
@@ -71,7 +71,7 @@ struct WatchLines {
     watcher: Watcher,
     writer: EventWriter,
     over: bool,
-    _counted: WatchCounted,
+    _counted: LongRunningGuard,
 }
 
 impl WatchLines {

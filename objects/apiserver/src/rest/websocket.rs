@@ -1,12 +1,14 @@
-//! Watches over WebSocket: one event in each message, text for JSON and binary for protobuf.
+//! Answers over WebSocket: watches, with one event in each message, and logs.
 //!
 //! Invariant: what the client sends is read and dropped, in messages of bounded size.
 
+use std::io;
+
 use base64::Engine as _;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use bytes::Bytes;
 use futures::stream::BoxStream;
-use futures::{SinkExt as _, StreamExt as _};
+use futures::{SinkExt as _, StreamExt as _, TryStreamExt as _, stream};
 use http::header::{
     AUTHORIZATION, CONNECTION, ORIGIN, SEC_WEBSOCKET_ACCEPT, SEC_WEBSOCKET_KEY,
     SEC_WEBSOCKET_PROTOCOL, SEC_WEBSOCKET_VERSION, UPGRADE,
@@ -22,6 +24,7 @@ use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
 use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Role, WebSocketConfig};
 
 use super::answer::{self, Answer};
+use super::forward::ByteChunks;
 use super::limits::{REQUEST_TIMEOUT, UNREAD_TIMEOUT};
 use super::negotiate::Encoding;
 use super::protobuf::LENGTH_BYTES;
@@ -30,6 +33,8 @@ use crate::status::Status;
 
 /// Browsers cannot set headers, so they send their token as the name of a subprotocol.
 const TOKEN_PROTOCOL: &str = "base64url.bearer.authorization.k8s.io.";
+const BINARY_LOG: &str = "binary.k8s.io";
+const BASE64_LOG: &str = "base64.binary.k8s.io";
 const VERSION: &str = "13";
 const READ_BUFFER_BYTES: usize = 1024;
 const RECEIVED_BYTES_MAX: usize = 64 * 1024;
@@ -37,8 +42,13 @@ const RECEIVED_BYTES_MAX: usize = 64 * 1024;
 const UNSENT_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// Whether a request asks for a WebSocket.
-pub(super) fn is_asked(headers: &HeaderMap) -> bool {
+fn is_asked(headers: &HeaderMap) -> bool {
     request_info::header(headers, UPGRADE).eq_ignore_ascii_case("websocket")
+}
+
+/// The connection of a request that asks for a WebSocket.
+pub(super) fn upgrade_of(ask: &RequestHead) -> Option<OnUpgrade> {
+    ask.upgrade.clone().filter(|_| is_asked(&ask.headers))
 }
 
 /// Moves a token from the subprotocols to `Authorization`, so that it is never echoed or passed on.
@@ -66,7 +76,8 @@ pub(super) fn move_token(headers: &mut HeaderMap) -> Result<(), Status> {
     Ok(())
 }
 
-fn protocols(headers: &HeaderMap) -> impl Iterator<Item = &str> {
+/// The subprotocols that a client offers, the preferred one first.
+pub(super) fn protocols(headers: &HeaderMap) -> impl Iterator<Item = &str> {
     let lists = headers.get_all(SEC_WEBSOCKET_PROTOCOL).iter().flat_map(HeaderValue::to_str);
     lists.flat_map(|list| list.split(',')).map(str::trim)
 }
@@ -78,6 +89,39 @@ pub(super) fn answer(
     encoding: Encoding,
     events: BoxStream<'static, Bytes>,
 ) -> Answer {
+    let messages = events.map(move |event| match encoding {
+        Encoding::Protobuf => Ok(Message::Binary(event.slice(LENGTH_BYTES..))),
+        _ => event.try_into().map(Message::Text).map_err(io::Error::other),
+    });
+    let answer = accept(ask, upgrade, protocols(&ask.headers).next(), messages.boxed());
+    // Compat: any origin will do, but there must be one.
+    if answer.status().is_informational() && ask.header(ORIGIN).is_empty() {
+        return answer::bare(StatusCode::FORBIDDEN);
+    }
+    answer
+}
+
+/// Answers the handshake, and sends a log after it. Compat: the first message is empty.
+pub(super) fn answer_log(ask: &RequestHead, upgrade: OnUpgrade, log: ByteChunks) -> Answer {
+    let protocol = protocols(&ask.headers).find(|it| [BINARY_LOG, BASE64_LOG].contains(it));
+    if protocol.is_none() && protocols(&ask.headers).next().is_some() {
+        let why = format!("a log is sent by the subprotocol {BINARY_LOG} or {BASE64_LOG}");
+        return answer::text(StatusCode::FORBIDDEN, why);
+    }
+    let is_text = protocol == Some(BASE64_LOG);
+    let messages = stream::iter([Ok(Bytes::new())]).chain(log).map_ok(move |chunk| {
+        if is_text { Message::text(STANDARD.encode(chunk)) } else { Message::Binary(chunk) }
+    });
+    accept(ask, upgrade, protocol, messages.boxed())
+}
+
+/// Answers the handshake, and sends messages after it. An error breaks the connection off.
+pub(super) fn accept(
+    ask: &RequestHead,
+    upgrade: OnUpgrade,
+    protocol: Option<&str>,
+    messages: BoxStream<'static, io::Result<Message>>,
+) -> Answer {
     let key = ask.header(SEC_WEBSOCKET_KEY);
     if key.is_empty() {
         return answer::text(StatusCode::BAD_REQUEST, "mismatch challenge/response");
@@ -87,22 +131,17 @@ pub(super) fn answer(
         answer::header(&mut answer, SEC_WEBSOCKET_VERSION, VERSION);
         return answer;
     }
-    // Compat: any origin will do, but there must be one.
-    if ask.header(ORIGIN).is_empty() {
-        return answer::bare(StatusCode::FORBIDDEN);
-    }
-    let mut answer = answer::bare(StatusCode::SWITCHING_PROTOCOLS);
+    let mut answer = answer::switching(HeaderMap::new(), Box::pin(send(upgrade, messages)));
     answer::header(&mut answer, CONNECTION, "Upgrade");
     answer::header(&mut answer, UPGRADE, "websocket");
     answer::header(&mut answer, SEC_WEBSOCKET_ACCEPT, &derive_accept_key(key.as_bytes()));
-    if let Some(protocol) = protocols(&ask.headers).next() {
+    if let Some(protocol) = protocol {
         answer::header(&mut answer, SEC_WEBSOCKET_PROTOCOL, protocol);
     }
-    tokio::spawn(send(upgrade, encoding, events));
     answer
 }
 
-async fn send(upgrade: OnUpgrade, encoding: Encoding, mut events: BoxStream<'static, Bytes>) {
+async fn send(upgrade: OnUpgrade, mut messages: BoxStream<'static, io::Result<Message>>) {
     let Ok(connection) = upgrade.await else { return };
     let limits = WebSocketConfig::default()
         .read_buffer_size(READ_BUFFER_BYTES)
@@ -112,18 +151,15 @@ async fn send(upgrade: OnUpgrade, encoding: Encoding, mut events: BoxStream<'sta
     let connection = TokioIo::new(connection);
     let mut socket = WebSocketStream::from_raw_socket(connection, Role::Server, Some(limits)).await;
     loop {
-        let event = tokio::select! {
-            event = events.next() => event,
+        let message = tokio::select! {
+            message = messages.next() => message,
             received = socket.next() => match received {
                 Some(Ok(_)) => continue,
                 _ => return,
             },
         };
-        let message = event.and_then(|event| match encoding {
-            Encoding::Protobuf => Some(Message::Binary(event.slice(LENGTH_BYTES..))),
-            _ => event.try_into().ok().map(Message::Text),
-        });
         let Some(message) = message else { break };
+        let Ok(message) = message else { return };
         if !matches!(timeout(REQUEST_TIMEOUT, socket.send(message)).await, Ok(Ok(()))) {
             return;
         }
@@ -131,4 +167,6 @@ async fn send(upgrade: OnUpgrade, encoding: Encoding, mut events: BoxStream<'sta
     let close = CloseFrame { code: CloseCode::Normal, reason: "".into() };
     // A client that is gone misses nothing by a failure here.
     drop(timeout(UNREAD_TIMEOUT, socket.close(Some(close))).await);
+    // A socket that is closed with unread bytes is reset, and loses its last messages.
+    drop(timeout(UNREAD_TIMEOUT, socket.count()).await);
 }

@@ -1,8 +1,16 @@
 //! The server as a client of kubelets: for logs, exec, attach, port forwarding and node proxies.
 
+use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
-use super::pki::PemPair;
+use rustls::crypto::ring;
+use rustls::sign::CertifiedKey;
+
+use super::ServeError;
+use super::pki::{self, PemPair, Pki};
+use crate::access::user::{MASTERS, User};
+use crate::calls::NodeCaller;
 
 /// Compat: kube-apiserver's order.
 const ADDRESS_TYPES: [&str; 5] =
@@ -35,5 +43,36 @@ impl Default for KubeletOptions {
             address_types: ADDRESS_TYPES.map(str::to_owned).into(),
             timeout: Duration::from_secs(5),
         }
+    }
+}
+
+impl KubeletOptions {
+    /// *Errors*: a certificate or the key is invalid, or they do not belong together.
+    pub(super) fn caller(self, cert_dir: &Path) -> Result<NodeCaller, ServeError> {
+        let Self { mut client, mut ca, .. } = self;
+        if self.generates_client {
+            let user = User::named("kube-apiserver-kubelet-client", MASTERS);
+            client = Some(Pki::open(cert_dir)?.client("apiserver-kubelet-client", &user)?);
+        }
+        if self.trusts_own_ca {
+            ca = Some(Pki::open(cert_dir)?.ca_certificate().to_owned());
+        }
+        if let Some(ca) = &ca {
+            pki::certificates(ca, "--kubelet-certificate-authority")?;
+        }
+        let mut identity = None;
+        if let Some(PemPair { certificate, key }) = &client {
+            let chain = pki::certificates(certificate, "--kubelet-client-certificate")?;
+            let key = pki::private_key(key, "--kubelet-client-key")?;
+            identity =
+                Some(Arc::new(CertifiedKey::from_der(chain, key, &ring::default_provider())?));
+        }
+        NodeCaller::new(
+            ca.as_deref().map(str::as_bytes),
+            identity,
+            self.address_types,
+            self.timeout,
+        )
+        .map_err(|error| ServeError::Option(format!("--kubelet-certificate-authority: {error}")))
     }
 }

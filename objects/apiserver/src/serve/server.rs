@@ -275,6 +275,7 @@ pub async fn serve(options: Options, storage: Arc<dyn Storage>) -> Result<Server
         watch_turns: WatchTurns::start(),
         documents: Documents::new(&registry, Arc::clone(&aggregator)),
         aggregator,
+        nodes: options.kubelets.caller(&options.cert_dir)?,
         authenticator,
         authorizers,
         health: health.clone(),

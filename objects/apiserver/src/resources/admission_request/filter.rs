@@ -146,6 +146,10 @@ impl AdmissionRequest<'_> {
         if selector.is_everything() {
             return Ok(true);
         }
+        if self.target().is_connection() {
+            // Compat: options cannot have labels, so not even a selector of missing ones matches.
+            return Ok(false);
+        }
         let is_scale = self.target().subresource.as_deref() == Some("scale");
         let labels = |object: &Value| match is_scale {
             // A scale has none.

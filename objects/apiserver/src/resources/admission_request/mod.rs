@@ -59,6 +59,7 @@ impl<'a> AdmissionRequest<'a> {
 
     pub(super) fn operation(&self) -> &'static str {
         match (self.admission.new, self.admission.old) {
+            _ if self.target().is_connection() => "CONNECT",
             (Some(_), None) => "CREATE",
             (Some(_), Some(_)) => "UPDATE",
             (None, _) => "DELETE",
@@ -157,6 +158,7 @@ fn resource(row: &ServedResource) -> Value {
 
 fn options(request: &AdmissionRequest<'_>) -> Value {
     let kind = match request.operation() {
+        "CONNECT" => return Value::Null,
         "CREATE" => "CreateOptions",
         "UPDATE" => "UpdateOptions",
         _ => "DeleteOptions",

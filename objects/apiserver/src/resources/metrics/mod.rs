@@ -12,6 +12,7 @@ use async_trait::async_trait;
 use schema::Value;
 use serde_json::json;
 
+use super::simulated::{is_simulated, is_stopped};
 use crate::cache::{ListPage, Object};
 use crate::registry::{Behaviour, GetOptions, Kind, ListOptions, Registry, Target, VerbAnswer};
 use crate::status::Status;
@@ -107,9 +108,8 @@ fn parsed(object: &Object) -> Value {
 }
 
 fn reports(node: &Object) -> bool {
-    let annotations = &parsed(node)["metadata"]["annotations"];
-    annotations["engram.dev/simulated"].is_string()
-        && annotations["engram.dev/kubelet"] != "stopped"
+    let node = parsed(node);
+    is_simulated(&node) && !is_stopped(&node)
 }
 
 fn of_pod(pod: &Object) -> Option<Value> {

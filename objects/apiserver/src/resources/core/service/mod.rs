@@ -3,7 +3,7 @@
 mod addresses;
 pub(crate) mod columns;
 mod ranges;
-mod reach;
+pub(crate) mod reach;
 mod service_type;
 mod validation;
 

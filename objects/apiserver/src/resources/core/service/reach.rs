@@ -3,12 +3,13 @@
 //! Compat: kube-apiserver's words, and its choice when it routes to endpoints by itself.
 
 use async_trait::async_trait;
-use rand::seq::IteratorRandom as _;
+use rand::seq::SliceRandom as _;
 use schema::Value;
 
 use crate::calls::{CallError, FindEndpoint, ServicePort};
 use crate::registry::Registry;
-use crate::status::quoted;
+use crate::resources::simulated::is_simulated_pod;
+use crate::status::{Status, quoted};
 use crate::tables::read::{items, text};
 
 const SERVICE_LABEL: &str = "kubernetes.io/service-name";
@@ -24,31 +25,87 @@ impl FindEndpoint for Registry {
         if text(&found, "spec.type") == "ExternalName" {
             return Ok((text(&found, "spec.externalName").to_owned(), *port));
         }
-        let its_port = items(&found, "spec.ports").iter().find(|it| it["port"] == *port);
-        let its_port = its_port.ok_or_else(|| {
-            let name = quoted(name);
-            CallError::Service(format!("no service port {port} found for service {name}"))
-        })?;
-        let nobody =
-            || CallError::Service(format!("no endpoints available for service {}", quoted(name)));
-        let row = self.resource("discovery.k8s.io", "v1", "endpointslices").ok_or_else(nobody)?;
-        let slices = self.cache(&row).in_namespace(namespace).await.map_err(|_| nobody())?;
-        let own = slices.iter().filter(|it| it.labels().get(SERVICE_LABEL) == Some(name));
-        let own = own.filter_map(|it| serde_json::from_slice::<Value>(&it.json()).ok());
-        ready(own, text(its_port, "name")).ok_or_else(nobody)
+        let port = port_name(&found, (*port).into()).map_err(CallError::Service)?;
+        let mut why = no_endpoints(name);
+        for endpoint in self.ready_endpoints(namespace, name, port).await {
+            let is_simulated = match endpoint.pod(self).await {
+                Ok(Some(pod)) => is_simulated_pod(self, &pod).await,
+                // The pod is gone, and nothing tells whether its address was real.
+                Ok(None) if endpoint.target["kind"] == "Pod" => continue,
+                other => other.map(|_| false),
+            };
+            match is_simulated {
+                Ok(false) => return Ok((endpoint.host, endpoint.port)),
+                Ok(true) => why = format!("{}: its pods are simulated", no_endpoints(name)),
+                Err(status) => why = status.message,
+            }
+        }
+        Err(CallError::Service(why))
     }
 }
 
-/// One of the ready addresses of a port.
-fn ready(slices: impl Iterator<Item = Value>, port: &str) -> Option<(String, u16)> {
-    let addresses = slices.flat_map(|slice| {
-        let number = items(&slice, "ports").iter().find(|it| text(it, "name") == port);
-        let number = number.and_then(|it| u16::try_from(it["port"].as_u64()?).ok());
-        let ready =
-            items(&slice, "endpoints").iter().filter(|it| it["conditions"]["ready"] != false);
-        let hosts = ready.filter_map(|it| it["addresses"][0].as_str().map(str::to_owned));
-        let hosts: Vec<String> = hosts.collect();
-        hosts.into_iter().filter_map(move |host| Some((host, number?)))
-    });
-    addresses.choose(&mut rand::rng())
+/// An address behind a service.
+pub(crate) struct ReadyEndpoint {
+    pub(crate) host: String,
+    pub(crate) port: u16,
+    /// Its `targetRef`.
+    target: Value,
+}
+
+impl ReadyEndpoint {
+    /// The pod that it names, if that exists.
+    pub(crate) async fn pod(&self, registry: &Registry) -> Result<Option<Value>, Status> {
+        match (text(&self.target, "namespace"), text(&self.target, "name")) {
+            ("", _) | (_, "") => Ok(None),
+            (namespace, name) => registry.named(("", "v1", "pods"), namespace, name).await,
+        }
+    }
+}
+
+impl Registry {
+    /// The ready endpoints of a service's port with this name, in random order.
+    pub(crate) async fn ready_endpoints(
+        &self,
+        namespace: &str,
+        service: &str,
+        port: &str,
+    ) -> Vec<ReadyEndpoint> {
+        let mut ready = Vec::new();
+        let Some(row) = self.resource("discovery.k8s.io", "v1", "endpointslices") else {
+            return ready;
+        };
+        let slices = self.cache(&row).in_namespace(namespace).await.unwrap_or_default();
+        let own = slices
+            .iter()
+            .filter(|it| it.labels().get(SERVICE_LABEL).is_some_and(|it| it == service));
+        for slice in own.filter_map(|it| serde_json::from_slice::<Value>(&it.json()).ok()) {
+            let number = items(&slice, "ports").iter().find(|it| text(it, "name") == port);
+            let number = number.and_then(|it| u16::try_from(it["port"].as_u64()?).ok());
+            ready.extend(items(&slice, "endpoints").iter().filter_map(|it| {
+                let host =
+                    it["addresses"][0].as_str().filter(|_| it["conditions"]["ready"] != false)?;
+                Some(ReadyEndpoint {
+                    host: host.to_owned(),
+                    port: number?,
+                    target: it["targetRef"].clone(),
+                })
+            }));
+        }
+        ready.shuffle(&mut rand::rng());
+        ready
+    }
+}
+
+/// The name of a service's port. *Errors*: it has none with this number.
+pub(crate) fn port_name(service: &Value, number: i64) -> Result<&str, String> {
+    let port = items(service, "spec.ports").iter().find(|it| it["port"] == number);
+    port.map(|port| text(port, "name")).ok_or_else(|| {
+        let name = quoted(text(service, "metadata.name"));
+        format!("no service port {number} found for service {name}")
+    })
+}
+
+/// The words for a service without a ready endpoint.
+pub(crate) fn no_endpoints(service: &str) -> String {
+    format!("no endpoints available for service {}", quoted(service))
 }

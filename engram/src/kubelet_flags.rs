@@ -1,0 +1,52 @@
+//! The flags of `engram apiserver` about reaching kubelets.
+
+use apiserver::serve::KubeletOptions;
+use apiserver::serve::pki::PemPair;
+use server::config::go_duration;
+
+use crate::component_flags::{Flag, GivenFlags, works};
+
+/// The flags.
+pub(crate) const KUBELET_FLAGS: &[Flag] = &[
+    works("kubelet-client-certificate", "the certificate shown to kubelets; read at the start"),
+    works("kubelet-client-key", "its key"),
+    works(
+        "kubelet-certificate-authority",
+        "the CA of kubelets' serving certificates; without it they are not checked",
+    ),
+    works(
+        "kubelet-preferred-address-types",
+        "which address of a node is used (Hostname,InternalDNS,InternalIP,ExternalDNS,ExternalIP)",
+    ),
+    works("kubelet-timeout", "how long connecting to a kubelet may take (5s); 0 for no limit"),
+];
+
+/// *Errors*: what to tell the user.
+pub(crate) fn read(given: &GivenFlags) -> Result<KubeletOptions, String> {
+    let file = |flag: &str| {
+        let read =
+            |path| std::fs::read_to_string(path).map_err(|e| format!("--{flag}={path}: {e}"));
+        given.last(flag).filter(|path| !path.is_empty()).map(read).transpose()
+    };
+    let client = match (file("kubelet-client-certificate")?, file("kubelet-client-key")?) {
+        (Some(certificate), Some(key)) => Some(PemPair { certificate, key }),
+        (None, None) => None,
+        _ => {
+            return Err(
+                "--kubelet-client-certificate and --kubelet-client-key belong together".into()
+            );
+        }
+    };
+    let ca = file("kubelet-certificate-authority")?;
+    let mut options = KubeletOptions { client, ca, ..KubeletOptions::default() };
+    let types = given.list("kubelet-preferred-address-types");
+    if !types.is_empty() {
+        options.address_types = types;
+    }
+    if let Some(text) = given.last("kubelet-timeout") {
+        let invalid = || format!("invalid argument {text:?} for --kubelet-timeout: no duration");
+        let timeout = go_duration(text).ok_or_else(invalid)?;
+        options.timeout = if timeout.is_zero() { std::time::Duration::MAX } else { timeout };
+    }
+    Ok(options)
+}

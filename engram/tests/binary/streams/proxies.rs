@@ -1,0 +1,130 @@
+//! Proxies to pods, services and nodes. They refuse loopback addresses, so the test runs in a
+//! network namespace of its own, where all of 192.0.2.0/24 leads to its mocks.
+
+use std::process::Command;
+use std::sync::atomic::Ordering::SeqCst;
+
+use serde_json::json;
+
+use super::cluster::{MIB, MockCluster, PODS, SPDY, shown};
+use super::mock::{MockServer, repeated};
+
+const INSIDE: &str = "ENGRAM_TEST_HAS_OWN_NETWORK";
+const DEFAULT: &str = "/api/v1/namespaces/default";
+
+/// Whether this process is in the namespace. If not, the test has been run in one.
+fn is_in_own_network(test: &str) -> bool {
+    if std::env::var_os(INSIDE).is_some() {
+        return true;
+    }
+    let inside = || {
+        let script = "ip link set lo up && ip address add 192.0.2.1/24 dev lo && exec \"$@\"";
+        let mut command = Command::new("unshare");
+        command.args((!rustix::process::geteuid().is_root()).then_some("--map-root-user"));
+        command.args(["--net", "sh", "-c", script, "sh"]).env(INSIDE, "1");
+        command
+    };
+    if !inside().arg("true").status().is_ok_and(|status| status.success()) {
+        eprintln!("NOT RUN: {test} needs unshare, ip and network namespaces");
+        return false;
+    }
+    let output = inside().arg(std::env::current_exe().expect("a path")).arg(test).output();
+    let output = String::from_utf8_lossy(&output.expect("it runs").stdout).into_owned();
+    assert!(output.contains("ok. 1 passed"), "{}", output.replace("test result", "inside"));
+    false
+}
+
+/// A pod at an address, and a service of the same name with one endpoint.
+async fn add_pod(cluster: &MockCluster, name: &str, node: &str, ip: &str, endpoint: &str) {
+    let container = json!({"name": "c", "image": "i", "ports": [{"containerPort": 8080}]});
+    cluster
+        .create(PODS, name, json!({"spec": {"nodeName": node, "containers": [container]}}))
+        .await;
+    let status = json!({"status": {"podIP": ip, "podIPs": [{"ip": ip}]}});
+    cluster.write("PATCH", &format!("{PODS}/{name}/status"), status).await;
+    let service = json!({"spec": {"ports": [{"name": "www", "port": 443}]}});
+    cluster.create(&format!("{DEFAULT}/services"), name, service).await;
+    let slice = json!({
+        "metadata": {"labels": {"kubernetes.io/service-name": name}},
+        "addressType": "IPv4", "ports": [{"name": "www", "port": 8080}],
+        "endpoints": [{
+            "addresses": [endpoint],
+            "targetRef": {"kind": "Pod", "namespace": "default", "name": name},
+        }],
+    });
+    cluster
+        .create("/apis/discovery.k8s.io/v1/namespaces/default/endpointslices", name, slice)
+        .await;
+}
+
+#[tokio::test]
+async fn proxies_pass_requests_on_and_rewrite_links() {
+    if !is_in_own_network("proxies_pass_requests_on_and_rewrite_links") {
+        return;
+    }
+    let cluster = MockCluster::start(&["192.0.2.1"]).await;
+    MockServer::start("0.0.0.0:8080", None).await;
+    add_pod(&cluster, "web", "n", "192.0.2.2", "192.0.2.2").await;
+    for (path, wanted) in [
+        ("pods/web/proxy/a%20b/c/../?q=%2F", "200 GET /a%20b/?q=%2F\n"),
+        ("pods/http:web:8080/proxy/page", "/default/pods/http:web:8080/proxy/next\">next</a>"),
+        ("pods/web:81/proxy/", "503 error trying to reach service: dial tcp 192.0.2.2:81"),
+        ("pods/ftp:web:80/proxy/", "400 invalid pod request \"ftp:web:80\""),
+        ("pods/web:1@x/proxy/", "400 invalid port"),
+        ("services/web:www/proxy/", "200 GET /\n"),
+        ("services/web:443/proxy/", "200 GET /\n"),
+        ("services/web:81/proxy/", "503 no service port 81 found for service \"web\""),
+        ("services/web/proxy/", "503 no endpoints available for service \"web\""),
+    ] {
+        cluster.answers(&format!("{DEFAULT}/{path}"), &[], wanted).await;
+    }
+    cluster.answers("/api/v1/nodes/n/proxy/metrics", &[], "200 GET /metrics").await;
+    cluster.answers("/api/v1/nodes/n:8080/proxy/", &[], "200 GET /").await;
+    let proxy = format!("{PODS}/web/proxy");
+    for (from, to) in [("?a=b", "/?a=b"), ("/moved", "/new")] {
+        let answer = cluster.send("HEAD", &format!("{proxy}{from}"), &[], repeated("", 0)).await;
+        assert_eq!(answer.headers()["location"], format!("{proxy}{to}"));
+        assert!(!answer.headers().contains_key("access-control-allow-origin"));
+    }
+    let answer = shown(cluster.send("POST", &proxy, &[], repeated(vec![0; MIB], 8)).await).await;
+    assert!(answer.ends_with("\n8388608 bytes") && !answer.contains("Bearer"), "{answer}");
+    cluster.upgraded(&proxy, SPDY).await;
+}
+
+#[tokio::test]
+async fn no_invented_foreign_or_loopback_address_is_dialled() {
+    if !is_in_own_network("no_invented_foreign_or_loopback_address_is_dialled") {
+        return;
+    }
+    let cluster = MockCluster::start(&["127.0.0.1"]).await;
+    let bystander = MockServer::start("0.0.0.0:8080", None).await;
+    let node = json!({
+        "metadata": {"annotations": {"engram.dev/simulated": "added"}},
+        "status": {"addresses": [{"type": "InternalIP", "address": "192.0.2.3"}]},
+    });
+    cluster.create("/api/v1/nodes", "sim", node).await;
+    add_pod(&cluster, "local", "n", "127.0.0.1", "192.0.2.5").await;
+    add_pod(&cluster, "sim", "sim", "192.0.2.4", "192.0.2.4").await;
+    for (path, wanted) in [
+        ("nodes/sim:8080", "501 proxy needs a real node"),
+        ("namespaces/default/pods/sim", "501 proxy needs a real node"),
+        ("namespaces/default/services/sim:www", "501 proxy needs a real node"),
+        ("nodes/n:8080", "400 address not allowed"),
+        ("namespaces/default/pods/local", "400 address not allowed"),
+        ("namespaces/default/services/local:www", "503 no endpoints available"),
+    ] {
+        cluster.answers(&format!("/api/v1/{path}/proxy/"), &[], wanted).await;
+    }
+    let webhook = json!({"webhooks": [{
+        "name": "in.sim.test", "sideEffects": "None", "admissionReviewVersions": ["v1"],
+        "clientConfig": {"service": {"namespace": "default", "name": "sim"}},
+        "rules": [{
+            "apiGroups": [""], "apiVersions": ["v1"],
+            "resources": ["pods/attach"], "operations": ["CONNECT"],
+        }],
+    }]});
+    let webhooks = "/apis/admissionregistration.k8s.io/v1/validatingwebhookconfigurations";
+    cluster.create(webhooks, "sim", webhook).await;
+    cluster.answers(&format!("{PODS}/p/attach"), &[], "its pods are simulated").await;
+    assert_eq!(bystander.connections.load(SeqCst), 0);
+}

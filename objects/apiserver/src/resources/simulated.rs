@@ -1,0 +1,34 @@
+//! Tells simulated nodes and pods from real ones.
+//!
+//! Their addresses are invented, and may be somebody's on the server's network: none is dialled.
+
+use schema::Value;
+
+use crate::registry::Registry;
+use crate::status::Status;
+use crate::tables::read::{items, text};
+
+/// Whether a Node is simulated.
+pub(crate) fn is_simulated(node: &Value) -> bool {
+    node["metadata"]["annotations"]["engram.dev/simulated"].is_string()
+}
+
+/// Whether a user has stopped a simulated Node.
+pub(crate) fn is_stopped(node: &Value) -> bool {
+    node["metadata"]["annotations"]["engram.dev/kubelet"] == "stopped"
+}
+
+/// Whether the address of a pod is invented.
+pub(crate) async fn is_simulated_pod(registry: &Registry, pod: &Value) -> Result<bool, Status> {
+    // A pod outlives its node for a while; its containers still say what ran them.
+    let statuses = items(pod, "status.containerStatuses");
+    let runtime = statuses.iter().find_map(|it| text(it, "containerID").split_once("://"));
+    match (runtime, text(pod, "spec.nodeName")) {
+        (Some((runtime, _)), _) => Ok(runtime == "simulated"),
+        (None, "") => Ok(false),
+        (None, name) => {
+            let node = registry.named(("", "v1", "nodes"), "", name).await?;
+            node.as_ref().map(is_simulated).ok_or_else(|| Status::not_found("", "nodes", name))
+        }
+    }
+}

@@ -1,0 +1,157 @@
+//! What all requests share that are passed on: to extension servers, kubelets and pods.
+//!
+//! Invariants: the receiver never sees the client's credential; nothing is read faster than the
+//! other side takes it; an answer that breaks off there breaks off here.
+
+use std::io;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::StreamExt as _;
+use futures::stream::BoxStream;
+use http::header::{CONNECTION, COOKIE, UPGRADE};
+use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode};
+use http_body_util::BodyExt as _;
+use hyper::body::Incoming;
+use hyper::upgrade::OnUpgrade;
+use hyper_util::rt::TokioIo;
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+
+use super::answer::{self, Answer, Body};
+use super::ask::RequestHead;
+use super::door::ApiState;
+use super::limits::{REQUEST_TIMEOUT, UNREAD_TIMEOUT};
+use crate::access::front_proxy::RequestHeaders;
+
+/// Headers about one connection, which end with it. *Source*: RFC 9110, 7.6.1.
+const OF_CONNECTION: [&str; 9] = [
+    "connection",
+    "keep-alive",
+    "proxy-authenticate",
+    "proxy-authorization",
+    "proxy-connection",
+    "te",
+    "trailer",
+    "transfer-encoding",
+    "upgrade",
+];
+const TUNNEL_BUFFER_BYTES: usize = 16 * 1024;
+
+/// A body on its way.
+pub(crate) type ByteChunks = BoxStream<'static, io::Result<Bytes>>;
+
+/// The client's headers as they are passed on, and some more.
+pub(super) fn headers(
+    door: &ApiState,
+    ask: &RequestHead,
+    more: &[(&'static str, &str)],
+) -> Result<HeaderMap, http::Error> {
+    let (standard, configured) = (RequestHeaders::standard(), door.authenticator.request_headers());
+    let mut headers = end_to_end(&ask.headers, &|name| {
+        matches!(name.as_str(), "authorization" | "expect" | "host")
+            // Any other length is taken from the body.
+            || (name == "content-length" && ask.headers[name] != "0")
+            || name.as_str().starts_with("impersonate-")
+            || standard.contains(name)
+            || configured.is_some_and(|configured| configured.contains(name))
+    });
+    // HTTP/2 may send each cookie by itself; HTTP/1.1 may not.
+    let cookies: Vec<&[u8]> = headers.get_all(COOKIE).iter().map(HeaderValue::as_bytes).collect();
+    if cookies.len() > 1 {
+        let cookies = HeaderValue::try_from(cookies.join(&b"; "[..]))?;
+        headers.try_insert(COOKIE, cookies)?;
+    }
+    let earlier = ask.headers.get_all("x-forwarded-for").iter().flat_map(HeaderValue::to_str);
+    let peer = ask.peer.map(|peer| peer.to_string());
+    let way = earlier.chain(peer.as_deref()).collect::<Vec<_>>().join(", ");
+    let mut own = more.to_vec();
+    own.push(("x-forwarded-for", &way));
+    if ask.upgrade.is_some() {
+        own.extend([("connection", "Upgrade"), ("upgrade", ask.header(UPGRADE))]);
+    }
+    for (name, value) in own {
+        headers.try_insert(name, HeaderValue::from_str(value)?)?;
+    }
+    Ok(headers)
+}
+
+/// The headers that are neither about the connection nor `is_dropped`.
+fn end_to_end(headers: &HeaderMap, is_dropped: &dyn Fn(&HeaderName) -> bool) -> HeaderMap {
+    let kept = headers.iter().filter(|(name, _)| !is_dropped(name));
+    let mut kept: HeaderMap = kept.map(|(name, value)| (name.clone(), value.clone())).collect();
+    let listed = headers.get_all(CONNECTION).iter().flat_map(HeaderValue::to_str);
+    for name in listed.flat_map(|names| names.split(',')).chain(OF_CONNECTION) {
+        kept.remove(name.trim());
+    }
+    kept
+}
+
+/// The answer for the client: a stream, or an upgraded connection.
+///
+/// *Errors*: only one side wants another protocol.
+pub(super) fn answer(
+    ask: &RequestHead,
+    mut response: Response<Incoming>,
+) -> Result<Answer, String> {
+    let code = response.status();
+    let switches = code == StatusCode::SWITCHING_PROTOCOLS;
+    if let Some(client) = ask.upgrade.clone().filter(|_| switches) {
+        let server = hyper::upgrade::on(&mut response);
+        let headers = response.into_parts().0.headers;
+        return Ok(answer::switching(headers, Box::pin(tunnel(client, server))));
+    }
+    if switches || (ask.upgrade.is_some() && code.as_u16() < 400) {
+        return Err(format!("invalid upgrade response: status code {}", code.as_u16()));
+    }
+    let (head, body) = response.into_parts();
+    let mut answer = Response::new(Body::fallible(chunks(body)));
+    *answer.status_mut() = code;
+    *answer.headers_mut() = end_to_end(&head.headers, &|_| false);
+    Ok(answer)
+}
+
+/// The bytes of a body as they arrive.
+pub(super) fn chunks(body: Incoming) -> ByteChunks {
+    body.into_data_stream().map(|chunk| chunk.map_err(io::Error::other)).boxed()
+}
+
+/// Copies bytes both ways until one side has ended, and the other has had time to.
+async fn tunnel(client: OnUpgrade, server: OnUpgrade) {
+    let Ok((client, server)) = tokio::try_join!(client, server) else { return };
+    let (mut from_client, mut to_client) = tokio::io::split(TokioIo::new(client));
+    let (mut from_server, mut to_server) = tokio::io::split(TokioIo::new(server));
+    let down = async {
+        copy(&mut from_server, &mut to_client).await;
+        // A socket that is closed while the client still sends is reset, and loses its last bytes.
+        close(&mut to_client, REQUEST_TIMEOUT).await;
+    };
+    let up = async {
+        copy(&mut from_client, &mut to_server).await;
+        // A server that has gone may have left bytes that the client is still reading.
+        copy(&mut from_client, &mut tokio::io::sink()).await;
+        close(&mut to_server, UNREAD_TIMEOUT).await;
+    };
+    tokio::select! {
+        () = down => {}
+        () = up => {}
+    }
+}
+
+type TunnelExit = dyn AsyncWrite + Send + Unpin;
+
+/// Returns when either side has ended. Unlike tokio's, it delivers what it read before an error.
+async fn copy(from: &mut (dyn AsyncRead + Send + Unpin), to: &mut TunnelExit) {
+    let mut buffer = vec![0; TUNNEL_BUFFER_BYTES];
+    while let Ok(count @ 1..) = from.read(&mut buffer).await {
+        if to.write_all(&buffer[..count]).await.is_err() || to.flush().await.is_err() {
+            return;
+        }
+    }
+}
+
+/// Tells a side that nothing more comes, and gives it time to end.
+async fn close(to: &mut TunnelExit, linger: Duration) {
+    let end = tokio::time::Instant::now() + linger;
+    drop(tokio::time::timeout_at(end, to.shutdown()).await);
+    tokio::time::sleep_until(end).await;
+}

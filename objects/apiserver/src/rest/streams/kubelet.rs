@@ -1,0 +1,160 @@
+//! Logs, commands and forwarded ports of a pod, from the kubelet of its node.
+//!
+//! Compat: the checks, their order and their words are kube-apiserver's.
+
+use std::net::IpAddr;
+
+use http::{Request, Response, StatusCode};
+use http_body_util::{BodyExt as _, Limited};
+use hyper::body::Incoming;
+use schema::Value;
+
+use super::options::{self, LogOptions};
+use super::{StreamRequest, simulated};
+use crate::calls::{Backend, CallBody, host_and_port};
+use crate::resources::simulated::is_simulated;
+use crate::rest::answer::{self, Answer, Body};
+use crate::rest::{forward, websocket};
+use crate::status::{Reason, Status, quoted};
+use crate::tables::read::{integer, items, text};
+
+const DEFAULT_PORT: u16 = 10250;
+/// A kubelet's longer refusal is not quoted.
+const REFUSAL_BYTES_MAX: usize = 50_000;
+
+/// Answers `log`.
+pub(super) async fn log(request: &StreamRequest<'_>) -> Result<Answer, Status> {
+    let StreamRequest { door, ask, name, .. } = *request;
+    let options = LogOptions::read(&ask.query, name)?;
+    let pod = request.object("pods", name).await?;
+    let container = container(&pod, ask.query.first("container").unwrap_or_default())?;
+    let node = match text(&pod, "spec.nodeName") {
+        "" => return Ok(answer::bare(StatusCode::NO_CONTENT)),
+        node => request.object("nodes", node).await?,
+    };
+    let chunks = if is_simulated(&node) {
+        simulated::check_alive(&node)?;
+        simulated::log(&door.registry, &pod, container, options)?
+    } else {
+        let url = url(request, &node, "containerLogs", Some(container), &options.kubelet_query())?;
+        let backend = match ask.query.flag("insecureSkipTLSVerifyBackend") {
+            Some(true) => Backend::UnverifiedKubelet,
+            _ => Backend::Kubelet,
+        };
+        let call = Request::get(&url).body(CallBody::default()).map_err(Status::internal)?;
+        let sent = door.nodes.send(backend, call).await;
+        let response = sent.map_err(|error| Status::unknown(format!("Get \"{url}\": {error}")))?;
+        if !response.status().is_success() {
+            return Err(log_refusal(name, response).await);
+        }
+        forward::chunks(response.into_body())
+    };
+    Ok(match websocket::upgrade_of(ask) {
+        Some(upgrade) => websocket::answer_log(ask, upgrade, chunks),
+        None => answer::typed(StatusCode::OK, "text/plain", Body::fallible(chunks)),
+    })
+}
+
+async fn log_refusal(pod: &str, response: Response<Incoming>) -> Status {
+    let code = response.status().as_u16();
+    let body = Limited::new(response.into_body(), REFUSAL_BYTES_MAX).collect().await;
+    let body = body.map(|body| body.to_bytes()).unwrap_or_default();
+    let body = String::from_utf8_lossy(&body);
+    let (reason, words) = match code {
+        400 => return Status::bad_request(body),
+        401 => (Reason::Unauthorized, "the server has asked for the client to provide credentials"),
+        403 => (Reason::Forbidden, body.trim_end()),
+        404 => (Reason::NotFound, "the server could not find the requested resource"),
+        500 => return Status::internal(body),
+        _ => return Status::internal(format!("the kubelet answered {code}: {}", quoted(&body))),
+    };
+    let message = format!("{words} ( pods/log {pod})");
+    Status { code, reason, message, ..Status::not_found("", "pods/log", pod) }
+}
+
+/// Answers `exec`, `attach` and `portforward`.
+pub(super) async fn session(
+    request: &StreamRequest<'_>,
+    options: &Value,
+) -> Result<Answer, Status> {
+    let StreamRequest { door, ask, name, subresource, .. } = *request;
+    let pod = request.object("pods", name).await?;
+    let (route, container) = match subresource {
+        "portforward" => ("portForward", None),
+        _ => (subresource, Some(container(&pod, text(options, "container"))?)),
+    };
+    let node = match text(&pod, "spec.nodeName") {
+        "" => return Err(Status::bad_request(format!("pod {name} does not have a host assigned"))),
+        node => request.object("nodes", node).await?,
+    };
+    if ask.upgrade.is_none() {
+        return Err(Status::bad_request("Upgrade request required"));
+    }
+    if is_simulated(&node) {
+        simulated::check_alive(&node)?;
+        let container = container.filter(|_| subresource == "exec");
+        let container = container.ok_or_else(|| simulated::refusal(subresource))?;
+        return simulated::exec(ask, &pod, container, options);
+    }
+    let url = url(request, &node, route, container, &options::kubelet_query(options))?;
+    let call = Request::builder().method(&ask.method).uri(url).body(CallBody::default());
+    let mut call = call.map_err(|error| Status::bad_request(error.to_string()))?;
+    *call.headers_mut() = forward::headers(door, ask, &[]).map_err(Status::internal)?;
+    let sent = door.nodes.send(Backend::Kubelet, call).await;
+    let response =
+        sent.map_err(|error| Status::unknown(format!("error dialing backend: {error}")))?;
+    forward::answer(ask, response).map_err(Status::unknown)
+}
+
+/// The container with this name, or the only one. *Errors*: 400.
+fn container<'a>(pod: &'a Value, wanted: &str) -> Result<&'a Value, Status> {
+    let name = text(pod, "metadata.name");
+    let lists = ["spec.initContainers", "spec.containers", "spec.ephemeralContainers"];
+    let mut all = lists.into_iter().flat_map(|list| items(pod, list));
+    match (wanted, items(pod, "spec.containers")) {
+        ("", [only]) => Ok(only),
+        ("", _) => Err(Status::bad_request(format!(
+            "a container name must be specified for pod {name}, choose one of: [{}]",
+            all.map(|it| text(it, "name")).collect::<Vec<_>>().join(" ")
+        ))),
+        _ => all.find(|it| it["name"] == wanted).ok_or_else(|| {
+            Status::bad_request(format!("container {wanted} is not valid for pod {name}"))
+        }),
+    }
+}
+
+fn url(
+    request: &StreamRequest<'_>,
+    node: &Value,
+    route: &str,
+    container: Option<&Value>,
+    query: &str,
+) -> Result<String, Status> {
+    let (host, port) = address(node, &request.door.nodes.address_types)?;
+    let (address, namespace) = (host_and_port(host, port), &request.path.namespace);
+    let container = container.map(|it| format!("/{}", text(it, "name"))).unwrap_or_default();
+    let mark = if query.is_empty() { "" } else { "?" };
+    Ok(format!("https://{address}/{route}/{namespace}/{}{container}{mark}{query}", request.name))
+}
+
+/// The host and port of a node's kubelet. *Errors*: it has no usable address.
+pub(super) fn address<'a>(node: &'a Value, types: &[String]) -> Result<(&'a str, u16), Status> {
+    let known = items(node, "status.addresses");
+    let Some(found) = types.iter().find_map(|wanted| known.iter().find(|it| it["type"] == *wanted))
+    else {
+        let known =
+            known.iter().map(|it| format!("{{{} {}}}", text(it, "type"), text(it, "address")));
+        let known = known.collect::<Vec<_>>().join(" ");
+        return Err(Status::unknown(format!(
+            "no preferred addresses found; known addresses: [{known}]"
+        )));
+    };
+    // A node may write any text there. With a path in it, it would choose what a kubelet is asked.
+    let host = text(found, "address");
+    let is_name = host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte));
+    if host.is_empty() || !(is_name || host.parse::<IpAddr>().is_ok()) {
+        return Err(Status::unknown(format!("the node has the invalid address {}", quoted(host))));
+    }
+    let port = u16::try_from(integer(node, "status.daemonEndpoints.kubeletEndpoint.Port"));
+    Ok((host, port.ok().filter(|port| *port > 0).unwrap_or(DEFAULT_PORT)))
+}

@@ -1,0 +1,107 @@
+//! Connections into pods, services and nodes: `log`, `exec`, `attach`, `portforward` and `proxy`.
+//!
+//! `options` reads the query, `kubelet` and `proxies` pass the request on, `links` rewrites what
+//! comes back through a proxy, and `simulated` answers for nodes that have no kubelet. SPDY and
+//! WebSocket pass as bytes: the kubelet translates what its runtime does not speak.
+//!
+//! Invariant: a connection has no time limit and is not counted against other requests; it ends
+//! with either side, or with this server.
+
+mod kubelet;
+mod links;
+mod options;
+mod proxies;
+mod simulated;
+
+use std::io;
+use std::sync::Arc;
+
+use futures::{StreamExt as _, stream};
+use http::Method;
+use schema::Value;
+
+use super::answer::{self, Answer};
+use super::ask::RequestHead;
+use super::door::ApiState;
+use super::{verbs, warnings};
+use crate::access::action::Action;
+use crate::access::path::{Path, ResourcePath};
+use crate::calls::CallBody;
+use crate::registry::{RequestContext, Target};
+use crate::status::Status;
+
+const STOPPING: &str = "the API server is stopping";
+
+/// A request for a connection.
+pub(super) struct StreamRequest<'a> {
+    door: &'a Arc<ApiState>,
+    ask: &'a RequestHead,
+    path: &'a ResourcePath,
+    /// Of a proxy, with scheme and port: `https:web:443`.
+    name: &'a str,
+    /// Without the path behind `proxy`.
+    subresource: &'a str,
+}
+
+impl<'a> StreamRequest<'a> {
+    /// None for any other request, and for a method that the subresource does not take.
+    pub(super) fn of(door: &'a Arc<ApiState>, ask: &'a RequestHead) -> Option<Self> {
+        let Path::Resource(path) = &ask.attributes.path else { return None };
+        let (name, subresource) = (path.name.as_deref()?, verbs::connects(path)?);
+        let takes_method = ask.attributes.verb.is_some()
+            || (subresource == "proxy" && matches!(ask.method, Method::HEAD | Method::OPTIONS));
+        let is_served = ask.attributes.facts.is_some() && !path.watch && takes_method;
+        is_served.then_some(Self { door, ask, path, name, subresource })
+    }
+
+    /// The head of the answer, with the rest as its body.
+    pub(super) async fn answer(&self, body: &mut CallBody) -> Answer {
+        let counted = self.door.metrics.connection_begins();
+        let (context, shutdown) = (verbs::context(self.door, self.ask), self.door.shutdown.clone());
+        let opened = shutdown.run_until_cancelled(self.open(&context, body)).await;
+        let opened = opened.unwrap_or_else(|| Err(Status::unavailable(STOPPING)));
+        let mut answer = opened.unwrap_or_else(|it| answer::refusal(&it, self.ask.refusal_form()));
+        warnings::warn(&mut answer, &context.told.all());
+        let answer = answer::map_stream(answer, |chunks| {
+            let chunks = chunks.take_until(shutdown.clone().cancelled_owned());
+            // A log that is cut short must not look whole.
+            let end = std::iter::once_with(move || shutdown.is_cancelled()).filter(|cut| *cut);
+            chunks.chain(stream::iter(end.map(|_| Err(io::Error::other(STOPPING))))).boxed()
+        });
+        answer.map(|body| body.keeping(counted))
+    }
+
+    async fn open(&self, context: &RequestContext, body: &mut CallBody) -> Result<Answer, Status> {
+        verbs::check_names(self.path)?;
+        let registry = &self.door.registry;
+        let target = Target {
+            resource: registry
+                .resource("", "v1", &self.path.resource)
+                .ok_or_else(Status::no_such_path)?,
+            namespace: self.path.namespace.clone(),
+            name: self.name.to_owned(),
+            subresource: Some(self.subresource.to_owned()),
+        };
+        target.check_namespace()?;
+        if self.subresource == "log" {
+            return kubelet::log(self).await;
+        }
+        let mut options = options::of_connection(self, registry.body_type(&target)?.kind)?;
+        registry.admit_connection(context, &target, &mut options).await?;
+        if self.subresource == "proxy" {
+            return proxies::answer(self, &options, body).await;
+        }
+        // A WebSocket begins with GET, but the right to read is no right to run a command.
+        self.door.authorizers.check(&Action { verb: "create", ..self.ask.attributes.action() })?;
+        kubelet::session(self, &options).await
+    }
+
+    /// The newest state of a node, or of an object in the request's namespace. *Errors*: 404.
+    async fn object(&self, plural: &str, name: &str) -> Result<Value, Status> {
+        let registry = &self.door.registry;
+        let row = registry.resource("", "v1", plural).ok_or_else(Status::no_such_path)?;
+        let namespace = if row.namespaced() { self.path.namespace.as_str() } else { "" };
+        let found = registry.newest(&row, namespace, name).await?;
+        found.map(|it| it.value).ok_or_else(|| Status::not_found("", plural, name))
+    }
+}

@@ -1,0 +1,199 @@
+//! `proxy` of pods, services and nodes: any HTTP request, passed on to `[SCHEME:]NAME[:PORT]`.
+//!
+//! Invariants: no loopback or link-local address is reached, and none that is invented; a service
+//! leads only to pods of its own namespace; a redirect is passed to the client, never followed.
+
+use std::net::IpAddr;
+
+use http::header::{self, HOST, LOCATION};
+use http::{HeaderName, Method, Request, StatusCode};
+use schema::Value;
+
+use super::links::LinkPrefix;
+use super::{StreamRequest, kubelet, options, simulated};
+use crate::calls::{Backend, CallBody, host_and_port};
+use crate::resources::simulated::{is_simulated, is_simulated_pod};
+use crate::resources::{no_endpoints, port_name};
+use crate::rest::answer::{self, Answer};
+use crate::rest::forward;
+use crate::status::{Status, quoted};
+use crate::tables::read::{integer, items, text};
+
+/// A pod does not decide which web pages may use this server.
+const CORS_HEADERS: [HeaderName; 4] = [
+    header::ACCESS_CONTROL_ALLOW_CREDENTIALS,
+    header::ACCESS_CONTROL_ALLOW_HEADERS,
+    header::ACCESS_CONTROL_ALLOW_METHODS,
+    header::ACCESS_CONTROL_ALLOW_ORIGIN,
+];
+
+/// Passes the request on, and the answer back.
+pub(super) async fn answer(
+    request: &StreamRequest<'_>,
+    options: &Value,
+    body: &mut CallBody,
+) -> Result<Answer, Status> {
+    let StreamRequest { door, ask, .. } = *request;
+    let (backend, scheme, address) = locate(request).await?;
+    let (prefix, path) = (prefix(request), text(options, "path"));
+    let query = ask.uri.query().map(|query| format!("?{query}"));
+    // A query would let the right to read a node's pages start commands over a WebSocket.
+    let query = query.filter(|_| ask.upgrade.is_none() || backend == Backend::Workload);
+    let query = query.unwrap_or_default();
+    if path.is_empty() && ask.upgrade.is_none() && matches!(ask.method, Method::GET | Method::HEAD)
+    {
+        // Relative links of a first page need the slash.
+        let mut answer = answer::bare(StatusCode::MOVED_PERMANENTLY);
+        answer::header(&mut answer, LOCATION, &format!("{prefix}/{query}"));
+        return Ok(answer);
+    }
+    let path = clean_path(path);
+    let host = ask.uri.authority().map_or(ask.header(HOST), |it| it.as_str());
+    let more = [("host", host), ("x-forwarded-uri", &format!("{prefix}{path}"))];
+    let headers = forward::headers(door, ask, &more).map_err(Status::internal)?;
+    let call =
+        Request::builder().method(&ask.method).uri(format!("{scheme}://{address}{path}{query}"));
+    let call = call.body(std::mem::take(body));
+    let mut call = call.map_err(|error| Status::bad_request(error.to_string()))?;
+    *call.headers_mut() = headers;
+    let unreachable =
+        |error| Status::unavailable(format!("error trying to reach service: {error}"));
+    let response = door.nodes.send(backend, call).await.map_err(unreachable)?;
+    let mut answer = forward::answer(ask, response).map_err(Status::unknown)?;
+    for name in CORS_HEADERS {
+        answer.headers_mut().remove(name);
+    }
+    Ok(LinkPrefix { prefix, hosts: [address, host.to_owned()] }.apply(answer))
+}
+
+/// The request's path up to `proxy`.
+fn prefix(request: &StreamRequest<'_>) -> String {
+    let StreamRequest { path, name, .. } = request;
+    let namespaces = if path.in_namespace { "namespaces" } else { "" };
+    clean_path(&format!("/api/v1/{namespaces}/{}/{}/{name}/proxy", path.namespace, path.resource))
+}
+
+/// A decoded path as it is sent: escaped, and without empty segments, `.` and `..`.
+fn clean_path(path: &str) -> String {
+    let mut clean = String::new();
+    for segment in path.split('/').filter(|it| !matches!(*it, "" | ".")) {
+        if segment == ".." {
+            clean.truncate(clean.rfind('/').unwrap_or(0));
+            continue;
+        }
+        clean.push('/');
+        for byte in segment.bytes() {
+            if byte.is_ascii_alphanumeric() || b"-_.~$&+,:;=@".contains(&byte) {
+                clean.push(byte.into());
+            } else {
+                clean += &format!("%{byte:02X}");
+            }
+        }
+    }
+    if clean.is_empty() || path.ends_with('/') {
+        clean.push('/');
+    }
+    clean
+}
+
+/// What the request names, with its scheme and its `host:port`.
+async fn locate(request: &StreamRequest<'_>) -> Result<(Backend, &'static str, String), Status> {
+    let kind = request.path.resource.trim_end_matches('s');
+    let (scheme, name, port) = match request.name.split(':').collect::<Vec<_>>()[..] {
+        [name] => ("http", name, ""),
+        [name, port] | ["" | "http", name, port] => ("http", name, port),
+        ["https", name, port] => ("https", name, port),
+        _ => ("", "", ""),
+    };
+    if name.is_empty() {
+        return Err(Status::bad_request(format!(
+            "invalid {kind} request {}",
+            quoted(request.name)
+        )));
+    }
+    let (host, port) = match kind {
+        "pod" => of_pod(request, scheme, name, port).await?,
+        "service" => of_service(request, name, port).await?,
+        _ => {
+            let node = request.object("nodes", name).await?;
+            if is_simulated(&node) {
+                return Err(simulated::refusal("proxy"));
+            }
+            let (host, own_port) = kubelet::address(&node, &request.door.nodes.address_types)?;
+            let ip = resolve(host).await?;
+            if port.is_empty() || port == own_port.to_string() {
+                return Ok((Backend::Kubelet, "https", host_and_port(host, own_port)));
+            }
+            (ip, options::port(port)?)
+        }
+    };
+    check_address(&host)?;
+    Ok((Backend::Workload, scheme, host_and_port(&host, port)))
+}
+
+async fn of_pod(
+    request: &StreamRequest<'_>,
+    scheme: &str,
+    name: &str,
+    port: &str,
+) -> Result<(String, u16), Status> {
+    let pod = request.object("pods", name).await?;
+    if is_simulated_pod(&request.door.registry, &pod).await? {
+        return Err(simulated::refusal("proxy"));
+    }
+    let first = items(&pod, "spec.containers").iter().find_map(|it| items(it, "ports").first());
+    let first = first.and_then(|it| u16::try_from(integer(it, "containerPort")).ok());
+    let port = match port {
+        "" => first.unwrap_or(if scheme == "https" { 443 } else { 80 }),
+        port => options::port(port)?,
+    };
+    Ok((text(&pod, "status.podIP").to_owned(), port))
+}
+
+async fn of_service(
+    request: &StreamRequest<'_>,
+    name: &str,
+    port: &str,
+) -> Result<(String, u16), Status> {
+    let (registry, namespace) = (&request.door.registry, &request.path.namespace);
+    let service;
+    let port = match port.parse() {
+        Ok(number) => {
+            service = request.object("services", name).await?;
+            port_name(&service, number).map_err(Status::unavailable)?
+        }
+        Err(_) => port,
+    };
+    let mut refusal = Status::unavailable(no_endpoints(name));
+    for endpoint in registry.ready_endpoints(namespace, name, port).await {
+        // A user who may write slices can put any address into them.
+        let Some(pod) = endpoint.pod(registry).await? else { continue };
+        let is_own = text(&pod, "metadata.namespace") == namespace
+            && items(&pod, "status.podIPs").iter().any(|it| it["ip"] == endpoint.host);
+        if is_simulated_pod(registry, &pod).await? {
+            refusal = simulated::refusal("proxy");
+        } else if is_own {
+            return Ok((endpoint.host, endpoint.port));
+        }
+    }
+    Err(refusal)
+}
+
+/// An address of a host, all of whose addresses are allowed.
+async fn resolve(host: &str) -> Result<String, Status> {
+    let found = tokio::net::lookup_host((host, 0)).await;
+    let found = found.map_err(|error| Status::bad_request(format!("lookup {host}: {error}")))?;
+    let all: Vec<String> = found.map(|it| it.ip().to_string()).collect();
+    all.iter().try_for_each(|ip| check_address(ip))?;
+    all.into_iter().next().ok_or_else(|| Status::bad_request("no addresses for hostname"))
+}
+
+fn check_address(text: &str) -> Result<(), Status> {
+    let is_refused = match text.parse::<IpAddr>().map(|ip| ip.to_canonical()) {
+        Ok(ip) if ip.is_loopback() || ip.is_unspecified() || ip.is_multicast() => true,
+        Ok(IpAddr::V4(ip)) => ip.is_link_local() || ip.is_broadcast(),
+        Ok(IpAddr::V6(ip)) => ip.is_unicast_link_local(),
+        Err(_) => true,
+    };
+    if is_refused { Err(Status::bad_request("address not allowed")) } else { Ok(()) }
+}

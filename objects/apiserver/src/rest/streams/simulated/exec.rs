@@ -1,0 +1,88 @@
+//! `exec` in a simulated container, over WebSocket. The first byte of a message is its channel.
+
+use std::time::Duration;
+
+use futures::{StreamExt as _, stream};
+use jiff::Timestamp;
+use schema::Value;
+use serde_json::json;
+use tokio_tungstenite::tungstenite::Message;
+use values::shell::ScriptEnd;
+
+use super::{NOT_RUN, follow, refusal, status_of};
+use crate::rest::answer::Answer;
+use crate::rest::ask::RequestHead;
+use crate::rest::websocket;
+use crate::status::{Status, quoted};
+use crate::tables::read::{text, texts};
+
+const PROTOCOLS: [&str; 2] = ["v5.channel.k8s.io", "v4.channel.k8s.io"];
+const STDOUT: u8 = 1;
+const STDERR: u8 = 2;
+const OUTCOME: u8 = 3;
+/// A shell's code for a command that it does not find.
+const NOT_FOUND: i32 = 127;
+
+/// Sends what the command would print when it would, and then its exit code.
+///
+/// *Errors*: the container does not run, or the client speaks another protocol.
+pub(crate) fn exec(
+    ask: &RequestHead,
+    pod: &Value,
+    container: &Value,
+    options: &Value,
+) -> Result<Answer, Status> {
+    let name = text(container, "name");
+    if status_of(pod, name)["state"]["running"].is_null() {
+        return Err(Status::bad_request(format!("container not found ({})", quoted(name))));
+    }
+    let protocol = websocket::protocols(&ask.headers).find(|it| PROTOCOLS.contains(it));
+    let (Some(upgrade), Some(_)) = (websocket::upgrade_of(ask), protocol) else {
+        return Err(refusal("exec without WebSocket v4 or v5 (kubectl before 1.30)"));
+    };
+    let (run, now) = (follow(pod, container, &texts(options, "command")), Timestamp::now());
+    let mut timed: Vec<(Duration, u8, String)> = Vec::new();
+    let mut print = |after: Duration, is_error: bool, text: String| {
+        let (switch, channel, text) = match is_error {
+            _ if options["tty"] == true => ("stdout", STDOUT, text.replace('\n', "\r\n")),
+            true => ("stderr", STDERR, text),
+            false => ("stdout", STDOUT, text),
+        };
+        if options[switch] == true {
+            timed.push((after, channel, text));
+        }
+    };
+    for output in &run.output {
+        print(
+            output.after,
+            output.is_error,
+            output.text(now.checked_add(output.after).unwrap_or(now)),
+        );
+    }
+    let (ends, code) = match run.end {
+        ScriptEnd::Exit(code) => (run.takes, code),
+        ScriptEnd::Never => (Duration::MAX, 0),
+        ScriptEnd::Unknown => {
+            print(run.takes, true, NOT_RUN.to_owned());
+            (run.takes, NOT_FOUND)
+        }
+    };
+    timed.push((ends, OUTCOME, outcome(code).to_string()));
+    let began = tokio::time::Instant::now();
+    let messages = stream::iter(timed).then(move |(after, channel, text)| async move {
+        tokio::time::sleep(after.saturating_sub(began.elapsed())).await;
+        Ok(Message::binary([&[channel][..], text.as_bytes()].concat()))
+    });
+    Ok(websocket::accept(ask, upgrade, protocol, messages.boxed()))
+}
+
+fn outcome(code: i32) -> Value {
+    if code == 0 {
+        return json!({"metadata": {}, "status": "Success"});
+    }
+    json!({
+        "metadata": {}, "status": "Failure", "reason": "NonZeroExitCode",
+        "message": format!("command terminated with non-zero exit code: {code}"),
+        "details": {"causes": [{"reason": "ExitCode", "message": code.to_string()}]},
+    })
+}

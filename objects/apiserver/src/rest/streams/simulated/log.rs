@@ -1,0 +1,140 @@
+//! The log of a simulated container. Compat: which run is meant, and the refusals, as the kubelet.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::{StreamExt as _, stream};
+use jiff::Timestamp;
+use schema::Value;
+use values::shell::ScriptEnd;
+
+use super::{NOT_RUN, follow, status_of};
+use crate::registry::Registry;
+use crate::rest::forward::ByteChunks;
+use crate::rest::streams::options::LogOptions;
+use crate::status::{Status, quoted};
+use crate::tables::read::{at, items, text, texts};
+
+/// How often a log that is followed looks at its pod.
+const LOOK_AGAIN: Duration = Duration::from_millis(250);
+
+/// What a container has printed, and with `follow` what it prints until it ends.
+///
+/// *Errors*: 400, it has not run.
+pub(crate) fn log(
+    registry: &Arc<Registry>,
+    pod: &Value,
+    container: &Value,
+    options: LogOptions,
+) -> Result<ByteChunks, Status> {
+    let (name, now) = (text(container, "name"), Timestamp::now());
+    let run = wanted_run(pod, name, options.previous)?;
+    let finished = text(run, "finishedAt").parse::<Timestamp>().ok();
+    let mut lines = lines(pod, container, text(run, "startedAt").parse().unwrap_or(now));
+    lines.retain(|(time, _)| time.as_second() >= options.since(now));
+    let until = finished.unwrap_or(now);
+    let past = lines.partition_point(|(time, _)| *time <= until);
+    let count = |limit: Option<i64>| limit.and_then(|it| it.try_into().ok()).unwrap_or(usize::MAX);
+    lines.drain(..past.saturating_sub(count(options.tail_lines)));
+    let log = SimulatedLog {
+        registry: Arc::clone(registry),
+        names: [text(pod, "metadata.namespace"), text(pod, "metadata.name"), name]
+            .map(str::to_owned),
+        container_id: text(status_of(pod, name), "containerID").to_owned(),
+        lines,
+        until,
+        follows: options.follow && finished.is_none(),
+        timestamps: options.timestamps,
+        bytes_left: count(options.limit_bytes),
+    };
+    Ok(stream::unfold(log, |mut log| async { Some((Ok(log.next().await?), log)) }).boxed())
+}
+
+/// The `running` or `terminated` state whose log is asked for.
+fn wanted_run<'a>(pod: &'a Value, container: &str, previous: bool) -> Result<&'a Value, Status> {
+    let status = status_of(pod, container);
+    let states = ["state.running", "state.terminated", "lastState.terminated"];
+    let mut states = states.into_iter().skip(if previous { 2 } else { 0 }).map(|it| at(status, it));
+    states.find(|state| !state.is_null() && status["containerID"].is_string()).ok_or_else(|| {
+        let which = format!(
+            "container {} in pod {}",
+            quoted(container),
+            quoted(text(pod, "metadata.name"))
+        );
+        Status::bad_request(match text(status, "state.waiting.reason") {
+            _ if previous => format!("previous terminated {which} not found"),
+            "" if !status.is_null() => format!("{which} is terminated"),
+            "" => format!("{which} is waiting to start: ContainerCreating"),
+            "ErrImagePull" => format!("{which} is waiting to start: image can't be pulled"),
+            "ImagePullBackOff" => {
+                format!("{which} is waiting to start: trying and failing to pull image")
+            }
+            reason => format!("{which} is waiting to start: {reason}"),
+        })
+    })
+}
+
+/// All lines that a container prints if nothing stops it, with their times.
+fn lines(pod: &Value, container: &Value, started: Timestamp) -> VecDeque<(Timestamp, String)> {
+    let words = [texts(container, "command"), texts(container, "args")].concat();
+    let mut run = follow(pod, container, &words);
+    if let Some(script) = pod["metadata"]["annotations"]["engram.dev/script"].as_str()
+        && run.end == ScriptEnd::Unknown
+        && items(pod, "spec.containers").contains(container)
+    {
+        run = follow(pod, container, &["sh", "-c", script]);
+    }
+    let time = |after: Duration| started.checked_add(after).unwrap_or(Timestamp::MAX);
+    let mut lines: VecDeque<(Timestamp, String)> = VecDeque::new();
+    for output in &run.output {
+        for line in output.text(time(output.after)).split_inclusive('\n') {
+            match lines.back_mut() {
+                Some((_, open)) if !open.ends_with('\n') => open.push_str(line),
+                _ => lines.push_back((time(output.after), line.to_owned())),
+            }
+        }
+    }
+    if run.end == ScriptEnd::Unknown {
+        lines.push_back((time(run.takes), NOT_RUN.to_owned()));
+    }
+    lines
+}
+
+struct SimulatedLog {
+    registry: Arc<Registry>,
+    /// Of the namespace, the pod and the container.
+    names: [String; 3],
+    container_id: String,
+    lines: VecDeque<(Timestamp, String)>,
+    /// Lines up to this time have been printed.
+    until: Timestamp,
+    follows: bool,
+    timestamps: bool,
+    bytes_left: usize,
+}
+
+impl SimulatedLog {
+    async fn next(&mut self) -> Option<Bytes> {
+        while self.bytes_left > 0 {
+            if let Some((time, line)) = self.lines.pop_front_if(|(time, _)| *time <= self.until) {
+                let line = if self.timestamps { format!("{time:.9} {line}") } else { line };
+                let count = line.len().min(self.bytes_left);
+                self.bytes_left -= count;
+                return Some(Bytes::from(line).slice(..count));
+            }
+            if !self.follows {
+                break;
+            }
+            tokio::time::sleep(LOOK_AGAIN).await;
+            let [namespace, pod, container] = &self.names;
+            let pod = self.registry.named(("", "v1", "pods"), namespace, pod).await.ok()??;
+            let status = status_of(&pod, container);
+            self.follows = status["containerID"] == self.container_id
+                && status["state"]["running"].is_object();
+            self.until = Timestamp::now();
+        }
+        None
+    }
+}

@@ -1,0 +1,59 @@
+//! Answers in place of the kubelet that a simulated node does not have.
+//!
+//! Invariants: nothing is run and nothing is dialled. What a container prints follows from its pod
+//! by the same shell that decides how it ends, so every API server answers alike.
+
+mod exec;
+mod log;
+
+use schema::Value;
+use values::shell::{self, ScriptRun};
+
+pub(super) use self::exec::exec;
+pub(super) use self::log::log;
+use crate::resources::simulated::is_stopped;
+use crate::status::{Reason, Status, quoted};
+use crate::tables::read::{at, items, text, text_or};
+
+/// What stands where the output of an unknown command would.
+const NOT_RUN: &str = "engram: this node is simulated: it runs no programs, and follows only \
+                       simple commands such as echo, env, hostname, sleep and exit\n";
+
+/// 501 for what cannot be simulated.
+pub(super) fn refusal(what: &str) -> Status {
+    let message =
+        format!("{what} needs a real node; simulated nodes answer only logs and simple exec");
+    Status::plain(501, Reason::Unknown, message)
+}
+
+/// *Errors*: a user has stopped the node.
+pub(super) fn check_alive(node: &Value) -> Result<(), Status> {
+    if is_stopped(node) {
+        let name = quoted(text(node, "metadata.name"));
+        return Err(Status::unavailable(format!("the simulated node {name} is stopped")));
+    }
+    Ok(())
+}
+
+/// The status of a container; null if it has none yet.
+fn status_of<'a>(pod: &'a Value, container: &str) -> &'a Value {
+    let lists = ["containerStatuses", "initContainerStatuses", "ephemeralContainerStatuses"];
+    let mut all = lists.into_iter().flat_map(|list| items(&pod["status"], list));
+    all.find(|it| it["name"] == container).unwrap_or_default()
+}
+
+/// Follows a command line in a container's environment.
+fn follow(pod: &Value, container: &Value, words: &[&str]) -> ScriptRun {
+    let mut environment =
+        vec![("HOSTNAME", text_or(pod, "spec.hostname", text(pod, "metadata.name")))];
+    for variable in items(container, "env") {
+        let path = text(variable, "valueFrom.fieldRef.fieldPath");
+        let value = match path.trim_end_matches("']").split_once("['") {
+            _ if variable["valueFrom"].is_null() => Some(text(variable, "value")),
+            Some((map, key)) => at(pod, map)[key].as_str(),
+            None => at(pod, path).as_str(),
+        };
+        environment.extend(value.map(|value| (text(variable, "name"), value)));
+    }
+    shell::follow(words, &environment)
+}
