@@ -1,0 +1,125 @@
+//! A server from its start to its end: its port, its connections, its own objects, its limits.
+
+use super::*;
+
+#[tokio::test]
+async fn a_second_server_on_a_port_is_refused_and_a_stopped_one_frees_it() {
+    let first = TestServer::new(|_| {}).await;
+    let address = first.server.address();
+    let folder = tempfile::tempdir().expect("a folder");
+    let second = async |folder: &Path| {
+        serve(Options::new(address, folder.into()), Arc::new(MemoryStorage::default())).await
+    };
+    let error = second(folder.path()).await.expect_err("it is taken").to_string();
+    assert!(error.contains("cannot listen on 127.0.0.1"), "{error}");
+    let began = Instant::now();
+    first.server.stop().await;
+    assert!(began.elapsed() < Duration::from_secs(1), "{:?}", began.elapsed());
+    second(folder.path()).await.expect("it is free").stop().await;
+}
+
+/// Lets time pass for the server, which runs on this thread.
+async fn pass(time: Duration) {
+    tokio::time::pause();
+    tokio::time::advance(time).await;
+    tokio::time::resume();
+}
+
+#[tokio::test]
+async fn an_idle_connection_is_kept_longer_than_clients_keep_it() {
+    let started = TestServer::new(|_| {}).await;
+    let stream = TokioIo::new(started.connect(b"http/1.1").await);
+    let (mut sender, connection) = http1::handshake(stream).await.expect("HTTP/1.1");
+    tokio::spawn(connection);
+    for idle_seconds in [0, 11, 85] {
+        pass(Duration::from_secs(idle_seconds)).await;
+        let request = http::Request::get("/livez").header("host", "x");
+        let request = request.header("authorization", "Bearer secret");
+        let request = request.body(Full::new(Bytes::new())).expect("a request");
+        let answer = sender.send_request(request).await.expect("the connection is there");
+        assert_eq!(answer.status(), 200, "after {idle_seconds} s");
+        answer.into_body().collect().await.expect("all of it");
+    }
+}
+
+#[tokio::test]
+async fn a_request_under_way_is_answered_when_the_server_stops() {
+    let started = TestServer::new(|_| {}).await;
+    let mut stream = started.connect(b"http/1.1").await;
+    let object = br#"{"metadata":{"name":"late"}}"#;
+    let head = format!(
+        "POST /api/v1/namespaces/default/configmaps HTTP/1.1\r\nhost: x\r\nauthorization: Bearer \
+         secret\r\ncontent-type: application/json\r\ncontent-length: {}\r\n\r\n",
+        object.len()
+    );
+    stream.write_all(head.as_bytes()).await.expect("sent");
+    stream.write_all(&object[..9]).await.expect("sent");
+    stream.flush().await.expect("sent");
+    // A request on another connection: by its answer the first one has begun.
+    assert_eq!(started.get("/livez").await.code, 200);
+    let address = started.server.address();
+    let stopping = tokio::spawn(started.server.stop());
+    while TcpStream::connect(address).await.is_ok() {
+        tokio::task::yield_now().await;
+    }
+    // People's networks are slow.
+    pass(Duration::from_secs(30)).await;
+    stream.write_all(&object[9..]).await.expect("sent");
+    let mut answer = String::new();
+    stream.read_to_string(&mut answer).await.expect("answered");
+    assert!(answer.starts_with("HTTP/1.1 201 "), "{answer}");
+    tokio::time::timeout(PATIENCE, stopping).await.expect("in time").expect("no panic");
+}
+
+#[tokio::test]
+async fn the_endpoints_of_the_service_kubernetes_are_the_servers_that_live() {
+    let storage = Arc::new(MemoryStorage::default());
+    let at = |ip: [u8; 4]| {
+        TestServer::over(storage.clone(), move |options| options.advertise = Some(ip.into()))
+    };
+    let (one, two) = (at([192, 0, 2, 7]).await, at([192, 0, 2, 8]).await);
+    let addresses = async || {
+        let path = "/api/v1/namespaces/default/endpoints/kubernetes";
+        let endpoints = one.get(path).await.json()["subsets"][0]["addresses"].clone();
+        let path = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices/kubernetes";
+        let slice = one.get(path).await.json();
+        let ips = endpoints.as_array().into_iter().flatten().map(|it| it["ip"].clone());
+        let ips: Vec<Value> = ips.collect();
+        let of_slice = slice["endpoints"].as_array().into_iter().flatten();
+        assert_eq!(of_slice.map(|it| it["addresses"][0].clone()).collect::<Vec<_>>(), ips);
+        ips
+    };
+    assert_eq!(addresses().await, ["192.0.2.7", "192.0.2.8"]);
+    two.server.stop().await;
+    assert_eq!(addresses().await, ["192.0.2.7"]);
+}
+
+#[tokio::test]
+async fn the_objects_that_everybody_assumes_are_there() {
+    let server = TestServer::new(|options| options.advertise = Some([192, 0, 2, 7].into())).await;
+    let part = |answer: &WholeResponse, path: &str| answer.json().pointer(path).cloned();
+    let service = server.get("/api/v1/namespaces/default/services/kubernetes").await;
+    assert_eq!(part(&service, "/spec/clusterIP"), Some("10.0.0.1".into()));
+    let endpoints = server.get("/api/v1/namespaces/default/endpoints/kubernetes").await;
+    assert_eq!(part(&endpoints, "/subsets/0/addresses/0/ip"), Some("192.0.2.7".into()));
+    for path in [
+        "/api/v1/namespaces/kube-system",
+        "/api/v1/namespaces/kube-public",
+        "/api/v1/namespaces/kube-node-lease",
+        "/apis/scheduling.k8s.io/v1/priorityclasses/system-node-critical",
+        "/apis/networking.k8s.io/v1/servicecidrs/kubernetes",
+        "/api/v1/namespaces/kube-system/configmaps/extension-apiserver-authentication",
+    ] {
+        assert_eq!(server.get(path).await.code, 200, "{path}");
+    }
+}
+
+#[tokio::test]
+async fn more_writes_than_seats_are_sent_away_and_reads_go_on() {
+    let server =
+        TestServer::new(|options| (options.fairness, options.writes_max) = (false, 0)).await;
+    let path = "/api/v1/namespaces/default/configmaps";
+    let answer = server.ask("POST", path, &[JSON], r#"{"metadata":{"name":"a"}}"#).await;
+    assert_eq!((answer.code, answer.header("retry-after")), (429, "1"));
+    assert_eq!(server.get(path).await.code, 200);
+}
