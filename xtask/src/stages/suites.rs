@@ -229,6 +229,7 @@ pub(crate) const SUITES: &[Suite] = &[
         None,
         &["jepsen-like-tests/kubernetes/kubelet.sh"],
     ),
+    suite("streams", Kubernetes, Runner::Script, None, &["jepsen-like-tests/cluster/streams.sh"]),
     suite("walk", Kubernetes, Runner::Kubernetes, None, &["walk"]),
     suite("control plane", Kubernetes, Runner::Kubernetes, None, &["control-plane"]),
 ];

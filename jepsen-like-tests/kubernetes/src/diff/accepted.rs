@@ -201,7 +201,19 @@ pub const NOT_ASKED: &[(&str, &str)] = &[
     ),
     (
         "requests for extension servers",
-        "sent over HTTP/1.1 with bodies of 3 MiB at most; they give their seat back, and 400 may wait for one server; the core group and `apiregistration.k8s.io` are never passed on",
+        "sent over HTTP/1.1; they give their seat back, and 400 may wait for one server; the core group and `apiregistration.k8s.io` are never passed on",
+    ),
+    (
+        "WebSocket to kubelets before 1.36",
+        "the protocols of kubectl 1.30 and later are not translated into SPDY; kubectl falls back to SPDY by itself",
+    ),
+    (
+        "proxies of pods, services and nodes",
+        "HTML is rewritten as it passes and sent unpacked, and stays as it is when packed with deflate; an upgraded connection keeps its query, except to a kubelet",
+    ),
+    (
+        "refusals of exec, attach and portforward",
+        "a missing right to `create` is named in full; an invalid port is `invalid port`",
     ),
     (
         "OpenAPI of extension servers",
