@@ -1,0 +1,44 @@
+# Prometheus rules for a store. docs/how-to/monitor.md says what to do about each alert.
+groups:
+- name: engram
+  rules:
+  - alert: EngramMemberDown
+    expr: up{job=~"engram.*"} == 0
+    for: 3m
+    labels: {severity: critical}
+    annotations: {summary: "{{ $labels.instance }} does not answer"}
+  - alert: EngramNoLeader
+    expr: etcd_server_has_leader{job=~"engram.*"} == 0
+    for: 1m
+    labels: {severity: critical}
+    annotations: {summary: "{{ $labels.instance }} has no leader"}
+  - alert: EngramLeaderChangesOften
+    expr: increase(etcd_server_leader_changes_seen_total{job=~"engram.*"}[15m]) > 3
+    for: 5m
+    labels: {severity: warning}
+    annotations: {summary: "{{ $labels.instance }} saw more than three leader changes in 15 minutes"}
+  - alert: EngramWritesFail
+    expr: rate(etcd_server_proposals_failed_total{job=~"engram.*"}[5m]) > 0
+    for: 10m
+    labels: {severity: warning}
+    annotations: {summary: "{{ $labels.instance }} keeps failing to commit writes"}
+  - alert: EngramSlowDisk
+    expr: histogram_quantile(0.99, rate(etcd_disk_wal_fsync_duration_seconds_bucket{job=~"engram.*"}[5m])) > 0.1
+    for: 10m
+    labels: {severity: warning}
+    annotations: {summary: "{{ $labels.instance }} needs over 100 ms to sync its log"}
+  - alert: EngramQuotaNearlyFull
+    expr: etcd_mvcc_db_total_size_in_bytes{job=~"engram.*"} / (etcd_server_quota_backend_bytes > 0) > 0.8
+    for: 5m
+    labels: {severity: critical}
+    annotations: {summary: "{{ $labels.instance }} uses over 80% of its quota"}
+  - alert: EngramStateDiffers
+    expr: increase(engram_raft_digest_mismatches_total{job=~"engram.*"}[15m]) > 0
+    for: 0m
+    labels: {severity: critical}
+    annotations: {summary: "{{ $labels.instance }} and a peer hold different data"}
+  - alert: EngramFileDescriptorsLow
+    expr: process_open_fds{job=~"engram.*"} / process_max_fds > 0.8
+    for: 5m
+    labels: {severity: warning}
+    annotations: {summary: "{{ $labels.instance }} uses over 80% of its file descriptors"}
