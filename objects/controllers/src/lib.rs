@@ -15,6 +15,7 @@ pub mod autoscaling;
 pub mod batch;
 pub mod connect;
 pub mod core;
+pub mod joining;
 pub mod migration;
 mod names;
 pub mod network;

@@ -14,6 +14,7 @@ use kube::{Client, Config};
 
 use crate::runtime::accounts::AnonymousClient;
 
+pub(crate) use transport::AnswerBytesMax;
 pub(crate) use updates::Sender;
 
 /// A kubeconfig that leads nowhere.
@@ -47,6 +48,14 @@ pub async fn connect_anonymously(
     let mut config = configuration(kubeconfig, server).await?;
     config.auth_info = AuthInfo::default();
     client(&config).map(AnonymousClient)
+}
+
+/// A client that ignores the proxies of the environment, and repeats no request.
+pub(crate) async fn connect_directly(kubeconfig: Kubeconfig) -> Result<Client, ConnectError> {
+    let options = KubeConfigOptions::default();
+    let mut config = Config::from_custom_kubeconfig(kubeconfig, &options).await?;
+    (config.proxy_url, config.default_retry) = (None, false);
+    client(&config)
 }
 
 async fn configuration(kubeconfig: &str, server: Option<&str>) -> Result<Config, ConnectError> {

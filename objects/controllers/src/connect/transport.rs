@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use http::{Request, Response, Uri};
 use http_body_util::combinators::BoxBody;
-use http_body_util::{BodyExt as _, Either};
+use http_body_util::{BodyExt as _, Either, Limited};
 use hyper::body::Bytes;
 use hyper_util::client::legacy::Client as HttpClient;
 use hyper_util::client::legacy::connect::{Connect, HttpConnector};
@@ -38,6 +38,10 @@ const PEER_ASKED_EVERY: Duration = Duration::from_secs(10);
 const IDLE_MAX: Duration = Duration::from_secs(30);
 
 const _: () = assert!(IDLE_MAX.as_secs() < CALL_MAX.as_secs());
+
+/// An extension of a request: a longer answer is an error.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct AnswerBytesMax(pub(crate) usize);
 
 /// A client by a configuration. Nothing is connected yet.
 pub(super) fn client(config: &Config) -> Result<Client, kube::Error> {
@@ -80,6 +84,7 @@ where
     C: Connect + Clone + Send + Sync + 'static,
 {
     let is_watch = is_watch(request.uri());
+    let bytes_max = request.extensions().get::<AnswerBytesMax>().map_or(usize::MAX, |it| it.0);
     let answered = async {
         let response = http.request(request).await?;
         if is_watch && response.status().is_success() {
@@ -90,7 +95,7 @@ where
             return Ok(Response::from_parts(head, Either::Left(body.boxed())));
         }
         let (head, body) = response.into_parts();
-        let body = body.collect().await?.to_bytes();
+        let body = Limited::new(body, bytes_max).collect().await?.to_bytes();
         Ok(Response::from_parts(head, Either::Right(Body::from(body))))
     };
     let late = |_| {

@@ -39,7 +39,8 @@ impl IpRange {
         Some(Self { first: self.last().checked_add(1)?, ..self })
     }
 
-    pub(crate) fn contains(self, other: Self) -> bool {
+    /// Whether it holds every address of the other.
+    pub fn contains(self, other: Self) -> bool {
         self.prefix <= other.prefix && other.with_prefix(self.prefix) == self
     }
 

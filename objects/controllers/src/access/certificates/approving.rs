@@ -89,7 +89,7 @@ async fn may(
     Ok(review.status.is_some_and(|status| status.allowed))
 }
 
-async fn approve(
+pub(crate) async fn approve(
     client: &Client,
     request: &CertificateSigningRequest,
     message: &str,

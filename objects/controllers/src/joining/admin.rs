@@ -1,0 +1,130 @@
+//! What an administrator does so that machines can join: rights, the published CA, tokens.
+
+use std::net::IpAddr;
+use std::path::Path;
+use std::time::Duration;
+
+use credentials::digest::sha256_hex;
+use jiff::Timestamp;
+use k8s_openapi::ByteString;
+use kube::config::Kubeconfig;
+use serde_json::{Value, json};
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use super::api::{ClusterApi, ClusterEndpoint, JoinError};
+use super::discovery::{CLUSTER_INFO, takes_no_nodes, verified_ca};
+use super::serving_approver;
+use super::token::JoinToken;
+use crate::connect::{ConnectError, connect_directly};
+use crate::network::ip_range::IpRange;
+use crate::{Context, Options};
+
+const SIGNED_WITHIN: Duration = Duration::from_secs(20);
+const ASK_AGAIN: Duration = Duration::from_millis(100);
+/// The keys of `rights.json`. Order: a role before its binding.
+const RIGHTS: [&str; 4] = [
+    "clusterroles",
+    "clusterrolebindings",
+    "namespaces/kube-public/roles",
+    "namespaces/kube-public/rolebindings",
+];
+
+/// A cluster, with an administrator's rights.
+pub struct ClusterAdmin {
+    /// The client.
+    pub api: ClusterApi,
+    /// The kubeconfig's current cluster.
+    pub endpoint: ClusterEndpoint,
+}
+
+impl ClusterAdmin {
+    /// Reads a kubeconfig. Nothing is connected yet.
+    pub async fn open(path: &Path) -> Result<Self, JoinError> {
+        let kubeconfig = Kubeconfig::read_from(path).map_err(ConnectError::from)?;
+        let endpoint = current_endpoint(&kubeconfig).ok_or_else(|| {
+            let path = path.display();
+            JoinError::Input(format!("{path} has no current cluster with a readable CA"))
+        })?;
+        Ok(Self { api: ClusterApi(connect_directly(kubeconfig).await?), endpoint })
+    }
+
+    /// Creates the rights of nodes and `cluster-info`, where they are missing.
+    pub async fn prepare(&self) -> Result<(), JoinError> {
+        let rights: Value = include_str!("rights.json").parse().expect("the file is JSON");
+        for collection in RIGHTS {
+            let path = format!("/apis/rbac.authorization.k8s.io/v1/{collection}");
+            for object in rights[collection].as_array().expect("the file has this list") {
+                self.api.create(&path, object).await?;
+            }
+        }
+        let kubeconfig = self.endpoint.kubeconfig(&json!({}));
+        let info =
+            json!({"metadata": {"name": "cluster-info"}, "data": {"kubeconfig": kubeconfig}});
+        self.api.create("/api/v1/namespaces/kube-public/configmaps", &info).await
+    }
+
+    /// Creates a token for a machine that has the CA already.
+    pub async fn create_token(&self, life: Duration) -> Result<JoinToken, JoinError> {
+        let token = JoinToken::random();
+        let end = Timestamp::now().checked_add(life).unwrap_or(Timestamp::MAX);
+        let secret = json!({
+            "metadata": {"name": format!("bootstrap-token-{}", token.id)},
+            "type": "bootstrap.kubernetes.io/token",
+            "stringData": {
+                "token-id": token.id, "token-secret": token.secret,
+                "expiration": format!("{end:.0}"),
+                "usage-bootstrap-authentication": "true", "usage-bootstrap-signing": "true",
+                "auth-extra-groups": "system:bootstrappers:engram",
+            },
+        });
+        self.api.create("/api/v1/namespaces/kube-system/secrets", &secret).await?;
+        Ok(token)
+    }
+
+    /// Creates a token that names the CA, and waits until a new machine can use it.
+    pub async fn invite(&self, life: Duration) -> Result<JoinToken, JoinError> {
+        if let Err(JoinError::Refusal(404, _)) = self.api.get(CLUSTER_INFO).await {
+            return Err(takes_no_nodes());
+        }
+        let token = self.create_token(life).await?;
+        let deadline = Instant::now() + SIGNED_WITHIN.min(life);
+        while Instant::now() < deadline {
+            if let Ok(ca_data) = verified_ca(&self.api.get(CLUSTER_INFO).await?, &token) {
+                return Ok(JoinToken { ca_digest: Some(sha256_hex(ca_data.as_bytes())), ..token });
+            }
+            tokio::time::sleep(ASK_AGAIN).await;
+        }
+        let text = "cluster-info was not signed with the token in time: the controllers need \
+                    --controllers=*,bootstrapsigner,tokencleaner";
+        Err(JoinError::Input(text.to_owned()))
+    }
+
+    /// Approves the serving certificates of kubelets in the background, until shutdown.
+    pub async fn start_approver(
+        &self,
+        own_node: &str,
+        shutdown: CancellationToken,
+    ) -> Result<(), JoinError> {
+        let server: http::Uri = self.endpoint.server.parse().unwrap_or_default();
+        let host = server.host().unwrap_or_default().to_owned();
+        let mut ranges = vec![self.api.service_range().await?];
+        ranges.extend(host.parse::<IpAddr>().map(IpRange::from));
+        let names = serving_approver::ServerNames { own_node: own_node.to_owned(), host, ranges };
+        let context = Context::new(self.api.0.clone(), Options::default(), shutdown);
+        tokio::spawn(serving_approver::run(context, names));
+        Ok(())
+    }
+}
+
+fn current_endpoint(kubeconfig: &Kubeconfig) -> Option<ClusterEndpoint> {
+    let current = kubeconfig.current_context.as_ref()?;
+    let context = kubeconfig.contexts.iter().find(|it| it.name == *current)?.context.as_ref()?;
+    let entry = kubeconfig.clusters.iter().find(|it| it.name == context.cluster)?;
+    let cluster = entry.cluster.as_ref()?;
+    let ca_data = cluster.certificate_authority_data.clone().or_else(|| {
+        let pem = std::fs::read(cluster.certificate_authority.as_ref()?).ok()?;
+        json!(ByteString(pem)).as_str().map(str::to_owned)
+    })?;
+    Some(ClusterEndpoint { server: cluster.server.clone()?, ca_data })
+}

@@ -1,0 +1,192 @@
+//! Single calls to the API server, in JSON. They never pass a proxy.
+
+use std::error::Error;
+use std::time::Duration;
+
+use http::{Method, Request, header};
+use jiff::Timestamp;
+use jiff::fmt::rfc2822::DateTimeParser;
+use k8s_openapi::api::core::v1::Node;
+use kube::Client;
+use kube::client::Body;
+use kube::config::Kubeconfig;
+use serde_json::{Value, json};
+
+use super::node_watch::{COMPONENT, NodeSummary};
+use crate::connect::{AnswerBytesMax, ConnectError, connect_directly};
+use crate::network::ip_range::IpRange;
+
+/// More than any object has. During discovery, the server is not verified yet.
+const ANSWER_BYTES_MAX: usize = 4 << 20;
+const ANSWER_WITHIN: Duration = Duration::from_secs(20);
+
+/// Why a step of joining failed.
+#[derive(Debug, thiserror::Error)]
+pub enum JoinError {
+    /// No answer came; a retry may help.
+    #[error("cannot reach the API server: {0}")]
+    Unreachable(String),
+    /// The status and the message of the server's refusal.
+    #[error("the API server answers {0}: {1}")]
+    Refusal(u16, String),
+    /// A token, an address or a kubeconfig is wrong.
+    #[error("{0}")]
+    Input(String),
+}
+
+impl From<ConnectError> for JoinError {
+    fn from(error: ConnectError) -> Self {
+        Self::Input(error.to_string())
+    }
+}
+
+/// Where an API server is, and what signed its certificate.
+#[derive(Debug, Clone)]
+pub struct ClusterEndpoint {
+    /// As `https://192.0.2.1:6443`.
+    pub server: String,
+    /// PEM in base64, as a kubeconfig holds it.
+    pub ca_data: String,
+}
+
+impl ClusterEndpoint {
+    /// The text of a kubeconfig with this user entry.
+    pub fn kubeconfig(&self, user: &Value) -> String {
+        kubeconfig(
+            &json!({"server": self.server, "certificate-authority-data": self.ca_data}),
+            user,
+        )
+    }
+
+    /// The first cluster in the text of a kubeconfig.
+    pub fn from_kubeconfig(text: &str) -> Option<Self> {
+        let cluster = Kubeconfig::from_yaml(text).ok()?.clusters.into_iter().next()?.cluster?;
+        Some(Self { server: cluster.server?, ca_data: cluster.certificate_authority_data? })
+    }
+
+    /// The CA as PEM; none if `ca_data` is not base64.
+    pub fn ca_pem(&self) -> Option<Vec<u8>> {
+        serde_json::from_value::<k8s_openapi::ByteString>(json!(self.ca_data)).ok().map(|it| it.0)
+    }
+}
+
+pub(super) fn kubeconfig(cluster: &Value, user: &Value) -> String {
+    let document = json!({
+        "apiVersion": "v1", "kind": "Config", "current-context": "node",
+        "clusters": [{"name": "node", "cluster": cluster}],
+        "users": [{"name": "node", "user": user}],
+        "contexts": [{"name": "node", "context": {"cluster": "node", "user": "node"}}],
+    });
+    document.to_string()
+}
+
+/// A client with the calls of a node. Cheap to clone.
+#[derive(Clone)]
+pub struct ClusterApi(pub Client);
+
+impl ClusterApi {
+    /// From the text of a kubeconfig. Nothing is connected yet.
+    pub async fn new(kubeconfig: &str) -> Result<Self, JoinError> {
+        let kubeconfig = Kubeconfig::from_yaml(kubeconfig).map_err(ConnectError::from)?;
+        Ok(Self(connect_directly(kubeconfig).await?))
+    }
+
+    /// The node of this name, if there is one.
+    pub async fn node(&self, name: &str) -> Result<Option<NodeSummary>, JoinError> {
+        match self.get(&format!("/api/v1/nodes/{name}")).await {
+            Err(JoinError::Refusal(404, _)) => Ok(None),
+            node => {
+                let node = serde_json::from_str::<Node>(&node?.to_string());
+                Ok(node.ok().as_ref().map(NodeSummary::of))
+            }
+        }
+    }
+
+    /// The first IPv4 range of Service addresses.
+    pub async fn service_range(&self) -> Result<IpRange, JoinError> {
+        let object = self.get("/apis/networking.k8s.io/v1/servicecidrs/kubernetes").await?;
+        let texts = object["spec"]["cidrs"].as_array().into_iter().flatten();
+        let mut ranges = texts.filter_map(|text| text.as_str()?.parse::<IpRange>().ok());
+        let missing = || JoinError::Input("the cluster has no IPv4 range for Services".to_owned());
+        ranges.find(|range| !range.is_v6()).ok_or_else(missing)
+    }
+
+    /// A sentence about this machine's clock, if it differs from the server's by more than that.
+    pub async fn clock_fault(&self, seconds_max: i64) -> Result<Option<String>, JoinError> {
+        let before = Timestamp::now().as_second();
+        let (head, _) = self.send(Method::GET, "/version", &Value::Null).await?;
+        let date = head.headers.get(header::DATE);
+        let date = date.and_then(|it| DateTimeParser::new().parse_timestamp(it.as_bytes()).ok());
+        let Some(server) = date.map(Timestamp::as_second) else { return Ok(None) };
+        // The time that the answer took is not a difference of the clocks.
+        let (seconds, side) =
+            (before - server, "ahead of").max((server - Timestamp::now().as_second(), "behind"));
+        Ok((seconds > seconds_max).then(|| {
+            format!(
+                "the machine's clock is {seconds} s {side} the API server's, so certificates and \
+                 tokens may look invalid: set it, for example with `timedatectl set-ntp true`"
+            )
+        }))
+    }
+
+    /// Records a warning about a node, and waits until it is stored.
+    pub async fn warn(&self, node: &str, reason: &str, message: &str) -> Result<(), JoinError> {
+        let now = format!("{:.0}", Timestamp::now());
+        let event = json!({
+            "metadata": {"generateName": format!("{node}-")},
+            "involvedObject": {"kind": "Node", "name": node, "uid": node},
+            "type": "Warning", "reason": reason, "message": message, "count": 1,
+            "source": {"component": COMPONENT}, "firstTimestamp": now, "lastTimestamp": now,
+        });
+        self.create("/api/v1/namespaces/default/events", &event).await
+    }
+
+    /// Creates an object in the collection at this path. One of the same name is left as it is.
+    pub async fn create(&self, path: &str, object: &Value) -> Result<(), JoinError> {
+        match self.call(Method::POST, path, object).await {
+            Ok(_) | Err(JoinError::Refusal(409, _)) => Ok(()),
+            Err(error) => Err(error),
+        }
+    }
+
+    pub(super) async fn get(&self, path: &str) -> Result<Value, JoinError> {
+        self.call(Method::GET, path, &Value::Null).await
+    }
+
+    async fn call(&self, method: Method, path: &str, body: &Value) -> Result<Value, JoinError> {
+        let (head, answer) = self.send(method, path, body).await?;
+        if head.status.is_success() {
+            return Ok(answer);
+        }
+        let message = answer["message"].as_str().unwrap_or(path).replace(char::is_control, " ");
+        Err(JoinError::Refusal(head.status.as_u16(), message))
+    }
+
+    async fn send(
+        &self,
+        method: Method,
+        path: &str,
+        body: &Value,
+    ) -> Result<(http::response::Parts, Value), JoinError> {
+        let bytes = if body.is_null() { Vec::new() } else { body.to_string().into_bytes() };
+        let request = Request::builder()
+            .method(method)
+            .uri(path)
+            .header(header::CONTENT_TYPE, "application/json")
+            .extension(AnswerBytesMax(ANSWER_BYTES_MAX))
+            .body(Body::from(bytes))
+            .map_err(|error| JoinError::Input(format!("{path}: {error}")))?;
+        let response = tokio::time::timeout(ANSWER_WITHIN, self.0.send(request)).await;
+        let late = |_| JoinError::Unreachable("it does not answer".to_owned());
+        let (head, body) = response.map_err(late)?.map_err(|it| first_cause(&it))?.into_parts();
+        let bytes = body.collect_bytes().await.map_err(|it| first_cause(&it))?;
+        Ok((head, serde_json::from_slice(&bytes).unwrap_or_default()))
+    }
+}
+
+fn first_cause(error: &dyn Error) -> JoinError {
+    match error.source() {
+        Some(cause) => first_cause(cause),
+        None => JoinError::Unreachable(error.to_string()),
+    }
+}

@@ -1,0 +1,54 @@
+//! How a new machine learns the cluster's CA: the public ConfigMap `cluster-info` holds it, signed
+//! with each valid token.
+//!
+//! Invariant: the token is not sent to a server that is not verified.
+
+use credentials::digest::{detached_signature, sha256_hex};
+use serde_json::{Value, json};
+
+use super::api::{ClusterApi, ClusterEndpoint, JoinError, kubeconfig};
+use super::token::JoinToken;
+
+pub(super) const CLUSTER_INFO: &str = "/api/v1/namespaces/kube-public/configmaps/cluster-info";
+/// Compat: a new certificate is valid from five minutes before it was signed.
+const CLOCK_DIFFERENCE_SECONDS_MAX: i64 = 300;
+
+/// The cluster at this address, if it knows the token and has about the same time.
+pub async fn discover(server: &str, token: &JoinToken) -> Result<ClusterEndpoint, JoinError> {
+    let unverified = json!({"server": server, "insecure-skip-tls-verify": true});
+    let api = ClusterApi::new(&kubeconfig(&unverified, &json!({}))).await?;
+    let info = match api.get(CLUSTER_INFO).await {
+        Err(JoinError::Refusal(401 | 403 | 404, _)) => return Err(takes_no_nodes()),
+        info => info?,
+    };
+    let ca_data = verified_ca(&info, token)?;
+    match api.clock_fault(CLOCK_DIFFERENCE_SECONDS_MAX).await? {
+        Some(fault) => Err(JoinError::Input(fault)),
+        None => Ok(ClusterEndpoint { server: server.to_owned(), ca_data }),
+    }
+}
+
+pub(super) fn takes_no_nodes() -> JoinError {
+    let text = "the cluster does not publish kube-public/cluster-info: start its first node with \
+                `engram dev --containers` or `engram node --kubeconfig FILE`";
+    JoinError::Input(text.to_owned())
+}
+
+pub(super) fn verified_ca(info: &Value, token: &JoinToken) -> Result<String, JoinError> {
+    let (data, id) = (&info["data"], &token.id);
+    let refuse = |why: &str| {
+        Err(JoinError::Input(format!("the token {id} {why}; `engram node token` makes a new one")))
+    };
+    let content = data["kubeconfig"].as_str().unwrap_or_default();
+    let Some(signature) = data[format!("jws-kubeconfig-{id}")].as_str() else {
+        return refuse("has expired, or the cluster does not know it");
+    };
+    if signature != detached_signature(content, id, &token.secret) {
+        return refuse("has another secret in this cluster");
+    }
+    let ca_data = ClusterEndpoint::from_kubeconfig(content).ok_or_else(takes_no_nodes)?.ca_data;
+    if token.ca_digest.as_ref().is_some_and(|digest| *digest != sha256_hex(ca_data.as_bytes())) {
+        return refuse("was made for a cluster with another CA");
+    }
+    Ok(ca_data)
+}

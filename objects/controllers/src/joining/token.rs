@@ -1,0 +1,54 @@
+//! The token with which a machine joins.
+
+use std::fmt;
+use std::str::FromStr;
+
+use rand::Rng as _;
+
+const ALPHABET: &[u8] = b"abcdefghijklmnopqrstuvwxyz0123456789";
+
+/// A bootstrap token, `ID.SECRET`, which `.DIGEST` may follow.
+#[derive(Clone)]
+pub struct JoinToken {
+    pub(super) id: String,
+    pub(super) secret: String,
+    /// Of the cluster's CA. Without it, another holder of the token could pose as the cluster.
+    pub(super) ca_digest: Option<String>,
+}
+
+impl JoinToken {
+    pub(super) fn random() -> Self {
+        let letter = |_| char::from(ALPHABET[rand::rng().random_range(0..ALPHABET.len())]);
+        let word = |length: usize| -> String { (0..length).map(letter).collect() };
+        Self { id: word(6), secret: word(16), ca_digest: None }
+    }
+
+    /// The part that the API server checks.
+    pub fn bearer(&self) -> String {
+        format!("{}.{}", self.id, self.secret)
+    }
+}
+
+impl FromStr for JoinToken {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let parts: Vec<&str> = text.trim().split('.').collect();
+        let lengths: Vec<usize> = parts.iter().map(|part| part.len()).collect();
+        let is_plain = parts.concat().bytes().all(|byte| ALPHABET.contains(&byte));
+        if !is_plain || !matches!(lengths[..], [6, 16] | [6, 16, 64]) {
+            return Err(
+                "the token is invalid: copy the whole line that `engram node token` prints",
+            );
+        }
+        let ca_digest = parts.get(2).map(|digest| (*digest).to_owned());
+        Ok(Self { id: parts[0].to_owned(), secret: parts[1].to_owned(), ca_digest })
+    }
+}
+
+impl fmt::Display for JoinToken {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.bearer())?;
+        self.ca_digest.iter().try_for_each(|digest| write!(f, ".{digest}"))
+    }
+}
