@@ -6,11 +6,12 @@ use std::process::ExitCode;
 use server::config::nearest;
 use server::version::{ENGRAM_VERSION, ETCD_VERSION};
 
-const WORDS: [&str; 10] = [
+const WORDS: [&str; 11] = [
     "dev",
     "server",
     "apiserver",
     "controllers",
+    "node",
     "ctl",
     "util",
     "bench",
@@ -29,6 +30,7 @@ Usage: engram <command> [flags]
   server       run one member of a store; takes etcd's flags and ETCD_* variables
   apiserver    serve the Kubernetes API over any etcd v3; takes kube-apiserver's flags
   controllers  run controllers, scheduler and simulated nodes against a Kubernetes API
+  node         make this machine a node that runs containers (the first: dev --containers)
   ctl          everything etcdctl does against a running store, and top, doctor, member replace
   util         look into a data directory of a stopped member
   bench        measure a running store

@@ -23,6 +23,7 @@ mod log_file;
 mod logging;
 mod machine;
 mod manual;
+mod node;
 mod node_flags;
 mod notify;
 mod peers;
@@ -71,6 +72,7 @@ fn main() -> ExitCode {
         "server" => server_command::run(words, server_command::CalledAs::Engram),
         "apiserver" => apiserver_command::run(words),
         "controllers" => controllers_command::run(words, controllers_command::CalledAs::Engram),
+        "node" => node::run(words),
         "ctl" => cluster_tools::ctl::run(words, CalledAs::Engram, dns::find_servers),
         "util" => cluster_tools::util::run(words, CalledAs::Engram, wiring::STATES),
         "bench" => cluster_tools::bench::run(words),

@@ -10,7 +10,7 @@ use clap::{Arg, ArgAction, Command, CommandFactory as _};
 use cluster_tools::{ToolError, manual};
 
 use crate::component_flags::{Flag as ComponentFlag, Treatment as ComponentTreatment};
-use crate::{apiserver_flags, controllers_command, dev, help};
+use crate::{apiserver_flags, controllers_command, dev, help, node};
 
 /// Prints the completion script of the shell named.
 pub(crate) fn completions(mut words: impl Iterator<Item = OsString>) -> ExitCode {
@@ -81,6 +81,7 @@ fn tree() -> Command {
                 .about("Run controllers, scheduler and simulated nodes against a Kubernetes API")
                 .args(controller_flags.filter_map(of_component)),
         )
+        .subcommand(named("node", node::NodeCommand::command()))
         .subcommand(named("ctl", cluster_tools::ctl::command()))
         .subcommand(named("util", cluster_tools::util::command()))
         .subcommand(named("bench", cluster_tools::bench::command()))

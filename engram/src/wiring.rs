@@ -26,7 +26,8 @@ use crate::{file_limit, founding, notify, start_lines, take_over};
 #[async_trait::async_trait]
 pub(crate) trait Sidecar: Send {
     /// Called once, when clients are served; dropped when the member is to end meanwhile.
-    async fn start(&mut self, member: &Arc<Member>, began: Instant);
+    /// An error ends the member.
+    async fn start(&mut self, member: &Arc<Member>, began: Instant) -> Result<()>;
     /// Called before the member stops.
     async fn stop(&mut self);
 }
@@ -159,7 +160,7 @@ impl MemberProcess {
         let mut end = std::pin::pin!(end);
         if let Some(beside) = &mut self.beside {
             tokio::select! {
-                () = beside.start(member, began) => {}
+                started = beside.start(member, began) => started?,
                 end = &mut end => return end,
             }
         }

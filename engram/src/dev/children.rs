@@ -92,6 +92,7 @@ async fn all_ready(
             Err(error) => ready_text::Kubernetes::Failed(format!("{error:#}")),
         }
     };
+    super::start_node(options, kubernetes.as_mut(), &told).await?;
     help::say(&ready_text::quorum(options, &told, began.elapsed()));
     notify::ready();
     Ok(())

@@ -19,7 +19,10 @@ use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
+use super::containers::create_storage_class;
 use super::options::Options;
+use crate::help;
+use crate::node::{Enrolment, NodeHost, NodeTask};
 
 const THREADS: usize = 2;
 /// How long the text waits for it to be ready.
@@ -32,7 +35,19 @@ pub(crate) struct Kubernetes {
     server: Server,
     shutdown: CancellationToken,
     controllers: JoinHandle<()>,
-    runtime: Option<Runtime>,
+    node: Option<NodeTask>,
+    threads: KubernetesThreads,
+}
+
+/// A runtime that a task may drop, as happens when Ctrl-C interrupts the start or the end.
+struct KubernetesThreads(Option<Runtime>);
+
+impl Drop for KubernetesThreads {
+    fn drop(&mut self) {
+        if let Some(runtime) = self.0.take() {
+            runtime.shutdown_background();
+        }
+    }
 }
 
 /// What the ready text tells of it.
@@ -59,16 +74,10 @@ impl Kubernetes {
             .context("cannot start the threads of Kubernetes")?;
         let options = options.clone();
         let starting = runtime.spawn(async move { start(&options, storage).await });
-        let started = starting.await.context("the start of Kubernetes panicked")?;
-        match started {
-            Ok((server, shutdown, controllers)) => {
-                Ok(Kubernetes { server, shutdown, controllers, runtime: Some(runtime) })
-            }
-            Err(error) => {
-                runtime.shutdown_background();
-                Err(error)
-            }
-        }
+        let threads = KubernetesThreads(Some(runtime));
+        let (server, shutdown, controllers) =
+            starting.await.context("the start of Kubernetes panicked")??;
+        Ok(Kubernetes { server, shutdown, controllers, node: None, threads })
     }
 
     /// What there is to tell.
@@ -81,15 +90,33 @@ impl Kubernetes {
         }
     }
 
+    /// Makes this machine the cluster's first node, and waits until pods can run.
+    pub(crate) async fn start_node(
+        &mut self,
+        host: Arc<NodeHost>,
+        kubeconfig: PathBuf,
+    ) -> Result<()> {
+        self.server.ready().await;
+        create_storage_class(&kubeconfig).await?;
+        let node = {
+            let _threads = self.threads.0.as_ref().map(Runtime::enter);
+            NodeTask::start(host, Enrolment::Administrator(kubeconfig))
+        };
+        self.node.insert(node).ready().await
+    }
+
     /// Ends it.
     pub(crate) async fn stop(mut self) {
-        let Some(runtime) = self.runtime.take() else { return };
+        if let Some(node) = &mut self.node
+            && let Err(error) = node.stop().await
+        {
+            help::complain(&format!("{error:#}"));
+        }
         self.shutdown.cancel();
         // Whatever the controllers have not ended is found again at the next start. The server need
         // not wait for them: their watches would only hold it up.
         let controllers = tokio::time::timeout(END_WITHIN, &mut self.controllers);
         let (_, ()) = tokio::join!(controllers, self.server.stop());
-        runtime.shutdown_background();
     }
 }
 
@@ -101,7 +128,7 @@ async fn start(
     let server = serve::serve(options.apiserver(), storage()?).await?;
     let kubeconfig = server.controllers().text();
     let client = connect::connect(&kubeconfig, None).await?;
-    let controllers = controllers::Options {
+    let mut controllers = controllers::Options {
         sim_nodes: options.sim_nodes,
         accounts_by: Some(connect::connect_anonymously(&kubeconfig, None).await?),
         root_ca_pem: Some(server.ca_certificate().to_owned()),
@@ -109,6 +136,7 @@ async fn start(
         signers: Signers::of(&Authority::from_pem(server.ca_certificate(), &server.ca().key)?),
         ..controllers::Options::default()
     };
+    options.containers.adjust_controllers(&mut controllers);
     let deadline = tokio::time::Instant::now() + READY_WITHIN;
     let ready = tokio::time::timeout_at(deadline, server.ready()).await.is_ok();
     let shutdown = CancellationToken::new();

@@ -2,9 +2,10 @@
 //! quorum of child processes.
 //!
 //! Invariants: nothing but the ready text goes to a terminal, the log goes to a file; everything
-//! listens on loopback only. Must not know: how a member works.
+//! listens on loopback only, unless containers run. Must not know: how a member works.
 
 mod children;
+mod containers;
 mod kubernetes;
 mod options;
 mod ready_text;
@@ -14,7 +15,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Instant;
 
-use anyhow::{Result, anyhow};
+use anyhow::{Result, anyhow, bail};
 use apiserver::serve;
 use apiserver::storage::{EtcdOptions, EtcdStorage, Storage};
 use clap::Parser as _;
@@ -28,10 +29,14 @@ pub(crate) use options::Options;
 /// Runs until Ctrl-C.
 pub(crate) fn run(words: impl Iterator<Item = OsString>) -> ExitCode {
     let name = OsString::from("engram dev");
-    let options = match Options::try_parse_from(std::iter::once(name).chain(words)) {
+    let mut options = match Options::try_parse_from(std::iter::once(name).chain(words)) {
         Ok(options) => options,
         Err(error) => error.exit(),
     };
+    if let Err(error) = options.containers.claim_host(&options.data_dir) {
+        help::complain(&format!("{error:#}"));
+        return ExitCode::FAILURE;
+    }
     let ended = match options.nodes {
         1 => alone(&options),
         _ => children::run(&options),
@@ -56,6 +61,21 @@ fn alone(options: &Options) -> Result<()> {
     ended.map_err(|error| anyhow!("{error:#}; the log is {}", node.log.display()))
 }
 
+/// With `--containers`, starts the node and waits for it. Kubernetes is then not optional.
+async fn start_node(
+    options: &Options,
+    kubernetes: Option<&mut Kubernetes>,
+    state: &ready_text::Kubernetes,
+) -> Result<()> {
+    match (&options.containers.host, kubernetes, state) {
+        (Some(_), _, ready_text::Kubernetes::Failed(why)) => bail!("{why}"),
+        (Some(host), Some(kubernetes), _) => {
+            kubernetes.start_node(Arc::clone(host), options.kubeconfig()).await
+        }
+        _ => Ok(()),
+    }
+}
+
 /// The Kubernetes part, and the text when everything is ready.
 struct DevSidecar {
     options: Options,
@@ -64,13 +84,15 @@ struct DevSidecar {
 
 #[async_trait::async_trait]
 impl wiring::Sidecar for DevSidecar {
-    async fn start(&mut self, member: &Arc<Member>, began: Instant) {
+    async fn start(&mut self, member: &Arc<Member>, began: Instant) -> Result<()> {
         let kubernetes = match self.options.no_kubernetes {
             true => ready_text::Kubernetes::Unwanted,
             false => self.kubernetes(member).await,
         };
+        start_node(&self.options, self.kubernetes.as_mut(), &kubernetes).await?;
         let took = began.elapsed();
         help::say(&ready_text::one_member(&self.options, member, &kubernetes, took));
+        Ok(())
     }
 
     async fn stop(&mut self) {

@@ -9,8 +9,10 @@ use apiserver::serve::AuthorizationMode;
 use clap::Parser;
 use server::config::{self, ServerConfig};
 
+use super::containers::ContainerFlags;
+
 /// Start a store and a Kubernetes API on this machine, ready in a second. Not for production: it
-/// listens on loopback only, the store without authentication.
+/// listens on loopback only (but for --containers), the store without authentication.
 #[derive(Debug, Clone, Parser)]
 #[command(name = "engram dev", disable_version_flag = true)]
 pub(crate) struct Options {
@@ -35,6 +37,8 @@ pub(crate) struct Options {
     /// Remove the data at the end
     #[arg(long)]
     pub(crate) ephemeral: bool,
+    #[command(flatten)]
+    pub(super) containers: ContainerFlags,
 }
 
 fn odd_members(text: &str) -> Result<usize, String> {
@@ -93,6 +97,7 @@ impl Options {
         options.front_proxy.generates = true;
         // Its own users may do everything; others what roles give them, as in any cluster.
         options.authorization = vec![AuthorizationMode::Node, AuthorizationMode::Rbac];
+        self.containers.adjust_apiserver(&mut options);
         options
     }
 
@@ -118,6 +123,12 @@ impl Options {
     pub(crate) fn remove_if_ephemeral(&self) -> Result<()> {
         if !self.ephemeral {
             return Ok(());
+        }
+        if self.containers.host.is_some() {
+            for folder in ["node", "volumes"].map(|name| self.data_dir.join(name)) {
+                crate::node::ensure_unmounted(&folder)?;
+                remove(&folder)?;
+            }
         }
         for node in self.nodes() {
             remove(&node.data_dir)?;

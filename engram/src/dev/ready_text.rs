@@ -38,7 +38,7 @@ pub(crate) fn one_member(
   Raft        term {term}, leader {name}, revision {revision}
   Log         {log}
 
-Loopback only: for development, not for production. Ctrl-C stops it.
+{reach}: for development, not for production. Ctrl-C stops it.
 
 Try in another terminal:
 {copy}{lines}",
@@ -46,10 +46,11 @@ Try in another terminal:
         took = took.as_millis(),
         data = options.data_dir.display(),
         kept = kept(options),
-        kubernetes = rows(kubernetes),
+        reach = reach(options),
+        kubernetes = rows(options, kubernetes),
         term = leadership.term,
         revision = member.reader().revision(),
-        copy = kubectl_to_copy(kubernetes),
+        copy = kubectl_to_copy(options, kubernetes),
         lines = lines_to_copy(&[node.client_port]),
     )
 }
@@ -74,7 +75,7 @@ pub(crate) fn quorum(options: &Options, kubernetes: &Kubernetes, took: Duration)
   Data        {data}{kept}; quorum {quorum} of {count}, can lose {spare}
   Console     {url}/console/
 {kubernetes}
-Loopback only: for development, not for production. Ctrl-C stops all members.
+{reach}: for development, not for production. Ctrl-C stops all members.
 
 Try in another terminal:
 {copy}{lines}",
@@ -86,8 +87,9 @@ Try in another terminal:
         kept = kept(options),
         quorum = nodes.len() / 2 + 1,
         spare = nodes.len() / 2,
-        kubernetes = rows(kubernetes),
-        copy = kubectl_to_copy(kubernetes),
+        reach = reach(options),
+        kubernetes = rows(options, kubernetes),
+        copy = kubectl_to_copy(options, kubernetes),
         lines = lines_to_copy(&ports),
     )
 }
@@ -96,14 +98,24 @@ fn kept(options: &Options) -> &'static str {
     if options.ephemeral { " (removed at the end)" } else { "" }
 }
 
-fn rows(kubernetes: &Kubernetes) -> String {
+fn reach(options: &Options) -> &'static str {
+    match options.containers.host {
+        Some(_) => "Local users can become root",
+        None => "Loopback only",
+    }
+}
+
+fn rows(options: &Options, kubernetes: &Kubernetes) -> String {
     match kubernetes {
         Kubernetes::Unwanted => String::new(),
         Kubernetes::Failed(why) => format!("  Kubernetes  not served: {why}\n"),
         Kubernetes::Served(told) => {
-            let note = match told.faults.first() {
-                Some(fault) => format!("not ready yet: {fault}"),
-                None => format!("{} simulated nodes, whose pods do not really run", told.sim_nodes),
+            let note = match (&options.containers.host, told.faults.first()) {
+                (Some(host), _) => format!("node \"{}\" runs containers", host.name),
+                (None, Some(fault)) => format!("not ready yet: {fault}"),
+                (None, None) => {
+                    format!("{} simulated nodes, whose pods do not really run", told.sim_nodes)
+                }
             };
             format!("  Kubernetes  {}           {note}\n", told.url)
         }
@@ -111,8 +123,18 @@ fn rows(kubernetes: &Kubernetes) -> String {
 }
 
 /// Works with the kubectl of anybody.
-fn kubectl_to_copy(kubernetes: &Kubernetes) -> String {
+fn kubectl_to_copy(options: &Options, kubernetes: &Kubernetes) -> String {
     let Kubernetes::Served(told) = kubernetes else { return String::new() };
+    if let Some(host) = &options.containers.host {
+        return format!(
+            "  export KUBECONFIG={}\n  \
+             kubectl get nodes -o wide\n  \
+             engram node token   # on another machine: engram node --join https://{}:{} --token …\n",
+            told.kubeconfig.display(),
+            host.address,
+            options.apiserver().address.port(),
+        );
+    }
     format!(
         "  export KUBECONFIG={}\n  \
          kubectl create deployment web --image=demo --replicas=3\n  \

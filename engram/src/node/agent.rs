@@ -1,0 +1,108 @@
+//! What a running node keeps up: the network, the pause image, folders for claims; and the events
+//! that say what is wrong with the machine.
+
+use std::fs;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use anyhow::Result;
+use controllers::joining::{ClusterApi, NodeSummary, NodeWatch};
+use controllers::network::ip_range::IpRange;
+use controllers::storage::folders;
+use tokio::sync::mpsc;
+
+use super::containers;
+use super::enrolment::{CLIENT_CERTIFICATE, KUBECONFIG};
+use super::host::NodeHost;
+use super::network::PodNetwork;
+
+/// How often the machine is checked for what others have changed.
+const CHECK_EVERY: Duration = Duration::from_secs(30);
+const CLOCK_DIFFERENCE_SECONDS_MAX: i64 = 10;
+
+/// The node as a client of its cluster.
+pub(super) struct NodeAgent<'a> {
+    host: &'a NodeHost,
+    api: ClusterApi,
+    watch: NodeWatch,
+    /// The certificate that `api` shows.
+    certificate: Vec<u8>,
+    services: IpRange,
+    network: Option<PodNetwork>,
+    /// Why `network` could not be applied.
+    pub(super) network_fault: Option<String>,
+}
+
+impl<'a> NodeAgent<'a> {
+    /// *Errors*: the kubelet has no valid certificate yet, or the API server does not answer.
+    pub(super) async fn connect(host: &'a NodeHost) -> Result<Self> {
+        let certificate = fs::read(host.path(CLIENT_CERTIFICATE))?;
+        let api = ClusterApi::new(&fs::read_to_string(host.path(KUBECONFIG))?).await?;
+        let services = api.service_range().await?;
+        let watch = NodeWatch::start(&api);
+        let volumes = Path::new(&host.data_dir).join("volumes");
+        tokio::spawn(folders::serve_node(
+            api.0.clone(),
+            host.name.clone(),
+            volumes,
+            watch.shutdown(),
+        ));
+        Ok(Self { host, api, watch, certificate, services, network: None, network_fault: None })
+    }
+
+    pub(super) fn own_node(&self) -> Option<NodeSummary> {
+        self.watch.nodes().into_iter().find(|node| node.name == self.host.name)
+    }
+
+    /// Applies what has changed among the nodes.
+    pub(super) async fn follow_nodes(&mut self) {
+        let network = PodNetwork::of(self.host, &self.watch.nodes(), self.services);
+        let Some(network) = network.filter(|it| self.network.as_ref() != Some(it)) else { return };
+        self.network_fault = network.apply(self.host).await.err().map(|it| format!("{it:#}"));
+        self.network_fault.iter().for_each(|fault| self.warn("PodNetworkFailed", fault.clone()));
+        self.network = Some(network);
+    }
+
+    /// Runs until it is dropped.
+    pub(super) async fn run(mut self, exits: &mut mpsc::Receiver<String>) {
+        let mut next_check = Instant::now();
+        loop {
+            tokio::select! {
+                () = self.watch.changed() => {}
+                Some(exit) = exits.recv() => {
+                    self.warn("ProgramEnded", format!("{exit}; it is started again"));
+                }
+                () = tokio::time::sleep_until(next_check.into()) => {
+                    self.check().await;
+                    next_check = Instant::now() + CHECK_EVERY;
+                }
+            }
+            self.follow_nodes().await;
+        }
+    }
+
+    async fn check(&mut self) {
+        self.network = None;
+        if let Ok(Some(fault)) = self.api.clock_fault(CLOCK_DIFFERENCE_SECONDS_MAX).await {
+            self.warn("ClockDiffers", fault);
+        }
+        if let Err(error) = containers::ensure_pause_image(self.host).await {
+            self.warn("PauseImageMissing", format!("{error:#}"));
+        }
+        let own = self.host.address;
+        if let Some(other) = self.own_node().and_then(|it| it.address).filter(|it| *it != own) {
+            let text = format!("the machines at {own} and {other} both use this name: stop one");
+            self.warn("NodeNameTaken", text);
+        }
+        if fs::read(self.host.path(CLIENT_CERTIFICATE)).is_ok_and(|it| it != self.certificate)
+            && let Ok(renewed) = Self::connect(self.host).await
+        {
+            *self = renewed;
+        }
+    }
+
+    fn warn(&self, reason: &str, message: String) {
+        tracing::warn!(reason, detail = message, "the node has a fault");
+        self.watch.warn(&self.host.name, reason, message);
+    }
+}

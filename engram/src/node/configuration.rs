@@ -1,0 +1,126 @@
+//! The configuration of each supervised program. Each function writes the program's file and
+//! returns its command line.
+
+use std::fs;
+use std::path::Path;
+
+use anyhow::Result;
+use serde_json::json;
+
+use super::containers::{PAUSE_IMAGE, SOCKET};
+use super::enrolment::KUBECONFIG;
+use super::host::{NodeHost, RUN_FOLDER};
+use super::network::{CNI_FOLDER, DNS_ADDRESS};
+use super::programs;
+
+const DOMAIN: &str = "cluster.local";
+/// `OVERLAYFS_SUPER_MAGIC`.
+const OVERLAY: i128 = 0x794c_7630;
+
+/// How containerd stores layers. Overlay mounts do not nest, so inside one it copies them.
+pub(super) fn snapshotter(data_dir: &str) -> &'static str {
+    match rustix::fs::statfs(data_dir).is_ok_and(|it| i128::from(it.f_type) == OVERLAY) {
+        true => "native",
+        false => "overlayfs",
+    }
+}
+
+pub(super) fn containerd(host: &NodeHost) -> Result<Vec<String>> {
+    let text = format!(
+        r#"version = 2
+root = "{root}"
+state = "{RUN_FOLDER}/containerd"
+disabled_plugins = ["io.containerd.internal.v1.opt", "io.containerd.snapshotter.v1.aufs"]
+grpc = {{ address = "{SOCKET}" }}
+
+[plugins."io.containerd.grpc.v1.cri"]
+sandbox_image = "{PAUSE_IMAGE}"
+restrict_oom_score_adj = true
+netns_mounts_under_state_dir = true
+containerd = {{ snapshotter = "{snapshotter}" }}
+cni = {{ bin_dir = "{plugins}", conf_dir = "{CNI_FOLDER}" }}
+registry = {{ config_path = "/etc/containerd/certs.d" }}
+"#,
+        root = host.path("containerd"),
+        snapshotter = snapshotter(&host.data_dir),
+        plugins = programs::network_plugins().unwrap_or_default(),
+    );
+    Ok(vec!["containerd".to_owned(), format!("--config={}", host.write("containerd.toml", &text)?)])
+}
+
+pub(super) fn kubelet(host: &NodeHost) -> Result<Vec<String>> {
+    // With systemd-resolved, /etc/resolv.conf names a loopback address, which pods cannot reach.
+    let resolvers = ["/run/systemd/resolve/resolv.conf", "/etc/resolv.conf"];
+    let resolver = resolvers.into_iter().find(|it| Path::new(it).exists()).unwrap_or_default();
+    let settings = json!({
+        "apiVersion": "kubelet.config.k8s.io/v1beta1", "kind": "KubeletConfiguration",
+        "address": host.address.to_string(),
+        "authentication": {"x509": {"clientCAFile": host.path("ca.crt")}},
+        "rotateCertificates": true, "serverTLSBootstrap": true,
+        "containerRuntimeEndpoint": format!("unix://{SOCKET}"),
+        "clusterDNS": [DNS_ADDRESS], "clusterDomain": DOMAIN, "resolvConf": resolver,
+        "cgroupDriver": "cgroupfs", "failCgroupV1": false, "failSwapOn": false,
+        "hairpinMode": "hairpin-veth",
+        "volumePluginDir": host.path("volume-plugins"),
+        // An image from an archive cannot be pulled again, so it stays until the disk is full.
+        "imageGCHighThresholdPercent": 100,
+        "evictionHard": {
+            "memory.available": "100Mi", "nodefs.available": "1Gi", "imagefs.available": "1Gi",
+            "nodefs.inodesFree": "1%",
+        },
+        "evictionPressureTransitionPeriod": "30s",
+    });
+    let mut words = vec![
+        "kubelet".to_owned(),
+        format!("--config={}", host.write("kubelet.json", &format!("{settings:#}\n"))?),
+        format!("--bootstrap-kubeconfig={}", host.path("bootstrap.kubeconfig")),
+        format!("--kubeconfig={}", host.path("kubelet.kubeconfig")),
+        format!("--cert-dir={}", host.path("pki")),
+        format!("--root-dir={}", host.path("kubelet")),
+        format!("--hostname-override={}", host.name),
+        format!("--node-ip={}", host.address),
+    ];
+    words.extend_from_slice(&host.flags.kubelet_arg);
+    Ok(words)
+}
+
+/// Flags alone: beside a file, kube-proxy would ignore the user's flags.
+pub(super) fn kube_proxy(host: &NodeHost) -> Vec<String> {
+    let mut words = vec![
+        "kube-proxy".to_owned(),
+        format!("--kubeconfig={}", host.path(KUBECONFIG)),
+        format!("--hostname-override={}", host.name),
+        format!("--proxy-mode={}", host.flags.proxy_mode.as_deref().unwrap_or("iptables")),
+        "--detect-local-mode=NodeCIDR".to_owned(),
+        // The size of that table is the whole machine's setting.
+        "--conntrack-max-per-core=0".to_owned(),
+    ];
+    words.extend_from_slice(&host.flags.kube_proxy_arg);
+    words
+}
+
+pub(super) fn coredns(host: &NodeHost) -> Result<Vec<String>> {
+    let resolver = fs::read_to_string("/etc/resolv.conf").unwrap_or_default();
+    // CoreDNS does not start when it is to forward to nobody.
+    let forward = match resolver.lines().any(|line| line.starts_with("nameserver")) {
+        true => "forward . /etc/resolv.conf {\n        max_concurrent 1000\n    }",
+        false => "",
+    };
+    let text = format!(
+        r#".:53 {{
+    bind {DNS_ADDRESS}
+    errors
+    kubernetes {DOMAIN} in-addr.arpa ip6.arpa {{
+        kubeconfig "{kubeconfig}" node
+        pods insecure
+        fallthrough in-addr.arpa ip6.arpa
+    }}
+    {forward}
+    cache 30
+    loadbalance
+}}
+"#,
+        kubeconfig = host.path(KUBECONFIG),
+    );
+    Ok(vec!["coredns".to_owned(), format!("-conf={}", host.write("Corefile", &text)?)])
+}

@@ -1,0 +1,115 @@
+//! What a node asks of its containerd, by `ctr`: images, and the end of all containers.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result, bail, ensure};
+use credentials::digest::sha256_hex;
+use rustix::process::Signal;
+use serde_json::json;
+use tokio::net::UnixStream;
+
+use super::configuration::snapshotter;
+use super::host::{NodeHost, OWNER_FILE, RUN_FOLDER, write_private};
+use super::programs;
+use super::supervisor::send_signal;
+use crate::help;
+
+pub(super) const SOCKET: &str = "/run/engram/containerd.sock";
+/// Its process holds the namespaces of a pod.
+pub(super) const PAUSE_IMAGE: &str = "localhost/engram-pause:1";
+/// How long containers get after SIGTERM when the node stops, and then after SIGKILL.
+const SIGNALS: [(Signal, Duration); 2] =
+    [(Signal::TERM, Duration::from_secs(10)), (Signal::KILL, Duration::from_secs(30))];
+const ASK_AGAIN: Duration = Duration::from_millis(200);
+
+async fn ctr(words: &[&str]) -> Result<String> {
+    programs::run(&[&["ctr", "--address", SOCKET, "--namespace", "k8s.io"], words].concat(), "")
+        .await
+}
+
+pub(super) async fn is_listening() -> bool {
+    UnixStream::connect(SOCKET).await.is_ok()
+}
+
+/// `engram node load-image`. Returns a line for each image.
+pub(super) async fn load_images(archives: &[PathBuf], wanted: Option<&Path>) -> Result<String> {
+    for archive in archives {
+        fs::metadata(archive).with_context(|| format!("cannot read {}", archive.display()))?;
+    }
+    ensure!(rustix::process::geteuid().is_root(), "only root can load images");
+    let (Ok(data_dir), true) = (fs::read_to_string(OWNER_FILE), is_listening().await) else {
+        bail!("no node runs on this machine: start `engram dev --containers` or `engram node`");
+    };
+    ensure!(
+        wanted.is_none_or(|it| it.canonicalize().is_ok_and(|it| it == Path::new(&data_dir))),
+        "the node of this machine has another data directory: {data_dir}"
+    );
+    let mut report = String::new();
+    for archive in archives {
+        let path = std::path::absolute(archive)?.display().to_string();
+        let output = import(&path, &data_dir).await;
+        let output =
+            output.with_context(|| format!("cannot load {path} as a tar file of images"))?;
+        ensure!(!output.trim().is_empty(), "{path} holds no image that has a name");
+        for line in output.lines() {
+            report += &match line.strip_prefix("unpacking ").and_then(|it| it.split(' ').next()) {
+                Some(name) => format!("loaded {name}\n"),
+                None => format!("{line}\n"),
+            };
+        }
+    }
+    Ok(report)
+}
+
+async fn import(archive: &str, data_dir: &str) -> Result<String> {
+    ctr(&["images", "import", "--snapshotter", snapshotter(data_dir), archive]).await
+}
+
+/// Makes the image from the machine's catatonit, a static program, so that no registry is needed.
+/// A kubelet with a full disk removes it.
+pub(super) async fn ensure_pause_image(host: &NodeHost) -> Result<()> {
+    if ctr(&["images", "list", "--quiet"]).await?.lines().any(|name| name == PAUSE_IMAGE) {
+        return Ok(());
+    }
+    let folder = format!("{RUN_FOLDER}/pause");
+    let file = |name: &str| format!("{folder}/{name}");
+    let manifest = json!([{"Config": "config", "RepoTags": [PAUSE_IMAGE], "Layers": ["layer"]}]);
+    write_private(&file("manifest.json"), &manifest.to_string())?;
+    fs::copy(programs::find("catatonit").context("catatonit is missing")?, file("pause"))?;
+    programs::run_line(&format!("tar -C {folder} --mtime=@1 -cf {folder}/layer pause")).await?;
+    let layer = format!("sha256:{}", sha256_hex(&fs::read(file("layer"))?));
+    let config = json!({
+        "architecture": help::go_arch(), "os": "linux",
+        "config": {"Entrypoint": ["/pause", "-P"], "User": "65535:65535"},
+        "rootfs": {"type": "layers", "diff_ids": [layer]},
+    });
+    write_private(&file("config"), &config.to_string())?;
+    let pack = format!("tar -C {folder} -cf {folder}/image manifest.json config layer");
+    programs::run_line(&pack).await?;
+    import(&file("image"), &host.data_dir).await.context("cannot load the pause image")?;
+    Ok(fs::remove_dir_all(&folder)?)
+}
+
+/// Ends the containers. containerd then removes their mounts and their shims.
+pub(super) async fn stop_all() -> Result<()> {
+    for (signal, patience) in SIGNALS {
+        let (deadline, mut signalled) = (Instant::now() + patience, Vec::new());
+        while Instant::now() < deadline {
+            let table = ctr(&["tasks", "list"]).await?;
+            if table.lines().count() <= 1 {
+                return Ok(());
+            }
+            for row in table.lines().filter(|row| !row.contains("STOPPED")) {
+                let pid = row.split_whitespace().nth(1).and_then(|pid| pid.parse::<u32>().ok());
+                if let Some(pid) = pid.filter(|pid| !signalled.contains(pid)) {
+                    send_signal(pid, signal);
+                    signalled.push(pid);
+                }
+            }
+            tokio::time::sleep(ASK_AGAIN).await;
+        }
+    }
+    bail!("some containers do not end")
+}

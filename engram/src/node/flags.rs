@@ -1,0 +1,105 @@
+//! The command line of `engram node`.
+
+use std::net::Ipv4Addr;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::{Args, Parser, Subcommand};
+use server::config::go_duration;
+
+/// Make this machine a node that runs containers. Needs root, containerd, the kubelet, kube-proxy
+/// and CoreDNS.
+#[derive(Parser)]
+#[command(name = "engram node", disable_version_flag = true)]
+#[command(args_conflicts_with_subcommands = true)]
+pub(crate) struct NodeCommand {
+    #[command(subcommand)]
+    pub(super) action: Option<NodeAction>,
+    /// The API server of the cluster to join
+    #[arg(long, value_name = "URL", value_parser = server_url)]
+    pub(super) join: Option<String>,
+    /// What `engram node token` printed; only the first start needs it
+    #[arg(long, env = "ENGRAM_JOIN_TOKEN", hide_env_values = true)]
+    pub(super) token: Option<String>,
+    /// An administrator's kubeconfig: prepare that cluster for nodes, and be its first one
+    #[arg(long, value_name = "FILE", conflicts_with = "join")]
+    pub(super) kubeconfig: Option<PathBuf>,
+    /// Where certificates, images and volumes are kept
+    #[arg(long, default_value = "engram-node", value_name = "DIR")]
+    pub(super) data_dir: PathBuf,
+    #[command(flatten)]
+    pub(super) host: HostFlags,
+}
+
+#[derive(Subcommand)]
+pub(super) enum NodeAction {
+    /// Print a new token with which machines can join
+    Token {
+        /// An administrator's kubeconfig
+        #[arg(long, env = "KUBECONFIG", default_value = "engram-dev/kubeconfig")]
+        kubeconfig: PathBuf,
+        /// How long the token is valid
+        #[arg(long, default_value = "24h", value_parser = token_life)]
+        ttl: Duration,
+    },
+    /// Load images into the node that runs on this machine
+    LoadImage {
+        /// Tar files, as `docker save` and `podman save` write them
+        #[arg(required = true, value_name = "ARCHIVE")]
+        archives: Vec<PathBuf>,
+        /// Fail unless the node has this data directory
+        #[arg(long, value_name = "DIR")]
+        data_dir: Option<PathBuf>,
+    },
+}
+
+// The flags that `engram dev --containers` has too. A doc comment would replace the commands' own.
+#[derive(Debug, Clone, Default, PartialEq, Args)]
+pub(crate) struct HostFlags {
+    /// The node's name [default: that of its last start, or the host name]
+    #[arg(long, value_name = "NAME", value_parser = node_name)]
+    pub(super) node_name: Option<String>,
+    /// The IPv4 address at which other nodes reach it [default: that of the default route]
+    #[arg(long, value_name = "IP")]
+    pub(super) node_ip: Option<Ipv4Addr>,
+    /// How kube-proxy forwards to Services [default: iptables]
+    #[arg(long, value_name = "MODE", value_parser = ["iptables", "ipvs"])]
+    pub(super) proxy_mode: Option<String>,
+    /// One more flag for the kubelet, as in --kubelet-arg=--max-pods=200
+    #[arg(long, value_name = "FLAG", allow_hyphen_values = true)]
+    pub(super) kubelet_arg: Vec<String>,
+    /// One more flag for kube-proxy
+    #[arg(long, value_name = "FLAG", allow_hyphen_values = true)]
+    pub(super) kube_proxy_arg: Vec<String>,
+}
+
+impl HostFlags {
+    pub(super) fn uses_ipvs(&self) -> bool {
+        self.proxy_mode.as_deref() == Some("ipvs")
+    }
+}
+
+fn server_url(text: &str) -> Result<String, String> {
+    match text.trim_end_matches('/').strip_prefix("https://") {
+        Some(rest) => Ok(format!("https://{rest}")),
+        None => Err("a URL such as https://192.0.2.1:6443".to_owned()),
+    }
+}
+
+fn token_life(text: &str) -> Result<Duration, String> {
+    let life = go_duration(text).filter(|life| life.as_secs() >= 10);
+    life.ok_or_else(|| "a duration of at least 10s, such as 30m or 24h".to_owned())
+}
+
+/// The name is also the value of a label, which has at most 63 bytes.
+pub(super) fn node_name(text: &str) -> Result<String, String> {
+    let is_label = |label: &str| {
+        !label.is_empty()
+            && label.trim_matches('-') == label
+            && label.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'))
+    };
+    match text.len() <= 63 && text.split('.').all(is_label) {
+        true => Ok(text.to_owned()),
+        false => Err("a node's name is a DNS name in lower case, of at most 63 bytes".to_owned()),
+    }
+}

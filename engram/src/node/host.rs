@@ -1,0 +1,144 @@
+//! This machine, checked and reserved for one node: its name, its address and its folders.
+
+use std::fs::{self, DirBuilder, File};
+use std::io::Write as _;
+use std::net::{IpAddr, Ipv4Addr, TcpListener};
+use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
+
+use super::flags::{self, HostFlags};
+use super::programs;
+
+/// What lasts only as long as the containers do.
+pub(super) const RUN_FOLDER: &str = "/run/engram";
+/// Holds the data directory of the node whose containers may be running.
+pub(super) const OWNER_FILE: &str = "/run/engram/data-dir";
+const PID_FILE: &str = "/run/engram/node.pid";
+/// The kubelet has sockets in it, and the path of a socket has at most 107 bytes.
+const DATA_DIR_BYTES_MAX: usize = 66;
+const PORTS: [(u16, &str); 2] = [(10250, "kubelet"), (10256, "kube-proxy")];
+
+/// See the module's page.
+#[derive(Debug)]
+pub(crate) struct NodeHost {
+    pub(crate) name: String,
+    pub(crate) address: Ipv4Addr,
+    /// Absolute, and without links.
+    pub(super) data_dir: String,
+    pub(super) flags: HostFlags,
+    _lock: File,
+}
+
+impl NodeHost {
+    /// *Errors*: a program is missing, the machine is a node already, or a flag does not fit it.
+    pub(crate) fn claim(data_dir: &Path, flags: HostFlags) -> Result<Self> {
+        programs::check(&flags)?;
+        let lock = lock()?;
+        let address = address(flags.node_ip)?;
+        for (port, program) in PORTS {
+            TcpListener::bind((address, port))
+                .with_context(|| format!("the port {port} is not free for the {program}"))?;
+        }
+        let data_dir = checked_data_dir(data_dir)?;
+        let name = name(&data_dir, flags.node_name.as_deref())?;
+        let host = Self { name, address, data_dir, flags, _lock: lock };
+        make_folder(Path::new(&host.path("logs")))?;
+        Ok(host)
+    }
+
+    /// A path below the node's folder.
+    pub(crate) fn path(&self, name: &str) -> String {
+        format!("{}/node/{name}", self.data_dir)
+    }
+
+    /// Writes a file below the node's folder, and returns its path.
+    pub(crate) fn write(&self, name: &str, text: &str) -> Result<String> {
+        let path = self.path(name);
+        write_private(&path, text)?;
+        Ok(path)
+    }
+}
+
+fn lock() -> Result<File> {
+    // Containers with user namespaces must be able to pass through it.
+    let made = DirBuilder::new().recursive(true).mode(0o711).create(RUN_FOLDER);
+    let file = made.and_then(|()| File::options().create(true).append(true).open(PID_FILE));
+    let mut file = file.with_context(|| format!("cannot write {PID_FILE}"))?;
+    if rustix::fs::flock(&file, rustix::fs::FlockOperation::NonBlockingLockExclusive).is_err() {
+        let pid = fs::read_to_string(PID_FILE).unwrap_or_default();
+        bail!("a node runs on this machine already, as process {}", pid.trim());
+    }
+    file.set_len(0)?;
+    writeln!(file, "{}", std::process::id())?;
+    Ok(file)
+}
+
+fn address(wanted: Option<Ipv4Addr>) -> Result<Ipv4Addr> {
+    let Some(IpAddr::V4(address)) = wanted.map(IpAddr::V4).or_else(crate::machine::address) else {
+        bail!("this machine has no default route for IPv4: name its address with --node-ip");
+    };
+    let is_usable = !address.is_loopback() && !address.is_unspecified();
+    ensure!(
+        is_usable && TcpListener::bind((address, 0)).is_ok(),
+        "--node-ip: {address} is not an address of this machine that pods can reach"
+    );
+    Ok(address)
+}
+
+fn checked_data_dir(path: &Path) -> Result<String> {
+    make_folder(path)?;
+    let path = path.canonicalize()?;
+    // The options of an overlay mount and CoreDNS' configuration cannot quote these.
+    let is_special = |letter: char| letter.is_control() || ",:\"\\{".contains(letter);
+    let text =
+        path.to_str().filter(|it| it.len() <= DATA_DIR_BYTES_MAX && !it.contains(is_special));
+    let text = text.with_context(|| {
+        format!(
+            "a node's data directory has a path of at most {DATA_DIR_BYTES_MAX} bytes without \
+             , : \" \\ or {{, unlike {path:?}: try --data-dir /var/lib/engram"
+        )
+    })?;
+    match fs::read_to_string(OWNER_FILE) {
+        Ok(other) if other != text => bail!(
+            "the node in {other} was killed and may have left containers: start and stop it, or \
+             restart the machine"
+        ),
+        _ => Ok(text.to_owned()),
+    }
+}
+
+fn name(data_dir: &str, wanted: Option<&str>) -> Result<String> {
+    let stored = fs::read_to_string(format!("{data_dir}/node/name")).ok();
+    match (stored.filter(|_| super::enrolment::has_joined(Path::new(data_dir))), wanted) {
+        (Some(stored), Some(wanted)) if stored != wanted => {
+            bail!("{data_dir} belongs to the node {stored:?}; {wanted:?} needs another --data-dir")
+        }
+        (Some(stored), _) => Ok(stored),
+        (None, Some(wanted)) => Ok(wanted.to_owned()),
+        (None, None) => {
+            let host = fs::read_to_string("/proc/sys/kernel/hostname")?.trim().to_lowercase();
+            flags::node_name(&host).map_err(|rule| anyhow!("{rule}, not {host:?}: use --node-name"))
+        }
+    }
+}
+
+fn make_folder(path: &Path) -> Result<()> {
+    let made = DirBuilder::new().recursive(true).mode(0o700).create(path);
+    made.with_context(|| format!("cannot make {}", path.display()))
+}
+
+/// The file appears whole, for its owner alone. One with the same text is left, so that a node
+/// starts on a full disk.
+pub(super) fn write_private(path: &str, text: &str) -> Result<()> {
+    if fs::read_to_string(path).is_ok_and(|old| old == text) {
+        return Ok(());
+    }
+    let beside = PathBuf::from(format!("{path}.new"));
+    beside.parent().map(make_folder).transpose()?;
+    let file = File::options().create(true).truncate(true).write(true).mode(0o600).open(&beside);
+    file.and_then(|mut file| file.write_all(text.as_bytes()).and_then(|()| file.sync_all()))
+        .and_then(|()| fs::rename(&beside, path))
+        .with_context(|| format!("cannot write {path}"))
+}

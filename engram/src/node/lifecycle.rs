@@ -1,0 +1,173 @@
+//! The start and the end of a node.
+//!
+//! Order of the start: credentials, bridge, containerd, kubelet; with its certificate CoreDNS; with
+//! the node's range the network and kube-proxy. Order of the end: the kubelet first, which would
+//! start containers again; containerd after its containers.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result, bail};
+use tokio::net::TcpStream;
+use tokio::sync::{mpsc, oneshot};
+use tokio::task::JoinHandle;
+use tokio_util::sync::CancellationToken;
+
+use super::agent::NodeAgent;
+use super::enrolment::{CLIENT_CERTIFICATE, Enrolment, SERVING_CERTIFICATE};
+use super::host::{NodeHost, OWNER_FILE, write_private};
+use super::supervisor::Supervisor;
+use super::{configuration, containers, firewall, mounts, network};
+use crate::help;
+
+const LOOK_AGAIN: Duration = Duration::from_millis(100);
+/// After this time, a start says what it waits for.
+const SILENCE_MAX: Duration = Duration::from_secs(20);
+const EXITS_MAX: usize = 16;
+
+/// A node that runs in the background.
+pub(crate) struct NodeTask {
+    ready: oneshot::Receiver<()>,
+    shutdown: CancellationToken,
+    task: Option<JoinHandle<Result<()>>>,
+}
+
+impl NodeTask {
+    pub(crate) fn start(host: Arc<NodeHost>, enrolment: Enrolment) -> Self {
+        let ((sender, ready), shutdown) = (oneshot::channel(), CancellationToken::new());
+        let task = tokio::spawn(run(host, enrolment, sender, shutdown.clone()));
+        Self { ready, shutdown, task: Some(task) }
+    }
+
+    /// Waits, once, until pods can run with DNS and Services. *Errors*: the node has ended.
+    pub(crate) async fn ready(&mut self) -> Result<()> {
+        match (&mut self.ready).await {
+            Ok(()) => Ok(()),
+            Err(_) => self.stop().await,
+        }
+    }
+
+    /// Stops the node and its pods. *Errors*: why it did not start, or what it left behind.
+    pub(crate) async fn stop(&mut self) -> Result<()> {
+        self.shutdown.cancel();
+        let Some(task) = &mut self.task else { return Ok(()) };
+        let outcome = task.await;
+        self.task = None;
+        outcome.context("the node panicked")?
+    }
+}
+
+async fn run(
+    host: Arc<NodeHost>,
+    enrolment: Enrolment,
+    ready: oneshot::Sender<()>,
+    shutdown: CancellationToken,
+) -> Result<()> {
+    let enrolling = shutdown.run_until_cancelled(enrolment.complete(&host, shutdown.clone()));
+    let Some(()) = enrolling.await.transpose()? else { return Ok(()) };
+    // After a node that was killed, containers may run before this kubelet does.
+    let had_containers = Path::new(OWNER_FILE).exists();
+    let (sender, mut exits) = mpsc::channel(EXITS_MAX);
+    let (mut runtime, mut clients) = (Supervisor::new(sender.clone()), Supervisor::new(sender));
+    let life = async {
+        let agent = tokio::select! {
+            agent = start(&host, &mut runtime, &mut clients) => agent?,
+            Some(exit) = exits.recv() => bail!(exit),
+        };
+        let _ = ready.send(());
+        agent.run(&mut exits).await;
+        anyhow::Ok(())
+    };
+    let outcome = shutdown.run_until_cancelled(Box::pin(life)).await.unwrap_or(Ok(()));
+    let has_containers = had_containers || !clients.is_empty();
+    clients.stop().await;
+    let mut cleared = if has_containers { containers::stop_all().await } else { Ok(()) };
+    runtime.stop().await;
+    if cleared.is_ok() {
+        cleared = mounts::clear(&host).await;
+    }
+    outcome.and(cleared.and(network::remove(&host).await).context("the node did not stop cleanly"))
+}
+
+async fn start<'a>(
+    host: &'a NodeHost,
+    runtime: &mut Supervisor,
+    clients: &mut Supervisor,
+) -> Result<NodeAgent<'a>> {
+    let mut progress = StartProgress { host, last_report: Instant::now() };
+    write_private(OWNER_FILE, &host.data_dir)?;
+    network::prepare().await?;
+    runtime.start(host, configuration::containerd(host)?);
+    while !containers::is_listening().await {
+        progress.wait_for("containerd").await;
+    }
+    containers::ensure_pause_image(host).await?;
+    let began = jiff::Timestamp::now().as_second();
+    clients.start(host, configuration::kubelet(host)?);
+    while !Path::new(&host.path(CLIENT_CERTIFICATE)).exists() {
+        progress.wait_for("its client certificate: see `kubectl get csr`").await;
+    }
+    let mut agent = loop {
+        match NodeAgent::connect(host).await {
+            Ok(agent) => break agent,
+            Err(error) => progress.wait_for(&format!("the cluster: {error:#}")).await,
+        }
+    };
+    clients.start(host, configuration::coredns(host)?);
+    while agent.own_node().is_none() {
+        progress.wait_for("the kubelet to register it").await;
+    }
+    while agent.own_node().is_none_or(|node| node.pod_range.is_none()) {
+        progress.wait_for("a free pod range from controllers with --allocate-node-cidrs").await;
+    }
+    // Compat: kube-proxy ends when its node's address changes.
+    while agent.own_node().is_none_or(|node| node.address != Some(host.address)) {
+        progress.wait_for("the kubelet to report its address").await;
+    }
+    clients.start(host, configuration::kube_proxy(host));
+    loop {
+        agent.follow_nodes().await;
+        match missing_part(host, &agent, began).await {
+            Some(part) => progress.wait_for(&part).await,
+            None => return Ok(agent),
+        }
+    }
+}
+
+async fn missing_part(host: &NodeHost, agent: &NodeAgent<'_>, began: i64) -> Option<String> {
+    let node = agent.own_node().unwrap_or_default();
+    // A report from before this start says nothing.
+    if node.ready_at.is_none_or(|at| at < began) {
+        let cause = agent.network_fault.as_ref().unwrap_or(&node.message);
+        return Some(format!("the kubelet: {cause}"));
+    }
+    let part = if !Path::new(&host.path(SERVING_CERTIFICATE)).exists() {
+        "its serving certificate: see `kubectl get csr` and `kubectl describe node`"
+    } else if TcpStream::connect((network::DNS_ADDRESS, 53)).await.is_err() {
+        "CoreDNS"
+    } else if !firewall::has_services().await {
+        "kube-proxy"
+    } else {
+        return None;
+    };
+    Some(part.to_owned())
+}
+
+struct StartProgress<'a> {
+    host: &'a NodeHost,
+    last_report: Instant,
+}
+
+impl StartProgress<'_> {
+    async fn wait_for(&mut self, part: &str) {
+        if self.last_report.elapsed() > SILENCE_MAX {
+            help::complain(&format!(
+                "the node waits for {part} (logs: {})",
+                self.host.path("logs")
+            ));
+            self.last_report = Instant::now();
+        }
+        tokio::time::sleep(LOOK_AGAIN).await;
+    }
+}

@@ -1,0 +1,105 @@
+//! `engram node`: makes this machine a node. It configures and supervises containerd, the kubelet,
+//! kube-proxy and CoreDNS, and keeps the network of the pods.
+//!
+//! Invariants: a machine runs one node; nothing of the machine is changed before all checks have
+//! passed; a node that was stopped leaves no process, mount, route or rule.
+//! Must not know: which control plane it joins.
+
+mod agent;
+mod configuration;
+mod containers;
+mod enrolment;
+mod firewall;
+mod flags;
+mod host;
+mod lifecycle;
+mod mounts;
+mod network;
+mod programs;
+mod supervisor;
+
+use std::ffi::OsString;
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::time::Instant;
+
+use anyhow::{Context as _, Result, anyhow, bail};
+use clap::Parser as _;
+use controllers::joining::{ClusterAdmin, JoinToken};
+use server::config::LogFormat;
+use server::version::ENGRAM_VERSION;
+
+use crate::signals::EndSignals;
+use crate::{help, logging, notify};
+pub(crate) use enrolment::Enrolment;
+use flags::NodeAction;
+pub(crate) use flags::{HostFlags, NodeCommand};
+pub(crate) use host::NodeHost;
+pub(crate) use lifecycle::NodeTask;
+pub(crate) use mounts::ensure_unmounted;
+
+/// Runs a node until Ctrl-C, or one of the subcommands.
+pub(crate) fn run(words: impl Iterator<Item = OsString>) -> ExitCode {
+    let name = OsString::from("engram node");
+    let command = NodeCommand::parse_from(std::iter::once(name).chain(words));
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    match runtime.context("cannot start").and_then(|runtime| runtime.block_on(execute(command))) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            help::complain(&format!("{error:#}"));
+            ExitCode::FAILURE
+        }
+    }
+}
+
+async fn execute(command: NodeCommand) -> Result<()> {
+    let output = match &command.action {
+        None => return serve(command).await,
+        Some(NodeAction::Token { kubeconfig, ttl }) => {
+            format!("{}\n", ClusterAdmin::open(kubeconfig).await?.invite(*ttl).await?)
+        }
+        Some(NodeAction::LoadImage { archives, data_dir }) => {
+            containers::load_images(archives, data_dir.as_deref()).await?
+        }
+    };
+    help::say(&output);
+    Ok(())
+}
+
+async fn serve(command: NodeCommand) -> Result<()> {
+    let began = Instant::now();
+    let token = command
+        .token
+        .map(|text| text.parse::<JoinToken>())
+        .transpose()
+        .map_err(|it| anyhow!("{it}"))?;
+    let enrolment = match (command.kubeconfig, command.join, token) {
+        (Some(path), ..) => Enrolment::Administrator(path),
+        (None, server, _) if enrolment::has_joined(&command.data_dir) => Enrolment::Member(server),
+        (None, Some(server), Some(token)) => Enrolment::discover(&server, token).await?,
+        _ => bail!(
+            "{} holds no node yet: give --join URL and --token TOKEN, or --kubeconfig FILE",
+            command.data_dir.display()
+        ),
+    };
+    let host = Arc::new(NodeHost::claim(&command.data_dir, command.host)?);
+    logging::start("info", LogFormat::Json, &[host.path("logs/engram.log")])?;
+    let mut signals = EndSignals::new().context("cannot listen for signals")?;
+    let mut node = NodeTask::start(Arc::clone(&host), enrolment);
+    if signals.or_end(node.ready()).await?.is_some() {
+        help::say(&format!(
+            "engram {ENGRAM_VERSION}  node \"{}\" at {}, ready in {} ms\n\n  Logs        {}\n\n\
+             Ctrl-C stops it and its pods.\n",
+            host.name,
+            host.address,
+            began.elapsed().as_millis(),
+            host.path("logs"),
+        ));
+        notify::ready();
+        signals.next().await;
+    }
+    tokio::select! {
+        stopped = node.stop() => stopped,
+        () = signals.again() => bail!("interrupted again: stopped without waiting"),
+    }
+}

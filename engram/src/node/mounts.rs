@@ -1,0 +1,58 @@
+//! The mounts and cgroups that pods leave behind.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Result, bail};
+
+use super::host::{NodeHost, RUN_FOLDER};
+use super::programs;
+
+/// Unmounts the volumes and namespaces of pods, and removes what only running containers need.
+pub(super) async fn clear(host: &NodeHost) -> Result<()> {
+    for folder in [host.path("kubelet"), RUN_FOLDER.to_owned()] {
+        for point in mounts_below(Path::new(&folder))?.iter().rev() {
+            // One may have gone with another. What counts is checked below.
+            drop(programs::run(&["umount", "--lazy", point], "").await);
+        }
+        ensure_unmounted(Path::new(&folder))?;
+    }
+    for path in entries(Path::new(RUN_FOLDER)).iter().filter(|it| !it.ends_with("node.pid")) {
+        if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) }?;
+    }
+    let root = PathBuf::from("/sys/fs/cgroup");
+    for hierarchy in entries(&root).iter().chain([&root]) {
+        remove_cgroup(&hierarchy.join("kubepods"));
+    }
+    Ok(())
+}
+
+/// Order: before a folder is removed, since a mount in it may be somebody's disk.
+pub(crate) fn ensure_unmounted(folder: &Path) -> Result<()> {
+    match mounts_below(&folder.canonicalize().unwrap_or_else(|_| folder.to_owned()))?.first() {
+        Some(point) => bail!("{point} is still mounted"),
+        None => Ok(()),
+    }
+}
+
+fn mounts_below(folder: &Path) -> Result<Vec<String>> {
+    let table = fs::read("/proc/self/mountinfo")?;
+    let point = |line: &str| {
+        let mut fields = line.split(' ').skip(3);
+        let (source, point) = (fields.next()?, fields.next()?.replace("\\040", " "));
+        // The kubelet may bind its folder onto itself; a whole disk there is the user's.
+        let is_disk = source == "/" && Path::new(&point) == folder;
+        (Path::new(&point).starts_with(folder) && !is_disk).then_some(point)
+    };
+    Ok(String::from_utf8_lossy(&table).lines().filter_map(point).collect())
+}
+
+fn entries(folder: &Path) -> Vec<PathBuf> {
+    fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path()).collect()
+}
+
+fn remove_cgroup(path: &Path) {
+    entries(path).iter().filter(|child| child.is_dir()).for_each(|child| remove_cgroup(child));
+    // The kernel keeps one that has processes.
+    drop(fs::remove_dir(path));
+}

@@ -1,0 +1,137 @@
+//! Keeps programs running: one that ends is reported, and started again after a growing pause.
+//!
+//! Invariants: a program ends when this process does; its log is bounded, and a full disk does not
+//! block it.
+
+use std::io::{BufRead as _, BufReader, PipeReader, Read as _, Write as _};
+use std::path::Path;
+use std::process::Stdio;
+use std::time::{Duration, Instant};
+
+use anyhow::Result;
+use rustix::process::{Pid, Signal, kill_process};
+use server::config::LogRotation;
+use tokio::process::{Child, Command};
+use tokio::sync::{mpsc, oneshot};
+use tokio::task::JoinHandle;
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+
+use super::host::NodeHost;
+use crate::log_file::LogFile;
+use crate::notify;
+
+const PAUSE_MIN: Duration = Duration::from_secs(1);
+const PAUSE_MAX: Duration = Duration::from_secs(30);
+const END_WITHIN: Duration = Duration::from_secs(5);
+const LINE_BYTES_MAX: u64 = 16 << 10;
+const LAST_LINE_LETTERS_MAX: usize = 500;
+const ROTATION: LogRotation = LogRotation {
+    bytes_max: 10 << 20,
+    age_days_max: 0,
+    files_max: 2,
+    local_time: false,
+    compress: false,
+};
+
+/// Programs that are stopped together.
+pub(super) struct Supervisor {
+    /// A sentence for each program that ended by itself. When it is full, only the log has it.
+    exits: mpsc::Sender<String>,
+    shutdown: CancellationToken,
+    tasks: Vec<JoinHandle<()>>,
+}
+
+impl Supervisor {
+    pub(super) fn new(exits: mpsc::Sender<String>) -> Self {
+        Self { exits, shutdown: CancellationToken::new(), tasks: Vec::new() }
+    }
+
+    pub(super) fn start(&mut self, host: &NodeHost, words: Vec<String>) {
+        let log = host.path(&format!("logs/{}.log", words[0]));
+        let (exits, shutdown) = (self.exits.clone(), self.shutdown.clone());
+        self.tasks.push(tokio::spawn(async move {
+            let mut pause = PAUSE_MIN;
+            while !shutdown.is_cancelled() {
+                let began = Instant::now();
+                let Some(end) = run_once(&words, &log, &shutdown).await.transpose() else { return };
+                let end = end.unwrap_or_else(|error| error.to_string());
+                tracing::warn!(program = words[0], end, "a program of the node ended");
+                drop(exits.try_send(format!("{} ended ({end}); its log is {log}", words[0])));
+                pause = if began.elapsed() > PAUSE_MAX { PAUSE_MIN } else { pause };
+                let _ = timeout(pause, shutdown.cancelled()).await;
+                pause = (pause * 2).min(PAUSE_MAX);
+            }
+        }));
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.tasks.is_empty()
+    }
+
+    pub(super) async fn stop(self) {
+        self.shutdown.cancel();
+        for task in self.tasks {
+            // A task that panicked has dropped its program, which kills it.
+            drop(task.await);
+        }
+    }
+}
+
+/// How the program ended; none if it was stopped.
+async fn run_once(
+    words: &[String],
+    log: &str,
+    shutdown: &CancellationToken,
+) -> Result<Option<String>> {
+    let (mut child, output) = spawn(words)?;
+    let file = LogFile::open(Path::new(log), Some(ROTATION)).ok();
+    let (sender, last_line) = oneshot::channel();
+    let thread = std::thread::Builder::new().name("log".to_owned());
+    thread.spawn(move || drop(sender.send(copy_lines(output, file))))?;
+    let Some(status) = shutdown.run_until_cancelled(child.wait()).await.transpose()? else {
+        child.id().into_iter().for_each(|pid| send_signal(pid, Signal::TERM));
+        if timeout(END_WITHIN, child.wait()).await.is_err() {
+            child.kill().await?;
+        }
+        return Ok(None);
+    };
+    Ok(Some(match timeout(PAUSE_MIN, last_line).await {
+        Ok(Ok(line)) if status.code().is_some() => format!("{status}: {line}"),
+        _ => status.to_string(),
+    }))
+}
+
+fn spawn(words: &[String]) -> Result<(Child, PipeReader)> {
+    let (reader, writer) = std::io::pipe()?;
+    let mut command = Command::new("setpriv");
+    command.args(["--pdeathsig", "KILL"]).args(words);
+    command.env_remove(notify::SOCKET_VARIABLE).env_remove("ENGRAM_JOIN_TOKEN");
+    // containerd may need a proxy to pull images. The others only talk to the cluster.
+    if words[0] != "containerd" {
+        command.env("NO_PROXY", "*");
+    }
+    command.stdin(Stdio::null()).stdout(writer.try_clone()?).stderr(writer);
+    // Ctrl-C reaches only this process, which stops the programs in order.
+    Ok((command.process_group(0).kill_on_drop(true).spawn()?, reader))
+}
+
+/// Returns the last line that is not part of a usage text.
+fn copy_lines(output: PipeReader, mut file: Option<LogFile>) -> String {
+    let (mut output, mut line, mut last) = (BufReader::new(output), Vec::new(), Vec::new());
+    while output.by_ref().take(LINE_BYTES_MAX).read_until(b'\n', &mut line).is_ok_and(|it| it > 0) {
+        drop(file.as_mut().map(|file| file.write_all(&line)));
+        if !line[0].is_ascii_whitespace() && !line.ends_with(b":\n") {
+            last.clone_from(&line);
+        }
+        line.clear();
+    }
+    String::from_utf8_lossy(&last).trim().chars().take(LAST_LINE_LETTERS_MAX).collect()
+}
+
+pub(super) fn send_signal(pid: u32, signal: Signal) {
+    if let Some(pid) = i32::try_from(pid).ok().and_then(Pid::from_raw) {
+        // It may have ended a moment ago.
+        let _ = kill_process(pid, signal);
+    }
+}
