@@ -11,9 +11,10 @@ cluster=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 root=${cluster%/*/*}
 ENGRAM_BIN=$(realpath -m "${ENGRAM_BIN:-$root/bin/engram}")
 export ENGRAM_BIN ENGRAM_CACHE=${ENGRAM_CACHE:-$HOME/.cache/engram}
+. "$cluster/image.sh"
 passed=0
-# By the name of a machine: its first process, and the job that runs its node.
-declare -A machines=() nodes=()
+# By the name of a machine, the job that runs its node.
+declare -A nodes=()
 
 in_sandbox() { [ -n "${SANDBOX:-}" ]; }
 
@@ -32,6 +33,7 @@ begin_suite() {
       [ "${NODE_PROGRAMS:-}" != present ] || not_run "the programs of a node are missing; build/node.sh gets them"
       "$root/build/node.sh"
     fi
+    busybox_image >/dev/null
     exec "$cluster/sandbox.sh" "$(realpath "$0")" "${@:2}"
   fi
   cd "$SANDBOX"
@@ -83,23 +85,26 @@ has_started() { grep 'ready in' "$SANDBOX/$1.log" || ! kill -0 "${nodes[$1]}"; }
 
 # add_machine NAME: a further machine on the same network, 192.0.2.2 and so on.
 add_machine() {
-  local number=$((${#machines[@]} + 2))
+  mkdir -p "$SANDBOX/.machines"
+  local number=$(($(find "$SANDBOX/.machines" -type f | wc -l) + 2))
   SANDBOX_NAME=$1 SANDBOX_ADDRESS=192.0.2.$number "$cluster/sandbox.sh" \
-    sh -c 'touch "$0" && exec sleep infinity' "$SANDBOX/.$1.up" 2>"$SANDBOX/.$1.errors" &
+    sh -c 'touch "$0" && exec sleep infinity' "$SANDBOX/.$1.up" >"$SANDBOX/.$1.errors" 2>&1 &
   soon rm "$SANDBOX/.$1.up"
-  machines[$1]=$(pgrep --parent "$(pgrep --parent $!)")
-  ip link add "to-$1" master lan up type veth peer name cable netns "${machines[$1]}"
+  pgrep --parent "$(pgrep --parent $!)" >"$SANDBOX/.machines/$1"
+  ip link add "to-$1" master lan up type veth peer name cable netns "$(first_process "$1")"
   on "$1" ip link set cable master lan up
 }
 
+first_process() { cat "$SANDBOX/.machines/$1"; }
+
 # on MACHINE COMMAND...
 on() {
-  if [ "$1" = one ]; then "${@:2}"; else "$cluster/sandbox.sh" --enter "${machines[$1]}" "${@:2}"; fi
+  if [ "$1" = one ]; then "${@:2}"; else "$cluster/sandbox.sh" --enter "$(first_process "$1")" "${@:2}"; fi
 }
 
 # join_node MACHINE FLAGS...: `engram node` on that machine, which is added if it is new. Its data is in MACHINE/.
 join_node() {
-  [ -n "${machines[$1]:-}" ] || add_machine "$1"
+  [ -e "$SANDBOX/.machines/$1" ] || add_machine "$1"
   : >"$SANDBOX/$1.log"
   on "$1" engram node --join https://192.0.2.1:6443 --token "$(engram node token)" --data-dir "$SANDBOX/$1" "${@:2}" \
     >>"$SANDBOX/$1.log" 2>&1 &
@@ -119,5 +124,5 @@ stop_node() {
 # kill_machine MACHINE: as a power cut does.
 kill_machine() {
   ip link delete "to-$1"
-  kill -KILL "${machines[$1]}"
+  kill -KILL "$(first_process "$1")"
 }
