@@ -60,7 +60,7 @@ catalogue! {
         "A line of a transaction, of an interactive watch or a password could not be read; nothing was sent.",
         "Compare with the example in `engram ctl txn --help`; a transaction ends with an empty line for each part.";
     NotOffered "E-CTL-003" 4 "not offered here",
-        "etcdctl has this option, but it has no meaning here or only a weaker one than what is here.",
+        "etcdctl has this option, but here it has no effect or a stronger replacement.",
         "The message names what to use in its place.";
     Context "E-CTL-004" 128 "the context is not known or its file cannot be read",
         "--context, ENGRAM_CONTEXT or the current context names an entry that the contexts file does not have, or the file is damaged.",
@@ -70,7 +70,7 @@ catalogue! {
         "Is the server running? `engram dev` starts one; --endpoints, ETCDCTL_ENDPOINTS or `engram ctl context use` name another.";
     Tls "E-CTL-011" 2 "the TLS handshake failed",
         "The server's certificate is not signed by the given CA, is expired or is for another name, or the server wants a client certificate.",
-        "Give the CA with --cacert and, if the server asks for it, --cert and --key; `engram ctl doctor` shows when certificates end.";
+        "Give the CA with --cacert and, if the server asks for it, --cert and --key; `engram ctl doctor` shows when certificates expire.";
     TlsFiles "E-CTL-012" 128 "a certificate or key file cannot be used",
         "The file is missing, not PEM, or holds no certificate or key; or only one of --cert and --key is given.",
         "Check the paths and `openssl x509 -in FILE -noout -text`; a key must be unencrypted PEM.";
@@ -94,11 +94,11 @@ catalogue! {
         "`engram ctl user get NAME --detail` shows what is granted; root grants more with `engram ctl role grant-permission`.";
     AuthState "E-CTL-023" 1 "users, roles or authentication are not in the state that this needs",
         "The user or role exists already or does not exist, root lacks the role root, or authentication is off.",
-        "`engram ctl user list`, `role list` and `auth status` show what there is.";
+        "`engram ctl user list`, `role list` and `auth status` show the current state.";
     Password "E-CTL-024" 128 "the password was not typed as it should be",
         "It was empty, or the two entries differ, or there was no terminal to ask on.",
         "Run it again; in scripts, pipe the password in with --interactive=false, so that it is on no command line.";
-    KeyMissing "E-CTL-030" 1 "no key, or a key that is not there",
+    KeyMissing "E-CTL-030" 1 "the key is empty or does not exist",
         "The key is empty, or --ignore-value or --ignore-lease was given for a key that does not exist.",
         "Name the key; to mean every key use --prefix with an empty key.";
     Compacted "E-CTL-031" 1 "the revision has been compacted away",
@@ -108,7 +108,7 @@ catalogue! {
         "The store has not made that many changes; revisions of another cluster do not fit here.",
         "`engram ctl endpoint status` and `get -o json` show the current revision.";
     LeaseNotFound "E-CTL-033" 1 "no such lease",
-        "It expired, was revoked, or the id is of another cluster.",
+        "It expired, was revoked, or the id belongs to another cluster.",
         "`engram ctl lease list` shows the leases; `lease grant` makes one.";
     TooLarge "E-CTL-034" 1 "the request is too large",
         "The value, or the transaction with all its parts, is over the server's --max-request-bytes or --max-txn-ops.",
@@ -129,13 +129,13 @@ catalogue! {
         "The id or name is not in the member list; ids are hexadecimal and never given again.",
         "`engram ctl member list` shows ids and names.";
     MembersUnfit "E-CTL-041" 1 "the members do not allow this change now",
-        "Too few members are started or connected, a learner is there already, or a URL is taken.",
+        "Too few members are started or connected, a learner already exists, or a URL is in use.",
         "`engram ctl doctor` shows the quorum's margin; repair what it names, then try again.";
     LearnerBehind "E-CTL-042" 1 "the learner is not in sync yet",
         "A learner is promoted only when it has nearly all of the leader's log.",
         "Wait and try again; `engram ctl member replace` waits and promotes by itself.";
     NotLeader "E-CTL-043" 1 "leadership cannot be moved like this",
-        "The endpoint asked is not the leader, or the target is no started voting member.",
+        "The endpoint is not the leader, or the target is not a running voting member.",
         "Give the endpoints of all members; `engram ctl endpoint status --cluster` shows who leads.";
     QuorumAtRisk "E-CTL-044" 1 "refused: the cluster could lose its quorum",
         "After this step fewer healthy voting members could be left than a majority.",
@@ -153,7 +153,7 @@ catalogue! {
         "The program given after the arguments could not be started or ended with an error.",
         "Its own output says why; its exit code is passed on where there is one.";
     Unimplemented "E-CTL-060" 1 "the server does not have this",
-        "It is of an older version, or a proxy stands before it.",
+        "It runs an older version, or is behind a proxy.",
         "`engram ctl endpoint status` shows the server's version.";
     Unhealthy "E-CTL-061" 1 "not every endpoint answered well",
         "Those named above are down, have no leader, or have an alarm.",
@@ -161,8 +161,8 @@ catalogue! {
     Server "E-CTL-062" 1 "the server answered with an error",
         "The message is the server's own.",
         "The server's log of that time says more.";
-    Damaged "E-CTL-070" 1 "a file is damaged or not what it should be",
-        "A checksum does not fit, or the file is of another kind.",
+    Damaged "E-CTL-070" 1 "a file is damaged or of the wrong type",
+        "A checksum does not match, or the file has another format.",
         "Take another copy; a member with damaged files is replaced, not repaired.";
     Io "E-CTL-071" 6 "reading or writing failed",
         "A file, a terminal or a pipe could not be read or written.",
@@ -172,13 +172,13 @@ catalogue! {
         "Stop the member first. While it runs, ask it: `engram ctl endpoint status`, `endpoint hashkv`, `snapshot save`.";
     EtcdLog "E-CTL-073" 1 "etcd's log cannot be taken over",
         "The log of etcd's data directory (member/wal) is damaged, lacks files, or is not of the database beside it; nothing was written.",
-        "Take the data directory of another member, or a snapshot; or start etcd once on a copy of the directory: it says the same, or mends it.";
+        "Use the data directory of another member, or a snapshot; or start etcd once on a copy of the directory: it reports the same error or repairs the log.";
     OtherData "E-CTL-080" 1 "the target of a copy holds something else",
         "It has keys that the source does not have, or somebody else writes to it.",
-        "Copy into an empty cluster; or --replace removes what is not the source's; or make the target anew with `engram util import`.";
+        "Copy into an empty cluster, or use --replace to delete keys that the source lacks, or recreate the target with `engram util import`.";
     CopyDiffers "E-CTL-081" 1 "the copy is not finished, or not equal",
         "The source compacted what was not copied yet, or both sides differ in the end.",
-        "Run the same command again: it goes on with what differs. While the source is compacted often, stop its writers first.";
+        "Run the same command again: it copies only the differences. If the source is compacted often, stop its writers first.";
 }
 
 /// The entry of an error.

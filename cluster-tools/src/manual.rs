@@ -18,7 +18,7 @@ pub const SHELLS: [&str; 3] = ["bash", "zsh", "fish"];
 pub fn completions(shell: &str, mut tree: Command) -> Result<Vec<u8>, ToolError> {
     let known = SHELLS.contains(&shell).then(|| Shell::from_str(shell, false).ok()).flatten();
     let known = known.ok_or_else(|| {
-        ToolError::Usage(format!("{shell:?} is none of the shells {}", SHELLS.join(", ")))
+        ToolError::Usage(format!("unknown shell {shell:?}; use one of {}", SHELLS.join(", ")))
     })?;
     let name = tree.get_name().to_owned();
     let mut script = Vec::new();

@@ -16,8 +16,8 @@ pub(crate) const ADMISSION_FLAGS: &[Flag] = &[
     works("disable-admission-plugins", "plugins that do not run; NamespaceLifecycle always does"),
     works(
         "admission-control-config-file",
-        "how plugins work: what PodSecurity asks by default, and whom it exempts; what the file says \
-         of other plugins is warned of",
+        "plugin configuration: the defaults and exemptions of PodSecurity; settings for other \
+         plugins cause a warning",
     ),
 ];
 
@@ -74,7 +74,7 @@ pub(crate) fn read(given: &mut GivenFlags, options: &mut Options) -> Result<(), 
         options.admission = read.map_err(|why| format!("failed to apply admission: {why}"))?;
     }
     given.warnings.extend(options.admission.not_read.iter().map(|name| {
-        format!("--admission-control-config-file: what it says of {name} is NOT ENFORCED")
+        format!("--admission-control-config-file: the configuration of {name} is NOT ENFORCED")
     }));
     Ok(())
 }

@@ -23,7 +23,7 @@ pub(crate) const HONOURED: &[Flag] = &[
     works("etcd-cafile", "the CAs of the store's certificate (those of the machine)"),
     works("etcd-certfile", "the certificate shown to the store; read for each connection"),
     works("etcd-keyfile", "its key"),
-    works("etcd-prefix", "what all keys begin with (/registry)"),
+    works("etcd-prefix", "the prefix of all keys in the store (/registry)"),
     works("etcd-compaction-interval", "how often history is forgotten (5m0s); 0 for never"),
     works("bind-address", "the address to listen on (0.0.0.0)"),
     works("secure-port", "the port to listen on (6443)"),
@@ -47,15 +47,18 @@ pub(crate) const HONOURED: &[Flag] = &[
     works("max-requests-inflight", "reads under way at most (400)"),
     works("max-mutating-requests-inflight", "writes under way at most (200)"),
     works("simulated-metrics", "whether metrics.k8s.io is served, for simulated nodes").switch(),
-    works("anonymous-auth", "whether requests without a credential are looked at (true)").switch(),
+    works(
+        "anonymous-auth",
+        "whether requests without a credential are accepted as anonymous (true)",
+    )
+    .switch(),
     works(
         "authorization-mode",
-        "who decides what users may do, in this order: Node, RBAC, ABAC, AlwaysDeny, AlwaysAllow \
-         (default)",
+        "the authorizers, in the order given: Node, RBAC, ABAC, AlwaysDeny, AlwaysAllow (default)",
     ),
     works(
         "authorization-policy-file",
-        "what the mode ABAC decides by: a policy in each line, as JSON; read at the start",
+        "the policies for ABAC mode, one JSON object per line; read at startup",
     ),
     works("tls-min-version", "the oldest version of TLS: VersionTLS12 (default) or VersionTLS13"),
     works(
@@ -65,7 +68,7 @@ pub(crate) const HONOURED: &[Flag] = &[
     ),
     works(
         "encryption-provider-config",
-        "what is encrypted in the store, by what and with which keys: aesgcm, aescbc, secretbox, kms",
+        "the resources to encrypt, with their keys and providers: aesgcm, aescbc, secretbox, kms",
     ),
     works(
         "encryption-provider-config-automatic-reload",

@@ -19,9 +19,9 @@ pub(crate) const AUDIT_FLAGS: &[Flag] = &[
     ),
     works(
         "audit-log-maxsize",
-        "the size in megabytes at which the file is put aside (100); 0: never",
+        "the size in megabytes at which the file is rotated (100); 0: never",
     ),
-    works("audit-log-maxbackup", "how many files that were put aside are kept (100); 0: all"),
+    works("audit-log-maxbackup", "how many rotated files are kept (100); 0: all"),
     works("audit-log-maxage", "for how many days they are kept (366); 0: for ever"),
     works("audit-log-compress", "whether they are compressed").switch(),
     works("audit-log-format", "json"),

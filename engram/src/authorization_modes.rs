@@ -31,7 +31,7 @@ pub(crate) fn read(
                 }
             }
             "Webhook" => {
-                faults.push(format!("authorization-mode {name} is not there: use RBAC"));
+                faults.push(format!("authorization-mode {name} is not supported: use RBAC"));
             }
             other => faults.push(format!("authorization-mode {other:?} is not a valid mode")),
         }
@@ -92,7 +92,7 @@ mod tests {
     #[test]
     fn a_mode_that_is_not_there_is_refused() {
         let fault = read(&["Webhook".to_owned()], None).expect_err("it is not there");
-        assert_eq!(fault, "authorization-mode Webhook is not there: use RBAC");
+        assert_eq!(fault, "authorization-mode Webhook is not supported: use RBAC");
     }
 
     #[test]

@@ -82,7 +82,7 @@ impl GivenFlags {
         let mut words = words.iter();
         while let Some(word) = words.next() {
             let stripped = word.strip_prefix("--").or_else(|| word.strip_prefix('-'));
-            let Some(word) = stripped else { return Err(format!("{word:?} is no flag")) };
+            let Some(word) = stripped else { return Err(format!("{word:?} is not a flag")) };
             let (name, value) = match word.split_once('=') {
                 Some((name, value)) => (name, Some(value.to_owned())),
                 None => (word, None),
@@ -270,7 +270,7 @@ mod tests {
         let table = [
             ("--nam x", "unknown flag: --nam; did you mean --name?"),
             ("--name", "flag needs an argument: --name"),
-            ("word", "\"word\" is no flag"),
+            ("word", "\"word\" is not a flag"),
             ("--on=maybe", "invalid argument \"maybe\" for --on: true or false"),
             ("--secret=x", "--secret cannot be used: it would not be kept"),
         ];

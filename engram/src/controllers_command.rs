@@ -35,7 +35,7 @@ const TUNES: &str = "it tunes a part that works otherwise here";
 const SERVES: &str = "it serves no pages yet";
 
 const HONOURED: &[Flag] = &[
-    works("kubeconfig", "how to reach the API server, and as whom"),
+    works("kubeconfig", "the API server's address and the credentials to use"),
     works("master", "its address, in place of the one in the kubeconfig"),
     works("scheduler-config", "a KubeSchedulerConfiguration: profiles, plugins and extenders"),
     works("controllers", "which ones run: *, name, -name (separated by commas)"),
@@ -49,8 +49,8 @@ const HONOURED: &[Flag] = &[
     ),
     works(
         "use-service-account-credentials",
-        "whether each controller works by an account of its own in kube-system, with no more \
-         rights than it needs",
+        "whether each controller uses its own service account in kube-system, with only the \
+         permissions it needs",
     )
     .switch(),
     works("root-ca-file", "a CA that every namespace gets as kube-root-ca.crt"),

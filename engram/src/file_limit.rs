@@ -14,7 +14,7 @@ pub(crate) fn raise() {
     if limit.current < limit.maximum {
         let wanted = Rlimit { current: limit.maximum, maximum: limit.maximum };
         if let Err(error) = setrlimit(Resource::Nofile, wanted) {
-            tracing::warn!(%error, "the limit of open files stays as low as it is");
+            tracing::warn!(%error, "failed to raise the limit of open files");
         }
     }
 }

@@ -77,7 +77,7 @@ pub(crate) fn unknown(word: &str) -> ExitCode {
     let hint = nearest(word, WORDS.into_iter())
         .map(|near| format!("; did you mean `engram {near}`?"))
         .unwrap_or_default();
-    complain(&format!("`{word}` is no command{hint}\n`engram help` lists them"));
+    complain(&format!("`{word}` is not a command{hint}\n`engram help` lists them"));
     ExitCode::from(2)
 }
 

@@ -9,7 +9,7 @@ use crate::component_flags::{Flag, GivenFlags, works};
 
 /// Every one of them.
 pub(crate) const NODE_FLAGS: &[Flag] = &[
-    works("node-monitor-period", "how often the nodes are looked at (5s)"),
+    works("node-monitor-period", "how often node health is checked (5s)"),
     works("node-monitor-grace-period", "how long a node may be silent before it is lost (50s)"),
     works("node-startup-grace-period", "the same for a node that never posted a status (1m)"),
     works("node-eviction-rate", "lost nodes per second that lose their pods, per zone (0.1)"),

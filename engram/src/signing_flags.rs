@@ -20,7 +20,10 @@ pub(crate) const SIGNING_FLAGS: &[Flag] = &[
     works("cluster-signing-kube-apiserver-client-key-file", "its key"),
     works("cluster-signing-kubelet-client-cert-file", "another CA for nodes as clients"),
     works("cluster-signing-kubelet-client-key-file", "its key"),
-    works("cluster-signing-kubelet-serving-cert-file", "another CA for what nodes serve"),
+    works(
+        "cluster-signing-kubelet-serving-cert-file",
+        "a separate CA for the serving certificates of nodes",
+    ),
     works("cluster-signing-kubelet-serving-key-file", "its key"),
 ];
 

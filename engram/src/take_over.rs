@@ -34,11 +34,11 @@ pub(crate) fn begin(config: &ServerConfig) -> Result<()> {
     }
     let _lock = data_dir::lock(top)?;
     if is_wanted {
-        ensure!(!aside.exists(), "{} is there from an earlier take-over", aside.display());
+        ensure!(!aside.exists(), "{} is left from an earlier take-over", aside.display());
         make(config, &new)?;
         fs::rename(&member, &aside)
             .with_context(|| format!("cannot put etcd's files aside, to {}", aside.display()))?;
-        tracing::info!(path = %aside.display(), "etcd's own files are kept for the way back");
+        tracing::info!(path = %aside.display(), "etcd's own files are kept for a rollback");
     }
     fs::rename(&new, &member).with_context(|| format!("cannot make {}", member.display()))?;
     File::open(top)?.sync_all()?;

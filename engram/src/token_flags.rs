@@ -9,28 +9,28 @@ use crate::component_flags::{Flag, GivenFlags, works};
 pub(crate) const TOKEN_FLAGS: &[Flag] = &[
     works(
         "service-account-issuer",
-        "who issues tokens of service accounts \
-         (https://kubernetes.default.svc.cluster.local); the first of several issues, all count",
+        "the issuer of service account tokens (https://kubernetes.default.svc.cluster.local); \
+         the first is used for new tokens, all are accepted",
     ),
     works(
         "service-account-signing-key-file",
-        "the key that signs such tokens: RSA, or of the curves P-256 and P-384 (sa.key in \
-         --cert-dir, made when it is not there; each of several servers needs the same)",
+        "the key that signs these tokens: RSA, P-256 or P-384 (sa.key in --cert-dir, created \
+         if missing; all servers need the same key)",
     ),
     works(
         "service-account-key-file",
         "keys that verify them; may be given several times (the one that signs)",
     ),
     works("service-account-jwks-uri", "where others find the keys (this server's own page)"),
-    works("service-account-lookup", "whether a token in a Secret ends with its Secret (true)")
+    works("service-account-lookup", "whether deleting a Secret invalidates the token in it (true)")
         .switch(),
     works("service-account-max-token-expiration", "the longest life of a token, from an hour on"),
     works(
         "service-account-extend-token-expiration",
-        "whether the hourly tokens of pods are valid for a year, as long as the pod is there (true)",
+        "whether the hourly tokens of pods are valid for a year, as long as the pod exists (true)",
     )
     .switch(),
-    works("api-audiences", "whom tokens are for that are shown to this server (the issuers)"),
+    works("api-audiences", "the token audiences that this server accepts (the issuers)"),
     works("enable-bootstrap-token-auth", "whether new nodes may show bootstrap tokens (false)")
         .switch(),
 ];

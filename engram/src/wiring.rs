@@ -46,7 +46,7 @@ pub(crate) struct MemberProcess {
 const MEMBER_THREADS: usize = 2;
 /// Compat: etcd's words, which operators look for.
 const REMOVED: &str = "the member has been permanently removed from the cluster";
-const CONSENSUS_ENDED: &str = "consensus ended by itself";
+const CONSENSUS_ENDED: &str = "consensus stopped unexpectedly";
 /// How long reads that are under way in the blocking pool may hold the end up.
 const LAST_READS: Duration = Duration::from_millis(100);
 

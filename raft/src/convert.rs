@@ -43,7 +43,7 @@ fn some_log_id(message: Option<&peer::LogId>) -> Result<Option<RaftLogId>, PeerE
 
 fn check_term(term: u64) -> Result<(), PeerError> {
     let sane = term <= limits::TERM_MAX;
-    sane.then_some(()).ok_or_else(|| malformed(&format!("the term {term} is no cluster's")))
+    sane.then_some(()).ok_or_else(|| malformed(&format!("the term {term} is out of range")))
 }
 
 fn check_index(index: u64) -> Result<(), PeerError> {
@@ -238,7 +238,7 @@ pub(crate) fn snapshot_meta(begin: &peer::SnapshotBegin) -> Result<SnapshotMeta,
         return Err(malformed("a snapshot of a later term than its leader's"));
     }
     if since > last {
-        return Err(malformed("a snapshot before its own membership"));
+        return Err(malformed("a snapshot is older than its membership"));
     }
     Ok(SnapshotMeta {
         last_log_id: last,
@@ -271,7 +271,7 @@ mod tests {
         let last = peer::LogId { term: 1, index: u64::MAX };
         assert!(refused(append(Some(last), &[])).contains("in no log"));
         let term = peer::LogId { term: u64::MAX, index: 1 };
-        assert!(refused(append(Some(term), &[])).contains("no cluster's"));
+        assert!(refused(append(Some(term), &[])).contains("out of range"));
         let commit = peer::AppendRequest { leader_commit: Some(last), ..append(None, &[]) };
         assert!(refused(commit).contains("in no log"));
         let vote = peer::Vote { term: u64::MAX, voted_for: 2, committed: false };

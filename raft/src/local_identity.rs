@@ -159,7 +159,8 @@ impl LocalIdentity {
             return Err(PeerError::Identity(format!("a second member {from} is running")));
         }
         if !header.to_identity.is_empty() && header.to_identity[..] != self.identity.data_mark.0 {
-            let text = format!("member {} lost its data: it must join anew", self.member_id());
+            let text =
+                format!("member {} lost its data: it must join as a new member", self.member_id());
             tracing::error!(peer = %from, "{text}");
             return Err(PeerError::Identity(text));
         }
@@ -173,7 +174,8 @@ impl LocalIdentity {
             Some(seen) => {
                 tracing::error!(
                     peer = %from, %seen, %mark,
-                    "member comes with another data directory: it must join as a new member"
+                    "member has a different data directory than before: it must join as a new \
+                     member"
                 );
                 let text = format!("member {from} lost its data: remove it and add a new one");
                 Err(PeerError::Identity(text))
@@ -200,8 +202,8 @@ impl LocalIdentity {
         }
         marks.insert(from.0, mark);
         files.write_file(KNOWN_PEERS_FILE, &encode_marks(&marks)).map_err(|error| {
-            tracing::error!(%error, "cannot keep the identity of a peer");
-            PeerError::Refused("cannot keep the identity of a peer".to_owned())
+            tracing::error!(%error, "failed to store the identity of a peer");
+            PeerError::Refused("failed to store the identity of a peer".to_owned())
         })?;
         *self.known.lock() = marks;
         Ok(())

@@ -238,7 +238,7 @@ fn arriving(
 }
 
 pub(crate) fn given_up() -> PeerError {
-    PeerError::Refused("this attempt to send a snapshot was given up".to_owned())
+    PeerError::Refused("this snapshot transfer was abandoned".to_owned())
 }
 
 fn refused(error: store::StorageError) -> PeerError {

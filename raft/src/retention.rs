@@ -140,7 +140,7 @@ pub(crate) async fn run(core: Arc<Core>) {
 /// Removes the part of a snapshot that nobody will go on with.
 async fn remove_stale_part(core: &Core, applied_index: u64) {
     if let Some(stale) = core.receiving.stale(applied_index) {
-        tracing::info!("a part of a snapshot is given up");
+        tracing::info!("discarding a partly received snapshot");
         // An error means that the runtime shuts down: the next start removes it.
         drop(core.blocking.run(move || drop(stale)).await);
     }

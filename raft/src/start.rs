@@ -227,7 +227,7 @@ async fn open_log(
     let opened = blocking.run(move || log::open(files, owner, limits, drive)).await?;
     let (log, running) = opened.map_err(|error| StartError::Log(error.to_string()))?;
     if applied.index > 0 && log.drop_overruled(applied)? {
-        tracing::warn!(%applied, "the log ended in entries that the state had overruled: dropped");
+        tracing::warn!(%applied, "dropped entries at the end of the log that conflict with the state");
     }
     Ok((log, running))
 }

@@ -29,17 +29,17 @@ pub(crate) async fn check_vote(
     let last_term = last.as_ref().map_or(0, |last| last.leader_id.term);
     match log.read_vote().await? {
         None if applied.term > 0 => Err(StartError::Log(format!(
-            "there is no vote in it, but the state was applied up to {applied}: the log was lost, \
-             and what this member voted with it; it must be replaced"
+            "there is no vote in it, but the state was applied up to {applied}: this member \
+             lost its log and its vote; it must be replaced"
         ))),
         // A state that is ahead may have cut the log at its own place, which is of a later term.
         voted if last_term > applied.term.max(voted.map_or(0, |vote| vote.leader_id.term)) => {
             let voted = voted.map_or("there is no vote".to_owned(), |vote| {
-                format!("the last vote is of term {}", vote.leader_id.term)
+                format!("the last vote is from term {}", vote.leader_id.term)
             });
             Err(StartError::Log(format!(
-                "{voted} in it, but its last entry is of term {last_term}: what this member voted \
-                 was lost; it must be replaced"
+                "{voted} in it, but its last entry is from term {last_term}: this member lost \
+                 its vote; it must be replaced"
             )))
         }
         Some(voted) if voted.leader_id.term < applied.term => {

@@ -390,7 +390,8 @@ impl Member {
             AlarmType::Nospace => tracing::warn!(quota_bytes, "the quota is used up"),
             _ => tracing::error!(
                 member_id = format!("{member_id:x}"),
-                "the data of this member is corrupt: it must be replaced; 0: of one of two members"
+                "the data of this member is corrupt: it must be replaced (member 0 means that \
+                 two members differ and it is not known which is right)"
             ),
         }
         let action = AlarmAction::Activate as i32;
@@ -487,7 +488,9 @@ impl Member {
         let reader = self.reader.clone();
         match tokio::task::spawn_blocking(move || read(&reader)).await {
             Ok(answer) => answer,
-            Err(error) => Err(StorageError::Engine(format!("a read did not end: {error}")).into()),
+            Err(error) => {
+                Err(StorageError::Engine(format!("a read did not complete: {error}")).into())
+            }
         }
     }
 

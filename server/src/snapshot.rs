@@ -77,7 +77,7 @@ pub(crate) async fn stream(
     let members = members(member);
     let made = member.read_blocking(move |reader| make(reader, &path, members)).await.map_err(
         |error: SnapshotError| {
-            tracing::warn!(%error, "a snapshot could not be made");
+            tracing::warn!(%error, "failed to create a snapshot");
             Status::internal(format!("cannot make a snapshot: {error}"))
         },
     )?;

@@ -69,7 +69,7 @@ pub(crate) async fn raise_corruption(member: Arc<Member>) {
         };
         for member_id in corrupt {
             if let Err(error) = member.raise(member_id, AlarmType::Corrupt).await {
-                tracing::warn!(%error, "the alarm about a corrupt member was not raised");
+                tracing::warn!(%error, "failed to raise the alarm for a corrupt member");
             }
         }
     }

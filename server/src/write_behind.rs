@@ -73,7 +73,7 @@ fn write_all(mut file: File, waiting: &Receiver<Vec<u8>>) -> io::Result<File> {
 }
 
 fn gone() -> io::Error {
-    io::Error::other("nobody writes the file any more")
+    io::Error::other("the file's writer has stopped")
 }
 
 impl Write for WriteBehind {

@@ -64,7 +64,7 @@ impl Import {
     ) -> Result<Self, StorageError> {
         let mut root = Root::empty(Arc::clone(&engine));
         if engine.get(Space::Meta, STATE_NAME)?.is_some() {
-            return Err(StorageError::Engine("there is a state already".to_owned()));
+            return Err(StorageError::Engine("a state already exists".to_owned()));
         }
         root.applied = Some(applied);
         let mut digest = DigestChain::new(Digest::default(), applied);
@@ -89,7 +89,7 @@ impl Import {
         }
         // A mark without a key only holds a place: etcd's restore raises the revision by one.
         if !tombstone && !value.is_empty() && kv.mod_revision != at.main.0 {
-            return damaged("speaks of another revision");
+            return damaged("holds a different revision");
         }
         if !value.is_empty() && kv.key.is_empty() {
             return damaged("has no key");
@@ -169,6 +169,6 @@ impl Import {
 }
 
 fn check_name(what: &str, name: &[u8]) -> Result<(), StorageError> {
-    let damaged = |_| StorageError::Damaged(format!("the name of {what} is no text"));
+    let damaged = |_| StorageError::Damaged(format!("the name of {what} is not UTF-8"));
     std::str::from_utf8(name).map(drop).map_err(damaged)
 }

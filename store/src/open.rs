@@ -32,7 +32,7 @@ pub(crate) fn open(engine: Arc<dyn Engine>) -> Result<Root, StorageError> {
     if let Some(record) = record::<StateRecord>(&*engine, STATE_NAME)? {
         if record.state_machine_version > STATE_MACHINE_VERSION {
             return Err(StorageError::Unsupported(format!(
-                "the state is of state machine version {}, this release has {}",
+                "the state has state machine version {}, this release has {}",
                 record.state_machine_version, STATE_MACHINE_VERSION
             )));
         }
@@ -46,9 +46,8 @@ pub(crate) fn open(engine: Arc<dyn Engine>) -> Result<Root, StorageError> {
         root.removed = record.member_ids.into_iter().map(MemberId).collect();
     }
     if let Some(row) = engine.get(Space::Meta, DOWNGRADE_NAME)? {
-        let target = String::from_utf8(row.to_vec()).map_err(|_| {
-            StorageError::Damaged("the target of a downgrade is no text".to_owned())
-        })?;
+        let target = String::from_utf8(row.to_vec())
+            .map_err(|_| StorageError::Damaged("the downgrade target is not UTF-8".to_owned()))?;
         root.downgrade_target = Some(target);
     }
     if root.finished > root.compacted || root.compacted > root.revision {
@@ -148,7 +147,7 @@ fn read_history(root: &mut Root) -> Result<(), StorageError> {
         let speaks = !tombstone && !row.is_empty();
         if at.main.0 > root.revision || (speaks && kv.mod_revision != at.main.0) {
             return Err(StorageError::Damaged(format!(
-                "change {at} speaks of revision {}, the store is at {}",
+                "change {at} holds revision {}, the store is at {}",
                 kv.mod_revision, root.revision
             )));
         }

@@ -165,7 +165,7 @@ pub(crate) fn run(output: &Output, verb: ContextVerb, given: CtlContext) -> Resu
             contexts.contexts.remove(&name);
             if contexts.current.as_deref() == Some(&name) {
                 contexts.current = None;
-                notice("it was the current one; none is now");
+                notice("it was the current context; no context is selected now");
             }
             contexts.save(&path)?;
             output.say(|| named("deleted", &name), || format!("context {name} deleted"))

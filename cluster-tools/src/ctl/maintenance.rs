@@ -178,7 +178,7 @@ pub(crate) async fn downgrade(global: &Global, verb: Downgrade) -> Result<(), To
 pub(crate) async fn snapshot(global: &Global, verb: SnapshotVerb) -> Result<(), ToolError> {
     let SnapshotVerb::Save { file } = verb;
     if global.endpoints.len() > 1 {
-        let text = "a snapshot is of one member: give one endpoint";
+        let text = "a snapshot is taken from one member: give one endpoint";
         return Err(ToolError::Usage(text.to_owned()));
     }
     let beside = PathBuf::from(format!("{}.part", file.display()));

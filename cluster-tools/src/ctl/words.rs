@@ -36,7 +36,7 @@ fn plain(rest: &mut impl Iterator<Item = char>) -> Result<String, String> {
         }
         word.push(character);
     }
-    Err("a single-quoted word does not end".to_owned())
+    Err("a closing single quote is missing".to_owned())
 }
 
 fn quoted(rest: &mut impl Iterator<Item = char>) -> Result<String, String> {
@@ -48,11 +48,11 @@ fn quoted(rest: &mut impl Iterator<Item = char>) -> Result<String, String> {
             _ => word.push(character),
         }
     }
-    Err("a quoted word does not end".to_owned())
+    Err("a closing quote is missing".to_owned())
 }
 
 fn escape(rest: &mut impl Iterator<Item = char>) -> Result<char, String> {
-    let kind = rest.next().ok_or("a quoted word does not end")?;
+    let kind = rest.next().ok_or("a closing quote is missing")?;
     let digits = match kind {
         'n' => return Ok('\n'),
         't' => return Ok('\t'),

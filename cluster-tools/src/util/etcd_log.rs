@@ -69,15 +69,15 @@ impl EtcdLog {
             tail.term_before.filter(|term| contents.term > 0 && *term != contents.term)
         {
             return Err(other(format!(
-                "entry {applied} is of term {term} in the log and of term {} in the database: they \
-                 are not of one member",
+                "entry {applied} has term {term} in the log and term {} in the database: they \
+                 belong to different members",
                 contents.term
             )));
         }
         let Survey { node_id, cluster_id, hard_state, ref torn, .. } = self.survey;
         if !is_member(contents, &tail.entries, node_id) {
             return Err(other(format!(
-                "the log is of member {node_id:x}, which the database does not know"
+                "the log belongs to member {node_id:x}, which is not in the database"
             )));
         }
         let last = tail.last_index.max(self.snapshot_index());

@@ -53,7 +53,7 @@ pub(super) fn hold(
     if !member.join("state").is_dir() {
         let what = match member.join("snap/db").is_file() {
             true => "is a data directory of etcd: `engram util import` takes it over",
-            false => "is no data directory of a member: it has no member/state",
+            false => "is not a member's data directory: it has no member/state",
         };
         return Err(ToolError::Damaged(format!("{} {what}", data_dir.display())));
     }

@@ -177,7 +177,7 @@ pub(super) fn fill(
     if bump.bump_revision > 0 {
         let raised = i64::try_from(bump.bump_revision).ok().and_then(|by| newest.checked_add(by));
         let raised = raised.ok_or_else(|| {
-            ToolError::Usage("--bump-revision raises the revision beyond what it can be".to_owned())
+            ToolError::Usage("--bump-revision raises the revision above its maximum".to_owned())
         })?;
         // Compat: etcdutl's own mark, byte for byte: an empty row at the raised revision.
         let name = [&raised.to_be_bytes()[..], b"_", &[0; 8]].concat();

@@ -76,8 +76,8 @@ pub(super) fn data_dir(path: &Path, wal_dir: Option<&Path>) -> Result<History, T
     let wal_dir = wal_dir.map_or_else(|| member.join("wal"), Path::to_owned);
     if !wal_dir.is_dir() {
         return Err(ToolError::Damaged(format!(
-            "{} is missing: without etcd's log nobody can tell whether the database has all of it. \
-             --from-wal-dir names another place",
+            "{} is missing: etcd's log is needed to check that the database is complete. If \
+             the log is elsewhere, use --from-wal-dir",
             wal_dir.display()
         )));
     }
@@ -135,7 +135,7 @@ fn member_and_database(path: &Path) -> Result<(PathBuf, PathBuf), ToolError> {
     }
     let what = match path.join("member/state").is_dir() {
         true => "is a data directory of Engram already: nothing is to be imported",
-        false => "is no data directory of etcd: it has no member/snap/db",
+        false => "is not an etcd data directory: it has no member/snap/db",
     };
     Err(ToolError::Damaged(format!("{} {what}", path.display())))
 }

@@ -95,8 +95,9 @@ fn voters<'a>(
         return Ok(voters);
     }
     let text = format!(
-        "it is of one of {founding} members, and each of them may end with another entry; \
-         restore one snapshot for all of them, or begin with this one alone by --force-new-cluster"
+        "it belongs to one of {founding} members, whose logs may end at different entries; \
+         restore one snapshot for all of them, or start this one alone with \
+         --force-new-cluster"
     );
     Err(refused(plan, &text))
 }

@@ -37,14 +37,14 @@ impl Address {
             "" => tls_by_default,
             "http" | "unix" => false,
             "https" | "unixs" => true,
-            _ => return Err(bad("the scheme is none of http, https, unix, unixs")),
+            _ => return Err(bad("the scheme must be http, https, unix or unixs")),
         };
         if scheme.starts_with("unix") {
             return Ok(Self::Unix { path: rest.into(), tls });
         }
         let authority = rest.split('/').next().unwrap_or_default();
         let (host, port) = authority.rsplit_once(':').ok_or_else(|| bad("a port is missing"))?;
-        let port = port.parse().map_err(|_| bad("the port is no number of a port"))?;
+        let port = port.parse().map_err(|_| bad("the port number is invalid"))?;
         let host = host.trim_start_matches('[').trim_end_matches(']');
         if host.is_empty() {
             return Err(bad("a host is missing"));

@@ -211,7 +211,7 @@ async fn a_mode_that_is_not_there_stops_the_start() {
     let start = |mode: &str| format!("--authorization-mode={mode}");
     for (mode, wanted) in [
         ("rbac", "authorization-mode \"rbac\" is not a valid mode"),
-        ("Webhook", "authorization-mode Webhook is not there: use RBAC"),
+        ("Webhook", "authorization-mode Webhook is not supported: use RBAC"),
     ] {
         let words = ["apiserver", "--etcd-servers=http://127.0.0.1:1", &start(mode)];
         let (code, _, error) = crate::support::run(&words).await;

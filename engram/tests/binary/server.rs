@@ -106,7 +106,7 @@ async fn wrong_lines_end_with_code_2_and_a_reason() {
             "flag provided but not defined: -data-dri; did you mean --data-dir?",
         ),
         (&["server", "gateway", "start"], "`gateway` is refused"),
-        (&["sever"], "`sever` is no command; did you mean `engram server`?"),
+        (&["sever"], "`sever` is not a command; did you mean `engram server`?"),
     ];
     for (words, reason) in rows {
         let (code, out, error) = run(words).await;

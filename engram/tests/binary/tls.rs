@@ -449,7 +449,7 @@ async fn tls_that_cannot_work_stops_the_start_with_a_reason() {
         ),
         (
             format!("{} --client-crl-file {}", pair(&one.cert, &one.key), one.key.display()),
-            "it is no certificate revocation list".to_owned(),
+            "it is not a certificate revocation list".to_owned(),
         ),
     ];
     for (more, wanted) in rows {

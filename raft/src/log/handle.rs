@@ -398,7 +398,7 @@ impl<E: LogEntry> Driver<E> {
 
     fn fail(&mut self, error: &io::Error) {
         let text = format!("the raft log's disk failed: {error}");
-        tracing::error!(error = %text, "this member stops; its disk must be looked at");
+        tracing::error!(error = %text, "this member stops; check its disk");
         self.give_up(&text);
     }
 

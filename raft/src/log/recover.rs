@@ -113,7 +113,7 @@ impl<E: LogEntry> LogRecovery<'_, E> {
             Err(BadSegment::Blank) => return Ok(None),
             // A header is one sector: a crash leaves what was there before, or all of it.
             Err(BadSegment::Damaged) => {
-                let what = "the segment's header is not sound".to_owned();
+                let what = "the segment's header is invalid".to_owned();
                 return Err(self.damaged(&name, 0, what));
             }
         };
@@ -136,7 +136,7 @@ impl<E: LogEntry> LogRecovery<'_, E> {
             // What has its checksums is not torn: a later release wrote it, and cutting it would be
             // a guess.
             let found = records(&body).ok_or_else(|| {
-                self.damaged(&name, end.offset, "a sound group of an unknown record".to_owned())
+                self.damaged(&name, end.offset, "a valid group holds an unknown record".to_owned())
             })?;
             self.groups.push((end.sequence, end.offset));
             self.told = self.told.max(group.synced_sequence);
@@ -246,7 +246,7 @@ impl<E: LogEntry> LogRecovery<'_, E> {
             let evidence = self.evidence(number, from, end.sequence)?;
             torn |= evidence.is_some();
             if evidence.is_some_and(|synced| synced >= end.sequence) {
-                let what = "a group that had been synced is not sound".to_owned();
+                let what = "a group that had been synced is corrupt".to_owned();
                 return Err(self.damaged(&segment_name(end.segment), end.offset, what));
             }
         }
@@ -263,7 +263,7 @@ impl<E: LogEntry> LogRecovery<'_, E> {
     fn nothing_begun(self, beyond: &[u64]) -> Result<RecoveredLog<E>, LogError> {
         for number in beyond {
             if self.evidence(*number, 0, 1)?.is_some_and(|synced| synced > 0) {
-                let what = "the segment's header is not sound".to_owned();
+                let what = "the segment's header is invalid".to_owned();
                 return Err(self.damaged(&segment_name(*number), 0, what));
             }
         }
@@ -352,7 +352,7 @@ pub(crate) fn read_entry<E: LogEntry>(
     });
     entry.ok_or_else(|| {
         let RecordLocation { segment, offset, .. } = place;
-        let what = format!("entry {index} in {} at {offset} is not sound", segment_name(segment));
+        let what = format!("entry {index} in {} at {offset} is corrupt", segment_name(segment));
         io::Error::new(io::ErrorKind::InvalidData, what)
     })
 }

@@ -224,7 +224,7 @@ impl RaftLog {
     fn vote(&self) -> io::Result<Option<Vote>> {
         let Some(bytes) = self.log.vote() else { return Ok(None) };
         decode_vote(&bytes).map(Some).ok_or_else(|| {
-            io::Error::new(io::ErrorKind::InvalidData, "the saved vote is of an unknown version")
+            io::Error::new(io::ErrorKind::InvalidData, "the saved vote has an unknown version")
         })
     }
 

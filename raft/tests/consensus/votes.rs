@@ -121,7 +121,7 @@ async fn one_vote_in_a_term_is_kept_over_a_crash_and_none_is_given_once_it_is_lo
     cluster.kill(voter).await;
     let sound = cluster.nodes[voter].files.clone();
     let old = vote_of(0);
-    for (vote, told) in [(None, "there is no vote in it"), (Some(old), "is of term 0 in it")] {
+    for (vote, told) in [(None, "there is no vote in it"), (Some(old), "is from term 0 in it")] {
         cluster.nodes[voter].files = with_vote(&sound, owner, vote);
         cluster.nodes[voter].engines = MemoryEngines::new();
         let refused = cluster.start(voter).await.expect_err("it must not vote again");

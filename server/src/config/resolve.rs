@@ -568,8 +568,8 @@ fn auto_compaction(
             period if by_revision => {
                 // Compat: a duration counts by its nanoseconds. Nobody means that, but it runs so.
                 warnings.push(format!(
-                    "--auto-compaction-retention={retention} is no number of revisions, and so \
-                     large as one that nothing is compacted"
+                    "--auto-compaction-retention={retention} is not a number of revisions; \
+                     read as one, it is so large that nothing is compacted"
                 ));
                 let count = i64::try_from(period.as_nanos()).unwrap_or(i64::MAX);
                 Ok(AutoCompaction::Revisions(count))

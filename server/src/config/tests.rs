@@ -139,7 +139,7 @@ fn odd_values_are_taken_with_a_warning_as_etcd_takes_them() {
         ("--metrics=lots", "\"lots\" is taken as basic"),
         (
             "--auto-compaction-mode=revision --auto-compaction-retention=1h",
-            "--auto-compaction-retention=1h is no number of revisions",
+            "--auto-compaction-retention=1h is not a number of revisions",
         ),
     ] {
         let warnings = read_line(line).expect("it starts").warnings;

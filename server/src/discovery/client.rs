@@ -156,7 +156,8 @@ impl DiscoveryClient {
         request.set_timeout(self.settings.request_timeout);
         if let Some(token) = token {
             let token = MetadataValue::try_from(token);
-            let token = token.map_err(|_| DiscoveryFailure("the token is no text".to_owned()))?;
+            let token =
+                token.map_err(|_| DiscoveryFailure("the token is not valid text".to_owned()))?;
             request.metadata_mut().insert("token", token);
         }
         Ok((channel, request))

@@ -179,7 +179,7 @@ impl Entrance {
         let connection = match (first, tls) {
             (Err(_), Some(_)) => return self.reject(remote, timed_out()),
             (Err(_) | Ok(Ok(None) | Err(_)), _) => {
-                return tracing::debug!(?remote, "a connection said nothing");
+                return tracing::debug!(?remote, "a connection sent no data");
             }
             (Ok(Ok(Some(byte))), Some(side)) if !plain || byte == TLS_HANDSHAKE => {
                 let handshake = tls::accept(line, side, remote);

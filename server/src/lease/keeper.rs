@@ -81,7 +81,7 @@ impl LeaseExpiry {
         });
         deadlines.start_term(term, known, member.config().election_timeout, self.clock.now());
         drop(deadlines);
-        tracing::info!(term, leases = leases.len(), "keeping time for leases");
+        tracing::info!(term, leases = leases.len(), "this leader now expires leases");
     }
 
     async fn scan(&self, member: &Member, term: u64) {
@@ -133,7 +133,7 @@ impl LeaseExpiry {
         };
         // A member without a quorum must end all the same; its leases then begin anew.
         if tokio::time::timeout(LEASE_HAND_OVER, written).await.is_err() {
-            tracing::warn!(leases = all.len(), "not all remaining times of leases were written");
+            tracing::warn!(leases = all.len(), "failed to checkpoint some leases");
         }
     }
 

@@ -269,7 +269,7 @@ pub(super) fn write(calls: &Calls, page: &mut MetricsPage) {
     for call in calls {
         family.sample("", &call.labels(), call.started.load(Ordering::Relaxed));
     }
-    let help = "RPCs completed on the server, whatever came of them";
+    let help = "RPCs completed on the server, successful or not";
     let mut family = page.family("grpc_server_handled_total", help, "counter");
     for call in calls {
         let [method, service, kind] = call.labels();
@@ -283,7 +283,7 @@ pub(super) fn write(calls: &Calls, page: &mut MetricsPage) {
     for call in calls {
         family.histogram(&call.labels(), &call.seconds.snapshot());
     }
-    let help = "Time until a request was answered, by what it asks for";
+    let help = "Time until a request was answered, by request type";
     let mut family = page.family("etcd_server_request_duration_seconds", help, "histogram");
     for call in calls {
         let Some((kind, [failed, good])) = &call.request else { continue };

@@ -191,7 +191,7 @@ fn clients(member: &Member, page: &mut MetricsPage) {
 }
 
 fn gates(member: &Member, page: &mut MetricsPage) {
-    let help = "Whether or not what a feature gate switches is on";
+    let help = "Whether a feature gate is enabled";
     let mut family = page.family("etcd_server_feature_enabled", help, "gauge");
     for (name, stage, on) in member.config().gates.states() {
         family.sample("", &[("name", name), ("stage", stage)], u64::from(*on));

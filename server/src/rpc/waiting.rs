@@ -53,7 +53,7 @@ impl Drop for WaitingCalls {
         tokio::spawn(async move {
             // Nobody is left to be told; the lease takes the key if this does not.
             if let Err(error) = place.leave(&client).await {
-                tracing::debug!(%error, "a place in a queue was not given up");
+                tracing::debug!(%error, "failed to delete a lock or election key");
             }
         });
     }

@@ -73,7 +73,7 @@ pub(super) fn certified_key(
 fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
     CertificateDer::pem_slice_iter(pem)
         .collect::<Result<Vec<_>, _>>()
-        .map_err(|error| format!("it is no PEM: {error}"))
+        .map_err(|error| format!("it is not valid PEM: {error}"))
 }
 
 /// The CAs of a file, or the system's. *Errors*: none is in it.
@@ -101,7 +101,7 @@ fn system_cas() -> PathBuf {
 pub(super) fn revoked(file: &Path) -> Result<HashSet<Vec<u8>>, TlsError> {
     let bytes = read(file)?;
     let unreadable =
-        || TlsError(format!("{}: it is no certificate revocation list", file.display()));
+        || TlsError(format!("{}: it is not a certificate revocation list", file.display()));
     let der = match bytes.starts_with(b"-----") {
         true => rustls::pki_types::CertificateRevocationListDer::from_pem_slice(&bytes)
             .map_err(|_| unreadable())?

@@ -259,8 +259,8 @@ fn warn_of_expiry(own: &CertifiedKey) {
     let Some(validity) = own.end_entity_cert().ok().and_then(|der| validity(der)) else { return };
     let now = i64::try_from(crate::clock::since_1970().as_secs()).unwrap_or(i64::MAX);
     if validity.end <= now {
-        tracing::warn!("own certificate has expired: nobody who checks it will connect");
+        tracing::warn!("own certificate has expired: clients and peers will reject it");
     } else if now < validity.start {
-        tracing::warn!("own certificate is not valid yet: nobody who checks it will connect");
+        tracing::warn!("own certificate is not valid yet: clients and peers will reject it");
     }
 }

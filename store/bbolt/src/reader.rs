@@ -121,9 +121,8 @@ impl<S: ByteSource> Database<S> {
                 walk.subtree(*id, &[], None, 0)
             }
             Root::Inline(page) => {
-                let header = inline_header(page).ok_or_else(|| {
-                    BboltError::damaged(0, "a bucket inside a row is no leaf page")
-                })?;
+                let header = inline_header(page)
+                    .ok_or_else(|| BboltError::damaged(0, "an inline bucket is not a leaf page"))?;
                 let mut walk = Walk { database: self, seen, last: None, visit };
                 walk.leaf(0, page, header.count, &[], None)
             }
@@ -138,7 +137,7 @@ impl<S: ByteSource> Database<S> {
         }
         let (header, page) = self.page(id, seen)?;
         if header.flags != FREELIST {
-            return Err(BboltError::damaged(id, "is no list of free pages"));
+            return Err(BboltError::damaged(id, "is not a list of free pages"));
         }
         // Compat: a count of 65,535 means that the true one is the first number.
         let long = header.count == u16::MAX;
@@ -204,7 +203,7 @@ fn second_meta(source: &impl ByteSource, length: u64) -> Result<Result<Meta, Str
             return Ok(Ok(meta));
         }
     }
-    Ok(Err("neither meta page is sound".to_owned()))
+    Ok(Err("neither meta page is valid".to_owned()))
 }
 
 fn inline_header(page: &[u8]) -> Option<Header> {
@@ -247,7 +246,7 @@ impl<S: ByteSource, E: From<BboltError>> Walk<'_, S, E> {
         depth: usize,
     ) -> Result<(), E> {
         let child = |index: usize| {
-            let what = || BboltError::damaged(id, format!("child {index} reaches over its end"));
+            let what = || BboltError::damaged(id, format!("child {index} extends past its end"));
             page::branch_child(page, index).ok_or_else(what)
         };
         let count = usize::from(count);
@@ -287,7 +286,7 @@ impl<S: ByteSource, E: From<BboltError>> Walk<'_, S, E> {
         for index in 0..usize::from(count) {
             let damaged = |what: &str| BboltError::damaged(id, format!("row {index} {what}"));
             let row = page::leaf_row(page, index);
-            let row = row.ok_or_else(|| damaged("reaches over its end"))?;
+            let row = row.ok_or_else(|| damaged("extends past its end"))?;
             let rises = self.last.as_ref().is_none_or(|last| last.as_slice() < row.key);
             if !rises || row.key < from || to.is_some_and(|to| to <= row.key) {
                 return Err(damaged("is out of order").into());

@@ -24,7 +24,7 @@ pub fn command(entry: &WalEntry) -> Result<Option<Command>, WalError> {
         entry_kind::NORMAL if entry.data.is_empty() => return Ok(None),
         entry_kind::NORMAL => {}
         entry_kind::CONF_CHANGE => return Ok(None),
-        other => return Err(odd(entry, &format!("is of the unknown kind {other}"))),
+        other => return Err(odd(entry, &format!("has the unknown kind {other}"))),
     }
     let request = InternalRaftRequest::decode(entry.data.clone())
         .map_err(|error| odd(entry, &format!("holds no request: {error}")))?;

@@ -45,7 +45,7 @@ pub fn committed(
         // Order: a sole voter keeps its term before it writes an entry of it.
         if alone && entry.term > hard_state.term {
             return Err(WalError::Entries(format!(
-                "entry {} is of term {}, and the member never came to it",
+                "entry {} has term {}, which the member never reached",
                 entry.index, entry.term
             )));
         }

@@ -132,7 +132,7 @@ fn open(bytes: Bytes, crc: u32) -> Result<Record, String> {
     if record.kind == kind::CHECKSUM {
         // Compat: a file that is read first has nothing before it to compare with.
         if crc != 0 && record.crc != crc {
-            return Err("the file does not go on where the one before ends".to_owned());
+            return Err("the file does not continue the previous one".to_owned());
         }
         return Ok(record);
     }

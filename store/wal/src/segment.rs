@@ -45,7 +45,7 @@ pub struct Segment<S> {
 pub(crate) fn order<S>(segments: &mut [Segment<S>]) -> Result<(), WalError> {
     segments.sort_by_key(|segment| segment.name);
     if segments.is_empty() {
-        return Err(WalError::Files("there is no file of a log".to_owned()));
+        return Err(WalError::Files("no log file was found".to_owned()));
     }
     for pair in segments.windows(2) {
         if pair[0].name.sequence.checked_add(1) != Some(pair[1].name.sequence) {

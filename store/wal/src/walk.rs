@@ -68,7 +68,7 @@ pub fn survey<S: Read + Seek>(segments: &mut [Segment<S>]) -> Result<Survey, Wal
                 let new: Metadata = message(&record)?;
                 match &metadata {
                     Some((known, _)) if *known != record.data => {
-                        return Err("the log is of several members".to_owned());
+                        return Err("the log's files belong to different members".to_owned());
                     }
                     _ => metadata = Some((record.data, new)),
                 }
@@ -82,7 +82,7 @@ pub fn survey<S: Read + Seek>(segments: &mut [Segment<S>]) -> Result<Survey, Wal
         Ok(())
     })?;
     let Some((_, metadata)) = metadata else {
-        return Err(WalError::Files("the log does not say whose it is".to_owned()));
+        return Err(WalError::Files("the log has no member id".to_owned()));
     };
     (survey.node_id, survey.cluster_id) = (metadata.node_id, metadata.cluster_id);
     // Compat: a mark above the commit is of a snapshot that was never finished.
@@ -136,7 +136,7 @@ impl Tail {
         self.entries.truncate(place);
         let term = self.entries.last().map_or(self.term_before, |last| Some(last.term));
         if term.is_some_and(|term| entry.term < term) {
-            return Err(format!("entry {} is of an earlier term than the one before", entry.index));
+            return Err(format!("entry {} has an earlier term than the one before", entry.index));
         }
         self.entries.push(entry);
         Ok(())

@@ -223,7 +223,7 @@ fn files_of_others_are_refused() {
     // A file of another log: its chain begins elsewhere.
     let mut crc = 7;
     other[1] = file(&mut crc, &[entry(5, 2, "five")]);
-    assert!(error(&other, 0).contains("does not go on"));
+    assert!(error(&other, 0).contains("does not continue"));
     // The same chain, another member.
     let mut crc = 0;
     let first = file(&mut crc, &[entry(1, 1, "one")]);
@@ -232,8 +232,8 @@ fn files_of_others_are_refused() {
         (record_kind::METADATA, Bytes::from_static(&[8, 10, 16, 77])),
     ];
     let second = seal(&mut crc, &stranger);
-    assert!(error(&[first, second], 0).contains("several members"));
-    assert!(error(&[b"a text that is no log at all".to_vec()], 0).contains("whose"));
+    assert!(error(&[first, second], 0).contains("different members"));
+    assert!(error(&[b"a text that is no log at all".to_vec()], 0).contains("no member id"));
     assert!(error(&[vec![1, 0, 0, 0, 0, 0, 0, 0, 0xff]], 0).contains("no record"));
 }
 

@@ -125,13 +125,13 @@ fn disk(samples: &[Sample]) -> Finding {
         let sync = metrics
             .and_then(|metrics| metrics.quantile("etcd_disk_wal_fsync_duration_seconds", 0.99));
         let Some(sync) = sync else {
-            let text = format!("{} tells no sync times at /metrics", sample.name());
+            let text = format!("{} reports no sync times at /metrics", sample.name());
             return Finding::warning("disk", text)
                 .next("let this machine reach /metrics at the client URLs");
         };
         (most, seen) = (most.max(sync), seen + 1);
         let text = format!("{}: 99 of 100 syncs end within {:.0} ms", sample.name(), sync * 1000.0);
-        let next = "a faster or less shared disk for the log: --wal-dir on one of its own";
+        let next = "put the log on a faster or dedicated disk with --wal-dir";
         if sync > SYNC_BAD_S {
             Finding::bad("disk", text).next(next)
         } else if sync > SYNC_WARNING_S {
@@ -153,7 +153,7 @@ fn clocks(samples: &[Sample]) -> Finding {
     let known = samples.iter().filter_map(|sample| Some((sample, sample.clock_ahead_s?)));
     let known: Vec<_> = known.collect();
     if known.is_empty() {
-        return Finding::warning("clocks", "no member tells its time at /metrics".to_owned());
+        return Finding::warning("clocks", "no member reports its time at /metrics".to_owned());
     }
     let parts = known.iter().map(|(sample, ahead)| {
         let side = if *ahead < 0.0 { "behind" } else { "ahead of" };
@@ -201,7 +201,7 @@ fn quota(samples: &[Sample]) -> Finding {
         });
     let parts: Vec<_> = parts.collect();
     if parts.is_empty() {
-        return Finding::warning("quota", "no member tells its quota".to_owned());
+        return Finding::warning("quota", "no member reports its quota".to_owned());
     }
     Finding::worst("quota", parts, format!("at most {most} % is used"))
 }
@@ -256,7 +256,7 @@ fn versions(samples: &[Sample]) -> Finding {
     let text = all.join(", ");
     let next = "bring all members to the same version, one after the other";
     match minors.as_slice() {
-        [] => Finding::warning("versions", "nobody tells its version".to_owned()),
+        [] => Finding::warning("versions", "no member reports its version".to_owned()),
         [_] if all.len() == 1 => Finding::well("versions", text),
         [(a, b), (c, d)] if a != c || d.abs_diff(*b) > 1 => {
             Finding::bad("versions", format!("{text}: more than one minor version apart"))
@@ -270,7 +270,7 @@ fn versions(samples: &[Sample]) -> Finding {
 /// Compares hashes of one revision: name, compacted revision, hash.
 pub(super) fn hashes(revision: i64, found: &[(String, i64, u32)]) -> Finding {
     let Some((_, compacted, hash)) = found.first() else {
-        return Finding::warning("hashes", "nobody tells its hash".to_owned());
+        return Finding::warning("hashes", "no member reports its hash".to_owned());
     };
     if found.iter().any(|(_, other, _)| other != compacted) {
         // The hash covers only what compaction left; a running one makes it no evidence.

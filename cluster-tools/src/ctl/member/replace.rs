@@ -309,7 +309,7 @@ impl Drill<'_> {
     async fn progress(&self, id: u64) -> String {
         let Ok(members) = self.global.members().await else { return "no leader".to_owned() };
         let Some(new) = members.iter().find(|member| member.id == id) else {
-            return "it is no member any more".to_owned();
+            return "it is no longer a member".to_owned();
         };
         let Some(url) = new.client_urls.first() else { return "waiting for its start".to_owned() };
         let Ok(status) = status_of(&self.global, url).await else {

@@ -174,7 +174,7 @@ impl Work {
         let feed = Feed::open(&self.from, &self.range, self.applied + 1).await?;
         self.leases.adopt(&self.to).await?;
         self.say(format_args!(
-            "the target is the source at revision {}: every later one is made again",
+            "the target equals the source at revision {}: replaying all later revisions",
             self.applied
         ));
         Ok(feed)
@@ -184,8 +184,8 @@ impl Work {
         let mut feed = Feed::from_now_on(&self.from, &self.range).await?;
         self.applied = feed.seen();
         self.say(format_args!(
-            "copying what differs. The target is not the source at an earlier revision, or the \
-             source has compacted what came after it: revisions are the target's own"
+            "copying what differs. The target is not an earlier state of the source, or the \
+             source has compacted the history since: revisions will not match the source's"
         ));
         self.copy(&mut feed).await?;
         Ok(feed)

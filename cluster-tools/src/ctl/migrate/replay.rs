@@ -48,7 +48,8 @@ pub(super) async fn revision(work: &mut Work, events: &[Event]) -> Result<(), To
     })?;
     if written != revision {
         let text = format!(
-            "the target came to revision {written} instead of {revision}: somebody else writes to it"
+            "the target reached revision {written} instead of {revision}: another client \
+             writes to it"
         );
         return Err(ToolError::of(Id::OtherData, text));
     }

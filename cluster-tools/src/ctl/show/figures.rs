@@ -58,7 +58,7 @@ pub(crate) fn go_duration(duration: Duration) -> String {
 ///
 /// *Errors*: the reason, for the flag's message.
 pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
-    let bad = || format!("{text:?} is no duration; write it like 500ms, 5s or 1m30s");
+    let bad = || format!("{text:?} is not a duration; write it like 500ms, 5s or 1m30s");
     if text == "0" {
         return Ok(Duration::ZERO);
     }

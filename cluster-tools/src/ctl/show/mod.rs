@@ -25,8 +25,8 @@ pub(crate) use table::Table;
 use crate::ToolError;
 use crate::catalogue::Id;
 
-const NO_MESSAGE: &str = "protobuf is not supported as output format here: the answer is no single \
-                          message of etcd; use -o json";
+const NO_MESSAGE: &str = "protobuf is not supported as output format here: the answer is not a single etcd message; \
+ use -o json";
 
 /// How an answer is written to standard output.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]

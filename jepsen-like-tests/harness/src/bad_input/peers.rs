@@ -75,12 +75,12 @@ const CASES: &[(&str, Send, &str)] = &[
     (
         "a vote in the last term there is",
         Send::VoteOfLastTerm,
-        "Aborted: *malformed message: the term 18446744073709551615 is no cluster's",
+        "Aborted: *malformed message: the term 18446744073709551615 is out of range",
     ),
     (
         "a leader of the last term there is",
         Send::LeaderOfLastTerm,
-        "Aborted: *malformed message: the term 18446744073709551615 is no cluster's",
+        "Aborted: *malformed message: the term 18446744073709551615 is out of range",
     ),
     (
         "entries behind the last index there is",

@@ -38,7 +38,7 @@ pub(super) async fn run(shared: Arc<SharedCache>) {
         }
         pause = RETRY_PAUSE;
         let error = follow(&shared).await;
-        tracing::warn!(%error, prefix, "the cache is filled again");
+        tracing::warn!(%error, prefix, "reloading the cache from the store");
     }
 }
 
@@ -71,7 +71,7 @@ fn read(shared: &SharedCache, stored: &StoredValue) -> Option<Arc<Object>> {
 
 /// A value that no API server can have written: somebody has to look at it.
 fn report(error: &ObjectError) {
-    tracing::error!(%error, "a stored object is left out");
+    tracing::error!(%error, "skipping a stored object that cannot be read");
 }
 
 /// Follows the watch over losses; ends when changes are lost for good.

@@ -167,7 +167,7 @@ impl Object {
             (None, None) => (None, Vec::new()),
         };
         let json = read.as_deref().unwrap_or(json);
-        let top = members(json, 0).ok_or("it is no JSON object")?;
+        let top = members(json, 0).ok_or("it is not a JSON object")?;
         let find = |name: &[u8]| top.iter().find(|member| member.name == name);
         let metadata = find(b"metadata").ok_or("it has no metadata")?;
         let index: Metadata = serde_json::from_slice(&json[metadata.value.clone()])
@@ -320,7 +320,7 @@ fn body(
     metadata: &JsonMember<'_>,
     revision: Revision,
 ) -> Result<(Bytes, Range<usize>), String> {
-    let inner = members(json, metadata.value.start).ok_or("metadata is no object")?;
+    let inner = members(json, metadata.value.start).ok_or("metadata is not an object")?;
     let digits = revision.to_string();
     let mut out = BytesMut::with_capacity(json.len() + digits.len() + 24);
     out.put_slice(b"\"metadata\":{\"resourceVersion\":\"");

@@ -181,7 +181,7 @@ impl EncryptedStorage {
                 Ok(configuration) => {
                     configuration.rules.start().await;
                     if let Some(error) = configuration.rules.fault() {
-                        tracing::error!(%path, error, "the new encryption configuration waits");
+                        tracing::error!(%path, error, "the new encryption configuration cannot be used yet");
                         continue;
                     }
                     self.change(configuration);

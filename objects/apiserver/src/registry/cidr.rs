@@ -13,7 +13,7 @@ pub struct Cidr {
 impl Cidr {
     /// Reads `10.0.0.0/24`; of a list of ranges the first. *Errors*: it is none, or too small.
     pub fn parse(text: &str) -> Result<Self, String> {
-        let bad = || format!("{text:?} is no IPv4 range such as 10.0.0.0/24");
+        let bad = || format!("{text:?} is not an IPv4 range such as 10.0.0.0/24");
         let first = text.split(',').next().unwrap_or_default().trim();
         let (base, bits) = first.split_once('/').ok_or_else(bad)?;
         let base: Ipv4Addr = base.parse().map_err(|_| bad())?;

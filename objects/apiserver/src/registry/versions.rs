@@ -69,7 +69,7 @@ impl Registry {
         mut object: Value,
     ) -> Result<Value, Status> {
         let Value::Object(map) = &mut object else {
-            return Err(Status::bad_request("the body of the request is no object"));
+            return Err(Status::bad_request("the request body is not an object"));
         };
         map.insert("apiVersion".to_owned(), Value::from(row.stored_api_version()));
         map.insert("kind".to_owned(), Value::from(row.kind()));

@@ -81,7 +81,7 @@ async fn connection(
         },
     };
     if let Err(error) = spoken(stream, door, shutdown).await {
-        tracing::debug!(%error, "a connection ended badly");
+        tracing::debug!(%error, "a connection closed with an error");
     }
 }
 

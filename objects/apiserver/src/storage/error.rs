@@ -31,7 +31,7 @@ pub enum StorageError {
         compacted: Revision,
     },
     /// The revision that was asked for does not exist yet.
-    #[error("the revision is not there yet")]
+    #[error("the revision is in the future")]
     FutureRevision,
     /// The value is larger than the store takes.
     #[error("the store refuses the size: {reason}")]

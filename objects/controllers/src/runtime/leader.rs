@@ -98,7 +98,7 @@ impl Candidate {
             let deadline = renewed + self.election.renew_deadline();
             match tokio::time::timeout_at(deadline, self.try_hold()).await {
                 Ok(Ok(true)) => renewed = began,
-                Ok(Ok(false)) => return tracing::warn!("the lease was taken by another"),
+                Ok(Ok(false)) => return tracing::warn!("another instance took the leader lease"),
                 Ok(Err(error)) => tracing::debug!(%error, "the lease was not renewed"),
                 Err(_) => {}
             }

@@ -267,7 +267,7 @@ impl GatewayCall<'_> {
 }
 
 fn no_message() -> Status {
-    Status::internal("the answer is no message")
+    Status::internal("the response is not a valid message")
 }
 
 fn result_line(schema: &Schema, output: MessageIndex, message: &[u8]) -> Result<String, Status> {

@@ -35,7 +35,7 @@ pub fn each_change<S: ByteSource, E: From<BboltError>>(
     visit: &mut dyn FnMut(HistoryChange<'_>) -> Result<(), E>,
 ) -> Result<(), E> {
     let Some(bucket) = database.bucket(names::KEY.as_bytes())? else {
-        return Err(BboltError::row(names::KEY, "is missing: this is no etcd database").into());
+        return Err(BboltError::row(names::KEY, "is missing: this is not an etcd database").into());
     };
     database.rows(&bucket, &mut |name, row| {
         let (main, sub, tombstone) = revision(names::KEY, name)?;

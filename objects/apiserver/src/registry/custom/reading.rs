@@ -15,7 +15,7 @@ impl StoredReader for CustomRules {
     fn read(&self, json: &[u8]) -> Result<ReadObject, String> {
         let mut value: Value = serde_json::from_slice(json).map_err(|error| error.to_string())?;
         if !value.is_object() {
-            return Err("it is no JSON object".to_owned());
+            return Err("it is not a JSON object".to_owned());
         }
         let is_same_version = value["apiVersion"] == self.api_version.as_str();
         let before = (is_same_version && !self.schema.has_defaults()).then(|| value.clone());

@@ -23,7 +23,11 @@ pub(super) async fn empty(registry: Arc<Registry>, name: String, uid: String) {
     while let Err(status) = step(&registry, &name, &uid).await {
         // Another server does the same, and may be a step ahead.
         if status.reason != Reason::Conflict {
-            tracing::warn!(name, error = status.message, "a custom resource is not emptied yet");
+            tracing::warn!(
+                name,
+                error = status.message,
+                "not all objects of a custom resource are deleted yet"
+            );
             tokio::time::sleep(AGAIN).await;
         }
     }

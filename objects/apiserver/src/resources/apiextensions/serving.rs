@@ -219,7 +219,11 @@ impl Definitions {
             let is_lost =
                 |status: &Status| !matches!(status.reason, Reason::Conflict | Reason::NotFound);
             written.err().filter(is_lost).map(|status| {
-                tracing::warn!(name, error = status.message, "a definition is not judged");
+                tracing::warn!(
+                    name,
+                    error = status.message,
+                    "failed to update a definition's status"
+                );
                 name
             })
         };

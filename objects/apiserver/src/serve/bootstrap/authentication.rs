@@ -48,7 +48,10 @@ pub(super) async fn publish(
     match objects.write(write).await {
         // An administrator made it immutable, say. That must not keep the server from being ready.
         Err(status) if status.code == 422 => {
-            tracing::warn!(error = status.message, "extension servers are not told of our CAs");
+            tracing::warn!(
+                error = status.message,
+                "failed to publish the CAs for extension servers"
+            );
             Ok(())
         }
         result => result,

@@ -61,7 +61,10 @@ pub(crate) async fn keep(
                     AGAIN
                 }
                 Err(status) => {
-                    tracing::info!(error = status.message, "not all system objects are there yet");
+                    tracing::info!(
+                        error = status.message,
+                        "not all system objects are created yet"
+                    );
                     SOON
                 }
             };
@@ -73,8 +76,12 @@ pub(crate) async fn keep(
     let withdraw = endpoints::withdraw(&registry, ip, assumed.port);
     match tokio::time::timeout(WITHDRAW, withdraw).await {
         Ok(Ok(())) => {}
-        Ok(Err(status)) => tracing::warn!(error = status.message, "the endpoints still name it"),
-        Err(_) => tracing::warn!("the endpoints still name it: the store does not answer"),
+        Ok(Err(status)) => {
+            tracing::warn!(error = status.message, "failed to remove this server's endpoint")
+        }
+        Err(_) => {
+            tracing::warn!("failed to remove this server's endpoint: the store does not answer")
+        }
     }
 }
 

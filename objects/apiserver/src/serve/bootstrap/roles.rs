@@ -48,7 +48,7 @@ pub(in crate::serve) async fn reconcile(registry: Arc<Registry>, step: Arc<Start
         match futures::future::try_join_all(objects).await {
             Ok(_) => return step.done(),
             Err(status) => {
-                tracing::info!(error = status.message, "not all roles are there yet");
+                tracing::info!(error = status.message, "not all default roles are created yet");
                 tokio::time::sleep(SOON).await;
             }
         }

@@ -68,7 +68,7 @@ async fn tells_progress(service: GrpcService) -> bool {
     match status {
         Ok(answer) => is_right_about_progress(&answer.into_inner().version),
         Err(error) => {
-            tracing::debug!(%error, "the store does not tell its version");
+            tracing::debug!(%error, "the store does not report its version");
             false
         }
     }

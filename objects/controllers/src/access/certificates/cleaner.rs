@@ -38,7 +38,7 @@ pub async fn run(context: Context) {
             let name = request.name_any();
             let deleted = ignore_not_found(api.delete(&name, &DeleteParams::default()).await);
             if let Err(error) = deleted {
-                tracing::warn!(name, %error, "an old request for a certificate stays");
+                tracing::warn!(name, %error, "failed to delete an old certificate request");
             }
         }
     }

@@ -72,7 +72,7 @@ impl Heartbeats {
     /// The API server showed that it answers.
     pub(super) fn server_answered(&mut self, now: Instant) {
         if now.saturating_duration_since(self.server_answered) > self.gap_max {
-            tracing::info!("the API server answers again: the silence of nodes counts from now on");
+            tracing::info!("the API server answers again: the grace period of nodes restarts");
             self.begin_anew(now);
         }
         self.server_answered = now;

@@ -186,7 +186,10 @@ impl NodeKeeper {
         let mut heartbeats = self.heartbeats.lock();
         heartbeats.server_answered(now);
         if there > seen {
-            tracing::warn!(node, "the watch of leases is behind: nobody is taken for lost by it");
+            tracing::warn!(
+                node,
+                "the watch of leases is behind: it is not used to mark nodes as lost"
+            );
             heartbeats.begin_anew(now);
         }
         Ok(())

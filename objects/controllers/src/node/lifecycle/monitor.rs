@@ -48,10 +48,10 @@ impl NodeKeeper {
         self.all_lost.store(zones.all_lost(), Ordering::Relaxed);
         match change {
             Some(ClusterChange::AllLost) => {
-                tracing::warn!("all nodes look lost: no pods are driven away");
+                tracing::warn!("all nodes look lost: evictions are paused");
             }
             Some(ClusterChange::SomeBack) => {
-                tracing::info!("some nodes are ready again: lost ones may lose their pods");
+                tracing::info!("some nodes are ready again: evictions resume");
                 self.heartbeats.lock().begin_anew(Instant::now());
             }
             None => {}
@@ -99,7 +99,9 @@ impl NodeKeeper {
             return;
         }
         match self.taint(&node, EvictionTaint::Add).await {
-            Ok(()) => tracing::info!(node = name, "is lost: pods that do not tolerate it must go"),
+            Ok(()) => {
+                tracing::info!(node = name, "is lost: evicting the pods that do not tolerate it")
+            }
             // It waits again from the next look on.
             Err(error) => tracing::debug!(node = name, %error, "was not tainted"),
         }

@@ -340,7 +340,7 @@ pub(super) async fn release(registry: &Registry, gone: &Value, stays: Option<&Va
 async fn give_back(registry: &Registry, service: &Value, held: ServiceAddresses) {
     for address in &held.addresses {
         if let Err(error) = free(registry, service, address).await {
-            tracing::warn!(address, error = error.message, "a cluster address is not free yet");
+            tracing::warn!(address, error = error.message, "failed to release a cluster address");
         }
     }
     let row = registry.resource("", "v1", "services").filter(|_| !held.ports.is_empty());
@@ -350,7 +350,7 @@ async fn give_back(registry: &Registry, service: &Value, held: ServiceAddresses)
         Ok(())
     });
     if let Err(error) = freed.await {
-        tracing::warn!(error = error.message, "node ports are not free yet");
+        tracing::warn!(error = error.message, "failed to release node ports");
     }
 }
 

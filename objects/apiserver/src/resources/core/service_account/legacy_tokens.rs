@@ -148,7 +148,7 @@ impl LegacyTokenCheck {
         let (kind, patch) = (PatchKind::Merge, patch.as_bytes());
         let patched = self.registry.patch(&context, &target, kind, patch, &options).await;
         if let Err(error) = patched {
-            tracing::warn!(namespace, name, %error, "the last use of a token was not noted");
+            tracing::warn!(namespace, name, %error, "failed to record the last use of a token");
         }
     }
 }
