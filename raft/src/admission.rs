@@ -30,8 +30,14 @@ pub(crate) struct Permit {
 
 impl Drop for Permit {
     fn drop(&mut self) {
-        self.counts.commands.fetch_sub(self.commands, Ordering::Relaxed);
-        self.counts.bytes.fetch_sub(self.bytes, Ordering::Relaxed);
+        let commands = self.counts.commands.fetch_sub(self.commands, Ordering::Relaxed);
+        let bytes = self.counts.bytes.fetch_sub(self.bytes, Ordering::Relaxed);
+        assert!(
+            commands >= self.commands && bytes >= self.bytes,
+            "released {} commands and {} bytes, but {commands} and {bytes} were admitted",
+            self.commands,
+            self.bytes
+        );
     }
 }
 

@@ -1,6 +1,6 @@
 //! Applies committed entries to the store: one after the other, each exactly once.
 //!
-//! Order: commit, store, publisher, then the replies; asserted where it happens.
+//! Order: commit, store, publisher, then the replies. The publisher's owner asserts it.
 //! Invariants: one owner of the store; the applied position rises by one entry at a time or jumps
 //! by an install; nothing is answered that the publisher has not heard.
 //! Must not know: how entries are committed or stored.
@@ -154,6 +154,7 @@ impl Applier {
         let answers =
             if claims.wants_answers() { AnswerMode::Materialise } else { AnswerMode::Skip };
         let applied = self.store.apply(log_id, batch, answers)?;
+        assert_eq!(applied.outcomes.len(), batch.commands.len(), "outcomes of entry {log_id}");
         // Order: the store holds the batch before anyone hears of it, and watchers hear of it
         // before its proposer does.
         self.publisher.publish(&applied);
@@ -201,7 +202,7 @@ impl Applier {
 
     fn applied_to(&mut self, log_id: LogId) {
         let state = self.store.applied();
-        debug_assert_eq!(state.log_id, Some(log_id), "the store is where it says");
+        assert_eq!(state.log_id, Some(log_id), "the store is not at the entry just applied");
         self.digests.applied(log_id, state.digest);
         self.applied.send_replace(Some(log_id));
     }

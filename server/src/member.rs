@@ -429,6 +429,7 @@ impl Member {
         let outcome = self.consensus.propose(command).await.inspect_err(|_| {
             self.metrics.proposals_failed.fetch_add(1, Ordering::Relaxed);
         })?;
+        self.publishing.assert_published(outcome.revision);
         Ok(CommandReply { response: outcome.result?, revision: outcome.revision })
     }
 

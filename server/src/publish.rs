@@ -5,6 +5,7 @@
 //! begins at the revision the reader shows when it is opened, and whoever publishes meanwhile
 //! waits for that.
 
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -23,6 +24,8 @@ use crate::tuning::Tuning;
 pub(crate) struct MemberPublisher {
     hub: OnceLock<Hub>,
     opening: Mutex<()>,
+    /// The newest revision of a published batch. Unlike the hub's, it is read without a lock.
+    published: AtomicI64,
     leases: LeaseExpiry,
     counts: AppliedCounts,
     tokens: SimpleTokens,
@@ -36,6 +39,7 @@ impl MemberPublisher {
         MemberPublisher {
             hub: OnceLock::new(),
             opening: Mutex::new(()),
+            published: AtomicI64::new(0),
             tokens: SimpleTokens::new(token_ttl, Arc::clone(&clock)),
             leases: LeaseExpiry::new(clock, tuning.lease_checkpoint_interval),
             counts: AppliedCounts::new(),
@@ -76,6 +80,12 @@ impl MemberPublisher {
         self.auth_changes.subscribe()
     }
 
+    /// Order: publish before reply. Watchers get a revision before its proposer does.
+    pub(crate) fn assert_published(&self, reply: Revision) {
+        let published = self.published.load(Ordering::Acquire);
+        assert!(reply.0 <= published, "reply at revision {reply}, but {published} is published");
+    }
+
     fn auth_changed(&self) {
         self.auth_changes.send_modify(|count| *count += 1);
     }
@@ -100,6 +110,7 @@ impl raft::Publisher for MemberPublisher {
             self.auth_changed();
         }
         self.with_hub(|hub| hub.publish(&batch.events));
+        self.published.fetch_max(batch.revision.0, Ordering::Release);
     }
 
     fn installed(&self, revision: Revision) {

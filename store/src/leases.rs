@@ -113,9 +113,8 @@ impl Leases {
 
     fn detach(&mut self, key: &[u8], id: LeaseId) {
         self.by_key.remove_mut(key);
-        if let Some(lease) = self.by_id.get_mut(&id) {
-            lease.keys.remove_mut(key);
-        }
+        let was_listed = self.by_id.get_mut(&id).is_some_and(|lease| lease.keys.remove_mut(key));
+        assert!(was_listed, "lease {id} does not list its key {}", key.escape_ascii());
     }
 }
 

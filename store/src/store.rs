@@ -105,10 +105,16 @@ impl Store {
         batch: &Batch,
         answers: AnswerMode,
     ) -> Result<AppliedBatch, StorageError> {
+        let before = self.root.revision;
         let mut applying = self.begin(log_id, answers);
         let outcomes = applying.batch(batch)?;
         let events = self.commit(applying.finish())?;
         let Root { digest, revision, .. } = *self.root;
+        assert_eq!(
+            revision - before,
+            events.len() as i64,
+            "entry {log_id} must have events for each revision after {before}"
+        );
         Ok(AppliedBatch { outcomes, events, digest, revision: Revision(revision) })
     }
 
@@ -218,6 +224,11 @@ impl Store {
     }
 
     fn publish(&mut self, root: Arc<Root>) {
+        let Root { finished, compacted, revision, .. } = *root;
+        assert!(
+            finished <= compacted && compacted <= revision,
+            "revisions out of order: finished {finished}, compacted {compacted}, newest {revision}"
+        );
         self.root = root.clone();
         self.published.store(root);
     }

@@ -80,6 +80,7 @@ impl Groups {
         for slot in self.pick(revisions) {
             let group = self.slots[slot as usize].as_mut().expect("the index lists groups");
             let mut picked = std::mem::take(&mut group.picked);
+            assert!(!group.streams.is_empty(), "{:?} has no stream", group.id);
             deliver(group, &picked);
             picked.clear();
             // A large list is given back: a group costs memory for what it is, not for what it saw.
@@ -114,6 +115,7 @@ impl Groups {
             self.slots.push(None);
             GroupSlot::try_from(self.slots.len() - 1).expect("fewer than 2^32 groups fit in memory")
         });
+        assert!(self.slots[slot as usize].is_none(), "free slot {slot} holds a group");
         self.created += 1;
         let id = GroupId { serial: self.created, slot };
         self.index.insert(&interest.span, slot);

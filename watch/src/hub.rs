@@ -252,7 +252,7 @@ impl Registry {
         id: i64,
         next: Revision,
     ) {
-        assert_eq!(next.0, self.published.0 + 1, "live watchers go on where publishing does");
+        assert_eq!(next.0, self.published.0 + 1, "watcher {id} goes live at the wrong revision");
         let Some(watcher) = state.watchers.get(&id) else { return };
         let group = self.groups.join(&watcher.interest, stream);
         state.go_live(id, group, next);
@@ -300,6 +300,7 @@ impl Registry {
 
     /// Goes on at `revision` without the events before it: whoever wants them reads history.
     fn jump(&mut self, revision: Revision, shared: &SharedHub) {
+        assert!(revision > self.published, "jump from {} back to {revision}", self.published);
         shared.counters.jumps_total.add(1);
         let next = Revision(self.published.0 + 1);
         for stream in self.streams.values() {

@@ -86,6 +86,9 @@ impl Queue {
     pub(crate) fn pop(&mut self) -> Option<Item> {
         let item = self.items.pop_front()?;
         self.forget(&item);
+        if self.items.is_empty() {
+            assert_eq!((self.counted, self.bytes), (0, 0), "items and bytes of an empty queue");
+        }
         Some(item)
     }
 

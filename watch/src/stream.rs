@@ -115,7 +115,8 @@ impl StreamState {
         if watcher.mode == Mode::Behind {
             self.counters.slow_watchers.add(1);
         }
-        self.watchers.insert(id, watcher);
+        let replaced = self.watchers.insert(id, watcher);
+        assert!(replaced.is_none(), "watch id {id} is already in use on this stream");
     }
 
     /// Makes a watcher live in `group`, from `next` on.
@@ -124,6 +125,7 @@ impl StreamState {
         if watcher.mode == Mode::Behind {
             self.counters.slow_watchers.sub(1);
         }
+        assert!(!matches!(watcher.mode, Mode::Live(_)), "watcher {id} is already live at {next}");
         watcher.mode = Mode::Live(group);
         watcher.next = next;
         self.not_live -= 1;
@@ -181,6 +183,8 @@ impl StreamState {
         if watcher.mode == Mode::Behind {
             self.counters.slow_watchers.sub(1);
         }
+        let (not_live, all) = (self.not_live, self.watchers.len());
+        assert!(not_live <= all, "{not_live} of {all} watchers are counted as not live");
         Some((watcher, left))
     }
 

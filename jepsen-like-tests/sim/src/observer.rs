@@ -247,7 +247,9 @@ impl Publisher for ObservingPublisher {
     fn publish(&self, batch: &AppliedBatch) {
         let ObservingPublisher { observer, told } = self;
         if observer.is_dead() {
-            return;
+            // No event leaves a dead process, but its tasks still assert "publish before reply".
+            let empty = AppliedBatch { outcomes: Vec::new(), events: Vec::new(), ..*batch };
+            return told.publish(&empty);
         }
         if observer.is_disregarded() {
             return told.publish(batch);

@@ -125,6 +125,7 @@ impl<E: LogEntry> LogState<E> {
             self.first_index = index;
             self.uncached = 0;
         }
+        assert_eq!(index, self.end_index(), "log entries must be contiguous");
     }
 
     /// Notes where an entry was written, unless it was truncated or purged since.
@@ -166,6 +167,8 @@ impl<E: LogEntry> LogState<E> {
 
     /// Gives up cached entries that are on disk until the cache is within its bound.
     pub(crate) fn trim(&mut self) {
+        let (uncached, entries) = (self.uncached, self.slots.len());
+        assert!(uncached <= entries, "{uncached} of {entries} entries are marked as uncached");
         while self.cached_bytes > self.cached_bytes_max {
             let Some(slot) = self.slots.get_mut(self.uncached).filter(|slot| slot.place.is_some())
             else {

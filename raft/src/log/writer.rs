@@ -349,6 +349,12 @@ impl LogWriter {
         let spares = &mut self.spares;
         let next = Active::begin(&*self.files, spares, end, self.owner, length)?;
         self.files.sync_directory()?;
+        assert_eq!(
+            self.synced_sequence + 1,
+            self.sequence,
+            "segment {} is closed with unsynced groups",
+            self.active.number
+        );
         self.older.push_back(self.active.number);
         self.active = next;
         self.put_head()

@@ -81,6 +81,11 @@ impl Outbox {
             put += part.len();
         }
         state.unwritten_bytes += put;
+        let (waiting, unwritten) = (state.waiting.len(), state.unwritten_bytes);
+        assert!(
+            waiting <= unwritten && unwritten <= OUTBOX_BYTES_MAX,
+            "the outbox holds {waiting} bytes and counts {unwritten}"
+        );
         drop(state);
         self.0.changed.notify_one();
         Poll::Ready(Ok(put))

@@ -273,6 +273,7 @@ impl Deadlines {
     }
 
     fn set(&mut self, id: LeaseId, at: Moment, ttl: Duration, now: Moment) {
+        assert!(self.term.is_some(), "lease {id} gets a deadline on a member that does not lead");
         let old = self.by_id.get(&id).copied();
         if let Some(old) = old {
             self.scans.remove(&(old.scan_at, id));
@@ -284,6 +285,7 @@ impl Deadlines {
         let deadline = Deadline { at, ttl, scan_at: at, checkpoint_at: None, checkpoints };
         self.by_id.insert(id, deadline);
         self.scans.insert((at, id));
+        assert_eq!(self.scans.len(), self.by_id.len(), "scans and deadlines after lease {id}");
         self.schedule_checkpoint(id, now);
     }
 

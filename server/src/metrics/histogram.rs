@@ -64,6 +64,7 @@ impl HistogramSnapshot {
 impl Histogram {
     /// An empty one.
     pub(crate) fn new(bounds: &Bounds) -> Self {
+        assert!(bounds.0.is_sorted(), "bucket bounds are out of order: {:?}", bounds.0);
         let counts = (0..=bounds.0.len()).map(|_| AtomicU64::new(0)).collect();
         Histogram { bounds: bounds.0, counts, sum_us: AtomicU64::new(0) }
     }

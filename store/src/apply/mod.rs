@@ -122,6 +122,7 @@ impl EntryApplier {
 
     /// Ends the entry: the state row joins the batch.
     pub(crate) fn finish(mut self) -> EntryEffects {
+        assert_eq!(self.changes.len(), 0, "entry {} has changes without a revision", self.log_id);
         let root = &mut self.root;
         root.applied = Some(self.log_id);
         root.digest = self.digest.finish(&[
@@ -146,7 +147,12 @@ impl EntryApplier {
         let result = match result {
             Ok(response) => Ok(response),
             Err(CommandFailure::Outcome(error)) => {
-                assert!(self.changes.is_empty(), "a refused command has changed nothing");
+                assert!(
+                    self.changes.is_empty(),
+                    "a command of entry {} changed {} keys and was refused: {error:?}",
+                    self.log_id,
+                    self.changes.len()
+                );
                 Err(ApplyError(error))
             }
             Err(CommandFailure::Storage(error)) => return Err(error),

@@ -155,7 +155,7 @@ impl History {
     /// Adds a row above all others.
     pub(super) fn push(&mut self, row: IndexRow) {
         let newest = *self.newest();
-        assert!(newest.at() < row.at(), "rows of a key rise strictly");
+        assert!(newest.at() < row.at(), "row {} of a key follows {}", row.at(), newest.at());
         match self {
             History::One(_) => {
                 let rows = IndexRows { sealed: Arc::default(), growing: vec![newest, row] };
@@ -182,6 +182,7 @@ impl History {
 
     /// Takes the `count` oldest rows away, fewer than there are.
     pub(super) fn drop_oldest(&mut self, count: usize) {
+        assert!(count < self.len(), "dropping {count} of {} rows leaves no row", self.len());
         if self.len() - count == 1 {
             *self = History::One(*self.newest());
             return;

@@ -63,6 +63,7 @@ impl CacheSnapshot {
         match chunk.binary_search_by(|other| other.place().cmp(object.place())) {
             Ok(index) => Some(std::mem::replace(&mut chunk[index], object)),
             Err(index) => {
+                assert!(chunk.len() <= CHUNK_MAX, "chunk {at} has {} objects", chunk.len());
                 chunk.insert(index, object);
                 self.count += 1;
                 if chunk.len() > CHUNK_MAX {
@@ -86,6 +87,7 @@ impl CacheSnapshot {
             chunks.remove(at);
         }
         self.count -= 1;
+        assert!(chunks.len() <= self.count, "{} chunks for {} objects", chunks.len(), self.count);
         Some(removed)
     }
 
