@@ -1,4 +1,4 @@
-//! What can go wrong for an operator's command, and the exit code that says so.
+//! The errors of operator commands, and their exit codes.
 //!
 //! Invariant: every error has an entry in [`crate::catalogue`]: a stable id, a cause and a next
 //! step. Exit codes are etcdctl's (pkg/cobrautl): scripts that test them keep working.

@@ -39,7 +39,7 @@ fn finish(result: Result<(), ToolError>) -> ExitCode {
     match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(ToolError::Verdict(code)) => ExitCode::from(code),
-        // Whoever read the output went away, as `head` does: there is nobody to tell.
+        // The reader closed the pipe, as `head` does: print nothing.
         Err(ToolError::Io(error)) if error.kind() == std::io::ErrorKind::BrokenPipe => {
             ExitCode::SUCCESS
         }

@@ -23,12 +23,12 @@ pub(crate) struct Component {
     name: &'static str,
     format: LogFormat,
     level: &'static str,
-    /// What its user is told of its flags.
+    /// Warnings about its flags.
     pub(crate) warnings: Vec<String>,
 }
 
 impl Component {
-    /// Reads what all components are told. *Errors*: what to tell the user.
+    /// Reads the flags that all components share. *Errors*: a message for the user.
     pub(crate) fn read(name: &'static str, given: GivenFlags) -> Result<Self, String> {
         let format = match given.last("logging-format") {
             Some("json") => LogFormat::Json,

@@ -1,4 +1,4 @@
-//! Flags of Kubernetes' components: read by one table that says what is done with each.
+//! Parses the flags of Kubernetes' components, using a table of how each is treated.
 //!
 //! Invariants: a flag that is not in the table stops the start; one that promises a protection
 //! which is missing is refused, or its warning names what is not enforced. Must not know: what a

@@ -27,8 +27,8 @@ pub(crate) fn connections_max() -> usize {
     usize::try_from(connections).unwrap_or(usize::MAX)
 }
 
-/// Connections of peers at a time: a member has a handful, and whoever else dials this port must
-/// not use up what clients need.
+/// The limit on peer connections. A member needs few, and strangers on this port must not use up
+/// the file descriptors that clients need.
 const PEER_CONNECTIONS_MAX: u64 = 512;
 /// What is left for peers however few files are allowed: a few for each of six others.
 const PEER_CONNECTIONS_MIN: u64 = 24;

@@ -1,4 +1,4 @@
-//! Who founds the cluster: as the flags say, or found through another store or a domain.
+//! Finds the founding members: from flags, a discovery service or DNS.
 //!
 //! Invariants: it is settled once, at the first start. Later the data directory alone knows the
 //! cluster, whatever the flags say and whatever has become of that store.

@@ -1,4 +1,4 @@
-//! What the binary says about itself.
+//! The binary's help and version texts.
 
 use std::io::Write as _;
 use std::process::ExitCode;

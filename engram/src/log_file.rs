@@ -1,4 +1,4 @@
-//! A log file that is put aside when it is full, and how many of those are kept.
+//! A log file with rotation by size and a limit on old files.
 //!
 //! Compat: names and rules of the rotation that etcd uses: `etcd.log` is put aside as
 //! `etcd-2026-11-21T15-12-19.589.log` beside it.
@@ -24,7 +24,7 @@ pub(crate) struct LogFile {
 }
 
 impl LogFile {
-    /// Opens or makes the file. Compat: one that is put aside is for its owner alone.
+    /// Opens or creates the file. Compat: with rotation, only its owner may read it.
     pub(crate) fn open(path: &Path, rotation: Option<LogRotation>) -> io::Result<Self> {
         let mode = if rotation.is_some() { 0o600 } else { 0o666 };
         let file = File::options().create(true).append(true).mode(mode).open(path)?;
@@ -140,7 +140,7 @@ impl Write for LogFile {
             && self.bytes > 0
             && self.bytes.saturating_add(line.len() as u64) > rotation.bytes_max
         {
-            // A log that cannot be put aside goes on where it is.
+            // If rotation fails, keep writing to the current file.
             drop(self.put_aside(rotation));
         }
         let written = self.file.write(line)?;

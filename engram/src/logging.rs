@@ -38,9 +38,9 @@ pub(crate) fn start_rotated(
     outputs: &[String],
     rotation: Option<LogRotation>,
 ) -> Result<()> {
-    // openraft tells each step at `info`, and warns of each try to reach a peer that is down:
-    // `raft` says that once a minute. Its door, `openraft::raft`, takes every caller that has gone
-    // for an error. What rustls warns of is said by whoever holds the handshake.
+    // openraft logs each step at `info` and warns at each attempt to reach a dead peer; `raft` logs
+    // that once a minute. `openraft::raft` logs each cancelled caller as an error. Our handshake
+    // code already logs the failures that rustls warns about.
     let openraft = match level {
         "debug" => "openraft=info",
         _ => "openraft=error,openraft::raft=off",
@@ -50,8 +50,8 @@ pub(crate) fn start_rotated(
     tracing_subscriber::fmt()
         .with_env_filter(EnvFilter::new(filter))
         .with_ansi(false)
-        // What cannot be written would be complained of on standard error, and end the process
-        // where that is what cannot be written. A store goes on without its log.
+        // Write errors would be reported on standard error, which ends the process if that is the
+        // broken output. The store must keep running without its log.
         .log_internal_errors(false)
         .with_writer(writer(outputs, rotation)?)
         .event_format(lines)

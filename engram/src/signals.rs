@@ -21,8 +21,8 @@ const PASSED_OVER: [Number; 8] = [
     Number::POWER,
 ];
 
-/// A person who presses Ctrl-C again after this time is impatient. What comes sooner was sent twice
-/// for one wish: by a terminal to a whole group, and by a shell or an init to its child.
+/// A second Ctrl-C after this time is deliberate. An earlier signal is a duplicate: the terminal
+/// signals the whole group, and a shell or init also forwards it to its child.
 const ONE_WISH: Duration = Duration::from_secs(1);
 
 /// SIGINT, SIGTERM and SIGHUP.
@@ -68,8 +68,7 @@ impl EndSignals {
         name
     }
 
-    /// Does a step of a start, unless a signal comes first: then there is nothing to end yet, and
-    /// the answer is none.
+    /// Runs one startup step. Returns `None` if a signal arrives first; nothing needs stopping yet.
     pub(crate) async fn or_end<T>(
         &mut self,
         step: impl Future<Output = Result<T>>,

@@ -1,6 +1,6 @@
 //! Back-pressure: how many commands and bytes are queued, not committed or not applied.
 //!
-//! Invariant: what was admitted is given back exactly once, whatever becomes of the command.
+//! Invariant: each permit is released exactly once, whatever the command's outcome.
 //! Must not know: what a command says.
 
 use std::sync::Arc;

@@ -173,15 +173,15 @@ fn run(mut applier: Applier, jobs: &mpsc::Receiver<Job>, failed: &AtomicBool) {
     }
 }
 
-/// Hands the error to the next who asks, and through it to openraft, which stops the member; who
-/// comes later finds the thread gone.
+/// Returns the error to the next caller, and so to openraft, which stops the member. Later callers
+/// find the thread gone.
 fn refuse_next(jobs: &mpsc::Receiver<Job>, error: StorageError) {
     while let Ok(job) = jobs.recv() {
         match job {
             Job::Apply(_, done) => drop(done.send(Err(error))),
             Job::Install(_, done) => drop(done.send(Err(error))),
             Job::Durable(done) => drop(done.send(Err(error))),
-            // Has no error to give; whoever asks on hears it.
+            // This job cannot return an error; the next one gets it.
             Job::State(_) => continue,
             Job::Stop(done) => drop(done.send(())),
         }

@@ -89,9 +89,9 @@ impl Batcher {
         }
     }
 
-    /// Queues a command whose header carries its id, to be written in `term` only. It goes out once
-    /// what is returned is dropped, or what was returned for the first of those that wait: who
-    /// serves others before has their commands in the same batch.
+    /// Queues a command whose header carries its id, to be written in `term` only. It is sent when
+    /// the returned guard, or that of the first queued command, is dropped. Commands queued until
+    /// then join the same batch.
     ///
     /// *Errors*: nothing was queued: [`ProposeError::TooLarge`], [`ProposeError::TooManyRequests`],
     /// [`ProposeError::Stopped`].

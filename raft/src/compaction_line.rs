@@ -5,7 +5,7 @@ use std::time::Duration;
 use store::{Reader, Revision};
 use tokio::time::Instant;
 
-/// A compaction under way, as its line tells of it.
+/// The figures of a running compaction, for its log line.
 #[derive(Debug, Default)]
 pub(crate) struct CompactionLine {
     /// When its first step began, by the runtime's clock.

@@ -1,4 +1,4 @@
-//! What a member must be told to start, and the choices derived from it.
+//! A member's configuration, and the values derived from it.
 //!
 //! Invariant: every member of a cluster derives the same ids and the same first membership from the
 //! same initial cluster.
@@ -65,8 +65,8 @@ impl Timing {
 
     /// How long a quorum's acknowledgement proves leadership, in milliseconds.
     ///
-    /// Invariant: shorter than the election timeout, so that a leader that hears nobody gives its
-    /// office up before anybody seeks it, also when clocks run a little apart.
+    /// Invariant: shorter than the election timeout, so that an isolated leader steps down before
+    /// another member campaigns, even with some clock drift.
     pub(crate) fn lease_ms(self) -> u64 {
         (self.election_ms * 9 / 10).max(self.vote_answer_max_ms() + 1)
     }
@@ -83,7 +83,7 @@ impl Timing {
         Duration::from_millis(self.lease_ms())
     }
 
-    /// How long a follower believes in a leader it does not hear.
+    /// How long a follower waits for a silent leader.
     pub fn patience(self) -> Duration {
         3 * self.lease() / 2
     }

@@ -159,7 +159,7 @@ impl Core {
         }
         let interval = Duration::from_millis(self.config.timing.heartbeat_ms);
         if let Ok(Err(_)) = tokio::time::timeout(interval, changes.changed()).await {
-            // The core has ended and tells nothing any more: who asks again must not spin.
+            // The core has stopped and sends no more updates: a caller that retries must not spin.
             tokio::time::sleep(interval).await;
         }
     }
@@ -378,7 +378,7 @@ struct Attempt<'a> {
     maybe_accepted: Option<ProposeError>,
 }
 
-/// What became of handing a command over.
+/// The result of passing a command to the leader.
 enum HandOverOutcome {
     /// The answer comes with the command's applying on this member.
     Awaited(ProposeError),

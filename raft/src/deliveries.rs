@@ -1,4 +1,4 @@
-//! Answers to many who wait on other threads.
+//! Delivers answers in batches to waiters on other threads.
 //!
 //! Invariant: a thread is woken once for all of its answers: each wake from another thread is a
 //! system call.

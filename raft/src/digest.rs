@@ -3,8 +3,8 @@
 //! Each member tells its newest position and digest with the messages it sends anyway; the receiver
 //! looks its own digest of that position up, or keeps the word until it has applied as far.
 //!
-//! Invariants: only digests of the same log id are compared, and a mismatch is never forgotten; who
-//! is corrupt is said by most of the members, or not at all.
+//! Invariants: only digests of the same log id are compared, and a mismatch is never forgotten;
+//! only a majority can identify the corrupt member.
 //! Must not know: what the digest covers.
 
 use std::collections::{HashMap, VecDeque};

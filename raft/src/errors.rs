@@ -1,4 +1,4 @@
-//! What can go wrong in this room, by who can do something about it.
+//! The errors of this crate, grouped by who can handle them.
 //!
 //! Invariant: a caller can always tell "certainly not accepted" from "outcome unknown"; nothing
 //! that may have been committed is ever reported as refused.

@@ -1,4 +1,4 @@
-//! Who a member is: etcd's static ids, and the file that pins them to a data directory.
+//! A member's identity: etcd's static ids, and the file that pins them to a data directory.
 //!
 //! Invariant: a data directory belongs to one `(cluster id, member id)` for ever. A static id holds
 //! no time, so a wiped member would compute the same id again; the file, and the question to the

@@ -1,4 +1,4 @@
-//! Who leads, as far as this member can prove it now.
+//! The current leader, as far as this member can prove it.
 //!
 //! The one place that answers the question: a leader counts as one only while a quorum acknowledged
 //! it within the lease, a follower names a leader only while it hears from it. openraft's isolated
@@ -56,7 +56,7 @@ impl Contact {
     }
 }
 
-/// Derives the leadership from what the core reports and what was heard.
+/// Derives the leadership from the core's metrics and the last contact.
 pub(crate) fn derive(metrics: &CoreMetrics, contact: &Contact, timing: Timing) -> Leadership {
     let term = metrics.current_term;
     let nobody = Leadership { leader: None, term, is_leader: false };

@@ -100,7 +100,7 @@ impl Consensus {
                 tracing::warn!(%error, "stopping without handing the leadership over");
             }
         }
-        // Only now: the one who takes over needs this member's vote, and is heard through it.
+        // Not earlier: the next leader needs this member's vote, and must be able to reach it.
         self.core.stop.send_replace(true);
         self.core.batcher.close();
         if let Err(error) = self.core.flusher.flush().await {

@@ -1,4 +1,4 @@
-//! This member's identity in use: what it signs its calls with, and whom it accepts calls from.
+//! Adds this member's identity to outgoing calls, and checks the identity of incoming ones.
 //!
 //! Invariants: a call is accepted only for this cluster and this member; the data directory under
 //! which a peer was first seen is kept for ever, so that a wiped peer that computes the same id is

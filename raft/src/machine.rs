@@ -154,8 +154,8 @@ impl RaftStateMachine<TypeConfig> for Machine {
     async fn get_current_snapshot(
         &mut self,
     ) -> io::Result<Option<openraft::alias::SmSnapshotOf<TypeConfig, Self>>> {
-        // Order: what is announced here is what openraft believes a member to have afterwards, so
-        // it must not be ahead of what is sent.
+        // Order: openraft assumes that the receiver reaches the position announced here, so it must
+        // not be ahead of the data sent.
         let meta = match self.copies.kept() {
             Some(kept) => kept,
             None => self.flusher.durable().await?,

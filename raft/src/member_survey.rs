@@ -1,4 +1,4 @@
-//! What the other members say of themselves before the leader changes who belongs to the cluster.
+//! Queries the other members before the leader changes the membership.
 //!
 //! Invariant: only members that answered within the lease are asked, so that a dead one delays
 //! nothing; who is not asked or does not answer has no entry.

@@ -1,4 +1,4 @@
-//! Who joins, votes and leaves: one step at a time, each a single entry.
+//! Membership changes: one step at a time, each a single entry.
 //!
 //! Invariants: one voter more or less per entry, and only on top of a committed membership and a
 //! committed entry of the leader's own term; a voter that is added waits for its vote until it has
@@ -143,7 +143,7 @@ impl Consensus {
     async fn wait_for_report(&self) {
         let interval = Duration::from_millis(self.core.config.timing.heartbeat_ms);
         let mut metrics = self.core.metrics.clone();
-        // A clone has seen nothing yet: what was reported before now is no news.
+        // A clone starts with the current value unseen; ignore earlier reports.
         let _ = metrics.changed().now_or_never();
         drop(tokio::time::timeout(interval, metrics.changed()).await);
     }

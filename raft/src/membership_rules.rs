@@ -3,8 +3,8 @@
 //! A voter *answers* when it acknowledged this leader within the lease. It is *settled* when it has
 //! also known a leader for five seconds: what just started may just as well go again.
 //!
-//! Invariant: two sets of voters are looked at. Clients see pending voters as voters, so etcd's
-//! rules count them; who decides are those that have a vote, and of them enough must answer too.
+//! Invariant: two sets of voters are checked. Clients see pending voters as voters, so etcd's rules
+//! count them; enough of the actual voters must also be reachable.
 //! Must not know: how a change is written.
 
 use std::collections::BTreeSet;

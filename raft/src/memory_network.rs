@@ -84,7 +84,7 @@ impl MemoryNetwork {
         });
     }
 
-    /// Mends what `from` sends to `to`.
+    /// Restores the link from `from` to `to`.
     pub fn mend(&self, from: MemberId, to: MemberId) {
         self.state.send_modify(|state| {
             state.cut.remove(&(from.0, to.0));
@@ -135,7 +135,7 @@ struct Link {
 }
 
 impl Link {
-    /// Who answers under the address: with a proxy in between it need not be who is meant.
+    /// The member at the address; behind a proxy it may not be the intended one.
     fn receiver(&self) -> u64 {
         let state = self.network.state.borrow();
         let found = self.peer_urls.iter().find_map(|url| state.addresses.get(url));

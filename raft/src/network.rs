@@ -38,7 +38,7 @@ use crate::peer::{Lane, PeerAddress, PeerHandler, Transport};
 use crate::retention::LogFloor;
 use crate::types::{PeerNode, TypeConfig, Vote};
 
-/// A peer says who it is within this time.
+/// The timeout for a peer to identify itself.
 const HELLO_MAX: Duration = Duration::from_secs(1);
 
 /// The waits between attempts to send a snapshot, in seconds; the last one is repeated.

@@ -46,7 +46,7 @@ pub struct ConsensusParts {
     pub log_files: Arc<dyn LogFiles>,
     /// The way to the peers.
     pub transport: Arc<dyn Transport>,
-    /// Who hears about changes.
+    /// Receives each applied change.
     pub publisher: Arc<dyn Publisher>,
     /// Where checkpoints are made while a snapshot is sent; on the file system of the engines.
     pub snapshot_dir: PathBuf,

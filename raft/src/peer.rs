@@ -77,7 +77,7 @@ pub trait PeerHandler: Send + Sync {
         chunks: BoxStream<'static, peer::SnapshotChunk>,
     ) -> PeerAnswer<'_, peer::SnapshotResponse>;
 
-    /// Tells the peer that the leader gives its office up.
+    /// Notifies the peer of a leadership transfer.
     fn transfer_leader(
         &self,
         request: peer::TransferLeaderRequest,
@@ -98,7 +98,7 @@ pub trait PeerHandler: Send + Sync {
         request: peer::AskLeaderRequest,
     ) -> PeerAnswer<'_, peer::AskLeaderResponse>;
 
-    /// Asks who the peer is and what it knows about the asker.
+    /// Requests the peer's identity and its record of the caller.
     fn hello(&self, request: peer::HelloRequest) -> PeerAnswer<'_, peer::HelloResponse>;
 }
 

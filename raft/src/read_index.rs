@@ -1,7 +1,7 @@
 //! Linearizable reads: one confirmation of the leadership for all that wait.
 //!
-//! A round begins with everyone who waits at that moment; whoever comes later waits for the next,
-//! as a result may only serve reads that arrived before it was asked for (etcd #20418).
+//! A round serves the reads that wait when it starts. Later reads wait for the next round, because
+//! a result is valid only for reads that arrived before it was requested (etcd #20418).
 //!
 //! Must not know: what is read.
 
@@ -165,7 +165,7 @@ impl Consensus {
     }
 }
 
-/// The commit position of a leader within its lease; none while it hands its office over.
+/// The commit position of a leader within its lease; `None` during a leadership transfer.
 async fn committed_by_lease(core: &Core) -> Option<LogId> {
     if core.log_disk_hangs.load(Ordering::Relaxed) {
         return None;

@@ -188,7 +188,7 @@ impl PartialSnapshot {
         found.map_or(0, |arriving| arriving.there_bytes)
     }
 
-    /// What is there, as the beginning of these files; whatever is none of them is removed.
+    /// Keeps the received beginnings of these files and removes all other files.
     fn goes_on_as(
         mut self,
         files: Vec<CheckpointFile>,

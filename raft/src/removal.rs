@@ -1,7 +1,7 @@
 //! How a member learns that it was removed: the leader sends it nothing any more, so it asks.
 //!
-//! Invariant: only the word of a proven leader about committed members counts. Its own state is no
-//! proof: a snapshot may be older than the entry that added it.
+//! Invariant: only a proven leader's report of the committed members counts. The local state proves
+//! nothing: a snapshot may be older than the entry that added this member.
 //! Must not know: what is done about it.
 
 use std::collections::BTreeSet;
@@ -19,7 +19,7 @@ use tokio::time::MissedTickBehavior;
 use crate::consensus::{Consensus, Core};
 use crate::peer::{Lane, PeerAddress};
 
-/// A peer says who it is and whom it knows within this time.
+/// The timeout for a peer to report its identity and members.
 const ANSWER_MAX: Duration = Duration::from_secs(1);
 
 /// After so many missing heartbeats a member asks whether it was removed.

@@ -44,7 +44,7 @@ impl Drop for UnderWay {
     }
 }
 
-/// The index up to which the log is given up whoever still reads it. Clones share it.
+/// The index up to which the log is dropped even if it still has readers. Clones share it.
 ///
 /// openraft does not cut what a stream to a follower still has to bring, so such a stream is ended.
 #[derive(Clone, Default)]

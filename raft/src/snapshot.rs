@@ -46,7 +46,7 @@ impl OutgoingSnapshot {
         stream::iter([part(Part::Begin(offer))]).boxed()
     }
 
-    /// The snapshot but for what the peer holds, by file.
+    /// The chunks of the snapshot, without the bytes of each file that the peer already has.
     pub(crate) fn chunks(self, held_bytes: &[u64]) -> BoxStream<'static, peer::SnapshotChunk> {
         let Self { copy, begin } = self;
         let files = copy.files().files();

@@ -1,4 +1,4 @@
-//! How a member comes to life: identity, state, log, core, tasks.
+//! Starts a member: identity, state, log, core, tasks.
 //!
 //! Invariants: a member without data asks its peers before it founds a cluster, and before its own
 //! port opens; every founding member writes the same first entry; nothing is served before the
@@ -393,7 +393,7 @@ async fn establish_identity(
 
 /// Compat: etcd ignores the initial cluster of a member that has data; a person should know.
 fn warn_about_other_ids(config: &MemberConfig, identity: &Identity) {
-    // A list of this member alone is what a start without founding flags comes to.
+    // A start without founding flags yields a list of only this member.
     let names_others = config.initial_cluster.len() > 1;
     if let Ok(ids) = config.static_ids()
         && names_others

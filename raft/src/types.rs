@@ -51,7 +51,7 @@ impl openraft::RaftTypeConfig for TypeConfig {
     type ErrorSource = openraft::impls::BoxedErrorSource;
 }
 
-/// A term: what identifies a leader whose office is established.
+/// Identifies an established leader: its term.
 pub type CommittedLeaderId =
     <leader_id_std::LeaderId<u64, u64> as openraft::vote::RaftLeaderId>::Committed;
 /// openraft's position of an entry.
@@ -112,8 +112,7 @@ impl EncodedBatch {
         &self.0.bytes
     }
 
-    /// The batch, for whoever applies it. It is decoded unless it was proposed here and nobody has
-    /// taken it yet.
+    /// The batch to apply. It is decoded, except at the first call on the member that proposed it.
     ///
     /// *Errors*: the bytes are no batch. An entry of the log was checked when it was proposed, so
     /// this means damage.

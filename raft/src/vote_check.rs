@@ -1,5 +1,5 @@
-//! A log that was lost, or put back from an older day, below a state that is newer; or one that has
-//! entries and not the vote that they came with.
+//! Detects a Raft log that is older than the state (lost or restored from a backup), or that has
+//! lost its vote.
 //!
 //! Invariant: no member starts that may have voted in a term and does not know it; openraft takes a
 //! vote that is older than its last entry for a bug of its own.
@@ -13,9 +13,9 @@ use crate::errors::StartError;
 use crate::log::RaftLog;
 use crate::types::vote;
 
-/// Holds the vote against the log's own entries and against the state. Whoever has an entry of a
-/// term has heard of its leader, so there must be a vote; and in that term, or one before it,
-/// nobody else may get one any more.
+/// Checks the vote against the log's entries and the state. A member with an entry of a term has
+/// seen that term's leader, so it must have a vote, and must not vote for another member in that
+/// term or an earlier one.
 ///
 /// *Errors*: no vote is left, or none that its own entries could have come with: what this member
 /// promised is lost.

@@ -1,4 +1,4 @@
-//! Who waits for which command: the table between proposers and the apply task.
+//! The table of waiting proposals, shared by proposers and the apply task.
 //!
 //! A command is answered where it was proposed: its member finds the request id in the batch it
 //! applies, and only then has the answer's rows built. The leader that took a forwarded command in
@@ -125,7 +125,7 @@ impl Waiters {
         table.waiters.insert(id, Waiter { term: Some(term), teller });
     }
 
-    /// Tells whoever waits for `id` that there will be no answer.
+    /// Fails the waiter for `id`.
     pub(crate) fn fail(&self, id: u64, error: ProposeError) {
         let waiter = self.table.lock().waiters.remove(&id);
         if let Some(waiter) = waiter {
@@ -133,8 +133,8 @@ impl Waiters {
         }
     }
 
-    /// An entry of `term` is applied next: whoever waits for a command bound to an earlier one
-    /// hears that it was certainly not accepted.
+    /// Called before an entry of `term` is applied: fails the waiters of earlier terms, whose
+    /// commands were certainly not accepted.
     pub(crate) fn begins(&self, term: u64) {
         let mut table = self.table.lock();
         table.applied_term = term;
@@ -146,8 +146,8 @@ impl Waiters {
         }
     }
 
-    /// The whole state was replaced by one whose newest entry is of `term`: what it holds of the
-    /// commands that are waited for cannot be told.
+    /// A snapshot whose newest entry has `term` replaced the state. It may or may not contain the
+    /// waiting commands.
     pub(crate) fn replaced(&self, term: u64) {
         let mut table = self.table.lock();
         table.applied_term = term;

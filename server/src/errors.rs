@@ -1,4 +1,4 @@
-//! From what went wrong inside to what the wire says: the one mapping of this door.
+//! The single mapping from internal errors to gRPC statuses.
 //!
 //! Invariants: clients find an error by its text, so texts come from `proto::status` and nowhere
 //! else; an accepted command is never answered with an error that says it was not.

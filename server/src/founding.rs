@@ -43,7 +43,7 @@ pub async fn check_founding(config: &ServerConfig) -> Result<(), ConfigError> {
     if cluster.has_url_twice() {
         return Err(ConfigError::unusable(format!("initial cluster {cluster} has duplicate url")));
     }
-    // Compat: who joins has told the cluster its URLs before.
+    // Compat: a joining member has already registered its URLs with the cluster.
     if joins || leads_to(own, &config.advertise_peer_urls).await {
         return Ok(());
     }
@@ -198,7 +198,7 @@ mod tests {
              --initial-advertise-peer-urls=HTTP://host.INVALID:2380",
             "--initial-cluster=default=http://127.0.0.1:2380 \
              --initial-advertise-peer-urls=http://localhost:2380",
-            // Who joins tells its URLs to the cluster, not here.
+            // A joining member registers its URLs with the cluster, not here.
             "--initial-cluster=default=http://127.0.0.1:2380,b=http://127.0.0.1:1 \
              --initial-advertise-peer-urls=http://127.0.0.1:9 --initial-cluster-state=existing",
         ];

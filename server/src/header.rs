@@ -1,4 +1,4 @@
-//! The header of every answer: who answered, in which term, at which revision.
+//! The header of every response: member, term and revision.
 
 use proto::etcdserverpb::ResponseHeader;
 use store::Revision;

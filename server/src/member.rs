@@ -1,4 +1,4 @@
-//! One member: consensus, state, watches and the leader's time, joined.
+//! One member: joins consensus, state, watches and lease expiry.
 //!
 //! Invariants: what is published to watchers is what was applied, in that order; a proposal's
 //! answer follows the publishing of its events; everything ends when `stop` is called.
@@ -67,12 +67,11 @@ pub struct MemberParts {
     pub seed: u64,
     /// What no flag sets.
     pub tuning: Tuning,
-    /// Who stands between what is applied and those who are told; nobody but in simulation.
+    /// An optional wrapper around the publisher; only the simulation sets it.
     pub publisher_wrapper: Option<PublisherWrapper>,
 }
 
-/// Takes the publisher of a member, which tells watchers and the leader's time, and gives the one
-/// that consensus tells in its place.
+/// Takes a member's publisher and returns the one that consensus calls instead.
 pub type PublisherWrapper =
     Box<dyn FnOnce(Arc<dyn raft::Publisher>) -> Arc<dyn raft::Publisher> + Send>;
 

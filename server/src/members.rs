@@ -1,8 +1,8 @@
 //! Changing the members: what is checked before a step, and the way of a request to the leader.
 //!
-//! Invariants: one hop: whoever does not lead asks the leader, who never hands on; a request whose
-//! outcome is unknown is never sent twice; a leader that is to go hands its office over first and
-//! lets the next one remove it.
+//! Invariants: a follower forwards to the leader, which never forwards; a request with an unknown
+//! outcome is never resent; a leader that is being removed first transfers leadership, and the next
+//! leader removes it.
 //! Must not know: gRPC.
 
 use std::collections::HashMap;
@@ -129,7 +129,7 @@ async fn ask(member: &Member, question: Question) -> Result<Option<Answered>, Se
     }
 }
 
-/// What a follower's question comes to on this member.
+/// Handles a request forwarded by a follower.
 pub(crate) async fn answer(member: &Member, question: &Question) -> AskLeaderResponse {
     let (log_id, response) = match decide(member, question).await {
         Ok((log_id, answered)) => (Some(log_id), answered),

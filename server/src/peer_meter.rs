@@ -305,7 +305,7 @@ impl PeerHandler for MeteredHandler {
         let meters = Arc::clone(&self.meters);
         let mut from = None;
         let counted = move |request: &peer::AppendRequest| {
-            // Only the first request says from whom they are.
+            // Only the first request names the sender.
             if let Some(header) = &request.header {
                 from = Some(meters.of(header.from_member_id));
             }

@@ -1,5 +1,4 @@
-//! What consensus tells after each applied batch: to the watchers, to the leader's time and to the
-//! tokens.
+//! Forwards each applied batch to the watch hub, the lease timer and the token cache.
 //!
 //! Invariant: no event is lost between the start of consensus and the opening of the hub: the hub
 //! begins at the revision the reader shows when it is opened, and whoever publishes meanwhile
@@ -20,7 +19,7 @@ use crate::lease::LeaseExpiry;
 use crate::metrics::counts::AppliedCounts;
 use crate::tuning::Tuning;
 
-/// Stands between the apply task and those who are told.
+/// Receives batches from the apply task.
 pub(crate) struct MemberPublisher {
     hub: OnceLock<Hub>,
     opening: Mutex<()>,
@@ -29,7 +28,7 @@ pub(crate) struct MemberPublisher {
     leases: LeaseExpiry,
     counts: AppliedCounts,
     tokens: SimpleTokens,
-    /// Counts what may have changed who may do what.
+    /// Counts events that may have changed permissions.
     auth_changes: channel::Sender<u64>,
 }
 
@@ -65,7 +64,7 @@ impl MemberPublisher {
         self.hub.get().expect("the hub is opened before the member is handed out")
     }
 
-    /// The leader's time.
+    /// The deadlines of leases.
     pub(crate) fn leases(&self) -> &LeaseExpiry {
         &self.leases
     }

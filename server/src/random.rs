@@ -1,5 +1,5 @@
-//! The seam of randomness of the doors: one seed per member, given from outside; and, for secrets,
-//! what nobody can guess.
+//! The server's randomness: one seed per member, given from outside, and a secure source for
+//! secrets.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 

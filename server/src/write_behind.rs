@@ -1,4 +1,4 @@
-//! A file that a thread of its own writes, so that whoever makes its bytes goes on meanwhile.
+//! Writes a file on a separate thread, so that the producer can keep working.
 //!
 //! Invariant: bytes reach the file in their order. An error shows at a later write or at the end,
 //! as with any buffer.

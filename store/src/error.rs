@@ -1,4 +1,4 @@
-//! What can go wrong in the store, by who can do something about it.
+//! The store's errors, grouped by who can handle them.
 //!
 //! A [`StorageError`] is about this member's disk and stops the member.
 

@@ -1,4 +1,4 @@
-//! What a revision changed, for those who watch.
+//! The events of a revision, for watchers.
 //!
 //! Invariant: events of one revision are in the order of their sub revisions and are never split.
 

@@ -1,4 +1,4 @@
-//! The past as events: read back from the rows, for watchers who start in it or fall behind.
+//! Reads past events from the rows, for watchers that start in the past or fall behind.
 //!
 //! Invariant: from the compacted revision on, every revision is whole and in order: the compaction
 //! keeps what happened exactly at its revision, tombstones too (etcd #19179).

@@ -27,7 +27,7 @@ pub(crate) fn key_of(row: &Bytes, key: &[u8]) -> Bytes {
     shared
 }
 
-/// What watchers are told of a deleted key: its name and the revision that deleted it.
+/// The `KeyValue` of a delete event: the key and the revision that deleted it.
 pub(crate) fn deleted(key: &[u8], revision: i64) -> Bytes {
     KeyValueView { key, mod_revision: revision, ..KeyValueView::default() }.encode().0
 }

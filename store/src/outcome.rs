@@ -64,7 +64,7 @@ pub enum Response {
     Auth(AuthEffect),
 }
 
-/// What those who keep tokens must know of a command.
+/// The effect of a command on tokens.
 #[derive(Clone, PartialEq, Eq)]
 pub enum AuthEffect {
     /// Nothing.

@@ -300,8 +300,8 @@ impl Reader {
         for _ in 0..READ_ATTEMPTS_MAX {
             let root = self.root();
             let result = read(&View::of(&root, &oldest));
-            // Order: rows go only after a root with their compacted revision is published. What a
-            // compaction takes is nothing to those who read at or above its revision.
+            // Order: rows are removed only after a root with their compacted revision is published.
+            // A compaction does not affect reads at or above its revision.
             let unharmed = self.published.load().compacted <= oldest.get().max(root.compacted);
             match result {
                 Ok(answer) if unharmed => return Ok(answer),

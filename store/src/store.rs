@@ -24,7 +24,7 @@ use crate::records::{COMPACTION_NAME, CompactionRecord};
 use crate::root::{AppliedState, Root};
 use crate::types::{LogId, MemberId, Revision};
 
-/// What can be chosen about a store. Nothing yet; none of it may change what entries do.
+/// The options of a store; currently empty. No option may change the effect of entries.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct StoreOptions {}
@@ -124,8 +124,8 @@ impl Store {
         self.commit(applying.finish()).map(drop)
     }
 
-    /// Applies an entry that changes the membership, which is opaque here but for who is in it
-    /// (what others once said of themselves is forgotten) and who `left` with it, for good.
+    /// Applies a membership entry, whose bytes are opaque here. Only `members` keep their
+    /// attributes; those in `left` are recorded as permanently removed.
     pub fn apply_membership(
         &mut self,
         log_id: LogId,

@@ -1,5 +1,4 @@
-//! What a door refuses before it proposes: pure checks of a request alone, with etcd's errors in
-//! etcd's order.
+//! Validates a request before it is proposed: pure checks, with etcd's errors in etcd's order.
 //!
 //! Invariant: apply is total without them. They must not look at the state, nor at who asks.
 

@@ -45,13 +45,12 @@ pub(crate) struct View<'a> {
     /// The newest revision to be seen: the root's, or the next one inside a transaction that has
     /// written.
     pub(crate) revision: i64,
-    /// Notes the oldest revision that was looked at, for those whose root may be compacted
-    /// meanwhile.
+    /// Records the oldest revision read, for readers whose root may be compacted meanwhile.
     pub(crate) oldest: Option<&'a Cell<i64>>,
 }
 
 impl<'a> View<'a> {
-    /// What a reader sees. Afterwards `oldest` tells the oldest revision that was looked at.
+    /// A reader's view. Afterwards `oldest` holds the oldest revision read.
     pub(crate) fn of(root: &'a Root, oldest: &'a Cell<i64>) -> Self {
         oldest.set(root.revision);
         Self { root, pending: &[], revision: root.revision, oldest: Some(oldest) }

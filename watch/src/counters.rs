@@ -1,4 +1,4 @@
-//! Plain numbers about a hub, for whoever exposes them.
+//! The hub's counters, for metrics.
 //!
 //! Invariant: gauges return to zero when all streams are closed. They are read without a lock, so
 //! two of them may be of different moments.

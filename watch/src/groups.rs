@@ -18,7 +18,7 @@ use crate::stream::{Stream, StreamId};
 /// Room for picks that a group keeps between two publishes.
 const PICKS_KEPT: usize = 16;
 
-/// Names a group for good; the slot says where it is while it exists.
+/// A group's id, never reused; the slot locates the group while it exists.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct GroupId {
     serial: u64,

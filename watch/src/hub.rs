@@ -298,7 +298,7 @@ impl Registry {
         }
     }
 
-    /// Goes on at `revision` without the events before it: whoever wants them reads history.
+    /// Skips to `revision`; watchers read the skipped events from history.
     fn jump(&mut self, revision: Revision, shared: &SharedHub) {
         assert!(revision > self.published, "jump from {} back to {revision}", self.published);
         shared.counters.jumps_total.add(1);

@@ -1,4 +1,4 @@
-//! What a watcher wants to hear of: keys, kinds of events, and whether with previous values.
+//! A watcher's filter: keys, event kinds, and whether to include previous values.
 //!
 //! Invariant: two requests that select the same events in the same form give equal interests, so
 //! that their watchers share a group. Keys are copied out of the request's buffer, which would

@@ -7,8 +7,8 @@
 //! - `subscriptions` lists the live watchers, `behind` every announced watcher that is behind (and
 //!   stale names, which are skipped), `not_live` counts those of the other modes.
 //!
-//! It must not know the hub: whoever changes subscriptions holds the hub's lock and tells the
-//! groups.
+//! It must not know the hub: a caller that changes subscriptions holds the hub's lock and updates
+//! the groups.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -65,7 +65,7 @@ pub(crate) enum OutputStep {
     Nothing,
 }
 
-/// What became of a pushed batch.
+/// The result of pushing a batch.
 pub(crate) enum Push {
     /// It is queued, and the output may sleep.
     Wake,
@@ -294,8 +294,7 @@ impl StreamState {
         self.start_max <= published
     }
 
-    /// Queues the periodic progress of those who asked for it and heard nothing since the last
-    /// tick.
+    /// Queues periodic progress for watchers that requested it and were idle since the last tick.
     pub(crate) fn tick_progress(&mut self, published: Revision, limits: &Limits) {
         for (id, watcher) in &mut self.watchers {
             if !watcher.progress_notify {

@@ -1,4 +1,4 @@
-//! One watcher: where it stands, and what its answers look like.
+//! One watcher: its position and its response options.
 //!
 //! Invariants: of a watcher that is behind, all events below `next` were handed out and none from
 //! it on; of one that is live, all below `next` were or will be in the round of history under way,

@@ -124,7 +124,7 @@ async fn next(body: &mut Body) -> Option<Bytes> {
     body.frame().await?.ok()?.into_data().ok()
 }
 
-/// The body of an answer. What was read may be sent anew.
+/// A response body. Reading it releases flow-control capacity to the sender.
 #[derive(Debug)]
 pub(crate) struct AnswerBody {
     body: RecvStream,

@@ -201,7 +201,7 @@ async fn interactive(global: &Global, default_key: Option<String>) -> Result<(),
                 if answer.canceled && is_stale(&Status::unknown(&answer.cancel_reason))
                     && let Some(union) = last.take()
                 {
-                    // Who opens a stream logs in; what is watched on the old one goes on there.
+                    // Opening a stream logs in again; existing watches stay on the old stream.
                     let fresh = open_into(global, forward.clone()).await?;
                     earlier.push(std::mem::replace(&mut requests, fresh));
                     ask(&requests, union).await?;

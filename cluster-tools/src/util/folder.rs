@@ -38,7 +38,7 @@ pub(super) struct LockedDirectory {
 }
 
 impl DataDir {
-    /// Locks the directory of a stopped member. *Errors*: it is in use, or is none.
+    /// Locks the directory of a stopped member. *Errors*: it is in use, or not a data directory.
     pub(super) fn hold(&self) -> Result<LockedDirectory, ToolError> {
         hold(&self.data_dir, self.wal_dir.clone())
     }

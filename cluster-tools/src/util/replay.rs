@@ -28,7 +28,7 @@ pub(super) fn replay(mut store: Store, applied: LogId, later: &Later) -> Result<
 }
 
 impl Later {
-    /// Says what was taken from the log, and what was not.
+    /// Reports which log entries were replayed and which were skipped.
     pub(super) fn tell(&self) -> Result<(), ToolError> {
         self.remarks().iter().try_for_each(|remark| line(format_args!("{remark}")))
     }

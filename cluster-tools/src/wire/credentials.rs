@@ -1,5 +1,4 @@
-//! Who asks: a token, fetched with a password where one is given, and fetched again when it has
-//! run out.
+//! The client's token: fetched with the password, if there is one, and again when it expires.
 //!
 //! Invariant: a password is in no message, no error and no debug output.
 

@@ -1,4 +1,4 @@
-//! The way to an endpoint: TCP, TLS or a unix socket, the gRPC channel on it, and who asks.
+//! Connects to an endpoint: TCP, TLS or a unix socket, the gRPC channel, and credentials.
 //!
 //! Invariants: TLS is used exactly for `https://` endpoints, for bare ones when any TLS option is
 //! given, and never for `http://`. A token is sent with every request of a [`Wire`] that has one.
@@ -26,8 +26,8 @@ pub(crate) use stream::{Address, certificates, open};
 
 use crate::ToolError;
 
-/// Compat: grpc-go, and so etcdctl, never pings more often, whatever it is told; members show out
-/// who does.
+/// Compat: the minimum of grpc-go, and so of etcdctl. Members disconnect clients that ping too
+/// often.
 const PING_INTERVAL_MIN: Duration = Duration::from_secs(10);
 
 /// How connections are made; what etcdctl's global flags say of them.

@@ -1,5 +1,4 @@
-//! What a schema says of a JSON value: its type in the language, how to read it, and how large it
-//! may be.
+//! The shape of a JSON value, from its schema: its CEL type, how to read it, and its maximum size.
 //!
 //! *Source*: `pkg/cel/types.go` and `pkg/cel/common/schemas.go` of k8s.io/apiserver. Sizes decide
 //! which rules a definition may have, so they are computed in the same way, oddities included.

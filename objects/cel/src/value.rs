@@ -1,5 +1,5 @@
-//! Values: what expressions work with. JSON is looked at where it lies and never copied as a whole;
-//! what an expression makes itself is shared, so that a clone costs nothing.
+//! The values of expressions. JSON is borrowed and never copied whole; computed values are shared,
+//! so clones are cheap.
 
 mod equality;
 mod list;

@@ -44,7 +44,7 @@ pub struct RequestedKey {
 impl RequestedKey {
     /// Reads a SubjectPublicKeyInfo.
     ///
-    /// *Errors*: it is none, or its key is not good enough.
+    /// *Errors*: it is malformed, or its key is not acceptable.
     pub fn from_info(info: &[u8]) -> Result<Self, RequestedKeyError> {
         let (kind, bits) = parts(info).ok_or(RequestedKeyError::Malformed)?;
         if *kind == *alg_id::RSA_ENCRYPTION {

@@ -73,7 +73,7 @@ pub struct CertificateRequest {
 const ATTRIBUTES: [u8; 9] = [3, 5, 6, 7, 8, 9, 10, 11, 17];
 
 impl CertificateRequest {
-    /// A request that nobody signed, for whoever judges requests.
+    /// An unsigned request, for code that checks requests.
     #[must_use]
     pub fn new(common_name: &str, organizations: Vec<String>, names: Vec<AlternativeName>) -> Self {
         let (subject, key) = (Vec::new(), Vec::new());
@@ -83,7 +83,7 @@ impl CertificateRequest {
 
     /// Reads a request.
     ///
-    /// *Errors*: it is none, or its key did not sign it.
+    /// *Errors*: it is malformed, or its signature is invalid.
     pub fn from_pem(pem: &[u8]) -> Result<Self, RequestError> {
         let block = Pem::iter_from_buffer(pem).next().and_then(Result::ok);
         let block = block.filter(|block| block.label == "CERTIFICATE REQUEST");
@@ -92,7 +92,7 @@ impl CertificateRequest {
 
     /// Reads a request that is not in the armour of PEM.
     ///
-    /// *Errors*: it is none, or its key did not sign it.
+    /// *Errors*: it is malformed, or its signature is invalid.
     pub fn from_der(der: &[u8]) -> Result<Self, RequestError> {
         let request = parse(der)?;
         let info = &request.certification_request_info;
@@ -111,7 +111,7 @@ impl CertificateRequest {
 
     /// The key in a request, a SubjectPublicKeyInfo, whoever signed the request.
     ///
-    /// *Errors*: it is none.
+    /// *Errors*: it is malformed.
     pub fn key_in(der: &[u8]) -> Result<Vec<u8>, RequestError> {
         parse(der).map(|request| request.certification_request_info.subject_pki.raw.to_vec())
     }

@@ -1,4 +1,4 @@
-//! Whose certificate a client of TLS believes.
+//! Decides which server certificates a TLS client trusts.
 //!
 //! Compat: as Go's clients do: those that a CA signed for the name that was dialled, and a
 //! certificate that itself stands in the CA file, which webpki refuses. `openssl req -x509` and
@@ -64,13 +64,12 @@ pub struct ServerTrust {
 }
 
 impl ServerTrust {
-    /// Believes whoever has the key of the certificate that it shows.
+    /// Trusts any server that holds the key of its certificate.
     pub fn anyone(provider: Arc<CryptoProvider>) -> Self {
         ServerTrust { provider, believed: TrustedServers::Anyone, valid_for: None }
     }
 
-    /// Believes those that a CA signed, and the CA file's own certificates; without any CA nobody
-    /// else.
+    /// Trusts only certificates that a CA signed, and those in the CA file itself.
     ///
     /// *Errors*: the library cannot use the CAs.
     pub fn of_cas(

@@ -1,8 +1,7 @@
 //! Tokens: JSON Web Tokens in their compact form.
 //!
-//! Invariant: the claims of a token whose signature is not checked are given to nobody, but for the
-//! issuer, which says whose keys to look for. A token that says that it has no signature, or one of
-//! another algorithm than its key, is never taken.
+//! Invariant: before the signature is verified, only the issuer claim is readable, to select the
+//! keys. An unsigned token, or one whose algorithm does not match its key, is never accepted.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;

@@ -20,7 +20,7 @@ end
  metadata meta/v1.ObjectMeta 1 omitempty
 ";
 
-/// One version of a custom resource, as documents tell of it.
+/// One version of a custom resource, as documents describe it.
 #[derive(Clone, Debug)]
 pub struct CustomVersion {
     /// What discovery says of it.

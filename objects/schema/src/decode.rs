@@ -55,13 +55,13 @@ pub struct DecodedDocument {
 /// A document that cannot be read: 400 BadRequest, whatever is asked for of it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
-    /// JSON that is none, worded as Go's `encoding/json` does.
+    /// Invalid JSON, with the message of Go's `encoding/json`.
     #[error("{0}")]
     Json(String),
-    /// YAML that is none, or goes over a limit.
+    /// YAML that is invalid or exceeds a limit.
     #[error("{0}")]
     Yaml(String),
-    /// JSON whose `apiVersion` or `kind` is no text, or that is no object.
+    /// JSON that is not an object, or whose `apiVersion` or `kind` is not a string.
     #[error("{0}")]
     TypeMeta(String),
 }
@@ -92,7 +92,7 @@ pub fn yaml(bytes: &[u8], limits: Limits) -> Result<DecodedDocument, DecodeError
     yaml::read(bytes, limits)
 }
 
-/// What a document says of its own type. Both are empty where it says nothing.
+/// The declared type of a document. Missing parts are empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TypeMeta {
     /// `apiVersion`, such as `apps/v1`.

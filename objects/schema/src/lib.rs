@@ -1,5 +1,5 @@
-//! What Kubernetes kinds are: the facts of one release compiled into one schema, and what can be
-//! done by it alone: codecs, patches, documents.
+//! The schema of the Kubernetes kinds of one release, and all that needs only the schema: codecs,
+//! patches, documents.
 //!
 //! Pure: no clock, no sockets, no disk. Must not know: storage, HTTP, any single kind's behaviour.
 

@@ -102,7 +102,7 @@ enum DocumentSubject {
 #[derive(Debug)]
 struct DocumentSlot {
     subject: DocumentSubject,
-    /// What the document tells of.
+    /// The resources in the document.
     rows: Vec<DescribedResource>,
     document: OnceLock<Document>,
     protobuf: OnceLock<Bytes>,
@@ -181,7 +181,7 @@ impl OpenApi {
         Some(slot.protobuf.get_or_init(|| v3_protobuf::document(&build(slot)).into()).clone())
     }
 
-    /// What `/openapi/v2` answers to those who take JSON, built on first use and shared.
+    /// The JSON form of `/openapi/v2`, built on first use and shared.
     pub fn document_v2(&self) -> Document {
         let v3 = || self.documents.keys().filter_map(|path| self.document(path));
         self.v2.get_or_init(|| v2::build(v3())).clone()

@@ -40,13 +40,13 @@ pub struct PatchError {
 /// The kinds of answers to patches that were not done.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PatchErrorClass {
-    /// 400 BadRequest: the patch does not parse, or is none for this kind.
+    /// 400 BadRequest: the patch does not parse, or does not apply to this kind.
     BadRequest,
     /// 422 Invalid with an empty `details` and nothing else: the patch is one, and cannot be done
     /// on this object.
     Unprocessable,
-    /// 422 Invalid of no kind and no name, whose one cause is an invalid value of the field
-    /// `patch`: what the patch leaves is no object of this kind.
+    /// 422 Invalid without kind and name, with one cause on the field `patch`: the result is not a
+    /// valid object of this kind.
     Invalid {
         /// The value of the cause: the patch, as Go prints it.
         value: String,

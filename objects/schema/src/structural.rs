@@ -1,5 +1,5 @@
-//! The structural schema of a custom resource: what a version's `openAPIV3Schema` says of its
-//! objects, and what is done by it.
+//! The structural schema of a custom resource (a version's `openAPIV3Schema`), and the operations
+//! that use it.
 //!
 //! An object passes: [`StructuralSchema::prune`] drops what the schema does not know,
 //! [`StructuralSchema::add_defaults`] fills in what was left out, [`StructuralSchema::validate`]

@@ -106,8 +106,8 @@ impl Mismatch {
         Self::Type { found, expected, levels: 0, expected_text, owner, path }
     }
 
-    /// Compat: Go goes on after a wrong type, to tell of the first in the end; where a parser of a
-    /// leaf refuses, it stops and tells of that.
+    /// Compat: Go continues after a type mismatch and reports the first one at the end; if a leaf's
+    /// parser fails, it stops and reports that instead.
     fn after(self, earlier: Option<Self>) -> Self {
         match (earlier, &self) {
             (Some(whole @ Self::Whole(_)), _) => whole,

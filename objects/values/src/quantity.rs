@@ -31,7 +31,7 @@ pub enum QuantityError {
          '^([+-]?[0-9.]+)([eEinumkKMGTP]*[-+]?[0-9]*)$'"
     )]
     Format,
-    /// Its suffix is none.
+    /// Its suffix is invalid.
     #[error("unable to parse quantity's suffix")]
     Suffix,
 }

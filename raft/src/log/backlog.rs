@@ -1,4 +1,4 @@
-//! How much waits for the log's disk, for those who would rather wait than add to it.
+//! Counts the bytes that wait for the log's disk, for backpressure.
 //!
 //! Must not know: what the bytes say, how much is too much.
 

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use super::entry::LogEntry;
 use super::handle::Driver;
 
-/// How long the log is idle before it tells of its last sync.
+/// How long the log is idle before it records its last sync.
 const IDLE_AFTER: Duration = Duration::from_millis(50);
 
 /// Upper bounds of the latency buckets: 1 ms doubling 13 times, as etcd's

@@ -42,8 +42,8 @@ pub(super) const SEGMENT_MAGIC: [u8; 8] = *b"ENGRLOG\x01";
 pub(super) const SEGMENT_HEADER_BYTES: usize = 64;
 pub(super) const GROUP_MAGIC: [u8; 4] = *b"GRP\x01";
 
-/// The highest number of a segment, a group or an entry: no log comes to it, and sums of what is
-/// below it do not overflow.
+/// The highest number of a segment, group or entry. No log reaches it, and sums of smaller numbers
+/// do not overflow.
 pub(crate) const NUMBER_MAX: u64 = LOG_INDEX_MAX;
 
 /// A group header's length in bytes.
@@ -70,7 +70,7 @@ pub(crate) struct SegmentHeader {
     pub(crate) chain: u32,
 }
 
-/// Why a segment header is none.
+/// Why a segment header is invalid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum BadSegment {
     /// All zeros: the segment was made and never begun.
@@ -131,7 +131,7 @@ pub(crate) struct GroupHeader {
     pub(crate) body_bytes: u32,
     pub(crate) segment: u64,
     pub(crate) sequence: u64,
-    /// The last group that was synced when this one was written; 0 is none.
+    /// The last group that was synced when this one was written, or 0.
     pub(crate) synced_sequence: u64,
     pub(crate) chain: u32,
     body_crc: u32,
@@ -256,7 +256,7 @@ pub enum RecordKind {
     Vote = 2,
     /// The committed log id: term u64, index u64.
     Committed = 3,
-    /// Entries after an index are void: the index that stays last, u64; 0 is none.
+    /// Drops the entries after an index: the last index kept, u64; 0 drops all.
     Truncate = 4,
     /// Entries up to a log id are given up: term u64, index u64.
     Purge = 5,

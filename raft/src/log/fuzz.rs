@@ -67,7 +67,7 @@ pub fn fuzz_read(data: &[u8]) {
     check(&files, bytes);
 }
 
-/// What opens is the same the second time, and what is appended then is there the third time.
+/// Checks that a second open gives the same log, and that a third sees an entry appended before it.
 fn check(files: &MemoryLogFiles, bytes: usize) {
     let mut records = 0;
     let shown = inspect_files(files, |_| records += 1);

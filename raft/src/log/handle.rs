@@ -33,8 +33,8 @@ pub struct LogLimits {
     pub segment_bytes: u64,
     /// Entries kept in memory, in bytes; older ones are read from the files.
     pub cached_bytes_max: usize,
-    /// Entries that wait for a sync before a leader takes no more, in bytes. Followers commit what
-    /// this disk has not stored yet, so nothing else would bound it.
+    /// The unsynced bytes at which a leader stops accepting commands. Followers can commit without
+    /// this disk, so nothing else limits them.
     pub unsynced_bytes_max: usize,
 }
 
@@ -407,14 +407,14 @@ impl<E: LogEntry> Driver<E> {
         self.step(|sync| sync());
     }
 
-    /// What a driver does when nothing waits: for whoever drives a log by hand.
+    /// The driver's idle work, for callers that drive a log manually.
     pub fn tell_when_idle(&mut self) {
         if !self.has_work() {
             self.idle();
         }
     }
 
-    /// Uses a pause: tells of the last sync and commit, and makes the next segment's file.
+    /// While idle: records the last sync and commit, and creates the next segment's file.
     pub(crate) fn idle(&mut self) {
         let outcome = self.mark().and_then(|()| self.writer.prepare_spare());
         self.check(outcome);
@@ -429,7 +429,7 @@ impl<E: LogEntry> Driver<E> {
     fn mark(&mut self) -> io::Result<()> {
         let commit = self.shared.front().take_commit();
         match commit {
-            // Any group tells of the last sync.
+            // Every group records the last sync.
             Some(commit) => self.writer.write(&[commit]).map(drop),
             None => self.writer.mark(),
         }
@@ -463,7 +463,7 @@ impl<E: LogEntry> Driver<E> {
 }
 
 impl<E> Driver<E> {
-    /// Ends the log for everybody: those who wait hear why, those who come later too.
+    /// Fails the log: current and later callers get the error.
     fn give_up(&mut self, text: &str) {
         let mut front = self.shared.front();
         if !front.closing {

@@ -1,8 +1,7 @@
-//! Reading a log back: what was synced is there or the log is refused; a torn tail is cut off.
+//! Recovers a log: refuses it if synced data is missing, and cuts off a torn tail.
 //!
-//! The rule: the first group that is not sound ends the log. If any later group says that this one
-//! had been synced, the log is damaged. Otherwise the group was under way when the process died;
-//! nobody was told that it is durable, and it is dropped.
+//! The first invalid group ends the log. If a later group records it as synced, the log is damaged.
+//! Otherwise the process died while writing it; it was never acknowledged, and is dropped.
 //!
 //! Invariants: reads only; any bytes are met with a result; equal bytes give an equal result.
 //!
@@ -48,8 +47,7 @@ pub(crate) struct RecoveredLog<E> {
     /// `None` when there is no segment yet.
     pub(crate) end: Option<LogEnd>,
     pub(crate) torn: Option<TornTail>,
-    /// Where in the last segment the first group begins whose sync no group tells of; the end if
-    /// there is none.
+    /// The offset in the last segment of the first group not recorded as synced, or the end.
     pub(crate) unproven_from: u64,
     /// Segments before the end, oldest first.
     pub(crate) segments: Vec<u64>,
@@ -95,7 +93,7 @@ struct LogRecovery<'a, E> {
     visit: Visit<'a>,
     /// Sequence and offset of each sound group of the segment read last.
     groups: Vec<(u64, u64)>,
-    /// The highest synced sequence that a sound group tells of.
+    /// The highest synced sequence recorded in a valid group.
     told: u64,
 }
 
@@ -294,7 +292,7 @@ impl<E: LogEntry> LogRecovery<'_, E> {
         Ok(())
     }
 
-    /// Segments go only after a purge, and every later segment's head tells of it.
+    /// Segments are removed only after a purge, which the head of every later segment records.
     fn check_first_segment(&self, segments: &[u64]) -> Result<(), LogError> {
         match segments.first() {
             Some(first) if *first > 1 && self.state.purged.is_none() => {

@@ -1,4 +1,4 @@
-//! Wakes whoever drives the log: a thread, or a task.
+//! Wakes the log's driver: a thread or a task.
 //!
 //! Must not know: what there is to do.
 

@@ -91,7 +91,7 @@ pub(crate) struct LogWriter {
     sequence: u64,
     chain: u32,
     synced_sequence: u64,
-    /// The highest synced sequence that a written group tells of.
+    /// The highest synced sequence recorded in a written group.
     told_sequence: u64,
     /// Segments before the active one, oldest first.
     older: VecDeque<u64>,
@@ -205,7 +205,7 @@ impl LogWriter {
         self.told_sequence < self.synced_sequence
     }
 
-    /// Writes an empty group that tells of the last sync; not synced itself.
+    /// Writes an empty group that records the last sync; not synced itself.
     pub(crate) fn mark(&mut self) -> io::Result<()> {
         if !self.owes_mark() {
             return Ok(());
@@ -370,7 +370,7 @@ impl LogWriter {
         for mark in [vote, purged, committed].into_iter().flatten() {
             self.push_mark(&mut group, &mark);
         }
-        // Also when there is nothing to repeat: the first group tells of the sync before it.
+        // Even with nothing to repeat: the first group records the previous sync.
         self.put_group(group)
     }
 }

@@ -36,7 +36,7 @@ pub struct PeerDialer {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Address {
     place: DialAddress,
-    /// Whom its certificate must name; none without TLS.
+    /// The name required in its certificate; `None` without TLS.
     server_name: Option<String>,
 }
 
@@ -166,7 +166,7 @@ pub fn prepare(stream: &TcpStream) -> io::Result<()> {
     socket.set_keepalive(true)
 }
 
-/// Where a peer URL leads. `None`: it is no URL this transport can use.
+/// The address of a peer URL; `None` if this transport cannot use it.
 pub(crate) fn address_of(url: &str) -> Option<Address> {
     let (scheme, rest) = url.split_once(':')?;
     let secure = matches!(scheme, "https" | "unixs");

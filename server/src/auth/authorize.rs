@@ -61,9 +61,8 @@ impl Member {
         }
     }
 
-    /// What a caller hears whose command was refused. Compat: what a raised alarm forbids to
-    /// everybody, etcd says before it looks at what the caller may do, but for a lease that nobody
-    /// asks for.
+    /// The error for a refused command. Compat: etcd reports an active alarm before it checks
+    /// permissions, except for a lease request without a user.
     pub(crate) fn refusal(&self, refused: EtcdError, request: &command::Request) -> EtcdError {
         use command::Request;
         let after_alarms = match request {

@@ -1,5 +1,5 @@
-//! What came with a call to say who makes it. Not looked at yet: a token may end, or become known,
-//! while a stream is open.
+//! The credentials of a call, not yet verified: a token may expire, or become known, while a stream
+//! is open.
 //!
 //! Must not know: tokens and users.
 
@@ -12,7 +12,7 @@ use tonic::Request;
 
 use super::CallerIdentity;
 
-/// Compat: what etcd's gateway adds to a call; its own certificate says nothing about who asks
+/// Compat: etcd's gateway adds this header; its certificate does not identify the caller
 /// (CVE-2018-16886).
 const GATEWAY_HEADER: &str = "grpcgateway-accept";
 
@@ -64,8 +64,8 @@ impl Caller {
         request.extensions().get().cloned().unwrap_or(Caller::anonymous())
     }
 
-    /// Whose a watch of this caller is. While authentication is off nobody is asked for a name, but
-    /// a certificate tells one, and the watch goes on under it when authentication is switched on.
+    /// The owner of this caller's watches. With authentication off no name is required, but a
+    /// certificate's name is kept, so that the watch continues when authentication is enabled.
     pub(crate) fn owner(&self, identity: CallerIdentity) -> Arc<str> {
         match &self.0 {
             CallerCredential::CommonName(name) => Arc::clone(name),

@@ -1,4 +1,4 @@
-//! Who asks, and whether they may.
+//! Authentication and authorization.
 //!
 //! The way of a call: [`Caller`] is what came with it (a token, a certificate's name, nothing), put
 //! into the request's extensions by the dispatch; [`Member::authorize`] finds the user behind it

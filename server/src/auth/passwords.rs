@@ -59,7 +59,7 @@ impl Passwords {
             Some(hash) => hash,
             None => self.nobodys_hash().await?,
         };
-        // A stored text that is no hash is nobody's password.
+        // A malformed hash matches no password.
         let same =
             self.off_thread(move || bcrypt::verify(password.as_bytes(), &hash).unwrap_or(false));
         Ok(same.await? && known)

@@ -1,4 +1,4 @@
-//! The fields that need a word of their own: another state or another proof than their RPC.
+//! The fields whose support level or proof differs from their RPC's.
 //!
 //! Invariant: each row names fields that there are, and no field is named twice; tests hold it.
 

@@ -1,7 +1,7 @@
 //! The services with their messages, out of the descriptors.
 //!
-//! Invariants: a message stands once, under the first RPC that it comes with; those that come with
-//! the RPCs of several services stand at the end. Must not know: what a field means.
+//! Invariants: a message is listed once, under the first RPC that uses it; messages shared by
+//! several services come last. Must not know: what a field means.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -135,7 +135,7 @@ fn table<'a>(
         let mut name = entry.message.name();
         for (fields, standing) in rows(entry) {
             let state = standing.map_or(entry.method.standing.state, |standing| standing.state);
-            // What an RPC does better or not at all is no matter of each field.
+            // An RPC's improvements or absence are not repeated for each field.
             let state = if standing.is_none() { super::SupportLevel::Same } else { state };
             fields.iter().for_each(|_| counts[side].add(state));
             let fields: Vec<_> = fields.iter().map(|field| format!("`{field}`")).collect();

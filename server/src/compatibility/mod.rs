@@ -28,7 +28,7 @@ pub(crate) enum SupportLevel {
     Same,
     /// As in etcd and more, or without a fault of etcd's.
     Better,
-    /// It works, but for what the note says.
+    /// It works, with the exceptions in the note.
     Partly,
     /// Accepted without effect.
     Ignored,
@@ -86,7 +86,7 @@ pub(crate) const fn better(note: &'static str, proofs: &'static [&'static str]) 
     SupportClaim { state: SupportLevel::Better, note, proofs }
 }
 
-/// Works but for what the note says.
+/// Works, with the exceptions in the note.
 pub(crate) const fn partly(note: &'static str, proofs: &'static [&'static str]) -> SupportClaim {
     SupportClaim { state: SupportLevel::Partly, note, proofs }
 }

@@ -24,7 +24,7 @@ pub struct DiscoverySettings {
     pub keepalive_timeout: Duration,
     /// Endpoints without a scheme are spoken to in the clear, unless files for TLS are given.
     pub insecure_transport: bool,
-    /// Whoever answers is believed.
+    /// Skips verification of the server's certificate.
     pub insecure_skip_verify: bool,
     /// Our certificate, PEM, and its key.
     pub certificate: Option<(PathBuf, PathBuf)>,

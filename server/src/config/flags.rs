@@ -1,4 +1,4 @@
-//! The table of every flag of etcd 3.7 and what Engram does with it; and the one that is ours.
+//! The table of all flags, etcd 3.7's and our own, and how Engram treats each.
 //!
 //! Invariant: one row per flag, names unique; the page `docs/compatibility/flags.md` is generated
 //! from this table and a test compares them. Must not know: how a value is used.

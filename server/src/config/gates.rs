@@ -78,7 +78,7 @@ pub(super) fn names() -> impl Iterator<Item = &'static str> {
     ["AllAlpha", "AllBeta"].into_iter().chain(GATES.iter().map(|gate| gate.name))
 }
 
-/// Reads `name=bool,…`. *Errors*: etcd's, for a name or a value that is none.
+/// Parses `name=bool,…`. *Errors*: etcd's, for an invalid name or value.
 pub(super) fn check(given: &str) -> Result<(), ConfigError> {
     read(given).map(drop)
 }

@@ -15,7 +15,7 @@ pub(super) struct Urls {
     pub(super) listen_metrics: Vec<Endpoint>,
 }
 
-/// Who is told of a listener.
+/// Whether a listener is for clients or peers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum ListenerSide {
     Clients,
@@ -111,7 +111,7 @@ fn joined(urls: &[Endpoint]) -> String {
     urls.iter().map(|url| url.text.as_str()).collect::<Vec<_>>().join(",")
 }
 
-/// What others are told of a listener when its advertise flag is not given.
+/// The advertised URLs of a listener when its advertise flag is missing.
 ///
 /// *Errors*: etcd's, for clients of a listener that stands for all addresses.
 /// *Source*: etcd takes the address of the default route for `0.0.0.0`, and `localhost` for every

@@ -51,7 +51,7 @@ pub(super) fn format(text: &str) -> Result<LogFormat, ConfigError> {
     }
 }
 
-/// When the log file is put aside; none without `--enable-log-rotation`.
+/// The rotation settings; `None` without `--enable-log-rotation`.
 pub(super) fn rotation(values: &Values<'_>) -> Result<Option<LogRotation>, ConfigError> {
     if !values.switch("enable-log-rotation") {
         return Ok(None);

@@ -1,4 +1,4 @@
-//! What one member is told at its start: etcd's flags, read into one checked value.
+//! A member's configuration: etcd's flags, parsed into one checked value.
 //!
 //! The flow is one way: `parse` turns arguments and environment into `FlagValues` values (which
 //! flag was given, where), `resolve` turns those into a `ServerConfig` or a `ConfigError`.

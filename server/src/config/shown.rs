@@ -1,7 +1,7 @@
 //! Which test or suite shows a flag at work, for the page of flags.
 //!
-//! Invariant: each flag stands in the table and is named by the source of what shows it; a test
-//! holds it, and `cargo xtask tidy` that the test is there. Must not know: what a flag does.
+//! Invariant: each flag is in the table and appears in the source of its proof. A test checks that,
+//! and `cargo xtask tidy` checks that the proof exists. Must not know: what a flag does.
 
 /// What shows something, and the flags that it is started with.
 pub(super) const SHOWN: &[(&str, &[&str])] = &[

@@ -1,4 +1,4 @@
-//! What the flags say of TLS: which files, whom to let in, which versions and suites.
+//! The TLS flags: files, allowed names, versions and cipher suites.
 //!
 //! Compat: etcd's checks and texts. Must not know: files' contents, rustls. Reading the files is
 //! `crate::tls`.
@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use super::values::Values;
 use super::{ConfigError, Endpoint};
 
-/// Whom a verified certificate must name to be let in.
+/// The names that a verified certificate must have to be accepted.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub enum AllowedNames {
     /// Every certificate of the CA.
@@ -39,7 +39,7 @@ pub struct TlsFiles {
     pub client_cert_auth: bool,
     /// Make a certificate of our own when no file is given.
     pub auto: bool,
-    /// Whom to let in.
+    /// The accepted names.
     pub allowed: AllowedNames,
     /// Do not compare a dialling peer's address with the names in its certificate.
     pub skip_client_san: bool,

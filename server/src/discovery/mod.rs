@@ -34,13 +34,13 @@ pub enum DiscoveryError {
     /// The store does not say how many members there are.
     #[error("discovery: size key not found")]
     SizeNotFound,
-    /// The store says a number of members that is none.
+    /// The cluster size in the discovery store is not a valid number.
     #[error("discovery: size key is bad")]
     BadSize,
     /// All members were there before this one.
     #[error("discovery: cluster is full")]
     Full,
-    /// What the members registered is no list of URLs.
+    /// A member registered an invalid list of URLs.
     #[error("discovery: invalid peer URL")]
     InvalidUrl,
     /// Two members registered one URL.
@@ -175,7 +175,7 @@ impl JoiningMember {
             return Ok(Err(DiscoveryError::BadSize));
         };
         let (mut rows, revision) = self.client.get(&self.members_prefix, true).await?;
-        // Compat: what is no registration is passed over.
+        // Compat: invalid registrations are skipped.
         rows.retain(|row| row.value.contains(&b'='));
         rows.sort_by_key(|row| row.create_revision);
         Ok(Ok(RegisteredMembers { rows, revision, size }))

@@ -1,7 +1,7 @@
 //! Letting connections in: handshakes beside each other, and nobody waited for without end.
 //!
-//! Invariants: a connection that says nothing costs a small task until its deadline, no buffer and
-//! no TLS state; one that cannot be let in holds up no other; failures to accept end nothing.
+//! Invariants: a silent connection costs a small task until its deadline, no buffer and no TLS
+//! state; a failing connection delays no other; accept errors do not stop the listener.
 
 use std::io;
 use std::net::SocketAddr;
@@ -97,8 +97,8 @@ fn prepare_client(stream: &TcpStream) -> io::Result<()> {
     SockRef::from(stream).set_tcp_keepalive(&probes)
 }
 
-/// Connections of peers, as they are let in; `prepare` sets what they want of their sockets. Must
-/// be called on the runtime that is to serve them.
+/// Accepted peer connections; `prepare` sets their socket options. Must be called on the runtime
+/// that will serve them.
 pub fn incoming_peers(
     listeners: Vec<Listener>,
     prepare: fn(&TcpStream) -> io::Result<()>,
@@ -207,7 +207,7 @@ impl Entrance {
         drop(self.accepted.send(Ok(connection)).await);
     }
 
-    /// Compat: etcd's line and fields. Who hangs up is told at the level debug, as there.
+    /// Compat: etcd's line and fields. As there, a client that hangs up is logged at debug level.
     fn reject(&self, remote: Option<SocketAddr>, rejected: RejectionReason) {
         let remote = remote.map(|remote| remote.to_string()).unwrap_or_default();
         let RejectionReason { server_name, certificate, why } = rejected;

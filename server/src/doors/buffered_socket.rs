@@ -1,4 +1,4 @@
-//! A client's socket, and who writes to it.
+//! A client's socket, whose long responses are written by another thread.
 //!
 //! The thread that serves a connection writes to it, too: nobody has to be woken for an answer. But
 //! the system takes much longer to carry a long answer than we to make one. A thread that did that

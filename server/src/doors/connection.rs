@@ -1,4 +1,4 @@
-//! One connection that was let in: its bytes counted, its first request awaited only so long.
+//! An accepted connection: counts its bytes and limits the wait for its first request.
 
 use std::io;
 use std::net::SocketAddr;

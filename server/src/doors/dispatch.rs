@@ -35,7 +35,8 @@ use crate::metrics::calls::{CallInProgress, Calls};
 use crate::rpc::LongAnswer;
 use crate::rpc::methods::CallType;
 
-/// What is over before a call could be looked at. Compat: grpc-go's timer has fired by then, too.
+/// Timeouts at or below this count as already expired. Compat: grpc-go's timer has fired by then,
+/// too.
 const OVER_AT_ONCE: Duration = Duration::from_micros(1);
 
 type BoxFuture<T> = Pin<Box<dyn Future<Output = Result<T, Infallible>> + Send>>;
@@ -264,8 +265,8 @@ impl DispatchTargets {
         }
     }
 
-    /// Whether etcd takes for gRPC what came over HTTP/2 and is no call of it. Pages over HTTP/2 in
-    /// the clear are served here; etcd has none.
+    /// Whether etcd would treat this non-gRPC HTTP/2 request as gRPC. Unlike etcd, we serve pages
+    /// over HTTP/2 without TLS.
     fn expects_call<B>(&self, request: &Request<B>) -> bool {
         match self.manner(request) {
             _ if self.serves == Serves::Http => false,
@@ -281,7 +282,7 @@ impl DispatchTargets {
         }
     }
 
-    /// Answers what is no call.
+    /// Answers a request that is not gRPC.
     fn page(&self, request: Request<Body>) -> DispatchFuture {
         if request.version() == http::Version::HTTP_2 && self.expects_call(&request) {
             let refusal = grpc_go::no_call(self.manner(&request), &request);

@@ -14,7 +14,7 @@ pub(super) const PING: u8 = 6;
 
 const HEADER_BYTES: usize = 9;
 
-/// What a frame's header says, but for its length.
+/// A frame header without its length.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Frame {
     pub(super) kind: u8,

@@ -1,5 +1,5 @@
-//! What a gRPC server says before any service is asked, and in place of tonic: grpc-go's words and
-//! codes, which etcd's clients meet.
+//! Transport-level gRPC errors with grpc-go's texts and codes instead of tonic's, as etcd's clients
+//! expect.
 //!
 //! etcd has two such servers: grpc-go's own transport, for HTTP/2 in the clear and for ports of
 //! gRPC alone, tells each refusal as a gRPC status, with an HTTP code; Go's HTTP server, which
@@ -121,7 +121,7 @@ pub(super) fn malformed(manner: ServerFlavor, text: &str) -> Response<Body> {
     refusal(manner, StatusCode::BAD_REQUEST, Code::Internal, text)
 }
 
-/// The answer to what came over HTTP/2 and is no call, where calls are expected.
+/// The response to a non-gRPC HTTP/2 request where gRPC is expected.
 ///
 /// *Order*: grpc-go's own transport looks at the timeout before the method.
 #[cold]

@@ -1,8 +1,8 @@
 //! HTTP/1.1 connections, taken out of those that were accepted: tonic's server cannot change the
 //! protocol of one, which a WebSocket asks for.
 //!
-//! Invariants: what was read to tell the protocols apart is read again by whoever serves; when the
-//! member stops, a connection ends after the request at hand.
+//! Invariants: the bytes read to detect the protocol are replayed to its server; when the member
+//! stops, a connection closes after the current request.
 //! Must not know: what is asked.
 
 use std::io;

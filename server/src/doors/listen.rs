@@ -1,7 +1,7 @@
 //! Addresses that are ours: taken first, listened to later, given back at the end.
 //!
-//! Invariants: nobody hears of an address before it is listened to; a unix socket's file that
-//! somebody else listens on is never taken away, and ours is removed with its listener.
+//! Invariants: an address is announced only once it listens; a unix socket file in use by another
+//! process is never removed, and ours is removed with its listener.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
@@ -22,8 +22,7 @@ use crate::tls::TlsSide;
 /// Connections that the kernel holds until they are accepted.
 const BACKLOG: i32 = 1024;
 
-/// An address that is ours but does not listen yet: whoever dials it is refused at once, and does
-/// not hang until somebody answers.
+/// A bound address that does not listen yet: clients are refused at once instead of hanging.
 #[derive(Debug)]
 pub struct ReservedAddress {
     socket: Socket,
@@ -133,8 +132,7 @@ fn gos_words(address: SocketAddr, error: io::Error) -> io::Error {
     io::Error::new(io::ErrorKind::AddrInUse, text)
 }
 
-/// Removes the file of a process that is gone. *Errors*: somebody listens there, or it is no
-/// socket.
+/// Removes the socket file of a dead process. *Errors*: it is in use, or is not a socket.
 fn remove_stale(path: &Path) -> io::Result<()> {
     let Ok(found) = std::fs::symlink_metadata(path) else { return Ok(()) };
     let taken =

@@ -1,7 +1,7 @@
 //! Bytes on their way to another thread, which writes them to their socket.
 //!
-//! Invariants: what was put in leaves in its order; no more than [`OUTBOX_BYTES_MAX`] wait; a task
-//! that cannot write tells whoever puts in more, and one whose outbox is dropped ends.
+//! Invariants: bytes leave in order; at most [`OUTBOX_BYTES_MAX`] wait; a write error is returned
+//! to the next caller; the task ends when its outbox is dropped.
 //! Must not know: what is sent.
 
 use std::io;

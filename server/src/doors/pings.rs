@@ -1,8 +1,8 @@
-//! How often a client may ping: who does it too often is told so and shown out.
+//! Limits client pings: a client that pings too often gets GOAWAY and is disconnected.
 //!
-//! Invariants: frames are looked at by their headers as they pass, and never changed; the farewell
-//! stands between two of our own frames, after the answer to the last ping; who was told to go is
-//! waited for no longer than [`LINGER`].
+//! Invariants: only frame headers are inspected, and frames are never changed; GOAWAY is sent
+//! between two of our own frames, after the answer to the last ping; the client then has at most
+//! [`LINGER`] to close.
 //! *Source*: grpc-go's enforcement policy, which etcd sets with `--grpc-keepalive-min-time`.
 //! Must not know: gRPC, what a stream is about.
 
@@ -22,7 +22,7 @@ use super::frames::{DATA, Frame, Frames, HEADERS, PING, RST_STREAM};
 const WITHOUT_STREAM: Duration = Duration::from_secs(2 * 60 * 60);
 /// So many pings that came too early are forgiven. *Source*: grpc-go.
 const STRIKES_MAX: u32 = 2;
-/// How long whoever was told to go may take to do so. *Source*: grpc-go.
+/// How long a client may take to close after GOAWAY. *Source*: grpc-go.
 const LINGER: Duration = Duration::from_secs(1);
 /// HTTP/2's preface, before the client's first frame.
 const PREFACE_BYTES: usize = 24;
@@ -161,7 +161,7 @@ impl PingGuard {
         }
     }
 
-    /// Says farewell, once what was to be sent before is sent.
+    /// Sends GOAWAY after all pending output.
     fn poll_farewell<I: AsyncWrite + Unpin>(
         &mut self,
         connection: &mut I,
@@ -187,8 +187,8 @@ impl PingGuard {
     }
 }
 
-/// Reads what nobody wants until the end of the stream or of the patience: closing before the other
-/// side has read the farewell could take it away.
+/// Discards input until the stream ends or times out: closing earlier could lose the GOAWAY before
+/// the client reads it.
 fn poll_linger<I: AsyncRead + Unpin>(
     connection: &mut I,
     patience: &mut Pin<Box<Sleep>>,

@@ -31,7 +31,7 @@ const DRAIN: Duration = Duration::from_millis(500);
 /// Serves gRPC and HTTP to clients (gRPC alone when HTTP has listeners of its own); returns when
 /// the member has stopped and open calls have ended.
 ///
-/// *Errors*: none of one connection; only when the server itself cannot go on.
+/// *Errors*: only fatal server errors; errors of single connections are not returned.
 ///
 /// Connections are served by these runtimes, given to them in turns.
 pub async fn serve_clients(

@@ -58,8 +58,8 @@ macro_rules! reflection {
     };
 }
 
-/// Sets what is the same for every service: how large a message may be, and that it may come
-/// compressed; whoever compresses is answered so.
+/// Sets the message size limit and compression of a service. Compressed requests get compressed
+/// responses.
 macro_rules! bounded {
     ($service:expr, $bytes_max:expr) => {
         $service

@@ -1,4 +1,4 @@
-//! Who may ask over HTTP: host names, origins, and paths in their clean form.
+//! HTTP access checks: host names, origins and path cleaning.
 //!
 //! Invariants: a name that was not allowed is refused before anything is looked up; it is checked
 //! only where there is no TLS, since a certificate already ties a name to its server.

@@ -1,4 +1,4 @@
-//! What is there for the curious: `/debug/vars` and `/debug/pprof/`.
+//! The debug pages `/debug/vars` and `/debug/pprof/`.
 //!
 //! Compat: the names that have a meaning here; a Go profile has none, and says so.
 //! Must not know: the other pages.

@@ -1,4 +1,4 @@
-//! What is checked behind `/health`, `/livez` and `/readyz`, and how it is told.
+//! The checks and responses of `/health`, `/livez` and `/readyz`.
 
 use axum::http::StatusCode;
 use proto::etcdserverpb::{AlarmType, RangeRequest};

@@ -13,7 +13,7 @@ use store::LeaseId;
 use crate::clock::Moment;
 use crate::limits::LEASE_REVOKE_RETRY;
 
-/// What the store knows of a lease when a leader takes office.
+/// A lease as stored when a leader's term starts.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct KnownLease {
     /// Its id.
@@ -59,7 +59,7 @@ impl Deadline {
     }
 }
 
-/// How often the remaining time of a lease was handed out for the log, and what became of it.
+/// Counts the checkpoints of a lease that were issued and cleared.
 #[derive(Debug, Clone, Copy, Default)]
 struct Checkpoints {
     handed_out: u32,
@@ -289,8 +289,8 @@ impl Deadlines {
         self.schedule_checkpoint(id, now);
     }
 
-    /// When half of what is left is over: whoever renews in time, at a third, costs no checkpoint,
-    /// and after a crash a lease has at most twice what was left.
+    /// Schedules a checkpoint at half the remaining time. A client that renews at a third causes
+    /// none, and a crash at most doubles the remaining time.
     fn schedule_checkpoint(&mut self, id: LeaseId, now: Moment) {
         let Some(deadline) = self.by_id.get_mut(&id) else { return };
         let remaining = now.until(deadline.at);

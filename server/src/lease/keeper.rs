@@ -1,4 +1,4 @@
-//! The task that keeps time while this member leads: takes office, ends leases, writes checkpoints.
+//! The leader's task for leases: sets deadlines for a new term, expires leases, writes checkpoints.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -118,8 +118,8 @@ impl LeaseExpiry {
         self.write(member, term, &due).await;
     }
 
-    /// Writes what is left of every lease into the log, so that whoever keeps time next goes on
-    /// with it. Nothing happens where this member does not.
+    /// Writes the remaining time of every lease to the log, for the next leader. Does nothing on a
+    /// follower.
     pub(crate) async fn hand_over(&self, member: &Member) {
         let (term, all) = {
             let mut deadlines = self.deadlines.lock();

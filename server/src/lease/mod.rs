@@ -1,4 +1,4 @@
-//! The leader's time: renewals, expiry and checkpoints of leases.
+//! Lease expiry on the leader: renewals, deadlines and checkpoints.
 //!
 //! Invariants: only the leader keeps deadlines; a lease is renewed by a leader that a quorum
 //! acknowledged less than an election timeout ago, and a new leader adds an election timeout to

@@ -1,4 +1,4 @@
-//! What the member tells Prometheus: etcd's names where the meaning is the same, ours elsewhere.
+//! The member's Prometheus metrics: etcd's names where the meaning is the same, ours elsewhere.
 //!
 //! Invariants: numbers belong to a member, never to the process at large; numbers that a room
 //! keeps are read when they are asked for, not copied along the hot path.

@@ -14,7 +14,7 @@ use crate::peer_meter::PeerMeter;
 /// Another member: its id in hexadecimal, and its numbers.
 type PeerNumbers = (String, Arc<PeerMeter>);
 
-/// Writes what there is to tell about the other members.
+/// Writes the metrics of peers.
 pub(super) fn write(member: &Member, page: &mut MetricsPage) {
     let own = member.ids().member_id;
     let others = member.consensus().members().into_iter().filter(|other| other.id.0 != own);

@@ -1,4 +1,4 @@
-//! What the system says about this process. Linux only; elsewhere there is nothing to tell.
+//! Process metrics from the operating system. Linux only.
 
 /// Numbers of this process.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -33,7 +33,7 @@ impl ProcessStats {
         Some(ProcessStats {
             cpu_seconds: (field(14)? + field(15)?) as f64 / TICKS_PER_SECOND,
             virtual_bytes: field(23)?,
-            // What has no limit is no number.
+            // An unlimited value does not parse as a number.
             virtual_bytes_max: limit("Max address space").unwrap_or(u64::MAX),
             received_bytes,
             sent_bytes,

@@ -11,7 +11,7 @@ use super::process::ProcessStats;
 use crate::member::Member;
 use crate::version::{CLUSTER_VERSION, ENGRAM_VERSION, ETCD_VERSION};
 
-/// Writes what there is to tell about a member, but calls and peers.
+/// Writes a member's metrics, except those of calls and peers.
 pub(super) fn write(member: &Member, page: &mut MetricsPage) {
     raft(member, page);
     versions(member, page);

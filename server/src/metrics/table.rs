@@ -86,7 +86,7 @@ const TOLD: &[&str] = &[
     "promhttp_metric_handler_requests_total",
 ];
 
-/// etcd's series that are told once there is something to tell, as in etcd.
+/// Series that appear only after their first event, as in etcd.
 const LATER: &[(&str, &str)] = &[
     ("etcd_server_client_requests_total", "with the first request"),
     ("etcd_server_healthcheck", "with the first look at `/livez` or `/readyz`"),

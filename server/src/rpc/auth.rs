@@ -1,7 +1,7 @@
 //! etcd's Auth service: users, roles, permissions, the switch, and tokens for passwords.
 //!
-//! Invariants: what changes something goes through the log and what reads is linearizable, as with
-//! etcd; passwords leave this door as hashes only.
+//! Invariants: changes go through the log and reads are linearizable, as in etcd; passwords leave
+//! this service only as hashes.
 
 use std::sync::Arc;
 
@@ -25,7 +25,7 @@ impl AuthDoor {
         Ok(Some(self.0.header()))
     }
 
-    /// Users and roles as they are now, for who may see what the call names.
+    /// The current users and roles, if the caller may make this call.
     async fn read(&self, caller: &Caller, call: Call<'_>) -> Result<AuthState, Status> {
         self.0.read_index().await.map_err(ServeError::from)?;
         self.0.authorize(caller, call).await?;

@@ -121,7 +121,7 @@ fn led(succeeded: bool) -> Result<(), Status> {
     if succeeded { Ok(()) } else { Err(Status::unknown("election: not leader")) }
 }
 
-/// One stream of who leads and what they say.
+/// A stream of an election's leaders and their values.
 struct LeaderStream {
     end: StreamEnd,
     words: Words,
@@ -137,7 +137,7 @@ struct Words {
 enum At {
     /// It is not known who leads.
     Looking,
-    /// Nobody did; the first who comes leads.
+    /// There was no leader; the first candidate wins.
     Nobody(OwnWatch),
     /// Somebody leads: what they say, until their key goes.
     Led(OwnWatch),

@@ -25,7 +25,7 @@ fn answer(serves: bool) -> HealthCheckResponse {
 
 #[tonic::async_trait]
 impl Health for HealthDoor {
-    /// Compat: etcd tells of no service but of all together.
+    /// Compat: etcd reports only overall health, not that of single services.
     async fn check(
         &self,
         request: Request<HealthCheckRequest>,

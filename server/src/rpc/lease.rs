@@ -36,7 +36,7 @@ impl Lease for LeaseDoor {
     ) -> Result<Answer<LeaseGrantResponse>, Status> {
         let (caller, mut request) = (Caller::of(&request), request.into_inner());
         if let Err(refused) = validate::check_lease_grant(&request) {
-            // Compat: etcd asks first who it is, then whether there is room.
+            // Compat: etcd checks the caller before the quota.
             self.0.authorize(&caller, Call::LeaseGrant).await?;
             let full = self.0.reader().check_alarms(&command::Request::LeaseGrant(request));
             return Err(status(full.err().unwrap_or(refused)));

@@ -1,7 +1,7 @@
 //! etcd's Lock service: a lock is the first place in its name's queue.
 //!
-//! Compat: as etcd's, a lock is no fence: who holds it must still check the revision of its key,
-//! for its lease may have ended meanwhile.
+//! Compat: as in etcd, a lock does not fence: the holder must still check its key's revision,
+//! because its lease may have expired.
 
 use std::sync::Arc;
 

@@ -156,7 +156,7 @@ impl Drop for ServesLater<'_> {
     }
 }
 
-/// Compat: etcd's word for an office that nobody took is in none of its tables.
+/// Compat: etcd's error for a failed leadership transfer is not in its error tables.
 fn not_moved(error: TransferError) -> Status {
     match error {
         TransferError::TimedOut => {

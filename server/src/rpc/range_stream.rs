@@ -52,7 +52,7 @@ pub(crate) struct RangeStream {
     sent: i64,
     /// The store's revision when the stream began; 0 before the first piece.
     header_revision: i64,
-    /// Who was allowed to read; looked at again after each piece.
+    /// The authorized caller; checked again after each piece.
     identity: CallerIdentity,
 }
 

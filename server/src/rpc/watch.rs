@@ -81,7 +81,7 @@ struct OpenWatch {
     end: StreamEnd,
 }
 
-/// A request at hand: ends with the answer when the door itself refuses it.
+/// A request in progress; yields a response if this service refuses it.
 type PendingRequest = BoxFuture<'static, Option<WatchResponse>>;
 
 type WatchStep = Option<(Result<WatchResponse, Status>, Option<Box<OpenWatch>>)>;

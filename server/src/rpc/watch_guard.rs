@@ -21,7 +21,7 @@ use crate::errors::status;
 /// Compat: an empty key means the smallest one, in a watch.
 const FIRST_KEY: &[u8] = b"\0";
 
-/// Who made a watch, known once the watch was allowed; nobody while authentication is off.
+/// The user of a watch, set once it is authorized; no user while authentication is off.
 pub(crate) type WatchOwner = Arc<OnceLock<Arc<str>>>;
 
 /// What a watch sees.

@@ -10,7 +10,7 @@ use tokio::sync::mpsc;
 use super::wire::{self, AnyValue, AttributeValue, KeyValue};
 use crate::metrics::calls::Stopwatch;
 
-/// A call that is told of.
+/// The span of a sampled call.
 #[derive(Debug)]
 pub(crate) struct CallSpan {
     pub(super) done: CallRecord,
@@ -19,7 +19,7 @@ pub(crate) struct CallSpan {
     pub(super) queue: mpsc::Sender<Box<CallRecord>>,
 }
 
-/// All that is told of a call.
+/// The exported data of a call.
 #[derive(Debug)]
 pub(super) struct CallRecord {
     /// `service/method`
@@ -62,7 +62,7 @@ const CODES: [&str; 17] = [
 /// UNAVAILABLE, DATA_LOSS. *Source*: OpenTelemetry's conventions for RPC.
 const FAULTS: [usize; 6] = [2, 4, 12, 13, 14, 15];
 
-/// The trace is told of, as a bit of a span's flags.
+/// The sampled bit of a span's flags.
 const SAMPLED: u32 = 1;
 /// The parent is known to be of another process. Compat: etcd says so also where there is none.
 const REMOTE: u32 = 0x100 | 0x200;

@@ -34,7 +34,7 @@ use crate::metrics::calls::Stopwatch;
 const QUEUED_MAX: usize = 2048;
 /// How long the end of the member waits for the last spans to be sent.
 const CLOSED_WITHIN: Duration = Duration::from_millis(500);
-/// Who says that it made a span. Compat: etcd's, so that what looks for it finds ours.
+/// The instrumentation scope. Compat: etcd's, so that existing queries find our spans.
 const SCOPE: &str = "go.opentelemetry.io/contrib/instrumentation/google.golang.org/grpc/otelgrpc";
 
 /// The way of spans to the collector.
@@ -66,8 +66,8 @@ impl Spans {
         Ok(Spans { queue, stop, sending, samples: settings.samples })
     }
 
-    /// Begins the span of a call, unless nobody wants it. Compat: a caller that says whether it
-    /// tells of its own span decides for ours too.
+    /// Starts the span of a call, if it is sampled. Compat: the caller's sampling decision
+    /// overrides ours.
     pub(crate) fn start<B>(&self, request: &Request<B>) -> Option<Box<CallSpan>> {
         let parent = Parent::read(request.headers());
         let is_wanted = parent.as_ref().map_or_else(|| self.draws(), |parent| parent.is_sampled);

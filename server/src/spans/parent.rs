@@ -1,4 +1,4 @@
-//! What a caller says of its own span: W3C's `traceparent` and `tracestate`.
+//! The caller's trace context: W3C's `traceparent` and `tracestate`.
 //! Must not know: calls, spans of ours.
 
 use http::{HeaderMap, HeaderName};
@@ -13,14 +13,14 @@ const STATE_BYTES_MAX: usize = 512;
 pub(super) struct Parent {
     pub(super) trace_id: u128,
     pub(super) span_id: u64,
-    /// Whether the caller tells of it, and wants us to.
+    /// Whether the caller sampled the trace.
     pub(super) is_sampled: bool,
     /// For others who trace.
     pub(super) state: String,
 }
 
 impl Parent {
-    /// *Shape*: none without a `traceparent`, and for one that is none.
+    /// *Shape*: `None` if `traceparent` is missing or invalid.
     pub(super) fn read(headers: &HeaderMap) -> Option<Self> {
         let (trace_id, span_id, is_sampled) = read(headers.get(PARENT)?.as_bytes())?;
         let state = headers.get(STATE).and_then(|state| state.to_str().ok());

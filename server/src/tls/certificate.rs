@@ -1,4 +1,4 @@
-//! What a certificate says of its owner.
+//! Reads the owner's details from a certificate.
 
 use std::fmt::Write as _;
 use std::net::IpAddr;

@@ -1,4 +1,4 @@
-//! A handshake with whoever dials us, and what is said when it fails.
+//! The TLS handshake of incoming connections, and its error messages.
 //!
 //! Compat: etcd's line "rejected connection on …", its fields, and the texts of Go's `crypto/tls`.
 
@@ -42,7 +42,7 @@ const PARTING_BYTES_MAX: u64 = 64 * 1024;
 
 /// Holds the handshake. The caller bounds its time.
 ///
-/// *Errors*: why the other side is not let in; it has been told by an alert where TLS has one.
+/// *Errors*: why the client was rejected; it got a TLS alert if one applies.
 pub(crate) async fn accept<S>(
     stream: S,
     side: &TlsSide,

@@ -1,9 +1,9 @@
-//! TLS from files: what is shown to the other side, whom to believe, when to read the files again.
+//! TLS from files: our certificates, the trusted CAs, and reloading.
 //!
-//! Invariants: each handshake uses the files as they are, so that a certificate is exchanged by
-//! writing it; a half-written exchange never breaks a member that runs, it goes on with what it
-//! had, but for the list of the revoked, without which no certificate is believed; one set of rules
-//! holds on every listener; nothing is resumed, so that each connection's certificate is checked.
+//! Invariants: each handshake uses the current files, so writing a certificate replaces it; with
+//! half-written files a member keeps the previous ones, but an unreadable revocation list rejects
+//! all certificates; the same rules hold on every listener; sessions are not resumed, so each
+//! connection's certificate is checked.
 //! Must not know: flags, HTTP, who a certificate's owner is to the store.
 
 mod certificate;

@@ -1,9 +1,9 @@
 //! The serials of revoked certificates, from a file that is looked at for each certificate.
 //!
-//! Invariants: who dials us is let in only while the list can be read, as it is now: a list that
-//! went away may name whoever comes. Nothing else that is wrong with our files keeps a new list
-//! from counting. Compat: etcd reads its list for each connection, only when it is dialled; here
-//! whoever we dial is compared too, with the last list that could be read.
+//! Invariants: incoming connections are accepted only while the current list is readable, since a
+//! missing list might name the client. Errors in other files do not delay a new list. Compat: etcd
+//! reads its list for each incoming connection; we also check outgoing ones, against the last
+//! readable list.
 
 use std::collections::HashSet;
 use std::path::{Path, PathBuf};
@@ -58,7 +58,7 @@ impl RevocationList {
         check(&serials, leaf, chain)
     }
 
-    /// Whether whom we dial may be believed. *Errors*: one of these certificates is revoked.
+    /// Checks a server that we dial. *Errors*: one of these certificates is revoked.
     pub(super) fn check_dialled(
         &self,
         leaf: &CertificateDer<'_>,

@@ -1,7 +1,7 @@
-//! Whom to believe: the CA's signature, then the list of the revoked, then the allowed names.
+//! Verifies certificates: the CA's signature, then the revocation list, then the allowed names.
 //!
-//! Compat: etcd's checks, and alerts that Go's would send. A certificate that itself stands in the
-//! CA file is believed, as Go does, also when it is a CA's own.
+//! Compat: etcd's checks and Go's alerts. As in Go, a certificate that is itself in the CA file is
+//! trusted, even a CA's own.
 
 use std::sync::Arc;
 

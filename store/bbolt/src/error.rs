@@ -6,7 +6,7 @@ pub enum BboltError {
     /// Reading or writing the file failed.
     #[error(transparent)]
     Io(#[from] std::io::Error),
-    /// The file is no bbolt database: too short, or neither of its two meta pages is sound.
+    /// The file is not a bbolt database: it is too short, or both meta pages are invalid.
     #[error("not a bbolt database: {0}")]
     NotADatabase(String),
     /// A page contradicts itself or another one. A retry never helps.

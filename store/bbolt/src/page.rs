@@ -92,7 +92,7 @@ pub(crate) struct Meta {
 }
 
 impl Meta {
-    /// Reads a meta page's beginning. *Errors*: in words, why it is none.
+    /// Decodes the start of a meta page. *Errors*: why it is invalid.
     pub(crate) fn decode(page: &[u8; META_PAGE_BYTES]) -> Result<Self, String> {
         let meta = &page[HEADER_BYTES..];
         if !Self::is_one(page) {

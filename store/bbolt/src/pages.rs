@@ -14,7 +14,7 @@ impl Pages {
         Self { bits: vec![0; words], pages }
     }
 
-    /// Adds a page. False: it was in the set, or is none of the file's.
+    /// Adds a page. Returns false if it is already in the set or outside the file.
     pub(crate) fn insert(&mut self, page: u64) -> bool {
         if page >= self.pages {
             return false;

@@ -74,7 +74,7 @@ pub(crate) fn visit_rows(
             loop {
                 let batch = RowBatch::read(&mut rows);
                 let is_last = !batch.is_full();
-                // Whoever visits wants no more when nobody takes them.
+                // A closed channel means that the visitor has stopped.
                 if batches.send(batch).is_err() || is_last {
                     return rows.status().map_err(engine_error);
                 }

@@ -74,7 +74,7 @@ impl EntryApplier {
         Ok(Response::Auth(effect?))
     }
 
-    /// Compat: switching on what is on changes nothing, and switching on is no new revision.
+    /// Compat: enabling twice changes nothing, and enabling does not raise the revision.
     fn auth_enable(&mut self) -> AuthChangeResult {
         if self.root.auth.enabled {
             return Ok(AuthEffect::Other);

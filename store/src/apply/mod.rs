@@ -108,8 +108,7 @@ impl EntryApplier {
         batch.commands.iter().map(|command| self.command(command)).collect()
     }
 
-    /// Takes over a membership, forgets the attributes of whoever is not part of it, and notes who
-    /// left.
+    /// Stores a membership, drops the attributes of non-members, and records the removed members.
     pub(crate) fn membership(&mut self, bytes: Bytes, members: &[MemberId], left: &[MemberId]) {
         self.digest.membership(&bytes);
         self.forget_members_but(members);

@@ -1,4 +1,4 @@
-//! Users, roles and who may do what.
+//! Users, roles and permissions.
 //!
 //! [`AuthState`] is what the log made of users and roles; [`Call`] is what somebody asks for, with
 //! the parts that matter; one function in `permit` decides. Doors ask it before they propose or

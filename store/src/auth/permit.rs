@@ -1,4 +1,4 @@
-//! The one function from a call to what it needs, held against what its caller is granted.
+//! Checks the permissions that a call needs against those of its caller.
 //!
 //! Invariants: default deny: a call needs root unless it says otherwise; a tree needs what all its
 //! parts need, whichever branch is taken and however deep it is; a range is checked in the words
@@ -73,7 +73,7 @@ impl Permit<'_> {
         }
     }
 
-    /// Somebody, whoever it is. Compat: a certificate without a name is somebody, too.
+    /// Requires any user. Compat: a certificate without a name counts as one.
     fn user(&self) -> PermitResult {
         match self.asker.username.is_empty() && self.asker.auth_revision == 0 {
             true => Err(EtcdError::UserEmpty),
@@ -116,8 +116,9 @@ impl Permit<'_> {
         if covered { Ok(()) } else { Err(EtcdError::PermissionDenied) }
     }
 
-    /// Besides its own key, a put ends what another's lease keeps, and may tell the value before
-    /// (GHSA-x35m-3gp4-4fh5). Compat: a kept value or lease is not told, and needs nothing more.
+    /// A put can also affect the other keys of a lease, and return the previous value
+    /// (GHSA-x35m-3gp4-4fh5). Compat: a kept value or lease is not returned, and needs no further
+    /// permission.
     fn put(&self, put: &PutRequest) -> PermitResult {
         self.keys(Use::Write, &put.key, &[])?;
         self.lease(Use::Write, LeaseId(put.lease))?;

@@ -1,5 +1,5 @@
-//! An engine with somebody beside it who is called before it is asked: to look, to lose what is to
-//! be written, to change rows under a read.
+//! Wraps an engine with hooks that run before each call. Tests use them to observe, drop or alter
+//! data.
 //!
 //! For tests and the simulation. Must not know: who that is.
 
@@ -29,7 +29,7 @@ pub struct HookedEngine<A> {
 }
 
 impl<A: EngineHooks> HookedEngine<A> {
-    /// Puts somebody beside an engine.
+    /// Wraps an engine.
     pub fn new(engine: Arc<dyn Engine>, hooks: A) -> Self {
         Self { engine, hooks }
     }

@@ -110,8 +110,8 @@ pub trait Engine: Send + Sync {
     /// The values of many keys, in the order of `keys`; not necessarily of one moment.
     fn multi_get(&self, space: Space, keys: &[&[u8]]) -> Result<Vec<Option<Bytes>>, StorageError>;
 
-    /// Does readings of this engine at the same time, each once or not at all, and returns when
-    /// they have ended. Whoever asks does the rest: an engine without threads does none.
+    /// Runs read jobs in parallel, each at most once, and waits for them. The caller does the
+    /// remaining work: an engine without threads runs no job.
     fn read_at_once(&self, _readings: Vec<ReadJob<'_>>) {}
 
     /// Visits the rows with `from <= key < to` (`None`: no upper end) at one moment, until the

@@ -99,7 +99,7 @@ pub(super) struct Split {
     above: Child,
 }
 
-/// What became of an append: the change of the counts, and the row before.
+/// The result of an append: the change of the counts, and the previous row.
 pub(super) struct AppendOutcome {
     before: Counts,
     after: Counts,

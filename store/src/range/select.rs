@@ -39,7 +39,7 @@ struct MatchingKey {
     state: KeyState,
 }
 
-/// Answers what is wanted, but for the count when the walk stopped early.
+/// Runs the query. The count is incomplete if the walk stopped early.
 pub(super) fn select(view: &View<'_>, wanted: &RangeQuery<'_>) -> Result<RangePage, ViewError> {
     if wanted.order.sort.is_none() && !wanted.keys_only {
         return in_key_order(view, wanted);

@@ -1,8 +1,8 @@
 //! An entry of etcd's log as a command of ours.
 //!
-//! Invariant: what changes keys, leases, alarms, users or roles is taken over whole, with who asked
-//! and under which revision of users; what tells of etcd's own members and versions is not, since a
-//! cluster that is made of the data has members of its own.
+//! Invariant: changes of keys, leases, alarms, users and roles are imported whole, with their user
+//! and auth revision. Entries about etcd's members and versions are skipped: the new cluster has
+//! its own members.
 
 use prost::Message as _;
 use proto::etcdserverpb::{InternalRaftRequest, LeaseGrantRequest};
@@ -104,7 +104,7 @@ fn auth_change(request: &InternalRaftRequest) -> Option<Request> {
         .or(auth_role_delete.map(Request::AuthRoleDelete))
 }
 
-/// What only reads, makes a token, or tells of etcd's members and versions.
+/// Whether a request only reads, creates a token, or concerns etcd's members and versions.
 fn changes_nothing(request: &InternalRaftRequest) -> bool {
     request.range.is_some()
         || request.auth_status.is_some()

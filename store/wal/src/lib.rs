@@ -5,8 +5,8 @@
 //! - [`committed`] says how many of those a restarted etcd would apply;
 //! - [`command`] makes of an entry what our own apply path takes.
 //!
-//! Invariants: what is damaged is an error and never a panic, but for the end of the last file,
-//! which a crash may tear, as etcd has it; memory is bounded by the length of the files.
+//! Invariants: damage causes an error, never a panic; as in etcd, a torn end of the last file is
+//! allowed; memory is bounded by the length of the files.
 //!
 //! Must not know: folders, etcd's database, our own log.
 

@@ -16,7 +16,7 @@ pub struct SegmentName {
 }
 
 impl SegmentName {
-    /// Reads a name. `None`: it is none of the log's, and is passed over as etcd does.
+    /// Parses a file name. `None` if it is not a log file; etcd skips those too.
     #[must_use]
     pub fn parse(name: &str) -> Option<Self> {
         let (sequence, first_index) = name.strip_suffix(".wal")?.split_once('-')?;

@@ -250,7 +250,7 @@ impl Drill<'_> {
         }
     }
 
-    /// Makes the new member a voter, if it is none yet.
+    /// Promotes the new member to a voter, unless it already is one.
     async fn bring_in(&mut self, new: &pb::Member) -> Result<(), ToolError> {
         if !new.is_learner {
             return Ok(());

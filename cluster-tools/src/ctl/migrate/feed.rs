@@ -1,8 +1,8 @@
 //! The source's changes, in order, as its watch tells them.
 //!
-//! Invariant: what was handed out is gone from the watch; after a lost connection it goes on behind
-//! the last revision that was seen whole. Where the source has forgotten what comes next, the feed
-//! says so once and begins anew with what is to come.
+//! Invariant: each event is returned once; after a lost connection the watch resumes after the last
+//! complete revision. If the source has compacted the next revision, the feed reports the gap once
+//! and restarts with future events.
 
 use std::time::Duration;
 

@@ -90,13 +90,13 @@ impl Migrate {
 
 /// How often the source is asked where it stands, and leases are renewed.
 const BEAT: Duration = Duration::from_secs(1);
-/// How often in a row a copy is begun anew because the source has compacted what was not read yet.
+/// How many times in a row a copy restarts because the source compacted unread revisions.
 const ANEW_MAX: u32 = 10;
 
 /// Runs a migration to its proof.
 ///
-/// *Errors*: either side cannot be reached, the target holds something else, somebody else writes
-/// to the target, or the proof fails. Run again, it goes on with what differs.
+/// *Errors*: a side is unreachable, the target holds other data or has another writer, or the final
+/// comparison fails. A second run copies only the differences.
 pub(crate) async fn run(global: &Global, migrate: Migrate) -> Result<(), ToolError> {
     let mut global = global.clone();
     // A watch has no end, and a hash of much takes its time.

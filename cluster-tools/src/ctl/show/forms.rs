@@ -19,7 +19,7 @@ pub(crate) trait PrintableAnswer: Sized {
         fields.document("", &self.document(hex));
     }
 
-    /// For `protobuf`; `None` when it is no message of etcd.
+    /// For `protobuf`; `None` if it is not an etcd message.
     fn protobuf(self) -> Option<Vec<u8>> {
         None
     }

@@ -82,7 +82,7 @@ impl Output {
     ) -> Result<(), ToolError> {
         match self.format {
             Format::Table | Format::Simple => write(format!("{}\n", line()).as_bytes()),
-            // Compat: what is no message of etcd is its line.
+            // Compat: an answer that is not an etcd message prints as its plain line.
             Format::Protobuf => match answer.protobuf() {
                 Some(bytes) => write(&bytes),
                 None => write(format!("{}\n", line()).as_bytes()),
@@ -93,7 +93,7 @@ impl Output {
 
     /// Writes an answer in a format that holds all of it.
     ///
-    /// *Errors*: `NotOffered` for what is no message of etcd and is wanted as one.
+    /// *Errors*: `NotOffered` if the format needs an etcd message and the answer is not one.
     pub(crate) fn whole(&self, answer: impl PrintableAnswer) -> Result<(), ToolError> {
         match self.format {
             Format::Fields => {
@@ -109,7 +109,7 @@ impl Output {
         }
     }
 
-    /// Writes a document; what is no JSON and no YAML format gets JSON.
+    /// Writes a document as JSON or YAML; other formats fall back to JSON.
     pub(crate) fn document(&self, document: &Doc) -> Result<(), ToolError> {
         let text = match self.format {
             Format::Yaml => serde_saphyr::to_string(document)

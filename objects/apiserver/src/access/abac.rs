@@ -24,7 +24,7 @@ const READING: [&str; 3] = ["get", "list", "watch"];
 #[derive(Debug, Default)]
 pub struct AbacPolicies(Vec<AbacPolicy>);
 
-/// Who may do what: an empty text matches nothing, `*` everything.
+/// One policy. An empty string matches nothing, `*` everything.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 struct AbacPolicy {

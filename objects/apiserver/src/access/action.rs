@@ -1,4 +1,4 @@
-//! What somebody wants to do, as authorizers judge it: of a request, or of a question about one.
+//! The action that authorizers decide on, taken from a request or an access review.
 //!
 //! Must not know: who judges it.
 
@@ -6,7 +6,7 @@ use super::user::User;
 use crate::selector::FieldTerm;
 use crate::status::{Status, quoted};
 
-/// Who wants to do what.
+/// A user and the operation that they request.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Action<'a> {
     pub(crate) user: &'a User,

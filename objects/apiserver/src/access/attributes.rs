@@ -1,4 +1,4 @@
-//! Who asks for what.
+//! The attributes of a request: its user, verb and resource.
 //!
 //! Invariant: made once for a request. The authorizers, the metrics and whoever answers read the
 //! same value, so they cannot disagree about the resource or the verb.
@@ -120,7 +120,7 @@ impl Attributes {
         let many = matches!(verb, Some(Verb::List | Verb::Watch | Verb::DeleteCollection));
         let fields = match selected.fields {
             text if text.is_empty() || !many || asked.watch => Vec::new(),
-            // What is no selector restricts nothing here, and is refused by who reads it.
+            // An invalid selector restricts nothing here; the handler rejects it later.
             text => FieldSelector::terms_of(text).unwrap_or_default(),
         };
         let right = Cow::Borrowed(verb.map_or("", Verb::name));

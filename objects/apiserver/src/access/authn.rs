@@ -1,7 +1,7 @@
-//! Who asks: by the headers of a proxy, a client certificate or a bearer token; or nobody known.
+//! Authentication: by proxy headers, client certificate or bearer token; otherwise anonymous.
 //!
-//! Invariants: a credential that is shown and wrong is refused, also where nobody need be known; a
-//! certificate that no CA of ours signed does not end the handshake, it is no credential.
+//! Invariants: an invalid credential is refused, even if anonymous access is on; a certificate from
+//! an unknown CA does not fail the handshake, but does not authenticate.
 //! Compat: kube-apiserver's x509 (CN is the user, O its groups) and static-token authenticators.
 //!
 //! Must not know: any sort of token whose owner stands in an object; each is a [`TokenCheck`].
@@ -64,7 +64,7 @@ pub(crate) struct Authenticator {
     checks: Vec<Arc<dyn TokenCheck>>,
     /// Whom a token is for that is shown to this server.
     audiences: Vec<String>,
-    /// Whether somebody without a credential is let in, as nobody known.
+    /// Whether requests without a credential are accepted as anonymous.
     anonymous: bool,
     verifier: Arc<dyn ClientCertVerifier>,
     front_proxy: Option<(RequestHeaders, Arc<dyn ClientCertVerifier>)>,
@@ -131,8 +131,8 @@ impl Authenticator {
         if is_proxy { ClientCertificates::FrontProxy(Box::new(shown)) } else { shown }
     }
 
-    /// Who asks. *Errors*: a credential was shown, and none that was shown is good; or there is
-    /// none, and there must be one.
+    /// Authenticates a request. *Errors*: all its credentials are invalid, or a required one is
+    /// missing.
     pub(crate) async fn user(
         &self,
         mut shown: &ClientCertificates,
@@ -166,8 +166,7 @@ impl Authenticator {
         }
     }
 
-    /// Who a token stands for, if it is for one of the audiences; for this server when there are
-    /// none.
+    /// Authenticates a token for one of the audiences; an empty list means this server.
     ///
     /// *Errors*: what is wrong with the token, in Kubernetes' words.
     pub(crate) async fn token(

@@ -1,7 +1,7 @@
-//! Who may do what: the authorizers of a server, asked in the order of `--authorization-mode`.
+//! Authorization: calls the server's authorizers in the order of `--authorization-mode`.
 //!
-//! Invariants: the first that allows an action decides; what none allows is refused. A member of
-//! `system:masters` may do everything. The reviews answer by what is said here.
+//! Invariants: the first authorizer that allows an action decides; otherwise it is refused. Members
+//! of `system:masters` may do everything. Access reviews use the same decisions.
 //!
 //! Must not know: what a role is, where roles are kept.
 
@@ -64,7 +64,7 @@ pub(crate) struct Verdict {
 #[derive(Debug)]
 pub(crate) struct Authorizers {
     chain: Vec<Arc<dyn Authorizer>>,
-    /// Whether everybody who is known may do everything, and nobody else anything.
+    /// Whether authenticated users may do everything, and anonymous ones nothing.
     is_open: bool,
 }
 
@@ -109,7 +109,7 @@ impl Authorizers {
         }
     }
 
-    /// Refuses whoever is not known where everybody who is may do everything. *Errors*: 401.
+    /// Refuses anonymous users if all authenticated users may do everything. *Errors*: 401.
     ///
     /// Compat: there, kube-apiserver takes no anonymous requests.
     pub(crate) fn check_known(&self, asked: &Attributes) -> Result<(), Status> {
@@ -125,7 +125,7 @@ impl Authorizers {
         if self.allow(&action) {
             return Ok(());
         }
-        // Whoever watches over the server must learn what keeps it from its rules.
+        // Monitoring must be able to see why the server cannot load its rules.
         if is_open_page(&action) && self.filled().now_or_never().is_none() {
             return Ok(());
         }

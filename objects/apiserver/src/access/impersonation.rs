@@ -1,7 +1,7 @@
-//! Acting as another user: a right, asked for each part of who that user is.
+//! Impersonation: checks a permission for each attribute of the impersonated user.
 //!
-//! Somebody who may `impersonate` may do as another all that the other may. A restricted mode asks
-//! for two rights: to be such a user (`impersonate:user-info`), and to do what is asked as one
+//! The verb `impersonate` grants all permissions of the other user. A restricted mode needs two
+//! permissions: for the identity (`impersonate:user-info`) and for the action
 //! (`impersonate-on:user-info:list`).
 //!
 //! Compat: the modes of kube-apiserver 1.37, in its order. What no mode allows is refused in the
@@ -361,7 +361,7 @@ mod tests {
         }
     }
 
-    /// The groups that somebody has who lists pods as another, by rules `verb group resource`.
+    /// The resulting groups of an impersonated list of pods, under rules `verb group resource`.
     fn acted(rules: &[&str], name: &str, groups: &[&str]) -> Result<Vec<String>, String> {
         let rule = |text: &&str| {
             let words: Vec<_> = text.split(' ').map(|word| word.replace("core", "")).collect();

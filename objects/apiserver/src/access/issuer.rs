@@ -17,7 +17,7 @@ const DEFAULT_ISSUER: &str = "https://kubernetes.default.svc.cluster.local";
 pub struct TokenOptions {
     /// The names of the issuer: the first signs, all are accepted. None for the default one.
     pub issuers: Vec<String>,
-    /// Whom tokens are for that are shown to this server; none for the names of the issuer.
+    /// The audiences that this server accepts; empty means the issuer's names.
     pub audiences: Vec<String>,
     /// The key that signs; none for one of our own, kept with the certificates.
     pub signing_key: Option<PathBuf>,
@@ -101,7 +101,7 @@ impl Issuer {
         for path in &options.keys {
             keys.extend(PublicKey::read_all(&read(path)?).map_err(|error| wrong(path, error))?);
         }
-        // Compat: whoever names both files decides alone what is accepted.
+        // Compat: if both files are given, only the configured keys are accepted.
         if options.keys.is_empty() || options.signing_key.is_none() {
             keys.push(signing.public().clone());
         }
@@ -138,8 +138,8 @@ impl Issuer {
         token.verified(&self.keys)
     }
 
-    /// The page by which others find the keys. None where the issuer's name is no address of such a
-    /// page: HTTPS, without a query.
+    /// The discovery document for the keys. `None` unless the issuer is an HTTPS URL without a
+    /// query.
     pub(crate) fn configuration(&self, address: &str) -> Option<Value> {
         let url = url::Url::parse(self.name()).ok()?;
         if url.scheme() != "https" || url.query().is_some() || url.fragment().is_some() {

@@ -1,4 +1,4 @@
-//! Who asks, for what, and whether they may.
+//! Authentication and authorization.
 //!
 //! `tokens` and `authn` find out who asks, `issuer` signs and checks the cluster's own tokens,
 //! `path` reads what the request is about, `attributes` puts both together once per request. An

@@ -68,7 +68,7 @@ pub(crate) fn segments_of(page: &str) -> Vec<&str> {
 }
 
 impl ResourcePath {
-    /// The namespace in which somebody must have the right to what is asked; empty for none or all.
+    /// The namespace in which permission is needed; empty for cluster scope or all namespaces.
     ///
     /// Compat: a namespace is in itself, so that a role there can allow to read it.
     pub(crate) fn scope(&self) -> &str {

@@ -7,7 +7,7 @@ use std::path::Path;
 
 use super::user::User;
 
-/// Who a token stands for.
+/// Maps tokens to users.
 #[derive(Debug, Default)]
 pub struct Tokens(HashMap<String, User>);
 
@@ -71,7 +71,7 @@ impl Tokens {
         self.0.insert(token, user);
     }
 
-    /// Who a token stands for.
+    /// The user of a token.
     pub fn user(&self, token: &str) -> Option<&User> {
         self.0.get(token)
     }

@@ -1,4 +1,4 @@
-//! Who asks.
+//! The user of a request.
 
 use schema::Value;
 use serde_json::json;
@@ -34,7 +34,7 @@ impl User {
         User { name: name.to_owned(), groups: vec![group.to_owned()], ..User::default() }
     }
 
-    /// Somebody who showed nothing.
+    /// The user of a request without credentials.
     pub fn anonymous() -> Self {
         User::named(ANONYMOUS, UNAUTHENTICATED)
     }

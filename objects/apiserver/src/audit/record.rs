@@ -136,7 +136,7 @@ fn shortened(text: &str) -> String {
     }
 }
 
-/// What is told of an answer.
+/// The parts of a response that are recorded.
 #[derive(Debug, Default)]
 pub(crate) struct AnswerFacts {
     pub(crate) code: u16,
@@ -306,7 +306,7 @@ fn drop_managed_fields(object: &mut Value) {
     items.into_iter().flatten().for_each(drop_managed_fields);
 }
 
-/// What became of a request: of a refusal and of a report all, of an object the code alone.
+/// The recorded status: all of an error or report, but only the code for an object.
 fn status(code: u16, answer: &[u8]) -> Value {
     const BEGIN: &[u8] = b"{\"kind\":\"Status\"";
     let mut status = json!({"metadata": {}, "code": code});

@@ -2,10 +2,10 @@
 
 use crate::access::user::User;
 
-/// Who does what.
+/// The user and action of an audited request.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct AuditSubject<'a> {
-    /// None for somebody who was refused for a wrong credential.
+    /// `None` if the credential was invalid.
     pub(crate) user: Option<&'a User>,
     /// As roles grant it; for a page, the method in lower case.
     pub(crate) verb: &'a str,

@@ -135,7 +135,7 @@ fn write(
             counts.written.fetch_add(1, Ordering::Relaxed);
         }
         if let Some(waiting) = line.written {
-            // Whoever waited may have given up.
+            // The waiting request may have timed out.
             let _ = waiting.send(written.is_ok());
         }
     }

@@ -166,7 +166,7 @@ impl<'a> Follower<'a> {
     }
 }
 
-/// Applies one change; none if there is nothing to tell of it.
+/// Applies one change; `None` if it produces no event.
 fn apply(
     shared: &SharedCache,
     snapshot: &mut CacheSnapshot,

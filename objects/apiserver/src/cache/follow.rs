@@ -1,7 +1,7 @@
 //! Keeps something that is made of a cache's objects in step with them.
 //!
-//! Invariant: whoever follows is told every object once, then every change; after a gap, every
-//! object again, in place of all that was told before.
+//! Invariant: a follower gets every object once, then every change. After a gap it gets all objects
+//! again, replacing the earlier ones.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-/// How long every change is kept for watchers, so that one that was cut off goes on where it was.
-/// A watcher that falls behind further is ended, and one that begins further back is told 410.
+/// How long changes are kept so that a disconnected watcher can resume. A watcher that falls
+/// further behind is closed; one that starts further back gets 410.
 ///
 /// *Source*: kube-apiserver keeps 75 seconds, but no more than 102,400 changes.
 pub(super) const RECENT_AGE: Duration = Duration::from_secs(75);

@@ -1,4 +1,4 @@
-//! What is asked of a cache and what it answers.
+//! Cache queries and their results.
 //!
 //! Must not know: HTTP; how selectors are written.
 
@@ -123,7 +123,7 @@ pub(super) fn invalid_resource_version(text: &str) -> String {
     format!("resourceVersion: Invalid value: {text:?}: {}", parsed_as_uint(text))
 }
 
-/// What Go's number parser says of a text that is no 64-bit number without a sign.
+/// Go's error text for a string that is not an unsigned 64-bit number.
 pub(crate) fn parsed_as_uint(text: &str) -> String {
     let digits = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
     let why = if digits { "value out of range" } else { "invalid syntax" };

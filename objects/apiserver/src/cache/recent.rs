@@ -17,7 +17,7 @@ use super::limits::{
 };
 use crate::storage::Revision;
 
-/// What a watcher may be told of a change.
+/// The type of a watch event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum EventKind {
     Added,

@@ -1,8 +1,8 @@
 //! What a cache's readers and its one writer share.
 //!
 //! Invariants: only the cache's task writes; snapshot, recent changes and `passed` change together,
-//! under one lock that is held for no longer than it takes to swap pointers; word of a change goes
-//! out after the lock is free, and never before what it speaks of can be read.
+//! under one lock that is held only to swap pointers; readers are notified after the lock is
+//! released, when the change is readable.
 //!
 //! Must not know: who reads.
 

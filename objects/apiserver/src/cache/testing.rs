@@ -1,5 +1,4 @@
-//! Objects, the storage that can be broken on purpose, and what watchers are told, for the cache's
-//! tests.
+//! Test support for the cache: objects, a storage with injected faults, and watch events.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -94,8 +94,8 @@ impl ContinueToken {
 const AS_GO: GeneralPurpose =
     GeneralPurpose::new(&alphabet::URL_SAFE, NO_PAD.with_decode_allow_trailing_bits(true));
 
-/// Compat: Go's words for text that is no base64: where the first byte stands that cannot be, or
-/// the one that lacks the others of its group.
+/// Compat: Go's error for invalid base64, with the offset of the first illegal byte or incomplete
+/// group.
 fn no_base64(text: &str) -> String {
     let fits = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_';
     let wrong = text.bytes().position(|byte| !fits(byte));
@@ -103,7 +103,7 @@ fn no_base64(text: &str) -> String {
     format!("illegal base64 data at input byte {at}")
 }
 
-/// Compat: Go's words for what is no JSON, as far as a forger is likely to see them.
+/// Compat: Go's errors for invalid JSON, in the likely cases.
 fn parsing(json: &[u8], error: &serde_json::Error) -> String {
     if error.is_eof() {
         return "unexpected end of JSON input".to_owned();

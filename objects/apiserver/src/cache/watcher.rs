@@ -27,7 +27,7 @@ use crate::storage::Revision;
 /// What a watcher is told.
 #[derive(Debug, Clone)]
 pub enum WatchEvent {
-    /// An object came to be, or came to be selected.
+    /// An object was created, or now matches the selector.
     Added(WatchedObject),
     /// A selected object was changed.
     Modified(WatchedObject),
@@ -119,8 +119,8 @@ impl std::fmt::Debug for Watcher {
 
 /// Opens a watch.
 ///
-/// *Errors*: a revision that is no number, or a cache that is not filled in time. All else is told
-/// as an event, as the real server does once a watch was accepted.
+/// *Errors*: an invalid revision, or a cache that is not filled in time. Other errors are sent as
+/// events, as kube-apiserver does once it has accepted a watch.
 pub(super) async fn open(
     shared: &Arc<SharedCache>,
     query: WatchQuery,
@@ -351,7 +351,7 @@ impl Watcher {
         }
     }
 
-    /// Tells how far everything was told, unless there is something to be told first.
+    /// Sends a bookmark, unless events are pending.
     fn bookmark(&mut self) {
         let (life, next) = (self.life, self.next);
         let passed = self.shared.look(|state| {

@@ -1,4 +1,4 @@
-//! The ciphers that values are sealed with, and how their nonces stand in what is stored.
+//! The ciphers that encrypt values, and the stored layout of their nonces.
 //!
 //! Compat: byte for byte kube-apiserver's `aesgcm`, `aescbc` and `secretbox`.
 

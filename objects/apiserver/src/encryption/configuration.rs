@@ -1,4 +1,4 @@
-//! The file that says what is encrypted, by what and with which keys.
+//! Parses the encryption configuration: resources, providers and keys.
 //!
 //! Compat: `EncryptionConfiguration` of `apiserver.config.k8s.io/v1`, with kube-apiserver's words
 //! for what is wrong in it. Invariant: an error never shows a key.

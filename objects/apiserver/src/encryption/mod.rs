@@ -1,8 +1,7 @@
 //! Encryption at rest: objects are sealed on their way into the store and opened on their way out.
 //!
-//! Which resources, by what and with which keys, one file says: kube-apiserver's
-//! `EncryptionConfiguration`. What is written here, a kube-apiserver with the same file reads, and
-//! the other way round.
+//! kube-apiserver's `EncryptionConfiguration` selects resources, providers and keys. With the same
+//! file, each of the two servers reads what the other wrote.
 //!
 //! Invariants: whoever has the store and not the keys learns no more than keys, sizes and times; a
 //! value that cannot be opened is an error, never an absent object.

@@ -27,7 +27,7 @@ impl Provider {
         Self::Sealing { mark: format!("k8s:enc:{kind}:v1:{key_name}:"), cipher }
     }
 
-    /// What it makes of a stored value; none if it was not this one that stored it.
+    /// Decrypts a stored value; `None` if another provider wrote it.
     async fn open(&self, stored: &[u8], place: &str) -> Option<Result<DecryptedValue, String>> {
         let opened = |value| DecryptedValue { value, is_stale: false };
         match self {
@@ -62,7 +62,7 @@ impl GroupResource {
     }
 }
 
-/// Who seals and opens what.
+/// The providers for each resource.
 #[derive(Debug, Default)]
 pub(super) struct Rules {
     /// The first of the providers seals; all of them open.

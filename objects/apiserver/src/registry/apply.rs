@@ -1,7 +1,7 @@
-//! Server-side apply: a patch that is an object, or the part of one that somebody cares for.
+//! Server-side apply: the patch is a whole or partial object.
 //!
-//! Invariant: what is not there is created; everything else is an update, begun again on what
-//! others wrote.
+//! Invariant: a missing object is created; otherwise this is an update, retried after concurrent
+//! writes.
 
 use schema::Value;
 use schema::decode::{self, DecodedDocument, Limits, type_name};
@@ -117,7 +117,7 @@ fn read(bytes: &[u8]) -> Result<DecodedDocument, Status> {
 }
 
 impl Application<'_> {
-    /// The object must say what it is, and be what the path is of.
+    /// The object must name its type, and that must match the path.
     fn check_type(&self) -> Result<(), Status> {
         let text = |name: &str| self.applied.value[name].as_str().unwrap_or_default();
         let (group, version) =
@@ -130,7 +130,7 @@ impl Application<'_> {
         Err(Status::bad_request(format!("invalid object type: {said}")))
     }
 
-    /// What the client is told of keys that came twice, or the refusal of a strict request.
+    /// Warnings about duplicate keys, or an error if the request is strict.
     fn judge(&self) -> Result<Vec<String>, Status> {
         match self.mode {
             FieldValidation::Strict if !self.duplicates.is_empty() => {

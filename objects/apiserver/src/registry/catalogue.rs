@@ -75,8 +75,8 @@ impl Catalogue {
         (self.serving(left), gone)
     }
 
-    /// Without the custom resources of these schemas, with others in their place; and those whose
-    /// cache is no longer right. A path that is taken stays with who has it.
+    /// Replaces the custom resources of these schemas; also returns those whose cache is outdated.
+    /// A path that is in use keeps its current resource.
     ///
     /// The other rows cost a copy of their pointers: nothing is sorted anew.
     pub(super) fn exchange(

@@ -11,7 +11,7 @@ pub struct Cidr {
 }
 
 impl Cidr {
-    /// Reads `10.0.0.0/24`; of a list of ranges the first. *Errors*: it is none, or too small.
+    /// Parses `10.0.0.0/24`, or the first range of a list. *Errors*: it is invalid or too small.
     pub fn parse(text: &str) -> Result<Self, String> {
         let bad = || format!("{text:?} is not an IPv4 range such as 10.0.0.0/24");
         let first = text.split(',').next().unwrap_or_default().trim();

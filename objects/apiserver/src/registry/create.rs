@@ -27,7 +27,7 @@ impl Registry {
         }
         let body = self.body_type(target)?;
         let mut warnings = strict::judge(input.findings, options.field_validation, &body)?;
-        // Compat: what is no number is no version.
+        // Compat: a version that is not a number counts as unset.
         let version = object::text(&input.value, "resourceVersion").parse::<u64>();
         let has_version = version.is_ok_and(|version| version != 0);
         let (mut new, said) = self.convert(target, input.value)?;
@@ -140,7 +140,7 @@ impl Registry {
         }
     }
 
-    /// A creation whose outcome is not known: the uid tells whether what is there is ours.
+    /// Resolves a create with an unknown outcome: the uid shows whether the stored object is ours.
     async fn look_for(
         &self,
         row: &ServedResource,

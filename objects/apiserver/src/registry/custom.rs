@@ -23,7 +23,7 @@ pub(super) use self::storage::VersionStorage;
 pub(crate) use self::versions::{CustomVersions, VersionConverter};
 use crate::tables::CustomColumn;
 
-/// What the definition of a resource says of one version, besides what discovery tells.
+/// The rules of one version of a custom resource, beyond its discovery data.
 #[derive(Debug)]
 pub struct CustomRules {
     /// The `apiVersion` of its objects.

@@ -1,6 +1,6 @@
-//! Deletions, of an object and of a collection: plugins are asked, the kind says what becomes of
-//! the present object ([`super::deletion`]), plugins look at that, it is stored, and what the
-//! object had is given back.
+//! Deletes objects and collections: calls the plugins, lets the kind decide how to delete
+//! ([`super::deletion`]), lets plugins check that, stores it, and releases the object's
+//! reservations.
 //!
 //! Invariant: what the client is answered is the object while it lives on, else a report with its
 //! uid.
@@ -59,7 +59,7 @@ impl Registry {
         }
     }
 
-    /// What whoever deletes is told of a default that they may not expect, also when it is refused.
+    /// Warns about a surprising default of a deletion, even if the deletion fails.
     #[must_use]
     pub fn said_of_delete(&self, target: &Target, options: &DeleteOptions) -> Option<&'static str> {
         let said = options.orphan_dependents.is_some() || options.propagation.is_some();

@@ -165,7 +165,8 @@ fn shorten(object: &mut Value, asked: Option<i64>, now: Timestamp) -> GraceStep 
     let mut end = end.saturating_add(SignedDuration::from_secs(seconds - left)).unwrap_or(now);
     if end < now {
         end = now;
-        // Compat: whoever ends the object still has to do it, unless none was asked for.
+        // Compat: a graceful deletion must still be completed, unless no grace period was
+        // requested.
         if seconds != 0 {
             seconds = 1;
         }
@@ -195,8 +196,7 @@ pub(crate) fn collector_finalizers(
     (!same).then(|| finalizers.into_iter().map(str::to_owned).collect())
 }
 
-/// What this deletion does with dependents: as the client says, else as a finalizer says, else as
-/// the row says.
+/// The propagation policy: from the client, else from a finalizer, else the resource's default.
 fn wanted(row: &ServedResource, present: &[&str], options: &DeleteOptions) -> Propagation {
     if row.rule.propagation == DefaultPropagation::Unsupported {
         return Propagation::Background;

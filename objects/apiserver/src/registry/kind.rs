@@ -155,9 +155,9 @@ pub struct Hooks {
     /// What a default admission plugin adds without looking at other objects; what looks at others
     /// is a part of the kind's behaviour.
     pub admission: OwnAdmission,
-    /// Writes down who asks, where an object says so.
+    /// Records the requesting user, for kinds that store it.
     pub asked_by: fn(&mut Value, &Requester),
-    /// What the client is told of a new object that `prepare_create` is about to rewrite.
+    /// Warnings for a new object, before `prepare_create` rewrites it.
     pub early_warnings: fn(&Value) -> Vec<String>,
     /// Drops what a client may not set on create, adds what the server sets.
     pub prepare_create: fn(&mut Value),
@@ -166,7 +166,7 @@ pub struct Hooks {
     pub prepare_update: fn(&mut Value, &Value),
     /// The same for an update of the status, where everything but the status is kept.
     pub prepare_status: fn(&mut Value, &Value),
-    /// What the client is told of a new object, or of one that replaces the second.
+    /// Warnings for a new object, or for an update of the old one (the second argument).
     pub warnings: fn(&Value, Option<&Value>) -> Vec<String>,
     /// What a deletion makes of an object.
     pub(crate) deletion: Deletion,

@@ -1,5 +1,4 @@
-//! Patches: the patch is done on the present state, what it leaves is read as a body would be, and
-//! the rest is an update.
+//! Applies a patch to the current object, validates the result like a request body, then updates.
 //!
 //! Invariant: a patch that carries no resourceVersion never meets a conflict: it is done again on
 //! what others wrote.

@@ -47,7 +47,7 @@ pub struct Mutation<'a> {
     pub rounds: MutationRounds,
 }
 
-/// Who was asked to change an object, and who must be asked again because others changed it later.
+/// Which mutators were called, and which must be called again after later changes.
 ///
 /// Invariant: there are two rounds at most; in the second one nobody is asked for the first time.
 #[derive(Debug, Default)]

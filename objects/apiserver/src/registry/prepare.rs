@@ -13,7 +13,7 @@ use super::served_resource::ServedResource;
 use super::serving::Registry;
 use crate::status::Status;
 
-/// What a name and a namespace in the body must be, for the request's.
+/// Checks the body's namespace against the request's; fills it in if it is missing.
 pub(crate) fn check_namespace(
     row: &ServedResource,
     namespace: &str,
@@ -34,7 +34,7 @@ pub(crate) fn check_namespace(
     ))
 }
 
-/// Drops owners that are named twice; what the client is told of them.
+/// Removes duplicate owner references and returns a warning about them.
 pub(crate) fn drop_double_owners(object: &mut Value) -> Option<String> {
     let metadata = object.get_mut("metadata")?;
     let owners = metadata.get_mut("ownerReferences")?.as_array_mut()?;
@@ -101,7 +101,7 @@ pub(crate) fn fill_system_metadata(seams: &Seams, object: &mut Value) {
 }
 
 impl Registry {
-    /// The generic part of what becomes of a new object, then the kind's own.
+    /// Prepares a new object: first the generic steps, then the kind's own.
     pub(crate) fn prepare_create(
         &self,
         row: &ServedResource,

@@ -88,7 +88,7 @@ pub(crate) fn of_patch(error: PatchError) -> Status {
     }
 }
 
-/// What a patch leaves is no object of the kind: the answer names what it leaves.
+/// The error for an invalid patch result; it quotes the result.
 pub(crate) fn invalid_patch(value: &str, detail: &str) -> Status {
     let mut errors = FieldErrors::new();
     errors.invalid(&FieldPath::new("patch"), value, detail);

@@ -1,4 +1,4 @@
-//! What a verb is asked and what it answers.
+//! The inputs and results of verbs.
 //!
 //! Must not know: how requests are read or answers written.
 
@@ -22,14 +22,13 @@ pub struct RequestContext {
     pub user: Arc<User>,
     /// The client's `User-Agent`; its first part is the default field manager.
     pub user_agent: String,
-    /// Who else may be asked what the user may do; nobody, and what needs such a right is refused.
+    /// For additional permission checks; with `None` all such checks fail.
     pub(crate) authorizers: Option<Arc<Authorizers>>,
     /// Where something is added to the events of the audit log; none for what is not recorded.
     pub(crate) annotations: Option<Annotations>,
     /// What the client is told besides the answer.
     pub(crate) told: Warnings,
-    /// The options of the verb as JSON without a type, as those are shown them who are asked about
-    /// the request; null for none.
+    /// The verb's options as untyped JSON, for admission; null if it has no options.
     pub(crate) options: Arc<Value>,
     /// Whether nobody outside of the server is asked: for its own writes, and for what a request
     /// entails that was admitted as a whole.

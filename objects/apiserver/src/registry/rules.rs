@@ -91,7 +91,7 @@ pub struct ResourceRule {
     pub propagation: DefaultPropagation,
     /// Versions whose deletions orphan by default, whatever `propagation` says.
     pub orphan_versions: &'static [&'static str],
-    /// What a deletion that does not say what becomes of dependents is told.
+    /// The warning for a deletion without a propagation policy.
     pub delete_warning: Option<&'static str>,
     /// See [`Generation`].
     pub generation: Generation,
@@ -107,8 +107,8 @@ pub struct ResourceRule {
     pub returns_deleted: bool,
     /// See [`Grace`].
     pub grace: Grace,
-    /// What a write through a door may own, where that is not what the other rules say. The door of
-    /// the resource itself has no name.
+    /// Overrides the fields that a write may own, by subresource. The empty name is the resource
+    /// itself.
     pub doors: &'static [(&'static str, Mask)],
     /// How long an object lives after its last write.
     pub ttl: Option<Duration>,

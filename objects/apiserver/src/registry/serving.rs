@@ -36,7 +36,7 @@ pub struct RegistryOptions {
     pub seams: Seams,
     /// Admission plugins that look at requests for objects of any kind, in their order.
     pub plugins: Vec<Arc<dyn Plugin>>,
-    /// What signs the tokens of this cluster; none where nobody shall get one.
+    /// Signs this cluster's tokens; `None` if no tokens are issued.
     pub issuer: Option<Arc<Issuer>>,
     /// Admission plugins that do not run, by Kubernetes' names.
     pub plugins_off: Vec<String>,
@@ -72,7 +72,7 @@ fn decode(bytes: &[u8]) -> Result<bytes::Bytes, String> {
 impl Registry {
     /// A registry of the built-in resources.
     ///
-    /// *Errors*: the range of service addresses is none.
+    /// *Errors*: the service address range is invalid.
     pub fn new(
         kinds: Kinds,
         storage: Arc<dyn Storage>,
@@ -83,7 +83,7 @@ impl Registry {
 
     /// A registry of the resources of a schema.
     ///
-    /// *Errors*: the range of service addresses is none.
+    /// *Errors*: the service address range is invalid.
     pub fn of(
         schema: &Arc<Schema>,
         kinds: Kinds,
@@ -129,7 +129,7 @@ impl Registry {
         Ok(())
     }
 
-    /// Serves the resources of a schema no more, and ends their watches. What is stored stays.
+    /// Stops serving the resources of a schema and closes their watches. Stored objects stay.
     pub fn remove(&self, schema: &Arc<Schema>) {
         let _changing = self.changing.lock();
         let (catalogue, gone) = self.catalogue.load().without(schema);

@@ -1,4 +1,4 @@
-//! Objects as those see them who are asked about a request, and what they make of them.
+//! Converts objects to the form that admission sees, and reads its changes back.
 //!
 //! Invariant: whatever is taken back is decoded, defaulted and converted like a client's body.
 //! Callers of `shown` stand inside `ServedResource::with_conversions`.
@@ -61,7 +61,7 @@ impl Registry {
 
     /// Reads what somebody made of a shown object.
     ///
-    /// *Errors*: 500, it is none of its kind any more.
+    /// *Errors*: 500 if it is no longer a valid object of its kind.
     pub(crate) fn read_shown(
         &self,
         target: &Target,

@@ -98,8 +98,8 @@ impl Registry {
         self.review(Admission { context, target, new: Some(options), old: None }, false).await
     }
 
-    /// Lets others change an object, and a second time those who want to see what was changed after
-    /// them. In between, what the server itself adds to a change is filled in again.
+    /// Runs the mutators, then again those that ask for reinvocation. The server's own additions
+    /// are filled in again between the rounds.
     async fn let_mutate(
         &self,
         mut mutation: Mutation<'_>,
@@ -148,8 +148,8 @@ impl Registry {
         row.behaviour.admit(self, context, change.target, new, old).await
     }
 
-    /// Fills in what the server says, and takes from the old object what the write may not touch.
-    /// Returns warnings about what is dropped here.
+    /// Sets server-owned fields and copies protected fields from the old object. Returns warnings
+    /// about dropped fields.
     pub(crate) fn prepare(
         &self,
         change: &UpdateSpec<'_>,
@@ -285,9 +285,8 @@ impl Registry {
         Status::invalid(&row.stored.0, row.kind(), object::text(object, "name"), errors)
     }
 
-    /// Gives back what a write leaves without an owner: what only the old object had, if the new
-    /// one is stored; what only the new one has, if it is not; nothing, as long as that is unknown
-    /// (`None`).
+    /// Releases unused reservations: those of only the old object if the write succeeded, those of
+    /// only the new one if it failed, and nothing if the outcome is unknown (`None`).
     pub(crate) async fn settle(
         &self,
         row: &ServedResource,
@@ -306,7 +305,7 @@ impl Registry {
     }
 }
 
-/// What the client is told of a stored object.
+/// Warnings for a stored object.
 pub(crate) fn warnings(change: &UpdateSpec<'_>, new: &Value, old: Option<&Value>) -> Vec<String> {
     match change.part {
         UpdatePart::Whole => (change.target.resource.hooks.warnings)(new, old),

@@ -41,7 +41,7 @@ pub(crate) struct PendingWrite<'a> {
     key: String,
     namespace: String,
     name: String,
-    /// What is there; none if nothing is.
+    /// The current object, if it exists.
     pub(crate) current: Option<Arc<Current>>,
     /// Whether `current` came from the storage.
     fresh: bool,
@@ -223,7 +223,7 @@ impl PendingWrite<'_> {
         self.settle(written, None).await
     }
 
-    /// What became of a write, whose object is given unless it was a deletion.
+    /// Handles the result of a write. The object is given unless it was a deletion.
     async fn settle(
         &mut self,
         written: Result<WriteOutcome, StorageError>,
@@ -248,8 +248,8 @@ impl PendingWrite<'_> {
         }
     }
 
-    /// Looks whether a write whose outcome is not known happened. If it did not, it may still do
-    /// so: it is not made again, but left to the client, who can tell whether that is harmless.
+    /// Checks whether a write with an unknown outcome happened. If not, it still may, so it is not
+    /// retried: only the client knows whether a retry is safe.
     async fn look(
         &mut self,
         object: Option<&Value>,

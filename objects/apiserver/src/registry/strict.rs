@@ -1,4 +1,4 @@
-//! What strict decoding found, as the request wants it told.
+//! Reports the findings of strict decoding in the way that the request selects.
 
 use super::options::FieldValidation;
 use super::served_resource::BodyType;

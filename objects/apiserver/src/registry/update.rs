@@ -1,5 +1,5 @@
-//! Updates: of an object, of its status, and of what is computed from it anew on every attempt
-//! (patches, scales, bindings).
+//! Updates of an object or its status, including those recomputed on every attempt (patches,
+//! scales, bindings).
 //!
 //! Invariant: the new object is made from the state it replaces; when that turns out to be old, it
 //! is made again.
@@ -39,8 +39,7 @@ pub(crate) enum UpdatePart {
     Own(&'static ObjectPart),
 }
 
-/// What a change makes of the present state: the new object in the stored version, with the
-/// resourceVersion it insists on, if any, and what the client is told.
+/// The new object in the stored version, with its required resourceVersion if any, and warnings.
 pub(crate) type UpdatedObject = (Value, Vec<String>);
 
 /// How an update goes.

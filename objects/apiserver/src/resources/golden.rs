@@ -1,5 +1,5 @@
-//! What kube-apiserver 1.37.0 was observed to answer, held against the rows.
-//! `engram-kubernetes record` asks the real one and writes the answers anew.
+//! Compares the kinds with recorded answers of kube-apiserver 1.37.0. `engram-kubernetes record`
+//! records them again.
 //!
 //! Form of `golden/*.txt`: `base <version> <kind> <scope>` and an object; then cases that change
 //! it: `create` and `show` post it, `update` puts it in place of itself, `status` does so through

@@ -1,6 +1,6 @@
 //! Objects of shapes that typed decoding would refuse, given to the rows all the same.
 //!
-//! A row must not rely on who called it: whatever stands where, it says what is wrong or leaves it.
+//! A kind must not rely on its caller: for any shape of input it reports an error or ignores it.
 
 use schema::Value;
 use serde_json::json;

@@ -1,4 +1,4 @@
-//! Questions about what somebody may do, answered by those who decide it at the door.
+//! Access reviews, answered by the same authorizers as real requests.
 //!
 //! Must not know: which resource a question was sent to.
 
@@ -78,7 +78,7 @@ fn texts(value: &Value) -> Vec<String> {
     texts.filter_map(Value::as_str).map(str::to_owned).collect()
 }
 
-/// The one whom a question names. Unlike whoever asks, nobody has put them into a group.
+/// The user that a review names. Unlike the caller, it gets no implicit group.
 fn named(spec: &Value) -> User {
     let extra = spec["extra"].as_object().into_iter().flatten();
     User {

@@ -173,8 +173,7 @@ pub(crate) fn text(code: StatusCode, text: impl Into<String>) -> Answer {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Bare;
 
-/// The answer to what is no request. Compat: Go's HTTP server gives it by itself, before any
-/// handler.
+/// The response to a malformed request. Compat: Go's HTTP server sends it before any handler runs.
 pub(crate) fn of_no_request(text: &'static str) -> Answer {
     let body = Bytes::from_static(text.as_bytes());
     let mut answer = typed(StatusCode::BAD_REQUEST, "text/plain; charset=utf-8", body);
@@ -214,7 +213,7 @@ pub(crate) fn json(code: StatusCode, form: ResponseForm, json: Bytes) -> Answer 
     match serde_json::from_slice::<Value>(&json) {
         Ok(value) if form.encoding == Encoding::Protobuf => in_protobuf(code, form, &value, json),
         Ok(value) => document(code, form, &value),
-        // What was stored is no JSON: whoever asks shall see it.
+        // The stored value is not JSON: let the client see it.
         Err(_) => typed(code, form.content_type(), json),
     }
 }

@@ -1,4 +1,4 @@
-//! A request's body: read within bounds, then decoded by what its media type says it is.
+//! Reads a request body within limits and decodes it by its media type.
 //!
 //! Invariants: no more than the limit is ever held; what is refused is refused in kube-apiserver's
 //! words, and nothing panics on any bytes. Must not know: what is done with the object.
@@ -40,8 +40,8 @@ impl Media {
     }
 }
 
-/// The media type without its parameters, in lower case; empty when there is no header, and none
-/// when the header is no media type.
+/// The media type without parameters, in lower case; empty if the header is missing, `None` if it
+/// is invalid.
 pub(crate) fn media_type(content_type: Option<&str>) -> Option<String> {
     let Some(text) = content_type else { return Some(String::new()) };
     let mut parts = text.split(';').map(str::trim);
@@ -181,7 +181,7 @@ fn check_custom_kind(
     Ok(())
 }
 
-/// Whether what a body says of itself is what is wanted here.
+/// Checks that a body declares the expected type.
 fn check_kind(
     schema: &Schema,
     wanted: &BodyType,

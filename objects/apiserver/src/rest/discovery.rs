@@ -1,4 +1,4 @@
-//! What there is to be asked for: the discovery documents, plain and aggregated.
+//! The discovery documents, plain and aggregated.
 //!
 //! Invariants: everything comes from the rows that are served and from the table of extensions; the
 //! documents are made once, and their ETag is a hash of their bytes. Compat: kube-apiserver 1.37.

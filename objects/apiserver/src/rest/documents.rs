@@ -1,7 +1,7 @@
-//! What is told of the resources that are served: discovery and OpenAPI.
+//! Caches the discovery and OpenAPI documents of the served resources.
 //!
-//! Invariants: what is told is of one moment, and made anew once that has passed; nothing is made
-//! that nobody asks for, so that a thousand changes cost no more than the questions between them.
+//! Invariants: documents describe one state of the catalogue and are rebuilt after it changes, but
+//! only on request, so many changes in a row cause one rebuild.
 
 use std::sync::{Arc, OnceLock};
 

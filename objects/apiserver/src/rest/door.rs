@@ -1,7 +1,7 @@
 //! The door itself: every request passes here, through the same filters in the same order.
 //!
-//! Invariants: no request goes without an answer, not even one that panics; none is answered before
-//! its user is known to have the right to it; what is not long-running ends in time.
+//! Invariants: every request gets a response, even after a panic; authorization comes first; every
+//! request that is not long-running has a deadline.
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -47,7 +47,7 @@ pub(crate) struct ApiState {
     pub(crate) authorizers: Arc<Authorizers>,
     pub(crate) aggregator: Arc<Aggregator>,
     pub(crate) nodes: NodeCaller,
-    /// What is told of the resources.
+    /// The discovery and OpenAPI documents.
     pub(crate) documents: Documents,
     pub(crate) health: Health,
     pub(crate) metrics: ApiMetrics,

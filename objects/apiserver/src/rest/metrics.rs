@@ -1,4 +1,4 @@
-//! What `/metrics` tells: requests, how long they took, and what is under way.
+//! Metrics of requests: counts, durations, and the number in flight.
 //!
 //! Invariants: names and labels are kube-apiserver's; the number of series is bounded by what is
 //! served (resources, verbs, codes), never by what clients invent.
@@ -30,7 +30,7 @@ pub(crate) struct Labels {
 }
 
 impl Labels {
-    /// Of a request. What is not served has none, so that nobody can invent series.
+    /// The labels of a request. Unknown resources get none, so that clients cannot create series.
     pub(crate) fn of(asked: &Attributes) -> Self {
         let Path::Resource(path) = &asked.path else {
             return Labels { verb: "GET", ..Labels::default() };

@@ -131,7 +131,7 @@ pub(crate) fn choose_among(
     Err(refusal)
 }
 
-/// Whether somebody reads it: what `pretty` in the query says, or a tool for people.
+/// Whether to indent: set by `pretty` in the query, or by an interactive user agent.
 pub(crate) fn wants_pretty(query: Option<&str>, user_agent: &str) -> Option<bool> {
     match query {
         Some(value) => Some(value != "0" && !value.eq_ignore_ascii_case("false")),

@@ -1,4 +1,4 @@
-//! Everything that is no object: discovery, OpenAPI, version, health, metrics, the list of paths.
+//! Non-resource paths: discovery, OpenAPI, version, health, metrics, the list of paths.
 
 use bytes::Bytes;
 use http::header::{ACCEPT, CACHE_CONTROL, CONTENT_TYPE, ETAG, IF_NONE_MATCH, LOCATION, VARY};

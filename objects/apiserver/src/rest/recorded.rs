@@ -1,4 +1,4 @@
-//! A request and its answer, as the audit log is told of them.
+//! Records a request and its response in the audit log.
 
 use http::header::CONTENT_TYPE;
 
@@ -8,7 +8,7 @@ use crate::access::path::Path;
 use crate::access::user::User;
 use crate::audit::{AnswerFacts, AuditLog, AuditSubject, AuditedObject, Record, RequestHead};
 
-/// Begins the record of a request. `user` is none for somebody with a wrong credential.
+/// Starts the record of a request. `user` is `None` if the credential was invalid.
 pub(super) fn begin(
     log: &std::sync::Arc<AuditLog>,
     ask: &RequestInfo,
@@ -32,7 +32,7 @@ pub(super) fn begin(
     log.begin(&head, &subject)
 }
 
-/// Tells of an answer, and of its end where that is not yet.
+/// Records a response, and later its end if it is streamed.
 pub(super) async fn end(record: Option<Record>, answer: Answer) -> Answer {
     let Some(record) = record else { return answer };
     let code = answer.status().as_u16();

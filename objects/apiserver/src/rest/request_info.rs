@@ -46,7 +46,7 @@ pub(crate) struct RequestInfo {
 pub(crate) struct Peer(pub(crate) IpAddr);
 
 impl RequestInfo {
-    /// Reads the head. *Errors*: the path has an escape that is none.
+    /// Parses the request head. *Errors*: the path has an invalid escape.
     pub(crate) fn read(
         head: request::Parts,
         user: Arc<User>,

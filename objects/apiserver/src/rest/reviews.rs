@@ -1,4 +1,4 @@
-//! Questions that are asked as objects and answered at once: who is this, may they do that.
+//! Authentication and access reviews: objects that are answered at once and never stored.
 //!
 //! Invariant: the answer is what the door really enforces. Nothing is stored.
 

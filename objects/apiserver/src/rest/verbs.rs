@@ -51,7 +51,7 @@ where
         Err(VerbRefusal::ByRouter(status)) => return Err(status),
         Err(VerbRefusal::ByResource(status)) => answer::refusal(&status, ask.refusal_form()),
     };
-    // Compat: whoever asks for an old version is told so whatever the resource answers.
+    // Compat: every response for a deprecated version carries the warning.
     let row = door.registry.resource(&facts.group, &facts.version, &facts.plural);
     if let Some(row) = row {
         warn_of_version(&mut answer, &row);
@@ -329,13 +329,13 @@ impl ResourceRequest<'_> {
         Ok((options, RequestContext { options: Arc::new(shown), ..self.context.clone() }))
     }
 
-    /// What is to be told of a deletion's options.
+    /// Warnings about a deletion's options.
     fn said_of_delete(&self, options: &DeleteOptions) -> Vec<String> {
         let said = self.door.registry.said_of_delete(&self.target, options);
         said.into_iter().map(str::to_owned).collect()
     }
 
-    /// What became of a write. What is to be told of the request is so when it is refused, too.
+    /// Turns the result of a write into a response. Warnings are attached to errors as well.
     fn written(
         &self,
         outcome: Result<registry::VerbAnswer, Status>,

@@ -210,8 +210,8 @@ impl EventWriter {
             // Compat: a bookmark is an empty object of its kind, with what Go writes even then.
             let typed = normalize(&self.resource.schema, self.resource.type_id, object);
             object = typed.map_err(|error| Status::internal(error.message))?;
-            // Compat: it is made from the internal object: its annotations that are fields there
-            // are told of, and its count of replicas is never unset.
+            // Compat: it is built from the internal object: annotations that are fields there are
+            // included, and the replica count is always set.
             if let Some((name, zero)) = self.resource.rule.internal_annotation {
                 object["metadata"]["annotations"][name] = zero.into();
             }

@@ -18,7 +18,7 @@ use crate::resources::rbac::authorizer::Rbac;
 pub enum AuthorizationMode {
     /// Everybody who is known may do everything.
     AlwaysAllow,
-    /// Nobody may do anything, but for the members of `system:masters`.
+    /// Denies all users except members of `system:masters`.
     AlwaysDeny,
     /// By the policies of a file.
     Abac,

@@ -1,4 +1,4 @@
-//! The file that tells kubectl where the server is and who the user is.
+//! Writes kubeconfig files: the server's address and a user's credentials.
 
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! The server: started, told apart from others, stopped.
+//! Starts and stops the API server and creates its certificates.
 
 use std::convert::Infallible;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -75,9 +75,9 @@ pub struct Options {
     pub kms_check: Option<EncryptedStorage>,
     /// How admission plugins work.
     pub admission: AdmissionConfiguration,
-    /// Whether somebody who shows no credential may ask for health and version.
+    /// Whether anonymous clients may read health and version.
     pub anonymous: bool,
-    /// Who decides what users may do, in this order.
+    /// The authorizers, in order.
     pub authorization: Vec<AuthorizationMode>,
     /// What the mode ABAC decides by.
     pub policies: Arc<AbacPolicies>,
@@ -235,7 +235,7 @@ impl Steps {
 /// Starts a server on the current runtime. It answers from the return on; it is ready when the
 /// store is reached, the caches are filled and the system objects are there.
 ///
-/// *Errors*: certificates, files, the port. An unreachable store is none: the server waits for it.
+/// *Errors*: certificates, files, the port. If the store is unreachable, the server waits for it.
 pub async fn serve(options: Options, storage: Arc<dyn Storage>) -> Result<Server, ServeError> {
     let cidr = Cidr::parse(&options.service_cidr).map_err(ServeError::Option)?;
     let seats = seats(&options)?;
@@ -458,7 +458,7 @@ fn url_of(address: SocketAddr) -> String {
     format!("https://{shown}")
 }
 
-/// Who the server is, and who its first clients are.
+/// The credentials of the server and of its first clients.
 #[derive(Debug)]
 struct ServerIdentity {
     ca: PemPair,

@@ -40,7 +40,7 @@ impl TlsLimits {
     /// *Errors*: an unknown name, in its words.
     pub fn read(version_min: &str, suites: &[String]) -> Result<Self, String> {
         let only_tls_13 = match version_min {
-            // The oldest two are asked for by nobody who means them: 1.2 stays the least.
+            // The two oldest versions are accepted as values, but the minimum stays 1.2.
             "" | "VersionTLS10" | "VersionTLS11" | "VersionTLS12" => false,
             "VersionTLS13" => true,
             other => return Err(format!("unknown tls version {other:?}")),

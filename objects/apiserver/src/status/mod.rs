@@ -1,4 +1,4 @@
-//! What the API says when it refuses: the v1 `Status` with Kubernetes' reasons, codes and words.
+//! API errors: the v1 `Status` with Kubernetes' reasons, codes and messages.
 //!
 //! One type for every refusal, made by the constructors in `make` so that the words stand in one
 //! place, and written as JSON here. `field` collects what validation found. Must not know:
@@ -111,7 +111,7 @@ pub struct Status {
     pub code: u16,
     /// The word.
     pub reason: Reason,
-    /// The word of somebody else whose refusal is passed on; empty where it is `reason`.
+    /// The reason of a refusal passed on from another server; empty if it equals `reason`.
     pub own_reason: String,
     /// The sentence.
     pub message: String,

@@ -18,8 +18,8 @@ pub(super) const RECORD_KEY: &str = "compact_rev_key";
 
 /// What one API server knows of the rounds of compaction.
 ///
-/// *Source*: the storage layer of Kubernetes: whoever raises the record's version from the one it
-/// knows compacts to the revision it saw in the round before; who fails learns of the new round.
+/// *Source*: the storage layer of Kubernetes: the server that raises the record's version compacts
+/// to the revision it saw in the previous round; the others learn the new round.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub struct CompactionRound {
     /// The record's version: how many rounds there were.

@@ -1,4 +1,4 @@
-//! What can go wrong between the API server and its store, by what the caller can do about it.
+//! Storage errors, grouped by how the caller can react.
 //!
 //! Must not know: Kubernetes' status reasons.
 

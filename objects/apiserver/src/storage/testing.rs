@@ -15,7 +15,7 @@ use super::{
     StorageError, StorageWatch, WatchFrom, WriteCertainty, WriteOutcome,
 };
 
-/// What becomes of a write whose answer is lost.
+/// The real outcome of a write whose answer is lost.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum LostWrite {
     /// It is made.
@@ -36,7 +36,7 @@ pub(crate) struct Breakable {
     hold: watch::Sender<bool>,
     /// While set, new watches do not tell their progress.
     silent: AtomicBool,
-    /// What becomes of the next write; the ones after it are well again.
+    /// The fault for the next write; later writes work normally.
     lose: Mutex<Option<LostWrite>>,
 }
 

@@ -1,4 +1,4 @@
-//! The words of the storage: what is asked and what is answered.
+//! The request and response types of the storage.
 //!
 //! Must not know: how a store is reached.
 

@@ -1,4 +1,4 @@
-//! What says how a kind is shown: its columns.
+//! The table columns of a kind.
 //!
 //! Must not know: which kind has which.
 
@@ -95,7 +95,7 @@ pub struct Printer {
     pub order: Option<fn(&Value, &Value) -> Ordering>,
     /// Which object of a list has ` (default)` after its name.
     pub default_of: Option<DefaultOf>,
-    /// What is said of a whole row: `conditions`, if there is anything to say.
+    /// Computes the `conditions` of a row, if it has any.
     pub conditions: Option<fn(&Value) -> Option<Value>>,
 }
 

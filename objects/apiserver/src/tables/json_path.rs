@@ -45,7 +45,7 @@ const OPERATORS: [(&str, Operator); 6] = [
 ];
 
 impl JsonPath {
-    /// None for what is no path.
+    /// `None` if the path is invalid.
     pub(crate) fn read(text: &str) -> Option<Self> {
         let mut steps = Vec::new();
         let mut rest = text.trim();

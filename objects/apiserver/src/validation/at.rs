@@ -181,7 +181,7 @@ impl At<'_, '_> {
         self.report(errors, FieldErrorKind::Invalid, shown.into(), detail);
     }
 
-    /// The text here is none of those listed.
+    /// Reports that the value is not one of those listed.
     pub(crate) fn not_supported(&self, errors: &mut FieldErrors, allowed: &[&str]) {
         let shown = if self.value.is_null() { BadValue::from("") } else { self.value.into() };
         self.not_supported_as(errors, shown, allowed);

@@ -1,4 +1,4 @@
-//! What Go cannot read as a URL, in its words: those who call webhooks are written in it.
+//! Go's errors for invalid URLs: programs that call webhooks are written in Go.
 //!
 //! *Source*: `net/url`, `Parse`.
 

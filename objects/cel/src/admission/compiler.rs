@@ -10,7 +10,7 @@ use crate::{CompileError, Program, Shape, Type};
 /// How deep the type of a variable is declared. Each variable could double the type of the last.
 const TYPE_DEPTH_MAX: usize = 8;
 
-/// What an expression is for. That decides what it may name and what it must return.
+/// The purpose of an expression, which sets its variables and its result type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Purpose {
     /// A match condition or a validation.

@@ -1,4 +1,4 @@
-//! Which type may stand for which, and what open types turn out to be.
+//! Type assignability, and inference of type parameters.
 //!
 //! *Source*: `checker/types.go` of cel-go. What one says about two types is final there only when
 //! the whole call fits, so every attempt can be taken back.
@@ -21,8 +21,8 @@ impl Substitutions {
         Type::Variable(u32::try_from(self.known.len() - 1).unwrap_or(u32::MAX))
     }
 
-    /// Whether values of each type may stand where the one beside it is wanted. What that says of
-    /// open types is kept only where all fit.
+    /// Whether each given type is assignable to the wanted one. Inferred parameters are kept only
+    /// if all match.
     pub(crate) fn assign_all(&mut self, given: &[Type], wanted: &[Type]) -> bool {
         let before = self.changes.len();
         let fits = given.len() == wanted.len()

@@ -2,7 +2,7 @@
 
 use serde_json::Value as Json;
 
-/// The path as refusals write it, none where the schema has no such field or the text is no path.
+/// The path as errors print it; `None` if it is invalid or not in the schema.
 pub(super) fn normalized(schema: &Json, path: &str) -> Option<String> {
     let mut schema = schema;
     let mut written = String::new();

@@ -190,7 +190,7 @@ impl<'s> Estimator<'s> {
         })
     }
 
-    /// What Kubernetes says of its own functions and of those that it adds; none for others.
+    /// Kubernetes' estimate for the functions that it defines or adds; `None` for others.
     fn of_kubernetes(&mut self, call: &'s CallExpr, overload: &str) -> Option<Estimate> {
         let has_target = call.target.is_some();
         Some(match call.function.as_str() {

@@ -33,7 +33,7 @@ pub(super) const FUNCTIONS: Functions = &[
     ("containsIP", |a| {
         let other = match a.get(1)? {
             Value::Extended(ExtensionValue::Ip(address)) => *address,
-            // Compat: of a text that is no address nothing is said but this.
+            // Compat: this is the only message for an invalid address.
             _ => parsed_ip(a.text(1)?).map_err(|_| Failure::no_overload())?,
         };
         Ok(Value::Bool(cidr(a, 0)?.contains(other)))

@@ -13,7 +13,7 @@ use crate::program::Failure;
 use crate::run::EvalResult;
 use crate::value::Value;
 
-/// Who answers whether somebody may do something.
+/// Answers permission checks.
 pub trait Authorizer: Send + Sync {
     /// Decides. It is called while an expression is evaluated, at most twice for each evaluation.
     fn decide(&self, question: &Question) -> Decision;

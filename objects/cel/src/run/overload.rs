@@ -1,4 +1,4 @@
-//! What is said of a call whose arguments do not fit: cel-go has three forms of it.
+//! Errors for calls with mismatched arguments: cel-go has three forms.
 
 use crate::program::Failure;
 use crate::value::Value;

@@ -1,4 +1,4 @@
-//! What stands between quotes, and what digits mean.
+//! Parses string and number literals.
 
 use super::tree::Literal;
 

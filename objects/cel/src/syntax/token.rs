@@ -42,7 +42,7 @@ const SIGNS: [&str; 25] = [
     "?", ":", "+", "*", "/", "%", "",
 ];
 
-/// Splits the source into tokens, the last of them [`Word::End`], and notes what is no token.
+/// Splits the source into tokens, ending with [`Word::End`], and records invalid input.
 pub(crate) fn tokens<'s>(
     source: &'s SourceText,
     problems: &mut Vec<Problem>,

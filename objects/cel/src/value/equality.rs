@@ -5,8 +5,8 @@ use std::cmp::Ordering;
 use super::{Key, List, Map, Value};
 use crate::shape::ListKind;
 
-/// Whether two values are equal. Numbers are by what they stand for, whatever their types; values
-/// of different types are not equal, which is no error.
+/// Whether two values are equal. Numbers compare by value across types; other values of different
+/// types are unequal, without an error.
 pub(crate) fn equal(one: &Value<'_>, other: &Value<'_>) -> bool {
     match (one, other) {
         (Value::Null, Value::Null) => true,
@@ -122,8 +122,7 @@ pub(super) fn merged<'a>(kind: &'a ListKind, one: &List<'a>, other: &List<'a>) -
     Value::List(List::Merged(std::sync::Arc::new(elements), kind))
 }
 
-/// How two numbers compare; the outer none says that one of them is no number, the inner one that
-/// one is NaN.
+/// Compares two numbers: `None` if one is not a number, `Some(None)` if one is NaN.
 fn numbers(one: &Value<'_>, other: &Value<'_>) -> Option<Option<Ordering>> {
     if let (Some(one), Some(other)) = (whole(one), whole(other)) {
         return Some(Some(one.cmp(&other)));
@@ -147,7 +146,7 @@ fn double(value: &Value<'_>) -> Option<f64> {
     }
 }
 
-/// How two values compare: the outer none says that they do not, the inner one that one is NaN.
+/// Compares two values: `None` if they are not comparable, `Some(None)` if one is NaN.
 pub(crate) fn compare(one: &Value<'_>, other: &Value<'_>) -> Option<Option<Ordering>> {
     match (one, other) {
         (Value::Bool(one), Value::Bool(other)) => Some(Some(one.cmp(other))),

@@ -42,7 +42,7 @@ pub struct Entries<'a> {
     pub(crate) object_name: Option<Arc<str>>,
     /// Keys as they were written, with their values.
     pub(crate) entries: BTreeMap<Key<'a>, (Value<'a>, Value<'a>)>,
-    /// What selecting a missing key gives, if that is no error.
+    /// The value of a missing key; `None` makes it an error.
     pub(crate) fallback: Option<Value<'a>>,
 }
 
@@ -140,7 +140,7 @@ impl<'a> Map<'a> {
         }
     }
 
-    /// What selecting a missing key gives, if that is no error.
+    /// The value of a missing key; `None` makes it an error.
     pub(crate) fn fallback(&self) -> Option<Value<'a>> {
         if let Map::Made(made) = self { made.fallback.clone() } else { None }
     }

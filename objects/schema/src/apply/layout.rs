@@ -157,7 +157,7 @@ impl<'s> Layout<'s> {
         }
     }
 
-    /// What stands here must be one of: an object, a list, a scalar. None for anything.
+    /// The required scalar type, if there is one.
     pub(super) fn scalar(self) -> Option<Scalar> {
         if let Self::Structural(schema) = self {
             return match schema.kind() {

@@ -1,4 +1,4 @@
-//! Merging an object with what somebody applies.
+//! Merges an applied configuration into an object.
 
 use std::collections::{HashMap, HashSet};
 
@@ -60,7 +60,7 @@ fn merged_list(
         places.entry(name).and_modify(|place| *place = None).or_insert(Some(index));
     }
     let mut live: Vec<Option<Value>> = live.into_iter().map(Some).collect();
-    // Where each name is; none for one that is there twice, which is nothing to merge with.
+    // The position of each name; `None` for a duplicate, which cannot be merged.
     let mut places: HashMap<&str, Option<usize>> = HashMap::with_capacity(live.len());
     for (at, name) in live_names.iter().enumerate() {
         places.entry(name).and_modify(|place| *place = None).or_insert(Some(at));

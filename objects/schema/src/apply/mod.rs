@@ -1,5 +1,4 @@
-//! Server-side apply without a server: who owns which fields, and how an object is merged with what
-//! somebody applies.
+//! The pure part of server-side apply: field ownership and merging.
 //!
 //! [`FieldSet`] is a set of fields in the form in which `metadata.managedFields` carries them.
 //! [`Layout`] tells of any place in an object how it is merged; everything else walks an object by

@@ -6,8 +6,8 @@ use super::layout::{Layout, LayoutForm};
 use super::set::{FieldSet, SetNode};
 use crate::Value;
 
-/// The fields that whoever applies an object owns: its values; the structs around them are
-/// nobody's, but for elements of lists and entries of maps.
+/// The fields that an applier owns: its values, list elements and map entries, but not the
+/// enclosing structs.
 ///
 /// *Errors*: a list has an element that nothing tells from others.
 pub fn fields_of(layout: Layout<'_>, value: &Value) -> Result<FieldSet, UnnamedElement> {

@@ -43,7 +43,7 @@ struct JsonReader<'a> {
     /// Where the value being read stands: the keys and indexes of the containers around it.
     path: Vec<JsonStep>,
     duplicates: Vec<String>,
-    /// The first number that no float holds. It is told of only when all else is JSON.
+    /// The first number that overflows a float. It is reported only if the rest is valid.
     too_large: Option<String>,
 }
 

@@ -113,7 +113,7 @@ struct Loader<'a> {
     duplicates: Vec<String>,
 }
 
-/// What an alias stands for, and what it costs.
+/// The value and cost of an alias.
 struct Anchor {
     value: Value,
     nodes: usize,

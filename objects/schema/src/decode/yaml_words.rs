@@ -1,5 +1,4 @@
-//! What is wrong with a text that is no YAML, in the words of go-yaml as far as the two parsers see
-//! the same fault.
+//! Errors for invalid YAML, worded as go-yaml does where both parsers find the same fault.
 //!
 //! Compat: go-yaml counts lines from zero, adds one for faults of its scanner and none for those of
 //! its parser, and names no line zero.

@@ -1,4 +1,4 @@
-//! The schemas of custom kinds: what their definition says, with what every object has.
+//! The schemas of custom kinds: their definition plus the fields that every object has.
 
 use serde_json::{Map, json};
 

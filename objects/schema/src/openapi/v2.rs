@@ -37,7 +37,7 @@ pub(super) fn build(documents: impl Iterator<Item = Document>) -> Document {
     Document::at("/openapi/v2".to_owned(), &value)
 }
 
-/// What stands in several documents is of the kinds of all.
+/// A definition found in several documents lists the kinds of all of them.
 fn add_definition(definitions: &mut Map<String, Value>, name: String, schema: Value) {
     let Some(known) = definitions.get_mut(&name) else {
         definitions.insert(name, schema);
@@ -72,8 +72,8 @@ fn is_custom(map: &Map<String, Value>) -> bool {
         || (map.contains_key("oneOf") && map.contains_key("type"))
 }
 
-/// What may be null, of two types, or have fields that nobody knows has no type here: clients would
-/// refuse what the server takes.
+/// A value that is nullable, has two types or keeps unknown fields gets no type here: otherwise
+/// clients would reject objects that the server accepts.
 fn of_custom(map: Map<String, Value>) -> Map<String, Value> {
     let is_free =
         ["nullable", "x-kubernetes-preserve-unknown-fields", "x-kubernetes-int-or-string"]

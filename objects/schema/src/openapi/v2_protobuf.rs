@@ -16,7 +16,7 @@ pub fn document(v2: &Value) -> Vec<u8> {
     for requirement in items(&v2["security"]) {
         required = required.part(12, named(1, requirement, |scopes| texts(1, scopes)));
     }
-    // The way to say who one is stands in a choice of such ways: a key is the second one.
+    // The security scheme is a oneof; an API key is its second field.
     let definition = |it: &Value| {
         let key = Message::default().text(1, &it["type"]).text(2, &it["name"]).text(3, &it["in"]);
         Message::default().part(2, key)

@@ -53,7 +53,7 @@ struct Merger<'a> {
     schema: &'a Schema,
 }
 
-/// What the schema says of a field: what it holds, and what to do with it.
+/// A field's type and merge strategy, from the schema.
 struct FieldStrategy<'a> {
     shape: &'a Shape,
     strategy: PatchStrategy,

@@ -1,5 +1,5 @@
-//! What a strategic merge patch is refused with, in kube-apiserver's words. Most of them are told
-//! as internal errors there.
+//! The errors of strategic merge patches, in kube-apiserver's words. It reports most of them as
+//! internal errors.
 
 use serde_json::Map;
 
@@ -39,7 +39,7 @@ pub(super) fn unknown_field(of: &str, name: &str) -> PatchError {
     ))
 }
 
-/// What is said of a field of something that is no struct of the schema.
+/// The error for a field of a value that is not a struct in the schema.
 pub(super) fn no_field(shape: &Shape, name: &str) -> PatchError {
     let of = match shape {
         Shape::Raw(RawForm::Extension) => "RawExtension",

@@ -102,7 +102,7 @@ fn beside_status(at: &SchemaPath<'_>, schema: &Value, map: &Map<String, Value>) 
     Some(Fault::invalid(at, schema.clone(), words))
 }
 
-/// The members of a schema; none of what is no object.
+/// The members of a schema; empty if it is not an object.
 fn members(schema: &Value) -> &Map<String, Value> {
     static EMPTY: std::sync::LazyLock<Map<String, Value>> = std::sync::LazyLock::new(Map::new);
     schema.as_object().unwrap_or(&EMPTY)

@@ -4,8 +4,8 @@ use super::{AdditionalProperties, StructuralSchema};
 use crate::Value;
 
 impl StructuralSchema {
-    /// Gives every member that is absent, or null where none may stand, its default; then those of
-    /// what is there, also of what came with a default.
+    /// Sets the default of every member that is absent, or null but not nullable; then recurses,
+    /// also into the defaults.
     pub fn add_defaults(&self, value: &mut Value) {
         match value {
             Value::Object(map) => {

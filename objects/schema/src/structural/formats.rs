@@ -39,7 +39,7 @@ const FORMATS: [(&str, Fits); 25] = [
     ("k8sshortname", |text| text.len() <= 63 && is_label(text)),
 ];
 
-/// How a format judges; none for one that nobody knows.
+/// The check for a format; `None` if the format is unknown.
 pub(super) fn of(format: &str) -> Option<Fits> {
     let name = format.replace('-', "");
     if name == "k8slongname" {

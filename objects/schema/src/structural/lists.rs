@@ -62,7 +62,7 @@ fn by_keys(
     repeated(at, items.iter().map(key_of), faults);
 }
 
-/// Compat: what is there many times is told once, at its second place.
+/// Compat: a duplicate is reported once, at its second occurrence.
 fn repeated(at: &SchemaPath<'_>, items: impl Iterator<Item = Value>, faults: &mut Vec<Fault>) {
     let mut seen: HashMap<String, usize> = HashMap::new();
     for (index, item) in items.enumerate() {

@@ -1,4 +1,4 @@
-//! Drops from an object what its schema does not know, and nulls where none may stand.
+//! Removes unknown fields from an object, and nulls that are not allowed.
 
 use serde_json::Map;
 
@@ -52,8 +52,8 @@ struct Pruning {
 }
 
 impl Pruning {
-    /// Without a schema nothing is known. `keeps` says that this stands in a list that keeps what
-    /// is unknown.
+    /// Without a schema all fields are unknown. `keeps` is set inside a list that preserves unknown
+    /// fields.
     fn value(
         &mut self,
         schema: Option<&StructuralSchema>,

@@ -13,7 +13,7 @@ use crate::quantity::Quantity;
 pub struct Amounts(BTreeMap<String, Quantity>);
 
 impl Amounts {
-    /// Reads a JSON object; what is no quantity is left out.
+    /// Reads a JSON object, skipping invalid quantities.
     pub fn of_json(value: &Value) -> Self {
         let read = |(name, amount): (&String, &Value)| {
             let quantity = match amount {

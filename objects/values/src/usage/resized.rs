@@ -1,5 +1,5 @@
-//! What a pod takes up, also while it is being resized: the most of what it asks for, what its node
-//! promised and what it has, and what the pod costs besides.
+//! The resources of a pod, also during a resize: the maximum of requested, allocated and actual,
+//! plus its overhead.
 //!
 //! *Source*: Kubernetes 1.37, KEP-1287.
 
@@ -15,7 +15,7 @@ pub(super) fn taken_up(pod: &Value, side: ResourceSide) -> Amounts {
     let (node, is_infeasible) = (NodeReport(&pod["status"]), is_infeasible(&pod["status"]));
     let mut sum = if is_infeasible { Amounts::default() } else { total(spec, asked) };
     if is_infeasible || node.tells_resources() {
-        // What the node does not tell is what was asked for, unless the node cannot give it.
+        // Values that the node does not report default to the request, unless that is infeasible.
         let or_asked = |told: &Value, container: &Value| match told {
             Value::Null if is_infeasible => Amounts::default(),
             Value::Null => asked(container),
@@ -50,7 +50,7 @@ fn is_infeasible(status: &Value) -> bool {
     pending.is_some_and(|pending| pending["reason"] == "Infeasible")
 }
 
-/// What a node tells of a pod: its status.
+/// A pod's status, as its node reports it.
 struct NodeReport<'a>(&'a Value);
 
 impl<'a> NodeReport<'a> {

@@ -1,7 +1,7 @@
 //! JWTs: the user, the auth revision and the end of the token, signed.
 //!
 //! Invariants: only the configured method is accepted, so a token cannot choose how it is checked;
-//! a token without a user or a revision is none.
+//! a token without a user or a revision is invalid.
 //! Compat: etcd's claims. A JWT cannot be taken back: it ends by its time, or by the first change
 //! of users, which makes its revision old.
 

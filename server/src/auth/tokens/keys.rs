@@ -1,4 +1,4 @@
-//! The keys of JWTs, from the files that `--auth-token` names: what signs, and what verifies.
+//! Loads the signing and verifying keys of JWTs from the files in `--auth-token`.
 //!
 //! Invariants: a private key alone verifies too; a public key alone only verifies; two keys that
 //! are no pair are refused. No error tells a key's content.

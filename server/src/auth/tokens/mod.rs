@@ -1,4 +1,4 @@
-//! Tokens: how a client says again who it is, after it gave its password once.
+//! Tokens, which identify a client after it has logged in with its password.
 //!
 //! Invariant: no token is written into a log line.
 //! Must not know: passwords, and what users may do.

@@ -16,7 +16,7 @@ const JWT_TTL_DEFAULT: Duration = Duration::from_secs(300);
 /// Why `--auth-token` is refused.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AuthTokenError {
-    /// The text is no list of options, or names what does not exist.
+    /// The option list is malformed or has an unknown name.
     #[error("auth: invalid auth options")]
     Options,
     /// A signing method that Go's library knows and we do not.

@@ -56,7 +56,7 @@ impl SimpleTokens {
         (0..LETTERS).map(|_| char::from(ALPHABET[source.random_range(0..ALPHABET.len())])).collect()
     }
 
-    /// The log index in a token; `None` for what is no simple token.
+    /// The log index in a token; `None` if it is not a simple token.
     pub(crate) fn index_of(token: &str) -> Option<u64> {
         let (_, index) = token.split_once('.')?;
         // Compat: Go's ParseUint takes no sign.

@@ -90,7 +90,7 @@ fn ended(status: Status) -> Result<Option<Bytes>, Status> {
 
 /// A client's JSON values, one request each, as the body of a call.
 ///
-/// Compat: what is no JSON, or no request, ends the client's half of the stream without a word.
+/// Compat: invalid JSON or an invalid request silently closes the client's half of the stream.
 pub(super) struct Requests {
     pub(super) body: axum::body::Body,
     pub(super) scanner: Scanner,

@@ -118,7 +118,7 @@ impl Gateway {
     }
 }
 
-/// Compat: whoever believes to be a user by the certificate's name is told that it is not so here.
+/// Compat: the error for a client that expects its certificate's name to authenticate it here.
 const NO_USER_BY_CERTIFICATE: &str = "CommonName of client sending a request against gateway will \
                                       be ignored and not used as expected";
 

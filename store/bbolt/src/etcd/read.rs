@@ -29,7 +29,7 @@ pub struct HistoryChange<'a> {
 
 /// Visits the whole history, in the order in which it happened.
 ///
-/// *Errors*: damage, names that are none; and the visitor's.
+/// *Errors*: damage, invalid names, and the visitor's.
 pub fn each_change<S: ByteSource, E: From<BboltError>>(
     database: &Database<S>,
     visit: &mut dyn FnMut(HistoryChange<'_>) -> Result<(), E>,
@@ -46,7 +46,7 @@ pub fn each_change<S: ByteSource, E: From<BboltError>>(
 
 /// Reads everything but the history.
 ///
-/// *Errors*: damage, and rows that are none of etcd's. A missing bucket is an empty one.
+/// *Errors*: damage, and rows that are not in etcd's format. A missing bucket counts as empty.
 pub fn contents<S: ByteSource>(database: &Database<S>) -> Result<Contents, BboltError> {
     let mut contents = Contents::default();
     each(database, names::META, |key, value| contents.meta(key, value))?;

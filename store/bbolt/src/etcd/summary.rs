@@ -1,4 +1,4 @@
-//! What `etcdutl snapshot status` tells of a file.
+//! The figures that `etcdutl snapshot status` prints.
 
 use std::collections::BTreeSet;
 

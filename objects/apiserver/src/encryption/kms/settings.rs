@@ -1,4 +1,4 @@
-//! What the encryption file says of a provider `kms`.
+//! The settings of a `kms` provider in the encryption configuration.
 
 use std::collections::HashSet;
 use std::time::Duration;

@@ -59,8 +59,8 @@ fn shown_path(path: String) -> String {
 }
 
 impl CustomRules {
-    /// Looks at an object that is new, or that replaces the old one, whole or in its status alone.
-    /// Returns warnings about what the write leaves as it was, which is no reason to refuse it.
+    /// Validates a new object, an update or a status update. Faults in unchanged fields are
+    /// returned as warnings and do not fail the write.
     pub(crate) fn validate(
         &self,
         new: &Value,

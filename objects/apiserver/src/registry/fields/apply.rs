@@ -1,8 +1,8 @@
-//! Merging an object with what somebody applies: whoever applies owns what they name, and takes
-//! nothing from others unless they insist.
+//! Merges an applied configuration into an object. The applier owns the fields that it sets, and
+//! takes fields from other owners only with `force`.
 //!
-//! Invariants: a field that the applier named before and names no more goes, unless somebody else
-//! owns it; a conflict changes nothing.
+//! Invariants: a field that the applier no longer sets is removed, unless it has another owner; a
+//! conflict changes nothing.
 
 use schema::apply::{FieldSet, Layout, changes, fault, fields_of, merge, prune, with_named_fields};
 use schema::{Value, typed};
@@ -45,8 +45,7 @@ impl Registry {
     /// Applies to a stored object, or to nothing. The answer is in the row's version, with its
     /// owners, and insists on the revision of the live object unless it names another.
     ///
-    /// *Errors*: 409 with a cause for each field that others own; 400 and 500 for what is no object
-    /// of the kind.
+    /// *Errors*: 409 with a cause for each conflicting field; 400 and 500 for an invalid object.
     pub(crate) fn apply_to(
         &self,
         row: &ServedResource,
@@ -197,7 +196,7 @@ impl Registry {
         Ok(there.unwrap_or(object))
     }
 
-    /// What client-side apply set and nobody has changed since; none if it did not make the object.
+    /// The unchanged fields that client-side apply set; `None` if it did not create the object.
     fn fields_of_client(&self, row: &ServedResource, live: &Current) -> Option<FieldSet> {
         let last = last_applied::read(&live.value)?;
         let layout = row.layout();

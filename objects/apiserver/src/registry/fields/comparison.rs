@@ -1,4 +1,4 @@
-//! What a write changes, in each version in which somebody owns fields.
+//! The fields that a write changes, in each API version that has field owners.
 //!
 //! Invariant: objects are compared once for each shape that they have in these versions.
 

@@ -21,7 +21,7 @@ pub(super) fn read(object: &Value) -> Option<Value> {
     serde_json::from_str(annotation(object)?).ok()
 }
 
-/// Writes what is applied into an object that says what was applied before.
+/// Updates the last-applied annotation, if the object has one.
 pub(super) fn renew(object: &mut Value, applied: &Value) {
     if annotation(object).is_none() {
         return;

@@ -1,5 +1,4 @@
-//! Who owns which fields of an object: `metadata.managedFields`, kept on every write that a client
-//! makes.
+//! Field ownership: maintains `metadata.managedFields` on every client write.
 //!
 //! An *owner* is a manager that writes through a door (the resource itself or a subresource), by
 //! updates of one version or by applying. [`track`] changes the owners when an object is created,
@@ -29,7 +28,7 @@ use super::rules::StatusMetadata;
 use super::served_resource::ServedResource;
 use crate::validation::metadata::MANAGER_BYTES_MAX;
 
-/// Who writes, through which door, and when.
+/// The manager, subresource and time of a write.
 #[derive(Clone, Debug)]
 pub(crate) struct Author {
     /// The manager; never empty.
@@ -81,7 +80,7 @@ fn of_user_agent(text: &str) -> String {
     name
 }
 
-/// What a write through a door may own: not what the server takes from the old object there.
+/// The fields that a write to a subresource may own: not those copied from the old object.
 fn mask(row: &ServedResource, door: &str) -> Option<Mask> {
     if let Some((_, mask)) = row.rule.doors.iter().find(|(name, _)| *name == door) {
         return Some(*mask);

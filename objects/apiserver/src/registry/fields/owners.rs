@@ -12,7 +12,7 @@ use crate::status::quoted;
 
 /// How many entries of updates an object may have.
 const UPDATERS_MAX: usize = 10;
-/// Who owns what the oldest updaters owned.
+/// The manager into which the oldest updaters are merged.
 const ANCIENT: &str = "ancient-changes";
 
 /// Who may own fields.
@@ -32,7 +32,7 @@ impl FieldOwner {
         self.identity() == other.identity()
     }
 
-    /// What tells owners apart: somebody who applies is the same in every version.
+    /// The key of an owner. An applier has the same key in every version.
     fn identity(&self) -> (&str, bool, &str, &str) {
         let version = if self.applies { "" } else { self.api_version.as_str() };
         (&self.manager, self.applies, &self.door, version)
@@ -65,7 +65,7 @@ pub(super) struct Ownership {
 pub(super) struct Owners(Vec<Ownership>);
 
 impl Owners {
-    /// Of a stored object. What is no entry there is passed over.
+    /// Reads the owners of a stored object, skipping invalid entries.
     pub(super) fn of_stored(list: Value) -> Self {
         let Value::Array(list) = list else { return Self::default() };
         let read = |mut entry: Value| {
@@ -172,7 +172,7 @@ impl Owners {
         others.filter_map(conflict).collect()
     }
 
-    /// Takes from everybody, but for one, what changed or is gone.
+    /// Removes changed and deleted fields from all owners other than `except`.
     pub(super) fn give_up(&mut self, except: Option<&FieldOwner>, comparisons: &Comparisons) {
         for it in &mut self.0 {
             if except.is_some_and(|except| it.owner.is(except)) {

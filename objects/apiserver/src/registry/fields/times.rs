@@ -2,8 +2,7 @@
 
 use schema::Value;
 
-/// Gives the owners of an object the times that they have in the old one, if nothing else changed,
-/// so that the write is none.
+/// Restores the owners' old timestamps if nothing else changed, so that the write is a no-op.
 pub(crate) fn keep_times(new: &mut Value, old: &Value) {
     let (now, before) = (&new["metadata"]["managedFields"], &old["metadata"]["managedFields"]);
     if now == before || !differ_in_times(now, before) || !are_equal_apart(new, old) {

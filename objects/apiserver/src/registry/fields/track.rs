@@ -1,4 +1,4 @@
-//! Owners on creations, updates and patches: whoever writes owns what they change, and only that.
+//! Tracks owners on create, update and patch: the writer owns exactly the fields that it changes.
 
 use std::sync::LazyLock;
 
@@ -84,7 +84,7 @@ impl Registry {
         let given = object::metadata_mut(new).remove("managedFields").unwrap_or_default();
         let known = old.map_or(&Value::Null, |old| &old["metadata"]["managedFields"]);
         let owners = claimed(&author.door, given, known);
-        // Compat: who owns what of an object that came without owners is not known.
+        // Compat: ownership is unknown for an object that has no owners.
         if owners.is_empty() && old.is_some() {
             return;
         }
@@ -137,7 +137,7 @@ fn claimed(door: &str, given: Value, known: &Value) -> Owners {
     }
 }
 
-/// Whoever updates takes what they change from everybody.
+/// An updater takes the fields that it changes from all other owners.
 pub(super) fn update(owners: &mut Owners, owner: FieldOwner, now: &str, comparisons: &Comparisons) {
     owners.give_up(None, comparisons);
     let Some(changes) = comparisons.of(&owner.api_version) else { return };

@@ -165,7 +165,7 @@ fn patched(
     Ok((changed != *object).then_some(changed))
 }
 
-/// Whether a list of operations has none. *Errors*: it is no such list.
+/// Whether a JSON patch is empty. *Errors*: it is not a list of operations.
 fn is_empty(patch: &[u8]) -> Result<bool, CallFailure> {
     let undecodable = |why: String| {
         let why = format!("received undecodable patch in webhook response: {why}");

@@ -48,7 +48,7 @@ pub(super) fn question(
 
 /// Reads an answer.
 ///
-/// *Errors*: why it is none to this question, as a part of the sentence about it.
+/// *Errors*: why it is not a valid response to this review, as part of a sentence.
 pub(super) fn read(
     bytes: &[u8],
     media: &str,
@@ -64,7 +64,7 @@ pub(super) fn read(
     response.check(read, version, uid, mutates).map_err(invalid)
 }
 
-/// A whole answer. Compat: one that does not say what it is counts as what is expected, so far.
+/// Decodes a response. Compat: at this stage, a missing type counts as the expected one.
 fn decoded(bytes: &[u8], media: &str, version: ReviewVersion) -> Result<Value, String> {
     if bytes.is_empty() {
         let media = if media.is_empty() { "application/json" } else { media };

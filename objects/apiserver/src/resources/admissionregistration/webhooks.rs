@@ -159,7 +159,7 @@ pub(in crate::resources) fn client(config: &At, errors: &mut FieldErrors) {
         address(&url, errors);
     }
     if service.is_set() {
-        // Compat: who has no name is told to have no namespace, and the other way round.
+        // Compat: a missing name is reported as a missing namespace, and the other way round.
         for (field, told) in [("name", "namespace"), ("namespace", "name")] {
             if service.at(field).is_empty() {
                 service.at(told).required(errors, "");

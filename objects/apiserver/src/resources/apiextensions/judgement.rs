@@ -1,7 +1,7 @@
 //! The conditions of a definition, and when it is served.
 //!
-//! Pure: the same definition and the same taken names give the same judgement on every server, so
-//! that whoever writes it down first has said what all would say.
+//! Pure: the same definition and names in use give the same result on every server, so it does not
+//! matter which server writes it first.
 
 use schema::Value;
 use schema::structural::{SchemaPath, checks};

@@ -1,4 +1,4 @@
-//! Definitions of custom resources: what may stand in one, and what is served for it.
+//! Validates definitions of custom resources and serves their resources.
 
 mod conversion;
 pub(super) mod custom_resource_definition;

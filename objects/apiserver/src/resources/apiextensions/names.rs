@@ -1,7 +1,7 @@
 //! The names that definitions have taken, so that two of one group never share one.
 //!
-//! Invariant: names are taken by what definitions say was accepted; who has one keeps it as long as
-//! it asks for it. Must not know: what else a definition says.
+//! Invariant: the accepted names of definitions are in use; a definition keeps a name as long as it
+//! requests it. Must not know: the rest of a definition.
 
 use std::collections::{HashMap, HashSet};
 
@@ -24,8 +24,7 @@ pub(super) struct TakenNames {
 /// Definitions by a name that they have; two have one for a moment, when two servers accept it.
 type Owners = HashMap<String, HashSet<String>>;
 
-/// What is accepted of the names that a definition asks for, and what stands in the way of the
-/// rest.
+/// The accepted names of a definition, and the conflicts of the others.
 pub(super) struct Acceptance {
     pub(super) names: Value,
     /// A word and a sentence.

@@ -1,9 +1,9 @@
 //! Serves what definitions describe.
 //!
-//! Every API server follows the definitions in the store, judges them, serves those whose names are
-//! accepted, and writes down what it found. Order: a server serves a kind before it says so.
-//! Invariant: what comes while others are judged is judged together, and what is served changes
-//! once for all of it: a thousand definitions cost what each of them costs.
+//! Every API server watches and checks the definitions, serves those whose names are accepted, and
+//! writes their status. Order: a server serves a kind before it reports that.
+//! Invariant: definitions that arrive during a round form the next batch, and the catalogue changes
+//! once per batch, so the cost is linear in their number.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -215,7 +215,7 @@ impl Definitions {
         let write = |definition: Value| async move {
             let name = object::text(&definition, "name").to_owned();
             let written = write_status(registry, row, definition).await;
-            // What another server was faster with, or what is gone, is a change and looked at anew.
+            // A conflict or a deletion arrives as another change, which is handled then.
             let is_lost =
                 |status: &Status| !matches!(status.reason, Reason::Conflict | Reason::NotFound);
             written.err().filter(is_lost).map(|status| {

@@ -269,7 +269,7 @@ fn selectable(fields: &At, version: &Value, before: Option<&Value>, errors: &mut
     }
 }
 
-/// What the client is told of a definition: what has no effect, and what it had not before.
+/// Warnings about newly added parts of a definition that have no effect.
 pub(super) fn warnings(new: &Value, old: Option<&Value>) -> Vec<String> {
     let mut found = of_schemas(new);
     let before = old.map(of_schemas).unwrap_or_default();

@@ -1,4 +1,4 @@
-//! CertificateSigningRequest: a certificate that somebody asks for, and what came of it.
+//! CertificateSigningRequest: a request for a certificate, and its result.
 //!
 //! Must not know: who signs.
 

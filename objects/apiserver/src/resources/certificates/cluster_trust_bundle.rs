@@ -108,8 +108,8 @@ struct Bundles;
 
 #[async_trait]
 impl Behaviour for Bundles {
-    /// The admission plugin ClusterTrustBundleAttest: whose signatures are trusted is said by those
-    /// who may vouch for the signer.
+    /// The admission plugin ClusterTrustBundleAttest: the user needs permission to attest for the
+    /// signer.
     async fn check(
         &self,
         registry: &Registry,

@@ -1,5 +1,5 @@
-//! The certificate that a signer gives a pod, in the status of its request: it is for the key of
-//! the request, its times are said beside it, and once it is there nothing changes any more.
+//! Validates the certificate in the status of a pod's request: it matches the request's key, its
+//! times are given with it, and it is immutable once set.
 //!
 //! *Source*: `ValidatePodCertificateRequestStatusUpdate`.
 

@@ -72,7 +72,7 @@ impl Behaviour for PodRequests {
     }
 }
 
-/// For whom the certificate is, who signs it, and that the key is theirs.
+/// Validates the subject, the signer and the proof of possession of the key.
 fn request(spec: &At, errors: &mut FieldErrors) {
     const UID_BYTES_MAX: usize = 128;
     /// *Units*: seconds: an hour, a day, 91 days.
@@ -143,7 +143,7 @@ fn fault(error: RequestedKeyError, malformed: &'static str) -> &'static str {
     }
 }
 
-/// A request whose content nobody reads but for its key, which has signed it.
+/// Checks only the key of a request, and that this key signed it.
 fn signed_request(at: &At, errors: &mut FieldErrors) {
     let Some(request) = bytes(at, errors) else { return };
     let malformed = "must be a valid PKCS#10 CSR";

@@ -1,5 +1,5 @@
-//! What may change in a CertificateSigningRequest after it was made: somebody approves or denies
-//! it, its signer adds the certificate, and neither is taken back.
+//! Allowed changes of a CertificateSigningRequest: approval or denial, and the signer's
+//! certificate. Neither can be undone.
 
 use std::collections::HashSet;
 
@@ -45,7 +45,7 @@ pub(super) fn stamp(new: &mut Value, old: &Value, now: &str) {
     }
 }
 
-/// What a write of the status may not touch: the request, and who decided what.
+/// Protects the request and its approval conditions from status writes.
 pub(super) fn keep_decisions(new: &mut Value, old: &Value) {
     edit::take_from(new, old, "spec");
     for kind in DECISIONS {

@@ -1,4 +1,4 @@
-//! Signers of certificates: what they are called, and who may act for them.
+//! Signers of certificates: their names, and permissions to act for them.
 
 use std::sync::Arc;
 
@@ -41,7 +41,7 @@ pub(super) fn signer_name(name: &At, errors: &mut FieldErrors) {
         (path, formats::dns_subdomain as formats::Format),
     ] {
         let faults = part.split('.').map(|label| (label, form(label)));
-        // Compat: one part of it is enough to be told of.
+        // Compat: only one part is reported.
         let first = faults.into_iter().find(|(_, faults)| !faults.is_empty());
         let (label, faults) = first.unwrap_or_default();
         for fault in faults {

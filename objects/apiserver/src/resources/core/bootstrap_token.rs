@@ -55,7 +55,7 @@ fn parts(token: &str) -> Option<(&str, &str)> {
     (fits && is_plain(id) && is_plain(secret)).then_some((id, secret))
 }
 
-/// Who the token of a Secret stands for; nobody if the Secret says otherwise.
+/// The user of a bootstrap token; `None` if the Secret does not confirm it.
 fn owner(found: &Value, id: &str, secret: &str, now: jiff::Timestamp) -> Option<User> {
     let data = |key: &str| {
         let bytes = STANDARD.decode(found["data"][key].as_str().unwrap_or_default());

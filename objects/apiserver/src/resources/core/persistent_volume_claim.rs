@@ -101,7 +101,7 @@ pub(crate) fn validate_claim_spec(spec: &At, errors: &mut FieldErrors) {
     claim_spec(spec, true, errors);
 }
 
-/// What a claim asks for. What it is copied from never changes, so it is looked at once.
+/// Validates a claim's spec. The data source is immutable, so it is checked only once.
 fn claim_spec(spec: &At, is_new: bool, errors: &mut FieldErrors) {
     let modes = spec.at("accessModes");
     if modes.is_empty() {

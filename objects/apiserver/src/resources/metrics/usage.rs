@@ -1,4 +1,4 @@
-//! What the containers of a simulated pod use: what its annotations say, else next to nothing.
+//! The resource usage of a simulated pod: from its annotations, else close to zero.
 
 use schema::Value;
 use serde_json::json;

@@ -1,5 +1,5 @@
-//! The admission plugin RuntimeClass: a pod that names one costs what its class says beside its
-//! containers, and runs only on nodes that have such a runtime.
+//! The admission plugin RuntimeClass: adds the overhead of a pod's class, and restricts the pod to
+//! nodes with that runtime.
 
 use schema::Value;
 use values::quantity::Amount;

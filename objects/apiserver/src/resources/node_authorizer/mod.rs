@@ -1,8 +1,8 @@
 //! The authorizer of the mode Node: a node may read what its own pods need, and report on itself
 //! and on them.
 //!
-//! It speaks of users `system:node:NAME` in the group `system:nodes` alone. What it cannot see,
-//! such as the body of a request, is the matter of the admission plugin NodeRestriction.
+//! It applies only to users `system:node:NAME` in the group `system:nodes`. The admission plugin
+//! NodeRestriction checks what it cannot see, such as request bodies.
 //!
 //! Compat: kube-apiserver's node authorizer, with its words.
 

@@ -1,5 +1,4 @@
-//! What the admission configuration says of PodSecurity: what is asked where a namespace says
-//! nothing, and who is asked nothing.
+//! The admission configuration of PodSecurity: default levels and exemptions.
 //!
 //! *Source*: Kubernetes 1.37, `pod-security-admission/admission/api`.
 

@@ -1,7 +1,7 @@
-//! The pods that a namespace has when more is asked of it: they stay, and whoever asks is warned of
-//! those that would be refused now.
+//! Checks existing pods when a namespace's policy gets stricter. They stay, and the client is
+//! warned about those that would now be refused.
 //!
-//! Invariant: no more pods are looked at, and for no longer, than the limits say.
+//! Invariant: both the number of pods checked and the time spent are limited.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;

@@ -1,9 +1,8 @@
-//! The admission plugin PodSecurity: pods keep to the standard that the labels of their namespace
-//! name, or are refused; who makes a template of such pods is warned.
+//! The admission plugin PodSecurity: refuses pods that violate the standard in their namespace's
+//! labels, and warns about templates of such pods.
 //!
-//! Invariant: a namespace of which nothing is asked costs one look at its labels. What no label
-//! names, and who is exempt, is a matter of the admission configuration; by default nothing is
-//! asked and nobody exempt.
+//! Invariant: an unrestricted namespace costs one check of its labels. Defaults and exemptions come
+//! from the admission configuration; without it there are no restrictions and no exemptions.
 
 mod baseline;
 mod checks;

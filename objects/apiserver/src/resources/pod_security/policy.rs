@@ -72,7 +72,7 @@ pub(super) struct Standard {
 }
 
 impl Standard {
-    /// The same, but for what is given.
+    /// A copy with the given parts replaced.
     fn with(self, level: Option<SecurityLevel>, version: Option<PolicyVersion>) -> Self {
         Self { level: level.unwrap_or(self.level), version: version.unwrap_or(self.version) }
     }
@@ -121,9 +121,9 @@ impl BadLabel {
 impl Policy {
     /// Reads the labels of a namespace; `defaults` count where they say nothing.
     ///
-    /// *Shape*: a label that cannot be read counts as the strictest level where pods are refused
-    /// and as none elsewhere, and is told of. Whoever enforces a level and says nothing of warnings
-    /// is warned by it too.
+    /// *Shape*: an invalid label is reported; it counts as the strictest level for enforcement and
+    /// as no restriction otherwise. Without a warning level, the enforced level is also used for
+    /// warnings.
     pub(super) fn of<'a>(
         get: impl Fn(&str) -> Option<&'a str>,
         defaults: &Self,

@@ -1,6 +1,6 @@
 //! The authorizer of the mode RBAC: follows the caches of roles and bindings.
 //!
-//! Invariant: while a cache is filled anew, what was known before still counts.
+//! Invariant: the previous rules stay in force while a cache reloads.
 
 use std::sync::Arc;
 

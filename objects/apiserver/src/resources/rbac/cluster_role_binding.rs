@@ -1,4 +1,4 @@
-//! ClusterRoleBinding: who has a role everywhere.
+//! ClusterRoleBinding: grants a role in the whole cluster.
 
 use super::escalation::RoleBindings;
 use super::role_binding::{COLUMNS, binding, default, role_kept};

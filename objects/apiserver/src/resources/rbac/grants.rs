@@ -1,4 +1,4 @@
-//! Who has which rules: bindings by their subjects, and the rules of the roles that they name.
+//! Indexes bindings by subject, with the rules of their roles.
 //!
 //! Invariant: to ask costs as much as the bindings that name the user, and copies nothing.
 //!
@@ -48,7 +48,7 @@ pub(super) struct Grants {
     by_namespace: HashMap<String, Bindings>,
 }
 
-/// Somebody who has a role.
+/// The subject of a binding.
 #[derive(Debug)]
 enum RoleSubject {
     /// A name, also that of a service account.

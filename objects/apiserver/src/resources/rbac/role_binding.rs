@@ -1,4 +1,4 @@
-//! RoleBinding: who has a role in one namespace.
+//! RoleBinding: grants a role in one namespace.
 
 use schema::Value;
 use serde_json::json;

@@ -274,7 +274,7 @@ pub(super) fn pool_name(at: &At, errors: &mut FieldErrors) {
     }
 }
 
-/// What keeps pods away from a device. What it does is looked at when it is new.
+/// Validates a device taint. Its effect is checked only when it is new.
 pub(super) fn taint(at: &At, effect_before: Option<&str>, errors: &mut FieldErrors) {
     checks::format(&at.at("key"), errors, formats::qualified_name);
     checks::optional_format(&at.at("value"), errors, formats::label_value);

@@ -1,4 +1,4 @@
-//! StorageVersionMigration: objects that are to be stored anew.
+//! StorageVersionMigration: a request to rewrite stored objects.
 
 use serde_json::json;
 use values::formats::{self, Format};

@@ -1,9 +1,9 @@
 //! The roles and bindings that Kubernetes begins with: made at the start when they are not there,
 //! and given what they lack.
 //!
-//! Invariants: what somebody added to one stays; one that is marked with
-//! `rbac.authorization.kubernetes.io/autoupdate: "false"` is left alone; a binding to another role
-//! than the one meant is made anew. Any number of servers may do this at the same time.
+//! Invariants: additions by users stay; an object marked with
+//! `rbac.authorization.kubernetes.io/autoupdate: "false"` is left alone; a binding to the wrong
+//! role is recreated. Any number of servers may do this at the same time.
 //!
 //! The accounts of the scheduler and the simulated nodes of `engram controllers` are bound to
 //! Kubernetes' roles for such programs, as it binds those of its controllers.

@@ -1,4 +1,4 @@
-//! What a schema may say at all, and what must go together.
+//! Checks which keywords a schema may use, and in which combinations.
 
 use serde_json::Map;
 
@@ -236,7 +236,7 @@ fn list_keys(at: &SchemaPath<'_>, map: &Map<String, Value>, faults: &mut Vec<Fau
     }
 }
 
-/// What tells elements apart is there, and so are they.
+/// Checks that list elements and their keys are always present.
 fn elements(at: &SchemaPath<'_>, map: &Map<String, Value>, faults: &mut Vec<Fault>) {
     let said = list_type(map);
     let Some(items) = below(map, "items").map(members).filter(|_| ["set", "map"].contains(&said))

@@ -1,5 +1,5 @@
-//! The form of `x-kubernetes-validations`. What is wrong with an expression itself is for whoever
-//! compiles it, when its schema has no fault.
+//! Checks the form of `x-kubernetes-validations`. The expressions are compiled later, if the schema
+//! is valid.
 
 use serde_json::Map;
 

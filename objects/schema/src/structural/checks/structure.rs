@@ -180,7 +180,7 @@ fn limits(
     }
 }
 
-/// What says more than what a value must satisfy.
+/// Keywords that do more than constrain a value.
 const ONLY_IN_STRUCTURE: [(&str, &str); 12] = [
     ("type", "must be empty to be structural"),
     ("additionalProperties", "must be undefined to be structural"),

@@ -316,8 +316,8 @@ fn completions(spec: &At, was: &At, errors: &mut FieldErrors) {
     }
 }
 
-/// The template stays, but for where its pods may run and what they get, while the job is suspended
-/// and none of them is left.
+/// The template is immutable, except for scheduling and resources while the job is suspended and
+/// has no pods.
 fn template(spec: &At, was: &At, old: &At, errors: &mut FieldErrors) {
     let (new, before) = (spec.at("template"), was.at("template"));
     let is_free = was.at("suspend").flag()

@@ -1,7 +1,7 @@
 //! The status of a Job: what a controller, ours or another, may say of it and may not take back.
 //!
-//! Most rules are asked for only when what they speak of changes, so that a status that was wrong
-//! can still be corrected step by step.
+//! Most rules are checked only when their fields change, so that an invalid status can be corrected
+//! step by step.
 
 use std::collections::HashSet;
 
@@ -77,7 +77,8 @@ impl StatusChange<'_, '_> {
         self.status.at("conditions").invalid_as(errors, BadValue::Omitted, words);
     }
 
-    /// What goes with `Complete` and what does not; the time of it; what must come before an end.
+    /// Checks conditions that conflict with `Complete`, its time, and those that must precede an
+    /// end.
     fn completed(&self, errors: &mut FieldErrors) {
         let (complete, failed) = (self.is("Complete"), self.is("Failed"));
         let (start, end) = (self.status.at("startTime"), self.status.at("completionTime"));
@@ -167,7 +168,7 @@ impl StatusChange<'_, '_> {
         if !total.is_set() || !failed.is_set() || !self.of(&["completedIndexes", "failedIndexes"]) {
             return;
         }
-        // What does not parse is told of above.
+        // Parse errors are reported above.
         let ranges = |list: &At| index_ranges(list.text(), total.int()).unwrap_or_default();
         let (done, lost) = (ranges(&done), ranges(&failed));
         let shared = done.iter().find_map(|(first, last)| {

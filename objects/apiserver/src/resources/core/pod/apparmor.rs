@@ -21,7 +21,7 @@ const FIELD: &str = "securityContext.appArmorProfile";
 /// *Units*: bytes.
 const PATH_BYTES_MAX: usize = 4095;
 
-/// The field that says what an annotation says; none if the annotation says nothing that can be.
+/// The field equivalent to an annotation; `None` if the annotation is invalid.
 fn field_of(annotation: &str) -> Option<Value> {
     let file = match annotation {
         "unconfined" => return Some(json!({"type": "Unconfined"})),

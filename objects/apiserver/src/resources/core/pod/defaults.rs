@@ -1,4 +1,4 @@
-//! What a pod, or a template of pods, has when its author says nothing.
+//! Defaults for pods and pod templates.
 //!
 //! *Source*: Kubernetes 1.37 `core/v1`, as observed from kube-apiserver. A template gets less than
 //! a pod: what only [`pod`] fills would change the hash of every template that is stored.
@@ -106,7 +106,7 @@ fn field_reference(reference: &mut Value) {
 }
 
 /// `Always` for what may move (the tag `latest`, written or meant), `IfNotPresent` for the rest and
-/// for what is no image reference.
+/// for an invalid image reference.
 fn pull_policy(image: &str) -> &'static str {
     match image_name::tag(image) {
         Some("latest") => "Always",

@@ -6,8 +6,8 @@
 const NAME_MAX: usize = 255;
 const TAG_MAX: usize = 128;
 
-/// The tag of an image, `latest` when it names neither tag nor digest; none for what is no image's
-/// name, and for a digest alone.
+/// The tag of an image: `latest` without tag and digest; `None` for an invalid name or a digest
+/// alone.
 pub(super) fn tag(image: &str) -> Option<&str> {
     let (named, digest) = match image.split_once('@') {
         Some((named, digest)) => (named, Some(digest)),

@@ -1,4 +1,4 @@
-//! What the author of a pod is told though the pod is accepted.
+//! Warnings about valid pods.
 
 use schema::Value;
 use values::formats;

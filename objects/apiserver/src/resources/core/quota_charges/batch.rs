@@ -96,8 +96,7 @@ impl<'a> Payer<'a> {
         Ok(accounts)
     }
 
-    /// Gives back what a bill took of a quota. What cannot be given back is found when a controller
-    /// counts anew.
+    /// Refunds a charge to a quota. If that fails, the controller's next recount corrects it.
     pub(super) async fn refund(self, name: &str, amounts: &Amounts) {
         if amounts.is_empty() {
             return;

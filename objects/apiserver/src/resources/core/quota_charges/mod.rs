@@ -4,7 +4,7 @@
 //! Invariants: a quota is changed only over the version that the charge was judged by, so that
 //! several writes, also on several servers, never pass it together; a refusal rests on what is
 //! stored. Writes that wait while a quota is written are charged by the next write of it, together.
-//! Order: what is charged and gone counts until a controller counts anew.
+//! Order: a deleted object stays charged until the controller recounts.
 
 mod batch;
 mod bill;

@@ -4,9 +4,8 @@
 //! setting its bit in the one `RangeAllocation`, by compare-and-swap. Both are where kube-apiserver
 //! keeps them.
 //!
-//! Invariants: what a stored service has is taken; a taken address may be without a service for a
-//! moment (between the two writes, or for good when a server dies there), never the other way
-//! round.
+//! Invariant: every address of a stored service is allocated. An allocated address may lack a
+//! service between the two writes, or permanently if a server dies there.
 
 use std::net::Ipv4Addr;
 

@@ -140,7 +140,7 @@ pub(super) fn account_user(namespace: &str, name: &str, uid: &str) -> User {
     }
 }
 
-/// For whom of those that are asked about a token is. One that says nothing is for this server.
+/// The requested audiences that a token is valid for. A token without audiences is for this server.
 ///
 /// *Errors*: for none of them.
 pub(super) fn shared_audiences(

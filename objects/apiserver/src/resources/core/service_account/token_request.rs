@@ -21,8 +21,8 @@ const KIND: &str = "TokenRequest";
 const SECONDS: i64 = 3600;
 const SECONDS_MIN: i64 = 600;
 const SECONDS_MAX: i64 = 1 << 32;
-/// What the volumes of pods ask for. Compat: such tokens are valid for a year, and are told of in
-/// the audit log after this time, for programs that do not read their files again.
+/// The lifetime that pod volumes request. Compat: such tokens are valid for a year, for programs
+/// that do not reload them; use after this time is noted in the audit log.
 const POD_SECONDS: i64 = 3607;
 const POD_SECONDS_EXTENDED: i64 = 365 * 24 * 3600;
 
