@@ -2,12 +2,10 @@
 # Sourced before each block of a page that runs in the sandbox: the shell that docs/cluster/README.md describes.
 . "$(dirname "${BASH_SOURCE[0]}")/checks.sh"
 export KUBECONFIG=$PWD/engram-dev/kubeconfig HOME=$SANDBOX PATH=$PWD/bin/addons/bin:$PATH
-[ ! -e "$SANDBOX/.machines" ] || . "$SANDBOX/.machines"
 
 # A further machine, which the later blocks know too.
 keep_machine() {
   add_machine "$1" >>"$SANDBOX/machines.log" 2>&1
-  declare -p machines >"$SANDBOX/.machines"
 }
 
 # Printed after a block that failed.

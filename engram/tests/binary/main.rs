@@ -28,6 +28,7 @@ mod listeners;
 mod lost_nodes;
 mod members;
 mod migration;
+mod node;
 mod pings;
 mod pods;
 mod policies;
