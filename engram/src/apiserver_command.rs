@@ -29,7 +29,7 @@ const WRONG_FLAG: u8 = 1;
 const USAGE: &str = "Usage: engram apiserver --etcd-servers=http://127.0.0.1:2379 [flags]\n\n\
     Serves the Kubernetes API over any etcd v3; the same when called `kube-apiserver`.";
 
-/// What is to be served, and over what.
+/// The API server's options and its store.
 #[derive(Debug)]
 struct ApiServerSetup {
     options: Options,

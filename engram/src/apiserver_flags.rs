@@ -87,7 +87,7 @@ pub(crate) const NOT_ENFORCED: &[Flag] = &[
     not_enforced("strict-transport-security-directives", "", "the header is not sent"),
 ];
 
-/// What would not be what its user relies on.
+/// Flags that would be unsafe to ignore.
 pub(crate) const REFUSED: &[Flag] = &[
     refused("etcd-servers-overrides", "all resources live in one store"),
     refused("authentication-config", LATER_AUTH),

@@ -36,7 +36,7 @@ pub(crate) const AUDIT_FLAGS: &[Flag] = &[
 
 const MEGABYTE: u64 = 1024 * 1024;
 
-/// Opens the log that the flags describe. *Errors*: what to tell the user.
+/// Opens the log that the flags describe. *Errors*: a message for the user.
 pub(crate) fn open(given: &mut GivenFlags) -> Result<Option<Arc<AuditLog>>, String> {
     for (name, only) in [("audit-log-format", "json"), ("audit-log-version", "audit.k8s.io/v1")] {
         if let Some(other) = given.last(name).filter(|value| *value != only) {

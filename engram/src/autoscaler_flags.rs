@@ -22,7 +22,7 @@ pub(crate) const AUTOSCALER_FLAGS: &[Flag] = &[
     works(READINESS, "a pod that turned unready this soon after its start was never ready (30s)"),
 ];
 
-/// Reads them. *Errors*: what to tell the user.
+/// Reads them. *Errors*: a message for the user.
 pub(crate) fn autoscaler(given: &GivenFlags) -> Result<AutoscalerSettings, String> {
     let usual = AutoscalerSettings::default();
     let settings = AutoscalerSettings {

@@ -30,7 +30,7 @@ pub(crate) const CLUSTER_FLAGS: &[Flag] = &[
     works(TOKEN_PERIOD, "how long a generated token Secret may be unused (8760h)"),
 ];
 
-/// Reads them. *Errors*: what to tell the user.
+/// Reads them. *Errors*: a message for the user.
 pub(crate) fn read(given: &GivenFlags, options: &mut Options) -> Result<(), String> {
     if given.is_on("allocate-node-cidrs", false)
         && options.controllers.contains("node-ipam-controller")

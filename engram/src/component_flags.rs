@@ -71,12 +71,12 @@ impl Flag {
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct GivenFlags {
     values: BTreeMap<&'static str, Vec<String>>,
-    /// What to tell the user.
+    /// Warnings for the user.
     pub(crate) warnings: Vec<String>,
 }
 
 impl GivenFlags {
-    /// Reads `--name=value`, `--name value` and `--switch`. *Errors*: what to tell the user.
+    /// Reads `--name=value`, `--name value` and `--switch`. *Errors*: a message for the user.
     pub(crate) fn read(words: &[String], tables: &[&'static [Flag]]) -> Result<Self, String> {
         let mut given = GivenFlags::default();
         let mut words = words.iter();
@@ -155,7 +155,7 @@ impl GivenFlags {
         self.last(name).map_or(default, |value| value == "true")
     }
 
-    /// A value of a type. *Errors*: what to tell the user.
+    /// A value of a type. *Errors*: a message for the user.
     pub(crate) fn parsed<T: std::str::FromStr>(&self, name: &str) -> Result<Option<T>, String>
     where
         T::Err: std::fmt::Display,

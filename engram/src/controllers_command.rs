@@ -224,7 +224,7 @@ async fn run_until_signal(client: Client, options: Options) -> Result<()> {
     };
     tracing::info!(signal, "stopping");
     shutdown.cancel();
-    // Work that does not end in time is done again by whoever comes next.
+    // The next instance repeats work that does not finish in time.
     drop(tokio::time::timeout(END_WITHIN, running).await);
     tracing::info!("stopped");
     Ok(())

@@ -45,7 +45,7 @@ impl DataDir {
     }
 
     /// The founding members that were found through another store, as `--initial-cluster` has
-    /// them; none when none were looked for.
+    /// them; `None` when none were looked for.
     pub(crate) fn discovered(&self) -> Result<Option<String>> {
         let path = self.member.join(DISCOVERED);
         match fs::read_to_string(&path) {
@@ -99,7 +99,7 @@ pub(crate) fn is_etcds(path: &Path) -> bool {
     member.join("snap/db").exists() && !member.join("state").exists()
 }
 
-/// Whoever exchanges the binaries alone would get an empty store beside the data that it came for.
+/// Otherwise, replacing only the binary would start an empty store beside etcd's data.
 fn refuse_etcds(path: &Path) -> Result<()> {
     if is_etcds(path) {
         let shown = path.display();

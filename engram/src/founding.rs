@@ -1,7 +1,7 @@
 //! Finds the founding members: from flags, a discovery service or DNS.
 //!
-//! Invariants: it is settled once, at the first start. Later the data directory alone knows the
-//! cluster, whatever the flags say and whatever has become of that store.
+//! Invariant: this is decided once, at the first start. Afterwards only the data directory counts,
+//! not the flags or the discovery service.
 
 use anyhow::{Context as _, Result};
 use server::config::{InitialCluster, ServerConfig};
@@ -55,7 +55,7 @@ async fn discover(config: &mut ServerConfig, data_dir: &DataDir) -> Result<()> {
     data_dir.keep_discovered(&config.initial_cluster.to_string())
 }
 
-/// Flags of a member that is there already may name others, or none: then it names itself alone.
+/// An existing member's flags may list other founders, or none; it then lists only itself.
 fn forget_old_founders(config: &mut ServerConfig) {
     let founders = &config.initial_cluster.members;
     if !founders.iter().any(|member| member.name == config.name) {

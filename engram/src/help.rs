@@ -81,7 +81,7 @@ pub(crate) fn unknown(word: &str) -> ExitCode {
     ExitCode::from(2)
 }
 
-/// Writes to standard output; a reader that went away is no error.
+/// Writes to standard output; a reader that went away is not an error.
 pub(crate) fn say(text: &str) -> ExitCode {
     let mut out = std::io::stdout().lock();
     match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {
@@ -93,6 +93,6 @@ pub(crate) fn say(text: &str) -> ExitCode {
 
 /// Writes an error for a person to standard error.
 pub(crate) fn complain(text: &str) {
-    // Nobody is left to tell when standard error is gone.
+    // A failed write to standard error cannot be reported.
     drop(writeln!(std::io::stderr().lock(), "engram: {text}"));
 }

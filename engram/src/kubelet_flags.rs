@@ -21,7 +21,7 @@ pub(crate) const KUBELET_FLAGS: &[Flag] = &[
     works("kubelet-timeout", "how long connecting to a kubelet may take (5s); 0 for no limit"),
 ];
 
-/// *Errors*: what to tell the user.
+/// *Errors*: a message for the user.
 pub(crate) fn read(given: &GivenFlags) -> Result<KubeletOptions, String> {
     let file = |flag: &str| {
         let read =

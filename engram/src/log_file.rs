@@ -38,15 +38,15 @@ impl LogFile {
         *self = LogFile::open(&self.path, self.rotation)?;
         self.remove_old(rotation)?;
         if rotation.compress {
-            // A thread of its own: whoever writes a line does not wait. A file that cannot be
-            // compressed stays as it is.
+            // A separate thread, so that logging does not wait. A file that cannot be compressed
+            // stays as it is.
             let spawned = std::thread::Builder::new().name("log".to_owned());
             drop(spawned.spawn(move || compress(&aside))?);
         }
         Ok(())
     }
 
-    /// The name of a file put aside now.
+    /// The name for a file rotated now.
     fn aside(&self, rotation: LogRotation) -> io::Result<PathBuf> {
         let now = jiff::Timestamp::now();
         let zone = if rotation.local_time { local_zone() } else { TimeZone::UTC };
@@ -119,7 +119,7 @@ fn local_zone() -> TimeZone {
 /// What is added to the name of a compressed file.
 const COMPRESSED: &str = ".gz";
 
-/// Compresses a file that was put aside. It keeps its old name until the new one is whole.
+/// Compresses a rotated file. It keeps its old name until the new one is complete.
 fn compress(path: &Path) -> io::Result<()> {
     let named = |suffix: &str| {
         let mut name = path.as_os_str().to_owned();

@@ -31,7 +31,7 @@ pub(crate) fn start(level: &str, format: LogFormat, outputs: &[String]) -> Resul
     start_rotated(level, format, outputs, None)
 }
 
-/// As [`start`]; a file among the outputs is put aside when it is full.
+/// As [`start`], with rotation of the log file.
 pub(crate) fn start_rotated(
     level: &str,
     format: LogFormat,

@@ -21,7 +21,7 @@ pub(crate) const NODE_FLAGS: &[Flag] = &[
     ),
 ];
 
-/// Reads them. *Errors*: what to tell the user.
+/// Reads them. *Errors*: a message for the user.
 pub(crate) fn node_lifecycle(given: &GivenFlags) -> Result<NodeLifecycleSettings, String> {
     let usual = NodeLifecycleSettings::default();
     let settings = NodeLifecycleSettings {

@@ -9,7 +9,7 @@ use std::os::unix::net::{SocketAddr, UnixDatagram};
 /// The variable that names systemd's socket.
 pub(crate) const SOCKET_VARIABLE: &str = "NOTIFY_SOCKET";
 
-/// Says that this process serves; without the variable nobody waits for it. Compat: etcd's lines.
+/// Notifies systemd of readiness, if its variable is set. Compat: etcd's log lines.
 pub(crate) fn ready() {
     tracing::info!("notifying init daemon");
     let socket = std::env::var_os(SOCKET_VARIABLE).filter(|socket| !socket.is_empty());
@@ -19,7 +19,7 @@ pub(crate) fn ready() {
     }
 }
 
-/// A name that begins with `@` is no file, but of the system's own name space.
+/// A name that begins with `@` is an abstract socket, not a file.
 fn send(socket: &OsStr, word: &[u8]) -> io::Result<()> {
     let address = match socket.as_bytes() {
         [b'@', name @ ..] => SocketAddr::from_abstract_name(name)?,

@@ -34,7 +34,7 @@ const OWN: [(&str, &str); 3] = [
     ("kubelet-serving", KUBELET_SERVING),
 ];
 
-/// Reads them, with a way to read files. *Errors*: what to tell the user.
+/// Reads them, with a way to read files. *Errors*: a message for the user.
 pub(crate) fn read(
     given: &GivenFlags,
     options: &mut Options,

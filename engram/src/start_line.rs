@@ -1,7 +1,7 @@
-//! The line that tells a member's whole configuration, in etcd's words.
+//! Logs a member's whole configuration in etcd's format.
 //!
-//! Compat: etcd's keys in etcd's order; what has no counterpart here is told as it was given. Ours
-//! come last.
+//! Compat: etcd's keys in etcd's order; settings without effect here are logged as given. Ours come
+//! last.
 
 use std::time::Duration;
 

@@ -35,7 +35,7 @@ pub(crate) const TOKEN_FLAGS: &[Flag] = &[
         .switch(),
 ];
 
-/// Reads them. *Errors*: what to tell the user.
+/// Reads them. *Errors*: a message for the user.
 pub(crate) fn read(given: &mut GivenFlags, options: &mut Options) -> Result<(), String> {
     options.tokens = TokenOptions {
         issuers: given.all("service-account-issuer").to_vec(),

@@ -43,7 +43,7 @@ impl Acknowledgements {
         }
     }
 
-    /// Takes the word of `peer` that it lacks the entry at `missing`.
+    /// Checks a report from `peer` that it lacks the entry at `missing`.
     ///
     /// *Errors*: it had acknowledged that entry, to the same leader.
     pub(crate) fn check_missing(

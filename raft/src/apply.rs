@@ -136,7 +136,7 @@ impl Applier {
         Ok(())
     }
 
-    /// Who is in the applied membership, and not in the next one.
+    /// The members that the next membership removes.
     fn left(&self, next: &Membership) -> Vec<MemberId> {
         let applied = self.store.applied().membership;
         let applied = applied.and_then(|stored| decode_membership(&stored.bytes));
@@ -155,8 +155,7 @@ impl Applier {
             if claims.wants_answers() { AnswerMode::Materialise } else { AnswerMode::Skip };
         let applied = self.store.apply(log_id, batch, answers)?;
         assert_eq!(applied.outcomes.len(), batch.commands.len(), "outcomes of entry {log_id}");
-        // Order: the store holds the batch before anyone hears of it, and watchers hear of it
-        // before its proposer does.
+        // Order: store the batch, then publish it to watchers, then reply to its proposers.
         self.publisher.publish(&applied);
         self.applied_to(log_id);
         self.counters.commands.fetch_add(batch.commands.len() as u64, Ordering::Relaxed);

@@ -4,7 +4,7 @@
 //! while there is nothing to apply. In simulation there is no thread: the caller does the work.
 //!
 //! Invariants: jobs run one at a time, in the order they were given; after a compaction that failed
-//! there is none but the answer why.
+//! no job runs, and the next caller gets the error.
 //! Must not know: what a job changes.
 
 use std::io;
@@ -20,7 +20,7 @@ use tokio::sync::oneshot;
 
 use crate::apply::{Applier, ToApply};
 
-/// The way to the one who applies. Clones share it.
+/// A handle to the applier. Clones share it.
 #[derive(Clone)]
 pub(crate) enum ApplyTask {
     /// A thread of its own, and whether compacting failed there.

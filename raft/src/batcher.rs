@@ -110,7 +110,7 @@ impl Batcher {
             queue.ordinary.push_back(queued)
         }
         drop(queue);
-        // Order: whoever owes the ring already rings after this command was queued.
+        // Order: a wake-up that is already pending comes after this command was queued.
         let is_owed = self.shared.ring_is_owed.swap(true, Ordering::AcqRel);
         Ok(Ring((!is_owed).then_some(&*self.shared)))
     }

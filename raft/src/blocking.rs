@@ -40,7 +40,7 @@ impl<T: Send + 'static> BackgroundDrop<T> {
         Self { value: Some(value), blocking }
     }
 
-    /// The value itself, for whoever works on a blocking thread.
+    /// Unwraps the value, for use on a blocking thread.
     pub(crate) fn into_inner(mut self) -> T {
         self.value.take().expect("it is taken once")
     }

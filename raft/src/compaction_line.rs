@@ -20,7 +20,7 @@ impl CompactionLine {
         self.rows += rows;
     }
 
-    /// Logs the line, and begins anew.
+    /// Logs the line, and begins again.
     pub(crate) fn finish(&mut self, revision: Revision, reader: &Reader) {
         let Self { began, rows } = std::mem::take(self);
         let took = began.map_or(Duration::ZERO, |began| began.elapsed());

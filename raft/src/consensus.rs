@@ -99,7 +99,7 @@ pub(crate) struct Core {
 }
 
 impl Core {
-    /// Who leads, by the one rule.
+    /// The current leadership.
     pub(crate) fn leadership(&self) -> Leadership {
         leadership::derive(&self.metrics.borrow_watched(), &self.contact, self.config.timing)
     }
@@ -169,7 +169,7 @@ impl Core {
         tracing::error!("{fault}");
         if self.fault.set(fault).is_ok() {
             let raft = self.raft.clone();
-            // On a task of its own: who asks for the end is often waited for by the core.
+            // On a separate task: the core often waits for the caller that stops it.
             drop(self.runtime.spawn(async move { raft.shutdown().await }));
         }
     }
@@ -314,7 +314,7 @@ impl Consensus {
         self.core.runtime.clone()
     }
 
-    /// Sets who answers the calls that only a leader can answer. Later calls change nothing.
+    /// Sets the handler for leader-only calls. Later calls change nothing.
     pub fn serve_leader_calls(&self, calls: Arc<dyn LeaderCalls>) {
         drop(self.core.leader_calls.set(calls));
     }
@@ -370,7 +370,7 @@ fn removes(request: &peer::AskLeaderRequest, member: MemberId) -> bool {
     matches!(&request.request, Some(Request::MemberRemove(remove)) if remove.id == member.0)
 }
 
-/// One proposal, on its way to whoever leads.
+/// One proposal on its way to the leader.
 struct Attempt<'a> {
     core: &'a Core,
     id: u64,
@@ -453,7 +453,7 @@ impl Attempt<'_> {
         match answer {
             Ok(response) => understand(&response),
             Err(error) if error.is_certainly_not_handled() => HandOverOutcome::NotAccepted,
-            // The command may be in the leader's log: only what is applied here can tell.
+            // The command may be in the leader's log: only the applied entries will show it.
             Err(_) => HandOverOutcome::Awaited(ProposeError::ConnectionLost),
         }
     }

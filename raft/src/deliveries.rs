@@ -8,7 +8,7 @@
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
-/// An answer, and the way to who waits for it.
+/// An answer and the channel to its waiter.
 type Delivery<T> = (oneshot::Sender<T>, T);
 
 /// Answers that were found together, by the runtimes on which they are waited for.

@@ -17,7 +17,7 @@ use store::{Digest, LogId, MemberId};
 
 use crate::limits;
 
-/// The digests of this member's newest entries, and the word of its peers.
+/// The digests of this member's newest entries, and those that peers reported.
 #[derive(Default)]
 pub(crate) struct Digests {
     kept: Mutex<DigestHistory>,
@@ -88,7 +88,7 @@ impl Digests {
         kept.own.push_back((log_id, digest));
     }
 
-    /// Whose state is corrupt, judged by most of `members`, of whom `own` is this one.
+    /// The corrupt members, as decided by a majority of `members`; `own` is this member.
     pub(crate) fn corruption(&self, own: MemberId, members: &[MemberId]) -> Corruption {
         let kept = self.kept.lock();
         let peers = members.iter().filter(|member| **member != own);
@@ -99,7 +99,7 @@ impl Digests {
         let since = known.iter().filter_map(|(_, compared)| compared.differs_since);
         let Some(since) = since.min_by_key(|since| since.index) else { return Corruption::None };
         let differing = || known.iter().filter(|(_, compared)| compared.differs_since.is_some());
-        // One that agreed before the states parted says nothing.
+        // A match from before the states diverged proves nothing.
         let agrees = |compared: &DigestComparison| {
             compared.differs_since.is_none() && compared.at.index >= since.index
         };

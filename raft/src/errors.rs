@@ -52,7 +52,7 @@ pub enum ProposeError {
     /// The command is larger than the log takes. Not accepted; a retry does not help.
     #[error("request is too large")]
     TooLarge,
-    /// The leader lost its office while the command was on its way: outcome unknown.
+    /// The leader changed while the command was in flight: outcome unknown.
     #[error("leader changed, outcome unknown")]
     LeaderChanged,
     /// The deadline passed: outcome unknown.

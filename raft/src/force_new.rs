@@ -1,4 +1,4 @@
-//! A member of a lost quorum goes on alone, with its data.
+//! Turns one member into a cluster of its own after a loss of quorum, keeping its data.
 //!
 //! Invariants: nothing of this member's log is dropped: a commit is noted without a sync, so after
 //! a crash an entry that was acknowledged may not look committed; the new entry is durable before
@@ -31,7 +31,7 @@ pub(crate) async fn force_new_cluster(
     let applied = (applied.index > 0).then(|| from_store(applied));
     let kept = ends.last_log_id.max(applied);
     if let Some(kept) = kept.filter(|_| ends.last_log_id < kept) {
-        // The state is ahead of the log: the log begins anew above it.
+        // The state is ahead of the log: the log begins again above it.
         log.purge(kept).await?;
     }
     let voted = log.read_vote().await?.map_or(0, |vote| vote.leader_id.term);

@@ -1,4 +1,4 @@
-//! What this member does when a peer calls.
+//! Handles calls from peers.
 //!
 //! Invariants: no call is handled before cluster, receiver and sender's data directory were
 //! checked; a command taken from a peer is never handed on.

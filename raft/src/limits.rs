@@ -34,8 +34,8 @@ pub(crate) const TERM_MAX: u64 = 1 << 62;
 /// The highest index that a peer may name, for the same reason.
 pub(crate) const LOG_INDEX_MAX: u64 = 1 << 62;
 
-/// Members whose data directory is remembered. A cluster has a handful, and some that were
-/// replaced; whoever else dials the peers' port must not fill a file and the memory.
+/// The limit on remembered peer data directories. A cluster has few, even with replaced members;
+/// strangers on the peer port must not fill the file and memory.
 pub(crate) const KNOWN_PEERS_MAX: usize = 1024;
 
 /// Largest append message sent to a peer, in bytes, unless a single entry is larger.

@@ -78,7 +78,7 @@ fn decode_marks(bytes: &[u8]) -> Option<BTreeMap<u64, DataMark>> {
 pub(crate) struct LocalIdentity {
     identity: Identity,
     known: Mutex<BTreeMap<u64, DataMark>>,
-    /// Held while the file is written: whoever only asks does not wait for the disk.
+    /// Held while the file is written; readers do not wait for the disk.
     files: Mutex<Arc<dyn LogFiles>>,
 }
 
@@ -114,7 +114,7 @@ impl LocalIdentity {
         }
     }
 
-    /// Takes in what a peer said about itself when it was asked for the first time.
+    /// Records a peer's identity from its first answer.
     ///
     /// *Errors*: it is somebody else than `expected`, or comes with another data directory.
     pub(crate) fn learn(

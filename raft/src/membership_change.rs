@@ -192,7 +192,7 @@ type ChangeResponse = ClientWriteResponse<TypeConfig>;
 enum MembershipEntry {
     /// A member's addresses: nobody's vote changes.
     Node(u64, PeerNode),
-    /// Who belongs to the cluster, on top of the membership at `since`.
+    /// A new membership, based on the one at `since`.
     Members { since: Option<RaftLogId>, draft: MembershipDraft, new_voter: Option<MemberId> },
 }
 

@@ -21,7 +21,7 @@ const LEARNER_READY_PERCENT: u64 = 90;
 
 /// A membership in the making.
 pub(crate) struct MembershipDraft {
-    /// Those whose vote counts.
+    /// The voting members.
     voters: BTreeSet<u64>,
     nodes: BTreeMap<u64, PeerNode>,
     /// The voters as clients see them: also those that have no vote yet.

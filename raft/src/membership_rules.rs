@@ -1,4 +1,4 @@
-//! What a leader asks of the voters before it changes the members: etcd's strict checks.
+//! etcd's strict checks before a membership change.
 //!
 //! A voter *answers* when it acknowledged this leader within the lease. It is *settled* when it has
 //! also known a leader for five seconds: what just started may just as well go again.

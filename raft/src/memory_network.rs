@@ -99,7 +99,7 @@ impl MemoryNetwork {
         }
     }
 
-    /// Mends every link.
+    /// Restores every link.
     pub fn mend_all(&self) {
         self.state.send_modify(|state| state.cut.clear());
     }

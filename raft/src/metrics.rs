@@ -98,8 +98,8 @@ impl Consensus {
 
     /// Resolves when the consensus core has stopped, on request or after a storage error.
     ///
-    /// It waits for the end of the leadership's observer: the core itself reports each write, which
-    /// would wake whoever waits here.
+    /// Waits for the leadership observer to end: waiting on the core would wake the caller at each
+    /// write.
     pub async fn stopped(&self) {
         let mut changes = self.core.leadership_changes.clone();
         while changes.changed().await.is_ok() {}

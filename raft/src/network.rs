@@ -258,7 +258,7 @@ impl LaneClient {
 
     /// What the answer to an append means to the leader of `term`.
     ///
-    /// *Errors*: the peer was set back, or says what cannot be.
+    /// *Errors*: the peer lost acknowledged entries, or its answer is invalid.
     pub(crate) fn understand(
         &self,
         term: u64,

@@ -3,7 +3,8 @@
 //! The leader asks the others for it before it changes the members. Only the leader hears from
 //! everybody, and it may be new; each member itself knows best since when it takes part.
 //!
-//! Invariant: an election is no interruption, a restart or a longer time without a leader is one.
+//! Invariant: a restart or a long time without a leader interrupts the contact; an election does
+//! not.
 //! Must not know: who leads, what the answer is good for.
 
 use std::time::Duration;

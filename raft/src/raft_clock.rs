@@ -116,7 +116,7 @@ fn silence(state: &RaftState<TypeConfig>) -> Duration {
 }
 
 /// How long a voter waits for a leader before each campaign: one to two election timeouts, drawn
-/// anew each time, so that two voters seldom campaign together.
+/// again each time, so that two voters seldom campaign together.
 struct ElectionWaits {
     timing: Timing,
     dice: StdRng,

@@ -74,7 +74,7 @@ impl ReadIndex {
             others.push(waiting);
             others.len() == 1
         };
-        // Whoever is dropped here leaves the bell to be rung.
+        // The guard wakes the round even if this future is dropped.
         let ring = is_first.then(|| Ring(&self.shared.bell));
         if ring.is_some() {
             // The reads of other tasks that are ready join the same round.

@@ -92,7 +92,7 @@ impl SnapshotReceiver {
         }
     }
 
-    /// Takes the turn to receive from whoever has it.
+    /// Takes over from the current transfer attempt.
     ///
     /// *Errors*: it is not given up: a snapshot is being installed.
     pub(crate) async fn turn(&self) -> Result<Turn<'_>, PeerError> {
@@ -145,7 +145,7 @@ impl SnapshotReceiver {
         let place = current.place_of(piece)?;
         let written = current.write(place, piece);
         if written.is_err() {
-            // A full disk is not kept full by what nobody can finish.
+            // Free the space of a transfer that cannot finish on a full disk.
             *incoming = None;
         }
         written.map_err(refused)
@@ -172,7 +172,7 @@ impl SnapshotReceiver {
         }
     }
 
-    /// What nobody will go on with, for the caller to drop where a disk may be waited for.
+    /// An abandoned partial snapshot, for the caller to drop on a blocking thread.
     pub(crate) fn stale(&self, applied_index: u64) -> Option<PartialSnapshot> {
         let _nobody_receives = self.turn.try_lock().ok()?;
         self.incoming.lock().take_if(|incoming| {

@@ -115,7 +115,7 @@ fn is_without(answer: &HelloResponse, cluster: u64, own: MemberId) -> bool {
     proven && answer.members.iter().all(|member| member.member_id != own.0)
 }
 
-/// Where the others are, by the newest membership and by what this member was told at its start.
+/// The peers' addresses, from the newest membership and the configuration.
 fn peers(core: &Core, own: MemberId) -> BTreeSet<Vec<String>> {
     let metrics = core.metrics.borrow_watched();
     let nodes = metrics.membership_config.nodes().filter(|(id, _)| **id != own.0);

@@ -32,11 +32,11 @@ const APPEND_ANSWER_MAX: Duration = Duration::from_secs(10);
 /// How often a stream that waits for an answer is looked at.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What openraft hears of one append.
+/// The result of one append, for openraft.
 type AppendAnswer = Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>;
 
 impl LaneClient {
-    /// Sends `input` and gives the answers in its order, up to the first that is no success.
+    /// Sends `input` and returns the answers in order, up to the first failure.
     pub(crate) async fn replicate<'s>(
         &'s mut self,
         mut input: BoxStream<'static, AppendEntriesRequest<TypeConfig>>,
@@ -104,7 +104,7 @@ impl AppendAnswers<'_> {
             if let Ok(next) = tokio::time::timeout(LOOK_INTERVAL, self.responses.next()).await {
                 return next;
             }
-            // Nothing to answer is no failure: the log is idle.
+            // No answer is pending: the log is idle.
             waited = if self.window.is_empty() { Duration::ZERO } else { waited + LOOK_INTERVAL };
             if waited >= APPEND_ANSWER_MAX {
                 let text = "an append was not answered in time".to_owned();

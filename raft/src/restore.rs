@@ -1,4 +1,4 @@
-//! A member that begins with a state instead of a log: what its data directory must say.
+//! Prepares the data directory of a member that starts from a state instead of a log.
 //!
 //! Invariant: members that are restored with the same initial cluster agree on its id, on their own
 //! ids and on the first membership, as those that found a cluster do. Its entry counts as applied
@@ -35,7 +35,7 @@ pub struct RestoredState {
     pub membership: Bytes,
 }
 
-/// Who is restored, and into which cluster.
+/// The member to restore, and its cluster.
 #[derive(Clone, Debug)]
 pub struct RestorePlan {
     /// Name of this member; found in `initial_cluster`.

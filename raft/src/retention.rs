@@ -114,7 +114,8 @@ pub(crate) async fn run(core: Arc<Core>) {
             () = tokio::time::sleep(LOOK_INTERVAL) => {}
         }
         if core.apply.compact_step().is_err() {
-            // Nobody may ask for anything for long: a flush does, and hears why the member stops.
+            // An idle member might not notice for a long time: a flush returns the error that stops
+            // it.
             drop(core.raft.trigger().snapshot().await);
             return;
         }

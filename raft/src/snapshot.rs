@@ -131,7 +131,7 @@ async fn next_piece(
     Some((Ok(part(Part::Data(piece))), missing))
 }
 
-/// What a received snapshot says about itself, and its files, not current yet.
+/// The metadata and files of a received snapshot that is not yet installed.
 pub(crate) struct ReceivedSnapshot {
     pub(crate) vote: Vote,
     pub(crate) meta: SnapshotMeta,

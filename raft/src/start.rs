@@ -49,7 +49,7 @@ use crate::waiters::Waiters;
 use crate::{Raft, limits, raft_clock};
 
 impl Consensus {
-    /// Starts a member, from its data or anew.
+    /// Starts a member, from its data or again.
     ///
     /// On return the state is open and peers may call [`Consensus::peer_handler`]; there need not
     /// be a leader yet.
@@ -147,7 +147,7 @@ async fn start_on(
     Ok((Consensus { core }, reader))
 }
 
-/// The opened state and those who work on it.
+/// The opened state and the components that use it.
 struct OpenState {
     reader: Reader,
     apply: ApplyTask,
@@ -232,7 +232,7 @@ async fn open_log(
     Ok((log, running))
 }
 
-/// openraft, told what this system wants of it.
+/// The configuration of openraft.
 fn core_config(config: &MemberConfig) -> Result<openraft::Config, StartError> {
     let timing = config.timing;
     let lease = timing.lease_ms();
@@ -352,7 +352,7 @@ fn assemble(
     core
 }
 
-/// Starts what goes on beside the calls until the member stops.
+/// Starts the background tasks, which run until the member stops.
 fn start_tasks(core: &Arc<Core>) {
     tokio::spawn(raft_clock::beat(Arc::clone(core)));
     tokio::spawn(raft_clock::campaign(Arc::clone(core)));
@@ -432,7 +432,7 @@ async fn join(
     let (_, static_id) = config.static_ids()?;
     let mut answers = ask_peers(config, parts, ClusterId(0), static_id).await;
     answers.retain(|answer| answer.started && !answer.members.is_empty());
-    // A peer that lags may not know this member yet: the leader's word first, then whoever knows.
+    // A lagging peer may not know this member yet: prefer the leader, then any peer that knows it.
     answers.sort_by_key(|answer| (!answer.leads, matching(answer, config).is_err()));
     let Some(answer) = answers.first() else {
         let text = "cannot fetch cluster info from peer urls: could not retrieve cluster \

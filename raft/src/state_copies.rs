@@ -1,7 +1,7 @@
 //! Copies of this member's state, to be sent to members that the log cannot bring up any more.
 //!
 //! Invariants: the newest copy is kept while somebody may go on with it, so that a transfer that
-//! broke continues instead of beginning anew; the log after a copy is kept as long as the copy
+//! broke continues instead of beginning again; the log after a copy is kept as long as the copy
 //! (bounded by bytes, see `retention`); files are made and removed where a disk may be waited for.
 //! Must not know: who gets a copy, how it travels.
 
@@ -108,7 +108,7 @@ impl StateCopies {
         drop(kept);
     }
 
-    /// Lets go of a copy that nobody goes on with, or that the log does not continue any more.
+    /// Releases a copy that is abandoned, or that the log no longer continues.
     pub(crate) fn release_stale(&self, cut_index: u64) {
         let stale = self.0.kept.lock().take_if(|kept| {
             let index = kept.meta.last_log_id.as_ref().map_or(0, |last| last.index + 1);

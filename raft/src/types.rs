@@ -60,11 +60,11 @@ pub type RaftLogId = openraft::LogId<CommittedLeaderId>;
 pub type Vote = openraft::Vote<leader_id_std::LeaderId<u64, u64>>;
 /// An entry of the log.
 pub type Entry = openraft::Entry<CommittedLeaderId, Payload>;
-/// What an entry says.
+/// The payload of an entry.
 pub type Payload = openraft::EntryPayload<EncodedBatch, u64, PeerNode>;
-/// Who belongs to the cluster.
+/// The members of the cluster.
 pub type Membership = openraft::Membership<u64, PeerNode>;
-/// Who belongs to the cluster, and since which entry.
+/// The members of the cluster, and the entry that set them.
 pub type StoredMembership = openraft::StoredMembership<CommittedLeaderId, u64, PeerNode>;
 /// What the core reports about itself.
 pub type CoreMetrics = openraft::RaftMetrics<TypeConfig>;

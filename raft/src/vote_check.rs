@@ -17,8 +17,7 @@ use crate::types::vote;
 /// seen that term's leader, so it must have a vote, and must not vote for another member in that
 /// term or an earlier one.
 ///
-/// *Errors*: no vote is left, or none that its own entries could have come with: what this member
-/// promised is lost.
+/// *Errors*: the vote is missing, or older than the log's entries.
 pub(crate) async fn check_vote(
     log: &RaftLog,
     member: MemberId,

@@ -156,7 +156,7 @@ impl Waiters {
         }
     }
 
-    /// Takes out everyone who waits for a command of `batch`.
+    /// Removes and returns the waiters for the commands of `batch`.
     pub(crate) fn claim(&self, batch: &Batch) -> BatchWaiters {
         let mut claims = BatchWaiters::default();
         let mut table = self.table.lock();
@@ -177,7 +177,7 @@ impl Waiters {
     }
 }
 
-/// Those who wait for commands of one batch.
+/// The waiters for the commands of one batch.
 #[derive(Default)]
 pub(crate) struct BatchWaiters {
     here: Vec<(usize, Option<Handle>, oneshot::Sender<ProposalAnswer>)>,

@@ -20,7 +20,7 @@ pub enum ServeError {
     /// A row of etcd's table.
     #[error("{0}")]
     Etcd(EtcdError),
-    /// A word of etcd's that is not in its table: clients get it as UNKNOWN.
+    /// An etcd error that is not in its error table: clients get it as UNKNOWN.
     #[error("{0}")]
     Unknown(&'static str),
     /// The call or one of its options is not offered.

@@ -230,7 +230,7 @@ impl Member {
         self.stop.subscribe()
     }
 
-    /// What the member was told at its start.
+    /// The member's configuration.
     pub fn config(&self) -> &ServerConfig {
         &self.config
     }
@@ -277,7 +277,7 @@ impl Member {
         self.publishing.auth_changes()
     }
 
-    /// Where calls are told to a collector; none unless an operator wants it.
+    /// The exporter of spans; `None` if tracing is off.
     pub(crate) fn spans(&self) -> Option<&Spans> {
         self.spans.as_ref()
     }
@@ -303,7 +303,7 @@ impl Member {
         &self.peers
     }
 
-    /// What answers the other members; what they send is counted.
+    /// The handler for peer calls, with traffic counting.
     pub fn peer_handler(&self) -> Arc<dyn raft::PeerHandler> {
         Arc::new(MeteredHandler::new(self.consensus.peer_handler(), Arc::clone(&self.peers)))
     }
@@ -473,7 +473,7 @@ impl Member {
         Ok(answer)
     }
 
-    /// Runs a long read where it keeps nobody waiting; in place where there is one thread.
+    /// Runs a long read on a blocking thread, or in place if there is only one thread.
     pub(crate) async fn read_blocking<T, E>(
         &self,
         read: impl FnOnce(&Reader) -> Result<T, E> + Send + 'static,

@@ -203,7 +203,7 @@ async fn remove(member: &Member, id: MemberId) -> Result<LogId, NotDone> {
     if id.0 == member.ids().member_id {
         member.consensus().check_change(&change).await?;
         return match member.consensus().transfer_leader(None).await {
-            // The one who leads now is asked to remove this member.
+            // Ask the new leader to remove this member.
             Ok(()) | Err(TransferError::NotLeader) => Err(NotDone::NotLeading),
             Err(error) => Err(error.etcd_error().into()),
         };
@@ -232,7 +232,7 @@ enum FutureVoters {
     Without(MemberId),
 }
 
-/// Those whose vote counts now.
+/// The current voters.
 fn votes(member: &Member) -> Vec<u64> {
     let members = member.consensus().members().into_iter();
     members.filter(|m| !m.is_learner && !m.is_pending).map(|m| m.id.0).collect()

@@ -32,7 +32,7 @@ pub(crate) struct PeerMeter {
     pub(crate) round_trips: Histogram,
     /// Whether the newest call was answered.
     pub(crate) active: AtomicBool,
-    /// How often it was answered no more.
+    /// How often the peer stopped answering.
     pub(crate) disconnects: AtomicU64,
     pub(crate) snapshots_under_way: AtomicU64,
     pub(crate) snapshots_failed: AtomicU64,
@@ -110,7 +110,7 @@ impl MeteredTransport {
 impl Transport for MeteredTransport {
     fn peer(&self, address: &PeerAddress, lane: Lane) -> Arc<dyn PeerHandler> {
         let inner = self.inner.peer(address, lane);
-        // Before it said hello, nobody knows which member it is.
+        // The member id is unknown until its hello.
         match address.member_id.0 {
             0 => inner,
             id => Arc::new(MeteredPeer { inner, meter: self.meters.of(id) }),

@@ -1,8 +1,7 @@
 //! Forwards each applied batch to the watch hub, the lease timer and the token cache.
 //!
 //! Invariant: no event is lost between the start of consensus and the opening of the hub: the hub
-//! begins at the revision the reader shows when it is opened, and whoever publishes meanwhile
-//! waits for that.
+//! begins at the reader's revision, and publishing waits while it opens.
 
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, OnceLock};

@@ -174,7 +174,7 @@ fn send(
         }
         hash.update(&blob);
         remaining -= length;
-        // The client went away: nobody is left to be told.
+        // The client has disconnected.
         if sender.blocking_send(Ok(message(blob.into(), remaining))).is_err() {
             return;
         }

@@ -10,7 +10,7 @@ use crate::limits::LEASE_CHECKPOINT_INTERVAL;
 /// See the module's page.
 #[derive(Clone, Debug)]
 pub struct Tuning {
-    /// When the state is flushed and the log cut, but for the number of entries kept, which is a
+    /// When the state is flushed and the log cut, except for the number of entries kept, which is a
     /// flag's.
     pub retention: raft::Retention,
     /// Sizes of the log's files.

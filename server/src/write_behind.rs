@@ -11,7 +11,7 @@ use std::thread::JoinHandle;
 
 /// *Units*: bytes; what is written at a time.
 const BUFFER_BYTES: usize = 1 << 20;
-/// Buffers that wait for the disk; when they do, so does the one who fills them.
+/// The limit on buffers that wait for the disk; at the limit the producer blocks.
 const WAITING_MAX: usize = 4;
 
 /// See the module's page.

@@ -1,4 +1,4 @@
-//! What raised alarms forbid, to everybody.
+//! The requests that active alarms forbid.
 //!
 //! Must not know: who asks.
 

@@ -34,9 +34,9 @@ pub struct ExportedHead {
     pub leases: Vec<LeaseInfo>,
     /// The active alarms.
     pub alarms: Vec<AlarmMember>,
-    /// What members said of themselves.
+    /// The members' attributes.
     pub members: Vec<MemberAttributes>,
-    /// Members that left for good, by rising id.
+    /// Removed members, by rising id.
     pub removed_members: Vec<MemberId>,
     /// Users, roles and the switch.
     pub auth: AuthState,

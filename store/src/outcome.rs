@@ -1,4 +1,4 @@
-//! What applying an entry answers: replicated data, the same on every member.
+//! The results of applying an entry: replicated data, the same on every member.
 //!
 //! It must not know status codes of any transport: a door maps [`ApplyError`] to its own.
 

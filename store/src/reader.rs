@@ -47,7 +47,7 @@ impl Reader {
         self.published.load_full()
     }
 
-    /// The current revision; 1 for a fresh store. It never falls, but for an install of an older
+    /// The current revision; 1 for a fresh store. It never falls, except for an install of an older
     /// state.
     pub fn revision(&self) -> Revision {
         Revision(self.published.load().revision)
@@ -196,7 +196,7 @@ impl Reader {
         self.root().hashes.known(revision)
     }
 
-    /// What was answered of a revision before it was compacted at; none of other revisions.
+    /// The hash of a revision saved before it was compacted; `None` for other revisions.
     fn hash_before_compaction(&self, revision: Revision) -> Result<Option<HashKv>, ReadError> {
         // Compat: 0 asks for the current revision, and that is hashed as it is.
         if revision.0 <= 0 {
@@ -258,7 +258,7 @@ impl Reader {
         self.published.load().downgrade_target.clone()
     }
 
-    /// What members said of themselves, by id.
+    /// The members' attributes, by id.
     pub fn members(&self) -> Vec<MemberAttributes> {
         self.published.load().members.values().cloned().collect()
     }

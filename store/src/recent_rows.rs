@@ -1,5 +1,4 @@
-//! Copies of the rows that were last read one by one: what is read often costs no look into the
-//! engine.
+//! A cache of rows recently read one by one, which saves engine lookups.
 //!
 //! Invariants: a row never changes, so a copy is as good as the row, also of one that a compaction
 //! has removed since. All copies together have at most [`BYTES_MAX`] bytes, up to what is being

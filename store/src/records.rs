@@ -58,7 +58,7 @@ pub(crate) struct MembershipRecord {
     pub(crate) bytes: Vec<u8>,
 }
 
-/// Members that left for good.
+/// Removed members.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct RemovedRecord {
     /// By rising id.

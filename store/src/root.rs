@@ -95,7 +95,7 @@ impl Root {
         }
     }
 
-    /// Takes over what the state row says.
+    /// Loads the values of the state row.
     pub(crate) fn adopt(&mut self, record: &StateRecord) {
         self.applied = record.applied();
         self.digest = Digest(record.digest);

@@ -52,8 +52,8 @@ pub enum CompactProgress {
 pub struct Store {
     root: Arc<Root>,
     published: Arc<ArcSwap<Root>>,
-    /// The physical compaction under way. After a restart it begins anew, which finds nothing to do
-    /// where it had been.
+    /// The physical compaction under way. After a restart it begins again, which finds nothing to
+    /// do where it had been.
     compaction: Option<Compaction>,
     /// What is hashed before its rows go.
     hashing: Option<IncrementalHash>,

@@ -83,7 +83,7 @@ impl Groups {
             assert!(!group.streams.is_empty(), "{:?} has no stream", group.id);
             deliver(group, &picked);
             picked.clear();
-            // A large list is given back: a group costs memory for what it is, not for what it saw.
+            // Free a large list, so that past bursts do not keep memory allocated.
             if picked.capacity() <= PICKS_KEPT {
                 group.picked = picked;
             }

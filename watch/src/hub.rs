@@ -313,7 +313,7 @@ impl Registry {
         self.published = revision;
     }
 
-    /// Hands those whose start has come near to their outputs, which make them live.
+    /// Passes watchers whose start revision is due to their outputs, which make them live.
     fn release_future(&mut self) {
         while let Some(entry) = self.future.first_entry() {
             let (start, serial) = *entry.key();

@@ -1,4 +1,4 @@
-//! What waits in a stream to be handed out, in order, with its accounting.
+//! A stream's queue of outgoing items, with its accounting.
 //!
 //! Invariants: `bytes` and `counted` are the sums over the items; the hub's gauges move with them
 //! and are given back when the queue goes. Answers to requests are not counted here: each owns a

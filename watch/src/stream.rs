@@ -26,14 +26,14 @@ use crate::queue::{Item, Queue};
 use crate::response;
 use crate::watcher::{Mode, Serial, Watcher};
 
-/// Names a stream for good.
+/// A stream's id, never reused.
 pub(crate) type StreamId = u64;
 
 /// One client stream, shared by the hub, its control and its output.
 pub(crate) struct Stream {
     pub(crate) id: StreamId,
     pub(crate) state: Mutex<StreamState>,
-    /// Wakes the output when something came to be handed out.
+    /// Wakes the output when there is something to send.
     pub(crate) wake: Notify,
     /// Room for answers to requests.
     pub(crate) requests: Arc<Semaphore>,

@@ -26,7 +26,7 @@ pub(crate) enum Mode {
     Future,
 }
 
-/// Names a watcher for good: ids can be used again after a cancel.
+/// A watcher's unique number: watch ids can be reused after a cancel.
 pub(crate) type Serial = u64;
 
 /// One watcher of a stream.

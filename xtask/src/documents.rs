@@ -2,7 +2,7 @@
 //! names them.
 //!
 //! A generated part stands between `<!-- generated: name -->` and `<!-- end generated -->`; `cargo
-//! xtask fix` writes it anew and tidy only compares.
+//! xtask fix` writes it again and tidy only compares.
 
 pub(crate) mod commands;
 mod proofs;
@@ -39,7 +39,7 @@ pub(crate) fn check(root: &Path, findings: &mut Findings) -> Result<()> {
     Ok(())
 }
 
-/// Writes the generated parts anew; gives the pages that changed.
+/// Writes the generated parts again; gives the pages that changed.
 pub(crate) fn write(root: &Path) -> Result<Vec<String>> {
     let pages = pages(root)?;
     let mut written = Vec::new();

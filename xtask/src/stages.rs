@@ -197,7 +197,7 @@ const PRINTED: [(&str, &str, &str); 3] = [
     ("docs/reference/ctl.md", "engram-cluster-tools", "ctl_page"),
 ];
 
-/// Writes the generated parts of the documents anew.
+/// Writes the generated parts of the documents again.
 pub(crate) fn generate(root: &Path) -> Result<bool> {
     for (page, package, example) in PRINTED {
         let arguments = ["run", "--quiet", "--locked", "-p", package, "--example", example];

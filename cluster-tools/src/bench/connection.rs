@@ -40,7 +40,7 @@ pub(crate) struct Connection {
 impl Connection {
     /// Connects to an endpoint.
     ///
-    /// *Errors*: `Usage` when the text is no endpoint, `Connection` when it cannot be reached.
+    /// *Errors*: `Usage` when the text is not an endpoint, `Connection` when it cannot be reached.
     pub(crate) async fn open(endpoint: &str) -> Result<Self, ToolError> {
         let failed = |reason: String| ToolError::Connection { endpoint: endpoint.into(), reason };
         let dialing = DialOptions::default();

@@ -213,7 +213,7 @@ impl Flags {
     ///
     /// *Errors*: `Context`, `TlsFiles`, `Password`.
     pub(crate) fn resolve(self, called: CalledAs) -> Result<Global, ToolError> {
-        // With every endpoint given by hand, a damaged contexts file is no obstacle.
+        // With every endpoint given by hand, a damaged contexts file is not an obstacle.
         let context = match (&self.context, &self.endpoints) {
             (None, Some(_)) => context::CtlContext::default(),
             (None, None) if called != CalledAs::Engram => context::CtlContext::default(),

@@ -1,4 +1,4 @@
-//! What every verb gets: where to ask, as whom, and how to answer.
+//! The options that every verb gets: endpoints, credentials and output format.
 //!
 //! Must not know: flags, variables or contexts; they are resolved when this is made.
 

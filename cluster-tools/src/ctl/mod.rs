@@ -202,7 +202,7 @@ fn command_as(called: CalledAs) -> clap::Command {
 /// Help is an answer; anything else that clap says is an error of usage with its id.
 fn refuse(error: &clap::Error) -> ExitCode {
     if !error.use_stderr() {
-        // A reader that went away is no error.
+        // A reader that went away is not an error.
         drop(error.print());
         return ExitCode::SUCCESS;
     }

@@ -1,7 +1,7 @@
 //! `lock` and `elect`: a lease that is kept alive, and a queue of keys in the order of creation.
 //!
-//! The recipe is etcd's (client/v3/concurrency): a key `NAME/LEASE` per waiter; whoever has the
-//! smallest create revision holds the lock or leads; everybody else waits for the one before.
+//! The recipe is etcd's (client/v3/concurrency): a key `NAME/LEASE` per waiter; the smallest create
+//! revision holds the lock or leads; each other waiter waits for its predecessor.
 //!
 //! Invariant: the key is deleted and the lease revoked on every orderly end. A lock of this kind
 //! does not exclude on its own: what it protects must be fenced by ETCD_LOCK_REV.

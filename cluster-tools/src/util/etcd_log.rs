@@ -1,4 +1,4 @@
-//! What a stopped etcd's log has beyond its database: the end of a data directory's history.
+//! Reads the entries of a stopped etcd's log that are not yet in its database.
 //!
 //! Invariants: the whole log is read and checked before anything of it is used; log and database
 //! are of one member; every entry that is handed out is known to us.
@@ -40,7 +40,7 @@ pub(super) struct EtcdLog {
 impl EtcdLog {
     /// Reads all of a log's files.
     ///
-    /// *Errors*: damage, but for an end that a crash tore; missing files.
+    /// *Errors*: damage, except for an end that a crash tore; missing files.
     pub(super) fn open(directory: &Path) -> Result<Self, ToolError> {
         let mut segments = segments(directory)?;
         let survey = etcd_wal::survey(&mut segments).map_err(|error| refused(directory, &error))?;

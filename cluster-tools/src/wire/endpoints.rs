@@ -63,7 +63,7 @@ impl Endpoints {
         })
     }
 
-    /// Goes on to the next endpoint, after a pause. One that is not reached is passed over the next
+    /// Goes on to the next endpoint, after a pause. One that is not reached is skipped the next
     /// time.
     pub(super) async fn next(&self) {
         let Some(others) = &self.others else { return };

@@ -61,7 +61,7 @@ impl Default for DialOptions {
 impl DialOptions {
     /// Where an endpoint is and how it is spoken to.
     ///
-    /// *Errors*: `Usage` when the text is no endpoint.
+    /// *Errors*: `Usage` when the text is not an endpoint.
     pub(crate) fn address(&self, endpoint: &str) -> Result<Address, ToolError> {
         Address::parse(endpoint, self.tls_by_default)
     }

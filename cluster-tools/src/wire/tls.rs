@@ -32,7 +32,7 @@ pub(crate) struct Files {
     pub(crate) cert: Option<PathBuf>,
     pub(crate) key: Option<PathBuf>,
     pub(crate) skip_verify: bool,
-    /// Whom every certificate must name, in the place of the host that was dialled.
+    /// The name required in every certificate, instead of the dialled host.
     pub(crate) valid_for: Option<String>,
 }
 

@@ -1,4 +1,5 @@
-//! The network of pods: a bridge with the node's range, and a route to the range of each other node.
+//! The network of pods: a bridge with the node's range, and a route to the range of each other
+//! node.
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use crate::kubernetes::Kubectl;
 use crate::support::{Process, free_ports};
 
-/// `engram dev` and its administrator's kubectl; none when there is no kubectl.
+/// `engram dev` and its administrator's kubectl; `None` when there is no kubectl.
 async fn cluster(folder: &Path) -> Option<(Process, Kubectl)> {
     let (dev, _) = Process::dev(folder, free_ports(), &["--sim-nodes", "1"]).await;
     let kubectl = Kubectl::find(&folder.join("kubeconfig"))?;

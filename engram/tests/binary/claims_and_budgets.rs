@@ -6,7 +6,7 @@ use std::path::Path;
 use crate::kubernetes::Kubectl;
 use crate::support::{Process, command, engram, free_ports};
 
-/// `engram dev` and a kubectl for it; none when there is no kubectl.
+/// `engram dev` and a kubectl for it; `None` when there is no kubectl.
 async fn cluster(folder: &Path) -> Option<(Process, Kubectl)> {
     let (dev, _) = Process::dev(folder, free_ports(), &[]).await;
     let kubectl = Kubectl::find(&folder.join("kubeconfig"))?;

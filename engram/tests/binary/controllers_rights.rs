@@ -131,7 +131,7 @@ async fn work(kubectl: &Kubectl) {
     kubectl.ok("delete namespace team --timeout=25s").await;
 }
 
-/// Who was refused what, but for patches in whose place an update was made.
+/// Who was refused what, except for patches in whose place an update was made.
 fn refused(events: &[Value]) -> BTreeSet<String> {
     let what = |event: &Value| {
         let object = &event["objectRef"];

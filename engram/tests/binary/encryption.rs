@@ -39,7 +39,7 @@ async fn secrets_are_sealed_and_sealed_anew_when_the_key_changes() {
     std::fs::write(&file, configuration(&["new", "old"])).expect("written");
     let get = "get secret key -o jsonpath={.data.password}";
     assert_eq!(kubectl.ok(get).await.trim(), "b3Blbg==");
-    // Writes that change nothing seal it anew, once the file was read again.
+    // Writes that change nothing seal it again, once the file was read again.
     let object = folder.path().join("secret.json");
     std::fs::write(&object, kubectl.ok("get secret key -o json").await).expect("written");
     let mut pulse = tokio::time::interval(Duration::from_millis(500));

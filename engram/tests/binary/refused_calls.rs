@@ -1,4 +1,4 @@
-//! What is no gRPC call where calls are expected, and calls whose headers are wrong: each kind of
+//! What is not gRPC call where calls are expected, and calls whose headers are wrong: each kind of
 //! port refuses them as the real etcd's does.
 //!
 //! Must not know: what tells a call from a page.

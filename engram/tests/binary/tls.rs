@@ -496,7 +496,7 @@ async fn versions_and_suites_are_refused_in_etcds_words() {
     }
 }
 
-/// Dials with one version of TLS, and with one suite; whether it was let in.
+/// Dials with one version of TLS, and with one suite; whether it was accepted.
 async fn dial_with(
     port: u16,
     ca: &Ca,

@@ -87,7 +87,7 @@ impl Client {
     /// Sends a request and reads the whole answer.
     ///
     /// *Errors*: no connection, a torn answer, or none within the deadline. A kept connection that
-    /// the server had closed meanwhile is opened anew once.
+    /// the server had closed meanwhile is opened again once.
     pub async fn ask(
         &self,
         method: &str,

@@ -59,7 +59,7 @@ impl ApiCluster {
         Ok(cluster)
     }
 
-    /// Starts a member anew that was killed, on its own data.
+    /// Starts a member again that was killed, on its own data.
     pub(crate) fn restart(&mut self, programs: &Programs, number: usize) -> Result<()> {
         let Self { folder, store, ports, .. } = self;
         self.members[number] = start_store_member(programs, folder, *store, ports, number)?;

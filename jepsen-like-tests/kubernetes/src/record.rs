@@ -1,6 +1,6 @@
 //! Records what the real kube-apiserver answers to the cases that the rows of the kinds are held
 //! against: the requests of `objects/apiserver/src/resources/golden/*.txt` are kept, the answers
-//! below them are written anew.
+//! below them are written again.
 //!
 //! The form of those files stands in `golden.rs` beside them.
 //!
@@ -32,7 +32,7 @@ const CUT_BYTES: usize = 19;
 const GIVEN: [&str; 5] =
     ["uid", "resourceVersion", "generation", "creationTimestamp", "managedFields"];
 
-/// A file, recorded anew.
+/// A file, recorded again.
 #[derive(Debug)]
 pub struct RecordedFile {
     /// The file's text.

@@ -31,7 +31,7 @@ pub(crate) struct CheckedTree {
 /// What a name or a call means.
 #[derive(Clone, Debug, Default)]
 pub(crate) enum Reference {
-    /// Nothing: the node is no name.
+    /// Nothing: the node is not a name.
     #[default]
     None,
     /// A variable, by the name in the tree.
@@ -165,7 +165,7 @@ impl Checker<'_> {
         if *test_only { Type::Bool } else { self.open.apply(&found, false) }
     }
 
-    /// The global that a dotted name spells, where its first part is no local variable.
+    /// The global that a dotted name spells, where its first part is not a local variable.
     fn qualified_ident(&self, expr: &Expr) -> Option<(String, Type, Reference)> {
         let name = expr.qualified_name()?;
         let first = name.split('.').next()?;

@@ -90,7 +90,7 @@ impl Environment {
         self.named.contains(name) || (self.patches && (name == JSON_PATCH || is_object_part(name)))
     }
 
-    /// The type of an object's field; none if it has no such field.
+    /// The type of an object's field; `None` if it has no such field.
     pub(crate) fn field_type(&self, object: &str, field: &str) -> Option<Type> {
         if let Some(known) = self.objects.get(object) {
             return known.field(field).map(|found| found.shape.cel_type());

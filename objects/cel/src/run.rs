@@ -79,7 +79,7 @@ pub(crate) fn constant_value(node: &PlanNode) -> Option<Value<'static>> {
     }
 }
 
-/// The value of an element; none where an optional one is empty.
+/// The value of an element; `None` where an optional one is empty.
 fn element_value(value: Value<'_>, optional: bool) -> Result<Option<Value<'_>>, Failure> {
     match value {
         value if !optional => Ok(Some(value)),

@@ -34,7 +34,7 @@ fn folder(path: &str) -> Option<PathBuf> {
     None
 }
 
-/// What came of a table's rows.
+/// The outcome of a table's rows.
 #[derive(Default)]
 struct Tally {
     agree: usize,

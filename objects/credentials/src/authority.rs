@@ -1,4 +1,4 @@
-//! A certificate authority: a certificate and its key, which sign what others ask for.
+//! A certificate authority: a certificate and its key, which sign requests.
 //!
 //! Invariants: no certificate outlives the authority's own; none is an authority itself; of a
 //! request, the subject, the names and the key count, and nothing else.

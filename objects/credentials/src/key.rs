@@ -1,6 +1,6 @@
 //! Keys: RSA, and the elliptic curves P-256 and P-384.
 //!
-//! Invariant: an error never tells a key's content. Compat: what kube-apiserver reads, but for
+//! Invariant: an error never tells a key's content. Compat: what kube-apiserver reads, except for
 //! P-521, which the cryptographic library does not have.
 
 use std::sync::Arc;

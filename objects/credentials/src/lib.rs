@@ -1,7 +1,7 @@
 //! Keys, tokens and certificates: read, signed and checked.
 //!
 //! The API server and the controllers share it: both sign tokens of service accounts, and what one
-//! signs the other checks. So do all clients of TLS: they believe the same servers.
+//! signs the other checks. So do all clients of TLS: they trust the same servers.
 //!
 //! Must not know: clocks, files, and who may have what.
 

@@ -1,7 +1,7 @@
 //! Proofs that somebody has the private key for which they ask a certificate: a signature over a
 //! text that both sides know.
 //!
-//! Compat: what kube-apiserver takes as a proof, but for keys of the curve P-521, which the
+//! Compat: what kube-apiserver takes as a proof, except for keys of the curve P-521, which the
 //! cryptographic library does not have. *Source*: `ValidatePodCertificateRequestCreate`.
 
 use num_bigint::BigUint;
@@ -20,7 +20,7 @@ const DIGEST: usize = 32;
 /// A key that no certificate is given for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum RequestedKeyError {
-    /// It is no SubjectPublicKeyInfo, or one of an unknown curve.
+    /// It is not a SubjectPublicKeyInfo, or one of an unknown curve.
     #[error("malformed")]
     Malformed,
     /// It is of this curve.

@@ -10,7 +10,7 @@ use x509_parser::prelude::FromDer as _;
 
 use crate::key::{parts, verifier};
 
-/// A text that is no request.
+/// Why a certificate request is invalid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum RequestError {
     /// It is not in the armour of PEM.
@@ -109,7 +109,7 @@ impl CertificateRequest {
         })
     }
 
-    /// The key in a request, a SubjectPublicKeyInfo, whoever signed the request.
+    /// The SubjectPublicKeyInfo of a request, without checking its signature.
     ///
     /// *Errors*: it is malformed.
     pub fn key_in(der: &[u8]) -> Result<Vec<u8>, RequestError> {

@@ -43,12 +43,12 @@ pub fn validity(der: &[u8]) -> Option<Range<i64>> {
     Some(validity.not_before.timestamp()..validity.not_after.timestamp().saturating_add(1))
 }
 
-/// The servers that a client believes.
+/// The servers that a client trusts.
 #[derive(Debug)]
 enum TrustedServers {
     Anyone,
     OfCas {
-        /// Those that a CA signed; none when there is no CA.
+        /// Those that a CA signed; `None` when there is no CA.
         signed: Option<Arc<WebPkiServerVerifier>>,
         trusted: TrustedCertificates,
     },
@@ -59,7 +59,7 @@ enum TrustedServers {
 pub struct ServerTrust {
     provider: Arc<CryptoProvider>,
     believed: TrustedServers,
-    /// Whom every certificate must name, in the place of the host that was dialled.
+    /// The name required in every certificate, instead of the dialled host.
     valid_for: Option<ServerName<'static>>,
 }
 

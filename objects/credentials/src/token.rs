@@ -61,7 +61,7 @@ impl<'a> Token<'a> {
         claims.is_object().then_some(Token { message, algorithm, key_id, claims, signature })
     }
 
-    /// Who claims to have issued it.
+    /// The unverified issuer.
     #[must_use]
     pub fn claimed_issuer(&self) -> &str {
         self.claims["iss"].as_str().unwrap_or_default()

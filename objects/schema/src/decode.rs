@@ -22,7 +22,7 @@ pub struct Limits {
     pub nodes_max: usize,
     /// Bytes of all texts in a YAML document after its aliases are replaced.
     pub text_bytes_max: usize,
-    /// Duplicates that are reported; further ones are passed over.
+    /// Duplicates that are reported; further ones are skipped.
     pub duplicates_max: usize,
     /// Whether objects under duplicate keys are merged, as decoding twice into the same Go struct
     /// does, or the last one counts, as it does where nothing is known of the types.

@@ -110,7 +110,7 @@ pub fn decode(schema: &Schema, data: &[u8]) -> Result<(Gvk, Value), ProtobufErro
 /// Reads an enveloped object as the given type whatever its envelope says, as for `DeleteOptions`
 /// whose group version is the resource's.
 ///
-/// *Errors*: as [`decode`], but for the kind.
+/// *Errors*: as [`decode`], except for the kind.
 pub fn decode_as(schema: &Schema, id: TypeId, data: &[u8]) -> Result<Value, ProtobufError> {
     decode_enveloped(schema, id, &envelope(data)?)
 }

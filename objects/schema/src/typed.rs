@@ -1,4 +1,4 @@
-//! What a typed decode and encode leaves of a value.
+//! Normalizes a value as decoding into Go's type and encoding again would.
 //!
 //! Kubernetes decodes a body into a Go struct and encodes that struct again: unknown fields are
 //! dropped, zero values come and go by `omitempty`, quantities and times get the form in which Go

@@ -56,8 +56,8 @@ impl Schedule {
         Ok(Schedule { zone: Some(found?), times: Times::parse(rest.trim())? })
     }
 
-    /// The first time after `after`; none if there is none in this year and the next five. The zone
-    /// counts where the line names none.
+    /// The first time after `after`; `None` if there is none in this year and the next five. The
+    /// zone counts where the line names none.
     pub fn next(&self, after: Timestamp, zone: &TimeZone) -> Option<Timestamp> {
         match &self.times {
             Times::Calendar(calendar) => calendar.next(after, self.zone.as_ref().unwrap_or(zone)),

@@ -1,5 +1,4 @@
-//! The written forms that Kubernetes asks of names, keys and the like, with its words for what
-//! does not fit.
+//! Kubernetes' formats of names, keys and similar strings, with its error messages.
 //!
 //! Each rule returns what is wrong, nothing when the text fits (and then allocates nothing).
 //! Must not know: where the text stands.
@@ -282,7 +281,7 @@ pub fn percent(text: &str) -> Faults {
     vec![mismatch(WORDS, "[0-9]+%", &["1%", "93%"])]
 }
 
-/// Compat: bytes are counted and called characters, but for the values and prefixes of labels.
+/// Compat: bytes are counted and called characters, except for the values and prefixes of labels.
 fn too_long(text: &str, bytes_max: usize) -> Faults {
     if text.len() > bytes_max {
         vec![format!("must be no more than {bytes_max} characters").into()]

@@ -2,7 +2,7 @@
 //! controllers follow.
 //!
 //! Invariant: each language has one parser, here, so that a text which was accepted is understood.
-//! Pure: no clock, no files. Must not know: HTTP; kinds, but for [`usage`], by which the server
+//! Pure: no clock, no files. Must not know: HTTP; kinds, except for [`usage`], by which the server
 //! charges what the controllers count.
 
 pub mod cron;

@@ -22,7 +22,7 @@ const KEPT_DIGITS_MAX: usize = 18;
 /// What a binary quantity is capped at: the largest of 64 bits.
 const CAP: &str = "9223372036854775807";
 
-/// Why a text is no quantity, in Kubernetes' words.
+/// Why a text is not a quantity, in Kubernetes' words.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum QuantityError {
     /// It does not look like one.

@@ -50,7 +50,7 @@ impl Lookup for serde_json::Map<String, serde_json::Value> {
     }
 }
 
-/// A JSON value: `null` and everything else that is no object is an empty map.
+/// A JSON value: `null` and everything else that is not an object is an empty map.
 impl Lookup for serde_json::Value {
     fn lookup(&self, name: &str) -> Option<&str> {
         self.get(name).and_then(serde_json::Value::as_str)

@@ -47,7 +47,7 @@ pub struct ScriptRun {
     pub end: ScriptEnd,
     /// What it prints, in order.
     pub output: Vec<ScriptOutput>,
-    /// The files that it removes for good, and when.
+    /// The files that it removes permanently, and when.
     pub removed: Vec<(String, Duration)>,
 }
 

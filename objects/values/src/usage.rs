@@ -1,6 +1,6 @@
 //! What objects ask for and use: cpu, memory, storage, numbers of things.
 //!
-//! The API server holds it against limits and quotas, and a controller counts it anew.
+//! The API server holds it against limits and quotas, and a controller counts it again.
 //!
 //! Must not know: who asks, where objects come from.
 

@@ -1,4 +1,4 @@
-//! What the log asks of an entry.
+//! The trait of log entries.
 //!
 //! Must not know: which consensus library the entries are for.
 

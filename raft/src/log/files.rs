@@ -6,7 +6,7 @@
 //! repeated: the kernel may have dropped the pages it could not write and report success the second
 //! time.
 //!
-//! An error of a real file names the file and what was tried: it is what a person gets to see.
+//! Errors of real files name the file and the operation, because operators read them.
 //!
 //! Must not know: what the bytes mean.
 

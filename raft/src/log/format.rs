@@ -61,7 +61,7 @@ pub struct LogOwner {
     pub member_id: u64,
 }
 
-/// What a segment says of itself.
+/// The header of a segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct SegmentHeader {
     pub(crate) owner: LogOwner,
@@ -125,7 +125,7 @@ impl SegmentHeader {
     }
 }
 
-/// What a group says of itself.
+/// The header of a group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct GroupHeader {
     pub(crate) body_bytes: u32,
@@ -284,7 +284,7 @@ pub(crate) struct Record {
     pub(crate) at: usize,
 }
 
-/// The record at `at` in the body, or `None` where there is no whole and sound one.
+/// The record at `at` in the body; `None` if it is incomplete or corrupt.
 pub(crate) fn record_at(body: &Bytes, at: usize) -> Option<Record> {
     let header = body.get(at..at.checked_add(RECORD_HEADER_BYTES)?)?;
     let length = usize::try_from(u32_at(header, 0)).ok()?;
@@ -296,7 +296,7 @@ pub(crate) fn record_at(body: &Bytes, at: usize) -> Option<Record> {
     Some(Record { kind, payload, at })
 }
 
-/// All records of a body; `None` if one is not sound or of an unknown kind.
+/// All records of a body; `None` if one is corrupt or has an unknown kind.
 pub(crate) fn records(body: &Bytes) -> Option<Vec<Record>> {
     let (mut at, mut records) = (0, Vec::new());
     while at < body.len() {

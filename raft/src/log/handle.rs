@@ -67,23 +67,23 @@ struct SharedLog<E> {
 struct Front<E> {
     state: LogState<E>,
     queue: Vec<PendingRecord<E>>,
-    /// Whether no record tells yet what is committed.
+    /// Whether the commit position still has to be recorded.
     owes_commit: bool,
     done: Vec<SyncCallback>,
     failed: Option<String>,
     closing: bool,
 }
 
-/// The writing half: whoever drives the log owns it.
+/// The writing half, owned by the thread or task that drives the log.
 pub struct Driver<E> {
     shared: Arc<SharedLog<E>>,
     writer: LogWriter,
-    /// Those whose records are being written now.
+    /// The callbacks of the records being written.
     in_flight: Vec<SyncCallback>,
 }
 
 impl<E: LogEntry> Log<E> {
-    /// Reads the log back and takes it up; says what was cut off, if anything was.
+    /// Recovers and opens the log; also returns the torn tail, if one was cut off.
     ///
     /// Nothing is written to disk until the driver is run.
     pub fn open(
@@ -120,7 +120,7 @@ impl<E: LogEntry> Log<E> {
 
     /// Appends entries; they are readable when this returns and durable when `done` is called.
     ///
-    /// *Errors*: an index that does not follow the last or that no log comes to; a failed log.
+    /// *Errors*: an index that does not follow the last or is too large; a failed log.
     pub fn append(
         &self,
         entries: impl IntoIterator<Item = E>,
@@ -320,7 +320,7 @@ impl<E> Front<E> {
         }
     }
 
-    /// The record of what is committed, unless one tells it already.
+    /// A record of the commit position, unless it is already recorded.
     fn take_commit(&mut self) -> Option<PendingRecord<E>> {
         let committed = self.state.committed.filter(|_| std::mem::take(&mut self.owes_commit));
         committed.map(PendingRecord::Committed)
@@ -402,7 +402,7 @@ impl<E: LogEntry> Driver<E> {
         self.give_up(&text);
     }
 
-    /// One step without a clock: for whoever drives a log by hand.
+    /// One step without a clock, for driving a log manually.
     pub fn step_untimed(&mut self) {
         self.step(|sync| sync());
     }

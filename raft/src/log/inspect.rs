@@ -1,4 +1,4 @@
-//! Looking into a stopped member's log: every record, or just whether it is sound. Reads only.
+//! Lists or verifies the records of a stopped member's log. Read-only.
 //!
 //! Must not know: how results are shown.
 

@@ -55,7 +55,7 @@ pub(crate) struct RecoveredLog<E> {
     pub(crate) beyond: Vec<u64>,
 }
 
-/// Hears about each sound record, with its segment's file name and its offset there.
+/// Called for each valid record, with its segment's file name and its offset there.
 pub(crate) type Visit<'a> = &'a mut dyn FnMut(&str, u64, &Record);
 
 /// Reads the whole log. `owner`: whose it must be; `None` takes anyone's.
@@ -98,7 +98,8 @@ struct LogRecovery<'a, E> {
 }
 
 impl<E: LogEntry> LogRecovery<'_, E> {
-    /// Reads a segment up to its first group that is not sound; `None` when it does not follow.
+    /// Reads a segment up to its first invalid group; `None` if it does not follow the previous
+    /// one.
     fn segment(&mut self, number: u64, before: Option<LogEnd>) -> Result<Option<LogEnd>, LogError> {
         let name = segment_name(number);
         let bytes = self.read_whole(&name)?;

@@ -39,7 +39,7 @@ use crate::types::{
 /// too).
 const READ_BYTES_MAX: usize = 1 << 20;
 
-/// Who drives the log.
+/// How the log is driven.
 #[derive(Debug, Clone)]
 pub enum Drive {
     /// A thread of its own.
@@ -205,7 +205,7 @@ impl RaftLog {
     pub(crate) async fn append_durably(&self, entry: Entry) -> io::Result<()> {
         let (durable, wait) = tokio::sync::oneshot::channel();
         let done = Box::new(move |result| {
-            // Nobody waits any more: the start was given up.
+            // The start was cancelled.
             let _ = durable.send(result);
         });
         self.log.append([entry], done)?;

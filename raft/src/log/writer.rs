@@ -102,7 +102,7 @@ pub(crate) struct LogWriter {
     making: Option<JoinHandle<io::Result<String>>>,
 }
 
-/// Spare segments kept; more are removed. As many as a purge frees under load: making one anew
+/// Spare segments kept; more are removed. As many as a purge frees under load: making one again
 /// writes all of it.
 const SPARES_MAX: usize = 4;
 
@@ -360,7 +360,7 @@ impl LogWriter {
         self.put_head()
     }
 
-    /// Begins the active segment with what every suffix of the segments must tell.
+    /// Starts the active segment with the vote and marks, so that older segments can be removed.
     fn put_head(&mut self) -> io::Result<()> {
         let mut group = GroupBuilder::new();
         let head = std::mem::take(&mut self.head);

@@ -1,6 +1,6 @@
 //! The calling side: one lazily opened connection per peer and lane.
 //!
-//! Invariants: nothing is connected before it is used; a broken connection is opened anew by the
+//! Invariants: nothing is connected before it is used; a broken connection is opened again by the
 //! next call; lanes never share a connection, so a snapshot cannot hold a heartbeat up.
 //! Must not know: what a call means.
 

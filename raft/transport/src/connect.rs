@@ -20,7 +20,7 @@ use tokio_rustls::TlsConnector;
 
 use crate::limits;
 
-/// The rules for connections to `https` and `unixs` URLs, asked anew for each connection.
+/// The rules for connections to `https` and `unixs` URLs, asked again for each connection.
 pub type PeerTls = Arc<dyn Fn() -> Arc<rustls::ClientConfig> + Send + Sync>;
 
 /// What all connections to peers have in common.

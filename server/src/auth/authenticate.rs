@@ -15,7 +15,7 @@ use crate::errors::ServeError;
 use crate::member::Member;
 
 impl Member {
-    /// A token for who knows a user's password.
+    /// Checks a user's password and issues a token.
     ///
     /// *Errors*: `AuthNotEnabled`, `AuthFailed`; one of etcd's that is not in its table.
     pub(crate) async fn authenticate(

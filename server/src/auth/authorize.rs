@@ -16,10 +16,10 @@ use super::{Caller, CallerIdentity};
 use crate::errors::ServeError;
 use crate::member::Member;
 
-/// Compat: what stands before a token in an HTTP header.
+/// Compat: the prefix of a token in an HTTP header.
 const BEARER: &str = "Bearer ";
 
-/// Who a caller turned out to be.
+/// The result of authenticating a caller.
 enum User {
     Nobody,
     /// Known now.
@@ -29,7 +29,7 @@ enum User {
 }
 
 impl Member {
-    /// Refuses a call that its caller may not make; otherwise who the caller is.
+    /// Authorizes a call and returns its caller's identity.
     ///
     /// *Errors*: etcd's, by its text: no user, an unknown token, an old auth revision, permission
     /// denied.

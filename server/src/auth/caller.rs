@@ -16,7 +16,7 @@ use super::CallerIdentity;
 /// (CVE-2018-16886).
 const GATEWAY_HEADER: &str = "grpcgateway-accept";
 
-/// Who makes a call. A clone is cheap and copies no bytes.
+/// The origin of a call. A clone is cheap and copies no bytes.
 #[derive(Clone)]
 pub(crate) struct Caller(CallerCredential);
 
@@ -24,7 +24,7 @@ pub(crate) struct Caller(CallerCredential);
 pub(crate) enum CallerCredential {
     /// This member itself.
     Member,
-    /// Nobody said anything.
+    /// No credentials were sent.
     Anonymous,
     /// A token, as it came.
     Token(HeaderValue),
@@ -38,7 +38,7 @@ impl Caller {
         Caller(CallerCredential::Member)
     }
 
-    /// A client that did not say who it is: refused wherever authentication matters.
+    /// A client without credentials: refused wherever authentication is required.
     pub(crate) const fn anonymous() -> Self {
         Caller(CallerCredential::Anonymous)
     }

@@ -5,8 +5,8 @@
 //! and holds the call against what the user was granted; commands carry the user and the auth
 //! revision in their header, and are held against the state once more when they are applied.
 //!
-//! Invariants: default deny. Whoever proposes or reads hands over a caller, so there is no way to
-//! the data that does not ask. Passwords and tokens are in no log line.
+//! Invariants: default deny. Every proposal and read takes a caller, so no path to the data skips
+//! the check. Passwords and tokens are never logged.
 //! Must not know: what the state grants to whom; that is `store::auth`.
 //!
 //! [`Member::authorize`]: crate::member::Member::authorize
@@ -41,7 +41,7 @@ impl Auth {
     }
 }
 
-/// Who a caller turned out to be, in the words of a command's header.
+/// An authenticated caller, as a command's header records it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct CallerIdentity {
     /// Empty: nobody, or authentication is off.

@@ -17,7 +17,7 @@ use crate::random::secrets;
 /// What bcrypt looks at. *Source*: Go's library refuses longer passwords.
 const PASSWORD_BYTES_MAX: usize = 72;
 const TOO_LONG: &str = "bcrypt: password length exceeds 72 bytes";
-/// Compat: a word of etcd's that is not in its table.
+/// Compat: an etcd error that is not in its error table.
 pub(super) const NO_PASSWORD_USER: &str =
     "auth: authentication failed, password was given for no password user";
 
@@ -25,7 +25,7 @@ pub(super) const NO_PASSWORD_USER: &str =
 pub(super) struct Passwords {
     cost: u32,
     turns: Semaphore,
-    /// What the password of nobody is compared with.
+    /// The dummy hash used for unknown users.
     nobodys_hash: std::sync::OnceLock<String>,
 }
 
@@ -48,7 +48,7 @@ impl Passwords {
         Ok(STANDARD.encode(hashed))
     }
 
-    /// Whether this is the password behind a stored hash; `None` is nobody's.
+    /// Whether a password matches a stored hash; `None` never matches.
     pub(super) async fn verify(
         &self,
         password: String,

@@ -81,7 +81,7 @@ fn inner(kind: &Kind) -> Option<MessageDescriptor> {
     }
 }
 
-/// The fields of a message in rows: those without a word of their own together.
+/// The fields of a message in rows; fields without their own note share one.
 pub(super) fn rows(entry: &MessageEntry) -> Vec<(Vec<String>, Option<&'static SupportClaim>)> {
     let mut plain = Vec::new();
     let mut special = Vec::<(Vec<String>, &SupportClaim)>::new();

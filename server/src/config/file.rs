@@ -80,7 +80,7 @@ const SECTIONS: [(&str, &[(&str, &str)]); 7] = [
 ];
 
 /// Keys of etcd's own sample that stand for nothing since its version 3.6; files made from it have
-/// them. They are passed over.
+/// them. They are skipped.
 const LEFT_OVER: [&str; 9] = [
     "discovery",
     "discovery-fallback",

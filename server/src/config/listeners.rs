@@ -23,7 +23,7 @@ enum ListenerSide {
 }
 
 impl ListenerSide {
-    /// The flag of the listener, and of what is told.
+    /// The listen flag and the advertise flag.
     fn flags(self) -> (&'static str, &'static str) {
         match self {
             ListenerSide::Clients => ("listen-client-urls", "advertise-client-urls"),

@@ -59,7 +59,7 @@ pub(super) fn rotation(values: &Values<'_>) -> Result<Option<LogRotation>, Confi
     let is_file = |output: &&String| !matches!(output.as_str(), "default" | "stderr" | "stdout");
     let outputs = outputs(values)?;
     let files = outputs.iter().filter(is_file).count();
-    // Compat: standard output and error together are let pass; nothing is put aside then.
+    // Compat: standard output and error together are accepted; nothing is rotated then.
     if files > 1 || files == 0 && outputs.len() == 1 {
         return Err(ConfigError::unusable(
             "--log-outputs requires a single file path when --log-rotate-config-json is defined",

@@ -175,7 +175,7 @@ pub(super) fn checked(flag: &Flag, value: String, place: &str) -> Result<String,
     };
     let number = go_integer(&value).and_then(|number| match number {
         number if range.contains(&number) => Ok(number),
-        // Compat: to an unsigned number of Go a sign is no part of a number.
+        // Compat: Go rejects a sign on an unsigned number.
         number if number < 0 && flag.kind == FlagKind::Unsigned => Err(NumberProblem::Form),
         _ => Err(NumberProblem::Range),
     });

@@ -67,11 +67,11 @@ pub struct SocketOptions {
 /// `--enable-log-rotation`: when a log file is put aside, and how many are kept.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LogRotation {
-    /// Size at which it is put aside, in bytes.
+    /// The size at which the file is rotated, in bytes.
     pub bytes_max: u64,
-    /// Files put aside are removed after this many days; 0 keeps them.
+    /// Rotated files are removed after this many days; 0 keeps them.
     pub age_days_max: u64,
-    /// How many files put aside are kept; 0 keeps all.
+    /// How many rotated files are kept; 0 keeps all.
     pub files_max: usize,
     /// Name them by the local time, not by UTC.
     pub local_time: bool,
@@ -158,7 +158,7 @@ pub struct ServerConfig {
     pub log_format: LogFormat,
     /// Where the log goes: `default`, `stderr`, `stdout` or a path.
     pub log_outputs: Vec<String>,
-    /// When the log file is put aside; `None` for never.
+    /// The rotation of the log file; `None` if it is off.
     pub log_rotation: Option<LogRotation>,
     /// Unary calls that take longer are logged; `None` for never.
     pub slow_call: Option<Duration>,
@@ -168,7 +168,7 @@ pub struct ServerConfig {
     pub enable_grpc_gateway: bool,
     /// Which clients are served the console.
     pub console: ConsoleReach,
-    /// Where calls are told to a collector; `None` when that is switched off.
+    /// The settings of tracing; `None` if it is off.
     pub spans: Option<SpanSettings>,
     /// Whether `/debug/pprof/` is served.
     pub enable_pprof: bool,
@@ -178,7 +178,7 @@ pub struct ServerConfig {
     pub host_whitelist: Vec<String>,
     /// What was given, without passwords, for the first line of the log.
     pub given: FlagValues,
-    /// How clients say again who they are.
+    /// The type and options of authentication tokens.
     pub auth_token: AuthTokenOptions,
     /// How long a simple token lives after its last use.
     pub auth_token_ttl: Duration,
@@ -197,7 +197,7 @@ impl ServerConfig {
         go_bool(self.flag(name)).unwrap_or_default()
     }
 
-    /// The address that peers are dialled from; none where the system chooses it.
+    /// The address that peers are dialled from; `None` where the system chooses it.
     ///
     /// *Source*: etcd: the first address of the advertised peer URLs that others can reach.
     pub fn peer_local_address(&self) -> Option<IpAddr> {
@@ -331,7 +331,7 @@ fn check_the_rest(values: &Values<'_>, warnings: &mut Vec<String>) -> Result<(),
     logs::check_logger(values.text("logger"))
 }
 
-/// Flags that etcd will have no more, and its words about them.
+/// Flags that etcd has deprecated, with its warnings.
 const DEPRECATED: [(&str, &str); 2] = [
     ("max-snapshots", "--max-snapshots is deprecated in 3.6 and will be decommissioned in 3.8."),
     (

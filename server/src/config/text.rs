@@ -106,10 +106,10 @@ fn scaled(number: &str, unit: u128) -> Option<u128> {
     Some(total)
 }
 
-/// Why a text is no number of a flag.
+/// Why a flag's number is invalid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum NumberProblem {
-    /// It is no whole number.
+    /// It is not an integer.
     Form,
     /// It is a number, and none that the flag can have.
     Range,

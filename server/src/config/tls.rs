@@ -51,7 +51,7 @@ impl TlsFiles {
         self.cert.is_some() || self.key.is_some() || self.auto
     }
 
-    /// Whether whoever dials must show a certificate. *Source*: etcd `TLSInfo.ServerConfig`.
+    /// Whether clients must present a certificate. *Source*: etcd `TLSInfo.ServerConfig`.
     pub fn wants_client_certificate(&self) -> bool {
         self.trusted_ca.is_some() || self.client_cert_auth
     }

@@ -91,8 +91,8 @@ impl OwnClient {
         })
     }
 
-    /// Watches a range from a revision on. Order: whoever watches has read there before, so the
-    /// caller's permission was checked.
+    /// Watches a range from a revision on. Order: the caller has read the range before, so its
+    /// permission was checked.
     pub(crate) async fn watch(&self, key: Bytes, range_end: Bytes, from: i64) -> OwnWatch {
         let (control, output) = self.member.hub().open_stream();
         let request =

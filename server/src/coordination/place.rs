@@ -80,12 +80,12 @@ impl QueuePlace {
         Ok(EnqueueOutcome { place: QueuePlace { key, made_at }, header, before, first })
     }
 
-    /// Who has the turn under a prefix.
+    /// The first key in the queue under a prefix.
     pub(crate) async fn turn(client: &OwnClient, prefix: &[u8]) -> Result<FirstKey, Status> {
         client.first(oldest_of(prefix)).await
     }
 
-    /// Everybody who takes a place under a prefix from a revision on.
+    /// Watches for new queue entries under a prefix from a revision on.
     pub(crate) async fn comers(client: &OwnClient, prefix: &[u8], from: i64) -> OwnWatch {
         client.watch(prefix.to_vec().into(), end_of(prefix), from).await
     }

@@ -36,10 +36,10 @@ impl From<Status> for DiscoveryFailure {
     }
 }
 
-/// Pings come no more often. *Source*: grpc-go.
+/// The minimum interval between pings. *Source*: grpc-go.
 const PING_INTERVAL_MIN: Duration = Duration::from_secs(10);
 
-/// Whoever asks the store.
+/// A client of the discovery service.
 pub(super) struct DiscoveryClient {
     settings: DiscoverySettings,
     tls: Arc<rustls::ClientConfig>,
@@ -208,7 +208,7 @@ impl DiscoveryClient {
             .map_err(|error| innermost(&error))
     }
 
-    /// Where an endpoint is, and whom its certificate must name if it is spoken to with TLS.
+    /// An endpoint's address and, with TLS, the name required in its certificate.
     fn address(
         &self,
         endpoint: &str,

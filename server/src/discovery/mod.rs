@@ -25,7 +25,7 @@ use client::{DiscoveryClient, DiscoveryFailure};
 use crate::config::{ClusterState, InitialCluster, ServerConfig};
 
 const REGISTRY: &str = "/_etcd/registry";
-/// After so many failures the pause before the next try grows no more. *Source*: etcd.
+/// The retry delay stops growing after this many failures. *Source*: etcd.
 const DOUBLINGS_MAX: u32 = 8;
 
 /// Why the members could not be found. Nothing of this member has begun.

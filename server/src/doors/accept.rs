@@ -1,4 +1,4 @@
-//! Letting connections in: handshakes beside each other, and nobody waited for without end.
+//! Accepts connections, with concurrent handshakes and a deadline for each.
 //!
 //! Invariants: a silent connection costs a small task until its deadline, no buffer and no TLS
 //! state; a failing connection delays no other; accept errors do not stop the listener.
@@ -22,21 +22,21 @@ use super::threads::ClientRuntimes;
 use crate::limits::{CLIENT_PROBES, FIRST_REQUEST_WITHIN, HANDSHAKE_WITHIN};
 use crate::tls::{self, RejectionReason, TlsSide};
 
-/// Connections that were let in and wait to be served; when full, accepting waits.
+/// Accepted connections that wait to be served; when full, accepting waits.
 const ACCEPTED_MAX: usize = 64;
 /// After a failed accept (often: no file descriptors left) others get time to close some.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// The first byte of a TLS record with a handshake.
 const TLS_HANDSHAKE: u8 = 0x16;
 
-/// Who comes in.
+/// The kind of connection that a listener accepts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ListenerRole {
     Clients,
     Peers,
 }
 
-/// How connections are let in.
+/// How connections are accepted.
 #[derive(Clone)]
 struct Entrance {
     whom: ListenerRole,
@@ -48,11 +48,10 @@ struct Entrance {
     writers: Handle,
 }
 
-/// Connections as they are let in.
+/// A stream of accepted connections.
 pub(crate) type IncomingConnections = ReceiverStream<io::Result<Connection>>;
 
-/// Connections of clients, as they are let in: given to the serving runtimes in turns, one stream
-/// for each.
+/// Accepted client connections: one stream per serving runtime, filled in turns.
 pub(crate) fn clients(
     listeners: Vec<Listener>,
     traffic: &Arc<Traffic>,
@@ -124,7 +123,7 @@ impl Entrance {
         }
     }
 
-    /// The next connection; none when nobody takes connections any more.
+    /// The next connection; `None` once the receivers are gone.
     async fn next(&self, listener: &Listener) -> Option<(SocketStream, OwnedSemaphorePermit)> {
         let next = async || {
             let slots = Arc::clone(&listener.slots);

@@ -5,7 +5,7 @@
 //! would be busy all the time, and then it is not let on a processor at once when a small request
 //! comes, by others who are busy as well. So another thread writes long answers.
 //!
-//! Invariant: bytes leave in the order in which they were written, whoever carries them.
+//! Invariant: bytes leave in the order in which they were written, whichever thread sends them.
 
 use std::io;
 use std::pin::Pin;

@@ -130,7 +130,7 @@ impl Connection {
         if let Poll::Ready(Ok(bytes)) = &written {
             self.sent_in_turn += bytes;
             self.traffic.sent_bytes.fetch_add(*bytes as u64, Ordering::Relaxed);
-            // Whoever is answered has spoken.
+            // A response proves that the client has sent a request.
             self.waiting = None;
         }
         written

@@ -155,7 +155,7 @@ impl Grpc {
         self.member.metrics().clients.asked(version, call_type == CallType::Unary);
     }
 
-    /// Compat: etcd's interceptors: a client API version that is no text is refused, and with
+    /// Compat: etcd's interceptors: a client API version that is not text is refused, and with
     /// `hasleader` the call is refused while there is no leader.
     fn check_metadata(&self, headers: &HeaderMap) -> Result<(), Status> {
         if let Some(version) = headers.get(metadata::CLIENT_API_VERSION)

@@ -1,6 +1,6 @@
 //! The headers of HTTP/2's frames, found in bytes as they pass (RFC 9113, section 4.1).
 //!
-//! Invariant: nothing is held but the header at hand; payloads are skipped.
+//! Invariant: only the current header is held; payloads are skipped.
 //! Must not know: what a frame does.
 
 /// A frame's type: a piece of a body.

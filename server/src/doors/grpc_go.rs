@@ -5,7 +5,7 @@
 //! gRPC alone, tells each refusal as a gRPC status, with an HTTP code; Go's HTTP server, which
 //! shares a TLS port with gRPC, tells them as pages.
 //!
-//! Invariant: a call that is sound is looked at and nothing of it is copied.
+//! Invariant: a valid call is inspected without copying.
 //! Must not know: what any RPC does.
 
 use std::time::Duration;
@@ -54,7 +54,7 @@ pub(super) fn is_call_path(path: &str) -> bool {
     path.split('/').nth(1).is_some_and(|service| service.contains('.'))
 }
 
-/// The time that a call leaves; `None` when it says nothing of it.
+/// The timeout of a call; `None` if it has no timeout header.
 ///
 /// *Errors*: it cannot be read; the text is grpc-go's. Of several the first one counts, by which
 /// tonic wakes the call, and none may be unreadable.
@@ -100,7 +100,7 @@ fn duration(value: &[u8]) -> Result<Duration, String> {
     Ok(Duration::from_nanos(count.saturating_mul(nanoseconds)))
 }
 
-/// What is told when the time of a call is over.
+/// The status for an expired deadline.
 pub(super) fn too_late() -> Status {
     Status::deadline_exceeded(TOO_LATE)
 }

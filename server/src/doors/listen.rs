@@ -123,7 +123,7 @@ fn bind_tcp(address: SocketAddr, options: SocketOptions) -> io::Result<Socket> {
     Ok(socket)
 }
 
-/// What Go would say, since that is what operators search for.
+/// Go's error text, since operators search for it.
 fn gos_words(address: SocketAddr, error: io::Error) -> io::Error {
     if error.kind() != io::ErrorKind::AddrInUse {
         return error;

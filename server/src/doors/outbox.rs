@@ -35,7 +35,7 @@ struct OutboxState {
     waiting: BytesMut,
     /// Those that wait and those that are being written.
     unwritten_bytes: usize,
-    /// Whoever waits for room, or for the last byte to be written.
+    /// The task that waits for room, or for the last byte to be written.
     waker: Option<Waker>,
     is_dropped: bool,
     /// Why nothing more can be written.

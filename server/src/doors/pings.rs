@@ -181,7 +181,7 @@ impl PingGuard {
         ready!(Pin::new(&mut *connection).poll_flush(context))?;
         ready!(Pin::new(&mut *connection).poll_shutdown(context))?;
         self.farewell = GoAwayStage::Said(Box::pin(tokio::time::sleep(LINGER)));
-        // Whoever reads was put off until now.
+        // Reading was suspended until now.
         context.waker().wake_by_ref();
         Poll::Ready(Ok(()))
     }
@@ -360,7 +360,7 @@ mod tests {
         guarded.read_exact(&mut read).await.expect("handed on");
         let mut ack = ping;
         ack[4] = 1;
-        // Half a frame is flushed: the farewell has to wait for its end.
+        // Half a frame is flushed: GOAWAY has to wait for its end.
         for half in [&ack[..5], &ack[5..]] {
             guarded.write_all(half).await.expect("room");
             guarded.flush().await.expect("flushed");

@@ -101,8 +101,8 @@ impl Deadlines {
         self.term
     }
 
-    /// Takes office: every lease gets its remaining time (or its full time) and `extend` on top,
-    /// because its holder could not reach a leader for that long.
+    /// Starts a term as leader: every lease gets its remaining time (or its full time) and `extend`
+    /// on top, because its holder could not reach a leader for that long.
     pub(crate) fn start_term(
         &mut self,
         term: u64,
@@ -432,7 +432,7 @@ mod tests {
         deadlines.checkpoints_decided(3, &[LeaseId(1)]);
         assert_eq!(deadlines.may_renew(LeaseId(1), at(301)), Renewal::Renewed);
         assert_eq!(deadlines.checkpointed(LeaseId(1)), (1, true));
-        // Whoever asked before it was handed out has not cleared it.
+        // A renewal that began before this checkpoint has not cleared it.
         assert_eq!(deadlines.renew(LeaseId(1), 0, at(301)), Renewal::Checkpointing);
         assert_eq!(deadlines.renew(LeaseId(1), 1, at(301)), Renewal::Renewed);
         assert_eq!(deadlines.checkpointed(LeaseId(1)), (1, false));

@@ -60,8 +60,8 @@ impl LeaseExpiry {
     /// The election timeout on top makes up for the time without a leader, and for renewals that
     /// the one before answered until its own lease was over.
     async fn start_term(&self, member: &Member, term: u64) {
-        // A leader that lost sight of its quorum may take office again in its own term, while a
-        // revoke that it decided before is still on its way: a command of its own comes after that.
+        // A leader that lost its quorum may resume in the same term while an earlier revoke is
+        // still in flight: a new command is ordered after that revoke.
         let nothing = LeaseCheckpointRequest { checkpoints: Vec::new() };
         let nothing = command::Request::LeaseCheckpoint(nothing);
         if member.propose_fenced(nothing, term).await.is_err() {
@@ -131,7 +131,7 @@ impl LeaseExpiry {
                 self.write(member, term, some).await;
             }
         };
-        // A member without a quorum must end all the same; its leases then begin anew.
+        // A member without a quorum must end all the same; its leases then begin again.
         if tokio::time::timeout(LEASE_HAND_OVER, written).await.is_err() {
             tracing::warn!(leases = all.len(), "failed to checkpoint some leases");
         }

@@ -29,8 +29,8 @@ pub(crate) use renew::LeaderDoor;
 pub(crate) struct LeaseExpiry {
     deadlines: Mutex<Deadlines>,
     clock: Arc<dyn Clock>,
-    /// Rung when a revoke was applied, a checkpoint decided or the office changed: renewals wait
-    /// for it.
+    /// Wakes waiting renewals when a revoke is applied, a checkpoint is decided or leadership
+    /// changes.
     changed: Notify,
     renewed: AtomicU64,
     expired: AtomicU64,

@@ -116,7 +116,7 @@ impl LeaseExpiry {
                             self.renewed.fetch_add(1, Ordering::Relaxed);
                             return Ok(lease.granted_ttl_s);
                         }
-                        // The remaining time was handed out anew meanwhile.
+                        // The remaining time was handed out again meanwhile.
                         Renewal::Checkpointing => {}
                         _ => return Err(NotAnswered::NotLeading),
                     }
@@ -147,7 +147,7 @@ impl LeaseExpiry {
         Ok(answer)
     }
 
-    /// Makes sure, by a fresh word of a quorum, that this member leads and knows all leases.
+    /// Confirms with a quorum that this member leads and knows all leases.
     async fn confirm_office(&self, member: &Member) -> Result<(), NotAnswered> {
         if !member.leadership().is_leader {
             return Err(NotAnswered::NotLeading);

@@ -183,7 +183,7 @@ impl CallInProgress {
         self.counts.method.call_type
     }
 
-    /// Notes what the client is told, from headers or trailers with a status.
+    /// Records the status sent to the client, from headers or trailers.
     pub(crate) fn told(&mut self, headers: &http::HeaderMap) {
         if let Some(span) = &mut self.span {
             span.told(headers);

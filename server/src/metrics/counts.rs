@@ -79,7 +79,7 @@ impl AppliedCounts {
     }
 }
 
-/// Requests by the version that a client says it is of.
+/// Requests by the client's declared version.
 ///
 /// Invariant: a bounded number of versions, or a client could fill the memory with names.
 #[derive(Debug, Default)]

@@ -1,4 +1,4 @@
-//! etcd's series that are told here, and those that are not, with the reason.
+//! etcd's series that we export, and those that we do not, with the reason.
 //! Must not know: values.
 
 use crate::compatibility::{Counts, SupportLevel};

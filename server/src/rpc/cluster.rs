@@ -50,7 +50,7 @@ impl Cluster for ClusterDoor {
         &self,
         request: Request<pb::MemberAddRequest>,
     ) -> Result<Answer<pb::MemberAddResponse>, Status> {
-        // Compat: etcd reads them before it asks who wants this.
+        // Compat: etcd parses them before it checks permissions.
         members::read_peer_urls(&request.get_ref().peer_urls).map_err(status)?;
         match self.change(request, Question::MemberAdd).await? {
             Answered::MemberAdd(answer) => {

@@ -127,7 +127,7 @@ struct LeaderStream {
     words: Words,
 }
 
-/// The leaders of one name, one after the other, and what each says.
+/// The successive leaders of one election, and their values.
 struct Words {
     client: OwnClient,
     prefix: Vec<u8>,
@@ -135,11 +135,11 @@ struct Words {
 }
 
 enum At {
-    /// It is not known who leads.
+    /// The leader is unknown.
     Looking,
     /// There was no leader; the first candidate wins.
     Nobody(OwnWatch),
-    /// Somebody leads: what they say, until their key goes.
+    /// Watches the leader's value until its key is deleted.
     Led(OwnWatch),
 }
 

@@ -51,7 +51,7 @@ impl Health for HealthDoor {
         let mut serves = self.0.serves_grpc.subscribe();
         serves.mark_changed();
         let statuses = stream::unfold(serves, |mut serves| async move {
-            // A member that is gone changes no more, and its connections end by themselves.
+            // A stopped member no longer changes, and its connections close by themselves.
             serves.changed().await.ok()?;
             let status = answer(*serves.borrow_and_update());
             Some((Ok(status), serves))

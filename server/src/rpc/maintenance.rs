@@ -118,7 +118,7 @@ impl Maintenance for MaintenanceDoor {
         if !known {
             return Err(status(EtcdError::BadLeaderTransferee));
         }
-        // Compat: a leader that is asked to keep its office has nothing to do.
+        // Compat: a transfer to the current leader does nothing.
         if target.0 != self.0.ids().member_id {
             self.0.leases().hand_over(&self.0).await;
             consensus.transfer_leader(Some(target)).await.map_err(not_moved)?;

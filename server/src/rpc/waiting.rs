@@ -51,7 +51,7 @@ impl Drop for WaitingCalls {
         }
         let (client, place) = (self.client.clone(), self.place.clone());
         tokio::spawn(async move {
-            // Nobody is left to be told; the lease takes the key if this does not.
+            // The client is gone; if this fails, the key expires with its lease.
             if let Err(error) = place.leave(&client).await {
                 tracing::debug!(%error, "failed to delete a lock or election key");
             }

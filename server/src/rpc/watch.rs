@@ -73,7 +73,7 @@ struct OpenWatch {
     handling: Option<PendingRequest>,
     guard: WatchGuard,
     auth_changes: channel::Receiver<u64>,
-    /// Watches that lost their right being ended; it may wait, like a request at hand.
+    /// Cancels watches whose user lost permission. May block, like a client request.
     ending: Option<BoxFuture<'static, ()>>,
     control: watch::WatchControl,
     output: watch::WatchOutput,
@@ -135,7 +135,7 @@ impl OpenWatch {
         }
     }
 
-    /// The hub's answer as it leaves; none where it must not.
+    /// The hub's answer as it leaves; `None` where it must not.
     fn passed(&mut self, answer: WatchResponse) -> Option<WatchResponse> {
         let answer = self.guard.pass(answer)?;
         if answer.created && self.guard.has_lost(self.member.reader(), answer.watch_id) {
@@ -202,14 +202,14 @@ impl OpenWatch {
     }
 }
 
-/// What came from the client, or of what it asked before.
+/// A new client request, or the result of an earlier one.
 enum Next {
     Request(WatchRequest),
     Refused(WatchResponse),
     HalfClosed,
 }
 
-/// The next request, after the one at hand is done.
+/// The next request, after the current one is done.
 async fn next_request(
     requests: &mut Option<Streaming<WatchRequest>>,
     handling: &mut Option<PendingRequest>,

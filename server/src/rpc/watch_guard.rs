@@ -1,4 +1,4 @@
-//! Holds the open watches of one stream against what their users may still read.
+//! Checks the open watches of a stream against their users' current permissions.
 //!
 //! Invariants: a watch that its user may not read any more sends no event after this member knows,
 //! and ends with etcd's refusal as the reason; a token that ends does not end the watches that were
@@ -32,7 +32,7 @@ pub(crate) struct WatchedRange {
 }
 
 impl WatchedRange {
-    /// What is asked for, and where its owner will be told.
+    /// The requested range, and the cell for its owner.
     pub(crate) fn of(create: &WatchCreateRequest) -> (Self, WatchOwner) {
         let owner = WatchOwner::default();
         let key = match create.key.is_empty() {

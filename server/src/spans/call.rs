@@ -26,7 +26,7 @@ pub(super) struct CallRecord {
     pub(super) method: String,
     pub(super) trace_id: u128,
     pub(super) span_id: u64,
-    /// The caller's span; none when we begin the trace.
+    /// The caller's span; `None` when we begin the trace.
     pub(super) parent_id: Option<u64>,
     pub(super) trace_state: String,
     /// Where the call came in.
@@ -68,7 +68,7 @@ const SAMPLED: u32 = 1;
 const REMOTE: u32 = 0x100 | 0x200;
 
 impl CallSpan {
-    /// Notes what the client is told, from headers or trailers with a status.
+    /// Records the status sent to the client, from headers or trailers.
     pub(crate) fn told(&mut self, headers: &HeaderMap) {
         if let Some(status) = tonic::Status::from_header_map(headers) {
             self.done.message = status.message().to_owned();

@@ -15,7 +15,7 @@ pub(super) struct Parent {
     pub(super) span_id: u64,
     /// Whether the caller sampled the trace.
     pub(super) is_sampled: bool,
-    /// For others who trace.
+    /// Passed on for other tracing systems.
     pub(super) state: String,
 }
 

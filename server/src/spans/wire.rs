@@ -16,7 +16,7 @@ pub(super) struct ExportRequest {
     pub(super) resource_spans: Vec<ResourceSpans>,
 }
 
-/// Nothing of the answer matters: what was refused is not told again.
+/// The response is ignored: rejected spans are not resent.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(super) struct ExportResponse {}
 

@@ -39,7 +39,7 @@ pub(crate) fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
     })
 }
 
-/// What a file is like; none when it is not there.
+/// A file's metadata; `None` if it is missing.
 pub(super) fn metadata(path: &Path) -> Option<std::fs::Metadata> {
     std::fs::metadata(path).ok()
 }
@@ -113,7 +113,7 @@ pub(super) fn revoked(file: &Path) -> Result<HashSet<Vec<u8>>, TlsError> {
     Ok(serials.map(|entry| entry.user_certificate.to_bytes_be()).collect())
 }
 
-/// Says what is odd about a key file that works.
+/// Warns if a key file is readable by all users.
 pub(super) fn warn_of_open_key(key: &Path) {
     let Some(found) = metadata(key) else { return };
     let mode = found.permissions().mode() & 0o777;

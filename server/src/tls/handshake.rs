@@ -18,7 +18,7 @@ use super::side::TlsSide;
 /// How long names in a certificate may take to look up.
 const LOOK_UP: Duration = Duration::from_secs(5);
 
-/// Why a connection was not let in, for the log.
+/// Why a connection was rejected, for the log.
 #[derive(Debug, Default)]
 pub(crate) struct RejectionReason {
     /// Which name the client asked for.
@@ -29,13 +29,13 @@ pub(crate) struct RejectionReason {
     pub(crate) why: String,
 }
 
-/// A connection that was let in, and the certificate that was shown.
+/// An accepted connection and its client certificate.
 pub(crate) type AcceptedConnection<S> = (TlsStream<S>, Option<Arc<PeerCertificate>>);
 
-/// A connection that was not let in: why, and its socket, to be closed by [`hang_up`].
+/// A rejected connection: the reason, and its socket, to be closed by [`hang_up`].
 pub(crate) type RefusedConnection<S> = (RejectionReason, Option<S>);
 
-/// How long the other side may take to read why it was not let in.
+/// How long a rejected client has to read the alert.
 const PARTING: Duration = Duration::from_secs(1);
 /// *Units*: bytes that are read, and not looked at, while it does.
 const PARTING_BYTES_MAX: u64 = 64 * 1024;
@@ -119,7 +119,7 @@ async fn compare(
     Err(format!("tls: {host:?} does not match any of DNSNames [{}]", quoted.join(" ")))
 }
 
-/// What Go would say, since that is what operators search for.
+/// Go's error text, since operators search for it.
 pub(crate) fn gos_words(error: &io::Error) -> String {
     if error.kind() == io::ErrorKind::UnexpectedEof {
         return "EOF".to_owned();

@@ -35,7 +35,7 @@ pub struct TlsError(pub(crate) String);
 /// The TLS of one member: with clients and with peers, where files (or `auto`) are given.
 #[derive(Debug, Clone, Default)]
 pub struct Tls {
-    /// Connections with clients, and with whoever reads metrics.
+    /// Connections of clients and metrics scrapers.
     pub clients: Option<Arc<TlsSide>>,
     /// Connections with peers, both ways.
     pub peers: Option<Arc<TlsSide>>,

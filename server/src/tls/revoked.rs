@@ -44,7 +44,7 @@ impl RevocationList {
         Ok(RevocationList(Some(List { file, read: Mutex::new(CachedList { stamps, last_good }) })))
     }
 
-    /// Whether whoever dials us may come in.
+    /// Checks the certificates of an incoming connection.
     ///
     /// *Errors*: one of these certificates is revoked, or nobody can know.
     pub(super) fn check_dialling(

@@ -26,7 +26,7 @@ const PROTOCOLS: [&[u8]; 2] = [b"h2", b"http/1.1"];
 #[derive(Debug)]
 pub struct TlsSide {
     files: TlsFiles,
-    /// The certificate is of our own making: nobody vouches for it or for that of a peer.
+    /// The certificate is self-signed: no CA vouches for it or for a peer's.
     made: bool,
     provider: Arc<CryptoProvider>,
     versions: Vec<&'static SupportedProtocolVersion>,
@@ -37,7 +37,7 @@ pub struct TlsSide {
 
 #[derive(Debug, Clone)]
 struct LoadedConfigs {
-    /// What the files were like when they were last looked at.
+    /// The files' metadata at the last check.
     stamps: Stamps,
     configs: Configs,
 }
@@ -79,7 +79,7 @@ impl TlsSide {
         self.current().dialling
     }
 
-    /// Whether the address of whoever dials must be one of its certificate.
+    /// Whether a client's address must appear in its certificate.
     pub(super) fn compares_addresses(&self) -> bool {
         !self.files.skip_client_san
     }
@@ -228,7 +228,7 @@ impl TlsParts<'_> {
         };
         let mut config = builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(own)));
         config.alpn_protocols = PROTOCOLS.map(<[u8]>::to_vec).to_vec();
-        // A resumed connection would show a certificate that nobody has looked at since.
+        // A resumed session would skip the certificate checks.
         config.session_storage = Arc::new(NoServerSessionStorage {});
         config.send_tls13_tickets = 0;
         Ok(config)

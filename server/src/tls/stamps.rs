@@ -3,7 +3,7 @@
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-/// What a file was like; none when it is not there.
+/// A file's metadata, to detect changes; `None` if it is missing.
 ///
 /// The time of change tells also of another owner or mode, which may make it unreadable.
 type Stamp = Option<(u64, i64, i64, i64, i64, u64)>;

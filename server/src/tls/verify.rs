@@ -37,7 +37,7 @@ impl Rules {
     }
 }
 
-/// Verifies whoever dials us.
+/// Verifies incoming connections.
 #[derive(Debug)]
 pub(super) struct ClientVerifier {
     pub(super) inner: Arc<dyn ClientCertVerifier>,
@@ -87,7 +87,7 @@ impl ClientCertVerifier for ClientVerifier {
     }
 }
 
-/// Verifies whom we dial.
+/// Verifies the servers that we dial.
 #[derive(Debug)]
 pub(super) struct ServerVerifier {
     pub(super) trust: ServerTrust,

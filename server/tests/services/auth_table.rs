@@ -1,6 +1,6 @@
 //! Every RPC of the descriptors, asked by nobody, with a bad token, by a user and by root.
 //!
-//! A row says who is let in; those who are not get the text of that column. An RPC without a row
+//! A row says who is accepted; those who are not get the text of that column. An RPC without a row
 //! fails the test: what is new must say whom it serves.
 
 use std::collections::BTreeSet;
@@ -17,7 +17,7 @@ use tonic::{Code, Status};
 use crate::auth::{As, FLAGS, add_user, login, switch_on};
 use crate::support::{TestMember, one_with};
 
-/// Who is let in.
+/// Who is accepted.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Audience {
     /// Anybody, whatever token comes along.

@@ -1,4 +1,4 @@
-//! The door of fuzzers: bytes in, nothing out, and no way to panic.
+//! The fuzzing entry point: no input may cause a panic.
 //!
 //! An input's first byte says what the rest is: a file; a file whose meta pages' checksums are put
 //! right here, since no fuzzer guesses them; or rows that are laid out here in a file, since no

@@ -212,7 +212,7 @@ mod tests {
     fn a_meta_page_is_golden() {
         let meta = Meta { page_bytes: 4096, root: 3, freelist: 2, pages: 4, transaction: 1 };
         let page = meta.encode(1);
-        // The first meta page of a database that bbolt just made, but for its number.
+        // The first meta page of a database that bbolt just made, except for its number.
         let golden = [
             1, 0, 0, 0, 0, 0, 0, 0, 4, 0, 0, 0, 0, 0, 0, 0, 0xed, 0xda, 0x0c, 0xed, 2, 0, 0, 0, 0,
             0x10, 0, 0, 0, 0, 0, 0, 3, 0, 0, 0, 0, 0, 0, 0,

@@ -1,4 +1,4 @@
-//! Reads a database file that nobody writes meanwhile, whatever its bytes are.
+//! Reads a database file, which may be corrupt but must not be written meanwhile.
 //!
 //! Invariants: a page is read at most once in a walk, so that cycles end it; a page is never longer
 //! than [`PAGE_BYTES_MAX`] and a tree never deeper than [`DEPTH_MAX`], so that memory is bounded;

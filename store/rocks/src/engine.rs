@@ -129,7 +129,7 @@ impl Engine for Rocks {
         let here = readings.next();
         std::thread::scope(|scope| {
             for reading in readings {
-                // Without a thread it is left to whoever asks.
+                // If no thread starts, the caller does the work.
                 drop(Builder::new().name("large-read".to_owned()).spawn_scoped(scope, reading));
             }
             if let Some(reading) = here {

@@ -86,7 +86,7 @@ pub(crate) fn families(options: &RocksOptions) -> Vec<ColumnFamilyDescriptor> {
 
 /// A cache of four shards. RocksDB's own choice is one for each half MiB, and a shard keeps no
 /// block that is larger than itself. The index of a file is such a block where it has one level, as
-/// in older files: each read would load it anew.
+/// in older files: each read would load it again.
 fn block_cache(bytes: usize) -> Cache {
     let mut options = LruCacheOptions::default();
     options.set_capacity(bytes);

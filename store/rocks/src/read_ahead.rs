@@ -1,7 +1,7 @@
 //! A long scan: one thread reads the rows, the caller visits those that were read before.
 //!
-//! Who reads everything does as much with the rows as RocksDB does to find them: builds an index,
-//! or writes a file.
+//! A full scan spends as much time using the rows (for an index or a file) as RocksDB spends
+//! finding them.
 //!
 //! Invariant: the visitor sees what a plain scan would have shown it, on the caller's thread.
 //! Must not know: what the rows are.
@@ -86,7 +86,7 @@ pub(crate) fn visit_rows(
             let Ok(batch) = read.recv() else { break };
             flow = batch.visit(visit);
         }
-        // The reader may wait to hand over what nobody wants.
+        // The reader may be blocked sending rows that are no longer needed.
         drop(read);
         reader.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
     })

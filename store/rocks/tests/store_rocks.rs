@@ -17,7 +17,7 @@ use support::script::Runner;
 use support::{check, requests};
 use tempfile::TempDir;
 
-/// Random runs: each opens a database anew.
+/// Random runs: each opens a database again.
 const RUNS: usize = 30;
 const ACTIONS_PER_RUN: usize = 250;
 

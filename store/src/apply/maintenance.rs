@@ -1,4 +1,4 @@
-//! Alarms, compaction, and what members say of themselves.
+//! Applies alarms, compactions and member attributes.
 
 use std::sync::Arc;
 
@@ -96,7 +96,7 @@ impl EntryApplier {
         self.write_row(Space::Meta, REMOVED_NAME, codec::encode(&RemovedRecord { member_ids }));
     }
 
-    /// Removes what members said of themselves that are gone.
+    /// Removes the attributes of former members.
     pub(super) fn forget_members_but(&mut self, members: &[MemberId]) {
         let known = self.root.members.keys().copied();
         let gone: Vec<MemberId> = known.filter(|id| !members.contains(id)).collect();

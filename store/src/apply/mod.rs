@@ -73,7 +73,7 @@ pub(crate) struct EntryApplier {
     batch: WriteBatch,
     /// The puts of this entry: what the engine does not have yet.
     pending: PendingRows,
-    /// The changes of the command at hand: all of one revision, the next one.
+    /// The changes of the current command, all at the next revision.
     changes: Vec<Event>,
     events: Vec<RevisionEvents>,
 }

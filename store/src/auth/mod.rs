@@ -16,7 +16,7 @@ pub use state::{AuthState, ROOT};
 
 pub(crate) use permit::permit;
 
-/// Who asks.
+/// The user of a call.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Asker<'a> {
     /// Empty: nobody.

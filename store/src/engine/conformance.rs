@@ -441,8 +441,7 @@ pub fn unfinished_sink_changes_nothing(subject: &mut dyn EngineUnderTest) {
     pass_through_a_checkpoint(subject, &*engine, |_| ()).expect("a later one is received");
 }
 
-/// After an install the old generation still answers whoever holds it, and changes nothing of the
-/// new one.
+/// After an install the old generation still serves its readers, and does not affect the new one.
 pub fn install_replaces_and_old_readers_go_on(subject: &mut dyn EngineUnderTest) {
     let old = open(subject);
     put(&*old, Space::Meta, &[("a", "1")]);

@@ -1,7 +1,7 @@
 //! Wraps an engine with hooks that run before each call. Tests use them to observe, drop or alter
 //! data.
 //!
-//! For tests and the simulation. Must not know: who that is.
+//! For tests and the simulation. Must not know: what the hooks do.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use bytes::Bytes;
 use super::{Checkpoint, Direction, Engine, EngineSizes, Space, Visitor, WriteBatch};
 use crate::error::StorageError;
 
-/// Who is called before an engine is asked.
+/// Hooks that run before an engine is called.
 pub trait EngineHooks: Send + Sync {
     /// Before a write; returns what is written in its place.
     fn before_write(&self, batch: WriteBatch) -> WriteBatch {

@@ -1,4 +1,4 @@
-//! What the store asks of a key-value engine: atomic batches, ordered reads, and honest durability.
+//! The interface of key-value engines: atomic batches, ordered reads, and known durability.
 //!
 //! Invariants every engine holds (checked by the conformance suite):
 //! - a [`WriteBatch`] is visible as a whole or not at all, over all spaces;

@@ -1,6 +1,6 @@
 //! One bounded step of a compaction through the tree.
 //!
-//! Subtrees without a superseded row are passed over unread; a leaf is copied only when it loses a
+//! Subtrees without a superseded row are skipped unread; a leaf is copied only when it loses a
 //! row. A step may end in the middle of a key's rows: the oldest go first, so that what is left is
 //! a history.
 
@@ -10,7 +10,7 @@ use super::DroppedRow;
 use super::node::{Branch, Child, Counts, IndexNode, Leaf};
 use crate::types::Revision;
 
-/// What a step still may do, and what it did.
+/// The remaining budget of a step, and the rows that it dropped.
 pub(super) struct CompactionBudget {
     pub(super) at: Revision,
     /// Rows to drop and leaves to look at, until the step ends.

@@ -76,7 +76,7 @@ impl Session {
         self.store.compact_step(rows_max).expect("the engine works")
     }
 
-    /// Opens the store anew from its engine, which nothing may notice.
+    /// Opens the store again from its engine, which nothing may notice.
     pub fn reopen(&mut self) {
         let before = self.store.applied();
         self.store = open(self.engine.clone());

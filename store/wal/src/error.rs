@@ -1,4 +1,4 @@
-//! What can be wrong with etcd's log, and where.
+//! Errors of etcd's log, with their positions.
 
 /// Why a log is not read.
 #[derive(Debug, thiserror::Error)]
@@ -8,7 +8,7 @@ pub enum WalError {
     Io {
         /// The file's name.
         file: String,
-        /// What the system said.
+        /// The operating system's error.
         error: std::io::Error,
     },
     /// A record is not what it was written as. A retry never helps.

@@ -1,4 +1,4 @@
-//! The door of fuzzers: bytes in, nothing out, and no way to panic.
+//! The fuzzing entry point: no input may cause a panic.
 //!
 //! An input's first byte says what the rest is: the bytes of one file, or records that are sealed
 //! here into files, since no fuzzer guesses a chain of checksums.

@@ -70,7 +70,7 @@ pub struct HardState {
     /// The latest term that was seen.
     #[prost(uint64, tag = "1")]
     pub term: u64,
-    /// Who was voted for in it.
+    /// The member voted for in that term.
     #[prost(uint64, tag = "2")]
     pub vote: u64,
     /// Entries up to it were known to be committed.
@@ -95,7 +95,7 @@ pub struct ConfChange {
     /// 0 adds a voter, or makes a learner one; 1 removes; 2 updates; 3 adds a learner.
     #[prost(int32, tag = "2")]
     pub kind: i32,
-    /// Whom it is about.
+    /// The member concerned.
     #[prost(uint64, tag = "3")]
     pub node_id: u64,
 }

@@ -6,7 +6,7 @@
 
 use crate::error::WalError;
 
-/// What a file's name says.
+/// A parsed file name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SegmentName {
     /// Its number; the next file has the next one.
@@ -33,7 +33,7 @@ impl SegmentName {
 pub struct Segment<S> {
     /// As it is shown in errors.
     pub shown: String,
-    /// What its name says.
+    /// Its parsed name.
     pub name: SegmentName,
     /// Its length. *Units*: bytes.
     pub bytes: u64,

@@ -17,7 +17,7 @@ use crate::segment::{Segment, order};
 /// *Units*: bytes.
 const READ_BYTES: usize = 1 << 20;
 
-/// What a log says as a whole.
+/// A summary of the whole log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Survey {
     /// Whose log it is.

@@ -1,6 +1,6 @@
 //! A copy of the source with the bugs in it, and cargo's way to build it.
 //!
-//! Invariants: what did not change keeps its time, so that cargo compiles little anew. The copy
+//! Invariants: what did not change keeps its time, so that cargo compiles little again. The copy
 //! builds into the folder of the product and shares the crates of others with it; its own crates
 //! are of another version, which keeps the two apart, and its programs go to a folder of their own.
 

@@ -82,7 +82,7 @@ pub(crate) struct Suite {
     /// What must be there.
     pub(crate) needs: Needs,
     runner: Runner,
-    /// The arguments in `make test`; none where only `make long` runs it.
+    /// The arguments in `make test`; `None` where only `make long` runs it.
     sample: Option<&'static [&'static str]>,
     /// The arguments in `make long`.
     whole: &'static [&'static str],

@@ -10,7 +10,7 @@ use crate::catalogue::Id;
 
 /// Keys read at a time.
 const PAGE_KEYS: i64 = 1000;
-/// How often a proof is begun anew because a side was compacted meanwhile.
+/// How often a proof is begun again because a side was compacted meanwhile.
 const ATTEMPTS_MAX: usize = 5;
 
 /// What a side holds at a moment.

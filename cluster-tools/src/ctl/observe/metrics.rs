@@ -21,12 +21,12 @@ impl ScrapedMetrics {
         metrics
     }
 
-    /// The sum over all labels; none when there is no such series.
+    /// The sum over all labels; `None` when there is no such series.
     pub(crate) fn sum(&self, name: &str) -> Option<f64> {
         self.series.get(name).map(|all| all.iter().map(|(_, value)| value).sum())
     }
 
-    /// The bound below which this share of a histogram's observations lies; none without any.
+    /// The bound below which this share of a histogram's observations lies; `None` without any.
     pub(crate) fn quantile(&self, name: &str, share: f64) -> Option<f64> {
         let buckets = self.series.get(&format!("{name}_bucket"))?;
         let mut counts: Vec<(f64, f64)> = Vec::new();

@@ -20,7 +20,7 @@ use super::global::Global;
 use crate::ToolError;
 use crate::wire;
 
-/// A member, or an endpoint of which no more is known.
+/// A member, or an endpoint whose member is unknown.
 #[derive(Debug, Clone)]
 pub(crate) struct ObservedTarget {
     pub(crate) member: Option<pb::Member>,

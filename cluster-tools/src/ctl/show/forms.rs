@@ -1,4 +1,4 @@
-//! What an answer is in the formats that hold all of it: a document, fields, and protobuf.
+//! Converts an answer to the complete output formats: a document, fields, and protobuf.
 //!
 //! Compat: fields are etcdctl's where it has them; where it refuses the format, or prints the
 //! header of an answer alone, the whole answer is given.

@@ -5,7 +5,7 @@
 
 use std::fmt::Write as _;
 
-/// On one line: what is no printable text becomes `\n`, `\t`, `\r`, `\xNN` or `\u{…}`.
+/// On one line: unprintable bytes become `\n`, `\t`, `\r`, `\xNN` or `\u{…}`.
 pub(crate) fn printable(bytes: &[u8]) -> String {
     escaped(bytes, |_| false)
 }

@@ -1,4 +1,4 @@
-//! What `top` shows, computed from two looks.
+//! The figures of `top`, computed from two samples.
 //!
 //! Must not know: terminals.
 
@@ -197,7 +197,7 @@ fn rate(before: Option<&[Sample]>, now: &Sample, name: &str) -> Option<f64> {
     let before = before?.iter().find(|sample| sample.target.endpoint == *endpoint)?;
     let (then, later) = (before.metrics.as_ref()?.sum(name)?, now.metrics.as_ref()?.sum(name)?);
     let passed_s = now.at.duration_since(before.at).as_secs_f64();
-    // A counter that fell is one of a process that started anew.
+    // A counter that fell is one of a process that started again.
     (passed_s > 0.0 && later >= then).then(|| (later - then) / passed_s)
 }
 

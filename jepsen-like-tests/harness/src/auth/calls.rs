@@ -331,7 +331,7 @@ fn told<T>(answer: Result<Response<T>, Status>) -> String {
     }
 }
 
-/// Whether the caller was let in to a call that fails anyhow.
+/// Whether the caller was accepted to a call that fails anyhow.
 fn kept_out<T>(answer: Result<Response<T>, Status>) -> String {
     let message = answer.err().map(|status| status.message().to_owned()).unwrap_or_default();
     let refusals = ["user name", "auth token", "permission denied", "auth store"];

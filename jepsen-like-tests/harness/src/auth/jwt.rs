@@ -1,7 +1,7 @@
 //! JWTs of every method that etcd and Engram share: both servers have the same key, so that each
 //! takes the other's tokens, and both refuse the same ones.
 //!
-//! Keys are made anew by OpenSSL for each run.
+//! Keys are made again by OpenSSL for each run.
 //! Must not know: how a token is checked.
 
 use std::path::{Path, PathBuf};

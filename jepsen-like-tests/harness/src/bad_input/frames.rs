@@ -132,7 +132,7 @@ fn whole(flag: u8, message: &[u8]) -> Vec<u8> {
     framed(flag, u32::try_from(message.len()).unwrap_or(u32::MAX), message)
 }
 
-/// A range over gRPC, but for its body.
+/// A range over gRPC, except for its body.
 fn call(row: u8, name: &'static str, body: Vec<u8>, expected: ExpectedReply) -> FrameCall {
     FrameCall {
         row,

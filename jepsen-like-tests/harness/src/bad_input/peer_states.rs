@@ -29,7 +29,7 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(10);
 const SERVES_WITHIN: Duration = Duration::from_secs(20);
 
 /// Name, terms of the snapshot and of its leader beyond the member's, the snapshot's place, and
-/// what is told; nothing: it is passed over.
+/// what is told; nothing: it is skipped.
 const SNAPSHOTS: &[(&str, u64, u64, u64, Option<&str>)] = &[
     (
         "a snapshot of another history",

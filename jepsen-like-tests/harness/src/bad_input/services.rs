@@ -1,7 +1,7 @@
 //! Rows 1 to 20: the KV, lease and watch services asked for what cannot be.
 //!
-//! Invariants: what is expected is written down here and holds for the real etcd too, but for the
-//! cases in [`OURS_ALONE`], which say why; a refused case leaves HashKV and the revision alone.
+//! Invariants: what is expected is written down here and holds for the real etcd too, except for
+//! the cases in [`OURS_ALONE`], which say why; a refused case leaves HashKV and the revision alone.
 //!
 //! Must not know: how a server decodes.
 
@@ -427,7 +427,7 @@ async fn said_by_both(etcd: &DiffPeer, engram: &DiffPeer, expected: &str) -> [St
     }
 }
 
-/// Row 19: it is no error, it is answered like etcd answers it, and the stream serves on.
+/// Row 19: it is not an error, it is answered like etcd answers it, and the stream serves on.
 async fn progress_before_any_watch(etcd: &DiffPeer, engram: &DiffPeer) -> Result<Option<String>> {
     let mut said = Vec::new();
     for peer in [etcd, engram] {

@@ -24,7 +24,7 @@ const DECIDED_WITHIN: Duration = Duration::from_secs(30);
 /// not be read whole.
 const DATA_KIB_MAX: u64 = 900 * 1024;
 
-/// What became of a start.
+/// The outcome of a start.
 #[derive(Debug, PartialEq, Eq)]
 enum StartOutcome {
     /// The exit code and the reason.

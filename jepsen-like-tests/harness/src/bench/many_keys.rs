@@ -96,7 +96,7 @@ fn mebibytes(bytes: u64) -> f64 {
     bytes as f64 / f64::from(1 << 20)
 }
 
-/// Lets the peak of resident memory begin anew (proc(5), `clear_refs`).
+/// Lets the peak of resident memory begin again (proc(5), `clear_refs`).
 fn forget_peak(member: &Member) -> Result<()> {
     let pid = member.pid().context("the member does not run")?;
     std::fs::write(format!("/proc/{pid}/clear_refs"), "5").context("its /proc/PID/clear_refs")

@@ -147,8 +147,8 @@ impl OwnCluster {
         self.lines.cut_off(cut);
     }
 
-    /// Connects a member anew that was cut off. A leader may keep log entries for a connection that
-    /// is silent, and gives them up once its calls are refused.
+    /// Connects a member again that was cut off. A leader may keep log entries for a connection
+    /// that is silent, and gives them up once its calls are refused.
     pub(super) async fn reconnect(&self, at: usize) {
         self.lines.refuse(at, REFUSED_CALLS).await;
         self.lines.cut_off(None);

@@ -112,7 +112,7 @@ fn is_put(step: &DiffStep) -> bool {
 }
 
 /// A compaction and a hash are met at rest: what a catching-up watch sees of them is open. So is
-/// what opens the streams anew.
+/// what opens the streams again.
 fn is_at_rest(step: &DiffStep) -> bool {
     match step {
         DiffStep::Compact(_) | DiffStep::HashKv(_) => true,

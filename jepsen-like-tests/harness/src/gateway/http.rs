@@ -123,7 +123,7 @@ impl OpenResponse {
         Ok(OpenResponse { lines: BufReader::new(receiving).lines(), _sending: sending })
     }
 
-    /// The next line that is JSON: sizes of chunks and headers are passed over.
+    /// The next line that is JSON: sizes of chunks and headers are skipped.
     pub(crate) async fn next(&mut self) -> Result<String> {
         let line = async {
             loop {

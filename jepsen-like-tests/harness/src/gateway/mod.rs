@@ -2,7 +2,7 @@
 //! in all spellings, broken bodies, streams and WebSockets.
 //!
 //! Invariants: both servers get the same bytes in the same order; codes, the headers that clients
-//! see, and bodies must be equal, but for [`LEFT_OUT`].
+//! see, and bodies must be equal, except for [`LEFT_OUT`].
 //! Must not know: what the right answer is.
 
 pub(crate) mod compare;

@@ -1,6 +1,6 @@
 //! The paths of etcd's JSON gateway by their RPCs.
 //!
-//! Written down here anew, so that a path that the server forgets is missed.
+//! Written down here again, so that a path that the server forgets is missed.
 //! Must not know: what is behind them.
 
 /// RPC and paths; RangeStream has none.

@@ -19,7 +19,7 @@ const CONDITIONS: [(&str, &str); 2] = [("APIService", "Available"), ("FlowSchema
 /// The conversations about the objects of a file: one as JSON in each line, or `{"doc": object}`.
 /// Those of kinds that are not served are counted on standard error.
 ///
-/// *Errors*: the file cannot be read, or a line is no JSON.
+/// *Errors*: the file cannot be read, or a line is not JSON.
 pub fn of_file(path: &Path) -> Result<Vec<Scenario>> {
     let text = std::fs::read_to_string(path).with_context(|| path.display().to_string())?;
     let (mut scenarios, mut unknown) = (Vec::new(), 0);

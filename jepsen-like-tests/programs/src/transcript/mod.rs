@@ -31,7 +31,7 @@ pub type Comparable = Box<dyn Fn(&ScriptLine, &str) -> Vec<String> + Send + Sync
 pub struct TranscriptSide {
     /// Where its lines run.
     pub folder: PathBuf,
-    /// The whole environment of its lines, but for `PATH`.
+    /// The whole environment of its lines, except for `PATH`.
     pub environment: Vec<(String, String)>,
     /// Takes out what is the server's own.
     pub comparable: Comparable,
@@ -65,7 +65,7 @@ pub struct Transcript {
     pub accepted: &'static [(&'static str, &'static str)],
     /// The two servers.
     pub sides: [TranscriptSide; 2],
-    /// What came of the lines so far.
+    /// The outcome of the lines so far.
     pub outcome: TranscriptOutcome,
 }
 

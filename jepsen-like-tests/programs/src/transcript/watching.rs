@@ -31,7 +31,7 @@ pub(super) struct WatchPair {
 /// What one side's line printed.
 #[derive(Debug)]
 pub(super) struct WatchOutput {
-    /// How it ended; none when it had to be ended.
+    /// How it ended; `None` when it had to be ended.
     pub(super) code: Option<i32>,
     /// Its output.
     pub(super) stdout: Vec<u8>,

@@ -40,7 +40,7 @@ struct AbacPolicy {
 impl AbacPolicies {
     /// Reads the file.
     ///
-    /// *Errors*: what to tell the user.
+    /// *Errors*: a message for the user.
     pub fn read(path: &Path) -> Result<Self, String> {
         let shown = path.display();
         let text =
@@ -72,7 +72,7 @@ impl AbacPolicy {
         Ok(old.before_versions())
     }
 
-    /// Compat: every user and every group are those who are known.
+    /// Compat: a wildcard user or group means all authenticated users.
     fn with_everybody(mut self) -> Self {
         if self.user == ALL || self.group == ALL {
             self.user.clear();

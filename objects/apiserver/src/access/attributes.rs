@@ -1,7 +1,7 @@
 //! The attributes of a request: its user, verb and resource.
 //!
-//! Invariant: made once for a request. The authorizers, the metrics and whoever answers read the
-//! same value, so they cannot disagree about the resource or the verb.
+//! Invariant: computed once per request. Authorizers, metrics and handlers read the same value, so
+//! they cannot disagree about the resource or the verb.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -151,7 +151,7 @@ impl Attributes {
         }
     }
 
-    /// Compat: whoever may read one object may also list and watch it by a selector of its name.
+    /// Compat: permission for one object also covers lists and watches that select it by name.
     fn selected_name(&self) -> &str {
         let is_name = |term: &&FieldTerm| term.equal && term.field == "metadata.name";
         let reads = ["list", "watch"].contains(&&*self.right);

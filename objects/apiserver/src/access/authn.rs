@@ -41,7 +41,7 @@ pub(crate) enum ClientCertificates {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct BadCredential;
 
-/// The owner of a token, and for whom of those that were asked about it is.
+/// The owner of a token, and the requested audiences that it is valid for.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct TokenOwner {
     pub(crate) user: User,
@@ -57,12 +57,12 @@ pub(crate) trait TokenCheck: std::fmt::Debug + Send + Sync {
     async fn owner(&self, token: &str, audiences: &[String]) -> Result<Option<TokenOwner>, String>;
 }
 
-/// Finds out who asks.
+/// Authenticates requests.
 #[derive(Debug)]
 pub(crate) struct Authenticator {
     tokens: Tokens,
     checks: Vec<Arc<dyn TokenCheck>>,
-    /// Whom a token is for that is shown to this server.
+    /// The audiences that this server accepts.
     audiences: Vec<String>,
     /// Whether requests without a credential are accepted as anonymous.
     anonymous: bool,
@@ -83,7 +83,7 @@ impl Authenticator {
         Ok(Authenticator { tokens, checks, audiences, anonymous, verifier, front_proxy: None })
     }
 
-    /// The same, which believes the headers of proxies whose certificates these CAs signed.
+    /// Also trusts the headers of proxies whose certificates these CAs signed.
     pub(crate) fn with_front_proxy(
         self,
         headers: RequestHeaders,

@@ -118,7 +118,7 @@ impl Issuer {
         self.options.issuers.iter().any(|one| one == name)
     }
 
-    /// Whom a token is for that is shown to this server.
+    /// The audiences that this server accepts.
     pub(crate) fn audiences(&self) -> &[String] {
         &self.options.audiences
     }

@@ -33,7 +33,7 @@ pub(crate) enum Path {
     Page(String),
 }
 
-/// A percent sign that is followed by no two hexadecimal digits, or bytes that are no UTF-8.
+/// A percent sign that is followed by no two hexadecimal digits, or bytes that are not UTF-8.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct BadEscape;
 

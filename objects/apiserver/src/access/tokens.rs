@@ -40,7 +40,7 @@ impl Tokens {
         Self::parse(&text)
     }
 
-    /// Reads the text of a token file. Lines without a token are passed over; the first line of a
+    /// Reads the text of a token file. Lines without a token are skipped; the first line of a
     /// token counts.
     pub fn parse(text: &str) -> Result<Self, TokensError> {
         let mut tokens = HashMap::new();

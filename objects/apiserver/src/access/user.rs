@@ -19,7 +19,7 @@ pub struct User {
 
 /// The group whose members may do everything.
 pub const MASTERS: &str = "system:masters";
-/// The group of everybody who is known.
+/// The group of all authenticated users.
 pub const AUTHENTICATED: &str = "system:authenticated";
 /// The group of everybody else.
 pub const UNAUTHENTICATED: &str = "system:unauthenticated";
@@ -29,7 +29,7 @@ pub(crate) const ANONYMOUS: &str = "system:anonymous";
 pub(crate) const CREDENTIAL_ID: &str = "authentication.kubernetes.io/credential-id";
 
 impl User {
-    /// A user of one group, of whom nothing else is known.
+    /// A user with only a name and one group.
     pub fn named(name: &str, group: &str) -> Self {
         User { name: name.to_owned(), groups: vec![group.to_owned()], ..User::default() }
     }
@@ -59,7 +59,7 @@ impl User {
         described
     }
 
-    /// Whether it is known who this is.
+    /// Whether the user is authenticated.
     pub fn is_authenticated(&self) -> bool {
         self.is_in(AUTHENTICATED)
     }

@@ -42,7 +42,7 @@ impl AuditLog {
         Ok(AuditLog { policy, lines: AuditQueue::start(mode, WAIT_MAX, file)? })
     }
 
-    /// What `/metrics` tells of it, by kube-apiserver's names.
+    /// Its metrics, with kube-apiserver's names.
     pub(crate) fn metrics(&self) -> String {
         let [written, lost] = self.lines.counts().read();
         let row = |name: &str, help: &str, count: u64| {

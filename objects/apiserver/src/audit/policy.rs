@@ -123,7 +123,7 @@ const MEMBERS: [&[&str]; 3] = [
 impl AuditPolicy {
     /// Reads a policy, YAML or JSON.
     ///
-    /// *Errors*: what to tell the user.
+    /// *Errors*: a message for the user.
     pub fn parse(text: &str) -> Result<Self, String> {
         let decoded = decode::yaml(text.as_bytes(), Limits::default());
         let value = decoded.map_err(|error| format!("failed decoding: {error}"))?.value;

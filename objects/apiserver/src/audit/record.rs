@@ -145,7 +145,7 @@ pub(crate) struct AnswerFacts {
 }
 
 impl Record {
-    /// As whom the user was seen.
+    /// Records the impersonated user.
     pub(crate) fn impersonates(&mut self, user: &User) {
         self.impersonated = user.to_json();
     }
@@ -207,7 +207,7 @@ impl Record {
         RecordEnd { record: self, code }
     }
 
-    /// The event of a stage; none where the policy leaves it out.
+    /// The event of a stage; `None` where the policy leaves it out.
     fn line(&self, stage: Stage, facts: Option<&AnswerFacts>) -> Option<Vec<u8>> {
         if self.scope.omit_stages.contains(&stage) {
             return None;

@@ -1,4 +1,4 @@
-//! What a cache refuses, in Kubernetes' words.
+//! The errors of a cache, with Kubernetes' messages.
 //!
 //! Must not know: the wire form of a `Status`; the variants say which one it is.
 
@@ -11,7 +11,8 @@ use crate::storage::{Revision, StorageError};
 pub enum CacheError {
     /// 400 `BadRequest` with this message.
     BadRequest(String),
-    /// A `resourceVersion` that is no number, of a get or a watch: 500 and 422 at the real server.
+    /// A `resourceVersion` that is not a number, of a get or a watch: 500 and 422 at the real
+    /// server.
     InvalidResourceVersion {
         /// The text that was sent.
         text: String,

@@ -74,7 +74,7 @@ fn report(error: &ObjectError) {
     tracing::error!(%error, "skipping a stored object that cannot be read");
 }
 
-/// Follows the watch over losses; ends when changes are lost for good.
+/// Follows the watch across reconnects; ends when changes are permanently lost.
 async fn follow(shared: &SharedCache) -> StorageError {
     let mut pause = RETRY_PAUSE;
     loop {

@@ -83,7 +83,7 @@ impl Cache {
         Arc::new(Cache { shared, task })
     }
 
-    /// Ends it: it is filled no more, and its watchers end.
+    /// Stops updating the cache and closes its watchers.
     pub fn end(&self) {
         self.task.abort();
         self.shared.close();
@@ -164,7 +164,7 @@ impl Cache {
 
     /// A watch.
     ///
-    /// *Errors*: a `resourceVersion` that is no number; a cache that is not filled in time. All
+    /// *Errors*: a `resourceVersion` that is not a number; a cache that is not filled in time. All
     /// else, such as an expired revision, is an event of the watch.
     pub async fn watch(&self, query: WatchQuery) -> Result<Watcher, CacheError> {
         watcher::open(&self.shared, query).await

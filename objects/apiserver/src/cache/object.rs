@@ -24,20 +24,20 @@ use crate::storage::{Revision, StoredValue};
 /// Reads the selectable fields of an object, apart from `metadata.name` and `metadata.namespace`.
 pub type Extract = fn(&serde_json::Value) -> Vec<(&'static str, String)>;
 
-/// Turns a stored value that is no JSON (it begins with `k8s\0`) into the JSON that would have been
-/// stored; the error says why it cannot be read.
+/// Turns a stored value that is not JSON (it begins with `k8s\0`) into the JSON that would have
+/// been stored; the error says why it cannot be read.
 pub type Decode = fn(&[u8]) -> Result<Bytes, String>;
 
 /// Reads stored objects whose form is data and may have changed since they were written.
 pub trait StoredReader: fmt::Debug + Send + Sync {
-    /// *Errors*: why the value is no object.
+    /// *Errors*: why the value is not an object.
     fn read(&self, json: &[u8]) -> Result<ReadObject, String>;
 }
 
 /// A stored object as it counts now.
 #[derive(Debug)]
 pub struct ReadObject {
-    /// Its JSON; none if it is what is stored.
+    /// Its JSON; `None` if it is what is stored.
     pub json: Option<Bytes>,
     /// The selectable fields.
     pub fields: SelectableFields,
@@ -54,9 +54,9 @@ pub struct ObjectShape {
     pub prefix: String,
     /// Whether keys are `namespace/name`, or the name alone.
     pub namespaced: bool,
-    /// Reads the selectable fields; none if there are no others than name and namespace.
+    /// Reads the selectable fields; `None` if there are no others than name and namespace.
     pub fields: Option<Extract>,
-    /// Reads values that are no JSON.
+    /// Reads values that are not JSON.
     pub decode: Option<Decode>,
     /// Reads values whose form is data; their fields too, in place of `fields`.
     pub reader: Option<Arc<dyn StoredReader>>,

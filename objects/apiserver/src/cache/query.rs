@@ -63,13 +63,13 @@ pub struct ListQuery {
     pub namespace: Option<String>,
     /// One name: `metadata.name` in the path or as a field selector.
     pub name: Option<String>,
-    /// `resourceVersion`; none if unset or empty.
+    /// `resourceVersion`; `None` if unset or empty.
     pub resource_version: Option<String>,
     /// `resourceVersionMatch`.
     pub resource_version_match: Option<Match>,
     /// `limit`; 0 for no limit.
     pub limit: usize,
-    /// `continue`; none if unset or empty.
+    /// `continue`; `None` if unset or empty.
     pub continue_token: Option<String>,
     /// Which objects.
     pub selection: Selection,
@@ -95,7 +95,7 @@ pub struct WatchQuery {
     pub namespace: Option<String>,
     /// One name.
     pub name: Option<String>,
-    /// `resourceVersion`; none if unset or empty.
+    /// `resourceVersion`; `None` if unset or empty.
     pub resource_version: Option<String>,
     /// `sendInitialEvents`.
     pub send_initial_events: Option<bool>,

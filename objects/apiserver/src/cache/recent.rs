@@ -145,7 +145,7 @@ impl Recent {
         count > count_max || (self.bytes > bytes_max && count > RECENT_MIN)
     }
 
-    /// The number of the first change after a revision; none if some are no longer here.
+    /// The number of the first change after a revision; `None` if some are no longer here.
     pub(super) fn after(&self, revision: Revision) -> Option<u64> {
         if revision < self.floor {
             return None;
@@ -154,7 +154,7 @@ impl Recent {
         Some(self.first + index as u64)
     }
 
-    /// Some changes from a number on; none if that one is no longer here.
+    /// Some changes from a number on; `None` if that one is no longer here.
     pub(super) fn take(&self, from: u64, count: usize) -> Option<Vec<Arc<Event>>> {
         let skip = usize::try_from(from.checked_sub(self.first)?).ok()?;
         Some(

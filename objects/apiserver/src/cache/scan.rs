@@ -18,7 +18,7 @@ pub(super) struct JsonMember<'a> {
     pub(super) value: Range<usize>,
 }
 
-/// The members of the object that begins at `at`; none if it is no whole object.
+/// The members of the object that begins at `at`; `None` if it is incomplete.
 pub(super) fn members(json: &[u8], at: usize) -> Option<Vec<JsonMember<'_>>> {
     let mut found = Vec::new();
     let mut at = skip_space(json, expect(json, skip_space(json, at), b'{')?);

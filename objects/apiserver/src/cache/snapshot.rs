@@ -162,7 +162,7 @@ impl CacheSnapshot {
     }
 }
 
-/// The chunk that has or would take the place; none if there is no chunk.
+/// The chunk that has or would take the place; `None` if there is no chunk.
 fn chunk_of(chunks: &[Arc<Chunk>], place: &str) -> Option<usize> {
     let first = |chunk: &Arc<Chunk>| chunk.first().is_some_and(|object| object.place() <= place);
     let behind = chunks.partition_point(first);

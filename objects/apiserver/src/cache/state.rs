@@ -36,7 +36,7 @@ pub(super) struct SharedCache {
 
 #[derive(Debug)]
 pub(super) struct CacheState {
-    /// Raised when the cache was filled anew: watchers of an earlier life have missed changes.
+    /// Raised when the cache was filled again: watchers of an earlier life have missed changes.
     pub(super) life: u64,
     pub(super) ready: bool,
     pub(super) closed: bool,
@@ -87,7 +87,7 @@ impl SharedCache {
         at(&self.state.read())
     }
 
-    /// Word of every change from now on.
+    /// Subscribes to changes.
     pub(super) fn moved(&self) -> watch::Receiver<u64> {
         self.moved.subscribe()
     }

@@ -232,8 +232,8 @@ impl Watcher {
         self.over = true;
     }
 
-    /// The next event; none when the watch is over, because its time is up or because this watcher
-    /// was too slow.
+    /// The next event; `None` when the watch is over, because its time is up or because this
+    /// watcher was too slow.
     ///
     /// *Cancellation*: safe, nothing is lost.
     pub async fn next(&mut self) -> Option<WatchEvent> {

@@ -42,7 +42,7 @@ impl std::fmt::Debug for EncryptionConfiguration {
 impl EncryptionConfiguration {
     /// Reads a file.
     ///
-    /// *Errors*: what to tell the user.
+    /// *Errors*: a message for the user.
     pub fn read(path: &Path) -> Result<Self, String> {
         let shown = path.display();
         let text = std::fs::read_to_string(path).map_err(|error| {

@@ -3,8 +3,8 @@
 //! kube-apiserver's `EncryptionConfiguration` selects resources, providers and keys. With the same
 //! file, each of the two servers reads what the other wrote.
 //!
-//! Invariants: whoever has the store and not the keys learns no more than keys, sizes and times; a
-//! value that cannot be opened is an error, never an absent object.
+//! Invariants: without the encryption keys, the store reveals only storage keys, sizes and times; a
+//! value that cannot be decrypted is an error, never an absent object.
 //!
 //! Must not know: what the objects say.
 

@@ -75,8 +75,8 @@ pub(super) struct Rules {
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct DecryptedValue {
     pub(super) value: Vec<u8>,
-    /// Whether another provider or key than the first sealed it: the next write seals it anew, also
-    /// when it changes nothing.
+    /// Whether another provider or key than the first sealed it: the next write seals it again,
+    /// also when it changes nothing.
     pub(super) is_stale: bool,
 }
 

@@ -91,7 +91,8 @@ impl Seals {
         Ok(opened.is_stale)
     }
 
-    /// *Errors*: names the values that cannot be opened, so that an operator can mend them all.
+    /// *Errors*: lists the values that cannot be decrypted, so that an operator can repair them
+    /// all.
     async fn open_page(&self, items: &mut [StoredValue]) -> Result<(), StorageError> {
         let mut unreadable = Vec::new();
         for stored in items {

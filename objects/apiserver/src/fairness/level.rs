@@ -87,7 +87,7 @@ impl PriorityLevel {
 pub(crate) struct Ticket<'a> {
     class: &'a RequestClass,
     seats: u64,
-    /// Its place, and since when it waits or runs; none if it never waited.
+    /// Its place, and since when it waits or runs; `None` if it never waited.
     queued: Option<(QueuePlace, Instant)>,
     /// What it is counted as if it ends now; none once it runs.
     rejection: Option<RejectReason>,

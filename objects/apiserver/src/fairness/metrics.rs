@@ -1,4 +1,4 @@
-//! What `/metrics` tells of priority and fairness. Compat: names and labels are kube-apiserver's.
+//! Metrics of priority and fairness. Compat: names and labels are kube-apiserver's.
 
 use std::fmt::{self, Write as _};
 use std::sync::atomic::AtomicI64;

@@ -36,7 +36,7 @@ fn with_seats(of_each_level: usize) -> Fairness {
     fairness
 }
 
-/// A request that runs for a second. Returns the seconds that it waited; none if it was refused.
+/// A request that runs for a second. Returns the seconds that it waited; `None` if it was refused.
 async fn request(fairness: &Fairness, user: &str, path: &str, seats: u64) -> Option<u64> {
     let (user, since) = (User::named(user, "any"), Instant::now());
     let action = Action { user: &user, verb: "get", object: ActionObject::Page(path) };

@@ -78,7 +78,7 @@ impl Catalogue {
     /// Replaces the custom resources of these schemas; also returns those whose cache is outdated.
     /// A path that is in use keeps its current resource.
     ///
-    /// The other rows cost a copy of their pointers: nothing is sorted anew.
+    /// The other rows cost a copy of their pointers: nothing is sorted again.
     pub(super) fn exchange(
         &self,
         old: &[Arc<Schema>],

@@ -30,7 +30,7 @@ pub struct CustomRules {
     pub(crate) api_version: String,
     /// What its objects are like.
     pub(crate) schema: Arc<StructuralSchema>,
-    /// What else they must be, in CEL; none where nothing else is asked.
+    /// What else they must be, in CEL; `None` where nothing else is asked.
     pub(crate) rules: Option<SchemaRules>,
     /// How they are shown, besides their names.
     pub(crate) columns: Vec<CustomColumn>,

@@ -228,7 +228,7 @@ fn presented_list(row: &ServedResource, listed: &ListPage) -> Result<Bytes, Stat
 }
 
 impl Registry {
-    /// Deletes an object of a collection; one that is gone already is no error.
+    /// Deletes an object of a collection; one that is gone already is not an error.
     async fn delete_one(
         &self,
         context: &RequestContext,

@@ -1,5 +1,5 @@
-//! What a deletion makes of an object: it is marked, or it goes. Preconditions, grace, finalizers
-//! and propagation decide.
+//! Decides whether a deletion marks or removes an object, from preconditions, grace period,
+//! finalizers and propagation.
 //!
 //! Invariants: an object with finalizers is only marked; a grace period can only become shorter.
 //! Must not know: storage, other objects.
@@ -20,7 +20,7 @@ const FOREGROUND: &str = "foregroundDeletion";
 
 /// What a deletion does to an object.
 pub(crate) enum DeletionStep {
-    /// It is marked or marked anew.
+    /// It is marked or marked again.
     Mark(Box<Value>),
     /// It is marked, and goes at once.
     End(Box<Value>),
@@ -31,7 +31,7 @@ pub(crate) enum DeletionStep {
 }
 
 impl DeletionStep {
-    /// The object with its marks; none where nothing changes.
+    /// The object with its marks; `None` where nothing changes.
     pub(super) fn marked(&self) -> Option<&Value> {
         match self {
             Self::Mark(marked) | Self::End(marked) | Self::Remove(marked) => Some(marked),

@@ -112,7 +112,7 @@ impl Kinds {
     }
 }
 
-/// Who makes an object.
+/// The user who creates an object.
 #[derive(Clone, Copy, Debug)]
 pub struct Requester<'a> {
     /// The name of the user.

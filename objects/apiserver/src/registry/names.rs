@@ -1,4 +1,4 @@
-//! What the server makes up: uids, name suffixes, times.
+//! Generates uids, name suffixes and times.
 //!
 //! Invariant: all randomness and time comes from the seams.
 

@@ -1,7 +1,7 @@
 //! The options of each verb: read from the query, or from a body for deletions, and checked.
 //!
 //! Invariant: unknown parameters are ignored; of repeated ones the first counts, as the real one
-//! reads them, but for `dryRun`, which is a list.
+//! reads them, except for `dryRun`, which is a list.
 //!
 //! *Source*: apimachinery `pkg/apis/meta/v1/validation`, and what kube-apiserver 1.37.0 answered.
 

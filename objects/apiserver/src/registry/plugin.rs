@@ -20,7 +20,7 @@ use crate::status::Status;
 /// What a request is about to do with an object.
 #[derive(Debug, Clone, Copy)]
 pub struct Admission<'a> {
-    /// Who asks.
+    /// The request's context.
     pub context: &'a RequestContext,
     /// For what.
     pub target: &'a Target,
@@ -33,7 +33,7 @@ pub struct Admission<'a> {
 /// A new object, or one that replaces another, that may still be changed.
 #[derive(Debug)]
 pub struct Mutation<'a> {
-    /// Who asks.
+    /// The request's context.
     pub context: &'a RequestContext,
     /// For what.
     pub target: &'a Target,
@@ -43,7 +43,7 @@ pub struct Mutation<'a> {
     pub old: Option<&'a Value>,
     /// Whether nothing will be stored.
     pub dry_run: bool,
-    /// Who has changed it so far.
+    /// The mutators called so far.
     pub rounds: MutationRounds,
 }
 
@@ -54,7 +54,7 @@ pub struct Mutation<'a> {
 pub struct MutationRounds {
     is_second: bool,
     is_changed: bool,
-    /// Those who want to see later changes, and have not yet.
+    /// Mutators that ask for reinvocation and have not had it yet.
     waiting: BTreeSet<String>,
     again: BTreeSet<String>,
 }
@@ -80,7 +80,7 @@ impl MutationRounds {
         }
     }
 
-    /// Notes a change: those who want to see later changes are asked again.
+    /// Records a change, which triggers reinvocation.
     pub(crate) fn changed(&mut self) {
         self.is_changed = true;
         self.again.append(&mut self.waiting);
@@ -132,8 +132,8 @@ pub trait Plugin: Debug + Send + Sync {
         false
     }
 
-    /// Changes an object that the plugins and its own kind have filled in, as others want it who
-    /// are no part of the server.
+    /// Applies external mutations, after the built-in plugins and the kind have filled in the
+    /// object.
     ///
     /// *Errors*: they refuse the request, or cannot be asked.
     async fn mutate(
@@ -160,8 +160,7 @@ pub trait Plugin: Debug + Send + Sync {
         Ok(Vec::new())
     }
 
-    /// Asks others who are no part of the server about an object that is complete and valid, or is
-    /// about to be deleted.
+    /// Runs external checks on an object that is complete and valid, or about to be deleted.
     ///
     /// *Errors*: they refuse the request, or cannot be asked.
     async fn review(
@@ -173,7 +172,7 @@ pub trait Plugin: Debug + Send + Sync {
         Ok(())
     }
 
-    /// What `/metrics` tells of the plugin, in Prometheus' text format.
+    /// Metrics of the plugin, in Prometheus' text format.
     fn metrics(&self) -> String {
         String::new()
     }
@@ -247,7 +246,7 @@ impl Registry {
         Ok(())
     }
 
-    /// What `/metrics` tells of the plugins.
+    /// Metrics of the plugins.
     pub(crate) fn plugin_metrics(&self) -> String {
         self.plugins().iter().map(|plugin| plugin.metrics()).collect()
     }

@@ -95,7 +95,7 @@ pub(crate) fn invalid_patch(value: &str, detail: &str) -> Status {
     Status::invalid("", "", "", errors)
 }
 
-/// A media type that is no patch.
+/// The error for an unsupported patch media type.
 pub(crate) fn unsupported_patch() -> Status {
     Status {
         details: Some(Box::<Details>::default()),

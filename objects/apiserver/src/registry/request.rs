@@ -18,7 +18,7 @@ use crate::status::Status;
 /// What surrounds a request.
 #[derive(Debug, Clone, Default)]
 pub struct RequestContext {
-    /// Who asks.
+    /// The requesting user.
     pub user: Arc<User>,
     /// The client's `User-Agent`; its first part is the default field manager.
     pub user_agent: String,
@@ -44,7 +44,7 @@ pub struct RequestContext {
 pub(crate) struct Warnings(Arc<Mutex<Vec<String>>>);
 
 impl Warnings {
-    /// Adds some. The answer carries each text once, also when a write begins anew and adds it
+    /// Adds some. The answer carries each text once, also when a write begins again and adds it
     /// again.
     pub(crate) fn add(&self, texts: &[String]) {
         if !texts.is_empty() {
@@ -110,7 +110,7 @@ pub struct Input {
 /// A POST to a resource or to a subresource.
 #[derive(Debug)]
 pub struct Creation<'a> {
-    /// Who asks.
+    /// The request's context.
     pub context: &'a RequestContext,
     /// Where it is sent to.
     pub target: &'a Target,

@@ -1,4 +1,4 @@
-//! What the facts of a release cannot say of a resource: the ways in which one can be special.
+//! Special rules of a resource that the schema cannot express.
 //!
 //! Invariant: a rule is data and pointers to behaviour, never a verb. Must not know: which kind has
 //! which.

@@ -206,7 +206,7 @@ fn scaled(target: &Target, scale: &Value, current: &Current) -> Result<UpdatedOb
     set_replicas(target, &mut object, replicas);
     let mut version = object::text(scale, "resourceVersion").to_owned();
     if version.is_empty() && target.resource.custom.is_some() {
-        // Compat: whoever scales a custom object need not name the version that they read.
+        // Compat: scaling a custom object needs no resourceVersion.
         version = current.revision.to_string();
     }
     object::set(&mut object, "resourceVersion", Value::from(version));

@@ -52,7 +52,7 @@ pub struct Registry {
     issuer: Option<Arc<Issuer>>,
     plugins_off: Vec<String>,
     catalogue: ArcSwap<Catalogue>,
-    /// Held by whoever changes the catalogue.
+    /// Held while the catalogue changes.
     changing: Mutex<()>,
 }
 

@@ -37,8 +37,7 @@ impl Registry {
         Ok((new, warnings))
     }
 
-    /// Lets admission plugins fill in the object, then others change it who are no part of the
-    /// server.
+    /// Runs the built-in admission plugins, then the external mutators.
     pub(crate) async fn admit(
         &self,
         context: &RequestContext,

@@ -5,7 +5,7 @@
 //!   happens and the caller begins again with what is there now.
 //! - The first guess may come from the cache. A refusal that rests on it counts only after the
 //!   storage has been asked.
-//! - An object that is written as it is already is not written, unless its storage wants it anew.
+//! - An object that is written as it is already is not written, unless its storage wants it again.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -36,7 +36,7 @@ pub(crate) struct SystemObjects<'a> {
 }
 
 impl<'a> SystemObjects<'a> {
-    /// Of a resource in version `v1`; none if it is not served.
+    /// Of a resource in version `v1`; `None` if it is not served.
     pub(crate) fn of(registry: &'a Registry, group: &str, plural: &str) -> Option<Self> {
         let row = registry.resource(group, "v1", plural)?;
         Some(Self { registry, row, manager: "kube-apiserver" })
@@ -101,7 +101,7 @@ impl<'a> SystemObjects<'a> {
         answer.map(drop)
     }
 
-    /// The object with a condition in place of the one of its type; none if it has that already.
+    /// The object with a condition in place of the one of its type; `None` if it has that already.
     /// The time of the transition changes only with the condition's status.
     pub(crate) fn with_condition(&self, object: &Value, mut condition: Value) -> Option<Value> {
         let mut all = object["status"]["conditions"].as_array().cloned().unwrap_or_default();

@@ -250,7 +250,7 @@ impl Registry {
     }
 }
 
-/// Whoever makes an object by an update needs the right to create it as well. *Errors*: 403.
+/// An update that creates an object also needs permission to create. *Errors*: 403.
 fn check_may_create(context: &RequestContext, target: &Target) -> Result<(), Status> {
     let Some(authorizers) = &context.authorizers else { return Ok(()) };
     let row = &target.resource;

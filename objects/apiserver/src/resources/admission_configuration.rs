@@ -26,7 +26,7 @@ pub struct AdmissionConfiguration {
 impl AdmissionConfiguration {
     /// Reads the file, and those that it names.
     ///
-    /// *Errors*: what to tell the user.
+    /// *Errors*: a message for the user.
     pub fn read(path: &Path) -> Result<Self, String> {
         let in_file = |why: String| format!("failed to read plugin config: {why}");
         let text = std::fs::read_to_string(path).map_err(|error| {

@@ -1,4 +1,4 @@
-//! The class of objects that name none, where classes can say that they are it.
+//! Finds the default class for objects that name no class.
 //!
 //! Invariant: of several, the newest is; of equally new ones the first by name.
 

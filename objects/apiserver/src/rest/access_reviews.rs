@@ -13,12 +13,12 @@ use crate::status::{BadValue, FieldErrors, FieldPath, Status};
 
 const ONE_OF: &str = "exactly one of nonResourceAttributes or resourceAttributes must be specified";
 
-/// Whom a question is about, and where.
+/// The subject and scope of a review.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum About<'a> {
-    /// The one who asks.
+    /// The caller.
     Asker(&'a User),
-    /// The one whom the question names.
+    /// The user named in the review.
     Named,
     /// The same, in a namespace.
     NamedIn(&'a str),

@@ -236,7 +236,7 @@ fn name_kind(value: &mut Value, wanted: &BodyType) {
     }
 }
 
-/// The beginning of a body, to be recognised by whoever sent it.
+/// The beginning of a body, for error messages.
 fn summary(bytes: &[u8]) -> String {
     const SHOWN: usize = 30;
     let shown = &bytes[..bytes.len().min(SHOWN)];

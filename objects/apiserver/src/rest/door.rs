@@ -1,4 +1,4 @@
-//! The door itself: every request passes here, through the same filters in the same order.
+//! The entry point: every request passes the same filters in the same order.
 //!
 //! Invariants: every request gets a response, even after a panic; authorization comes first; every
 //! request that is not long-running has a deadline.
@@ -75,8 +75,8 @@ impl ApiState {
     ) -> Answer {
         let (head, mut body) = request.into_parts();
         let answer = self.answer_to(Request::from_parts(head, &mut body), shown).await;
-        // An HTTP/2 stream whose request is not read to its end is reset, often before its answer
-        // has left: whoever is refused early would not learn why.
+        // An HTTP/2 stream whose request is not fully read is reset, often before its response is
+        // sent: a client that is refused early would not learn why.
         drain(&mut body).await;
         answer
     }
@@ -144,7 +144,7 @@ impl ApiState {
                 record.impersonates(&ask.attributes.user);
             }
             let verdict = self.authorizers.verdict(&ask.attributes.action());
-            // Who may not act as another was judged for that alone.
+            // A refused impersonation is the only decision made for this request.
             let is_same = verdict.is_allowed == authorized.is_ok();
             let reason = if is_same { &verdict.reason[..] } else { "" };
             record.decided(authorized.is_ok(), reason);
@@ -203,7 +203,7 @@ impl ApiState {
         answered.unwrap_or_else(|status| answer::refusal(&status, ask.refusal_form()))
     }
 
-    /// Who asks. *Errors*: 401.
+    /// Authenticates the request. *Errors*: 401.
     async fn user(
         &self,
         headers: &mut HeaderMap,

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 /// The largest request body, in bytes. Compat: kube-apiserver's.
 pub(crate) const BODY_BYTES_MAX: usize = 3 * 1024 * 1024;
-/// How long a request may take that is no watch.
+/// The timeout of requests other than watches.
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a handshake may take.
 pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);

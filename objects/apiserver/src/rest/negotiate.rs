@@ -1,7 +1,7 @@
 //! In which form the client wants its answer.
 //!
 //! Invariants: a media-type parameter that we do not know never spoils a clause; a form that does
-//! not exist (a Table in protobuf) is passed over as long as another clause can be served.
+//! not exist (a Table in protobuf) is skipped as long as another clause can be served.
 
 /// How bytes are written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

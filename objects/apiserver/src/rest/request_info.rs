@@ -135,7 +135,7 @@ pub(crate) fn refusal_form(headers: &HeaderMap, pretty: Option<&str>) -> Respons
     form.unwrap_or(plain)
 }
 
-/// A header's text; empty when there is none or it is no text.
+/// A header's text; empty if it is missing or invalid.
 pub(crate) fn header(headers: &HeaderMap, name: http::HeaderName) -> &str {
     headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default()
 }

@@ -30,7 +30,7 @@ pub(crate) struct Shaper {
 }
 
 impl Shaper {
-    /// For a request. *Errors*: `includeObject` is no known word.
+    /// For a request. *Errors*: `includeObject` has an unknown value.
     pub(crate) fn new(asked: &ResourceRequest<'_>) -> Result<Self, Status> {
         let include = asked.ask.query.first("includeObject").unwrap_or_default();
         let include = IncludeObject::parse(include).map_err(Status::bad_request)?;

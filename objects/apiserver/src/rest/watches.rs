@@ -1,8 +1,7 @@
 //! Watches: one JSON event per line or one protobuf event per frame, while somebody reads.
 //!
-//! Invariants: events that are ready together leave together; the line of an event is made once for
-//! all watchers; a watch ends when its time is up or when the server stops, and never holds up
-//! whoever writes.
+//! Invariants: ready events are sent together; an event's line is encoded once for all watchers; a
+//! watch ends at its timeout or when the server stops, and never delays writers.
 
 use std::sync::Arc;
 

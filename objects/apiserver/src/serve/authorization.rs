@@ -16,7 +16,7 @@ use crate::resources::rbac::authorizer::Rbac;
 /// A way to decide what users may do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AuthorizationMode {
-    /// Everybody who is known may do everything.
+    /// Authenticated users may do everything.
     AlwaysAllow,
     /// Denies all users except members of `system:masters`.
     AlwaysDeny,

@@ -9,7 +9,7 @@
 //! ```
 //!
 //! Invariants: keys are readable by their owner alone; a file is written whole or not at all; a
-//! certificate that is about to expire, or that lacks a wanted name, is made anew.
+//! certificate that is about to expire, or that lacks a wanted name, is made again.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -27,7 +27,7 @@ use crate::access::user::User;
 
 const CA_YEARS: i16 = 10;
 const YEARS: i16 = 1;
-/// A certificate is made anew this long before its end, in seconds.
+/// A certificate is made again this long before its end, in seconds.
 const RENEW_BEFORE_SECONDS: i64 = 30 * 24 * 3600;
 
 /// A certificate chain and its key, as PEM.

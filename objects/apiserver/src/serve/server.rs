@@ -406,7 +406,7 @@ impl Server {
         &self.identity.ca.certificate
     }
 
-    /// The CA and its key, for whoever signs certificates of clients.
+    /// The CA and its key, for signing client certificates.
     pub fn ca(&self) -> &PemPair {
         &self.identity.ca
     }

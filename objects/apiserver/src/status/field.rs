@@ -1,4 +1,4 @@
-//! What validation found: errors of fields, with the path, and Kubernetes' words for them.
+//! Field errors from validation, with their paths and Kubernetes' messages.
 //!
 //! Invariant: the order of finding is kept; the aggregate names equal errors once, the causes
 //! name each.

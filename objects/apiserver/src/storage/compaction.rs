@@ -103,7 +103,7 @@ mod tests {
         storage.create("/a/x", "1".into(), None).await.expect("memory");
         let old = storage.current_revision().await.expect("memory");
         for server in &servers {
-            // Each learns of it, whoever's turn it was.
+            // Both learn of it, whichever compacted.
             let mut compacted = server.compacted();
             let told = compacted.wait_for(|compacted| *compacted > old);
             let told = tokio::time::timeout(Duration::from_secs(10), told).await;

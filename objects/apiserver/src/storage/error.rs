@@ -60,7 +60,7 @@ pub enum StorageError {
     /// A value could not be converted to another version; nothing was written.
     #[error("{0}")]
     Conversion(String),
-    /// The store refuses the request for good: no permission, or a defect of ours.
+    /// A permanent refusal: no permission, or a bug of ours.
     #[error("the store refuses the request: {reason}")]
     Refused {
         /// The store's words.

@@ -71,7 +71,7 @@ pub trait Storage: Send + Sync + 'static {
     /// revision.
     async fn delete_if(&self, key: &str, expected: Revision) -> Result<WriteOutcome, StorageError>;
 
-    /// Whether the value of a key is to be written anew, also when it stays the same.
+    /// Whether the value of a key is to be written again, also when it stays the same.
     async fn is_stale(&self, _key: &str) -> Result<bool, StorageError> {
         Ok(false)
     }

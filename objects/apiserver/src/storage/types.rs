@@ -62,7 +62,7 @@ pub struct StoredValue {
     pub value: Bytes,
     /// The revision of the last write: the object's `resourceVersion`.
     pub revision: Revision,
-    /// The revision at which the key came to be.
+    /// The revision that created the key.
     pub create_revision: Revision,
 }
 
@@ -111,7 +111,7 @@ pub enum WriteOutcome {
     },
     /// The key was not as expected, and nothing was changed.
     Changed {
-        /// What the key is now, read in the same transaction; none if it does not exist.
+        /// What the key is now, read in the same transaction; `None` if it does not exist.
         current: Option<StoredValue>,
         /// The store's revision of that.
         revision: Revision,
@@ -130,7 +130,7 @@ pub struct WatchFrom<'a> {
 /// What happened to a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ChangeKind {
-    /// It came to be.
+    /// The key was created.
     Created,
     /// Its value was replaced.
     Replaced,
@@ -153,7 +153,7 @@ pub struct KeyChange {
     pub previous: Option<Bytes>,
 }
 
-/// Some changes, or word of how far the watch has come.
+/// Changes, or a progress notification.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ChangeBatch {
     /// Changes in the order of their revisions.
@@ -169,7 +169,7 @@ pub type WatchingParts =
 /// An open watch.
 ///
 /// *Shape*: batches in the order of revisions, without gaps; after an error nothing follows.
-/// *Errors*: [`StorageError::Compacted`] when the next revision is gone: list anew;
+/// *Errors*: [`StorageError::Compacted`] when the next revision is gone: list again;
 /// [`StorageError::Unavailable`] when the store was lost: open again from the revision after the
 /// last one that was seen. *Cancellation*: dropping it ends the watch.
 pub struct StorageWatch {
@@ -205,7 +205,7 @@ impl StorageWatch {
         (self.batches, self.request_progress)
     }
 
-    /// The next batch; none when the watch is over.
+    /// The next batch; `None` when the watch is over.
     ///
     /// *Cancellation*: safe, nothing is lost.
     pub async fn next(&mut self) -> Option<Result<ChangeBatch, StorageError>> {

@@ -6,7 +6,7 @@ use std::net::Ipv6Addr;
 
 use crate::status::quoted;
 
-/// Why a text is no URL.
+/// Why a text is not a URL.
 pub(crate) fn fault(text: &str) -> Option<String> {
     let (url, fragment) = text.split_once('#').unwrap_or((text, ""));
     let (shown, why) = match parse(url) {

@@ -44,7 +44,7 @@ pub struct RuleFault {
     pub path: String,
     /// Its sort.
     pub reason: FaultReason,
-    /// The value that is shown; none where only the sort is.
+    /// The value that is shown; `None` where only the sort is.
     pub value: Option<FaultValue>,
     /// What ends the sentence.
     pub detail: String,

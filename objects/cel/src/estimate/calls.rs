@@ -256,7 +256,7 @@ impl<'s> Estimator<'s> {
         }
     }
 
-    /// The type and the size of a list's elements; none where the value has no such type.
+    /// The type and the size of a list's elements; `None` where the value has no such type.
     fn element_size(&self, list: &Expr) -> Option<(Type, Range)> {
         let parts = self.checked.type_of(list).parts();
         let element = (*parts.first()?).clone();

@@ -124,7 +124,7 @@ fn parsed_ip(text: &str) -> Result<IpAddr, Failure> {
     Ok(address)
 }
 
-/// Why a text is no address, in Go's words.
+/// Why a text is not an address, in Go's words.
 fn address_fault(text: &str) -> String {
     match text.find(['.', ':']).map(|at| text.as_bytes()[at]) {
         None => "unable to parse IP".to_owned(),

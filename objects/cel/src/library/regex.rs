@@ -162,7 +162,7 @@ fn translated(pattern: &str) -> String {
                 None => out.push('\\'),
             },
             '[' if in_class => {
-                // A bracket in a class is itself, but for the start of `[:alpha:]`.
+                // A bracket in a class is itself, except for the start of `[:alpha:]`.
                 let is_named = characters.peek() == Some(&':');
                 out.push_str(if is_named { "[" } else { "\\[" });
                 if is_named {

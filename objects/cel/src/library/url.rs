@@ -150,7 +150,7 @@ fn escaped_path(path: &str) -> Result<String, String> {
     Ok(escaped)
 }
 
-/// What a part of a query means; none where its escapes are wrong.
+/// What a part of a query means; `None` where its escapes are wrong.
 fn unescaped(text: &str) -> Option<String> {
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text.as_bytes();

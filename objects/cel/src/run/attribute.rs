@@ -8,7 +8,7 @@ use crate::plan::{AccessStep, Attribute, Root, StepKey};
 use crate::program::Failure;
 use crate::value::{Value, misfit};
 
-/// What a step finds; none where an optional one finds nothing.
+/// What a step finds; `None` where an optional one finds nothing.
 type StepResult<'a> = Result<Option<Value<'a>>, Failure>;
 
 impl<'a> Run<'a, '_> {
@@ -99,7 +99,8 @@ impl<'a> Run<'a, '_> {
         }
     }
 
-    /// A field or an element. With `optional`, one that is missing is no error, and costs nothing.
+    /// A field or an element. With `optional`, one that is missing is not an error, and costs
+    /// nothing.
     fn step(&mut self, of: &Value<'a>, step: &'a AccessStep, optional: bool) -> StepResult<'a> {
         let key = match &step.key {
             StepKey::Constant(key) => key.clone(),

@@ -29,7 +29,7 @@ pub(super) fn of_result(call: &CallNode, outcome: &EvalResult<'_>) -> u64 {
     if call.name == "join" { by_factor(size, 0.2) } else { size.saturating_add(1 + LIST) }
 }
 
-/// The cost of a call; none where its result must be known.
+/// The cost of a call; `None` where its result must be known.
 pub(super) fn of_call(call: &CallNode, values: &[Value<'_>]) -> Option<u64> {
     let size = |at: usize| values.get(at).map_or(1, Value::cost_size);
     if call.name == "join" || matches!(call.overload, "list_slice" | "lists_range" | "list_reverse")

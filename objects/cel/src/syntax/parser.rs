@@ -154,7 +154,7 @@ impl<'s> Parser<'s> {
         }
     }
 
-    /// Notes that the word here is wrong. It is passed over where the one after it would do: true.
+    /// Notes that the word here is wrong. It is skipped where the one after it would do: true.
     fn unexpected(&mut self, expected: ExpectedTokens) -> bool {
         let (token, after) = (self.peek(), self.after());
         let passes = token.word != Word::End && expected.accepts(after);

@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 
 use super::tree::{CallExpr, Expr, ExprKind, Literal};
 
-/// Writes an expression without comprehensions; none where it has one, as only macros make those.
+/// Writes an expression without comprehensions; `None` where it has one, as only macros make those.
 pub(crate) fn print(expr: &Expr) -> Option<String> {
     let mut out = String::new();
     write(expr, &mut out)?;

@@ -176,7 +176,7 @@ fn exponent(text: &str) -> usize {
     if digits == 0 { 0 } else { 1 + usize::from(signed) + digits }
 }
 
-/// A string or bytes literal at the start of the text; none where no quote opens one.
+/// A string or bytes literal at the start of the text; `None` where no quote opens one.
 fn literal_text(text: &str) -> Option<Result<(Word, usize), usize>> {
     let bytes = text.as_bytes();
     let mut at = 0;

@@ -156,7 +156,7 @@ impl<'a> Map<'a> {
         }
     }
 
-    /// The map with one entry more; none where it has the key. A map that nobody else holds grows
+    /// The map with one entry more; `None` where it has the key. A map that nobody else holds grows
     /// in place: loops build maps so.
     pub(crate) fn with(self, key: Value<'a>, value: Value<'a>) -> Option<Map<'a>> {
         let mut made = match self {

@@ -4,7 +4,7 @@ use serde_json::{Value as Json, json};
 
 use crate::go::{Go, number};
 
-/// A schema; none where it is built in a way that is not known here.
+/// A schema; `None` where it is built in a way that is not known here.
 pub(crate) fn schema(source: &Go) -> Option<Json> {
     match source {
         Go::Name(name) => Some(match name.as_str() {

@@ -1,4 +1,5 @@
-//! Approves the certificates that kubelets show to the API server. Kubernetes leaves that to people.
+//! Approves the certificates that kubelets show to the API server. Kubernetes leaves that to
+//! people.
 //!
 //! Invariant: a node gets its own name and address, and never those of another node or of the API
 //! server, whose certificate the same CA signs. Any other request stays pending, with an event.

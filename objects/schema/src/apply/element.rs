@@ -87,7 +87,7 @@ fn json_name(prefix: &str, value: &Value) -> String {
 
 /// A name that somebody else wrote, as we write it; none for a sort of name that is not known.
 ///
-/// *Errors*: it is no name.
+/// *Errors*: it is not a name.
 pub(super) fn canonical(name: &str) -> Result<Option<String>, String> {
     let Some((sort, rest)) = name.split_at_checked(2).filter(|(sort, _)| sort.ends_with(':'))
     else {

@@ -7,7 +7,7 @@ use super::layout::{Layout, LayoutForm, Scalar};
 use crate::Value;
 use crate::patch::{go_text, go_type};
 
-/// What is wrong with an applied object; none if nothing is.
+/// What is wrong with an applied object; `None` if nothing is.
 pub fn fault(layout: Layout<'_>, value: &Value) -> Option<String> {
     let mut faults = Vec::new();
     check(layout, value, "", &mut faults);

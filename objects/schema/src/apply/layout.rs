@@ -1,7 +1,7 @@
 //! How the value at a place of an object is merged: by the types of Kubernetes, or by the value
 //! itself where no type is known.
 //!
-//! Invariant: a layout is as small as a few pointers, and is made anew for each place that a walk
+//! Invariant: a layout is as small as a few pointers, and is made again for each place that a walk
 //! enters. A source of other types is one more variant; the walks know none of them.
 
 use std::borrow::Cow;
@@ -88,7 +88,7 @@ impl<'s> Layout<'s> {
 
     /// Whether anything may stand here, so that the value alone says how it is merged.
     ///
-    /// Compat: OpenAPI says so of the fields that hold any JSON, but for those of whole objects.
+    /// Compat: OpenAPI says so of the fields that hold any JSON, except for those of whole objects.
     pub(super) fn is_free(self) -> bool {
         match self.shape() {
             Some((_, shape)) => {
@@ -98,8 +98,8 @@ impl<'s> Layout<'s> {
         }
     }
 
-    /// The layout of a member, and whether the type declares it; none where the type knows no such
-    /// member.
+    /// The layout of a member, and whether the type declares it; `None` where the type knows no
+    /// such member.
     pub fn member(self, name: &str) -> Option<(Layout<'s>, bool)> {
         match self.shape() {
             Some((schema, Shape::Object(id))) => Self::Type(schema, *id).member(name),

@@ -30,7 +30,7 @@ pub enum Mask {
 impl FieldSet {
     /// Reads what a client wrote.
     ///
-    /// *Errors*: it is no set of fields.
+    /// *Errors*: it is not a set of fields.
     pub fn read(fields: &Value) -> Result<Self, String> {
         let Value::Object(members) = fields else {
             return if fields.is_null() {

@@ -141,7 +141,7 @@ fn plain(text: &str) -> Plain {
     }
 }
 
-/// A float, unless there is none as large.
+/// A float; `None` if it overflows.
 fn finite(text: &str) -> Option<f64> {
     text.parse().ok().filter(|float: &f64| float.is_finite())
 }

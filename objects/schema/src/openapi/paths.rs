@@ -141,7 +141,7 @@ impl Paths<'_, '_> {
             self.add(&(root.to_owned() + &row.plural), "get", operation);
         }
         if row.has_verb("watch") {
-            // No path speaks of events, but every watch does.
+            // No path refers to events, but every watch returns them.
             self.roots.kind("", "v1", "WatchEvent");
         }
         for sub in &row.subresources {

@@ -11,7 +11,7 @@ pub fn go_text(value: &Value) -> String {
     out
 }
 
-/// A value as `%s` prints it, which marks what is no text: `%!s(int64=1)`.
+/// A value as `%s` prints it, which marks what is not text: `%!s(int64=1)`.
 pub(super) fn go_text_of_string(value: &Value) -> String {
     match value {
         Value::Null => "%!s(<nil>)".to_owned(),

@@ -2,7 +2,7 @@
 //!
 //! Compat: it goes beyond the RFC, so the operations are ours: `replace` makes a missing member,
 //! a missing value is `null`, a missing member tests equal to `null` and copies as `null`, negative
-//! indexes count from the end, and the part of a path before its first slash is passed over.
+//! indexes count from the end, and the part of a path before its first slash is skipped.
 
 use values::quote::quoted;
 
@@ -140,7 +140,7 @@ fn depth(value: &Value) -> usize {
     }
 }
 
-/// Compat: whoever reads of a webhook's patch that does not fit reads these words.
+/// Compat: the message for a webhook's patch that does not apply.
 fn missing(operation: &str, path: &str) -> String {
     format!("{operation} operation does not apply: doc is missing path: {path}: missing value")
 }

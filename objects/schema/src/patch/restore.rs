@@ -83,7 +83,7 @@ fn scalar(shape: &Shape, go_type: Option<&str>, value: &mut Value) -> Result<(),
     Ok(())
 }
 
-/// Where Go's decoder stops in a text that is no base64 with padding. Line ends are passed over.
+/// Where Go's decoder stops in a text that is not base64 with padding. Line ends are skipped.
 fn bad_base64_at(text: &str) -> Option<usize> {
     let mut in_quantum = 0;
     let mut bytes = text.bytes().enumerate().filter(|(_, byte)| !matches!(byte, b'\r' | b'\n'));

@@ -303,7 +303,7 @@ fn int32(varint: u64) -> i32 {
     low.cast_signed()
 }
 
-/// Compat: Go keeps bytes that are no text, and JSON writes the replacement character for them.
+/// Compat: Go keeps bytes that are not text, and JSON writes the replacement character for them.
 fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }

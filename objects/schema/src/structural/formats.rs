@@ -48,7 +48,7 @@ pub(super) fn of(format: &str) -> Option<Fits> {
     FORMATS.iter().find(|(known, _)| *known == name).map(|(_, fits)| *fits)
 }
 
-/// Whether values of a type are held to a format; others are passed over. `kind` is what the schema
+/// Whether values of a type are held to a format; others are skipped. `kind` is what the schema
 /// says in `type`.
 #[must_use]
 pub fn is_known(kind: &str, format: &str) -> bool {

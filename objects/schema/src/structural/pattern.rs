@@ -2,7 +2,7 @@
 //! grows with the text alone.
 //!
 //! The engine's own syntax differs in little things: what `\d` is, what `{` and `[` mean where they
-//! begin nothing. So a pattern is read here, refused in Go's words, and written anew. It is
+//! begin nothing. So a pattern is read here, refused in Go's words, and written again. It is
 //! compiled when it is first needed: a server has thousands, and most are never asked.
 
 use std::iter::Peekable;

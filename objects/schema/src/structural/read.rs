@@ -1,6 +1,6 @@
 //! Reads the `openAPIV3Schema` of a definition.
 //!
-//! What makes no structural schema is passed over here: [`super::checks`] refuses it before a
+//! What makes no structural schema is skipped here: [`super::checks`] refuses it before a
 //! definition is taken. Must not know: what a valid schema is.
 
 use serde_json::Map;

@@ -3,8 +3,8 @@
 //! *Source*: kube-openapi's `validation/validate`, whose words users read: which fault of several
 //! alternatives is told depends on how many checks each passed, so checks are counted as there.
 //!
-//! Invariant: a part that is invalid and was so before, unchanged, is no fault. Must not know: what
-//! the metadata of an object must be.
+//! Invariant: a part that is invalid and was so before, unchanged, is not a fault. Must not know:
+//! what the metadata of an object must be.
 
 use super::numbers::{Number, go_text, is_integral, truncated};
 use super::{

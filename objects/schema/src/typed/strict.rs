@@ -35,7 +35,7 @@ pub fn strict_findings(
     if walk.deserialize(&mut reader).is_ok() {
         return search.found;
     }
-    // Text that only our own reader takes, as bytes that are no UTF-8: in the order of names.
+    // Text that only our own reader takes, as bytes that are not UTF-8: in the order of names.
     unknown.extend(duplicates);
     unknown
 }

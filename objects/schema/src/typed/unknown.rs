@@ -14,7 +14,7 @@ pub(super) const FINDINGS_MAX: usize = 100;
 /// `unknown field "spec.template.spec.containers[0].foo"`.
 ///
 /// *Shape*: at most 100, sorted by name within an object. Compat: Kubernetes names them in the
-/// order of the text. Values of the wrong type are passed over: [`super::normalize`] refuses them.
+/// order of the text. Values of the wrong type are skipped: [`super::normalize`] refuses them.
 pub fn unknown_fields(schema: &Schema, id: TypeId, value: &Value) -> Vec<String> {
     let mut search = UnknownFieldSearch { schema, path: Vec::new(), found: Vec::new() };
     search.object(id, value);

@@ -11,7 +11,7 @@ const ONE: i128 = 1_000_000_000;
 const PLACES: i64 = 9;
 /// The most ones that Kubernetes counts in a machine number.
 const ONES_MAX: i128 = i64::MAX as i128;
-/// Numbers with no more digits are read without the long way.
+/// Numbers with at most this many digits take the fast path.
 const SHORT_DIGITS_MAX: usize = 18;
 
 /// The value of a quantity.
@@ -39,7 +39,7 @@ impl Amount {
         }
     }
 
-    /// Reads a JSON text or number; `None` if it is no quantity.
+    /// Reads a JSON text or number; `None` if it is not a quantity.
     pub fn of_json(value: &Value) -> Option<Self> {
         match value {
             Value::String(text) => Self::parse(text).ok(),

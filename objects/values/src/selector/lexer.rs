@@ -1,8 +1,7 @@
 //! The words of a label selector.
 //!
-//! Invariant: never fails; what is no word of the language comes out as [`SelectorToken::Error`],
-//! and the last token is [`SelectorToken::End`]. A NUL byte ends the text, as it does for
-//! kube-apiserver.
+//! Invariant: never fails; invalid input becomes [`SelectorToken::Error`], and the last token is
+//! [`SelectorToken::End`]. A NUL byte ends the text, as it does for kube-apiserver.
 
 /// The kind of one word.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -51,7 +51,7 @@ pub(super) fn without_redirections(words: Vec<&str>) -> (Vec<&str>, OutputTarget
     (kept, target)
 }
 
-/// What a command prints; none if it is not one of those that only print.
+/// What a command prints; `None` if it is not one of those that only print.
 pub(super) fn of(name: &str, arguments: &[&str], environment: Environment<'_>) -> Option<String> {
     Some(match (name, arguments) {
         ("echo", ["-n", words @ ..]) => words.join(" "),

@@ -1,4 +1,4 @@
-//! Quantities by the name of what they are of, as a container's requests and a quota hold them.
+//! Quantities by resource name, as in a container's requests or a quota.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,7 +1,7 @@
 //! What a ResourceClaim uses of a quota: devices, by class.
 //!
 //! Pods can ask for the devices of some classes as an extended resource. A claim then counts under
-//! that name too, but for what the pod that it was made for has been charged already.
+//! that name too, except for what the pod that it was made for has been charged already.
 
 use std::collections::BTreeMap;
 

@@ -56,7 +56,7 @@ impl JwtTokens {
         let keys = JwtKeys::read(options.method, public.as_deref(), private.as_deref())?;
         let mut validation = Validation::new(options.method);
         validation.leeway = 0;
-        // Compat: what is not there is not looked at, also the end of the token.
+        // Compat: missing claims are not checked, not even the expiry.
         validation.required_spec_claims.clear();
         validation.validate_nbf = true;
         validation.validate_aud = false;
@@ -72,7 +72,7 @@ impl JwtTokens {
             .map_err(|_| ServeError::Unknown("the token is not signed"))
     }
 
-    /// What a token says, if it is one of ours and has not ended.
+    /// The claims of a token, if it is valid and has not expired.
     pub(crate) fn read(&self, token: &str) -> Result<TokenClaims, EtcdError> {
         let given = decode::<ReceivedClaims>(token, &self.keys.verifying, &self.validation)
             .map_err(|_| EtcdError::InvalidAuthToken)?

@@ -16,7 +16,7 @@ use x509_parser::x509::SubjectPublicKeyInfo;
 
 use super::AuthTokenError;
 
-/// What signs and what verifies.
+/// The signing and verifying keys.
 pub(super) struct JwtKeys {
     /// `None`: tokens are made elsewhere.
     pub(super) signing: Option<EncodingKey>,

@@ -38,7 +38,7 @@ impl TokenKind {
     }
 }
 
-/// What a token said.
+/// The claims of a token.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct TokenClaims {
     pub(crate) username: Arc<str>,

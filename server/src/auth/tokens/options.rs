@@ -98,7 +98,8 @@ impl JwtOptions {
         }
         let method = method.ok_or(AuthTokenError::Options)?;
         let method = match method {
-            // Known to Go's library; the first is no signature, the second has no curve here.
+            // Known to Go's library; the first means unsigned, the second needs a curve that we
+            // lack.
             "none" => return Err(AuthTokenError::Method("*jwt.signingMethodNone".to_owned())),
             "ES512" => return Err(AuthTokenError::Method("ES512".to_owned())),
             name => Algorithm::from_str(name).map_err(|_| AuthTokenError::Options)?,

@@ -1,4 +1,4 @@
-//! The door of fuzzers: a body in, nothing out, and no way to panic.
+//! The fuzzing entry point: no body may cause a panic.
 
 use std::sync::OnceLock;
 

@@ -305,7 +305,7 @@ impl<F: Fn(&[u8]) -> Result<String, Status>> ResponseLines<F> {
     }
 }
 
-/// A value that is no JSON, or too large.
+/// A value that is not JSON, or too large.
 fn refused_value(error: &ScanError) -> Status {
     match error {
         ScanError::TooLarge => Status::resource_exhausted(error.to_string()),

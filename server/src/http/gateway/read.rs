@@ -236,7 +236,7 @@ impl<'a> RequestReader<'a> {
         }
     }
 
-    /// The next byte that is no space; 0 at the end.
+    /// The next byte that is not a space; 0 at the end.
     fn peek(&mut self) -> u8 {
         self.skip_spaces();
         self.text.get(self.at).copied().unwrap_or(0)

@@ -1,7 +1,7 @@
 //! Finds one JSON value after the other in bytes that arrive in pieces, and refuses bad JSON.
 //!
 //! Invariants: a value that is handed out is well-formed JSON (its strings may still hold bytes
-//! that are no UTF-8); nothing of a value above the limit is kept; nesting is bounded.
+//! that are not UTF-8); nothing of a value above the limit is kept; nesting is bounded.
 //! Compat: the texts are those of Go's `encoding/json`, which is the first to look at a body in
 //! etcd's gateway. Must not know: what the values mean.
 

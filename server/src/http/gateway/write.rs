@@ -183,7 +183,7 @@ fn split<'a>(
                 let length = usize::try_from(length).map_err(|_| NoMessage)?;
                 each(number, WireValue::Bytes(take(&mut bytes, length)?));
             }
-            // No field of etcd's is of these; an unknown one is passed over.
+            // No field of etcd's is of these; an unknown one is skipped.
             WireType::SixtyFourBit => drop(take(&mut bytes, 8)?),
             WireType::ThirtyTwoBit => drop(take(&mut bytes, 4)?),
             WireType::StartGroup | WireType::EndGroup => return Err(NoMessage),

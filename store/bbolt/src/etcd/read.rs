@@ -1,7 +1,7 @@
 //! etcd's rows, read.
 //!
 //! Invariant: a row that is not what its bucket promises is an error that names bucket and row;
-//! buckets and rows of `meta` that are unknown here are passed over, as etcd does.
+//! buckets and rows of `meta` that are unknown here are skipped, as etcd does.
 
 use proto::authpb::{Role, User};
 use proto::etcdserverpb::AlarmMember;

@@ -71,7 +71,7 @@ impl Contents {
         rows
     }
 
-    /// Who votes, in the form of etcd's `raftpb.ConfState`.
+    /// The voters, as etcd's `raftpb.ConfState`.
     fn conf_state(&self) -> Value {
         let ids = |learner: bool| -> Vec<u64> {
             let side = self.members.iter().filter(|member| member.is_learner == learner);

@@ -29,7 +29,8 @@ pub fn compare(theirs: &Side, ours: &Side, is_whole: bool) -> Result<()> {
     Ok(())
 }
 
-/// The annotations of policies, sorted. Those that are JSON are written anew, without Go's escapes.
+/// The annotations of policies, sorted. Those that are JSON are written again, without Go's
+/// escapes.
 fn annotations(side: &Side) -> Result<Vec<String>> {
     let log = std::fs::read_to_string(side.processes.last().context("no server")?.log())?;
     let mut found = Vec::new();

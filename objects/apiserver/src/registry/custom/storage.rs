@@ -30,7 +30,7 @@ pub(crate) struct VersionStorage {
 }
 
 impl VersionStorage {
-    /// Converts stored values in place, batch by batch. The cache reports those that are no JSON.
+    /// Converts stored values in place, batch by batch. The cache reports those that are not JSON.
     async fn decode(&self, mut values: Vec<&mut Bytes>) -> Result<(), StorageError> {
         let CustomRules { versions, api_version, .. } = &*self.rules;
         while !values.is_empty() {

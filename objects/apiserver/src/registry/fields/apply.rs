@@ -54,7 +54,7 @@ impl Registry {
     ) -> Result<Value, Status> {
         let mut outcome = self.merged(row, applied, live, applied.force);
         let is_kubectl = applied.author.manager == last_applied::MANAGER;
-        // Compat: what client-side apply set before is no conflict for the same program.
+        // Compat: fields set by client-side apply do not conflict for the same program.
         if let (true, Some(live), Err(ApplyRefusal::Conflicts(conflicts))) =
             (is_kubectl, live, &mut outcome)
             && let Some(allowed) = self.fields_of_client(row, live)
@@ -121,7 +121,7 @@ impl Registry {
         owners.give_up(Some(&owner), &comparisons);
         if let Some(mut own) = owners.remove(&owner) {
             take_nobodys(&mut own.fields);
-            // Compat: whoever changes nothing has no time.
+            // Compat: an apply that changes nothing gets no timestamp.
             if new != before {
                 own.time = Some(author.now.clone());
             }

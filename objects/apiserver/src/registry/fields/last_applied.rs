@@ -16,7 +16,7 @@ fn annotation(object: &Value) -> Option<&str> {
     object["metadata"]["annotations"][ANNOTATION].as_str().filter(|text| !text.is_empty())
 }
 
-/// What was applied last; none if nothing was, or it cannot be read.
+/// What was applied last; `None` if nothing was, or it cannot be read.
 pub(super) fn read(object: &Value) -> Option<Value> {
     serde_json::from_str(annotation(object)?).ok()
 }

@@ -7,7 +7,7 @@
 //! deletions) changes no owner.
 //!
 //! Invariants: tracking never refuses a write; an object that was stored without owners gets some
-//! only when it is applied, or made anew. Must not know: how a patch is read.
+//! only when it is applied, or made again. Must not know: how a patch is read.
 
 pub(super) mod apply;
 mod comparison;
@@ -40,7 +40,7 @@ pub(crate) struct Author {
 }
 
 impl Author {
-    /// Whoever asks: as they call themselves, else as their program does.
+    /// The manager named in the request, else the client program's name.
     pub(crate) fn of(
         context: &RequestContext,
         target: &Target,

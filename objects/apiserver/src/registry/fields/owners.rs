@@ -15,7 +15,7 @@ const UPDATERS_MAX: usize = 10;
 /// The manager into which the oldest updaters are merged.
 const ANCIENT: &str = "ancient-changes";
 
-/// Who may own fields.
+/// A field manager.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct FieldOwner {
     pub(crate) manager: String,
@@ -151,7 +151,7 @@ impl Owners {
         Some(self.0.remove(at))
     }
 
-    /// Leaves out whoever has no fields, or wrote in a version that is not served any more.
+    /// Drops owners without fields, and those of a version that is no longer served.
     pub(super) fn drop_bare(&mut self, comparisons: &Comparisons) {
         self.0.retain(|it| !it.fields.is_empty() && comparisons.knows(&it.owner.api_version));
     }

@@ -50,7 +50,7 @@ pub(crate) fn mark_reset(object: &mut Value) {
 }
 
 impl Registry {
-    /// Writes into an object that is sent to be created who owns its fields.
+    /// Sets the field owners of a new object.
     pub(crate) async fn track_new(
         &self,
         context: &RequestContext,

@@ -1,4 +1,4 @@
-//! What `/metrics` tells of policies. Compat: names, labels and buckets are kube-apiserver's.
+//! Metrics of policies. Compat: names, labels and buckets are kube-apiserver's.
 
 use std::time::Duration;
 

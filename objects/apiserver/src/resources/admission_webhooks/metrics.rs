@@ -1,4 +1,4 @@
-//! What `/metrics` tells of webhooks.
+//! Metrics of webhooks.
 //!
 //! Compat: names, labels and buckets are kube-apiserver's.
 

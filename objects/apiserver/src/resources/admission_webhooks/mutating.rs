@@ -1,5 +1,4 @@
-//! Webhooks that may change an object. They are asked one after the other, each about what the ones
-//! before it left.
+//! Mutating webhooks, called in order, each with the previous one's result.
 
 use std::sync::Arc;
 use std::time::Instant;

@@ -117,7 +117,7 @@ impl Api {
         Ok(serde_json::from_slice(&bytes).expect("JSON"))
     }
 
-    /// Waits until the cache has what was written: else a write may begin anew, and ask again.
+    /// Waits until the cache has what was written: else a write may begin again, and ask again.
     async fn settled(&self, target: &Target) {
         let all = Target { name: String::new(), subresource: None, ..target.clone() };
         self.registry.list(&self.context, &all, &Default::default()).await.expect("a list");
@@ -273,7 +273,7 @@ async fn a_changed_object_is_decoded_defaulted_and_validated_again() {
     assert!(text.contains("spec.replicas: Invalid value: -1"), "{text}");
     assert_eq!(words(api.create(path, deployment("other")).await).0, 500);
     assert_eq!(words(api.create(path, deployment("moves")).await).0, 400);
-    // A patch that does not fit is no failure of the call: the policy does not count.
+    // A patch that does not fit is not a failure of the call: the policy does not count.
     assert_eq!(words(api.create(path, deployment("unfit")).await).0, 500);
     let listed = api.registry.list(&api.context, &api.target(path), &Default::default()).await;
     assert_eq!(listed.expect("a list").items.len(), 1, "what was refused changed nothing");

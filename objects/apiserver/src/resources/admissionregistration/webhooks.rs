@@ -135,7 +135,7 @@ fn path(path: &At, errors: &mut FieldErrors) {
     if !text.starts_with('/') {
         path.invalid(errors, "must start with a '/'");
     }
-    // Compat: the first letter is passed over, whatever it is.
+    // Compat: the first letter is skipped, whatever it is.
     let mut letters = text.chars();
     letters.next();
     let parts = letters.as_str();

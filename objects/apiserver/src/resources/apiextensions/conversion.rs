@@ -33,7 +33,7 @@ pub(super) struct ConversionWebhook {
     /// Finds the endpoints of Services. It owns the row that owns this webhook.
     registry: Weak<Registry>,
     destination: Result<Destination, CallError>,
-    /// The `apiVersion` of reviews; none if the webhook knows none of ours.
+    /// The `apiVersion` of reviews; `None` if the webhook knows none of ours.
     review: Option<&'static str>,
     caller: Caller,
 }

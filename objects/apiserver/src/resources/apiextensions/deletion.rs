@@ -10,7 +10,7 @@ use crate::registry::state::Current;
 use crate::registry::{DeleteOptions, ServedResource, object};
 use crate::status::Status;
 
-/// Whoever deletes a definition that is marked already waits for its objects.
+/// Deleting an already marked definition still waits for its objects.
 pub(super) fn step(
     row: &ServedResource,
     options: &DeleteOptions,

@@ -120,7 +120,7 @@ async fn delete_all(registry: &Arc<Registry>, definition: &Value) -> Result<(), 
                 let (options, list) = (DeleteOptions::default(), ListOptions::default());
                 registry.delete_collection(&context(), &target, &options, &list).await?;
             }
-            // A change of the definition ends the cache that is followed here: begin anew.
+            // A change of the definition ends the cache that is followed here: begin again.
             if tokio::time::timeout(QUIET_MAX, changed.notified()).await.is_err() {
                 return Err(Status::modified(group, plural, ""));
             }

@@ -97,7 +97,7 @@ struct Definitions {
     row: Arc<ServedResource>,
     known: HashMap<String, KnownDefinition>,
     names: TakenNames,
-    /// Those whose judgement could not be written down.
+    /// Definitions whose status could not be written.
     unsaid: Vec<String>,
     emptying: JoinSet<()>,
 }
@@ -143,7 +143,7 @@ impl Definitions {
         let mut judged: Vec<Value> = Vec::new();
         let mut objects: Vec<Arc<Object>> =
             there.into_iter().filter_map(|(_, object)| object).collect();
-        // Order: who came first has the names first.
+        // Order: older definitions get their names first.
         objects.sort_by_key(|object| object.revision());
         loop {
             for object in objects {

@@ -259,7 +259,7 @@ async fn rules_of_a_definition_hold_for_its_objects() {
     assert_eq!(refusal, wanted);
 }
 
-/// Each server judges what came together at once: the catalogue is not made anew for every one.
+/// Each server judges what came together at once: the catalogue is not made again for every one.
 #[tokio::test]
 async fn a_thousand_definitions_are_served() {
     let (storage, server) = with_default().await;

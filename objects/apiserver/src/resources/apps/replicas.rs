@@ -58,7 +58,7 @@ pub(crate) fn at_most_all(at: &At, errors: &mut FieldErrors) {
     }
 }
 
-/// The number or the percentage; a text that is no percentage counts as nothing.
+/// The number or the percentage; a text that is not a percentage counts as nothing.
 pub(super) fn amount(at: &At) -> i64 {
     if at.value.is_string() { percent_of(at).unwrap_or(0) } else { at.int() }
 }

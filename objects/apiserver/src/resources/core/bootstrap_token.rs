@@ -1,5 +1,4 @@
-//! Bootstrap tokens: what a node that is new shows first, `ID.SECRET` from a Secret in
-//! `kube-system`.
+//! Bootstrap tokens: a new node's first credential, `ID.SECRET` from a Secret in `kube-system`.
 //!
 //! Invariant: such a token ends with its Secret, and at the time that stands in it.
 //! *Source*: kube-apiserver's bootstrap token authenticator.
@@ -25,7 +24,7 @@ const SECRET_LENGTH: usize = 16;
 #[derive(Debug)]
 pub(crate) struct BootstrapTokenCheck {
     pub(crate) registry: Arc<Registry>,
-    /// Whom a token is for that is shown to this server.
+    /// The audiences that this server accepts.
     pub(crate) audiences: Vec<String>,
 }
 
@@ -76,7 +75,7 @@ fn owner(found: &Value, id: &str, secret: &str, now: jiff::Timestamp) -> Option<
     let mut groups = vec![GROUP.to_owned()];
     let extra = data("auth-extra-groups");
     for group in extra.split(',').map(str::trim).filter(|group| !group.is_empty()) {
-        // Whoever may write Secrets there shall not make administrators.
+        // Permission to write these Secrets must not allow creating administrators.
         let rest = group.strip_prefix(GROUP)?.strip_prefix(':')?;
         let allowed = |byte: u8| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b':' | b'-');
         if !rest.bytes().all(allowed) || rest.ends_with([':', '-']) || rest.is_empty() {

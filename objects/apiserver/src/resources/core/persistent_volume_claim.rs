@@ -1,4 +1,4 @@
-//! PersistentVolumeClaim: storage that somebody asks for.
+//! PersistentVolumeClaim: a request for storage.
 
 use schema::Value;
 use serde_json::json;

@@ -127,7 +127,7 @@ fn json_file(data: &At, key: &str, errors: &mut FieldErrors) {
     }
 }
 
-/// What Go's decoder says of bytes that are no JSON object.
+/// What Go's decoder says of bytes that are not JSON object.
 fn not_an_object(bytes: &[u8]) -> Option<String> {
     match serde_json::from_slice::<Value>(bytes) {
         Ok(Value::Object(_) | Value::Null) => None,

@@ -96,7 +96,7 @@ fn slice_endpoints(endpoints: &At, kind: &str, errors: &mut FieldErrors) {
     }
 }
 
-/// For whom an endpoint is meant.
+/// Validates an endpoint's hints.
 fn hints(list: &At, rule: Format, errors: &mut FieldErrors) {
     const HINTS_MAX: usize = 8;
     if list.len() > HINTS_MAX {

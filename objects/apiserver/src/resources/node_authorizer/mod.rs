@@ -295,7 +295,7 @@ fn own_node(node: &str, verb: &str, on: &ActedOn<'_>) -> Result<(), DenialReason
 
 /// The ways to nodes that an object is the reason for.
 fn ways(resource: &'static str, object: &Object) -> Vec<(RelatedObject, RelationEnd)> {
-    // An object that is no JSON cannot be in a cache.
+    // An object that is not JSON cannot be in a cache.
     let value: Value = serde_json::from_slice(&object.json()).unwrap_or_default();
     let own = RelatedObject::new(resource, object.namespace().unwrap_or_default(), object.name());
     if resource == "persistentvolumes" {

@@ -96,7 +96,7 @@ impl Standard {
         CHECKS.iter().filter(counts).filter_map(|check| (check.find)(pod, minor)).collect()
     }
 
-    /// The same as a sentence; none if there is nothing.
+    /// The same as a sentence; `None` if there is nothing.
     pub(super) fn fault(self, pod: Pod<'_>) -> Option<String> {
         let found = self.violations(pod);
         let texts = found.iter().map(|Violation { reason, detail }| format!("{reason} ({detail})"));

@@ -29,7 +29,7 @@ pub(in crate::resources) struct PodSecurityConfiguration {
     pub(super) exemptions: Exemptions,
 }
 
-/// Those of whom nothing is asked.
+/// Exemptions from all checks.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct Exemptions {
@@ -41,7 +41,7 @@ pub(super) struct Exemptions {
 impl PodSecurityConfiguration {
     /// Reads a configuration whose members are known.
     ///
-    /// *Errors*: what to tell the user, in kube-apiserver's words.
+    /// *Errors*: a message for the user, in kube-apiserver's words.
     pub(in crate::resources) fn read(value: &Value) -> Result<Self, String> {
         let mut faults = Vec::new();
         let defaults = &value["defaults"];

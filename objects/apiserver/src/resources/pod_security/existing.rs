@@ -79,7 +79,7 @@ impl PodSurvey {
         if self.seen % PODS_AT_ONCE == PODS_AT_ONCE - 1 {
             tokio::task::yield_now().await;
         }
-        // An object that is no JSON cannot be in a cache.
+        // An object that is not JSON cannot be in a cache.
         Some(serde_json::from_slice(&pod.json()).unwrap_or_default())
     }
 

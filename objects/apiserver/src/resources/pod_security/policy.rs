@@ -1,5 +1,4 @@
-//! What a namespace's labels ask of its pods: which standard is enforced, which is recorded and of
-//! which is warned.
+//! The standards in a namespace's labels: enforce, audit and warn.
 //!
 //! *Source*: Kubernetes 1.37, `pod-security-admission/api`.
 

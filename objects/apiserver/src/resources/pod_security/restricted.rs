@@ -1,4 +1,4 @@
-//! What the level `restricted` asks for besides: as little as a program needs.
+//! The additional checks of the level `restricted`.
 
 use std::collections::BTreeSet;
 

@@ -63,7 +63,7 @@ impl Rbac {
     }
 }
 
-/// An object that is no JSON cannot be in a cache.
+/// An object that is not JSON cannot be in a cache.
 pub(super) fn put(grants: &mut Grants, part: RbacPart, object: &Object) {
     let value: Value = serde_json::from_slice(&object.json()).unwrap_or_default();
     grants.put(part, object.place(), &value);

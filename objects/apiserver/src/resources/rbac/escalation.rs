@@ -1,4 +1,4 @@
-//! Nobody gives rights that they do not have: neither to a role nor by a binding.
+//! Prevents escalation: users cannot grant permissions that they lack, by a role or a binding.
 //!
 //! A role's maker has its rules already, or the right to `escalate` it; a binding's maker has the
 //! rules of the role, or the right to `bind` it. A change that only lets an object go needs
@@ -97,7 +97,7 @@ impl Behaviour for RoleBindings {
     }
 }
 
-/// Whoever makes or changes a role or a binding.
+/// The user who writes a role or a binding.
 struct Maker<'a> {
     registry: &'a Registry,
     context: &'a RequestContext,

@@ -15,7 +15,7 @@ use crate::access::rule::PolicyRule;
 use crate::access::user::{SERVICE_ACCOUNT, User};
 use crate::status::quoted;
 
-/// Which objects say who has which rules.
+/// The kinds of RBAC objects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum RbacPart {
     ClusterRoles,
@@ -146,7 +146,7 @@ impl Grants {
         })
     }
 
-    /// Why an action is allowed or not, in Kubernetes' words; empty when no rule speaks of it.
+    /// Why an action is allowed or not, in Kubernetes' words; empty if no rule matches.
     pub(super) fn reason(&self, action: &Action<'_>) -> String {
         if let Some(binding) = self.allowing(action) {
             return format!(

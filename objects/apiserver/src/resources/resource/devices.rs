@@ -211,7 +211,7 @@ fn constraint(at: &At, errors: &mut FieldErrors) {
     }
 }
 
-/// The name of an attribute with the domain of who gives it a meaning.
+/// Validates an attribute name qualified by its domain.
 fn full_name(at: &At, errors: &mut FieldErrors) {
     attribute_name(at, at.text(), errors);
     if !at.text().contains('/') {

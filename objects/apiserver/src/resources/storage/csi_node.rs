@@ -61,7 +61,7 @@ fn topology_keys(driver: &At, errors: &mut FieldErrors) {
     }
 }
 
-/// A driver that stays does not change, but for how much it can attach.
+/// A driver that stays does not change, except for how much it can attach.
 fn update_node(new: &At, old: &At, errors: &mut FieldErrors) {
     let (list, was) = (new.at("spec.drivers"), old.at("spec.drivers"));
     drivers(&list, errors);

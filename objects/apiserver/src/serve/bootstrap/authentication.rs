@@ -1,4 +1,4 @@
-//! The ConfigMap from which extension servers learn whose certificates and headers to believe.
+//! The ConfigMap from which extension servers learn whose certificates and headers to trust.
 //!
 //! Invariant: a server adds what it needs and removes nothing but expired certificates, so that
 //! servers with different CAs can share a cluster while a CA is replaced.

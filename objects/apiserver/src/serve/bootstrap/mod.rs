@@ -38,7 +38,7 @@ pub(crate) struct ClusterAssumptions {
     pub(crate) service_ip: String,
     /// The port of this server.
     pub(crate) port: u16,
-    /// Where others reach this server; none when nobody but this machine can.
+    /// Where others reach this server; `None` when nobody but this machine can.
     pub(crate) published: Option<Ipv4Addr>,
     /// The CAs that sign clients' certificates, as PEM.
     pub(crate) client_ca: String,

@@ -97,7 +97,7 @@ impl StoreDialer {
     /// The dialer of an endpoint, and the URI to call it with. That always says `http`: tonic would
     /// add TLS of its own to `https`.
     ///
-    /// *Errors*: why the text is no endpoint.
+    /// *Errors*: why the text is not an endpoint.
     pub(super) fn parse(text: &str, tls: &EtcdTls) -> Result<(Self, Uri), String> {
         // Compat: without a scheme, etcd's client uses TLS if it has files for it.
         let implied = if tls.has_files() { "https" } else { "http" };

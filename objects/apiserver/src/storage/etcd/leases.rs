@@ -58,7 +58,7 @@ impl LeasePool {
         Ok(answer.id)
     }
 
-    /// Uses a lease no more.
+    /// Stops using a lease.
     pub(super) async fn forget(&self, id: i64) {
         self.granted.lock().await.retain(|_, lease| lease.id != id);
     }

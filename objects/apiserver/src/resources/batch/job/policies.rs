@@ -1,4 +1,4 @@
-//! Which failures of pods count, and what is success enough: the policies of a Job.
+//! The failure and success policies of a Job.
 
 use std::collections::HashSet;
 

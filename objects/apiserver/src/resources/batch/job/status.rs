@@ -1,4 +1,4 @@
-//! The status of a Job: what a controller, ours or another, may say of it and may not take back.
+//! Validates the status of a Job and its transitions.
 //!
 //! Most rules are checked only when their fields change, so that an invalid status can be corrected
 //! step by step.

@@ -99,7 +99,7 @@ impl Eviction<'_> {
         if !self.dry_run {
             self.mark_disrupted(&whole, &mut delete).await?;
         }
-        // Whoever let the eviction pass is not asked about the deletion.
+        // Admission has passed the eviction and is not repeated for the deletion.
         let context = RequestContext { is_admitted: true, ..self.context.clone() };
         self.registry.delete_object(&context, &whole, &delete).await.map(drop)
     }
@@ -214,7 +214,7 @@ fn is_ready(pod: &Value) -> bool {
     conditions.into_iter().any(|c| c["type"] == "Ready" && c["status"] == "True")
 }
 
-/// The budget with one more eviction; none if the pod does not count in it.
+/// The budget with one more eviction; `None` if the pod does not count in it.
 fn count_eviction(budget: &Value, pod: &Value, now: &str) -> Result<Option<Value>, Status> {
     let status = &budget["status"];
     let number = |field: &str| status[field].as_i64().unwrap_or(0);

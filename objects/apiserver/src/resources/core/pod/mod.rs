@@ -174,7 +174,7 @@ impl Behaviour for Pods {
     }
 }
 
-/// A pod as a whole, but for its metadata.
+/// A pod as a whole, except for its metadata.
 fn whole(pod: &At, errors: &mut FieldErrors) {
     let spec = pod.at("spec");
     apparmor::annotations(&pod.at("metadata.annotations"), &spec, errors);

@@ -1,4 +1,4 @@
-//! Warnings of what a pod asks for in a way that no longer works, or does nothing.
+//! Warnings about pod fields that are deprecated or have no effect.
 
 use values::formats;
 

@@ -35,7 +35,7 @@ struct Account<'a> {
 }
 
 impl Account<'_> {
-    /// What is used besides these bills; none when the quota is gone.
+    /// What is used besides these bills; `None` when the quota is gone.
     fn used(&self) -> Option<Amounts> {
         let quota = self.writing.current.as_ref()?;
         let mut used = Amounts::of_json(&quota.value["status"]["used"]);

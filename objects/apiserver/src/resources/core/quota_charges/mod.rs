@@ -101,7 +101,7 @@ impl Plugin for QuotaCharges {
 }
 
 impl BillQueue {
-    /// Has a bill charged: by whoever has the turn, or, with all others that wait, by this request.
+    /// Charges a bill. The request that holds the turn charges all waiting bills together.
     async fn charge(&self, payer: Payer<'_>, bill: Arc<Bill>) -> Result<QuotaVerdict, Status> {
         loop {
             let (verdict, mut judged) = oneshot::channel();
@@ -111,7 +111,7 @@ impl BillQueue {
                 biased;
                 judged = &mut judged => match judged {
                     Ok(verdict) => return verdict,
-                    // The client of the request that had the turn went away: it begins anew.
+                    // The client of the request that had the turn went away: it begins again.
                     Err(_) => continue,
                 },
                 turn = self.turn.acquire() => turn,

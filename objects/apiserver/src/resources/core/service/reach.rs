@@ -1,4 +1,4 @@
-//! Who answers for a service: a ready endpoint, as the caches have it.
+//! Finds a ready endpoint of a service in the caches.
 //!
 //! Compat: kube-apiserver's words, and its choice when it routes to endpoints by itself.
 

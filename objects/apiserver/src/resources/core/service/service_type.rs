@@ -58,7 +58,7 @@ fn has_class(service: &Value) -> bool {
 /// Whether a service has a use for a field.
 type Uses = fn(&Value) -> bool;
 
-/// Fields of the spec and who has a use for them.
+/// Fields of the spec, and the services that use them.
 static BY_TYPE: &[(&str, Uses)] = &[
     ("clusterIP", in_cluster),
     ("clusterIPs", in_cluster),

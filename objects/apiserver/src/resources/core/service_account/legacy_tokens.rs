@@ -18,7 +18,7 @@ use crate::access::issuer::Issuer;
 use crate::access::user::{MASTERS, User};
 use crate::registry::{PatchKind, PatchOptions, Registry, RequestContext, Target, object};
 
-/// Who issued all of them, whatever the cluster is called.
+/// The issuer of all legacy tokens, in every cluster.
 const ISSUER: &str = "kubernetes/serviceaccount";
 const INVALIDATED: &str = "Token has been invalidated";
 const LAST_USED: &str = "kubernetes.io/legacy-token-last-used";
