@@ -18,9 +18,9 @@ use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 
 use super::answer::{self, Answer, Body};
-use super::ask::RequestHead;
 use super::door::ApiState;
 use super::limits::{REQUEST_TIMEOUT, UNREAD_TIMEOUT};
+use super::request_info::RequestInfo;
 use crate::access::front_proxy::RequestHeaders;
 
 /// Headers about one connection, which end with it. *Source*: RFC 9110, 7.6.1.
@@ -43,7 +43,7 @@ pub(crate) type ByteChunks = BoxStream<'static, io::Result<Bytes>>;
 /// The client's headers as they are passed on, and some more.
 pub(super) fn headers(
     door: &ApiState,
-    ask: &RequestHead,
+    ask: &RequestInfo,
     more: &[(&'static str, &str)],
 ) -> Result<HeaderMap, http::Error> {
     let (standard, configured) = (RequestHeaders::standard(), door.authenticator.request_headers());
@@ -90,7 +90,7 @@ fn end_to_end(headers: &HeaderMap, is_dropped: &dyn Fn(&HeaderName) -> bool) -> 
 ///
 /// *Errors*: only one side wants another protocol.
 pub(super) fn answer(
-    ask: &RequestHead,
+    ask: &RequestInfo,
     mut response: Response<Incoming>,
 ) -> Result<Answer, String> {
     let code = response.status();

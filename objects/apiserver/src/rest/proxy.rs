@@ -11,10 +11,10 @@ use http::{Request, StatusCode};
 use tokio::time::{Instant, timeout_at};
 
 use super::answer::{self, Answer};
-use super::ask::RequestHead;
 use super::door::ApiState;
 use super::forward;
 use super::limits::REQUEST_TIMEOUT;
+use super::request_info::RequestInfo;
 use crate::access::front_proxy::name_user;
 use crate::aggregation::Extension;
 use crate::calls::CallBody;
@@ -82,7 +82,7 @@ fn request(
 }
 
 /// A watch, a log or an upgraded connection ends with this server; other answers must end in time.
-fn limited(door: &ApiState, ask: &RequestHead, answer: Answer) -> Answer {
+fn limited(door: &ApiState, ask: &RequestInfo, answer: Answer) -> Answer {
     answer::map_stream(answer, |chunks| {
         if ask.is_connection() || ask.upgrade.is_some() || ask.attributes.action().verb == "watch" {
             return chunks.take_until(door.shutdown.clone().cancelled_owned()).boxed();

@@ -47,7 +47,7 @@ fn is_asked(headers: &HeaderMap) -> bool {
 }
 
 /// The connection of a request that asks for a WebSocket.
-pub(super) fn upgrade_of(ask: &RequestHead) -> Option<OnUpgrade> {
+pub(super) fn upgrade_of(ask: &RequestInfo) -> Option<OnUpgrade> {
     ask.upgrade.clone().filter(|_| is_asked(&ask.headers))
 }
 
@@ -102,7 +102,7 @@ pub(super) fn answer(
 }
 
 /// Answers the handshake, and sends a log after it. Compat: the first message is empty.
-pub(super) fn answer_log(ask: &RequestHead, upgrade: OnUpgrade, log: ByteChunks) -> Answer {
+pub(super) fn answer_log(ask: &RequestInfo, upgrade: OnUpgrade, log: ByteChunks) -> Answer {
     let protocol = protocols(&ask.headers).find(|it| [BINARY_LOG, BASE64_LOG].contains(it));
     if protocol.is_none() && protocols(&ask.headers).next().is_some() {
         let why = format!("a log is sent by the subprotocol {BINARY_LOG} or {BASE64_LOG}");
@@ -117,7 +117,7 @@ pub(super) fn answer_log(ask: &RequestHead, upgrade: OnUpgrade, log: ByteChunks)
 
 /// Answers the handshake, and sends messages after it. An error breaks the connection off.
 pub(super) fn accept(
-    ask: &RequestHead,
+    ask: &RequestInfo,
     upgrade: OnUpgrade,
     protocol: Option<&str>,
     messages: BoxStream<'static, io::Result<Message>>,

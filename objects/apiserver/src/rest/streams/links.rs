@@ -12,8 +12,8 @@ use futures::{StreamExt as _, stream};
 use http::header::{CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE, LOCATION};
 
 use crate::rest::answer::{self, Answer};
-use crate::rest::ask::header;
 use crate::rest::forward::ByteChunks;
+use crate::rest::request_info::header;
 
 /// The attributes that hold a link, each with its elements.
 const LINKS: [(&str, &str); 15] = [

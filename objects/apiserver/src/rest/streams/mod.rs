@@ -21,8 +21,8 @@ use http::Method;
 use schema::Value;
 
 use super::answer::{self, Answer};
-use super::ask::RequestHead;
 use super::door::ApiState;
+use super::request_info::RequestInfo;
 use super::{verbs, warnings};
 use crate::access::action::Action;
 use crate::access::path::{Path, ResourcePath};
@@ -35,7 +35,7 @@ const STOPPING: &str = "the API server is stopping";
 /// A request for a connection.
 pub(super) struct StreamRequest<'a> {
     door: &'a Arc<ApiState>,
-    ask: &'a RequestHead,
+    ask: &'a RequestInfo,
     path: &'a ResourcePath,
     /// Of a proxy, with scheme and port: `https:web:443`.
     name: &'a str,
@@ -45,7 +45,7 @@ pub(super) struct StreamRequest<'a> {
 
 impl<'a> StreamRequest<'a> {
     /// None for any other request, and for a method that the subresource does not take.
-    pub(super) fn of(door: &'a Arc<ApiState>, ask: &'a RequestHead) -> Option<Self> {
+    pub(super) fn of(door: &'a Arc<ApiState>, ask: &'a RequestInfo) -> Option<Self> {
         let Path::Resource(path) = &ask.attributes.path else { return None };
         let (name, subresource) = (path.name.as_deref()?, verbs::connects(path)?);
         let takes_method = ask.attributes.verb.is_some()

@@ -11,7 +11,7 @@ use values::shell::ScriptEnd;
 
 use super::{NOT_RUN, follow, refusal, status_of};
 use crate::rest::answer::Answer;
-use crate::rest::ask::RequestHead;
+use crate::rest::request_info::RequestInfo;
 use crate::rest::websocket;
 use crate::status::{Status, quoted};
 use crate::tables::read::{text, texts};
@@ -27,7 +27,7 @@ const NOT_FOUND: i32 = 127;
 ///
 /// *Errors*: the container does not run, or the client speaks another protocol.
 pub(crate) fn exec(
-    ask: &RequestHead,
+    ask: &RequestInfo,
     pod: &Value,
     container: &Value,
     options: &Value,
