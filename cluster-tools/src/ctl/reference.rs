@@ -6,15 +6,15 @@ use clap::CommandFactory as _;
 
 const HEAD: &str = "# engram ctl
 
-Everything etcdctl 3.7 does, and what an operator wishes it did. It speaks the published etcd API,
+All commands of etcdctl 3.7, and some more for operators. It uses only the public etcd API,
 so it works with every etcd v3 endpoint. Generated from the command tree in
 `cluster-tools/src/ctl`.
 
 - A command line of etcdctl means the same here. `-o simple`, `-o json`, `-o fields` and
-  `-o protobuf` print what etcdctl prints, so that scripts port; where etcdctl prints a sentence
-  for `-w json` too (`defrag`, `compaction`, `auth enable` and `disable`), a document is printed,
-  and where it refuses `fields`, or prints only the header of an answer about leases as
-  `protobuf`, the whole answer is. The default is a table, and `-o yaml` is the JSON as YAML.
+  `-o protobuf` print what etcdctl prints, so scripts keep working. The default is a table, and
+  `-o yaml` is also available.
+- Unlike etcdctl, `defrag`, `compaction`, `auth enable` and `auth disable` honour `-o json`, and
+  `fields` and `protobuf` always print the whole response.
 - A command that outlives its token (`lock`, `elect`, `lease keep-alive`, `watch`, `top`,
   `make-mirror`, `migrate --follow`) logs in again by itself, once for each refusal.
 - `lease timetolive` and `lease keep-alive` of a lease that is gone end with 1, so that scripts
@@ -23,7 +23,7 @@ so it works with every etcd v3 endpoint. Generated from the command tree in
   a lease that is gone ends those two commands with 0, and a context counts only when it is named.
 - A command line that makes no sense ends with 128, also where etcdctl ends with 1 (flags and
   commands that it does not know).
-- Keys and values never drive the terminal: control bytes are shown as `\\x1b`, or all bytes with
+- Keys and values cannot control the terminal: control bytes are shown as `\\x1b`, or all bytes with
   `--hex`. Raw bytes come out with `-o simple` into a pipe, and with `--print-value-only`.
 - A flag beats its `ETCDCTL_*` variable, and both beat the context (`engram ctl context`), whose
   file is `~/.config/engram/contexts.json` or `ENGRAM_CONTEXTS`, with mode 0600 and never a

@@ -128,18 +128,15 @@ impl Counts {
 
 const HEAD: &str = "# etcd 3.7 in Engram
 
-Every RPC with every field of its messages, every HTTP page, path of the JSON gateway and series of
-metrics: how it is here, and what shows it. Flags have [a page of their own](flags.md); what is
-better, other on purpose or missing is told in a list by [the differences](differences.md). This
-page is generated (`cargo xtask generate`) from the tables beside the code and from the service
-descriptors, so that no field can be forgotten; tests compare them.
+The state of every RPC, field, HTTP path and metric of etcd, and the test that shows it. See also
+the [flags](flags.md) and the shorter list of [differences](differences.md). `cargo xtask generate`
+writes this page from the service descriptors and from tables in `server/`.
 
-- **same**: as in etcd. **better**: as in etcd, and what the note says. **partly**: but for what
-  the note says. **ignored**, **refused**, **missing**: what the words say.
+- **same**: as in etcd. **better**, **partly**: as in etcd, except for the note.
 - *Shown by*: `suite NAME` is a suite of `jepsen-like-tests/harness` (`engram-harness NAME`):
-  `diff`, `auth`, `gateway`, `bad-input` and `etcdctl` hold the same conversation with the real etcd
+  `diff`, `auth`, `gateway`, `bad-input` and `etcdctl` send the same requests to the real etcd
   3.7.3 and compare the answers whole. `folder/file::test` is a test of `cargo test`. `cargo xtask
-  tidy` refuses a name that is not there. *as X* is what shows the RPC X.
+  tidy` refuses a name that is not there. *as X* means the tests of the RPC X.
 
 ";
 

@@ -314,14 +314,11 @@ pub fn flags_page() -> String {
         "# Flags of etcd 3.7 in `engram server`\n\n\
          Generated from the table in `server/src/config/flags.rs`; a test compares them.\n\
          Every flag is also read from its variable (`ETCD_DATA_DIR` for `--data-dir`); a flag\n\
-         wins over its variable. An ignored flag is named in one warning; a refused one stops\n\
-         the first start unless it has its default value: what tells how a cluster is founded\n\
-         counts only there. That each is read and treated as its row says is shown by\n\
-         `config/tests::an_ignored_flag_is_named_in_one_warning_and_only_when_it_differs`\n\
-         and its neighbours; *shown by* names a test in which the flag does its work, and is \
-         empty\n\
-         where only the reading is tested.\n\n\
-         | flag | default | state | note | shown by |\n|---|---|---|---|---|\n",
+         wins over its variable. An ignored flag causes one warning. A refused flag stops a\n\
+         member's first start, unless it has its default value. *Shown by* names a test of the\n\
+         flag's effect; where it is empty, only parsing is tested.\n\n\
+         | flag | default | state | note | shown by |\n\
+         |---|---|---|---|---|\n",
     );
     for flag in FLAGS {
         let (state, note) = match flag.treatment {

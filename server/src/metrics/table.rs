@@ -150,19 +150,17 @@ pub(crate) fn counts() -> Counts {
 pub(crate) fn tables() -> String {
     let mut page = String::from(
         "\n## Metrics\n\n\
-         Names, labels and types are etcd's. *mixin*: etcd's published alerts and dashboards read \
-         it;\n\
-         every expression of them is evaluated by a real Prometheus in `suite metrics`. That a \
-         series\n\
-         is there on three members from the first scrape is shown for all by\n\
-         `services/gateway::every_series_of_the_page_is_told_from_the_first_scrape`, and that \
-         none of\n\
-         the real etcd's is left out of this table by `suite gateway`. Latency histograms are \
-         told with\n\
-         `--metrics basic` too. Times of ranges, hashes, snapshots and defragmentation are \
-         those of\n\
-         the whole call. Series of our own begin with `engram_`.\n\n\
-         | series of etcd | mixin | state | note |\n|---|---|---|---|\n",
+         Names, labels and types are etcd's. *mixin* marks series that etcd's alerts and \
+         dashboard\n\
+         use; `suite metrics` evaluates those in a real Prometheus. Series exist from the first\n\
+         scrape (`services/gateway::every_series_of_the_page_is_told_from_the_first_scrape`), \
+         and\n\
+         `suite gateway` checks that this table has all of etcd's. Histograms are also exported\n\
+         with `--metrics basic`. Durations of ranges, hashes, snapshots and defragmentation \
+         cover\n\
+         the whole call. Engram's own series start with `engram_`.\n\n\
+         | series of etcd | mixin | state | note |\n\
+         |---|---|---|---|\n",
     );
     for name in TOLD {
         let mixin = if MIXIN.contains(name) { "yes" } else { "" };

@@ -1,4 +1,4 @@
-//! Rows 27 to 34: users, members, compaction, hashes, snapshots, leadership, locks and elections
+//! Users, members, compaction, hashes, snapshots, leadership, locks and elections
 //! asked for what cannot be done, with the exact answer of both servers.
 //!
 //! Invariants: the cases build on one another, on two fresh members; what is refused leaves pairs,

@@ -1,4 +1,4 @@
-//! Row 58: members whose wall clock stands at the beginning of Unix time, or passes the end of 32
+//! Members whose wall clock stands at the beginning of Unix time, or passes the end of 32
 //! bits of seconds, or of 64 bits of nanoseconds.
 //!
 //! The clock is one process's own: a few lines of C that are preloaded, built with the compiler

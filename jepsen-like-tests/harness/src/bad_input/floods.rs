@@ -1,4 +1,4 @@
-//! Rows 21 and 22: clients that do not read, and floods of frames that cost the sender little.
+//! Clients that do not read, and floods of frames that cost the sender little.
 //!
 //! Invariants: others are served meanwhile; the member's memory grows by a bounded amount; a
 //! connection that is cut off is as good an answer as one that is served.

@@ -1,4 +1,4 @@
-//! Rows 23 to 25: gRPC's own framing broken, compression that bombs, protobuf that is none; the
+//! gRPC's own framing broken, compression that bombs, protobuf that is none; the
 //! answers of both servers held side by side.
 //!
 //! Invariants: what a server answers to bytes that never reach a service must be the same code and,

@@ -1,4 +1,4 @@
-//! Row 38: requests over HTTP/1 that a proxy and a server might take apart at different places.
+//! Requests over HTTP/1 that a proxy and a server might take apart at different places.
 //!
 //! Invariant: behind such bytes no second request is served: what is smuggled in writes nothing.
 //!

@@ -1,62 +1,50 @@
-//! The sixty cases as a page, and what keeps table, page and checks together.
+//! Generates the page of bad input, and tests that every check that the table names exists.
 //!
 //! Must not know: how a check works.
 
-use super::rows::{self, BadInputCheck};
-use super::services;
+use super::rows;
 
-/// The page, as `docs/compatibility/bad-input.md` has it; a test holds the file against it.
+const HEAD: &str = "# Bad input
+
+How Engram responds to invalid requests, settings and files. `engram-harness bad-input` compares
+most cases with etcd; [deliberate differences](differences.md) are listed separately. This page is
+generated from `jepsen-like-tests/harness/src/bad_input/rows.rs`, which names each row's tests.
+";
+
+/// The first row of each section, and its heading.
+const SECTIONS: [(u8, &str); 8] = [
+    (1, "Keys, leases and watches"),
+    (22, "HTTP/2 and gRPC"),
+    (26, "Users and administration"),
+    (35, "HTTP and JSON"),
+    (39, "The Kubernetes API"),
+    (46, "Settings and startup"),
+    (51, "Damaged files"),
+    (57, "Peers and the machine"),
+];
+
+/// The text of `docs/compatibility/bad-input.md`.
 #[must_use]
 pub fn page() -> String {
-    let mut page = String::from(
-        "# Bad input\n\n\
-         Sixty ways to be wrong, and what each is answered with. Generated from \
-         `jepsen-like-tests/harness/src/bad_input/rows.rs`; a\n\
-         test compares them, and fails when a row names a check that does not exist.\n\n\
-         *Suite* is the stage `bad input` of `make test` (`engram-harness bad-input`), on real \
-         binaries: each of its checks also\n\
-         looks whether the member lives, whether its pairs are the same, whether its memory \
-         stayed below its bound and whether its\n\
-         log is free of panics. Where the real etcd can be asked the same, it is, and \
-         the answers are compared; where ours is\n\
-         another on purpose, [Differences](differences.md) says why.\n\n\
-         | | input | answer | does not change | checks |\n|---|---|---|---|---|\n",
-    );
+    let mut page = String::from(HEAD);
     for row in rows::all() {
-        let checks: Vec<String> = row.checks.iter().map(|check| shown(row.number, check)).collect();
+        if let Some((_, heading)) = SECTIONS.iter().find(|(first, _)| *first == row.number) {
+            page.push_str(&format!("\n## {heading}\n\n"));
+            page.push_str("| input | response | unchanged or bounded |\n|---|---|---|\n");
+        }
         let cells = [row.input, row.answer, row.unchanged].map(|cell| cell.replace('|', "\\|"));
-        page.push_str(&format!(
-            "| {} | {} | {} | {} | {} |\n",
-            row.number,
-            cells[0],
-            cells[1],
-            cells[2],
-            checks.join("; ").replace('|', "\\|")
-        ));
+        page.push_str(&format!("| {} |\n", cells.join(" | ")));
     }
     page
-}
-
-fn shown(number: u8, check: &BadInputCheck) -> String {
-    match check {
-        BadInputCheck::Services => {
-            let names = services::names().into_iter().filter(|(row, _)| *row == number);
-            let names: Vec<_> = names.map(|(_, name)| name).collect();
-            format!("suite: {}", names.join(", "))
-        }
-        BadInputCheck::Suite(name) => format!("suite: {name}"),
-        BadInputCheck::Test(file, name) => format!("`{name}` ({file})"),
-        BadInputCheck::Case(suite, file, name) => {
-            format!("{suite}: `{}` ({file})", name.trim_start_matches("== "))
-        }
-    }
 }
 
 #[cfg(test)]
 mod tests {
     use std::path::{Path, PathBuf};
 
-    use super::{BadInputCheck, page, rows, services};
+    use super::page;
+    use crate::bad_input::rows::{self, BadInputCheck};
+    use crate::bad_input::services;
 
     fn root() -> PathBuf {
         Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
@@ -89,7 +77,10 @@ mod tests {
                     }
                     BadInputCheck::Suite(name) => sources.contains(&format!("\"{name}\"")),
                     BadInputCheck::Test(file, name) => text(file).contains(&format!("fn {name}(")),
-                    BadInputCheck::Case(_, file, words) => text(file).contains(words),
+                    BadInputCheck::Case(suite, file, words) => {
+                        text("xtask/src/stages/suites.rs").contains(suite)
+                            && text(file).contains(words)
+                    }
                 };
                 assert!(exists, "row {}: {check:?} does not exist", row.number);
             }

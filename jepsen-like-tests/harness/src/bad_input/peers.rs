@@ -1,4 +1,4 @@
-//! Row 57: what reaches the port of peers and comes from no peer: of another cluster, for another
+//! What reaches the port of peers and comes from no peer: of another cluster, for another
 //! member, with terms and indexes after which none could follow, above every limit, with snapshots
 //! that are none; and calls of a member that was removed.
 //!

@@ -21,6 +21,7 @@ pub(super) struct BadInputRow {
 
 /// Something that fails when the row does not hold.
 #[derive(Debug, Clone, Copy)]
+#[cfg_attr(not(test), expect(dead_code, reason = "only a test reads the names of other checks"))]
 pub(super) enum BadInputCheck {
     /// Every case of the row in this suite's table of services.
     Services,
@@ -62,7 +63,7 @@ pub(super) fn of_this_suite() -> Vec<(u8, &'static str)> {
 }
 
 const PAIRS: &str = "HashKV and revision";
-const ALL: &str = "pairs, leases, members, users, roles";
+const ALL: &str = "keys, leases, members, users, roles";
 const AUTH_SCRIPT: &str = "jepsen-like-tests/harness/src/auth/script.rs";
 const HUB: &str = "watch/tests/hub/creating_and_canceling.rs";
 const ETCDCTL: &str = "jepsen-like-tests/harness/src/etcdctl/transcript.txt";
@@ -93,20 +94,20 @@ const GRPC: &[BadInputRow] = &[
     row(
         4,
         "keys of 1 byte, 64 KiB, 1.5 MiB",
-        "taken up to the limit, then `InvalidArgument: etcdserver: request is too large`",
+        "accepted up to the limit, then `InvalidArgument: etcdserver: request is too large`",
         PAIRS,
         &[Services],
     ),
     row(
         5,
         "a value at the limit, and one byte more",
-        "the last byte that fits is etcd's",
+        "the same limit as etcd, to the byte",
         PAIRS,
         &[Services],
     ),
     row(
         6,
-        "limit, revision, lease and TTL below zero; revisions compacted and to come",
+        "limit, revision, lease and TTL below zero; compacted and future revisions",
         "etcd's answer for each: `OutOfRange: etcdserver: mvcc: required revision has been compacted`, …",
         PAIRS,
         &[Services],
@@ -121,7 +122,7 @@ const GRPC: &[BadInputRow] = &[
     row(
         8,
         "a lease id that is taken; id 0",
-        "`FailedPrecondition: etcdserver: lease already exists`; an id is drawn",
+        "`FailedPrecondition: etcdserver: lease already exists`; the server chooses an id",
         "leases",
         &[Services, Case("etcdctl transcripts", ETCDCTL, "$ lease grant 600")],
     ),
@@ -135,7 +136,8 @@ const GRPC: &[BadInputRow] = &[
     row(
         10,
         "transactions nested 2, 8, 9, 33, 101 deep",
-        "taken up to 32; `InvalidArgument: etcdserver: too many operations in txn request`; `Internal: … recursion limit reached` above 50",
+        "accepted up to 32; `InvalidArgument: etcdserver: too many operations in txn request`; \
+         `Internal: … recursion limit reached` above 50",
         PAIRS,
         &[
             Services,
@@ -169,7 +171,7 @@ const GRPC: &[BadInputRow] = &[
     ),
     row(
         14,
-        "count only, keys only and a limit; filters that cross",
+        "count only, keys only and a limit; contradictory filters",
         "the count alone; no pairs and the count",
         PAIRS,
         &[Services],
@@ -190,8 +192,9 @@ const GRPC: &[BadInputRow] = &[
     ),
     row(
         17,
-        "watch ids twice and -1, an empty range, a cancel of nothing",
-        "canceled with `duplicate watch ID` and `watcher range is empty`; a cancel of nothing is silent",
+        "watch ids twice and -1, an empty range, a cancel of an unknown watch",
+        "canceled with `duplicate watch ID` and `watcher range is empty`; a cancel of an unknown \
+         watch is silent",
         PAIRS,
         &[
             Services,
@@ -202,20 +205,20 @@ const GRPC: &[BadInputRow] = &[
     row(
         18,
         "watches from -1, from a compacted revision, from 2^63 - 1",
-        "canceled with the compacted revision; the future is waited for",
+        "canceled with the compacted revision; a future revision is awaited",
         PAIRS,
         &[Services],
     ),
     row(
         19,
         "a progress request before any watch",
-        "nothing; the stream serves on",
+        "no response; the stream stays open",
         PAIRS,
         &[Services],
     ),
     row(
         20,
-        "10,000 watches on one stream; one more than may be",
+        "10,000 watches on one stream; one over the limit",
         "served; refused with its reason",
         "other streams",
         &[Services, Test(HUB, "one_watcher_too_many_is_refused")],
@@ -223,7 +226,7 @@ const GRPC: &[BadInputRow] = &[
     row(
         21,
         "a reader that never reads",
-        "its queue is bounded; others hear everything",
+        "its queue is bounded; other watchers get all events",
         "memory: 256 MiB for 2 GB that are not read",
         &[
             Suite("twenty watches whose client never reads"),
@@ -251,7 +254,7 @@ const GRPC: &[BadInputRow] = &[
     ),
     row(
         23,
-        "gzip that unpacks to 165 MB, that is none, that is cut off; an unknown encoding",
+        "gzip that unpacks to 165 MB, is invalid or is truncated; an unknown encoding",
         "`ResourceExhausted` (8); `Internal` (13); `Unimplemented` (12)",
         "HashKV; memory: 48 MiB",
         &[
@@ -264,7 +267,8 @@ const GRPC: &[BadInputRow] = &[
     ),
     row(
         24,
-        "wrong content type, no `te`, frames cut off, a frame of 4 GiB, no message, two; deadlines that cannot be read or are over; the health of an unknown service",
+        "wrong content type, no `te`, frames cut off, a frame of 4 GiB, no message, two; \
+         deadlines that are invalid or expired; the health of an unknown service",
         "etcd's HTTP and gRPC code and text for each; a frame that is cut off in its first five bytes: `UNKNOWN: unexpected EOF`; no message and no frame: `UNKNOWN: EOF`",
         "HashKV; memory: 48 MiB",
         &[
@@ -296,8 +300,9 @@ const GRPC: &[BadInputRow] = &[
     ),
     row(
         25,
-        "strings that are no UTF-8, unknown fields, fields of another type, groups, numbers and lengths beyond the end",
-        "unknown fields are passed over; `Internal` (13) for what cannot be read",
+        "invalid UTF-8, unknown fields, fields of another type, groups, numbers and lengths \
+         beyond the end",
+        "unknown fields are ignored; `Internal` (13) for what cannot be read",
         "HashKV; memory: 48 MiB",
         &[
             Suite("a name that is no UTF-8"),
@@ -315,7 +320,8 @@ const GRPC: &[BadInputRow] = &[
     ),
     row(
         26,
-        "tokens: none, forged, of another cluster, behind `Bearer `, past their end; JWTs with alg none, another key, no user",
+        "tokens: missing, forged, of another cluster, after `Bearer `, expired; JWTs with alg \
+         none, another key, no user",
         "`InvalidArgument: etcdserver: user name is empty`; `Unauthenticated: etcdserver: invalid auth token`",
         "nothing is read",
         &[
@@ -338,8 +344,8 @@ const GRPC: &[BadInputRow] = &[
     ),
     row(
         27,
-        "authentication without root, root deleted, roles and users that are none, empty ranges granted",
-        "etcd's word for each: `FailedPrecondition: etcdserver: root user does not exist`, …",
+        "authentication without root, root deleted, unknown roles and users, empty ranges granted",
+        "etcd's error for each: `FailedPrecondition: etcdserver: root user does not exist`, …",
         ALL,
         &[
             Suite("authentication switched on without root"),
@@ -355,7 +361,7 @@ const GRPC: &[BadInputRow] = &[
     row(
         28,
         "members added twice or with bad URLs; the last removed; a voter promoted; an update to another's address",
-        "etcd's word for each: `FailedPrecondition: etcdserver: Peer URLs already exists`, …",
+        "etcd's error for each: `FailedPrecondition: etcdserver: Peer URLs already exists`, …",
         ALL,
         &[
             Suite("a member at the URL of another"),
@@ -389,16 +395,16 @@ const GRPC: &[BadInputRow] = &[
     ),
     row(
         30,
-        "HashKV at a compacted revision, and at one to come",
+        "HashKV at a compacted revision, and at a future one",
         "`OutOfRange: etcdserver: mvcc: required revision has been compacted`, `… is a future revision`",
         ALL,
         &[Suite("a hash of a compacted revision"), Suite("a hash of the future")],
     ),
     row(
         31,
-        "snapshots given up in their midst",
+        "snapshot downloads that are aborted",
         "the next one is whole",
-        "turns and files come back",
+        "download slots and open files",
         &[
             Suite("a snapshot given up in its midst, twenty times"),
             Test("server/tests/services/snapshot.rs", "a_client_that_goes_away_frees_its_turn"),
@@ -413,7 +419,7 @@ const GRPC: &[BadInputRow] = &[
     ),
     row(
         33,
-        "leadership moved to a learner, and to nobody",
+        "leadership moved to a learner or an unknown member",
         "`FailedPrecondition: etcdserver: bad leader transferee`",
         ALL,
         &[
@@ -424,8 +430,10 @@ const GRPC: &[BadInputRow] = &[
     ),
     row(
         34,
-        "lock and campaign under a lease that is gone; resigning twice; words of one who leads no more",
-        "`etcdserver: requested lease not found`, without a code, as etcd; the second resignation is none; `election: not leader`",
+        "lock and campaign under a lease that is gone; resigning twice; `Proclaim` by a former \
+         leader",
+        "`etcdserver: requested lease not found`, without a code, as etcd; a second `Resign` has \
+         no effect; `election: not leader`",
         ALL,
         &[
             Suite("a lock under a lease that is gone"),

@@ -1,4 +1,4 @@
-//! Rows 35 to 60: HTTP, Kubernetes objects, command lines, files, peers, time and sockets.
+//! HTTP, Kubernetes objects, command lines, files, peers, time and sockets.
 //!
 //! Must not know: how a check works.
 
@@ -17,14 +17,14 @@ const PAGES: &str = "store/bbolt/tests/damaged.rs";
 const CONFIG: &str = "engram/tests/binary/config.rs";
 const TLS: &str = "engram/tests/binary/tls.rs";
 const MISFITS: &str = "engram/tests/binary/tls_misfits.rs";
-const SAME_OBJECT: &str = "the object it was aimed at, its resourceVersion";
+const SAME_OBJECT: &str = "the object and its resourceVersion";
 const NO_DATA: &str = "no data directory is made or changed";
 
 pub(super) const ROWS: &[BadInputRow] = &[
     row(
         35,
         "JSON with bad base64, numbers beyond 2^63, keys twice, 10 MB, 10,000 levels, NaN",
-        "the gateway's words and codes; 429 above the limit, `proto: exceeded max recursion depth`",
+        "etcd's messages and codes; 429 above the limit, `proto: exceeded max recursion depth`",
         "memory: one body of the limit",
         &[
             Case("gateway", GATEWAY_ROWS, "\"limit\\\":NaN"),
@@ -116,7 +116,7 @@ pub(super) const ROWS: &[BadInputRow] = &[
     ),
     row(
         44,
-        "limits below zero, selectors that are none",
+        "limits below zero, invalid selectors",
         "kube-apiserver's status for each",
         SAME_OBJECT,
         &[
@@ -139,7 +139,7 @@ pub(super) const ROWS: &[BadInputRow] = &[
     row(
         46,
         "flags that are unknown, given twice over, below zero, too large, of the wrong kind; retention -1; heartbeat as long as an election",
-        "etcd's text; code 2 for what cannot be read, 1 for what cannot be done",
+        "etcd's text; exit code 2 for a syntax error, 1 for an unusable value",
         NO_DATA,
         &[
             Suite("an unknown flag"),
@@ -177,7 +177,7 @@ pub(super) const ROWS: &[BadInputRow] = &[
     row(
         48,
         "an initial cluster that names its member twice, or not, or elsewhere; another token",
-        "etcd's text, code 1; members with another token do not hear each other",
+        "etcd's text, code 1; members with another token refuse each other",
         NO_DATA,
         &[
             Suite("a cluster that names its member twice"),
@@ -193,7 +193,8 @@ pub(super) const ROWS: &[BadInputRow] = &[
     ),
     row(
         49,
-        "keys of other certificates, or that everybody may read; CAs exchanged, also under a member that runs; certificates past their end, before their time, without a name or for another",
+        "keys of other certificates, or that everybody may read; CAs exchanged, also under a \
+         member that runs; certificates expired, not yet valid, without a name or for another",
         "etcd's text, code 1; etcd's refusal in the handshake; a warning where the member's own do not fit",
         NO_DATA,
         &[
@@ -214,8 +215,9 @@ pub(super) const ROWS: &[BadInputRow] = &[
     row(
         50,
         "data directories that cannot be made or written in, are files, links, in use, of etcd, of another member or release; disks that are full, or get full, or fail a sync, under a member that runs",
-        "code 1, one line with the path and the cause; what met the failure is never acknowledged, and no sync is tried again",
-        "no data directory is made or changed; with room again, everything that was acknowledged",
+        "code 1, one line with the path and the cause; the failed write is never acknowledged, \
+         and no sync is retried",
+        "no data directory is made or changed; acknowledged writes survive",
         &[
             Suite("a file in the place of the data directory"),
             Suite("a data directory below a file"),
@@ -238,7 +240,7 @@ pub(super) const ROWS: &[BadInputRow] = &[
     ),
     row(
         51,
-        "a restore onto files, of nothing, of two files, of what is no snapshot",
+        "a restore into a non-empty directory, or with no, two or invalid files",
         "etcdutl's refusal; no directory is made",
         "what is there stays",
         &[
@@ -270,9 +272,9 @@ pub(super) const ROWS: &[BadInputRow] = &[
     ),
     row(
         53,
-        "the log: each bit turned, lengths of 2^31, gaps, tails of zeros, another member's",
+        "the log: each bit flipped, lengths of 2^31, gaps, tails of zeros, another member's",
         "code 1 and the file and place; a torn end is cut",
-        "every pair, or no start",
+        "the data: it is complete, or the member does not start",
         &[
             Suite("bits turned in the log"),
             Suite("the log's file lost"),
@@ -287,8 +289,8 @@ pub(super) const ROWS: &[BadInputRow] = &[
     row(
         54,
         "the state's pointer, manifest or tables lost or altered; an older copy",
-        "code 1 and the file; an older state is brought up from the log",
-        "every pair, or no start",
+        "code 1 and the file; an older state catches up from the log",
+        "the data: it is complete, or the member does not start",
         &[
             Suite("bits turned in the manifest"),
             Suite("the pointer to the state lost"),
@@ -302,7 +304,8 @@ pub(super) const ROWS: &[BadInputRow] = &[
     row(
         55,
         "the vote lost or older",
-        "code 1 when no vote is left, or none that the log's own entries came with; one older than the state is raised to its term",
+        "exit code 1 if the vote is missing or older than the log; a vote older than the state \
+         is raised to its term",
         "no second vote in a term",
         &[
             Suite("an older log, with its votes"),
@@ -321,9 +324,10 @@ pub(super) const ROWS: &[BadInputRow] = &[
     ),
     row(
         56,
-        "bits turned in the state's tables, also of a member that reads, compacts, defragments and makes snapshots",
-        "an error, or the member ends; never another value, and no snapshot that comes to its end without one",
-        "every pair, or no answer",
+        "flipped bits in the state's tables, also of a member that reads, compacts, defragments \
+         and makes snapshots",
+        "an error, or the member ends; never a wrong value or a silently damaged snapshot",
+        "the data: reads are correct or fail",
         &[
             Suite("bits turned in the tables"),
             Suite("bits turned in the tables of a member that runs"),
@@ -334,7 +338,9 @@ pub(super) const ROWS: &[BadInputRow] = &[
     ),
     row(
         57,
-        "calls to the port of peers: of removed members, other clusters, terms and indexes at the end of the numbers, 120 MiB, 1 GiB announced, snapshots that are none, older than the state, or of another history",
+        "calls to the port of peers: of removed members, other clusters, terms and indexes at \
+         their maximum, 120 MiB, 1 GiB announced, snapshots that are invalid, older than the \
+         state, or of another history",
         "`FailedPrecondition` with the reason; `Aborted: malformed message: …`; `OutOfRange`",
         "leadership, term, HashKV; memory: 64 MiB",
         &[
@@ -366,21 +372,21 @@ pub(super) const ROWS: &[BadInputRow] = &[
     row(
         58,
         "a clock at 1970, 2038 and 2262",
-        "served; leases and elections go by another clock",
-        "every pair; leases end in their time",
+        "served; leases and elections use the monotonic clock",
+        "the data; leases expire on time",
         &[Suite("a clock at 1970"), Suite("a clock at 2038"), Suite("a clock at 2262")],
     ),
     row(
         59,
         "thousands of short TLS connections",
         "served, beside other clients",
-        "memory: 64 MiB; files come back",
+        "memory: 64 MiB; open files",
         &[Suite("thousands of short TLS connections")],
     ),
     row(
         60,
         "no file descriptors left",
-        "connections wait; who was there is served; afterwards all are",
+        "new connections wait; existing ones are served",
         "the member lives; nothing acknowledged is lost",
         &[Suite("no files left for clients"), Suite("no files left because of the peers' port")],
     ),

@@ -1,4 +1,4 @@
-//! Rows 1 to 20: the KV, lease and watch services asked for what cannot be.
+//! The KV, lease and watch services asked for what cannot be.
 //!
 //! Invariants: what is expected is written down here and holds for the real etcd too, except for
 //! the cases in [`OURS_ALONE`], which say why; a refused case leaves HashKV and the revision alone.

@@ -1,4 +1,4 @@
-//! Row 52: files of snapshots that are cut off, altered, without their checksum, or whose pages go
+//! Files of snapshots that are cut off, altered, without their checksum, or whose pages go
 //! round in a circle, given to `engram util`.
 //!
 //! Invariants: every file is refused with a clean code and a line that names it, within a bounded

@@ -1,4 +1,4 @@
-//! Rows 46 to 51: command lines, files and directories that no member can start with, given to both
+//! Command lines, files and directories that no member can start with, given to both
 //! servers.
 //!
 //! Invariants: a refused start ends by itself with the code and the one line that are written down,

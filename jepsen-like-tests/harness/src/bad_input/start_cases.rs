@@ -60,16 +60,13 @@ pub(super) enum StartSetup {
 
 /// Where Engram answers another way than etcd at a start, and why.
 pub const ANSWERED_ANOTHER_WAY: &[(&str, &str)] = &[
-    (
-        "durations below zero",
-        "refused at the start; etcd takes them and goes on with what it makes of them",
-    ),
+    ("durations below zero", "refused at the start; etcd accepts them"),
     (
         "`--max-request-bytes` above 64 MiB",
         "counts as 64 MiB, since each connection may need as much; etcd takes it with a warning",
     ),
     ("an unknown `--log-level`", "refused with one line; etcd panics"),
-    ("a port above 65535", "named at the start; etcd fails when it comes to listen there"),
+    ("a port above 65535", "refused at the start; etcd fails when it tries to listen"),
     (
         "a member that `--initial-cluster` names twice with one URL",
         "refused as `has duplicate url`, as two members with one URL are; etcd says that it could \

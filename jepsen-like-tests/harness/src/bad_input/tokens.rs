@@ -1,4 +1,4 @@
-//! Row 26: tokens that are none, of another cluster, with a prefix, past their end, signed by
+//! Tokens that are none, of another cluster, with a prefix, past their end, signed by
 //! nobody or by another key, or for nobody; with simple tokens and with JWTs, on both servers.
 //!
 //! Invariants: a read with such a token is answered with the same code and text by both, and reads

@@ -10,35 +10,34 @@ use tonic::{Response, Status};
 
 /// What is left out of the comparison, and why.
 pub const MASKS: &[(&str, &str)] = &[
-    ("header.cluster_id, header.member_id", "drawn from each cluster's own URLs and token"),
+    ("header.cluster_id, header.member_id", "derived from each cluster's own URLs and token"),
     ("header.raft_term", "counts each cluster's own elections"),
     (
-        "the order of pairs that a sort does not tell apart",
-        "etcd sorts with an unstable sort; with a limit, which of the equal pairs are cut is open too, so \
-         then only what was sorted by is compared",
+        "the order of keys with equal sort values",
+        "etcd's sort is unstable; with a limit, only the sort values are compared",
     ),
     ("LeaseTimeToLive.ttl", "counts real seconds; the granted time and the keys are compared"),
     (
         "HashKV at a revision that was compacted at (not asked)",
-        "etcd answers with another hash until the compaction is done, some time later; Engram with the \
-         one from before it at once",
+        "etcd's hash differs until the compaction finishes; Engram always returns the hash from \
+         before it",
     ),
     (
         "a compaction at revision 0 (not asked)",
-        "etcd answers each later HashKV of the latest revision with the hash of nothing it took then",
+        "etcd then returns an empty hash for the latest revision",
     ),
     (
         "a put that keeps the value or lease of a key deleted before it in one transaction (not asked)",
         "etcd 3.7.3 panics and loses the member; Engram puts an empty value, or no lease",
     ),
     (
-        "a cancel of a watch that still reads its past (waited for)",
-        "etcd takes such a watch out of its queue, and what it was not told by then it never is; \
-         Engram reads the past sooner",
+        "a cancel of a watch that is still catching up (waited for)",
+        "etcd drops the events that it has not sent yet; Engram catches up sooner",
     ),
     (
         "a cancel of a watch that compaction had canceled, or its id given again (not asked)",
-        "etcd keeps such a watch until it is canceled again and confirms that; Engram is done with it",
+        "etcd keeps such a watch until it is canceled again and confirms that; Engram has \
+         already removed it",
     ),
     (
         "a progress request beside such a watch or one of the future (not waited for)",
@@ -46,13 +45,12 @@ pub const MASKS: &[(&str, &str)] = &[
     ),
     (
         "Status.storageVersion in the first seconds (asked again)",
-        "etcd tells an older one until it has written the cluster's version, some moments after its \
-         start",
+        "etcd reports an older one until it has written the cluster's version, some moments \
+         after its start",
     ),
     (
         "with authentication on, a range that ends before it begins (not asked)",
-        "it is empty; whether etcd finds a permission for it hangs on the shape of its tree of \
-         permissions, which is passed through by both ends; Engram holds it against its begin",
+        "etcd's decision depends on the shape of its permission tree; Engram checks the start key",
     ),
     (
         "an alarm request with an unknown action (not asked)",
@@ -62,8 +60,8 @@ pub const MASKS: &[(&str, &str)] = &[
     (
         "sizes, Raft's numbers and the leader in Status, the hash of Hash, the bytes of \
          Snapshot",
-        "each server's own; whether there are any, Snapshot's trailer and what is left of \
-         Status are compared",
+        "specific to each server; their presence, Snapshot's trailer and the rest of Status are \
+         compared",
     ),
     ("tokens", "drawn at random, or signed with the time; their form is compared"),
     (
@@ -72,17 +70,15 @@ pub const MASKS: &[(&str, &str)] = &[
     ),
     (
         "a lock or a campaign without a lease (not asked)",
-        "it gets one with any id, which its key is named after",
+        "it gets a random lease id, which is part of its key",
     ),
     (
         "a second lock or campaign of one lease behind others (not asked)",
-        "whether it is heard before those are gone is chance, and so is the revision it is \
-         answered with",
+        "the response's revision depends on timing",
     ),
     (
         "with authentication on, a wait for a lock or an election whose watch etcd refuses",
-        "its watch for all who wait on a member has the token of whoever came first, also when that \
-         counts no more",
+        "etcd uses the first waiter's token, even after it has expired",
     ),
     (
         "when a member was added, updated or removed: the first seconds (asked again)",
@@ -90,7 +86,7 @@ pub const MASKS: &[(&str, &str)] = &[
     ),
     (
         "`Downgrade` with `ENABLE` and a version that etcd goes to (not asked)",
-        "etcd changes its versions some time later; Engram's stay, see below",
+        "etcd changes its versions some time later; Engram's do not change",
     ),
 ];
 

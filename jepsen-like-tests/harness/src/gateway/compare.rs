@@ -11,9 +11,9 @@ use super::http::{GatewayAnswer, ask};
 pub const LEFT_OUT: &[(&str, &str)] = &[
     ("`engram` in the answer of `/version`", "our own version, beside etcd's fields"),
     ("the text of 421 Misdirected Request", "it names the program and the flag"),
-    ("the order of the lines of `/readyz?verbose`", "etcd's is drawn anew at each start"),
-    ("the page behind `/debug/vars`", "it tells of Go's memory"),
-    ("a JSON request without an id that gets any (not asked)", "both draw it at random"),
+    ("the order of the lines of `/readyz?verbose`", "random in etcd"),
+    ("the page behind `/debug/vars`", "it has Go's memory statistics"),
+    ("a JSON request that lets the server choose an id (not asked)", "both draw it at random"),
 ];
 
 /// Headers that clients see.

@@ -81,13 +81,13 @@ pub const ACCEPTED: &[AcceptedDifference] = &[
         asked: "* jobs",
         place: "*message",
         values: Some("*Invalid value: {*"),
-        reason: "the real one tells it in its internal forms, as Go prints them",
+        reason: "the real one prints its internal Go types",
     },
     AcceptedDifference {
         asked: "* persistentvolume*",
         place: "*message",
         values: Some("*immutable after creation*"),
-        reason: "the real one tells it in its internal forms, as Go prints them",
+        reason: "the real one prints its internal Go types",
     },
     AcceptedDifference {
         asked: "GET namespaces",
@@ -105,8 +105,8 @@ pub const ACCEPTED: &[AcceptedDifference] = &[
         asked: "WATCH configmaps",
         place: "events length",
         values: Some("0 | 1"),
-        reason: "a watch whose time is up at once: the real one says so or says nothing, as it \
-                 happens; ours says so",
+        reason: "a watch that times out at once: the real one sometimes sends an event, ours \
+            always does",
     },
     AcceptedDifference {
         asked: "* persistentvolumes",
@@ -118,8 +118,8 @@ pub const ACCEPTED: &[AcceptedDifference] = &[
         asked: "PATCH deployments",
         place: "header.warning",
         values: Some("*$setElementOrder/* | nothing"),
-        reason: "the real one first patches what its cache has, which may be older, and tells of \
-                 that try too",
+        reason: "the real one first patches what its cache has, which may be older, and also \
+            warns about that attempt",
     },
 ];
 
@@ -127,8 +127,8 @@ pub const ACCEPTED: &[AcceptedDifference] = &[
 pub const NOT_ASKED: &[(&str, &str)] = &[
     (
         "patches of webhooks that change nothing",
-        "the real one counts them as changes, as they take the fractions from its own times in \
-         managedFields, and asks the webhooks before once more",
+        "the real one counts them as changes, because they truncate its times in managedFields, \
+         and reinvokes earlier webhooks",
     ),
     (
         "bodies nested deeper than 100 levels",
@@ -136,7 +136,7 @@ pub const NOT_ASKED: &[(&str, &str)] = &[
     ),
     (
         "numbers too large for a float, in fields that are not known",
-        "400 where the real one passes the field over",
+        "400 where the real one ignores the field",
     ),
     (
         "a number of the wrong form for its field",
@@ -146,11 +146,11 @@ pub const NOT_ASKED: &[(&str, &str)] = &[
         "YAML that only one of YAML 1.1 and 1.2 reads",
         "read as 1.2: `{a:}`, `\"\\/\"`, `%YAML 1.2`; plain scalars have the types of 1.1, as there",
     ),
+    ("rare YAML errors", "also refused, but with another message"),
     (
-        "YAML faults of seldom kinds",
-        "refused alike, in other words: two parsers look for different things first",
+        "keys that come twice by a YAML merge",
+        "the last one wins in both, but ours gives no warning",
     ),
-    ("keys that come twice by a YAML merge", "the last counts, as there, but it is not told of"),
     (
         "`autoscaling/v1` as a Table",
         "metrics that stand in its annotation are not shown; `v2` shows them",
@@ -163,10 +163,10 @@ pub const NOT_ASKED: &[(&str, &str)] = &[
         "what changed in a PersistentVolumeClaim",
         "refused alike; the message does not show the difference of the internal forms",
     ),
-    ("volume sources of single vendors", "told apart and counted, not looked into"),
+    ("volume sources of single vendors", "recognized, but their fields are not validated"),
     (
         "an empty text, map or list where an absent one means the same to Go",
-        "taken for an absent one, but where a generation counts it",
+        "treated as absent, except where it changes the generation",
     ),
     (
         "webhooks and policies in files (`staticManifestsDir`)",
@@ -237,7 +237,7 @@ pub const NOT_ASKED: &[(&str, &str)] = &[
     ),
     (
         "roles of clusters that began before Kubernetes 1.14",
-        "not split at the start; all others are mended as there",
+        "not split at startup; other default roles are restored in both",
     ),
 ];
 

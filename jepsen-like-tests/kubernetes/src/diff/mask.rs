@@ -8,27 +8,24 @@ use super::memory::Memory;
 
 /// What is left out of the comparison, and why.
 pub const MASKS: &[(&str, &str)] = &[
-    ("uids", "random; that they are there, and that references name them, is compared"),
+    ("uids", "random; their presence and the references to them are compared"),
     ("times of this run", "read from each server's clock; times that were sent are compared"),
     (
         "resourceVersions",
-        "each store counts its own writes; that an object's is the one of the same write as on the \
-         other side is compared, and that a list's is not older than its objects",
+        "specific to each store; an object's must belong to the same write on both sides, and a \
+         list's must not be older than its objects",
     ),
     (
         "the order of owners in metadata.managedFields",
         "by times, which may fall into one second on one side and into two on the other",
     ),
-    ("the five characters after `generateName`", "random; that there are five is compared"),
+    ("the five characters after `generateName`", "random; only the length is compared"),
     ("given addresses and node ports", "each server draws its own from the same range"),
-    (
-        "the order of causes",
-        "Go's maps have none; where it repeats each cause, a message's list is one",
-    ),
+    ("the order of causes", "random in Go, also where a message lists them"),
     ("the server's own address and port", "each server has its own"),
     ("continue tokens", "each server's own secret; the pages that they lead to are compared"),
     ("ages in Tables", "count seconds"),
-    ("bookmarks but the one that ends the initial events", "sent when time has passed"),
+    ("bookmarks, except the one that ends the initial events", "sent when time has passed"),
     ("the order of an object's members", "JSON gives it no meaning; sorted by name in ours"),
     (
         "what `kubectl explain` describes",

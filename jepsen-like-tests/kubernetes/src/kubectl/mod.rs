@@ -20,7 +20,7 @@ pub const ACCEPTED: &[(&str, &str)] = &[
     ("get --raw /apis/apps/v1", "the order of an object's members"),
     ("api-versions", "`batch/v1beta1` is served beside `batch/v1`"),
     ("patch pod one *", "the real one shows its internal form of the object in the message"),
-    ("*events", "the real one tells of the repair of its own IPAddress objects"),
+    ("*events", "the real one reports the repair of its own IPAddress objects"),
 ];
 
 /// The script of this crate.
