@@ -178,6 +178,14 @@ pub(crate) const SUITES: &[Suite] = &[
     // Builds the simulation once more, from a copy of the source.
     suite("planted bugs", Etcd, Xtask, None, &["planted"]),
     short("metrics", Prometheus, Harness, &["metrics"]),
+    suite(
+        "dashboard and alerts",
+        Prometheus,
+        Runner::Script,
+        None,
+        &["jepsen-like-tests/monitoring/check.py"],
+    ),
+    suite("console", Etcd, Runner::Script, None, &["jepsen-like-tests/console/run.sh"]),
     suite("clients", Clients, Harness, Some(&["clients", "--except", "Rust"]), &["clients"]),
     // What the pages show is done with kubectl.
     short("documents", Kubectl, Xtask, &["readme"]),
