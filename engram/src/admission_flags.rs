@@ -11,7 +11,7 @@ use crate::component_flags::{Flag, GivenFlags, works};
 pub(crate) const ADMISSION_FLAGS: &[Flag] = &[
     works(
         "enable-admission-plugins",
-        "NodeRestriction, besides the plugins that run anyway; a name of any other is warned of",
+        "NodeRestriction, besides the plugins that run anyway; any other name causes a warning",
     ),
     works("disable-admission-plugins", "plugins that do not run; NamespaceLifecycle always does"),
     works(

@@ -7,11 +7,11 @@ use crate::front_proxy_flags::FRONT_PROXY_FLAGS;
 use crate::kubelet_flags::KUBELET_FLAGS;
 use crate::token_flags::TOKEN_FLAGS;
 
-const LATER_AUTH: &str = "this way to authenticate comes later";
+const LATER_AUTH: &str = "this authentication method is not supported";
 const AUDIT_ROOM: &str = "events that wait are bounded by their size";
-const NOT_HERE: &str = "it tunes a part that works otherwise here";
+const NOT_HERE: &str = "Engram has no such setting";
 const ADMISSION: &str = "pods tolerate lost nodes for five minutes";
-const METRICS: &str = "the metrics are few";
+const METRICS: &str = "metrics cannot be filtered";
 const SIGNED_HERE: &str = "tokens are signed with the key of a file";
 const NO_WEBHOOK: &str = "no webhook is asked: use RBAC";
 const NO_MORE_CHECKS: &str = "no admission plugins are added to those that always run";
@@ -24,7 +24,7 @@ pub(crate) const HONOURED: &[Flag] = &[
     works("etcd-certfile", "the certificate shown to the store; read for each connection"),
     works("etcd-keyfile", "its key"),
     works("etcd-prefix", "the prefix of all keys in the store (/registry)"),
-    works("etcd-compaction-interval", "how often history is forgotten (5m0s); 0 for never"),
+    works("etcd-compaction-interval", "how often history is compacted (5m0s); 0 for never"),
     works("bind-address", "the address to listen on (0.0.0.0)"),
     works("secure-port", "the port to listen on (6443)"),
     works("advertise-address", "the address others reach this server by; in its certificate"),
@@ -44,8 +44,8 @@ pub(crate) const HONOURED: &[Flag] = &[
         "whether priority levels share the sum of the next two limits, with queues (true)",
     )
     .switch(),
-    works("max-requests-inflight", "reads under way at most (400)"),
-    works("max-mutating-requests-inflight", "writes under way at most (200)"),
+    works("max-requests-inflight", "the limit on concurrent reads (400)"),
+    works("max-mutating-requests-inflight", "the limit on concurrent writes (200)"),
     works("simulated-metrics", "whether metrics.k8s.io is served, for simulated nodes").switch(),
     works(
         "anonymous-auth",
@@ -163,7 +163,7 @@ pub(crate) const IGNORED: &[Flag] = &[
     ignored("tls-curve-preferences", NOT_HERE),
     ignored("tracing-config-file", NOT_HERE),
     ignored("vmodule", NOT_HERE),
-    ignored("watch-cache", "there always is one").switch(),
+    ignored("watch-cache", "the watch cache is always on").switch(),
     ignored("watch-cache-sizes", NOT_HERE),
 ];
 

@@ -17,7 +17,7 @@ pub(crate) const AUTOSCALER_FLAGS: &[Flag] = &[
     works(PERIOD, "how often each autoscaler reads its metrics (15s)"),
     works(WORKERS, "how many autoscalers do so at the same time (5)"),
     works(STABILIZATION, "how long the load must stay low before pods are removed (5m)"),
-    works(TOLERANCE, "the part by which a metric may miss its target (0.1)"),
+    works(TOLERANCE, "the fraction by which a metric may miss its target (0.1)"),
     works(INITIALIZATION, "how long after its start a pod's CPU counts only if it is ready (5m)"),
     works(READINESS, "a pod that turned unready this soon after its start was never ready (30s)"),
 ];

@@ -191,8 +191,8 @@ fn page(components: &[(&str, &str, &[&'static [Flag]])]) -> String {
         "# Flags of `engram apiserver` and `engram controllers`\n\n\
          Generated from the tables in `engram/src`; a test compares them. A flag has the name\n\
          that the real component gives it, or is our own. An ignored flag is named in one\n\
-         warning; a refused one stops the start, as does one that does not stand here. A switch\n\
-         may stand without a value, which means true.\n\n\
+         warning; a refused one stops the start, as does one that is not listed. A switch\n\
+         without a value means true. Defaults are in parentheses.\n\n\
          **Not enforced** means: the flag is accepted, but the protection that it promises is\n\
          missing. Each start warns of it. Do not rely on such a flag.\n",
     );

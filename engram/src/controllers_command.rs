@@ -31,8 +31,8 @@ const USAGE: &str = "Usage: engram controllers --kubeconfig=FILE [flags]\n\n\
     Called by the name `kube-controller-manager`, it is the same, without nodes and scheduler\n\
     unless they are asked for.";
 
-const TUNES: &str = "it tunes a part that works otherwise here";
-const SERVES: &str = "it serves no pages yet";
+const TUNES: &str = "Engram has no such setting";
+const SERVES: &str = "the controllers have no HTTP server";
 
 const HONOURED: &[Flag] = &[
     works("kubeconfig", "the API server's address and the credentials to use"),

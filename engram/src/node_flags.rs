@@ -13,12 +13,9 @@ pub(crate) const NODE_FLAGS: &[Flag] = &[
     works("node-monitor-grace-period", "how long a node may be silent before it is lost (50s)"),
     works("node-startup-grace-period", "the same for a node that never posted a status (1m)"),
     works("node-eviction-rate", "lost nodes per second that lose their pods, per zone (0.1)"),
-    works("secondary-node-eviction-rate", "the same in a large zone that is mostly lost (0.01)"),
+    works("secondary-node-eviction-rate", "the same in a large unhealthy zone (0.01)"),
     works("large-cluster-size-threshold", "a zone with more nodes than this is large (50)"),
-    works(
-        "unhealthy-zone-threshold",
-        "the part of its nodes with which a zone is mostly lost (0.55)",
-    ),
+    works("unhealthy-zone-threshold", "the share of lost nodes that makes a zone unhealthy (0.55)"),
 ];
 
 /// Reads them. *Errors*: a message for the user.

@@ -42,7 +42,8 @@ pub(super) const ROWS: &[MessageFields] = &[
         &["suite diff", "hub/previous_and_fragments::several_revisions_of_one_entry_come_in_one_answer"])),
     row("LeaseGrantResponse", &["error"], noted("never set, as in etcd", &["suite diff"])),
     row("HashKVResponse", &["hash", "compact_revision"], partly(
-        "at the compacted revision, always the hash from before the compaction; etcd's changes", &["suite diff"])),
+        "at the compacted revision, the hash from before the compaction, until a restart",
+        &["suite diff"])),
     row("HashResponse", &["hash"], better(
         "equal on members with the same last entry",
         &["services/snapshot::members_answer_the_same_hash"])),

@@ -19,7 +19,7 @@ pub const MASKS: &[(&str, &str)] = &[
     ("LeaseTimeToLive.ttl", "counts real seconds; the granted time and the keys are compared"),
     (
         "HashKV at a revision that was compacted at (not asked)",
-        "etcd's hash differs until the compaction finishes; Engram always returns the hash from \
+        "etcd's hash differs until the compaction finishes; Engram at once returns the hash from \
          before it",
     ),
     (
