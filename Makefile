@@ -2,7 +2,7 @@
 
 SHELL := /bin/bash
 .DEFAULT_GOAL := help
-.PHONY: help run test long build harness package verify fix profile peers peers-kubernetes bench run3 sim fuzz jepsen clean
+.PHONY: help run test long build harness package verify fix profile peers peers-kubernetes bench run3 sim fuzz jepsen conformance clean
 
 ready := build/ready.sh
 SEED ?=
@@ -66,6 +66,9 @@ fuzz: ## libFuzzer on what reads bytes from outside; TARGET=requests|bbolt|wal|l
 
 jepsen: peers build ## kill -9, pause and restart real members under load; ROUNDS=n
 	@$(ready) cargo xtask jepsen $(ROUNDS)
+
+conformance: peers peers-kubernetes build ## Kubernetes' conformance tests on a real node, as root; ARGS="--focus Job --resume"
+	@jepsen-like-tests/conformance/run.sh $(ARGS)
 
 clean: ## remove build output (not the cache)
 	@rm -rf bin dist target engram-dev

@@ -1,0 +1,30 @@
+#!/usr/bin/env bash
+# Starts one cluster in a sandbox, and runs tests on it. A test that fails is a result, and no failure of this script.
+#
+#   side.sh ours|real NAMES-FILE RESULTS-FOLDER WORKERS NODES LIMIT
+. "$(dirname "$0")/../cluster/checks.sh"
+. "$(dirname "$0")/real.sh"
+begin_suite "conformance cluster" "$@"
+side=$1 names=$2 results=$3 workers=$4 node_count=$5 limit=$6 home=$ENGRAM_CACHE/conformance
+
+serve_images() {
+  on "$1" chroot "$home/registry" /agnhost fake-registry-server --port 5000 >"registry-$1.log" 2>&1 &
+  soon on "$1" curl --fail http://localhost:5000/v2/
+}
+
+if [ "$side" = real ]; then start_real_cluster; else start_cluster; fi
+serve_images one
+for ((number = 2; number <= node_count; number++)); do
+  join_node "node$number"
+  serve_images "node$number"
+done
+trap 'mkdir -p "$results/cluster" && find . -maxdepth 4 -name "*.log" -exec cp --parents -t "$results/cluster" {} +' EXIT
+
+printf '%sRegistry: localhost:5000\n' promoterE2e gc gcEtcd invalid private dockerLibrary sigStorage >registries.yaml
+# Ginkgo runs the [Serial] tests last and alone. With one seed, the order is the same in each run.
+KUBE_TEST_REPO_LIST=$PWD/registries.yaml "$home/bin/ginkgo" --procs="$workers" --seed=1 --timeout=24h --no-color --silence-skips \
+  "$home/bin/e2e.test" -- -provider=skeleton -kubeconfig="$KUBECONFIG" -tests="$names" -results="$results" -limit="$limit" \
+  >"$results/ginkgo.log" 2>&1 &
+tail --lines=0 --follow --pid=$! "$results/results.tsv" | while IFS=$'\t' read -r state seconds _ name; do
+  printf '%s: %s in %s s: %s\n' "$side" "$state" "$seconds" "$name"
+done
