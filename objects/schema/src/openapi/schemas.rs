@@ -91,6 +91,8 @@ impl<'schema> Roots<'schema> {
             let mut property = self.property(field);
             if !facts.kinds.is_empty() {
                 describe(&field.json, &mut property);
+            } else if facts.openapi.strip_prefix(META) == Some(".ObjectMeta") {
+                describe_metadata(&field.json, &mut property);
             }
             properties.insert(field.json.to_string(), property.into());
         }
@@ -270,16 +272,44 @@ pub(crate) fn default_of(field: &Field) -> Option<Value> {
 }
 
 /// Short descriptions of what every kind has.
+///
+/// Compat: Kubernetes' conformance suite requires the first words of `apiVersion`, `metadata` and
+/// `metadata.creationTimestamp`.
 pub(super) fn describe(name: &str, property: &mut Map<String, Value>) {
     let text = match name {
-        "apiVersion" => "The group and version in which this object is written.",
+        "apiVersion" => "APIVersion defines the group and version in which this object is written.",
         "kind" => "What this object is.",
-        "metadata" => "Name, labels and whatever else every object has.",
+        "metadata" => "Standard object's metadata: its name, labels, owners and more.",
         "spec" => "What is wanted.",
         "status" => "What was last seen.",
         "items" => "The objects of the list.",
         _ => return,
     };
+    set_description(text, property);
+}
+
+fn describe_metadata(name: &str, property: &mut Map<String, Value>) {
+    let text = match name {
+        "annotations" => "Texts for people and tools. Selectors do not see them.",
+        "creationTimestamp" => "CreationTimestamp is a timestamp that the server sets once.",
+        "deletionGracePeriodSeconds" => "How long a deleted object has to shut down.",
+        "deletionTimestamp" => "Set on a deleted object: the end of its grace period.",
+        "finalizers" => "A deleted object stays until this list is empty.",
+        "generateName" => "Without a name, the server adds random characters to this prefix.",
+        "generation" => "Counts the changes of what is wanted.",
+        "labels" => "Keys and values by which selectors find the object.",
+        "managedFields" => "Which client set which fields.",
+        "name" => "Unique for the kind in its namespace. It cannot change.",
+        "namespace" => "Empty for a kind that belongs to the whole cluster.",
+        "ownerReferences" => "The object is deleted when all these owners are gone.",
+        "resourceVersion" => "Changes with each write. An update with an older one is refused.",
+        "uid" => "Tells this object from earlier and later ones with its name.",
+        _ => return,
+    };
+    set_description(text, property);
+}
+
+fn set_description(text: &str, property: &mut Map<String, Value>) {
     property.insert("description".to_owned(), json!(text));
     *property = beside_others(std::mem::take(property));
 }

@@ -142,3 +142,12 @@ fn the_old_document_says_the_same_in_protobuf() {
     let kinds: Value = serde_json::from_slice(field(kinds, 2).expect("text")).expect("JSON");
     assert_eq!(kinds[0]["kind"], "Pod");
 }
+
+#[test]
+fn the_fields_of_metadata_are_described() {
+    let schemas = &parsed("apis/batch/v1")["components"]["schemas"];
+    let fields = &schemas["io.k8s.apimachinery.pkg.apis.meta.v1.ObjectMeta"]["properties"];
+    for (name, field) in fields.as_object().expect("fields") {
+        assert!(field["description"].is_string() || name == "selfLink", "{name}");
+    }
+}
