@@ -7,17 +7,22 @@ use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
+use credentials::digest::sha256_hex;
 use schema::openapi::{DescribedResource, OpenApi, v2_in_protobuf};
+use tokio::sync::Mutex;
 
 use super::discovery::Discovery;
 use crate::aggregation::{Aggregator, Extensions, open_api};
 use crate::registry::{Catalogue, Registry, ServedResource};
+use crate::status::Status;
 
 /// The documents as they were made last.
 #[derive(Debug)]
 pub(crate) struct Documents {
     last: ArcSwap<OfOneMoment>,
     aggregator: Arc<Aggregator>,
+    /// Held while the v2 document is built, which takes much memory.
+    v2_turn: Arc<Mutex<()>>,
 }
 
 /// The documents of one catalogue.
@@ -25,8 +30,8 @@ pub(crate) struct Documents {
 pub(crate) struct OfOneMoment {
     catalogue: Arc<Catalogue>,
     extensions: Arc<Extensions>,
-    /// The v2 document in JSON and in protobuf, if extensions add to it.
-    merged_v2: OnceLock<Option<(Bytes, Bytes)>>,
+    /// The v2 document in JSON and in protobuf, and its hash, if extensions add to it.
+    merged_v2: OnceLock<Option<(Bytes, Bytes, String)>>,
     discovery: OnceLock<Discovery>,
     open_api: OnceLock<Arc<OpenApi>>,
     /// The documents that were made before: those that would be the same are taken over.
@@ -58,16 +63,20 @@ impl OfOneMoment {
     }
 
     /// `/openapi/v2`, with the parts of extensions.
-    pub(crate) fn open_api_v2(&self, in_protobuf: bool) -> Bytes {
-        let ours = self.open_api();
+    fn open_api_v2(&self, in_protobuf: bool) -> (Bytes, String) {
+        let ours = self.open_api().document_v2();
         let merged = self.merged_v2.get_or_init(|| {
-            let merged = open_api::merged_v2(&ours.document_v2().bytes, &self.extensions)?;
-            Some((merged.to_string().into(), v2_in_protobuf(&merged).into()))
+            let merged = open_api::merged_v2(&ours.bytes, &self.extensions)?;
+            let json = merged.to_string();
+            let hash = sha256_hex(json.as_bytes());
+            Some((json.into(), v2_in_protobuf(&merged).into(), hash))
         });
         match (merged, in_protobuf) {
-            (Some((bytes, _)), false) | (Some((_, bytes)), true) => bytes.clone(),
-            (None, false) => ours.document_v2().bytes,
-            (None, true) => ours.document_v2_protobuf(),
+            (Some((bytes, _, hash)), false) | (Some((_, bytes, hash)), true) => {
+                (bytes.clone(), hash.clone())
+            }
+            (None, false) => (ours.bytes, ours.hash),
+            (None, true) => (self.open_api().document_v2_protobuf(), ours.hash),
         }
     }
 
@@ -86,7 +95,23 @@ impl Documents {
     /// Of what is served now.
     pub(crate) fn new(registry: &Registry, aggregator: Arc<Aggregator>) -> Self {
         let first = OfOneMoment::new(registry.catalogue(), aggregator.extensions(), None);
-        Self { last: ArcSwap::from_pointee(first), aggregator }
+        Self { last: ArcSwap::from_pointee(first), aggregator, v2_turn: Arc::default() }
+    }
+
+    /// `/openapi/v2` and the hash of its JSON. Each change of a definition makes it anew, on a
+    /// thread that serves no requests.
+    pub(crate) async fn open_api_v2(
+        &self,
+        registry: &Registry,
+        in_protobuf: bool,
+    ) -> Result<(Bytes, String), Status> {
+        let turn = Arc::clone(&self.v2_turn).lock_owned().await;
+        let now = self.now(registry);
+        let build = move || {
+            let _turn = turn;
+            now.open_api_v2(in_protobuf)
+        };
+        tokio::task::spawn_blocking(build).await.map_err(Status::internal)
     }
 
     /// The documents of what is served now.

@@ -198,7 +198,7 @@ impl ApiState {
     {
         let answered = match &ask.attributes.path {
             Path::Resource(path) => verbs::answer(self, ask, path, body).await,
-            Path::Page(page) => pages::answer(self, ask, &path::segments_of(page)),
+            Path::Page(page) => pages::answer(self, ask, &path::segments_of(page)).await,
         };
         answered.unwrap_or_else(|status| answer::refusal(&status, ask.refusal_form()))
     }

@@ -19,7 +19,7 @@ use crate::status::Status;
 pub const KUBERNETES_VERSION: &str = "v1.37.0";
 
 /// Answers a page. *Errors*: refusals; a page that does not exist is an answer.
-pub(crate) fn answer(
+pub(crate) async fn answer(
     door: &ApiState,
     ask: &RequestInfo,
     segments: &[&str],
@@ -50,7 +50,7 @@ pub(crate) fn answer(
         }
         [""] => paths(door, ask, documents.discovery()),
         ["openapi", "v3", path @ ..] => open_api(ask, &documents, path),
-        ["openapi", "v2"] => Ok(open_api_v2(ask, &documents)),
+        ["openapi", "v2"] => open_api_v2(door, ask).await,
         ["api"] => {
             let discovery = documents.discovery();
             let plain = || discovery.api_versions(&door.address);
@@ -183,12 +183,21 @@ fn paths(door: &ApiState, ask: &RequestInfo, discovery: &Discovery) -> Result<An
 }
 
 /// The old document. client-go asks for it in protobuf.
-fn open_api_v2(ask: &RequestInfo, served: &OfOneMoment) -> Answer {
+async fn open_api_v2(door: &ApiState, ask: &RequestInfo) -> Result<Answer, Status> {
     const PROTOBUF: &str = "application/com.github.proto-openapi.spec.v2.v1.0+protobuf";
-    if ask.header(ACCEPT).contains("proto-openapi.spec.v2") {
-        return answer::typed(StatusCode::OK, PROTOBUF, served.open_api_v2(true));
-    }
-    answer::typed(StatusCode::OK, "application/json", served.open_api_v2(false))
+    let in_protobuf = ask.header(ACCEPT).contains("proto-openapi.spec.v2");
+    let (bytes, hash) = door.documents.open_api_v2(&door.registry, in_protobuf).await?;
+    let (media, etag) = match in_protobuf {
+        true => (PROTOBUF, format!("\"{hash}-protobuf\"")),
+        false => ("application/json", format!("\"{hash}\"")),
+    };
+    let mut answer = match ask.header(IF_NONE_MATCH) == etag {
+        true => answer::typed(StatusCode::NOT_MODIFIED, media, Bytes::new()),
+        false => answer::typed(StatusCode::OK, media, bytes),
+    };
+    answer::header(&mut answer, ETAG, &etag);
+    answer.headers_mut().insert(VARY, HeaderValue::from_static("Accept"));
+    Ok(answer)
 }
 
 fn open_api(ask: &RequestInfo, served: &OfOneMoment, path: &[&str]) -> Result<Answer, Status> {

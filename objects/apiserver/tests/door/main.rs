@@ -425,3 +425,14 @@ async fn an_early_refusal_over_http2_waits_for_the_body_instead_of_resetting_the
     let kinds: Vec<u8> = frames.expect("answered").iter().map(|(kind, _)| *kind).collect();
     assert_eq!(kinds, [1, 0], "the headers and the body of the refusal, and no reset");
 }
+
+#[tokio::test]
+async fn openapi_v2_is_not_sent_again_to_a_client_that_has_it() {
+    let server = TestServer::new(|_| {}).await;
+    let first = server.ask("GET", "/openapi/v2", &[], "").await;
+    let known = [("if-none-match", first.header("etag"))];
+    let again = server.ask("GET", "/openapi/v2", &known, "").await;
+    assert_eq!((first.code, again.code, again.body.len()), (200, 304, 0));
+    let stale = server.ask("GET", "/openapi/v2", &[("if-none-match", "\"other\"")], "").await;
+    assert!(stale.body == first.body);
+}
