@@ -15,6 +15,11 @@ pub(crate) const KUBELET_FLAGS: &[Flag] = &[
         "the CA of kubelets' serving certificates; without it they are not checked",
     ),
     works(
+        "generate-kubelet-certs",
+        "whether the CA in --cert-dir replaces those three files (false)",
+    )
+    .switch(),
+    works(
         "kubelet-preferred-address-types",
         "which address of a node is used (Hostname,InternalDNS,InternalIP,ExternalDNS,ExternalIP)",
     ),
@@ -39,6 +44,13 @@ pub(crate) fn read(given: &GivenFlags) -> Result<KubeletOptions, String> {
     };
     let ca = file("kubelet-certificate-authority")?;
     let mut options = KubeletOptions { client, ca, ..KubeletOptions::default() };
+    if given.is_on("generate-kubelet-certs", false) {
+        if options.client.is_some() || options.ca.is_some() {
+            let files = "--kubelet-client-certificate or --kubelet-certificate-authority";
+            return Err(format!("--generate-kubelet-certs cannot be used with {files}"));
+        }
+        (options.generates_client, options.trusts_own_ca) = (true, true);
+    }
     let types = given.list("kubelet-preferred-address-types");
     if !types.is_empty() {
         options.address_types = types;
