@@ -3,11 +3,6 @@
 . "$(dirname "${BASH_SOURCE[0]}")/checks.sh"
 export KUBECONFIG=$PWD/engram-dev/kubeconfig HOME=$SANDBOX PATH=$PWD/bin/addons/bin:$PATH
 
-# A further machine, which the later blocks know too.
-keep_machine() {
-  add_machine "$1" >>"$SANDBOX/machines.log" 2>&1
-}
-
 # Printed after a block that failed.
 describe_cluster() {
   set +e

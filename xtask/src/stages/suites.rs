@@ -266,6 +266,13 @@ pub(crate) const SUITES: &[Suite] = &[
         &["jepsen-like-tests/cluster/node/sample.sh"],
     ),
     suite("streams", Kubernetes, Runner::Script, None, &["jepsen-like-tests/cluster/streams.sh"]),
+    suite(
+        "pages with containers",
+        Kubernetes,
+        Runner::Script,
+        None,
+        &["jepsen-like-tests/cluster/pages.sh"],
+    ),
     suite("walk", Kubernetes, Runner::Kubernetes, None, &["walk"]),
     suite("control plane", Kubernetes, Runner::Kubernetes, None, &["control-plane"]),
 ];
