@@ -7,12 +7,13 @@ use std::path::{Path, PathBuf};
 
 use k8s_openapi::api::core::v1::Node;
 use kube::api::WatchParams;
-use kube::{Api, Client, ResourceExt};
+use kube::{Client, ResourceExt};
 use serde_json::{Map, Value, json};
 use tokio_util::sync::CancellationToken;
 
 use super::volumes::RETRY_PERIOD;
 use super::{CREATE, DELETE, DONE, ROOT, TASK_PREFIX, tasks};
+use crate::runtime::api::Api;
 use crate::runtime::reflector::{Update, follow};
 use crate::runtime::requests::patch;
 
