@@ -31,8 +31,8 @@ build: ## leave the binary at bin/engram: compiled quickly, for this machine's o
 harness: ## leave the program that checks any etcd v3 cluster at bin/engram-harness
 	@. build/env.sh && build/binary.sh --harness
 
-package: ## the optimised binary, packed into dist/
-	@$(ready) build/package.sh
+package: ## the optimised binary as tar archive, .deb and OCI image, in dist/
+	@ENGRAM_BIN= $(ready) build/package.sh
 
 profile: ## record what the optimised binary is compiled by: after a change of Rust's version, before a release
 	@build/peers.sh etcd && build/peers.sh kubernetes

@@ -1,24 +1,60 @@
 #!/usr/bin/env bash
-# Packs the optimised binary into dist/engram-VERSION-SYSTEM-MACHINE.tar.gz. Called through build/ready.sh.
+# Packs the optimised binary into dist/, or into $ENGRAM_DIST. Called through build/ready.sh.
 #
-# The binary in it has no debug information and may have at most 50 MB; dist/engram.debug has what a profiler or debugger
-# wants to know, and is not in the package.
+#   build/package.sh [tar] [deb] [image]     these formats; by default all that this system can make
+#
+# The packed binary has no debug information and may have at most 50 MB; engram.debug has what a profiler or debugger
+# needs, and is in no package. For tests, ENGRAM_BIN names a binary to pack instead, of any size and with fast compression.
+# The same binary, commit and system give the same bytes.
 set -euo pipefail
+given=${ENGRAM_BIN:+$(realpath "$ENGRAM_BIN")}
+dist=${ENGRAM_DIST:+$(realpath -m "$ENGRAM_DIST")}
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
+. build/package/deb.sh
+. build/package/image.sh
 size_max=50000000
-build/binary.sh release
+
+stop() {
+  printf 'package: %s\n' "$*" >&2
+  exit 1
+}
+report() { printf 'package: %s (%d MB; the binary has %d MB)\n' "$1" $(($(stat -c %s "$1") / 1000000)) $((size / 1000000)); }
+archive() { tar --create --sort=name --owner=0 --group=0 --numeric-owner --mtime="@$SOURCE_DATE_EPOCH" "$@"; }
+
+pack_tar() {
+  install -D -m 644 -t "$work/$name" README.md CHANGELOG.md LICENSE
+  ln "$binary" "$work/$name/engram"
+  archive -C "$work" "$name" | gzip -n "$gzip_level" >"$dist/$name.tar.gz"
+  report "$dist/$name.tar.gz"
+}
+
+if [ $# = 0 ]; then
+  set -- tar deb image
+  if ! command -v dpkg-shlibdeps >/dev/null; then
+    echo "package: no .deb and no image: they are made on Debian or Ubuntu, with dpkg-dev" >&2
+    set -- tar
+  fi
+fi
+for format; do declare -F "pack_$format" >/dev/null || stop "unknown format $format: use tar, deb or image"; done
+[ -n "$given" ] || build/binary.sh release
+
+umask 022
+export SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct 2>/dev/null || date +%s)}
 version=$(sed -n '/^\[workspace.package\]/,/^\[/s/^version = "\(.*\)"$/\1/p' Cargo.toml)
 name=engram-$version-$(uname -s | tr '[:upper:]' '[:lower:]')-$(uname -m)
-rm -rf "dist/$name" && mkdir -p "dist/$name"
-objcopy --only-keep-debug bin/engram dist/engram.debug
-objcopy --strip-debug --strip-unneeded bin/engram "dist/$name/engram"
-size=$(stat -c %s "dist/$name/engram")
-if [ "$size" -gt "$size_max" ]; then
-  printf 'package: the binary has %d bytes, more than the %d that it may have\n' "$size" "$size_max" >&2
-  exit 1
+mkdir -p "${dist:=dist}"
+work=$(mktemp -d -p "$(realpath "$dist")")
+trap 'rm -rf "$work"' EXIT
+
+binary=$work/engram
+objcopy --strip-debug --strip-unneeded "${given:-bin/engram}" "$binary"
+chmod 755 "$binary"
+size=$(stat -c %s "$binary")
+if [ -n "$given" ]; then
+  gzip_level=-1 deb_compression=none
+else
+  gzip_level=-9 deb_compression=xz
+  objcopy --only-keep-debug bin/engram "$dist/engram.debug"
+  [ "$size" -le "$size_max" ] || stop "the binary has $size bytes, more than the $size_max that it may have"
 fi
-cp README.md CHANGELOG.md LICENSE "dist/$name/"
-tar -C dist -czf "dist/$name.tar.gz" "$name"
-rm -rf "dist/$name"
-printf 'package: dist/%s.tar.gz (%d MB; the binary has %d MB)\n' \
-  "$name" $(($(stat -c %s "dist/$name.tar.gz") / 1000000)) $((size / 1000000))
+for format; do "pack_$format"; done

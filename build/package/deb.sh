@@ -1,0 +1,52 @@
+# The Debian package. Sourced by build/package.sh.
+
+pack_deb() {
+  local root=$work/deb architecture file
+  architecture=$(dpkg --print-architecture)
+  file=$dist/engram_${version}_$architecture.deb
+  deb_programs "$root"
+  deb_units "$root/lib/systemd/system"
+  deb_manuals "$root/usr/share"
+  install -D -m 644 -t "$root/etc/engram" build/package/etc/*
+  install -D -m 644 build/package/debian/sysusers "$root/usr/lib/sysusers.d/engram.conf"
+  deb_control "$root" "$architecture"
+  dpkg-deb --root-owner-group "-Z$deb_compression" --build "$root" "$file" >/dev/null
+  report "$file"
+}
+
+# etcd's names stay out of /usr/bin, so that both can be installed during a migration.
+deb_programs() {
+  mkdir -p "$1/usr/bin" "$1/usr/lib/engram/bin"
+  ln "$binary" "$1/usr/bin/engram"
+  for program in etcd etcdctl etcdutl; do ln -s ../../../bin/engram "$1/usr/lib/engram/bin/$program"; done
+}
+
+# Every service ends with the same settings.
+deb_units() {
+  install -D -m 644 -t "$1" build/package/units/*.{service,target}
+  for unit in "$1"/*.service; do cat build/package/units/service.conf >>"$unit"; done
+}
+
+deb_manuals() {
+  mkdir -p "$1"/{man/man1,bash-completion/completions,zsh/vendor-completions,fish/vendor_completions.d,doc/engram}
+  "$binary" man "$1/man/man1" >/dev/null
+  "$binary" completions bash >"$1/bash-completion/completions/engram"
+  "$binary" completions zsh >"$1/zsh/vendor-completions/_engram"
+  "$binary" completions fish >"$1/fish/vendor_completions.d/engram.fish"
+  install -m 644 -t "$1/doc/engram" README.md docs/how-to/install.md build/package/debian/copyright
+  install -m 644 CHANGELOG.md "$1/doc/engram/changelog"
+  gzip -9n "$1"/man/man1/* "$1/doc/engram/changelog"
+}
+
+deb_control() {
+  local libraries
+  # dpkg-shlibdeps runs only in a source package.
+  install -D /dev/null "$work/debian/control"
+  install -D -t "$1/DEBIAN" build/package/debian/{postinst,prerm,postrm}
+  libraries=$(cd "$work" && dpkg-shlibdeps -O "$1/usr/bin/engram")
+  # For dpkg, 1.0~rc.1 comes before 1.0, and 1.0-rc.1 after it.
+  sed -e "s/@VERSION@/${version/-/\~}/; s/@ARCHITECTURE@/$2/; s/@LIBRARIES@/${libraries#*=}/" \
+    -e "s/@SIZE@/$(du -sk --apparent-size "$1" | cut -f1)/" build/package/debian/control >"$1/DEBIAN/control"
+  (cd "$1" && find etc -type f -printf '/%p\n' | sort >DEBIAN/conffiles)
+  (cd "$1" && find lib usr -type f | sort | xargs md5sum >DEBIAN/md5sums)
+}
