@@ -187,6 +187,40 @@ pub(crate) const SUITES: &[Suite] = &[
     ),
     suite("console", Etcd, Runner::Script, None, &["jepsen-like-tests/console/run.sh"]),
     suite("clients", Clients, Harness, Some(&["clients", "--except", "Rust"]), &["clients"]),
+    short(
+        "packages, unpacked",
+        Kubectl,
+        Runner::Script,
+        &["jepsen-like-tests/packages/unpacked.sh"],
+    ),
+    suite(
+        "packages, Debian",
+        Kubectl,
+        Runner::Script,
+        None,
+        &["jepsen-like-tests/packages/debian.sh"],
+    ),
+    suite(
+        "packages, image",
+        Kubectl,
+        Runner::Script,
+        None,
+        &["jepsen-like-tests/packages/image.sh"],
+    ),
+    suite(
+        "packages, nodes",
+        Kubernetes,
+        Runner::Script,
+        None,
+        &["jepsen-like-tests/packages/nodes.sh"],
+    ),
+    suite(
+        "cargo install",
+        Kubectl,
+        Runner::Script,
+        None,
+        &["jepsen-like-tests/packages/cargo-install.sh"],
+    ),
     // What the pages show is done with kubectl.
     short("documents", Kubectl, Xtask, &["readme"]),
     suite(

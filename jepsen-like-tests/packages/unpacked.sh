@@ -1,0 +1,40 @@
+#!/usr/bin/env bash
+# The tar archive and the .deb, each unpacked into a root that has only the system's libraries.
+. "$(dirname "$0")/steps.sh"
+prepare "packages, unpacked" systemd python3
+enter_sandbox tar deb
+
+# completes WORDS...: what bash offers for the last word.
+completes() (
+  set +u
+  . deb/usr/share/bash-completion/completions/engram
+  COMP_WORDS=("$@") COMP_CWORD=$(($# - 1))
+  _engram engram "${COMP_WORDS[-1]}" "${COMP_WORDS[-2]}"
+  echo "${COMPREPLY[*]}"
+)
+
+mkdir tar && tar -C tar -xf "$dist"/*.tar.gz
+name=engram-$(env tar/*/engram version | cut -d' ' -f2)-linux-$(uname -m)
+holds_now "the archive has its released name" test -f "$dist/$name.tar.gz"
+holds_now "and its released layout" is 'CHANGELOG.md, LICENSE, README.md, engram' env LC_ALL=C ls -m "tar/$name"
+furnish tar "$name/engram"
+chroot tar "/$name/engram" dev >dev.log 2>&1 &
+export KUBECONFIG=$PWD/tar/engram-dev/kubeconfig
+soon grep 'ready in' dev.log
+soon kubectl create deployment web --image=demo
+holds_now "its binary rolls a Deployment out" kubectl rollout status deployment/web --timeout=180s
+kill $! && wait $!
+
+unpack_deb
+units=(deb/lib/systemd/system/*)
+cp /lib/systemd/system/{sysinit,basic}.target deb/lib/systemd/system/
+holds_now "systemd-analyze has no remark on the units" is_silent systemd-analyze verify --root="$PWD/deb" --man=no "${units[@]##*/}"
+holds_now "the binary is stripped" prints 'no symbols' nm deb/usr/bin/engram
+holds_now "man pages list the flags" zgrep -q 'leader\\-elect' deb/usr/share/man/man1/engram-controllers.1.gz
+holds_now "bash completes flags" is --etcd-cafile completes engram apiserver --etcd-ca
+
+start_control_plane
+check_control_plane
+holds_now "a member reports readiness" "$here/start_unit.py" deb engram
+chroot deb /usr/bin/engram ctl put greeting hello >/dev/null
+holds_now "and stores keys" is hello chroot deb /usr/lib/engram/bin/etcdctl get greeting --print-value-only
