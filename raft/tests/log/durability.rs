@@ -39,7 +39,7 @@ fn step() -> impl Strategy<Value = LogStep> {
 
 /// What a log must hold: all that was asked for, and the part of it that was reported durable.
 #[derive(Default)]
-struct Model {
+struct LogModel {
     asked: Vec<Plain>,
     durable: Vec<Plain>,
     /// Every state the log went through since the last sync: a crash may leave any of them.
@@ -50,7 +50,7 @@ struct Model {
     term: u64,
 }
 
-impl Model {
+impl LogModel {
     fn next_index(&self) -> u64 {
         self.asked.last().map_or(self.purged, |last| last.index) + 1
     }
@@ -71,7 +71,7 @@ fn ignore() -> engram_raft::log::SyncCallback {
 }
 
 /// What is found after a crash is what was promised, or a later state; the model goes on from it.
-fn check_after_crash(hand: &ManualLog, model: &mut Model) -> Result<(), TestCaseError> {
+fn check_after_crash(hand: &ManualLog, model: &mut LogModel) -> Result<(), TestCaseError> {
     let found = hand.all();
     let explained = found == model.durable || model.since_sync.contains(&found);
     prop_assert!(explained, "found {} entries", found.len());
@@ -89,7 +89,7 @@ fn check_after_crash(hand: &ManualLog, model: &mut Model) -> Result<(), TestCase
 fn run(steps: Vec<LogStep>) -> Result<(), TestCaseError> {
     let mut files = MemoryLogFiles::new();
     let mut hand = ManualLog::open(&files).expect("a new log");
-    let mut model = Model { term: 1, ..Model::default() };
+    let mut model = LogModel { term: 1, ..LogModel::default() };
     let mut waiting: Vec<Arc<AtomicBool>> = Vec::new();
     for step in steps {
         match step {

@@ -25,7 +25,7 @@ const MUTATING: &str = "mutatingwebhookconfigurations";
 const VALIDATING: &str = "validatingwebhookconfigurations";
 
 /// A registry, a webhook server, and the questions that it was asked: path and request.
-struct Api {
+struct WebhookApi {
     registry: Arc<Registry>,
     context: RequestContext,
     server: HttpsServer,
@@ -43,7 +43,7 @@ fn patch(operations: &Value) -> Value {
     json!({"allowed": true, "patch": patch, "patchType": "JSONPatch"})
 }
 
-impl Api {
+impl WebhookApi {
     /// `answer` is given the path and the request, and says what is in `response`.
     async fn new(answer: impl Fn(&str, &Value) -> Reply + Send + Sync + 'static) -> Self {
         let questions = Arc::<Mutex<Vec<(String, Value)>>>::default();
@@ -188,7 +188,7 @@ fn words(result: Result<Value, Status>) -> (u16, String) {
 
 #[tokio::test]
 async fn a_webhook_is_told_all_of_a_request() {
-    let api = Api::answering(|_, _| allowed()).await;
+    let api = WebhookApi::answering(|_, _| allowed()).await;
     api.configure(VALIDATING, "v", json!({})).await;
     api.create("configmaps", map("a")).await.expect("created");
     api.merge("configmaps a", &json!({"data": {"a": "2"}})).await.expect("changed");
@@ -219,7 +219,7 @@ async fn a_webhook_is_told_all_of_a_request() {
 
 #[tokio::test]
 async fn the_order_is_that_of_names_and_a_second_round_shows_later_changes() {
-    let api = Api::answering(|path, request| {
+    let api = WebhookApi::answering(|path, request| {
         let has_both = request["object"]["data"]["b"].is_string();
         match path {
             "/b" if !has_both => patch(&json!([{"op": "add", "path": "/data/b", "value": "2"}])),
@@ -245,7 +245,7 @@ async fn the_order_is_that_of_names_and_a_second_round_shows_later_changes() {
 
 #[tokio::test]
 async fn a_changed_object_is_decoded_defaulted_and_validated_again() {
-    let api = Api::answering(|_, request| match request["name"].as_str() {
+    let api = WebhookApi::answering(|_, request| match request["name"].as_str() {
         Some("grows") => patch(&json!([{"op": "add", "path": "/spec/template/spec/containers/1",
             "value": {"name": "added", "image": "i"}}])),
         Some("wrong") => patch(&json!([{"op": "replace", "path": "/spec/replicas", "value": -1}])),
@@ -281,7 +281,7 @@ async fn a_changed_object_is_decoded_defaulted_and_validated_again() {
 
 #[tokio::test]
 async fn a_refusal_says_who_refuses_and_why() {
-    let api = Api::answering(|_, request| match request["name"].as_str() {
+    let api = WebhookApi::answering(|_, request| match request["name"].as_str() {
         Some("silent") => json!({"allowed": false}),
         Some("code") => json!({"allowed": false, "status": {"code": 403, "message": "not you"}}),
         Some("reason") => json!({"allowed": false, "status": {"reason": "Mine", "code": 200}}),
@@ -308,7 +308,7 @@ async fn the_failure_policy_decides_about_those_who_do_not_answer() {
     let value = "x".repeat(10 * 1024 * 1024);
     let operations = json!([{"op": "add", "path": "/data/x", "value": value}]);
     let large = review(&Value::Null, patch(&operations));
-    let api = Api::new(move |path, request| match path {
+    let api = WebhookApi::new(move |path, request| match path {
         "/hangs" => Reply::Hang,
         "/endless" => Reply::Endless,
         "/text" => Reply::Json("rubbish".to_owned()),
@@ -357,7 +357,7 @@ async fn the_failure_policy_decides_about_those_who_do_not_answer() {
 
 #[tokio::test]
 async fn only_those_are_asked_whom_a_request_concerns() {
-    let api = Api::answering(|_, _| allowed()).await;
+    let api = WebhookApi::answering(|_, _| allowed()).await;
     let selects = |value: &str| json!({"matchLabels": {"team": value}});
     let rule = |operation: &str, version: &str, resource: &str, scope: &str| {
         json!([{"operations": [operation], "apiGroups": ["*"], "apiVersions": [version],
@@ -386,7 +386,7 @@ async fn only_those_are_asked_whom_a_request_concerns() {
 
 #[tokio::test]
 async fn subresources_are_shown_as_what_they_are() {
-    let api = Api::answering(|_, request| match request["kind"]["kind"].as_str() {
+    let api = WebhookApi::answering(|_, request| match request["kind"]["kind"].as_str() {
         Some("Scale") => patch(&json!([{"op": "replace", "path": "/spec/replicas", "value": 7}])),
         _ => allowed(),
     })
@@ -430,7 +430,8 @@ async fn subresources_are_shown_as_what_they_are() {
 
 #[tokio::test]
 async fn a_dry_run_is_shown_only_to_those_without_side_effects() {
-    let api = Api::answering(|_, request| json!({"allowed": request["dryRun"] == true})).await;
+    let api =
+        WebhookApi::answering(|_, request| json!({"allowed": request["dryRun"] == true})).await;
     api.configure(VALIDATING, "v", json!({"sideEffects": "NoneOnDryRun"})).await;
     let dry = CreateOptions { dry_run: true, ..CreateOptions::default() };
     api.create_with("configmaps", map("a"), &dry).await.expect("it would be created");
@@ -439,7 +440,7 @@ async fn a_dry_run_is_shown_only_to_those_without_side_effects() {
 
 #[tokio::test]
 async fn a_webhook_is_asked_only_where_its_match_conditions_hold() {
-    let api = Api::answering(|_, _| allowed()).await;
+    let api = WebhookApi::answering(|_, _| allowed()).await;
     let conditions = json!([{"name": "a", "expression": "object.metadata.name == 'a'"}]);
     api.configure(VALIDATING, "v", json!({"matchConditions": conditions})).await;
     api.create("configmaps", map("b")).await.expect("created");
@@ -452,7 +453,7 @@ async fn a_webhook_is_asked_only_where_its_match_conditions_hold() {
 
 #[tokio::test]
 async fn who_waits_for_a_webhook_does_not_hold_up_others() {
-    let api = Api::new(|_, _| Reply::Hang).await;
+    let api = WebhookApi::new(|_, _| Reply::Hang).await;
     api.configure(VALIDATING, "v", json!({"timeoutSeconds": 1})).await;
     let waiting = (0..110).map(|at| api.create("configmaps", map(&format!("a{at}"))));
     let waiting = futures::future::join_all(waiting);
@@ -470,7 +471,7 @@ async fn who_waits_for_a_webhook_does_not_hold_up_others() {
 
 #[tokio::test]
 async fn the_audit_log_and_the_metrics_tell_what_webhooks_did() {
-    let mut api = Api::new(|path, request| match path {
+    let mut api = WebhookApi::new(|path, request| match path {
         "/b" => Reply::Code(500, String::new()),
         "/v" => Reply::Json(review(request, json!({"allowed": false, "status": {"code": 409}}))),
         _ => {
