@@ -80,6 +80,8 @@ func TestConformance(t *testing.T) {
 	suite.LabelFilter = "Conformance"
 	suite.FocusStrings = []string{exactly(string(names))}
 	gomega.RegisterFailHandler(framework.Fail)
+	// Order: after the framework has previewed the suite, which drops such hooks.
+	ginkgo.ReportAfterEach(recordIfRun)
 	ginkgo.RunSpecs(t, suiteName, suite, reporter, ginkgo.AroundNode(withinLimit))
 }
 
@@ -102,8 +104,8 @@ func withinLimit(ctx context.Context, step func(context.Context)) {
 	framework.ExpectNoError(ctx.Err(), "the test took more than %v", limit)
 }
 
-var _ = ginkgo.ReportAfterEach(func(spec ginkgo.SpecReport) {
+func recordIfRun(spec ginkgo.SpecReport) {
 	if spec.NumAttempts > 0 && !spec.State.Is(types.SpecStateInterrupted) {
 		framework.ExpectNoError(record(*resultsAt, spec))
 	}
-})
+}
