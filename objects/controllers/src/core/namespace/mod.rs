@@ -101,7 +101,8 @@ impl Namespaces {
         let since =
             namespace.meta().deletion_timestamp.as_ref().map_or(Timestamp::UNIX_EPOCH, |t| t.0);
         let waited = Timestamp::now().duration_since(since).unsigned_abs();
-        (waited / 4).clamp(Duration::from_millis(250), LOOK_AGAIN_MAX)
+        let least_ms = if self.pods.has_any_in(&namespace.name_any()) { 5000 } else { 250 };
+        (waited / 4).clamp(Duration::from_millis(least_ms), LOOK_AGAIN_MAX)
     }
 
     async fn show(
