@@ -19,7 +19,6 @@ use crate::sides::{Api, Side, Store};
 const PATIENCE: Duration = Duration::from_secs(600);
 const CLIENTS: usize = 32;
 const REPLICAS_MAX: usize = 100;
-const CHANGES: usize = 50;
 const DEPLOYMENTS: &str = "/apis/apps/v1/namespaces/default/deployments";
 const PODS: &str = "/api/v1/namespaces/default/pods";
 
@@ -35,6 +34,9 @@ pub struct BenchSizes {
     /// Objects among which one change is measured: the pods, and ConfigMaps for the rest.
     #[arg(long, default_value_t = 100_000)]
     objects: usize,
+    /// Changes of which the mean is taken.
+    #[arg(long, default_value_t = 50)]
+    changes: usize,
 }
 
 /// What was measured, its value and its unit.
@@ -42,7 +44,10 @@ type Measurement = (String, f64, &'static str);
 
 /// Measures both sides and prints the table.
 pub async fn run(programs: &Programs, sizes: &BenchSizes) -> Result<()> {
-    ensure!(sizes.pods > 1 && sizes.pods + CHANGES < sizes.nodes * 110, "a node takes 110 pods");
+    ensure!(
+        sizes.pods > 1 && sizes.pods + sizes.changes < sizes.nodes * 110,
+        "a node takes 110 pods"
+    );
     let measure = async |who| {
         let mut rows = vec![scheduling(programs, sizes, who).await?];
         rows.extend(workloads(programs, sizes, who).await?);
@@ -94,7 +99,7 @@ async fn scheduling(programs: &Programs, sizes: &BenchSizes, who: Api) -> Result
 }
 
 async fn workloads(programs: &Programs, sizes: &BenchSizes, who: Api) -> Result<Vec<Measurement>> {
-    let BenchSizes { pods, nodes, objects } = *sizes;
+    let BenchSizes { pods, nodes, objects, changes } = *sizes;
     let (_folder, side) = start(programs, nodes).await?;
     let client = &side.client;
     let running = stage::start_controllers(programs, &side, who, "controllers", &[])?;
@@ -103,7 +108,7 @@ async fn workloads(programs: &Programs, sizes: &BenchSizes, who: Api) -> Result<
     scale(client, 1).await?;
     let mut rows = vec![(
         "CPU for one more replica, no other pods".to_owned(),
-        change(client, &running).await?,
+        change(client, &running, changes).await?,
         "ms",
     )];
 
@@ -133,7 +138,7 @@ async fn workloads(programs: &Programs, sizes: &BenchSizes, who: Api) -> Result<
         .await?;
     rows.push((
         format!("CPU for one more replica, {objects} objects"),
-        change(client, &running).await?,
+        change(client, &running, changes).await?,
         "ms",
     ));
     rows.push(("  their RSS".to_owned(), memory(), "MiB"));
@@ -141,12 +146,12 @@ async fn workloads(programs: &Programs, sizes: &BenchSizes, who: Api) -> Result<
 }
 
 /// The CPU time for growing a Deployment by one replica, in milliseconds.
-async fn change(client: &Client, running: &[Process]) -> Result<f64> {
+async fn change(client: &Client, running: &[Process], changes: usize) -> Result<f64> {
     let before = cpu_ms(running);
-    for more in 1..=CHANGES {
+    for more in 1..=changes {
         scale(client, 1 + more).await?;
     }
-    let each = (cpu_ms(running) - before) / CHANGES as f64;
+    let each = (cpu_ms(running) - before) / changes as f64;
     scale(client, 1).await?;
     Ok(each)
 }
