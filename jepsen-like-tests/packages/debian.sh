@@ -55,7 +55,8 @@ holds_now "apt installs it" inside apt-get install -y /opt/engram.deb
 holds_now "its files match their sums" is_silent inside dpkg --verify engram
 holds_now "nothing starts unasked" all_are inactive
 
-holds_now "the control plane starts" inside timeout 300 systemctl enable --now engram-control-plane.target
+soon inside timeout 300 systemctl enable --now engram-control-plane.target
+holds_now "the control plane starts" is $'active\nactive\nactive' property ActiveState "${services[@]:1}"
 export KUBECONFIG=$PWD/rootfs/var/lib/engram/kubernetes/admin.kubeconfig
 check_control_plane
 holds_now "root reads its store" prints default/web store /registry/deployments

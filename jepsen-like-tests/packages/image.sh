@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# The image in containerd: with the command lines of kubeadm's manifests, and as the members of build/package/compose.yaml.
+# The image in containerd: with the command line of kubeadm's etcd manifest, and as the members of build/package/compose.yaml.
 . "$(dirname "$0")/steps.sh"
 prepare "packages, image" containerd runc jq openssl python3-yaml
 enter_sandbox image
@@ -44,10 +44,11 @@ service() { jq -r ".services.$1 | $2" compose.json; }
 
 # As Compose does: each service has an address of its own, and finds the others by name.
 launch_service() {
-  local variables command
+  local variables command network
+  network=/proc/$(first_process "$1")/ns/net
   mapfile -t variables < <(service "$1" '.environment | to_entries[] | "--env=\(.key)=\(.value)"')
   read -ra command < <(service "$1" .command)
-  launch "$1" --read-only --seccomp "--with-ns=network:/proc/${machines[$1]}/ns/net" "${variables[@]}" \
+  launch "$1" --read-only --seccomp "--with-ns=network:$network" "${variables[@]}" \
     --mount=type=bind,src=/etc/hosts,dst=/etc/hosts,options=rbind:ro \
     "$(volume "$1" "$(service "$1" '.volumes[0] | split(":")[1]')")" "$(service "$1" .image)" "$1" "${command[@]}"
 }
@@ -84,7 +85,7 @@ terminate etcd "$etcd"
   <"$root/build/package/compose.yaml" >compose.json
 for member in m1 m2 m3; do
   add_machine $member
-  echo "192.0.2.$((${#machines[@]} + 1)) $member" >>/etc/hosts
+  echo "$(on $member hostname -i) $member" >>/etc/hosts
 done
 for member in m1 m2 m3; do launch_service $member; done
 for member in m1 m2 m3; do
