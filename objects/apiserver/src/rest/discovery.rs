@@ -196,7 +196,10 @@ impl Group {
     }
 
     fn document(&self) -> Map<String, Value> {
-        let version = |one: &ServedVersion| json!({"groupVersion": self.with(&one.name), "version": one.name});
+        let version = |one: &ServedVersion| {
+            let name = &one.name;
+            json!({"groupVersion": self.with(name), "version": name})
+        };
         let versions: Vec<Value> = self.versions.iter().map(version).collect();
         let mut document = Map::new();
         document.insert("name".to_owned(), self.name.as_str().into());
