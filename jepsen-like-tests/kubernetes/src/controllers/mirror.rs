@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use anyhow::{Context, Result};
 use bytes::Bytes;
+use futures::future::try_join_all;
 use serde_json::Value;
 
 use crate::client::{Client, WatchStream};
@@ -97,8 +98,11 @@ impl ClusterMirror {
         self.namespaces.borrow()
     }
 
-    pub(super) fn is_complete(&self) -> bool {
-        self.complete.borrow().len() == self.kinds.len()
+    /// *Errors*: the kinds whose first state has not arrived.
+    pub(super) fn check_complete(&self) -> Result<(), String> {
+        let kinds = self.kinds.iter().map(|it| it.kind.as_str());
+        let missing: Vec<_> = kinds.filter(|it| !self.complete.borrow().contains(*it)).collect();
+        if missing.is_empty() { Ok(()) } else { Err(format!("no list of {}", missing.join(", "))) }
     }
 
     /// A number that rises with each change in these namespaces.
@@ -109,10 +113,8 @@ impl ClusterMirror {
 
     /// Keeps the copy up to date; returns only when the server is gone.
     pub(super) async fn follow(&self, client: &Client) -> Result<()> {
-        let mut streams = Vec::new();
-        for kind in &self.kinds {
-            streams.push(self.open(client, kind).await?);
-        }
+        let mut streams =
+            try_join_all(self.kinds.iter().map(|kind| self.open(client, kind))).await?;
         loop {
             for (kind, stream) in self.kinds.iter().zip(&mut streams) {
                 let (lines, has_ended) = stream.take();

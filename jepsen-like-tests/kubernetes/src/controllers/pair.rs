@@ -137,11 +137,7 @@ impl ClusterPair<'_> {
         scripts[0].namespace = "warm-up".to_owned();
         scripts[0].is_alone = true;
         pause::until("all objects are listed", START_PATIENCE, async || {
-            self.mirrors
-                .iter()
-                .all(ClusterMirror::is_complete)
-                .then_some(())
-                .ok_or_else(String::new)
+            self.mirrors.iter().try_for_each(ClusterMirror::check_complete)
         })
         .await?;
         both(&self.players(&scripts[0], START_PATIENCE), async |player| {
