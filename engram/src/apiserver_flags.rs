@@ -153,7 +153,7 @@ pub(crate) const IGNORED: &[Flag] = &[
     ignored("profiling", NOT_HERE).switch(),
     ignored("request-timeout", "a request may take a minute"),
     ignored("runtime-config", "the default resources are served, no more and no fewer"),
-    ignored("service-node-port-range", "node ports are taken as they are asked for"),
+    ignored("service-node-port-range", "the range is always 30000-32767"),
     ignored("shutdown-delay-duration", NOT_HERE),
     ignored("shutdown-send-retry-after", NOT_HERE).switch(),
     ignored("shutdown-watch-termination-grace-period", NOT_HERE),
