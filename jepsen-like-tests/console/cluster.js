@@ -96,6 +96,8 @@ export class Cluster {
         `--listen-peer-urls=${peer}`,
         `--initial-advertise-peer-urls=${peer}`,
         `--initial-cluster=${peers}`,
+        // A busy browser must not cause an election.
+        "--election-timeout=5000",
         "--bcrypt-cost=4",
       ]);
     });
@@ -114,10 +116,9 @@ export class Cluster {
 
   /** Creates a Kubernetes object. @type {(path: string, object: object) => Promise<void>} */
   async create(path, object) {
-    const kubeconfig = readFileSync(`${this.folder}/kubeconfig`, "utf8");
-    const [ca, cert, key] = ["authority", "client-certificate", "client-key"].map((name) =>
-      atob(kubeconfig.match(`${name}-data: (\\S+)`)?.[1] ?? ""),
-    );
+    const { clusters, users } = JSON.parse(readFileSync(`${this.folder}/kubeconfig`, "utf8"));
+    const ca = atob(clusters[0].cluster["certificate-authority-data"]);
+    const [cert, key] = ["certificate", "key"].map((it) => atob(users[0].user[`client-${it}-data`]));
     const headers = { "content-type": "application/json" };
     const url = `https://127.0.0.1:${this.kubePort}${path}`;
     const post = request(url, { method: "POST", headers, ca, cert, key });

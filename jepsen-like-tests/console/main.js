@@ -21,7 +21,7 @@ const browser = await chromium.launch({
 });
 let [passed, failed] = [0, 0];
 for (const [name, test] of Object.entries({ ...STORE_TESTS, ...KUBERNETES_TESTS })) {
-  if (!name.includes(process.argv[2] ?? "")) continue;
+  if (!name.match(process.argv[2] ?? "")) continue;
   const [tab, cluster] = [new Tab(await browser.newPage()), new Cluster()];
   try {
     if (process.env.FROM_SOURCE) await tab.page.route("**/console/*.{js,css}", fromSource);

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Checks the console's types, then tests it in headless Chromium against real members.
 #
-#   run.sh [WORDS]       only the tests whose name contains WORDS
+#   run.sh [PATTERN]     only the tests whose name matches, and no types
 #   CHROMIUM=PROGRAM     another browser than `chromium` on PATH
 #   SCREENSHOTS=FOLDER   keep a picture of each view
 #   FROM_SOURCE=1        use the scripts and styles of server/console, without rebuilding the binary
