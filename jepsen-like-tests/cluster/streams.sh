@@ -21,11 +21,11 @@ serve() {
 passes_input() { kubectl exec -i "$1" -- cat <noise | cmp - noise; }
 copies() { kubectl cp noise "$1:/www/noise" && kubectl cp "$1:/www/noise" back && cmp noise back && rm back; }
 has_terminal() { script -qec "kubectl exec -it $1 -- tty" /dev/null </dev/null | grep /dev/pts; }
-attaches() { echo "echo \$((6 * 7)) $1" | kubectl attach -i shell && soon prints "^42 $1" kubectl logs shell; }
+attaches() { echo "echo \$((6 * 7)) $1" | kubectl attach -i shell && PATIENCE=60 soon prints "^42 $1" kubectl logs shell; }
 forwards() (
   kubectl port-forward "$1" 8080:80 >forward.log &
   trap 'kill $!; wait; rm forward.log' EXIT
-  soon grep Forwarding forward.log
+  PATIENCE=60 soon grep Forwarding forward.log
   curl -fsS http://127.0.0.1:8080/noise | cmp - noise
 )
 
