@@ -36,6 +36,7 @@ mod shapes;
 pub(crate) mod simulated;
 mod storage;
 mod storagemigration;
+pub(crate) mod streams;
 
 pub(crate) use self::core::bootstrap_token::BootstrapTokenCheck;
 pub(crate) use self::core::service::reach::{no_endpoints, port_name};

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures::FutureExt as _;
+use futures::future::BoxFuture;
 use http::header::{ACCEPT_ENCODING, AUTHORIZATION, CACHE_CONTROL};
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, Request, StatusCode};
@@ -23,7 +24,6 @@ use super::limits::{REQUEST_TIMEOUT, UNREAD_BYTES_MAX, UNREAD_TIMEOUT};
 use super::metrics::{ApiMetrics, GaugeGuard, Labels};
 use super::negotiate::ResponseForm;
 use super::request_info::{self, RequestInfo};
-use super::streams::StreamRequest;
 use super::watch_turns::WatchTurns;
 use super::{pages, proxy, recorded, verbs, websocket};
 use crate::access::authn::{Authenticator, ClientCertificates};
@@ -40,6 +40,13 @@ use crate::status::Status;
 
 const TOO_LATE: &str = "request did not complete within the allotted timeout";
 
+/// Answers a request for a connection into an object; none for any other request.
+type StreamRoute = for<'a> fn(
+    &'a Arc<ApiState>,
+    &'a RequestInfo,
+    &'a mut CallBody,
+) -> Option<BoxFuture<'a, Answer>>;
+
 /// What the door is made of.
 pub(crate) struct ApiState {
     pub(crate) registry: Arc<Registry>,
@@ -47,6 +54,7 @@ pub(crate) struct ApiState {
     pub(crate) authorizers: Arc<Authorizers>,
     pub(crate) aggregator: Arc<Aggregator>,
     pub(crate) nodes: NodeCaller,
+    pub(crate) streams: StreamRoute,
     /// The discovery and OpenAPI documents.
     pub(crate) documents: Documents,
     pub(crate) health: Health,
@@ -154,8 +162,8 @@ impl ApiState {
             return answer::refusal_of_access(&status, ask.refusal_form());
         }
         notes.labels = Labels::of(&ask.attributes);
-        if let Some(stream) = StreamRequest::of(self, &ask) {
-            return Box::pin(stream.answer(body)).await;
+        if let Some(stream) = (self.streams)(self, &ask, body) {
+            return stream.await;
         }
         let body = AuditedBody { body, frames: notes.record.as_ref().map(Record::follow) };
         self.limited(&ask, body, notes.class.as_deref(), &notes.id).await

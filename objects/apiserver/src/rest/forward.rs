@@ -41,7 +41,7 @@ const TUNNEL_BUFFER_BYTES: usize = 16 * 1024;
 pub(crate) type ByteChunks = BoxStream<'static, io::Result<Bytes>>;
 
 /// The client's headers as they are passed on, and some more.
-pub(super) fn headers(
+pub(crate) fn headers(
     door: &ApiState,
     ask: &RequestInfo,
     more: &[(&'static str, &str)],
@@ -89,7 +89,7 @@ fn end_to_end(headers: &HeaderMap, is_dropped: &dyn Fn(&HeaderName) -> bool) -> 
 /// The answer for the client: a stream, or an upgraded connection.
 ///
 /// *Errors*: only one side wants another protocol.
-pub(super) fn answer(
+pub(crate) fn answer(
     ask: &RequestInfo,
     mut response: Response<Incoming>,
 ) -> Result<Answer, String> {
@@ -111,7 +111,7 @@ pub(super) fn answer(
 }
 
 /// The bytes of a body as they arrive.
-pub(super) fn chunks(body: Incoming) -> ByteChunks {
+pub(crate) fn chunks(body: Incoming) -> ByteChunks {
     body.into_data_stream().map(|chunk| chunk.map_err(io::Error::other)).boxed()
 }
 

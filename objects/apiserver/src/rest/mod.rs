@@ -3,18 +3,18 @@
 //! A request passes `connections` (TLS and HTTP), `door` (who asks, how many, how long), then
 //! `verbs` for resources or `pages` for the rest. `ask`, `query` and `negotiate` read its head,
 //! `body` its body; it leaves as an `answer`, shaped by `lists`, `watches` and `shapes`.
-//! `proxy` passes on what an extension server answers, `streams` what a node or a pod does.
+//! `proxy` passes on what an extension server answers, by way of `forward`.
 //!
 //! Must not know: how the store works, what any single kind means.
 
 mod access_reviews;
-mod answer;
+pub(crate) mod answer;
 mod body;
 mod connections;
 mod discovery;
 mod documents;
 mod door;
-mod forward;
+pub(crate) mod forward;
 mod health;
 mod inflight;
 mod limits;
@@ -24,18 +24,17 @@ mod negotiate;
 mod pages;
 mod protobuf;
 mod proxy;
-mod query;
+pub(crate) mod query;
 mod recorded;
-mod request_info;
+pub(crate) mod request_info;
 mod reviews;
 mod shapes;
-mod streams;
 mod token_review;
-mod verbs;
-mod warnings;
+pub(crate) mod verbs;
+pub(crate) mod warnings;
 mod watch_turns;
 mod watches;
-mod websocket;
+pub(crate) mod websocket;
 mod yaml;
 
 pub(crate) use connections::{listen, serve};

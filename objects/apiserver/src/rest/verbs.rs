@@ -165,13 +165,13 @@ fn unknown_patch() -> Status {
 }
 
 /// Subresources that reach into a node or a pod.
-pub(super) fn connects(path: &ResourcePath) -> Option<&str> {
+pub(crate) fn connects(path: &ResourcePath) -> Option<&str> {
     let first = path.subresource.as_deref()?.split('/').next()?;
     ["proxy", "exec", "attach", "portforward", "log"].into_iter().find(|name| *name == first)
 }
 
 /// *Errors*: 400 for a name or a namespace that cannot be a part of a path.
-pub(super) fn check_names(path: &ResourcePath) -> Result<(), Status> {
+pub(crate) fn check_names(path: &ResourcePath) -> Result<(), Status> {
     if let Some((name, why)) = path.name.as_deref().and_then(|n| Some((n, why_no_segment(n)?))) {
         return Err(Status::bad_request(format!("Name parameter invalid: {name:?}: {why}")));
     }
@@ -208,7 +208,7 @@ fn asked<'a>(
     Ok(ResourceRequest { door, ask, context: context(door, ask), target })
 }
 
-pub(super) fn context(door: &ApiState, ask: &RequestInfo) -> RequestContext {
+pub(crate) fn context(door: &ApiState, ask: &RequestInfo) -> RequestContext {
     RequestContext {
         user: Arc::clone(&ask.attributes.user),
         user_agent: ask.header(USER_AGENT).to_owned(),

@@ -47,7 +47,7 @@ fn is_asked(headers: &HeaderMap) -> bool {
 }
 
 /// The connection of a request that asks for a WebSocket.
-pub(super) fn upgrade_of(ask: &RequestInfo) -> Option<OnUpgrade> {
+pub(crate) fn upgrade_of(ask: &RequestInfo) -> Option<OnUpgrade> {
     ask.upgrade.clone().filter(|_| is_asked(&ask.headers))
 }
 
@@ -77,7 +77,7 @@ pub(super) fn move_token(headers: &mut HeaderMap) -> Result<(), Status> {
 }
 
 /// The subprotocols that a client offers, the preferred one first.
-pub(super) fn protocols(headers: &HeaderMap) -> impl Iterator<Item = &str> {
+pub(crate) fn protocols(headers: &HeaderMap) -> impl Iterator<Item = &str> {
     let lists = headers.get_all(SEC_WEBSOCKET_PROTOCOL).iter().flat_map(HeaderValue::to_str);
     lists.flat_map(|list| list.split(',')).map(str::trim)
 }
@@ -102,7 +102,7 @@ pub(super) fn answer(
 }
 
 /// Answers the handshake, and sends a log after it. Compat: the first message is empty.
-pub(super) fn answer_log(ask: &RequestInfo, upgrade: OnUpgrade, log: ByteChunks) -> Answer {
+pub(crate) fn answer_log(ask: &RequestInfo, upgrade: OnUpgrade, log: ByteChunks) -> Answer {
     let protocol = protocols(&ask.headers).find(|it| [BINARY_LOG, BASE64_LOG].contains(it));
     if protocol.is_none() && protocols(&ask.headers).next().is_some() {
         let why = format!("a log is sent by the subprotocol {BINARY_LOG} or {BASE64_LOG}");
@@ -116,7 +116,7 @@ pub(super) fn answer_log(ask: &RequestInfo, upgrade: OnUpgrade, log: ByteChunks)
 }
 
 /// Answers the handshake, and sends messages after it. An error breaks the connection off.
-pub(super) fn accept(
+pub(crate) fn accept(
     ask: &RequestInfo,
     upgrade: OnUpgrade,
     protocol: Option<&str>,

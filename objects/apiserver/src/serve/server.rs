@@ -276,6 +276,7 @@ pub async fn serve(options: Options, storage: Arc<dyn Storage>) -> Result<Server
         documents: Documents::new(&registry, Arc::clone(&aggregator)),
         aggregator,
         nodes: options.kubelets.caller(&options.cert_dir)?,
+        streams: crate::resources::streams::route,
         authenticator,
         authorizers,
         health: health.clone(),

@@ -12,8 +12,8 @@ use values::shell::ScriptEnd;
 
 use super::{NOT_RUN, follow, status_of};
 use crate::registry::Registry;
+use crate::resources::streams::options::LogOptions;
 use crate::rest::forward::ByteChunks;
-use crate::rest::streams::options::LogOptions;
 use crate::status::{Status, quoted};
 use crate::tables::read::{at, items, text, texts};
 

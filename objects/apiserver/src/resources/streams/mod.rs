@@ -16,24 +16,35 @@ mod simulated;
 use std::io;
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
 use futures::{StreamExt as _, stream};
 use http::Method;
 use schema::Value;
 
-use super::answer::{self, Answer};
-use super::door::ApiState;
-use super::request_info::RequestInfo;
-use super::{verbs, warnings};
 use crate::access::action::Action;
 use crate::access::path::{Path, ResourcePath};
 use crate::calls::CallBody;
 use crate::registry::{RequestContext, Target};
+use crate::rest::ApiState;
+use crate::rest::answer::{self, Answer};
+use crate::rest::request_info::RequestInfo;
+use crate::rest::{verbs, warnings};
 use crate::status::Status;
 
 const STOPPING: &str = "the API server is stopping";
 
+/// The answer to a request for a connection; none for any other request.
+pub(crate) fn route<'a>(
+    door: &'a Arc<ApiState>,
+    ask: &'a RequestInfo,
+    body: &'a mut CallBody,
+) -> Option<BoxFuture<'a, Answer>> {
+    let request = StreamRequest::of(door, ask)?;
+    Some(Box::pin(async move { request.answer(body).await }))
+}
+
 /// A request for a connection.
-pub(super) struct StreamRequest<'a> {
+struct StreamRequest<'a> {
     door: &'a Arc<ApiState>,
     ask: &'a RequestInfo,
     path: &'a ResourcePath,
@@ -45,7 +56,7 @@ pub(super) struct StreamRequest<'a> {
 
 impl<'a> StreamRequest<'a> {
     /// None for any other request, and for a method that the subresource does not take.
-    pub(super) fn of(door: &'a Arc<ApiState>, ask: &'a RequestInfo) -> Option<Self> {
+    fn of(door: &'a Arc<ApiState>, ask: &'a RequestInfo) -> Option<Self> {
         let Path::Resource(path) = &ask.attributes.path else { return None };
         let (name, subresource) = (path.name.as_deref()?, verbs::connects(path)?);
         let takes_method = ask.attributes.verb.is_some()
@@ -55,7 +66,7 @@ impl<'a> StreamRequest<'a> {
     }
 
     /// The head of the answer, with the rest as its body.
-    pub(super) async fn answer(&self, body: &mut CallBody) -> Answer {
+    async fn answer(&self, body: &mut CallBody) -> Answer {
         let counted = self.door.metrics.connection_begins();
         let (context, shutdown) = (verbs::context(self.door, self.ask), self.door.shutdown.clone());
         let opened = shutdown.run_until_cancelled(self.open(&context, body)).await;
