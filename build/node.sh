@@ -7,8 +7,8 @@ set -euo pipefail
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 peers=${ENGRAM_CACHE:-$HOME/.cache/engram}/peers
 module=$root/jepsen-like-tests/peers/node
-# The last five are for the suites.
-packages=(containerd runc containernetworking-plugins iptables conntrack iproute2 catatonit busybox-static procps curl jq faketime)
+# The last four are for the suites.
+packages=(containerd runc containernetworking-plugins iptables conntrack iproute2 catatonit busybox-static procps curl jq)
 wanted=$(cat "$module"/{go.mod,go.sum,main.go} | sha256sum | cut -d" " -f1)
 
 has_packages() { [ "$(dpkg-query -W -f '${db:Status-Status}\n' "${packages[@]}" 2>&1 | sort -u)" = installed ]; }

@@ -6,7 +6,8 @@ begin_suite "two nodes" "$@"
 join=(engram node --data-dir two --join https://192.0.2.1:6443)
 refuses() { prints "$1" on two timeout 60 "${@:2}"; }
 # Only engram gets the wrong time: Go's programs ask the kernel.
-with_clock=(faketime -m --exclude-monotonic -f)
+cc -shared -fPIC -o wrong-clock.so "$cluster/node/wrong-clock.c"
+with_clock=(env "LD_PRELOAD=$PWD/wrong-clock.so")
 
 check_refusals() {
   local old token
@@ -15,7 +16,7 @@ check_refusals() {
     refuses 'another machine is the node "one"' "${join[@]}" --token "$token" --node-name one
   holds_now "the node of that name has an event" prints 'NodeNameTaken.*192.0.2.2' kubectl describe node one
   holds_now "a machine whose clock is an hour off is refused" \
-    refuses 'clock is 3... s behind' "${with_clock[@]}" -1h "${join[@]}" --token "$token"
+    refuses 'clock is 3... s behind' "${with_clock[@]}" CLOCK_SECONDS=-3600 "${join[@]}" --token "$token"
   holds_now "another machine's address is refused" \
     refuses 'not an address of this machine' "${join[@]}" --token "$token" --node-ip 192.0.2.1
   soon prints NotFound kubectl -n kube-system get secret "bootstrap-token-${old%%.*}"
@@ -43,7 +44,7 @@ check_network() {
 check_leaving() {
   stop_node two
   PATIENCE=10 holds "a stopped node leaves nothing on its machine" is_as_before two
-  on two "${with_clock[@]}" +2m engram node --data-dir two >two.log 2>&1 &
+  on two "${with_clock[@]}" CLOCK_SECONDS=120 engram node --data-dir two >two.log 2>&1 &
   nodes[two]=$!
   holds "it starts again without a token, and its pod comes back" prints '^web-a web-b$' answers web-b web
   holds "a clock that is off is an event" prints 'ClockDiffers.*clock is 1.. s ahead' kubectl describe node two
