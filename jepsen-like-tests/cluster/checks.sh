@@ -91,8 +91,11 @@ add_machine() {
     sh -c 'touch "$0" && exec sleep infinity' "$SANDBOX/.$1.up" >"$SANDBOX/.$1.errors" 2>&1 &
   soon rm "$SANDBOX/.$1.up"
   pgrep --parent "$(pgrep --parent $!)" >"$SANDBOX/.machines/$1"
-  ip link add "to-$1" master lan up type veth peer name cable netns "$(first_process "$1")"
-  on "$1" ip link set cable master lan up
+  on "$1" ip link delete lan
+  ip link add "to-$1" master lan up type veth peer name lan netns "$(first_process "$1")"
+  # A NodePort may send a packet back to the machine that it came from.
+  ip link set "to-$1" type bridge_slave hairpin on
+  on "$1" sh -ec "ip link set lan up; ip address add 192.0.2.$number/24 dev lan; ip route add default via 192.0.2.254"
 }
 
 first_process() { cat "$SANDBOX/.machines/$1"; }

@@ -37,6 +37,7 @@ check_network() {
   holds "and the other way round" prints "^$b$" answers web-b "$a/cgi-bin/caller"
   holds "the second node has DNS and Services" prints '^web-a web-b$' answers web-b web
   holds "its NodePort leads to a pod of the first" prints web-a fetch 192.0.2.2:30080
+  holds "the first one's NodePort leads to a pod of the second" prints web-b on two curl -sm 3 192.0.2.1:30080
   web outside "nodeName: one, hostNetwork: true"
   holds "outside the pods' network, a pod has its node's address" prints '^192.0.2.2$' answers web-b 192.0.2.1/cgi-bin/caller
 }
