@@ -37,7 +37,7 @@ impl<'a> NodeAgent<'a> {
     /// *Errors*: the kubelet has no valid certificate yet, or the API server does not answer.
     pub(super) async fn connect(host: &'a NodeHost) -> Result<Self> {
         let certificate = fs::read(host.path(CLIENT_CERTIFICATE))?;
-        let api = ClusterApi::new(&fs::read_to_string(host.path(KUBECONFIG))?).await?;
+        let api = node_api(host).await?;
         let services = api.service_range().await?;
         let watch = NodeWatch::start(&api);
         let volumes = Path::new(&host.data_dir).join("volumes");
@@ -105,4 +105,14 @@ impl<'a> NodeAgent<'a> {
         tracing::warn!(reason, detail = message, "the node has a fault");
         self.watch.warn(&self.host.name, reason, message);
     }
+}
+
+/// When the node was last reported as ready, if the cluster can be asked.
+pub(super) async fn last_report(host: &NodeHost) -> Option<i64> {
+    let api = node_api(host).await.ok()?;
+    api.node(&host.name).await.ok()??.ready_at
+}
+
+async fn node_api(host: &NodeHost) -> Result<ClusterApi> {
+    Ok(ClusterApi::new(&fs::read_to_string(host.path(KUBECONFIG))?).await?)
 }

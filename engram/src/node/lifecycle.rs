@@ -14,7 +14,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-use super::agent::NodeAgent;
+use super::agent::{NodeAgent, last_report};
 use super::enrolment::{CLIENT_CERTIFICATE, Enrolment, SERVING_CERTIFICATE};
 use super::host::{NodeHost, OWNER_FILE, write_private};
 use super::supervisor::Supervisor;
@@ -103,7 +103,7 @@ async fn start<'a>(
         progress.wait_for("containerd").await;
     }
     containers::ensure_pause_image(host).await?;
-    let began = jiff::Timestamp::now().as_second();
+    let old_report = last_report(host).await;
     clients.start(host, configuration::kubelet(host)?);
     while !Path::new(&host.path(CLIENT_CERTIFICATE)).exists() {
         progress.wait_for("its client certificate: see `kubectl get csr`").await;
@@ -128,17 +128,21 @@ async fn start<'a>(
     clients.start(host, configuration::kube_proxy(host));
     loop {
         agent.follow_nodes().await;
-        match missing_part(host, &agent, began).await {
+        match missing_part(host, &agent, old_report).await {
             Some(part) => progress.wait_for(&part).await,
             None => return Ok(agent),
         }
     }
 }
 
-async fn missing_part(host: &NodeHost, agent: &NodeAgent<'_>, began: i64) -> Option<String> {
+async fn missing_part(
+    host: &NodeHost,
+    agent: &NodeAgent<'_>,
+    old_report: Option<i64>,
+) -> Option<String> {
     let node = agent.own_node().unwrap_or_default();
-    // A report from before this start says nothing.
-    if node.ready_at.is_none_or(|at| at < began) {
+    // A report from before this start says nothing. The clock cannot tell: it may be set meanwhile.
+    if node.ready_at.is_none() || node.ready_at == old_report {
         let cause = agent.network_fault.as_ref().unwrap_or(&node.message);
         return Some(format!("the kubelet: {cause}"));
     }
