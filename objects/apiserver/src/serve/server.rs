@@ -1,19 +1,15 @@
 //! Starts and stops the API server and creates its certificates.
 
-use std::convert::Infallible;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use http::{Request, Response};
 use rustls::ServerConfig;
 use rustls::crypto::{CryptoProvider, ring};
 use tokio::task::JoinHandle;
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
-use tonic::body::Body;
-use tower::ServiceExt as _;
 
 use super::authorization::{self, AuthorizationMode};
 use super::bootstrap::{self, ClusterAssumptions};
@@ -39,7 +35,7 @@ use crate::rest::{
     self, ApiMetrics, ApiState, Documents, Health, HealthCheck, InflightLimits, Ping, StartupStep,
     WatchTurns,
 };
-use crate::storage::{Compactor, GrpcService, ServiceError, Storage};
+use crate::storage::{Compactor, Storage};
 
 /// How often the store is asked whether it is there, and how long it may take.
 const ASK_STORE: Duration = Duration::from_secs(2);
@@ -596,14 +592,4 @@ fn names(options: &Options, cidr: Cidr, address: SocketAddr) -> Vec<String> {
     names.sort();
     names.dedup();
     names
-}
-
-/// The gRPC services of a store in this process, as the storage takes them.
-pub fn in_process<S>(service: S) -> GrpcService
-where
-    S: tower::Service<Request<Body>, Response = Response<Body>, Error = Infallible>,
-    S: Clone + Send + Sync + 'static,
-    S::Future: Send + 'static,
-{
-    GrpcService::new(service.map_err(|never: Infallible| -> ServiceError { match never {} }))
 }

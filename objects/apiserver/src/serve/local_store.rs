@@ -1,0 +1,19 @@
+//! The way to a store in the same process.
+
+use std::convert::Infallible;
+
+use http::{Request, Response};
+use tonic::body::Body;
+use tower::ServiceExt as _;
+
+use crate::storage::{GrpcService, ServiceError};
+
+/// The gRPC services of a store in this process, as the storage takes them.
+pub fn in_process<S>(service: S) -> GrpcService
+where
+    S: tower::Service<Request<Body>, Response = Response<Body>, Error = Infallible>,
+    S: Clone + Send + Sync + 'static,
+    S::Future: Send + 'static,
+{
+    GrpcService::new(service.map_err(|never: Infallible| -> ServiceError { match never {} }))
+}
