@@ -280,3 +280,13 @@ async fn a_claim_gets_a_folder_on_its_node_which_is_reclaimed_by_the_policy() {
     assert_eq!((folders(), root.join(kept.trim()).is_dir()), (1, true));
     it.kubectl.until_it("get node a -o yaml", "no task", |text| !text.contains("pvc-")).await;
 }
+
+#[tokio::test]
+async fn a_condition_without_a_time_does_not_stop_the_controllers() {
+    let Some(cluster) = BareControlPlane::start().await else { return };
+    let kubectl = &cluster.kubectl;
+    kubectl.ok("create service clusterip web --clusterip=None").await;
+    cluster.set_status("service/web", r#"{"conditions":[{"type":"Seen","status":"True"}]}"#).await;
+    let _controllers = cluster.controllers();
+    kubectl.until("get endpoints -o name", "endpoints/web").await;
+}

@@ -189,7 +189,16 @@ impl<K> ListPage<K> {
 }
 
 pub(crate) fn parse<T: DeserializeOwned>(text: &str) -> Result<T> {
-    serde_json::from_str(text).map_err(Error::SerdeError)
+    serde_json::from_str(text)
+        .or_else(|_| serde_json::from_str(&with_zero_times(text)))
+        .map_err(Error::SerdeError)
+}
+
+/// Compat: Go writes its zero time as `null`, also in the two fields where our types need a time.
+/// Inside a JSON string quotes are escaped, so no text of a user matches.
+fn with_zero_times(text: &str) -> String {
+    text.replace(r#""lastTransitionTime":null"#, r#""lastTransitionTime":"0001-01-01T00:00:00Z""#)
+        .replace(r#""lastObservedTime":null"#, r#""lastObservedTime":"0001-01-01T00:00:00Z""#)
 }
 
 pub(crate) fn body(object: &impl Serialize) -> Vec<u8> {
