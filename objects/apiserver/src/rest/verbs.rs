@@ -14,7 +14,7 @@ use serde_json::json;
 use super::answer::{self, Answer};
 use super::body::{self, Media};
 use super::door::ApiState;
-use super::negotiate::{Encoding, NegotiationError, Offer, ResponseForm};
+use super::negotiate::{Encoding, NegotiationError, Offer, ResponseForm, ResponseShape};
 use super::protobuf::CachedEncoder;
 use super::request_info::{self, RequestInfo};
 use super::shapes::Shaper;
@@ -111,6 +111,11 @@ where
     }
     let facts = named.facts;
     if verb == Verb::Create && reviews::is_review(&facts.group, &facts.plural) {
+        // A review has no Table: the client's next choice counts.
+        let form = match form.shape {
+            ResponseShape::Table(_) => form_for(door, ask, path, Offer::Documents)?,
+            _ => form,
+        };
         return Ok(Box::pin(review(door, ask, named, body, form)).await?);
     }
     if facts.plural == "componentstatuses" && facts.group.is_empty() {

@@ -436,3 +436,15 @@ async fn openapi_v2_is_not_sent_again_to_a_client_that_has_it() {
     let stale = server.ask("GET", "/openapi/v2", &[("if-none-match", "\"other\"")], "").await;
     assert!(stale.body == first.body);
 }
+
+#[tokio::test]
+async fn a_review_has_no_table() {
+    let server = TestServer::new(|_| {}).await;
+    let path = "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews";
+    let review = r#"{"spec": {"nonResourceAttributes": {"path": "/", "verb": "get"}}}"#;
+    for (second_choice, code) in [("", 406), (",application/json", 201)] {
+        let accept = format!("application/json;as=Table;v=v1;g=meta.k8s.io{second_choice}");
+        let headers = [("accept", accept.as_str()), ("content-type", "application/json")];
+        assert_eq!(server.ask("POST", path, &headers, review).await.code, code);
+    }
+}
