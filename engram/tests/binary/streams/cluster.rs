@@ -85,7 +85,10 @@ impl MockCluster {
 
     pub(super) async fn move_node(&self, host: &str, port: u16) {
         let status = json!({"status": {
-            "addresses": [{"type": "Hostname", "address": "127.0.0.9"}, {"type": "InternalIP", "address": host}],
+            "addresses": [
+                {"type": "Hostname", "address": "127.0.0.9"},
+                {"type": "InternalIP", "address": host},
+            ],
             "daemonEndpoints": {"kubeletEndpoint": {"Port": port}},
         }});
         self.write("PATCH", "/api/v1/nodes/n/status", status).await;
