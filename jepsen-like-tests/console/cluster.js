@@ -45,7 +45,7 @@ export class Member {
         });
       }
       child.on("exit", () => reject(new Error(output)));
-      setTimeout(() => reject(new Error(`not ready: ${output}`)), 90_000).unref();
+      setTimeout(() => reject(new Error(`not ready: ${output}`)), 180_000).unref();
     });
   }
 

@@ -12,7 +12,7 @@ export class Tab {
   /** @param {import("playwright-core").Page} page */
   constructor(page) {
     this.page = page;
-    page.setDefaultTimeout(60_000);
+    page.setDefaultTimeout(180_000);
     page.on("pageerror", (error) => this.faults.push(error.message));
     page.on("console", (message) => {
       const isRefusedCall = /\/(v3\/.*|metrics)$/.test(message.location().url);

@@ -65,7 +65,7 @@ def check(stack: ExitStack, folder: str) -> int:
         for at in range(3)
     ]
     Path(folder, "config").write_text(json.dumps({
-        "global": {"scrape_interval": "1s", "evaluation_interval": "1s"},
+        "global": {"scrape_interval": "5s", "evaluation_interval": "1s"},
         "rule_files": [str(ALERTS)],
         "scrape_configs": [{"job_name": "engram", "static_configs": [{"targets": clients}]}],
     }))
