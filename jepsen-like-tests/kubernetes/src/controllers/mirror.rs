@@ -113,8 +113,11 @@ impl ClusterMirror {
 
     /// Keeps the copy up to date; returns only when the server is gone.
     pub(super) async fn follow(&self, client: &Client) -> Result<()> {
-        let mut streams =
-            try_join_all(self.kinds.iter().map(|kind| self.open(client, kind))).await?;
+        let mut streams = Vec::new();
+        // On a busy machine, connections that are all opened at once are closed before their turn.
+        for kinds in self.kinds.chunks(8) {
+            streams.extend(try_join_all(kinds.iter().map(|kind| self.open(client, kind))).await?);
+        }
         loop {
             for (kind, stream) in self.kinds.iter().zip(&mut streams) {
                 let (lines, has_ended) = stream.take();
