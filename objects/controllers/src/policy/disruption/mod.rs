@@ -23,7 +23,7 @@ use kube::{Client, ResourceExt};
 use crate::runtime::api::Api;
 use crate::runtime::context::Context;
 use crate::runtime::error::{Error, ReconcileResult, ignore_not_found};
-use crate::runtime::informer::{Change, Informer, InformerKind};
+use crate::runtime::informer::{Change, Informer};
 use crate::runtime::key::ObjectKey;
 use crate::runtime::pods_by_label::PodsByLabel;
 use crate::runtime::queue::Queue;
@@ -57,11 +57,6 @@ pub async fn run(context: Context) {
     }
     let queue = controller.queue.clone();
     controller.budgets.subscribe(move |change| queue.add(ObjectKey::of(&**change.object())));
-    let owners = &controller.owners;
-    controller.follow_scale(&owners.deployments, |it| it.spec.replicas);
-    controller.follow_scale(&owners.replica_sets, |it| it.spec.replicas);
-    controller.follow_scale(&owners.stateful_sets, |it| it.spec.replicas);
-    controller.follow_scale(&owners.replication_controllers, |it| it.spec.as_ref()?.replicas);
     let (workers, shutdown) = (context.options.workers, context.shutdown.clone());
     let stale_conditions = stale_conditions::run(context, controller.pods.clone());
     let budgets = work("disruption", workers, controller.queue.clone(), shutdown, move |key| {
@@ -109,26 +104,6 @@ impl Disruption {
             guards(selector(budget), pod.metadata.labels.as_ref())
         };
         budgets.iter().filter(guards).map(|budget| ObjectKey::of(&**budget)).collect()
-    }
-
-    /// Looks at budgets that go by scale when an owner in their namespace is scaled: pods may
-    /// follow late, or not at all.
-    fn follow_scale<K: InformerKind>(
-        &self,
-        owners: &Informer<K>,
-        replicas: impl Fn(&K) -> Option<i32> + Send + Sync + 'static,
-    ) {
-        let (budgets, queue) = (self.budgets.clone(), self.queue.clone());
-        owners.subscribe(move |change| {
-            if let Change::Updated { old, new } = change
-                && replicas(old) != replicas(new)
-            {
-                let namespace = new.meta().namespace.as_deref().unwrap_or_default();
-                let mut concerned = budgets.in_namespace(namespace);
-                concerned.retain(|it| it.spec.as_ref().is_some_and(budget::goes_by_scale));
-                concerned.iter().for_each(|budget| queue.add(ObjectKey::of(&**budget)));
-            }
-        });
     }
 
     /// The first call starts to follow the pods: a cluster without budgets pays for no index.
