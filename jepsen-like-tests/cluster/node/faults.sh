@@ -3,6 +3,14 @@
 . "$(dirname "$0")/pods.sh"
 begin_suite "node faults" "$@"
 
+check_interrupted_start() {
+  engram dev --containers --nodes 3 --data-dir early >early.log 2>&1 &
+  nodes[one]=$!
+  soon pgrep -x kubelet
+  stop_node one
+  holds_now "a start that is interrupted leaves nothing" is_as_before one
+}
+
 check_input() {
   holds_now "a second node on the machine is refused" \
     prints 'a node runs on this machine already' timeout 20 engram dev --containers --data-dir other
@@ -46,6 +54,7 @@ check_full_disk() {
 deaf='trap "" TERM; sleep 9999'
 mount --mkdir -t tmpfs -o size=128m tmpfs one/node
 remember_machine one
+check_interrupted_start
 start_cluster '--kubelet-arg=--eviction-hard=nodefs.available<20Mi' --kubelet-arg=--eviction-pressure-transition-period=5s
 load_image "$(busybox_image)"
 web web-a
