@@ -55,6 +55,7 @@ def check(stack: ExitStack, folder: str) -> int:
     members = [
         start(stack, [ENGRAM, "server"], {
             "name": f"m{at}",
+            "election-timeout": "5000",
             "data-dir": f"{folder}/m{at}",
             "listen-client-urls": f"http://{clients[at]}",
             "advertise-client-urls": f"http://{clients[at]}",
