@@ -52,7 +52,7 @@ async fn kubectl_reaches_an_extension_server_as_its_user_and_outlives_it() {
 
     // Nobody knows what the server that is down keeps in a namespace.
     front.ok("delete service garden").await;
-    front.until("api-resources", "stale GroupVersion discovery").await;
+    front.until("get apiservice v1.garden.test", "ServiceNotFound").await;
     front.ok("create namespace bed").await;
     front.ok("create configmap seed -n bed").await;
     front.ok("delete namespace bed --wait=false").await;
