@@ -26,9 +26,10 @@ debian_files() (
   echo "$home/$1"
 )
 
-# ROOT PATH: copies the libraries of the programs at or below PATH.
+# ROOT PATH: copies the libraries of the programs at or below PATH. Those of sh bring the loader, which ldd does not list
+# for a program that needs nothing else.
 image_libraries() {
-  { find -H "$2" -type f \( -perm -u+x -o -name '*.so' \) -exec ldd {} + 2>/dev/null || true; } |
+  { find -H "$2" -type f \( -perm -u+x -o -name '*.so' \) -exec ldd /bin/sh {} + 2>/dev/null || true; } |
     sed -n 's|.*\s\(/\S*\) (0x.*|\1|p' | sort -u | xargs -r cp -Lu --parents -t "$1"
 }
 
