@@ -125,6 +125,9 @@ fn list_address(spec: &mut Value) {
 
 /// Clients of either form, and those that know nothing of addresses, keep what was given.
 fn prepare_update(new: &mut Value, old: &Value) {
+    if new["spec"]["type"].as_str() != Some("LoadBalancer") {
+        edit::with(new, "status", |status| set(status, "loadBalancer", json!({})));
+    }
     let (Some(spec), Some(was)) = (edit::find(new, "spec"), old.get("spec")) else { return };
     let (single, before) = (edit::text(spec, "clusterIP").to_owned(), edit::text(was, "clusterIP"));
     let same_list = spec.get("clusterIPs") == was.get("clusterIPs");
