@@ -8,7 +8,11 @@ cd "$root/jepsen-like-tests/conformance"
 # As build/peers.sh builds, so that Go's cache has most packages already. The tests wait more than they compute: they are
 # compiled without optimisation.
 export CGO_ENABLED=0
-flags=(-trimpath -ldflags '-s -w' -gcflags 'k8s.io/kubernetes/test/...=-N -l -dwarf=false')
+# Some tests choose their pods by the version that they were built with.
+version=$(go list -m -f '{{.Version}}' k8s.io/kubernetes)
+IFS=. read -r major minor _ <<<"${version#v}"
+stamps=$(printf ' -X k8s.io/component-base/version.git%s' "Version=$version" "Major=$major" "Minor=$minor")
+flags=(-trimpath -ldflags "-s -w$stamps" -gcflags 'k8s.io/kubernetes/test/...=-N -l -dwarf=false')
 
 make_tests() {
   go test -c -vet=off "${flags[@]}" -o "$home/bin/e2e.test" .
@@ -43,6 +47,6 @@ refresh() {
 mkdir -p "$home/bin"
 exec 9>"$home/.lock"
 flock 9
-refresh tests ./*.go
+refresh tests ./*.go "$root/build/conformance.sh"
 refresh programs
 refresh images images.sh
