@@ -47,3 +47,28 @@ async fn a_pod_that_asks_for_more_than_any_node_has_waits_and_says_why() {
     let why = "get pod big -o jsonpath={.status.conditions[*].message}";
     kubectl.until(why, "0/1 nodes are available: 1 Insufficient cpu.").await;
 }
+
+#[tokio::test]
+async fn projected_certificates_and_trust_bundles_are_validated() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let (_dev, _) = Process::dev(folder.path(), free_ports(), &["--sim-nodes", "0"]).await;
+    let Some(kubectl) = Kubectl::find(&folder.path().join("kubeconfig")) else { return };
+    let certificate =
+        |rest: &str| format!("podCertificate: {{signerName: a.test/b, keyType: ED25519, {rest}}}");
+    for (source, answer) in [
+        (certificate("keyPath: k, maxExpirationSeconds: 3599"), "must be >= 3600"),
+        (certificate("keyPath: k, maxExpirationSeconds: 7862401"), "must be <= 7862400"),
+        (certificate("keyPath: k, certificateChainPath: k"), "conflicting duplicate paths"),
+        ("clusterTrustBundle: {path: ca}".to_owned(), "either name or signerName"),
+        ("clusterTrustBundle: {name: a, path: ../ca}".to_owned(), "must not contain '..'"),
+        (certificate("keyPath: k"), "pod/web created"),
+    ] {
+        let pod = format!(
+            "apiVersion: v1\nkind: Pod\nmetadata: {{name: web}}\n\
+             spec: {{containers: [{{name: a, image: a}}], \
+             volumes: [{{name: a, projected: {{sources: [{{{source}}}]}}}}]}}"
+        );
+        let (_, text) = kubectl.apply(&pod).await;
+        assert!(text.contains(answer), "{source}: {text}");
+    }
+}

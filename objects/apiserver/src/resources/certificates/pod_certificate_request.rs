@@ -9,7 +9,7 @@ use serde_json::json;
 use values::formats;
 
 use super::pod_certificate;
-use super::signers::{may, signer_name};
+use super::signers::{LIFE_SECONDS_MIN, life_seconds_max, may, signer_name};
 use crate::registry::kind::{Hooks, Kind, NAMED};
 use crate::registry::request::{RequestContext, Target};
 use crate::registry::rules::{ResourceRule, StatusMetadata};
@@ -75,10 +75,6 @@ impl Behaviour for PodRequests {
 /// Validates the subject, the signer and the proof of possession of the key.
 fn request(spec: &At, errors: &mut FieldErrors) {
     const UID_BYTES_MAX: usize = 128;
-    /// *Units*: seconds: an hour, a day, 91 days.
-    const SHORTEST: i64 = 3600;
-    const LONGEST_OF_KUBERNETES: i64 = 86_400;
-    const LONGEST: i64 = 7_862_400;
     let signer = spec.at("signerName");
     signer_name(&signer, errors);
     for (name, uid) in [
@@ -98,10 +94,9 @@ fn request(spec: &At, errors: &mut FieldErrors) {
     if !seconds.is_set() {
         return seconds.required(errors, "must be set");
     }
-    let is_of_kubernetes = signer.text().split('/').next().unwrap_or("").ends_with("kubernetes.io");
-    let longest = if is_of_kubernetes { LONGEST_OF_KUBERNETES } else { LONGEST };
-    if !(SHORTEST..=longest).contains(&seconds.int()) {
-        seconds.invalid(errors, format!("must be in the range [{SHORTEST}, {longest}]"));
+    let longest = life_seconds_max(signer.text());
+    if !(LIFE_SECONDS_MIN..=longest).contains(&seconds.int()) {
+        seconds.invalid(errors, format!("must be in the range [{LIFE_SECONDS_MIN}, {longest}]"));
     }
     let has = |field: &str| !spec.at(field).is_empty();
     let given = ["stubPKCS10Request", "pkixPublicKey", "proofOfPossession"].map(has);

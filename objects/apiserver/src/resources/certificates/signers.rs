@@ -12,6 +12,15 @@ use crate::status::FieldErrors;
 use crate::validation::at::At;
 use crate::validation::checks;
 
+/// The shortest life that a pod may ask for its certificate.
+pub(super) const LIFE_SECONDS_MIN: i64 = 3600;
+
+/// The longest: a day from a signer of Kubernetes, 91 days from others.
+pub(super) fn life_seconds_max(signer: &str) -> i64 {
+    let domain = signer.split('/').next().unwrap_or_default();
+    if domain == "kubernetes.io" || domain.ends_with(".kubernetes.io") { 86_400 } else { 7_862_400 }
+}
+
 /// Whether somebody may do something in the name of a signer, or of all signers of its domain.
 pub(super) fn may(context: &RequestContext, verb: &str, signer: &str) -> bool {
     let domain = signer.split('/').next().unwrap_or_default();

@@ -10,6 +10,7 @@ use values::quantity::Amount;
 
 use super::persistent_volume_claim::validate_claim_spec;
 use super::pod::environment;
+use crate::resources::certificates::projections;
 use crate::status::FieldErrors;
 use crate::validation::at::At;
 use crate::validation::checks;
@@ -263,6 +264,13 @@ fn projected(source: &At, errors: &mut FieldErrors) {
         }
         for kind in ["clusterTrustBundle", "podCertificate"] {
             given += usize::from(part.has(kind));
+        }
+        projections::validate(&part, errors);
+        for path in projections::PATHS.map(|field| part.at(field)) {
+            file_path(&path, errors);
+            if !path.text().is_empty() && !taken.insert(path.text().to_owned()) {
+                source.invalid_as(errors, path.text(), "conflicting duplicate paths");
+            }
         }
         if given > 1 {
             part.forbidden(errors, "may not specify more than 1 volume type per source");
