@@ -25,7 +25,7 @@ func lease(ctx context.Context, c *clientv3.Client) (string, error) {
 	}
 	beat := <-kept
 	cancel()
-	told, err := c.TimeToLive(ctx, granted.ID, clientv3.WithAttachedKeys())
+	answer, err := c.TimeToLive(ctx, granted.ID, clientv3.WithAttachedKeys())
 	if err != nil {
 		return "", err
 	}
@@ -49,7 +49,7 @@ func lease(ctx context.Context, c *clientv3.Client) (string, error) {
 		return "", err
 	}
 	return fmt.Sprintf("ttl=%d granted=%d keys=%s listed=%v after=%d left=%d",
-		beat.TTL, told.GrantedTTL, told.Keys, listed, after.TTL, left.Count), nil
+		beat.TTL, answer.GrantedTTL, answer.Keys, listed, after.TTL, left.Count), nil
 }
 
 func runsOut(ctx context.Context, c *clientv3.Client) (string, error) {

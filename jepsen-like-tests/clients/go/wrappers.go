@@ -99,7 +99,7 @@ func namespaced(ctx context.Context, c *clientv3.Client) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	told, err := own.TimeToLive(ctx, granted.ID, clientv3.WithAttachedKeys())
+	lease, err := own.TimeToLive(ctx, granted.ID, clientv3.WithAttachedKeys())
 	if err != nil {
 		return "", err
 	}
@@ -112,5 +112,5 @@ func namespaced(ctx context.Context, c *clientv3.Client) (string, error) {
 		return "", err
 	}
 	inside := answer.Responses[0].GetResponseRange().Kvs
-	return fmt.Sprintf("%v %s %s %d %s", seen, told.Keys, outside.Kvs[0].Value, len(inside), inside[0].Key), nil
+	return fmt.Sprintf("%v %s %s %d %s", seen, lease.Keys, outside.Kvs[0].Value, len(inside), inside[0].Key), nil
 }

@@ -80,9 +80,9 @@ await step('leases', async () => {
   const id = await lease.grant();
   await lease.put('leased').value('1');
   await lease.keepaliveOnce();
-  const told = await client.leaseClient.leaseTimeToLive({ ID: id, keys: true });
+  const answer = await client.leaseClient.leaseTimeToLive({ ID: id, keys: true });
   await lease.revoke();
-  return [told.grantedTTL, told.keys.map(String), await space.get('leased')];
+  return [answer.grantedTTL, answer.keys.map(String), await space.get('leased')];
 });
 
 await step('locks', async () => {

@@ -6,12 +6,12 @@ import threading
 import etcd3
 import grpc
 
-from told import PREFIX, Told, equal, refused
+from step_log import PREFIX, StepLog, equal, refused
 
 HOST, PORT = sys.argv[1], int(sys.argv[2])
 P = PREFIX + "etcd3/"
 client = etcd3.client(host=HOST, port=PORT, timeout=10)
-told = Told()
+steps = StepLog()
 
 
 def rpc_error(work):
@@ -237,5 +237,5 @@ for name in (
     "watch_from_the_past watch_callback watch_of_compacted compacted leases lease_runs_out "
     "unknown_lease lease_twice locks cluster alarms snapshot nobody_listens empty_key"
 ).split():
-    told.step(name, globals()[name])
-told.end()
+    steps.step(name, globals()[name])
+steps.end()

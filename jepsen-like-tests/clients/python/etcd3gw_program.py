@@ -1,16 +1,17 @@
 """etcd3gw: the usage of its documentation, through the JSON gateway. Arguments: host, port."""
 
+import json
 import sys
 
 import etcd3gw
 from etcd3gw.utils import _encode
 
-from told import PREFIX, Told, equal
+from step_log import PREFIX, StepLog, equal
 
 HOST, PORT = sys.argv[1], int(sys.argv[2])
 P = PREFIX + "etcd3gw/"
 client = etcd3gw.client(host=HOST, port=PORT, timeout=10)
-told = Told()
+steps = StepLog()
 
 
 def answer_of(work):
@@ -18,7 +19,8 @@ def answer_of(work):
     try:
         work()
     except Exception as error:
-        return f"{type(error).__name__} {getattr(error, 'detail_text', '')} {error}"
+        # Compat: protojson puts a space behind commas in some builds of etcd and not in others.
+        return f"{type(error).__name__} {json.loads(error.detail_text)} {error}"
     raise AssertionError("not refused")
 
 
@@ -123,5 +125,5 @@ for step in (
     put_and_get, binary, prefixes, create_and_replace, transaction, leases, locks, watch,
     watch_times_out, cluster, refusals,
 ):
-    told.step(step.__name__, step)
-told.end()
+    steps.step(step.__name__, step)
+steps.end()

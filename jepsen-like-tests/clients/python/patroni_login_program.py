@@ -9,11 +9,11 @@ from patroni.dcs import get_dcs
 from patroni.dcs import etcd3
 from patroni.dcs.etcd import DnsCachingResolver
 
-from told import Told, equal
+from step_log import StepLog, equal
 
 ENDPOINT = f"{sys.argv[1]}:{sys.argv[2]}"
 logging.disable(logging.CRITICAL)
-told = Told()
+steps = StepLog()
 
 
 def store(name, **login):
@@ -114,7 +114,7 @@ def login_refused():
 
 
 def no_login():
-    """A node without a login is told what is missing."""
+    """A node without a login gets an error that says what is missing."""
     return error_of(lambda: plain.put("/clients/x", "1"))
 
 
@@ -148,7 +148,7 @@ def leader():
 
 
 def token_renewed():
-    """A token that became invalid is told of; the client, and a node, log in again by themselves."""
+    """An invalid token is reported; the client, and a node, log in again by themselves."""
     client, node = clients["patroni"], stores["one"]
     before = client._token
     invalidate()
@@ -239,5 +239,5 @@ for step in (
     each_request_renews, watch_renewed, watch_of_a_bad_token, outside, role_revoked,
     password_changed, disable,
 ):
-    told.step(step.__name__, step)
-told.end()
+    steps.step(step.__name__, step)
+steps.end()

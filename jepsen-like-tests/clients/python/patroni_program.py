@@ -8,11 +8,11 @@ import time
 from patroni.dcs import get_dcs
 from patroni.dcs import etcd3
 
-from told import Told, equal
+from step_log import StepLog, equal
 
 ENDPOINT = f"{sys.argv[1]}:{sys.argv[2]}"
 logging.disable(logging.CRITICAL)
-told = Told()
+steps = StepLog()
 
 
 def store(name):
@@ -108,7 +108,7 @@ def sync_state():
 
 
 def leases():
-    """A lease that is gone is told of by the error that the module looks for."""
+    """An expired lease raises the error that the module looks for."""
     lease = client.lease_grant(30)
     kept = client.lease_keepalive(lease)
     client.call_rpc("/lease/revoke", {"ID": lease})
@@ -165,5 +165,5 @@ for step in (
     member_list, initialize, members, leader, watched, sync_state, leases, prefix_and_delete,
     watch_stream, refusals, the_end,
 ):
-    told.step(step.__name__, step)
-told.end()
+    steps.step(step.__name__, step)
+steps.end()

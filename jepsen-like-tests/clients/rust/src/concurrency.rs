@@ -13,12 +13,12 @@ use tokio::task::JoinHandle;
 use crate::step_log::{Failure, PREFIX, StepLog, StepText, holds, refused, text};
 
 /// The steps about locks and elections.
-pub(crate) async fn tell(told: &mut StepLog, client: &Client) {
-    told.step("lock", handed_on(client.clone())).await;
-    told.step("lock_of_a_lease_that_ends", freed(client.clone())).await;
-    told.step("lock_refusals", lock_refusals(client.clone())).await;
-    told.step("election", election(client.clone())).await;
-    told.step("election_refusals", election_refusals(client.clone())).await;
+pub(crate) async fn run(steps: &mut StepLog, client: &Client) {
+    steps.step("lock", handed_on(client.clone())).await;
+    steps.step("lock_of_a_lease_that_ends", freed(client.clone())).await;
+    steps.step("lock_refusals", lock_refusals(client.clone())).await;
+    steps.step("election", election(client.clone())).await;
+    steps.step("election_refusals", election_refusals(client.clone())).await;
 }
 
 fn lock_name() -> String {
@@ -65,7 +65,7 @@ async fn handed_on(mut client: Client) -> StepText {
     Ok(format!("{} {early} {left}", again.key() == first.key()))
 }
 
-/// Whose lease ends while it waits is told so when its turn would have come.
+/// A waiter whose lease ends gets the error when its turn would have come.
 async fn freed(mut client: Client) -> StepText {
     let (one, two, three) =
         (lease(&mut client).await?, lease(&mut client).await?, lease(&mut client).await?);

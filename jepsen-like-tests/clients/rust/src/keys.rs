@@ -10,14 +10,14 @@ use etcd_client::{
 use crate::step_log::{Failure, PREFIX, StepLog, StepText, holds, refused};
 
 /// The steps about keys.
-pub(crate) async fn tell(told: &mut StepLog, client: &Client) {
-    told.step("put_and_get", put_and_get(client.clone())).await;
-    told.step("ranges", ranges(client.clone())).await;
-    told.step("get_stream", stream(client.clone())).await;
-    told.step("transaction", transaction(client.clone())).await;
-    told.step("namespace", namespace(client.clone())).await;
-    told.step("compaction", compaction(client.clone())).await;
-    told.step("refusals", refusals(client.clone())).await;
+pub(crate) async fn run(steps: &mut StepLog, client: &Client) {
+    steps.step("put_and_get", put_and_get(client.clone())).await;
+    steps.step("ranges", ranges(client.clone())).await;
+    steps.step("get_stream", stream(client.clone())).await;
+    steps.step("transaction", transaction(client.clone())).await;
+    steps.step("namespace", namespace(client.clone())).await;
+    steps.step("compaction", compaction(client.clone())).await;
+    steps.step("refusals", refusals(client.clone())).await;
 }
 
 /// Puts, and gives the revision.

@@ -9,11 +9,11 @@ use etcd_client::{
 use crate::step_log::{Failure, PREFIX, StepLog, StepText, holds, refused, text};
 
 /// The steps about leases.
-pub(crate) async fn tell(told: &mut StepLog, client: &Client) {
-    told.step("lease", granted(client.clone())).await;
-    told.step("lease_kept", kept(client.clone())).await;
-    told.step("lease_runs_out", runs_out(client.clone())).await;
-    told.step("lease_refusals", refusals(client.clone())).await;
+pub(crate) async fn run(steps: &mut StepLog, client: &Client) {
+    steps.step("lease", granted(client.clone())).await;
+    steps.step("lease_kept", kept(client.clone())).await;
+    steps.step("lease_runs_out", runs_out(client.clone())).await;
+    steps.step("lease_refusals", refusals(client.clone())).await;
 }
 
 /// A key with a lease of its own.
@@ -37,7 +37,7 @@ async fn granted(mut client: Client) -> StepText {
     Ok(format!("{} {keys:?} {listed} {left} {after}", seen.granted_ttl()))
 }
 
-/// Kept, and then told by a time of 0 that it is gone.
+/// Kept alive; then a time of 0 says that it is gone.
 async fn kept(mut client: Client) -> StepText {
     let id = put(&mut client, "kept", 30).await?;
     let (mut keeper, mut beats) = client.lease_keep_alive(id).await?;

@@ -1,7 +1,7 @@
 //! The crate etcd-client, as its documentation uses it. Arguments: host, port.
 //!
-//! Invariants: prints `ok NAME what` or `FAIL NAME why`, one line a step; a step that fails is told
-//! and the next one runs.
+//! Invariants: prints `ok NAME what` or `FAIL NAME why`, one line a step; a step that fails is
+//! printed and the next one runs.
 //!
 //! Must not know: which server answers.
 
@@ -35,13 +35,13 @@ async fn main() -> ExitCode {
             return ExitCode::FAILURE;
         }
     };
-    let mut told = StepLog::default();
-    keys::tell(&mut told, &client).await;
-    watches::tell(&mut told, &client, &endpoint).await;
-    leases::tell(&mut told, &client).await;
-    concurrency::tell(&mut told, &client).await;
-    members::tell(&mut told, &client).await;
+    let mut steps = StepLog::default();
+    keys::run(&mut steps, &client).await;
+    watches::run(&mut steps, &client, &endpoint).await;
+    leases::run(&mut steps, &client).await;
+    concurrency::run(&mut steps, &client).await;
+    members::run(&mut steps, &client).await;
     // Last: with authentication on, and off again.
-    users::tell(&mut told, &client, &endpoint).await;
-    told.end()
+    users::run(&mut steps, &client, &endpoint).await;
+    steps.end()
 }

@@ -8,11 +8,11 @@ use crate::keys::put;
 use crate::step_log::{StepLog, StepText, holds, refused};
 
 /// The steps about the cluster.
-pub(crate) async fn tell(told: &mut StepLog, client: &Client) {
-    told.step("status", status(client.clone())).await;
-    told.step("upkeep", upkeep(client.clone())).await;
-    told.step("alarms", alarms(client.clone())).await;
-    told.step("learner", learner(client.clone())).await;
+pub(crate) async fn run(steps: &mut StepLog, client: &Client) {
+    steps.step("status", status(client.clone())).await;
+    steps.step("upkeep", upkeep(client.clone())).await;
+    steps.step("alarms", alarms(client.clone())).await;
+    steps.step("learner", learner(client.clone())).await;
 }
 
 async fn status(mut client: Client) -> StepText {

@@ -7,17 +7,17 @@ use etcd_client::{Client, ConnectOptions, Error, GetOptions, Permission};
 use crate::step_log::{PREFIX, StepLog, StepText, holds, refused, text};
 
 /// The steps about users.
-pub(crate) async fn tell(told: &mut StepLog, client: &Client, endpoint: &str) {
-    told.step("users", users(client.clone())).await;
-    told.step("auth_refusals", refusals(client.clone())).await;
-    told.step("auth_enable", enable(client.clone())).await;
-    told.step("login", login(endpoint)).await;
-    told.step("login_refused", login_refused(client.clone(), endpoint)).await;
-    told.step("permission_denied", denied(endpoint)).await;
-    told.step("token_invalid", invalid(endpoint)).await;
-    told.step("token_renewed", renewed(endpoint)).await;
-    told.step("user_changed", changed(endpoint)).await;
-    told.step("auth_disable", disable(client.clone(), endpoint)).await;
+pub(crate) async fn run(steps: &mut StepLog, client: &Client, endpoint: &str) {
+    steps.step("users", users(client.clone())).await;
+    steps.step("auth_refusals", refusals(client.clone())).await;
+    steps.step("auth_enable", enable(client.clone())).await;
+    steps.step("login", login(endpoint)).await;
+    steps.step("login_refused", login_refused(client.clone(), endpoint)).await;
+    steps.step("permission_denied", denied(endpoint)).await;
+    steps.step("token_invalid", invalid(endpoint)).await;
+    steps.step("token_renewed", renewed(endpoint)).await;
+    steps.step("user_changed", changed(endpoint)).await;
+    steps.step("auth_disable", disable(client.clone(), endpoint)).await;
 }
 
 fn key() -> String {
@@ -90,27 +90,28 @@ async fn login_refused(mut client: Client, endpoint: &str) -> StepText {
 async fn denied(endpoint: &str) -> StepText {
     let mut anna = client_of(endpoint, "anna", "word").await?;
     let mut stream = anna.watch("zzz", None).await?;
-    let told = stream.message().await?.ok_or("the stream ended")?;
-    holds(told.created() && told.canceled(), "made and ended at once")?;
+    let answer = stream.message().await?.ok_or("the stream ended")?;
+    holds(answer.created() && answer.canceled(), "made and ended at once")?;
     Ok([
         refused(anna.put(format!("{PREFIX}other"), "x", None).await)?,
         refused(anna.get(PREFIX, Some(GetOptions::new().with_prefix())).await)?,
         refused(anna.user_list().await)?,
-        told.cancel_reason().to_owned(),
+        answer.cancel_reason().to_owned(),
     ]
     .join(" | "))
 }
 
-/// The change of a password ends the user's tokens; a client that does not renew by itself is told.
+/// The change of a password ends the user's tokens; a client that does not renew by itself gets an
+/// error.
 async fn invalid(endpoint: &str) -> StepText {
     let mut root = client_of(endpoint, "root", "secret").await?;
     let mut anna = client_of(endpoint, "anna", "word").await?;
     anna.put(key(), "before", None).await?;
     root.user_change_password("anna", "word").await?;
-    let told = refused(anna.put(key(), "refused", None).await)?;
+    let answer = refused(anna.put(key(), "refused", None).await)?;
     anna.refresh_token().await?;
     anna.put(key(), "after", None).await?;
-    Ok(format!("{told} | {}", text(anna.get(key(), None).await?.kvs()[0].value())))
+    Ok(format!("{answer} | {}", text(anna.get(key(), None).await?.kvs()[0].value())))
 }
 
 async fn renewed(endpoint: &str) -> StepText {

@@ -11,13 +11,13 @@ use crate::keys::put;
 use crate::step_log::{Failure, PREFIX, StepLog, StepText, holds, text};
 
 /// The steps about watches.
-pub(crate) async fn tell(told: &mut StepLog, client: &Client, endpoint: &str) {
-    told.step("watch", watch(client.clone())).await;
-    told.step("watches_of_one_stream", of_one_stream(client.clone())).await;
-    told.step("watch_of_the_past", past(client.clone())).await;
-    told.step("watch_progress", progress(client.clone())).await;
-    told.step("watch_compacted", compacted(client.clone())).await;
-    told.step("watch_after_a_cut", after_a_cut(client.clone(), endpoint)).await;
+pub(crate) async fn run(steps: &mut StepLog, client: &Client, endpoint: &str) {
+    steps.step("watch", watch(client.clone())).await;
+    steps.step("watches_of_one_stream", of_one_stream(client.clone())).await;
+    steps.step("watch_of_the_past", past(client.clone())).await;
+    steps.step("watch_progress", progress(client.clone())).await;
+    steps.step("watch_compacted", compacted(client.clone())).await;
+    steps.step("watch_after_a_cut", after_a_cut(client.clone(), endpoint)).await;
 }
 
 async fn message(stream: &mut WatchStream) -> Result<WatchResponse, Failure> {
@@ -89,10 +89,10 @@ async fn progress(mut client: Client) -> StepText {
     message(&mut stream).await?;
     let revision = put(&mut client, "other", "1").await?;
     stream.request_progress().await?;
-    let told = message(&mut stream).await?;
-    let header = told.header().ok_or("no header")?;
+    let answer = message(&mut stream).await?;
+    let header = answer.header().ok_or("no header")?;
     holds(header.revision() >= revision, "the revision is not older")?;
-    Ok(format!("{} {}", told.watch_id(), told.events().len()))
+    Ok(format!("{} {}", answer.watch_id(), answer.events().len()))
 }
 
 async fn compacted(mut client: Client) -> StepText {
@@ -102,9 +102,9 @@ async fn compacted(mut client: Client) -> StepText {
     let options = WatchOptions::new().with_start_revision(first);
     let mut stream = client.watch(format!("{PREFIX}watch-compacted"), Some(options)).await?;
     let mut seen = vec![state(&message(&mut stream).await?)];
-    let told = message(&mut stream).await?;
-    holds(told.compact_revision() == second, "the revision to go on from")?;
-    seen.push(state(&told));
+    let answer = message(&mut stream).await?;
+    holds(answer.compact_revision() == second, "the revision to go on from")?;
+    seen.push(state(&answer));
     Ok(seen.join(" | "))
 }
 

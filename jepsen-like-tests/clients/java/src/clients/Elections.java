@@ -1,12 +1,12 @@
 // The server's elections: campaigns, an observer, and the two errors about leaders.
 package clients;
 
-import static clients.Told.PREFIX;
-import static clients.Told.bytes;
-import static clients.Told.get;
-import static clients.Told.next;
-import static clients.Told.refused;
-import static clients.Told.text;
+import static clients.StepLog.PREFIX;
+import static clients.StepLog.bytes;
+import static clients.StepLog.get;
+import static clients.StepLog.next;
+import static clients.StepLog.refused;
+import static clients.StepLog.text;
 
 import io.etcd.jetcd.ByteSequence;
 import io.etcd.jetcd.Client;
@@ -31,9 +31,9 @@ final class Elections {
         this.election = client.getElectionClient();
     }
 
-    void tell(Told told) {
-        told.step("election", this::handedOn);
-        told.step("election_refusals", this::refusals);
+    void run(StepLog steps) {
+        steps.step("election", this::handedOn);
+        steps.step("election_refusals", this::refusals);
     }
 
     private static final class Observer implements Election.Listener {
@@ -46,7 +46,7 @@ final class Elections {
 
         @Override
         public void onError(Throwable error) {
-            heard.add(Told.words(error));
+            heard.add(StepLog.words(error));
         }
 
         @Override
@@ -60,8 +60,8 @@ final class Elections {
         long one = get(lease.grant(20)).getID();
         long two = get(lease.grant(20)).getID();
         LeaderKey leader = get(election.campaign(NAME, one, bytes("one"))).getLeader();
-        Told.equal(text(leader.getKey()), text(NAME) + "/" + Long.toHexString(one));
-        Told.equal(leader.getLease(), one);
+        StepLog.equal(text(leader.getKey()), text(NAME) + "/" + Long.toHexString(one));
+        StepLog.equal(leader.getLease(), one);
         Observer observer = new Observer();
         election.observe(NAME, observer);
         seen.add(next(observer.heard));

@@ -1,11 +1,11 @@
 // Keys: puts, ranges, deletes, transactions, a namespace, compaction, and what is refused.
 package clients;
 
-import static clients.Told.PREFIX;
-import static clients.Told.bytes;
-import static clients.Told.get;
-import static clients.Told.refused;
-import static clients.Told.text;
+import static clients.StepLog.PREFIX;
+import static clients.StepLog.bytes;
+import static clients.StepLog.get;
+import static clients.StepLog.refused;
+import static clients.StepLog.text;
 
 import io.etcd.jetcd.ByteSequence;
 import io.etcd.jetcd.Client;
@@ -34,13 +34,13 @@ final class Keys {
         this.endpoint = endpoint;
     }
 
-    void tell(Told told) {
-        told.step("put_and_get", this::putAndGet);
-        told.step("ranges", this::ranges);
-        told.step("transaction", this::transaction);
-        told.step("namespace", this::namespace);
-        told.step("compaction", this::compaction);
-        told.step("refusals", this::refusals);
+    void run(StepLog steps) {
+        steps.step("put_and_get", this::putAndGet);
+        steps.step("ranges", this::ranges);
+        steps.step("transaction", this::transaction);
+        steps.step("namespace", this::namespace);
+        steps.step("compaction", this::compaction);
+        steps.step("refusals", this::refusals);
     }
 
     private Object putAndGet() throws Exception {
@@ -51,8 +51,8 @@ final class Keys {
         GetOption past = GetOption.builder()
                 .withRevision(put.getHeader().getRevision() - 1).withSerializable(true).build();
         KeyValue old = get(kv.get(key, past)).getKvs().get(0);
-        Told.equal(now.getModRevision(), put.getHeader().getRevision());
-        Told.equal(now.getCreateRevision(), now.getModRevision() - 1);
+        StepLog.equal(now.getModRevision(), put.getHeader().getRevision());
+        StepLog.equal(now.getCreateRevision(), now.getModRevision() - 1);
         return text(put.getPrevKv().getValue()) + " " + text(now.getValue()) + " " + now.getVersion()
                 + " " + text(old.getValue()) + " " + get(kv.get(bytes(PREFIX + "none"))).getCount();
     }

@@ -1,11 +1,11 @@
 // Leases: granted, looked at, kept by an observer, revoked, run out.
 package clients;
 
-import static clients.Told.PREFIX;
-import static clients.Told.bytes;
-import static clients.Told.get;
-import static clients.Told.next;
-import static clients.Told.refused;
+import static clients.StepLog.PREFIX;
+import static clients.StepLog.bytes;
+import static clients.StepLog.get;
+import static clients.StepLog.next;
+import static clients.StepLog.refused;
 
 import io.etcd.jetcd.ByteSequence;
 import io.etcd.jetcd.Client;
@@ -33,15 +33,15 @@ final class Leases {
         this.watch = client.getWatchClient();
     }
 
-    void tell(Told told) {
-        told.step("lease", this::granted);
-        told.step("lease_kept", this::kept);
-        told.step("lease_kept_after_its_end", this::keptAfterItsEnd);
-        told.step("lease_runs_out", this::runsOut);
-        told.step("lease_unknown", this::unknown);
+    void run(StepLog steps) {
+        steps.step("lease", this::granted);
+        steps.step("lease_kept", this::kept);
+        steps.step("lease_kept_after_its_end", this::keptAfterItsEnd);
+        steps.step("lease_runs_out", this::runsOut);
+        steps.step("lease_unknown", this::unknown);
     }
 
-    /** What an observer of keep-alives was told, in order. */
+    /** What an observer of keep-alives received, in order. */
     private static final class Beats implements StreamObserver<LeaseKeepAliveResponse> {
         final BlockingQueue<String> heard = new LinkedBlockingQueue<>();
 
@@ -52,7 +52,7 @@ final class Leases {
 
         @Override
         public void onError(Throwable error) {
-            heard.add(Told.words(error));
+            heard.add(StepLog.words(error));
         }
 
         @Override
@@ -73,10 +73,10 @@ final class Leases {
         long kept = get(lease.keepAliveOnce(id)).getTTL();
         LeaseTimeToLiveResponse seen = get(lease.timeToLive(id,
                 LeaseOption.builder().withAttachedKeys().build()));
-        Told.equal(seen.getID(), id);
+        StepLog.equal(seen.getID(), id);
         get(lease.revoke(id));
         long left = get(kv.get(bytes(PREFIX + "leased"))).getCount();
-        return kept + " " + seen.getGrantedTTL() + " " + seen.getKeys().stream().map(Told::text).toList()
+        return kept + " " + seen.getGrantedTTL() + " " + seen.getKeys().stream().map(StepLog::text).toList()
                 + " " + left + " " + get(lease.timeToLive(id, LeaseOption.DEFAULT)).getTTL();
     }
 

@@ -1,11 +1,11 @@
 // The server's locks: one holder, the next one after it, and the end of a lease.
 package clients;
 
-import static clients.Told.PREFIX;
-import static clients.Told.bytes;
-import static clients.Told.get;
-import static clients.Told.refused;
-import static clients.Told.text;
+import static clients.StepLog.PREFIX;
+import static clients.StepLog.bytes;
+import static clients.StepLog.get;
+import static clients.StepLog.refused;
+import static clients.StepLog.text;
 
 import io.etcd.jetcd.ByteSequence;
 import io.etcd.jetcd.Client;
@@ -28,10 +28,10 @@ final class Locks {
         this.lock = client.getLockClient();
     }
 
-    void tell(Told told) {
-        told.step("lock", this::handedOn);
-        told.step("lock_of_a_lease_that_ends", this::freed);
-        told.step("lock_unknown_lease", () -> refused(lock.lock(NAME, 99)));
+    void run(StepLog steps) {
+        steps.step("lock", this::handedOn);
+        steps.step("lock_of_a_lease_that_ends", this::freed);
+        steps.step("lock_unknown_lease", () -> refused(lock.lock(NAME, 99)));
     }
 
     /** Until as many wait as are wanted: each of them has its key below the name. */
@@ -39,7 +39,7 @@ final class Locks {
         GetOption below = GetOption.builder().isPrefix(true).withCountOnly(true).build();
         long deadline = System.nanoTime() + 20_000_000_000L;
         while (get(kv.get(NAME, below)).getCount() < count) {
-            Told.holds(System.nanoTime() < deadline, "the second one does not wait");
+            StepLog.holds(System.nanoTime() < deadline, "the second one does not wait");
         }
     }
 
@@ -47,8 +47,8 @@ final class Locks {
         long one = get(lease.grant(20)).getID();
         long two = get(lease.grant(20)).getID();
         ByteSequence key = get(lock.lock(NAME, one)).getKey();
-        Told.equal(text(key), text(NAME) + "/" + Long.toHexString(one));
-        Told.equal(get(lock.lock(NAME, one)).getKey(), key);
+        StepLog.equal(text(key), text(NAME) + "/" + Long.toHexString(one));
+        StepLog.equal(get(lock.lock(NAME, one)).getKey(), key);
         CompletableFuture<LockResponse> waiting = lock.lock(NAME, two);
         waitFor(2);
         boolean early = waiting.isDone();
@@ -71,7 +71,7 @@ final class Locks {
         waitFor(2);
         CompletableFuture<LockResponse> gone = lock.lock(NAME, three);
         waitFor(3);
-        // The lease of one that waits ends: it is told so when its turn would have come.
+        // The lease of one that waits ends: it gets the error when its turn would have come.
         get(lease.revoke(three));
         get(lease.revoke(one));
         String key = text(get(next).getKey());

@@ -1,10 +1,10 @@
 // The cluster and its upkeep: members, status, hashes, alarms, the snapshot.
 package clients;
 
-import static clients.Told.PREFIX;
-import static clients.Told.bytes;
-import static clients.Told.get;
-import static clients.Told.refused;
+import static clients.StepLog.PREFIX;
+import static clients.StepLog.bytes;
+import static clients.StepLog.get;
+import static clients.StepLog.refused;
 
 import io.etcd.jetcd.Client;
 import io.etcd.jetcd.Cluster;
@@ -28,19 +28,19 @@ final class Members {
         this.endpoint = endpoint;
     }
 
-    void tell(Told told) {
-        told.step("status", this::status);
-        told.step("upkeep", this::upkeep);
-        told.step("learner", this::learner);
+    void run(StepLog steps) {
+        steps.step("status", this::status);
+        steps.step("upkeep", this::upkeep);
+        steps.step("learner", this::learner);
     }
 
     private Object status() throws Exception {
         StatusResponse status = get(maintenance.statusMember(endpoint));
         Member only = get(cluster.listMember()).getMembers().get(0);
-        Told.equal(status.getLeader(), only.getId());
-        Told.equal(only.getClientURIs(), List.of(new URI(endpoint)));
-        Told.holds(status.getRaftIndex() > 0 && status.getRaftTerm() > 0, "the log's position");
-        Told.holds(status.getDbSize() >= status.getDbSizeInUse() && status.getDbSizeInUse() > 0, "sizes");
+        StepLog.equal(status.getLeader(), only.getId());
+        StepLog.equal(only.getClientURIs(), List.of(new URI(endpoint)));
+        StepLog.holds(status.getRaftIndex() > 0 && status.getRaftTerm() > 0, "the log's position");
+        StepLog.holds(status.getDbSize() >= status.getDbSizeInUse() && status.getDbSizeInUse() > 0, "sizes");
         return status.getVersion() + " " + only.getName() + " " + only.isLearner() + " "
                 + status.isLearner() + " " + status.getErrorList();
     }
@@ -49,10 +49,10 @@ final class Members {
         get(client.getKVClient().put(bytes(PREFIX + "hashed"), bytes("1")));
         get(maintenance.defragmentMember(endpoint));
         int hash = get(maintenance.hashKV(endpoint, 0)).getHash();
-        Told.equal(get(maintenance.hashKV(endpoint, 0)).getHash(), hash);
+        StepLog.equal(get(maintenance.hashKV(endpoint, 0)).getHash(), hash);
         ByteArrayOutputStream file = new ByteArrayOutputStream();
         long size = get(maintenance.snapshot(file));
-        Told.equal(size, (long) file.size());
+        StepLog.equal(size, (long) file.size());
         return size % 512 + " " + get(maintenance.listAlarms()).getAlarms().size() + " "
                 + refused(maintenance.moveLeader(12345));
     }

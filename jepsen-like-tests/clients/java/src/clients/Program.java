@@ -9,18 +9,18 @@ final class Program {
 
     public static void main(String[] arguments) {
         String endpoint = "http://" + arguments[0] + ":" + arguments[1];
-        Told told = new Told();
+        StepLog steps = new StepLog();
         try (Client client = Client.builder().endpoints(endpoint).build()) {
-            new Keys(client, endpoint).tell(told);
-            new Watches(client, arguments[0], Integer.parseInt(arguments[1])).tell(told);
-            new Leases(client).tell(told);
-            new Locks(client).tell(told);
-            new Elections(client).tell(told);
-            new Members(client, endpoint).tell(told);
+            new Keys(client, endpoint).run(steps);
+            new Watches(client, arguments[0], Integer.parseInt(arguments[1])).run(steps);
+            new Leases(client).run(steps);
+            new Locks(client).run(steps);
+            new Elections(client).run(steps);
+            new Members(client, endpoint).run(steps);
             // Last: with authentication on, and off again.
-            new Users(client, endpoint).tell(told);
+            new Users(client, endpoint).run(steps);
         }
         // The library's threads would keep the program alive.
-        System.exit(told.failed() ? 1 : 0);
+        System.exit(steps.failed() ? 1 : 0);
     }
 }

@@ -1,12 +1,12 @@
 // Users and roles, logins, a token that became invalid, and authentication off again.
 package clients;
 
-import static clients.Told.PREFIX;
-import static clients.Told.bytes;
-import static clients.Told.get;
-import static clients.Told.next;
-import static clients.Told.refused;
-import static clients.Told.text;
+import static clients.StepLog.PREFIX;
+import static clients.StepLog.bytes;
+import static clients.StepLog.get;
+import static clients.StepLog.next;
+import static clients.StepLog.refused;
+import static clients.StepLog.text;
 
 import io.etcd.jetcd.Auth;
 import io.etcd.jetcd.ByteSequence;
@@ -35,16 +35,16 @@ final class Users {
         this.endpoint = endpoint;
     }
 
-    void tell(Told told) {
-        told.step("users", this::users);
-        told.step("auth_refusals", this::refusals);
-        told.step("auth_enable", () -> get(auth.authEnable()).getClass().getSimpleName());
-        told.step("login", this::login);
-        told.step("login_refused", this::loginRefused);
-        told.step("permission_denied", this::permissionDenied);
-        told.step("watch_permission_denied", this::watchDenied);
-        told.step("token_renewed", this::renewed);
-        told.step("auth_disable", this::disable);
+    void run(StepLog steps) {
+        steps.step("users", this::users);
+        steps.step("auth_refusals", this::refusals);
+        steps.step("auth_enable", () -> get(auth.authEnable()).getClass().getSimpleName());
+        steps.step("login", this::login);
+        steps.step("login_refused", this::loginRefused);
+        steps.step("permission_denied", this::permissionDenied);
+        steps.step("watch_permission_denied", this::watchDenied);
+        steps.step("token_renewed", this::renewed);
+        steps.step("auth_disable", this::disable);
     }
 
     private Client as(ByteSequence user, ByteSequence password) {
@@ -109,7 +109,7 @@ final class Users {
         BlockingQueue<Throwable> errors = new LinkedBlockingQueue<>();
         try (Client anna = as(ANNA, WORD)) {
             anna.getWatchClient().watch(bytes("zzz"), answer -> { }, errors::add);
-            return Told.words(next(errors));
+            return StepLog.words(next(errors));
         }
     }
 

@@ -1,11 +1,11 @@
 // Watches: prefixes, filters, the past, progress, what was compacted, and a connection that is cut.
 package clients;
 
-import static clients.Told.PREFIX;
-import static clients.Told.bytes;
-import static clients.Told.get;
-import static clients.Told.next;
-import static clients.Told.text;
+import static clients.StepLog.PREFIX;
+import static clients.StepLog.bytes;
+import static clients.StepLog.get;
+import static clients.StepLog.next;
+import static clients.StepLog.text;
 
 import io.etcd.jetcd.ByteSequence;
 import io.etcd.jetcd.Client;
@@ -34,17 +34,17 @@ final class Watches {
         this.port = port;
     }
 
-    void tell(Told told) {
-        told.step("watch", this::watch);
-        told.step("watch_of_the_past", this::past);
-        told.step("watch_progress", this::progress);
-        told.step("watch_compacted", this::compacted);
-        told.step("watch_ended", this::ended);
-        told.step("watch_resumed", this::resumed);
-        told.step("watch_resumed_too_late", this::resumedTooLate);
+    void run(StepLog steps) {
+        steps.step("watch", this::watch);
+        steps.step("watch_of_the_past", this::past);
+        steps.step("watch_progress", this::progress);
+        steps.step("watch_compacted", this::compacted);
+        steps.step("watch_ended", this::ended);
+        steps.step("watch_resumed", this::resumed);
+        steps.step("watch_resumed_too_late", this::resumedTooLate);
     }
 
-    /** What a listener was told. */
+    /** What a listener received. */
     private static final class Heard {
         final BlockingQueue<String> events = new LinkedBlockingQueue<>();
         final BlockingQueue<WatchResponse> others = new LinkedBlockingQueue<>();
@@ -77,7 +77,7 @@ final class Watches {
                 .withCreateNotify(true).withRequireLeader(true).build();
         try (var watcher = client.getWatchClient()
                 .watch(bytes(PREFIX + "watch/"), option, heard.listener())) {
-            Told.holds(next(heard.others).isCreatedNotify(), "a notice of its creation");
+            StepLog.holds(next(heard.others).isCreatedNotify(), "a notice of its creation");
             put("watch/a", "1");
             put("watch/a", "2");
             ByteSequence a = bytes(PREFIX + "watch/a");
@@ -107,9 +107,9 @@ final class Watches {
             next(heard.others);
             long revision = put("other", "1");
             watcher.requestProgress();
-            WatchResponse told = next(heard.others);
-            Told.holds(told.getHeader().getRevision() >= revision, "an older revision");
-            return told.isProgressNotify();
+            WatchResponse answer = next(heard.others);
+            StepLog.holds(answer.getHeader().getRevision() >= revision, "an older revision");
+            return answer.isProgressNotify();
         }
     }
 
@@ -122,8 +122,8 @@ final class Watches {
         try (var watcher = client.getWatchClient()
                 .watch(bytes(PREFIX + "watch-compacted"), option, heard.listener())) {
             CompactedException error = (CompactedException) next(heard.errors);
-            Told.equal(error.getCompactedRevision(), second);
-            return Told.words(error) + " " + next(heard.ends);
+            StepLog.equal(error.getCompactedRevision(), second);
+            return StepLog.words(error) + " " + next(heard.ends);
         }
     }
 
@@ -147,7 +147,7 @@ final class Watches {
             put("resumed/a", "before");
             next(heard.events);
             way.cut();
-            String error = Told.words(next(heard.errors)).split(":")[0];
+            String error = StepLog.words(next(heard.errors)).split(":")[0];
             put("resumed/a", "while");
             put("resumed/b", "while");
             way.mend();
@@ -176,7 +176,7 @@ final class Watches {
             while (!(error instanceof CompactedException)) {
                 error = next(heard.errors);
             }
-            return Told.words(error) + " " + next(heard.ends) + " " + heard.events;
+            return StepLog.words(error) + " " + next(heard.ends) + " " + heard.events;
         }
     }
 }

@@ -1,6 +1,6 @@
 """What a program of this folder prints: `ok NAME what` or `FAIL NAME why`, one line a step.
 
-A step that fails is told and the next one runs. What a step returns is printed as well, so that two
+A step that fails is printed and the next one runs. What a step returns is printed as well, so that two
 servers are compared by what the client saw, not by whether it was content.
 """
 
@@ -9,7 +9,7 @@ import sys
 PREFIX = "clients/python/"
 
 
-class Told:
+class StepLog:
     """The steps so far."""
 
     def __init__(self):

@@ -13,7 +13,7 @@ import java.util.concurrent.ExecutionException;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.TimeoutException;
 
-final class Told {
+final class StepLog {
     static final String PREFIX = "clients/java/";
     private static final int PATIENCE_SECONDS = 30;
     private boolean failed;
