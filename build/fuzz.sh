@@ -4,7 +4,7 @@
 #
 #   build/fuzz.sh [TARGET [SECONDS]]
 #
-# Needs only the stable compiler, told to behave as a nightly one, and g++ for libFuzzer. What is built and what the
+# Needs only the stable compiler, set to behave as a nightly one, and g++ for libFuzzer. What is built and what the
 # fuzzer finds interesting stay in the cache; an input that breaks a target is left in the cache's fuzz/<target>.broken.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."

@@ -49,7 +49,7 @@ fn finish(result: Result<(), ToolError>) -> ExitCode {
                 "Error: {error}\n  {}  {}\n  cause  {}\n  next   {}\n",
                 entry.id, entry.title, entry.cause, entry.next
             );
-            // Nobody is left to tell when standard error is gone.
+            // If standard error is closed, the error cannot be reported.
             drop(std::io::stderr().lock().write_all(text.as_bytes()));
             ExitCode::from(entry.exit_code)
         }

@@ -1,4 +1,4 @@
-//! `engram apiserver`: the Kubernetes API over any etcd v3, told what to do by kube-apiserver's
+//! `engram apiserver`: the Kubernetes API over any etcd v3, configured by kube-apiserver's
 //! flags.
 
 use std::ffi::OsString;
@@ -63,7 +63,7 @@ impl Encryption {
     }
 }
 
-/// Runs until it is told to stop.
+/// Runs until it is stopped.
 pub(crate) fn run(words: impl Iterator<Item = OsString>) -> ExitCode {
     let words: Vec<String> = words.map(|word| word.to_string_lossy().into_owned()).collect();
     for word in &words {
@@ -145,8 +145,8 @@ impl ApiServerSetup {
         }
         options.advertise = given.parsed("advertise-address")?;
         if options.advertise.is_none() && (ip.is_loopback() || ip.is_unspecified()) {
-            // Compat: kube-apiserver's choice when it is told no better one, also behind a loopback
-            // address.
+            // Compat: kube-apiserver's choice when no flag names a better one, also behind a
+            // loopback address.
             options.advertise = machine::address();
         }
         options.names = given.last("external-hostname").map(str::to_owned).into_iter().collect();

@@ -1,5 +1,5 @@
 //! `engram controllers`: the controllers, the scheduler and simulated nodes, as clients of any
-//! Kubernetes API server, told what to do by kube-controller-manager's flags.
+//! Kubernetes API server, configured by kube-controller-manager's flags.
 
 use std::ffi::OsString;
 use std::path::Path;
@@ -113,7 +113,7 @@ struct ControllersSetup {
     component: Component,
 }
 
-/// Runs until it is told to stop.
+/// Runs until it is stopped.
 pub(crate) fn run(words: impl Iterator<Item = OsString>, called: CalledAs) -> ExitCode {
     let words: Vec<String> = words.map(|word| word.to_string_lossy().into_owned()).collect();
     if words.iter().any(|word| word == "--help" || word == "-h") {

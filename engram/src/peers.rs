@@ -18,7 +18,8 @@ pub(crate) struct Peers {
 }
 
 impl Peers {
-    /// Begins to answer peers. Consensus has checked with them before that nobody else is us.
+    /// Begins to answer peers. Consensus has checked with them before that no other member has our
+    /// id.
     pub(crate) fn serve(
         member: &Member,
         ports: Vec<ReservedAddress>,

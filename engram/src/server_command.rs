@@ -1,4 +1,4 @@
-//! `engram server`: one member, told what to do by etcd's flags.
+//! `engram server`: one member, configured by etcd's flags.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -27,7 +27,7 @@ const UNUSABLE: u8 = 1;
 /// Set by `engram dev` for its children: they end when their standard input does.
 pub(crate) const PARENT_VARIABLE: &str = "ENGRAM_PARENT";
 
-/// Runs a member until it is told to stop.
+/// Runs a member until it is stopped.
 pub(crate) fn run(words: impl Iterator<Item = OsString>, called: CalledAs) -> ExitCode {
     let words: Vec<String> = words.map(|word| word.to_string_lossy().into_owned()).collect();
     for word in &words {

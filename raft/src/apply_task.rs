@@ -91,7 +91,7 @@ impl ApplyTask {
 
     /// A step of compaction for the one without a thread; the thread is only asked how it went.
     ///
-    /// *Errors*: compacting failed; the next job is told why.
+    /// *Errors*: compacting failed; the next job gets the error.
     pub(crate) fn compact_step(&self) -> io::Result<()> {
         match self {
             Self::Thread(_, failed) if failed.load(Ordering::Acquire) => {
@@ -200,7 +200,7 @@ mod tests {
         let task = ApplyTask::Thread(sender, Arc::clone(&failed));
         task.compact_step().expect("nothing has failed");
         failed.store(true, Ordering::Release);
-        task.compact_step().expect_err("whoever looks after the member hears of it");
+        task.compact_step().expect_err("the error reaches the member's supervisor");
         std::thread::spawn(move || refuse_next(&jobs, StorageError::Injected("in a table")));
         task.state().await.expect_err("there is no state to tell of");
         let told = task.durable().await.expect_err("the reason").to_string();

@@ -72,7 +72,7 @@ impl Handler {
     }
 
     /// openraft spawns a task that pumps the stream: it must be born in the scope of the member's
-    /// randomness and on the member's runtime, whoever polls this.
+    /// randomness and on the member's runtime, whichever task polls this.
     fn in_raft_scope<T>(&self, make: impl FnOnce() -> T) -> T {
         let _on = self.core.runtime.enter();
         let scoped = Runtime::scope(self.core.config.seed, async { make() });

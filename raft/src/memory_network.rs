@@ -69,7 +69,7 @@ impl MemoryNetwork {
     pub fn move_away(&self, member: MemberId, peer_urls: &[String]) {
         self.state.send_modify(|state| {
             for (url, owner) in &mut state.addresses {
-                // 0 is nobody's id.
+                // No member has the id 0.
                 if *owner == member.0 && !peer_urls.contains(url) {
                     *owner = 0;
                 }

@@ -1,6 +1,7 @@
 //! A peer URL as an address: two texts that lead to the same place are equal.
 //!
-//! Must not know: the addresses of names. Whoever looks one up puts it in with [`PeerUrl::at`].
+//! Must not know: the addresses of names. The code that resolves one passes it in with
+//! [`PeerUrl::at`].
 
 use std::net::IpAddr;
 

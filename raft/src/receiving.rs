@@ -7,7 +7,7 @@
 //! - A file goes on where it stopped only if it is announced again with the same name, length and
 //!   checksum; whatever else is there is removed.
 //! - A piece that comes late, out of an attempt that was given up, is not written.
-//! - What nobody goes on with is removed: after a while, or once the log has brought the member
+//! - An abandoned transfer is removed: after a while, or once the log has brought the member
 //!   further.
 //!
 //! Must not know: connections, openraft's core, what the files hold.

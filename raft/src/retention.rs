@@ -138,7 +138,7 @@ pub(crate) async fn run(core: Arc<Core>) {
     }
 }
 
-/// Removes the part of a snapshot that nobody will go on with.
+/// Removes the part of a snapshot whose transfer was abandoned.
 async fn remove_stale_part(core: &Core, applied_index: u64) {
     if let Some(stale) = core.receiving.stale(applied_index) {
         tracing::info!("discarding a partly received snapshot");

@@ -473,7 +473,7 @@ fn matching(answer: &peer::HelloResponse, config: &MemberConfig) -> Result<Membe
     own.ok_or_else(|| format!("member {:?} is not among them", config.name))
 }
 
-/// The running cluster as it is told to a person.
+/// The running cluster, for messages.
 fn shown(answer: &peer::HelloResponse) -> String {
     let members = answer.members.iter().map(|member| {
         let (id, urls, learner) = (member.member_id, &member.peer_urls, member.is_learner);

@@ -140,7 +140,7 @@ impl StateCopy {
         *self.read.lock() = Instant::now();
     }
 
-    /// How long nobody has read it.
+    /// The time since it was last read.
     pub(crate) fn idle(&self) -> Duration {
         self.read.lock().elapsed()
     }

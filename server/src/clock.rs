@@ -37,7 +37,7 @@ impl SystemClock {
     }
 }
 
-/// The date, for what is told to others or outlives the process: tokens, certificates. Nothing that
+/// The date, for what is sent to others or outlives the process: tokens, certificates. Nothing that
 /// members must agree on follows from it.
 pub(crate) fn date() -> SystemTime {
     SystemTime::now()

@@ -321,7 +321,7 @@ impl Member {
         LeaseId(self.numbers.next_positive())
     }
 
-    /// A number that nobody can foresee.
+    /// An unpredictable number.
     pub(crate) fn new_nonce(&self) -> i64 {
         self.numbers.next_positive()
     }

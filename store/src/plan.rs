@@ -3,7 +3,8 @@
 //!
 //! Invariant: all comparisons, those of nested transactions too, see the state before the
 //! transaction, and all checks of the taken branches are made before any write. So a transaction
-//! fails whole or not at all, and alike on every member, whoever builds the answers (etcd #18667).
+//! fails whole or not at all, and alike on every member, whichever builds the answers (etcd
+//! #18667).
 
 use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::{PutRequest, RequestOp, TxnRequest};

@@ -138,7 +138,7 @@ fn an_empty_row_raises_the_revision_and_is_no_key_of_a_client() {
 fn rows_that_no_store_wrote_are_refused() {
     let (rows, head) = exported(&session());
     let name = [&1000_i64.to_be_bytes()[..], b"_", &[0; 8]].concat();
-    // A value before its key; another revision; no protobuf; no key; a name that is none.
+    // A value before its key; another revision; no protobuf; no key; an invalid name.
     let odd: [(&[u8], &[u8]); 5] = [
         (&name, b"\x2a\x01v\x0a\x01k\x18\xe8\x07"),
         (&name, b"\x0a\x01k\x18\x07"),

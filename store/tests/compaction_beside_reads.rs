@@ -14,17 +14,17 @@ use store::engine::{EngineHooks, HookedEngine, Memory, Space};
 use store::{CompactProgress, EventLimits, ReadError, Reader, Revision};
 use support::session::Session;
 
-type Deed = Box<dyn FnOnce() + Send>;
+type ReadHook = Box<dyn FnOnce() + Send>;
 
-/// Does a deed before the next read of a key-value.
+/// Runs a hook before the next read of a key-value.
 #[derive(Clone, Default)]
-struct Meddler(Arc<Mutex<Option<Deed>>>);
+struct BeforeRead(Arc<Mutex<Option<ReadHook>>>);
 
-impl EngineHooks for Meddler {
+impl EngineHooks for BeforeRead {
     fn before_read(&self, space: Space) {
         if space == Space::KeyValues {
-            let deed = self.0.lock().expect("deeds do not panic").take();
-            deed.into_iter().for_each(|deed| deed());
+            let hook = self.0.lock().expect("deeds do not panic").take();
+            hook.into_iter().for_each(|hook| hook());
         }
     }
 }
@@ -32,20 +32,20 @@ impl EngineHooks for Meddler {
 /// A reader of two keys, put at 2 and 3 and again at 4 and 5. Before it gets to a row, both are put
 /// once more, and all is compacted, at 5, which was the present when the read began, or at 7.
 fn reader(compacted: i64) -> Reader {
-    let meddler = Meddler::default();
-    let engine = HookedEngine::new(Arc::new(Memory::new()), meddler.clone());
+    let before_read = BeforeRead::default();
+    let engine = HookedEngine::new(Arc::new(Memory::new()), before_read.clone());
     let mut session = Session::new(Arc::new(engine));
     for value in ["1", "2"] {
         session.apply(vec![put("a", value), put("b", value)]);
     }
     let reader = session.reader();
-    let deed = move || {
+    let hook = move || {
         session.apply(vec![put("a", "3"), put("b", "3")]);
         let compaction = CompactionRequest { revision: compacted, physical: false };
         session.apply(vec![Request::Compaction(compaction)]);
         while session.compact_step(1) != CompactProgress::Idle {}
     };
-    *meddler.0.lock().expect("nobody panicked") = Some(Box::new(deed));
+    *before_read.0.lock().expect("nobody panicked") = Some(Box::new(hook));
     reader
 }
 

@@ -12,7 +12,7 @@ const KEY_BYTES: u64 = 48;
 /// prefixes. The design asked for no more than 110 beside the key.
 const BYTES_PER_KEY_MAX: u64 = 80;
 
-/// 48 bytes, in an order that is none.
+/// 48 bytes, in no particular order.
 fn key(number: u64) -> String {
     let scattered = number.wrapping_mul(0x9E37_79B9_7F4A_7C15);
     let namespace = scattered >> 57;

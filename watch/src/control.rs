@@ -83,7 +83,7 @@ impl WatchControl {
     }
 
     /// One interval of the periodic progress has passed: watchers that asked for it and had no
-    /// events since the last tick are told the revision. The caller keeps the time.
+    /// events since the last tick get the revision. The caller keeps the time.
     ///
     /// # Source
     /// etcd: every ten minutes, plus up to a tenth of it so that streams do not beat together.

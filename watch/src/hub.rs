@@ -128,7 +128,7 @@ impl Hub {
         (control, WatchOutput::new(Arc::clone(&self.shared), stream))
     }
 
-    /// The revision up to which watchers were told.
+    /// The revision up to which events were published.
     pub fn published(&self) -> Revision {
         self.shared.registry.lock().published
     }

@@ -1,7 +1,7 @@
 //! Which groups an event concerns: single keys by hash, ranges by the interval tree.
 //!
 //! Invariant: a slot is under exactly the span it was inserted with. Nothing iterates the hash map,
-//! so its order reaches nobody.
+//! so its order is not observable.
 
 use std::collections::HashMap;
 

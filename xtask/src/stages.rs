@@ -124,7 +124,7 @@ struct Ready {
 impl Ready {
     /// Whether it is there; `false` where the machine cannot have it, or only `make long` gets it.
     ///
-    /// *Errors*: getting it failed. The suites after that are told `false`.
+    /// *Errors*: getting it failed. The suites after that get `false`.
     fn have(&mut self, root: &Path, needs: Needs) -> Result<bool> {
         if let Some((_, is_there)) = self.known.iter().find(|(known, _)| *known == needs) {
             return Ok(*is_there);

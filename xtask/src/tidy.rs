@@ -101,7 +101,7 @@ impl fmt::Display for Violation {
 pub(crate) struct Findings {
     /// What refuses the tree.
     pub(crate) violations: Vec<Violation>,
-    /// What is only told.
+    /// Warnings.
     pub(crate) warnings: Vec<String>,
     /// How many files were read.
     pub(crate) files: usize,

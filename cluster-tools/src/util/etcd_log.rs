@@ -16,7 +16,7 @@ use crate::catalogue::Id;
 
 /// The end of a history, in commands of ours.
 #[derive(Debug, Default)]
-pub(super) struct Later {
+pub(super) struct LaterEntries {
     /// Ids of the cluster and of the member whose log it is.
     pub(super) owner: (u64, u64),
     /// What the database lacks, in order.
@@ -27,7 +27,7 @@ pub(super) struct Later {
     pub(super) between: (u64, u64),
     /// Entries after those: nobody can tell from this log whether they were ever committed.
     pub(super) given_up: usize,
-    /// A write that a crash cut off, and that nobody was answered for.
+    /// A write that a crash cut off, and that was never acknowledged.
     pub(super) torn: Option<TornWrite>,
 }
 
@@ -60,7 +60,7 @@ impl EtcdLog {
         mut self,
         directory: &Path,
         contents: &Contents,
-    ) -> Result<Later, ToolError> {
+    ) -> Result<LaterEntries, ToolError> {
         let applied = contents.consistent_index;
         let refused = |error: &WalError| refused(directory, error);
         let tail = etcd_wal::entries(&mut self.segments, applied).map_err(|e| refused(&e))?;
@@ -96,7 +96,7 @@ impl EtcdLog {
         let until = committed.last().map_or(applied, |entry| entry.index);
         let (given_up, torn) = (given_up.len(), torn.clone());
         let changes_members = committed.iter().any(|entry| entry.kind == entry_kind::CONF_CHANGE);
-        Ok(Later {
+        Ok(LaterEntries {
             owner: (cluster_id, node_id),
             commands,
             changes_members,

@@ -6,15 +6,19 @@
 use proto::log::Batch;
 use store::{AnswerMode, LogId, StorageError, Store};
 
-use super::etcd_log::Later;
+use super::etcd_log::LaterEntries;
 use super::line;
 use crate::ToolError;
 
-/// Commands of one entry of ours. One has 1.5 MiB unless etcd was told otherwise.
+/// Commands of one entry of ours. One has 1.5 MiB unless etcd's flags say otherwise.
 const COMMANDS_MAX: usize = 64;
 
 /// Applies what came later, after the entry that counts as applied. *Durability*: on return.
-pub(super) fn replay(mut store: Store, applied: LogId, later: &Later) -> Result<Store, ToolError> {
+pub(super) fn replay(
+    mut store: Store,
+    applied: LogId,
+    later: &LaterEntries,
+) -> Result<Store, ToolError> {
     let damaged = |error: StorageError| ToolError::Damaged(error.to_string());
     let mut log_id = applied;
     for commands in later.commands.chunks(COMMANDS_MAX) {
@@ -27,7 +31,7 @@ pub(super) fn replay(mut store: Store, applied: LogId, later: &Later) -> Result<
     Ok(store)
 }
 
-impl Later {
+impl LaterEntries {
     /// Reports which log entries were replayed and which were skipped.
     pub(super) fn tell(&self) -> Result<(), ToolError> {
         self.remarks().iter().try_for_each(|remark| line(format_args!("{remark}")))

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use bbolt::{BboltError, Database};
 
-use super::etcd_log::{EtcdLog, Later};
+use super::etcd_log::{EtcdLog, LaterEntries};
 use crate::ToolError;
 use crate::catalogue::Id;
 
@@ -21,12 +21,12 @@ pub(super) struct History {
     /// What was written into the database.
     pub(super) database: CheckedDatabase,
     /// What was only in the log yet.
-    pub(super) later: Later,
+    pub(super) later: LaterEntries,
 }
 
 impl From<CheckedDatabase> for History {
     fn from(database: CheckedDatabase) -> Self {
-        Self { database, later: Later::default() }
+        Self { database, later: LaterEntries::default() }
     }
 }
 

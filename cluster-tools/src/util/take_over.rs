@@ -12,7 +12,7 @@ use bbolt::etcd::{Contents, EtcdMember};
 use raft::log::RealLogFiles;
 use store::Import;
 
-use super::etcd_log::Later;
+use super::etcd_log::LaterEntries;
 use super::replay::replay;
 use super::restore::{Bump, damaged, fill};
 use super::{States, source};
@@ -76,7 +76,7 @@ pub fn take_over(states: States, plan: &TakeOver<'_>) -> Result<TakenOver, ToolE
 /// The members that begin with the same history as this one.
 fn voters<'a>(
     contents: &'a Contents,
-    later: &Later,
+    later: &LaterEntries,
     plan: &TakeOver<'_>,
 ) -> Result<Vec<&'a EtcdMember>, ToolError> {
     let (_, own_id) = later.owner;
@@ -88,7 +88,7 @@ fn voters<'a>(
     if plan.alone || voters.len() == 1 {
         return Ok(vec![own]);
     }
-    // `etcdutl snapshot restore` writes an entry for each member; whoever ran since has more.
+    // `etcdutl snapshot restore` writes an entry for each member; a member that ran since has more.
     let founding = voters.len() as u64;
     let is_restored = contents.consistent_index == founding && later.between.1 == founding;
     if is_restored {

@@ -16,7 +16,7 @@ use crate::catalogue::Id;
 /// What is asked for when a channel is opened.
 #[derive(Clone, Default)]
 pub(crate) enum Login {
-    /// Nobody in particular.
+    /// No credentials.
     #[default]
     Nobody,
     /// A user with a password.

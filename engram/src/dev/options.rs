@@ -1,4 +1,4 @@
-//! What `engram dev` is told, and what follows for each member.
+//! The options of `engram dev`, and the configuration of each member.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -12,7 +12,7 @@ use server::config::{self, ServerConfig};
 use super::containers::ContainerFlags;
 
 /// Start a store and a Kubernetes API on this machine, ready in a second. Not for production: it
-/// listens on loopback only (but for --containers), the store without authentication.
+/// listens on loopback only (except with --containers), the store without authentication.
 #[derive(Debug, Clone, Parser)]
 #[command(name = "engram dev", disable_version_flag = true)]
 pub(crate) struct Options {

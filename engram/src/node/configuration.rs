@@ -101,7 +101,7 @@ pub(super) fn kube_proxy(host: &NodeHost) -> Vec<String> {
 
 pub(super) fn coredns(host: &NodeHost) -> Result<Vec<String>> {
     let resolver = fs::read_to_string("/etc/resolv.conf").unwrap_or_default();
-    // CoreDNS does not start when it is to forward to nobody.
+    // CoreDNS does not start without a server to forward to.
     let forward = match resolver.lines().any(|line| line.starts_with("nameserver")) {
         true => "forward . /etc/resolv.conf {\n        max_concurrent 1000\n    }",
         false => "",

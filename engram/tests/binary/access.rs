@@ -188,7 +188,7 @@ async fn a_node_gets_tokens_for_the_audiences_that_its_pods_name() {
 }
 
 #[tokio::test]
-async fn whoever_shows_nothing_is_a_user_with_few_rights() {
+async fn an_anonymous_user_has_few_rights() {
     let Some(api) = AuthorizingServer::start("RBAC").await else { return };
     let nobody = api.user("");
     nobody.until("get --raw /healthz", "ok").await;

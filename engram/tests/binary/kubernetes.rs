@@ -219,7 +219,7 @@ impl ApiServer {
 }
 
 #[tokio::test]
-async fn whoever_shows_nothing_gets_health_and_version_alone() {
+async fn an_anonymous_user_gets_health_and_version_alone() {
     let folder = tempfile::tempdir().expect("a folder");
     let (dev, _) = Process::dev(folder.path(), free_ports(), &[]).await;
     let Some(kubectl) = Kubectl::find(&folder.path().join("kubeconfig")) else { return };

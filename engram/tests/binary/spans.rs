@@ -1,4 +1,4 @@
-//! What a collector is told of calls, beside what the real etcd tells it.
+//! The spans that a collector receives, compared with those of the real etcd.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -42,7 +42,7 @@ impl tonic::server::UnaryService<ExportRequest> for Collector {
             for of_scope in of_resource.scope_spans {
                 let scope = of_scope.scope.unwrap_or_default().name;
                 for span in of_scope.spans {
-                    // Whoever asked has seen enough.
+                    // The test has stopped reading.
                     drop(self.0.send((resource.clone(), scope.clone(), span)));
                 }
             }

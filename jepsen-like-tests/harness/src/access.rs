@@ -124,7 +124,7 @@ impl ClientAccess {
     }
 
     fn endpoint(&self) -> Result<Endpoint> {
-        // TLS is the connector's: tonic is told of none.
+        // The connector does TLS, so tonic gets a plain URL.
         let url = match self.url.strip_prefix("https://") {
             Some(rest) => format!("http://{rest}"),
             None => self.url.clone(),

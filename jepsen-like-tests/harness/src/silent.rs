@@ -26,7 +26,7 @@ const BYTES_SLACK: u64 = 48 * 1024 * 1024;
 /// A silent connection must be gone after this time: the deadlines are 10 s, and the rest is room
 /// for a loaded machine.
 const CUT_OFF_WITHIN: Duration = Duration::from_secs(25);
-/// A put must be answered within this time, whoever else says nothing.
+/// A put must be answered within this time, however many other connections are silent.
 const PUT_WITHIN: Duration = Duration::from_secs(2);
 /// Files that are not for these connections.
 const FILES_RESERVED: u64 = 200;

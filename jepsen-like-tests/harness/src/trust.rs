@@ -27,7 +27,7 @@ pub(crate) struct Trust {
     pub(crate) cacert: Option<PathBuf>,
     /// The client's certificate and its key, PEM.
     pub(crate) identity: Option<(PathBuf, PathBuf)>,
-    /// Whoever has the key of the certificate that is shown is believed.
+    /// Any server is trusted that has the key of its certificate.
     pub(crate) skip_verify: bool,
 }
 

@@ -312,7 +312,7 @@ fn service_account_key(folder: &Path) -> Result<PathBuf> {
     Ok(path)
 }
 
-/// Writes a kubeconfig for a port and whoever has a token.
+/// Writes a kubeconfig for a port and a token.
 pub fn write_kubeconfig(folder: &Path, name: &str, port: u16, token: &str) -> Result<PathBuf> {
     let path = folder.join(name);
     let text = format!(

@@ -135,7 +135,7 @@ async fn serve(listener: TcpListener, acceptor: TlsAcceptor, told: Arc<Mutex<Web
             let Ok(tls) = acceptor.accept(tcp).await else { return };
             let service = service_fn(|request| answer(Arc::clone(&told), request));
             let serving = hyper::server::conn::http1::Builder::new();
-            // Whoever asks may go away in the middle: that is a part of the tests.
+            // Some tests disconnect in the middle of a call.
             drop(serving.serve_connection(TokioIo::new(tls), service).await);
         });
     }

@@ -1,7 +1,7 @@
 //! The one place where suites wait for time to pass: between two looks at a condition, and before
 //! a client tries a member again that did not answer.
 //!
-//! Invariant: whoever calls it looks or tries again afterwards, until a deadline or the end of the
+//! Invariant: the caller looks or tries again afterwards, until a deadline or the end of the
 //! round; nothing is concluded from the wait itself. `cargo xtask tidy` refuses a sleep anywhere
 //! else.
 

@@ -211,7 +211,7 @@ impl SimCluster {
         *slot.used.lock() == SlotUse::Closed && slot.starts.load(Ordering::Relaxed) == 0
     }
 
-    /// Starts a member that was added, told of all the members that there are.
+    /// Starts a member that was added, with the list of all members.
     pub(crate) async fn join(
         self: &Arc<Self>,
         member: usize,

@@ -1,8 +1,8 @@
 //! The one history that all members must agree on, as the first of them came to it.
 //!
-//! Invariants: a position has one digest, whoever applied it and however often; a revision has one
-//! set of changes; revisions follow one another without a gap; a term has one leader. What is
-//! written down is never changed: a committed entry that a crash took back shows as a
+//! Invariants: a position has one digest, whichever member applied it and however often; a revision
+//! has one set of changes; revisions follow one another without a gap; a term has one leader. What
+//! is written down is never changed: a committed entry that a crash took back shows as a
 //! contradiction.
 //!
 //! Must not know: members beyond their words.

@@ -3,7 +3,7 @@
 //! Invariants checked, at each of them: the applied index rises by one (or jumps by an install),
 //! the revision never falls and skips none, positions and revisions are those of the ledger,
 //! compacted ≤ current, the state shows a batch before it is published, leases are those of the
-//! lease book; who votes knows it after a power cut; no client is told of a failure within. A
+//! lease book; who votes knows it after a power cut; no client gets an internal error. A
 //! process that died is not heard any more: what its tasks still do is done by a ghost. Nor is one
 //! whose state was altered on purpose.
 //!
@@ -41,7 +41,7 @@ pub(crate) struct Observer {
     reader: OnceLock<Reader>,
     /// Weak: the member's applying holds this observer.
     member: OnceLock<Weak<Member>>,
-    /// The revision up to which watchers were told.
+    /// The revision up to which events were published.
     published: AtomicI64,
     /// Its state is altered on purpose: it contradicts the others.
     is_corrupt: AtomicBool,
@@ -148,7 +148,7 @@ impl Observer {
         }
     }
 
-    /// The revision up to which watchers were told.
+    /// The revision up to which events were published.
     pub(crate) fn published(&self) -> i64 {
         self.published.load(Ordering::Relaxed)
     }

@@ -26,7 +26,7 @@ use crate::random::Dice;
 
 /// How far the watchers of a run have come.
 pub(crate) struct Watchers {
-    /// By watcher, the revision up to which it was told everything. All but the last are at home on
+    /// By watcher, the revision up to which it has everything. All but the last are at home on
     /// the member of their number.
     told: Vec<Arc<AtomicI64>>,
     /// Set: nobody dawdles any more.

@@ -6,7 +6,7 @@
 //! where Go always writes a list, an empty one comes back as null. Here the same is done to the
 //! value itself, by the schema.
 //!
-//! Invariants: what is left is a fixed point (but for Go's zero time behind a pointer, which is
+//! Invariants: what is left is a fixed point (except Go's zero time behind a pointer, which is
 //! written as null and then read as absent); a value is walked once, side by side with the sorted
 //! fields of its type; a path is built only when there is an error. Compat: with several errors,
 //! Go names the first in the order of the text, we the first in the order of the names. Must not

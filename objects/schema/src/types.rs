@@ -195,7 +195,7 @@ pub enum WireMember {
     Inline {
         /// The tag of the message.
         tag: u32,
-        /// Whether an absent message is told from an empty one.
+        /// Whether an absent message differs from an empty one.
         pointer: bool,
         /// What the message holds, by tag.
         members: Vec<WireMember>,
@@ -211,7 +211,7 @@ pub struct Field {
     pub tag: u32,
     /// What it holds.
     pub shape: Shape,
-    /// Whether it is a pointer in Go, so that zero is told from absent.
+    /// Whether it is a pointer in Go, so that zero differs from absent.
     pub pointer: bool,
     /// When Go leaves it out of JSON.
     pub omit: Omit,

@@ -44,8 +44,8 @@ const MEANS_ELSE: &[(&str, &str)] = &[
     ("x: 123456789012345680000\n", "serde_json reads the golden file's float one bit off"),
     ("x: {a:}\n", "YAML 1.2 reads a colon before a bracket as the end of a key"),
     ("x: {1: a, \"1\": b}\n", "keys that are the same text in JSON are duplicates"),
-    ("x: {c: 3, <<: *b}\n", "merged keys are not told of as duplicates"),
-    ("x: {<<: [*b, *c]}\n", "merged keys are not told of as duplicates"),
+    ("x: {c: 3, <<: *b}\n", "merged keys are not reported as duplicates"),
+    ("x: {<<: [*b, *c]}\n", "merged keys are not reported as duplicates"),
     ("x: \"\u{85}\"\n", "YAML 1.2 knows no line ends but two"),
     ("x: \n|\na: \n", "an empty block scalar needs its indentation"),
 ];

@@ -74,7 +74,7 @@ pub fn dns_label(text: &str) -> Faults {
     faults
 }
 
-/// A DNS label; one that is too long is told so in bytes.
+/// A DNS label; the message for a long one counts bytes.
 pub fn short_name(text: &str) -> Faults {
     called_bytes(dns_label(text))
 }
@@ -167,7 +167,7 @@ pub fn qualified_name(text: &str) -> Faults {
     faults
 }
 
-/// A DNS subdomain; one that is too long is told so in bytes.
+/// A DNS subdomain; the message for a long one counts bytes.
 pub fn long_name(text: &str) -> Faults {
     let mut faults = dns_subdomain(text);
     if text.len() > 253 {

@@ -452,7 +452,7 @@ impl<E: LogEntry> Driver<E> {
         self.writer.owes_mark() || self.shared.front().owes_commit
     }
 
-    /// The clean end: the last sync and commit are told, and that is synced too.
+    /// The clean end: the last sync and commit are recorded, and that is synced too.
     pub(crate) fn finish(&mut self) {
         if self.shared.front().failed.is_some() {
             return;

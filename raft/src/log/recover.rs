@@ -271,8 +271,8 @@ impl<E: LogEntry> LogRecovery<'_, E> {
         Ok(RecoveredLog { state, end: None, torn: None, unproven_from: 0, segments, beyond })
     }
 
-    /// The highest synced sequence told by headers of this segment from an offset on, among those
-    /// of a sequence at or beyond the one wanted; `None` when there is no such header.
+    /// The highest synced sequence recorded in headers of this segment from an offset on, among
+    /// those of a sequence at or beyond the one wanted; `None` when there is no such header.
     fn evidence(&self, segment: u64, from: u64, sequence: u64) -> Result<Option<u64>, LogError> {
         let file = self.files.open(&segment_name(segment))?;
         let bytes = read_from(&*file, from)?;

@@ -3,7 +3,7 @@
 //!
 //! Invariants: entries are contiguous; the first follows the purged one; an entry that is not yet
 //! written is always cached; the cache gives up the oldest entries first and stays within its bound
-//! but for those.
+//! except for those.
 //!
 //! Must not know: files.
 

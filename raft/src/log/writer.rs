@@ -200,7 +200,7 @@ impl LogWriter {
         Ok(())
     }
 
-    /// Whether the last sync is told by no group yet.
+    /// Whether no group has recorded the last sync yet.
     pub(crate) fn owes_mark(&self) -> bool {
         self.told_sequence < self.synced_sequence
     }

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use crate::support::{ManualLog, OWNER, Plain, SMALL, entry};
 use engram_raft::log::{Log, LogEntry, LogError, LogFiles, LogOwner, MemoryLogFiles};
 
-/// Three synced groups, the last of them not yet told of.
+/// Three synced groups, the last of them not yet recorded as synced.
 fn three_groups() -> (MemoryLogFiles, Vec<Plain>) {
     let files = MemoryLogFiles::new();
     let mut hand = ManualLog::open(&files).expect("a new log");

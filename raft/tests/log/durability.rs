@@ -282,7 +282,7 @@ fn what_a_failed_sync_lost_is_written_again_after_a_restart() {
 }
 
 #[test]
-fn whoever_waits_hears_of_it_when_the_driver_goes_away() {
+fn waiters_get_an_error_when_the_driver_goes_away() {
     let files = MemoryLogFiles::new();
     let ManualLog { log, driver, .. } = ManualLog::open(&files).expect("a new log");
     let heard = Arc::new(AtomicBool::new(false));

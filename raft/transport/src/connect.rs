@@ -1,7 +1,8 @@
 //! Connections to a peer: its URLs in turn, each by the address that answers, without delay, and
 //! quick to notice a dead peer.
 //!
-//! Must not know: HTTP, files. Which certificates are shown and believed is told by [`PeerTls`].
+//! Must not know: HTTP, files. Which certificates are presented and trusted is decided by
+//! [`PeerTls`].
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};

@@ -4,7 +4,7 @@
 //! `engram.peer.Peer` over HTTP/2, so that a plain TCP proxy may stand between two members.
 //!
 //! Invariants: a dead connection is noticed within seconds (HTTP/2 pings, TCP user timeout); a call
-//! that certainly never reached its peer is told from one that may have.
+//! that certainly never reached its peer is distinguished from one that may have.
 //! Must not know: openraft, what a call means. Identities are checked by the handler.
 
 mod client;

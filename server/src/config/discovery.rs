@@ -70,7 +70,7 @@ impl DiscoveryDomain {
     }
 }
 
-/// Why nobody can be found where `--initial-cluster` names nobody. Compat: a service name without
+/// Why discovery cannot run when `--initial-cluster` is empty. Compat: a service name without
 /// its domain names no member, also not this one.
 pub(super) fn founding_error(values: &Values<'_>, name: &str) -> Option<ConfigError> {
     let found_by = ["discovery-srv", "discovery-endpoints"];

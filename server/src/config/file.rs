@@ -1,6 +1,6 @@
 //! `--config-file`: etcd's YAML into the values that flags would have given.
 //!
-//! Compat: keys are the flags' names but for the sections and names below; a key that is unknown
+//! Compat: keys are the flags' names, except the sections and names below; a key that is unknown
 //! changes nothing (etcd: in silence; here: a warning). Durations are numbers of nanoseconds, as in
 //! etcd, or texts like `10m`. With a file, flags and variables do not count.
 //! Must not know: where the text came from.

@@ -37,7 +37,7 @@ impl FeatureGates {
 
 /// What a gate does here.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Here {
+enum GateSupport {
     /// It switches the same as in etcd.
     Switched,
     /// What it switches on is always on.
@@ -50,10 +50,10 @@ struct Gate {
     name: &'static str,
     default: bool,
     alpha: bool,
-    here: Here,
+    here: GateSupport,
 }
 
-const fn gate(name: &'static str, default: bool, here: Here) -> Gate {
+const fn gate(name: &'static str, default: bool, here: GateSupport) -> Gate {
     // The gates of 3.7 that are on by default are its beta ones.
     Gate { name, default, alpha: !default, here }
 }
@@ -62,15 +62,15 @@ const SET_LOCAL_ADDRESS: &str = "SetMemberLocalAddr";
 const STOP_GRPC: &str = "StopGRPCServiceOnDefrag";
 
 const GATES: [Gate; 9] = [
-    gate("CompactHashCheck", false, Here::Always),
-    gate("FastLeaseKeepAlive", true, Here::Always),
-    gate("InitialCorruptCheck", false, Here::Always),
-    gate("LeaseCheckpoint", false, Here::Always),
-    gate("LeaseCheckpointPersist", false, Here::Always),
-    gate("PriorityRequest", false, Here::Always),
-    gate(SET_LOCAL_ADDRESS, false, Here::Switched),
-    gate(STOP_GRPC, false, Here::Switched),
-    gate("TxnModeWriteWithSharedBuffer", true, Here::Nothing("there is no bbolt file")),
+    gate("CompactHashCheck", false, GateSupport::Always),
+    gate("FastLeaseKeepAlive", true, GateSupport::Always),
+    gate("InitialCorruptCheck", false, GateSupport::Always),
+    gate("LeaseCheckpoint", false, GateSupport::Always),
+    gate("LeaseCheckpointPersist", false, GateSupport::Always),
+    gate("PriorityRequest", false, GateSupport::Always),
+    gate(SET_LOCAL_ADDRESS, false, GateSupport::Switched),
+    gate(STOP_GRPC, false, GateSupport::Switched),
+    gate("TxnModeWriteWithSharedBuffer", true, GateSupport::Nothing("there is no bbolt file")),
 ];
 
 /// The names for the help and the page of flags.
@@ -124,10 +124,10 @@ pub(super) fn resolve(
     }
     for gate in &GATES {
         match (chosen.get(gate.name), gate.here) {
-            (Some(false), Here::Always) => {
+            (Some(false), GateSupport::Always) => {
                 warnings.push(format!("feature gate {}=false: it is always on here", gate.name));
             }
-            (Some(true), Here::Nothing(why)) if !gate.default => {
+            (Some(true), GateSupport::Nothing(why)) if !gate.default => {
                 warnings.push(format!("feature gate {}=true has no effect here: {why}", gate.name));
             }
             _ => {}
@@ -137,7 +137,7 @@ pub(super) fn resolve(
     let mut states = vec![all("AllAlpha", "ALPHA"), all("AllBeta", "BETA")];
     states.extend(GATES.iter().map(|gate| {
         let stage = if gate.alpha { "ALPHA" } else { "BETA" };
-        (gate.name, stage, gate.here == Here::Always || is_on(gate))
+        (gate.name, stage, gate.here == GateSupport::Always || is_on(gate))
     }));
     Ok(FeatureGates { states })
 }

@@ -79,7 +79,7 @@ pub struct LogRotation {
     pub compress: bool,
 }
 
-/// Everything one member is told at its start. All values are checked.
+/// The configuration of one member. All values are checked.
 #[derive(Debug, Clone)]
 pub struct ServerConfig {
     /// Human-readable name.

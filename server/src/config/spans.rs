@@ -4,10 +4,10 @@
 use super::ConfigError;
 use super::values::Values;
 
-/// Of so many calls, `samples` are told to the collector.
+/// Of so many calls, `samples` are sent to the collector.
 pub const SAMPLES_OF: u32 = 1_000_000;
 
-/// Where the spans of calls are told, and of which.
+/// Where spans are sent, and for which calls.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SpanSettings {
     /// `host:port` of a collector that speaks OTLP over gRPC in the clear.
@@ -16,7 +16,7 @@ pub struct SpanSettings {
     pub service_name: String,
     /// `service.instance.id`; another one for each member.
     pub instance_id: Option<String>,
-    /// How many of [`SAMPLES_OF`] calls are told that no caller has decided about.
+    /// How many of [`SAMPLES_OF`] calls are traced when the caller has not decided.
     pub samples: u32,
 }
 

@@ -123,7 +123,7 @@ pub(crate) struct OwnWatch {
 }
 
 impl OwnWatch {
-    /// The next event, with the header of the answer that told it.
+    /// The next event, with the header of the answer that carried it.
     ///
     /// *Errors*: history was compacted below the start, or cannot be read; the caller may not read
     /// this any more.

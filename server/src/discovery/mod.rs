@@ -7,7 +7,7 @@
 //! ```
 //!
 //! Invariants: the members are those that registered first, as many as the size says, in the order
-//! of their first registration; a member that is none of them does not start; registering again
+//! of their first registration; any other member does not start; registering again
 //! changes nothing. *Source*: etcd's v3 discovery: keys, order, texts; members of both found one
 //! cluster. Must not know: consensus, this member's own store.
 

@@ -38,7 +38,7 @@ pub(crate) enum ListenerRole {
 
 /// How connections are accepted.
 #[derive(Clone)]
-struct Entrance {
+struct Acceptor {
     whom: ListenerRole,
     traffic: Arc<Traffic>,
     /// Sets what this kind of connection wants of its socket.
@@ -62,7 +62,7 @@ pub(crate) fn clients(
         let (traffic, prepare) = (Arc::clone(traffic), prepare_client);
         let writers = runtimes.writing.clone();
         let entrance =
-            Entrance { whom: ListenerRole::Clients, traffic, prepare, accepted, writers };
+            Acceptor { whom: ListenerRole::Clients, traffic, prepare, accepted, writers };
         (entrance, ReceiverStream::new(stream))
     };
     let serving = &runtimes.serving;
@@ -75,7 +75,7 @@ pub(crate) fn clients(
 }
 
 /// Ends when nobody takes connections any more; that closes the port.
-async fn open_in_turns(listener: Listener, entrances: Arc<[(Handle, Entrance)]>) {
+async fn open_in_turns(listener: Listener, entrances: Arc<[(Handle, Acceptor)]>) {
     for (runtime, entrance) in entrances.iter().cycle() {
         let Some((stream, slot)) = entrance.next(&listener).await else { return };
         let Ok(stream) = stream.leave() else { continue };
@@ -105,13 +105,13 @@ pub fn incoming_peers(
     let (accepted, stream) = mpsc::channel(ACCEPTED_MAX);
     for listener in listeners {
         let (traffic, accepted, writers) = (Arc::default(), accepted.clone(), Handle::current());
-        let entrance = Entrance { whom: ListenerRole::Peers, traffic, prepare, accepted, writers };
+        let entrance = Acceptor { whom: ListenerRole::Peers, traffic, prepare, accepted, writers };
         tokio::spawn(entrance.open(listener));
     }
     ReceiverStream::new(stream)
 }
 
-impl Entrance {
+impl Acceptor {
     /// Ends when nobody takes connections any more; that closes the port.
     async fn open(self, listener: Listener) {
         while let Some((stream, slot)) = self.next(&listener).await {

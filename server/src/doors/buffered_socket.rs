@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn bytes_arrive_in_their_order_whoever_writes_them() {
+    async fn bytes_arrive_in_order_whichever_thread_writes_them() {
         let (mut line, mut other) = connected().await;
         let sent = numbers(4_000_000);
         let reading = tokio::spawn(async move {

@@ -43,7 +43,7 @@ type BoxFuture<T> = Pin<Box<dyn Future<Output = Result<T, Infallible>> + Send>>;
 
 /// Which of its two halves a port serves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Serves {
+pub(crate) enum PortServices {
     /// gRPC and HTTP.
     Both,
     /// Only gRPC: HTTP has ports of its own.
@@ -60,12 +60,12 @@ pub(crate) struct Dispatch(Arc<DispatchTargets>);
 struct DispatchTargets {
     grpc: GrpcDoor,
     http: axum::Router,
-    serves: Serves,
+    serves: PortServices,
 }
 
 impl Dispatch {
     /// Joins the services and the HTTP pages of a member.
-    pub(crate) fn new(member: &Arc<Member>, serves: Serves) -> Self {
+    pub(crate) fn new(member: &Arc<Member>, serves: PortServices) -> Self {
         let grpc = GrpcDoor::new(Arc::clone(member));
         let http = crate::http::client_pages(Arc::clone(member), grpc.clone());
         Dispatch(Arc::new(DispatchTargets { grpc, http, serves }))
@@ -259,7 +259,7 @@ impl DispatchTargets {
     /// How etcd refuses a request over HTTP/2 that it takes for gRPC.
     fn manner<B>(&self, request: &Request<B>) -> ServerFlavor {
         let info = request.extensions().get::<ConnectionInfo>();
-        match self.serves == Serves::Both && info.is_some_and(|info| info.secure) {
+        match self.serves == PortServices::Both && info.is_some_and(|info| info.secure) {
             true => ServerFlavor::Page,
             false => ServerFlavor::Status,
         }
@@ -269,13 +269,13 @@ impl DispatchTargets {
     /// over HTTP/2 without TLS.
     fn expects_call<B>(&self, request: &Request<B>) -> bool {
         match self.manner(request) {
-            _ if self.serves == Serves::Http => false,
+            _ if self.serves == PortServices::Http => false,
             ServerFlavor::Page => {
                 let is_asked_about = request.method() == http::Method::OPTIONS;
                 grpc_go::has_grpc_type(request.headers()) && !is_asked_about
             }
             ServerFlavor::Status => {
-                self.serves == Serves::Grpc
+                self.serves == PortServices::Grpc
                     || grpc_go::is_call_path(request.uri().path())
                     || grpc_go::is_grpc_type(request.headers())
             }
@@ -288,7 +288,7 @@ impl DispatchTargets {
             let refusal = grpc_go::no_call(self.manner(&request), &request);
             return DispatchFuture::Refused(Some(refusal));
         }
-        if self.serves == Serves::Grpc {
+        if self.serves == PortServices::Grpc {
             return DispatchFuture::Http(Box::pin(async { Ok(not_found().await.map(Body::new)) }));
         }
         let answer = self.http.clone().call(request.map(axum::body::Body::new));
@@ -307,7 +307,7 @@ impl tower::Service<Request<Body>> for Dispatch {
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
         let joined = &*self.0;
-        if joined.serves == Serves::Http || !is_call(&request) {
+        if joined.serves == PortServices::Http || !is_call(&request) {
             return joined.page(request);
         }
         match grpc_go::timeout(request.headers()) {
@@ -324,7 +324,7 @@ fn code_of(headers: &HeaderMap) -> Option<usize> {
     headers.get(GRPC_STATUS)?.to_str().ok()?.parse().ok()
 }
 
-/// Attaches the count to the answer, and to a stream its end: an error is told in the headers, all
+/// Attaches the count to the answer, and to a stream its end: an error is sent in the headers, all
 /// else in the trailers.
 fn metered(
     mut response: Response<Body>,

@@ -163,7 +163,7 @@ fn refusal(manner: ServerFlavor, http: StatusCode, code: Code, text: &str) -> Re
     }
 }
 
-/// grpc-go's texts for a path that nobody serves.
+/// grpc-go's texts for an unknown path.
 pub(super) fn unknown_method(path: &str) -> Status {
     let known = |service: &str| METHODS.iter().any(|method| method.service.name() == service);
     match path.strip_prefix('/').and_then(|path| path.rsplit_once('/')) {

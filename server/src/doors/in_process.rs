@@ -10,7 +10,7 @@ use http::{Request, Response};
 use tonic::body::Body;
 use tower::Service;
 
-use super::dispatch::{Dispatch, Serves};
+use super::dispatch::{Dispatch, PortServices};
 use crate::member::Member;
 
 /// What a member serves to clients, as a service to call. A clone is one pointer.
@@ -28,7 +28,7 @@ pub(crate) struct InProcessUser(pub(crate) Arc<str>);
 
 /// The services of a member, for callers without a name.
 pub fn client_service(member: &Arc<Member>) -> ClientService {
-    ClientService { dispatch: Dispatch::new(member, Serves::Both), user: None }
+    ClientService { dispatch: Dispatch::new(member, PortServices::Both), user: None }
 }
 
 impl ClientService {

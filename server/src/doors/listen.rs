@@ -46,8 +46,8 @@ pub fn reserve(url: &Endpoint) -> io::Result<ReservedAddress> {
     bind(url, place(url)?, SocketOptions::default())
 }
 
-/// Takes the addresses of several URLs. Two URLs of one address share it: TLS is told from the
-/// rest by its first byte, as in etcd.
+/// Takes the addresses of several URLs. Two URLs of one address share it: TLS is distinguished from
+/// the rest by its first byte, as in etcd.
 ///
 /// *Errors*: with the URL that cannot be had; nothing is held then.
 pub fn reserve_all(

@@ -11,7 +11,7 @@ use tonic::transport::Server;
 use tonic::transport::server::Connected as _;
 
 use super::accept::{self, IncomingConnections};
-use super::dispatch::{Dispatch, Serves};
+use super::dispatch::{Dispatch, PortServices};
 use super::http1;
 use super::listen::Listener;
 use super::pages::Pages;
@@ -77,7 +77,7 @@ async fn accept_clients(
 ) -> io::Result<()> {
     let grpc_alone = !member.config().listen_client_http_urls.is_empty();
     say_open(&listeners, if grpc_alone { "grpc" } else { "grpc+http" });
-    let serves = if grpc_alone { Serves::Grpc } else { Serves::Both };
+    let serves = if grpc_alone { PortServices::Grpc } else { PortServices::Both };
     let dispatch = Dispatch::new(&member, serves);
     let mut serving = JoinSet::new();
     let streams = accept::clients(listeners, member.traffic(), runtimes);
@@ -117,7 +117,7 @@ async fn answer_clients(
 async fn accept_http(member: Arc<Member>, listeners: Vec<Listener>) -> io::Result<()> {
     say_open(&listeners, "http");
     let accepted = clients_here(listeners, &member)?;
-    let dispatch = Dispatch::new(&member, Serves::Http);
+    let dispatch = Dispatch::new(&member, PortServices::Http);
     let accepted = http1::taken_out(accepted, dispatch.clone(), member.stopped());
     let stopped = stopped(&member);
     server(member.config())

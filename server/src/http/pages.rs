@@ -56,7 +56,7 @@ pub(crate) fn metrics_pages(member: Arc<Member>) -> Router {
     observed(Router::new()).fallback(not_found).with_state(member)
 }
 
-/// A path that nobody serves.
+/// An unknown path.
 pub(crate) async fn not_found() -> Response {
     plain_error(StatusCode::NOT_FOUND, "404 page not found")
 }

@@ -407,7 +407,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_leaves_office_hands_over_what_is_left_of_every_lease() {
+    fn a_former_leader_hands_over_the_remaining_time_of_every_lease() {
         let mut deadlines = leading();
         deadlines.granted(LeaseId(1), 30, at(0));
         deadlines.granted(LeaseId(2), 10, at(0));

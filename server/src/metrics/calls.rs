@@ -54,7 +54,7 @@ pub(crate) struct CallCounts {
 struct Own {
     name: &'static str,
     help: &'static str,
-    /// Whether good ones are told by a label; failed ones are not counted.
+    /// Whether successful ones have a label; failed ones are not counted.
     labels: &'static [(&'static str, &'static str)],
 }
 

@@ -38,7 +38,7 @@ impl Health for HealthDoor {
 
     type WatchStream = Statuses;
 
-    /// Compat: a name that is not known is told as such, and waited for.
+    /// Compat: an unknown name is reported as such, and waited for.
     async fn watch(
         &self,
         request: Request<HealthCheckRequest>,

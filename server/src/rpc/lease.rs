@@ -89,7 +89,7 @@ impl Lease for LeaseDoor {
         let users = self.0.reader().auth_revision();
         self.0.authorize(&caller, call).await?;
         let mut answer = self.0.leases().time_to_live(&self.0, request).await?;
-        // Compat: keys that were listed while users changed are not told.
+        // Compat: keys that were listed while users changed are left out.
         let reader = self.0.reader();
         if request.keys && reader.auth_enabled() && reader.auth_revision() != users {
             return Err(status(EtcdError::AuthOldRevision));

@@ -227,7 +227,7 @@ async fn next_request(
     }
 }
 
-/// Whether the caller may have this watch; its owner is told before it is made.
+/// Whether the caller may have this watch; its owner is recorded before it is made.
 async fn allowed(
     member: &Member,
     caller: &Caller,

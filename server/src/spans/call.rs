@@ -78,7 +78,7 @@ impl CallSpan {
     /// The call ended with this gRPC code.
     pub(crate) fn end(self, code: usize) {
         let done = CallRecord { code, took: self.since.elapsed(), ..self.done };
-        // Full, or the member stops: the call is not told.
+        // Full, or the member stops: the span is dropped.
         drop(self.queue.try_send(Box::new(done)));
     }
 }

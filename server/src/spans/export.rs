@@ -1,5 +1,5 @@
 //! Sending spans in batches, and saying when that begins to fail and when it works again.
-//! Must not know: which calls are told.
+//! Must not know: which calls are traced.
 
 use std::time::Duration;
 

@@ -50,7 +50,7 @@ pub(crate) struct Spans {
 impl Spans {
     /// Begins. Must be called on a tokio runtime, which then does the sending.
     ///
-    /// *Errors*: the address cannot be one. That nobody listens there is none.
+    /// *Errors*: the address is invalid. An unreachable collector is not an error.
     pub(crate) fn open(settings: &SpanSettings) -> Result<Self, String> {
         let (queue, queued) = mpsc::channel(QUEUED_MAX);
         let (stop, stopped) = watch::channel(false);

@@ -97,7 +97,7 @@ fn system_cas() -> PathBuf {
     there.unwrap_or(Path::new(SYSTEM_CAS[0])).to_owned()
 }
 
-/// The serials of a CRL file, DER or PEM. Compat: like etcd, only serials count, whoever signed.
+/// The serials of a CRL file, DER or PEM. Compat: like etcd, only serials count, not the issuer.
 pub(super) fn revoked(file: &Path) -> Result<HashSet<Vec<u8>>, TlsError> {
     let bytes = read(file)?;
     let unreadable =

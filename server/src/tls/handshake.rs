@@ -90,7 +90,7 @@ pub(crate) async fn hang_up<S: AsyncRead + AsyncWrite + Unpin>(mut stream: S) {
 }
 
 /// Whether an address is one of the certificate's. *Source*: etcd `checkCertSAN`; but names are
-/// looked up forwards only, so a name with `*` helps nobody.
+/// looked up forwards only, so a name with `*` matches nothing.
 async fn compare(
     certificate: &PeerCertificate,
     leaf: &rustls::pki_types::CertificateDer<'_>,

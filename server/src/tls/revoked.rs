@@ -17,7 +17,7 @@ use super::certificate::serial;
 use super::stamps::Stamps;
 use super::{TlsError, files};
 
-/// The list of one file, or that of nobody.
+/// The revocation list of one file, or an empty one.
 #[derive(Debug)]
 pub(super) struct RevocationList(Option<List>);
 
@@ -46,7 +46,7 @@ impl RevocationList {
 
     /// Checks the certificates of an incoming connection.
     ///
-    /// *Errors*: one of these certificates is revoked, or nobody can know.
+    /// *Errors*: one of these certificates is revoked, or the list cannot be read.
     pub(super) fn check_dialling(
         &self,
         leaf: &CertificateDer<'_>,

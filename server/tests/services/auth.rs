@@ -9,7 +9,7 @@ use services::etcdserverpb::auth_client::AuthClient;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 
-use crate::support::{Ground, SteppedClock, TestMember, cluster_with, one_on_with, one_with};
+use crate::support::{MemberDisks, SteppedClock, TestMember, cluster_with, one_on_with, one_with};
 
 pub(crate) const FLAGS: &str = "--bcrypt-cost 4";
 
@@ -175,7 +175,7 @@ async fn every_member_knows_a_token_and_what_its_user_may() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn tokens_end_by_time_and_with_their_user() {
     let clock = std::sync::Arc::new(SteppedClock::default());
-    let ground = Ground::new(clock.clone());
+    let ground = MemberDisks::new(clock.clone());
     let node = one_on_with(&ground, "--bcrypt-cost 4 --auth-token-ttl 10").await;
     let root = switch_on(&node).await;
     for _ in 0..3 {

@@ -225,8 +225,8 @@ async fn a_watch_of_a_certificates_user_goes_on_when_users_are_asked_for() {
     assert_eq!((answer.canceled, answer.events.len()), (false, 1), "{answer:?}");
 }
 
-/// Compat: etcd waits for all callers of a member with one watch, and that has the token of whoever
-/// came first: with one that is taken back the others are refused.
+/// Compat: etcd waits for all callers of a member with one watch, and that has the token of the one
+/// that came first: if that token is revoked, the others are refused.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_wait_for_a_lock_goes_by_the_token_of_its_own_caller() {
     let (node, root, ann) = guarded().await;

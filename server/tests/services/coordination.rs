@@ -147,7 +147,7 @@ async fn a_leader_says_its_word_and_resigns() {
     let (first, second) = (lease(&node, 1).await, lease(&node, 2).await);
     let one = campaign(&node, first, "one").await.leader;
     assert_eq!(leads(&node).await, "one");
-    // Whoever leads and campaigns again says another word.
+    // A leader that campaigns again changes its value.
     let same = campaign(&node, first, "one again").await.leader;
     assert_eq!(same, one);
     assert_eq!(leads(&node).await, "one again");

@@ -15,7 +15,7 @@ use tonic::Code;
 use crate::support::{self, TestMember, eventually};
 
 /// A member that tells a wrong digest of its state while it lies.
-struct Liar {
+struct CorruptMember {
     honest: Arc<dyn PeerHandler>,
     lies: Arc<AtomicBool>,
 }
@@ -36,7 +36,7 @@ macro_rules! forward {
     )*};
 }
 
-impl PeerHandler for Liar {
+impl PeerHandler for CorruptMember {
     forward! {
         vote: VoteRequest => VoteResponse;
         pre_vote: VoteRequest => VoteResponse;
@@ -94,7 +94,7 @@ async fn the_member_that_differs_is_named_and_writes_are_refused_until_it_is_cle
     let member_id = corrupt.ids().member_id;
     let lies = Arc::new(AtomicBool::new(true));
     let honest = corrupt.consensus().peer_handler();
-    let liar = Liar { honest, lies: Arc::clone(&lies) };
+    let liar = CorruptMember { honest, lies: Arc::clone(&lies) };
     network.attach(store::MemberId(member_id), Arc::new(liar));
     let named = vec![format!("memberID:{member_id} alarm:CORRUPT")];
     eventually("the alarm", || async { (errors(&nodes[0]).await == named).then_some(()) }).await;

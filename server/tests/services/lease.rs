@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::support::{
-    Ground, PATIENCE, SteppedClock, TestMember, cluster, cluster_under, eventually, http, one,
+    MemberDisks, PATIENCE, SteppedClock, TestMember, cluster, cluster_under, eventually, http, one,
     one_on,
 };
 use proto::etcdserverpb as pb;
@@ -166,7 +166,7 @@ fn checkpointed(node: &TestMember, id: i64) -> i64 {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_remaining_time_survives_a_restart_and_a_renewal_clears_it() {
     let clock = Arc::new(SteppedClock::default());
-    let ground = Ground::new(Arc::clone(&clock) as _);
+    let ground = MemberDisks::new(Arc::clone(&clock) as _);
     let node = one_on(&ground).await;
     grant(&node, 5, 1000).await;
     clock.step(Duration::from_secs(310));

@@ -103,31 +103,31 @@ impl Clock for SteppedClock {
 }
 
 /// What outlives a member that is stopped and started again, and its clock.
-pub(crate) struct Ground {
+pub(crate) struct MemberDisks {
     engines: Arc<MemoryEngines>,
     log_files: Arc<MemoryLogFiles>,
     clock: Arc<dyn Clock>,
 }
 
-impl Ground {
+impl MemberDisks {
     pub(crate) fn new(clock: Arc<dyn Clock>) -> Self {
         let (engines, log_files) = (MemoryEngines::new(), MemoryLogFiles::new());
-        Ground { engines: Arc::new(engines), log_files: Arc::new(log_files), clock }
+        MemberDisks { engines: Arc::new(engines), log_files: Arc::new(log_files), clock }
     }
 
     /// The same disks under another clock.
     pub(crate) fn under(self, clock: Arc<dyn Clock>) -> Self {
-        Ground { clock, ..self }
+        MemberDisks { clock, ..self }
     }
 }
 
 /// One member alone on this ground, ready.
-pub(crate) async fn one_on(ground: &Ground) -> TestMember {
+pub(crate) async fn one_on(ground: &MemberDisks) -> TestMember {
     one_on_with(ground, "").await
 }
 
 /// One member alone on this ground with more flags, ready.
-pub(crate) async fn one_on_with(ground: &Ground, flags: &str) -> TestMember {
+pub(crate) async fn one_on_with(ground: &MemberDisks, flags: &str) -> TestMember {
     let member = start_on(&MemoryNetwork::new(), 1, 0, flags, ground).await;
     member.ready().await.expect("the member gets ready");
     serve(member).await
@@ -159,7 +159,7 @@ pub(crate) async fn cluster_under(clock: &Arc<SteppedClock>, size: usize) -> Vec
     let network = MemoryNetwork::new();
     let mut started = Vec::new();
     for at in 0..size {
-        let ground = Ground::new(Arc::clone(clock) as _);
+        let ground = MemberDisks::new(Arc::clone(clock) as _);
         started.push(start_on(&network, size, at, "", &ground).await);
     }
     served(started).await
@@ -188,7 +188,7 @@ async fn served(started: Vec<Arc<Member>>) -> Vec<TestMember> {
 }
 
 async fn start(network: &MemoryNetwork, size: usize, at: usize, flags: &str) -> Arc<Member> {
-    start_on(network, size, at, flags, &Ground::new(SystemClock::shared())).await
+    start_on(network, size, at, flags, &MemberDisks::new(SystemClock::shared())).await
 }
 
 /// The peer URL of a member by its number.
@@ -198,7 +198,8 @@ pub(crate) fn peer_url(at: usize) -> String {
 
 /// The last of `size` members, added to the others before under this id; ready.
 pub(crate) async fn join(network: &MemoryNetwork, size: usize, id: u64) -> TestMember {
-    let (flags, ground) = ("--initial-cluster-state existing", Ground::new(SystemClock::shared()));
+    let (flags, ground) =
+        ("--initial-cluster-state existing", MemberDisks::new(SystemClock::shared()));
     let member = start_as(network, size, size - 1, flags, &ground, store::MemberId(id)).await;
     member.ready().await.expect("the member gets ready");
     serve(member).await
@@ -209,7 +210,7 @@ async fn start_on(
     size: usize,
     at: usize,
     flags: &str,
-    ground: &Ground,
+    ground: &MemberDisks,
 ) -> Arc<Member> {
     let id = raft::static_member_id(&[peer_url(at)], "etcd-cluster");
     start_as(network, size, at, flags, ground, id).await
@@ -220,7 +221,7 @@ async fn start_as(
     size: usize,
     at: usize,
     flags: &str,
-    ground: &Ground,
+    ground: &MemberDisks,
     id: store::MemberId,
 ) -> Arc<Member> {
     let urls: Vec<String> = (0..size).map(peer_url).collect();

@@ -47,8 +47,8 @@ impl EntryApplier {
         Ok(spliced::TxnResponse { header, succeeded: plan.succeeded, responses })
     }
 
-    /// A range sees the transaction's earlier writes. It was checked, so it cannot fail but for the
-    /// disk.
+    /// A range sees the transaction's earlier writes. It was checked, so it can fail only because
+    /// of the disk.
     fn txn_range(&self, request: &RangeRequest) -> Result<response_op::Response, CommandFailure> {
         let response = match self.answers {
             AnswerMode::Materialise => range::range(&self.view(), request)?,

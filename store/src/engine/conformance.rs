@@ -260,7 +260,7 @@ pub fn persisted_lags_behind_until_a_flush(subject: &mut dyn EngineUnderTest) {
     assert_eq!((persisted(Space::Meta).as_deref(), persisted(Space::KeyValues)), (Some("2"), None));
 }
 
-/// After a crash every flushed row is there, and `persisted` had told the truth.
+/// After a crash every flushed row is there, and `persisted` was right.
 pub fn crash_keeps_what_was_flushed(subject: &mut dyn EngineUnderTest) {
     let engine = open(subject);
     for space in Space::ALL {

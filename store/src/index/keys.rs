@@ -75,7 +75,7 @@ impl PackedKeys {
         self.search(key).map_or_else(|place| place, |place| place + 1)
     }
 
-    /// Adds a key at its place, as [`PackedKeys::search`] told it.
+    /// Adds a key at its place, as [`PackedKeys::search`] returned it.
     pub(super) fn insert(&mut self, at: usize, key: &[u8]) {
         if self.ends.is_empty() {
             // Alone, a key is all suffix: a prefix of its own would be undone by the next key.

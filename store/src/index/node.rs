@@ -5,7 +5,7 @@
 //! - all keys of child `i + 1` are at or above separator `i`, those of child `i` below it;
 //! - all leaves are equally deep; a node above a leaf has at least one child, and no child is
 //!   empty;
-//! - nodes are shared by snapshots: whoever changes one goes through `Arc::make_mut`.
+//! - nodes are shared by snapshots: every change goes through `Arc::make_mut`.
 
 use std::sync::Arc;
 

@@ -32,7 +32,7 @@ pub struct Survey {
     pub torn: Option<TornWrite>,
 }
 
-/// A last write that was never finished, so nobody was ever answered for it.
+/// A last write that was never finished, so it was never acknowledged.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TornWrite {
     /// The file.

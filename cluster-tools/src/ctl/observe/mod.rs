@@ -43,7 +43,7 @@ pub(crate) struct Sample {
 
 /// The members, or the endpoints given when nobody can list them.
 ///
-/// The reason is told in the second case.
+/// The second case prints the reason.
 pub(crate) async fn targets(global: &Global) -> (Vec<ObservedTarget>, Option<String>) {
     match list(global).await {
         Ok(members) => {

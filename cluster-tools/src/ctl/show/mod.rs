@@ -164,6 +164,6 @@ pub(crate) fn line(text: impl AsRef<str>) -> Result<(), ToolError> {
 
 /// One line for the person, not for the pipe.
 pub(crate) fn notice(text: impl AsRef<str>) {
-    // Nobody is left to tell when standard error is gone.
+    // If standard error is closed, the error cannot be reported.
     drop(writeln!(std::io::stderr().lock(), "{}", text.as_ref()));
 }

@@ -61,7 +61,7 @@ fn is_unsafe(character: char) -> bool {
             | '\u{2060}'..='\u{206f}' | '\u{feff}')
 }
 
-/// Cut to so many characters, with what is left out told.
+/// Cut to so many characters, with a note on how much is left out.
 pub(crate) fn shortened(text: String, characters_max: usize, bytes: usize) -> String {
     if text.chars().count() <= characters_max {
         return text;

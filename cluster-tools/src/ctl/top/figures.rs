@@ -31,7 +31,7 @@ pub(super) struct MemberRow {
 
 /// The whole cluster.
 #[derive(Debug)]
-pub(super) struct Picture {
+pub(super) struct TopFigures {
     pub(super) rows: Vec<MemberRow>,
     pub(super) notes: Vec<String>,
     cluster: u64,
@@ -39,7 +39,7 @@ pub(super) struct Picture {
     voters: (usize, usize, usize),
 }
 
-impl Picture {
+impl TopFigures {
     /// From what is seen now and, for rates, what was seen before.
     pub(super) fn of(before: Option<&[Sample]>, now: &[Sample], mut notes: Vec<String>) -> Self {
         let statuses = || now.iter().filter_map(|sample| sample.status.as_ref().ok());
@@ -208,7 +208,7 @@ mod tests {
     use proto::etcdserverpb::{ResponseHeader, StatusResponse};
 
     use super::super::super::observe::{ObservedTarget, Sample, ScrapedMetrics};
-    use super::Picture;
+    use super::TopFigures;
 
     fn sample(at: Instant, puts: u64, applied: u64) -> Sample {
         let header = ResponseHeader { cluster_id: 1, member_id: 7, revision: 9, raft_term: 2 };
@@ -236,20 +236,20 @@ mod tests {
         let began = Instant::now();
         let before = [sample(began, 10, 100)];
         let now = [sample(began + Duration::from_secs(2), 30, 97)];
-        let picture = Picture::of(Some(&before), &now, Vec::new());
+        let picture = TopFigures::of(Some(&before), &now, Vec::new());
         assert_eq!(picture.rows[0].puts_per_s, Some(10.0));
         assert_eq!(picture.rows[0].lag, 3);
         assert_eq!(picture.rows[0].role, "leader");
         assert!(picture.headline().contains("1 of 1 voters answer, quorum 1, can lose 0"));
         let restarted = [sample(began + Duration::from_secs(4), 1, 100)];
-        assert_eq!(Picture::of(Some(&now), &restarted, Vec::new()).rows[0].puts_per_s, None);
+        assert_eq!(TopFigures::of(Some(&now), &restarted, Vec::new()).rows[0].puts_per_s, None);
     }
 
     #[test]
     fn a_member_that_is_down_has_a_row_with_the_reason() {
         let down =
             Sample { status: Err("refused".into()), metrics: None, ..sample(Instant::now(), 0, 0) };
-        let picture = Picture::of(None, &[down], vec!["ALARM NOSPACE of 7".into()]);
+        let picture = TopFigures::of(None, &[down], vec!["ALARM NOSPACE of 7".into()]);
         assert!(picture.table().text("").contains("DOWN"));
         assert_eq!(picture.reasons(), ["a:1: refused"]);
         assert!(picture.headline().contains("NO QUORUM") && picture.headline().contains("NOSPACE"));

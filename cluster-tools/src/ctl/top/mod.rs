@@ -19,7 +19,7 @@ use super::global::Global;
 use super::observe::{self, Sample};
 use super::show::figures::parse_duration;
 use crate::ToolError;
-use figures::Picture;
+use figures::TopFigures;
 
 /// Options of `top`.
 #[derive(Debug, Args)]
@@ -49,7 +49,7 @@ async fn once(global: &Global, interval: Duration) -> Result<(), ToolError> {
     let before = look(global).await?;
     tokio::time::sleep(interval).await;
     let now = look(global).await?;
-    let picture = Picture::of(Some(&before.0), &now.0, now.1);
+    let picture = TopFigures::of(Some(&before.0), &now.0, now.1);
     global.output.show(
         || picture.document(),
         || picture.table().text("").into(),
@@ -94,7 +94,7 @@ async fn live(global: &Global, interval: Duration) -> Result<(), ToolError> {
         loop {
             match look(global).await {
                 Ok((samples, notes)) => {
-                    let picture = Picture::of(before.as_deref(), &samples, notes);
+                    let picture = TopFigures::of(before.as_deref(), &samples, notes);
                     terminal.draw(|frame| screen::draw(frame, &picture))?;
                     before = Some(samples);
                 }

@@ -8,10 +8,10 @@ use ratatui::style::{Color, Style, Stylize as _};
 use ratatui::text::Line;
 use ratatui::widgets::{Paragraph, Row, Table};
 
-use super::figures::{HEADERS, Picture};
+use super::figures::{HEADERS, TopFigures};
 
 /// Draws headline, members and the keys that work.
-pub(super) fn draw(frame: &mut Frame<'_>, picture: &Picture) {
+pub(super) fn draw(frame: &mut Frame<'_>, picture: &TopFigures) {
     let reasons = picture.reasons();
     let below = Constraint::Length(u16::try_from(reasons.len() + 1).unwrap_or(1));
     let [top, middle, bottom] =

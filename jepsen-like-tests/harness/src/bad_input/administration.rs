@@ -169,7 +169,7 @@ const CASES: &[AdminCase] = &[
     ),
     (
         28,
-        "a member with a URL that is none",
+        "a member with an invalid URL",
         AdminRequest::AddMember("nonsense", false),
         "InvalidArgument: etcdserver: given member URLs are invalid",
     ),

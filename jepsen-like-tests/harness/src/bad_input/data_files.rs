@@ -52,7 +52,7 @@ enum DamageOutcome {
 }
 
 /// A stopped member's files, and how it is started.
-struct Sound<'a> {
+struct IntactMember<'a> {
     member: Member,
     data: PathBuf,
     kept: PathBuf,
@@ -82,7 +82,7 @@ pub(super) async fn run(
     copy(&data, &kept)?;
     let mut stranger = fresh(programs, ServerKind::Engram, &folder.join("stranger"), &[]).await?;
     stranger.terminate().await?;
-    let mut sound = Sound { member, data, kept, held, outcome };
+    let mut sound = IntactMember { member, data, kept, held, outcome };
     let flips = FLIPS * plan.scale as usize;
     sound.flipped(53, "bits turned in the log", "member/raft", ".log", flips).await?;
     sound.flipped(56, "bits turned in the tables", "member/state", ".sst", flips).await?;
@@ -116,7 +116,7 @@ pub(super) async fn run(
     Ok(())
 }
 
-impl Sound<'_> {
+impl IntactMember<'_> {
     /// Turns one bit at a time, at places spread over the files.
     async fn flipped(
         &mut self,

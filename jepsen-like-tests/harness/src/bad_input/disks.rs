@@ -47,13 +47,13 @@ const CASES: &[(&str, &str, &str)] = &[
 struct FaultyDisk {
     failing: Member,
     healed: Member,
-    fails: Fails,
+    fails: DiskFault,
 }
 
 /// How its disk is made to fail.
-enum Fails {
+enum DiskFault {
     /// This word is written here.
-    Told(PathBuf, &'static str),
+    ByControlFile(PathBuf, &'static str),
     /// This file takes all the room.
     Filled(PathBuf),
 }
@@ -102,7 +102,7 @@ fn preloaded(
         format!("ROOM_UNDER={}", folder.join("m0/").display()),
     ];
     let failing = run_by("env", before, programs, &healed);
-    Ok(FaultyDisk { failing, healed, fails: Fails::Told(told, says) })
+    Ok(FaultyDisk { failing, healed, fails: DiskFault::ByControlFile(told, says) })
 }
 
 /// The same member, run by another program.
@@ -148,15 +148,15 @@ fn own_disk(programs: &Programs, folder: &Path) -> Result<Result<FaultyDisk, Str
         run_by("unshare", shell(format!("{script} exec \"$0\" \"$@\"")), programs, &sound)
     };
     let (failing, healed) = (started(""), started(&format!("rm {};", ballast.display())));
-    Ok(Ok(FaultyDisk { failing, healed, fails: Fails::Filled(ballast) }))
+    Ok(Ok(FaultyDisk { failing, healed, fails: DiskFault::Filled(ballast) }))
 }
 
-impl Fails {
+impl DiskFault {
     /// From now on.
     fn begin(&self, member: &Member) -> Result<()> {
         let ballast = match self {
-            Fails::Told(told, says) => return Ok(std::fs::write(told, says)?),
-            Fails::Filled(ballast) => format!("of={}", ballast.display()),
+            DiskFault::ByControlFile(told, says) => return Ok(std::fs::write(told, says)?),
+            DiskFault::Filled(ballast) => format!("of={}", ballast.display()),
         };
         let pid = member.pid().context("it runs")?.to_string();
         let mut fill = Command::new("nsenter");
@@ -167,9 +167,9 @@ impl Fails {
         Ok(())
     }
 
-    /// What came of it, and no more.
+    /// The outcome alone.
     fn end(&self) -> Result<()> {
-        let Fails::Told(told, says) = self else { return Ok(()) };
+        let DiskFault::ByControlFile(told, says) = self else { return Ok(()) };
         std::fs::remove_file(told)?;
         if *says == "sync" {
             let tries = std::fs::read_to_string(told.with_extension("syncs"))?.lines().count();

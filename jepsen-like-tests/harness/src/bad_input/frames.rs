@@ -1,4 +1,4 @@
-//! gRPC's own framing broken, compression that bombs, protobuf that is none; the
+//! gRPC's own framing broken, compression that bombs, invalid protobuf; the
 //! answers of both servers held side by side.
 //!
 //! Invariants: what a server answers to bytes that never reach a service must be the same code and,
@@ -176,7 +176,7 @@ fn compressed() -> Vec<FrameCall> {
     let bomb = zeros_in_gzip(1 << 20);
     vec![
         said(call(23, "gzip that unpacks to 165 MB", whole(1, &bomb), Code("200 8 ")), &GZIP),
-        said(call(23, "gzip that is none", whole(1, b"nonsense"), Code("200 13")), &GZIP),
+        said(call(23, "invalid gzip", whole(1, b"nonsense"), Code("200 13")), &GZIP),
         said(call(23, "gzip that is cut off", whole(1, &bomb[..40]), Code("200 13")), &GZIP),
         said(
             call(23, "an encoding that nobody knows", whole(1, RANGE), Code("200 12 ")),
@@ -282,7 +282,7 @@ fn deadlines() -> Vec<FrameCall> {
     };
     vec![
         until(
-            "a deadline that is none",
+            "an invalid deadline",
             "soon",
             Both(
                 "400 13 malformed grpc-timeout: strconv.ParseUint: parsing \"soo\": invalid syntax",

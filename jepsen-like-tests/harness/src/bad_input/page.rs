@@ -54,7 +54,7 @@ mod tests {
         std::fs::read_to_string(root().join(path)).unwrap_or_default()
     }
 
-    /// The sources of this suite but for the table itself.
+    /// The sources of this suite, except the table itself.
     fn own_sources() -> String {
         let folder = root().join("jepsen-like-tests/harness/src/bad_input");
         let files = std::fs::read_dir(folder).expect("the folder of this file");

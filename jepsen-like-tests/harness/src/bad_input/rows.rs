@@ -259,7 +259,7 @@ const GRPC: &[BadInputRow] = &[
         "HashKV; memory: 48 MiB",
         &[
             Suite("gzip that unpacks to 165 MB"),
-            Suite("gzip that is none"),
+            Suite("invalid gzip"),
             Suite("gzip that is cut off"),
             Suite("an encoding that nobody knows"),
             Suite("compressed, and not said so"),
@@ -287,7 +287,7 @@ const GRPC: &[BadInputRow] = &[
             Suite("a content type with a part behind it"),
             Suite("a call by GET"),
             Suite("an unknown service as JSON"),
-            Suite("a deadline that is none"),
+            Suite("an invalid deadline"),
             Suite("a deadline without a unit"),
             Suite("a deadline of nine digits"),
             Suite("a deadline of another unit"),
@@ -366,7 +366,7 @@ const GRPC: &[BadInputRow] = &[
         &[
             Suite("a member at the URL of another"),
             Suite("a member with no URL"),
-            Suite("a member with a URL that is none"),
+            Suite("a member with an invalid URL"),
             Suite("a member with a path in its URL"),
             Suite("a voter promoted"),
             Suite("a learner that does not run promoted"),

@@ -66,7 +66,7 @@ pub(super) const ROWS: &[BadInputRow] = &[
         &[
             Case(KUBERNETES, OBJECTS, "== the path /api/v1/namespaces/bad-input/configmaps/%2e%2e"),
             Case(KUBERNETES, OBJECTS, "== a name that is too long"),
-            Case(KUBERNETES, OBJECTS, "== a label that is none"),
+            Case(KUBERNETES, OBJECTS, "== an invalid label"),
             Case(KUBERNETES, OBJECTS, "== another group"),
         ],
     ),
@@ -154,7 +154,7 @@ pub(super) const ROWS: &[BadInputRow] = &[
             Suite("an election of a minute"),
             Suite("an unknown kind of token"),
             Suite("a word for a boolean"),
-            Suite("a URL that is none"),
+            Suite("an invalid URL"),
             Test(CONFIG, "what_cannot_be_done_ends_as_etcd_ends"),
         ],
     ),

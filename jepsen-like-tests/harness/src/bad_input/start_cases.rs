@@ -179,7 +179,7 @@ pub(super) const CASES: &[StartCase] = &[
     ),
     case(
         46,
-        "a mode of compaction that is none",
+        "an invalid mode of compaction",
         &["--auto-compaction-mode=other"],
         Both(1, "unknown auto-compaction-mode \"other\""),
     ),
@@ -246,7 +246,7 @@ pub(super) const CASES: &[StartCase] = &[
     ),
     case(
         46,
-        "a URL that is none",
+        "an invalid URL",
         &["--listen-client-urls=nonsense"],
         Both(
             2,

@@ -83,7 +83,7 @@ const JWTS: &[(&str, Wrong, &str)] = &[
 
 const SIMPLE: &[(&str, Wrong, &str)] = &[
     ("an empty token", Wrong::Text(""), INVALID),
-    ("a token that is none", Wrong::Text("nonsense"), INVALID),
+    ("an invalid token", Wrong::Text("nonsense"), INVALID),
     ("a token without its index", Wrong::Text("abcdefghijklmnop."), INVALID),
     ("a token with an index that is no number", Wrong::Text("abcdefghijklmnop.x"), INVALID),
     ("a token that nobody gave", Wrong::Text("abcdefghijklmnop.1"), INVALID),

@@ -1,7 +1,7 @@
 //! The benchmark beside the real etcd: windows of both servers take turns in one run.
 //!
 //! The same client program loads both, as a process of its own. Both sync each commit; etcd runs
-//! with its default flags but for the quota.
+//! with its default flags, except for the quota.
 //!
 //! Invariants: both servers run while either is loaded, so that both pay for the other's rest;
 //! a row that is not wanted costs no time.

@@ -32,7 +32,7 @@ use crate::rounds::client::{self, RoundLoad};
 const BETWEEN_COMPACTIONS: Duration = Duration::from_millis(150);
 /// How far behind the newest revision a compaction may be.
 const COMPACTED_BEHIND_MAX: i64 = 100;
-/// How long watches may take to be told of a round's last revision.
+/// How long watches may take to receive a round's last revision.
 const WATCH_PATIENCE: Duration = Duration::from_secs(20);
 /// How long a member may take to accept a write when a round is over.
 const WRITE_PATIENCE: Duration = Duration::from_secs(30);
@@ -152,7 +152,7 @@ impl Traffic {
         tasks.extend(self.opener.await?);
         let settled = format!("{}settled", self.load.prefix());
         let last_revision = write_through_all(&self.sites, &settled).await?;
-        self.end.send_replace(WatchEnd::Told(last_revision));
+        self.end.send_replace(WatchEnd::AtRevision(last_revision));
         let until = Instant::now() + WATCH_PATIENCE;
         while Instant::now() < until && tasks.iter().any(|task| !task.is_finished()) {
             pause::pause(crate::process::POLL).await;

@@ -1,7 +1,7 @@
 //! Watches that go on where their stream broke, and the many that are opened while a round runs:
 //! from now, from the past, exactly at the last compaction, and from revisions still to come.
 //!
-//! Invariants: each stream keeps records of its own; a watch ends when it was told of the round's
+//! Invariants: each stream keeps records of its own; a watch ends when it has received the round's
 //! last revision, or when the round's patience has run out.
 //!
 //! Must not know: what is right.
@@ -42,7 +42,7 @@ pub(super) enum WatchEnd {
     /// Not yet.
     Open,
     /// Once the revision was told.
-    Told(i64),
+    AtRevision(i64),
     /// At once, although this revision had to be told.
     Overdue(i64),
 }
@@ -103,7 +103,7 @@ impl WatchPlan {
             let now = *end.borrow_and_update();
             let record = &stream.records()[0];
             match now {
-                WatchEnd::Told(last)
+                WatchEnd::AtRevision(last)
                     if record.last_revision() >= last || record.start_revision > last =>
                 {
                     return Some(last);

@@ -29,7 +29,7 @@ pub async fn run(programs: &Programs, folder: &Path) -> Result<Vec<String>> {
     let mut findings = Vec::new();
     let ctl = Ctl { program: &programs.engram };
     ctl.well(members[0].client_url(), &["put", "kept", "v"]).await?;
-    // Each time another one goes: first a dead one, then whoever leads.
+    // Each time another one goes: first a dead one, then the leader.
     members[2].kill()?;
     let new = ctl.replace(programs, folder, &members[..2], "m2", "new-a").await?;
     members[2] = new;

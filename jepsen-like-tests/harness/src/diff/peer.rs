@@ -125,7 +125,7 @@ impl DiffPeer {
 
     /// The call as this side is asked it.
     ///
-    /// *Errors*: a request that is none of its RPC.
+    /// *Errors*: a request that does not belong to its RPC.
     pub(super) fn letter(
         &mut self,
         who: CallerKind,

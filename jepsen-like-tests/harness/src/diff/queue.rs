@@ -67,7 +67,7 @@ pub(super) async fn ask(
         answers.push(peer.read(call, reply).await?);
     }
     let refused = |refusal: &&str| answers[0].text.contains(*refusal);
-    // Whoever waits and may have it must have got it here.
+    // A waiter whose turn has come must have the lock by now.
     if etcd_waits && answers[1].succeeded && REFUSED_WATCHES.iter().any(refused) {
         return Ok(None);
     }

@@ -71,7 +71,7 @@ pub enum Move {
     NotLeading,
     /// The leader, to itself.
     ToItself,
-    /// The leader, to a member that is none.
+    /// The leader, to a member that does not exist.
     ToNobody,
     /// The leader, to the learner that was added last.
     ToLearner,

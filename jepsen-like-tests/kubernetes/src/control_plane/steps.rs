@@ -134,7 +134,7 @@ pub(super) async fn bound(
         });
         let pods: BTreeSet<_> =
             of_scheduler.map(|event| event["regarding"]["name"].to_string()).collect();
-        if pods.len() >= replicas { Ok(pods.len()) } else { Err(format!("{} told of", pods.len())) }
+        if pods.len() >= replicas { Ok(pods.len()) } else { Err(format!("{} seen", pods.len())) }
     });
     let text = format!("kube-scheduler tells of {} bindings", told.await?);
     walked.passed.push(text);

@@ -19,7 +19,8 @@ pub(super) fn scenario(seed: u64, number: u64) -> String {
     let mut random = ChaCha8Rng::seed_from_u64(seed);
     random.set_stream(number);
     let (kind, replicas) = (KINDS[random.random_range(0..KINDS.len())], random.random_range(1..=4));
-    let mut story = Story { random, kind, replicas, version: 1, node: 1, lines: Vec::new() };
+    let mut story =
+        ScenarioBuilder { random, kind, replicas, version: 1, node: 1, lines: Vec::new() };
     let has_nodes = number % WITH_NODES == WITH_NODES - 1;
     story.add("count pods\nstays");
     if has_nodes {
@@ -44,7 +45,7 @@ pub(super) fn scenario(seed: u64, number: u64) -> String {
 }
 
 /// A scenario so far, and the state in which it leaves its workload.
-struct Story {
+struct ScenarioBuilder {
     random: ChaCha8Rng,
     kind: &'static str,
     replicas: u32,
@@ -54,7 +55,7 @@ struct Story {
     lines: Vec<String>,
 }
 
-impl Story {
+impl ScenarioBuilder {
     fn add(&mut self, line: impl Into<String>) {
         self.lines.push(line.into());
     }

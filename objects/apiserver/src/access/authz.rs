@@ -18,7 +18,7 @@ use super::rule::PolicyRule;
 use super::user::{MASTERS, User};
 use crate::status::Status;
 
-/// Pages that need nobody known where every known user may do everything.
+/// Pages that anonymous users may read when all authenticated users may do everything.
 const OPEN_PAGES: [&str; 4] = ["healthz", "livez", "readyz", "version"];
 /// How long a request that is refused waits for the rules of a server that has just started.
 const FILLED_WITHIN: Duration = Duration::from_secs(10);

@@ -228,7 +228,7 @@ mod tests {
             ("* pods *", "patch", web, true),
             ("- pods get db,web", "get", web, true),
             ("- pods get db", "get", web, false),
-            // Nobody may list all by the name of one.
+            // A right to one named object does not allow a list of all.
             ("- pods list web", "list", ActedOn { name: "", ..web }, false),
             ("- pods get", "get", log, false),
             ("- pods/log get", "get", log, true),

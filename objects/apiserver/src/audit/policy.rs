@@ -166,7 +166,7 @@ impl AuditPolicy {
     }
 }
 
-/// The first member, by its path, that nobody knows.
+/// The path of the first unknown field.
 fn unknown_member(policy: &Value) -> Option<String> {
     let unknown = |value: &Value, depth: usize, path: &str| {
         let mut members = value.as_object().into_iter().flat_map(|map| map.keys());

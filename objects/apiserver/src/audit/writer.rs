@@ -79,7 +79,7 @@ impl AuditQueue {
         &self.counts
     }
 
-    /// Records a line. Returns whether it is written, or will be where nobody waits.
+    /// Records a line. Returns whether it is written, or is queued in a mode that does not wait.
     pub(super) async fn put(&self, bytes: Vec<u8>) -> bool {
         if self.mode == AuditMode::Batch {
             return self.leave(bytes);
@@ -147,7 +147,7 @@ mod tests {
 
     use super::*;
 
-    /// A file that takes nothing until it is told to.
+    /// A file that blocks writes until the test releases it.
     struct StuckFile(std::sync::mpsc::Receiver<()>);
 
     impl Write for StuckFile {

@@ -11,7 +11,7 @@ use super::{Cache, Object, WatchEvent, WatchQuery};
 /// How long it waits before it begins again.
 const AGAIN: Duration = Duration::from_millis(200);
 
-/// What a follower is told.
+/// An update for a follower.
 #[derive(Debug)]
 pub(crate) enum FollowEvent {
     /// These are all objects.

@@ -52,7 +52,7 @@ pub(super) struct Event {
     pub(super) object: Arc<Object>,
     /// The object before the change.
     pub(super) previous: Option<Arc<Object>>,
-    /// The previous object at this change's revision: what watchers are told whose selection the
+    /// The previous object at this change's revision: sent to watchers whose selection the
     /// object left.
     left: OnceLock<Arc<Object>>,
     /// The lines as each kind, made when first asked for.
@@ -78,7 +78,7 @@ impl Event {
         Arc::clone(self.left.get_or_init(|| Arc::new(previous.at_revision(revision))))
     }
 
-    /// The line with the stored form, shared by all watchers that are told this kind.
+    /// The line with the stored form, shared by all watchers that get this type of event.
     pub(super) fn line(&self, kind: EventKind) -> Bytes {
         let line = &self.lines[kind as usize];
         line.get_or_init(|| {
@@ -89,7 +89,7 @@ impl Event {
     }
 
     fn bytes(&self) -> usize {
-        // The line that most watchers are told is as long again.
+        // The line that most watchers get is as long again.
         2 * self.object.body().len()
     }
 }

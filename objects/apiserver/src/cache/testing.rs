@@ -78,7 +78,7 @@ fn done(written: Result<WriteOutcome, StorageError>) -> Revision {
     }
 }
 
-/// What a watcher is told next, in short: `ADDED a/x at 5`.
+/// A watcher's next event, in short: `ADDED a/x at 5`.
 pub(super) async fn told(watcher: &mut Watcher) -> String {
     let event = tokio::time::timeout(PATIENCE, watcher.next()).await.expect("told in time");
     let (kind, object) = match event {

@@ -3,8 +3,8 @@
 //! A watcher has a place in the ring of recent changes and reads on at its own pace; what it has
 //! not read yet costs nothing. One that is so slow that the ring has moved past its place is ended.
 //!
-//! Invariants: a watcher is told every change after its beginning that concerns its selection,
-//! once, in order; a bookmark's revision is one up to which it was told everything.
+//! Invariants: a watcher gets every change after its beginning that concerns its selection,
+//! once, in order; a bookmark's revision is one up to which it has everything.
 //!
 //! Must not know: how events are sent.
 
@@ -24,7 +24,7 @@ use super::state::{CacheState, SharedCache};
 use super::{CacheError, Object, Selection, WatchQuery};
 use crate::storage::Revision;
 
-/// What a watcher is told.
+/// An event for a watcher.
 #[derive(Debug, Clone)]
 pub enum WatchEvent {
     /// An object was created, or now matches the selector.
@@ -34,7 +34,7 @@ pub enum WatchEvent {
     /// An object was removed, or is no longer selected: its last selected state, with the revision
     /// at which it went away.
     Deleted(WatchedObject),
-    /// Everything up to this revision was told; the flag is for the annotation
+    /// Everything up to this revision was sent; the flag is for the annotation
     /// `k8s.io/initial-events-end: "true"`.
     Bookmark {
         /// The revision.
@@ -82,19 +82,19 @@ pub struct Watcher {
     namespace: Option<String>,
     name: Option<String>,
     selection: Selection,
-    /// What has to be told before anything else.
+    /// What has to be sent before anything else.
     ready: VecDeque<WatchEvent>,
     initial: Option<Initial>,
     /// The number of the next change to be read.
     next: u64,
-    /// Changes up to this revision are not told: the watch began behind them.
+    /// Changes up to this revision are not sent: the watch began behind them.
     after: Revision,
     bookmarks: Option<Pin<Box<Sleep>>>,
     end: Option<Pin<Box<Sleep>>>,
     over: bool,
 }
 
-/// The objects that are told first.
+/// The objects that are sent first.
 struct Initial {
     snapshot: CacheSnapshot,
     at: SnapshotPosition,

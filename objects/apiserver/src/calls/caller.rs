@@ -63,8 +63,8 @@ impl std::fmt::Debug for Caller {
 impl Caller {
     /// Posts JSON, and reads the answer.
     ///
-    /// *Errors*: nobody was reached, or there is no whole answer within the limits. A refusal by
-    /// whoever is called is an answer.
+    /// *Errors*: no server was reached, or there is no whole answer within the limits. A refusal by
+    /// the called server is an answer.
     pub(crate) async fn post(
         &self,
         to: &Destination,

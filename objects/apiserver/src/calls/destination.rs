@@ -23,7 +23,7 @@ pub(crate) struct ServicePort {
 pub(crate) trait FindEndpoint: Send + Sync {
     /// A host and port behind the service, ready to be asked.
     ///
-    /// *Errors*: there is no such service or port, or nobody is ready.
+    /// *Errors*: there is no such service or port, or no endpoint is ready.
     async fn endpoint(&self, service: &ServicePort) -> Result<(String, u16), CallError>;
 }
 

@@ -11,10 +11,10 @@ pub(crate) enum CallError {
     /// The configuration leads nowhere.
     #[error("{0}")]
     Setup(String),
-    /// There is no such service, or nobody is ready behind it.
+    /// There is no such service, or it has no ready endpoint.
     #[error("{0}")]
     Service(String),
-    /// Nobody was reached, or the connection broke before the answer began.
+    /// No server was reached, or the connection broke before the answer began.
     #[error("{0}")]
     Connection(String),
     /// The answer was not there in time.
@@ -29,7 +29,7 @@ pub(crate) enum CallError {
 }
 
 impl CallError {
-    /// An error of the connection, told by its innermost cause.
+    /// An error of the connection, described by its innermost cause.
     pub(super) fn of_connection(error: &(dyn Error + 'static), address: &str) -> Self {
         let mut cause: &(dyn Error + 'static) = error;
         loop {

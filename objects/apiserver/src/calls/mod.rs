@@ -1,10 +1,10 @@
-//! Calls that go out: to whoever a configuration names, by URL or by a Service.
+//! Calls that go out: to the server that a configuration names, by URL or by a Service.
 //!
 //! A [`Destination`] says where a call goes and whom to believe there, a [`Caller`] makes it over
-//! kept-alive connections and reads no more of the answer than it was told to. A [`Relay`] passes
+//! kept-alive connections and reads no more of the answer than its limit. A [`Relay`] passes
 //! the requests of clients on, and a [`NodeCaller`] does so to nodes and pods. No proxy is used.
 //!
-//! Invariants: a call reaches the host of its destination and nobody else; redirects are answers,
+//! Invariants: a call reaches the host of its destination and no other; redirects are answers,
 //! they are not followed; the time and the size of an answer are bounded.
 //!
 //! Must not know: what is asked, or how services are stored ([`FindEndpoint`]).

@@ -12,7 +12,7 @@ use rustls::{ClientConfig, RootCertStore};
 use super::CallError;
 
 /// How a server proves who it is, by those who may have signed its certificate; by those that the
-/// machine trusts, if nobody is named.
+/// machine trusts, if no CA is named.
 ///
 /// *Errors*: the bundle holds no certificate.
 pub(super) fn client_config(ca_bundle: &[u8]) -> Result<Arc<ClientConfig>, CallError> {

@@ -209,7 +209,7 @@ fn key(key: &At, lengths: &[usize], errors: &mut FieldErrors) {
 
 /// The rules of a valid configuration.
 ///
-/// *Errors*: an entry that an earlier one masks, or a member that nobody knows.
+/// *Errors*: an entry that an earlier one masks, or an unknown field.
 fn rules(value: &Value) -> Result<Rules, String> {
     let mut rules = Rules::default();
     for (at, entry) in value["resources"].as_array().into_iter().flatten().enumerate() {

@@ -21,7 +21,7 @@ use crate::storage::{
 /// How often the file of a storage that follows it is looked at.
 const LOOK_AGAIN: Duration = Duration::from_secs(2);
 
-/// Where the objects of a resource are stored, when that is not told by the path.
+/// Where the objects of a resource are stored, when the path does not say it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoreFolder {
     /// As `/minions/`.

@@ -1,8 +1,8 @@
 //! What is served at one moment: every row, found by its path.
 //!
-//! Invariants: a catalogue never changes; whoever began with one ends with it. Built-in rows over
+//! Invariants: a catalogue never changes; a request keeps the one it began with. Built-in rows over
 //! one folder of the storage share one cache. Built-in resources come first, then others by group,
-//! version and name. Must not know: storage, nor how the rows are told to clients.
+//! version and name. Must not know: storage, nor how discovery presents them.
 
 use std::cmp::Reverse;
 use std::collections::{HashMap, HashSet};

@@ -38,7 +38,7 @@ pub struct CustomRules {
     pub(crate) selectable: Vec<Name>,
     /// Where replicas are found, if they can be scaled.
     pub(crate) scale: Option<ScalePaths>,
-    /// What every request to a deprecated version is told.
+    /// The warning for every request to a deprecated version.
     pub(crate) deprecation: Option<String>,
     /// Whether clients can use this version. The server itself needs the others too.
     pub(crate) is_served: bool,

@@ -5,12 +5,12 @@
 //! an `VerbAnswer` or as a `Status`.
 //!
 //! Invariants:
-//! - It names no kind: whoever makes a registry gives it the kinds ([`Kinds`]), and what a kind
+//! - It names no kind: the creator of a registry gives it the kinds ([`Kinds`]), and what a kind
 //!   does that others do not is its [`Behaviour`].
 //! - A write that was answered is in the store; a refused one changed nothing.
 //! - Several registries may stand on one store: whatever must be unique is decided by the store.
 //!
-//! Must not know: HTTP, media types (but for those of patches), how the store is reached.
+//! Must not know: HTTP, media types (except those of patches), how the store is reached.
 
 mod apply;
 mod behaviour;

@@ -26,14 +26,14 @@ pub struct RequestContext {
     pub(crate) authorizers: Option<Arc<Authorizers>>,
     /// Where something is added to the events of the audit log; none for what is not recorded.
     pub(crate) annotations: Option<Annotations>,
-    /// What the client is told besides the answer.
+    /// Warnings that the client gets with the response.
     pub(crate) told: Warnings,
     /// The verb's options as untyped JSON, for admission; null if it has no options.
     pub(crate) options: Arc<Value>,
-    /// Whether nobody outside of the server is asked: for its own writes, and for what a request
+    /// Whether webhooks are skipped: for its own writes, and for what a request
     /// entails that was admitted as a whole.
     pub(crate) is_admitted: bool,
-    /// Whether it deletes a collection. Compat: webhooks and policies are then told no name.
+    /// Whether it deletes a collection. Compat: webhooks and policies then get no name.
     pub(crate) omits_name: bool,
     /// Whether it is an update without a resourceVersion. Compat: mutations see none either.
     pub(crate) omits_version: bool,

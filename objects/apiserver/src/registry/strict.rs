@@ -23,7 +23,8 @@ pub(crate) fn judge(
     }
 }
 
-/// The findings as one sentence. Compat: those that name lines are YAML's, which are told as one.
+/// The findings as one sentence. Compat: those that name lines are YAML's, which are reported as
+/// one.
 pub(crate) fn sentence(findings: &[String]) -> String {
     let (lines, others): (Vec<_>, Vec<_>) =
         findings.iter().map(String::as_str).partition(|finding| finding.starts_with("line "));

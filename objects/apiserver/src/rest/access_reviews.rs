@@ -15,7 +15,7 @@ const ONE_OF: &str = "exactly one of nonResourceAttributes or resourceAttributes
 
 /// The subject and scope of a review.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum About<'a> {
+pub(super) enum ReviewSubject<'a> {
     /// The caller.
     Asker(&'a User),
     /// The user named in the review.
@@ -27,13 +27,13 @@ pub(super) enum About<'a> {
 /// Answers whether an action is allowed. *Errors*: 422 for a question without a sense.
 pub(super) fn answer(
     authorizers: &Authorizers,
-    about: About<'_>,
+    about: ReviewSubject<'_>,
     review: &Value,
 ) -> Result<Value, Status> {
     let spec = &review["spec"];
     refuse(faults(about, review))?;
     let named = named(spec);
-    let user = if let About::Asker(user) = about { user } else { &named };
+    let user = if let ReviewSubject::Asker(user) = about { user } else { &named };
     let (fields, mut faults) = selected(&spec["resourceAttributes"]);
     let verdict = authorizers.verdict(&action(user, spec, &fields));
     let Verdict { is_allowed, reason } = verdict;
@@ -131,7 +131,7 @@ fn selected(on: &Value) -> (Vec<FieldTerm>, Vec<&'static str>) {
     (fields, faults)
 }
 
-fn faults(about: About<'_>, review: &Value) -> FieldErrors {
+fn faults(about: ReviewSubject<'_>, review: &Value) -> FieldErrors {
     let mut errors = FieldErrors::new();
     let (path, spec) = (FieldPath::new("spec"), &review["spec"]);
     let (objects, page) = (&spec["resourceAttributes"], &spec["nonResourceAttributes"]);
@@ -143,7 +143,7 @@ fn faults(about: About<'_>, review: &Value) -> FieldErrors {
         };
         errors.invalid(&path, BadValue::Raw(shown), ONE_OF);
     }
-    if !matches!(about, About::Asker(_)) {
+    if !matches!(about, ReviewSubject::Asker(_)) {
         let named = named(spec);
         if named.name.is_empty() && named.groups.is_empty() {
             let words = "at least one of user or group must be specified";
@@ -153,7 +153,7 @@ fn faults(about: About<'_>, review: &Value) -> FieldErrors {
     for selector in ["fieldSelector", "labelSelector"] {
         selector_faults(&objects[selector], &path, selector, &mut errors);
     }
-    if let About::NamedIn(namespace) = about {
+    if let ReviewSubject::NamedIn(namespace) = about {
         let words = "must match metadata.namespace";
         if !objects.is_null() && text(objects, "namespace") != namespace {
             let path = path.child("resourceAttributes").child("namespace");

@@ -154,8 +154,8 @@ fn from_protobuf(
     Ok(Input { value, ..Input::default() })
 }
 
-/// Compat: custom objects have no types by which a missing kind could be told, and one of the same
-/// group is taken for the right one until it is validated.
+/// Compat: custom objects have no types by which a missing kind could be inferred, and one of the
+/// same group is taken for the right one until it is validated.
 fn check_custom_kind(
     wanted: &BodyType,
     meta: &TypeMeta,

@@ -153,7 +153,7 @@ fn single(check: &dyn HealthCheck) -> Answer {
     }
 }
 
-/// Compat: failing checks are told without their reasons, which the log has.
+/// Compat: failing checks are listed without their reasons, which the log has.
 fn report(page: &str, checks: &[&Arc<dyn HealthCheck>], query: &Query) -> Answer {
     let excluded: Vec<&str> = query.all("exclude").collect();
     let mut text = String::new();

@@ -5,7 +5,7 @@
 use schema::Value;
 use serde_json::json;
 
-use super::access_reviews::{self, About};
+use super::access_reviews::{self, ReviewSubject};
 use crate::access::authz::Authorizers;
 use crate::access::user::User;
 use crate::status::Status;
@@ -48,12 +48,12 @@ pub(crate) fn answer(
             access_reviews::rules(authorizers, user, &namespace)
         }
         "selfsubjectaccessreviews" => {
-            access_reviews::answer(authorizers, About::Asker(user), &review)?
+            access_reviews::answer(authorizers, ReviewSubject::Asker(user), &review)?
         }
         "localsubjectaccessreviews" => {
-            access_reviews::answer(authorizers, About::NamedIn(namespace), &review)?
+            access_reviews::answer(authorizers, ReviewSubject::NamedIn(namespace), &review)?
         }
-        _ => access_reviews::answer(authorizers, About::Named, &review)?,
+        _ => access_reviews::answer(authorizers, ReviewSubject::Named, &review)?,
     };
     Ok(review)
 }

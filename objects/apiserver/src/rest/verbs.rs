@@ -81,7 +81,7 @@ struct ResourceRoute<'a> {
 
 /// A refusal, by who refuses.
 enum VerbRefusal {
-    /// Compat: media types that nobody knows do not reach the resource, which could warn.
+    /// Compat: unknown media types do not reach the resource, which could warn.
     ByRouter(Status),
     ByResource(Status),
 }

@@ -142,7 +142,7 @@ struct EventWriter {
     encoder: Option<CachedEncoder>,
     resource: Arc<ServedResource>,
     form: ResponseForm,
-    /// Whether the columns have been told.
+    /// Whether the columns have been sent.
     told: bool,
 }
 

@@ -23,7 +23,7 @@ pub struct FrontProxyOptions {
     pub generates: bool,
     /// The certificate that is shown to extension servers.
     pub client: Option<PemPair>,
-    /// Which proxies may name users in headers; extension servers are told the same.
+    /// Which proxies may name users in headers; extension servers get the same list.
     pub headers: Option<RequestHeaders>,
     /// Whether redirects of extension servers reach clients.
     pub forwards_redirects: bool,

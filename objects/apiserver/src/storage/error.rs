@@ -9,7 +9,7 @@ use super::Revision;
 pub enum WriteCertainty {
     /// Nothing was written: trying again is safe.
     NotApplied,
-    /// Nobody knows: the caller has to look before it tries again.
+    /// The outcome is unknown: the caller has to look before it tries again.
     Unknown,
 }
 

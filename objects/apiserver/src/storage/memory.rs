@@ -310,7 +310,7 @@ impl LogCursor {
                     changed.map_err(|_| StorageError::unavailable("the storage is gone"))?;
                 }
                 Some(()) = self.asked.recv() => {
-                    // Read first: what is told as passed must have been delivered.
+                    // Read first: what is reported as passed must have been delivered.
                     if let Some(batch) = self.read()? {
                         return Ok(batch);
                     }

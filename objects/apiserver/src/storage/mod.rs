@@ -4,7 +4,7 @@
 //! - Keys are paths that begin with `/` and are relative to the prefix of the storage: an object of
 //!   `/registry/pods/default/web` is `/pods/default/web` here.
 //! - A write happens only when the key is still at the revision the caller names; nothing is
-//!   written blindly, and a write whose outcome is unknown is told as such and never repeated.
+//!   written blindly, and a write whose outcome is unknown is reported as such and never repeated.
 //! - A revision is the store's: one number space for all resources, shared by all API servers.
 //! - A watch delivers every change from its first revision on, once, in order, or ends with an
 //!   error.

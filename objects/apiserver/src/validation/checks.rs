@@ -122,7 +122,7 @@ pub(crate) fn immutable_unshown(new: &At, old: &At, errors: &mut FieldErrors) {
     }
 }
 
-/// No two of the texts are equal; `report` is told the place of each later one.
+/// No two of the texts are equal; `report` gets the index of each later one.
 pub(crate) fn unique<'v>(
     texts: impl Iterator<Item = &'v str>,
     errors: &mut FieldErrors,

@@ -258,7 +258,7 @@ async fn forms_that_are_not_served_are_refused() {
 }
 
 #[tokio::test]
-async fn discovery_is_not_sent_again_to_whoever_has_it() {
+async fn discovery_is_not_sent_again_to_a_client_that_has_it() {
     let server = TestServer::new(|_| {}).await;
     let form = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList";
     let first = server.ask("GET", "/apis", &[("accept", form)], "").await;
@@ -277,7 +277,7 @@ async fn discovery_is_not_sent_again_to_whoever_has_it() {
 }
 
 #[tokio::test]
-async fn whoever_is_unknown_or_wrong_is_told_so() {
+async fn missing_and_invalid_credentials_are_refused() {
     let server = TestServer::new(|_| {}).await;
     let nobody = server.ask_as(&[], "GET", "/api/v1/pods", "").await;
     assert_eq!((nobody.code, nobody.message().as_str()), (401, "Unauthorized"));

@@ -14,7 +14,7 @@ const DURATION_BYTES_MIN: u64 = 3;
 const DATE_BYTES: u64 = 12;
 const TIME_BYTES_MIN: u64 = 21;
 
-/// A text may fill a request but for its quotes.
+/// A string may be as long as a request, less its quotes.
 const TEXT_MAX: u64 = REQUEST_BYTES_MAX - 2;
 
 impl Shape {

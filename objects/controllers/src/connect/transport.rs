@@ -4,7 +4,7 @@
 //! side of a silent connection whether it is there, and gives up on it within [`PEER_SILENT_MAX`],
 //! be it a watch that has nothing to tell or a connection that waits for its next call.
 //!
-//! Must not know: what is asked of the server, but for whether it is a watch.
+//! Must not know: what is asked of the server, except whether it is a watch.
 
 use std::io;
 use std::sync::Arc;

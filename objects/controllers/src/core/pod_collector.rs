@@ -181,7 +181,7 @@ impl PodCollector {
         results.into_iter().find_map(Result::err).map_or(Ok(None), Err)
     }
 
-    /// Ends a pod. `why` is told in a condition, to whom the pod's end comes as a surprise.
+    /// Ends a pod. `why` goes into a condition that explains the deletion.
     async fn delete(&self, pod: &Pod, why: Option<&str>) -> Result<(), Error> {
         let namespace = pod.namespace().unwrap_or_default();
         let api = Api::<Pod>::namespaced(self.client.clone(), &namespace);

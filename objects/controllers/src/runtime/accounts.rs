@@ -31,7 +31,7 @@ const NAMESPACE: &str = "kube-system";
 /// *Source*: kube-controller-manager asks for an hour.
 const TOKEN_SECONDS: u32 = 3600;
 
-/// A way to the API server on which nobody shows a credential.
+/// A way to the API server without credentials.
 #[derive(Clone)]
 pub struct AnonymousClient(pub Client);
 

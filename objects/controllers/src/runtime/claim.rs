@@ -24,7 +24,7 @@ use crate::runtime::selector::selects;
 pub enum Claim {
     /// It is the owner's.
     Keep,
-    /// It is nobody's, and the owner selects it.
+    /// It has no controller, and the owner selects it.
     Adopt,
     /// It is the owner's, who does not select it any more.
     Release,

@@ -1,7 +1,7 @@
 //! Shared informers: one watch per kind, one copy of its objects, for all controllers.
 //!
 //! Invariants: handlers of one informer are called one at a time, in the order of the watch, each
-//! after the copy shows the change; a handler that comes late is first told of all that is there.
+//! after the copy shows the change; a handler that comes late first gets all existing objects.
 //! Objects are kept without `managedFields`, which nobody here reads and which are often half of
 //! them.
 //!

@@ -142,7 +142,7 @@ impl EventSink {
     }
 }
 
-/// What a recorder was told.
+/// The events that a recorder received.
 #[derive(Debug)]
 struct EventReport {
     component: &'static str,

@@ -27,8 +27,8 @@ use crate::runtime::api::{Api, ListPage, ResourceEndpoint, parse};
 use crate::runtime::error::status_of;
 use crate::runtime::pauses::{PAUSE_MAX, Pauses};
 
-/// The longest pause while the server is not reached: knocking costs it nothing, and whoever
-/// follows it is blind until it is back.
+/// The longest pause while the server is not reached: a retry costs it nothing, and the caller
+/// sees no changes until it is back.
 const ABSENT_PAUSE_MAX: Duration = Duration::from_secs(2);
 /// A watch that ends earlier did not work.
 const WATCH_MIN: Duration = Duration::from_secs(1);
@@ -40,7 +40,7 @@ const WATCH_IDLE: Duration = Duration::from_secs(WATCH_SECONDS as u64 + 5);
 /// every minute, up to two seconds late.
 const BOOKMARK_IDLE: Duration = Duration::from_secs(70);
 
-/// What a follower is told.
+/// An update for a follower.
 #[derive(Debug)]
 pub enum Update<K> {
     /// The whole state; what is not in it is gone.

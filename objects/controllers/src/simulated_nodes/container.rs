@@ -12,7 +12,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt as _;
 use values::shell::{ScriptEnd, ScriptRun};
 
-use super::life::{Circumstances, Effects};
+use super::life::{Effects, PodSurroundings};
 use super::probes::Prober;
 use super::program::{self, after, whole_seconds};
 use super::resize;
@@ -49,7 +49,7 @@ pub(super) struct SimulatedContainer<'a> {
     pub(super) role: ContainerRole,
     pub(super) status: ContainerStatus,
     pod: &'a Pod,
-    around: &'a Circumstances,
+    around: &'a PodSurroundings,
     effects: &'a Effects,
 }
 
@@ -59,7 +59,7 @@ impl<'a> SimulatedContainer<'a> {
         pod: &'a Pod,
         spec: &'a Container,
         role: ContainerRole,
-        around: &'a Circumstances,
+        around: &'a PodSurroundings,
         effects: &'a Effects,
     ) -> Self {
         let status = status_of(pod, &spec.name).cloned().unwrap_or_else(|| ContainerStatus {

@@ -20,7 +20,7 @@ const OVERDUE: &str = "Pod was active on the node longer than the specified dead
 
 /// What a pod's life depends on besides the pod.
 #[derive(Debug, Default)]
-pub(super) struct Circumstances {
+pub(super) struct PodSurroundings {
     /// In whole seconds, as a status has it.
     pub(super) now: Timestamp,
     pub(super) host_ip: String,
@@ -79,7 +79,7 @@ impl Effects {
 }
 
 /// What comes next.
-pub(super) fn next(pod: &Pod, around: &Circumstances, effects: &Effects) -> PodAction {
+pub(super) fn next(pod: &Pod, around: &PodSurroundings, effects: &Effects) -> PodAction {
     let is_deleted = pod.metadata.deletion_timestamp.is_some();
     let Some(spec) = pod.spec.as_ref().filter(|_| !is_finished(pod)) else {
         let has_grace = pod.metadata.deletion_grace_period_seconds != Some(0);

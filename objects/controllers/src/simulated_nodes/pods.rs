@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use serde_json::json;
 
 use super::addresses::{self, Addresses};
-use super::life::{self, Circumstances, Effects, KubeletEvent, PodAction};
+use super::life::{self, Effects, KubeletEvent, PodAction, PodSurroundings};
 use super::{WORKERS, node, probes, resize};
 use crate::runtime::api::Api;
 use crate::runtime::context::Context;
@@ -127,7 +127,7 @@ impl PodRunner {
         Ok(left.map(|left| left.try_into().unwrap_or_default()))
     }
 
-    fn circumstances(&self, pod: &Pod, node: &Node) -> Circumstances {
+    fn circumstances(&self, pod: &Pod, node: &Node) -> PodSurroundings {
         let now = Timestamp::from_second(Timestamp::now().as_second()).unwrap_or_default();
         let uid = pod.metadata.uid.as_deref().unwrap_or_default();
         let host_ip = node::address_of(node).unwrap_or_default().to_owned();
@@ -140,7 +140,7 @@ impl PodRunner {
         if pod.annotations().contains_key(probes::FAILING) {
             probes_annotated = *self.annotated.lock().entry(uid.to_owned()).or_insert(now);
         }
-        Circumstances { now, host_ip, pod_ip, probes_annotated, resize_refusal: None }
+        PodSurroundings { now, host_ip, pod_ip, probes_annotated, resize_refusal: None }
     }
 
     /// Returns whether something was written.

@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::{
 use serde_json::json;
 
 use super::container::status_of;
-use super::life::{Circumstances, Effects};
+use super::life::{Effects, PodSurroundings};
 use super::program::after;
 use super::room::NodeRoom;
 use super::status::set_condition;
@@ -74,7 +74,12 @@ pub(super) fn needs_restart(container: &Container, status: &ContainerStatus) -> 
 }
 
 /// Adds what the pod as a whole says about its resources, and the events of a resize.
-pub(super) fn report(pod: &Pod, around: &Circumstances, status: &mut PodStatus, effects: &Effects) {
+pub(super) fn report(
+    pod: &Pod,
+    around: &PodSurroundings,
+    status: &mut PodStatus,
+    effects: &Effects,
+) {
     let Some(spec) = &pod.spec else { return };
     let summary = || {
         let containers =

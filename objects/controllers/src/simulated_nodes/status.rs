@@ -8,7 +8,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use super::container::ContainerRole::{self, Ephemeral, Init, Main, Sidecar};
 use super::container::SimulatedContainer;
-use super::life::Circumstances;
+use super::life::PodSurroundings;
 use crate::runtime::pods::condition;
 
 /// The reason and the message of a condition.
@@ -17,7 +17,7 @@ pub(super) type Explanation = (&'static str, String);
 /// The whole status.
 pub(super) fn of(
     pod: &Pod,
-    around: &Circumstances,
+    around: &PodSurroundings,
     containers: &[SimulatedContainer<'_>],
     phase: &str,
 ) -> PodStatus {

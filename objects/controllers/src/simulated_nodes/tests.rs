@@ -4,7 +4,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use serde_json::{Value, json};
 
-use super::life::{self, Circumstances, Effects, PodAction};
+use super::life::{self, Effects, PodAction, PodSurroundings};
 use crate::runtime::pods::is_ready;
 
 /// A pod on a server that takes every status.
@@ -39,7 +39,7 @@ impl TestPod {
         let probes_annotated = Timestamp::from_second(self.second).unwrap();
         while self.second < end {
             let now = Timestamp::from_second(self.second).unwrap();
-            let around = Circumstances { now, probes_annotated, ..Circumstances::default() };
+            let around = PodSurroundings { now, probes_annotated, ..PodSurroundings::default() };
             let effects = Effects::default();
             match life::next(&self.typed(), &around, &effects) {
                 PodAction::Nothing => {

@@ -331,7 +331,7 @@ impl JsonReader<'_> {
     }
 
     /// The byte here cannot stand inside a token. Compat: Go's scanner reads the end of the input
-    /// as a space, so a token cut short is told about one.
+    /// as a space, so the error for a truncated token names a space.
     fn unexpected_in_token(&self, context: &str) -> DecodeError {
         let byte = self.peek().unwrap_or(b' ');
         DecodeError::Json(format!("invalid character {} {context}", quoted_byte(byte)))

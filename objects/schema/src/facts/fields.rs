@@ -112,8 +112,8 @@ impl TypeReader {
     }
 }
 
-/// Whether Go writes the field when it is zero: unless told otherwise, and structs unless told so
-/// by `omitzero`.
+/// Whether Go writes the field when it is zero: unless tagged otherwise, and structs unless tagged
+/// so by `omitzero`.
 fn always(field: &Field) -> bool {
     match field.omit {
         Omit::Never => true,

@@ -20,7 +20,7 @@ impl StructuralSchema {
         dropped
     }
 
-    /// The same for a part of an object, of which nobody wants to know what is dropped.
+    /// The same for a part of an object, without a list of what is dropped.
     pub(super) fn prune_part(&self, value: &mut Value) {
         Pruning { dropped: None }.value(Some(self), false, value, &SchemaPath::Root(""));
     }

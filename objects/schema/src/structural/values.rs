@@ -1,7 +1,7 @@
 //! Whether an object fits its schema.
 //!
 //! *Source*: kube-openapi's `validation/validate`, whose words users read: which fault of several
-//! alternatives is told depends on how many checks each passed, so checks are counted as there.
+//! alternatives is reported depends on how many checks each passed, so checks are counted as there.
 //!
 //! Invariant: a part that is invalid and was so before, unchanged, is not a fault. Must not know:
 //! what the metadata of an object must be.
@@ -426,7 +426,7 @@ fn allowed(limits: &Limits, at: &SchemaPath<'_>, value: &Value) -> Option<Fault>
     Some(Fault::unsupported(at, value.clone(), limits.allowed.iter().map(shown)))
 }
 
-/// Compat: the first of the three that fails is told alone.
+/// Compat: the first of the three that fails is reported alone.
 fn text_fault(limits: &Limits, at: &SchemaPath<'_>, text: &str) -> Option<Fault> {
     if limits.length_max.is_none() && limits.length_min.is_none() && limits.pattern.is_none() {
         return None;

@@ -4,7 +4,7 @@
 //! socket: encoding an answer copies them, and nothing is decoded on the way.
 //!
 //! Invariants: every type encodes to the bytes that its plain twin in [`crate::etcdserverpb`] with
-//! the same content encodes to (property-tested), and decodes what the twin encodes. Whoever puts
+//! the same content encodes to (property-tested), and decodes what the twin encodes. Code that puts
 //! bytes in vouches that they are one canonical encoded message: field numbers rising, defaults
 //! left out.
 //!

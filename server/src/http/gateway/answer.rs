@@ -11,7 +11,7 @@ use super::write;
 
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
 
-/// The HTTP code that a gRPC code is told with.
+/// The HTTP code for a gRPC code.
 pub(super) fn http_code(code: Code) -> StatusCode {
     match code {
         Code::Ok => StatusCode::OK,

@@ -173,7 +173,7 @@ impl<'a> RequestReader<'a> {
         })
     }
 
-    /// `None` for the name of an enum value that nobody knows.
+    /// `None` for the name of an unknown enum value.
     fn varint(&mut self, field: &MessageField) -> ReadResult<Option<u64>> {
         self.skip_spaces();
         let start = self.at;
@@ -206,7 +206,7 @@ impl<'a> RequestReader<'a> {
         }
     }
 
-    /// Skips a value that nobody asked for; its strings are checked all the same.
+    /// Skips an unknown field's value; its strings are checked all the same.
     fn skip_value(&mut self) -> ReadResult<()> {
         let mut depth = 0_usize;
         loop {

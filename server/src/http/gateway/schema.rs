@@ -33,7 +33,7 @@ pub(super) struct MessageField {
     /// The other name that requests may use, and the one in errors.
     pub(super) json_name: String,
     pub(super) list: bool,
-    /// Whether zero is told from absent.
+    /// Whether zero differs from absent.
     pub(super) presence: bool,
     /// The full name of the oneof it belongs to.
     pub(super) oneof: Option<String>,

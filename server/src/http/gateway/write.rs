@@ -1,7 +1,7 @@
 //! From a protobuf message to JSON, by the schema.
 //!
 //! Compat: protobuf's JSON mapping with the fields' own names: 64-bit numbers as strings, bytes as
-//! base64, zero left out unless it is told from absent, enums by name.
+//! base64, zero left out unless it differs from absent, enums by name.
 //! Must not know: HTTP, RPCs.
 
 use std::fmt::Write as _;
@@ -12,7 +12,7 @@ use prost::encoding::{WireType, decode_key, decode_varint};
 
 use super::schema::{FieldKind, MessageField, MessageIndex, Schema};
 
-/// Our own services wrote bytes that are no message: a defect, told as an error.
+/// Our own services wrote an invalid message: a defect, returned as an error.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct NoMessage;
 

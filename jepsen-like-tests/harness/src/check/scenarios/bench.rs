@@ -26,7 +26,7 @@ use crate::rounds::client;
 
 /// How long a write may take, with its repetitions.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// How long a watch may take to be told of what it must be told.
+/// How long a watch may take to receive its events.
 const WATCH_PATIENCE: Duration = Duration::from_secs(6);
 
 /// A cluster and what was done to it.
@@ -194,7 +194,7 @@ impl ScenarioBench {
     }
 }
 
-/// Reads until each watch of the stream was told of `last` or has ended, or should have been.
+/// Reads until each watch of the stream has received `last` or has ended, or time is up.
 pub(super) async fn read_to(mut stream: WatchStream, last: i64) -> Vec<WatchRecord> {
     let reading = async {
         while !stream.records().iter().all(|record| is_told(record, last)) {

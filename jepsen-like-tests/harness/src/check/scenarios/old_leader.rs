@@ -56,7 +56,7 @@ pub(super) async fn leases_of_old_leader(bench: &mut ScenarioBench) -> Result<Ve
     bench.cluster.thaw(old)?;
     away?;
     renew_all_for(bench, &line, &mut leases, LOOKED_AT).await?;
-    end.send_replace(WatchEnd::Told(bench.put("ended", "").await?));
+    end.send_replace(WatchEnd::AtRevision(bench.put("ended", "").await?));
     watching.await?;
     let findings = leases.iter().filter_map(|held| lease::check(held, order.delete_of(&held.key)));
     Ok(findings.collect())

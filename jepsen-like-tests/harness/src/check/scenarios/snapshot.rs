@@ -12,7 +12,7 @@ const AHEAD: i64 = 20;
 const WRITES_AFTER: i64 = 40;
 
 /// A client that knows of later revisions watches from there on a member that is cut off. Once the
-/// snapshot has come, it must not be told of anything older.
+/// snapshot has come, it must not receive anything older.
 pub(super) async fn watch_over_snapshot(bench: &mut ScenarioBench) -> Result<Vec<WatchRecord>> {
     let leader = bench.cluster.leader().await?;
     let follower = (leader + 1) % bench.cluster.size();

@@ -19,7 +19,7 @@ const FILLING: (usize, usize) = (300, 4_096);
 const STARVED: usize = 5;
 
 /// The newest revision is a delete, and history is compacted exactly there. A watch from that
-/// revision must be told of the delete.
+/// revision must receive the delete.
 pub(super) async fn watch_from_delete(bench: &mut ScenarioBench) -> Result<Vec<WatchRecord>> {
     bench.put("a", "1").await?;
     let deleted = bench.delete("a").await?;
@@ -30,7 +30,7 @@ pub(super) async fn watch_from_delete(bench: &mut ScenarioBench) -> Result<Vec<W
 }
 
 /// Progress is asked for right after a watch on the past was opened. The answer must not say that
-/// it has been told of what is still to come.
+/// events were delivered that are still to come.
 pub(super) async fn early_progress(bench: &mut ScenarioBench) -> Result<Vec<WatchRecord>> {
     let first = bench.put("k0", "v0").await?;
     let mut last = first;

@@ -264,7 +264,7 @@ fn type_text(row: &ServedResource) -> String {
     format!("{}/{}, Kind={}", row.group(), row.facts.version, row.kind())
 }
 
-/// Compat: a number that does not fit is told in other words here than in a body.
+/// Compat: a number that does not fit has another message here than in a body.
 fn unconverted(row: &ServedResource, patch: &Value, why: &str) -> String {
     let why = match why.strip_prefix("json: cannot unmarshal number ") {
         Some(rest) => {

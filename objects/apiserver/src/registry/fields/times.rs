@@ -17,7 +17,7 @@ fn differ_in_times(now: &Value, before: &Value) -> bool {
     now.len() == before.len() && now.iter().zip(before).all(same)
 }
 
-/// Whether two objects are equal but for their owners.
+/// Whether two objects are equal except for their owners.
 fn are_equal_apart(new: &Value, old: &Value) -> bool {
     equal_without(new, old, "metadata")
         && equal_without(&new["metadata"], &old["metadata"], "managedFields")

@@ -55,7 +55,7 @@ async fn a_pod_that_violates_what_is_enforced_is_refused() {
 }
 
 #[tokio::test]
-async fn whoever_makes_a_template_of_such_pods_is_warned() {
+async fn a_template_of_such_pods_gets_a_warning() {
     let api = labelled(json!({"pod-security.kubernetes.io/enforce": "baseline"})).await;
     let template = json!({"metadata": {"labels": {"app": "a"}}, "spec": on_host("a")["spec"]});
     let mut finite = template.clone();

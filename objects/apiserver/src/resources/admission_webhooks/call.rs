@@ -41,7 +41,7 @@ pub(super) struct CallOutcome {
     pub(super) rejected: bool,
     /// The label `error_type`.
     pub(super) error: &'static str,
-    /// Whether the request passed though nobody said that it may.
+    /// Whether the request passed although the call failed.
     pub(super) failed_open: bool,
 }
 

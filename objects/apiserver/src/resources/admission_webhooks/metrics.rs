@@ -65,7 +65,7 @@ impl WebhookMetrics {
         ));
     }
 
-    /// The part of the page; empty as long as nobody was called.
+    /// The part of the page; empty until a webhook is called.
     pub(super) fn page(&self) -> String {
         self.series.lock().page(&format!("{PREFIX}_admission_duration_seconds"))
     }

@@ -47,7 +47,7 @@ const COLUMNS: Printer = Printer::of(&[
     AGE,
 ]);
 
-/// An owner as `kind.group/name`, in small letters but for the name.
+/// An owner as `kind.group/name`, in lower case except for the name.
 fn reference(owner: &Value) -> String {
     let group = text(owner, "apiVersion").split_once('/').map(|(group, _)| group);
     let kind = match group {

@@ -228,7 +228,9 @@ const COLUMNS: Printer = Printer::of(&[
             None => json!("<none>"),
         }
     }),
-    Column::string("Condition", "What became of it.", |object, _| json!(signing_condition(object))),
+    Column::string("Condition", "The outcome of the request.", |object, _| {
+        json!(signing_condition(object))
+    }),
 ]);
 
 fn signing_condition(request: &Value) -> String {

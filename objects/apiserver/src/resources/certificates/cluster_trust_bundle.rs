@@ -42,7 +42,7 @@ fn bundle(new: &At, old: Option<&At>, errors: &mut FieldErrors) {
     let prefix = format!("{}:", signer.text().replace('/', ":"));
     let prefix = if signer.is_empty() { "" } else { &prefix };
     match name.text().strip_prefix(prefix) {
-        // What has no name is told so elsewhere.
+        // A missing name is reported elsewhere.
         _ if name.is_empty() => {}
         _ if signer.is_empty() && name.text().contains(':') => {
             let words = "ClusterTrustBundle without signer name must not have \":\" in its name";

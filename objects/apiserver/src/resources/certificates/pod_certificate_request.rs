@@ -191,7 +191,7 @@ const COLUMNS: Printer = Printer::of(&[
     Column::string("SignerName", "Who is asked to sign.", |object, _| {
         json!(text(object, "spec.signerName"))
     }),
-    Column::string("State", "What became of it.", |object, _| {
+    Column::string("State", "The outcome of the request.", |object, _| {
         let mut conditions = items(object, "status.conditions").iter().rev();
         let last = conditions.find_map(|condition| match text(condition, "type") {
             state @ ("Issued" | "Denied" | "Failed") => Some(state),

@@ -119,7 +119,7 @@ fn scope_selector(selector: &At, errors: &mut FieldErrors) {
 
 const COLUMNS: Printer = Printer::of(&[
     NAME,
-    Column::string("Request", "What is used of what may be, but for limits.", |object, _| {
+    Column::string("Request", "The used and the allowed amounts, except limits.", |object, _| {
         json!(usage(object, false))
     }),
     Column::string("Limit", "What is used of the limits that may be.", |object, _| {

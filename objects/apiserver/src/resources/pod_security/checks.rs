@@ -26,7 +26,7 @@ pub(super) struct Violation {
     pub(super) detail: String,
 }
 
-/// A rule. It is told the minor version whose rules count.
+/// A rule. It gets the minor version whose rules count.
 struct SecurityCheck {
     /// In which minor versions it counts at the level `baseline`.
     baseline: Range<u64>,
@@ -58,7 +58,7 @@ const fn strict(from: u64, find: fn(Pod<'_>, u64) -> Option<Violation>) -> Secur
 /// The last version that changed a rule: later ones are judged by it.
 const NEWEST: u64 = 37;
 
-/// The rules, in the order in which violations are told.
+/// The rules, in the order in which violations are reported.
 const CHECKS: [SecurityCheck; 19] = [
     both(baseline::app_armor),
     weak(22, baseline::capabilities),

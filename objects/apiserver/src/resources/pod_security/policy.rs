@@ -182,10 +182,10 @@ impl<'a, F: Fn(&str) -> Option<&'a str>> Labels<F> {
 mod tests {
     use super::*;
 
-    type Given = &'static [(&'static str, &'static str)];
+    type LabelPairs = &'static [(&'static str, &'static str)];
 
     /// `enforce audit warn`, and how many labels are bad.
-    fn read(labels: Given) -> (String, usize) {
+    fn read(labels: LabelPairs) -> (String, usize) {
         let get = |name: &str| {
             let mut all = labels.iter();
             all.find(|(short, _)| name == format!("pod-security.kubernetes.io/{short}"))
@@ -198,7 +198,7 @@ mod tests {
     #[test]
     fn labels_say_what_is_asked_of_pods() {
         let none = "privileged:latest";
-        let table: [(Given, String, usize); 8] = [
+        let table: [(LabelPairs, String, usize); 8] = [
             (&[], format!("{none} {none} {none}"), 0),
             (
                 &[("enforce", "baseline"), ("enforce-version", "v1.24")],

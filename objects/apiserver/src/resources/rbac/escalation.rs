@@ -37,7 +37,7 @@ impl Behaviour for Roles {
         new: &mut Value,
         old: Option<&Value>,
     ) -> Result<(), Status> {
-        let maker = Maker { registry, context, target };
+        let maker = RoleAuthor { registry, context, target };
         // Compat: a new role's name is not yet known here.
         let on = ActedOn { resource: target.resource.plural(), name: &target.name, ..maker.here() };
         if is_only_let_go(new, old) || maker.may("escalate", on) {
@@ -73,7 +73,7 @@ impl Behaviour for RoleBindings {
         new: &mut Value,
         old: Option<&Value>,
     ) -> Result<(), Status> {
-        let maker = Maker { registry, context, target };
+        let maker = RoleAuthor { registry, context, target };
         let text = |field: &str| new["roleRef"][field].as_str().unwrap_or_default().to_owned();
         let (kind, name) = (text("kind"), text("name"));
         let (resource, place) = match kind.as_str() {
@@ -98,13 +98,13 @@ impl Behaviour for RoleBindings {
 }
 
 /// The user who writes a role or a binding.
-struct Maker<'a> {
+struct RoleAuthor<'a> {
     registry: &'a Registry,
     context: &'a RequestContext,
     target: &'a Target,
 }
 
-impl Maker<'_> {
+impl RoleAuthor<'_> {
     fn here(&self) -> ActedOn<'_> {
         ActedOn { group: GROUP, namespace: &self.target.namespace, ..ActedOn::default() }
     }

@@ -243,7 +243,7 @@ pub(super) fn attribute_name(at: &At, name: &str, errors: &mut FieldErrors) {
     }
 }
 
-/// What the driver of a device is told.
+/// The configuration for the driver of a device.
 pub(super) fn config(config: &At, errors: &mut FieldErrors) {
     let opaque = config.at("opaque");
     if !opaque.is_set() {

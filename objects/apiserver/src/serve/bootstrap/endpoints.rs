@@ -91,7 +91,7 @@ fn endpoints(ips: &[&str], port: u16) -> [BootstrapObject; 2] {
         "subsets": [{"addresses": addresses, "ports": ports}],
     });
     if ips.is_empty() {
-        // A subset without addresses is invalid, and ports of nobody mean nothing.
+        // A subset without addresses is invalid, and so are its ports.
         endpoints["subsets"] = Value::Null;
         slice["ports"] = Value::Null;
     }

@@ -1,7 +1,7 @@
 //! Objects that everybody assumes to be there: made at the start when they are not.
 //!
 //! Invariants: nothing that is there is changed but the endpoints of `kubernetes` and what
-//! extension servers are told, so that any number of servers may do this at the same time, again
+//! extension servers read, so that any number of servers may do this at the same time, again
 //! and again; what was deleted comes back soon.
 
 mod authentication;

@@ -41,7 +41,7 @@ impl KeyPrefix {
         RangeRequest { key: self.full(key), ..RangeRequest::default() }
     }
 
-    /// The cheapest linearizable read: of a key that nobody has.
+    /// The cheapest linearizable read: of a key that does not exist.
     pub(super) fn revision(&self) -> RangeRequest {
         RangeRequest { count_only: true, ..self.get("/") }
     }

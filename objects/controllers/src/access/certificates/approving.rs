@@ -1,4 +1,4 @@
-//! Approves the certificates with which nodes are clients, if whoever asks may have one.
+//! Approves the certificates with which nodes are clients, if the requester may have one.
 //!
 //! Invariant: the API server is asked whether they may; a refusal leaves the request to a person.
 
@@ -58,7 +58,7 @@ async fn decide(client: &Client, request: &CertificateSigningRequest) -> Reconci
     Ok(None)
 }
 
-/// Whether whoever asked may have such a certificate without a person's consent.
+/// Whether the requester may have such a certificate without a person's consent.
 async fn may(
     client: &Client,
     request: &CertificateSigningRequest,

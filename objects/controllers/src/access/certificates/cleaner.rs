@@ -15,7 +15,7 @@ use crate::runtime::error::ignore_not_found;
 
 /// How often they are looked at.
 const PULSE: Duration = Duration::from_secs(3600);
-/// How long a settled request stays, for whoever asked to fetch the answer.
+/// How long a settled request stays, for the requester to fetch the answer.
 const SETTLED: SignedDuration = SignedDuration::from_hours(1);
 /// How long one stays that waits for somebody.
 const WAITING: SignedDuration = SignedDuration::from_hours(24);

@@ -38,7 +38,7 @@ pub struct Signers {
 }
 
 impl Default for Signers {
-    /// Nobody signs.
+    /// There is no signer.
     fn default() -> Self {
         Signers { authorities: BTreeMap::new(), seconds_max: 365 * 24 * 3600 }
     }

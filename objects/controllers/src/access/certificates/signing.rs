@@ -23,7 +23,7 @@ use crate::runtime::worker::work;
 /// Nothing is signed for less, in seconds.
 const SECONDS_MIN: i64 = 600;
 
-/// Runs until shutdown; does nothing where nobody signs.
+/// Runs until shutdown; does nothing without a signer.
 pub async fn run(context: Context) {
     if context.options.signers.authorities.is_empty() {
         return;

@@ -27,7 +27,7 @@ impl Deployments {
         Api::namespaced(self.client.clone(), &view.key.namespace)
     }
 
-    /// Patches a set on the condition that it is as it was seen, and takes what came of it.
+    /// Patches a set on the condition that it is as it was seen, and keeps the result.
     async fn patch_set(
         &self,
         view: &mut View,

@@ -38,7 +38,7 @@ pub(super) fn of(
 }
 
 /// The generation that a status is for: the present one, unless pods that were created before are
-/// not counted in it yet. Whoever waits for it then knows how many there are.
+/// not counted in it yet. A client that waits for it then knows how many there are.
 pub(super) fn observed_generation(set: &ReplicaSet, all_seen: bool) -> Option<i64> {
     if all_seen {
         return set.metadata.generation;

@@ -7,7 +7,7 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::batch::v1::{CronJob, CronJobSpec};
 use values::cron::Schedule;
 
-/// With more missed times than this somebody should be told.
+/// With more missed times than this, the controller records a warning.
 const MISSED_MAX: usize = 100;
 
 /// What a schedule asks for now.

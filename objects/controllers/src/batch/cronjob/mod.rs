@@ -1,7 +1,7 @@
 //! CronJobs: a Job at each time of a schedule.
 //!
 //! Invariants: the Job of a time has that time in its name, so that a time is never served twice,
-//! whoever serves it. Of several missed times only the last is made up for.
+//! by any process. Of several missed times only the last is made up for.
 
 mod due;
 

@@ -1,7 +1,7 @@
 //! The status of a Job, and which of its pods are counted by it.
 //!
 //! Invariants: a pod that ended first stands in `uncountedTerminatedPods`; then it loses its
-//! finalizer; then it moves to a counter. Whoever stops between two of these steps, the next one
+//! finalizer; then it moves to a counter. If a controller stops between two steps, the next one
 //! goes on there and counts no pod twice or never. Indexes need no such list, as counting one twice
 //! changes nothing. A Job first shows that it will end (`SuccessCriteriaMet`, `FailureTarget`), and
 //! its end (`Complete`, `Failed`) only when every pod is counted and none runs any more.

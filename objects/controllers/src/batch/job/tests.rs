@@ -438,7 +438,7 @@ fn happenings() -> impl Strategy<Value = Vec<JobEvent>> {
 
 proptest! {
     #[test]
-    fn each_pod_counts_once_whoever_stops_in_between(happenings in happenings()) {
+    fn each_pod_counts_once_wherever_the_controller_stops(happenings in happenings()) {
         let own = json!({"completions": 6, "parallelism": 3, "backoffLimit": i32::MAX});
         let mut world = JobWorld {
             job: job(own), pods: Vec::new(), ended: <_>::default(), second: 0,

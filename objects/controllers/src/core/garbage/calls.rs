@@ -152,7 +152,7 @@ impl Collector {
         let api = object.resource.objects(&self.client, &object.namespace);
         let patch = Patch::Merge(json!({"metadata": metadata}));
         let patched = api.patch(&object.name, &PatchParams::default(), &patch).await;
-        // What came of it is left to the watch: an answer may be older than what that told.
+        // The watch reports the result: the response may be older than its last event.
         self.unless_overtaken(object, ignore_not_found(patched).map(drop))?;
         Ok(None)
     }
@@ -185,7 +185,7 @@ impl Collector {
         Ok(None)
     }
 
-    /// A conflict means that the object changed and that its watch has told or will tell.
+    /// A conflict means that the object changed and that its watch reports the change.
     fn unless_overtaken<T>(
         &self,
         object: &ObservedObject,

@@ -96,7 +96,7 @@ impl Namespaces {
         Ok(Some(self.look_again_after(&namespace)))
     }
 
-    /// Soon at first, later the longer it takes. The last pod's end is told anyway.
+    /// Soon at first, later the longer it takes. The last pod's end triggers a pass anyway.
     fn look_again_after(&self, namespace: &Namespace) -> Duration {
         let since =
             namespace.meta().deletion_timestamp.as_ref().map_or(Timestamp::UNIX_EPOCH, |t| t.0);

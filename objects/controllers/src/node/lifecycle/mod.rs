@@ -3,8 +3,8 @@
 //!
 //! Invariants: a node is lost only after it was silent for the whole grace period while the API
 //! server answered, and after the server itself was asked for its Lease: a stalled watch or an
-//! absent server condemns nobody. The taints that drive pods away are set at a limited rate, and
-//! taken back when all nodes look lost. *Source*: kube-controller-manager 1.37: names, words,
+//! absent server marks no node as lost. The taints that drive pods away are set at a limited rate,
+//! and taken back when all nodes look lost. *Source*: kube-controller-manager 1.37: names, words,
 //! times.
 //!
 //! Must not know: who deletes the pods of a node with such a taint, or when.
@@ -247,7 +247,7 @@ fn renewal(lease: Arc<Lease>) -> Option<Timestamp> {
     lease.spec.as_ref()?.renew_time.as_ref().map(|time| time.0)
 }
 
-/// What nobody knows of a silent node.
+/// The conditions that become unknown on a silent node.
 fn unknown_conditions(node: &Node) -> Vec<Value> {
     let now = values::time::text(Timestamp::now());
     let known = node.status.as_ref().and_then(|status| status.conditions.as_ref());

@@ -156,7 +156,7 @@ impl Pace {
         interval.min(INTERVAL_MAX)
     }
 
-    /// Another rate: whoever had to wait begins to wait anew.
+    /// Another rate: a node that had to wait starts its wait again.
     fn at(self, rate: f64, now: Instant) -> Self {
         if rate == self.rate {
             return self;

@@ -1,6 +1,6 @@
 //! Attaches the disks of pods to their nodes, and detaches those that no pod needs.
 //!
-//! A CSI driver is asked by a VolumeAttachment; the kubelet is told by `status.volumesAttached`.
+//! A CSI driver is asked by a VolumeAttachment; the kubelet reads `status.volumesAttached`.
 //!
 //! Invariants: an exclusive disk is requested for a second node only after the server confirmed
 //! that its first attachment is gone. A disk leaves the node's status before it is detached, and

@@ -46,7 +46,7 @@ fn missing(pod: &Value, allocatable: &Value) -> Vec<String> {
     let (mut asked, there) =
         (asked_of_spec(pod, ResourceSide::Requests), Amounts::of_json(allocatable));
     asked.add(&Amounts::of_json(&pod["spec"]["overhead"]));
-    // Cpu is told in thousandths, memory in bytes.
+    // CPU is counted in thousandths, memory in bytes.
     let amounts = [("cpu", 1), ("memory", 1000)].map(|(name, unit)| {
         let of = |all: &Amounts| all.get(name).map_or(0, |it| it.amount().thousandths());
         let [asked, there] = [of(&asked), of(&there)];

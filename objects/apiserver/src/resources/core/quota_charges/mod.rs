@@ -149,7 +149,7 @@ impl BillQueue {
             }
             Err(status) => {
                 for one in batch {
-                    // Nobody hears it whose client went away.
+                    // The send fails if the client has disconnected.
                     drop(one.verdict.send(Err(status.clone())));
                 }
             }

@@ -291,7 +291,7 @@ impl Allocator<'_> {
     }
 }
 
-/// Changes the ports that are taken, again and again until nobody else did at the same time.
+/// Changes the ports that are taken, and retries after a conflict.
 async fn change_ports<F>(
     registry: &Registry,
     row: &ServedResource,
@@ -369,7 +369,7 @@ async fn free(registry: &Registry, service: &Value, address: &str) -> Result<(),
     Ok(())
 }
 
-/// Why no address can be given to a service without a name: its object would name nobody.
+/// Why no address can be given to a service without a name: its object would have no parent.
 ///
 /// Compat: the real one takes addresses before it looks at names.
 fn no_parent(service: &Value, address: &str) -> Option<String> {

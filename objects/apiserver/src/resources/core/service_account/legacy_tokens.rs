@@ -1,7 +1,7 @@
 //! Old tokens: without an end, in a Secret of the type `kubernetes.io/service-account-token`.
 //!
-//! Invariants: such a token ends with its Secret; a Secret that nobody used for long can be told by
-//! the label with the day of its last use.
+//! Invariants: such a token ends with its Secret; a Secret that nobody used for long can be
+//! recognized by the label with the day of its last use.
 
 use std::sync::Arc;
 

@@ -17,7 +17,7 @@ use crate::storage::Revision;
 
 const GROUP: &str = "authentication.k8s.io";
 const KIND: &str = "TokenRequest";
-/// How long a token is valid when nobody says, in seconds.
+/// How long a token is valid by default, in seconds.
 const SECONDS: i64 = 3600;
 const SECONDS_MIN: i64 = 600;
 const SECONDS_MAX: i64 = 1 << 32;
