@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use engram_apiserver::cache::{Cache, ListQuery, ObjectShape, Selection, WatchQuery};
+use engram_apiserver::cache::{Cache, ListJson, ListQuery, ObjectShape, Selection, WatchQuery};
 use engram_apiserver::storage::{MemoryStorage, Revision, Storage, WriteOutcome};
 
 const OBJECTS: usize = 10_000;
@@ -84,7 +84,7 @@ async fn lists(cache: &Cache) {
             let listed = cache.list(query.clone()).await.expect("listed");
             took += began.elapsed();
             let began = Instant::now();
-            bytes = listed.json("ConfigMapList", "v1").len();
+            bytes = ListJson::new(&listed, "ConfigMapList", "v1", None).map(|it| it.len()).sum();
             wrote += began.elapsed();
         }
         let (took, wrote) = (took / ROUNDS, wrote / ROUNDS);
