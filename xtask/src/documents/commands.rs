@@ -16,6 +16,8 @@ use std::io::{BufRead, BufReader, Read};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
 
@@ -25,6 +27,8 @@ use super::sandbox;
 
 /// How long a block may take, and a background one until it says its text.
 const BLOCK_TIME_MAX: Duration = Duration::from_secs(120);
+/// Pages mostly wait for timers, and each has its own ports and folder.
+const PAGES_AT_ONCE: usize = 3;
 
 /// How a block runs.
 #[derive(Debug, PartialEq, Eq)]
@@ -58,29 +62,42 @@ pub(crate) fn run(root: &Path, words: &[String]) -> Result<bool> {
         [sandbox::INSIDE] => return run_in_sandbox(root, &with_containers),
         _ => bail!("`readme` has one flag: --sandbox"),
     }
-    let (mut passed, mut failed) = (0, 0);
-    for (path, text) in plain {
-        let blocks = blocks(&text).with_context(|| path.clone())?;
-        if blocks.is_empty() {
-            continue;
-        }
-        let mut page = PageRun::new(root)?;
-        for block in &blocks {
-            match page.run(block) {
-                Ok(()) => passed += 1,
-                Err(error) => {
-                    failed += 1;
-                    println!("FAILED {path}:{}: {error:#}", block.line);
-                }
-            }
-        }
-    }
+    let (passed, failed) = run_side_by_side(root, plain)?;
     if !with_containers.is_empty() {
         let count = with_containers.len();
         println!("NOT RUN: {count} pages that start containers: `make long PART=pages` runs them");
     }
     println!("suite documents: {passed} passed, {failed} failed");
     Ok(failed == 0 && passed > 0)
+}
+
+/// Returns how many blocks passed and how many failed.
+fn run_side_by_side(root: &Path, pages: Vec<(String, String)>) -> Result<(u64, u64)> {
+    let waiting = Mutex::new(pages.into_iter());
+    let next = || waiting.lock().expect("taking a page does not panic").next();
+    let (passed, failed) = (AtomicU64::new(0), AtomicU64::new(0));
+    let work = || {
+        while let Some((path, text)) = next() {
+            let blocks = blocks(&text).with_context(|| path.clone())?;
+            if blocks.is_empty() {
+                continue;
+            }
+            let mut page = PageRun::new(root)?;
+            for block in &blocks {
+                let outcome = page.run(block);
+                if let Err(error) = &outcome {
+                    println!("FAILED {path}:{}: {error:#}", block.line);
+                }
+                if outcome.is_ok() { &passed } else { &failed }.fetch_add(1, Ordering::Relaxed);
+            }
+        }
+        anyhow::Ok(())
+    };
+    std::thread::scope(|scope| {
+        let workers: Vec<_> = (0..PAGES_AT_ONCE).map(|_| scope.spawn(work)).collect();
+        workers.into_iter().try_for_each(|worker| worker.join().expect("a page does not panic"))
+    })?;
+    Ok((passed.into_inner(), failed.into_inner()))
 }
 
 /// Stops at the first failure: the blocks after it would each wait for minutes in vain.
