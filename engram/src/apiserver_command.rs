@@ -75,14 +75,14 @@ pub(crate) fn run(words: impl Iterator<Item = OsString>) -> ExitCode {
             _ => {}
         }
     }
-    let told = match ApiServerSetup::read(&words) {
-        Ok(told) => told,
+    let setup = match ApiServerSetup::read(&words) {
+        Ok(setup) => setup,
         Err(error) => {
             help::complain(&error);
             return ExitCode::from(WRONG_FLAG);
         }
     };
-    let ApiServerSetup { options, endpoints, store, encryption, component } = told;
+    let ApiServerSetup { options, endpoints, store, encryption, component } = setup;
     match component.live(serve_until_signal(options, endpoints, store, encryption)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
@@ -225,7 +225,7 @@ async fn serve_until_signal(
 mod tests {
     use super::*;
 
-    fn told(line: &str) -> Result<ApiServerSetup, String> {
+    fn read(line: &str) -> Result<ApiServerSetup, String> {
         let words: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
         ApiServerSetup::read(&words)
     }
@@ -238,14 +238,14 @@ mod tests {
                     --enable-admission-plugins=NodeRestriction,Priority,AlwaysPullImages \
                     --service-cluster-ip-range=10.1.0.0/16 --service-account-issuer=x \
                     --event-ttl=1h --v=2";
-        let told = told(line).expect("valid");
-        assert_eq!(told.endpoints.len(), 2);
-        assert_eq!(told.options.address.to_string(), "127.0.0.1:7443");
-        assert_eq!(told.options.service_cidr, "10.1.0.0/16");
-        assert_eq!(told.options.authorization.len(), 2);
-        assert!(told.options.node_restriction);
-        assert_eq!(told.options.tokens.issuers, ["x"]);
-        let warnings = &told.component.warnings[..];
+        let setup = read(line).expect("valid");
+        assert_eq!(setup.endpoints.len(), 2);
+        assert_eq!(setup.options.address.to_string(), "127.0.0.1:7443");
+        assert_eq!(setup.options.service_cidr, "10.1.0.0/16");
+        assert_eq!(setup.options.authorization.len(), 2);
+        assert!(setup.options.node_restriction);
+        assert_eq!(setup.options.tokens.issuers, ["x"]);
+        let warnings = &setup.component.warnings[..];
         let [events, plugin] = warnings else { panic!("{warnings:?}") };
         assert!(plugin.contains("=AlwaysPullImages is NOT ENFORCED"), "{plugin}");
         assert!(events.contains("--event-ttl has no effect"), "{events}");
@@ -255,7 +255,7 @@ mod tests {
     fn the_interval_of_compactions_is_written_as_go_writes_durations() {
         let interval = |text: &str| {
             let line = format!("--etcd-servers=a --etcd-compaction-interval={text}");
-            told(&line).map(|told| told.options.compaction_interval.map(|it| it.as_secs()))
+            read(&line).map(|setup| setup.options.compaction_interval.map(|it| it.as_secs()))
         };
         for (text, seconds) in [("5m0s", Some(300)), ("1.5h", Some(5400)), ("0", None)] {
             assert_eq!(interval(text).expect(text), seconds);
@@ -267,11 +267,11 @@ mod tests {
 
     #[test]
     fn what_it_cannot_do_is_refused() {
-        assert!(told("").is_err());
+        assert!(read("").is_err());
         let line = "--etcd-servers=a --encryption-provider-config=/no/such/file";
         let words = "error opening encryption provider configuration file \"/no/such/file\"";
-        assert!(told(line).expect_err("refused").contains(words));
-        assert!(told("--etcd-servers=a --tls-cert-file=x").is_err());
-        assert!(told("--etcd-servers=a --secure-port=x").is_err());
+        assert!(read(line).expect_err("refused").contains(words));
+        assert!(read("--etcd-servers=a --tls-cert-file=x").is_err());
+        assert!(read("--etcd-servers=a --secure-port=x").is_err());
     }
 }

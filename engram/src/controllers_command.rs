@@ -119,14 +119,14 @@ pub(crate) fn run(words: impl Iterator<Item = OsString>, called: CalledAs) -> Ex
     if words.iter().any(|word| word == "--help" || word == "-h") {
         return help::say(&component_flags::help(USAGE, &TABLES));
     }
-    let told = match ControllersSetup::read(&words, called) {
-        Ok(told) => told,
+    let setup = match ControllersSetup::read(&words, called) {
+        Ok(setup) => setup,
         Err(error) => {
             help::complain(&error);
             return ExitCode::from(WRONG_FLAG);
         }
     };
-    match live(told) {
+    match live(setup) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             help::complain(&format!("{error:#}"));
@@ -135,8 +135,8 @@ pub(crate) fn run(words: impl Iterator<Item = OsString>, called: CalledAs) -> Ex
     }
 }
 
-fn live(told: ControllersSetup) -> Result<()> {
-    let ControllersSetup { mut options, kubeconfig, master, own_accounts, component } = told;
+fn live(setup: ControllersSetup) -> Result<()> {
+    let ControllersSetup { mut options, kubeconfig, master, own_accounts, component } = setup;
     component.live(async {
         let master = master.as_deref();
         let (client, anonymous) = match &kubeconfig {
@@ -246,7 +246,7 @@ async fn notify_when_connected(client: Client) {
 mod tests {
     use super::*;
 
-    fn told(line: &str, called: CalledAs) -> Result<ControllersSetup, String> {
+    fn read(line: &str, called: CalledAs) -> Result<ControllersSetup, String> {
         let words: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
         ControllersSetup::read(&words, called)
     }
@@ -254,19 +254,19 @@ mod tests {
     #[test]
     fn under_the_other_name_there_are_no_nodes_and_no_scheduler() {
         let line = "--master=http://127.0.0.1:1";
-        let ours = told(line, CalledAs::Engram).expect("valid");
-        let theirs = told(line, CalledAs::ControllerManager).expect("valid");
+        let ours = read(line, CalledAs::Engram).expect("valid");
+        let theirs = read(line, CalledAs::ControllerManager).expect("valid");
         assert_eq!(ours.options.controllers.len(), theirs.options.controllers.len() + 2);
         let line = "--master=http://127.0.0.1:1 --controllers=*,scheduler,-job-controller";
-        let some = told(line, CalledAs::ControllerManager).expect("valid");
+        let some = read(line, CalledAs::ControllerManager).expect("valid");
         assert!(some.options.controllers.contains("scheduler"));
         assert!(!some.options.controllers.contains("job-controller"));
     }
 
     #[test]
     fn a_wrong_flag_is_told() {
-        assert!(told("", CalledAs::Engram).is_err());
-        assert!(told("--master=http://a:1 --controllers=nonsense", CalledAs::Engram).is_err());
-        assert!(told("--master=http://a:1 --sim-nodes=x", CalledAs::Engram).is_err());
+        assert!(read("", CalledAs::Engram).is_err());
+        assert!(read("--master=http://a:1 --controllers=nonsense", CalledAs::Engram).is_err());
+        assert!(read("--master=http://a:1 --sim-nodes=x", CalledAs::Engram).is_err());
     }
 }

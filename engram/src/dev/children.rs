@@ -76,7 +76,7 @@ async fn all_ready(
     began: Instant,
 ) -> Result<()> {
     all_healthy(running).await?;
-    let told = if options.no_kubernetes {
+    let info = if options.no_kubernetes {
         ready_text::Kubernetes::Unwanted
     } else {
         let endpoints: Vec<String> = options.nodes().iter().map(Node::client_url).collect();
@@ -85,15 +85,15 @@ async fn all_ready(
         };
         match Kubernetes::start(options, storage).await {
             Ok(started) => {
-                let told = ready_text::Kubernetes::Served(started.told(options));
+                let info = ready_text::Kubernetes::Served(started.ready_info(options));
                 *kubernetes = Some(started);
-                told
+                info
             }
             Err(error) => ready_text::Kubernetes::Failed(format!("{error:#}")),
         }
     };
-    super::start_node(options, kubernetes.as_mut(), &told).await?;
-    help::say(&ready_text::quorum(options, &told, began.elapsed()));
+    super::start_node(options, kubernetes.as_mut(), &info).await?;
+    help::say(&ready_text::quorum(options, &info, began.elapsed()));
     notify::ready();
     Ok(())
 }
@@ -171,15 +171,15 @@ async fn last_words(member: &mut RunningMember) -> String {
 /// Says which members end by themselves; returns at a signal.
 async fn watch_over(running: &mut [RunningMember], signals: &mut EndSignals) {
     let mut pulse = tokio::time::interval(Duration::from_millis(200));
-    let mut told = vec![false; running.len()];
+    let mut reported = vec![false; running.len()];
     loop {
         tokio::select! {
             _ = signals.next() => return,
             _ = pulse.tick() => {}
         }
-        for (member, told) in running.iter_mut().zip(&mut told) {
+        for (member, reported) in running.iter_mut().zip(&mut reported) {
             if let Ok(Some(status)) = member.child.try_wait()
-                && !std::mem::replace(told, true)
+                && !std::mem::replace(reported, true)
             {
                 let log = member.node.log.display();
                 help::complain(&format!("member {} ended ({status}); see {log}", member.node.name));

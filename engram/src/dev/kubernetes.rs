@@ -81,7 +81,7 @@ impl Kubernetes {
     }
 
     /// What there is to tell.
-    pub(crate) fn told(&self, options: &Options) -> ReadyInfo {
+    pub(crate) fn ready_info(&self, options: &Options) -> ReadyInfo {
         ReadyInfo {
             url: self.server.url(),
             kubeconfig: options.kubeconfig(),

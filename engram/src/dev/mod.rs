@@ -110,9 +110,9 @@ impl DevSidecar {
         };
         match Kubernetes::start(&self.options, storage).await {
             Ok(kubernetes) => {
-                let told = kubernetes.told(&self.options);
+                let info = kubernetes.ready_info(&self.options);
                 self.kubernetes = Some(kubernetes);
-                ready_text::Kubernetes::Served(told)
+                ready_text::Kubernetes::Served(info)
             }
             Err(error) => {
                 tracing::error!(error = format!("{error:#}"), "Kubernetes is not served");

@@ -109,28 +109,28 @@ fn rows(options: &Options, kubernetes: &Kubernetes) -> String {
     match kubernetes {
         Kubernetes::Unwanted => String::new(),
         Kubernetes::Failed(why) => format!("  Kubernetes  not served: {why}\n"),
-        Kubernetes::Served(told) => {
-            let note = match (&options.containers.host, told.faults.first()) {
+        Kubernetes::Served(info) => {
+            let note = match (&options.containers.host, info.faults.first()) {
                 (Some(host), _) => format!("node \"{}\" runs containers", host.name),
                 (None, Some(fault)) => format!("not ready yet: {fault}"),
                 (None, None) => {
-                    format!("{} simulated nodes, whose pods do not really run", told.sim_nodes)
+                    format!("{} simulated nodes, whose pods do not really run", info.sim_nodes)
                 }
             };
-            format!("  Kubernetes  {}           {note}\n", told.url)
+            format!("  Kubernetes  {}           {note}\n", info.url)
         }
     }
 }
 
 /// Works with the kubectl of anybody.
 fn kubectl_to_copy(options: &Options, kubernetes: &Kubernetes) -> String {
-    let Kubernetes::Served(told) = kubernetes else { return String::new() };
+    let Kubernetes::Served(info) = kubernetes else { return String::new() };
     if let Some(host) = &options.containers.host {
         return format!(
             "  export KUBECONFIG={}\n  \
              kubectl get nodes -o wide\n  \
              engram node token   # on another machine: engram node --join https://{}:{} --token …\n",
-            told.kubeconfig.display(),
+            info.kubeconfig.display(),
             host.address,
             options.apiserver().address.port(),
         );
@@ -141,7 +141,7 @@ fn kubectl_to_copy(options: &Options, kubernetes: &Kubernetes) -> String {
          kubectl rollout status deployment/web && kubectl get pods -o wide\n  \
          kubectl create sa ann && kubectl create token ann   \
          # another user, who may what roles say\n",
-        told.kubeconfig.display()
+        info.kubeconfig.display()
     )
 }
 

@@ -34,7 +34,7 @@ impl Registry {
         prepare::drop_system_metadata(&mut new);
         self.track_new(context, target, options, &mut new).await;
         warnings.extend(said);
-        context.told.add(&warnings);
+        context.warnings.add(&warnings);
         self.check_namespace_alive(row, &target.namespace, object::text(&new, "name")).await?;
         let dry_run = options.dry_run;
         let part = UpdatePart::Whole;
@@ -47,7 +47,7 @@ impl Registry {
             // Only a generated name is tried again.
             let mut object = if is_generated { new.clone() } else { std::mem::take(&mut new) };
             let early = self.prepare(&change, &mut object, None)?;
-            context.told.add(&early);
+            context.warnings.add(&early);
             self.reserve(&change, &mut object, None).await?;
             let judged = match self.validate(context, &change, &object, None).await {
                 // Compat: a dry run does not get as far as that.

@@ -260,7 +260,7 @@ impl Registry {
         let row = &admission.target.resource;
         for plugin in self.plugins().iter().filter(|plugin| plugin.concerns(row)) {
             let said = plugin.check_valid(self, admission).await?;
-            admission.context.told.add(&said);
+            admission.context.warnings.add(&said);
             warnings.extend(said);
         }
         Ok(warnings)

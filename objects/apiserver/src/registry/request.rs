@@ -27,10 +27,10 @@ pub struct RequestContext {
     /// Where something is added to the events of the audit log; none for what is not recorded.
     pub(crate) annotations: Option<Annotations>,
     /// Warnings that the client gets with the response.
-    pub(crate) told: Warnings,
+    pub(crate) warnings: Warnings,
     /// The verb's options as untyped JSON, for admission; null if it has no options.
     pub(crate) options: Arc<Value>,
-    /// Whether webhooks are skipped: for its own writes, and for what a request
+    /// Whether webhooks are skipped: for the server's own writes, and for what a request
     /// entails that was admitted as a whole.
     pub(crate) is_admitted: bool,
     /// Whether it deletes a collection. Compat: webhooks and policies then get no name.

@@ -239,12 +239,12 @@ impl Registry {
         if let (Some(rules), false) = (&row.custom, matches!(change.part, UpdatePart::Made)) {
             let is_status = matches!(change.part, UpdatePart::Status);
             said = rules.validate(new, old, is_status, &mut errors);
-            context.told.add(&said);
+            context.warnings.add(&said);
         }
         if !errors.is_empty() {
             return Err(self.invalid(row, new, errors));
         }
-        context.told.add(&warnings(change, new, old));
+        context.warnings.add(&warnings(change, new, old));
         let target = change.target;
         if let (UpdatePart::Status, Some(old)) = (change.part, old) {
             row.behaviour.check_status(self, context, target, new, old).await?;

@@ -195,7 +195,7 @@ impl Registry {
             check_may_create(context, change.target)?;
         }
         let (mut new, mut warnings) = row.with_conversions(|| make(current.as_deref())).await?;
-        context.told.add(&warnings);
+        context.warnings.add(&warnings);
         self.check_meant(change, &mut new, current.as_deref()).await?;
         let admission = Admission { context, target: change.target, new: Some(&new), old };
         self.check_plugins(admission).await?;

@@ -257,14 +257,14 @@ impl ResourceRequest<'_> {
             Verb::Create => {
                 let options = CreateOptions::for_create(pairs)?;
                 let input = self.input(body).await?;
-                let said = told(&input, options.field_validation);
+                let said = field_warnings(&input, options.field_validation);
                 let outcome = Box::pin(registry.create(context, target, input, &options)).await;
                 self.written(outcome, &said, form)
             }
             Verb::Update => {
                 let options = UpdateOptions::for_update(pairs)?;
                 let input = self.input(body).await?;
-                let said = told(&input, options.field_validation);
+                let said = field_warnings(&input, options.field_validation);
                 let outcome = Box::pin(registry.update(context, target, input, &options)).await;
                 self.written(outcome, &said, form)
             }
@@ -350,17 +350,17 @@ impl ResourceRequest<'_> {
         let mut answer = match outcome {
             Ok(mut answered) => {
                 // Order: as they were given, also by a try that others overtook.
-                answered.warnings.splice(0..0, self.context.told.all());
+                answered.warnings.splice(0..0, self.context.warnings.all());
                 self.one(answered, form)?
             }
             Err(status) => {
-                let told = self.context.told.all();
-                if said.is_empty() && told.is_empty() {
+                let added = self.context.warnings.all();
+                if said.is_empty() && added.is_empty() {
                     return Err(status);
                 }
                 let mut answer = answer::refusal(&status, form);
                 warn(&mut answer, said);
-                warn(&mut answer, &told);
+                warn(&mut answer, &added);
                 return Ok(answer);
             }
         };
@@ -381,7 +381,7 @@ impl ResourceRequest<'_> {
 }
 
 /// What is found in a body and only warned of.
-fn told(input: &registry::Input, mode: FieldValidation) -> Vec<String> {
+fn field_warnings(input: &registry::Input, mode: FieldValidation) -> Vec<String> {
     match mode {
         FieldValidation::Warn => input.findings.clone(),
         FieldValidation::Ignore | FieldValidation::Strict => Vec::new(),

@@ -143,14 +143,20 @@ struct EventWriter {
     resource: Arc<ServedResource>,
     form: ResponseForm,
     /// Whether the columns have been sent.
-    told: bool,
+    sent_columns: bool,
 }
 
 impl EventWriter {
     fn new(asked: &ResourceRequest<'_>, form: ResponseForm) -> Result<Self, Status> {
         let resource = Arc::clone(&asked.target.resource);
         let encoder = CachedEncoder::new(asked, form, false);
-        Ok(EventWriter { shaper: Shaper::new(asked)?, encoder, resource, form, told: false })
+        Ok(EventWriter {
+            shaper: Shaper::new(asked)?,
+            encoder,
+            resource,
+            form,
+            sent_columns: false,
+        })
     }
 
     fn line(&mut self, event: WatchEvent) -> Result<Bytes, Status> {
@@ -183,8 +189,8 @@ impl EventWriter {
     }
 
     fn shaped(&mut self, word: &str, object: &Value) -> Result<Bytes, Status> {
-        let told = std::mem::replace(&mut self.told, true);
-        let headers = if told { Headers::Hidden } else { Headers::Shown };
+        let sent_columns = std::mem::replace(&mut self.sent_columns, true);
+        let headers = if sent_columns { Headers::Hidden } else { Headers::Shown };
         let shaped = self.shaper.single(object, self.form, headers)?;
         event_of(self.form, word, shaped.to_string().as_bytes())
     }
@@ -202,8 +208,8 @@ impl EventWriter {
         });
         // Compat: a bookmark is a table without rows, and tells the columns when it comes first.
         if let ResponseShape::Table(_) = self.form.shape {
-            let told = std::mem::replace(&mut self.told, true);
-            let headers = if told { Headers::Hidden } else { Headers::Shown };
+            let sent_columns = std::mem::replace(&mut self.sent_columns, true);
+            let headers = if sent_columns { Headers::Hidden } else { Headers::Shown };
             object = self.shaper.bookmark_table(&object["metadata"], self.form, headers);
         } else if self.form.shape == ResponseShape::Object {
             // Compat: a bookmark is an empty object of its kind, with what Go writes even then.

@@ -107,7 +107,7 @@ impl PolicyRound<'_> {
                         .registry
                         .take_back(mutation.target, row, patched, mutation.new)
                         .await?;
-                    mutation.context.told.add(&said);
+                    mutation.context.warnings.add(&said);
                     objects =
                         AdmissionRequest::of_mutation(self.registry, mutation).shown(row).await?;
                     is_changed = true;

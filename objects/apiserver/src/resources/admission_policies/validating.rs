@@ -154,7 +154,7 @@ impl Enforcement {
 
     /// Tells the client and the audit log. *Errors*: the first denial.
     fn finish(self, request: &AdmissionRequest<'_>) -> Result<(), Status> {
-        request.context().told.add(&bounded_warnings(self.warnings.iter().map(String::as_str)));
+        request.context().warnings.add(&bounded_warnings(self.warnings.iter().map(String::as_str)));
         if let Some(annotations) = &request.context().annotations {
             for (key, values) in self.annotations {
                 annotations.add(key, values.join(", "));

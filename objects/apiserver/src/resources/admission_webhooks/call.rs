@@ -125,7 +125,7 @@ impl WebhookCaller {
         }
         let read = review::read(&answer.body, &answer.media, version, &uid, mutates);
         let read = read.map_err(|why| CallFailure::unanswered(why, 503))?;
-        request.context().told.add(&read.warnings);
+        request.context().warnings.add(&read.warnings);
         if let Some(annotations) = &request.context().annotations {
             for (key, text) in &read.annotations {
                 annotations.add(format!("{}/{key}", webhook.name), text.clone());

@@ -81,7 +81,7 @@ impl WebhookCaller {
             mutation.rounds.asked(&webhook.id, changed.is_some(), webhook.wants_again);
             if let Some(changed) = changed {
                 let said = registry.take_back(target, &row, changed, mutation.new).await?;
-                context.told.add(&said);
+                context.warnings.add(&said);
             }
         }
         Ok(())

@@ -72,7 +72,7 @@ impl<'a> StreamRequest<'a> {
         let opened = shutdown.run_until_cancelled(self.open(&context, body)).await;
         let opened = opened.unwrap_or_else(|| Err(Status::unavailable(STOPPING)));
         let mut answer = opened.unwrap_or_else(|it| answer::refusal(&it, self.ask.refusal_form()));
-        warnings::warn(&mut answer, &context.told.all());
+        warnings::warn(&mut answer, &context.warnings.all());
         let answer = answer::map_stream(answer, |chunks| {
             let chunks = chunks.take_until(shutdown.clone().cancelled_owned());
             // A log that is cut short must not look whole.
