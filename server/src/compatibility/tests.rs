@@ -84,7 +84,7 @@ fn source(proof: &str) -> String {
         }
         None => {
             let (file, _) = proof.split_once("::").expect("a test has a file");
-            for tests in ["server/tests", "watch/tests"] {
+            for tests in ["server/tests", "watch/tests", "engram/tests"] {
                 read(&root().join(tests).join(format!("{file}.rs")), &mut text);
             }
         }

@@ -355,7 +355,7 @@ const GRPC: &[BadInputRow] = &[
             Suite("a role that is no role given to a user"),
             Suite("a role made twice"),
             Test("server/tests/services/auth.rs", "root_cannot_be_taken_away_while_it_guards"),
-            Case("authentication", AUTH_SCRIPT, "Ask::UserDelete(\"root\")"),
+            Case("authentication", AUTH_SCRIPT, "AuthCall::UserDelete(\"root\")"),
         ],
     ),
     row(

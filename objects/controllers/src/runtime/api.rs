@@ -1,7 +1,7 @@
 //! Calls to the API server for one kind, with the verbs and parameters of `kube::Api`.
 //!
 //! `kube::Api` compiles each call and three JSON readers for every kind, which costs megabytes.
-//! Here all kinds share one way to send. Invariant: a kind is read only from text ([`parse`]) and
+//! Here all kinds share one way to send. Invariant: a kind is read only from text (`parse`) and
 //! written only to a `Value`, so the binary has one reader and one writer for it.
 
 use std::marker::PhantomData;
