@@ -9,6 +9,7 @@ use super::Document;
 use crate::Value;
 
 const KINDS: &str = "x-kubernetes-group-version-kind";
+const SELECTABLE: &str = "x-kubernetes-selectable-fields";
 
 /// Of these v3 documents.
 pub(super) fn build(documents: impl Iterator<Item = Document>) -> Document {
@@ -52,6 +53,11 @@ fn add_definition(definitions: &mut Map<String, Value>, name: String, schema: Va
 
 fn definition(schema: Value) -> Value {
     match schema {
+        Value::Object(mut map) if map.contains_key(KINDS) && keeps_unknown_fields(&map) => {
+            // Compat: such a kind is any object, without even a description.
+            map.retain(|name, _| [KINDS, SELECTABLE, "type"].contains(&name.as_str()));
+            map.into()
+        }
         Value::Object(map) if is_custom(&map) => of_custom(map).into(),
         Value::Object(map) if map.contains_key("oneOf") => {
             // A number or a text is called a text.
@@ -62,6 +68,10 @@ fn definition(schema: Value) -> Value {
         Value::Object(map) => map.into_iter().filter_map(keyword).collect::<Map<_, _>>().into(),
         other => other,
     }
+}
+
+fn keeps_unknown_fields(map: &Map<String, Value>) -> bool {
+    map.get("x-kubernetes-preserve-unknown-fields") == Some(&Value::Bool(true))
 }
 
 /// Whether a schema says more than those of built-in types do.
@@ -178,4 +188,20 @@ fn operation(mut operation: Value) -> Value {
         map.insert("schemes".to_owned(), json!(["https"]));
     }
     operation
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_kind_that_keeps_unknown_fields_is_a_plain_object() {
+        let kinds = json!([{"group": "example.com", "version": "v1", "kind": "Thing"}]);
+        let free = json!({"type": "object", "x-kubernetes-preserve-unknown-fields": true});
+        let mut kind = free.clone();
+        kind[KINDS] = kinds.clone();
+        kind["properties"] = json!({"kind": {"type": "string"}});
+        assert_eq!(definition(kind), json!({"type": "object", KINDS: kinds}));
+        assert_eq!(definition(free), json!({"x-kubernetes-preserve-unknown-fields": true}));
+    }
 }
