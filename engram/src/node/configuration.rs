@@ -36,6 +36,9 @@ grpc = {{ address = "{SOCKET}" }}
 [plugins."io.containerd.grpc.v1.cri"]
 sandbox_image = "{PAUSE_IMAGE}"
 restrict_oom_score_adj = true
+# The defaults since containerd 2.0: in its own network, a pod needs no root for port 80 or ping.
+enable_unprivileged_ports = true
+enable_unprivileged_icmp = true
 netns_mounts_under_state_dir = true
 containerd = {{ snapshotter = "{snapshotter}" }}
 cni = {{ bin_dir = "{plugins}", conf_dir = "{CNI_FOLDER}" }}

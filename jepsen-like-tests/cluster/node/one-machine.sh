@@ -34,6 +34,9 @@ check_services() {
   holds "the machine reaches a Service's address" prints '^web-' fetch "$(field service/web .spec.clusterIP)"
   holds "a NodePort answers" prints '^web-' fetch 192.0.2.1:30080
   holds "a hostPort answers" prints '^web-a' fetch 192.0.2.1:8080
+  pod plain 'httpd -p 0.0.0.0:80 -h /tmp && echo listens; '"$idle" "securityContext: {runAsUser: 1000}"
+  holds "a pod without root listens on port 80" prints '^listens$' kubectl logs plain
+  kubectl delete pod plain >/dev/null
   inside web-b 'touch /busy'
   holds "a Service skips a pod that is not ready" prints '^web-a$' answers web-b web
 }
