@@ -55,6 +55,9 @@ shell_files() {
   printf '#!/bin/sh\nexec catatonit -P\n' | install /dev/stdin pause
 }
 
+# One test compares a message of busybox's own shell.
+ash_files() { mkdir bin && ln -s busybox bin/sh; }
+
 agnhost_files() {
   cp "$(type -P agnhost)" "$sources"/agnhost/porter/localhost.{crt,key} .
   ln -s agnhost agnhost-2
@@ -66,13 +69,14 @@ e2e.test -list-images >"$work/wanted"
 cp "$(type -P agnhost)" "$folder"
 
 layer shell shell_files
+layer ash ash_files
 layer agnhost agnhost_files
 layer nonewprivs install -m 6755 "$(type -P nonewprivs)" usr/local/bin
 layer etcd cp "$(type -P etcd)" usr/local/bin
 layer sample-apiserver cp "$(type -P sample-apiserver)" .
 
 image pause '{"Entrypoint": ["/pause"], "User": "65535:65535"}' shell
-image busybox '{"Cmd": ["sh"]}' shell
+image busybox '{"Cmd": ["sh"]}' shell ash
 image glibc-dns-testing '{"Cmd": ["sh"]}' shell
 # The tests need it to run, and ask it nothing.
 image nginx '{"Cmd": ["catatonit", "--", "httpd", "-f"]}' shell
