@@ -12,6 +12,7 @@ const KINDS: &[&str] =
     &["deployment", "deployment", "statefulset", "replicaset", "replicationcontroller"];
 /// One scenario in so many has nodes of its own, and breaks them.
 const WITH_NODES: u64 = 8;
+const FILL_QUOTA: &str = "fill a quota";
 const READY: &str = "status.conditions[Ready].status=True !metadata.deletionTimestamp";
 
 /// The text of one scenario.
@@ -19,29 +20,31 @@ pub(super) fn scenario(seed: u64, number: u64) -> String {
     let mut random = ChaCha8Rng::seed_from_u64(seed);
     random.set_stream(number);
     let (kind, replicas) = (KINDS[random.random_range(0..KINDS.len())], random.random_range(1..=4));
-    let mut story =
+    let mut builder =
         ScenarioBuilder { random, kind, replicas, version: 1, node: 1, lines: Vec::new() };
     let has_nodes = number % WITH_NODES == WITH_NODES - 1;
-    story.add("count pods\nstays");
+    builder.add("count pods\nstays");
     if has_nodes {
-        story.add("node n1");
+        builder.add("node n1");
     }
-    story.create();
-    story.surround();
+    builder.create();
+    builder.surround();
     let mut moves = Vec::new();
-    for turn in 0..story.random.random_range(2..=4) {
-        moves.push(match story.random.random_range(0..8) {
-            _ if has_nodes && turn == 1 => story.break_node(),
-            0 | 1 if matches!(kind, "deployment" | "statefulset") => story.roll(),
-            2 => story.delete_pods(),
-            3 => story.delete_owner(),
-            4 => story.fill_quota(),
-            5 => story.run_job(turn),
-            _ => story.scale(),
+    for turn in 0..builder.random.random_range(2..=4) {
+        moves.push(match builder.random.random_range(0..8) {
+            _ if has_nodes && turn == 1 => builder.break_node(),
+            0 | 1 if matches!(kind, "deployment" | "statefulset") => builder.roll(),
+            2 => builder.delete_pods(),
+            3 => builder.delete_owner(),
+            // Once only: after 25 events of one object, recorders drop them, and how many refusals
+            // are recorded depends on timing.
+            4 if !moves.contains(&FILL_QUOTA) => builder.fill_quota(),
+            5 => builder.run_job(turn),
+            _ => builder.scale(),
         });
-        story.add("compare");
+        builder.add("compare");
     }
-    format!("== #{number}, {kind}: {}\n{}", moves.join(", "), story.lines.join("\n"))
+    format!("== #{number}, {kind}: {}\n{}", moves.join(", "), builder.lines.join("\n"))
 }
 
 /// A scenario so far, and the state in which it leaves its workload.
@@ -174,6 +177,9 @@ impl ScenarioBuilder {
         let (before, most) = (self.replicas, self.replicas + 1);
         self.add(format!("create quota few {{spec: {{hard: {{pods: '{most}'}}}}}}"));
         self.add(format!("wait quota few status.used.pods={before}"));
+        // Order: of two pods that are created at once, either could get the last place.
+        self.set_replicas(most);
+        self.settle();
         self.set_replicas(most + 1);
         self.add(format!("wait {most} pod app=web {READY}\nevent FailedCreate exceeded quota"));
         self.add("compare");
@@ -181,7 +187,7 @@ impl ScenarioBuilder {
         self.set_replicas(most);
         self.settle();
         self.add("compare\ndelete quota few");
-        "fill a quota"
+        FILL_QUOTA
     }
 
     fn run_job(&mut self, turn: u32) -> &'static str {
