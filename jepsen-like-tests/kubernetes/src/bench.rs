@@ -233,10 +233,14 @@ async fn fill(
     count: usize,
     clients: usize,
 ) -> Result<(Duration, Duration)> {
+    // Connections are opened first: a TLS handshake costs more than several creates.
+    let connected: Vec<Client> = (0..clients).map(|_| client.another()).collect();
+    for client in &connected {
+        client.download("/version", |_| ()).await?;
+    }
     let began = Instant::now();
     let mut tasks = tokio::task::JoinSet::new();
-    for number in 0..clients {
-        let client = client.another();
+    for (number, client) in connected.into_iter().enumerate() {
         tasks.spawn(async move {
             let mut took = Vec::new();
             for item in (number..count).step_by(clients) {
