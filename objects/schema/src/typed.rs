@@ -158,6 +158,17 @@ impl Mismatch {
 
 type WalkResult = Result<(), Mismatch>;
 
+/// Checks a value of a type that reads its own JSON, as if it stood in no struct.
+pub(crate) fn check_alone(shape: &Shape, value: &Value) -> Result<(), String> {
+    leaves::normalize(shape, &mut value.clone()).map_err(|mismatch| {
+        let expected = match mismatch {
+            Mismatch::Type { expected: Some(expected), .. } => expected,
+            _ => leaves::go_type(shape),
+        };
+        mismatch.into_message(|| expected.to_owned())
+    })
+}
+
 struct Walk<'schema> {
     schema: &'schema Schema,
     added: Cell<usize>,

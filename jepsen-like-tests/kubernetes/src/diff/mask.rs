@@ -50,6 +50,9 @@ pub fn mask(value: &mut Value, memory: &Memory) {
             if fields.get("reason").is_some_and(|reason| reason == "Invalid") {
                 fold_message(fields);
             }
+            if let Some(Value::String(message)) = fields.get_mut("message") {
+                sort_type_errors(message);
+            }
             let is_list = fields.contains_key("items") || fields.contains_key("rows");
             if let Some(Value::Object(metadata)) = fields.get_mut("metadata") {
                 mask_metadata(metadata, memory, is_list);
@@ -79,6 +82,14 @@ fn sort_causes(details: &mut serde_json::Map<String, Value>) {
     if let Some(Value::Array(causes)) = details.get_mut("causes") {
         causes.sort_by_key(Value::to_string);
     }
+}
+
+/// The type errors of an applied object, which Go finds in the order of a map.
+fn sort_type_errors(message: &mut String) {
+    let Some((before, errors)) = message.split_once("): errors:\n") else { return };
+    let mut errors: Vec<&str> = errors.lines().collect();
+    errors.sort_unstable();
+    *message = format!("{before}): errors:\n{}", errors.join("\n"));
 }
 
 /// A Status' message without the causes that it repeats, when it repeats each of them.

@@ -130,6 +130,12 @@ pub(super) fn in_path(name: &str) -> String {
 fn go_value(value: &Value) -> String {
     match value {
         Value::String(text) => quoted(text),
+        Value::Array(items) => {
+            format!("[{}]", items.iter().map(go_value).collect::<Vec<_>>().join(","))
+        }
+        Value::Object(members) => {
+            members.iter().map(|(name, value)| format!("{name}={}", go_value(value))).collect()
+        }
         other => other.to_string(),
     }
 }

@@ -173,7 +173,8 @@ impl<'s> Layout<'s> {
             Shape::Bool => Scalar::Bool,
             Shape::Int32 | Shape::Int64 | Shape::Float64 => Scalar::Number,
             Shape::String | Shape::Bytes | Shape::Duration => Scalar::Text,
-            Shape::Time | Shape::MicroTime | Shape::Quantity | Shape::IntOrString => Scalar::Any,
+            Shape::Time | Shape::MicroTime | Shape::Quantity => Scalar::Any,
+            // Compat: an `IntOrString` may hold anything until the object is converted.
             _ => return None,
         })
     }

@@ -1,17 +1,24 @@
-//! Whether what a strategic merge patch leaves is still of its kind's types, with the words of
-//! kube-apiserver's converter where it is not.
+//! Checks that the result of a strategic merge patch or an apply has its kind's types, with the
+//! messages of kube-apiserver's converter.
 //!
 //! Compat: the converter is laxer than JSON: whole floats become integers, integers are cut to
-//! their field's width. Types with a text form of their own (times, quantities …) are left to the
-//! typed reading that follows.
+//! their field's width. The text of a time or a quantity is left to the typed reading that
+//! follows.
 
 use super::go_text::go_kind;
 use super::strategic_words::kind_name;
 use crate::Value;
-use crate::types::{Schema, Shape};
+use crate::types::{Schema, Shape, TypeId};
+
+/// Checks a merged object against its kind, and converts numbers to what their fields hold.
+///
+/// *Errors*: the converter's message for the first field of another type.
+pub fn restore_types(schema: &Schema, kind: TypeId, object: &mut Value) -> Result<(), String> {
+    restore(schema, &Shape::Object(kind), None, object)
+}
 
 /// Checks a value against a shape, and makes numbers what their fields hold.
-pub(super) fn restore(
+fn restore(
     schema: &Schema,
     shape: &Shape,
     go_type: Option<&str>,
@@ -44,6 +51,9 @@ pub(super) fn restore(
             };
             items.iter_mut().try_for_each(|item| restore(schema, element, None, item))
         }
+        Shape::Bytes if value.is_array() => {
+            restore(schema, &Shape::List(Box::new(Shape::Int32)), None, value)
+        }
         Shape::Bytes => match value.as_str() {
             None => Err(format!("cannot restore slice from {}", go_kind(value))),
             Some(text) => match bad_base64_at(text) {
@@ -55,6 +65,11 @@ pub(super) fn restore(
         },
         Shape::Bool | Shape::Int32 | Shape::Int64 | Shape::Float64 | Shape::String => {
             scalar(shape, go_type, value)
+        }
+        Shape::Time | Shape::MicroTime | Shape::Duration | Shape::IntOrString
+            if !value.is_string() =>
+        {
+            crate::typed::check_alone(shape, value)
         }
         _ => Ok(()),
     }

@@ -40,7 +40,7 @@ pub(super) fn apply(
     let merger = Merger { schema };
     let shape = Shape::Object(kind);
     let mut merged = Value::Object(merger.map(original, &mut patch, &shape)?);
-    restore::restore(schema, &shape, None, &mut merged).map_err(|wrong| invalid(&patch, wrong))?;
+    restore::restore_types(schema, kind, &mut merged).map_err(|wrong| invalid(&patch, wrong))?;
     Ok(merged)
 }
 

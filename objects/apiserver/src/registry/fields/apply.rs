@@ -129,8 +129,7 @@ impl Registry {
                 owners.put(own);
             }
         }
-        let mut new = typed::normalize(&row.schema, row.type_id, new)
-            .map_err(|error| failed(&unconverted(row, patch, &error.message)))?;
+        let mut new = converted(row, new).map_err(|why| failed(&unconverted(row, patch, &why)))?;
         if let Some(rules) = &row.custom {
             rules.complete(&mut new).map_err(Status::bad_request)?;
         }
@@ -264,15 +263,15 @@ fn type_text(row: &ServedResource) -> String {
     format!("{}/{}, Kind={}", row.group(), row.facts.version, row.kind())
 }
 
-/// Compat: a number that does not fit has another message here than in a body.
+/// Compat: a merged object is converted and not decoded, so its errors differ from a body's.
+fn converted(row: &ServedResource, mut merged: Value) -> Result<Value, String> {
+    if row.custom.is_none() {
+        schema::patch::restore_types(&row.schema, row.type_id, &mut merged)?;
+    }
+    typed::normalize(&row.schema, row.type_id, merged).map_err(|error| error.message)
+}
+
 fn unconverted(row: &ServedResource, patch: &Value, why: &str) -> String {
-    let why = match why.strip_prefix("json: cannot unmarshal number ") {
-        Some(rest) => {
-            let wanted = rest.rsplit(' ').next().unwrap_or_default();
-            format!("cannot convert float64 to {wanted}")
-        }
-        None => why.to_owned(),
-    };
     format!(
         "failed to convert new object ({}) to proper version: unable to convert unstructured \
          object to {}: {why}",
@@ -283,9 +282,10 @@ fn unconverted(row: &ServedResource, patch: &Value, why: &str) -> String {
 
 /// 409, with a cause for each field that somebody else owns.
 fn conflict(conflicts: &[Ownership]) -> Status {
-    let mut fields: Vec<(String, Vec<String>)> =
+    let mut conflicts: Vec<&Ownership> = conflicts.iter().collect();
+    conflicts.sort_by_key(|it| it.owner.conflict_order());
+    let fields: Vec<(String, Vec<String>)> =
         conflicts.iter().map(|it| (it.owner.said(), it.fields.paths())).collect();
-    fields.sort();
     let count: usize = fields.iter().map(|(_, paths)| paths.len()).sum();
     let message = match fields.as_slice() {
         [(owner, paths)] if count == 1 => {

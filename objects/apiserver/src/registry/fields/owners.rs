@@ -38,6 +38,13 @@ impl FieldOwner {
         (&self.manager, self.applies, &self.door, version)
     }
 
+    /// Compat: conflicts are sorted by the JSON text of their owners, where a subresource comes
+    /// before none.
+    pub(super) fn conflict_order(&self) -> impl Ord + '_ {
+        let (manager, applies, subresource, version) = self.identity();
+        (manager, !applies, version, subresource.is_empty(), subresource)
+    }
+
     /// As a refusal names them.
     pub(super) fn said(&self) -> String {
         let mut text = quoted(&self.manager);

@@ -28,7 +28,7 @@ pub(crate) const KIND: Kind = Kind {
         default,
         prepare_status: |new, old| edit::take_from(new, old, "spec"),
         warnings,
-        create: |object, errors| spec(&object.at("spec"), errors),
+        create,
         update,
         status,
         ..GENERIC
@@ -84,6 +84,15 @@ fn default(object: &mut Value) {
 
 const ROLLING_ONLY: &str = "only allowed for updateStrategy 'RollingUpdate'";
 
+/// Compat: immutable fields are validated only here, so that an older set can still be updated.
+fn create(object: &At, errors: &mut FieldErrors) {
+    for claim in object.at("spec.volumeClaimTemplates").items() {
+        validate_claim_spec(&claim.at("spec"), errors);
+    }
+    checks::optional_format(&object.at("spec.serviceName"), errors, formats::dns_label);
+    spec(&object.at("spec"), errors);
+}
+
 fn spec(spec: &At, errors: &mut FieldErrors) {
     let management = spec.at("podManagementPolicy");
     if !matches!(management.text(), "OrderedReady" | "Parallel") {
@@ -108,13 +117,9 @@ fn spec(spec: &At, errors: &mut FieldErrors) {
     for event in ["whenDeleted", "whenScaled"] {
         checks::one_of(&retention.at(event), errors, &["Retain", "Delete"]);
     }
-    for claim in spec.at("volumeClaimTemplates").items() {
-        validate_claim_spec(&claim.at("spec"), errors);
-    }
     for field in ["replicas", "minReadySeconds", "ordinals.start"] {
         checks::non_negative(&spec.at(field), errors);
     }
-    checks::optional_format(&spec.at("serviceName"), errors, formats::dns_label);
     selector_and_template(spec, errors);
 }
 
