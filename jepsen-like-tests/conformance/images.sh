@@ -55,9 +55,6 @@ shell_files() {
   printf '#!/bin/sh\nexec catatonit -P\n' | install /dev/stdin pause
 }
 
-# One test compares a message of busybox's own shell.
-ash_files() { mkdir bin && ln -s busybox bin/sh; }
-
 agnhost_files() {
   cp "$(type -P agnhost)" "$sources"/agnhost/porter/localhost.{crt,key} .
   ln -s agnhost agnhost-2
@@ -69,14 +66,13 @@ e2e.test -list-images >"$work/wanted"
 cp "$(type -P agnhost)" "$folder"
 
 layer shell shell_files
-layer ash ash_files
 layer agnhost agnhost_files
 layer nonewprivs install -m 6755 "$(type -P nonewprivs)" usr/local/bin
 layer etcd cp "$(type -P etcd)" usr/local/bin
 layer sample-apiserver cp "$(type -P sample-apiserver)" .
 
 image pause '{"Entrypoint": ["/pause"], "User": "65535:65535"}' shell
-image busybox '{"Cmd": ["sh"]}' shell ash
+image busybox '{"Cmd": ["sh"]}' shell
 image glibc-dns-testing '{"Cmd": ["sh"]}' shell
 # The tests need it to run, and ask it nothing.
 image nginx '{"Cmd": ["catatonit", "--", "httpd", "-f"]}' shell
