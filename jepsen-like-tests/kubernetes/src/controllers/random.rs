@@ -182,12 +182,20 @@ impl ScenarioBuilder {
         self.settle();
         self.set_replicas(most + 1);
         self.add(format!("wait {most} pod app=web {READY}\nevent FailedCreate exceeded quota"));
+        self.touch_pods();
         self.add("compare");
         // Order: without the quota, a retry could still create the pod that is one too many.
         self.set_replicas(most);
         self.settle();
+        self.touch_pods();
         self.add("compare\ndelete quota few");
         FILL_QUOTA
+    }
+
+    /// A budget sees a new number of replicas only when a pod changes or its controller restarts.
+    fn touch_pods(&mut self) {
+        let change = json!({"metadata": {"annotations": {"replicas": self.replicas.to_string()}}});
+        self.add(format!("patch pod app=web {change}"));
     }
 
     fn run_job(&mut self, turn: u32) -> &'static str {
