@@ -55,6 +55,8 @@ if [ -n "$given" ]; then
 else
   gzip_level=-9 deb_compression=xz
   objcopy --only-keep-debug bin/engram "$dist/engram.debug"
-  [ "$size" -le "$size_max" ] || stop "the binary has $size bytes, more than the $size_max that it may have"
 fi
 for format; do "pack_$format"; done
+# Last, so that a long build leaves its packages all the same.
+[ -n "$given" ] || [ "$size" -le "$size_max" ] ||
+  stop "the packages are written, but the binary has $size bytes, more than the $size_max that a release may have"
