@@ -192,6 +192,10 @@ pub const NOT_ASKED: &[(&str, &str)] = &[
         "cannot be deleted through the API; the 429 of a whole list does not name it",
     ),
     (
+        "what a failure leaves of a Service",
+        "its address is freed after 90 s at the latest; its node port stays taken",
+    ),
+    (
         "the order of admission policies",
         "by the names of policies, then of bindings, where the real one has none",
     ),

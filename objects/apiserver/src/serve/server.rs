@@ -369,7 +369,8 @@ async fn background(door: Arc<ApiState>, steps: Steps) {
     let after_start = async {
         steps.wait_done().await;
         let fairness = flowcontrol::upkeep::keep(&registry, door.seats.fairness());
-        tokio::join!(fairness, apiregistration::local::keep(Arc::clone(&registry)));
+        let leaks = crate::resources::free_leaked_addresses(Arc::clone(&registry));
+        tokio::join!(fairness, leaks, apiregistration::local::keep(Arc::clone(&registry)));
     };
     tokio::join!(definitions, roles, extensions, after_start);
 }

@@ -217,3 +217,24 @@ async fn what_a_type_has_no_use_for_goes_with_the_type() {
     let left = api.names("networking.k8s.io/ipaddresses", ListOptions::default()).await;
     assert!(left.expect("a list").is_empty());
 }
+
+#[tokio::test]
+async fn an_address_without_a_service_is_freed_at_the_third_pass() {
+    let api = Api::new().await;
+    let addresses = "networking.k8s.io/ipaddresses";
+    api.create("services", service("web", "ClusterIP")).await.expect("it is created");
+    for (name, manager) in [("192.0.2.1", "ipallocator.k8s.io"), ("192.0.2.2", "another")] {
+        let address = json!({
+            "metadata": {"name": name, "labels": {"ipaddress.kubernetes.io/managed-by": manager}},
+            "spec": {"parentRef": {"resource": "services", "namespace": "default", "name": "gone"}},
+        });
+        api.create(addresses, address).await.expect("it is created");
+    }
+    let mut unused = crate::resources::UnusedAddresses::default();
+    for _ in 0..3 {
+        assert_eq!(api.names(addresses, ListOptions::default()).await.expect("listed").len(), 3);
+        unused.pass(&api.registry).await.expect("the store answers");
+    }
+    let left = api.names(addresses, ListOptions::default()).await.expect("listed");
+    assert!(left.len() == 2 && !left.iter().any(|name| name == "192.0.2.1"), "{left:?}");
+}

@@ -5,7 +5,8 @@
 //! keeps them.
 //!
 //! Invariant: every address of a stored service is allocated. An allocated address may lack a
-//! service between the two writes, or permanently if a server dies there.
+//! service between the two writes; if a server dies there, `leaks` frees it. A node port stays
+//! taken.
 
 use std::net::Ipv4Addr;
 
@@ -29,13 +30,13 @@ const ATTEMPTS_MAX: usize = 1000;
 
 /// The cluster addresses and node ports of a service.
 #[derive(Debug, Default, PartialEq)]
-struct ServiceAddresses {
-    addresses: Vec<String>,
+pub(super) struct ServiceAddresses {
+    pub(super) addresses: Vec<String>,
     ports: Vec<u16>,
 }
 
 impl ServiceAddresses {
-    fn of(service: &Value) -> Self {
+    pub(super) fn of(service: &Value) -> Self {
         let spec = &service["spec"];
         let list = spec["clusterIPs"].as_array().into_iter().flatten();
         let mut addresses: Vec<String> =

@@ -2,6 +2,7 @@
 
 mod addresses;
 pub(crate) mod columns;
+pub(crate) mod leaks;
 mod ranges;
 pub(crate) mod reach;
 mod service_type;
