@@ -262,7 +262,8 @@ pub(crate) const SUITES: &[Suite] = &[
         Kubernetes,
         Runner::Kubernetes,
         None,
-        &["controllers", "--faults", "--random", "40"],
+        // An address that a fault leaves without its Service is freed after 90 s.
+        &["controllers", "--faults", "--random", "40", "--patience", "150"],
     ),
     suite(
         "one node",

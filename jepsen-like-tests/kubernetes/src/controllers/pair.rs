@@ -25,6 +25,8 @@ use crate::sides::{Api, Side, Store};
 /// For how long both sides must be equal and unchanged.
 const SETTLED: Duration = Duration::from_secs(1);
 const START_PATIENCE: Duration = Duration::from_secs(180);
+/// Longer than the takeover of killed controllers.
+const EVENT_PATIENCE: Duration = Duration::from_secs(40);
 const LINES_SHOWN_MAX: usize = 40;
 
 /// Shows that the scheduler and the garbage collector are at work.
@@ -164,7 +166,11 @@ impl ClusterPair<'_> {
             }
             let taken = match step {
                 ScriptStep::Compare => self.compare(players).await,
-                ScriptStep::Event { .. } if self.flags.faults => players[0].take(step).await,
+                ScriptStep::Event { .. } if self.flags.faults => {
+                    // Ours may have died with the event. If not, the next step must not overtake.
+                    let ours = tokio::time::timeout(EVENT_PATIENCE, players[1].take(step));
+                    tokio::join!(players[0].take(step), ours).0
+                }
                 _ => both(players, async |it| it.take(step).await).await,
             };
             if self.flags.show && (taken.is_err() || matches!(step, ScriptStep::Compare)) {
