@@ -20,7 +20,7 @@ def answer_of(work):
         work()
     except Exception as error:
         # Compat: protojson puts a space behind commas in some builds of etcd and not in others.
-        return f"{type(error).__name__} {json.loads(error.detail_text)} {error}"
+        return f"{type(error).__name__} {json.loads(error.detail_text or 'null')} {error}"
     raise AssertionError("not refused")
 
 
