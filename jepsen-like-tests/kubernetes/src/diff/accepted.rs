@@ -90,13 +90,6 @@ pub const ACCEPTED: &[AcceptedDifference] = &[
         reason: "the real one prints its internal Go types",
     },
     AcceptedDifference {
-        asked: "* persistentvolumeclaims*",
-        place: "*metadata.resourceVersion",
-        values: None,
-        reason: "the real one stores a new claim without its phase, so it writes the first update \
-            even if that changes nothing",
-    },
-    AcceptedDifference {
         asked: "* persistentvolume*",
         place: "*message",
         values: Some("*immutable after creation*"),
