@@ -58,17 +58,17 @@ make_image() (
   archive=$1 name=$2 work=$(mktemp -d)
   shift 2
   trap 'rm -rf "$work"' EXIT
-  mkdir -p "$work"/root/{bin,etc,root,usr/local/bin,var} && mkdir -m 1777 "$work/root/tmp"
-  printf 'root:x:0:0::/root:/bin/sh\nnobody:x:65534:65534::/tmp:/bin/sh\n' >"$work/root/etc/passwd"
-  printf 'root:x:0:\nnogroup:x:65534:\n' >"$work/root/etc/group"
+  mkdir -p "$work"/rootfs/{bin,etc,root,usr/local/bin,var} && mkdir -m 1777 "$work/rootfs/tmp"
+  printf 'root:x:0:0::/root:/bin/sh\nnobody:x:65534:65534::/tmp:/bin/sh\n' >"$work/rootfs/etc/passwd"
+  printf 'root:x:0:\nnogroup:x:65534:\n' >"$work/rootfs/etc/group"
   echo '{"Env": ["PATH=/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"]}' >"$work/settings.json"
   [ "${1:---}" != -- ] || set -- busybox "$@"
   while [ "${1:---}" != -- ]; do
-    image_part "$work/root" "$1" || exit
+    image_part "$work/rootfs" "$1" || exit
     shift
   done
-  chmod 755 "$work/root"
-  tar -C "$work/root" --sort=name --mtime=@1 -cf "$work/layer.tar" .
+  chmod 755 "$work/rootfs"
+  tar -C "$work/rootfs" --sort=name --mtime=@1 -cf "$work/layer.tar" .
   for word in "${@:2}"; do jq -n --arg word "$word" '$word'; done |
     jq -s --slurpfile settings "$work/settings.json" --arg machine "$(dpkg --print-architecture)" \
     --arg layer "sha256:$(sha256sum "$work/layer.tar" | cut -c1-64)" '

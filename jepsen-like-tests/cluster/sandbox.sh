@@ -108,7 +108,8 @@ clean_up() {
 
 case ${1:?usage: sandbox.sh COMMAND...} in
   --enter)
-    for processes in /proc/"$2"/root/sys/fs/cgroup/*/cgroup.procs; do
+    its_files=/proc/$2/root
+    for processes in "$its_files"/sys/fs/cgroup/*/cgroup.procs; do
       if ! has_cgroup_v2 || [[ $processes = */init/* ]]; then echo 0 >"$processes"; fi
     done
     exec nsenter --target "$2" --net --mount --pid --uts --ipc --cgroup env --chdir="$PWD" "${@:3}"

@@ -19,11 +19,11 @@ store() {
 
 # layer NAME COMMAND...: the files that the command leaves in its working folder.
 layer() {
-  mkdir -p "$work/root/usr/local/bin"
-  (cd "$work/root" && "${@:2}")
-  tar -C "$work/root" --sort=name --mtime=@1 -cf "$work/layer.tar" .
+  mkdir -p "$work/rootfs/usr/local/bin"
+  (cd "$work/rootfs" && "${@:2}")
+  tar -C "$work/rootfs" --sort=name --mtime=@1 -cf "$work/layer.tar" .
   store "$work/layer.tar" layer.v1.tar >"$work/$1"
-  rm -rf "$work/root"
+  rm -rf "$work/rootfs"
 }
 
 # image NAME CONFIG LAYERS...: under each tag that the tests have for this name. The label gives each tag an id of its own.

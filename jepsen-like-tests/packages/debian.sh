@@ -63,7 +63,7 @@ holds_now "root reads its store" prints default/web store /registry/deployments
 holds_now "other users do not" prints '[Pp]ermission denied' store /registry/deployments runuser -u nobody --
 holds_now "nor its files" is_silent inside find /var/lib/engram -mindepth 1 -maxdepth 1 '(' -perm /077 -o ! -user engram ')'
 holds_now "its store can be backed up" \
-  inside engram ctl --endpoints=unix:///run/engram-control-plane/store.sock snapshot save /root/backup.db
+  inside engram ctl --endpoints=unix:///run/engram-control-plane/store.sock snapshot save /var/tmp/backup.db
 
 echo ETCD_NAME=mine >>rootfs/etc/engram/engram.env
 holds_now "a member starts beside it" inside timeout 300 systemctl enable --now engram
