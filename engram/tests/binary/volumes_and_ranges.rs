@@ -1,4 +1,4 @@
-//! Volumes, address ranges and old tokens, with each controller under the role of its own account.
+//! Volumes, address ranges and old objects, with each controller under the role of its own account.
 
 use controllers::storage::folders::serve_node;
 use tempfile::TempDir;
@@ -289,4 +289,27 @@ async fn a_condition_without_a_time_does_not_stop_the_controllers() {
     cluster.set_status("service/web", r#"{"conditions":[{"type":"Seen","status":"True"}]}"#).await;
     let _controllers = cluster.controllers();
     kubectl.until("get endpoints -o name", "endpoints/web").await;
+}
+
+#[tokio::test]
+async fn controllers_finish_the_deletions_that_a_failure_interrupted() {
+    let Some(it) = BareControlPlane::start().await else { return };
+    let lock = "annotations: {control-plane.alpha.kubernetes.io/leader: x}";
+    let endpoints = |metadata: &str| format!("Endpoints, metadata: {{name: {metadata}}}");
+    it.apply(&[&endpoints("lost"), &endpoints(&format!("lock, {lock}")), &node("a")]).await;
+    // As the API server leaves a finished pod between its two writes.
+    let marked = serde_json::json!({
+        "apiVersion": "v1", "kind": "Pod",
+        "metadata": {"name": "marked", "namespace": "default", "uid": "u",
+            "deletionTimestamp": "2001-01-01T00:00:00Z", "deletionGracePeriodSeconds": 0},
+        "spec": {"nodeName": "a", "containers": [{"name": "c", "image": "i"}]},
+        "status": {"phase": "Failed"},
+    });
+    it.servers.1.put("/registry/pods/default/marked", &marked.to_string()).await;
+    it.until_field("pods", "..metadata.name", "marked").await;
+
+    let _controllers = it.controllers();
+    it.until_field("pods", "..metadata.name", "").await;
+    it.kubectl.until("get endpoints lost", "NotFound").await;
+    it.kubectl.ok("get endpoints lock").await;
 }

@@ -1,5 +1,5 @@
-//! Deletes pods that nobody else will: their node is gone or out of service, they never had one, or
-//! there are too many finished ones.
+//! Deletes the pods that no kubelet will: their node is gone or out of service, they never had one,
+//! their deletion was interrupted, or there are too many finished ones.
 //!
 //! Invariant: a node counts as gone only after it was missing for a while and the server itself
 //! said so: a node that registers anew keeps its pods.

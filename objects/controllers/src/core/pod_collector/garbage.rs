@@ -21,16 +21,19 @@ pub(super) fn is_out_of_service(node: &Node) -> bool {
         && ready.is_none_or(|ready| ready.status != "True")
 }
 
-/// Whether the pod is to go and no node will tell of its end: it has none, or `node` is out of
-/// service.
+/// Whether a deleted pod would stay for ever: it has no node, `node` is out of service, or the API
+/// server failed between marking the pod and removing it.
 pub(super) fn is_stranded(pod: &Pod, node: Option<&Node>) -> bool {
-    if !is_being_deleted(&pod.metadata) || is_ended(pod) {
+    if !is_being_deleted(&pod.metadata) {
         return false;
+    }
+    if is_ended(pod) {
+        return pod.metadata.finalizers.as_ref().is_none_or(Vec::is_empty);
     }
     pods::node_name(pod).is_none() || node.is_some_and(is_out_of_service)
 }
 
-/// Whether the pod was ended already, and only finalizers keep it.
+/// Whether the pod has finished and has no grace period left.
 fn is_ended(pod: &Pod) -> bool {
     pods::is_finished(pod) && pod.metadata.deletion_grace_period_seconds == Some(0)
 }
@@ -113,7 +116,10 @@ mod tests {
         let there = |meta, status: &Value| pod("p", meta, status.clone(), Some("n"));
         assert!(is_stranded(&there(leaving(30), &running), Some(&lost)));
         assert!(!is_stranded(&there(json!({}), &running), Some(&lost)), "nobody deleted it");
-        assert!(!is_stranded(&there(leaving(0), &ended), Some(&lost)), "only finalizers keep it");
+        let mut kept = leaving(0);
+        kept["finalizers"] = json!(["a/b"]);
+        assert!(!is_stranded(&there(kept, &ended), Some(&lost)), "only finalizers keep it");
+        assert!(is_stranded(&there(leaving(0), &ended), Some(&node("True", "other"))));
         for other in [node("True", OUT_OF_SERVICE), node("Unknown", "other")] {
             assert!(!is_stranded(&there(leaving(30), &running), Some(&other)));
         }

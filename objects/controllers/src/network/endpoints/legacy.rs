@@ -17,12 +17,14 @@ use crate::runtime::lookup::both_states;
 use crate::runtime::ownership::is_being_deleted;
 use crate::runtime::pods;
 use crate::runtime::requests::{create, delete, update};
-use crate::runtime::wiring::{all_synced, queue_changes, reconcile_keys};
+use crate::runtime::wiring::{all_synced, queue_all, queue_changes, reconcile_keys};
 use crate::{Context, Error, Informer, ObjectKey, Queue, ReconcileResult, Recorder};
 
 const MANAGED_BY: &str = "endpoints.kubernetes.io/managed-by";
 const MANAGER: &str = "endpoint-controller";
 const OVER_CAPACITY: &str = "endpoints.kubernetes.io/over-capacity";
+/// Marks Endpoints that serve as the lock of a leader election, and have no Service.
+const ELECTION_RECORD: &str = "control-plane.alpha.kubernetes.io/leader";
 /// More addresses than this are left out: the object would grow too large.
 const ADDRESSES_MAX: usize = 1000;
 
@@ -40,6 +42,10 @@ pub(super) async fn run(context: Context, members: Arc<ServiceMembers>) {
     let (queue, workers) = (Queue::paced(PACE), context.options.workers);
     it.members.feed(&queue);
     queue_changes(&it.endpoints, &queue, |change| both_states(change).any(is_managed));
+    // A Service may have been deleted while no controller ran.
+    let mut existing = it.endpoints.list();
+    existing.retain(|endpoints| !endpoints.annotations().contains_key(ELECTION_RECORD));
+    queue_all(&queue, existing);
     reconcile_keys(&context, "endpoints", workers, &queue, &it, |it, key| {
         it.reconcile(key).boxed()
     })
