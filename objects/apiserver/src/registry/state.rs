@@ -113,12 +113,27 @@ impl Registry {
     /// All objects of a resource, or those of one namespace, as the cache has them.
     pub(crate) async fn all_cached(
         &self,
-        (group, version, plural): (&str, &str, &str),
+        resource: (&str, &str, &str),
         namespace: Option<&str>,
     ) -> Result<Vec<Value>, Status> {
-        let Some(row) = self.resource(group, version, plural) else { return Ok(Vec::new()) };
         let (namespace, resource_version) = (namespace.map(str::to_owned), Some("0".to_owned()));
-        let query = ListQuery { namespace, resource_version, ..ListQuery::default() };
+        self.all(resource, ListQuery { namespace, resource_version, ..ListQuery::default() }).await
+    }
+
+    /// All objects of a resource, with every write that the storage has acknowledged.
+    pub(crate) async fn all_newest(
+        &self,
+        resource: (&str, &str, &str),
+    ) -> Result<Vec<Value>, Status> {
+        self.all(resource, ListQuery::default()).await
+    }
+
+    async fn all(
+        &self,
+        (group, version, plural): (&str, &str, &str),
+        query: ListQuery,
+    ) -> Result<Vec<Value>, Status> {
+        let Some(row) = self.resource(group, version, plural) else { return Ok(Vec::new()) };
         let (cache, failed) = (self.cache(&row), |error| refusals::of_cache(&row, "list", error));
         cache.ready().await.map_err(failed)?;
         let items = cache.list(query).await.map_err(failed)?.items;

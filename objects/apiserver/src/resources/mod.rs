@@ -39,9 +39,9 @@ mod storagemigration;
 pub(crate) mod streams;
 
 pub(crate) use self::core::bootstrap_token::BootstrapTokenCheck;
-#[cfg(test)]
-pub(crate) use self::core::service::leaks::UnusedAddresses;
 pub(crate) use self::core::service::leaks::free_leaked_addresses;
+#[cfg(test)]
+pub(crate) use self::core::service::leaks::{UnusedAddresses, UnusedPorts};
 pub(crate) use self::core::service::reach::{no_endpoints, port_name};
 pub(crate) use self::core::service_account::{AccountTokenCheck, LegacyTokenCheck};
 use crate::registry::{Kind, Kinds};

@@ -238,3 +238,30 @@ async fn an_address_without_a_service_is_freed_at_the_third_pass() {
     let left = api.names(addresses, ListOptions::default()).await.expect("listed");
     assert!(left.len() == 2 && !left.iter().any(|name| name == "192.0.2.1"), "{left:?}");
 }
+
+#[tokio::test]
+async fn a_node_port_without_a_service_is_freed_after_three_passes_without_a_change() {
+    let api = Api::new().await;
+    let with_port = |name: &str, port: u16| {
+        let mut service = service(name, "NodePort");
+        service["spec"]["ports"][0]["nodePort"] = port.into();
+        service
+    };
+    api.create("services", with_port("lost", 30_001)).await.expect("it is created");
+    let row = api.registry.resource("", "v1", "services").expect("it is served");
+    let stored = api.registry.newest(&row, "default", "lost").await.expect("read").expect("stored");
+    let key = row.key("default", "lost");
+    api.registry.storage().delete_if(&key, stored.revision).await.expect("it is removed");
+    api.names("services", ListOptions::default()).await.expect("the cache has caught up");
+
+    let mut unused = crate::resources::UnusedPorts::default();
+    for pass in 0..5 {
+        if pass == 2 {
+            api.create("services", with_port("kept", 30_002)).await.expect("it is created");
+        }
+        api.create("services", with_port("new", 30_001)).await.expect_err("the port is taken");
+        unused.pass(&api.registry).await.expect("the store answers");
+    }
+    api.create("services", with_port("new", 30_001)).await.expect("the port is free");
+    api.create("services", with_port("other", 30_002)).await.expect_err("a Service has the port");
+}

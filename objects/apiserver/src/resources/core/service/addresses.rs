@@ -5,34 +5,25 @@
 //! keeps them.
 //!
 //! Invariant: every address of a stored service is allocated. An allocated address may lack a
-//! service between the two writes; if a server dies there, `leaks` frees it. A node port stays
-//! taken.
+//! service between the two writes; if a server dies there, `leaks` frees it.
 
 use std::net::Ipv4Addr;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use schema::Value;
 use serde_json::json;
 
+use super::node_ports::{NodePorts, PORT_MAX, PORT_MIN, change_ports};
 use super::ranges::{candidates, open_ranges};
 use super::service_type::{self, wants_address, wants_health_port, wants_ports};
 use crate::registry::{Cidr, Registry, ServedResource, object, refusals};
 use crate::status::{FieldErrors, FieldPath, Status};
-use crate::storage::{Revision, WriteOutcome};
-
-/// Where the node ports that are taken stand.
-const PORTS_KEY: &str = "/ranges/servicenodeports";
-const PORT_MIN: u16 = 30_000;
-const PORT_MAX: u16 = 32_767;
-/// How often a write of the ports begins again.
-const ATTEMPTS_MAX: usize = 1000;
+use crate::storage::WriteOutcome;
 
 /// The cluster addresses and node ports of a service.
 #[derive(Debug, Default, PartialEq)]
 pub(super) struct ServiceAddresses {
     pub(super) addresses: Vec<String>,
-    ports: Vec<u16>,
+    pub(super) ports: Vec<u16>,
 }
 
 impl ServiceAddresses {
@@ -286,46 +277,10 @@ impl Allocator<'_> {
 
     async fn change_ports<F>(&self, f: F) -> Result<(), Status>
     where
-        F: FnMut(&mut Ports) -> Result<(), Status> + Send,
+        F: FnMut(&mut NodePorts) -> Result<(), Status> + Send,
     {
         change_ports(self.registry, self.row, self.dry_run, f).await
     }
-}
-
-/// Changes the ports that are taken, and retries after a conflict.
-async fn change_ports<F>(
-    registry: &Registry,
-    row: &ServedResource,
-    dry_run: bool,
-    mut f: F,
-) -> Result<(), Status>
-where
-    F: FnMut(&mut Ports) -> Result<(), Status> + Send,
-{
-    let failed = |error| refusals::of_storage(row, "update", &error);
-    let storage = registry.storage();
-    let mut stored = storage.get(PORTS_KEY).await.map_err(failed)?.stored;
-    for _ in 0..ATTEMPTS_MAX {
-        let mut ports = match &stored {
-            Some(stored) => Ports::read(&stored.value)?,
-            None => Ports::empty(),
-        };
-        f(&mut ports)?;
-        if dry_run {
-            return Ok(());
-        }
-        let value = ports.write()?;
-        let revision = stored.as_ref().map_or(Revision::NONE, |stored| stored.revision);
-        let written = match revision {
-            Revision::NONE => storage.create(PORTS_KEY, value.into(), None).await,
-            at => storage.replace(PORTS_KEY, at, value.into(), None).await,
-        };
-        match written.map_err(failed)? {
-            WriteOutcome::Done { .. } => return Ok(()),
-            WriteOutcome::Changed { current, .. } => stored = current,
-        }
-    }
-    Err(Status::too_many_requests("too many services at the same time", 1))
 }
 
 /// Gives back what a service had and the one that stays does not have.
@@ -378,110 +333,4 @@ fn no_parent(service: &Value, address: &str) -> Option<String> {
         let object = format!("IPAddress.networking.k8s.io {address:?}");
         format!("{object} is invalid: spec.parentRef.name: Required value")
     })
-}
-
-/// The node ports that are taken: a big-endian number without leading zero bytes, as Go's
-/// `big.Int` writes it, whose bit n is the port `PORT_MIN + n`.
-struct Ports {
-    object: Value,
-    /// Little-endian: byte n/8, bit n%8.
-    bits: Vec<u8>,
-}
-
-impl Ports {
-    fn empty() -> Self {
-        let range = format!("{PORT_MIN}-{PORT_MAX}");
-        let object = json!({
-            "apiVersion": "v1", "kind": "RangeAllocation", "metadata": {}, "range": range,
-        });
-        Self { object, bits: Vec::new() }
-    }
-
-    fn read(value: &[u8]) -> Result<Self, Status> {
-        let object = if value.starts_with(&schema::protobuf::MAGIC) {
-            let schema = schema::types::Schema::builtin();
-            schema::protobuf::decode(schema, value).map_err(Status::internal)?.1
-        } else {
-            serde_json::from_slice(value).map_err(Status::internal)?
-        };
-        let text = object["data"].as_str().unwrap_or_default();
-        let mut bits = STANDARD.decode(text).map_err(Status::internal)?;
-        bits.reverse();
-        Ok(Self { object, bits })
-    }
-
-    fn write(&self) -> Result<Vec<u8>, Status> {
-        let mut bits = self.bits.clone();
-        while bits.last() == Some(&0) {
-            bits.pop();
-        }
-        bits.reverse();
-        let mut object = self.object.clone();
-        object["data"] = Value::from(STANDARD.encode(bits));
-        serde_json::to_vec(&object).map_err(Status::internal)
-    }
-
-    fn place(port: u16) -> (usize, u8) {
-        let n = usize::from(port - PORT_MIN);
-        (n / 8, 1 << (n % 8))
-    }
-
-    fn has(&self, port: u16) -> bool {
-        let (byte, bit) = Self::place(port);
-        self.bits.get(byte).is_some_and(|found| found & bit != 0)
-    }
-
-    fn set(&mut self, port: u16, taken: bool) {
-        if !(PORT_MIN..=PORT_MAX).contains(&port) {
-            return;
-        }
-        let (byte, bit) = Self::place(port);
-        if self.bits.len() <= byte {
-            self.bits.resize(byte + 1, 0);
-        }
-        if taken {
-            self.bits[byte] |= bit;
-        } else {
-            self.bits[byte] &= !bit;
-        }
-    }
-
-    /// A free port that nobody asked for: one of the first only when the others are taken, so that
-    /// people find those free that they write into their services.
-    ///
-    /// *Source*: kube-apiserver keeps a part in 32 of its range so: `calculateRangeOffset`.
-    fn free_from(&self, random: u64) -> Option<u16> {
-        const OTHERS: u16 = PORT_MIN + (PORT_MAX - PORT_MIN + 1) / 32;
-        let search = |from: u16, to: u16| {
-            let count = u64::from(to - from) + 1;
-            let places = (0..count).map(|step| (random % count + step) % count);
-            places
-                .filter_map(|n| u16::try_from(n).ok())
-                .map(|n| from + n)
-                .find(|port| !self.has(*port))
-        };
-        search(OTHERS, PORT_MAX).or_else(|| search(PORT_MIN, OTHERS - 1))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_first_86_ports_are_given_without_being_asked_for_only_when_the_others_are_taken() {
-        let mut ports = Ports::empty();
-        ports.set(30_080, true);
-        for n in 0..2682 {
-            let port = ports.free_from(n * 7919).expect("one is free");
-            assert!((30_086..=32_767).contains(&port), "{port}");
-            ports.set(port, true);
-        }
-        for n in 0..85 {
-            let port = ports.free_from(n * 7919).expect("one is free");
-            assert!((30_000..30_086).contains(&port), "{port}");
-            ports.set(port, true);
-        }
-        assert_eq!(ports.free_from(1), None);
-    }
 }

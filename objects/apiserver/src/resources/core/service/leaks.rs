@@ -1,5 +1,5 @@
-//! Frees cluster addresses that no Service has: a server or the store failed between the write of
-//! a Service and that of its `IPAddress`.
+//! Frees cluster addresses and node ports that no Service has: a server or the store failed between
+//! the write of a Service and that of its `IPAddress` or its ports.
 //!
 //! Invariant: an address is freed only after it had no Service for as long as a request may take,
 //! and only after the store has confirmed that. No clock of another server is read.
@@ -11,21 +11,27 @@ use std::time::Duration;
 use schema::Value;
 
 use super::addresses::ServiceAddresses;
+use super::node_ports::{free_ports_at, taken_ports};
 use crate::registry::{Registry, object, refusals};
 use crate::status::Status;
+use crate::storage::Revision;
 
 const PERIOD: Duration = Duration::from_secs(30);
 /// The first and the last of these passes are a minute apart, the time limit of a write.
 const PASSES_UNUSED: u32 = 3;
+const SERVICES: (&str, &str, &str) = ("", "v1", "services");
 const ADDRESSES: (&str, &str, &str) = ("networking.k8s.io", "v1", "ipaddresses");
 
 /// Runs until it is dropped.
 pub(crate) async fn free_leaked_addresses(registry: Arc<Registry>) {
-    let mut unused = UnusedAddresses::default();
+    let (mut addresses, mut ports) = (UnusedAddresses::default(), UnusedPorts::default());
     loop {
         tokio::time::sleep(PERIOD).await;
-        if let Err(error) = unused.pass(&registry).await {
+        if let Err(error) = addresses.pass(&registry).await {
             tracing::warn!(error = error.message, "failed to look for leaked cluster addresses");
+        }
+        if let Err(error) = ports.pass(&registry).await {
+            tracing::warn!(error = error.message, "failed to look for leaked node ports");
         }
     }
 }
@@ -38,7 +44,7 @@ impl UnusedAddresses {
     /// Compares the addresses with the Services, and frees those that stayed unused.
     pub(crate) async fn pass(&mut self, registry: &Registry) -> Result<(), Status> {
         let before = std::mem::take(&mut self.0);
-        let services = registry.all_cached(("", "v1", "services"), None).await?;
+        let services = registry.all_cached(SERVICES, None).await?;
         let used: HashSet<String> =
             services.iter().flat_map(|it| ServiceAddresses::of(it).addresses).collect();
         for address in registry.all_cached(ADDRESSES, None).await? {
@@ -78,4 +84,36 @@ async fn free_if_unused(registry: &Registry, address: &Value) -> Result<(), Stat
     deleted.map_err(|error| refusals::of_storage(&addresses, "delete", &error))?;
     tracing::info!(address = name, "freed a cluster address that no Service has");
     Ok(())
+}
+
+/// In how many passes in a row the node ports had this revision. A port has no uid, so only an
+/// unchanged revision shows that no request is about to store a Service with it.
+#[derive(Default)]
+pub(crate) struct UnusedPorts(Option<(Revision, u32)>);
+
+impl UnusedPorts {
+    /// Frees the ports without a Service, once no port was taken or freed for a minute.
+    pub(crate) async fn pass(&mut self, registry: &Registry) -> Result<(), Status> {
+        let Some(row) = registry.resource(SERVICES.0, SERVICES.1, SERVICES.2) else {
+            return Ok(());
+        };
+        let (taken, revision) = taken_ports(registry, &row).await?;
+        let passes = self.0.filter(|(known, _)| *known == revision).map_or(1, |it| it.1 + 1);
+        self.0 = Some((revision, passes.min(PASSES_UNUSED)));
+        let without_service = |services: Vec<Value>| {
+            let used: HashSet<u16> =
+                services.iter().flat_map(|it| ServiceAddresses::of(it).ports).collect();
+            Vec::from_iter(taken.iter().copied().filter(|port| !used.contains(port)))
+        };
+        if passes < PASSES_UNUSED
+            || without_service(registry.all_cached(SERVICES, None).await?).is_empty()
+        {
+            return Ok(());
+        }
+        let unused = without_service(registry.all_newest(SERVICES).await?);
+        if !unused.is_empty() && free_ports_at(registry, &row, &unused, revision).await? {
+            tracing::info!(ports = ?unused, "freed node ports that no Service has");
+        }
+        Ok(())
+    }
 }

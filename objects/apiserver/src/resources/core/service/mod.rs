@@ -3,6 +3,7 @@
 mod addresses;
 pub(crate) mod columns;
 pub(crate) mod leaks;
+mod node_ports;
 mod ranges;
 pub(crate) mod reach;
 mod service_type;
