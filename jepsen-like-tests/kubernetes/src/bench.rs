@@ -127,10 +127,13 @@ async fn measure(
     add("API server ready".to_owned(), millis(side.ready_after), "ms");
     add("RSS idle, API server and store".to_owned(), resident(&side), "MiB");
 
-    let (took, p99) = fill(&side.client, "made", plan.created, plan.clients).await?;
+    let clients = (0..plan.clients).map(|_| side.client.another()).collect();
+    let (took, p99) = create_with(clients, "made", plan.created).await?;
     let what = format!("create {} ConfigMaps, {} clients", plan.created, plan.clients);
     add(what, millis(took), "ms");
     add("  of these, p99".to_owned(), millis(p99), "ms");
+    let (took, _) = fill(&side.client, "more", plan.created, plan.clients).await?;
+    add("  the same with open connections".to_owned(), millis(took), "ms");
 
     let _webhook = guard(&side.client).await?;
     let (took, p99) = fill(&side.client, GUARDED, plan.created, plan.clients).await?;
@@ -226,24 +229,32 @@ fn resident(side: &Side) -> f64 {
     bytes as f64 / 1_048_576.0
 }
 
-/// Creates ConfigMaps with several clients; gives the time for all, and the 99th percentile of one.
+/// Like [`create_with`], but the clients connect before the clock starts.
 async fn fill(
     client: &Client,
     set: &'static str,
     count: usize,
     clients: usize,
 ) -> Result<(Duration, Duration)> {
-    // Connections are opened first: a TLS handshake costs more than several creates.
     let connected: Vec<Client> = (0..clients).map(|_| client.another()).collect();
     for client in &connected {
         client.download("/version", |_| ()).await?;
     }
-    let began = Instant::now();
+    create_with(connected, set, count).await
+}
+
+/// Creates ConfigMaps with several clients; gives the time for all, and the 99th percentile of one.
+async fn create_with(
+    clients: Vec<Client>,
+    set: &'static str,
+    count: usize,
+) -> Result<(Duration, Duration)> {
+    let (began, step) = (Instant::now(), clients.len());
     let mut tasks = tokio::task::JoinSet::new();
-    for (number, client) in connected.into_iter().enumerate() {
+    for (number, client) in clients.into_iter().enumerate() {
         tasks.spawn(async move {
             let mut took = Vec::new();
-            for item in (number..count).step_by(clients) {
+            for item in (number..count).step_by(step) {
                 let began = Instant::now();
                 create(&client, set, item).await?;
                 took.push(began.elapsed());
