@@ -90,6 +90,20 @@ pub const ACCEPTED: &[AcceptedDifference] = &[
         reason: "the real one prints its internal Go types",
     },
     AcceptedDifference {
+        asked: "* persistentvolumeclaims*",
+        place: "resourceVersion after an * that changes nothing",
+        values: None,
+        reason: "the real one stores a new claim without its phase, so it writes the first update \
+            even if that changes nothing; ours keeps the version",
+    },
+    AcceptedDifference {
+        asked: "PATCH */status",
+        place: "resourceVersion after an apply that changes nothing",
+        values: None,
+        reason: "if the body has another spec, which both ignore, the real one writes a new time \
+            for the manager, unless the second is still the same; ours keeps the version",
+    },
+    AcceptedDifference {
         asked: "* persistentvolume*",
         place: "*message",
         values: Some("*immutable after creation*"),
@@ -186,7 +200,7 @@ pub const NOT_ASKED: &[(&str, &str)] = &[
     ),
     (
         "what a failure leaves of a Service",
-        "its address is freed after 90 s at the latest; its node port stays taken",
+        "its address is freed within 90 s, and its node port within 90 s of the last change of any node port",
     ),
     (
         "the order of admission policies",

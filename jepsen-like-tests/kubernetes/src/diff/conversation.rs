@@ -15,10 +15,10 @@ use serde_json::{Value, json};
 
 use super::compare::{ValueDifference, compare};
 use super::mask::{mask, mask_text};
-use super::memory::{Memory, object_path};
+use super::memory::{Memory, is_written_in, object_path};
 use super::protobuf;
 use super::report::{DiffReport, Difference};
-use super::steps::{Act, Request, Scenario};
+use super::steps::{APPLY, Act, Request, Scenario};
 use crate::client::{ApiAnswer, Client, WatchStream};
 use crate::pause;
 use crate::webhook_server::{WebhookIdentity, WebhookServer};
@@ -179,7 +179,10 @@ impl<'a> Conversation<'a> {
             .zip(&mut self.sides)
             .map(|(answer, side)| side.view(request.method, path, &answer, step));
         let views: Vec<Value> = views.collect();
-        let found = compare(&views[0], &views[1]);
+        let mut found = compare(&views[0], &views[1]);
+        if let [only] = found.as_mut_slice() {
+            self.name_empty_write(request, only, step);
+        }
         if known {
             self.report.follow_ups += found.len() as u64;
             return Ok(());
@@ -202,6 +205,24 @@ impl<'a> Conversation<'a> {
             });
         }
         Ok(())
+    }
+
+    /// Gives its own place to an update that only the real one wrote, although the object stayed
+    /// the same. Both sides then have the same label again, so later writes are still compared.
+    fn name_empty_write(&mut self, request: &Request, only: &mut ValueDifference, step: usize) {
+        let (Some(Value::String(theirs)), Some(Value::String(ours))) = (&only.theirs, &only.ours)
+        else {
+            return;
+        };
+        if matches!(request.method, "PUT" | "PATCH")
+            && only.path == "$.body.metadata.resourceVersion"
+            && is_written_in(theirs, step)
+            && !is_written_in(ours, step)
+        {
+            self.sides[0].memory.rename(theirs, ours);
+            let verb = if request.content_type == APPLY { "apply" } else { "update" };
+            only.path = format!("resourceVersion after an {verb} that changes nothing");
+        }
     }
 
     async fn open(
@@ -373,6 +394,12 @@ impl Speaker<'_> {
                 events.push(Value::String(line));
                 continue;
             };
+            let version = event["object"]["metadata"]["resourceVersion"].as_str();
+            if event["type"] == "MODIFIED"
+                && version.is_some_and(|it| self.memory.is_empty_write(it))
+            {
+                continue;
+            }
             if event["type"] == "BOOKMARK" {
                 if event.pointer(ENDS_INITIAL_EVENTS).is_some() {
                     event["object"]["metadata"]["resourceVersion"] = "<bookmark>".into();

@@ -14,6 +14,7 @@ use serde_json::Value;
 pub struct Memory {
     objects: HashMap<String, KnownObject>,
     labels: BTreeMap<u64, String>,
+    empty_writes: BTreeSet<u64>,
     bases: BTreeSet<String>,
     own_port: u16,
     /// What placeholders of a run's own stand for.
@@ -119,6 +120,20 @@ impl Memory {
         self.labels.extend(made);
     }
 
+    /// Gives the version of a write that changed nothing the label of the version before it.
+    pub fn rename(&mut self, label: &str, earlier: &str) {
+        if let Some((version, known)) = self.labels.iter_mut().rfind(|(_, it)| *it == label) {
+            earlier.clone_into(known);
+            self.empty_writes.insert(*version);
+        }
+    }
+
+    /// Whether [`Self::rename`] was called for this version.
+    #[must_use]
+    pub fn is_empty_write(&self, version: &str) -> bool {
+        version.parse().is_ok_and(|version| self.empty_writes.contains(&version))
+    }
+
     /// The label of a resourceVersion.
     #[must_use]
     pub fn label(&self, version: &str) -> String {
@@ -171,6 +186,12 @@ impl Memory {
             Err(_) => "<list rv is no number>",
         }
     }
+}
+
+/// Whether a label is that of a version which this step saw first, and which was the newest then.
+#[must_use]
+pub fn is_written_in(label: &str, step: usize) -> bool {
+    label.starts_with(&format!("<rv new {step}."))
 }
 
 fn text(value: &Value) -> &str {
