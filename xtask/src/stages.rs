@@ -7,6 +7,7 @@
 mod background;
 mod checks;
 mod count;
+mod lanes;
 mod report;
 mod run;
 mod suites;
@@ -38,7 +39,13 @@ pub(crate) fn test(root: &Path) -> Result<bool> {
     report.add("cargo test", run::counted(root, &target(root), &cargo_test()));
     if built {
         let mut ready = Ready { clients: Some(clients), ..Ready::default() };
-        for suite in SUITES {
+        let (alone, paired): (Vec<_>, Vec<_>) = SUITES.iter().partition(|it| it.runs_alone());
+        let prepare = |suite| prepare(root, suite, Extent::Sample, &mut ready, &mut report);
+        let stages: Vec<Stage> = paired.into_iter().filter_map(prepare).collect();
+        for (stage, outcome) in stages.iter().zip(lanes::run(root, &target(root), &stages)) {
+            report.add(stage.name, outcome);
+        }
+        for suite in alone {
             run_suite(root, suite, Extent::Sample, &mut ready, &mut report);
         }
     }
@@ -82,7 +89,7 @@ fn built(root: &Path, report: &mut StageReport) -> bool {
 
 /// Tests of the real binary wait for its timers most of the time: two at once leave the machine
 /// idle.
-const TESTS_AT_ONCE_MIN: usize = 3;
+const TESTS_AT_ONCE_MIN: usize = 4;
 
 fn cargo_test() -> Stage {
     let processors = std::thread::available_parallelism().map_or(1, usize::from);
@@ -98,16 +105,26 @@ fn run_suite(
     ready: &mut Ready,
     report: &mut StageReport,
 ) {
-    let stage = match suite.stage(root, &target(root), extent) {
-        Ok(Some(stage)) => stage,
-        Ok(None) => return,
-        Err(error) => return report.add(suite.name, Err(error)),
-    };
-    match ready.have(root, suite.needs) {
-        Ok(true) => report.add(suite.name, run::counted(root, &target(root), &stage)),
-        Ok(false) => println!("NOT RUN: {}: {}", suite.name, suite.needs.missing()),
+    if let Some(stage) = prepare(root, suite, extent, ready, report) {
+        report.add(suite.name, run::counted(root, &target(root), &stage));
+    }
+}
+
+/// Gets what a suite needs. Returns `None` if the suite is left out or cannot run.
+fn prepare(
+    root: &Path,
+    suite: &Suite,
+    extent: Extent,
+    ready: &mut Ready,
+    report: &mut StageReport,
+) -> Option<Stage> {
+    let stage = suite.stage(root, &target(root), extent).transpose()?;
+    match stage.and_then(|stage| Ok((ready.have(root, suite.needs)?, stage))) {
+        Ok((true, stage)) => return Some(stage),
+        Ok((false, _)) => println!("NOT RUN: {}: {}", suite.name, suite.needs.missing()),
         Err(error) => report.add(suite.name, Err(error)),
     }
+    None
 }
 
 /// What suites need besides the real etcd, got when the first of them asks.

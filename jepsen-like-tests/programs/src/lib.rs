@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
 
-pub use ports::{free_port_with, free_ports};
+pub use ports::{LANE_VARIABLE, free_port_with, free_ports};
 pub use process::{Process, tail, with_this_thread};
 
 /// What makes the real etcd and its tools.

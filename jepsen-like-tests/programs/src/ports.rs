@@ -16,6 +16,11 @@ use socket2::{Domain, Socket, Type};
 /// Below it are ports that programs have by default, above it those of Kubernetes' services.
 const FIRST: u16 = 10_000;
 const COUNT: u16 = 20_000;
+/// With `0` or `1` in this variable a process uses only that half of the ports, so that two suites
+/// can run at the same time.
+pub const LANE_VARIABLE: &str = "ENGRAM_TEST_LANE";
+/// Left between the halves, for the ports that are drawn together with a lower one.
+const GAP: u16 = 1_000;
 
 /// What this process has drawn, and where it looks next.
 struct Draws {
@@ -38,9 +43,14 @@ pub fn free_ports(count: usize) -> Result<Vec<u16>> {
 pub fn free_port_with(higher: &[u16]) -> Result<u16> {
     let mut draws = DRAWS.lock().unwrap_or_else(PoisonError::into_inner);
     let draws = draws.get_or_insert_with(|| Draws { drawn: BTreeSet::new(), next: anywhere() });
-    for _ in 0..COUNT {
-        let port = FIRST + draws.next;
-        draws.next = (draws.next + 1) % COUNT;
+    let (first, count) = match std::env::var(LANE_VARIABLE).as_deref() {
+        Ok("0") => (FIRST, COUNT / 2 - GAP),
+        Ok("1") => (FIRST + COUNT / 2, COUNT / 2),
+        _ => (FIRST, COUNT),
+    };
+    for _ in 0..count {
+        let port = first + draws.next % count;
+        draws.next = (draws.next + 1) % count;
         let all: Vec<u16> = [0].iter().chain(higher).map(|more| port + more).collect();
         let is_free = |port: &u16| !draws.drawn.contains(port) && nobody_listens_on(*port);
         if all.iter().all(is_free) {
@@ -48,7 +58,7 @@ pub fn free_port_with(higher: &[u16]) -> Result<u16> {
             return Ok(port);
         }
     }
-    bail!("none of the ports from {FIRST} on is free")
+    bail!("none of the ports from {first} on is free")
 }
 
 /// A socket that is bound with `SO_REUSEADDR` and does not listen keeps no server from the port.

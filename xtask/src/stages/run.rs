@@ -107,10 +107,22 @@ const FAILURES_MAX: usize = 8;
 /// Runs a stage and counts its tests. A program that fails without a failed test, or ends without a
 /// count, is one.
 pub(crate) fn counted(root: &Path, target: &Path, stage: &Stage) -> Result<StageOutcome> {
+    counted_in_lane(root, target, stage, None, &mut std::io::stdout())
+}
+
+/// Runs a stage as [`counted`] does, with the ports of a lane, and writes to `shown`.
+pub(crate) fn counted_in_lane(
+    root: &Path,
+    target: &Path,
+    stage: &Stage,
+    lane: Option<&str>,
+    shown: &mut impl Write,
+) -> Result<StageOutcome> {
     let started = Instant::now();
-    println!("\n== {}", stage.name);
+    writeln!(shown, "\n== {}", stage.name)?;
     let mut child = command_for(&stage.program)
         .args(&stage.arguments)
+        .envs(lane.map(|lane| (programs::LANE_VARIABLE, lane)))
         .current_dir(root)
         .env("CARGO_TERM_COLOR", "never")
         .stdout(Stdio::piped())
@@ -121,7 +133,7 @@ pub(crate) fn counted(root: &Path, target: &Path, stage: &Stage) -> Result<Stage
     let mut count = None;
     let (mut failures, mut last) = (Vec::new(), VecDeque::new());
     for line in BufReader::new(stdout).lines() {
-        // A test may print what is not UTF-8; that is not this program's affair.
+        // A test may print a line that is not UTF-8.
         let Ok(line) = line else { continue };
         writeln!(log, "{line}").context("writing the stage's log")?;
         if let Some(more) = of_line(&line) {
@@ -130,7 +142,7 @@ pub(crate) fn counted(root: &Path, target: &Path, stage: &Stage) -> Result<Stage
         if !is_shown(&line) {
             continue;
         }
-        println!("{line}");
+        writeln!(shown, "{line}")?;
         if of_line(&line).is_none() {
             if line.contains("FAILED") && failures.len() < FAILURES_MAX {
                 failures.push(line.clone());
@@ -144,7 +156,7 @@ pub(crate) fn counted(root: &Path, target: &Path, stage: &Stage) -> Result<Stage
     let status = child.wait().context("waiting for the stage")?;
     let mut count = count.unwrap_or(Count { passed: 0, failed: 1 });
     if !status.success() && count.failed == 0 {
-        println!("{}: {status}", stage.name);
+        writeln!(shown, "{}: {status}", stage.name)?;
         count.failed = 1;
     }
     if count.failed == 0 {

@@ -338,6 +338,11 @@ impl Suite {
         Ok(Some(Stage::program(self.name, &program, arguments)))
     }
 
+    /// Whether no other suite may run at the same time: it measures, or opens thousands of ports.
+    pub(crate) fn runs_alone(&self) -> bool {
+        matches!(self.whole[0], "bench" | "silent")
+    }
+
     /// Whether `make long PART=…` means this suite.
     pub(crate) fn is_called(&self, part: &str) -> bool {
         self.name.to_lowercase().contains(&part.to_lowercase())
