@@ -1,4 +1,4 @@
-//! Whatever reads bytes from outside, given bytes that nobody meant.
+//! Fuzzes the code that parses external input, with arbitrary bytes.
 //!
 //! ```text
 //!   target      what the bytes are                      what must hold besides "no panic"
@@ -10,8 +10,8 @@
 //!   gateway     a JSON body                             -
 //! ```
 //!
-//! What is behind a checksum is not reached by changing bytes: bbolt, wal and log take a first byte
-//! that says whether the rest is read as it is, or with its checksums put right.
+//! Changed bytes do not reach the code behind a checksum. So for bbolt, wal and log, the first byte
+//! selects whether the rest is read as it is or with its checksums corrected.
 //!
 //! The same targets are driven in two ways: by [`drive`], which changes sound inputs at random (in
 //! `make test`), and by libFuzzer, which follows the code that an input reaches (`make fuzz`).

@@ -1,8 +1,8 @@
-//! Requests as they come over the wire: those that pass the checks of the door are applied.
+//! Requests in their wire format: those that pass the API's validation are applied.
 //!
-//! An input is a row of requests: a byte that says which, two bytes of length, and the message.
-//! Some of them are none of a client's: a step of compaction, a change of members, who asks from
-//! then on.
+//! An input is a sequence of requests: one byte for the type, two bytes of length, and the message.
+//! Some are not client requests: a compaction step, a membership change, or a switch of the user
+//! who sends the following requests.
 
 use std::sync::Arc;
 

@@ -1,9 +1,9 @@
 //! How clients reach an endpoint: its URL, the TLS that it wants, and the token of a user.
 //!
-//! Invariants: a token goes with every request of a line that was opened with it; a password is in
-//! no message.
+//! Invariants: a connection that was opened with a token sends it with every request; no message
+//! contains a password.
 //!
-//! Must not know: what is asked over a line.
+//! Must not know: which requests are sent over a connection.
 
 use std::io;
 use std::sync::Arc;
@@ -102,12 +102,12 @@ impl ClientAccess {
         self.connect(&self.endpoint()?).await
     }
 
-    /// A line on which each stream takes only so many bytes that nobody has read yet.
+    /// A connection on which each stream accepts at most `stream_bytes` of unread data.
     pub async fn dial_narrow(&self, stream_bytes: u32) -> Result<ClientLine> {
         self.connect(&self.endpoint()?.initial_stream_window_size(stream_bytes)).await
     }
 
-    /// Connects; who takes the call and speaks no HTTP/2 is not waited for.
+    /// Connects; does not wait for a server that accepts the connection but does not speak HTTP/2.
     async fn connect(&self, endpoint: &Endpoint) -> Result<ClientLine> {
         let connecting = async {
             match &self.tls {

@@ -1,4 +1,4 @@
-//! `engram-harness check` as a person meets it who mistypes something.
+//! How `engram-harness check` responds to mistyped arguments.
 
 use std::process::Command;
 
@@ -11,7 +11,7 @@ fn check(words: &[&str]) -> (Option<i32>, String) {
 
 #[test]
 fn what_cannot_be_checked_is_told_with_status_2() {
-    // Nobody listens there. Of a port that clients are given, a connection may meet itself.
+    // No server listens on port 1. On an ephemeral port, a client could connect to itself.
     let closed = "127.0.0.1:1";
     let rows = [
         (&["--binary", "/nonexistent/etcd"][..], "there is no such program"),

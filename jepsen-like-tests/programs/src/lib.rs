@@ -71,7 +71,7 @@ pub fn peers_with(wanted: &[&str]) -> Option<PathBuf> {
 
 /// kubectl: the real one that `make peers-kubernetes` built, else the one on the `PATH`.
 ///
-/// *Shape*: none when there is none; that is said on standard error.
+/// *Shape*: `None` if kubectl is not found; a notice is then printed on standard error.
 #[must_use]
 pub fn kubectl() -> Option<PathBuf> {
     let built = peers().ok().map(|peers| peers.join("kubectl"));

@@ -30,16 +30,16 @@ struct Draws {
 
 static DRAWS: Mutex<Option<Draws>> = Mutex::new(None);
 
-/// Ports that nobody listens on now.
+/// Ports that no process listens on now.
 ///
-/// *Errors*: there are not so many.
+/// *Errors*: fewer than `count` ports are free.
 pub fn free_ports(count: usize) -> Result<Vec<u16>> {
     (0..count).map(|_| free_port_with(&[])).collect()
 }
 
-/// A free port, and with it the ones that are so much higher.
+/// A free port for which the ports at the offsets in `higher` are free too.
 ///
-/// *Errors*: there is none.
+/// *Errors*: no such port is free.
 pub fn free_port_with(higher: &[u16]) -> Result<u16> {
     let mut draws = DRAWS.lock().unwrap_or_else(PoisonError::into_inner);
     let draws = draws.get_or_insert_with(|| Draws { drawn: BTreeSet::new(), next: anywhere() });

@@ -125,7 +125,7 @@ impl Drop for Process {
     }
 }
 
-/// The last lines of a log; nothing when there is none.
+/// The last lines of a log; empty if the log is missing.
 #[must_use]
 pub fn tail(log: &Path) -> String {
     let text = std::fs::read(log).unwrap_or_default();
@@ -167,8 +167,8 @@ mod tests {
         let log = folder.path().join("log");
         let mut process = Process::start("short", command, &log).expect("it starts");
         process.child.wait().expect("it ends");
-        let told = process.ended().expect("it has ended");
-        assert_eq!(told, "short ended with exit status: 3; its output: why");
+        let message = process.ended().expect("it has ended");
+        assert_eq!(message, "short ended with exit status: 3; its output: why");
         assert_eq!(process.resident_bytes(), 0);
     }
 

@@ -1,4 +1,4 @@
-//! What is asked, and by whom.
+//! The calls to make, and their callers.
 
 use proto::etcdserverpb as pb;
 
@@ -47,7 +47,7 @@ pub(super) enum AuthCall {
     MoveLeader,
 }
 
-/// One call by somebody to one of the members.
+/// One call, with its caller and the member that receives it.
 #[derive(Debug, Clone)]
 pub(super) struct AuthStep {
     pub(super) who: CallerKind,

@@ -1,7 +1,7 @@
-//! Makes the calls of one side, and tells the answers as text that is equal when the answers are.
+//! Makes the calls of one side and returns the answers as text; equal answers give equal text.
 //!
-//! Masked: the ids and the term of headers; tokens, of which only the form is told; what Status,
-//! MemberList and leases' times say of each server's own.
+//! Masked: the ids and the term in headers; tokens, of which only the form is kept; the
+//! server-specific parts of Status, MemberList and lease times.
 
 use std::collections::BTreeMap;
 
@@ -70,7 +70,7 @@ impl AuthPeer {
         let token = match who {
             CallerKind::Nobody => None,
             CallerKind::Forged => Some(FORGED_TOKEN),
-            // Nobody here keeps an older token, and the runner has none of its own.
+            // This suite keeps no older tokens, and the runner has no token of its own.
             CallerKind::Stale(_) | CallerKind::Keeper => None,
             CallerKind::User(name) => self.tokens.get(name).map(String::as_str),
         };
@@ -270,11 +270,11 @@ impl AuthPeer {
         let mut cluster = ClusterClient::new(channel);
         match &step.ask {
             AuthCall::Status => {
-                told(maintenance.status(self.request(who, pb::StatusRequest {})).await)
+                summary(maintenance.status(self.request(who, pb::StatusRequest {})).await)
             }
             AuthCall::MemberList => {
                 let request = pb::MemberListRequest { linearizable: true };
-                told(cluster.member_list(self.request(who, request)).await)
+                summary(cluster.member_list(self.request(who, request)).await)
             }
             AuthCall::MemberRemove => {
                 let request = self.request(who, pb::MemberRemoveRequest { id: 12_345 });
@@ -288,7 +288,7 @@ impl AuthPeer {
                 answered!(maintenance.hash_kv(request).await)
             }
             AuthCall::Defragment => {
-                told(maintenance.defragment(self.request(who, pb::DefragmentRequest {})).await)
+                summary(maintenance.defragment(self.request(who, pb::DefragmentRequest {})).await)
             }
             _ => {
                 let request = pb::MoveLeaderRequest { target_id: 12_345 };
@@ -323,8 +323,8 @@ async fn first_of<T>(
     }
 }
 
-/// Whether a call was answered; the answer is each server's own.
-fn told<T>(answer: Result<Response<T>, Status>) -> String {
+/// Reports only whether a call was answered, because the content is server-specific.
+fn summary<T>(answer: Result<Response<T>, Status>) -> String {
     match answer {
         Ok(_) => "answered".to_owned(),
         Err(status) => format!("error {:?}: {}", status.code(), status.message()),

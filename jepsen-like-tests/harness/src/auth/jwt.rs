@@ -216,7 +216,7 @@ fn tokens(
     let mut changed = BASE64.decode(signature)?;
     changed[5] ^= 1;
     let hmac = BASE64.encode(br#"{"alg":"HS256","typ":"JWT"}"#);
-    // The oldest trick: the public key, which anybody may have, as the secret.
+    // A well-known attack: sign with the public key, which is not secret, as the HMAC secret.
     let secret = std::fs::read(key.public.as_ref().unwrap_or(&key.private))?;
     let signed = format!("{hmac}.{claims}");
     let forged = BASE64.encode(hmac_sha256(&secret, signed.as_bytes()));

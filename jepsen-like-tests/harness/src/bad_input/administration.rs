@@ -1,5 +1,5 @@
-//! Users, members, compaction, hashes, snapshots, leadership, locks and elections
-//! asked for what cannot be done, with the exact answer of both servers.
+//! Impossible requests about users, members, compaction, hashes, snapshots, leadership, locks and
+//! elections, with the exact answer of both servers.
 //!
 //! Invariants: the cases build on one another, on two fresh members; what is refused leaves pairs,
 //! leases, members, users and roles as they were.
@@ -67,7 +67,7 @@ enum MemberChoice {
 
 /// A member that was never there.
 const NOBODY: u64 = 0x1234;
-/// Where nobody listens.
+/// No server listens at this URL.
 const LEARNER_URL: &str = "http://127.0.0.1:1";
 
 /// Row, name, request, the answer of both.
@@ -284,11 +284,11 @@ pub(super) async fn run(etcd: &str, engram: &str, outcome: &mut BadInputOutcome)
     for (row, name, ask, expected) in CASES {
         for side in &mut sides {
             let before = side.state().await?;
-            let told = side.answer(*ask).await;
-            let told = told.map_or_else(|error| error_text(&error), |()| OK.to_owned());
+            let reply = side.answer(*ask).await;
+            let reply = reply.map_or_else(|error| error_text(&error), |()| OK.to_owned());
             let unchanged = *expected == OK || side.state().await? == before;
-            let held = if told != *expected {
-                Err(format!("{}: expected {expected}, got {told}", side.name))
+            let held = if reply != *expected {
+                Err(format!("{}: expected {expected}, got {reply}", side.name))
             } else if unchanged {
                 Ok(())
             } else {

@@ -9,8 +9,8 @@ int clock_gettime(clockid_t which, struct timespec *now) {
     static int (*next)(clockid_t, struct timespec *);
     static long long shift;
     if (!next) {
-        const char *told = getenv("CLOCK_SHIFT_SECONDS");
-        shift = told ? atoll(told) : 0;
+        const char *setting = getenv("CLOCK_SHIFT_SECONDS");
+        shift = setting ? atoll(setting) : 0;
         next = (int (*)(clockid_t, struct timespec *))dlsym(RTLD_NEXT, "clock_gettime");
     }
     int result = next(which, now);

@@ -1,4 +1,4 @@
-//! A member's own files damaged, lost, or put back from an older day.
+//! Starts a member whose files are damaged, lost, or restored from an older copy.
 //!
 //! Invariants: a member on damaged files ends with one clear line and leaves them as they are, or
 //! it serves what it served before, every pair of it; there is no third way, and no panic.
@@ -20,7 +20,7 @@ use crate::process::{Member, POLL, Programs, ServerKind, dial};
 
 /// Bits turned in each kind of file, for each unit of the plan's scale.
 const FLIPS: usize = 3;
-/// A member that served nobody for so long will not.
+/// A member that has served no client for this long is assumed never to serve.
 const SILENT_FOR: Duration = Duration::from_secs(4);
 const DECIDED_WITHIN: Duration = Duration::from_secs(30);
 
@@ -47,7 +47,7 @@ enum DamageOutcome {
     Refused(String),
     /// It serves, and everything is there.
     Same,
-    /// It answers nobody.
+    /// It answers no client.
     Waits,
 }
 
@@ -159,8 +159,8 @@ impl IntactMember<'_> {
             Ok(DamageOutcome::Same) if must != Must::RefuseOrServeAll => {
                 Err("it serves as if nothing were lost".to_owned())
             }
-            Ok(DamageOutcome::Refused(told)) if !told.starts_with("engram: ") => {
-                Err(format!("it ended without a clear line: {told}"))
+            Ok(DamageOutcome::Refused(message)) if !message.starts_with("engram: ") => {
+                Err(format!("it ended without a clear line: {message}"))
             }
             Ok(_) => Ok(()),
             Err(error) => Err(format!("{error:#}")),

@@ -1,8 +1,8 @@
 //! Row 50 on a member that runs: its disk is full, takes no byte of the log, or fails a sync.
 //!
-//! The disk of the first three is one process's own: a few lines of C that are preloaded. The last
-//! is a file system of its own, full to the last block, seen by nobody else: it is skipped, and
-//! that is told, where mounting is not permitted.
+//! The first three cases preload a few lines of C, so the disk fails for one process only. The last
+//! uses a private file system that is full to the last block. Where mounting is not permitted, that
+//! case is skipped and reported as skipped.
 //!
 //! Invariants: a write that met the failure is never acknowledged; the member ends with one line
 //! that names the file and the cause; no sync is tried again; with room again everything that was
@@ -36,7 +36,7 @@ const DISK: &str = "200M";
 const MOUNTED: &str = "a full file system";
 const NO_ROOM: &str = "No space left on device";
 
-/// What is preloaded says, by the name of a check, and the cause that must be told.
+/// The name of a check, the fault for the preloaded library, and the cause the member must report.
 const CASES: &[(&str, &str, &str)] = &[
     ("a disk that gets full", "grow", NO_ROOM),
     ("a disk without room for the log", "log", NO_ROOM),
@@ -95,14 +95,14 @@ fn preloaded(
 ) -> Result<FaultyDisk> {
     std::fs::create_dir_all(folder)?;
     let healed = cluster(programs, ServerKind::Engram, folder, 1, &[])?.remove(0);
-    let told = folder.join("told");
+    let control = folder.join("told");
     let before = vec![
         format!("LD_PRELOAD={}", shim.display()),
-        format!("ROOM_TOLD={}", told.display()),
+        format!("ROOM_TOLD={}", control.display()),
         format!("ROOM_UNDER={}", folder.join("m0/").display()),
     ];
     let failing = run_by("env", before, programs, &healed);
-    Ok(FaultyDisk { failing, healed, fails: DiskFault::ByControlFile(told, says) })
+    Ok(FaultyDisk { failing, healed, fails: DiskFault::ByControlFile(control, says) })
 }
 
 /// The same member, run by another program.
@@ -136,8 +136,8 @@ fn own_disk(programs: &Programs, folder: &Path) -> Result<Result<FaultyDisk, Str
         (made, Ok(tried)) if made.status.success() && tried.status.success() => {}
         (made, tried) => {
             let tried = tried.map(|tried| tried.stderr).unwrap_or_default();
-            let told = [made.stderr, tried].concat();
-            return Ok(Err(String::from_utf8_lossy(&told).trim().to_owned()));
+            let complaint = [made.stderr, tried].concat();
+            return Ok(Err(String::from_utf8_lossy(&complaint).trim().to_owned()));
         }
     }
     let mut sound = cluster(programs, ServerKind::Engram, folder, 1, &[])?.remove(0);
@@ -155,24 +155,24 @@ impl DiskFault {
     /// From now on.
     fn begin(&self, member: &Member) -> Result<()> {
         let ballast = match self {
-            DiskFault::ByControlFile(told, says) => return Ok(std::fs::write(told, says)?),
+            DiskFault::ByControlFile(control, says) => return Ok(std::fs::write(control, says)?),
             DiskFault::Filled(ballast) => format!("of={}", ballast.display()),
         };
         let pid = member.pid().context("it runs")?.to_string();
         let mut fill = Command::new("nsenter");
         fill.args(["--mount", "--target", &pid, "dd", "if=/dev/zero", &ballast, "bs=64k"]);
         let filled = fill.output()?;
-        let told = String::from_utf8_lossy(&filled.stderr);
-        ensure!(told.contains(NO_ROOM), "there is still room: {told}");
+        let complaint = String::from_utf8_lossy(&filled.stderr);
+        ensure!(complaint.contains(NO_ROOM), "there is still room: {complaint}");
         Ok(())
     }
 
     /// The outcome alone.
     fn end(&self) -> Result<()> {
-        let DiskFault::ByControlFile(told, says) = self else { return Ok(()) };
-        std::fs::remove_file(told)?;
+        let DiskFault::ByControlFile(control, says) = self else { return Ok(()) };
+        std::fs::remove_file(control)?;
         if *says == "sync" {
-            let tries = std::fs::read_to_string(told.with_extension("syncs"))?.lines().count();
+            let tries = std::fs::read_to_string(control.with_extension("syncs"))?.lines().count();
             ensure!(tries == 1, "the sync that failed was tried {tries} times");
         }
         Ok(())
@@ -246,7 +246,7 @@ async fn starts_full(programs: &Programs, folder: &Path, shim: &Path) -> Result<
     disk.healed.kill()
 }
 
-/// The member ends by itself with code 1, and tells in one line which file it was, and why.
+/// The member exits by itself with code 1 and prints one line that names the file and the cause.
 async fn one_line(member: &mut Member, cause: &str) -> Result<()> {
     let deadline = Instant::now() + ENDED_WITHIN;
     let status = loop {

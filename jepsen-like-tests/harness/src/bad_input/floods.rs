@@ -20,7 +20,7 @@ use crate::process::{Member, dial};
 const FLOOD_BYTES_MAX: u64 = 64 << 20;
 /// What clients that do not read may cost: less than a tenth of what they do not read.
 const UNREAD_BYTES_MAX: u64 = 256 << 20;
-/// A read of somebody else must be answered within this time meanwhile.
+/// During a flood, another client's read must be answered within this time.
 const READ_WITHIN: Duration = Duration::from_secs(3);
 /// A flood ends then, also when the server takes it slowly.
 const FLOOD_WITHIN: Duration = Duration::from_secs(2);

@@ -1,5 +1,5 @@
-//! gRPC's own framing broken, compression that bombs, invalid protobuf; the
-//! answers of both servers held side by side.
+//! Sends broken gRPC frames, compression bombs and invalid protobuf, and compares the answers of
+//! both servers.
 //!
 //! Invariants: what a server answers to bytes that never reach a service must be the same code and,
 //! where it is not each decoder's own, the same text; after each case the member lives with the
@@ -29,7 +29,7 @@ const SILENT_FOR: Duration = Duration::from_secs(1);
 const TOO_LATE: &str = "200 4 context deadline exceeded";
 /// What etcd's watch of health says at its end.
 const ENDED: &str = "200 1 Stream has ended.";
-/// How hyper tells RST_STREAM with CANCEL.
+/// hyper's error text for RST_STREAM with CANCEL.
 const TAKEN_BACK: &str = "stream error received: stream no longer needed";
 const NO_ANSWER: &str = "no answer";
 
@@ -46,7 +46,7 @@ struct FrameCall {
     expected: ExpectedReply,
 }
 
-/// What must be told.
+/// The reply that the servers must send.
 #[derive(Debug, Clone, Copy)]
 enum ExpectedReply {
     /// HTTP status, gRPC status and text, on both.
@@ -70,7 +70,7 @@ const HEALTH_PATH: &str = "/grpc.health.v1.Health/Check";
 const RANGE: &[u8] = b"\x0a\x03foo";
 /// A watch of the key `foo`.
 const WATCH: &[u8] = b"\x0a\x05\x0a\x03foo";
-/// How prost tells a number where a key should be.
+/// prost's error text for a number in place of the key.
 const OTHER_TYPE: &str = "200 13 failed to decode Protobuf message: RangeRequest.key: \
                           invalid wire type: Varint (expected LengthDelimited)";
 /// The name `nobody` in field 1.
@@ -105,7 +105,7 @@ async fn one(etcd: &str, engram: &Member, call: &FrameCall) -> Result<()> {
             ensure!(theirs == expected && ours == expected, "expected {expected:?}: {}", both());
         }
         ExpectedReply::Code(code) => {
-            let alike = [&theirs, &ours].iter().all(|told| told.starts_with(code));
+            let alike = [&theirs, &ours].iter().all(|reply| reply.starts_with(code));
             ensure!(alike, "expected {code:?}: {}", both());
         }
         ExpectedReply::Each(etcds, own) => {
@@ -318,7 +318,7 @@ fn deadlines() -> Vec<FrameCall> {
     ]
 }
 
-/// Row 24: health of names that nobody knows. A watch of one goes on, so it gets a deadline.
+/// Row 24: health checks of unknown services. A health watch stays open, so it gets a deadline.
 fn unknown_health() -> Vec<FrameCall> {
     use ExpectedReply::{Both, Deadline};
     let asked =
@@ -390,14 +390,14 @@ async fn answered(url: &str, call: &FrameCall) -> Result<String> {
     let body = body.collect().await?;
     let trailers = body.trailers().cloned().unwrap_or_default();
     driving.abort();
-    let told = |name: &str| {
+    let meta = |name: &str| {
         let value = trailers.get(name).or_else(|| head.headers.get(name));
         value.map(|value| decoded(value.as_bytes()))
     };
     let page = String::from_utf8_lossy(&body.to_bytes()).trim().to_owned();
-    Ok(match told("grpc-status") {
+    Ok(match meta("grpc-status") {
         Some(code) => {
-            format!("{} {code} {}", head.status.as_u16(), told("grpc-message").unwrap_or_default())
+            format!("{} {code} {}", head.status.as_u16(), meta("grpc-message").unwrap_or_default())
         }
         None => format!("{} {page}", head.status.as_u16()),
     })

@@ -1,5 +1,5 @@
-//! What must hold of a member after a bad input: it lives and answers, its pairs are the same, its
-//! memory grew by no more than it may, its log tells of no panic.
+//! Checks a member after a bad input: it runs and answers, its pairs are the same, its memory grew
+//! by no more than the limit, and its log contains no panic.
 //!
 //! Must not know: what the input was.
 
@@ -33,7 +33,7 @@ impl Before {
         self.hash.1
     }
 
-    /// The memory of before, with the pairs of now: somebody wrote on purpose.
+    /// Keeps the earlier memory figure but takes the current pairs, after an intended write.
     pub(super) async fn with_pairs_of(self, member: &Member) -> Result<Self> {
         Ok(Before { hash: hash(member).await?, ..self })
     }
@@ -57,7 +57,7 @@ pub(super) async fn after(member: &Member, before: Before, growth_bytes_max: u64
     Ok(())
 }
 
-/// *Errors*: the log tells of a panic.
+/// *Errors*: the log contains a panic.
 pub(super) fn quiet_log(member: &Member) -> Result<()> {
     let log = std::fs::read(member.log()).unwrap_or_default();
     let log = String::from_utf8_lossy(&log);

@@ -17,7 +17,7 @@ use crate::process::Member;
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 const CASE_BYTES_MAX: u64 = 32 << 20;
 
-/// A put of a key that nobody else writes, as a second request.
+/// The smuggled second request: a put of a key that no other request writes.
 const SMUGGLED: &str = "POST /v3/kv/put HTTP/1.1\r\nHost: a\r\nContent-Length: 33\r\n\r\n\
                         {\"key\":\"c211Z2c=\",\"value\":\"YQ==\"}\n";
 

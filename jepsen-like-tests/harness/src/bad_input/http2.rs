@@ -1,5 +1,5 @@
-//! As much of HTTP/2 as is needed to break its rules: frames are written as they are told, and
-//! nothing is read unless asked for.
+//! Just enough HTTP/2 to break its rules: frames are written exactly as the caller gives them, and
+//! nothing is read unless the caller asks.
 //!
 //! Must not know: what a flood is good for.
 

@@ -69,8 +69,8 @@ pub(super) async fn run(
         copy(&kept, &data)?;
     }
     println!("  damage: {met:?}");
-    let told = (met.refusals > 0 && met.snapshots_refused > 0).then_some(());
-    outcome.check(56, "damage that is met is told", told.ok_or("nobody met any damage"));
+    let reported = (met.refusals > 0 && met.snapshots_refused > 0).then_some(());
+    outcome.check(56, "damage that is met is told", reported.ok_or("nobody met any damage"));
     Ok(())
 }
 
@@ -263,8 +263,8 @@ async fn restarted(member: &mut Member, pairs: &Pairs) -> Result<()> {
         if member.status()?.is_some() {
             guard::quiet_log(member)?;
             let tail = member.tail();
-            let told = tail.lines().last().is_some_and(|line| line.starts_with("engram: "));
-            ensure!(told, "it ended without a clear line: {tail}");
+            let is_clear = tail.lines().last().is_some_and(|line| line.starts_with("engram: "));
+            ensure!(is_clear, "it ended without a clear line: {tail}");
             return Ok(());
         }
         let all = pb::RangeRequest { key: "k".into(), range_end: "l".into(), ..Default::default() };

@@ -1,5 +1,5 @@
-//! Row 57, with what is sound in itself: a whole snapshot of an older day, of another history, or
-//! beyond its own leader; and messages announced with a gigabyte.
+//! Row 57, with well-formed input: a complete snapshot that is outdated, of another history, or
+//! ahead of its own leader; and messages that announce a length of one gigabyte.
 //!
 //! Invariants: the member's pairs stay, and never go back; it serves again, and nothing of what was
 //! sent is left; memory does not grow with what is announced.
@@ -28,8 +28,8 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(10);
 /// A member that heard of another leader waits for it before it stands again.
 const SERVES_WITHIN: Duration = Duration::from_secs(20);
 
-/// Name, terms of the snapshot and of its leader beyond the member's, the snapshot's place, and
-/// what is told; nothing: it is skipped.
+/// Name, how far the terms of the snapshot and of its leader are ahead of the member's, the
+/// snapshot's index, and the expected error; `None` if the member skips the snapshot.
 const SNAPSHOTS: &[(&str, u64, u64, u64, Option<&str>)] = &[
     (
         "a snapshot of another history",
@@ -51,10 +51,10 @@ const SNAPSHOTS: &[(&str, u64, u64, u64, Option<&str>)] = &[
 
 /// What an append is announced with.
 const ANNOUNCED: u32 = 1 << 30;
-/// Where it is sent, and what is told; a stream that brings no message ends without an answer.
+/// The path and the expected status; a stream that brings no message ends without an answer.
 const ANNOUNCED_TO: [(&str, &str); 2] =
     [("/engram.peer.Peer/Heartbeat", "11 *1073741824*"), ("/engram.peer.Peer/Append", "0 ")];
-/// What comes of it.
+/// How many of the announced bytes are really sent.
 const SENT: usize = 4 << 20;
 
 /// All of them, on one member.
@@ -73,12 +73,12 @@ pub(super) async fn run(
     for _ in 0..20 {
         put(&member).await?;
     }
-    for (path, told) in ANNOUNCED_TO {
-        let held = announced(&member, path, told).await;
+    for (path, expected) in ANNOUNCED_TO {
+        let held = announced(&member, path, expected).await;
         outcome.check(57, "an append announced with a gigabyte", held);
     }
-    for (name, term, leads, index, told) in SNAPSHOTS {
-        let held = snapshot(&member, &older, (*term, *leads, *index), *told).await;
+    for (name, term, leads, index, expected) in SNAPSHOTS {
+        let held = snapshot(&member, &older, (*term, *leads, *index), *expected).await;
         let held = held.and_then(|()| nothing_left(&state));
         outcome.check(57, name, held);
     }
@@ -111,7 +111,7 @@ async fn snapshot(
     member: &Member,
     files: &[Piece],
     (later, leads, index): (u64, u64, u64),
-    told: Option<&str>,
+    expected: Option<&str>,
 ) -> Result<()> {
     let before = guard::before(member).await?;
     let term = term(member).await?;
@@ -145,10 +145,10 @@ async fn snapshot(
     let chunks = parts.into_iter().map(|part| peer::SnapshotChunk { part: Some(part) });
     let sending = stranger.client.snapshot(tokio_stream::iter(chunks.collect::<Vec<_>>()));
     let answer = tokio::time::timeout(ANSWER_WITHIN, sending).await.context("no answer")?;
-    match (answer, told) {
+    match (answer, expected) {
         (Ok(_), None) => {}
-        (Err(refused), Some(told)) if refused.message().ends_with(told) => {}
-        (answer, _) => ensure!(false, "expected {told:?}, got {answer:?}"),
+        (Err(refused), Some(expected)) if refused.message().ends_with(expected) => {}
+        (answer, _) => ensure!(false, "expected {expected:?}, got {answer:?}"),
     }
     let began = Instant::now();
     while let Err(error) = put_once(member).await {
@@ -178,7 +178,7 @@ fn nothing_left(state: &Path) -> Result<()> {
 }
 
 /// A message of a gigabyte is refused when it is announced; the little that comes is not kept.
-async fn announced(member: &Member, path: &str, told: &str) -> Result<()> {
+async fn announced(member: &Member, path: &str, expected: &str) -> Result<()> {
     let before = guard::before(member).await?;
     let urls = member.arguments().iter();
     let url = urls.filter_map(|flag| flag.strip_prefix("--listen-peer-urls=")).next();
@@ -197,14 +197,14 @@ async fn announced(member: &Member, path: &str, told: &str) -> Result<()> {
     let answer = async {
         let (head, body) = sender.send_request(request).await?.into_parts();
         let trailers = body.collect().await?.trailers().cloned().unwrap_or_default();
-        let told = |name: &str| trailers.get(name).or_else(|| head.headers.get(name)).cloned();
-        let told = ["grpc-status", "grpc-message"].map(told);
-        let told = told.map(|told| told.map(|told| decoded(told.as_bytes())).unwrap_or_default());
-        anyhow::Ok(told.join(" "))
+        let lookup = |name: &str| trailers.get(name).or_else(|| head.headers.get(name)).cloned();
+        let values = ["grpc-status", "grpc-message"].map(lookup);
+        let texts = values.map(|raw| raw.map(|raw| decoded(raw.as_bytes())).unwrap_or_default());
+        anyhow::Ok(texts.join(" "))
     };
     let answer = tokio::time::timeout(ANSWER_WITHIN, answer).await.context("no answer")??;
     driving.abort();
-    ensure!(programs::glob(told, &answer), "another answer: {answer}");
+    ensure!(programs::glob(expected, &answer), "another answer: {answer}");
     guard::after(member, before, CASE_BYTES_MAX).await
 }
 

@@ -1,9 +1,9 @@
-//! What reaches the port of peers and comes from no peer: of another cluster, for another
-//! member, with terms and indexes after which none could follow, above every limit, with snapshots
-//! that are none; and calls of a member that was removed.
+//! Requests to the peer port that come from no peer: from another cluster, for another member, with
+//! terms and indexes that can have no successor, above every limit, or with invalid snapshots; and
+//! calls from a member that was removed.
 //!
-//! Invariants: each is refused with the words that are written down; the member keeps its office,
-//! its term and its pairs.
+//! Invariants: each is refused with the text that is written down; the member keeps its role, its
+//! term and its pairs.
 //!
 //! Must not know: how consensus works.
 
@@ -153,25 +153,25 @@ async fn one(member: &Member, stranger: &mut Stranger, send: Send, expected: &st
     let before = guard::before(member).await?;
     let term = term(member).await?;
     let deadline = Instant::now() + BUSY_FOR;
-    let told = loop {
-        let told = stranger.send(send).await;
-        let told = told.err().map_or_else(
+    let reply = loop {
+        let reply = stranger.send(send).await;
+        let reply = reply.err().map_or_else(
             || "it was taken".to_owned(),
             |status| format!("{:?}: {}", status.code(), status.message()),
         );
         // What came before it is still being thrown away.
-        if Instant::now() > deadline || !told.contains("is being received") {
-            break told;
+        if Instant::now() > deadline || !reply.contains("is being received") {
+            break reply;
         }
         crate::pause::pause(POLL).await;
     };
-    ensure!(programs::glob(expected, &told), "expected {expected}, got {told}");
+    ensure!(programs::glob(expected, &reply), "expected {expected}, got {reply}");
     put(member).await.context("a put afterwards")?;
     ensure!(self::term(member).await? == term, "the term has changed");
     guard::after(member, before.with_pairs_of(member).await?, CASE_BYTES_MAX).await
 }
 
-/// A member's term, as its answers tell it.
+/// A member's term, read from a response header.
 pub(super) async fn term(member: &Member) -> Result<u64> {
     let mut kv = KvClient::new(dial(member.client_url()).await?);
     let range = pb::RangeRequest { key: "a".into(), ..Default::default() };
@@ -185,7 +185,7 @@ pub(super) async fn put(member: &Member) -> Result<()> {
     Ok(())
 }
 
-/// Somebody who knows a member's cluster and speaks as its peers do.
+/// A client that knows a member's cluster and poses as one of its peers.
 pub(super) struct Stranger {
     pub(super) client: PeerClient<Channel>,
     pub(super) header: peer::PeerHeader,
@@ -326,7 +326,7 @@ impl Stranger {
     }
 }
 
-/// One of three is removed; what comes in its name later changes nobody's mind.
+/// Removes one of three members; later requests in its name do not affect the other two.
 async fn removed_member(programs: &Programs, folder: &Path) -> Result<()> {
     std::fs::create_dir_all(folder)?;
     // It is removed right after its start.
@@ -351,8 +351,8 @@ async fn removed_member(programs: &Programs, folder: &Path) -> Result<()> {
         let mut removed = Stranger::of(member, id).await?;
         removed.header.from_identity = gone.to_identity.clone();
         removed.leader.term += 5;
-        let told = removed.client.vote(removed.vote()).await.context("a vote")?.into_inner();
-        ensure!(!told.vote_granted, "it got a vote");
+        let reply = removed.client.vote(removed.vote()).await.context("a vote")?.into_inner();
+        ensure!(!reply.vote_granted, "it got a vote");
         put(member).await?;
     }
     ensure!(term(&members[0]).await? == before, "the term has changed");

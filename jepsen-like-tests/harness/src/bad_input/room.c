@@ -20,9 +20,9 @@
     if (!next) next = (result (*)(__VA_ARGS__))dlsym(RTLD_NEXT, name)
 
 static int says(char what) {
-    const char *told = getenv("ROOM_TOLD");
+    const char *control_path = getenv("ROOM_TOLD");
     char word = 0;
-    int file = told ? open(told, O_RDONLY) : -1;
+    int file = control_path ? open(control_path, O_RDONLY) : -1;
     if (file < 0) return 0;
     if (read(file, &word, 1) != 1) word = 0;
     close(file);

@@ -1,4 +1,4 @@
-//! The KV, lease and watch services asked for what cannot be.
+//! Impossible requests to the KV, lease and watch services.
 //!
 //! Invariants: what is expected is written down here and holds for the real etcd too, except for
 //! the cases in [`OURS_ALONE`], which say why; a refused case leaves HashKV and the revision alone.
@@ -350,7 +350,7 @@ fn ranges_and_options(case: Add<'_>) {
     case(15, "ignore_lease with a lease", keep_lease(b"a", 77), Error(lease));
 }
 
-/// Row, name, what is asked on one stream, a part of what is told.
+/// Row, name, the requests on one stream, and a part of the expected response.
 type WatchCase = (u8, &'static str, Vec<WatchCreateRequest>, &'static str);
 
 fn watch_cases() -> Vec<WatchCase> {

@@ -57,8 +57,8 @@ pub(super) async fn run(
         outcome.check(52, "a snapshot without its checksum", held);
         let held = circular(pages).and_then(|file| tool.refuses(&file, &["--skip-hash-check"]));
         outcome.check(52, "a snapshot whose pages go in a circle", held);
-        let held = tool.restore(&file, &[]).and_then(|(code, told)| {
-            ensure!(code == Some(0), "code {code:?}: {told}");
+        let held = tool.restore(&file, &[]).and_then(|(code, printed)| {
+            ensure!(code == Some(0), "code {code:?}: {printed}");
             Ok(())
         });
         outcome.check(52, "a sound snapshot", held);
@@ -136,11 +136,11 @@ impl Tool<'_> {
             .arg(&data)
             .args(flags)
             .output()?;
-        let told = String::from_utf8_lossy(&output.stderr).into_owned();
+        let printed = String::from_utf8_lossy(&output.stderr).into_owned();
         if !output.status.success() {
-            ensure!(!data.exists(), "a directory was left behind: {told}");
+            ensure!(!data.exists(), "a directory was left behind: {printed}");
         }
-        Ok((output.status.code(), told))
+        Ok((output.status.code(), printed))
     }
 
     /// Both tools refuse, in the same words, and leave what is there.
@@ -154,19 +154,19 @@ impl Tool<'_> {
             let mut command = Command::new(program);
             command.args(first).args(["snapshot", "restore"]).arg(&file);
             let output = command.arg("--data-dir").arg(&data).output()?;
-            let told = String::from_utf8_lossy(&output.stderr);
+            let printed = String::from_utf8_lossy(&output.stderr);
             let words = format!("data-dir {:?} not empty or could not be read", data.display());
-            ensure!(output.status.code() == Some(1) && told.contains(&words), "{told}");
+            ensure!(output.status.code() == Some(1) && printed.contains(&words), "{printed}");
             ensure!(std::fs::read_dir(&data)?.count() == 1, "it left something there");
         }
         Ok(())
     }
 
     fn refuses(&self, bytes: &[u8], flags: &[&str]) -> Result<()> {
-        let (code, told) = self.restore(bytes, flags)?;
-        ensure!(!told.contains("panicked"), "a panic: {told}");
-        ensure!(code.is_some_and(|code| code != 0), "code {code:?}: {told}");
-        ensure!(told.contains("given.db"), "the file is not named: {told}");
+        let (code, printed) = self.restore(bytes, flags)?;
+        ensure!(!printed.contains("panicked"), "a panic: {printed}");
+        ensure!(code.is_some_and(|code| code != 0), "code {code:?}: {printed}");
+        ensure!(printed.contains("given.db"), "the file is not named: {printed}");
         Ok(())
     }
 }

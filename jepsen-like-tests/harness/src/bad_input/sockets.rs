@@ -1,8 +1,8 @@
 //! Rows 49, 59 and 60 on living members: certificates that do not fit, thousands of short TLS
 //! connections, and no file descriptors left.
 //!
-//! Invariants: somebody else is served meanwhile or at the latest when the connections are gone;
-//! files and memory come back.
+//! Invariants: another client is served meanwhile, or at the latest when the connections are gone;
+//! files and memory are released.
 //!
 //! Must not know: how the server lets connections in.
 
@@ -30,11 +30,11 @@ const SHORT_AT_A_TIME: usize = 32;
 /// Fewer than this in a second would be no load.
 const SHORT_PER_SECOND_MIN: u64 = 20;
 const GROWTH_BYTES_MAX: u64 = 64 << 20;
-/// What the kernel is told to let the member open.
+/// The member's limit of open files.
 const FILES: u64 = 256;
 /// Puts of a megabyte.
 const PUTS: u8 = 140;
-/// What a member needs a moment for.
+/// How long to wait for something that takes the member a moment.
 const PATIENCE: Duration = Duration::from_secs(20);
 const READ_WITHIN: Duration = Duration::from_secs(3);
 
@@ -145,8 +145,8 @@ enum Port {
     Peer,
 }
 
-/// A member with few files is dialled by more than it may let in, while somebody writes; when they
-/// are gone it serves as before.
+/// A member with a low file limit gets more connections than it can accept, while a client writes.
+/// When the connections are gone, it serves as before.
 async fn without_files(programs: &Programs, folder: &Path, whose: Port) -> Result<()> {
     std::fs::create_dir_all(folder)?;
     let member = &cluster(programs, ServerKind::Engram, folder, 1, &[])?[0];
@@ -163,7 +163,7 @@ async fn without_files(programs: &Programs, folder: &Path, whose: Port) -> Resul
     member.ready().await?;
     let port = if whose == Port::Client { client_port } else { peer_port };
     let port = port.context("a port")?;
-    // Somebody who was there before.
+    // A client that connects before the flood.
     let mut kv = KvClient::new(dial(member.client_url()).await?);
     let resident = member.resident_bytes();
     let mut open = Vec::new();

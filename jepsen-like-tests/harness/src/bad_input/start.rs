@@ -106,7 +106,7 @@ async fn compare(
 
 fn agree(side: &str, end: &StartOutcome, code: i32, text: &str) -> Result<()> {
     match end {
-        StartOutcome::Refused(found, told) if *found == code && told.contains(text) => Ok(()),
+        StartOutcome::Refused(found, message) if *found == code && message.contains(text) => Ok(()),
         end => bail!("{side}: expected code {code} and {text:?}, got {end:?}"),
     }
 }
@@ -228,12 +228,12 @@ fn reason(output: &str, kind: ServerKind) -> String {
             _ => format!("{} lines instead of one: {output}", lines.len()),
         };
     }
-    let told = output.lines().rev().find_map(|line| {
+    let message = output.lines().rev().find_map(|line| {
         let line: serde_json::Value = serde_json::from_str(line).ok()?;
         let error = line["error"].as_str();
         Some(error.or(line["msg"].as_str())?.to_owned())
     });
-    told.unwrap_or_else(|| output.lines().next().unwrap_or_default().to_owned())
+    message.unwrap_or_else(|| output.lines().next().unwrap_or_default().to_owned())
 }
 
 /// Names and lengths of all files under a directory.
@@ -271,13 +271,13 @@ fn tools(programs: &Programs, folder: &Path, words: &[&str], code: i32, text: &s
             .env_clear()
             .output()
             .with_context(|| side.to_owned())?;
-        let told = String::from_utf8_lossy(&output.stderr).into_owned();
-        ensure!(!told.contains("panicked"), "{side}: a panic: {told}");
+        let message = String::from_utf8_lossy(&output.stderr).into_owned();
+        ensure!(!message.contains("panicked"), "{side}: a panic: {message}");
         let found = output.status.code();
         ensure!(listing(&folder) == before, "{side}: it left something behind");
-        ensure!(found.is_some_and(|found| found > 0), "{side}: {found:?}: {told}");
+        ensure!(found.is_some_and(|found| found > 0), "{side}: {found:?}: {message}");
         let same = side == "engram" || found == Some(code);
-        ensure!(same && told.contains(text), "{side}: code {found:?}, {told}");
+        ensure!(same && message.contains(text), "{side}: code {found:?}, {message}");
     }
     Ok(())
 }

@@ -52,9 +52,9 @@ pub(super) enum StartSetup {
     EtcdsData,
     /// Certificates and keys.
     Certificates,
-    /// A data directory whose mode lets nobody write in it.
+    /// A data directory without write permission.
     Forbidding,
-    /// A data directory on a file system that is there for reading alone.
+    /// A data directory on a read-only file system.
     ReadOnly,
 }
 

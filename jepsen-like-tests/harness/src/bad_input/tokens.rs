@@ -1,5 +1,5 @@
-//! Tokens that are none, of another cluster, with a prefix, past their end, signed by
-//! nobody or by another key, or for nobody; with simple tokens and with JWTs, on both servers.
+//! Tokens that are malformed, from another cluster, prefixed, expired, unsigned, signed with
+//! another key, or for no user. Covers simple tokens and JWTs, on both servers.
 //!
 //! Invariants: a read with such a token is answered with the same code and text by both, and reads
 //! nothing; afterwards a sound token still reads.
@@ -115,9 +115,9 @@ pub(super) async fn run(
         }
         for (name, wrong, expected) in table {
             for (side, guest) in &mut guests {
-                let told = guest.told(*wrong).await;
-                let held = told.and_then(|told| {
-                    ensure!(told == *expected, "{side}: expected {expected}, got {told}");
+                let reply = guest.read_with(*wrong).await;
+                let held = reply.and_then(|reply| {
+                    ensure!(reply == *expected, "{side}: expected {expected}, got {reply}");
                     Ok(())
                 });
                 outcome.check(26, name, held);
@@ -126,8 +126,8 @@ pub(super) async fn run(
         let foreign = guests[0].1.token.clone();
         let (_, ours) = &mut guests[1];
         if table.len() == SIMPLE.len() {
-            let told = ours.read(Some(&foreign)).await;
-            let held = (told == INVALID).then_some(()).ok_or(told);
+            let reply = ours.read(Some(&foreign)).await;
+            let held = (reply == INVALID).then_some(()).ok_or(reply);
             outcome.check(26, "a token of another cluster", held);
         }
         let nobody = ours.read(None).await;
@@ -139,7 +139,7 @@ pub(super) async fn run(
     Ok(())
 }
 
-/// Somebody with a sound token of root.
+/// A client with a valid token for root.
 struct Guest {
     kv: KvClient<Channel>,
     token: String,
@@ -165,7 +165,7 @@ impl Guest {
         Ok(Guest { kv, token, auth_revision: status.auth_revision })
     }
 
-    async fn told(&mut self, wrong: Wrong) -> Result<String> {
+    async fn read_with(&mut self, wrong: Wrong) -> Result<String> {
         let token = match wrong {
             Wrong::Text(text) => text.to_owned(),
             Wrong::Behind(words) => format!("{words}{}", self.token),

@@ -1,4 +1,4 @@
-//! All checkers over what the clients of a round were told.
+//! Runs all checkers on the responses that the clients of a round received.
 //!
 //! Must not know: which fault was on.
 
@@ -16,7 +16,7 @@ use crate::pause;
 use crate::process::POLL;
 use crate::rounds::verdict;
 
-/// How long members may need to reach the same data once nobody writes.
+/// How long members may need to reach the same data after writes have stopped.
 const AGREEMENT_PATIENCE: Duration = Duration::from_secs(20);
 
 /// Everything that is wrong, each promise's findings in the order of their discovery.
@@ -50,7 +50,7 @@ pub(super) fn findings(evidence: Evidence) -> Vec<Finding> {
     findings
 }
 
-/// Whether members still differ at a revision that all have, once nobody writes.
+/// Whether members still differ at a revision that all have, after writes have stopped.
 pub(super) async fn disagreement(sites: &[Site], revision: i64) -> Result<Option<Finding>> {
     let until = Instant::now() + AGREEMENT_PATIENCE;
     loop {

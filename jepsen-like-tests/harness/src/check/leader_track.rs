@@ -1,4 +1,4 @@
-//! Who leads, looked at again and again while clients work.
+//! Polls which member is the leader while clients work.
 //!
 //! Must not know: why a leader changes.
 
@@ -68,7 +68,7 @@ async fn look(sites: Vec<Site>, clock: Instant, changes: Changes) {
     }
 }
 
-/// Whom most of the members that answered take for their leader; 0 is nobody.
+/// The leader named by most of the members that answered; 0 means no leader.
 fn most_named(leaders: &[u64]) -> Option<u64> {
     let votes = |leader: &u64| leaders.iter().filter(|named| *named == leader).count();
     leaders.iter().copied().max_by_key(|leader| (votes(leader), *leader))

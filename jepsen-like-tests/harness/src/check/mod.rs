@@ -1,10 +1,10 @@
 //! Any etcd v3 cluster, checked while clients use it: one of our own that is broken meanwhile, or a
 //! running one that is left alone.
 //!
-//! What each file is for, along the way of a round: `own_cluster` starts the members and
-//! `peer_lines` the lines between them, `traffic` the clients (`watches`, `lease_clients`),
-//! `faults` breaks something, `judge` runs the checkers, `report`, `chart` and `html` tell.
-//! `scenarios` do again what led to known faults; `known_faults` shows that they still find them.
+//! The files, in the order of a round: `own_cluster` starts the members, `peer_lines` the
+//! connections between them, and `traffic` the clients (`watches`, `lease_clients`); `faults`
+//! breaks something; `judge` runs the checkers; `report`, `chart` and `html` show results.
+//! `scenarios` repeat what led to known faults; `known_faults` shows that they still find them.
 //!
 //! Invariants: the exit status says whether something was found (1) or could not be looked for (2);
 //! a finding is a checker's, never this room's own opinion.
@@ -52,7 +52,7 @@ const MEMBERS: usize = 3;
 /// Members there may be: all are on this machine.
 const MEMBERS_MAX: usize = 7;
 
-/// Runs a check and tells what it found.
+/// Runs a check and reports what it found.
 pub async fn run(arguments: &CheckArguments) -> ExitCode {
     let mut report = CheckReport { again: arguments.again(), ..CheckReport::default() };
     let outcome = match &arguments.binary {

@@ -67,12 +67,12 @@ impl PeerLines {
         Ok(Self { ends, _listeners: listeners })
     }
 
-    /// Tells which process a member is now.
+    /// Records a member's current process id.
     pub(super) fn know(&self, member: usize, pid: Option<u32>) {
         self.ends.pids()[member] = pid;
     }
 
-    /// Cuts a member off from the others, or nobody.
+    /// Cuts a member off from the others; with `None`, no member is cut off.
     pub(super) fn cut_off(&self, cut: Option<Cut>) {
         self.ends.cut_off.send_replace(cut);
     }

@@ -1,4 +1,4 @@
-//! What a check did and found, and how it is told on a terminal.
+//! What a check did and found, and how that is printed on a terminal.
 //!
 //! Invariant: the report names no more than what was measured; a promise that was broken is shown
 //! with the operations that show it.
@@ -25,7 +25,7 @@ pub(super) struct CheckReport {
     /// The command that does it again.
     pub(super) again: String,
     pub(super) rounds: Vec<RoundReport>,
-    /// Who led from when on; none is nobody.
+    /// Each leader with the time from which it led; `None` means no leader.
     pub(super) leaders: Vec<(u64, Option<String>)>,
     /// Each answer: when it came, and how long it had taken, in nanoseconds.
     pub(super) answers: Vec<(u64, u64)>,
@@ -177,7 +177,7 @@ fn wrapped(text: &str, indent: &str) -> String {
     wrapped + line.trim_end() + "\n"
 }
 
-/// A time as the report tells it.
+/// Formats a time for the report.
 pub(super) fn seconds(at_ns: u64) -> String {
     Seconds(at_ns).to_string()
 }

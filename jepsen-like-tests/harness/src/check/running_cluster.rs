@@ -134,16 +134,16 @@ async fn use_for(
     Ok(())
 }
 
-/// Whether somebody wants the check to end. Asked a second time, the program ends at once.
+/// Becomes true on the first SIGINT or SIGTERM. On the second, the program exits at once.
 fn interrupts(prefix: &str) -> Result<watch::Receiver<bool>> {
-    let (told, interrupted) = watch::channel(false);
+    let (sender, interrupted) = watch::channel(false);
     let (mut int, mut term) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
     let prefix = prefix.to_owned();
     tokio::spawn(async move {
         let mut next = async || tokio::select! { _ = int.recv() => (), _ = term.recv() => () };
         next().await;
         eprintln!("ending; then {prefix:?} is removed");
-        told.send_replace(true);
+        sender.send_replace(true);
         next().await;
         eprintln!("Error: stopped; this removes what is left: etcdctl del --prefix '{prefix}'");
         std::process::exit(super::COULD_NOT_RUN.into());

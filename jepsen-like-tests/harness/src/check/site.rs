@@ -20,7 +20,7 @@ pub(super) struct Site {
 pub(super) struct SiteStatus {
     pub(super) version: String,
     pub(super) id: u64,
-    /// 0 while there is none.
+    /// The leader's id; 0 while there is no leader.
     pub(super) leader: u64,
 }
 

@@ -1,8 +1,8 @@
-//! The store's changes in their order, put together from what several watches are told while the
-//! history behind them is compacted away.
+//! The store's changes in their order, assembled from the events of several watches while the
+//! history behind them is compacted.
 //!
-//! Invariant: nobody compacts beyond [`StoreOrder::complete_to`], so that no change is lost to all
-//! watches at once.
+//! Invariant: no compaction goes beyond [`StoreOrder::complete_to`], so that no change is lost to
+//! all watches at once.
 //!
 //! Must not know: who watches.
 
@@ -11,7 +11,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use checkers::history::StoreChange;
 
-/// What all watches together were told.
+/// The changes that all watches together received.
 #[derive(Debug)]
 pub(crate) struct StoreOrder {
     inner: Mutex<OrderState>,
@@ -19,7 +19,7 @@ pub(crate) struct StoreOrder {
 
 #[derive(Debug)]
 struct OrderState {
-    /// Whether every revision must be there: nobody else writes, and all keys are watched.
+    /// Whether every revision must be there: no other client writes, and all keys are watched.
     is_whole: bool,
     first: i64,
     by_revision: BTreeMap<i64, (u64, Vec<StoreChange>)>,
@@ -45,7 +45,7 @@ impl StoreOrder {
         Self { inner: Mutex::new(inner) }
     }
 
-    /// Takes what one response told; whole revisions.
+    /// Adds the changes of one response, which holds whole revisions.
     pub(crate) fn add(&self, at_ns: u64, changes: &[StoreChange]) {
         let mut inner = self.inner();
         for of_one in changes.chunk_by(|a, b| a.revision == b.revision) {
@@ -92,7 +92,7 @@ impl StoreOrder {
         inner.compacted = inner.compacted.max(revision);
     }
 
-    /// When the key's first delete was told, and its revision.
+    /// When a watch received the key's first delete, and the revision of that delete.
     pub(crate) fn delete_of(&self, key: &str) -> Option<(u64, i64)> {
         let inner = self.inner();
         inner.by_revision.iter().find_map(|(revision, (at_ns, changes))| {

@@ -1,8 +1,8 @@
-//! What clients do in a round: reads, writes, watches, leases and compactions at once, and what
-//! they were told by its end.
+//! What clients do in a round: reads, writes, watches, leases and compactions at once, and the
+//! responses that they have received by its end.
 //!
 //! Invariants: each record is complete when [`Traffic::finish`] returns; a compaction never goes
-//! beyond what the watches have told.
+//! beyond what the watches have received.
 //!
 //! Must not know: which fault is on, and what is right.
 
@@ -53,13 +53,13 @@ pub(super) struct TrafficPlan {
     pub(super) compacts: bool,
 }
 
-/// What the clients of a round were told.
+/// The responses that the clients of a round received.
 pub(super) struct Evidence {
     pub(super) operations: Vec<Operation>,
     pub(super) watches: Vec<WatchRecord>,
     pub(super) leases: Vec<LeaseRecord>,
     pub(super) order: Arc<StoreOrder>,
-    /// The last revision, which every watch had to be told.
+    /// The last revision, which every watch had to receive.
     pub(super) last_revision: i64,
     pub(super) compactions: u64,
 }
@@ -133,7 +133,7 @@ impl Traffic {
         })
     }
 
-    /// Stops the clients and waits until the watches were told everything, or should have been.
+    /// Stops the clients and waits until the watches have received everything, or are overdue.
     pub(super) async fn finish(self) -> Result<Evidence> {
         self.load.stop();
         let mut operations = Vec::new();

@@ -88,12 +88,12 @@ impl WatchStream {
         Ok(record)
     }
 
-    /// What the watches were told so far.
+    /// What the watches have received so far.
     pub(crate) fn records(&self) -> &[WatchRecord] {
         &self.records
     }
 
-    /// Ends the stream; each watch had to be told everything up to `complete_to`.
+    /// Ends the stream; each watch had to receive every event up to `complete_to`.
     pub(crate) fn end(self, complete_to: i64) -> Vec<WatchRecord> {
         self.records.into_iter().map(|record| WatchRecord { complete_to, ..record }).collect()
     }

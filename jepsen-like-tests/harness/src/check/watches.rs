@@ -41,9 +41,9 @@ const BEHIND_MAX: i64 = 300;
 pub(super) enum WatchEnd {
     /// Not yet.
     Open,
-    /// Once the revision was told.
+    /// When the watch has received this revision.
     AtRevision(i64),
-    /// At once, although this revision had to be told.
+    /// At once; the watch should have received this revision by now.
     Overdue(i64),
 }
 
@@ -56,7 +56,7 @@ pub(super) struct WatchPlan {
     pub(super) start_revision: i64,
     pub(super) asks_progress: bool,
     pub(super) reads_slowly: bool,
-    /// What it is told becomes part of the store's order.
+    /// If set, the changes that the watch receives are added to the store's order.
     pub(super) order: Option<Arc<StoreOrder>>,
 }
 
@@ -92,7 +92,7 @@ impl WatchPlan {
         WatchStream::open(access.dial().await?, name, self.clock, asked, self.asks_progress).await
     }
 
-    /// Reads until the end, or until the stream breaks; gives what had to be told by then.
+    /// Reads until the end or until the stream breaks; returns the revision that was due by then.
     async fn read(
         &self,
         stream: &mut WatchStream,
@@ -149,7 +149,7 @@ impl WatchPlan {
 fn resumes_at(record: &WatchRecord) -> i64 {
     match record.responses.last().map(|response| &response.kind) {
         Some(ResponseKind::Compacted(revision)) => *revision,
-        // It was asked for from now on, and nobody answered.
+        // The watch was to start at the current revision, and the server never answered.
         _ if record.start_revision == 0 => 0,
         _ => record.start_revision.max(record.last_revision() + 1),
     }

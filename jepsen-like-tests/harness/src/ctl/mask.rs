@@ -43,7 +43,7 @@ const FIGURES: [&str; 7] =
 const SHOWN: [&str; 7] =
     ["RaftIndex", "RaftAppliedIndex", "DBSize", "DBSizeInUse", "Hash", "Took", "TTL"];
 
-/// A message on the wire as text, its ids masked; `None` when the bytes are none.
+/// A protobuf message as text, with its ids masked; `None` if the bytes are not a valid message.
 pub(super) fn message(bytes: &[u8]) -> Option<String> {
     let mut rest = bytes;
     let mut fields = Vec::new();

@@ -24,7 +24,7 @@ use lines::{CtlLine, LINES};
 /// How long one command may take.
 const DEADLINE: Duration = Duration::from_secs(20);
 
-/// One of the two programs, with what its server told it.
+/// One of the two programs, with the ids that its server returned.
 struct CtlSide<'a> {
     program: &'a Path,
     endpoint: &'a str,
@@ -144,7 +144,7 @@ impl CtlSide<'_> {
     }
 }
 
-/// Whether later lines name an id that this one tells.
+/// Whether this line prints an id that later lines use.
 fn teaches(line: &CtlLine) -> bool {
     matches!(line.words, "lease grant 300" | "member list")
 }

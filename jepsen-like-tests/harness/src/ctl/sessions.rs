@@ -1,7 +1,7 @@
 //! `engram ctl` for longer than its token lives: locks, elections, renewals, watches and mirrors at
 //! servers that forget a token after two seconds.
 //!
-//! Must not know: how a token is come by.
+//! Must not know: how a token is obtained.
 
 use std::path::Path;
 use std::process::Stdio;
@@ -14,7 +14,7 @@ use tokio::process::{Child, ChildStdout, Command};
 use crate::pause::pause;
 use crate::process::{self, Programs, ServerKind};
 
-/// What the servers are told, and longer than that.
+/// The flag that sets the servers' token lifetime; `IDLE` is longer than that lifetime.
 const FORGETFUL: [&str; 2] = ["--auth-token-ttl", "2"];
 const IDLE: Duration = Duration::from_secs(5);
 /// How many there are.
@@ -150,7 +150,7 @@ async fn watch(ctl: &Ctl<'_>) -> Result<()> {
     input.write_all(b"watch v\n").await?;
     pause(IDLE).await;
     input.write_all(b"watch w\n").await?;
-    // Until the second watch is there, nothing of it is told: so it is written again and again.
+    // The second watch misses writes made before it exists, so its key is written repeatedly.
     let heard = async {
         ctl.well(ctl.words("put v here")).await?;
         typed.until("here").await?;

@@ -172,7 +172,7 @@ async fn start(
         flags.push("--unsafe-no-fsync");
     }
     if plan.members > 1 {
-        // A busy machine must not elect a leader that nobody asked for.
+        // Long timeouts, so that a busy machine does not cause an unplanned election.
         flags.extend(["--heartbeat-interval=300", "--election-timeout=3000"]);
     }
     let mut cluster = process::cluster(programs, kind, folder, plan.members, &flags)?;

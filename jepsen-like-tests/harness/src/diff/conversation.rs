@@ -185,8 +185,8 @@ async fn ask_both(peers: &mut [DiffPeer; 2], turn: &Turn) -> Result<Option<[Peer
     Ok(Some([theirs.map_err(limit("etcd"))??, ours.map_err(limit("engram"))??]))
 }
 
-/// In the first seconds both call the cluster unhealthy, and etcd tells an older version of its
-/// storage; each is asked until they are over.
+/// In the first seconds both servers report an unhealthy cluster, and etcd reports an older storage
+/// version. Repeats the request to each server until that phase is over.
 async fn ask_settled(
     peers: &mut [DiffPeer; 2],
     turn: &Turn,
@@ -212,7 +212,7 @@ async fn take_settled(
     Ok(answer)
 }
 
-/// Whether a storage version is told that is not yet the one of the program.
+/// Whether the status reports a storage version that does not yet match the program's version.
 fn is_of_the_start(status: &Bytes) -> bool {
     let status = StatusResponse::decode(status.clone()).unwrap_or_default();
     let written = status.storage_version.rsplit_once('.').map_or("", |(minor, _)| minor);
@@ -226,7 +226,7 @@ async fn settle(
     number: u64,
     outcome: &mut ConversationOutcome,
 ) -> Result<Option<Difference>> {
-    // The answer to a revoke does not tell of the revision it made, so the revision is asked for.
+    // The answer to a revoke does not include the revision that it created, so ask for it.
     let revision = peers[0].revision().await?.max(at.revision);
     for stream in 0..STREAMS {
         for (peer, name) in peers.iter().zip(["etcd", "engram"]) {

@@ -1,4 +1,4 @@
-//! Answers as JSON with that taken out which [`super::mask::MASKS`] lists.
+//! Converts answers to JSON and removes what [`super::mask::MASKS`] lists.
 //!
 //! Must not know: how answers are obtained.
 
@@ -77,8 +77,8 @@ pub(crate) fn form(token: &str) -> String {
     }
 }
 
-/// Puts pairs that the sort does not tell apart in the order of their keys; where a limit cut the
-/// answer, leaves only what was sorted by.
+/// Orders pairs with equal sort values by key. If a limit cut the answer, keeps only the field that
+/// it was sorted by.
 pub(crate) fn range(request: &RangeRequest, value: &mut Value) {
     let target = SortTarget::try_from(request.sort_target).unwrap_or(SortTarget::Key);
     if target == SortTarget::Key {

@@ -182,7 +182,7 @@ impl DiffPeer {
         self.open_streams().await
     }
 
-    /// The answer to a step that is no stream's, as nobody gets it.
+    /// Sends a step that uses no stream, as a caller without a token, and returns the answer.
     pub(crate) async fn answer(&mut self, step: &DiffStep) -> Result<PeerAnswer> {
         let turn = Turn { who: CallerKind::Nobody, member: 0, step: step.clone() };
         self.take(&turn).await
@@ -196,7 +196,7 @@ impl DiffPeer {
                 return Ok(nothing());
             }
             DiffStep::Cancel(stream, watch_id) => {
-                // What a watch of the past was not told yet depends on the moment; see `MASKS`.
+                // How far a watch of old revisions has got depends on timing; see `MASKS`.
                 let now = self.revision().await?;
                 self.streams[*stream].quiet(now).await?;
                 self.streams[*stream].cancel(*watch_id).await?;

@@ -171,17 +171,17 @@ impl DecodedAnswer {
     /// Whether the database is whole; its bytes are each server's own.
     fn snapshot(pieces: &[Bytes]) -> Result<Self> {
         let mut file = Vec::new();
-        let mut told = Vec::new();
+        let mut reported = Vec::new();
         for piece in pieces {
             let piece = SnapshotResponse::decode(piece.clone())?;
             file.extend_from_slice(&piece.blob);
-            told.push((piece.remaining_bytes, piece.version));
+            reported.push((piece.remaining_bytes, piece.version));
         }
         let content = file.len().saturating_sub(32);
         let right = Sha256::digest(&file[..content]).as_slice() == &file[content..];
         let pages = content > 0 && content % 4096 == 0;
-        told.dedup_by(|one, before| one.1 == before.1);
-        let versions: Vec<_> = told.iter().map(|(_, version)| version).collect();
+        reported.dedup_by(|one, before| one.1 == before.1);
+        let versions: Vec<_> = reported.iter().map(|(_, version)| version).collect();
         let text = format!("snapshot: trailer {right}, whole pages {pages}, versions {versions:?}");
         Ok(Self::only(text))
     }

@@ -47,7 +47,7 @@ pub enum DiffStep {
     /// A call that may wait until those before it in its queue are gone: the queue's name, and
     /// the place that the call takes.
     Queue(DiffCall, WaiterPlace),
-    /// `Election.Observe`, if somebody leads.
+    /// `Election.Observe`, if the election has a leader.
     Observe(LeaderRequest),
     /// `Auth.Authenticate` of a user with a password.
     Login(&'static str, String),

@@ -63,7 +63,7 @@ struct StreamRecord {
 }
 
 impl DiffStream {
-    /// Opens a stream with one watch on a key that nobody writes.
+    /// Opens a stream with one watch on a key that is never written.
     ///
     /// Compat: etcd answers a progress request through one of the stream's watches, so there must
     /// be one.

@@ -41,7 +41,7 @@ pub struct ConversationPlan {
     pub trace: bool,
 }
 
-/// One step by somebody, asked of one of the members.
+/// One step, with its caller and the member that receives it.
 #[derive(Debug, Clone)]
 pub struct Turn {
     /// Who asks.
@@ -239,7 +239,7 @@ impl Talk {
         }
     }
 
-    /// Somebody who led at some time, or nobody.
+    /// Draws the key of a current or former election leader, or `None`.
     fn leader(&mut self) -> Option<LeaderKey> {
         let newest = self.leaders.len().checked_sub(1)?;
         match self.below(10) {
@@ -273,7 +273,7 @@ impl Talk {
                     0 => Vec::new(),
                     1 => vec!["nonsense".to_owned()],
                     2 => vec![url.replace("127.0.0.1", "localhost"), url],
-                    // One that is used already, if somebody was added.
+                    // Includes a URL that is already in use, if a member was added.
                     3 | 4 => self.added.iter().cloned().chain([url]).collect(),
                     _ => vec![url],
                 };

@@ -1,4 +1,4 @@
-//! Who asks: users, with the tokens they got, and people without.
+//! The callers: users with the tokens they got, and callers without a token.
 //!
 //! Must not know: what is asked.
 
@@ -10,7 +10,7 @@ pub(crate) const USERS: [&str; 4] = ["root", "ann", "bob", "eve"];
 pub enum CallerKind {
     /// Without a token.
     Nobody,
-    /// With a token that nobody gave.
+    /// With a token that no server issued.
     Forged,
     /// With the last token that this user got, which may have ended.
     User(&'static str),
@@ -20,7 +20,7 @@ pub enum CallerKind {
     Stale(&'static str),
 }
 
-/// The user that the runner itself is: like root, but nobody does anything to it.
+/// The runner's own user: like root, but no step changes it.
 pub(crate) const KEEPER: &str = "keeper";
 
 /// What every password ends with: unlike any other text, so that it can be searched for.

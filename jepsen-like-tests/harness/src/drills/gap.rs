@@ -39,7 +39,7 @@ async fn measure(load: Arc<RoundLoad>, stopped: watch::Receiver<bool>) -> Durati
     while !*stopped.borrow() {
         crate::pause::pause(LOOK).await;
         let now = load.acknowledged();
-        // Before the first write nobody has waited for one.
+        // The time before the first acknowledged write does not count as a gap.
         if now != last || last == 0 {
             longest = if last == 0 { Duration::ZERO } else { longest.max(since.elapsed()) };
             (last, since) = (now, Instant::now());

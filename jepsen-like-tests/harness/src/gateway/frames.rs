@@ -79,18 +79,18 @@ async fn call(url: &str, row: &FrameCase, message: &[u8]) -> Result<String> {
     let (head, body) = answer.into_parts();
     let body = body.collect().await?;
     let trailers = body.trailers().cloned().unwrap_or_default();
-    let told = |name: &str| {
+    let lookup = |name: &str| {
         let value = trailers.get(name).or_else(|| head.headers.get(name));
         value.map(|value| decoded(value.as_bytes()))
     };
     let mut text = format!(
         "{} {:?} {:?} encoding {:?}",
         head.status,
-        told("grpc-status"),
-        told("grpc-message").unwrap_or_default(),
-        told("grpc-encoding").filter(|encoding| encoding != "identity"),
+        lookup("grpc-status"),
+        lookup("grpc-message").unwrap_or_default(),
+        lookup("grpc-encoding").filter(|encoding| encoding != "identity"),
     );
-    // Other answers tell of each server's own ids.
+    // Other answers contain ids that differ between the servers.
     if row.1.starts_with("/grpc.health") {
         text.push_str(&format!(" {:?}", body.to_bytes()));
     }

@@ -26,9 +26,9 @@ pub(super) async fn run(pair: UrlPair<'_>, outcome: &mut GatewayOutcome) -> Resu
         let path = format!("{path}?verbose");
         outcome.add(ask_both(pair, "GET", &path, "", b"", &format!("GET {path}")).await?.0);
     }
-    let told = http::ask(pair[0], "GET", "/metrics", "", b"").await?;
-    let told = told.body.lines().filter_map(|line| line.strip_prefix("# TYPE "));
-    for series in told.filter_map(|line| line.split(' ').next()) {
+    let exported = http::ask(pair[0], "GET", "/metrics", "", b"").await?;
+    let exported = exported.body.lines().filter_map(|line| line.strip_prefix("# TYPE "));
+    for series in exported.filter_map(|line| line.split(' ').next()) {
         let missing = (!is_listed(series)).then(|| format!("{series} is not on the page"));
         outcome.add(missing);
     }

@@ -31,16 +31,16 @@ pub(super) async fn run(pair: UrlPair<'_>, outcome: &mut GatewayOutcome) -> Resu
         ask(url, "POST", "/v3/kv/deleterange", "", br#"{"key":"d2F0Y2hlZA=="}"#).await?;
     }
     let (theirs, ours) = tokio::join!(lines(pair[0], from), lines(pair[1], from));
-    outcome.add(difference("a watch as lines", &told(theirs), &told(ours)));
+    outcome.add(difference("a watch as lines", &shown(theirs), &shown(ours)));
     let (theirs, ours) = tokio::join!(messages(pair[0], from), messages(pair[1], from));
-    outcome.add(difference("a watch over a WebSocket", &told(theirs), &told(ours)));
+    outcome.add(difference("a watch over a WebSocket", &shown(theirs), &shown(ours)));
     let (theirs, ours) = tokio::join!(renewed(pair[0]), renewed(pair[1]));
-    outcome.add(difference("keep-alives over a WebSocket", &told(theirs), &told(ours)));
+    outcome.add(difference("keep-alives over a WebSocket", &shown(theirs), &shown(ours)));
     Ok(())
 }
 
 /// An error of one side is its answer.
-fn told(answer: Result<Vec<String>>) -> Vec<String> {
+fn shown(answer: Result<Vec<String>>) -> Vec<String> {
     answer.unwrap_or_else(|error| vec![format!("error: {error:#}")])
 }
 

@@ -22,7 +22,7 @@ const DEADLINE: Duration = Duration::from_secs(40);
 /// How it went.
 #[derive(Debug, Default)]
 pub struct MetricsOutcome {
-    /// Expressions that told what they should.
+    /// Expressions that returned the expected result.
     pub passed: u64,
     /// Those that did not.
     pub findings: Vec<String>,
@@ -143,7 +143,7 @@ async fn look_at_alerts(prometheus: &Prometheus, outcome: &mut MetricsOutcome) -
     Ok(())
 }
 
-/// One member gone is told as such; with two gone there is no leader.
+/// The alerts report the loss of one member; with two members gone there is no leader.
 async fn lose_members(
     prometheus: &Prometheus,
     mut members: Vec<Member>,

@@ -1,4 +1,4 @@
-//! The load: clients that read, write, swap and delete a few keys and note what they were told.
+//! The load: clients that read, write, swap and delete a few keys and record the responses.
 //!
 //! Invariants: a client has one operation at a time; a value is written once; an error, whatever it
 //! says, leaves a write's outcome unknown.
@@ -172,7 +172,7 @@ impl RoundClient {
         let key = self.key();
         let (sent_in, invoked_ns) = (self.load.epoch.load(Ordering::Acquire), self.load.now_ns());
         let kind = self.random.random_range(0..10);
-        let (unknown, told) = match kind {
+        let (unknown, reply) = match kind {
             0..3 => (None, read(kv, &key).await),
             3..7 => {
                 let value = self.value();
@@ -183,7 +183,7 @@ impl RoundClient {
             8 => return self.swap(kv, key).await,
             _ => (Some(ClientAction::Delete { existed: None }), delete(kv, &key).await),
         };
-        self.note(key, invoked_ns, sent_in, unknown, told)
+        self.note(key, invoked_ns, sent_in, unknown, reply)
     }
 
     fn key(&mut self) -> String {
@@ -198,13 +198,13 @@ impl RoundClient {
             other = self.key();
         }
         let pair = [(key, self.value()), (other, self.value())];
-        let told = write_pair(kv, &pair).await;
+        let reply = write_pair(kv, &pair).await;
         for (key, value) in pair {
             let write = ClientAction::Write { value };
-            let told = told.clone().map(|revision| (revision, write.clone()));
-            self.note(key, invoked_ns, sent_in, Some(write), told);
+            let reply = reply.clone().map(|revision| (revision, write.clone()));
+            self.note(key, invoked_ns, sent_in, Some(write), reply);
         }
-        told.is_ok()
+        reply.is_ok()
     }
 
     /// Reads, then swaps what was read: two operations.
@@ -219,8 +219,8 @@ impl RoundClient {
         let value = self.value();
         let expected = found.as_ref().map(|found| found.value.clone());
         let unknown = ClientAction::Swap { expected, value: value.clone(), outcome: None };
-        let told = swap(kv, &key, found, value).await;
-        self.note(key, invoked_ns, sent_in, Some(unknown), told)
+        let reply = swap(kv, &key, found, value).await;
+        self.note(key, invoked_ns, sent_in, Some(unknown), reply)
     }
 
     fn value(&mut self) -> String {
@@ -234,10 +234,10 @@ impl RoundClient {
         invoked_ns: u64,
         sent_in: u64,
         unknown: Option<ClientAction>,
-        told: Result<RoundAnswer, Status>,
+        reply: Result<RoundAnswer, Status>,
     ) -> bool {
         let client = self.number;
-        match (told, unknown) {
+        match (reply, unknown) {
             (Ok((revision, action)), _) => {
                 if action.writes() {
                     self.load.acknowledge(sent_in);
@@ -253,7 +253,7 @@ impl RoundClient {
                 });
                 true
             }
-            // Nobody listened: nothing was sent.
+            // The connection was refused, so nothing was sent.
             (Err(status), Some(_)) if was_refused(&status) => false,
             (Err(_), Some(action)) => {
                 let (returned_ns, revision) = (None, 0);

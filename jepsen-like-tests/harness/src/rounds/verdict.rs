@@ -96,16 +96,16 @@ fn leave_out_what_did_not_happen(
     key: &str,
     operations: &mut Vec<Operation>,
 ) {
-    let told = |operation: &&Operation| {
+    let is_confirmed = |operation: &&Operation| {
         matches!(operation.action, ClientAction::Delete { existed: Some(true) })
     };
-    let all_told = operations.iter().filter(told).count() == order.deletes(key);
+    let all_confirmed = operations.iter().filter(is_confirmed).count() == order.deletes(key);
     operations.retain(|operation| match &operation.action {
         _ if operation.returned_ns.is_some() => true,
         ClientAction::Write { value } | ClientAction::Swap { value, .. } => {
             order.wrote(value).is_some()
         }
-        ClientAction::Delete { .. } => !all_told,
+        ClientAction::Delete { .. } => !all_confirmed,
         ClientAction::Read { .. } => false,
     });
 }

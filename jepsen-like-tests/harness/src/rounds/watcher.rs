@@ -17,7 +17,7 @@ use tokio::task::JoinHandle;
 use crate::process::{self, POLL};
 use checkers::history::StoreChange;
 
-/// What one watcher was told since it started.
+/// The changes that one watcher has received since it started.
 pub(crate) struct RoundsWatcher {
     changes: Arc<Mutex<Vec<StoreChange>>>,
     task: JoinHandle<()>,
@@ -94,8 +94,8 @@ async fn one_stream(
         if answer.canceled {
             bail!("canceled: {}", answer.cancel_reason);
         }
-        let told = answer.events.iter().filter_map(change);
-        changes.lock().unwrap_or_else(std::sync::PoisonError::into_inner).extend(told);
+        let received = answer.events.iter().filter_map(change);
+        changes.lock().unwrap_or_else(std::sync::PoisonError::into_inner).extend(received);
     }
     Ok(())
 }

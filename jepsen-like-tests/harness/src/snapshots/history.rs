@@ -87,7 +87,7 @@ fn delete(key: &str) -> pb::DeleteRangeRequest {
     pb::DeleteRangeRequest { key: key.to_owned().into(), ..Default::default() }
 }
 
-/// What a server holds, as etcdctl tells it.
+/// What a server holds, as etcdctl prints it.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct ServerContents {
     keys: Value,
@@ -113,7 +113,7 @@ pub(super) fn make_users(tools: &Tools, url: &str) -> Result<()> {
     tools.etcdctl(url, &["user", "grant-role", "ann", "reader"]).map(drop)
 }
 
-/// Users and roles, as etcdctl tells them.
+/// Users and roles, as etcdctl prints them.
 pub(super) fn users(tools: &Tools, url: &str) -> Result<Vec<String>> {
     let asked = [
         &["user", "list"][..],
@@ -124,7 +124,7 @@ pub(super) fn users(tools: &Tools, url: &str) -> Result<Vec<String>> {
     asked.iter().map(|words| tools.etcdctl(url, words)).collect()
 }
 
-/// What a guarded server lets whom do, as etcdctl tells it: users, roles, refusals.
+/// The permissions on a server with authentication, as etcdctl prints them: users, roles, refusals.
 pub(super) fn rights(tools: &Tools, url: &str) -> Result<Vec<String>> {
     let root = |words: &[&str]| tools.etcdctl_as(url, "root:secret", words);
     let refused = |user: Option<&str>, words: &[&str]| -> Result<String> {

@@ -28,8 +28,8 @@ pub(super) async fn left(
     let before = tools.save(&url, "before.db")?;
     tools.etcdctl(&url, &["member", "remove", id])?;
     let after = tools.save(&url, "after.db")?;
-    let told = (names(&before)?, names(&after)?);
-    outcome.check("a member that left is in members_removed", super::equal(told, (false, true)));
+    let listed = (names(&before)?, names(&after)?);
+    outcome.check("a member that left is in members_removed", super::equal(listed, (false, true)));
     engram.kill()?;
     engram.start()?;
     engram.ready().await?;

@@ -111,7 +111,7 @@ async fn said(copy: &mut Process, log: &Path, words: &str) -> Result<()> {
     .map_err(anyhow::Error::msg)
 }
 
-/// Writes what nobody reads, deletes some of the first keys, and compacts it all.
+/// Writes keys that are never read, deletes some of the first keys, and compacts it all.
 async fn unread(channel: Channel) -> Result<()> {
     let mut kv = KvClient::new(channel);
     for begin in (0..UNREAD_CHANGES).step_by(ABREAST) {

@@ -83,7 +83,7 @@ impl WriteLoad {
         self.reach(self.seen.writes.load(Ordering::Acquire) + writes).await
     }
 
-    /// Waits for the writers, whose server is gone; the newest revision that one was told.
+    /// Waits for the writers, whose server is gone; returns the newest acknowledged revision.
     pub(super) async fn end(self) -> Result<i64> {
         for writer in self.writers {
             writer.await.context("a writer broke")?;

@@ -20,7 +20,7 @@ use self::history::{holds, make, make_users, users};
 use self::tools::{Tools, on, on_guarded};
 use crate::process::{Member, Programs, ServerKind, cluster};
 
-/// What a run is told.
+/// The settings of a run.
 #[derive(Debug, Clone, Copy)]
 pub struct SnapshotsPlan {
     /// Keys of the history beside its odd ones; their values come to half a kilobyte each.

@@ -267,7 +267,7 @@ pub(super) async fn on_with(
     Ok(member)
 }
 
-/// As [`on`], where nobody is answered who does not say who it is.
+/// As [`on`], for a server that requires authentication.
 pub(super) async fn on_guarded(
     tools: &Tools,
     kind: ServerKind,

@@ -19,7 +19,7 @@ use tokio::process::Command;
 use script::{ScriptLine, ScriptStep, Section};
 use watching::{WatchOutput, WatchPair};
 
-/// A line that takes longer is told.
+/// A command line that takes longer than this is printed with its duration.
 const SLOW: Duration = Duration::from_secs(3);
 /// Lines that are shown of a difference.
 const SHOWN: usize = 8;
@@ -69,7 +69,7 @@ pub struct Transcript {
     pub outcome: TranscriptOutcome,
 }
 
-/// What came of lines.
+/// The results of the command lines that were run.
 #[derive(Debug, Default)]
 pub struct TranscriptOutcome {
     /// Lines whose output was the same.

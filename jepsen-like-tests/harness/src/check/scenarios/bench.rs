@@ -1,6 +1,6 @@
-//! A cluster on which one client does one thing after the other, and notes each.
+//! A cluster on which one client runs one operation after the other and records each.
 //!
-//! Invariant: nobody else writes, so that the acknowledged writes are the store's order.
+//! Invariant: no other client writes, so the acknowledged writes are the store's order.
 //!
 //! Must not know: which fault a scenario looks for.
 
@@ -109,8 +109,8 @@ impl ScenarioBench {
         let mut kv = KvClient::new(self.line()?);
         let (invoked_ns, (revision, action)) = pause::until(key, PATIENCE, async || {
             let invoked_ns = self.now_ns();
-            let told = ask(&mut kv, key).await.map_err(|status| status.to_string())?;
-            Ok((invoked_ns, told))
+            let reply = ask(&mut kv, key).await.map_err(|status| status.to_string())?;
+            Ok((invoked_ns, reply))
         })
         .await?;
         self.operations.push(Operation {
@@ -153,14 +153,14 @@ impl ScenarioBench {
         WatchStream::open(line, &site.name, self.clock, asked, asks_progress).await
     }
 
-    /// Takes the store's changes from what a watch was told: a write that was sent twice may have
-    /// been made twice.
+    /// Takes the store's changes from the events that a watch received: a write that was sent twice
+    /// may have been applied twice.
     pub(super) fn believe(&mut self, watch: &WatchRecord) {
-        let told = watch.responses.iter().filter_map(|response| match &response.kind {
+        let received = watch.responses.iter().filter_map(|response| match &response.kind {
             ResponseKind::Changes(changes) => Some(changes.clone()),
             _ => None,
         });
-        self.known = Some(told.flatten().collect());
+        self.known = Some(received.flatten().collect());
     }
 
     /// The store's changes.
@@ -197,7 +197,7 @@ impl ScenarioBench {
 /// Reads until each watch of the stream has received `last` or has ended, or time is up.
 pub(super) async fn read_to(mut stream: WatchStream, last: i64) -> Vec<WatchRecord> {
     let reading = async {
-        while !stream.records().iter().all(|record| is_told(record, last)) {
+        while !stream.records().iter().all(|record| is_complete(record, last)) {
             stream.next().await.context("the stream ended")?;
         }
         anyhow::Ok(())
@@ -207,7 +207,7 @@ pub(super) async fn read_to(mut stream: WatchStream, last: i64) -> Vec<WatchReco
     stream.end(last)
 }
 
-fn is_told(record: &WatchRecord, last: i64) -> bool {
+fn is_complete(record: &WatchRecord, last: i64) -> bool {
     let last_kind = record.responses.last().map(|response| &response.kind);
     let ended = matches!(last_kind, Some(ResponseKind::Compacted(_)));
     ended || record.last_revision() >= last

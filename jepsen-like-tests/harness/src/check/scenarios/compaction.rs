@@ -11,7 +11,7 @@ use crate::check::own_cluster::ClusterPlan;
 use crate::check::traffic::compact;
 use crate::pause;
 
-/// etcd compacts this many revisions at a time, unless it is told otherwise.
+/// By default, etcd compacts this many revisions at a time.
 const COMPACTED_AT_ONCE: usize = 1_000;
 /// Keys of one transaction; etcd takes up to 128.
 const KEYS_AT_ONCE: usize = 111;

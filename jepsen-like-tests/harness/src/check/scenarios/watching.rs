@@ -1,4 +1,4 @@
-//! Watches that are told too little or too early.
+//! Scenarios in which a watch misses events or gets a response too early.
 
 use anyhow::Result;
 use checkers::watch_record::WatchRecord;
@@ -45,8 +45,8 @@ pub(super) async fn early_progress(bench: &mut ScenarioBench) -> Result<Vec<Watc
     Ok(records)
 }
 
-/// A client does not read its stream until everything on the way is full. Watches that it opens
-/// there from the past must be told everything, or that it was compacted meanwhile.
+/// A client does not read its stream until all buffers are full. Watches that it opens there from a
+/// past revision must receive every event, or a notice that the history was compacted meanwhile.
 pub(super) async fn starved_watch(bench: &mut ScenarioBench) -> Result<Vec<WatchRecord>> {
     let first = bench.put("k", "first").await?;
     let site = bench.cluster.sites()[0].clone();
