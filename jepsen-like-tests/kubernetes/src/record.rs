@@ -1,12 +1,11 @@
-//! Records what the real kube-apiserver answers to the cases that the rows of the kinds are held
-//! against: the requests of `objects/apiserver/src/resources/golden/*.txt` are kept, the answers
-//! below them are written again.
+//! Records the real kube-apiserver's answers to the test cases of the kinds: the requests in
+//! `objects/apiserver/src/resources/golden/*.txt` are kept, the answers below them are rewritten.
 //!
-//! The form of those files stands in `golden.rs` beside them.
+//! `golden.rs` beside those files describes their format.
 //!
-//! Invariants: a case is asked with `dryRun=All` and changes nothing; what differs from one run to
-//! the next (uids, times, long texts) is written in one way; what is said of a whole version, and
-//! not of an object, is left out.
+//! Invariants: a case is sent with `dryRun=All` and changes nothing; values that differ between
+//! runs (uids, times, long texts) are normalized; messages about a whole version, rather than an
+//! object, are left out.
 //!
 //! Must not know: what our server answers.
 
@@ -94,8 +93,8 @@ pub async fn record(client: &Client, text: &str) -> Result<RecordedFile> {
     Ok(recorded)
 }
 
-/// Whether the lines are the same in another order: the real server tells some in the order of a
-/// map, which is another each time.
+/// Whether the lines are the same in another order: the real server returns some in map order,
+/// which differs each time.
 fn is_reordered(had: &[String], answer: &[String]) -> bool {
     let sorted = |lines: &[String]| {
         let mut lines = lines.to_vec();
@@ -191,7 +190,7 @@ impl Base {
 
     async fn remove(self, client: &Client) -> Result<()> {
         let path = format!("{}/{}?gracePeriodSeconds=0", self.folder, self.name);
-        // A namespace, or what a finalizer holds, stays: nobody is there to finish it.
+        // A namespace or an object with a finalizer stays: no controller runs to finish deletion.
         ask(client, "DELETE", &path, None).await.map(drop)
     }
 }
@@ -383,7 +382,7 @@ mod tests {
     fn what_changes_from_run_to_run_is_written_in_one_way() {
         let uid = "0b5c1a2e-1234-4abc-9def-0123456789ab";
         let long = "é".repeat(100);
-        let told = json!({
+        let reported = json!({
             "reason": "FieldValueInvalid", "field": "spec",
             "message": format!("Invalid value: \"{uid}\", \"{}\" and 'é'\nmore", "a".repeat(200)),
         });
@@ -391,7 +390,7 @@ mod tests {
             "FieldValueInvalid spec: Invalid value: \"uid-0\", \"{}...\" and 'é'",
             "a".repeat(19)
         );
-        assert_eq!(cause(&told).expect("a line"), wanted);
+        assert_eq!(cause(&reported).expect("a line"), wanted);
         assert_eq!(with_one_uid(&long), long);
         let object = json!({
             "metadata": {"name": "a", "uid": uid, "creationTimestamp": "2031-05-06T07:08:09Z"},

@@ -72,8 +72,8 @@ const ADMISSION_OFF: &[&str] = &[
     "PodGroupProtection",
 ];
 
-/// The flag of a run in which webhooks take part. In all others they are off: the configurations
-/// that are written there name servers that nobody may ask.
+/// The flag of a run in which webhooks take part. All other runs turn them off, because the
+/// configurations that they write name servers that must not be called.
 pub const WITH_WEBHOOKS: &str = "--disable-admission-plugins=PodGroupProtection,ServiceAccount";
 
 /// An API server and what is under it.

@@ -1,10 +1,10 @@
-//! An admission webhook of the suite's own: it answers as it was told to, and keeps what it was
-//! asked. It also converts widgets.
+//! The suite's own admission webhook: it sends the replies that a test has set, and records the
+//! requests. It also converts widgets.
 //!
 //! Invariant: both sides of a comparison have one each, with the same certificate, so that they can
-//! be configured with the same words.
+//! use the same configuration.
 //!
-//! Must not know: who asks.
+//! Must not know: which server calls it.
 
 use std::collections::HashMap;
 use std::convert::Infallible;
@@ -76,7 +76,7 @@ impl WebhookIdentity {
 #[derive(Debug)]
 pub struct WebhookServer {
     port: u16,
-    told: Arc<Mutex<WebhookState>>,
+    state: Arc<Mutex<WebhookState>>,
     serving: JoinHandle<()>,
 }
 
@@ -87,9 +87,9 @@ impl Drop for WebhookServer {
 }
 
 impl WebhookServer {
-    /// Starts one on a free port. What it was told nothing of passes.
+    /// Starts the server on a free port. It allows requests to paths that have no reply set.
     ///
-    /// *Errors*: there is no port.
+    /// *Errors*: no port is free.
     pub async fn start(identity: &WebhookIdentity) -> Result<Self> {
         let key = PrivateKeyDer::try_from(identity.key.clone()).map_err(anyhow::Error::msg)?;
         let provider = Arc::new(rustls::crypto::ring::default_provider());
@@ -99,41 +99,41 @@ impl WebhookServer {
             .with_single_cert(vec![identity.certificate.clone()], key)?;
         let listener = TcpListener::bind("127.0.0.1:0").await.context("a port for a webhook")?;
         let port = listener.local_addr()?.port();
-        let told = Arc::<Mutex<WebhookState>>::default();
+        let state = Arc::<Mutex<WebhookState>>::default();
         let acceptor = TlsAcceptor::from(Arc::new(tls));
-        let serving = tokio::spawn(serve(listener, acceptor, Arc::clone(&told)));
-        Ok(Self { port, told, serving })
+        let serving = tokio::spawn(serve(listener, acceptor, Arc::clone(&state)));
+        Ok(Self { port, state, serving })
     }
 
-    /// Where it is.
+    /// The server's URL.
     #[must_use]
     pub fn url(&self) -> String {
         format!("https://127.0.0.1:{}", self.port)
     }
 
-    /// What it answers at a path from now on.
+    /// Sets the reply for later requests to `path`.
     pub fn answers(&self, path: &str, reply: Reply) {
-        self.told().replies.insert(path.to_owned(), reply);
+        self.state().replies.insert(path.to_owned(), reply);
     }
 
-    /// What it was asked since the last time.
+    /// Returns the requests received since the last call.
     #[must_use]
     pub fn questions(&self) -> Vec<Question> {
-        std::mem::take(&mut self.told().questions)
+        std::mem::take(&mut self.state().questions)
     }
 
-    fn told(&self) -> std::sync::MutexGuard<'_, WebhookState> {
-        self.told.lock().unwrap_or_else(PoisonError::into_inner)
+    fn state(&self) -> std::sync::MutexGuard<'_, WebhookState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-async fn serve(listener: TcpListener, acceptor: TlsAcceptor, told: Arc<Mutex<WebhookState>>) {
+async fn serve(listener: TcpListener, acceptor: TlsAcceptor, state: Arc<Mutex<WebhookState>>) {
     let mut lines = tokio::task::JoinSet::new();
     while let Ok((tcp, _)) = listener.accept().await {
-        let (acceptor, told) = (acceptor.clone(), Arc::clone(&told));
+        let (acceptor, state) = (acceptor.clone(), Arc::clone(&state));
         lines.spawn(async move {
             let Ok(tls) = acceptor.accept(tcp).await else { return };
-            let service = service_fn(|request| answer(Arc::clone(&told), request));
+            let service = service_fn(|request| answer(Arc::clone(&state), request));
             let serving = hyper::server::conn::http1::Builder::new();
             // Some tests disconnect in the middle of a call.
             drop(serving.serve_connection(TokioIo::new(tls), service).await);
@@ -142,7 +142,7 @@ async fn serve(listener: TcpListener, acceptor: TlsAcceptor, told: Arc<Mutex<Web
 }
 
 async fn answer(
-    told: Arc<Mutex<WebhookState>>,
+    state: Arc<Mutex<WebhookState>>,
     request: Request<Incoming>,
 ) -> Result<Response<Full<Bytes>>, Infallible> {
     let target = request.uri().to_string();
@@ -150,9 +150,9 @@ async fn answer(
     let body = request.into_body().collect().await.map(|body| body.to_bytes());
     let review: Value = serde_json::from_slice(&body.unwrap_or_default()).unwrap_or_default();
     let reply = {
-        let mut told = told.lock().unwrap_or_else(PoisonError::into_inner);
-        told.questions.push((target, review.clone()));
-        told.replies.get(&path).cloned()
+        let mut state = state.lock().unwrap_or_else(PoisonError::into_inner);
+        state.questions.push((target, review.clone()));
+        state.replies.get(&path).cloned()
     };
     let converted = |edits| Some(Reply::Response(widgets::convert(&review["request"], &edits)));
     let reply = match (review["kind"] == "ConversionReview", reply) {

@@ -1,5 +1,5 @@
-//! What an API server in trouble is asked by those who follow it, and how long they wait for one
-//! that says nothing: small servers on the loopback interface that answer wrongly on purpose.
+//! Which requests the controllers send to a failing API server, and how long they wait for a silent
+//! one. The tests use small servers on the loopback interface that answer wrongly on purpose.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -63,11 +63,12 @@ async fn server(answer: fn(&str) -> String) -> (Client, Arc<AtomicUsize>) {
     (connect_plainly(&address).expect("a client"), count)
 }
 
-/// Follows ConfigMaps for a while: the requests that took, and the states that were told.
+/// Follows ConfigMaps for a while; returns the numbers of requests sent and of full states
+/// received.
 async fn followed(answer: fn(&str) -> String, seconds: u64) -> (usize, usize) {
     let (client, count) = server(answer).await;
     let (stop, states) = (CancellationToken::new(), Arc::new(AtomicUsize::new(0)));
-    let told = Arc::clone(&states);
+    let restarts = Arc::clone(&states);
     let following = follow(
         engram_controllers::runtime::api::Api::<ConfigMap>::all(client),
         WatchParams::default(),
@@ -75,7 +76,7 @@ async fn followed(answer: fn(&str) -> String, seconds: u64) -> (usize, usize) {
         move |update| {
             if let Update::Restarted(state) = update {
                 assert_eq!(state.first().map(ResourceExt::name_any).as_deref(), Some("one"));
-                told.fetch_add(1, Ordering::Relaxed);
+                restarts.fetch_add(1, Ordering::Relaxed);
             }
         },
     );

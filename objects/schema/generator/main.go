@@ -68,7 +68,7 @@ func fail(format string, arguments ...any) {
 	os.Exit(1)
 }
 
-// A word of the fact file: it must not be told apart by what stands in it.
+// A word of the fact file: it must not be empty or contain a separator.
 func word(text string) string {
 	if text == "" || strings.ContainsAny(text, " \n\t,|=") {
 		fail("%q cannot stand in the fact file", text)

@@ -1,8 +1,8 @@
 //! The facts of one Kubernetes release, as they are checked in, and how they are read.
 //!
 //! `facts/kubernetes-1.37` is written by `cargo xtask facts` out of the modules that Kubernetes
-//! publishes. It is read line by line; words are parted by one space, and the first letter of a
-//! line tells what it is:
+//! publishes. It is read line by line; words are separated by one space, and the first letter of a
+//! line gives its type:
 //!
 //! ```text
 //! # a comment
@@ -27,8 +27,9 @@
 //! `[].Container` for a struct of the same package, `meta/v1.ObjectMeta` for another's,
 //! `wrapped[]string` for a list that protobuf puts into a message.
 //!
-//! Invariants: a file that does not hold to this is refused whole, with its line; the checked-in
-//! one is parsed by a test, so that it never is at run time. Must not know: what is done by them.
+//! Invariants: a file that breaks this format is refused whole, with the faulty line; a test parses
+//! the checked-in file, so that it is never refused at run time. Must not know: how the facts are
+//! used.
 
 mod fields;
 mod removed;

@@ -1,12 +1,11 @@
 //! The OpenAPI v3 documents, generated from the schema: one for every group version, small ones for
 //! what names groups and versions, and an index.
 //!
-//! Clients take from them what they explain, validate and merge by: the schemas with their
-//! extensions, and the query parameters of every operation. Invariants: a document is built once,
-//! as long as what it tells of is served, and its bytes are shared; its hash depends on its bytes
-//! alone, so that servers of one build agree. Compat: names and shapes are those of Kubernetes' own
-//! documents (a test holds them against the published ones); descriptions are few and ours. Must
-//! not know: HTTP.
+//! Clients use their schemas, extensions and query parameters to explain, validate and merge
+//! objects. Invariants: a document is built once for as long as its resources are served, and its
+//! bytes are shared; its hash depends on its bytes alone, so that servers of one build agree.
+//! Compat: names and shapes are those of Kubernetes' own documents (a test compares them with the
+//! published ones); descriptions are few and ours. Must not know: HTTP.
 
 mod custom;
 mod gnostic;
@@ -244,7 +243,7 @@ fn of_group_version(
     (paths, schemas)
 }
 
-/// FNV-1a of 128 bits: it need only tell documents apart.
+/// FNV-1a of 128 bits: it only has to distinguish documents.
 fn hash(bytes: &[u8]) -> String {
     const OFFSET: u128 = 0x6c62_272e_07bb_0142_62b8_2175_6295_c58d;
     const PRIME: u128 = 0x0000_0000_0100_0000_0000_0000_0000_013b;

@@ -69,7 +69,7 @@ pub(crate) enum AdditionalProperties {
 /// What a value must satisfy besides its type.
 #[derive(Clone, Debug, Default)]
 struct Limits {
-    /// Empty for none, and for those that nobody checks.
+    /// Empty if the schema has no format, or one that is not checked.
     format: Name,
     maximum: Option<f64>,
     is_maximum_excluded: bool,

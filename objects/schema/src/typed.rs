@@ -2,9 +2,9 @@
 //!
 //! Kubernetes decodes a body into a Go struct and encodes that struct again: unknown fields are
 //! dropped, zero values come and go by `omitempty`, quantities and times get the form in which Go
-//! prints them. Then it stores the struct as protobuf, which does not tell an empty list from none:
-//! where Go always writes a list, an empty one comes back as null. Here the same is done to the
-//! value itself, by the schema.
+//! prints them. Then it stores the struct as protobuf, which does not distinguish an empty list
+//! from a missing one: where Go always writes a list, an empty one comes back as null. Here the
+//! same is done to the value itself, by the schema.
 //!
 //! Invariants: what is left is a fixed point (except Go's zero time behind a pointer, which is
 //! written as null and then read as absent); a value is walked once, side by side with the sorted

@@ -164,7 +164,7 @@ pub struct Type {
     pub map: MapType,
     /// Whether members are kept that are no fields, as in custom resources.
     pub is_open: bool,
-    /// Which fields are told apart by another, as OpenAPI says it.
+    /// Groups of fields of which a discriminator field selects one, as OpenAPI declares them.
     pub unions: Vec<Union>,
     /// Indices of `fields`, by JSON name.
     pub(crate) by_json: Vec<u16>,
@@ -229,7 +229,7 @@ pub struct Field {
     pub enumeration: Vec<Name>,
     /// OpenAPI's `default`, where it is not Go's zero value.
     pub default: Option<Value>,
-    /// The name of its Go type, where the shape does not tell it: `v1.PodPhase`.
+    /// The name of its Go type, if that does not follow from the shape: `v1.PodPhase`.
     pub go_type: Option<Name>,
     /// The Go structs that are inlined around it, the outermost first: errors name them.
     pub embedded: Vec<Name>,

@@ -150,8 +150,8 @@ fn duplicate_keys_are_told_with_their_lines() {
     let text = "a: 1\nb:\n  c: 1\n  c: 2\na: 3\n";
     let decoded = yaml(text.as_bytes(), Limits::default()).expect("YAML");
     assert_eq!(decoded.value, json!({ "a": 3, "b": { "c": 2 } }));
-    let told = ["line 4: key \"c\" already set in map", "line 5: key \"a\" already set in map"];
-    assert_eq!(decoded.duplicates, told);
+    let messages = ["line 4: key \"c\" already set in map", "line 5: key \"a\" already set in map"];
+    assert_eq!(decoded.duplicates, messages);
 }
 
 #[test]

@@ -139,8 +139,8 @@ fn operations(document: &Value) -> BTreeMap<(String, String), String> {
             let id = &operation["operationId"];
             let answer = &operation["responses"]["200"]["content"];
             let answer = answer.get("application/json").or(answer.get("*/*"));
-            let told = [&operation[action], &operation[kind]];
-            let text = format!("{id} {told:?} {names:?} {answer:?}");
+            let extensions = [&operation[action], &operation[kind]];
+            let text = format!("{id} {extensions:?} {names:?} {answer:?}");
             found.insert((path.clone(), method.clone()), text);
         }
     }

@@ -321,7 +321,7 @@ impl Output {
             let mut line = String::new();
             while reader.read_line(&mut line).is_ok_and(|read| read > 0) {
                 if lines.send(std::mem::take(&mut line)).is_err() {
-                    // Nobody reads any more: empty the pipe, or the child would block on it.
+                    // The receiver is gone: empty the pipe, or the child would block on it.
                     let _ = reader.read_to_end(&mut Vec::new());
                 }
             }

@@ -19,7 +19,7 @@ impl AddAssign for Count {
     }
 }
 
-/// The count that a line tells, if it tells one.
+/// Parses the test count in a line; `None` if the line has no count.
 pub(crate) fn of_line(line: &str) -> Option<Count> {
     let counts = line
         .strip_prefix("test result: ")

@@ -97,7 +97,7 @@ fn check_dependency(
     }
 }
 
-/// A room that leaves out `[lints] workspace = true` is checked by nobody.
+/// Reports a room that leaves out `[lints] workspace = true`: the shared lints would not check it.
 fn lints(manifest: &str, place: &str, findings: &mut Findings) -> Result<()> {
     let text = std::fs::read_to_string(manifest).with_context(|| place.to_owned())?;
     let mut lines = text.lines().map(str::trim).skip_while(|line| *line != "[lints]").skip(1);

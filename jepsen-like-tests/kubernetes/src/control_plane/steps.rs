@@ -1,6 +1,6 @@
-//! The steps of the walk of the real control plane, each with what it must find.
+//! The steps of the walk through the real control plane, each with its expected result.
 //!
-//! Invariant: what is waited for has a deadline; what does not hold is noted and the walk goes on.
+//! Invariant: every wait has a deadline; a failed check is noted and the walk continues.
 //!
 //! Must not know: which store is under the API server.
 
@@ -26,10 +26,10 @@ use crate::workload::get;
 const MAPS: &str = "/api/v1/namespaces/default/configmaps";
 /// Clients that create ConfigMaps at the same time.
 const CLIENTS: usize = 8;
-/// Consistent lists of a resource that nobody writes to.
+/// Number of consistent lists of a resource that gets no writes.
 const QUIET_LISTS: usize = 5;
 
-/// What the API server makes of itself is there.
+/// Checks that the objects which the API server creates by itself exist.
 pub(super) async fn bootstrap(client: &Client, walked: &mut WalkOutcome) -> Result<()> {
     for path in [
         "/api/v1/namespaces/kube-system",
@@ -82,7 +82,7 @@ fn map_name(number: usize) -> String {
     format!("made-{number:05}")
 }
 
-/// Creates a ConfigMap, again and again while nobody can tell whether it was; gives its revision.
+/// Creates a ConfigMap, retrying while the outcome is unknown, and returns its revision.
 ///
 /// *Shape*: 0 when an earlier try turns out to have made it.
 async fn create(client: &Client, name: &str, text: &str) -> Result<u64> {
@@ -127,7 +127,7 @@ pub(super) async fn bound(
     note(walked, bound == replicas, &format!("{bound} of {replicas} pods have a node"));
     let path = "/apis/events.k8s.io/v1/namespaces/default/events";
     // Events are written in the background.
-    let told = pause::until("the scheduler's events", PATIENCE, async || {
+    let reported = pause::until("the scheduler's events", PATIENCE, async || {
         let events = get(client, path).await.map_err(|error| format!("{error:#}"))?;
         let of_scheduler = items(&events).iter().filter(|event| {
             event["reason"] == "Scheduled" && event["reportingController"] == "default-scheduler"
@@ -136,7 +136,7 @@ pub(super) async fn bound(
             of_scheduler.map(|event| event["regarding"]["name"].to_string()).collect();
         if pods.len() >= replicas { Ok(pods.len()) } else { Err(format!("{} seen", pods.len())) }
     });
-    let text = format!("kube-scheduler tells of {} bindings", told.await?);
+    let text = format!("kube-scheduler tells of {} bindings", reported.await?);
     walked.passed.push(text);
     Ok(())
 }
@@ -207,7 +207,7 @@ pub(super) async fn progress(client: &Client, walked: &mut WalkOutcome) -> Resul
     for number in 0..QUIET_LISTS {
         let name = format!("newer-{number}");
         newest = create(client, &name, "x").await?;
-        // Nobody writes Secrets: only progress tells the cache that it is as new as the ConfigMap.
+        // Secrets get no writes: only progress notifications bring their cache up to date.
         let quiet = get(client, "/api/v1/namespaces/default/secrets").await?;
         let own = get(client, MAPS).await?;
         let there = items(&own).iter().any(|item| item["metadata"]["name"] == *name);

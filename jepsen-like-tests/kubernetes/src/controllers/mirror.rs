@@ -163,7 +163,7 @@ impl ClusterMirror {
     }
 }
 
-/// The text of a value; empty if it is none.
+/// The text of a value; empty if it is not a string.
 pub(super) fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }

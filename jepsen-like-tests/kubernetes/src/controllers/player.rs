@@ -216,7 +216,7 @@ impl<'a> Player<'a> {
                 }
         };
         self.until(&[namespace], async || {
-            // The server is asked only once the mirror agrees, where that can tell.
+            // If the mirror can answer the query, wait until it agrees before asking the server.
             if kind.is_namespaced
                 && !which.contains([',', '!'])
                 && let Some(copy) = self.mirror.namespaces().get(namespace)

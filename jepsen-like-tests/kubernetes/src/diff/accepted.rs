@@ -9,9 +9,9 @@ pub struct AcceptedDifference {
     pub asked: &'static str,
     /// Where in the answer, with `*`.
     pub place: &'static str,
-    /// `real | ours` as the report shows them, with `*`; any where there is none.
+    /// `real | ours` as the report shows them, with `*`; `None` matches any values.
     pub values: Option<&'static str>,
-    /// Why it stands.
+    /// Why the difference is accepted.
     pub reason: &'static str,
 }
 

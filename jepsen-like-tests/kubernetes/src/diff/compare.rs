@@ -1,7 +1,7 @@
 //! Two values side by side: where they differ, and how.
 //!
-//! Invariant: arrays whose elements have names are matched by name, so that one that is missing is
-//! told as such and does not shift the rest.
+//! Invariant: arrays whose elements have names are matched by name, so that a missing element is
+//! reported as missing and does not shift the rest.
 //!
 //! Must not know: where the values come from.
 

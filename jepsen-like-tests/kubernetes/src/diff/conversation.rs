@@ -1,8 +1,8 @@
-//! Holds a conversation: each side is asked the same at the same time, and the answers are
-//! compared.
+//! Runs a conversation: sends the same request to both sides at the same time and compares the
+//! answers.
 //!
-//! Invariant: once the sides have parted over an object (one took a write that the other refused),
-//! what follows about that object is counted apart: it tells nothing new.
+//! Invariant: once the sides have diverged on an object (one accepted a write that the other
+//! refused), later differences in that object are counted separately: they show nothing new.
 //!
 //! Must not know: what is worth asking.
 

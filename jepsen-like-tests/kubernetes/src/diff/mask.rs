@@ -1,4 +1,4 @@
-//! What is not compared, each with its reason; and answers with that taken out.
+//! Removes from answers what is not compared, and gives the reason for each such part.
 //!
 //! Must not know: how answers are obtained.
 
@@ -252,7 +252,7 @@ fn own(text: &str) -> Option<(usize, &'static str)> {
     {
         return Some((6, ":<node port>"));
     }
-    // Times that are sent lie in 2001, so that they are told from the servers' own.
+    // Requests use times in 2001, to distinguish them from times that the servers set.
     if fits(text, "202d-dd-ddTdd:dd:dd") {
         let fraction = text[19..]
             .strip_prefix('.')

@@ -3,7 +3,7 @@
 //!
 //! Invariant: what is drawn depends on the seed alone.
 //!
-//! Must not know: how they are held.
+//! Must not know: how the scenarios are run.
 
 use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
@@ -104,7 +104,7 @@ fn pointers(value: &Value, at: &str, found: &mut Vec<String>) {
 fn place(random: &mut ChaCha8Rng, object: &Value) -> String {
     let mut found = Vec::new();
     pointers(object, "", &mut found);
-    // Who an object is stays: a request that names another one tells only that.
+    // Keep the object's identity: a request with another one would only test that mismatch.
     let identity = ["/kind", "/apiVersion", "/metadata", "/metadata/name", "/metadata/namespace"];
     found.retain(|place| !identity.contains(&place.as_str()));
     found.retain(|place| !place.starts_with("/metadata/labels"));

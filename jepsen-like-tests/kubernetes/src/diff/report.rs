@@ -2,7 +2,7 @@
 //!
 //! Invariants: a group's key names the place and the kind of difference, not the object; each
 //! accepted difference is a row of [`ACCEPTED`] with its reason, and a row that no longer occurs is
-//! told.
+//! reported.
 //!
 //! Must not know: how answers are obtained.
 

@@ -1,7 +1,7 @@
-//! The part of a conversation that webhooks have: how they are configured, what they answer, and
-//! what they are asked.
+//! The webhook steps of a conversation: how webhooks are configured, what they answer, and which
+//! requests they receive.
 //!
-//! Invariant: a configuration counts on both sides before anything else is asked.
+//! Invariant: a configuration is in effect on both sides before the next request is sent.
 
 use std::time::Duration;
 
@@ -193,7 +193,7 @@ impl Conversation<'_> {
     }
 }
 
-/// A configuration of one webhook, and of another that tells when it counts.
+/// A configuration with one webhook, plus a probe webhook that shows when it is in effect.
 fn configuration(name: &str, differs: &Value) -> Value {
     let webhook = |name: &str, path: &str, rules: Value| {
         json!({

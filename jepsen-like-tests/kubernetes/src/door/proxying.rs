@@ -13,7 +13,8 @@ use crate::client::Client;
 use crate::pause;
 use crate::sides::{TOKEN, WORKER_TOKEN};
 
-/// Headers name the user only beside the right certificate, and extension servers are told which.
+/// Checks that user headers count only with the right client certificate, and that the server
+/// publishes these settings for extension servers.
 pub(super) async fn users_in_headers(client: &Client, ca: &Certificates) -> Result<Value> {
     let ann = "X-Login: ann\r\nX-Remote-Uid: 7\r\nX-Remote-Group: a\r\nX-Remote-Group: b\r\n\
                X-Remote-Extra-Some%2Fkey: x";

@@ -50,7 +50,7 @@ pub fn transcript(kubectl: &Path, theirs: &Side, ours: &Side) -> Transcript {
     }
 }
 
-/// Each side has a home folder of its own: kubectl keeps there what discovery told it.
+/// Each side has a home folder of its own, because kubectl caches discovery results there.
 fn home(side: &Side) -> Home {
     let folder = side.folder.join("kubectl");
     let variable = |name: &str, path: &Path| (name.to_owned(), path.display().to_string());

@@ -43,7 +43,7 @@ use evaluation::AutoscalerEvaluation;
 pub use settings::AutoscalerSettings;
 use sources::MetricSources;
 
-/// How often a write is repeated because somebody else changed the object first.
+/// How often a write is retried because another client changed the object first.
 const CONFLICTS_MAX: usize = 5;
 
 /// Runs until shutdown.

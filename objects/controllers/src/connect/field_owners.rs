@@ -5,7 +5,7 @@
 
 /// The keys that lead to the list.
 const PATH: [&[u8]; 3] = [b"object", b"metadata", b"managedFields"];
-/// So much of a string is enough to tell it from those keys.
+/// This many bytes of a string are enough to distinguish it from those keys.
 const KEY_BYTES_MAX: usize = 16;
 
 /// The state between two chunks of a stream of JSON.

@@ -1,4 +1,4 @@
-//! The way to an API server: a client from a kubeconfig.
+//! Builds a client for an API server from a kubeconfig.
 //!
 //! Must not know: where the kubeconfig's text comes from.
 
@@ -23,13 +23,13 @@ pub enum ConnectError {
     /// It cannot be read, or its parts do not fit.
     #[error("the kubeconfig cannot be used: {0}")]
     Kubeconfig(#[from] kube::config::KubeconfigError),
-    /// The address is none.
+    /// The address is invalid.
     #[error("{0:?} is no address of an API server")]
     Address(String),
     /// Proxies are not supported.
     #[error("the API server cannot be reached through the proxy {0}")]
     Proxy(String),
-    /// The client cannot be made of it.
+    /// The client cannot be built from the configuration.
     #[error("the client cannot be made: {0}")]
     Client(#[from] Box<kube::Error>),
 }

@@ -1,8 +1,8 @@
 //! The connections to an API server, and how a dead one is noticed.
 //!
-//! Invariants: a call is answered whole within [`CALL_MAX`] or fails. The kernel asks the other
-//! side of a silent connection whether it is there, and gives up on it within [`PEER_SILENT_MAX`],
-//! be it a watch that has nothing to tell or a connection that waits for its next call.
+//! Invariants: a call gets its whole response within [`CALL_MAX`] or fails. The kernel probes the
+//! peer of a silent connection and gives up on a dead one within [`PEER_SILENT_MAX`], both for a
+//! watch without events and for an idle connection.
 //!
 //! Must not know: what is asked of the server, except whether it is a watch.
 

@@ -1,10 +1,10 @@
-//! Merge patches of a user who may `update` and not `patch`: what is there is read, patched here,
-//! and written back.
+//! Merge patches for a user who may `update` but not `patch`: reads the object, patches it locally,
+//! and writes it back.
 //!
 //! Kubernetes' own roles let its controllers update most statuses; ours patch them. So both work
 //! with the same service accounts.
 //!
-//! Invariant: as with a patch, nothing that somebody else wrote meanwhile is lost.
+//! Invariant: as with a patch, no concurrent write of another client is lost.
 
 use std::collections::HashSet;
 use std::future::Future;

@@ -88,7 +88,7 @@ impl Account {
         request.extensions_mut().insert(Sender(self.name));
         let response = anonymous.send(request).await?;
         if response.status() == StatusCode::UNAUTHORIZED {
-            // Somebody deleted the account, or the server signs with another key now.
+            // The account was deleted, or the server signs with another key now.
             *self.token.lock() = None;
         }
         Ok(response)

@@ -31,7 +31,7 @@ pub struct Context {
 }
 
 impl Context {
-    /// Everything a set of controllers shares. Nothing is watched until somebody asks.
+    /// Everything a set of controllers shares. No watch starts until a controller asks for it.
     pub fn new(client: Client, options: Options, shutdown: CancellationToken) -> Self {
         let tasks = TaskTracker::new();
         let informers = Informers::new(client.clone(), shutdown.clone(), tasks.clone());

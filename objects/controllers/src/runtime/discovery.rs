@@ -51,7 +51,7 @@ impl ResourceType {
         }
     }
 
-    /// Whether these are Events, which nobody owns and which pass by themselves.
+    /// Whether these are Events, which have no owners and expire by themselves.
     pub fn is_events(&self) -> bool {
         self.api.plural == "events" && matches!(self.api.group.as_str(), "" | "events.k8s.io")
     }

@@ -1,4 +1,4 @@
-//! Deletes a pod so that its owner can tell that it did not fail by itself.
+//! Deletes a pod in a way that shows its owner that the pod did not fail by itself.
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;

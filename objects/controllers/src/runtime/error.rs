@@ -1,7 +1,7 @@
-//! Why a reconciliation did not come to its end, and what to do about it.
+//! Why a reconciliation failed, and what to do about it.
 //!
-//! Invariant: every error is followed by a retry with back-off; none is kept from the log. What
-//! differs is how loud: a conflict is the daily course of things, a refusal is not.
+//! Invariant: every error is logged and followed by a retry with back-off. Only the log level
+//! differs: a conflict is routine, a refusal is not.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ pub enum Error {
     /// What is cached is known to be behind; the key is tried again.
     #[error("the cache is behind: {0}")]
     Behind(String),
-    /// The object itself makes the work impossible until somebody changes it.
+    /// The object cannot be reconciled until it is changed.
     #[error("{0}")]
     Object(String),
     /// Not all of several steps succeeded; the first failure's text stands for all.
@@ -42,7 +42,7 @@ impl Error {
         }
     }
 
-    /// Whether somebody else's write came first: expected under concurrency, healed by a retry.
+    /// Whether another client's write came first: expected under concurrency, fixed by a retry.
     pub fn is_conflict(&self) -> bool {
         matches!(self, Self::Api(e) if is_conflict(e)) || matches!(self, Self::Behind(_))
     }

@@ -62,7 +62,7 @@ impl Expectations {
     /// So many creations will not be seen, as they were never asked for.
     pub fn creations_lapsed(&self, owner: &ObjectKey, count: usize) {
         if let Some(expected) = self.owners.lock().get_mut(owner) {
-            // A creation by somebody else may be counted: below zero is as good as zero.
+            // Another client's creation may have been counted, so the count stops at zero.
             let count = i64::try_from(count).expect("a count of pods fits");
             expected.creations = (expected.creations - count).max(0);
         }

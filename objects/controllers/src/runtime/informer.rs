@@ -2,8 +2,8 @@
 //!
 //! Invariants: handlers of one informer are called one at a time, in the order of the watch, each
 //! after the copy shows the change; a handler that comes late first gets all existing objects.
-//! Objects are kept without `managedFields`, which nobody here reads and which are often half of
-//! them.
+//! Objects are kept without `managedFields`, which no controller reads and which are often half of
+//! an object's size.
 //!
 //! Must not know: any controller. Handlers must not block: they put keys on queues.
 

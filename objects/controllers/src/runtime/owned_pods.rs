@@ -35,7 +35,7 @@ pub trait PodOwners {
     /// The key of the owner that manages the pod, if it is of this controller's kind.
     fn owner_of(&self, pod: &Pod) -> Option<ObjectKey>;
 
-    /// The keys that would adopt a pod that nobody manages.
+    /// The keys that would adopt a pod that has no controller.
     fn adopters_of(&self, pod: &Pod) -> Vec<ObjectKey>;
 }
 
@@ -43,11 +43,11 @@ pub trait PodOwners {
 pub struct OwnedPods {
     /// For the calls.
     pub client: Client,
-    /// Tells of each pod.
+    /// Records an event for each pod.
     pub recorder: Recorder,
-    /// What was done and is not seen yet.
+    /// Creations and deletions that the informer has not shown yet.
     pub expectations: Expectations,
-    /// The owners to be looked at.
+    /// The owners to reconcile.
     pub queue: Queue<ObjectKey>,
 }
 
@@ -124,8 +124,8 @@ impl OwnedPods {
     /// Creates pods for an owner.
     ///
     /// # Errors
-    /// The first refusal; pods that were created stay. That the namespace is going away is none:
-    /// the owner goes with it.
+    /// The first refusal; pods that were created stay. A terminating namespace is not an error,
+    /// because the owner is deleted with it.
     pub async fn create<K>(&self, key: &ObjectKey, owner: &K, pods: Vec<Pod>) -> Result<(), Error>
     where
         K: Resource<DynamicType = ()>,

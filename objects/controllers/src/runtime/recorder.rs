@@ -1,4 +1,4 @@
-//! Events: what controllers tell people, as core/v1 Events that `kubectl describe` shows.
+//! Records the controllers' messages for users as core/v1 Events, which `kubectl describe` shows.
 //!
 //! Invariants: recording never waits and never fails a controller: when too much is recorded,
 //! events are dropped. The same event again raises `count` instead of adding an object; many alike
@@ -35,9 +35,9 @@ const REFILL: Duration = Duration::from_secs(300);
 /// Whether an event is good news.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Severity {
-    /// The usual course of things.
+    /// Routine operation.
     Normal,
-    /// Somebody may want to act.
+    /// A user may need to act.
     Warning,
 }
 

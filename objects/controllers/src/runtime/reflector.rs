@@ -1,4 +1,5 @@
-//! One kind's changes, for ever: a streaming list, then the watch that follows it, again and again.
+//! Follows one kind's changes: a streaming list, then the watch that follows it, in an endless
+//! loop.
 //!
 //! Invariants: the first state is at least as new as the moment of asking (a consistent read, so a
 //! controller that starts after another never acts on what was true before it); after a break the
@@ -61,8 +62,8 @@ enum WatchEnd {
     Failed(kube::Error),
 }
 
-/// Follows all objects that `api` selects and tells `tell` of each change in order, until
-/// `shutdown`. `selector` narrows what is asked for (fields and labels).
+/// Follows all objects that `api` selects and calls `tell` with each change in order, until
+/// `shutdown`. `selector` narrows the request (fields and labels).
 pub async fn follow<K>(
     api: Api<K>,
     selector: WatchParams,

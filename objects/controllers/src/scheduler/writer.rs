@@ -1,4 +1,4 @@
-//! What the tasks share that write the scheduler's decisions to the API server.
+//! State shared by the tasks that write the scheduler's decisions to the API server.
 //!
 //! Invariant: at most [`CALLS_MAX`] calls are under way, besides those for events. A task that
 //! waits for another controller holds no place among them.
@@ -73,7 +73,7 @@ impl SchedulerWriter {
         Api::namespaced(self.context.client.clone(), &pod.key.namespace)
     }
 
-    /// Patches an object, or its status if the patch has one, unless somebody wrote in between.
+    /// Patches an object, or its status if the patch has one, unless another client wrote first.
     /// After a conflict it reads the object and makes the patch again.
     pub(super) async fn edit<K: InformerKind>(
         &self,
@@ -142,7 +142,7 @@ impl SchedulerWriter {
     }
 }
 
-/// The resource version as a number, to tell whether a cache shows a write yet.
+/// The resource version as a number, to check whether a cache shows a write yet.
 pub(super) fn version(object: &impl Resource) -> u64 {
     object.meta().resource_version.as_ref().and_then(|it| it.parse().ok()).unwrap_or_default()
 }

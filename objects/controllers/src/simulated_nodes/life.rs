@@ -106,7 +106,7 @@ pub(super) fn next(pod: &Pod, around: &PodSurroundings, effects: &Effects) -> Po
     } else {
         advance(&mut containers)
     };
-    // The last status is only written where a finalizer shows that somebody waits for it.
+    // The final status is written only if a finalizer shows that a controller waits for it.
     if is_deleted && pod.metadata.finalizers.as_ref().is_none_or(Vec::is_empty) {
         return PodAction::Remove;
     }

@@ -1,8 +1,8 @@
-//! Simulated nodes: they register, beat, and do what the fields of their pods say, without
-//! containers. `docs/reference/simulated-nodes.md` has what users may rely on.
+//! Simulated nodes: they register, send heartbeats, and do what the fields of their pods say,
+//! without containers. `docs/reference/simulated-nodes.md` has what users may rely on.
 //!
 //! Invariants: what a pod does next follows from the pod as the server has it and from the time, so
-//! that a restart of this process loses nothing; a node that somebody deleted stays deleted; a node
+//! that a restart of this process loses nothing; a deleted node is not registered again; a node
 //! that is not marked as simulated is never touched. On a node that a user stopped nothing happens
 //! until it is started again.
 //!

@@ -1,6 +1,6 @@
 //! Ephemeral volumes: each gets a claim that belongs to its pod and is deleted with it.
 //!
-//! Invariant: a claim of the same name that belongs to somebody else is never taken over.
+//! Invariant: a claim of the same name that does not belong to the pod is never taken over.
 
 use std::sync::Arc;
 

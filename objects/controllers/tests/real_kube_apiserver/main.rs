@@ -73,7 +73,7 @@ const SCENARIOS: &[Scenario] = &scenarios![
     disruption::a_budget_asks_an_owner_of_any_kind_for_its_scale,
 ];
 
-/// What is published as the certificate authority; nobody here checks it.
+/// The text published as the certificate authority; nothing in these tests validates it.
 const ROOT_CA: &str = "a certificate";
 
 #[test]

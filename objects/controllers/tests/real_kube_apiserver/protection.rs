@@ -1,4 +1,4 @@
-//! Objects that are deleted while somebody uses them.
+//! Objects that are deleted while they are in use.
 
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
 use k8s_openapi::api::storage::v1::VolumeAttributesClass;

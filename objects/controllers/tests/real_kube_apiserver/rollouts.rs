@@ -59,8 +59,8 @@ pub(crate) async fn a_deployment_makes_its_pods_and_scales(world: World) {
     world
         .until("three events", || async {
             let events = world.list::<Event>().await;
-            let told: Vec<_> = events.iter().filter_map(|e| e.message.clone()).collect();
-            expected.iter().all(|message| told.contains(message))
+            let messages: Vec<_> = events.iter().filter_map(|e| e.message.clone()).collect();
+            expected.iter().all(|message| messages.contains(message))
         })
         .await;
 }

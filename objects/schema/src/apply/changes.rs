@@ -65,7 +65,7 @@ impl Changes {
 
 /// What differs between two objects of one layout.
 ///
-/// *Errors*: a list has an element that nothing tells from others.
+/// *Errors*: a list has an element that cannot be distinguished from the others.
 pub fn changes(layout: Layout<'_>, old: &Value, new: &Value) -> Result<Changes, UnnamedElement> {
     compare(layout, old, new).map(|(_, changes)| changes)
 }

@@ -9,7 +9,7 @@ use values::quote::{html_safe, quoted};
 use super::layout::{Layout, LayoutForm};
 use crate::Value;
 
-/// An element of a list that nothing tells from others.
+/// A list element that cannot be distinguished from the others.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct UnnamedElement(pub(super) String);
@@ -85,9 +85,9 @@ fn json_name(prefix: &str, value: &Value) -> String {
     text
 }
 
-/// A name that somebody else wrote, as we write it; none for a sort of name that is not known.
+/// Converts a name that another program wrote to our form; `None` if its prefix is unknown.
 ///
-/// *Errors*: it is not a name.
+/// *Errors*: the name is malformed.
 pub(super) fn canonical(name: &str) -> Result<Option<String>, String> {
     let Some((sort, rest)) = name.split_at_checked(2).filter(|(sort, _)| sort.ends_with(':'))
     else {

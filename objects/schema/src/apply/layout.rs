@@ -20,7 +20,7 @@ pub enum LayoutForm<'s> {
     Members,
     /// Scalars that are there once each.
     Set,
-    /// Elements that are told apart by the values of these members.
+    /// Elements that are identified by the values of these members.
     Keyed(&'s [Name]),
 }
 

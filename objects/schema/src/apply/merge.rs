@@ -6,9 +6,9 @@ use super::element::{self, UnnamedElement};
 use super::layout::{Layout, LayoutForm};
 use crate::Value;
 
-/// Puts an applied value into a live one: what it does not name stays.
+/// Merges an applied value into a live one; fields that the applied value omits stay.
 ///
-/// *Errors*: a list has an element that nothing tells from others.
+/// *Errors*: a list has an element that cannot be distinguished from the others.
 pub fn merge(layout: Layout<'_>, live: &mut Value, applied: &Value) -> Result<(), UnnamedElement> {
     let form = layout.form(applied);
     match (form, &mut *live, applied) {

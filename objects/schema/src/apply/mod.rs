@@ -1,7 +1,7 @@
 //! The pure part of server-side apply: field ownership and merging.
 //!
 //! [`FieldSet`] is a set of fields in the form in which `metadata.managedFields` carries them.
-//! [`Layout`] tells of any place in an object how it is merged; everything else walks an object by
+//! [`Layout`] describes how each place in an object is merged; everything else walks an object by
 //! it: [`changes`] compares two states, [`fields_of`] names the fields of one, [`merge()`] and
 //! [`prune`] change one, [`fault`] says why one cannot be applied.
 //!

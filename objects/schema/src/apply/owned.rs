@@ -9,7 +9,7 @@ use crate::Value;
 /// The fields that an applier owns: its values, list elements and map entries, but not the
 /// enclosing structs.
 ///
-/// *Errors*: a list has an element that nothing tells from others.
+/// *Errors*: a list has an element that cannot be distinguished from the others.
 pub fn fields_of(layout: Layout<'_>, value: &Value) -> Result<FieldSet, UnnamedElement> {
     inside(layout, value).map(|(_, fields)| fields)
 }

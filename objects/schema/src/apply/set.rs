@@ -2,7 +2,7 @@
 //! with the set of what is inside it.
 //!
 //! A field that is in the set itself has an empty object, or a member `.` beside others. So a set
-//! is stored, answered and compared as it is, and nobody pays for entries that do not change.
+//! is stored, returned and compared without conversion, and unchanged entries cost nothing.
 //!
 //! Invariant: a field is there only if it or something inside it is in the set.
 

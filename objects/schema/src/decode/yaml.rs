@@ -48,7 +48,7 @@ pub(super) fn read(bytes: &[u8], limits: Limits) -> Result<DecodedDocument, Deco
     Ok(DecodedDocument { value, duplicates: loader.duplicates })
 }
 
-/// The text, without a byte order mark, which tells UTF-16 from UTF-8.
+/// Decodes the text as UTF-16 or UTF-8, according to its byte order mark, and drops the mark.
 fn readable(bytes: &[u8]) -> Result<Cow<'_, str>, DecodeError> {
     let text = match bytes {
         [0xff, 0xfe, rest @ ..] => Cow::Owned(utf_16(rest, u16::from_le_bytes)?),
@@ -291,7 +291,7 @@ fn depth(value: &Value) -> usize {
 
 fn scalar(text: &str, style: ScalarStyle, tag: Option<&Tag>) -> Result<Value, DecodeError> {
     let kind = match tag {
-        None if style == ScalarStyle::Plain => ScalarKind::Untold,
+        None if style == ScalarStyle::Plain => ScalarKind::Untagged,
         None => ScalarKind::Text,
         Some(tag) => match (tag.handle(), tag.suffix()) {
             ("tag:yaml.org,2002:", suffix) => ScalarKind::of_suffix(suffix),

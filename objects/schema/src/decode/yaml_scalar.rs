@@ -10,8 +10,8 @@ use crate::Value;
 /// What a scalar's tag says of its type.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum ScalarKind {
-    /// Plain and without a tag: its text tells.
-    Untold,
+    /// Plain and without a tag: its text determines the type.
+    Untagged,
     Text,
     Bool,
     Int,
@@ -43,7 +43,7 @@ impl ScalarKind {
             Self::Null => "!!null",
             Self::Timestamp => "!!timestamp",
             Self::Binary => "!!binary",
-            Self::Untold | Self::Text => "!!str",
+            Self::Untagged | Self::Text => "!!str",
         }
     }
 }
@@ -77,7 +77,7 @@ pub(super) fn value(text: &str, kind: ScalarKind) -> Result<Value, String> {
         Plain::Int(_) => ScalarKind::Int,
         Plain::Float(_) => ScalarKind::Float,
     };
-    let fits = kind == ScalarKind::Untold
+    let fits = kind == ScalarKind::Untagged
         || kind == found
         || (kind, found) == (ScalarKind::Float, ScalarKind::Int)
         || (kind, found) == (ScalarKind::Timestamp, ScalarKind::Text);

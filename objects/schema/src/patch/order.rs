@@ -5,7 +5,7 @@ use std::collections::HashMap;
 
 use crate::Value;
 
-/// How elements of a list are told apart.
+/// How the elements of a list are identified.
 #[derive(Clone, Copy)]
 pub(super) enum ElementIdentity<'a> {
     /// By the value itself.

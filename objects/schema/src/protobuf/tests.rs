@@ -1,4 +1,4 @@
-//! What no published object shows: bytes that are none.
+//! Cases that the published objects do not cover, such as invalid bytes.
 
 use proptest::prelude::*;
 use serde_json::json;

@@ -47,7 +47,7 @@ impl StructuralSchema {
 }
 
 struct Pruning {
-    /// The paths of what was dropped, if somebody asks.
+    /// The paths of the dropped fields, if the caller wants them.
     dropped: Option<Vec<String>>,
 }
 

@@ -8,7 +8,7 @@ fn read(schema: Value) -> StructuralSchema {
     StructuralSchema::read(&schema).expect("the schema can be read")
 }
 
-fn told(faults: &[Fault]) -> Vec<String> {
+fn texts(faults: &[Fault]) -> Vec<String> {
     let one = |fault: &Fault| format!("{}: {:?}: {}", fault.path, fault.kind, fault.detail);
     faults.iter().map(one).collect()
 }
@@ -70,7 +70,7 @@ fn values_are_refused_in_the_real_words() {
     let wrong = json!({"spec": {
         "size": 9, "name": "b", "mode": "x", "parts": ["a", 1], "either": true, "one": {},
     }});
-    let found = told(&schema.validate("", &wrong, None));
+    let found = texts(&schema.validate("", &wrong, None));
     let wanted = [
         "spec.either: InvalidType: spec.either in body must be of type integer,string: \"boolean\"",
         "spec.mode: Unsupported: supported values: \"on\", \"off\"",
@@ -82,11 +82,11 @@ fn values_are_refused_in_the_real_words() {
         "spec.size: Invalid: spec.size in body should be less than or equal to 5",
     ];
     assert_eq!(found, wanted);
-    assert_eq!(told(&schema.validate("", &json!({}), None)), ["spec: Required: "]);
+    assert_eq!(texts(&schema.validate("", &json!({}), None)), ["spec: Required: "]);
     let changed = json!({"spec": {
         "size": 9, "name": "b", "mode": "x", "parts": ["a", 1], "either": 1, "one": {},
     }});
-    let found = told(&schema.validate("", &changed, Some(&wrong)));
+    let found = texts(&schema.validate("", &changed, Some(&wrong)));
     assert!(found.is_empty(), "what was wrong before may stay: {found:?}");
 }
 
@@ -98,7 +98,7 @@ fn elements_that_must_differ_are_told_at_their_second_place() {
             "x-kubernetes-list-map-keys": ["a"], "items": {"type": "object"}},
     }}));
     let twice = json!({"set": ["x", "y", "x", "x"], "map": [{"a": 1, "b": 2}, {"a": 1}]});
-    assert_eq!(told(&schema.duplicates(&twice)), ["map[1]: Duplicate: ", "set[2]: Duplicate: "]);
+    assert_eq!(texts(&schema.duplicates(&twice)), ["map[1]: Duplicate: ", "set[2]: Duplicate: "]);
 }
 
 #[test]
@@ -110,7 +110,7 @@ fn a_schema_that_is_not_structural_is_refused() {
         "default": {"type": "integer", "default": "a"},
         "odd": {"type": "strange", "uniqueItems": true},
     }});
-    let found = told(&checks::check(&SchemaPath::Root("s"), &schema, false));
+    let found = texts(&checks::check(&SchemaPath::Root("s"), &schema, false));
     let wanted = [
         "s.properties[limited].anyOf[0].type: Forbidden: must be empty to be structural",
         "s.properties[limited].pattern: Invalid: must be a valid regular expression, but isn't: \
@@ -125,7 +125,7 @@ fn a_schema_that_is_not_structural_is_refused() {
     assert_eq!(found, wanted);
     let default =
         json!({"type": "object", "properties": {"a": {"type": "integer", "default": "b"}}});
-    let found = told(&checks::check(&SchemaPath::Root("s"), &default, false));
+    let found = texts(&checks::check(&SchemaPath::Root("s"), &default, false));
     let wanted =
         ["s.properties[a].default: InvalidType:  in body must be of type integer: \"string\""];
     assert_eq!(found, wanted);

@@ -279,7 +279,7 @@ impl StructuralSchema {
     }
 }
 
-/// What stood in the place of a value, with the schema by which elements are told apart.
+/// The previous value at a place, with the schema that identifies its list elements.
 #[derive(Clone, Copy)]
 struct Old<'a> {
     value: &'a Value,
@@ -335,14 +335,14 @@ fn alternatives(
         Some(Fault::invalid(&SchemaPath::Root(""), "", detail))
     };
     if !limits.any_of.is_empty() {
-        let (valid, told) = try_each(&limits.any_of, at, value, old, true);
+        let (valid, best) = try_each(&limits.any_of, at, value, old, true);
         if valid == 0 {
             judgement.add(words("validate at least one schema (anyOf)"));
         }
-        judgement.merge(told);
+        judgement.merge(best);
     }
     if !limits.one_of.is_empty() {
-        let (valid, told) = try_each(&limits.one_of, at, value, old, false);
+        let (valid, best) = try_each(&limits.one_of, at, value, old, false);
         let found = match valid {
             0 => "Found none valid".to_owned(),
             valid => format!("Found {valid} valid alternatives"),
@@ -351,7 +351,7 @@ fn alternatives(
             judgement.add(words(&format!("validate one and only one schema (oneOf). {found}")));
         }
         if valid < 2 {
-            judgement.merge(told);
+            judgement.merge(best);
         }
     }
     if !limits.all_of.is_empty() {
@@ -380,22 +380,22 @@ fn try_each(
     old: Option<Old<'_>>,
     only_first: bool,
 ) -> (usize, Judgement) {
-    let (mut valid, mut told) = (0, None::<Judgement>);
+    let (mut valid, mut best) = (0, None::<Judgement>);
     for schema in schemas {
         let judgement = schema.check(at, value, old);
         if judgement.faults.is_empty() {
             valid += 1;
             if valid == 1 {
-                told = Some(judgement);
+                best = Some(judgement);
             }
             if only_first {
                 break;
             }
-        } else if valid == 0 && told.as_ref().is_none_or(|told| judgement.passes > told.passes) {
-            told = Some(judgement);
+        } else if valid == 0 && best.as_ref().is_none_or(|best| judgement.passes > best.passes) {
+            best = Some(judgement);
         }
     }
-    (valid, told.unwrap_or_default())
+    (valid, best.unwrap_or_default())
 }
 
 fn wrong_type(at: &SchemaPath<'_>, wanted: &str, found: &str) -> Fault {

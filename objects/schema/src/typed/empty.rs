@@ -1,7 +1,7 @@
 //! Lists and maps that were sent, and are empty.
 //!
-//! Go tells an empty list from none until it has stored the object, and a few of Kubernetes'
-//! comparisons do so too.
+//! Go distinguishes an empty list from a missing one until it has stored the object, and so do a
+//! few of Kubernetes' comparisons.
 
 use crate::Value;
 use crate::types::{Schema, Shape, TypeId};

@@ -1,4 +1,4 @@
-//! Deletes requests for certificates that are settled, or that nobody looked at.
+//! Deletes old certificate requests, both settled ones and those that are still pending.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ use crate::runtime::error::ignore_not_found;
 const PULSE: Duration = Duration::from_secs(3600);
 /// How long a settled request stays, for the requester to fetch the answer.
 const SETTLED: SignedDuration = SignedDuration::from_hours(1);
-/// How long one stays that waits for somebody.
+/// How long a request stays while it waits for a decision or for its certificate.
 const WAITING: SignedDuration = SignedDuration::from_hours(24);
 
 /// Runs until shutdown.

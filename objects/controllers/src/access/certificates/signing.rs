@@ -1,7 +1,7 @@
 //! Signs approved requests.
 //!
-//! Invariants: what nobody approved is never signed; a request that its signer refuses is marked as
-//! failed, once.
+//! Invariants: a request without approval is never signed; a request that its signer refuses is
+//! marked as failed, once.
 
 use std::sync::Arc;
 
@@ -53,8 +53,8 @@ fn is_waiting(request: &CertificateSigningRequest) -> bool {
         && !is_issued(request)
 }
 
-/// What becomes of an approved request: a certificate, or why there is none. `None` when somebody
-/// else signs.
+/// The new status of an approved request: a certificate, or the reason for the refusal. `None` if
+/// the request names a signer that this controller does not have.
 fn status(
     request: &CertificateSigningRequest,
     signers: &super::Signers,

@@ -99,8 +99,8 @@ fn is_nothing(value: &Value) -> bool {
     }
 }
 
-/// The label value that tells the sets of a Deployment apart: a hash of the template and of how
-/// often hashes collided. Eight letters and digits without vowels, so that no words come out.
+/// The label value that distinguishes a Deployment's sets: a hash of the template and of the number
+/// of hash collisions. Eight letters and digits without vowels, so that it spells no words.
 pub(super) fn hash(template: &PodTemplateSpec, collisions: Option<i32>) -> String {
     const LETTERS: &[u8] = b"bcdfghjklmnpqrstvwxz2456789";
     let text = format!("{}{}", canonical(Some(template)), collisions.unwrap_or_default());

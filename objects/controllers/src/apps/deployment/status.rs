@@ -75,7 +75,7 @@ fn status_of(set: &ReplicaSet, of: fn(&ReplicaSetStatus) -> i32) -> i32 {
     set.status.as_ref().map_or(0, of)
 }
 
-/// Nothing as soon as one set's controller does not tell.
+/// The number of terminating pods; `None` if the controller of any set does not report it.
 fn terminating(sets: &[Arc<ReplicaSet>]) -> Option<i32> {
     let of = |set: &Arc<ReplicaSet>| {
         let status = set.status.clone().unwrap_or_default();

@@ -65,7 +65,7 @@ impl StatefulSets {
         let api = Api::<Pod>::namespaced(self.own.client.clone(), &key.namespace);
         let result =
             api.delete(&pod.name_any(), &DeleteParams::default().preconditions(same_pod)).await;
-        // If somebody else deleted it first, the change that is expected has passed already.
+        // If another client deleted the pod first, the expected watch event has already passed.
         let cached = self.pods.get(&ObjectKey::of(&*pod));
         if result.is_err() || cached.is_none_or(|pod| pod.metadata.deletion_timestamp.is_some()) {
             self.own.expectations.deletion_seen(&key, &pod.uid().unwrap_or_default());

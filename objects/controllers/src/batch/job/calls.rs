@@ -1,4 +1,4 @@
-//! What the Job controller asks of the API server about finalizers.
+//! The Job controller's API calls about finalizers.
 
 use k8s_openapi::api::core::v1::Pod;
 use kube::api::{Patch, PatchParams};
@@ -35,7 +35,8 @@ pub(super) async fn add_finalizer(client: &Client, pod: &Pod) -> Result<Pod, kub
 /// Removes the tracking finalizer of a pod.
 ///
 /// # Errors
-/// The call failed; a retry helps. That the pod is gone, or another one has its name, is none.
+/// The call failed; a retry helps. It is not an error if the pod is gone or another pod has its
+/// name.
 pub(super) async fn remove_finalizer(
     client: &Client,
     pod: &Pod,

@@ -1,11 +1,13 @@
-//! Jobs: pods that run to their end, so many at a time, so many in all.
+//! Jobs: pods that run to completion, with a set number at a time and a set number in all.
 //!
-//! One look at a Job is: sort its pods (`view`), decide whether it ends (`ending`), else which pods
-//! it needs (`plan`), do that, and say so in its status (`status`), which counts each pod once.
+//! One reconciliation of a Job sorts its pods (`view`), decides whether it ends (`ending`) or else
+//! which pods it needs (`plan`), applies that, and writes its status (`status`), which counts each
+//! pod once.
 //!
-//! Invariants: nothing is decided while own writes to the Job are unseen, and no pods are created
-//! or deleted while own creations or deletions are. A pod loses its finalizer only after the status
-//! that speaks of it is written. A Job that has ended is never touched again.
+//! Invariants: the controller decides nothing until it has seen its own writes to the Job, and
+//! creates or deletes no pods until it has seen its own creations and deletions. A pod loses its
+//! finalizer only after the status that records it is written. A Job that has ended is never
+//! touched again.
 //!
 //! Compat: labels, annotations, the finalizer and the status are those of kube-controller-manager:
 //! either may go on with a Job that the other began.
@@ -254,7 +256,7 @@ impl Jobs {
         Ok(())
     }
 
-    /// Tells of what a status shows that the one before did not.
+    /// Records events for the changes from `before` to `status`.
     fn tell(&self, job: &Job, before: &JobStatus, status: &JobStatus) {
         let recorder = &self.own.recorder;
         match (status::holds(before, "Suspended"), status::holds(status, "Suspended")) {

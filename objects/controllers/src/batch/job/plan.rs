@@ -90,7 +90,7 @@ fn wanted_active(view: &JobView) -> i32 {
     let at_a_time = view.spec.parallelism.unwrap_or(1);
     match view.spec.completions {
         Some(wanted) => at_a_time.min(wanted - view.succeeded).max(0),
-        // Without a number, the first success tells all others to come to their end.
+        // Without `completions`, running pods may finish after the first success, but none start.
         None if view.succeeded > 0 => number(view.active.len()),
         None => at_a_time,
     }

@@ -10,9 +10,9 @@ use super::view::{FAILURES, FINALIZER, IGNORED_FAILURES, INDEX, count_of, has_fi
 use crate::runtime::ownership::controller_reference;
 use crate::runtime::pods;
 
-/// The variable that tells a container its index.
+/// The environment variable that holds a container's completion index.
 const VARIABLE: &str = "JOB_COMPLETION_INDEX";
-/// What comes before the random part of a generated name is cut to this by the server.
+/// The server cuts the prefix of a generated name to this length.
 const PREFIX_MAX: usize = 58;
 
 /// The Job's next pod.

@@ -340,7 +340,7 @@ enum JobEvent {
     Swap,
     /// A running pod ends with this code.
     End { pod: usize, code: i32 },
-    /// Somebody deletes a pod.
+    /// Another client deletes a pod.
     Delete { pod: usize },
 }
 
@@ -373,7 +373,7 @@ impl JobWorld {
                 }
             }
         }
-        // What is deleted and held by nobody is gone.
+        // A deleted pod without the finalizer disappears.
         self.pods.retain(|pod| {
             let is_held = pod["metadata"]["finalizers"] == json!([FINALIZER]);
             is_held || pod["metadata"].get("deletionTimestamp").is_none()

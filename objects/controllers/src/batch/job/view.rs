@@ -197,8 +197,8 @@ impl<'a> JobView<'a> {
         judge(self.spec.pod_failure_policy.as_ref(), pod)
     }
 
-    /// Whether the pod counts as failed. One that was deleted does at once, as its node may be gone
-    /// and never tell, unless the Job says to wait for its end.
+    /// Whether the pod counts as failed. A deleted pod counts at once, because its node may be gone
+    /// and never report, unless the Job says to wait for the pod to end.
     pub(super) fn has_failed(&self, pod: &Pod) -> bool {
         match pods::phase(pod) {
             "Failed" => true,
@@ -217,7 +217,7 @@ impl<'a> JobView<'a> {
         uid_of(pod).is_some_and(|uid| self.tracked.contains(uid))
     }
 
-    /// The failures in a row that the counted pods tell of, for a process that has not seen them.
+    /// Rebuilds the failure streak from the counted pods, for a process that did not see them end.
     pub(super) fn earlier_streak(&self) -> FailureStreak {
         let counted = |failed: bool| -> Vec<_> {
             let ended = self.pods.iter().filter(|pod| pods::is_finished(pod));

@@ -61,7 +61,7 @@ impl Collector {
         };
         let is_misplaced = resource.namespaced && object.namespace.is_empty();
         if is_misplaced {
-            // Nobody can say in which namespace to look: the object stays.
+            // The owner's namespace is unknown, so the object stays.
             self.complain(object, reference);
             return Ok((OwnerState::Solid, true));
         }
@@ -92,7 +92,7 @@ impl Collector {
         Ok((owner.as_ref().map_or(OwnerState::Gone, standing), false))
     }
 
-    /// Tells of an owner in another namespace than the object: such a reference does not hold.
+    /// Records an event about an owner in another namespace than the object, which is invalid.
     fn complain(&self, object: &ObservedObject, owner: &OwnerReference) {
         let about = ObjectReference {
             api_version: Some(object.resource.api.api_version.clone()),

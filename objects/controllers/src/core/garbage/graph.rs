@@ -1,8 +1,8 @@
-//! Who owns whom, as the watches tell.
+//! The graph of owners and dependents, built from watch events.
 //!
 //! Invariants: an object is a dependent of every uid that its owner references name, whether that
-//! owner was seen or not. What an observation makes worth looking at is returned; the graph itself
-//! decides nothing.
+//! owner was seen or not. For each observation the graph returns the objects to check; it decides
+//! nothing itself.
 //!
 //! Must not know: the API, queues, time.
 

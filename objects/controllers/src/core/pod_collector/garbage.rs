@@ -12,7 +12,7 @@ use crate::runtime::pods;
 
 const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 
-/// Whether somebody vouched that nothing runs on the node any more, and it does not say otherwise.
+/// Whether the node is tainted as out of service (nothing runs on it any more) and is not ready.
 pub(super) fn is_out_of_service(node: &Node) -> bool {
     let taints = node.spec.as_ref().and_then(|spec| spec.taints.as_deref()).unwrap_or_default();
     let conditions = node.status.as_ref().and_then(|status| status.conditions.as_deref());

@@ -145,8 +145,8 @@ fn pod_uses_less(old: &Pod, new: &Pod) -> bool {
     let resources = |pod: &Pod| {
         let status = pod.status.clone().unwrap_or_default();
         let reports = status.container_statuses.into_iter().chain(status.init_container_statuses);
-        let told = reports.flatten().map(|it| (it.name, it.resources, it.allocated_resources));
-        told.collect::<Vec<_>>()
+        let reported = reports.flatten().map(|it| (it.name, it.resources, it.allocated_resources));
+        reported.collect::<Vec<_>>()
     };
     is_over(old) != is_over(new)
         || deadline(old).is_some() != deadline(new).is_some()

@@ -1,5 +1,5 @@
-//! Nodes that stopped beating are marked lost, their pods not ready, and what is known of a node
-//! becomes taints on it.
+//! Marks nodes without heartbeats as lost and their pods as not ready, and turns a node's state
+//! into taints.
 //!
 //! Invariants: a node is lost only after it was silent for the whole grace period while the API
 //! server answered, and after the server itself was asked for its Lease: a stalled watch or an
@@ -107,7 +107,7 @@ impl NodeKeeper {
         self.pods.subscribe(move |change| to.pod_changed(change));
     }
 
-    /// A pod that is new to a lost node may say that it is ready, and nobody there corrects it.
+    /// A pod that is new to a lost node may claim to be ready, and no kubelet corrects that.
     fn pod_changed(&self, change: &Change<Pod>) {
         let node = crate::runtime::pods::node_name(change.object());
         let was_there = match change {

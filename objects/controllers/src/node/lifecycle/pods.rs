@@ -1,5 +1,5 @@
-//! Pods of a lost node are marked not ready: nobody there would say so, and traffic would go on to
-//! them.
+//! Marks the pods of a lost node as not ready: its kubelet cannot, and they would keep getting
+//! traffic.
 //!
 //! Invariant: only the condition `Ready` changes, and only where it was `True`; a node that comes
 //! back corrects it.

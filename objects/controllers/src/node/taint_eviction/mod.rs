@@ -126,7 +126,7 @@ impl TaintEviction {
         }
     }
 
-    /// When the pod must go because of these taints; tells of it when it no longer must.
+    /// Returns when these taints evict the pod. Records an event if an eviction is cancelled.
     fn ends(&self, key: &ObjectKey, pod: &Pod, taints: &[Taint]) -> Option<Instant> {
         let tolerations = pod.spec.as_ref().and_then(|spec| spec.tolerations.as_deref());
         let mut tainted = self.tainted.lock();

@@ -1,4 +1,4 @@
-//! Brings a disk to a node, and tells the node's pods how far it is.
+//! Attaches a disk to a node, and reports the progress to the node's pods.
 
 use std::time::Duration;
 

@@ -230,7 +230,7 @@ impl DiskAttacher {
         driver.is_none_or(|driver| driver.spec.attach_required != Some(false)).then_some(disk)
     }
 
-    /// Tells the kubelet which disks it may mount. Before a detach it always writes: the resource
+    /// Publishes which disks the kubelet may mount. Before a detach it always writes: the resource
     /// version then proves that the node has not begun to use the disk meanwhile.
     async fn publish(
         &self,

@@ -1,4 +1,4 @@
-//! Protection finalizers: an object that is deleted while somebody uses it stays until nobody does.
+//! Protection finalizers: an object that is deleted while in use stays until it is no longer used.
 //!
 //! The API server adds the finalizers. The controllers here remove them from objects that are being
 //! deleted and not in use, and add them to objects that an older server made without.

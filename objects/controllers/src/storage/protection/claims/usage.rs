@@ -25,8 +25,8 @@ pub(super) struct ClaimUsage {
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct ClaimName {
     name: String,
-    /// The pod's uid where the claim is made for the pod (an ephemeral volume): a claim of that
-    /// name that belongs to nobody, or to another pod, is not meant.
+    /// The pod's uid if the claim is made for the pod (an ephemeral volume): a claim of that name
+    /// does not match if it has no owner or belongs to another pod.
     made_for: Option<String>,
 }
 
