@@ -85,7 +85,7 @@ fn transport(status: &tonic::Status) -> Option<String> {
     is_ours.then(|| crate::wire::innermost(source))
 }
 
-/// The server's words, or the transport's where there are none.
+/// The transport's error if the call failed there, or else the server's message.
 fn said(status: &tonic::Status) -> String {
     transport(status).unwrap_or_else(|| status.message().to_owned())
 }

@@ -1,9 +1,9 @@
-//! The operators' hands: `ctl` talks to a running cluster over its public API, `bench` loads one,
-//! and `util` reads a stopped member's files.
+//! Tools for operators: `ctl` talks to a running cluster over its public API, `bench` puts load on
+//! one, and `util` reads a stopped member's files.
 //!
-//! Invariants: `ctl` and `bench` speak nothing but the published etcd API, so they work against the
-//! real etcd as well; `util` opens files for reading only. Results go to standard output,
-//! everything else to standard error, and the exit code tells them apart (see
+//! Invariants: `ctl` and `bench` use only the published etcd API, so they work against the real
+//! etcd as well; `util` opens files for reading only. Results go to standard output, everything
+//! else to standard error, and the exit code distinguishes the outcomes (see
 //! [`ToolError::exit_code`]).
 //!
 //! Must not know: how the server is built inside.

@@ -114,7 +114,7 @@ fn refuse_etcds(path: &Path) -> Result<()> {
 /// Keeps other members and tools out of a data directory while it lives.
 pub(crate) fn lock(path: &Path) -> Result<File> {
     let shown = path.display();
-    // A directory that nobody may write in shows here.
+    // This fails if the directory is not writable.
     let lock = File::options().create(true).truncate(false).write(true).open(path.join("LOCK"));
     let lock = lock.with_context(|| format!("cannot access data directory {shown}"))?;
     hold(&lock).with_context(|| format!("cannot lock data directory {shown}"))?;

@@ -23,7 +23,7 @@ type Server = (String, u16);
 /// The servers of a service that a domain has, over TCP: `etcd-server` of `example.com`. Those of
 /// the lowest priority come first, then those of the greatest weight.
 ///
-/// *Errors*: a text; also when there is none.
+/// *Errors*: a message, also if no server is found.
 pub(crate) fn find_servers(
     service: String,
     domain: String,

@@ -34,7 +34,7 @@ pub(crate) const FRONT_PROXY_FLAGS: &[Flag] = &[
     .switch(),
 ];
 
-/// *Errors*: what to tell the user.
+/// *Errors*: a message for the user.
 pub(crate) fn read(given: &GivenFlags) -> Result<FrontProxyOptions, String> {
     let file = |flag: &str| {
         let read =

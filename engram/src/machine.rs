@@ -9,7 +9,7 @@ use server::config::{ConfigError, FILE_BYTES_MAX, Machine};
 /// The machine that this process runs on.
 pub(crate) struct ThisMachine;
 
-/// Addresses for documentation: nobody has them, and they are reached by the default route.
+/// Addresses reserved for documentation: no host has them, so they take the default route.
 const ANYWHERE: [IpAddr; 2] = [
     IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1)),
     IpAddr::V6(Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1)),

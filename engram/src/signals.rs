@@ -1,7 +1,7 @@
-//! The wish of the system or of a person that this process ends.
+//! Signals from the system or the user that ask this process to stop.
 //!
-//! Compat: signals that end no Go program end none here, `SIGUSR1` among them; a hang-up counts
-//! only where it was not switched off, as by `nohup`.
+//! Compat: signals that do not stop a Go program, such as `SIGUSR1`, do not stop this one; `SIGHUP`
+//! counts only if it was not disabled, for example by `nohup`.
 
 use std::time::{Duration, Instant};
 
@@ -82,7 +82,7 @@ impl EndSignals {
         }
     }
 
-    /// Waits until somebody is impatient: an end that is under way is not waited for any more.
+    /// Waits for a second Ctrl-C, with which the user cuts short a shutdown in progress.
     pub(crate) async fn again(&mut self) {
         loop {
             let began = self.first;

@@ -1,8 +1,8 @@
-//! One member from its configuration to its end: storage, log, peers and doors, joined.
+//! Runs one member from its configuration to its shutdown: connects storage, log, peers and doors.
 //!
-//! Order of the start: data directory and its lock → ports → consensus → peers' listener →
-//! ready → clients' listener. Order of the end: clients hear it, leadership is handed over, the
-//! state is flushed. What runs beside the member starts last and ends first.
+//! Order of the start: data directory and its lock → ports → consensus → peers' listener → ready →
+//! clients' listener. Order of the shutdown: clients are notified, leadership is handed over, the
+//! state is flushed. What runs beside the member starts last and stops first.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -287,11 +287,11 @@ async fn parent_ends(has_parent: bool) {
         return std::future::pending().await;
     }
     let (sender, ended) = tokio::sync::oneshot::channel::<()>();
-    // A thread of its own: a read of standard input cannot be abandoned, and nobody waits for it.
+    // A detached thread, because a read of standard input cannot be cancelled.
     std::thread::spawn(move || {
         drop(std::io::copy(&mut std::io::stdin(), &mut std::io::sink()));
         drop(sender);
     });
-    // The channel's end is the news.
+    // The channel closes when standard input ends.
     drop(ended.await);
 }

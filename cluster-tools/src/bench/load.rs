@@ -96,10 +96,10 @@ impl LoadThread {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         std::thread::Builder::new().name("load".to_owned()).spawn(move || {
             let work = work(&load, workload, number, phase, ready);
-            // Nobody waits any more where the command has failed already.
+            // The receiver is gone if the command has already failed.
             let _ = done.send(runtime.block_on(work));
         })?;
-        // Without this word the crew has ended, and says why.
+        // If no ready signal comes, the thread has ended and its result holds the error.
         if is_ready.await.is_err() {
             return match tally.await {
                 Ok(Err(error)) => Err(error),

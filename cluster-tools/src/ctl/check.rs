@@ -1,7 +1,7 @@
 //! `check perf` and `check datascale`: etcdctl's loads and its limits for a verdict.
 //!
-//! Invariants: the keys written lie below one prefix that was empty before and is emptied again,
-//! also when the check is interrupted; a check with keys of somebody else below it is refused.
+//! Invariants: all keys are written below one prefix that was empty before and is emptied again,
+//! even if the check is interrupted; the check is refused if the prefix already holds keys.
 //!
 //! Must not know: what the server is.
 

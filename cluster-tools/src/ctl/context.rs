@@ -122,7 +122,7 @@ impl Contexts {
     }
 }
 
-/// The context asked for, or the current one; none when there is none.
+/// The named context, or else the current one; `None` if no context is current.
 ///
 /// *Errors*: `Context` when the one asked for does not exist or the file cannot be read.
 pub(crate) fn chosen(name: Option<&str>) -> Result<Option<CtlContext>, ToolError> {

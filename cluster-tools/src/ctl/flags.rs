@@ -274,7 +274,7 @@ impl Flags {
         }
     }
 
-    /// The format alone, for verbs that ask nobody.
+    /// Only the output format, for verbs that contact no server.
     pub(crate) fn output(&self) -> Output {
         Output { format: self.output, hex: self.hex }
     }

@@ -260,7 +260,7 @@ async fn dispatch(global: Global, verb: CtlVerb) -> Result<(), ToolError> {
         CtlVerb::Check(check) => check::run(global, check).await,
         CtlVerb::MakeMirror(mirror) => mirror::run(global, mirror).await,
         CtlVerb::Migrate(migrate) => migrate::run(global, migrate).await,
-        // Those that ask nobody were run before.
+        // These verbs contact no server and were handled earlier.
         CtlVerb::Context(_) | CtlVerb::Completion { .. } | CtlVerb::Version | CtlVerb::Options => {
             Ok(())
         }

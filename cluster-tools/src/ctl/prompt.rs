@@ -14,7 +14,8 @@ use crate::catalogue::Id;
 
 /// Asks for a password.
 ///
-/// *Errors*: `Password` when it is interrupted or there is nobody to ask.
+/// *Errors*: `Password` if the prompt is interrupted, or if there is no terminal and standard input
+/// is empty.
 pub(crate) fn password(prompt: &str) -> Result<String, ToolError> {
     if !std::io::stdin().is_terminal() {
         return first_line();

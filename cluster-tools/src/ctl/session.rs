@@ -159,7 +159,7 @@ impl Session<'_> {
         Ok(SessionPlace { key, revision })
     }
 
-    /// Waits until nobody is before us.
+    /// Waits until no other waiter is ahead in the queue.
     async fn wait(&self, name: &str, place: &SessionPlace) -> Result<(), ToolError> {
         let prefix = format!("{name}/").into_bytes();
         let mut client = self.global.kv().await?;

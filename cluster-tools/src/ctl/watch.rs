@@ -147,7 +147,7 @@ async fn open_into(
         let mut stream = match client.watch(call).await {
             Ok(stream) => stream.into_inner(),
             Err(status) => {
-                // Nobody listens any more when this fails.
+                // This fails only if the receiver is gone.
                 drop(forward.send(Err(status)).await);
                 return;
             }
@@ -176,7 +176,7 @@ async fn ask(requests: &mpsc::Sender<WatchRequest>, union: RequestUnion) -> Resu
 async fn interactive(global: &Global, default_key: Option<String>) -> Result<(), ToolError> {
     let (forward, mut answers) = mpsc::channel(16);
     let mut requests = open_into(global, forward.clone()).await?;
-    // Compat: etcd ends the watches of a stream that nobody can ask anything more.
+    // Compat: etcd ends a stream's watches when its request side closes, so old senders are kept.
     let mut earlier = Vec::new();
     let mut lines = typed_lines();
     // What was asked last, once, for when the stream's token has run out.

@@ -25,7 +25,7 @@ pub(super) struct LaterEntries {
     pub(super) changes_members: bool,
     /// The entries that they come from: behind the first, up to and with the second.
     pub(super) between: (u64, u64),
-    /// Entries after those: nobody can tell from this log whether they were ever committed.
+    /// The number of later entries; this log does not show whether they were ever committed.
     pub(super) given_up: usize,
     /// A write that a crash cut off, and that was never acknowledged.
     pub(super) torn: Option<TornWrite>,

@@ -19,7 +19,7 @@ const BODY_BYTES_MAX: u64 = 32 << 20;
 /// An answer of status 200.
 #[derive(Debug)]
 pub(crate) struct FetchedPage {
-    /// The server's clock, as its `Date` header tells it, to the second.
+    /// The server's clock from its `Date` header, to the second.
     pub(crate) date: Option<String>,
     pub(crate) body: String,
 }

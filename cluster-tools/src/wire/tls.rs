@@ -98,7 +98,7 @@ fn system_cas() -> Option<PathBuf> {
 
 /// The certificates of a PEM file.
 ///
-/// *Errors*: `TlsFiles` when there are none.
+/// *Errors*: `TlsFiles` if the file holds no certificate.
 pub(crate) fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, ToolError> {
     let read = CertificateDer::pem_file_iter(path).map_err(|error| bad(path, error))?;
     let all: Vec<_> = read.collect::<Result<_, _>>().map_err(|error| bad(path, error))?;

@@ -1,8 +1,8 @@
 //! The Kubernetes part of `engram dev`: an API server, the controllers, the scheduler and simulated
 //! nodes, on threads of their own.
 //!
-//! Invariants: the store neither waits for this part nor shares threads with it; what fails here
-//! is said and does not end the store. Must not know: where the store is.
+//! Invariants: the store neither waits for this part nor shares threads with it; a failure here is
+//! reported and does not stop the store. Must not know: where the store is.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -50,7 +50,7 @@ impl Drop for KubernetesThreads {
     }
 }
 
-/// What the ready text tells of it.
+/// What the ready text shows about the Kubernetes part.
 #[derive(Debug, Clone)]
 pub(crate) struct ReadyInfo {
     pub(crate) url: String,
@@ -80,7 +80,7 @@ impl Kubernetes {
         Ok(Kubernetes { server, shutdown, controllers, node: None, threads })
     }
 
-    /// What there is to tell.
+    /// The details for the ready text.
     pub(crate) fn ready_info(&self, options: &Options) -> ReadyInfo {
         ReadyInfo {
             url: self.server.url(),

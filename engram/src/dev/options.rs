@@ -137,7 +137,7 @@ impl Options {
         for path in ["kubernetes", "kubeconfig", "kubernetes.log"] {
             remove(&self.data_dir.join(path))?;
         }
-        // Somebody else's files in it are no reason to complain.
+        // It is not an error if unrelated files remain in the directory.
         drop(std::fs::remove_dir(&self.data_dir));
         Ok(())
     }
@@ -172,7 +172,7 @@ impl Node {
             ("initial-cluster", self.initial_cluster.clone()),
             ("initial-cluster-token", "engram-dev".to_owned()),
             ("log-outputs", self.log.display().to_string()),
-            // History must not grow for ever on somebody's laptop.
+            // History must not grow for ever on a developer's laptop.
             ("auto-compaction-retention", "1h".to_owned()),
         ];
         rows.into_iter().map(|(name, value)| format!("--{name}={value}")).collect()

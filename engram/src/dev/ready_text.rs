@@ -122,7 +122,7 @@ fn rows(options: &Options, kubernetes: &Kubernetes) -> String {
     }
 }
 
-/// Works with the kubectl of anybody.
+/// Example commands that work with any kubectl.
 fn kubectl_to_copy(options: &Options, kubernetes: &Kubernetes) -> String {
     let Kubernetes::Served(info) = kubernetes else { return String::new() };
     if let Some(host) = &options.containers.host {
@@ -145,7 +145,7 @@ fn kubectl_to_copy(options: &Options, kubernetes: &Kubernetes) -> String {
     )
 }
 
-/// Works with etcdctl and, where there is none, with our own.
+/// Example commands for etcdctl and, in case it is not installed, for `engram ctl`.
 fn lines_to_copy(ports: &[u16]) -> String {
     let endpoints: Vec<String> = ports.iter().map(|port| format!("127.0.0.1:{port}")).collect();
     let endpoints = endpoints.join(",");

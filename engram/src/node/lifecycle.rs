@@ -141,7 +141,7 @@ async fn missing_part(
     old_report: Option<i64>,
 ) -> Option<String> {
     let node = agent.own_node().unwrap_or_default();
-    // A report from before this start says nothing. The clock cannot tell: it may be set meanwhile.
+    // Ignore a report from before this start. Its age is no guide: the clock may have been set.
     if node.ready_at.is_none() || node.ready_at == old_report {
         let cause = agent.network_fault.as_ref().unwrap_or(&node.message);
         return Some(format!("the kubelet: {cause}"));

@@ -27,7 +27,7 @@ pub(super) async fn clear(host: &NodeHost) -> Result<()> {
     Ok(())
 }
 
-/// Order: before a folder is removed, since a mount in it may be somebody's disk.
+/// Order: call before removing a folder, since a mount in it may be a disk with a user's data.
 pub(crate) fn ensure_unmounted(folder: &Path) -> Result<()> {
     match mounts_below(&folder.canonicalize().unwrap_or_else(|_| folder.to_owned()))?.first() {
         Some(point) => bail!("{point} is still mounted"),

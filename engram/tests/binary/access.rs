@@ -1,5 +1,5 @@
-//! Who may do what: the API server with `--authorization-mode`, as kubectl meets it by the tokens
-//! of several users.
+//! Authorization: the API server with `--authorization-mode`, tested through kubectl with the
+//! tokens of several users.
 
 use tempfile::TempDir;
 
@@ -40,7 +40,7 @@ impl AuthorizingServer {
         Some(AuthorizingServer { api, admin, port, folder, _store: store })
     }
 
-    /// kubectl of a user of the token file; of nobody for an empty name.
+    /// A kubectl for a user of the token file; anonymous if the name is empty.
     fn user(&self, name: &str) -> Kubectl {
         let path = self.folder.path().join(format!("{name}.kubeconfig"));
         let user = match name {

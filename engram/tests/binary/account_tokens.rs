@@ -15,7 +15,7 @@ async fn cluster(folder: &Path) -> Option<(Process, Kubectl)> {
     Some((dev, kubectl))
 }
 
-/// What the server answers to somebody who shows a token and asks who they are.
+/// The server's response to `auth whoami` from a client with this token.
 async fn whoami(dev: &Process, kubectl: &Kubectl, token: &str) -> (i32, String) {
     let user = format!("{{token: '{}'}}", token.trim());
     kubectl.as_user(dev.port + 300, "by-token", &user).run("auth whoami -o yaml").await

@@ -1,5 +1,5 @@
-//! What stands in the way of a deletion, as kubectl shows it: protected claims, disruption budgets,
-//! and old pods that nobody deletes.
+//! What blocks a deletion, as kubectl shows it: protected claims and disruption budgets. Also
+//! covers old pods that no client deletes.
 
 use std::path::Path;
 

@@ -58,12 +58,12 @@ async fn control_bytes_of_data_are_escaped_in_a_table_and_raw_in_a_pipe() {
 async fn what_asks_for_a_lease_that_is_gone_ends_with_an_error() {
     let folder = tempfile::tempdir().expect("a folder");
     let (_server, at) = server(folder.path()).await;
-    for (verb, told) in [
+    for (verb, expected_out) in [
         ("timetolive", "lease 000000000000007f already expired\n"),
         ("keep-alive", "lease 000000000000007f expired or revoked.\n"),
     ] {
         let (code, out, _) = run(&["ctl", &at, "lease", verb, "7f"]).await;
-        assert_eq!((code, out.as_str()), (1, told), "{verb}");
+        assert_eq!((code, out.as_str()), (1, expected_out), "{verb}");
     }
     let (code, out, error) = run(&["ctl", &at, "lease", "keep-alive", "--once", "7f"]).await;
     assert!(code == 1 && out.is_empty() && error.contains("lease not found"), "{code} {error}");

@@ -16,7 +16,7 @@ struct NameServer {
 }
 
 impl NameServer {
-    /// None where the system lets nobody be one, or give a program an `/etc` of its own.
+    /// `None` if the system forbids running a name server or giving a program its own `/etc`.
     async fn start(folder: &Path, records: Vec<(&'static str, u16)>) -> Option<Self> {
         // An address of this machine that no other test takes.
         let [high, low] = free_ports().to_be_bytes();

@@ -1,4 +1,4 @@
-//! Ending as etcd does: what ends a member and what does not, and what is left of leases.
+//! Shutdown as in etcd: what stops a member and what does not, and how much time leases keep.
 
 use std::fs::File;
 use std::io::Read as _;
@@ -102,7 +102,7 @@ async fn a_lease_goes_on_with_the_time_that_was_left_after_a_restart() {
     }
     process.end(Signal::TERM).await;
     let process = engram_server(flags(folder.path(), "http", port, ""), port).await;
-    // A second is added for the time in which nobody could renew it.
+    // A second is added for the time in which no client could renew the lease.
     let left = time_left(&process, 7).await;
     assert!((1..=26).contains(&left), "{left} of 30 seconds");
 }

@@ -50,7 +50,7 @@ async fn kubectl_reaches_an_extension_server_as_its_user_and_outlives_it() {
     drop(garden);
     front.until("get trees", "ServiceUnavailable").await;
 
-    // Nobody knows what the server that is down keeps in a namespace.
+    // While the extension server is down, its objects in a namespace cannot be listed.
     front.ok("delete service garden").await;
     front.until("get apiservice v1.garden.test", "ServiceNotFound").await;
     front.ok("create namespace bed").await;

@@ -1,7 +1,6 @@
 //! The Kubernetes API of the binary, as kubectl and a bad client meet it over HTTPS.
 //!
-//! A test that does not find the real kubectl says so and holds its conversation as far as it can
-//! without.
+//! A test that does not find the real kubectl reports that and runs as far as it can without it.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -26,7 +25,7 @@ impl Kubectl {
         Some(Kubectl { program, kubeconfig: kubeconfig.to_owned() })
     }
 
-    /// The same server as somebody else meets it: `user` is that part of a kubeconfig.
+    /// A kubectl for the same server as another user; `user` is that section of a kubeconfig.
     pub(crate) fn as_user(&self, port: u16, name: &str, user: &str) -> Self {
         let kubeconfig = self.kubeconfig.with_file_name(name);
         let text = format!(
@@ -224,7 +223,7 @@ async fn an_anonymous_user_gets_health_and_version_alone() {
     let (dev, _) = Process::dev(folder.path(), free_ports(), &[]).await;
     let Some(kubectl) = Kubectl::find(&folder.path().join("kubeconfig")) else { return };
     let port = dev.port + 300;
-    // kubectl asks its user for a name when it has no credential; a password is none to the server.
+    // kubectl prompts for a name if it has no credential; the server ignores a password.
     let nobody = kubectl.as_user(port, "nobody", "{username: nobody, password: x}");
     let ask = async |path: &str| nobody.words(&["get", "--raw", path]).await;
     assert_eq!(ask("/healthz").await, (0, "ok".to_owned()));

@@ -1,5 +1,5 @@
-//! A line between members: a TCP proxy that takes its time, lets so many bytes a second through,
-//! and breaks when it is told to.
+//! A link between members: a TCP proxy that adds delay, limits the bytes per second, and breaks on
+//! request.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

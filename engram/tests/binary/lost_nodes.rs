@@ -1,5 +1,5 @@
-//! Nodes that fall silent, as users of the binary meet them: their pods are replaced elsewhere, and
-//! nobody is condemned because the API server was away.
+//! Nodes that stop reporting, as users of the binary see them: their pods are replaced elsewhere,
+//! and no node counts as lost merely because the API server was down.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -83,7 +83,7 @@ async fn the_pods_of_a_silent_node_are_replaced_and_it_may_come_back() {
     kubectl.until_it(served, "two endpoints elsewhere", elsewhere).await;
     let events = kubectl.ok("get events").await;
     assert!(events.contains("Marking for deletion Pod default/web-"), "{events}");
-    // Nobody on the node says that its pods have ended.
+    // Nothing on the lost node reports that its pods have ended.
     let leaving = "get pods -o jsonpath={.items[*].metadata.deletionTimestamp}";
     assert_ne!(kubectl.ok(leaving).await, "");
     let why = "get pods -o jsonpath={.items[*].status.conditions[?(@.type==\"DisruptionTarget\")].reason}";
@@ -103,7 +103,7 @@ async fn an_absent_api_server_condemns_no_node() {
     let states = "get nodes -o jsonpath={.items[*].status.conditions[?(@.type==\"Ready\")].status}";
     kubectl.until(states, "True True True").await;
     cluster.api.process.signal(Signal::STOP);
-    // Longer than nodes may be silent, which they are: there is nobody to talk to.
+    // Longer than nodes may stay silent; they cannot report while the API server is stopped.
     let late = format!("get nodes --request-timeout={}s", GRACE.as_secs() + 5);
     assert_ne!(kubectl.run(&late).await.0, 0, "it is stopped");
     cluster.api.process.signal(Signal::CONT);

@@ -52,7 +52,7 @@ impl BareClient {
         frame.extend([kind, flags]);
         frame.extend(stream.to_be_bytes());
         frame.extend(payload);
-        // Who was shown out may be gone already; what it was told is read all the same.
+        // The server may have closed the connection already; the frames it sent can still be read.
         drop(self.0.write_all(&frame).await);
     }
 
@@ -157,15 +157,15 @@ async fn who_pings_too_often_is_shown_out_as_by_etcd() {
     let Some((ports, _processes)) = both(folder.path(), "http", "").await else { return };
     for port in ports {
         let mut idle = BareClient::open(port).await;
-        let (answered, told) = idle.ping(10, NO_PAUSE).await;
-        assert_eq!((answered, told), (4, Some(farewell(0))), "{port}: without a stream");
+        let (answered, goaway) = idle.ping(10, NO_PAUSE).await;
+        assert_eq!((answered, goaway), (4, Some(farewell(0))), "{port}: without a stream");
         assert_eq!(idle.next().await, None, "{port}: and closed");
 
         let mut watching = BareClient::open(port).await;
         watching.call(1, "/etcdserverpb.Watch/Watch", WATCH_K, false).await;
         watching.until(|frame| frame.kind == DATA).await.expect("created");
-        let (answered, told) = watching.ping(10, NO_PAUSE).await;
-        assert_eq!((answered, told), (4, Some(farewell(1))), "{port}: with a stream");
+        let (answered, goaway) = watching.ping(10, NO_PAUSE).await;
+        assert_eq!((answered, goaway), (4, Some(farewell(1))), "{port}: with a stream");
 
         let mut asking = BareClient::open(port).await;
         for stream in (1..40).step_by(2) {

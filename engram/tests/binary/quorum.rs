@@ -103,7 +103,7 @@ async fn three_healthy_members_log_no_error() {
     members[0].kv().await.compact(compaction).await.expect("it is done");
     let led = leader(&members).await;
     members.swap(led, 2);
-    // The leader last: it looks for a successor, and there is none any more.
+    // The leader stops last: it looks for a successor and finds none.
     for member in &mut members {
         let (status, _) = member.end(Signal::TERM).await;
         assert!(status.success(), "{status}");

@@ -1,7 +1,7 @@
-//! What is not gRPC call where calls are expected, and calls whose headers are wrong: each kind of
+//! Non-gRPC requests where gRPC calls are expected, and calls with invalid headers: each kind of
 //! port refuses them as the real etcd's does.
 //!
-//! Must not know: what tells a call from a page.
+//! Must not know: how the server distinguishes a gRPC call from a request for a page.
 
 use std::path::Path;
 use std::time::Duration;
@@ -72,7 +72,7 @@ async fn pair(folder: &Path, scheme: &str, split: bool, more: &str) -> Option<[P
 }
 
 /// The HTTP status; then gRPC's and its text, or the page and what it allows.
-async fn told<I>(io: I, ask: &ProbeRequest, frame: &'static [u8]) -> Result<String, hyper::Error>
+async fn probe<I>(io: I, ask: &ProbeRequest, frame: &'static [u8]) -> Result<String, hyper::Error>
 where
     I: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
@@ -115,10 +115,10 @@ async fn all(port: u16, ca: Option<&Ca>, asks: &[ProbeRequest]) -> Vec<String> {
             match ca {
                 None => {
                     let stream = TcpStream::connect(("127.0.0.1", port)).await.expect("open");
-                    told(stream, ask, FRAME).await
+                    probe(stream, ask, FRAME).await
                 }
                 Some(ca) => {
-                    told(dial(port, ca, None, b"h2").await.expect("let in"), ask, FRAME).await
+                    probe(dial(port, ca, None, b"h2").await.expect("let in"), ask, FRAME).await
                 }
             }
         };
@@ -128,16 +128,16 @@ async fn all(port: u16, ca: Option<&Ca>, asks: &[ProbeRequest]) -> Vec<String> {
     futures::future::join_all(asked).await
 }
 
-/// Both say the same to all of these; what they say.
+/// Asserts that both ports give the same responses to these requests, and returns them.
 async fn equal(ports: [u16; 2], ca: Option<&Ca>, asks: &[ProbeRequest]) -> String {
     let (own, theirs) = tokio::join!(all(ports[0], ca, asks), all(ports[1], ca, asks));
     assert_eq!(own, theirs);
     own.join("\n")
 }
 
-fn assert_says(told: &str, lines: &[&str]) {
+fn assert_says(replies: &str, lines: &[&str]) {
     for line in lines {
-        assert!(told.contains(line), "{line} is missing in\n{told}");
+        assert!(replies.contains(line), "{line} is missing in\n{replies}");
     }
 }
 
@@ -145,7 +145,7 @@ fn assert_says(told: &str, lines: &[&str]) {
 async fn in_the_clear_and_on_ports_of_grpc_alone_refusals_are_grpcs_own_as_with_etcd() {
     let folder = tempfile::tempdir().expect("a folder");
     let Some(shared) = pair(&folder.path().join("shared"), "http", false, "").await else { return };
-    let told = equal([shared[0].port, shared[1].port], None, ASKS).await;
+    let replies = equal([shared[0].port, shared[1].port], None, ASKS).await;
     let refused = [
         "400 13 malformed grpc-timeout: strconv.ParseUint: parsing \"soo\": invalid syntax",
         "415 3 invalid gRPC request content-type \"application/grpcx\"",
@@ -153,13 +153,13 @@ async fn in_the_clear_and_on_ports_of_grpc_alone_refusals_are_grpcs_own_as_with_
         "200 4 context deadline exceeded",
         "200 12 unknown service no.Service",
     ];
-    assert_says(&told, &refused);
+    assert_says(&replies, &refused);
     let split = pair(&folder.path().join("split"), "http", true, "").await.expect("as before");
     let ports = [split[0].port, split[1].port];
     assert_says(&equal(ports, None, ASKS).await, &refused);
-    // There, pages are none of its business.
-    let told = equal(ports, None, PAGES).await;
-    assert_eq!(told.matches("415 3 ").count(), PAGES.len(), "{told}");
+    // That port serves no pages.
+    let replies = equal(ports, None, PAGES).await;
+    assert_eq!(replies.matches("415 3 ").count(), PAGES.len(), "{replies}");
 }
 
 #[tokio::test]
@@ -170,9 +170,9 @@ async fn where_tls_is_shared_with_pages_refusals_are_pages_as_with_etcd() {
     let shared = pair(&folder.path().join("shared"), "https", false, &more).await;
     let Some(shared) = shared else { return };
     let ports = [shared[0].port, shared[1].port];
-    let told = equal(ports, Some(&ca), ASKS).await;
+    let replies = equal(ports, Some(&ca), ASKS).await;
     assert_says(
-        &told,
+        &replies,
         &[
             "400  malformed grpc-timeout: strconv.ParseUint: parsing \"soo\": invalid syntax\n",
             "415  invalid gRPC request content-type \"application/grpcx\"\n",
@@ -184,11 +184,14 @@ async fn where_tls_is_shared_with_pages_refusals_are_pages_as_with_etcd() {
     let split = pair(&folder.path().join("split"), "https", true, &more).await;
     let split = split.expect("as before");
     let ports = [split[0].port, split[1].port];
-    let told = equal(ports, Some(&ca), ASKS).await;
-    assert_says(&told, &["415 3 invalid gRPC request content-type \"application/grpcx\""]);
+    let replies = equal(ports, Some(&ca), ASKS).await;
+    assert_says(&replies, &["415 3 invalid gRPC request content-type \"application/grpcx\""]);
     // And the port of pages knows no gRPC.
-    let told = equal(ports.map(|port| port + 100), Some(&ca), &[ASKS, PAGES].concat()).await;
-    assert!(!told.contains("grpc-timeout:") && told.contains("404 page not found"), "{told}");
+    let replies = equal(ports.map(|port| port + 100), Some(&ca), &[ASKS, PAGES].concat()).await;
+    assert!(
+        !replies.contains("grpc-timeout:") && replies.contains("404 page not found"),
+        "{replies}"
+    );
 }
 
 #[tokio::test]
@@ -198,14 +201,14 @@ async fn a_call_whose_time_is_over_ends_as_such_and_not_as_given_up() {
     let lock = async |port: u16, timeout: &'static str| {
         let stream = TcpStream::connect(("127.0.0.1", port)).await.expect("open");
         let ask = ["POST", "/v3lockpb.Lock/Lock", GRPC, timeout];
-        let told = told(stream, &ask, b"\0\0\0\0\x03\x0a\x01a");
-        tokio::time::timeout(PATIENCE, told).await.expect("in time")
+        let pending = probe(stream, &ask, b"\0\0\0\0\x03\x0a\x01a");
+        tokio::time::timeout(PATIENCE, pending).await.expect("in time")
     };
     for (process, is_own) in both.iter().zip([true, false]) {
         assert_eq!(lock(process.port, "60S").await.expect("free"), "200 0 ");
         let began = std::time::Instant::now();
         match lock(process.port, "300m").await {
-            Ok(told) => assert_eq!(told, "200 4 context deadline exceeded"),
+            Ok(summary) => assert_eq!(summary, "200 4 context deadline exceeded"),
             // Its timer may take the stream back before the answer has left.
             Err(error) => assert!(!is_own, "{error}"),
         }

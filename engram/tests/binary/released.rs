@@ -1,4 +1,4 @@
-//! What the released version wrote and what it calls things: both go on working.
+//! The data that the released version wrote and the names that it uses keep working.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -16,7 +16,7 @@ use crate::tls::{engram_server, flags};
 const HISTORY: &str = include_str!("../released/history.txt");
 const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/released");
 
-/// Asks the JSON gateway, as a user or as nobody.
+/// Sends a request to the JSON gateway, as a user or anonymously.
 async fn ask(port: u16, path: &str, body: &str, token: &str) -> Value {
     let stream = tokio::net::TcpStream::connect(("127.0.0.1", port)).await;
     let mut stream = stream.expect("open");
@@ -93,8 +93,8 @@ async fn a_data_directory_of_the_released_version_opens_whole() {
     drop(old);
 }
 
-/// The commands with their flags, as the pages of the manual have them. A flag that all commands of
-/// a group have is told once.
+/// The commands and their flags, from the manual pages. A flag that all commands of a group share
+/// is listed once.
 async fn commands() -> BTreeMap<String, BTreeSet<String>> {
     let folder = tempfile::tempdir().expect("a folder");
     let (code, _, error) = run(&["man", &folder.path().display().to_string()]).await;
@@ -138,8 +138,8 @@ async fn routes(process: &Process) -> BTreeSet<String> {
     found
 }
 
-/// `UPDATE_GOLDENFILES=1` adds the names of today to the list. None is ever taken out: somebody's
-/// scripts, dashboards and alerts have it.
+/// `UPDATE_GOLDENFILES=1` adds the current names to the list. Names are never removed, because
+/// users' scripts, dashboards and alerts depend on them.
 #[tokio::test]
 async fn commands_flags_routes_and_series_that_were_released_are_there() {
     let folder = tempfile::tempdir().expect("a folder");

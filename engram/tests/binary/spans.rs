@@ -28,7 +28,7 @@ mod wire;
 /// One span as a collector sees it: its resource, its scope's name, itself.
 type CollectedSpan = (BTreeMap<String, String>, String, Span);
 
-/// A collector that hands on what it is told.
+/// A collector that forwards the spans it receives to a channel.
 #[derive(Clone)]
 struct Collector(mpsc::UnboundedSender<CollectedSpan>);
 
@@ -80,18 +80,18 @@ fn texts(attributes: &[KeyValue]) -> BTreeMap<String, String> {
     attributes.iter().map(|row| (row.key.clone(), text(row))).collect()
 }
 
-/// Listens; its port and what it is told.
+/// Starts a collector; returns its port and the spans that it receives.
 async fn collector() -> (u16, mpsc::UnboundedReceiver<CollectedSpan>) {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let port = listener.local_addr().expect("bound").port();
-    let (sender, told) = mpsc::unbounded_channel();
+    let (sender, received) = mpsc::unbounded_channel();
     let server = tonic::transport::Server::builder();
     tokio::spawn(server.serve_with_incoming(Collector(sender), TcpIncoming::from(listener)));
-    (port, told)
+    (port, received)
 }
 
-/// A member that tells this collector.
-async fn telling(
+/// Starts a member with tracing enabled.
+async fn traced(
     program: &Path,
     first: Option<&str>,
     folder: &Path,
@@ -152,16 +152,16 @@ async fn put_within(process: &Process, key: &str, traceparent: &'static str) {
     process.kv().await.put(request).await.expect("accepted");
 }
 
-/// Takes what is told until all of these were told by both; the spans of calls of each, and the
-/// names of the instances that told.
-async fn told_by_both(
-    told: &mut mpsc::UnboundedReceiver<CollectedSpan>,
+/// Receives spans until both instances have sent `wanted` spans of calls; returns those of each
+/// instance.
+async fn spans_from_both(
+    received: &mut mpsc::UnboundedReceiver<CollectedSpan>,
     instances: [(&str, u16); 2],
     wanted: usize,
 ) -> [Vec<SpanSummary>; 2] {
     let mut spans = [Vec::new(), Vec::new()];
     while spans.iter().any(|spans| spans.len() < wanted) {
-        let next = tokio::time::timeout(PATIENCE, told.recv()).await;
+        let next = tokio::time::timeout(PATIENCE, received.recv()).await;
         let (resource, scope, span) = next
             .unwrap_or_else(|_| panic!("no more is told after {spans:#?}"))
             .expect("the collector lives");
@@ -169,8 +169,8 @@ async fn told_by_both(
         assert_eq!(resource.len(), 2, "{resource:?}");
         let by = resource["service.instance.id"].as_str();
         let at = instances.iter().position(|(name, _)| *name == by).expect("one of both");
-        // etcd also tells of the steps within a call, under a scope of its own; and of streams,
-        // whose end is not the test's.
+        // etcd also sends spans for the steps within a call, under its own scope, and for streams,
+        // whose end the test does not control.
         if scope == OTELGRPC && !span.name.ends_with("/Watch") {
             spans[at].push(says(span, instances[at].1));
         }
@@ -185,7 +185,7 @@ async fn told_by_both(
 async fn a_collector_is_told_of_calls_as_by_etcd() {
     let Some(peers) = programs::peers_with(&["etcd", "etcdctl"]) else { return };
     let folder = tempfile::tempdir().expect("a folder");
-    let (port, mut told) = collector().await;
+    let (port, mut received) = collector().await;
     let (own, theirs) = (free_ports(), free_ports());
     let more = |instance: &str| {
         format!(
@@ -198,8 +198,8 @@ async fn a_collector_is_told_of_calls_as_by_etcd() {
     let (own_folder, their_folder) = (folder.path().join("own"), folder.path().join("theirs"));
     let etcd = peers.join("etcd");
     let members = tokio::join!(
-        telling(engram(), Some("server"), &own_folder, own, &own_more),
-        telling(&etcd, None, &their_folder, theirs, &their_more)
+        traced(engram(), Some("server"), &own_folder, own, &own_more),
+        traced(&etcd, None, &their_folder, theirs, &their_more)
     );
     for process in [&members.0, &members.1] {
         for (line, code) in [
@@ -218,7 +218,7 @@ async fn a_collector_is_told_of_calls_as_by_etcd() {
         put_within(process, "c", CALLER).await;
     }
     let instances = [("own", own), ("theirs", theirs)];
-    let [ours, etcds] = told_by_both(&mut told, instances, 8).await;
+    let [ours, etcds] = spans_from_both(&mut received, instances, 8).await;
     assert_eq!(ours, etcds);
     let names: BTreeSet<_> = ours.iter().map(|span| span.name.as_str()).collect();
     assert!(names.contains("etcdserverpb.KV/Put"), "{names:?}");
@@ -233,23 +233,23 @@ async fn a_collector_is_told_of_calls_as_by_etcd() {
 #[tokio::test]
 async fn without_a_rate_only_callers_decide_what_is_told() {
     let folder = tempfile::tempdir().expect("a folder");
-    let (port, mut told) = collector().await;
+    let (port, mut received) = collector().await;
     let more = format!("--distributed-tracing-address 127.0.0.1:{port}");
     let own = free_ports();
-    let process = telling(engram(), Some("server"), folder.path(), own, &more).await;
+    let process = traced(engram(), Some("server"), folder.path(), own, &more).await;
     for _ in 0..20 {
         process.put("a", "1").await;
     }
     put_within(&process, "b", UNWANTED).await;
     put_within(&process, "c", CALLER).await;
     let (resource, _, span) =
-        tokio::time::timeout(PATIENCE, told.recv()).await.expect("in time").expect("told");
+        tokio::time::timeout(PATIENCE, received.recv()).await.expect("in time").expect("told");
     assert_eq!(resource, BTreeMap::from([("service.name".to_owned(), "etcd".to_owned())]));
     assert_eq!(span.trace_id, CALLERS_TRACE);
-    assert!(told.try_recv().is_err(), "nothing else is told");
+    assert!(received.try_recv().is_err(), "nothing else is told");
 }
 
-/// Puts for which nobody waits long, and an end in time.
+/// Checks that requests stay fast and that the member stops in time with this collector.
 async fn undisturbed(folder: &Path, collector: &str) {
     std::fs::create_dir_all(folder).expect("a folder");
     let more = format!(
@@ -258,7 +258,7 @@ async fn undisturbed(folder: &Path, collector: &str) {
     let port = free_ports();
     let log = folder.join("log");
     let more = format!("{more} --log-outputs stderr,{}", log.display());
-    let mut process = telling(engram(), Some("server"), &folder.join("data"), port, &more).await;
+    let mut process = traced(engram(), Some("server"), &folder.join("data"), port, &more).await;
     let mut kv = process.kv().await;
     let mut slowest = Duration::ZERO;
     // More than the queue holds.

@@ -1,4 +1,4 @@
-//! Starting as etcd does: the files, flags and addresses that operators have, and who hears of it.
+//! Startup as in etcd: operators' files, flags and addresses, and the notification of readiness.
 
 use std::os::unix::net::UnixDatagram;
 use std::path::Path;
@@ -58,7 +58,7 @@ async fn etcds_own_sample_file_starts_also_as_editors_of_windows_save_it() {
     assert_eq!(process.get("a").await.as_deref(), Some("1"));
 }
 
-/// The quota that a member tells, in bytes.
+/// The quota that a member reports, in bytes.
 async fn quota(process: &Process) -> i64 {
     let mut client =
         services::etcdserverpb::maintenance_client::MaintenanceClient::new(process.channel().await);
@@ -200,9 +200,9 @@ async fn called_etcdctl_or_etcdutl_it_answers_as_those_do() {
         std::os::unix::fs::symlink(engram(), own.join(name)).expect("a link");
     }
     let endpoint = format!("--endpoints http://127.0.0.1:{port}");
-    let (code, told) = etcdctl(&own, &format!("{endpoint} endpoint health")).await;
-    assert_eq!(code, 0, "{told}");
-    assert!(told.contains("is healthy: successfully committed proposal"), "{told}");
+    let (code, health) = etcdctl(&own, &format!("{endpoint} endpoint health")).await;
+    assert_eq!(code, 0, "{health}");
+    assert!(health.contains("is healthy: successfully committed proposal"), "{health}");
     let real = programs::peers_with(&["etcdctl"]);
     for line in [
         "get a",

@@ -59,8 +59,8 @@ async fn create(storage: &EtcdStorage, key: &str) -> Revision {
 
 async fn added(watcher: &mut Watcher) -> (String, Revision) {
     match tokio::time::timeout(PATIENCE, watcher.next()).await.expect("told in time") {
-        Some(WatchEvent::Added(told)) => {
-            (told.object().name().to_owned(), told.object().revision())
+        Some(WatchEvent::Added(created)) => {
+            (created.object().name().to_owned(), created.object().revision())
         }
         other => panic!("{other:?}"),
     }

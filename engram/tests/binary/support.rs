@@ -193,7 +193,7 @@ async fn until(stream: impl tokio::io::AsyncRead + Unpin + Send + 'static, wante
     let mut rest = lines.into_inner();
     tokio::spawn(async move {
         let mut sink = Vec::new();
-        // Nobody asks for it; reading keeps the writer from waiting.
+        // The rest is unused; reading it keeps the writer from blocking.
         drop(rest.read_to_end(&mut sink).await);
     });
     text

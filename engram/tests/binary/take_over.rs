@@ -39,8 +39,8 @@ async fn a_stopped_etcds_directory_is_taken_over_by_the_start_when_that_is_allow
     let before = etcd.ids().await;
     // A crash: what was only in its log is taken over too.
     etcd.kill().await;
-    let told = refused(folder.path(), port, "").await;
-    assert!(told.contains("engram util import"), "{told}");
+    let refusal = refused(folder.path(), port, "").await;
+    assert!(refusal.contains("engram util import"), "{refusal}");
     assert!(folder.path().join("member/snap/db").exists(), "nothing was touched");
 
     let start = || engram_server(flags(folder.path(), "http", port, "--import-etcd-data"), port);
@@ -148,8 +148,8 @@ async fn one_of_several_members_is_taken_over_alone_or_not_at_all() {
     one.end(Signal::TERM).await;
     other.end(Signal::TERM).await;
     let data_dir = folder.path().join("0");
-    let told = refused(&data_dir, ports[0], "--import-etcd-data").await;
-    assert!(told.contains("one of 2 members"), "{told}");
+    let refusal = refused(&data_dir, ports[0], "--import-etcd-data").await;
+    assert!(refusal.contains("one of 2 members"), "{refusal}");
     let more = "--import-etcd-data --force-new-cluster";
     let process = engram_server(flags(&data_dir, "http", ports[0], more), ports[0]).await;
     assert_eq!(process.get("a").await.as_deref(), Some("1"));

@@ -26,8 +26,8 @@ pub(crate) async fn etcdctl(peers: &Path, line: &str) -> (i32, String) {
     (output.status.code().unwrap_or(-1), text)
 }
 
-/// Asks until the answer says why, if it is a refusal: at its deadline etcdctl may know no reason.
-pub(crate) async fn etcdctl_told(peers: &Path, line: String) -> (i32, String) {
+/// Retries until a refusal includes its reason: at its deadline etcdctl may not know the reason.
+pub(crate) async fn etcdctl_why(peers: &Path, line: String) -> (i32, String) {
     let mut answer = etcdctl(peers, &line).await;
     for _ in 0..5 {
         if answer.0 == 0 || answer.1.contains("tls: ") {
@@ -123,7 +123,7 @@ async fn who_is_let_in_and_what_the_others_hear_is_as_with_etcd() {
                 format!("--endpoints https://127.0.0.1:{port} {line} --command-timeout 3s put a b")
             };
             let (ours, etcds) =
-                tokio::join!(etcdctl_told(peers, ask(own)), etcdctl_told(peers, ask(theirs)));
+                tokio::join!(etcdctl_why(peers, ask(own)), etcdctl_why(peers, ask(theirs)));
             assert_eq!((ours.0, etcds.0), (code, code), "{what}: {ours:?} {etcds:?}");
             // Revoked: etcd hangs up after the handshake, and its client reads an end without a
             // reason; we say why.
@@ -191,8 +191,8 @@ async fn who_writes_before_reading_why_it_is_refused_still_reads_it() {
     for _ in 0..20 {
         let mut stream =
             dial(port, &ca, None, b"http/1.1").await.expect("the client's half of a handshake");
-        let told = stream.get_ref().0.peek(&mut [0]).await.expect("the alert is on its way");
-        assert_eq!(told, 1, "an end without a reason");
+        let peeked = stream.get_ref().0.peek(&mut [0]).await.expect("the alert is on its way");
+        assert_eq!(peeked, 1, "an end without a reason");
         for _ in 0..3 {
             let sent = stream.write_all(&[b'a'; 1024]).await;
             let sent = sent.and(stream.flush().await);

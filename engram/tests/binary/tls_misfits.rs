@@ -1,12 +1,12 @@
-//! Certificates that do not fit: before their time, after it, without a name, for another host; CAs
-//! exchanged under a member that runs; keys that everybody may read. Beside the real etcd.
+//! Unsuitable certificates (not yet valid, expired, without a name, for another host), CAs replaced
+//! while a member runs, and world-readable keys. Compared with the real etcd.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use crate::certificates::{Ca, CertificateSpec, Files};
 use crate::support::{Process, engram, free_ports};
-use crate::tls::{client_flags, etcdctl_told, flags, in_the_log, reason, server_flags, started};
+use crate::tls::{client_flags, etcdctl_why, flags, in_the_log, reason, server_flags, started};
 
 /// Engram and the real etcd with the same flags and files.
 struct MisfitServers {
@@ -39,7 +39,7 @@ impl MisfitServers {
         let line = client_flags(ca, client);
         let line =
             format!("--endpoints https://127.0.0.1:{port} {line} --command-timeout 3s put a b");
-        etcdctl_told(&self.peers, line).await
+        etcdctl_why(&self.peers, line).await
     }
 
     /// A put of both: the same code, and the same reason; that reason.
@@ -80,16 +80,16 @@ async fn members_with_certificates_that_do_not_fit_start_and_are_refused_as_etcd
             "is valid for 10.1.2.3, not",
         ),
     ];
-    let asks = rows.map(|(name, says, told)| {
+    let asks = rows.map(|(name, says, expected)| {
         let (server, folder, ca, peers) = (ca.sign(name, &says), folder.path(), &ca, &peers);
         async move {
             let both = MisfitServers::start(folder, name, peers, &server_flags(&server)).await;
             let text = both.put(name, &ca.file(), None, 1).await;
-            assert!(text.contains(told), "{name}: {text}");
+            assert!(text.contains(expected), "{name}: {text}");
             let warned = match name {
                 "expired" => "own certificate has expired",
                 "early" => "own certificate is not valid yet",
-                // It is a file of this test that everybody may read.
+                // This test's key file is world-readable.
                 _ => "everybody on this machine may read this key",
             };
             in_the_log(&both.log, warned).await;
@@ -126,7 +126,7 @@ async fn clients_with_certificates_that_do_not_fit_are_met_as_by_etcd() {
         ("not yet valid", &early, 1),
         ("trusted itself, and not yet valid", &itself, 1),
         ("trusted itself, and expired", &gone, 1),
-        // A client's name is nobody's business here.
+        // The name in a client's certificate is not checked here.
         ("without a name", &nameless, 0),
         ("for another host", &elsewhere, 0),
     ];

@@ -1,4 +1,5 @@
-//! Who a client certificate makes its owner, and who is none any more, beside the real etcd.
+//! Which user a client certificate authenticates, and when it no longer does, compared with the
+//! real etcd.
 
 use std::path::{Path, PathBuf};
 
@@ -119,8 +120,8 @@ async fn the_common_name_of_a_certificate_is_a_user_as_with_etcd() {
         assert_eq!(watched(&both, port, &alice).await, ["PUT", "allowed/w", "1"]);
         let (status, body) = range_by_json(port, &ca, &files[1]).await;
         assert_eq!(status, "HTTP/1.1 400 Bad Request", "{port}: {body}");
-        let told = "CommonName of client sending a request against gateway will be ignored";
-        assert!(body.contains(told), "{port}: {body}");
+        let expected = "CommonName of client sending a request against gateway will be ignored";
+        assert!(body.contains(expected), "{port}: {body}");
     }
 }
 

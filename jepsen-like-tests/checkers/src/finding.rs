@@ -17,11 +17,11 @@ pub enum Promise {
     WatchBegins,
     /// A watch leaves out no change, or says that it was compacted.
     WatchComplete,
-    /// A watch tells each change once, in order, as it was.
+    /// A watch delivers each change once, in order and unaltered.
     WatchInOrder,
-    /// A watch tells the changes of one revision together.
+    /// A watch delivers the changes of one revision together.
     WatchWhole,
-    /// What a progress notification covers was told before it.
+    /// The changes that a progress notification covers were delivered before it.
     ProgressCovers,
     /// A lease lives on while it is renewed in time.
     LeaseLives,

@@ -1,4 +1,4 @@
-//! What clients did and what they were told.
+//! The operations of clients and the responses that they received.
 //!
 //! Invariants: values are unique in a history, so that a value names the write it came from; times
 //! are nanoseconds on one monotonic clock of the harness's process.
@@ -76,7 +76,7 @@ pub struct ReadValue {
     pub mod_revision: i64,
 }
 
-/// One change in the order of the store: what a watcher is told.
+/// One change in the store's order, as a watcher receives it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoreChange {
     /// Its revision.

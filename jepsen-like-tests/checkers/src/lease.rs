@@ -1,9 +1,9 @@
-//! Leases against what their clients were told: alive while they are renewed in time, and gone for
-//! good once they have ended.
+//! Checks leases against the responses that their clients received: a lease lives while it is
+//! renewed in time, and is gone for good once it has ended.
 //!
-//! A renewal that was answered keeps the lease alive for its time to live, counted from when it was
-//! *sent*: the server cannot have begun to count earlier. A key was gone no later than when a watch
-//! told so.
+//! An acknowledged renewal keeps the lease alive for its time to live, counted from when it was
+//! *sent*: the server cannot have begun to count earlier. A key was deleted no later than when a
+//! watch reported the deletion.
 //!
 //! Invariants: times are of one monotonic clock; lateness is no finding, since a lease may live on
 //! after an election.
@@ -48,8 +48,8 @@ pub struct LeaseRecord {
 
 /// What is wrong with the lease, or nothing.
 ///
-/// `gone`: when a watch told that the key was deleted, and at which revision; none while it is
-/// there.
+/// `gone`: when a watch reported the key's deletion, and at which revision; `None` while the key
+/// exists.
 #[must_use]
 pub fn check(lease: &LeaseRecord, gone: Option<(u64, i64)>) -> Option<Finding> {
     let (gone_ns, revision) = gone?;

@@ -6,7 +6,7 @@ use super::history::StoreChange;
 
 /// What is wrong with a watch that started at `start_revision` on every key, or nothing.
 ///
-/// `complete_to`: the revision up to which it must have been told everything.
+/// `complete_to`: the revision up to which the watch must have received every change.
 #[must_use]
 pub fn check(
     order: &[StoreChange],

@@ -1,9 +1,9 @@
 //! One watch, response by response, against the store's order of changes.
 //!
-//! It is told every change of its keys from its start revision on: each once, in order, as it was
-//! made, and the changes of one revision together. A progress notification says that everything up
-//! to its revision was told. A watch that is behind a compaction is cancelled with its revision;
-//! one that is neither told a change nor cancelled has lost it.
+//! The watch receives every change of its keys from its start revision on: each once, in order and
+//! unaltered, and the changes of one revision together. A progress notification means that all
+//! changes up to its revision were delivered. A watch that is behind a compaction is cancelled with
+//! the compaction's revision; if it neither receives a change nor is cancelled, it lost the change.
 //!
 //! Invariants: the order holds every change of the watched keys from the start revision on. A
 //! stream that broke is the end of a record; the next stream has one of its own.
@@ -44,7 +44,7 @@ pub enum ResponseKind {
     Created,
     /// These changes were made.
     Changes(Vec<StoreChange>),
-    /// Everything up to the response's revision was told.
+    /// All changes up to the response's revision were delivered.
     Progress,
     /// The watch has ended, as what it needs was compacted at this revision.
     Compacted(i64),
@@ -64,21 +64,21 @@ pub struct ResponseRecord {
 /// A watch from its opening to the end of its stream.
 #[derive(Debug, Clone)]
 pub struct WatchRecord {
-    /// Whom it was opened at, for people: `m1`.
+    /// The member that it was opened on, for display: `m1`.
     pub member: String,
     /// What is watched.
     pub keys: KeyRange,
-    /// The first revision that it must be told.
+    /// The first revision that it must receive.
     pub start_revision: i64,
     /// All responses, in the order in which they came.
     pub responses: Vec<ResponseRecord>,
-    /// The revision up to which it must have been told everything by its end; 0 for a stream that
+    /// The revision up to which it must have received every change by its end; 0 for a stream that
     /// broke.
     pub complete_to: i64,
 }
 
 impl WatchRecord {
-    /// The revision of the last change that was told; 0 before the first.
+    /// The revision of the last change received; 0 before the first.
     #[must_use]
     pub fn last_revision(&self) -> i64 {
         let changes = self.responses.iter().rev().find_map(|response| match &response.kind {
@@ -99,7 +99,7 @@ pub fn check(order: &[StoreChange], watch: &WatchRecord) -> Option<Finding> {
             .filter(|change| change.revision >= watch.start_revision)
             .filter(|change| watch.keys.holds(&change.key))
             .collect(),
-        told: 0,
+        delivered: 0,
         covered: 0,
     };
     for (at, response) in watch.responses.iter().enumerate() {
@@ -125,20 +125,20 @@ pub fn check(order: &[StoreChange], watch: &WatchRecord) -> Option<Finding> {
 /// A broken promise and how it was broken.
 type Wrong = (Promise, String);
 
-/// How far a watch was told what it is owed.
+/// A watch's position in the changes that it must receive.
 struct WatchCursor<'a> {
     watch: &'a WatchRecord,
-    /// All changes that it must be told.
+    /// All changes that it must receive.
     owed: Vec<&'a StoreChange>,
-    /// How many of them were.
-    told: usize,
+    /// How many of them it has received.
+    delivered: usize,
     /// The newest revision that a progress notification covered.
     covered: i64,
 }
 
 impl<'a> WatchCursor<'a> {
     fn next(&self) -> Option<&'a StoreChange> {
-        self.owed.get(self.told).copied()
+        self.owed.get(self.delivered).copied()
     }
 
     fn changes(&mut self, changes: &[StoreChange]) -> Option<Wrong> {
@@ -146,7 +146,7 @@ impl<'a> WatchCursor<'a> {
             if let Some(wrong) = self.misplaced(change) {
                 return Some(wrong);
             }
-            self.told += 1;
+            self.delivered += 1;
         }
         let last = changes.last()?;
         let left = self.next().filter(|next| next.revision == last.revision)?;
@@ -176,7 +176,7 @@ impl<'a> WatchCursor<'a> {
             return None;
         }
         if next.revision < change.revision {
-            let skipped = self.owed[self.told..].iter();
+            let skipped = self.owed[self.delivered..].iter();
             let skipped = skipped.filter(|owed| owed.revision < change.revision).count();
             let more = match skipped {
                 1 => String::new(),
@@ -205,7 +205,7 @@ impl<'a> WatchCursor<'a> {
 
     /// A cancellation is right where the watch may still have needed what was compacted.
     fn compacted(&self, revision: i64) -> Option<Wrong> {
-        let last = self.told.checked_sub(1).map_or(0, |last| self.owed[last].revision);
+        let last = self.delivered.checked_sub(1).map_or(0, |last| self.owed[last].revision);
         let needs = self.watch.start_revision.max(last + 1);
         if revision <= needs {
             let text = format!(
@@ -271,7 +271,7 @@ mod tests {
         StoreChange { revision, key: key.into(), value }
     }
 
-    fn told(changes: &[(i64, &str)]) -> ResponseKind {
+    fn response_of(changes: &[(i64, &str)]) -> ResponseKind {
         ResponseKind::Changes(changes.iter().copied().map(change).collect())
     }
 
@@ -295,36 +295,36 @@ mod tests {
     fn a_watch_that_was_told_everything_is_accepted() {
         let kinds = [
             ResponseKind::Created,
-            told(&[(3, "b"), (4, "a"), (4, "b")]),
+            response_of(&[(3, "b"), (4, "a"), (4, "b")]),
             ResponseKind::Progress,
-            told(&[(5, "a")]),
+            response_of(&[(5, "a")]),
         ];
         assert_eq!(broken(3, &kinds), None);
-        let mut of_one_key = watch(2, &[told(&[(3, "b")]), told(&[(4, "b")])], 5);
+        let mut of_one_key = watch(2, &[response_of(&[(3, "b")]), response_of(&[(4, "b")])], 5);
         of_one_key.keys.from = "b".into();
         assert_eq!(check(&order(), &of_one_key), None);
     }
 
     #[test]
     fn an_event_from_before_the_start_is_refused() {
-        let kinds = [told(&[(3, "b")]), told(&[(4, "a"), (4, "b")])];
+        let kinds = [response_of(&[(3, "b")]), response_of(&[(4, "a"), (4, "b")])];
         assert_eq!(broken(4, &kinds), Some(Promise::WatchBegins));
     }
 
     #[test]
     fn a_skipped_event_is_refused() {
-        assert_eq!(broken(2, &[told(&[(3, "b")])]), Some(Promise::WatchComplete));
+        assert_eq!(broken(2, &[response_of(&[(3, "b")])]), Some(Promise::WatchComplete));
         // The delete at the end is missing.
-        let short = [told(&[(4, "a"), (4, "b")])];
+        let short = [response_of(&[(4, "a"), (4, "b")])];
         assert_eq!(broken(4, &short), Some(Promise::WatchComplete));
         assert_eq!(check(&order(), &watch(4, &short, 4)), None);
     }
 
     #[test]
     fn repeated_swapped_and_invented_events_are_refused() {
-        let twice = [told(&[(2, "a")]), told(&[(2, "a")])];
-        let swapped = [told(&[(4, "b"), (4, "a")])];
-        let invented = [told(&[(5, "a")]), told(&[(6, "a")])];
+        let twice = [response_of(&[(2, "a")]), response_of(&[(2, "a")])];
+        let swapped = [response_of(&[(4, "b"), (4, "a")])];
+        let invented = [response_of(&[(5, "a")]), response_of(&[(6, "a")])];
         for (start, kinds) in [(2, &twice[..]), (4, &swapped[..]), (5, &invented[..])] {
             assert_eq!(broken(start, kinds), Some(Promise::WatchInOrder), "{kinds:?}");
         }
@@ -332,20 +332,20 @@ mod tests {
 
     #[test]
     fn a_revision_that_comes_in_two_parts_is_refused() {
-        let kinds = [told(&[(4, "a")]), told(&[(4, "b")])];
+        let kinds = [response_of(&[(4, "a")]), response_of(&[(4, "b")])];
         assert_eq!(broken(4, &kinds), Some(Promise::WatchWhole));
     }
 
     #[test]
     fn progress_ahead_of_events_is_refused() {
-        let early = [told(&[(3, "b")]), ResponseKind::Progress];
+        let early = [response_of(&[(3, "b")]), ResponseKind::Progress];
         assert_eq!(broken(3, &early), Some(Promise::ProgressCovers));
     }
 
     #[test]
     fn only_a_watch_that_is_behind_a_compaction_may_be_cancelled_for_it() {
-        assert_eq!(broken(2, &[told(&[(2, "a")]), ResponseKind::Compacted(5)]), None);
-        let ahead = [told(&[(4, "a"), (4, "b")]), ResponseKind::Compacted(5)];
+        assert_eq!(broken(2, &[response_of(&[(2, "a")]), ResponseKind::Compacted(5)]), None);
+        let ahead = [response_of(&[(4, "a"), (4, "b")]), ResponseKind::Compacted(5)];
         assert_eq!(broken(4, &ahead), Some(Promise::WatchComplete));
         // Revision 4 was covered, so that a compaction there takes nothing from the watch.
         let of_no_key = KeyRange { from: "c".into(), to: None };
@@ -357,7 +357,7 @@ mod tests {
 
     #[test]
     fn a_finding_tells_what_happened_and_shows_it() {
-        let kinds = [ResponseKind::Created, told(&[(3, "b")])];
+        let kinds = [ResponseKind::Created, response_of(&[(3, "b")])];
         let finding = check(&order(), &watch(4, &kinds, 0)).expect("it is wrong");
         let text = "A watch on m1 was opened at revision 4. It was told of a change before that: \
                     put \"b\" = \"b3\" at revision 3.";

@@ -1,9 +1,9 @@
 //! An administrator who switches authentication on and off, and a stranger who writes all the time.
 //!
-//! Everybody but the stranger has a name, which only matters while authentication is on. Names are
-//! vouched for as certificates would: passwords have salts that no seed decides.
-//! While it is on, the stranger may write nothing; the observers look at that where entries are
-//! applied.
+//! Every client except the stranger has a user name, which only matters while authentication is on.
+//! Names are trusted as if they came from certificates, because password salts do not depend on the
+//! seed. While authentication is on, the stranger may not write; the observers check that where
+//! entries are applied.
 //!
 //! Must not know: which fault is on.
 
@@ -26,8 +26,8 @@ use crate::plan::SimPlan;
 use crate::prohibitions::STRANGERS_KEY;
 use crate::requests;
 
-/// Since when authentication is certainly on, as a moment's number: from the answer that says so
-/// until somebody asks to switch it off. 0: it may be off. Clones share it.
+/// The moment since which authentication is certainly on; set from the response that confirms it
+/// until a request to switch it off is sent. 0: it may be off. Clones share it.
 #[derive(Clone, Default)]
 struct OnSince(Arc<AtomicU64>);
 
@@ -157,7 +157,7 @@ impl OperatorClient {
         .await;
     }
 
-    /// Asks until somebody says that it is done, also by an earlier request without an answer.
+    /// Retries until a member confirms the change, even if an earlier, unanswered request made it.
     async fn until_done<T, F>(&mut self, what: &str, call: impl Fn(AuthClient<ClientService>) -> F)
     where
         F: Future<Output = Result<Response<T>, Status>>,

@@ -16,21 +16,21 @@ pub enum Canary {
     LostRow,
     /// Clients read without asking whether their member is up to date.
     StaleRead,
-    /// One member does not tell its watchers the last event of a batch now and then.
+    /// One member sometimes withholds the last event of a batch from its watchers.
     LostEvent,
     /// The clocks of members run too fast: leases end early.
     FastClock,
     /// The network answers renewals out of its memory.
     RememberedRenewal,
-    /// A member that was removed is never told.
+    /// A removed member is never notified of its removal.
     SilentRemoval,
     /// One member's engine loses alarms: after a restart it knows nothing of them.
     LostAlarm,
-    /// Nobody waits for the answer to a heartbeat once the next one is due.
+    /// The sender stops waiting for a heartbeat's response once the next heartbeat is due.
     HastyHeartbeat,
-    /// A clock that stood still jumps to the time that it is: leases end early.
+    /// A clock that was stopped jumps to the current time: leases end early.
     LeapingClock,
-    /// Members take a stranger for somebody they know.
+    /// Members treat a stranger as a known user.
     OpenDoor,
 }
 

@@ -1,8 +1,9 @@
 //! The load: clients in the members' processes that read, write, swap and delete a few keys and
-//! note what they were told.
+//! record the responses.
 //!
-//! Invariants: a client has one operation at a time; a value is written once; an answer counts only
-//! if its process lives when it comes. Checked at each answer: what it tells was published before.
+//! Invariants: a client has one operation at a time; a value is written once; a response counts
+//! only if its process is alive when it arrives. Checked for each response: its revision was
+//! published before.
 //!
 //! Must not know: which fault is on.
 
@@ -139,7 +140,7 @@ impl SimClient {
         let name = name_of(&request);
         let answer = requests::send(process, request);
         let answer = self.in_life_of(process, answer).await;
-        let (told, text) = match answer {
+        let (result, text) = match answer {
             None => (RequestOutcome::Unknown, "unknown".to_owned()),
             Some(Ok(answered)) => {
                 self.check_published(process, answered.0);
@@ -148,17 +149,17 @@ impl SimClient {
             }
             Some(Err(status)) => {
                 let refusal = requests::refusal(&status);
-                let told = if refusal == ErrorClass::Unknown {
+                let result = if refusal == ErrorClass::Unknown {
                     RequestOutcome::Unknown
                 } else {
                     RequestOutcome::Refused
                 };
-                (told, format!("{refusal:?}: {}", status.message()))
+                (result, format!("{refusal:?}: {}", status.message()))
             }
         };
         let (number, process) = (self.number, process.observer.process);
         self.world().note(format_args!("c{number} {process} {name} {text}"));
-        told
+        result
     }
 
     async fn in_life_of<T>(
@@ -180,13 +181,13 @@ impl SimClient {
         }
     }
 
-    fn note(&self, key: String, invoked: u64, told: Option<i64>, action: ClientAction) {
+    fn note(&self, key: String, invoked: u64, acked: Option<i64>, action: ClientAction) {
         let operation = Operation {
             client: self.number,
             key,
             invoked_ns: invoked,
-            returned_ns: told.map(|_| self.world().moment()),
-            revision: told.unwrap_or(0),
+            returned_ns: acked.map(|_| self.world().moment()),
+            revision: acked.unwrap_or(0),
             action,
         };
         self.load.operations.lock().push(operation);
@@ -219,8 +220,8 @@ impl SimClient {
     async fn write(&mut self, process: &SimProcess, key: String) {
         let value = self.new_value();
         let invoked = self.world().moment();
-        let told = self.propose(process, Request::Put(requests::put(&key, &value, 0))).await;
-        let revision = match told {
+        let result = self.propose(process, Request::Put(requests::put(&key, &value, 0))).await;
+        let revision = match result {
             RequestOutcome::Answer((revision, _)) => Some(revision),
             RequestOutcome::Unknown => None,
             RequestOutcome::Refused => return self.load.refused.lock().push(value),
@@ -236,8 +237,8 @@ impl SimClient {
         let (key, expected) = self.last_seen.take().unwrap_or((key, None));
         let value = self.new_value();
         let invoked = self.world().moment();
-        let told = self.propose(process, requests::swap(&key, expected.as_deref(), &value)).await;
-        let (revision, outcome) = match told {
+        let result = self.propose(process, requests::swap(&key, expected.as_deref(), &value)).await;
+        let (revision, outcome) = match result {
             RequestOutcome::Answer((revision, answer)) => {
                 (Some(revision), Some(self.swapped(answer)))
             }
@@ -269,8 +270,8 @@ impl SimClient {
 
     async fn delete(&mut self, process: &SimProcess, key: String) {
         let invoked = self.world().moment();
-        let told = self.propose(process, requests::delete(&key)).await;
-        let (revision, existed) = match told {
+        let result = self.propose(process, requests::delete(&key)).await;
+        let (revision, existed) = match result {
             RequestOutcome::Answer((revision, AnswerContent::Deleted(deleted))) => {
                 (Some(revision), Some(deleted > 0))
             }

@@ -1,7 +1,7 @@
-//! The one place where the simulation lets time pass: virtual time, which moves when everybody
-//! waits; and the clocks of members, which are made of it.
+//! The only place where the simulation lets time pass: virtual time, which advances when all tasks
+//! wait, and the members' clocks, which are derived from it.
 //!
-//! Invariant: nothing is concluded from a wait; it only says when the next thing happens.
+//! Invariant: nothing is concluded from a wait; it only sets when the next event happens.
 
 use std::sync::Arc;
 use std::time::Duration;

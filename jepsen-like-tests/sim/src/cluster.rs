@@ -3,7 +3,7 @@
 //! Invariants: a dead process is cut off at once from links, disks, observers and clients, although
 //! its tasks still wind up: it is a ghost. A member has one process at a time.
 //!
-//! Must not know: why somebody dies.
+//! Must not know: why a process dies.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -105,13 +105,13 @@ impl SimProcess {
 /// What has become of a place for a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum SlotUse {
-    /// Nobody was added for it yet.
+    /// No member has been added for it yet.
     Spare,
     /// A member was added for it, and has not started.
     Added,
     /// Its member has started, and is not known to be removed.
     Member,
-    /// Its member was removed, or may have been added without an answer: nobody starts there again.
+    /// Its member was removed, or may have been added without a response: it is never used again.
     Closed,
 }
 
@@ -133,7 +133,7 @@ pub(crate) struct SimCluster {
     seeds: Mutex<Dice>,
 }
 
-/// The token in everybody's configuration.
+/// The token in every member's configuration.
 const TOKEN: &str = "simulation";
 
 impl SimCluster {
@@ -183,7 +183,7 @@ impl SimCluster {
         (0..self.size()).find(|member| peer_url(*member) == url)
     }
 
-    /// A place where nobody was added yet, and its peer URL.
+    /// A slot for which no member has been added yet, and its peer URL.
     pub(crate) fn spare(&self) -> Option<(usize, String)> {
         let is_spare = |member: &usize| *self.slots[*member].used.lock() == SlotUse::Spare;
         (0..self.size()).find(is_spare).map(|member| (member, peer_url(member)))
@@ -205,7 +205,7 @@ impl SimCluster {
         may_be_added && slot.starts.load(Ordering::Relaxed) == 0
     }
 
-    /// Whether a member may have been added for a place where nobody will start it.
+    /// Whether a member may have been added for this slot but will never be started.
     pub(crate) fn is_abandoned(&self, member: usize) -> bool {
         let slot = &self.slots[member];
         *slot.used.lock() == SlotUse::Closed && slot.starts.load(Ordering::Relaxed) == 0
@@ -357,7 +357,7 @@ impl SimCluster {
                 watch_limits: self.plan.watch_limits.clone(),
                 lease_checkpoint_interval: self.plan.lease_checkpoint_interval,
             },
-            publisher_wrapper: Some(Box::new(move |told| wrapper.stand_before(told))),
+            publisher_wrapper: Some(Box::new(move |inner| wrapper.stand_before(inner))),
         }
     }
 

@@ -1,8 +1,8 @@
-//! Clients that live by leases: they take one, attach keys to it, renew it over keep-alive streams,
-//! and give it up or let it end.
+//! Clients that use leases: each takes one, attaches keys to it, renews it over keep-alive streams,
+//! and gives it up or lets it expire.
 //!
-//! Invariants: no lease has an id that another had; the keys of a holder are written under its
-//! lease and never deleted but with it. What is promised and told goes into the lease book.
+//! Invariants: lease ids are never reused; a holder's keys are written under its lease and are
+//! deleted only with it. The members' promises and responses are recorded in the lease book.
 //!
 //! Must not know: which fault is on.
 
@@ -48,11 +48,11 @@ impl Holders {
         Self { stopped, tasks }
     }
 
-    /// Nobody takes or renews a lease after this.
+    /// No holder takes or renews a lease after this.
     pub(crate) async fn stop(self) {
         self.stopped.store(true, Ordering::Relaxed);
         for task in self.tasks {
-            // A panic of a holder has been heard as such.
+            // A holder's panic has already been reported.
             drop(task.await);
         }
     }
@@ -189,8 +189,8 @@ impl Holder {
             };
             self.say(&process, format_args!("renewed {} for {} s", held.id, answer.ttl));
             if answer.ttl <= 0 {
-                let told = self.world().leases.lock().told_gone(held.id);
-                self.check(&process, told);
+                let checked = self.world().leases.lock().reported_gone(held.id);
+                self.check(&process, checked);
                 return After::LetGo;
             }
             let ttl = Duration::from_secs(answer.ttl.unsigned_abs());
@@ -218,8 +218,8 @@ impl Holder {
         let (rest, keys) = (answer.ttl, answer.keys.len());
         self.say(&process, format_args!("{} has {rest} s and {keys} keys", held.id));
         if rest < 0 {
-            let told = self.world().leases.lock().told_gone(held.id);
-            return self.check(&process, told);
+            let checked = self.world().leases.lock().reported_gone(held.id);
+            return self.check(&process, checked);
         }
         let most = held.ttl + EXTENSION_MAX;
         if Duration::from_secs(rest.unsigned_abs()) > most {
@@ -229,7 +229,7 @@ impl Holder {
     }
 }
 
-/// What a new leader adds, because nobody could renew while there was none.
+/// The time that a new leader adds, because clients could not renew while there was no leader.
 const EXTENSION_MAX: Duration = Duration::from_secs(1);
 
 fn text(answer: &Option<Result<requests::SimAnswer, tonic::Status>>) -> String {

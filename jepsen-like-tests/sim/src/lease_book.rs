@@ -1,9 +1,9 @@
 //! What is known of every lease: how long it was promised, and when it ended.
 //!
 //! Invariants checked: a lease never ends before the time that its grant or its last acknowledged
-//! renewal promised, unless somebody asked for its end; nobody is told that a lease which ended
-//! was renewed, or that one which lives is gone; the keys of a lease go in one revision, which
-//! changes nothing else, and none stays behind.
+//! renewal promised, unless a client asked to end it; no response reports an ended lease as
+//! renewed, or a live one as gone; the keys of a lease are all deleted in one revision, which
+//! changes nothing else.
 //!
 //! Must not know: members, links, who holds a lease.
 
@@ -35,7 +35,7 @@ struct LeaseNote {
     /// It was in the state.
     seen: bool,
     ended: Option<Instant>,
-    /// Somebody asked for its end.
+    /// A client asked to end it.
     end_asked: bool,
     /// The revisions that took keys from it, and whether they did nothing else.
     freed: BTreeMap<i64, bool>,
@@ -49,7 +49,7 @@ impl LeaseBook {
         self.leases.insert(id, LeaseNote { ttl, promised, seen, ended, end_asked, freed });
     }
 
-    /// Somebody asks for the end of a lease.
+    /// Records that a client asked to end a lease.
     pub(crate) fn end_asked(&mut self, id: i64) {
         if let Some(noted) = self.leases.get_mut(&id) {
             noted.end_asked = true;
@@ -77,8 +77,8 @@ impl LeaseBook {
         Ok(())
     }
 
-    /// A client was told that a lease is gone which was granted to it.
-    pub(crate) fn told_gone(&self, id: i64) -> Result<(), String> {
+    /// Checks a response which reported to a client that the lease granted to it is gone.
+    pub(crate) fn reported_gone(&self, id: i64) -> Result<(), String> {
         match self.leases.get(&id) {
             Some(noted) if noted.seen && noted.ended.is_none() => {
                 Err(format!("lease {id} lives, but is gone"))
@@ -87,8 +87,8 @@ impl LeaseBook {
         }
     }
 
-    /// Follows revisions as they are made: who holds which key. What was followed before tells
-    /// nothing new.
+    /// Follows new revisions to track which lease holds which key. Revisions that were already seen
+    /// are skipped.
     pub(crate) fn follow(&mut self, events: &[RevisionEvents]) -> Result<(), String> {
         for made in events {
             if made.revision.0 > self.revision {
@@ -121,10 +121,10 @@ impl LeaseBook {
         Ok(())
     }
 
-    /// The leases of a member's state at a position; one that was looked at before tells nothing
-    /// new.
+    /// Checks the leases in a member's state at a log index; an index that was already seen is
+    /// skipped.
     ///
-    /// The keys of the leases in the book go with their lease and in no other way.
+    /// The keys of the leases in the book are deleted only together with their lease.
     pub(crate) fn state(&mut self, index: u64, living: &BTreeSet<i64>) -> Result<(), String> {
         if index <= self.index {
             return Ok(());
@@ -155,14 +155,14 @@ impl LeaseBook {
         Ok(())
     }
 
-    /// How many leases there were, and how many of them nobody asked to end but time.
+    /// How many leases there were, and how many of them expired without a request to end them.
     pub(crate) fn counts(&self) -> (usize, usize) {
         let seen = self.leases.values().filter(|noted| noted.seen);
         let expired = seen.clone().filter(|noted| noted.ended.is_some() && !noted.end_asked);
         (seen.count(), expired.count())
     }
 
-    /// A lease that lives although nobody renews it any more.
+    /// A lease that is still alive although no client renews it any more.
     pub(crate) fn living(&self) -> Option<i64> {
         let living = |noted: &LeaseNote| noted.seen && noted.ended.is_none();
         self.leases.iter().find(|(_, noted)| living(noted)).map(|(id, _)| *id)
@@ -223,10 +223,10 @@ mod tests {
         let mut book = granted(7);
         tokio::time::advance(TTL / 2).await;
         assert_eq!(book.renewed(7, Instant::now(), TTL), Ok(()));
-        assert!(book.told_gone(7).is_err());
+        assert!(book.reported_gone(7).is_err());
         tokio::time::advance(TTL).await;
         assert_eq!(book.state(2, &BTreeSet::new()), Ok(()));
-        assert_eq!(book.told_gone(7), Ok(()));
+        assert_eq!(book.reported_gone(7), Ok(()));
         tokio::time::advance(Duration::from_millis(1)).await;
         assert!(book.renewed(7, Instant::now(), TTL).is_err());
     }

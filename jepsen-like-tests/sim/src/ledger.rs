@@ -1,11 +1,11 @@
-//! The one history that all members must agree on, as the first of them came to it.
+//! The one history that all members must agree on, as the first member to reach each point saw it.
 //!
 //! Invariants: a position has one digest, whichever member applied it and however often; a revision
 //! has one set of changes; revisions follow one another without a gap; a term has one leader. What
 //! is written down is never changed: a committed entry that a crash took back shows as a
 //! contradiction.
 //!
-//! Must not know: members beyond their words.
+//! Must not know: anything about members except what they report.
 
 use std::collections::BTreeMap;
 
@@ -122,7 +122,7 @@ fn written(events: &RevisionEvents) -> Result<RevisionChanges, String> {
     Ok(RevisionChanges { changes, encoded })
 }
 
-/// The change that an event's key-value tells.
+/// The change that an event's key-value describes.
 pub(crate) fn change(kv: &KeyValue, is_delete: bool) -> StoreChange {
     StoreChange {
         revision: kv.mod_revision,

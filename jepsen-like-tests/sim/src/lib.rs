@@ -2,8 +2,8 @@
 //!
 //! Three members, each the whole `server::Member` with its services, run as tasks of one paused,
 //! single-threaded runtime; clients call the services in process. What members touch outside
-//! themselves is ours: links that delay, lose, repeat and part; log files that forget what was not
-//! synced; engines that forget what was not flushed; clocks that move only when everybody waits.
+//! themselves is simulated: links that delay, lose, repeat and part; log files that forget what was
+//! not synced; engines that forget what was not flushed; clocks that move only when all tasks wait.
 //!
 //! Not in it: sockets, TLS, passwords (whose salts no seed decides).
 //!

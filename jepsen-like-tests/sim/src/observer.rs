@@ -1,11 +1,10 @@
-//! Stands where a member's applying can be seen: every write of its engine, every publishing.
+//! Observes a member as it applies entries: every write of its engine and every published batch.
 //!
-//! Invariants checked, at each of them: the applied index rises by one (or jumps by an install),
-//! the revision never falls and skips none, positions and revisions are those of the ledger,
-//! compacted ≤ current, the state shows a batch before it is published, leases are those of the
-//! lease book; who votes knows it after a power cut; no client gets an internal error. A
-//! process that died is not heard any more: what its tasks still do is done by a ghost. Nor is one
-//! whose state was altered on purpose.
+//! Invariants checked at each of them: the applied index rises by one (or jumps by an install), the
+//! revision never falls and skips none, positions and revisions are those of the ledger, compacted
+//! ≤ current, the state shows a batch before it is published, leases are those of the lease book; a
+//! member's vote survives a power cut; no client gets an internal error. A dead process is ignored,
+//! even if its tasks still run, and so is a process whose state was altered on purpose.
 //!
 //! Must not know: links, clients.
 
@@ -102,9 +101,9 @@ impl Observer {
         self.look_at_leases();
     }
 
-    /// What stands between consensus and `told`, which tells the member's watchers.
-    pub(crate) fn stand_before(self: Arc<Self>, told: Arc<dyn Publisher>) -> Arc<dyn Publisher> {
-        Arc::new(ObservingPublisher { observer: self, told })
+    /// Wraps `inner`, which notifies the member's watchers, to observe what consensus publishes.
+    pub(crate) fn stand_before(self: Arc<Self>, inner: Arc<dyn Publisher>) -> Arc<dyn Publisher> {
+        Arc::new(ObservingPublisher { observer: self, inner })
     }
 
     /// The process is gone.
@@ -132,8 +131,8 @@ impl Observer {
         self.is_dead() || self.is_corrupt.load(Ordering::Relaxed)
     }
 
-    /// Looks at an error that the member answered with: a member that fails within stops, and tells
-    /// its clients nothing but that.
+    /// Checks an error that the member returned: after an internal failure a member must stop, and
+    /// report only that to its clients.
     pub(crate) fn look_at_error(&self, error: &Status) {
         if error.code() == Code::Internal && !self.is_disregarded() {
             self.found(format_args!("answered with a failure within: {}", error.message()));
@@ -222,17 +221,17 @@ impl Observer {
         }
     }
 
-    /// What the watchers are told; the truth, unless a bug is planted.
-    fn tell(&self, told: &dyn Publisher, batch: &AppliedBatch) {
+    /// Forwards the batch to the watchers, unaltered unless a bug is planted.
+    fn forward(&self, inner: &dyn Publisher, batch: &AppliedBatch) {
         let planted = self.world.plants(Canary::LostEvent) && self.process.member == 1;
         match batch.events.split_last() {
             Some((last, earlier)) if planted && self.dice.lock().chance(50) => {
                 let mut events = earlier.to_vec();
                 let kept = last.events[1..].into();
                 events.push(RevisionEvents { revision: last.revision, events: kept });
-                told.publish(&AppliedBatch { events, ..batch.clone() });
+                inner.publish(&AppliedBatch { events, ..batch.clone() });
             }
-            _ => told.publish(batch),
+            _ => inner.publish(batch),
         }
         self.published.store(batch.revision.0, Ordering::Relaxed);
     }
@@ -240,19 +239,19 @@ impl Observer {
 
 struct ObservingPublisher {
     observer: Arc<Observer>,
-    told: Arc<dyn Publisher>,
+    inner: Arc<dyn Publisher>,
 }
 
 impl Publisher for ObservingPublisher {
     fn publish(&self, batch: &AppliedBatch) {
-        let ObservingPublisher { observer, told } = self;
+        let ObservingPublisher { observer, inner } = self;
         if observer.is_dead() {
             // No event leaves a dead process, but its tasks still assert "publish before reply".
             let empty = AppliedBatch { outcomes: Vec::new(), events: Vec::new(), ..*batch };
-            return told.publish(&empty);
+            return inner.publish(&empty);
         }
         if observer.is_disregarded() {
-            return told.publish(batch);
+            return inner.publish(batch);
         }
         let forbidden_before = observer.seen.lock().forbidden;
         observer.look();
@@ -267,11 +266,11 @@ impl Publisher for ObservingPublisher {
         {
             observer.found(format_args!("revision {} is published, {shown} shown", batch.revision));
         }
-        observer.tell(&**told, batch);
+        observer.forward(&**inner, batch);
     }
 
     fn installed(&self, revision: Revision) {
-        let ObservingPublisher { observer, told } = self;
+        let ObservingPublisher { observer, inner } = self;
         if observer.is_dead() {
             return;
         }
@@ -282,7 +281,7 @@ impl Publisher for ObservingPublisher {
         }
         (seen.revision, seen.jumped) = (Some(revision.0), true);
         drop(seen);
-        told.installed(revision);
+        inner.installed(revision);
         observer.published.store(revision.0, Ordering::Relaxed);
         observer.look();
     }

@@ -1,8 +1,8 @@
 //! An operator who adds, removes and replaces members while everything else goes wrong.
 //!
-//! Invariants: changes are asked for over the Cluster service of any member, as etcdctl does it; a
-//! place is used once, so that nobody comes back under an old address; in the end a learner that
-//! was added is promoted, and a member that was added without an answer is removed.
+//! Invariants: changes are requested over the Cluster service of any member, as etcdctl does; a
+//! slot is used once, so that no member returns under an old address; in the end a learner that was
+//! added is promoted, and a member that was added without a response is removed.
 //!
 //! Must not know: which fault is on.
 
@@ -31,8 +31,8 @@ pub(crate) fn start(cluster: &Arc<SimCluster>, plan: &SimPlan) -> DeskWork<Membe
     )
 }
 
-/// Waits until those that were added have joined, and removes whom nobody starts. Needs a healed
-/// cluster.
+/// Waits until the added members have joined, and removes those that will never start. Needs a
+/// healed cluster.
 pub(crate) async fn finish(work: DeskWork<MemberChanges>) {
     let Some(mut changes) = work.end().await else { return };
     for joining in changes.joining {
@@ -174,8 +174,8 @@ impl OperatorClient {
         }
     }
 
-    /// Removes members that were added without an answer: the cluster may have them, but nobody
-    /// starts them.
+    /// Removes members that were added without a response: the cluster may list them, but they are
+    /// never started.
     async fn remove_unstarted(&mut self) {
         loop {
             let members = self.list().await;

@@ -1,4 +1,4 @@
-//! Where operators ask members: any that runs, over the services that its clients have.
+//! The client with which operators call any running member, over its client services.
 //!
 //! Must not know: what is asked, which fault is on.
 
@@ -26,7 +26,7 @@ pub(crate) struct OperatorClient {
 }
 
 impl OperatorClient {
-    /// The desk of somebody who is called so in the trace.
+    /// A client for the operator who has this name in the trace.
     pub(crate) fn new(cluster: &Arc<SimCluster>, name: &str) -> Self {
         Self { cluster: Arc::clone(cluster), dice: cluster.world.dice(name) }
     }
@@ -63,12 +63,12 @@ impl OperatorClient {
     }
 }
 
-/// Tells an operator whether to begin anything more. Clones share it.
+/// Signals an operator to start no further work. Clones share it.
 #[derive(Clone, Default)]
 pub(crate) struct Pause(Arc<AtomicBool>);
 
 impl Pause {
-    /// Nothing is begun any more.
+    /// Whether the operator must start no further work.
     pub(crate) fn is_on(&self) -> bool {
         self.0.load(Ordering::Relaxed)
     }

@@ -35,7 +35,7 @@ pub(crate) struct SimPlan {
     pub(crate) holders: usize,
     /// How often the remaining time of a lease is written into the log.
     pub(crate) lease_checkpoint_interval: Duration,
-    /// How often watchers are told that there is nothing to tell.
+    /// How often idle watchers get a progress notification.
     pub(crate) progress_interval: Duration,
     /// How many members may be added while the run goes on.
     pub(crate) joiners: usize,

@@ -8,13 +8,13 @@ use store::{EventKind, Reader, RevisionEvents};
 /// What is forbidden at one position of the log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Prohibitions {
-    /// Nobody may add anything: there is no space.
+    /// No client may add data: there is no space.
     adding: bool,
-    /// Who has no name may write nothing: authentication is on.
+    /// Clients without a user name may not write: authentication is on.
     strangers: bool,
 }
 
-/// The key that strangers write, and nobody else.
+/// The key that only strangers write.
 pub(crate) const STRANGERS_KEY: &str = "stranger";
 
 impl Prohibitions {

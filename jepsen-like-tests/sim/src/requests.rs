@@ -1,6 +1,6 @@
-//! Requests as clients make them of a member's services, and what the answers say.
+//! The requests that clients send to a member's services, and how the responses are read.
 //!
-//! Invariant: an error that leaves it open whether the request took effect is told as such.
+//! Invariant: an error that leaves open whether the request took effect is reported as such.
 //! Must not know: history.
 
 use bytes::Bytes;

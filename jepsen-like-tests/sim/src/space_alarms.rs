@@ -1,6 +1,6 @@
 //! An operator who raises the alarm for space now and then, and disarms it again.
 //!
-//! While it is on, nobody may add anything; the observers look at that where entries are applied.
+//! While it is on, no client may add data; the observers check that where entries are applied.
 //!
 //! Must not know: which fault is on.
 
@@ -40,7 +40,7 @@ async fn work(mut desk: OperatorClient, pause: Pause, (low, high): (u64, u64)) -
 }
 
 impl OperatorClient {
-    /// Disarms the alarm, until somebody says that it is done.
+    /// Disarms the alarm, retrying until a member confirms it.
     async fn disarm(&mut self) {
         while !self.alarm(AlarmAction::Deactivate).await {
             clock::pass(AGAIN).await;

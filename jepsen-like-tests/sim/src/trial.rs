@@ -1,10 +1,9 @@
-//! What a cluster must bear in the end, when all else is calm. Each run tries one thing.
+//! Final trials that a cluster must pass once all else is calm. Each run tries one.
 //!
-//! Invariants checked: nothing takes the office from a leader that is in reach of a quorum: not the
-//! distance of the members, not a follower that was cut off and returns, not slow disks of others,
-//! with which it can also prove its office all the time.
-//! A member whose state differs is named in an alarm, nobody writes while that is on, and it comes
-//! back as long as there is reason for it.
+//! Invariants checked: a leader that can reach a quorum stays leader despite distant members, a
+//! follower that was cut off and returns, or slow disks on other members; with slow disks it can
+//! also confirm its leadership at any time. A member whose state differs is named in an alarm, no
+//! write succeeds while the alarm is on, and the alarm returns as long as its cause remains.
 //!
 //! Must not know: what went on before.
 
@@ -54,7 +53,7 @@ pub(crate) async fn keeps_its_leader(cluster: &SimCluster, trial: Trial) {
     }
 }
 
-/// Everybody but the leader.
+/// All running members except the leader.
 fn followers(cluster: &SimCluster) -> Vec<usize> {
     let leader = cluster.leader();
     cluster.running().into_iter().filter(|member| Some(*member) != leader).collect()

@@ -52,8 +52,8 @@ pub(crate) async fn settle(cluster: &SimCluster, watchers: &Watchers) {
     let what = "watchers were not told everything";
     if !eventually(cluster, deadline, what, || watchers.have_all(newest, &cluster.running())).await
     {
-        let told = watchers.told();
-        cluster.world.found(format_args!("watchers came to {told:?} of {newest}"));
+        let reached = watchers.reached();
+        cluster.world.found(format_args!("watchers came to {reached:?} of {newest}"));
     }
     let compacted = || {
         cluster.running().into_iter().all(|member| {
@@ -76,8 +76,8 @@ pub(crate) fn are_alike(cluster: &SimCluster) -> bool {
     states.iter().all(|state| state.is_some() && *state == states[0])
 }
 
-/// Whether everybody who votes runs, and nobody else: who was removed has left, and a member that
-/// started has its vote. One that was added and never started must not have it.
+/// Whether the running members are exactly the voters: a removed member has stopped, and a member
+/// that started is a voter. One that was added and never started must not be a voter.
 fn runs_as_listed(cluster: &SimCluster) -> bool {
     let Some(leader) = cluster.leader().and_then(|leader| cluster.process(leader)) else {
         return false;

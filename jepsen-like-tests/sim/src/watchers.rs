@@ -1,4 +1,4 @@
-//! Watchers of everything, each of whom must be told the one history without a gap.
+//! Watchers of all keys, each of which must receive the one history without a gap.
 //!
 //! A watcher goes on where it was when its process dies, on the same member or on another. Some
 //! read slowly, some ask for fragments, for previous values, for progress.
@@ -28,8 +28,8 @@ use crate::random::Dice;
 pub(crate) struct Watchers {
     /// By watcher, the revision up to which it has everything. All but the last are at home on
     /// the member of their number.
-    told: Vec<Arc<AtomicI64>>,
-    /// Set: nobody dawdles any more.
+    reached: Vec<Arc<AtomicI64>>,
+    /// When set, slow watchers stop pausing.
     hurry: Arc<AtomicBool>,
 }
 
@@ -37,9 +37,9 @@ impl Watchers {
     /// Starts one watcher at home on each member and one that roams.
     pub(crate) fn start(cluster: &Arc<SimCluster>) -> Self {
         let hurry = Arc::new(AtomicBool::new(false));
-        let told = (0..=cluster.size()).map(|number| {
+        let reached = (0..=cluster.size()).map(|number| {
             let mut dice = cluster.world.dice(&format!("watcher {number}"));
-            let told = Arc::new(AtomicI64::new(0));
+            let reached = Arc::new(AtomicI64::new(0));
             let watcher = SimWatcher {
                 cluster: Arc::clone(cluster),
                 number,
@@ -50,32 +50,32 @@ impl Watchers {
                 fragment: dice.chance(500),
                 prev_kv: dice.chance(500),
                 pieces: Vec::new(),
-                told: Arc::clone(&told),
+                reached: Arc::clone(&reached),
                 hurry: Arc::clone(&hurry),
                 dice,
             };
             tokio::spawn(watcher.work());
-            told
+            reached
         });
-        Self { told: told.collect(), hurry }
+        Self { reached: reached.collect(), hurry }
     }
 
-    /// Makes everybody read as fast as they can from here on.
+    /// Makes all watchers read as fast as they can from now on.
     pub(crate) fn hurry(&self) {
         self.hurry.store(true, Ordering::Relaxed);
     }
 
-    /// Whether everybody whose member runs was told everything up to a revision.
+    /// Whether every watcher whose member runs has received all changes up to a revision.
     pub(crate) fn have_all(&self, revision: i64, running: &[usize]) -> bool {
-        let roams = self.told.len() - 1;
+        let roams = self.reached.len() - 1;
         let hears = |number: &usize| *number == roams || running.contains(number);
-        let mut told = (0..self.told.len()).filter(hears).map(|number| &self.told[number]);
-        told.all(|told| told.load(Ordering::Relaxed) >= revision)
+        let mut reached = (0..self.reached.len()).filter(hears).map(|number| &self.reached[number]);
+        reached.all(|reached| reached.load(Ordering::Relaxed) >= revision)
     }
 
-    /// How far each has come.
-    pub(crate) fn told(&self) -> Vec<i64> {
-        self.told.iter().map(|told| told.load(Ordering::Relaxed)).collect()
+    /// The revision that each watcher has reached.
+    pub(crate) fn reached(&self) -> Vec<i64> {
+        self.reached.iter().map(|reached| reached.load(Ordering::Relaxed)).collect()
     }
 }
 
@@ -84,14 +84,14 @@ struct SimWatcher {
     number: usize,
     /// The member it watches; none: any.
     home: Option<usize>,
-    /// The revision it must be told next; none: not known before the first answer.
+    /// The revision that it must receive next; `None` if not known before the first response.
     next: Option<i64>,
     is_slow: bool,
     fragment: bool,
     prev_kv: bool,
     /// Fragments of an answer that is not whole yet.
     pieces: Vec<Event>,
-    told: Arc<AtomicI64>,
+    reached: Arc<AtomicI64>,
     hurry: Arc<AtomicBool>,
     dice: Dice,
 }
@@ -112,7 +112,7 @@ impl SimWatcher {
 
     /// One stream, until its process dies, history is compacted, or the watcher wants another.
     ///
-    /// *Errors*: what is wrong with what it was told.
+    /// *Errors*: what is wrong with the responses that it received.
     async fn watch(&mut self, process: &SimProcess) -> Result<(), String> {
         let (control, requests) = mpsc::unbounded_channel();
         control.send(self.request()).expect("the receiver is here");
@@ -203,7 +203,7 @@ impl SimWatcher {
         }
         if answer.created {
             let next = *self.next.get_or_insert(revision + 1);
-            self.told.fetch_max(next - 1, Ordering::Relaxed);
+            self.reached.fetch_max(next - 1, Ordering::Relaxed);
             return Ok(true);
         }
         let events = answer.events;
@@ -223,7 +223,7 @@ impl SimWatcher {
         match self.next {
             Some(next) if compacted > next => {
                 self.next = Some(compacted);
-                self.told.fetch_max(compacted - 1, Ordering::Relaxed);
+                self.reached.fetch_max(compacted - 1, Ordering::Relaxed);
                 Ok(false)
             }
             next => Err(format!(
@@ -236,7 +236,7 @@ impl SimWatcher {
     fn hear_progress(&self, revision: i64) -> Result<bool, String> {
         match self.next {
             Some(next) if revision < next => Ok(true),
-            // From its first revision on a fresh store has nothing to tell.
+            // A fresh store has no event at its first revision.
             Some(1) if revision == 1 => Ok(true),
             next => {
                 Err(format!("progress {revision}, but the next revision to be told is {next:?}"))
@@ -255,7 +255,7 @@ impl SimWatcher {
             }
             self.compare(process, revision, events)?;
             self.next = Some(revision + 1);
-            self.told.store(revision, Ordering::Relaxed);
+            self.reached.store(revision, Ordering::Relaxed);
         }
         let (number, process) = (self.number, process.observer.process);
         self.cluster.world.note(format_args!("w{number} {process} told up to {:?}", self.next));
@@ -265,15 +265,15 @@ impl SimWatcher {
     fn compare(&self, process: &SimProcess, revision: i64, events: &[Event]) -> Result<(), String> {
         let ledger = self.cluster.world.ledger.lock();
         let is_delete = |event: &Event| event.r#type == i32::from(EventType::Delete);
-        let told =
+        let actual =
             events.iter().filter_map(|event| Some(change(event.kv.as_ref()?, is_delete(event))));
-        let told: Vec<_> = told.collect();
+        let actual: Vec<_> = actual.collect();
         let right = ledger.at(revision).map(|written| &written.changes);
-        if right != Some(&told) {
-            return Err(format!("revision {revision} was told as {told:?}, but it is {right:?}"));
+        if right != Some(&actual) {
+            return Err(format!("revision {revision} was told as {actual:?}, but it is {right:?}"));
         }
         let compacted = process.reader().compacted_revision().0;
-        for (event, change) in events.iter().zip(&told).filter(|_| self.prev_kv) {
+        for (event, change) in events.iter().zip(&actual).filter(|_| self.prev_kv) {
             let before = ledger.value(&change.key, revision - 1);
             let previous = event.prev_kv.as_ref().map(|kv| (kv.mod_revision, kv.value.as_ref()));
             let right = before.map(|(at, value)| (at, value.as_bytes()));

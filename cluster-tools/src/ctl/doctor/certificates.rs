@@ -1,7 +1,7 @@
-//! When the certificates end: those that the members show, and our own.
+//! Checks when certificates expire: those that the members present, and the client's own.
 //!
-//! Invariant: a certificate is looked at also when nobody would trust it any more; that is when
-//! it matters.
+//! Invariant: a certificate is inspected even if it would fail verification, because that is when
+//! the check matters.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use crate::wire::{certificates, tls};
 
 const DAY_S: i64 = 86_400;
 
-/// Ends sooner than this need somebody now.
+/// A certificate that expires sooner than this needs an operator now.
 const URGENT_DAYS: i64 = 7;
 
 /// Looks at every TLS endpoint.

@@ -1,12 +1,13 @@
-//! `member replace`: a new member for an old one, without a moment in which the quorum hangs on
-//! something unproven.
+//! `member replace`: replaces an old member with a new one, so that the quorum never depends on an
+//! unproven member.
 //!
-//! Order: learner, wait, promote, move leadership off the old one, remove it. Where the server
-//! refuses to add anybody beside a dead member, as etcd does, the dead one goes first: as many
-//! members as before must then stay well, no more. Invariants: before
-//! each step the healthy voters are counted, and a step after which they could be fewer than a
-//! majority is refused; all progress is in the member list itself, so the same command continues
-//! what was interrupted and `--rollback` undoes it.
+//! Order: add a learner, wait, promote it, move leadership off the old member, remove that. If the
+//! server refuses to add a member while another is dead, as etcd does, the dead member is removed
+//! first: this only requires as many healthy members as before.
+//!
+//! Invariants: the healthy voters are counted before each step, and a step that could leave fewer
+//! than a majority is refused; all progress is kept in the member list itself, so the same command
+//! continues an interrupted run and `--rollback` undoes it.
 
 use std::time::{Duration, Instant};
 
@@ -295,7 +296,7 @@ impl Drill<'_> {
                 Err(status)
                     if status.message().contains("only promote a learner member which is in")
                         || is_passing(&status) => {}
-                // Somebody else promoted it, or our own promotion's answer was lost.
+                // Another client promoted it, or the response to our own request was lost.
                 Err(status) if status.message().ends_with("can only promote a learner member") => {
                     return Ok(());
                 }

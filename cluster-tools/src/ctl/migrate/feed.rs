@@ -1,4 +1,4 @@
-//! The source's changes, in order, as its watch tells them.
+//! The source's changes, in the order in which its watch delivers them.
 //!
 //! Invariant: each event is returned once; after a lost connection the watch resumes after the last
 //! complete revision. If the source has compacted the next revision, the feed reports the gap once

@@ -1,9 +1,9 @@
-//! One look at every member: status, latency, metrics, clock.
+//! Takes one sample of every member: status, latency, metrics, clock.
 //!
-//! Invariants: a member that does not answer is a sample too, with the reason; all are asked at
-//! once and none longer than the command's timeout, so that a dead one costs no more.
+//! Invariants: a member that does not answer also yields a sample, with the reason; all members are
+//! queried at once, each within the command's timeout, so a dead one costs no more than that.
 //!
-//! Must not know: what is made of the figures.
+//! Must not know: how the figures are used.
 
 mod metrics;
 
@@ -41,7 +41,7 @@ pub(crate) struct Sample {
     pub(crate) clock_ahead_s: Option<f64>,
 }
 
-/// The members, or the endpoints given when nobody can list them.
+/// The members, or the given endpoints if the members cannot be listed.
 ///
 /// The second case prints the reason.
 pub(crate) async fn targets(global: &Global) -> (Vec<ObservedTarget>, Option<String>) {

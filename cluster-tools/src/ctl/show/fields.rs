@@ -71,7 +71,7 @@ impl Fields {
         self.text.push('\n');
     }
 
-    /// Compat: without a revision where there is none, as in answers about members.
+    /// Compat: the revision is omitted if the header has none, as in responses about members.
     pub(crate) fn header(&mut self, header: Option<&ResponseHeader>) {
         let header = header.copied().unwrap_or_default();
         self.id("ClusterID", header.cluster_id);

@@ -1,7 +1,7 @@
 //! `top`: the members live on the terminal, or once as a table.
 //!
-//! Invariants: the terminal is left as it was on every end, also by a signal or a panic; without a
-//! terminal it prints once. Rates come from two looks, so there are none before the second.
+//! Invariants: the terminal is restored on every exit, even after a signal or a panic; without a
+//! terminal the table is printed once. Rates need two samples, so the first shows no rates.
 //!
 //! Must not know: how a member is asked.
 
@@ -115,7 +115,7 @@ async fn live(global: &Global, interval: Duration) -> Result<(), ToolError> {
     outcome
 }
 
-/// Tells when q, Esc or Ctrl-C is pressed; read on a thread, for a terminal cannot be awaited.
+/// Signals when q, Esc or Ctrl-C is pressed. Reads on a thread: a terminal cannot be awaited.
 fn quitting_keys() -> mpsc::Receiver<()> {
     let (quit, pressed) = mpsc::channel(1);
     std::thread::spawn(move || {

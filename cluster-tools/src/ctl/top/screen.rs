@@ -42,7 +42,7 @@ pub(super) fn draw(frame: &mut Frame<'_>, picture: &TopFigures) {
     frame.render_widget(Paragraph::new(lines), bottom);
 }
 
-/// Draws what is wrong when nobody answers.
+/// Draws the error when no member answers.
 pub(super) fn draw_error(frame: &mut Frame<'_>, error: &str) {
     let lines = vec![Line::from(error.to_owned()).fg(Color::Red), Line::from("q quits").dim()];
     frame.render_widget(Paragraph::new(lines), frame.area());
