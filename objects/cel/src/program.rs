@@ -81,9 +81,9 @@ impl<'a> Bindings<'a> {
 /// What came out of an evaluation.
 #[derive(Clone, Debug)]
 pub struct Evaluation<'a> {
-    /// The value, or why there is none.
+    /// The value, or why the evaluation failed.
     pub outcome: Result<Value<'a>, Failure>,
-    /// What it cost, also where it failed.
+    /// The cost of the evaluation, even if it failed.
     pub cost: u64,
 }
 

@@ -1,4 +1,4 @@
-//! The evaluation: a walk over the plan that counts what it costs and ends when that is too much.
+//! Evaluation: walks the plan, counts the cost, and stops when the cost exceeds the limit.
 //!
 //! *Source*: `interpreter/interpretable.go` and `runtimecost.go` of cel-go.
 
@@ -35,11 +35,11 @@ pub(crate) struct Run<'a, 'b> {
 enum Local<'a> {
     /// A value, or the error that a loop has met so far: a later element may make up for it.
     Known(EvalResult<'a>),
-    /// A value that nobody has asked for yet.
+    /// A lazy value that has not been evaluated yet.
     Waiting(&'a PlanNode),
 }
 
-/// Evaluates a plan; gives the cost also where it fails.
+/// Evaluates a plan; returns the cost even if it fails.
 pub(crate) fn evaluate<'a>(
     plan: &'a PlanNode,
     bindings: &Bindings<'a>,

@@ -219,7 +219,7 @@ fn expressions_have_the_values_of_the_conformance_tests() {
     tally.finish("conformance tests", 0);
 }
 
-/// Whether an expression has the value that another one spells out, or none where there is none.
+/// Checks that an expression equals the expression `expected`, or fails if `expected` is `None`.
 fn conforms(expression: &str, expected: Option<String>) -> Result<(), String> {
     let environment = Environment::new().with_bindings();
     let text = match &expected {

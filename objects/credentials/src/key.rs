@@ -1,7 +1,7 @@
 //! Keys: RSA, and the elliptic curves P-256 and P-384.
 //!
-//! Invariant: an error never tells a key's content. Compat: what kube-apiserver reads, except for
-//! P-521, which the cryptographic library does not have.
+//! Invariant: an error never reveals a key's content. Compat: reads the keys that kube-apiserver
+//! reads, except for P-521, which the cryptographic library does not have.
 
 use std::sync::Arc;
 
@@ -132,7 +132,7 @@ impl PublicKey {
     /// Reads every key of a PEM text: public keys, those of certificates, and those that private
     /// keys have.
     ///
-    /// *Errors*: there is none.
+    /// *Errors*: the text contains no such key.
     pub fn read_all(pem: &str) -> Result<Vec<Self>, KeyError> {
         let blocks = Pem::iter_from_buffer(pem.as_bytes()).filter_map(Result::ok);
         let keys: Vec<Self> = blocks.filter_map(|block| Self::from_block(&block)).collect();
@@ -233,7 +233,7 @@ pub struct SigningKey {
 impl SigningKey {
     /// Reads the first private key of a PEM text, in any of the three forms that OpenSSL writes.
     ///
-    /// *Errors*: there is none, or it is neither RSA nor of a known curve.
+    /// *Errors*: the text has no private key, or the key is neither RSA nor of a known curve.
     pub fn from_pem(pem: &str) -> Result<Self, KeyError> {
         let der = PrivateKeyDer::from_pem_slice(pem.as_bytes());
         der.ok().and_then(|der| Self::from_der(&der)).ok_or(KeyError::NotPrivate)

@@ -1,4 +1,4 @@
-//! Proofs that somebody has the private key for which they ask a certificate: a signature over a
+//! Proofs that a client has the private key for which it requests a certificate: a signature over a
 //! text that both sides know.
 //!
 //! Compat: what kube-apiserver takes as a proof, except for keys of the curve P-521, which the
@@ -128,7 +128,7 @@ fn is_signed_by_rsa(key: &[u8], message: &[u8], signature: &[u8]) -> bool {
     block[one] == 1 && *salted == *digest
 }
 
-/// The mask that a seed generates, as long as somebody takes bytes of it.
+/// The mask that a seed generates; the caller takes as many bytes as it needs.
 fn mask(seed: &[u8]) -> impl Iterator<Item = u8> {
     (0u32..).flat_map(move |count| {
         Sha256::new().chain_update(seed).chain_update(count.to_be_bytes()).finalize()

@@ -1,7 +1,7 @@
 //! Requests for certificates, in the form of PKCS #10.
 //!
-//! Invariant: a request is read only if the key in it signed it, so that nobody gets a certificate
-//! for somebody else's key.
+//! Invariant: a request is accepted only if the key in it signed it, so that a client cannot get a
+//! certificate for a key that it does not have.
 
 use x509_parser::certification_request::X509CertificationRequest;
 use x509_parser::extensions::{GeneralName, ParsedExtension};

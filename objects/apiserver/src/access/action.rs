@@ -1,6 +1,6 @@
 //! The action that authorizers decide on, taken from a request or an access review.
 //!
-//! Must not know: who judges it.
+//! Must not know: which authorizer decides.
 
 use super::user::User;
 use crate::selector::FieldTerm;
@@ -51,7 +51,7 @@ impl<'a> Action<'a> {
         }
     }
 
-    /// 403, in Kubernetes' words; `why` ends the sentence if there is more to tell.
+    /// Returns 403 with Kubernetes' message; `why`, if not empty, is appended to it.
     pub(crate) fn forbidden(&self, why: &str) -> Status {
         let user = quoted(&self.user.name);
         let verb = self.verb;

@@ -32,7 +32,7 @@ pub(crate) trait Authorizer: Debug + Send + Sync {
     /// Whether it allows an action. Asked for every request.
     fn allows(&self, action: &Action<'_>) -> bool;
 
-    /// Why it allows an action or does not; empty when there is nothing to tell.
+    /// Why it allows or refuses an action; empty if it gives no reason.
     fn reason(&self, action: &Action<'_>) -> String;
 
     /// The rules that a user has in a namespace, as far as they can be listed.
@@ -56,7 +56,7 @@ pub(crate) struct KnownRules {
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Verdict {
     pub(crate) is_allowed: bool,
-    /// Empty when there is nothing to tell.
+    /// Empty if no reason was given.
     pub(crate) reason: String,
 }
 

@@ -4,8 +4,8 @@
 //! permissions: for the identity (`impersonate:user-info`) and for the action
 //! (`impersonate-on:user-info:list`).
 //!
-//! Compat: the modes of kube-apiserver 1.37, in its order. What no mode allows is refused in the
-//! words of the first that fits.
+//! Compat: the modes of kube-apiserver 1.37, in its order. A request that no mode allows is refused
+//! with the message of the first mode that applies.
 
 use http::HeaderMap;
 
@@ -76,7 +76,7 @@ pub(crate) fn user(
     Err(refusal.unwrap_or_else(|| Status::internal("all impersonation modes failed")))
 }
 
-/// How somebody may be allowed to act as another.
+/// A way in which a user may be allowed to act as another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Mode {
     /// A service account, as the node that its pod runs on.
@@ -156,7 +156,7 @@ struct ImpersonationRights<'a> {
 }
 
 impl ImpersonationRights<'_> {
-    /// The whole user, with the groups that everybody of its sort is in.
+    /// Returns the impersonated user, with the groups that all users of its type are in.
     fn check(&self, wanted: &User) -> Result<User, Status> {
         let mut user = wanted.clone();
         self.check_name(&mut user)?;
@@ -338,7 +338,7 @@ mod tests {
         );
     }
 
-    /// Everybody has these rules.
+    /// An authorizer that gives these rules to every user.
     #[derive(Debug)]
     struct FixedRules(Vec<PolicyRule>);
 

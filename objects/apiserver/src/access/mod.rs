@@ -1,10 +1,11 @@
 //! Authentication and authorization.
 //!
-//! `tokens` and `authn` find out who asks, `issuer` signs and checks the cluster's own tokens,
-//! `path` reads what the request is about, `attributes` puts both together once per request. An
-//! `action` of it is what `authz` decides, by authorizers that others bring, and by `rule`s.
-//! `impersonation` lets somebody act as another user. Must not know: what is answered, where roles
-//! are kept.
+//! `tokens` and `authn` identify the client, `issuer` signs and checks the cluster's own tokens,
+//! `path` parses what the request is about, and `attributes` combines user and path once per
+//! request. `authz` decides on the resulting `action`, using `rule`s and the authorizers that other
+//! modules provide. `impersonation` lets one user act as another.
+//!
+//! Must not know: the response, where roles are kept.
 
 pub(crate) mod abac;
 pub(crate) mod action;

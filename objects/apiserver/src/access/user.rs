@@ -4,7 +4,7 @@ use schema::Value;
 use serde_json::json;
 use values::formats;
 
-/// The owner of a request. Its groups include the one that everybody of its sort is in.
+/// The user who sent a request. Its groups include the one that all users of its type are in.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct User {
     /// As `system:admin`.
@@ -21,11 +21,11 @@ pub struct User {
 pub const MASTERS: &str = "system:masters";
 /// The group of all authenticated users.
 pub const AUTHENTICATED: &str = "system:authenticated";
-/// The group of everybody else.
+/// The group of unauthenticated users.
 pub const UNAUTHENTICATED: &str = "system:unauthenticated";
-/// The name of everybody else.
+/// The name of an unauthenticated user.
 pub(crate) const ANONYMOUS: &str = "system:anonymous";
-/// The name under which a user's extra values tell which credential was shown.
+/// The key in a user's extra values that identifies the credential used.
 pub(crate) const CREDENTIAL_ID: &str = "authentication.kubernetes.io/credential-id";
 
 impl User {

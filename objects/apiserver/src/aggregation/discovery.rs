@@ -16,7 +16,7 @@ use crate::tables::read::{items, text};
 const AGGREGATED: &str = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList";
 
 impl ExtensionServer {
-    /// Its resources as aggregated discovery lists them; none if it does not tell them.
+    /// Its resources in the form of aggregated discovery; `None` if it does not report them.
     pub(crate) async fn resources(&self, services: &dyn FindEndpoint) -> Option<Value> {
         let all = self.get(services, "/apis", AGGREGATED, None).await.and_then(parsed);
         let version = match all.as_ref().and_then(|all| self.own_version(all)) {

@@ -115,7 +115,7 @@ impl AuditLog {
     }
 }
 
-/// Compat: what proxies say comes first, though anybody can say it.
+/// Compat: addresses from proxy headers come first, though any client can set those headers.
 fn addresses(head: &RequestHead<'_>) -> Vec<String> {
     let said = |name: &str| {
         let texts = head.headers.get(name).and_then(|value| value.to_str().ok());
@@ -313,9 +313,9 @@ fn status(code: u16, answer: &[u8]) -> Value {
     if code < 400 && !answer.starts_with(BEGIN) {
         return status;
     }
-    let Ok(told) = serde_json::from_slice::<Value>(answer) else { return status };
+    let Ok(parsed) = serde_json::from_slice::<Value>(answer) else { return status };
     for name in ["status", "message", "reason", "details"] {
-        if let Some(value) = told.get(name).filter(|_| told["kind"] == "Status") {
+        if let Some(value) = parsed.get(name).filter(|_| parsed["kind"] == "Status") {
             status[name] = value.clone();
         }
     }

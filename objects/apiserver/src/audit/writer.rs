@@ -1,7 +1,7 @@
-//! The log's file: a thread of its own writes what requests hand it.
+//! The audit log file: a dedicated thread writes the lines that requests queue.
 //!
-//! Invariants: lines that wait are bounded in bytes; nobody waits for the disk without end, and a
-//! line that is given up is counted.
+//! Invariants: the queue is bounded in bytes; no request waits for the disk indefinitely, and every
+//! dropped line is counted.
 
 use std::io::Write;
 use std::sync::Arc;

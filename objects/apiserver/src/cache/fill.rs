@@ -1,9 +1,9 @@
 //! The cache's one task: reads everything once, then follows the store's watch for ever.
 //!
-//! The way of a change: a batch of the watch → each value read as an object → applied to a copy of
+//! The path of a change: a batch of the watch → each value read as an object → applied to a copy of
 //! the snapshot → swapped in, with the events for watchers. A lost watch is opened again from the
-//! revision after the last one seen, so that nothing is missed; when that one was compacted away,
-//! everything is read again and watchers of before are ended.
+//! revision after the last one seen, so that nothing is missed; if that revision was compacted,
+//! everything is read again and existing watchers are ended.
 //!
 //! Must not know: readers and watchers.
 
@@ -69,7 +69,7 @@ fn read(shared: &SharedCache, stored: &StoredValue) -> Option<Arc<Object>> {
     read.inspect_err(report).ok()
 }
 
-/// A value that no API server can have written: somebody has to look at it.
+/// Logs a value that no API server can have written: an operator has to look at it.
 fn report(error: &ObjectError) {
     tracing::error!(%error, "skipping a stored object that cannot be read");
 }
@@ -109,11 +109,11 @@ async fn follow(shared: &SharedCache) -> StorageError {
 struct Follower<'a> {
     shared: &'a SharedCache,
     watching: StorageWatch,
-    /// Since when an answer to a request for progress is awaited.
+    /// When the pending progress request was sent.
     asked: Option<Instant>,
-    /// Somebody asked after that: its answer may be too early for them.
+    /// Progress was wanted again since then: the pending answer may be too old for that.
     again: bool,
-    /// Something came: the store is there.
+    /// A response has arrived, so the store is reachable.
     heard: bool,
 }
 

@@ -1,4 +1,4 @@
-//! Keeps something that is made of a cache's objects in step with them.
+//! Keeps data that is derived from a cache's objects up to date.
 //!
 //! Invariant: a follower gets every object once, then every change. After a gap it gets all objects
 //! again, replacing the earlier ones.
@@ -23,7 +23,7 @@ pub(crate) enum FollowEvent {
 }
 
 impl Cache {
-    /// Tells everything that there is and every change, for ever.
+    /// Passes all existing objects to the callback, then every change. Never returns.
     pub(crate) async fn follow(&self, mut tell: impl FnMut(FollowEvent)) {
         let query = WatchQuery {
             send_initial_events: Some(true),

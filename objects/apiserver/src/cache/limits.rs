@@ -1,4 +1,4 @@
-//! Every bound and every time of a cache.
+//! The limits and timeouts of a cache.
 
 use std::time::Duration;
 
@@ -25,11 +25,11 @@ pub(super) const FILL_PAGE: usize = 1000;
 pub(super) const PAGE_MAX: usize = 10_000;
 /// How long a read waits for the watch to pass its revision.
 ///
-/// *Source*: kube-apiserver waits three seconds, and tells to try again after one.
+/// *Source*: kube-apiserver waits three seconds, then asks the client to retry after one.
 pub(super) const FRESH_TIMEOUT: Duration = Duration::from_secs(3);
 pub(super) const RETRY_AFTER_SECONDS: u32 = 1;
-/// How long a read that waits lets pass before it asks for progress again: a store whose watch is
-/// catching up does not answer.
+/// How long a waiting read pauses before it asks for progress again: a store does not answer while
+/// its watch is catching up.
 pub(super) const ASK_AGAIN: Duration = Duration::from_millis(50);
 /// How often an idle watch is asked for progress, so that bookmarks stay ahead of compaction.
 pub(super) const IDLE_PROGRESS: Duration = Duration::from_secs(10);

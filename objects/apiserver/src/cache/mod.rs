@@ -215,8 +215,8 @@ impl Cache {
         self.shared.wait_ready().await
     }
 
-    /// Tells that history up to a revision is gone: pages at older ones end with 410, as they would
-    /// without a cache.
+    /// Records that history up to a revision is compacted: pages at older revisions fail with 410,
+    /// as they would without a cache.
     pub fn compacted(&self, revision: Revision) {
         self.shared.compacted(revision);
     }

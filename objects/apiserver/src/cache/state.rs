@@ -28,9 +28,9 @@ pub(super) struct SharedCache {
     passed: watch::Sender<Revision>,
     /// Raised with every change and every new life, for watchers to wait on.
     moved: watch::Sender<u64>,
-    /// Somebody waits for a revision: the task asks the store for progress.
+    /// Signals that a reader waits for a revision; the task then asks the store for progress.
     pub(super) wanted: Notify,
-    /// Whether the store answers that.
+    /// Whether the store answers progress requests.
     pub(super) tells_progress: AtomicBool,
 }
 

@@ -79,7 +79,7 @@ fn done(written: Result<WriteOutcome, StorageError>) -> Revision {
 }
 
 /// A watcher's next event, in short: `ADDED a/x at 5`.
-pub(super) async fn told(watcher: &mut Watcher) -> String {
+pub(super) async fn next_event(watcher: &mut Watcher) -> String {
     let event = tokio::time::timeout(PATIENCE, watcher.next()).await.expect("told in time");
     let (kind, object) = match event {
         None => return "END".to_owned(),

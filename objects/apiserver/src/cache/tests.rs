@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::limits::{RECENT_BYTES_MAX, RECENT_MIN, STATES_MAX};
-use super::testing::{Breakable, PATIENCE, shape, told, value};
+use super::testing::{Breakable, PATIENCE, next_event, shape, value};
 use super::{Cache, CacheError, ListPage, ListQuery, Match, Selection, WatchQuery};
 use crate::storage::{Revision, Storage, StoredValue};
 
@@ -335,14 +335,14 @@ async fn a_watch_begins_where_it_was_told_to() {
     let fourth = storage.delete("a/x").await;
     let live = [format!("ADDED a/z at {third}"), format!("DELETED a/x at {fourth}")];
     for watcher in &mut state {
-        assert_eq!(told(watcher).await, format!("ADDED a/x at {first}"));
-        assert_eq!(told(watcher).await, format!("ADDED a/y at {second}"));
-        assert_eq!([told(watcher).await, told(watcher).await], live);
+        assert_eq!(next_event(watcher).await, format!("ADDED a/x at {first}"));
+        assert_eq!(next_event(watcher).await, format!("ADDED a/y at {second}"));
+        assert_eq!([next_event(watcher).await, next_event(watcher).await], live);
     }
-    assert_eq!(told(&mut behind).await, format!("ADDED a/y at {second}"));
-    assert_eq!([told(&mut behind).await, told(&mut behind).await], live);
-    assert_eq!([told(&mut now).await, told(&mut now).await], live);
-    assert_eq!(told(&mut future).await, live[1], "{third} was to be left out");
+    assert_eq!(next_event(&mut behind).await, format!("ADDED a/y at {second}"));
+    assert_eq!([next_event(&mut behind).await, next_event(&mut behind).await], live);
+    assert_eq!([next_event(&mut now).await, next_event(&mut now).await], live);
+    assert_eq!(next_event(&mut future).await, live[1], "{third} was to be left out");
 }
 
 #[tokio::test]
@@ -361,14 +361,14 @@ async fn initial_events_end_with_a_bookmark_that_is_not_older_than_the_request()
         ..WatchQuery::default()
     };
     let mut watcher = cache.watch(query.clone()).await.expect("opened");
-    assert_eq!(told(&mut watcher).await, format!("ADDED a/x at {first}"));
-    assert_eq!(told(&mut watcher).await, format!("BOOKMARK at {newest} end=true"));
+    assert_eq!(next_event(&mut watcher).await, format!("ADDED a/x at {first}"));
+    assert_eq!(next_event(&mut watcher).await, format!("BOOKMARK at {newest} end=true"));
     let next = storage.put("a/x", "web", "m").await;
-    assert_eq!(told(&mut watcher).await, format!("MODIFIED a/x at {next}"));
+    assert_eq!(next_event(&mut watcher).await, format!("MODIFIED a/x at {next}"));
     let query = WatchQuery { resource_version: at(next.0 + 100), ..query };
     let mut future = cache.watch(query).await.expect("opened");
-    assert!(told(&mut future).await.starts_with("ERROR Too large resource version"));
-    assert_eq!(told(&mut future).await, "END");
+    assert!(next_event(&mut future).await.starts_with("ERROR Too large resource version"));
+    assert_eq!(next_event(&mut future).await, "END");
 }
 
 #[tokio::test]
@@ -394,11 +394,12 @@ async fn selections_are_entered_and_left() {
         format!("ADDED a/y at {born}"),
         format!("DELETED a/y at {gone}"),
     ] {
-        assert_eq!(told(&mut watcher).await, wanted);
+        assert_eq!(next_event(&mut watcher).await, wanted);
     }
     let mut kinds = Vec::new();
     for _ in 0..7 {
-        kinds.push(told(&mut all).await.split(' ').next().map(str::to_owned).expect("a word"));
+        kinds
+            .push(next_event(&mut all).await.split(' ').next().map(str::to_owned).expect("a word"));
     }
     let wanted = ["ADDED", "MODIFIED", "MODIFIED", "MODIFIED", "DELETED", "ADDED", "DELETED"];
     assert_eq!(kinds, wanted);
@@ -411,11 +412,11 @@ async fn who_leaves_a_selection_is_told_as_it_was_last_selected() {
     let cache = storage.cache().await;
     let query = WatchQuery { selection: app("web"), ..WatchQuery::default() };
     let mut watcher = cache.watch(query).await.expect("opened");
-    assert!(told(&mut watcher).await.starts_with("ADDED"));
+    assert!(next_event(&mut watcher).await.starts_with("ADDED"));
     storage.put("a/x", "db", "n").await;
     match watcher.next().await {
-        Some(super::WatchEvent::Deleted(told)) => {
-            assert_eq!(told.object().labels().get("app").map(String::as_str), Some("web"));
+        Some(super::WatchEvent::Deleted(last_state)) => {
+            assert_eq!(last_state.object().labels().get("app").map(String::as_str), Some("web"));
         }
         other => panic!("{other:?}"),
     }
@@ -438,7 +439,7 @@ async fn a_watch_that_is_lost_and_opened_again_misses_and_repeats_nothing() {
         }
     }
     for wanted in wanted {
-        assert_eq!(told(&mut watcher).await, wanted);
+        assert_eq!(next_event(&mut watcher).await, wanted);
     }
     assert_eq!(list(&cache, ListQuery::default()).await.items.len(), 7);
 }
@@ -458,15 +459,15 @@ async fn compaction_behind_a_lost_watch_ends_watchers_and_the_cache_goes_on() {
     storage.memory.compact(newest).await.expect("compacted");
     storage.refuse(false);
     let expired = format!("ERROR too old resource version: {first} ({newest})");
-    assert_eq!(told(&mut watcher).await, expired);
-    assert_eq!(told(&mut watcher).await, "END");
+    assert_eq!(next_event(&mut watcher).await, expired);
+    assert_eq!(next_event(&mut watcher).await, "END");
     assert_eq!(places(&list(&cache, ListQuery::default()).await), ["a/y", "a/z"]);
     let mut again = cache.watch(query).await.expect("opened");
-    assert_eq!(told(&mut again).await, expired);
+    assert_eq!(next_event(&mut again).await, expired);
     let query = WatchQuery { resource_version: at(newest), ..WatchQuery::default() };
     let mut again = cache.watch(query).await.expect("opened");
     let next = storage.put("a/z", "web", "m").await;
-    assert_eq!(told(&mut again).await, format!("MODIFIED a/z at {next}"));
+    assert_eq!(next_event(&mut again).await, format!("MODIFIED a/z at {next}"));
 }
 
 #[tokio::test]
@@ -485,17 +486,17 @@ async fn a_watcher_that_does_not_read_is_ended_and_holds_nobody_up() {
         if number % 50 == 0 {
             // The quick one keeps up with the cache, however far that has come.
             while seen < number {
-                assert!(told(&mut quick).await.contains(" a/x"));
+                assert!(next_event(&mut quick).await.contains(" a/x"));
                 seen += 1;
             }
         }
     }
     while seen < count {
-        assert!(told(&mut quick).await.contains(" a/x"));
+        assert!(next_event(&mut quick).await.contains(" a/x"));
         seen += 1;
     }
     let mut behind = 0;
-    while told(&mut slow).await != "END" {
+    while next_event(&mut slow).await != "END" {
         behind += 1;
     }
     assert!(behind < 100, "it was told {behind} changes");
@@ -514,15 +515,15 @@ async fn a_watch_ends_in_time_with_a_bookmark_before_that() {
         ..WatchQuery::default()
     };
     let mut watcher = cache.watch(query).await.expect("opened");
-    assert_eq!(told(&mut watcher).await, format!("BOOKMARK at {revision} end=false"));
-    assert_eq!(told(&mut watcher).await, "END");
+    assert_eq!(next_event(&mut watcher).await, format!("BOOKMARK at {revision} end=false"));
+    assert_eq!(next_event(&mut watcher).await, "END");
     let query = WatchQuery { timeout: Some(Duration::ZERO), ..WatchQuery::default() };
     let mut short = cache.watch(query).await.expect("opened");
-    let mut told_before = BTreeMap::new();
+    let mut received = BTreeMap::new();
     while let Some(event) = short.next().await {
-        told_before.insert(format!("{event:?}"), ());
+        received.insert(format!("{event:?}"), ());
     }
-    assert_eq!(told_before.len(), 1, "the state is told even so");
+    assert_eq!(received.len(), 1, "the state is told even so");
 }
 
 #[tokio::test]
@@ -530,10 +531,10 @@ async fn watchers_end_with_their_cache() {
     let storage = Breakable::new();
     let cache = storage.cache().await;
     let mut watcher = cache.watch(WatchQuery::default()).await.expect("opened");
-    let waiting = tokio::spawn(async move { told(&mut watcher).await });
+    let waiting = tokio::spawn(async move { next_event(&mut watcher).await });
     drop(cache);
-    let told = tokio::time::timeout(PATIENCE, waiting).await.expect("in time");
-    assert_eq!(told.expect("no panic"), "END");
+    let joined = tokio::time::timeout(PATIENCE, waiting).await.expect("in time");
+    assert_eq!(joined.expect("no panic"), "END");
 }
 
 #[tokio::test]
@@ -549,7 +550,7 @@ async fn a_watch_whose_time_is_up_before_it_could_begin_ends_with_an_error() {
             ..WatchQuery::default()
         };
         let mut watcher = cache.watch(query).await.expect("opened");
-        assert_eq!(told(&mut watcher).await, "ERROR context deadline exceeded");
-        assert_eq!(told(&mut watcher).await, "END");
+        assert_eq!(next_event(&mut watcher).await, "ERROR context deadline exceeded");
+        assert_eq!(next_event(&mut watcher).await, "END");
     }
 }

@@ -238,7 +238,7 @@ impl Watcher {
     /// *Cancellation*: safe, nothing is lost.
     pub async fn next(&mut self) -> Option<WatchEvent> {
         loop {
-            if let Some(event) = self.told_already() {
+            if let Some(event) = self.next_pending() {
                 return Some(event);
             }
             if self.over {
@@ -260,7 +260,7 @@ impl Watcher {
         })
     }
 
-    fn told_already(&mut self) -> Option<WatchEvent> {
+    fn next_pending(&mut self) -> Option<WatchEvent> {
         if let Some(event) = self.ready.pop_front() {
             return Some(event);
         }
@@ -304,9 +304,9 @@ impl Watcher {
             RecentLookup::Events(Some(events)) if events.is_empty() => return false,
             RecentLookup::Events(Some(events)) => {
                 self.next += events.len() as u64;
-                let told = events.iter().filter(|e| e.object.revision() > self.after);
-                let told: Vec<_> = told.filter_map(|event| self.tell(event)).collect();
-                self.ready.extend(told);
+                let unsent = events.iter().filter(|e| e.object.revision() > self.after);
+                let unsent: Vec<_> = unsent.filter_map(|event| self.tell(event)).collect();
+                self.ready.extend(unsent);
                 if let Some(last) = events.last() {
                     self.after = self.after.max(last.object.revision());
                 }
@@ -315,7 +315,7 @@ impl Watcher {
         true
     }
 
-    /// What a change means to this watcher.
+    /// The event that this watcher gets for a change, if any.
     fn tell(&self, event: &Arc<Event>) -> Option<WatchEvent> {
         let is = event.kind != EventKind::Deleted && self.selects(&event.object);
         let was = event.previous.as_ref().is_some_and(|previous| self.selects(previous));
@@ -326,11 +326,11 @@ impl Watcher {
             (true, false) => EventKind::Deleted,
         };
         let object = event.shown(kind);
-        let told = WatchedObject { kind, object, event: Some(Arc::clone(event)) };
+        let watched = WatchedObject { kind, object, event: Some(Arc::clone(event)) };
         Some(match kind {
-            EventKind::Added => WatchEvent::Added(told),
-            EventKind::Modified => WatchEvent::Modified(told),
-            EventKind::Deleted => WatchEvent::Deleted(told),
+            EventKind::Added => WatchEvent::Added(watched),
+            EventKind::Modified => WatchEvent::Modified(watched),
+            EventKind::Deleted => WatchEvent::Deleted(watched),
         })
     }
 

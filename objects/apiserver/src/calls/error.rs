@@ -1,6 +1,6 @@
-//! Why a call came to nothing.
+//! Why a call failed.
 //!
-//! Compat: users search the web for these words; they are those of Go's HTTP client.
+//! Compat: users search the web for these messages; they are those of Go's HTTP client.
 
 use std::error::Error;
 use std::io;
@@ -66,7 +66,7 @@ impl CallError {
 fn of_tls(error: &rustls::Error) -> String {
     use rustls::{CertificateError, Error};
     let why = match error {
-        // Two CAs of one name are told apart by their signatures.
+        // Two CAs with the same name can only be distinguished by their signatures.
         Error::InvalidCertificate(
             CertificateError::UnknownIssuer | CertificateError::BadSignature,
         ) => "certificate signed by unknown authority".to_owned(),

@@ -28,7 +28,7 @@ pub(super) enum OpenError {
     Padding,
 }
 
-/// A cipher that tells whether a value is what was sealed.
+/// A cipher that detects whether a value was changed after it was sealed.
 pub(super) trait AeadCipher: Send + Sync {
     fn seal(&self, nonce: &[u8], place: &[u8], value: &mut Vec<u8>) -> Result<(), aead::Error>;
     fn open(&self, nonce: &[u8], place: &[u8], value: &mut Vec<u8>) -> Result<(), aead::Error>;

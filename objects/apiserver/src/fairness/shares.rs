@@ -62,7 +62,7 @@ pub(super) fn divide(levels: &[(LevelSettings, u64)]) -> Vec<u64> {
     let all = nominal.iter().sum();
     let mut seats = each(|level, demand| demand.clamp(level.lower, level.nominal));
     fill(&mut seats, &each(|level, demand| demand.min(level.upper)), all);
-    // What nobody borrows stays with its owner, ready for a burst.
+    // Seats that no level borrows stay with their owner, ready for a burst.
     fill(&mut seats, &nominal, all);
     seats
 }

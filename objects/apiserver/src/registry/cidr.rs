@@ -42,8 +42,8 @@ impl Cidr {
         (1..self.size() - 1).contains(&offset)
     }
 
-    /// Every address that can be given, those for which nobody asks by name first, from a random
-    /// one on.
+    /// Every address that can be allocated. Those outside the band for explicit requests come
+    /// first, starting at a random one.
     pub(crate) fn candidates(self, random: u64) -> impl Iterator<Item = Ipv4Addr> + use<> {
         let usable = self.size() - 2;
         let fixed = (self.size() / 16).clamp(16, 256).min(usable);

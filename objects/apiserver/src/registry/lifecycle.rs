@@ -1,24 +1,24 @@
-//! Nothing is created in a namespace that is absent or ending.
+//! Nothing is created in a namespace that is missing or terminating.
 //!
-//! Invariant: a namespace that the cache does not have is looked for in the storage before anybody
-//! is refused.
+//! Invariant: a namespace that is not in the cache is looked up in the storage before a request is
+//! refused.
 
 use super::served_resource::ServedResource;
 use super::serving::Registry;
 use crate::status::Status;
 
-/// The selectable field of a namespace that tells whether it is ending.
+/// The selectable field of a namespace that shows whether it is terminating.
 const PHASE: &str = "status.phase";
 
 impl Registry {
-    /// Refuses a creation in a namespace that is absent or ending.
+    /// Refuses to create an object in a namespace that is missing or terminating.
     pub(crate) async fn check_namespace_alive(
         &self,
         row: &ServedResource,
         namespace: &str,
         name: &str,
     ) -> Result<(), Status> {
-        // One that is missing altogether is left for validation to tell.
+        // An empty namespace name is reported by validation.
         let in_one = row.namespaced() && !namespace.is_empty();
         let Some(spaces) = self.namespaces().filter(|_| in_one) else { return Ok(()) };
         let ending = match self.cache(&spaces).peek(None, namespace) {

@@ -49,7 +49,7 @@ pub struct Mutation<'a> {
 
 /// Which mutators were called, and which must be called again after later changes.
 ///
-/// Invariant: there are two rounds at most; in the second one nobody is asked for the first time.
+/// Invariant: there are two rounds at most; the second calls only mutators that ran in the first.
 #[derive(Debug, Default)]
 pub struct MutationRounds {
     is_second: bool,
@@ -65,7 +65,7 @@ impl MutationRounds {
         u8::from(self.is_second)
     }
 
-    /// Whether somebody is to be asked in this round.
+    /// Whether this mutator is called in this round.
     pub(crate) fn includes(&self, who: &str) -> bool {
         !self.is_second || self.again.contains(who)
     }

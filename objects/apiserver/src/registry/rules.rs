@@ -58,7 +58,7 @@ pub enum StatusMetadata {
     KeepAll,
 }
 
-/// Whether deletions wait for somebody to end the object.
+/// Whether a deletion waits for the object to be shut down.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Grace {
     /// They do not.

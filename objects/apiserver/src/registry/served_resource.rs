@@ -14,7 +14,7 @@ use super::kind::{Conversion, Hooks, Kind, Kinds, ObjectPart};
 use super::rules::ResourceRule;
 use crate::cache::Cache;
 
-/// The cache of a folder, once somebody has asked for it.
+/// The cache of a folder, created on first use.
 pub(super) type CacheSlot = OnceLock<Arc<Cache>>;
 
 /// Where the resources of a schema come from.

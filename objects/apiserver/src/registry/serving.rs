@@ -1,7 +1,7 @@
 //! The registry itself: its rows, its storage, its caches, and the verbs as the door calls them.
 //!
-//! Invariant: a request is answered by the rows that were there when it came; what is served may
-//! change meanwhile.
+//! Invariant: a request is answered with the resources that were served when it arrived, even if
+//! they change meanwhile.
 
 use std::sync::Arc;
 
@@ -183,7 +183,7 @@ impl Registry {
         })
     }
 
-    /// Tells all caches that history up to a revision is gone.
+    /// Notifies all caches that history up to a revision is compacted.
     pub fn compacted(&self, revision: Revision) {
         for row in self.catalogue.load().resources() {
             if let Some(cache) = row.slot.get() {

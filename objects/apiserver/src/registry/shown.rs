@@ -59,7 +59,7 @@ impl Registry {
         }
     }
 
-    /// Reads what somebody made of a shown object.
+    /// Reads back an object from `shown` after admission has changed it.
     ///
     /// *Errors*: 500 if it is no longer a valid object of its kind.
     pub(crate) fn read_shown(

@@ -52,7 +52,7 @@ pub(crate) struct PendingWrite<'a> {
 pub(crate) enum Attempt {
     /// It is stored, or was so already, at this revision.
     Done(Revision),
-    /// Somebody else wrote: begin again.
+    /// Another writer changed the object: retry.
     Again,
 }
 

@@ -1,8 +1,8 @@
 //! Updates of an object or its status, including those recomputed on every attempt (patches,
 //! scales, bindings).
 //!
-//! Invariant: the new object is made from the state it replaces; when that turns out to be old, it
-//! is made again.
+//! Invariant: the new object is computed from the state that it replaces; if that state turns out
+//! to be stale, the object is computed again.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -173,8 +173,8 @@ impl Registry {
         }
     }
 
-    /// One attempt, from the present object to the stored one; `None` if somebody else wrote in
-    /// between.
+    /// One attempt, from the current object to the stored one; `None` if another writer changed it
+    /// in between.
     async fn attempt<F>(
         &self,
         context: &RequestContext,

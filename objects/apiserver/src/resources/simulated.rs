@@ -1,6 +1,7 @@
-//! Tells simulated nodes and pods from real ones.
+//! Distinguishes simulated nodes and pods from real ones.
 //!
-//! Their addresses are invented, and may be somebody's on the server's network: none is dialled.
+//! Their addresses are invented and may belong to real hosts on the server's network, so the server
+//! never connects to them.
 
 use schema::Value;
 

@@ -1,7 +1,7 @@
 //! An answer on its way out: its head, and a body that is one piece, many pieces or a stream.
 //!
-//! Invariant: cached objects go out as the very bytes that are cached; nothing is copied together
-//! unless somebody reads it (`pretty`, YAML) or it is compressed.
+//! Invariant: cached objects are sent as the cached bytes; they are copied into one buffer only for
+//! human-readable output (`pretty`, YAML) or for compression.
 
 use std::collections::VecDeque;
 use std::io::{self, Write as _};

@@ -1,7 +1,7 @@
 //! Reads a request body within limits and decodes it by its media type.
 //!
-//! Invariants: no more than the limit is ever held; what is refused is refused in kube-apiserver's
-//! words, and nothing panics on any bytes. Must not know: what is done with the object.
+//! Invariants: no more than the limit is ever held; errors have kube-apiserver's messages, and no
+//! input causes a panic. Must not know: what is done with the object.
 
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, LengthLimitError, Limited};
@@ -29,7 +29,7 @@ const ACCEPTED: [&str; 3] =
 const SCHEME: &str = "pkg/runtime/scheme.go:111";
 
 impl Media {
-    /// By the header; JSON when there is none. *Errors*: a type that no object comes in.
+    /// Reads the `Content-Type`; JSON if it is missing. *Errors*: an unsupported media type.
     pub(crate) fn of(content_type: Option<&str>) -> Result<Self, Status> {
         match media_type(content_type).as_deref() {
             Some("" | "application/json") => Ok(Media::Json),

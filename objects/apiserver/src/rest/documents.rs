@@ -151,7 +151,7 @@ resource shop.example.com/v1 crontabs crontab CronTab namespaced verbs=get,list 
         let (storage, options) = (Arc::new(MemoryStorage::new()), RegistryOptions::default());
         let registry = Registry::new(KINDS, storage, options).expect("no range of addresses");
         let documents = Documents::new(&registry, Arc::default());
-        let told = || {
+        let published = || {
             let now = documents.now(&registry);
             let list = now.discovery().resource_list("shop.example.com", "v1");
             let short = list.map(|list| list["resources"][0]["shortNames"][0].clone());
@@ -163,17 +163,17 @@ resource shop.example.com/v1 crontabs crontab CronTab namespaced verbs=get,list 
         };
         let apps =
             || documents.now(&registry).open_api().document("apis/apps/v1").expect("built-in");
-        let (before, apps_before) = (told(), apps());
+        let (before, apps_before) = (published(), apps());
         assert_eq!((&before.0, &before.1), (&None, &None));
 
         let schema = Arc::new(parse_own(CRONTABS).expect("the facts hold to their format"));
         registry.add(&schema).expect("the path is free");
-        let added = told();
+        let added = published();
         assert_eq!((added.0, added.1), (Some("ct".into()), Some(true)));
         assert_ne!(added.2, before.2);
         assert_eq!(apps().bytes.as_ptr(), apps_before.bytes.as_ptr(), "others are not made again");
 
         registry.remove(&schema);
-        assert_eq!(told(), before);
+        assert_eq!(published(), before);
     }
 }

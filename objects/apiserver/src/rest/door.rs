@@ -62,7 +62,7 @@ pub(crate) struct ApiState {
     pub(crate) audit: Option<Arc<AuditLog>>,
     pub(crate) seats: InflightLimits,
     pub(crate) watch_turns: WatchTurns,
-    /// `host:port`, as discovery tells it.
+    /// `host:port`, as discovery reports it.
     pub(crate) address: String,
     /// Ends watches when the server stops.
     pub(crate) shutdown: CancellationToken,
@@ -191,7 +191,7 @@ impl ApiState {
         let answer = async {
             let Some(extension) = extension else { return self.routed(ask, body).await };
             let body = std::mem::take(body.body);
-            // An extension server has a limit of its own: one that hangs takes nobody's seat.
+            // An extension server has its own limit, so one that hangs holds no seat here.
             drop(seat);
             Box::pin(proxy::answer(self, ask, &extension, id, body)).await
         };
@@ -224,7 +224,7 @@ impl ApiState {
         user.map_err(|_| Status::unauthorized())
     }
 
-    /// The answer to somebody whose credential is wrong.
+    /// The response to a client whose credential is invalid.
     fn unknown(
         &self,
         head: Parts,

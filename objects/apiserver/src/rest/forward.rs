@@ -1,4 +1,4 @@
-//! What all requests share that are passed on: to extension servers, kubelets and pods.
+//! Code shared by all forwarded requests: to extension servers, kubelets and pods.
 //!
 //! Invariants: the receiver never sees the client's credential; nothing is read faster than the
 //! other side takes it; an answer that breaks off there breaks off here.
@@ -149,7 +149,7 @@ async fn copy(from: &mut (dyn AsyncRead + Send + Unpin), to: &mut TunnelExit) {
     }
 }
 
-/// Tells a side that nothing more comes, and gives it time to end.
+/// Signals the end of the data to one side, and gives it time to finish.
 async fn close(to: &mut TunnelExit, linger: Duration) {
     let end = tokio::time::Instant::now() + linger;
     drop(tokio::time::timeout_at(end, to.shutdown()).await);

@@ -21,7 +21,7 @@ const LEVEL_UID: HeaderName = HeaderName::from_static("x-kubernetes-pf-priorityl
 #[derive(Debug)]
 pub(crate) enum InflightLimits {
     Fair(Fairness),
-    /// Nobody waits, and watches are not counted.
+    /// Requests are never queued, and watches are not counted.
     Plain {
         reads: Semaphore,
         writes: Semaphore,
@@ -54,7 +54,7 @@ impl InflightLimits {
         self.fairness().filter(|_| !ask.is_connection())?.classify(&ask.attributes.action())
     }
 
-    /// Takes a seat; none if there is none within the time.
+    /// Takes a seat; `None` if no seat becomes free in time.
     pub(super) async fn take<'a>(
         &'a self,
         class: Option<&'a RequestClass>,
@@ -77,7 +77,7 @@ impl InflightLimits {
     }
 }
 
-/// Tells the client which schema and level its request was given to.
+/// Adds headers that name the schema and the level that the request was assigned to.
 pub(super) fn name_class(class: &RequestClass, headers: &mut HeaderMap) {
     let [schema, level] = class.uids.clone();
     headers.insert(SCHEMA_UID, schema);

@@ -1,7 +1,7 @@
 //! Passes a request on to an extension server, and its answer back: as a stream, or as an upgraded
 //! connection.
 //!
-//! Invariants: the extension server learns who asks from this server alone, and never sees the
+//! Invariants: the extension server learns the user only from this server, and never sees the
 //! client's credential; an answer that breaks off there breaks off here.
 
 use bytes::Bytes;
@@ -21,7 +21,7 @@ use crate::calls::CallBody;
 
 const UNAVAILABLE: &str = "service unavailable";
 
-/// The answer of the extension server, or why there is none.
+/// The response of the extension server, or an error response that gives the reason.
 pub(super) async fn answer(
     door: &ApiState,
     ask: &RequestInfo,

@@ -78,12 +78,12 @@ impl RequestInfo {
         })
     }
 
-    /// Whether the answer goes on until somebody has enough of it.
+    /// Whether it is a watch, whose response streams until one side ends it.
     pub(crate) fn is_watch(&self) -> bool {
         self.attributes.verb == Some(Verb::Watch)
     }
 
-    /// Whether it asks for a connection into something, which may last for any time.
+    /// Whether it asks for a connection into an object, which may last for any time.
     pub(crate) fn is_connection(&self) -> bool {
         matches!(&self.attributes.path, Path::Resource(path) if verbs::connects(path).is_some())
     }
@@ -103,12 +103,12 @@ impl RequestInfo {
         Some(self.header(CONTENT_TYPE)).filter(|text| !text.is_empty())
     }
 
-    /// The form of the answer. *Errors*: 406, in the words of the real one.
+    /// The form of the response. *Errors*: 406, with kube-apiserver's message.
     pub(crate) fn form(&self, offer: Offer) -> Result<ResponseForm, Status> {
         self.choose(offer, true).map_err(|refusal| no_form(refusal, offer))
     }
 
-    /// The same with the reason why there is none. Only built-in kinds have `has_messages`.
+    /// Like `form`, but returns why negotiation failed. Only built-in kinds have `has_messages`.
     pub(crate) fn choose(
         &self,
         offer: Offer,

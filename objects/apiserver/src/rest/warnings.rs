@@ -5,15 +5,15 @@ use http::header::WARNING;
 use super::answer::{self, Answer};
 use crate::registry::ServedResource;
 
-/// Adds warnings, each once. Compat: what cannot stand in a quoted string is left out.
+/// Adds warnings, each once. Compat: characters not allowed in a quoted string are left out.
 pub(crate) fn warn(answer: &mut Answer, warnings: &[String]) {
     for warning in warnings {
         let text: String = warning.chars().filter(|c| !c.is_control()).collect();
         let quoted = text.replace('\\', "\\\\").replace('"', "\\\"");
         let line = format!("299 - \"{quoted}\"");
-        let told =
+        let is_duplicate =
             answer.headers().get_all(WARNING).iter().any(|one| one.as_bytes() == line.as_bytes());
-        if !told {
+        if !is_duplicate {
             answer::header(answer, WARNING, &line);
         }
     }

@@ -5,7 +5,7 @@
 //! watch whose turn comes late sends the later changes in the same call.
 //!
 //! Invariants: turns come in the order in which they were asked for; a watch holds nothing during
-//! its turn, so a client that does not read holds up nobody.
+//! its turn, so a client that does not read delays no other client.
 
 use tokio::sync::{mpsc, oneshot};
 

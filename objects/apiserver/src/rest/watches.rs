@@ -1,4 +1,4 @@
-//! Watches: one JSON event per line or one protobuf event per frame, while somebody reads.
+//! Watches: one JSON event per line or one protobuf event per frame, while the client reads.
 //!
 //! Invariants: ready events are sent together; an event's line is encoded once for all watchers; a
 //! watch ends at its timeout or when the server stops, and never delays writers.
@@ -206,7 +206,7 @@ impl EventWriter {
             "apiVersion": facts.api_version(),
             "metadata": metadata,
         });
-        // Compat: a bookmark is a table without rows, and tells the columns when it comes first.
+        // Compat: a bookmark is a table without rows; it lists the columns if it comes first.
         if let ResponseShape::Table(_) = self.form.shape {
             let sent_columns = std::mem::replace(&mut self.sent_columns, true);
             let headers = if sent_columns { Headers::Hidden } else { Headers::Shown };

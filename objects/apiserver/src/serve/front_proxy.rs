@@ -35,7 +35,8 @@ impl FrontProxyOptions {
         if !self.generates {
             return Ok(self.clone());
         }
-        // Not the CA of users, which signs any approved request: its certificates name nobody else.
+        // Not the users' CA, which signs any approved request: its certificates must not be able to
+        // assert other users.
         let pki = Pki::open_ca(cert_dir, "front-proxy-ca")?;
         let client = pki.client(CLIENT, &User { name: CLIENT.to_owned(), ..User::default() })?;
         let (ca, allowed_names) = (pki.ca_certificate().to_owned(), vec![CLIENT.to_owned()]);

@@ -1,7 +1,7 @@
-//! An API server from its configuration to its end.
+//! Configures, starts and stops an API server.
 //!
-//! `pki` keeps the certificates, `authorization` makes what decides about users, `bootstrap` the
-//! objects that everybody assumes, `kubeconfig` tells users the way.
+//! `pki` keeps the certificates, `authorization` builds the authorizers, `bootstrap` creates the
+//! objects that clients expect, and `kubeconfig` gives users the settings to connect.
 //!
 //! Order of the start: certificates → port → registry and caches → listening → system objects →
 //! ready. Must not know: flags, environment, how the store works.

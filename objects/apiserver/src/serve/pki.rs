@@ -203,7 +203,7 @@ pub fn certificates(pem: &str, path: &str) -> Result<Vec<CertificateDer<'static>
     parsed.ok().filter(|chain| !chain.is_empty()).ok_or_else(missing)
 }
 
-/// Reads a private key from PEM. *Errors*: there is none in it.
+/// Reads a private key from PEM. *Errors*: the text contains no private key.
 pub fn private_key(pem: &str, path: &str) -> Result<PrivateKeyDer<'static>, PkiError> {
     let missing = |_| PkiError::Content { path: path.to_owned(), what: "PEM private key" };
     PrivateKeyDer::from_pem_slice(pem.as_bytes()).map_err(missing)

@@ -1,6 +1,6 @@
 //! Files that their owner alone may read.
 //!
-//! Invariant: a file appears whole, under its last name, with its last mode.
+//! Invariant: a file appears complete, with its final name and its final mode.
 
 use std::fs::{DirBuilder, File};
 use std::io::{self, Write as _};
@@ -18,7 +18,7 @@ pub(crate) fn write(path: &Path, text: &str) -> io::Result<()> {
     let beside = path.with_file_name(format!(".{name}.{}", std::process::id()));
     let written = fill(&beside, text).and_then(|()| std::fs::rename(&beside, path));
     if written.is_err() {
-        // The first error is the one to tell.
+        // Only the first error is returned.
         drop(std::fs::remove_file(&beside));
     }
     written

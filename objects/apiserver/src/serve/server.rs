@@ -334,7 +334,7 @@ fn token_checks(
     checks
 }
 
-/// Takes turns with other API servers at compacting the store, and tells the caches of it.
+/// Takes turns with other API servers at compacting the store, and notifies the caches.
 async fn forget(registry: Arc<Registry>, storage: Arc<dyn Storage>, interval: Option<Duration>) {
     let Some(interval) = interval else { return };
     let compactor = Compactor::start(storage, interval);

@@ -105,9 +105,9 @@ mod tests {
         for server in &servers {
             // Both learn of it, whichever compacted.
             let mut compacted = server.compacted();
-            let told = compacted.wait_for(|compacted| *compacted > old);
-            let told = tokio::time::timeout(Duration::from_secs(10), told).await;
-            assert!(told.is_ok_and(|told| told.is_ok()));
+            let notified = compacted.wait_for(|compacted| *compacted > old);
+            let notified = tokio::time::timeout(Duration::from_secs(10), notified).await;
+            assert!(notified.is_ok_and(|notified| notified.is_ok()));
         }
         let page = PageRequest { prefix: "/a/", start: None, limit: 0, revision: old };
         let gone = storage.page(page).await;

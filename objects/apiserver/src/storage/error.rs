@@ -39,7 +39,7 @@ pub enum StorageError {
         /// The store's words.
         reason: String,
     },
-    /// The store is at its space quota and takes no writes until somebody compacts it.
+    /// The store is at its space quota and takes no writes until it is compacted.
     #[error("the store has no space left")]
     NoSpace,
     /// The store takes no more requests for the moment; nothing was written.

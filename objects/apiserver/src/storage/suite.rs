@@ -1,7 +1,7 @@
 //! What every storage must do: one suite, run over each implementation.
 //!
-//! Every check works under a folder of its own and needs nothing of the storage but that nobody
-//! else compacts it meanwhile.
+//! Every check works under its own folder. It requires only that no other client compacts the
+//! storage meanwhile.
 //!
 //! Must not know: which implementation it runs over.
 
@@ -15,7 +15,7 @@ use super::{
     StorageError, StorageWatch, WatchFrom, WriteOutcome,
 };
 
-/// The longest a watch may take to tell what happened.
+/// The longest a watch may take to report a change.
 const PATIENCE: Duration = Duration::from_secs(10);
 
 /// Runs every check, one after the other.

@@ -34,7 +34,7 @@ pub(crate) struct Breakable {
     refuse: watch::Sender<bool>,
     /// While set, open watches deliver nothing.
     hold: watch::Sender<bool>,
-    /// While set, new watches do not tell their progress.
+    /// While set, new watches do not report their progress.
     silent: AtomicBool,
     /// The fault for the next write; later writes work normally.
     lose: Mutex<Option<LostWrite>>,

@@ -212,8 +212,8 @@ impl StorageWatch {
         self.batches.next().await
     }
 
-    /// Asks the store to tell how far the watch has come. The answer is a batch with `progress`;
-    /// none comes while the watch is still catching up, so ask again after a while.
+    /// Asks the store to report the watch's progress. The answer is a batch with `progress`. The
+    /// store does not answer while the watch is catching up, so ask again after a while.
     pub fn request_progress(&self) {
         if self.tells_progress {
             (self.request_progress)();

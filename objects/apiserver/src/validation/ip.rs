@@ -35,7 +35,7 @@ pub(crate) fn parse(text: &str) -> Option<IpAddr> {
     parts.next().is_none().then(|| IpAddr::V4(Ipv4Addr::from(bytes)))
 }
 
-/// What the author of an address is told though it is accepted: others may read it differently.
+/// The warning for an address that is accepted, but that other programs may read differently.
 pub(crate) fn warning(at: &At) -> Option<String> {
     let text = at.text();
     let address = parse(text)?;

@@ -13,7 +13,7 @@ use crate::status::{BadValue, FieldErrors};
 pub enum NameRule {
     /// A DNS subdomain (most kinds).
     Subdomain,
-    /// The same; too long ones are told so in bytes.
+    /// The same, but the error for a name that is too long gives the limit in bytes.
     LongName,
     /// A DNS label.
     Label,
@@ -89,7 +89,7 @@ fn shape(metadata: &At, errors: &mut FieldErrors) {
     managers(&metadata.at("managedFields"), errors);
 }
 
-/// Who owns fields: entries that a client wrote may name anybody.
+/// Checks the field managers: entries that a client wrote may contain any name.
 fn managers(at: &At, errors: &mut FieldErrors) {
     for entry in at.items() {
         let manager = entry.at("manager");
@@ -236,7 +236,7 @@ pub(crate) fn known_finalizer(place: &At, name: &str, errors: &mut FieldErrors) 
     }
 }
 
-/// Equal errors are told once.
+/// Removes duplicate errors.
 pub(crate) fn each_once(errors: &mut FieldErrors) {
     if errors.len() < 2 {
         return;

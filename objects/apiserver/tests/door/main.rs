@@ -94,7 +94,7 @@ impl TestServer {
         TlsConnector::from(Arc::new(config)).connect(name, stream).await
     }
 
-    /// A request with the token of somebody who is known.
+    /// Sends a request with the token of a known user.
     async fn ask(
         &self,
         method: &str,

@@ -29,7 +29,7 @@ enum Loop {
     Entries,
 }
 
-/// The tree that the macro of this name makes, or the arguments back where there is none.
+/// Expands the macro of this name into a tree; returns the arguments if there is no such macro.
 pub(super) fn expand(
     parser: &mut Parser<'_>,
     id: Id,

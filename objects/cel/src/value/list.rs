@@ -67,7 +67,7 @@ impl<'a> List<'a> {
         (0..self.len()).filter_map(|at| self.get(at))
     }
 
-    /// Both lists in one. A list that nobody else holds grows in place: loops build lists so.
+    /// Concatenates the lists. An unshared list grows in place, which is how loops build lists.
     pub(crate) fn joined(self, other: &List<'a>) -> Value<'a> {
         if self.is_empty() {
             return Value::List(other.clone());

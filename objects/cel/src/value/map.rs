@@ -156,8 +156,8 @@ impl<'a> Map<'a> {
         }
     }
 
-    /// The map with one entry more; `None` where it has the key. A map that nobody else holds grows
-    /// in place: loops build maps so.
+    /// The map with one more entry; `None` if it already has the key. An unshared map grows in
+    /// place, which is how loops build maps.
     pub(crate) fn with(self, key: Value<'a>, value: Value<'a>) -> Option<Map<'a>> {
         let mut made = match self {
             Map::Made(made) => made,

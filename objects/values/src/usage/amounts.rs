@@ -125,8 +125,7 @@ pub fn is_native(name: &str) -> bool {
     !name.contains('/') || name.contains("kubernetes.io/")
 }
 
-/// Whether it has the domain of somebody else, and is short enough for a quota of it to have a
-/// name.
+/// Whether the name has a third-party domain and is short enough to form a valid quota name.
 pub fn is_extended(name: &str) -> bool {
     !is_native(name)
         && !name.starts_with("requests.")

@@ -16,10 +16,10 @@ pub(super) fn taken_up(pod: &Value, side: ResourceSide) -> Amounts {
     let mut sum = if is_infeasible { Amounts::default() } else { total(spec, asked) };
     if is_infeasible || node.tells_resources() {
         // Values that the node does not report default to the request, unless that is infeasible.
-        let or_asked = |told: &Value, container: &Value| match told {
+        let or_asked = |reported: &Value, container: &Value| match reported {
             Value::Null if is_infeasible => Amounts::default(),
             Value::Null => asked(container),
-            told => Amounts::of_json(told),
+            reported => Amounts::of_json(reported),
         };
         sum.raise_to(&total(spec, |container| {
             let report = node.of(container);

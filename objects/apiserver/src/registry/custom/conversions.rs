@@ -13,7 +13,7 @@ use schema::Value;
 use crate::registry::served_resource::ServedResource;
 use crate::status::Status;
 
-/// A write needs four conversions for each version in which somebody owns fields, and three more.
+/// A write needs four conversions for each version that has field owners, and three more.
 const CONVERSIONS_MAX: usize = 100;
 
 /// An object, and the `apiVersion` that it is wanted in.

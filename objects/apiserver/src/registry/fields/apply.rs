@@ -18,7 +18,7 @@ use crate::registry::serving::Registry;
 use crate::registry::state::Current;
 use crate::status::{Reason, Status};
 
-/// What somebody applies.
+/// The configuration that a client applies.
 #[derive(Debug)]
 pub(crate) struct ApplyConfiguration {
     /// The object, with its kind and version checked.
@@ -137,7 +137,7 @@ impl Registry {
         Ok(new)
     }
 
-    /// Takes out what the applier named last time and now does not, as far as nobody else owns it.
+    /// Removes fields that the applier set last time and now omits, unless they have another owner.
     fn without_unnamed(
         &self,
         row: &ServedResource,
@@ -280,7 +280,7 @@ fn unconverted(row: &ServedResource, patch: &Value, why: &str) -> String {
     )
 }
 
-/// 409, with a cause for each field that somebody else owns.
+/// 409, with a cause for each field that has another owner.
 fn conflict(conflicts: &[Ownership]) -> Status {
     let mut conflicts: Vec<&Ownership> = conflicts.iter().collect();
     conflicts.sort_by_key(|it| it.owner.conflict_order());

@@ -58,7 +58,7 @@ impl FieldOwner {
     }
 }
 
-/// What somebody owns.
+/// The fields of one owner.
 #[derive(Clone, Debug)]
 pub(super) struct Ownership {
     pub(super) owner: FieldOwner,
@@ -113,7 +113,7 @@ impl Owners {
         Self(entries)
     }
 
-    /// The value of `managedFields`; null if nobody owns anything.
+    /// The value of `managedFields`; null if no field has an owner.
     pub(super) fn into_value(mut self) -> Value {
         if self.0.is_empty() {
             return Value::Null;

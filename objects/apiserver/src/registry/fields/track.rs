@@ -15,7 +15,7 @@ use crate::registry::request::{RequestContext, Target};
 use crate::registry::served_resource::ServedResource;
 use crate::registry::serving::Registry;
 
-/// What nobody owns.
+/// Fields that never have an owner.
 static NOBODYS: LazyLock<FieldSet> = LazyLock::new(|| {
     let of_metadata = [
         "name",
@@ -153,12 +153,12 @@ pub(super) fn update(owners: &mut Owners, owner: FieldOwner, now: &str, comparis
     owners.join_oldest();
 }
 
-/// Takes out what nobody owns.
+/// Removes the fields that never have an owner.
 pub(super) fn take_nobodys(fields: &mut FieldSet) {
     fields.take(&NOBODYS);
 }
 
-/// The owners of an object that came without any: what it has is nobody's in particular.
+/// The owners for an object that has none: a placeholder owns all its existing fields.
 pub(super) fn stand_in(
     registry: &Registry,
     row: &ServedResource,

@@ -1,4 +1,4 @@
-//! Nobody gives rights that they do not have.
+//! Users cannot grant permissions that they do not have.
 
 use serde_json::json;
 
@@ -20,7 +20,7 @@ fn binding(kind: &str, role: &str, user: &str) -> Value {
     })
 }
 
-/// With somebody who may read pods in the namespace `default`, and asks from now on.
+/// An API whose further requests come from a user who may read pods in the namespace `default`.
 async fn with_ann() -> Api {
     let mut api = Api::new().await;
     let path = |plural: &str| format!("{RBAC}/{plural}");

@@ -35,7 +35,7 @@ use crate::resources::KINDS;
 use crate::status::Status;
 use crate::storage::{MemoryStorage, Storage};
 
-/// A clock that stands until it is told to go on.
+/// A clock that moves only when the test advances it.
 struct ManualClock(AtomicI64);
 
 impl Clock for ManualClock {

@@ -45,7 +45,7 @@ async fn a_kind_that_is_only_facts_is_served_whole() {
     assert_eq!(message(api.get(&one).await).0, 404);
 }
 
-/// A kind that somebody else invented; its name in paths is a built-in one's.
+/// A third-party kind; its name in paths is the same as that of a built-in kind.
 const OWN_EVENTS: &str = "\
 type party/v1.Event com.example.party.v1
 kind party.example.com/v1 Event

@@ -1,6 +1,6 @@
-//! Owners of fields: who has which after a write, and applying by them. What the real one answers
-//! to the same requests is compared in the suite against it; here stands what needs a clock, or an
-//! object of an earlier release.
+//! Field owners: which owner has which fields after a write, and how apply uses them. The
+//! comparison suite checks the same requests against kube-apiserver; the tests here need a clock,
+//! or an object of an earlier release.
 
 use bytes::Bytes;
 
@@ -90,7 +90,7 @@ async fn a_conflict_changes_nothing_and_force_takes_the_field() {
     let taken = api.apply("configmaps a", "two", true, cm(json!({"a": "2"}))).await;
     let taken = taken.expect("it is forced");
     assert_eq!(taken["data"], json!({"a": "2", "b": "1"}));
-    // Who names a field no more gives it up; nobody else has it.
+    // An applier that omits a field gives it up; this one has no other owner.
     let left = api.apply("configmaps a", "one", false, cm(json!({}))).await.expect("no conflict");
     assert_eq!(left["data"], json!({"a": "2"}));
 }

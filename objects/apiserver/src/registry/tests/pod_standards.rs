@@ -68,7 +68,7 @@ async fn a_template_of_such_pods_gets_a_warning() {
         "spec": {"selector": {"app": "a"}, "template": template}});
     let scheduled = json!({"metadata": {"name": "a"},
         "spec": {"schedule": "* * * * *", "jobTemplate": {"spec": job["spec"]}}});
-    let told = format!("would violate PodSecurity \"baseline:latest\": {ON_HOST}");
+    let violation = format!("would violate PodSecurity \"baseline:latest\": {ON_HOST}");
     for (path, object) in [
         ("apps/deployments", set.clone()),
         ("apps/replicasets", set.clone()),
@@ -80,7 +80,7 @@ async fn a_template_of_such_pods_gets_a_warning() {
         ("podtemplates", json!({"metadata": {"name": "a"}, "template": template})),
     ] {
         let warnings = warned(&api, path, object).await.expect("it is created");
-        assert_eq!(warnings, [&told[..]], "{path}");
+        assert_eq!(warnings, [&violation[..]], "{path}");
     }
     let scaled = api.merge("apps/deployments a scale", json!({"spec": {"replicas": 2}})).await;
     scaled.expect("its size is another matter");

@@ -1,4 +1,5 @@
-//! Writes whose outcome the storage does not know: told as done when they were, never made twice.
+//! Writes whose outcome the storage does not know: they are reported as successful if they were
+//! applied, and are never applied twice.
 
 use super::*;
 use crate::storage::testing::{Breakable, LostWrite};

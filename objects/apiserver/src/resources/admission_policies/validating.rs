@@ -152,7 +152,7 @@ impl Enforcement {
         }
     }
 
-    /// Tells the client and the audit log. *Errors*: the first denial.
+    /// Adds the client's warnings and the audit annotations. *Errors*: the first denial.
     fn finish(self, request: &AdmissionRequest<'_>) -> Result<(), Status> {
         request.context().warnings.add(&bounded_warnings(self.warnings.iter().map(String::as_str)));
         if let Some(annotations) = &request.context().annotations {

@@ -120,7 +120,7 @@ impl WebhookCaller {
             }
         })?;
         if !(200..=206).contains(&answer.code) {
-            let why = format!("failed to call webhook: {}", told_by(&answer));
+            let why = format!("failed to call webhook: {}", error_message(&answer));
             return Err(CallFailure::unanswered(why, answer.code));
         }
         let read = review::read(&answer.body, &answer.media, version, &uid, mutates);
@@ -183,8 +183,8 @@ fn no_client(error: &CallError) -> CallFailure {
     CallFailure::unanswered(format!("could not get REST client: {error}"), 500)
 }
 
-/// What an answer with a code of its own says. Compat: the words of Kubernetes' Go client.
-pub(crate) fn told_by(answer: &CallAnswer) -> String {
+/// The error message for a response's status code. Compat: the text of Kubernetes' Go client.
+pub(crate) fn error_message(answer: &CallAnswer) -> String {
     let is_text = answer.media.is_empty() || answer.media.starts_with("text/");
     let text = String::from_utf8_lossy(&answer.body[..answer.body.len().min(2048)]);
     let text = if is_text { text.trim() } else { "unknown" };

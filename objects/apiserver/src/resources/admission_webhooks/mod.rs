@@ -22,7 +22,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 
 use self::call::WebhookCaller;
-pub(super) use self::call::told_by;
+pub(super) use self::call::error_message;
 use self::webhook::Webhook;
 pub(super) use self::webhook::destination;
 use super::admission_request::configured::Configurations;

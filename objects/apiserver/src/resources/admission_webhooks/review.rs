@@ -58,7 +58,7 @@ pub(super) fn read(
 ) -> Result<ReviewAnswer, String> {
     let undecodable = |why: String| format!("failed to call webhook: {why}");
     let review = decoded(bytes, media, version).map_err(undecodable)?;
-    let response = Response { value: &review["response"], told: told_type(&review) };
+    let response = Response { value: &review["response"], claimed: type_of(&review) };
     let read = response.read().map_err(undecodable)?;
     let invalid = |why: String| format!("received invalid webhook response: {why}");
     response.check(read, version, uid, mutates).map_err(invalid)
@@ -91,8 +91,8 @@ fn decoded(bytes: &[u8], media: &str, version: ReviewVersion) -> Result<Value, S
     Ok(review)
 }
 
-/// What an answer says that it is, as Go prints a group, a version and a kind.
-fn told_type(review: &Value) -> String {
+/// The type that a response declares, as Go prints a group, a version and a kind.
+fn type_of(review: &Value) -> String {
     let text = |name: &str| review[name].as_str().unwrap_or_default();
     let (group, version) = text("apiVersion").split_once('/').unwrap_or_default();
     format!("{group}/{version}, Kind={}", text("kind"))
@@ -101,8 +101,8 @@ fn told_type(review: &Value) -> String {
 /// The member `response`, whose members may be of any type.
 struct Response<'a> {
     value: &'a Value,
-    /// What the whole answer says that it is.
-    told: String,
+    /// The type that the whole response declares.
+    claimed: String,
 }
 
 impl Response<'_> {
@@ -163,8 +163,8 @@ impl Response<'_> {
             return Err(format!("expected response.uid={uid}, got {given}"));
         }
         let wanted = format!("{}, Kind={KIND}", version.api_version());
-        if self.told != wanted {
-            return Err(format!("expected webhook response of {wanted}, got {}", self.told));
+        if self.claimed != wanted {
+            return Err(format!("expected webhook response of {wanted}, got {}", self.claimed));
         }
         let (has_patch, has_type) = (!read.patch.is_empty(), !self.value["patchType"].is_null());
         let fault = match (mutates, has_patch, has_type) {

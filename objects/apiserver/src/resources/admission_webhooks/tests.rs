@@ -1,4 +1,4 @@
-//! Webhooks of a test's own, asked by a registry in memory.
+//! Test webhooks, called by a registry in memory.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -234,9 +234,9 @@ async fn the_order_is_that_of_names_and_a_second_round_shows_later_changes() {
     api.configure(VALIDATING, "v", json!({})).await;
     let made = api.create("configmaps", map("x")).await.expect("created");
     assert_eq!(made["data"], json!({"a": "1", "b": "2"}));
-    // The second round is for those that were asked before the change and want to see it.
+    // The second round calls the webhooks that ran before the change and ask for reinvocation.
     assert_eq!(api.asked(), ["/a", "/a0", "/b", "/c", "/a", "/v"]);
-    // Without a change there is none.
+    // Without a change there is no second round.
     let mut whole = map("y");
     whole["data"]["b"] = "2".into();
     api.create("configmaps", whole).await.expect("created");
@@ -409,7 +409,7 @@ async fn subresources_are_shown_as_what_they_are() {
     api.create("pods p binding", binding).await.expect("bound");
     let eviction = json!({"metadata": {"name": "p"}});
     api.create("pods p eviction", eviction).await.expect("evicted");
-    let told: Vec<String> = api
+    let reviews: Vec<String> = api
         .questions
         .lock()
         .iter()
@@ -425,7 +425,7 @@ async fn subresources_are_shown_as_what_they_are() {
         "CREATE binding Binding",
         "CREATE eviction Eviction",
     ];
-    assert_eq!(told, wanted);
+    assert_eq!(reviews, wanted);
 }
 
 #[tokio::test]
@@ -513,6 +513,6 @@ async fn the_audit_log_and_the_metrics_tell_what_webhooks_did() {
         ),
         format!("# TYPE {prefix}_admission_duration_seconds histogram"),
     ] {
-        assert!(page.lines().any(|told| told == line), "{line} is not in\n{page}");
+        assert!(page.lines().any(|printed| printed == line), "{line} is not in\n{page}");
     }
 }

@@ -51,7 +51,7 @@ impl ReviewVersion {
 /// See the module's page.
 #[derive(Debug)]
 pub(super) struct Webhook {
-    /// Tells it from all others.
+    /// Unique among all webhooks.
     pub(super) id: String,
     pub(super) configuration: String,
     pub(super) name: String,

@@ -160,9 +160,9 @@ pub(in crate::resources) fn client(config: &At, errors: &mut FieldErrors) {
     }
     if service.is_set() {
         // Compat: a missing name is reported as a missing namespace, and the other way round.
-        for (field, told) in [("name", "namespace"), ("namespace", "name")] {
+        for (field, reported) in [("name", "namespace"), ("namespace", "name")] {
             if service.at(field).is_empty() {
-                service.at(told).required(errors, "");
+                service.at(reported).required(errors, "");
             }
         }
         path(&service.at("path"), errors);

@@ -14,7 +14,7 @@ use serde_json::json;
 use crate::calls::{CallAnswer, CallError, CallLimits, Caller, Destination};
 use crate::registry::custom::VersionConverter;
 use crate::registry::{Registry, object};
-use crate::resources::admission_webhooks::{destination, told_by};
+use crate::resources::admission_webhooks::{destination, error_message};
 use crate::status::{FieldErrors, quoted};
 use crate::tables::read::{text, texts};
 use crate::validation::at::At;
@@ -106,7 +106,7 @@ fn type_text(object: &Value) -> String {
 fn decode_answer(answer: &CallAnswer) -> Result<Value, String> {
     let CallAnswer { code, media, body, .. } = answer;
     if !(200..=206).contains(code) {
-        return Err(told_by(answer));
+        return Err(error_message(answer));
     }
     if body.is_empty() {
         return Err(format!(

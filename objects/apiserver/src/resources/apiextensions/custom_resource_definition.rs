@@ -146,27 +146,27 @@ fn conversion(conversion: &At, errors: &mut FieldErrors) {
     checks::required_one_of(&conversion.at("strategy"), errors, &["None", "Webhook"]);
     let (webhook, client) = (conversion.at("webhook"), conversion.at("webhook.clientConfig"));
     let versions = conversion.at("webhook.conversionReviewVersions");
-    let told = conversion.at("webhookClientConfig");
-    let told_versions = conversion.at("conversionReviewVersions");
+    let reported_client = conversion.at("webhookClientConfig");
+    let reported_versions = conversion.at("conversionReviewVersions");
     if conversion.text_of("strategy") != "Webhook" {
         let words = "should not be set when strategy is not set to Webhook";
         if client.is_set() {
-            told.forbidden(errors, words);
+            reported_client.forbidden(errors, words);
         }
         if !versions.is_empty() {
-            told_versions.forbidden(errors, words);
+            reported_versions.forbidden(errors, words);
         }
         return;
     }
     if webhook.is_set() && client.is_set() {
-        webhooks::client(&told.with(client.value), errors);
+        webhooks::client(&reported_client.with(client.value), errors);
     } else {
-        told.required(errors, "required when strategy is set to Webhook");
+        reported_client.required(errors, "required when strategy is set to Webhook");
     }
     if versions.is_empty() {
-        told_versions.required(errors, "");
+        reported_versions.required(errors, "");
     } else {
-        webhooks::versions(&told_versions.with(versions.value), errors);
+        webhooks::versions(&reported_versions.with(versions.value), errors);
     }
 }
 

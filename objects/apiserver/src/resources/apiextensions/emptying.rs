@@ -1,4 +1,4 @@
-//! The objects of a definition end before it does.
+//! Deletes the objects of a definition before the definition itself is removed.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -90,7 +90,7 @@ async fn say(
     write_status(registry, row, definition.clone()).await
 }
 
-/// Deletes the objects, and waits for those that somebody holds.
+/// Deletes the objects, and waits for those that finalizers hold back.
 async fn delete_all(registry: &Arc<Registry>, definition: &Value) -> Result<(), Status> {
     let (group, plural) = (text(definition, "spec.group"), text(definition, "spec.names.plural"));
     let catalogue = registry.catalogue();

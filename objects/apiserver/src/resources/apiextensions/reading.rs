@@ -158,7 +158,7 @@ fn facts(definition: &Value, version: &Value, stored: &str) -> ResourceFacts {
     }
 }
 
-/// What tells clients that objects are stored in another version now.
+/// A hash that lets clients detect a change of the storage version.
 fn storage_hash(group: &str, version: &str, kind: &str) -> String {
     let hash = Sha256::digest(format!("{group}/{version}/{kind}"));
     STANDARD.encode(&hash[..8])

@@ -52,7 +52,7 @@ pub(crate) async fn keep(registry: Arc<Registry>, ready: oneshot::Sender<()>) {
             let news = std::mem::take(&mut *news.lock());
             let judged = served.take_over(news);
             if let Some(ready) = ready.take() {
-                // Where the server stops already, nobody waits for it.
+                // If the server is already stopping, the receiver is gone.
                 ready.send(()).ok();
             }
             served.write_down(judged).await;

@@ -90,7 +90,7 @@ impl CheckTasks {
     fn put(&self, object: &Object) {
         let value: Value = serde_json::from_slice(&object.json()).unwrap_or_default();
         let (name, uid, spec) = (object.name(), object.uid(), &value["spec"]);
-        // Without these two groups nobody could take a wrong APIService back.
+        // These two groups stay local, or an operator could not remove a wrong APIService.
         if spec["service"].is_null() || matches!(text(spec, "group"), "" | REGISTRATION_GROUP) {
             return self.remove(name);
         }

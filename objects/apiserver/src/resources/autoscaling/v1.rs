@@ -75,7 +75,7 @@ fn parse(text: &str, [part, field]: [&str; 2], fields: &[OldField]) -> Option<Va
     Some(object[part][field].take()).filter(|value| *value != json!({}))
 }
 
-/// In `v1` the value that is set tells the type of a target.
+/// In `v1` the type of a target follows from which value is set.
 fn fill_target_type(metric: &mut Value) {
     for (name, source) in metric.as_object_mut().into_iter().flatten() {
         let Some(target) = source.get_mut("target") else { continue };

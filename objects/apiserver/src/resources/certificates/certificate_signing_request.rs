@@ -95,8 +95,8 @@ impl Behaviour for Requests {
         Ok(())
     }
 
-    /// The admission plugin CertificateSubjectRestriction: nobody becomes an administrator
-    /// this way.
+    /// The admission plugin CertificateSubjectRestriction: a client cannot become an administrator
+    /// by requesting a certificate.
     async fn check(
         &self,
         registry: &Registry,

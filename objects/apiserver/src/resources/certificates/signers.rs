@@ -21,7 +21,7 @@ pub(super) fn life_seconds_max(signer: &str) -> i64 {
     if domain == "kubernetes.io" || domain.ends_with(".kubernetes.io") { 86_400 } else { 7_862_400 }
 }
 
-/// Whether somebody may do something in the name of a signer, or of all signers of its domain.
+/// Whether the user has this verb on a signer, or on all signers of its domain.
 pub(super) fn may(context: &RequestContext, verb: &str, signer: &str) -> bool {
     let domain = signer.split('/').next().unwrap_or_default();
     let all = format!("{domain}/*");

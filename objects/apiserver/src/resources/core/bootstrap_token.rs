@@ -1,6 +1,6 @@
 //! Bootstrap tokens: a new node's first credential, `ID.SECRET` from a Secret in `kube-system`.
 //!
-//! Invariant: such a token ends with its Secret, and at the time that stands in it.
+//! Invariant: a token is valid until its Secret is deleted or the Secret's expiry time passes.
 //! *Source*: kube-apiserver's bootstrap token authenticator.
 
 use std::sync::Arc;
@@ -88,7 +88,7 @@ fn owner(found: &Value, id: &str, secret: &str, now: jiff::Timestamp) -> Option<
     Some(User { name: format!("system:bootstrap:{id}"), groups, ..User::default() })
 }
 
-/// Compares in a time that does not tell how much of the secret is right.
+/// Compares in constant time, so that timing does not reveal how much of the secret is right.
 fn is_same(one: &str, other: &str) -> bool {
     let differences = one.bytes().zip(other.bytes()).fold(0, |all, (a, b)| all | (a ^ b));
     one.len() == other.len() && differences == 0

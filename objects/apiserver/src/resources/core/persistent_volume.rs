@@ -58,8 +58,8 @@ pub(crate) const KIND: Kind = Kind {
     ..Kind::of("", "PersistentVolume")
 };
 
-/// Sources of which Kubernetes warns in a pod and not here.
-const UNTOLD_SOURCES: [&str; 3] = ["gitRepo", "flocker", "quobyte"];
+/// Sources that Kubernetes warns about in a pod, but not in a PersistentVolume.
+const SOURCES_WITHOUT_WARNING: [&str; 3] = ["gitRepo", "flocker", "quobyte"];
 
 fn warnings(volume: &At) -> Vec<String> {
     let mut warnings = Vec::new();
@@ -87,7 +87,7 @@ fn warnings(volume: &At) -> Vec<String> {
         pod::old_ways::node_term(&term, false, &mut warnings);
     }
     for (source, shown, words) in pod::old_ways::GONE_SOURCES {
-        if spec.has(source) && !UNTOLD_SOURCES.contains(&source) {
+        if spec.has(source) && !SOURCES_WITHOUT_WARNING.contains(&source) {
             warnings.push(format!("{}: {words}", spec.at(shown).path()));
         }
     }

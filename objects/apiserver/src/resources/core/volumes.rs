@@ -1,6 +1,6 @@
 //! Volumes of pods and claims of storage: the sources that a cluster of our size meets.
 //!
-//! Sources of single vendors are told apart and counted, not looked into.
+//! Vendor-specific sources are recognized and counted, but their fields are not checked.
 
 use std::collections::HashSet;
 

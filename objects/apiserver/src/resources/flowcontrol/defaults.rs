@@ -12,7 +12,7 @@ use crate::fairness::CATCH_ALL;
 /// `true` on an object whose spec the server keeps at its default.
 pub(super) const AUTO_UPDATE: &str = "apf.kubernetes.io/autoupdate-spec";
 pub(super) const EXEMPT: &str = "exempt";
-/// The names of the schemas and levels that nobody may change.
+/// The names of the schemas and levels that cannot be changed.
 pub(super) const MANDATORY: [&str; 2] = [EXEMPT, CATCH_ALL];
 
 pub(super) static LEVELS: LazyLock<ByName<Value>> = LazyLock::new(levels);

@@ -2,7 +2,7 @@
 //! and marks schemas whose level is missing.
 //!
 //! Invariant: a default object that is missing counts as if it were there. So the server works
-//! before they are written, and deleting one never locks anybody out.
+//! before they are written, and deleting one never locks a client out.
 
 use std::sync::Arc;
 use std::time::Duration;

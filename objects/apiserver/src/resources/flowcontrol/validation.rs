@@ -1,4 +1,4 @@
-//! Checks of a FlowSchema's rules, and of the objects that nobody may change.
+//! Checks of a FlowSchema's rules, and of the objects that cannot be changed.
 
 use schema::Value;
 use values::formats;

@@ -42,8 +42,8 @@ fn warnings(ingress: &Value, old: Option<&Value>) -> Vec<String> {
     let is_annotated = !ingress["metadata"]["annotations"][CLASS].is_null()
         && ingress["spec"]["ingressClassName"].is_null();
     let words = "is deprecated, please use 'spec.ingressClassName' instead";
-    let told = (old.is_none() && is_annotated).then(|| format!("annotation {CLASS:?} {words}"));
-    told.into_iter().collect()
+    let warning = (old.is_none() && is_annotated).then(|| format!("annotation {CLASS:?} {words}"));
+    warning.into_iter().collect()
 }
 
 struct Ingresses;

@@ -42,7 +42,7 @@ const NAMED: [&str; 5] =
 /// The namespace of the nodes' heartbeats.
 const LEASES: &str = "kube-node-lease";
 
-/// Why a node may not do something; empty when there is nothing to tell.
+/// Why a node may not do something; empty if no reason is given.
 type DenialReason = Cow<'static, str>;
 
 /// Decides what nodes may do.

@@ -139,7 +139,7 @@ impl<'a> Pod<'a> {
         pod.into_iter().chain(containers.map(|found| found.text)).collect()
     }
 
-    /// Whether it has users of its own, so that its root is nobody on the node.
+    /// Whether it has its own user namespace, so that its root has no privileges on the node.
     pub(super) fn has_own_users(self) -> bool {
         self.spec["hostUsers"] == false
     }

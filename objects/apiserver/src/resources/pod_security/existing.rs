@@ -114,14 +114,14 @@ impl PodSurvey {
                 quoted(&self.enforce.to_string())
             ));
         }
-        let told = self.faults.into_iter().map(|(fault, (first, count))| match count {
+        let messages = self.faults.into_iter().map(|(fault, (first, count))| match count {
             1 => format!("{first}: {fault}"),
             2 => format!("{first} (and 1 other pod): {fault}"),
             _ => format!("{first} (and {} other pods): {fault}", count - 1),
         });
-        let mut told: Vec<String> = told.collect();
-        told.sort_unstable();
-        warnings.extend(told);
+        let mut messages: Vec<String> = messages.collect();
+        messages.sort_unstable();
+        warnings.extend(messages);
         warnings
     }
 }

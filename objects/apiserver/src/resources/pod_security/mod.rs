@@ -164,7 +164,7 @@ impl PodSecurityConfiguration {
             return Vec::new();
         }
         let labels = &namespace["metadata"]["labels"];
-        let told = |(name, standard): (&str, policy::Standard)| {
+        let setting = |(name, standard): (&str, policy::Standard)| {
             let label = format!("pod-security.kubernetes.io/{name}");
             let is_set = [label.clone(), format!("{label}-version")]
                 .iter()
@@ -173,11 +173,11 @@ impl PodSecurityConfiguration {
                 .then(|| format!("{name}={standard}"))
         };
         let all = [("enforce", policy.enforce), ("audit", policy.audit), ("warn", policy.warn)];
-        let told: Vec<String> = all.into_iter().filter_map(told).collect();
+        let settings: Vec<String> = all.into_iter().filter_map(setting).collect();
         vec![format!(
             "namespace {} is exempt from Pod Security, and the policy ({}) will be ignored",
             quoted(object::text(namespace, "name")),
-            told.join(", ")
+            settings.join(", ")
         )]
     }
 
@@ -246,7 +246,7 @@ impl NamespacePolicy {
         if self.bad.is_empty() && self.policy.is_privileged() {
             return Vec::new();
         }
-        let told = |standard: policy::Standard| {
+        let violation = |standard: policy::Standard| {
             let fault = standard.fault(pod)?;
             let standard = quoted(&standard.to_string());
             Some(format!("would violate PodSecurity {standard}: {fault}"))
@@ -255,11 +255,11 @@ impl NamespacePolicy {
             if let Some(errors) = BadLabel::errors(&self.bad).aggregate() {
                 note(context, "error", || format!("Failed to parse policy: {errors}"));
             }
-            if let Some(fault) = told(audit) {
+            if let Some(fault) = violation(audit) {
                 note(context, "audit-violations", || fault);
             }
         }
-        told(warn).into_iter().collect()
+        violation(warn).into_iter().collect()
     }
 }
 

@@ -1,6 +1,6 @@
 //! Indexes bindings by subject, with the rules of their roles.
 //!
-//! Invariant: to ask costs as much as the bindings that name the user, and copies nothing.
+//! Invariant: a lookup's cost depends only on the bindings that name the user; it copies nothing.
 //!
 //! Must not know: where roles and bindings come from.
 
@@ -68,7 +68,7 @@ struct Binding {
     role: String,
     /// As reasons show it, up to the subject.
     shown: String,
-    /// What to tell when there is no such role.
+    /// The message to report if the role does not exist.
     no_role: String,
     subjects: Vec<RoleSubject>,
 }

@@ -1,5 +1,5 @@
-//! The admission plugin Priority: a pod has the priority of its PriorityClass, and one class at
-//! most is that of all pods that name none.
+//! The admission plugin Priority: a pod has the priority of its PriorityClass, and at most one
+//! class is the default for pods that name no class.
 //!
 //! Invariant: a class that the cache does not have is looked for in the storage before a pod is
 //! refused.
@@ -17,7 +17,7 @@ const PLUGIN: &str = "Priority";
 const CLASSES: (&str, &str, &str) = ("scheduling.k8s.io", "v1", "priorityclasses");
 const NAME: &str = "priorityClassName";
 const POLICY: &str = "preemptionPolicy";
-/// The field of a cached class that tells whether it is everybody's.
+/// The field of a cached class that shows whether it is the default class.
 const GLOBAL_DEFAULT: &str = "globalDefault";
 
 /// What a class says of its pods.

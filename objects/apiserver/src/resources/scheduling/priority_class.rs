@@ -104,7 +104,7 @@ const COLUMNS: Printer = Printer::of(&[
     }),
 ]);
 
-/// Nobody can select by it; admission does.
+/// Clients cannot select by this field; only admission does.
 fn selectable_fields(object: &Value) -> Fields {
     scalars(object, &["globalDefault"])
 }

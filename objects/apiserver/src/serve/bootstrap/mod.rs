@@ -1,8 +1,8 @@
-//! Objects that everybody assumes to be there: made at the start when they are not.
+//! Objects that clients expect to exist; the server creates missing ones at startup.
 //!
-//! Invariants: nothing that is there is changed but the endpoints of `kubernetes` and what
-//! extension servers read, so that any number of servers may do this at the same time, again
-//! and again; what was deleted comes back soon.
+//! Invariants: existing objects are not changed, except the endpoints of `kubernetes` and the data
+//! that extension servers read, so any number of servers may do this at the same time and
+//! repeatedly; a deleted object is soon created again.
 
 mod authentication;
 pub(crate) mod endpoints;
@@ -38,7 +38,7 @@ pub(crate) struct ClusterAssumptions {
     pub(crate) service_ip: String,
     /// The port of this server.
     pub(crate) port: u16,
-    /// Where others reach this server; `None` when nobody but this machine can.
+    /// The address at which other machines reach this server; `None` if they cannot.
     pub(crate) published: Option<Ipv4Addr>,
     /// The CAs that sign clients' certificates, as PEM.
     pub(crate) client_ca: String,

@@ -188,7 +188,7 @@ fn error(status: &Status, nature: RetryClass) -> StorageError {
         | Code::PermissionDenied
         | Code::Unauthenticated
         | Code::Unimplemented => StorageError::Refused { reason },
-        _ => StorageError::Unavailable { reason: told(status), outcome },
+        _ => StorageError::Unavailable { reason: full_message(status), outcome },
     }
 }
 
@@ -198,8 +198,8 @@ fn was_not_sent(status: &Status) -> bool {
         .any(|error| error.downcast_ref::<tonic::ConnectError>().is_some())
 }
 
-/// The status' words with those of what caused it: tonic's own are only "transport error".
-fn told(status: &Status) -> String {
+/// The status' message followed by those of its causes: tonic's own is only "transport error".
+fn full_message(status: &Status) -> String {
     let mut words = status.message().to_owned();
     let causes = std::iter::successors(status.source(), |error| (*error).source());
     for cause in causes.map(ToString::to_string) {

@@ -1,4 +1,4 @@
-//! The ways to a store, and which of them is used.
+//! The endpoints of a store, and which of them is used.
 //!
 //! Must not know: what is sent.
 
@@ -79,7 +79,7 @@ impl Endpoints {
         PickedEndpoint { service: self.all[index].clone(), index }
     }
 
-    /// Prefers the next one, unless somebody else has already moved on from this one.
+    /// Prefers the next endpoint, unless another caller has already moved on from this one.
     pub(super) fn failed(&self, picked: &PickedEndpoint) {
         let next = (picked.index + 1) % self.all.len();
         let relaxed = Ordering::Relaxed;

@@ -1,7 +1,7 @@
 //! One read for many callers that ask at the same time.
 //!
-//! Invariant: a caller gets the answer of a read that began after the call did: it never joins one
-//! under way, but the next one, or a linearizable read would not be one.
+//! Invariant: a caller gets the result of a read that began after the call did. It joins the next
+//! read, never a running one; otherwise the read would not be linearizable.
 //!
 //! Must not know: what is read.
 
@@ -23,7 +23,7 @@ pub(super) struct SharedRead {
 
 #[derive(Default)]
 struct ReadState {
-    /// The last read that was begun, or waits to begin; the flag tells which.
+    /// The latest read, running or waiting to begin; the flag is set once it has begun.
     last: Option<(RevisionFuture, Arc<StartFlag>)>,
 }
 
@@ -58,7 +58,7 @@ impl SharedRead {
                 drop(before.await);
             }
             {
-                // Under the lock: nobody may join between this mark and the read's beginning.
+                // Under the lock: no caller may join between this mark and the start of the read.
                 let _joined = lock.lock();
                 mark.0.store(true, SeqCst);
             }

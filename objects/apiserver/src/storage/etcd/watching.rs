@@ -1,7 +1,7 @@
 //! One watch: a stream to an endpoint, its answers as batches.
 //!
-//! Invariants: a stream carries one watch, so that word of its progress is about that watch alone;
-//! the first error ends it.
+//! Invariants: a stream carries one watch, so that a progress report is about that watch alone; the
+//! first error ends it.
 //!
 //! Must not know: what is done about an error; the cache opens the watch again.
 
@@ -59,10 +59,10 @@ pub(super) async fn open(
     Err(error)
 }
 
-/// Whether the server tells how far a watch has come only when that is true.
+/// Whether the server's progress reports for a watch are reliable.
 ///
-/// *Source*: an etcd before 3.4.31 or 3.5.13 may say so before it sent the changes; kube-apiserver
-/// asks for the version, too (`feature_support_checker.go`).
+/// *Source*: an etcd before 3.4.31 or 3.5.13 may report progress before it has sent the changes;
+/// kube-apiserver checks the version, too (`feature_support_checker.go`).
 async fn tells_progress(service: GrpcService) -> bool {
     let status = MaintenanceClient::new(service).status(StatusRequest {}).await;
     match status {
@@ -130,7 +130,7 @@ fn batch(answer: WatchResponse, keys: &KeyPrefix) -> Option<Result<ChangeBatch, 
     if answer.created {
         return None;
     }
-    // Only an answer without events tells progress: the revision of others may be one whose
+    // Only a response without events reports progress: other responses may carry a revision whose
     // events are still to come.
     let revision = answer.header.map_or(0, |header| header.revision);
     let progress = answer.events.is_empty().then(|| Revision::of(revision));

@@ -61,7 +61,7 @@ const NAME_LABELS: [&str; 2] = ["job-name", "batch.kubernetes.io/job-name"];
 
 fn default(object: &mut Value) {
     pod::default_template(object, "spec.template");
-    // One that is new gets them with the labels by which it tells its pods.
+    // A new job gets its labels later, together with those that identify its pods.
     if !edit::text(object, "metadata.uid").is_empty() {
         labels_of_pods(object);
     }
@@ -91,7 +91,7 @@ fn labels_of_pods(object: &mut Value) {
     }
 }
 
-/// Labels and selector by which the job tells its pods from all others.
+/// Sets the labels and the selector that identify the job's pods.
 fn prepare_create(object: &mut Value) {
     let name = edit::text(object, "metadata.name").to_owned();
     let uid = edit::text(object, "metadata.uid").to_owned();

@@ -74,7 +74,7 @@ pub(super) async fn evict(
     }
 }
 
-/// An eviction that somebody asks for.
+/// An eviction that a client requests.
 struct Eviction<'a> {
     registry: &'a Registry,
     context: &'a RequestContext,

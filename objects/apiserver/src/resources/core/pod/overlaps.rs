@@ -116,10 +116,10 @@ mod tests {
                 {"serviceAccountToken": {"path": "t"}},
             ]}},
         ]});
-        let mut told = Vec::new();
-        warnings(&At::root(&volumes).at("volumes"), &mut told);
+        let mut reported = Vec::new();
+        warnings(&At::root(&volumes).at("volumes"), &mut reported);
         assert_eq!(
-            told,
+            reported,
             [
                 "volume \"a\" (ConfigMap \"m\"): overlapping paths: \"etc/y\" with \"etc\"",
                 "volume \"b\" (Projected): overlapping paths: \"t\" (ServiceAccountToken) with \

@@ -1,8 +1,9 @@
-//! The admission plugin ServiceAccount: every pod runs as an account that is there, and finds a
-//! token of it, the cluster's CA and its own namespace where programs look for them.
+//! The admission plugin ServiceAccount: every pod runs as an existing account, and gets that
+//! account's token, the cluster's CA and its own namespace where programs look for them.
 //!
-//! Invariant: an account that the cache does not have is looked for in the storage before a pod is
-//! refused; `default` for a while, as a controller makes it after its namespace.
+//! Invariant: an account that is not in the cache is looked up in the storage before a pod is
+//! refused. The lookup of `default` is retried for a while, because a controller creates it after
+//! its namespace.
 
 use std::time::Duration;
 
@@ -246,7 +247,7 @@ fn push(object: &mut Value, list: &str, value: Value) {
 
 fn token_volume() -> Value {
     json!({"defaultMode": 0o644, "sources": [
-        // A second over an hour tells that nobody chose this time.
+        // The few seconds over an hour mark this time as a default, not a user's choice.
         {"serviceAccountToken": {"expirationSeconds": 3607, "path": "token"}},
         {"configMap": {
             "name": "kube-root-ca.crt",

@@ -8,7 +8,7 @@ use crate::resources::core::{amounts, node, persistent_volume_claim};
 use crate::validation::at::At;
 use crate::validation::{edit, ip};
 
-/// Warnings of a new pod. Of an update there are none: it is rarely made by hand.
+/// Warnings for a new pod. Updates get no warnings: they are rarely made by hand.
 pub(super) fn pod(new: &Value, old: Option<&Value>) -> Vec<String> {
     if old.is_some() {
         return Vec::new();
@@ -242,7 +242,7 @@ mod tests {
                 ]}],
             },
         }});
-        let told = super::template(&template, None, "template");
+        let reported = super::template(&template, None, "template");
         let begins = [
             "template.spec.nodeSelector[node-role.kubernetes.io/master]: use \"node-role.",
             "template.spec.affinity.nodeAffinity.requiredDuringSchedulingIgnoredDuringExecution.\
@@ -258,9 +258,9 @@ mod tests {
             "template.spec.hostAliases[1].ip: IPv6 address \"2001:DB8::1\" should be in RFC 5952 \
              canonical format (\"2001:db8::1\")",
         ];
-        assert_eq!(told.len(), begins.len(), "{told:#?}");
-        for (told, begins) in told.iter().zip(begins) {
-            assert!(told.starts_with(begins), "{told}\n{begins}");
+        assert_eq!(reported.len(), begins.len(), "{reported:#?}");
+        for (reported, begins) in reported.iter().zip(begins) {
+            assert!(reported.starts_with(begins), "{reported}\n{begins}");
         }
     }
 }

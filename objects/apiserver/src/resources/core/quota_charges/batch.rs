@@ -43,7 +43,7 @@ impl Account<'_> {
         Some(used)
     }
 
-    /// Makes so much the part of these bills. *Shape*: whether nobody else wrote meanwhile.
+    /// Sets the charge for these bills to `wanted`. *Shape*: false if another writer came first.
     async fn charge(&mut self, wanted: Amounts, dry_run: bool) -> Result<bool, Status> {
         let Some((quota, mut used)) = self.writing.current.clone().zip(self.used()) else {
             return Ok(true);

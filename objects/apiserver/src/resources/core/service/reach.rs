@@ -30,7 +30,7 @@ impl FindEndpoint for Registry {
         for endpoint in self.ready_endpoints(namespace, name, port).await {
             let is_simulated = match endpoint.pod(self).await {
                 Ok(Some(pod)) => is_simulated_pod(self, &pod).await,
-                // The pod is gone, and nothing tells whether its address was real.
+                // The pod is gone, so it is unknown whether its address was real.
                 Ok(None) if endpoint.target["kind"] == "Pod" => continue,
                 other => other.map(|_| false),
             };

@@ -1,8 +1,8 @@
 //! What a service keeps when it is replaced, by its old and new type.
 //!
-//! Invariants: what was given stays given while the type has a use for it and the client does not
-//! ask for something else; what the new type has no use for goes, unless the client changes it,
-//! which validation then refuses.
+//! Invariants: an allocated value is kept while the type needs it and the client does not ask for
+//! another; a value that the new type does not need is dropped, unless the client changes it, which
+//! validation then refuses.
 //!
 //! *Source*: the service strategy and storage of kube-apiserver 1.37.0.
 
@@ -41,7 +41,7 @@ fn may_have_ports(service: &Value) -> bool {
     matches!(kind_of(service), "NodePort" | "LoadBalancer")
 }
 
-/// Whether nodes tell the balancer on a port of its own that they have endpoints.
+/// Whether nodes report to the load balancer, on a separate port, that they have endpoints.
 pub(crate) fn wants_health_port(service: &Value) -> bool {
     kind_of(service) == "LoadBalancer" && *spec(service, "externalTrafficPolicy") == "Local"
 }

@@ -1,7 +1,7 @@
-//! Old tokens: without an end, in a Secret of the type `kubernetes.io/service-account-token`.
+//! Legacy tokens: no expiry, kept in a Secret of the type `kubernetes.io/service-account-token`.
 //!
-//! Invariants: such a token ends with its Secret; a Secret that nobody used for long can be
-//! recognized by the label with the day of its last use.
+//! Invariants: such a token is valid only while its Secret exists; a label holds the day of its
+//! last use, so that long-unused Secrets can be recognized.
 
 use std::sync::Arc;
 

@@ -129,7 +129,7 @@ impl RequestingNode<'_> {
         Ok(requests.any(|request| text(request, "audience") == audience))
     }
 
-    /// Whether somebody gave the node a right over one of these.
+    /// Whether the node has been granted this verb on the named resource.
     fn may(&self, verb: &str, resource: &str, name: &str) -> bool {
         let context = self.admission.context;
         let group = self.admission.target.resource.group();
