@@ -203,8 +203,8 @@ mod tests {
         task.compact_step().expect_err("the error reaches the member's supervisor");
         std::thread::spawn(move || refuse_next(&jobs, StorageError::Injected("in a table")));
         task.state().await.expect_err("there is no state to tell of");
-        let told = task.durable().await.expect_err("the reason").to_string();
-        assert_eq!(told, "injected fault: in a table");
+        let message = task.durable().await.expect_err("the reason").to_string();
+        assert_eq!(message, "injected fault: in a table");
         task.durable().await.expect_err("told once; then there is nobody");
     }
 }

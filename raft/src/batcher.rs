@@ -6,7 +6,7 @@
 //! for this member's own log disk.
 //!
 //! Invariants: an admitted command ends in exactly one of: applied, certainly not accepted (its
-//! waiter hears so), outcome unknown. A command is written in the term it is bound to, or not at
+//! waiter is notified), outcome unknown. A command is written in the term it is bound to, or not at
 //! all. Lease revokes go first, since a full queue must not keep leases alive.
 //! Must not know: what commands say, beyond which of them are revokes.
 
@@ -40,12 +40,12 @@ struct BatcherState {
     queue: Mutex<Queue>,
     /// Rung when a command arrives, a batch commits or the batcher closes.
     bell: Notify,
-    /// Whether somebody will ring for the commands that arrived last.
+    /// Whether a proposer is still going to ring `bell` for the newest commands.
     ring_is_owed: AtomicBool,
     closed: AtomicBool,
     admission: Admission,
     waiters: Waiters,
-    /// Tells the state-machine version the cluster has agreed on.
+    /// Provides the state-machine version that the cluster has agreed on.
     reader: Reader,
     log: Arc<RunningLog>,
     unsynced_bytes_max: usize,

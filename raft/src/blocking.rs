@@ -1,4 +1,4 @@
-//! Where work that waits for a disk is done: on the blocking threads, or in place.
+//! Runs work that blocks on a disk, either on the blocking threads or in place.
 //!
 //! Must not know: what the work is.
 
@@ -28,8 +28,8 @@ impl BlockingRunner {
     }
 }
 
-/// A value whose drop frees files, which may be gigabytes: that is done where a disk may be waited
-/// for, and nobody waits for it.
+/// A value whose drop frees files, which may be gigabytes. The drop runs on a thread that may
+/// block, and the owner does not wait for it.
 pub(crate) struct BackgroundDrop<T: Send + 'static> {
     value: Option<T>,
     blocking: BlockingRunner,
@@ -61,7 +61,7 @@ impl<T: Send + 'static> Drop for BackgroundDrop<T> {
             Ok(runtime) if self.blocking == BlockingRunner::Threads => {
                 drop(runtime.spawn_blocking(move || drop(value)));
             }
-            // Outside of a runtime nobody is kept waiting.
+            // Outside of a runtime, the drop blocks no other task.
             _ => drop(value),
         }
     }

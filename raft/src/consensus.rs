@@ -43,7 +43,7 @@ pub struct Consensus {
     pub(crate) core: Arc<Core>,
 }
 
-/// A member of the cluster, as everybody sees it.
+/// A member of the cluster, as all members see it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterMember {
     /// Its id.
@@ -184,12 +184,12 @@ impl Core {
 impl Consensus {
     /// Proposes a command and waits until it is applied on this member.
     ///
-    /// On a follower the command goes to the leader in one hop. The header's id is filled in. When
-    /// a leader is lost with the command, it is proposed to the next one as soon as an entry of
-    /// that one's term shows that the first attempt came to nothing; never twice with effect.
+    /// On a follower the command goes to the leader in one hop. The header's id is filled in. If a
+    /// leader dies with the command, it is proposed to the next leader as soon as an entry of the
+    /// new term proves that the first attempt was lost. It never takes effect twice.
     ///
-    /// *Errors*: [`ProposeError::is_outcome_unknown`] tells whether the command may still take
-    /// effect. *Cancellation*: dropping the future does not take the command back.
+    /// *Errors*: [`ProposeError::is_outcome_unknown`] returns whether the command may still take
+    /// effect. *Cancellation*: dropping the future does not withdraw the command.
     /// *Durability*: on return a quorum has stored the command.
     pub async fn propose(&self, mut command: Command) -> Result<Outcome, ProposeError> {
         let core = &self.core;
@@ -233,10 +233,10 @@ impl Consensus {
         }
     }
 
-    /// A sole voter needs nobody's confirmation once it has committed in its own term.
+    /// A sole voter needs no confirmation from peers once it has committed in its own term.
     ///
-    /// Nobody else can be elected without this member's vote: a second voter counts only after an
-    /// entry that this member wrote, and a third only after that entry is committed, by when the
+    /// No other member can be elected without this member's vote: a second voter counts only after
+    /// an entry that this member wrote, and a third only after that entry is committed. By then the
     /// core's report names more than one voter.
     pub(crate) fn sole_voter_commit(&self) -> Option<u64> {
         let metrics = self.core.metrics.borrow_watched();

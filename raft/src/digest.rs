@@ -1,7 +1,7 @@
 //! Compares state digests between members: equal position, equal digest, always.
 //!
-//! Each member tells its newest position and digest with the messages it sends anyway; the receiver
-//! looks its own digest of that position up, or keeps the word until it has applied as far.
+//! Each member adds its newest position and digest to the messages it sends anyway. The receiver
+//! looks up its own digest for that position, or keeps the report until it has applied that far.
 //!
 //! Invariants: only digests of the same log id are compared, and a mismatch is never forgotten;
 //! only a majority can identify the corrupt member.
@@ -50,7 +50,7 @@ pub enum Corruption {
     None,
     /// The states of these differ from that of most members.
     Of(Vec<MemberId>),
-    /// States differ, everybody was heard, and no state is that of most members.
+    /// States differ, all members have reported, and no state has a majority.
     Undecided,
 }
 

@@ -1,7 +1,7 @@
 //! The errors of this crate, grouped by who can handle them.
 //!
-//! Invariant: a caller can always tell "certainly not accepted" from "outcome unknown"; nothing
-//! that may have been committed is ever reported as refused.
+//! Invariant: a caller can always distinguish "certainly not accepted" from "outcome unknown";
+//! nothing that may have been committed is ever reported as refused.
 //! Must not know: gRPC. The door maps [`EtcdError`] to the wire.
 
 use proto::status::EtcdError;

@@ -1,9 +1,9 @@
 //! Turns one member into a cluster of its own after a loss of quorum, keeping its data.
 //!
-//! Invariants: nothing of this member's log is dropped: a commit is noted without a sync, so after
-//! a crash an entry that was acknowledged may not look committed; the new entry is durable before
-//! the core starts; the term is one that nobody had.
-//! Must not know: who asks for it. It is done before the core runs, so nobody else is in reach.
+//! Invariants: no entry of this member's log is dropped (a commit is recorded without a sync, so
+//! after a crash an acknowledged entry may not look committed); the new entry is durable before the
+//! core starts; its term has not been used by any member.
+//! Must not know: who asks for it. It runs before the core starts, so no peer is reachable.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,8 +1,8 @@
-//! Giving the leadership away, and leaving.
+//! Leadership transfer and shutdown.
 //!
-//! Invariants: a clean stop hands the leadership over first, so that nobody waits out an election;
-//! it never takes longer than its deadlines, whatever the peers do.
-//! Must not know: why somebody wants it.
+//! Invariants: a clean stop transfers the leadership first, so that clients need not wait for an
+//! election; it never takes longer than its deadlines, whatever the peers do.
+//! Must not know: the caller's reason.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -18,9 +18,9 @@ use openraft::async_runtime::WatchReceiver as _;
 
 impl Consensus {
     /// Moves the leadership from this member to `to`, or to the voter that is furthest ahead.
-    /// Returns when the new leader was heard.
+    /// Returns once this member has heard from the new leader.
     ///
-    /// *Errors*: [`TransferError`]; this member may still lead, or nobody for a moment.
+    /// *Errors*: [`TransferError`]; this member may still lead, or there may briefly be no leader.
     pub async fn transfer_leader(&self, to: Option<MemberId>) -> Result<(), TransferError> {
         self.transfer_within(to, self.core.config.timing.request_timeout()).await
     }

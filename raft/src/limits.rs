@@ -53,7 +53,7 @@ pub(crate) const APPEND_BYTES_IN_FLIGHT_MAX: usize = 16 << 20;
 /// One piece of a snapshot file on the wire, in bytes.
 pub(crate) const SNAPSHOT_CHUNK_BYTES: usize = 1 << 20;
 
-/// How long a part of a snapshot waits on the disk for somebody to go on with it.
+/// How long a partly received snapshot stays on disk so that a sender can resume it.
 pub(crate) const PARTIAL_SNAPSHOT_KEPT: Duration = Duration::from_secs(600);
 
 /// How long a new attempt to send a snapshot waits for the one before it to give way.

@@ -33,7 +33,7 @@ pub(crate) struct KnownPeers {
 }
 
 impl KnownPeers {
-    /// Reads the file; without one nobody was seen yet.
+    /// Reads the file. A missing file means that no peer has been seen yet.
     pub(crate) fn load(files: &Arc<dyn LogFiles>) -> Result<Self, StartError> {
         let marks = match files.read_file(KNOWN_PEERS_FILE)? {
             None => BTreeMap::new(),
@@ -116,7 +116,7 @@ impl LocalIdentity {
 
     /// Records a peer's identity from its first answer.
     ///
-    /// *Errors*: it is somebody else than `expected`, or comes with another data directory.
+    /// *Errors*: the peer is not `expected`, or it has a different data directory.
     pub(crate) fn learn(
         &self,
         expected: MemberId,

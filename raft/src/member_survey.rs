@@ -40,8 +40,8 @@ impl MemberSurvey {
     /// Compat: a member of the first release does not say it; that it answers must do.
     pub(crate) fn is_connected_for(&self, member: u64, time: Duration) -> bool {
         let answer = self.0.get(&member);
-        let told = answer.map(|answer| answer.connected_ms.map(Duration::from_millis));
-        told.is_some_and(|connected| connected.is_none_or(|connected| connected >= time))
+        let reported = answer.map(|answer| answer.connected_ms.map(Duration::from_millis));
+        reported.is_some_and(|connected| connected.is_none_or(|connected| connected >= time))
     }
 
     /// Whether a member says that it can apply this version of the state machine.

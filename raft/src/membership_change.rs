@@ -75,7 +75,7 @@ impl Consensus {
         let deadline = Instant::now() + self.core.config.timing.request_timeout();
         let changing = tokio::time::timeout_at(deadline, self.core.changing.lock()).await;
         let _one = changing.map_err(|_| MembershipError::Busy)?;
-        // Right after an election nobody has answered the new leader yet.
+        // Right after an election, no follower has answered the new leader yet.
         let patience = Instant::now() + self.core.config.timing.lease();
         loop {
             let refusal = match self.plan(&change).await {
@@ -190,7 +190,7 @@ type ChangeResponse = ClientWriteResponse<TypeConfig>;
 
 /// What is written to the log for a change.
 enum MembershipEntry {
-    /// A member's addresses: nobody's vote changes.
+    /// New addresses for a member; the voters stay the same.
     Node(u64, PeerNode),
     /// A new membership, based on the one at `since`.
     Members { since: Option<RaftLogId>, draft: MembershipDraft, new_voter: Option<MemberId> },

@@ -65,7 +65,7 @@ impl MemoryNetwork {
         self.state.send_modify(|_| {});
     }
 
-    /// Nobody answers for `member` any more but under `peer_urls`.
+    /// Makes `member` unreachable at all of its addresses except `peer_urls`.
     pub fn move_away(&self, member: MemberId, peer_urls: &[String]) {
         self.state.send_modify(|state| {
             for (url, owner) in &mut state.addresses {

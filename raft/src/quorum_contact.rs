@@ -1,7 +1,7 @@
 //! For how long this member has known a leader that a quorum follows.
 //!
-//! The leader asks the others for it before it changes the members. Only the leader hears from
-//! everybody, and it may be new; each member itself knows best since when it takes part.
+//! The leader asks the other members for this time before it changes the membership. Only the
+//! leader hears from all members, and it may be new; so each member tracks its own time.
 //!
 //! Invariant: a restart or a long time without a leader interrupts the contact; an election does
 //! not.

@@ -49,7 +49,7 @@ pub(crate) async fn beat(core: Arc<Core>) {
     }
 }
 
-/// Tells a log disk that hangs from one that is slow.
+/// Distinguishes a log disk that hangs from one that is slow.
 struct DiskWatch {
     patience: Duration,
     unsynced_bytes_max: usize,

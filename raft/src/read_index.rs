@@ -84,7 +84,7 @@ impl ReadIndex {
         receiver.await.unwrap_or(Err(ReadIndexError::Stopped))
     }
 
-    /// Runs one round after the other while somebody waits. One task runs it.
+    /// Runs one round after another while reads are waiting. One task runs it.
     pub(crate) async fn run(self, core: Arc<Core>) {
         loop {
             let waiting = std::mem::take(&mut *self.shared.waiting.lock());
@@ -143,11 +143,11 @@ fn refused(refusal: &peer::Refusal) -> ReadIndexError {
 }
 
 impl Consensus {
-    /// Whether this member leads by its lease: by what a quorum acknowledged a moment ago, without
-    /// a word to anybody. Its state then shows everything that it had committed before the call.
+    /// Whether this member leads according to its lease, that is, a recent acknowledgement by a
+    /// quorum; it sends no message. If so, its state shows all that it committed before the call.
     ///
-    /// Not enough for a linearizable read: a voter that restarts forgets that it promised to elect
-    /// nobody, so there may be a newer leader, for less than an election timeout.
+    /// Not enough for a linearizable read: a voter that restarts forgets its promise not to elect
+    /// another leader, so there may be a newer leader, for less than an election timeout.
     pub async fn leads_by_lease(&self) -> bool {
         let core = &self.core;
         if !core.leadership().is_leader {

@@ -1,5 +1,5 @@
-//! A snapshot on its way in. It outlives the connection that brings it: when that breaks, the next
-//! attempt brings only what is not there yet.
+//! An incoming snapshot. It outlives its connection: if that breaks, the next attempt sends only
+//! the missing parts.
 //!
 //! Invariants
 //! - There is at most one, and one attempt at a time fills it: the newest. An earlier one whose
@@ -78,9 +78,9 @@ impl SnapshotReceiver {
         Self { metrics: Some(metrics), ..Self::default() }
     }
 
-    /// Refuses a state that no history has in common with this member's: of a later term, and not
-    /// beyond what is committed here. The core would end on it. One that is merely older is
-    /// nobody's fault, and the core passes it over.
+    /// Refuses a snapshot that contradicts this member's history: it has a later term, but is not
+    /// beyond what is committed here. The core would stop on it. A snapshot that is merely older is
+    /// not an error, and the core ignores it.
     pub(crate) fn check_last(&self, last: Option<RaftLogId>) -> Result<(), PeerError> {
         let committed =
             self.metrics.as_ref().and_then(|metrics| metrics.borrow_watched().local_committed);

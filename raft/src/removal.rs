@@ -121,6 +121,6 @@ fn peers(core: &Core, own: MemberId) -> BTreeSet<Vec<String>> {
     let nodes = metrics.membership_config.nodes().filter(|(id, _)| **id != own.0);
     let known = nodes.map(|(_, node)| node.peer_urls.clone());
     let config = &core.config;
-    let told = config.initial_cluster.iter().filter(|member| member.name != config.name);
-    known.chain(told.map(|member| member.peer_urls.clone())).collect()
+    let configured = config.initial_cluster.iter().filter(|member| member.name != config.name);
+    known.chain(configured.map(|member| member.peer_urls.clone())).collect()
 }

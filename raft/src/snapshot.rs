@@ -70,8 +70,8 @@ impl OutgoingSnapshot {
     }
 }
 
-/// Where the peer's copy of each file ends. An empty file counts as missing: nothing tells whether
-/// it is there.
+/// Where the peer's copy of each file ends. An empty file counts as missing, because a length of 0
+/// does not show whether the peer has it.
 fn missing(files: &[CheckpointFile], held_bytes: &[u64]) -> VecDeque<TransferPosition> {
     let from = |(file, of): (usize, &CheckpointFile)| {
         let offset = held_bytes.get(file).copied().unwrap_or(0).min(of.bytes);

@@ -461,12 +461,12 @@ fn matching(answer: &peer::HelloResponse, config: &MemberConfig) -> Result<Membe
     let mut own = None;
     for known in &answer.members {
         let at = addresses(&known.peer_urls);
-        let told = config.initial_cluster.iter().find(|told| addresses(&told.peer_urls) == at);
-        let told = told.ok_or_else(|| {
+        let entry = config.initial_cluster.iter().find(|entry| addresses(&entry.peer_urls) == at);
+        let entry = entry.ok_or_else(|| {
             let (id, urls) = (known.member_id, known.peer_urls.join(" "));
             format!("PeerURLs: no match found for existing member ({id:x}, [{urls}])")
         })?;
-        if told.name == config.name {
+        if entry.name == config.name {
             own = Some(MemberId(known.member_id));
         }
     }

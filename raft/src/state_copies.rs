@@ -1,8 +1,8 @@
-//! Copies of this member's state, to be sent to members that the log cannot bring up any more.
+//! Copies of this member's state, for members that can no longer catch up from the log.
 //!
-//! Invariants: the newest copy is kept while somebody may go on with it, so that a transfer that
-//! broke continues instead of beginning again; the log after a copy is kept as long as the copy
-//! (bounded by bytes, see `retention`); files are made and removed where a disk may be waited for.
+//! Invariants: the newest copy is kept while a transfer may still use it, so that a broken transfer
+//! resumes instead of starting again; the log after a copy is kept as long as the copy (bounded by
+//! bytes, see `retention`); files are created and removed on threads that may block.
 //! Must not know: who gets a copy, how it travels.
 
 use std::io;
@@ -135,7 +135,7 @@ impl StateCopy {
         &**self.files
     }
 
-    /// Somebody reads it.
+    /// Records that the copy was just read.
     pub(crate) fn touch(&self) {
         *self.read.lock() = Instant::now();
     }

@@ -77,7 +77,7 @@ pub struct PeerNode {
     /// Peer URLs, in the order of the configuration.
     pub peer_urls: Vec<String>,
     /// Whether the member was added as a voter while the cluster ran. It votes as soon as it has
-    /// caught up; the mark stays, since openraft lets nobody change it together with the voters.
+    /// caught up; the flag stays, since openraft cannot change it together with the voters.
     pub added_as_voter: bool,
 }
 
@@ -90,13 +90,13 @@ pub struct EncodedBatch(Arc<EncodedBatchInner>);
 
 struct EncodedBatchInner {
     bytes: Bytes,
-    /// What the proposer encoded, until somebody takes it.
+    /// The batch that the proposer encoded, until it is taken.
     proposed: Mutex<Option<log::Batch>>,
 }
 
 impl EncodedBatch {
-    /// Encodes `batch`, and keeps it until it is applied, so that the proposer never decodes its
-    /// own words.
+    /// Encodes `batch`, and keeps it until it is applied, so that the proposer never has to decode
+    /// its own batch.
     pub fn encode(batch: log::Batch) -> Self {
         let bytes = Bytes::from(batch.encode_to_vec());
         Self(Arc::new(EncodedBatchInner { bytes, proposed: Mutex::new(Some(batch)) }))

@@ -5,11 +5,11 @@
 //! merely learns the position.
 //!
 //! A command is bound to the term it was handed over in: no entry of another term carries it. Terms
-//! never fall along the log, so that once an entry of a later term is applied, a command that was
-//! not met never will be, and may be proposed again.
+//! never fall along the log. So once an entry of a later term is applied, a command that has not
+//! appeared never will, and may be proposed again.
 //!
-//! Invariants: an id is answered at most once, and forgotten when its waiter goes away; nobody
-//! hears that a command was passed over while entries were applied that this member did not see.
+//! Invariants: an id is answered at most once, and forgotten when its waiter goes away; a command
+//! is never reported as lost if entries that this member did not see were applied meanwhile.
 //! Must not know: openraft, how a command reached the log.
 
 use std::collections::HashMap;

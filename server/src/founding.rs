@@ -181,7 +181,7 @@ mod tests {
         for (line, text) in rows {
             let refused = refusal(line).await;
             assert!(
-                refused.as_ref().is_some_and(|told| told.contains(text)),
+                refused.as_ref().is_some_and(|message| message.contains(text)),
                 "{line}: {refused:?}"
             );
         }

@@ -218,8 +218,8 @@ impl Member {
         }
     }
 
-    /// Ends without a word to anybody, as a process that is killed. *Durability*: what is on the
-    /// disks by then.
+    /// Stops without notifying peers or clients, like a killed process. *Durability*: what is on
+    /// the disks by then.
     pub async fn kill(&self) {
         self.stop.send_replace(true);
         self.consensus.kill().await;
@@ -371,8 +371,8 @@ impl Member {
         total_bytes.saturating_add(cost_bytes) >= self.config.quota_backend_bytes
     }
 
-    /// Tells the whole cluster, through the log, that this member has no room: all refuse writes
-    /// until somebody made room and cleared the alarm.
+    /// Announces through the log that this member is out of space. All members refuse writes until
+    /// an operator has freed space and cleared the alarm.
     async fn raise_no_space(&self) -> Result<(), ServeError> {
         self.raise(self.ids.member_id, AlarmType::Nospace).await
     }

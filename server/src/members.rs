@@ -1,4 +1,4 @@
-//! Changing the members: what is checked before a step, and the way of a request to the leader.
+//! Membership changes: the checks before each step, and forwarding to the leader.
 //!
 //! Invariants: a follower forwards to the leader, which never forwards; a request with an unknown
 //! outcome is never resent; a leader that is being removed first transfers leadership, and the next
@@ -28,7 +28,7 @@ const ASK_AGAIN: Duration = Duration::from_millis(50);
 
 /// Why nothing was changed.
 enum NotDone {
-    /// This member does not lead (any more); somebody may.
+    /// This member is not the leader (any more); another member may be.
     NotLeading,
     Refused(ServeError),
 }
@@ -85,7 +85,7 @@ fn said(member: &Member) -> HashMap<u64, MemberAttributes> {
 ///
 /// *Errors*: etcd's; of these only the timeouts leave the outcome open.
 pub(crate) async fn change(member: &Member, question: Question) -> Result<Answered, ServeError> {
-    // Whether somebody may be making the change now.
+    // Whether a leader may be making the change right now.
     let is_in_hand = AtomicBool::new(false);
     let asked = async {
         loop {

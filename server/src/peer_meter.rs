@@ -80,8 +80,8 @@ impl PeerMeter {
 pub(crate) struct PeerMeters(RwLock<BTreeMap<u64, Arc<PeerMeter>>>);
 
 impl PeerMeters {
-    /// The numbers about one member, from zero when it is new; some that nobody sees when there
-    /// are too many.
+    /// The counters for one member, starting at zero if it is new. If there are too many members,
+    /// returns counters that are not exported.
     pub(crate) fn of(&self, member_id: u64) -> Arc<PeerMeter> {
         if let Some(known) = self.0.read().get(&member_id) {
             return Arc::clone(known);

@@ -32,7 +32,7 @@ pub(crate) struct MemberPublisher {
 }
 
 impl MemberPublisher {
-    /// Nobody watches yet.
+    /// Creates a publisher whose hub is not open yet.
     pub(crate) fn new(clock: Arc<dyn Clock>, token_ttl: Duration, tuning: &Tuning) -> Self {
         MemberPublisher {
             hub: OnceLock::new(),
@@ -58,7 +58,7 @@ impl MemberPublisher {
         assert!(self.hub.set(hub).is_ok(), "the hub is opened once");
     }
 
-    /// The hub. The member opens it before anybody can ask.
+    /// The hub. The member opens it before any caller can reach this.
     pub(crate) fn hub(&self) -> &Hub {
         self.hub.get().expect("the hub is opened before the member is handed out")
     }

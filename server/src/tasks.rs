@@ -51,10 +51,10 @@ pub(crate) async fn watch_for_leaders(member: Arc<Member>) {
     }
 }
 
-/// Tells the whole cluster, through the log, whose state is corrupt. Only the leader hears all
-/// members' digests. An alarm that was cleared comes back while the states still differ.
+/// Announces through the log which member's state is corrupt. Only the leader receives all members'
+/// digests. A cleared alarm is raised again while the states still differ.
 ///
-/// Compat: etcd names member 0 when nobody knows whose state is right.
+/// Compat: etcd names member 0 when it is not known which state is right.
 pub(crate) async fn raise_corruption(member: Arc<Member>) {
     let mut ticks = every(member.config().election_timeout);
     let mut stopped = member.stopped();
@@ -135,7 +135,7 @@ pub(crate) async fn compact_by_itself(member: Arc<Member>) {
         let request = CompactionRequest { revision: revision.0, physical: false };
         match member.propose(&Caller::member(), command::Request::Compaction(request)).await {
             Ok(_) => tracing::info!(%revision, "completed auto {mode} compaction"),
-            // Somebody was faster.
+            // Another request has already compacted this far.
             Err(ServeError::Etcd(EtcdError::Compacted)) => {}
             Err(error) => {
                 tracing::warn!(%revision, %error, "failed auto {mode} compaction");

@@ -19,7 +19,7 @@ const WAITING_MAX: usize = 4;
 pub(crate) struct WriteBehind {
     /// What was not handed over yet.
     buffer: Vec<u8>,
-    /// The file while nobody writes behind.
+    /// The file, while no background thread is writing it.
     file: Option<File>,
     thread: Option<Thread>,
 }

@@ -1,4 +1,4 @@
-//! Everything that the state holds, of one moment: for a copy in another store's format.
+//! Exports the whole state as of one moment, for a copy in another store's format.
 //!
 //! Invariant: the rows of the history and the head are of one root, although the writer goes on.
 //! Rows that a compaction takes meanwhile are those that the root's own compaction would have
@@ -45,7 +45,7 @@ pub struct ExportedHead {
 /// Takes name and value of a change, or ends the export.
 pub type VisitChange<'a, E> = &'a mut dyn FnMut(&[u8], &[u8]) -> Result<(), E>;
 
-/// Visits every kept change in order, then tells the rest.
+/// Visits every kept change in order, then returns the rest of the state.
 ///
 /// *Errors*: the visitor's and storage; `Engine` when compactions followed each other so fast that
 /// no moment could be held.

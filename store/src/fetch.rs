@@ -129,8 +129,8 @@ fn read_run(
     engine.scan(Space::KeyValues, &put_name(*first), Some(&to), Direction::Ascending, visit)
 }
 
-/// A copy of a row: a part of the buffer, of a new one where that is full. The buffer's memory is
-/// given back with the last of its rows, so nobody may keep one for long.
+/// Copies a row into the buffer, or into a new buffer if that is full. A buffer is freed only when
+/// its last row is dropped, so callers must not keep a row for long.
 fn copied(buffer: &mut BytesMut, row: &[u8]) -> Bytes {
     if row.len() > BUFFER_BYTES / 4 {
         return Bytes::copy_from_slice(row);

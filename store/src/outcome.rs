@@ -97,7 +97,7 @@ impl std::fmt::Debug for AuthEffect {
 /// The result of one command of a batch.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Outcome {
-    /// The answer, or why there is none. A refused command has changed nothing.
+    /// The response or the error. A refused command has changed nothing.
     pub result: Result<Response, ApplyError>,
     /// The store's revision right after the command.
     pub revision: Revision,

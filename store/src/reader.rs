@@ -110,15 +110,15 @@ impl Reader {
         permit(&root.auth, &root.leases, asker, call).map(|()| auth_revision)
     }
 
-    /// Whether somebody may make a call now; nothing is asked while authentication is off.
+    /// Checks whether `asker` may make a call now; always passes while authentication is off.
     ///
-    /// *Errors*: etcd's, by which its clients know what to do.
+    /// *Errors*: etcd's, which its clients know how to handle.
     pub fn permit(&self, asker: Asker<'_>, call: &Call<'_>) -> Result<(), EtcdError> {
         let root = self.published.load();
         permit(&root.auth, &root.leases, asker, call)
     }
 
-    /// Whether a command is one that a raised alarm forbids to everybody.
+    /// Checks whether a raised alarm forbids this command, for all users.
     ///
     /// *Errors*: `NoSpace` and `Corrupt`.
     pub fn check_alarms(&self, request: &command::Request) -> Result<(), EtcdError> {
@@ -222,8 +222,8 @@ impl Reader {
         })
     }
 
-    /// Visits every kept change in the order of names, then tells all else, of one moment, whatever
-    /// is written meanwhile. Reads everything: not for an async thread.
+    /// Visits every kept change in name order, then returns the rest of the state, all as of one
+    /// moment despite concurrent writes. Reads everything, so do not call it on an async thread.
     ///
     /// *Errors*: the visitor's, and storage.
     pub fn export<E: From<StorageError>>(

@@ -1,5 +1,5 @@
-//! A compaction that happens in the middle of a read: between the look at the index and the look at
-//! the rows, every time, by an engine that is told what to do before it answers.
+//! A compaction in the middle of a read, between the index look-up and the reading of the rows. A
+//! hook that runs before the engine answers makes this happen every time.
 
 extern crate engram_store as store;
 

@@ -19,7 +19,7 @@ fn key(number: u64) -> String {
     format!("/registry/pods/namespace-{namespace:03}/p{:018}", scattered % 10_u64.pow(18))
 }
 
-/// *Units*: bytes. `None` where the system does not tell.
+/// *Units*: bytes. `None` if the system does not report it.
 fn resident_bytes() -> Option<u64> {
     let statm = std::fs::read_to_string("/proc/self/statm").ok()?;
     let pages: u64 = statm.split(' ').nth(1)?.parse().ok()?;
@@ -43,8 +43,8 @@ fn a_million_keys_stay_within_the_budget() {
     assert_eq!(index.count(&[], None, At::Latest), KEYS);
     let counted = index.heap_bytes() as u64 / KEYS;
     let resident = before.zip(resident_bytes()).map(|(before, after)| (after - before) / KEYS);
-    let told = format!("bytes per key: {counted} counted, {resident:?} resident");
-    assert!(counted <= BYTES_PER_KEY_MAX, "{told}");
+    let summary = format!("bytes per key: {counted} counted, {resident:?} resident");
+    assert!(counted <= BYTES_PER_KEY_MAX, "{summary}");
     // The allocator keeps pieces between the index's own: a quarter is granted to it.
-    assert!(resident.is_none_or(|resident| resident <= BYTES_PER_KEY_MAX * 5 / 4), "{told}");
+    assert!(resident.is_none_or(|resident| resident <= BYTES_PER_KEY_MAX * 5 / 4), "{summary}");
 }

@@ -1,4 +1,4 @@
-//! The place where applied events meet watchers.
+//! Distributes applied events to watchers.
 //!
 //! Invariants
 //! - `published` never falls; a watcher that is live hears every later revision it wants.
@@ -27,7 +27,7 @@ use crate::response;
 use crate::stream::{Push, Stream, StreamId, StreamState};
 use crate::watcher::{Mode, Recheck, Serial, Watcher};
 
-/// Tells watchers what was applied. Cloning gives another handle of the same hub.
+/// Sends applied events to watchers. Cloning gives another handle of the same hub.
 #[derive(Clone)]
 pub struct Hub {
     pub(crate) shared: Arc<SharedHub>,
@@ -75,8 +75,8 @@ impl Hub {
         }
     }
 
-    /// Tells the watchers what one applied entry changed. Called by the apply task, in order, after
-    /// the state shows it and before its replies wake. Never waits for a client.
+    /// Sends the changes of one applied entry to the watchers. The apply task calls it in order,
+    /// after the state shows the entry and before its replies wake. Never waits for a client.
     ///
     /// *Shape*: revisions rise by one. Known ones are skipped; after a gap all watchers read
     /// history.

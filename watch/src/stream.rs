@@ -69,7 +69,7 @@ pub(crate) enum OutputStep {
 pub(crate) enum Push {
     /// It is queued, and the output may sleep.
     Wake,
-    /// It is queued behind others, or nobody wants it any more.
+    /// It is queued behind others, or no watcher wants it any more.
     Quiet,
     /// It does not fit: the stream has to fall behind.
     Full,

@@ -118,16 +118,16 @@ impl RealLogFiles {
 }
 
 /// Says which file it was, and what was tried with it ("open", "sync"); the kind stays.
-fn told<'a>(action: &'a str, path: &'a Path) -> impl FnOnce(io::Error) -> io::Error + 'a {
+fn context<'a>(action: &'a str, path: &'a Path) -> impl FnOnce(io::Error) -> io::Error + 'a {
     move |error| io::Error::new(error.kind(), format!("{}: {action}: {error}", path.display()))
 }
 
 impl LogFiles for RealLogFiles {
     fn list(&self) -> io::Result<Vec<String>> {
         let mut names = Vec::new();
-        let entries = std::fs::read_dir(&self.directory).map_err(told("list", &self.directory))?;
+        let entries = std::fs::read_dir(&self.directory).map_err(context("list", &self.directory))?;
         for entry in entries {
-            let name = entry.map_err(told("list", &self.directory))?.file_name();
+            let name = entry.map_err(context("list", &self.directory))?.file_name();
             if let Some(name) = name.to_str().filter(|name| *name != LOCK_NAME) {
                 names.push(name.to_owned());
             }
@@ -143,7 +143,7 @@ impl LogFiles for RealLogFiles {
             io::ErrorKind::PermissionDenied => File::open(&path),
             _ => Err(error),
         });
-        let file = file.map_err(told("open", &path))?;
+        let file = file.map_err(context("open", &path))?;
         Ok(Box::new(RealLogFile { file, path }))
     }
 
@@ -151,31 +151,31 @@ impl LogFiles for RealLogFiles {
         let path = self.path(name);
         let file =
             OpenOptions::new().read(true).write(true).create(true).truncate(true).open(&path);
-        let file = file.map_err(told("create", &path))?;
+        let file = file.map_err(context("create", &path))?;
         let mut offset = 0;
         while offset < length_bytes {
             let part =
                 ZEROS.len().min(usize::try_from(length_bytes - offset).unwrap_or(usize::MAX));
-            file.write_all_at(&ZEROS[..part], offset).map_err(told("write", &path))?;
+            file.write_all_at(&ZEROS[..part], offset).map_err(context("write", &path))?;
             offset += part as u64;
         }
-        file.sync_all().map_err(told("sync", &path))?;
+        file.sync_all().map_err(context("sync", &path))?;
         Ok(Box::new(RealLogFile { file, path }))
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         let from = self.path(from);
-        std::fs::rename(&from, self.path(to)).map_err(told("rename", &from))
+        std::fs::rename(&from, self.path(to)).map_err(context("rename", &from))
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
         let path = self.path(name);
-        std::fs::remove_file(&path).map_err(told("remove", &path))
+        std::fs::remove_file(&path).map_err(context("remove", &path))
     }
 
     fn sync_directory(&self) -> io::Result<()> {
-        let directory = File::open(&self.directory).map_err(told("open", &self.directory))?;
-        directory.sync_all().map_err(told("sync", &self.directory))
+        let directory = File::open(&self.directory).map_err(context("open", &self.directory))?;
+        directory.sync_all().map_err(context("sync", &self.directory))
     }
 
     fn read_file(&self, name: &str) -> io::Result<Option<Vec<u8>>> {
@@ -183,7 +183,7 @@ impl LogFiles for RealLogFiles {
         match std::fs::read(&path) {
             Ok(content) => Ok(Some(content)),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(told("read", &path)(error)),
+            Err(error) => Err(context("read", &path)(error)),
         }
     }
 
@@ -195,7 +195,7 @@ impl LogFiles for RealLogFiles {
             file.write_all_at(content, 0)?;
             file.sync_all()
         };
-        written().map_err(told("write", &path))?;
+        written().map_err(context("write", &path))?;
         self.rename(&new, name)?;
         self.sync_directory()
     }
@@ -213,19 +213,19 @@ struct RealLogFile {
 
 impl LogFile for RealLogFile {
     fn length_bytes(&self) -> io::Result<u64> {
-        Ok(self.file.metadata().map_err(told("look at", &self.path))?.len())
+        Ok(self.file.metadata().map_err(context("look at", &self.path))?.len())
     }
 
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
-        self.file.read_exact_at(buffer, offset).map_err(told("read", &self.path))
+        self.file.read_exact_at(buffer, offset).map_err(context("read", &self.path))
     }
 
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
-        self.file.write_all_at(bytes, offset).map_err(told("write", &self.path))
+        self.file.write_all_at(bytes, offset).map_err(context("write", &self.path))
     }
 
     fn sync(&self) -> io::Result<()> {
-        self.file.sync_data().map_err(told("sync", &self.path))
+        self.file.sync_data().map_err(context("sync", &self.path))
     }
 }
 
@@ -250,8 +250,8 @@ mod tests {
         let missing = files.open("a").expect_err("there is none");
         assert_eq!(missing.kind(), std::io::ErrorKind::NotFound);
         let path = directory.path().join("a");
-        let told = format!("{}: open: No such file", path.display());
-        assert!(missing.to_string().starts_with(&told), "{missing}");
+        let expected_start = format!("{}: open: No such file", path.display());
+        assert!(missing.to_string().starts_with(&expected_start), "{missing}");
         let file = files.create("a", 10).expect("a file");
         let short = file.read_at(&mut [0; 11], 0).expect_err("it is shorter");
         assert!(short.to_string().starts_with(&format!("{}: read: ", path.display())), "{short}");

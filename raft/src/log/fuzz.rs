@@ -102,7 +102,7 @@ fn open(files: &MemoryLogFiles) -> Result<OpenLog, LogError> {
     Log::open(Arc::new(files.clone()), FUZZ_OWNER, LIMITS)
 }
 
-/// All that a log tells.
+/// Everything that can be read from a log.
 #[derive(PartialEq)]
 struct Contents {
     vote: Option<Vec<u8>>,

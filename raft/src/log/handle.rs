@@ -447,7 +447,7 @@ impl<E: LogEntry> Driver<E> {
         }
     }
 
-    /// Whether [`Self::idle`] has something to tell.
+    /// Whether [`Self::idle`] has a sync or a commit to record.
     pub(crate) fn owes_mark(&self) -> bool {
         self.writer.owes_mark() || self.shared.front().owes_commit
     }
@@ -481,7 +481,7 @@ impl<E> Driver<E> {
 
 impl<E> Drop for Driver<E> {
     fn drop(&mut self) {
-        // Also when its thread panicked: nobody may wait for ever for a sync that will not come.
+        // Also runs after a panic, so that no caller waits for ever for a sync.
         self.give_up("nothing drives the raft log any more");
     }
 }

@@ -69,7 +69,7 @@ pub(crate) fn recover<E: LogEntry>(
         files.list()?.iter().filter_map(|name| segment_number(name)).collect();
     numbers.sort_unstable();
     let state = LogState::new(cached_bytes_max);
-    let mut reading = LogRecovery { files, owner, state, visit, groups: Vec::new(), told: 0 };
+    let mut reading = LogRecovery { files, owner, state, visit, groups: Vec::new(), proven: 0 };
     let mut cursor: Option<LogEnd> = None;
     let mut begun = Vec::new();
     for (at, number) in numbers.iter().copied().enumerate() {
@@ -94,7 +94,7 @@ struct LogRecovery<'a, E> {
     /// Sequence and offset of each sound group of the segment read last.
     groups: Vec<(u64, u64)>,
     /// The highest synced sequence recorded in a valid group.
-    told: u64,
+    proven: u64,
 }
 
 impl<E: LogEntry> LogRecovery<'_, E> {
@@ -138,7 +138,7 @@ impl<E: LogEntry> LogRecovery<'_, E> {
                 self.damaged(&name, end.offset, "a valid group holds an unknown record".to_owned())
             })?;
             self.groups.push((end.sequence, end.offset));
-            self.told = self.told.max(group.synced_sequence);
+            self.proven = self.proven.max(group.synced_sequence);
             for record in &found {
                 let offset = end.offset + (GROUP_HEADER_BYTES + record.at) as u64;
                 self.record(&name, number, offset, record)?;
@@ -251,7 +251,7 @@ impl<E: LogEntry> LogRecovery<'_, E> {
         }
         self.check_first_index(end)?;
         self.check_first_segment(&segments)?;
-        let unproven = self.groups.iter().find(|(sequence, _)| *sequence > self.told);
+        let unproven = self.groups.iter().find(|(sequence, _)| *sequence > self.proven);
         let unproven_from = unproven.map_or(end.offset, |(_, offset)| *offset);
         let torn = torn.then(|| TornTail { file: segment_name(end.segment), offset: end.offset });
         let (state, beyond) = (self.state, beyond.to_vec());

@@ -1,5 +1,5 @@
-//! The checksums of a segment put right, whatever else its bytes say: for fuzzers, which cannot
-//! guess them.
+//! Repairs the checksums of a segment, whatever its other bytes are. For fuzzers, which cannot
+//! guess checksums.
 //!
 //! Invariant: only checksums and the chain are written, and only where a header's magic is;
 //! lengths, numbers and payloads stay as they are.
@@ -11,9 +11,9 @@ use super::format::{
     SEGMENT_MAGIC, record_crc, u32_at,
 };
 
-/// Puts a segment right and gives the chain that the next one goes on with.
+/// Repairs a segment's checksums and returns the chain value for the next segment.
 ///
-/// `before`: the chain that the segment must go on with; `None` leaves the one it tells of.
+/// `before`: the chain value that the segment must continue; `None` keeps the one in its header.
 pub(super) fn seal(segment: &mut [u8], before: Option<u32>) -> u32 {
     let mut chain = 0;
     let header = segment.get_mut(..SEGMENT_HEADER_BYTES);

@@ -323,7 +323,7 @@ impl RaftLogStorage<TypeConfig> for RaftLog {
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         let (durable, wait) = tokio::sync::oneshot::channel();
         let done = Box::new(move |result| {
-            // Nobody waits any more: the core has stopped.
+            // The send fails only if the core has stopped and no longer waits.
             let _ = durable.send(result);
         });
         self.log.save_vote(encode_vote(vote), done)?;

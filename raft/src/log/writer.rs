@@ -36,7 +36,7 @@ pub(crate) enum PendingRecord<E> {
 }
 
 impl<E> PendingRecord<E> {
-    /// Whether somebody relies on it being durable; the committed mark is only a hint.
+    /// Whether the record must be durable; the committed mark is only a hint.
     pub(crate) fn needs_sync(&self) -> bool {
         !matches!(self, Self::Committed(_))
     }
@@ -92,7 +92,7 @@ pub(crate) struct LogWriter {
     chain: u32,
     synced_sequence: u64,
     /// The highest synced sequence recorded in a written group.
-    told_sequence: u64,
+    recorded_sequence: u64,
     /// Segments before the active one, oldest first.
     older: VecDeque<u64>,
     /// Files of the usual length that can be begun again.
@@ -153,7 +153,7 @@ impl LogWriter {
             sequence: end.sequence,
             chain: end.chain,
             synced_sequence: 0,
-            told_sequence: 0,
+            recorded_sequence: 0,
             older,
             spares,
             next_spare: 0,
@@ -202,7 +202,7 @@ impl LogWriter {
 
     /// Whether no group has recorded the last sync yet.
     pub(crate) fn owes_mark(&self) -> bool {
-        self.told_sequence < self.synced_sequence
+        self.recorded_sequence < self.synced_sequence
     }
 
     /// Writes an empty group that records the last sync; not synced itself.
@@ -326,7 +326,7 @@ impl LogWriter {
         self.active.offset += bytes.len() as u64;
         self.sequence += 1;
         self.chain = crc;
-        self.told_sequence = self.synced_sequence;
+        self.recorded_sequence = self.synced_sequence;
         Ok(())
     }
 

@@ -1,7 +1,7 @@
 //! A cluster in one process: members over memory engines, memory logs and a memory network, all on
 //! the test's paused, single-threaded runtime.
 //!
-//! Time passes only while everybody waits, so a test takes milliseconds and `eventually` may be
+//! Time passes only while all tasks wait, so a test takes milliseconds and `eventually` may be
 //! generous.
 
 use std::path::PathBuf;

@@ -28,8 +28,8 @@ async fn settled(mut cluster: TestCluster, least: Duration, jitter: Duration) ->
     cluster
 }
 
-/// Half a minute at rest and another with a put each 0.8 s: one leader, one term, seen by everybody
-/// at every moment.
+/// Half a minute idle, then half a minute with a put every 0.8 s. All members must see the same
+/// leader and term throughout.
 async fn keeps_its_leader(cluster: &TestCluster) {
     let leader = cluster.leader().await;
     let first = cluster.consensus(leader).leadership();

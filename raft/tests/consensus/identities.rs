@@ -33,7 +33,7 @@ async fn a_wiped_member_that_starts_unseen_gets_no_votes_and_gives_none() {
     cluster.put(leader, "key", "value").await.expect("accepted");
     cluster.kill(wiped).await;
     wipe(&mut cluster, wiped);
-    // Nobody answers its question, so it believes that it founds the cluster.
+    // No peer answers it, so it assumes that it is founding the cluster.
     cluster.isolate(wiped);
     cluster.start(wiped).await.expect("it starts");
     cluster.network.mend_all();

@@ -7,7 +7,7 @@ use engram_raft::{
     Bootstrap, InitialMember, MemberChange, MembershipError, StartError, added_member_id,
 };
 
-/// Prepares one more member, told that the cluster exists; it is not part of it yet.
+/// Prepares one more member, configured to join an existing cluster; it is not added yet.
 pub(crate) fn newcomer(cluster: &mut TestCluster) -> (usize, Vec<String>) {
     let number = cluster.nodes.len();
     let other = TestCluster::new(number + 1);
@@ -140,14 +140,14 @@ async fn a_removed_follower_hears_of_it_now_and_after_a_restart() {
     let id = cluster.nodes[removed].id;
     let change = MemberChange::Remove { id };
     cluster.consensus(leader).change_members(change).await.expect("removed");
-    let told = |cluster: &TestCluster| {
+    let await_removal = |cluster: &TestCluster| {
         let consensus = cluster.consensus(removed).clone();
         async move { tokio::time::timeout(Duration::from_secs(10), consensus.removed()).await }
     };
-    told(&cluster).await.expect("it is told");
+    await_removal(&cluster).await.expect("it is told");
     cluster.stop(removed).await;
     cluster.start(removed).await.expect("it starts, and asks");
-    told(&cluster).await.expect("it is told again");
+    await_removal(&cluster).await.expect("it is told again");
     let stays = cluster.consensus(leader).clone();
     let never = tokio::time::timeout(Duration::from_secs(60), stays.removed()).await;
     assert!(never.is_err(), "a member of the cluster is not removed");
@@ -161,8 +161,8 @@ async fn a_member_without_a_quorum_does_not_believe_that_it_was_removed() {
         cluster.kill(number).await;
     }
     let alone = cluster.consensus(leader).clone();
-    let told = tokio::time::timeout(Duration::from_secs(60), alone.removed()).await;
-    assert!(told.is_err(), "nobody can say so");
+    let removal = tokio::time::timeout(Duration::from_secs(60), alone.removed()).await;
+    assert!(removal.is_err(), "nobody can say so");
 }
 
 #[tokio::test(start_paused = true)]
@@ -218,12 +218,12 @@ async fn a_member_whose_peers_are_lost_goes_on_alone_with_its_data() {
     cluster.start(left).await.expect("it starts again");
     cluster.leader().await;
     assert_eq!(cluster.get(left, "key").await.as_deref(), Some("new"));
-    // One of the lost that comes back is told that it is no part of this.
+    // A lost member that comes back learns that it was removed.
     let lost = cluster.consensus(left).clone();
     cluster.start(leader).await.expect("it starts");
-    let told = cluster.consensus(leader).clone();
-    let told = tokio::time::timeout(Duration::from_secs(10), told.removed()).await;
-    told.expect("it is told");
+    let returned = cluster.consensus(leader).clone();
+    let removal = tokio::time::timeout(Duration::from_secs(10), returned.removed()).await;
+    removal.expect("it is told");
     assert!(lost.leadership().is_leader);
 }
 

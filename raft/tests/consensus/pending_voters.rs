@@ -92,14 +92,14 @@ async fn several_voters_wait_beside_a_learner_and_a_later_leader_lets_them_vote(
 
     for (number, id) in [(first, first_id), (second, second_id)] {
         let founders = cluster.nodes[number].config.initial_cluster.clone();
-        let mut told = founders;
+        let mut initial = founders;
         for member in cluster.consensus(next).members() {
-            if told.iter().all(|known| known.peer_urls != member.peer_urls) {
+            if initial.iter().all(|known| known.peer_urls != member.peer_urls) {
                 let name = format!("{:x}", member.id.0);
-                told.push(engram_raft::InitialMember { name, peer_urls: member.peer_urls });
+                initial.push(engram_raft::InitialMember { name, peer_urls: member.peer_urls });
             }
         }
-        cluster.nodes[number].config.initial_cluster = told;
+        cluster.nodes[number].config.initial_cluster = initial;
         cluster.start(number).await.expect("the newcomer starts");
         votes(&cluster, next, id).await;
     }

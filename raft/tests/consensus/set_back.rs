@@ -1,5 +1,5 @@
-//! A member whose disk is put back to an older day ends and says why, and costs nobody else
-//! anything.
+//! A member whose disk is restored from an older copy stops and reports why. The other members are
+//! not affected.
 
 use std::time::Duration;
 

@@ -122,7 +122,7 @@ async fn an_isolated_followers_term_does_not_grow() {
 
 #[tokio::test(start_paused = true)]
 async fn a_leader_that_reaches_only_one_follower_gives_way_to_one_that_reaches_all() {
-    // Quorum loss of OmniPaxos: the leader still reaches a follower, that one reaches everybody.
+    // Quorum loss of OmniPaxos: the leader still reaches one follower, which reaches all members.
     let cluster = TestCluster::started(5).await;
     let leader = cluster.leader().await;
     let hub = cluster.follower().await;

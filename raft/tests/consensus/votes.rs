@@ -115,19 +115,19 @@ async fn one_vote_in_a_term_is_kept_over_a_crash_and_none_is_given_once_it_is_lo
     cluster.start(voter).await.expect("the member starts again");
     cluster.isolate(voter);
     assert!(!asks(&cluster, third, voter, term).await, "a second vote in one term");
-    // Its entries are there, and what it voted is not; nor is there a state that tells of a term.
+    // The log has its entries but has lost its vote, and there is no state that records a term.
     let (cluster_id, id) = cluster.consensus(voter).ids();
     let owner = LogOwner { cluster_id: cluster_id.0, member_id: id.0 };
     cluster.kill(voter).await;
     let sound = cluster.nodes[voter].files.clone();
     let old = vote_of(0);
-    for (vote, told) in [(None, "there is no vote in it"), (Some(old), "is from term 0 in it")] {
+    for (vote, text) in [(None, "there is no vote in it"), (Some(old), "is from term 0 in it")] {
         cluster.nodes[voter].files = with_vote(&sound, owner, vote);
         cluster.nodes[voter].engines = MemoryEngines::new();
         let refused = cluster.start(voter).await.expect_err("it must not vote again");
         assert!(matches!(refused, StartError::Log(_)), "{refused:?}");
         let refused = refused.to_string();
-        assert!(refused.contains(told) && refused.contains("must be replaced"), "{refused}");
+        assert!(refused.contains(text) && refused.contains("must be replaced"), "{refused}");
     }
     cluster.network.mend_all();
     cluster.put(leader, "key", "again").await.expect("two of three still agree");

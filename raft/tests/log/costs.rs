@@ -8,8 +8,8 @@ use engram_raft::log::{Log, LogLimits, RealLogFiles};
 
 use crate::support::{OWNER, Plain, SMALL, entry};
 
-/// Bytes that this thread made the kernel write; none where it does not tell, and on a file system
-/// without a disk.
+/// Bytes that this thread made the kernel write; 0 if the kernel does not report them, and on a
+/// file system without a disk.
 fn written_bytes() -> u64 {
     let io = std::fs::read_to_string("/proc/thread-self/io").unwrap_or_default();
     let bytes = io.lines().find_map(|line| line.strip_prefix("write_bytes: "));

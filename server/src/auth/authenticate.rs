@@ -80,7 +80,7 @@ impl Member {
         }
     }
 
-    /// Tells all members of a token, through the log.
+    /// Announces a new token to all members through the log.
     async fn assign(&self, name: &str) -> Result<String, ServeError> {
         let request = InternalAuthenticateRequest {
             name: name.to_owned(),

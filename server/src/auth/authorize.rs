@@ -1,7 +1,7 @@
-//! From a caller to a user, and whether that user may make a call.
+//! Finds the user behind a caller, and checks whether that user may make a call.
 //!
-//! Invariant: a refusal is about a state that is new enough: a token that this member has not heard
-//! of yet, and a write that it would refuse, are looked at again once it has caught up.
+//! Invariant: a refusal is based on a recent enough state: if a token is unknown to this member, or
+//! it would refuse a write, the member catches up and checks again.
 
 use std::sync::Arc;
 
@@ -24,7 +24,7 @@ enum User {
     Nobody,
     /// Known now.
     Named(Arc<str>),
-    /// Known at the auth revision that its token tells.
+    /// Known at the auth revision stated in its token.
     Claimed(TokenClaims),
 }
 

@@ -1,9 +1,9 @@
 //! Authentication and authorization.
 //!
-//! The way of a call: [`Caller`] is what came with it (a token, a certificate's name, nothing), put
-//! into the request's extensions by the dispatch; [`Member::authorize`] finds the user behind it
-//! and holds the call against what the user was granted; commands carry the user and the auth
-//! revision in their header, and are held against the state once more when they are applied.
+//! The dispatch puts a [`Caller`] (a token, a certificate's name, or nothing) into the request's
+//! extensions. [`Member::authorize`] finds the user behind it and checks the call against the
+//! user's permissions. Commands carry the user and the auth revision in their header, and are
+//! checked against the state again when they are applied.
 //!
 //! Invariants: default deny. Every proposal and read takes a caller, so no path to the data skips
 //! the check. Passwords and tokens are never logged.
@@ -44,8 +44,8 @@ impl Auth {
 /// An authenticated caller, as a command's header records it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct CallerIdentity {
-    /// Empty: nobody, or authentication is off.
+    /// Empty if the caller is anonymous or authentication is off.
     pub(crate) username: Arc<str>,
-    /// The auth revision at which the user was known; 0 for nobody.
+    /// The auth revision at which the user was known; 0 if there is no user.
     pub(crate) auth_revision: u64,
 }

@@ -49,7 +49,7 @@ impl std::fmt::Debug for Secret {
 pub struct DiscoveryDomain {
     /// The domain.
     pub name: String,
-    /// Tells this cluster from others of the domain; empty where there is one.
+    /// Distinguishes this cluster from others in the domain; empty if it is the only one.
     pub service_name: String,
 }
 

@@ -180,8 +180,8 @@ mod tests {
         assert_eq!(resolve("AllAlpha=true,LeaseCheckpoint=false"), Err(refusal.to_owned()));
         assert_eq!(resolve("LeaseCheckpointPersist=true,LeaseCheckpoint=true"), Ok(Vec::new()));
         assert_eq!(resolve("InitialCorruptCheck=true"), Ok(Vec::new()));
-        let told = resolve("CompactHashCheck=false,SetMemberLocalAddr=true,PriorityRequest=true");
-        assert_eq!(told.map(|told| told.len()), Ok(1), "of the one that is always on");
+        let notes = resolve("CompactHashCheck=false,SetMemberLocalAddr=true,PriorityRequest=true");
+        assert_eq!(notes.map(|notes| notes.len()), Ok(1), "of the one that is always on");
     }
 
     #[test]

@@ -115,8 +115,8 @@ pub struct ServerConfig {
     /// The founding members; with `discovery`, this one alone until they are found, and also where
     /// the flags name none that can be read.
     pub initial_cluster: InitialCluster,
-    /// Why these flags cannot found or join a cluster, as far as they tell it by themselves. Of no
-    /// consequence where a member lives already.
+    /// Why these flags cannot found or join a cluster, as far as the flags alone show. Ignored if
+    /// the member already exists.
     pub founding_error: Option<ConfigError>,
     /// Found or join.
     pub initial_cluster_state: ClusterState,
@@ -566,7 +566,7 @@ fn auto_compaction(
         _ => match go_duration(retention).ok_or_else(unreadable)? {
             Duration::ZERO => Ok(AutoCompaction::Off),
             period if by_revision => {
-                // Compat: a duration counts by its nanoseconds. Nobody means that, but it runs so.
+                // Compat: a duration counts as its nanoseconds. Unintended, but etcd accepts it.
                 warnings.push(format!(
                     "--auto-compaction-retention={retention} is not a number of revisions; \
                      read as one, it is so large that nothing is compacted"

@@ -131,7 +131,7 @@ const WRONG_COMBINATIONS: Refusals = &[
     ),
     ];
 
-/// What etcd starts with, though nobody can mean it.
+/// Values that etcd accepts at startup, although no operator can intend them.
 #[test]
 fn odd_values_are_taken_with_a_warning_as_etcd_takes_them() {
     for (line, wanted) in [
@@ -143,7 +143,7 @@ fn odd_values_are_taken_with_a_warning_as_etcd_takes_them() {
         ),
     ] {
         let warnings = read_line(line).expect("it starts").warnings;
-        assert!(warnings.iter().any(|told| told.contains(wanted)), "{line}: {warnings:?}");
+        assert!(warnings.iter().any(|logged| logged.contains(wanted)), "{line}: {warnings:?}");
     }
 }
 

@@ -74,7 +74,7 @@ impl Endpoint {
         Err(ConfigError::unusable(format!("expected IP in URL for binding ({self})")))
     }
 
-    /// True for `0.0.0.0` and `::`, which nobody else can dial.
+    /// True for `0.0.0.0` and `::`, which other hosts cannot dial.
     pub fn is_wildcard(&self) -> bool {
         self.host.parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified())
     }
@@ -132,7 +132,7 @@ fn unix(text: &str, scheme: Scheme, path: &str) -> Result<Endpoint, ConfigError>
     if path.is_empty() {
         return Err(bad("URL address does not have the form \"unix:/path/to/socket\"", text));
     }
-    // The system's own bound, which it would tell less clearly.
+    // This is the operating system's limit; its own error would be less clear.
     if path.len() > UNIX_PATH_BYTES_MAX {
         return Err(bad("the path of a unix socket has at most 107 bytes", text));
     }

@@ -1,4 +1,4 @@
-//! The member asked by itself, in the name of a caller.
+//! A client with which the member calls its own services on behalf of a caller.
 //!
 //! Invariant: each request carries the caller's metadata and identity.
 //! Must not know: what the keys are for.
@@ -60,7 +60,7 @@ impl OwnClient {
         Request::from_parts(self.metadata.clone(), self.extensions.clone(), message)
     }
 
-    /// The lease of a caller's session: its own, or a new one of a minute that nobody renews.
+    /// The lease of a caller's session: its own, or a new one-minute lease that is not renewed.
     pub(crate) async fn session(&self, lease: i64) -> Result<i64, Status> {
         if lease != 0 {
             return Ok(lease);
@@ -100,7 +100,7 @@ impl OwnClient {
         let (watched, owner) = WatchedRange::of(&request);
         let caller = self.extensions.get().cloned().unwrap_or(Caller::anonymous());
         if let Ok(identity) = self.member.authorize(&caller, call_of(&request)).await {
-            // Nobody else sets it; without it the first event is refused.
+            // It is set only here; without it the first event is refused.
             let _first = owner.set(caller.owner(identity));
         }
         control.create(request).await;

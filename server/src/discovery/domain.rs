@@ -1,12 +1,12 @@
-//! Founding members that the SRV records of a domain name: `--discovery-srv`.
+//! Finds the founding members in the SRV records of a domain: `--discovery-srv`.
 //!
 //! ```text
 //! _etcd-server-ssl._tcp.<domain>   those that speak TLS to each other
 //! _etcd-server._tcp.<domain>       the others
 //! ```
 //!
-//! Invariants: this member is the one whose record leads to an address that it advertises; when
-//! there is none, it does not start. *Source*: etcd: names, texts and lines of the log.
+//! Invariants: this member is the one whose record resolves to an address that it advertises;
+//! without such a record it does not start. *Source*: etcd, for names, texts and log lines.
 //! Must not know: DNS, the data directory.
 
 use std::net::SocketAddr;

@@ -74,7 +74,7 @@ pub(crate) fn clients(
     streams
 }
 
-/// Ends when nobody takes connections any more; that closes the port.
+/// Returns when the receiver of the connections is closed; that closes the port.
 async fn open_in_turns(listener: Listener, entrances: Arc<[(Handle, Acceptor)]>) {
     for (runtime, entrance) in entrances.iter().cycle() {
         let Some((stream, slot)) = entrance.next(&listener).await else { return };
@@ -112,7 +112,7 @@ pub fn incoming_peers(
 }
 
 impl Acceptor {
-    /// Ends when nobody takes connections any more; that closes the port.
+    /// Returns when the receiver of the connections is closed; that closes the port.
     async fn open(self, listener: Listener) {
         while let Some((stream, slot)) = self.next(&listener).await {
             let (entrance, tls) = (self.clone(), listener.tls.clone());
@@ -127,7 +127,7 @@ impl Acceptor {
     async fn next(&self, listener: &Listener) -> Option<(SocketStream, OwnedSemaphorePermit)> {
         let next = async || {
             let slots = Arc::clone(&listener.slots);
-            // Nobody closes these slots; and without one nothing is accepted.
+            // The semaphore is never closed. No connection is accepted without a slot.
             let slot = slots.acquire_owned().await.map_err(io::Error::other)?;
             io::Result::Ok((listener.accept().await?, slot))
         };
@@ -202,7 +202,7 @@ impl Acceptor {
                 Connection::clear(line, Arc::clone(&self.traffic), by, slot)
             }
         };
-        // Nobody serves any more: the connection ends with this.
+        // If the server has stopped, the send fails and the connection is closed.
         drop(self.accepted.send(Ok(connection)).await);
     }
 

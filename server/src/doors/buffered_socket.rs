@@ -1,9 +1,9 @@
 //! A client's socket, whose long responses are written by another thread.
 //!
-//! The thread that serves a connection writes to it, too: nobody has to be woken for an answer. But
-//! the system takes much longer to carry a long answer than we to make one. A thread that did that
-//! would be busy all the time, and then it is not let on a processor at once when a small request
-//! comes, by others who are busy as well. So another thread writes long answers.
+//! The thread that serves a connection also writes to it, so a response wakes no other thread. But
+//! the kernel takes much longer to send a long response than we take to build it. A thread that
+//! sent those would always be busy, and when a small request arrived it would have to wait for a
+//! processor behind other busy threads. So another thread writes long responses.
 //!
 //! Invariant: bytes leave in the order in which they were written, whichever thread sends them.
 
@@ -26,7 +26,7 @@ const PIECE_BYTES_MIN: usize = 8 << 10;
 #[derive(Debug, Clone, Default)]
 pub(crate) struct LongAnswers(Arc<AtomicUsize>);
 
-/// A long answer on its way, until the value is dropped.
+/// Marks a long response as being sent, until the value is dropped.
 #[derive(Debug)]
 pub(crate) struct OnItsWay(LongAnswers);
 

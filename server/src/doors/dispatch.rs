@@ -1,8 +1,8 @@
 //! One service for everything on the client port: gRPC by path, the rest by HTTP.
 //!
-//! The way of a request: read its timeout → find the RPC and its counts by one look-up of its path
-//! → check the metadata → note who asks → the generated service → count how it ended. What is no
-//! gRPC goes to the HTTP router, or is refused as `grpc_go` says.
+//! The steps of a request: read its timeout → find the RPC and its counters by one look-up of its
+//! path → check the metadata → record the caller → the generated service → count the result. Other
+//! requests than gRPC go to the HTTP router, or are refused as `grpc_go` says.
 //! A path table of our own is used instead of a general router, because that one boxes each body
 //! twice more. Must not know: what any RPC does.
 
@@ -211,7 +211,7 @@ impl DispatchFuture {
         let code = refusal.code() as usize;
         let response: Response<Body> = refusal.into_http();
         if let Some(mut call) = call {
-            call.told(response.headers());
+            call.record_status(response.headers());
             call.end(code);
         }
         DispatchFuture::Refused(Some(response))
@@ -235,8 +235,8 @@ impl Future for DispatchFuture {
             DispatchFuture::Grpc { answer, call, deadline } => {
                 let response = match answer.as_mut().poll(context) {
                     Poll::Ready(response) => response?,
-                    // Compat: tonic, which wakes us by then, would have CANCELLED for it; a client
-                    // whose own clock is a little late would take that for somebody's wish.
+                    // Compat: tonic, which wakes us by then, would return CANCELLED; a client whose
+                    // clock is a little late would mistake that for a deliberate cancellation.
                     Poll::Pending if deadline.is_some_and(|by| by <= Instant::now()) => {
                         grpc_go::too_late().into_http()
                     }
@@ -338,12 +338,12 @@ fn metered(
         return response.map(|body| MeteredBody { body, long, call: Some(call), until });
     }
     let code = reword(response.headers_mut(), call.call_type());
-    call.told(response.headers());
+    call.record_status(response.headers());
     call.end(code);
     response.map(|body| MeteredBody { body, long: None, call: None, until: None })
 }
 
-/// Puts grpc-go's words for tonic's into headers or trailers; the code that they tell then.
+/// Replaces tonic's error text with grpc-go's in headers or trailers; returns the resulting code.
 fn reword(headers: &mut HeaderMap, call_type: CallType) -> usize {
     let code = code_of(headers).unwrap_or(tonic::Code::Unknown as usize);
     if code == 0 {
@@ -398,7 +398,7 @@ impl http_body::Body for MeteredBody {
             && let Some(mut call) = self.call.take()
         {
             let code = reword(trailers, call.call_type());
-            call.told(trailers);
+            call.record_status(trailers);
             call.end(code);
         }
         Poll::Ready(frame)

@@ -1,9 +1,9 @@
 //! Transport-level gRPC errors with grpc-go's texts and codes instead of tonic's, as etcd's clients
 //! expect.
 //!
-//! etcd has two such servers: grpc-go's own transport, for HTTP/2 in the clear and for ports of
-//! gRPC alone, tells each refusal as a gRPC status, with an HTTP code; Go's HTTP server, which
-//! shares a TLS port with gRPC, tells them as pages.
+//! etcd has two such servers. grpc-go's own transport, used for cleartext HTTP/2 and for gRPC-only
+//! ports, sends each refusal as a gRPC status with an HTTP code. Go's HTTP server, which shares a
+//! TLS port with gRPC, sends refusals as pages.
 //!
 //! Invariant: a valid call is inspected without copying.
 //! Must not know: what any RPC does.
@@ -38,8 +38,8 @@ pub(super) fn is_grpc_type(headers: &HeaderMap) -> bool {
     rest.is_some_and(|rest| matches!(rest.first(), None | Some(b'+' | b';')))
 }
 
-/// Whether a content type has gRPC's anywhere. Compat: by this etcd tells calls from pages where
-/// they share a TLS port.
+/// Whether the content type contains gRPC's type anywhere. Compat: this is how etcd distinguishes
+/// calls from pages on a shared TLS port.
 pub(super) fn has_grpc_type(headers: &HeaderMap) -> bool {
     content_type(headers).windows(GRPC.len()).any(|part| part == GRPC)
 }
@@ -48,7 +48,7 @@ fn content_type(headers: &HeaderMap) -> &[u8] {
     headers.get(CONTENT_TYPE).map_or(b"", HeaderValue::as_bytes)
 }
 
-/// Whether a path is that of a call, `/package.Service/Method`, also of one that nobody serves: no
+/// Whether a path has the form of a call, `/package.Service/Method`, even of an unknown service. No
 /// page has a dot in its first part.
 pub(super) fn is_call_path(path: &str) -> bool {
     path.split('/').nth(1).is_some_and(|service| service.contains('.'))
@@ -175,15 +175,15 @@ pub(super) fn unknown_method(path: &str) -> Status {
     }
 }
 
-/// How grpc-go tells what tonic refuses before a service sees it. Clients look for a message above
-/// the limit as RESOURCE_EXHAUSTED; tonic has OUT_OF_RANGE and a text of its own.
+/// grpc-go's code and text for a request that tonic refuses before a service sees it. Clients
+/// expect RESOURCE_EXHAUSTED for an oversized message; tonic sends OUT_OF_RANGE and its own text.
 pub(super) fn reworded(headers: &HeaderMap, call_type: CallType) -> Option<(Code, HeaderValue)> {
     let text = headers.get(GRPC_MESSAGE)?.to_str().ok()?.replace("%20", " ");
     let numbers = |text: &str| -> Vec<u64> {
         let parts = text.split(|character: char| !character.is_ascii_digit());
         parts.filter_map(|part| part.parse().ok()).collect()
     };
-    // Compat: etcd tells single calls the reader's own error.
+    // Compat: for unary calls, etcd returns the reader's own error.
     let cut = match call_type {
         CallType::Unary => Code::Unknown,
         CallType::ServerStream | CallType::BidiStream => Code::Internal,
@@ -238,8 +238,8 @@ mod tests {
         ];
         for (tonics, expected) in rows {
             let headers = Status::out_of_range(tonics).into_http::<Body>().into_parts().0.headers;
-            let (code, told) = reworded(&headers, CallType::Unary).expect("it is known");
-            assert_eq!((code, told.to_str().ok()), (Code::ResourceExhausted, Some(expected)));
+            let (code, new_text) = reworded(&headers, CallType::Unary).expect("it is known");
+            assert_eq!((code, new_text.to_str().ok()), (Code::ResourceExhausted, Some(expected)));
         }
         let other = Status::out_of_range("etcdserver: mvcc: required revision has been compacted");
         let headers = other.into_http::<Body>().into_parts().0.headers;

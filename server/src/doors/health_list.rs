@@ -1,7 +1,7 @@
 //! `grpc.health.v1.Health/List`: the whole server serves. The crate of that service has no such
 //! call yet.
 //!
-//! Must not know: how a member is; etcd tells health over gRPC by answering, too.
+//! Must not know: the member's state. Over gRPC, etcd too reports healthy whenever it answers.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};

@@ -1,4 +1,4 @@
-//! Addresses that are ours: taken first, listened to later, given back at the end.
+//! The server's addresses: reserved first, listened on later, released at the end.
 //!
 //! Invariants: an address is announced only once it listens; a unix socket file in use by another
 //! process is never removed, and ours is removed with its listener.
@@ -211,7 +211,7 @@ struct SocketFile(PathBuf);
 
 impl Drop for SocketFile {
     fn drop(&mut self) {
-        // Somebody removed it before; then there is nothing left to do.
+        // If the file has already been removed, there is nothing left to do.
         drop(std::fs::remove_file(&self.0));
     }
 }

@@ -141,7 +141,7 @@ impl OutboxWriter {
         }
     }
 
-    /// Waits until nobody sends any more.
+    /// Waits until the outbox is dropped.
     async fn dropped(&self) {
         while !self.0.state.lock().is_dropped {
             self.0.changed.notified().await;

@@ -365,10 +365,10 @@ mod tests {
             guarded.write_all(half).await.expect("room");
             guarded.flush().await.expect("flushed");
         }
-        let mut told = Vec::new();
-        far.read_to_end(&mut told).await.expect("the end is told");
+        let mut bytes_read = Vec::new();
+        far.read_to_end(&mut bytes_read).await.expect("the end is told");
         let farewell = b"\0\0\x16\x07\0\0\0\0\0\0\0\0\0\0\0\0\x0btoo_many_pings";
-        assert_eq!(told, [&ack[..], &farewell[..]].concat());
+        assert_eq!(bytes_read, [&ack[..], &farewell[..]].concat());
         guarded.write_all(b"late").await.expect("swallowed");
         drop(far);
         assert_eq!(guarded.read(&mut [0; 8]).await.expect("an end"), 0);

@@ -1,7 +1,7 @@
 //! The threads that serve clients. A connection stays on the one that it was given to.
 //!
-//! A call is then read, answered and written by one thread, which nobody has to wake for a frame:
-//! half of what the cheapest call costs is saved.
+//! One thread then reads, handles and answers a call, and no other thread has to wake it for a
+//! frame. That halves the cost of the cheapest call.
 //!
 //! Must not know: what is served.
 
@@ -51,7 +51,7 @@ pub struct ClientRuntimes {
 impl ClientRuntimes {
     /// The current runtime for everything.
     ///
-    /// *Panics*: there is none.
+    /// *Panics*: if called outside a runtime.
     #[must_use]
     pub fn here() -> Self {
         let here = Handle::current();

@@ -100,7 +100,7 @@ pub(crate) async fn health(
     serializable: bool,
 ) -> (StatusCode, String) {
     let reason = unhealthy(member, excluded, serializable).await;
-    member.metrics().health_told(reason.is_none());
+    member.metrics().count_health_check(reason.is_none());
     match reason {
         None => (StatusCode::OK, "{\"health\":\"true\",\"reason\":\"\"}".to_owned()),
         Some(reason) => {

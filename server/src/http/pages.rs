@@ -61,7 +61,7 @@ pub(crate) async fn not_found() -> Response {
     plain_error(StatusCode::NOT_FOUND, "404 page not found")
 }
 
-/// An error as Go's servers tell it: a line of text.
+/// An error as Go's servers send it: one line of text.
 pub(crate) fn plain_error(code: StatusCode, text: &str) -> Response {
     let headers = [
         (header::CONTENT_TYPE, "text/plain; charset=utf-8"),

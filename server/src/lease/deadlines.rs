@@ -1,8 +1,8 @@
 //! When each lease ends, as the leader's clock says. Pure: time comes in as an argument.
 //!
-//! Invariants: there are deadlines only while this member leads (`term` is set); whether a lease
-//! exists is the store's word, not ours: a deadline without a lease is dropped when it is met, a
-//! lease without a deadline is given one when it is granted or when the leader takes office.
+//! Invariants: there are deadlines only while this member leads (`term` is set). The store decides
+//! whether a lease exists: a deadline without a lease is dropped when it is found, and a lease
+//! without a deadline gets one when it is granted or when this member becomes the leader.
 //! Must not know: the log, sockets, which lease has which keys.
 
 use std::collections::{BTreeSet, HashMap};
@@ -122,7 +122,7 @@ impl Deadlines {
         }
     }
 
-    /// Forgets everything: somebody else keeps time now.
+    /// Drops all deadlines: the next leader tracks them from now on.
     pub(crate) fn end_term(&mut self) {
         *self = Deadlines::new(self.checkpoint_interval);
     }
@@ -212,7 +212,7 @@ impl Deadlines {
     }
 
     /// The remaining time (whole seconds, rounded up) of every lease that has lost a second or
-    /// more, for the log: somebody else keeps time soon.
+    /// more. It is written to the log because another leader will soon take over.
     pub(crate) fn all_checkpoints(&mut self, now: Moment) -> Vec<(LeaseId, i64)> {
         let mut all = Vec::new();
         for (id, deadline) in &mut self.by_id {

@@ -1,4 +1,4 @@
-//! Keep-alive and time-to-live: answered by the leader, asked for by everybody else.
+//! Keep-alive and time-to-live: the leader answers them, and the other members ask the leader.
 
 use std::sync::Weak;
 use std::sync::atomic::Ordering;
@@ -30,7 +30,7 @@ const TTL_OF_MISSING_S: i64 = -1;
 
 /// Why this member did not answer as the leader.
 enum NotAnswered {
-    /// It does not lead, or not yet; somebody may.
+    /// It is not the leader, or not yet; another member may be.
     NotLeading,
     Failed(ServeError),
 }
@@ -85,11 +85,11 @@ impl LeaseExpiry {
     }
 
     async fn renew_here(&self, member: &Member, id: LeaseId) -> Result<i64, NotAnswered> {
-        // The leader's own lease proves enough to renew one, and nobody needs to be asked. Should a
-        // newer leader be there all the same, it took office after a quorum had acknowledged this
-        // one, less than an election timeout ago; and since it gives every lease its full time and
-        // an election timeout on top, it ends none before the time that is promised here.
-        // That a lease is gone is another matter: a newer leader may have granted it.
+        // The leader's own lease is enough to renew a lease without asking peers. If there is a
+        // newer leader anyway, it was elected after a quorum had acknowledged this one, less than
+        // an election timeout ago. It gives every lease its full TTL plus an election timeout, so
+        // no lease expires before the time promised here. A lease that is missing here proves
+        // nothing, though: a newer leader may have granted it.
         let is_known = || member.reader().lease(id).is_some();
         if !(member.consensus().leads_by_lease().await && is_known()) {
             self.confirm_office(member).await?;
@@ -166,7 +166,7 @@ async fn clear_checkpoint(member: &Member, id: LeaseId, term: u64) -> Result<(),
     member.propose_fenced(command::Request::LeaseCheckpoint(request), term).await.map(drop)
 }
 
-/// Asks the leader once; `None` when nobody answered and it may be tried again.
+/// Asks the leader once; `None` if there was no answer and the caller may retry.
 async fn ask(member: &Member, question: Question) -> Result<Option<Answered>, ServeError> {
     if member.leadership().is_leader {
         return Ok(None);

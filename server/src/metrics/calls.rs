@@ -184,9 +184,9 @@ impl CallInProgress {
     }
 
     /// Records the status sent to the client, from headers or trailers.
-    pub(crate) fn told(&mut self, headers: &http::HeaderMap) {
+    pub(crate) fn record_status(&mut self, headers: &http::HeaderMap) {
         if let Some(span) = &mut self.span {
-            span.told(headers);
+            span.record_status(headers);
         }
     }
 

@@ -79,7 +79,7 @@ impl ServerMetrics {
     }
 
     /// `/health` was answered.
-    pub(crate) fn health_told(&self, healthy: bool) {
+    pub(crate) fn count_health_check(&self, healthy: bool) {
         let counter = if healthy { &self.health_passed } else { &self.health_failed };
         counter.fetch_add(1, Ordering::Relaxed);
     }

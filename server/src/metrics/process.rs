@@ -7,7 +7,7 @@ pub(crate) struct ProcessStats {
     pub(crate) resident_bytes: u64,
     pub(crate) virtual_bytes: u64,
     pub(crate) virtual_bytes_max: u64,
-    /// Of its network name space, as every program of Go tells them.
+    /// Counted for the whole network namespace, as every Go program reports them.
     pub(crate) received_bytes: u64,
     pub(crate) sent_bytes: u64,
     pub(crate) open_fds: u64,

@@ -88,16 +88,16 @@ fn applying(raft: &raft::RaftMetrics, page: &mut MetricsPage) {
 }
 
 fn versions(member: &Member, page: &mut MetricsPage) {
-    let mut told = |name: &str, help: &str, label: &str, value: &str| {
+    let mut add_info = |name: &str, help: &str, label: &str, value: &str| {
         page.family(name, help, "gauge").sample("", &[(label, value)], 1);
     };
     let id = format!("{:x}", member.ids().member_id);
-    told("etcd_server_id", "This member's id", "server_id", &id);
-    told("etcd_server_version", "The version spoken", "server_version", ETCD_VERSION);
+    add_info("etcd_server_id", "This member's id", "server_id", &id);
+    add_info("etcd_server_version", "The version spoken", "server_version", ETCD_VERSION);
     // Compat: etcd shows it without the last number.
     let cluster = CLUSTER_VERSION.rsplit_once('.').map_or(CLUSTER_VERSION, |(minor, _)| minor);
-    told("etcd_cluster_version", "The cluster version", "cluster_version", cluster);
-    told("engram_build_info", "Our own version", "version", ENGRAM_VERSION);
+    add_info("etcd_cluster_version", "The cluster version", "cluster_version", cluster);
+    add_info("engram_build_info", "Our own version", "version", ENGRAM_VERSION);
 }
 
 fn storage(member: &Member, page: &mut MetricsPage) {

@@ -3,8 +3,8 @@
 
 use crate::compatibility::{Counts, SupportLevel};
 
-/// etcd's series that every member tells from the first scrape on.
-const TOLD: &[&str] = &[
+/// etcd's series that every member exports from the first scrape on.
+const EXPORTED: &[&str] = &[
     "etcd_cluster_version",
     "etcd_debugging_auth_revision",
     "etcd_debugging_lease_granted_total",
@@ -94,7 +94,7 @@ const LATER: &[(&str, &str)] = &[
 ];
 
 /// etcd's series that have no counterpart.
-const NOT_TOLD: &[(&str, &str)] = &[
+const NOT_EXPORTED: &[(&str, &str)] = &[
     ("etcd_debugging_disk_backend_commit_*", "phases of a bbolt commit"),
     ("etcd_debugging_mvcc_db_compaction_*", "compaction works in bounded steps of its own"),
     ("etcd_debugging_mvcc_index_compaction_*", "the index is not compacted in one go"),
@@ -140,9 +140,9 @@ const MIXIN: &[&str] = &[
 /// How many series are how.
 pub(crate) fn counts() -> Counts {
     let mut counts = Counts::default();
-    TOLD.iter().for_each(|_| counts.add(SupportLevel::Same));
+    EXPORTED.iter().for_each(|_| counts.add(SupportLevel::Same));
     LATER.iter().for_each(|_| counts.add(SupportLevel::Same));
-    NOT_TOLD.iter().for_each(|_| counts.add(SupportLevel::Missing));
+    NOT_EXPORTED.iter().for_each(|_| counts.add(SupportLevel::Missing));
     counts
 }
 
@@ -162,14 +162,14 @@ pub(crate) fn tables() -> String {
          | series of etcd | mixin | state | note |\n\
          |---|---|---|---|\n",
     );
-    for name in TOLD {
+    for name in EXPORTED {
         let mixin = if MIXIN.contains(name) { "yes" } else { "" };
         page.push_str(&format!("| `{name}` | {mixin} | same | |\n"));
     }
     for (name, when) in LATER {
         page.push_str(&format!("| `{name}` | | same | {when}, as in etcd |\n"));
     }
-    for (names, why) in NOT_TOLD {
+    for (names, why) in NOT_EXPORTED {
         let names: Vec<String> = names.split(", ").map(|name| format!("`{name}`")).collect();
         page.push_str(&format!("| {} | | missing | {why} |\n", names.join(", ")));
     }
@@ -178,7 +178,7 @@ pub(crate) fn tables() -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{MIXIN, TOLD};
+    use super::{EXPORTED, MIXIN};
 
     #[test]
     fn all_that_the_mixin_reads_is_told_from_the_first_scrape() {
@@ -196,6 +196,6 @@ mod tests {
         read.sort_unstable();
         read.dedup();
         assert_eq!(read, MIXIN);
-        assert!(MIXIN.iter().all(|name| TOLD.contains(name)));
+        assert!(MIXIN.iter().all(|name| EXPORTED.contains(name)));
     }
 }

@@ -1,4 +1,4 @@
-//! etcd's Election service: the leader of a name is the first place in its queue, and says its
+//! etcd's Election service: the leader of a name is the first entry in its queue, and publishes its
 //! value there.
 
 use std::pin::Pin;
@@ -177,7 +177,7 @@ impl Words {
                     if event.r#type != i32::from(EventType::Put) {
                         continue;
                     }
-                    // One answer may tell several revisions: this is the one that made the leader.
+                    // A response may span several revisions; use the one that made the leader.
                     header.revision = event.kv.as_ref().map_or(0, |kv| kv.mod_revision);
                     let said = LeaderResponse { header: Some(header), kv: event.kv };
                     return Ok(self.follow(said).await);

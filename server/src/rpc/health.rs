@@ -1,6 +1,6 @@
 //! gRPC's own health service: the server as a whole serves, and no other name is known.
 //!
-//! Must not know: how a member is; etcd tells health over gRPC by answering, too.
+//! Must not know: the member's state. Over gRPC, etcd too reports healthy whenever it answers.
 
 use std::pin::Pin;
 use std::sync::Arc;

@@ -1,8 +1,8 @@
-//! Long answers to a range leave in pieces: their bytes are never together in one buffer, and other
-//! calls of the thread get their turns in between.
+//! Sends long range responses in pieces: their bytes are never together in one buffer, and other
+//! calls on the thread can run in between.
 //!
-//! tonic encodes an answer as a whole. So it gets an empty one in place of a long one, which
-//! travels among the answer's extensions to the door, and that sends it.
+//! tonic encodes a response as a whole. So it gets an empty response in place of a long one. The
+//! long one travels in the response's extensions to the door, which sends it.
 //!
 //! Must not know: how a read is done, nor how a body is sent.
 
@@ -25,7 +25,7 @@ const PAGE_BYTES_MAX: u32 = 512 << 10;
 pub(crate) struct LongAnswer {
     head: Option<Bytes>,
     pieces: RangePieces,
-    /// Tells the connection of it.
+    /// Signals to the connection that a long response is being sent.
     _on_its_way: Option<Arc<OnItsWay>>,
 }
 

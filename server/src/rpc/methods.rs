@@ -70,7 +70,7 @@ pub(crate) struct Method {
 }
 
 impl Method {
-    /// Whether a member without a vote serves it; of ranges, only those that ask nobody else.
+    /// Whether a learner serves it. Of ranges, it serves only those that need no other member.
     ///
     /// *Source*: etcd.
     pub(crate) fn is_served_by_learners(&self) -> bool {

@@ -239,12 +239,12 @@ async fn allowed(
         return Ok(());
     }
     let identity = member.authorize(caller, call_of(create)).await?;
-    // Nobody else sets it.
+    // It is set only here.
     let _first = owner.set(caller.owner(identity));
     Ok(())
 }
 
-/// Done when there is nothing to be ended any more.
+/// Waits for `ending` to finish; never returns if it is `None`.
 async fn ended(ending: &mut Option<BoxFuture<'static, ()>>) {
     match ending {
         Some(ending) => ending.await,

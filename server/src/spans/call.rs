@@ -64,12 +64,12 @@ const FAULTS: [usize; 6] = [2, 4, 12, 13, 14, 15];
 
 /// The sampled bit of a span's flags.
 const SAMPLED: u32 = 1;
-/// The parent is known to be of another process. Compat: etcd says so also where there is none.
+/// The parent is known to be in another process. Compat: etcd sets this even without a parent.
 const REMOTE: u32 = 0x100 | 0x200;
 
 impl CallSpan {
     /// Records the status sent to the client, from headers or trailers.
-    pub(crate) fn told(&mut self, headers: &HeaderMap) {
+    pub(crate) fn record_status(&mut self, headers: &HeaderMap) {
         if let Some(status) = tonic::Status::from_header_map(headers) {
             self.done.message = status.message().to_owned();
         }

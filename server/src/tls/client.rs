@@ -1,4 +1,4 @@
-//! TLS for asking a server of others, as its client.
+//! TLS for connecting to an external server as its client.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -10,8 +10,8 @@ use rustls::{ClientConfig, RootCertStore};
 
 use super::{TlsError, files};
 
-/// The rules for a connection to a server of a CA's (the system's when none is given), showing a
-/// certificate and its key if there are some; with `skip_verify` to anybody.
+/// The configuration for connecting to a server signed by `trusted_ca` (by default, the system's
+/// CAs). Presents `certificate`, if given. With `skip_verify`, any server is accepted.
 ///
 /// *Errors*: a file that is missing, unreadable or does not fit its key.
 pub(crate) fn client_config(
@@ -48,7 +48,7 @@ fn trust(
     }
     let (roots, trusted) = match files::trusted(trusted_ca) {
         Ok(found) => found,
-        // Nobody needs the system's CAs until a server shows a certificate.
+        // The system's CAs are not needed until a server presents a certificate.
         Err(_) if trusted_ca.is_none() => {
             (RootCertStore::empty().into(), TrustedCertificates::default())
         }

@@ -69,12 +69,12 @@ impl TlsSide {
         Ok(TlsSide { files, made, provider, versions, watched, revoked, loaded })
     }
 
-    /// The rules for a connection that somebody opens to us now.
+    /// The current configuration for incoming connections.
     pub fn accepting(&self) -> Arc<ServerConfig> {
         self.current().accepting
     }
 
-    /// The rules for a connection that we open now.
+    /// The current configuration for outgoing connections.
     pub fn dialling(&self) -> Arc<ClientConfig> {
         self.current().dialling
     }
@@ -183,8 +183,8 @@ fn configs(
 
 /// The CAs, and the certificates of their file.
 ///
-/// *Shape*: none when nobody's certificate is to be verified, or when it would only be that of a
-/// peer by the system's CAs and there are none.
+/// *Shape*: `None` if no certificate has to be verified, or if only a peer's would be verified,
+/// against the system's CAs, and the system has no CAs.
 fn roots(
     files: &TlsFiles,
     made: bool,

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 /// A file's metadata, to detect changes; `None` if it is missing.
 ///
-/// The time of change tells also of another owner or mode, which may make it unreadable.
+/// The change time also reveals a new owner or mode, which may make the file unreadable.
 type Stamp = Option<(u64, i64, i64, i64, i64, u64)>;
 
 /// What several files were like.

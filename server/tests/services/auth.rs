@@ -13,7 +13,7 @@ use crate::support::{MemberDisks, SteppedClock, TestMember, cluster_with, one_on
 
 pub(crate) const FLAGS: &str = "--bcrypt-cost 4";
 
-/// Who asks: a token, or nobody.
+/// The caller: a token, or `None` for an anonymous one.
 #[derive(Clone, Default)]
 pub(crate) struct As(pub(crate) Option<String>);
 

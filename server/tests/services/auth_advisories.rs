@@ -52,7 +52,7 @@ fn nested(operation: Operation, depth: usize) -> pb::TxnRequest {
     pb::TxnRequest { success: operations, ..Default::default() }
 }
 
-fn told<T>(answer: Result<T, Status>) -> String {
+fn result<T>(answer: Result<T, Status>) -> String {
     answer.map_or_else(|status| status.message().to_owned(), |_| "ok".to_owned())
 }
 
@@ -67,15 +67,15 @@ async fn nested_transactions_are_held_against_permissions() {
             Operation::RequestDeleteRange(delete("secret")),
         ] {
             let txn = nested(operation, depth);
-            assert_eq!(told(node.kv().txn(ann.ask(txn)).await), DENIED, "depth {depth}");
+            assert_eq!(result(node.kv().txn(ann.ask(txn)).await), DENIED, "depth {depth}");
         }
         let allowed = nested(Operation::RequestPut(put("b")), depth);
-        assert_eq!(told(node.kv().txn(ann.ask(allowed)).await), "ok", "depth {depth}");
+        assert_eq!(result(node.kv().txn(ann.ask(allowed)).await), "ok", "depth {depth}");
     }
     let compare = pb::Compare { key: "secret".into(), ..Default::default() };
     let inner = pb::TxnRequest { compare: vec![compare], ..Default::default() };
     let txn = nested(Operation::RequestTxn(inner), 2);
-    assert_eq!(told(node.kv().txn(ann.ask(txn)).await), DENIED);
+    assert_eq!(result(node.kv().txn(ann.ask(txn)).await), DENIED);
 }
 
 /// CVE-2026-44283: previous values, and leases of others, inside and outside of transactions.
@@ -96,21 +96,21 @@ async fn previous_values_and_leases_need_their_own_permission() {
         (leased("w"), DENIED),
         (leased("b"), DENIED),
     ] {
-        assert_eq!(told(node.kv().put(ann.ask(request.clone())).await), expected);
+        assert_eq!(result(node.kv().put(ann.ask(request.clone())).await), expected);
         let txn = nested(Operation::RequestPut(request), 3);
-        assert_eq!(told(node.kv().txn(ann.ask(txn)).await), expected);
+        assert_eq!(result(node.kv().txn(ann.ask(txn)).await), expected);
     }
     for (key, expected) in [("w", DENIED), ("b", "ok")] {
         let request = pb::DeleteRangeRequest { prev_kv: true, ..delete(key) };
-        assert_eq!(told(node.kv().delete_range(ann.ask(request.clone())).await), expected);
+        assert_eq!(result(node.kv().delete_range(ann.ask(request.clone())).await), expected);
         let txn = nested(Operation::RequestDeleteRange(request), 1);
-        assert_eq!(told(node.kv().txn(ann.ask(txn)).await), expected);
+        assert_eq!(result(node.kv().txn(ann.ask(txn)).await), expected);
     }
     let revoke = pb::LeaseRevokeRequest { id: 77 };
-    assert_eq!(told(node.lease().lease_revoke(ann.ask(revoke)).await), DENIED);
+    assert_eq!(result(node.lease().lease_revoke(ann.ask(revoke)).await), DENIED);
 }
 
-/// CVE-2023-32082, CVE-2026-33413: leases tell, and end, keys.
+/// CVE-2023-32082, CVE-2026-33413: a lease can be used to list keys and to delete them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leases_are_no_way_to_their_keys() {
     let (node, root, ann) = guarded().await;
@@ -119,15 +119,15 @@ async fn leases_are_no_way_to_their_keys() {
     let leased = pb::PutRequest { lease: 77, ..put("secret") };
     node.kv().put(root.ask(leased)).await.expect("attached");
     let ask = |keys| pb::LeaseTimeToLiveRequest { id: 77, keys };
-    assert_eq!(told(node.lease().lease_time_to_live(ann.ask(ask(true))).await), DENIED);
-    assert_eq!(told(node.lease().lease_time_to_live(ann.ask(ask(false))).await), "ok");
-    assert_eq!(told(node.lease().lease_leases(ann.ask(pb::LeaseLeasesRequest {})).await), DENIED);
-    assert_eq!(told(node.lease().lease_leases(root.ask(pb::LeaseLeasesRequest {})).await), "ok");
+    assert_eq!(result(node.lease().lease_time_to_live(ann.ask(ask(true))).await), DENIED);
+    assert_eq!(result(node.lease().lease_time_to_live(ann.ask(ask(false))).await), "ok");
+    assert_eq!(result(node.lease().lease_leases(ann.ask(pb::LeaseLeasesRequest {})).await), DENIED);
+    assert_eq!(result(node.lease().lease_leases(root.ask(pb::LeaseLeasesRequest {})).await), "ok");
     for (who, expected) in [(&ann, DENIED), (&root, "ok")] {
         let requests = tokio_stream::iter([pb::LeaseKeepAliveRequest { id: 77 }]);
         let stream = node.lease().lease_keep_alive(who.ask(requests)).await;
         let first = stream.expect("opened").into_inner().message().await;
-        assert_eq!(told(first), expected);
+        assert_eq!(result(first), expected);
     }
 }
 

@@ -1,4 +1,4 @@
-//! Every RPC of the descriptors, asked by nobody, with a bad token, by a user and by root.
+//! Calls every RPC of the descriptors anonymously, with a bad token, as a user and as root.
 //!
 //! A row says who is accepted; those who are not get the text of that column. An RPC without a row
 //! fails the test: what is new must say whom it serves.
@@ -20,9 +20,9 @@ use crate::support::{TestMember, one_with};
 /// Who is accepted.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Audience {
-    /// Anybody, whatever token comes along.
+    /// Any caller, with any token.
     Always,
-    /// Anybody, but not with a bad token.
+    /// Any caller, except with a bad token.
     Anybody,
     /// Any user.
     Users,
@@ -289,9 +289,9 @@ fn kept_out(path: &str, answer: &Result<Option<Vec<u8>>, Status>) -> Option<Stri
     ];
     let text = match answer {
         Err(status) => status.message().to_owned(),
-        // Compat: who may not observe is told nothing.
+        // Compat: a client that may not observe gets no error; its stream just ends.
         Ok(None) if path.ends_with("/Observe") => return Some("the end".to_owned()),
-        // A refused watch is told in its first answer.
+        // A refused watch gets the reason in its first response.
         Ok(Some(first)) if path.ends_with("/Watch") => {
             let answer = pb::WatchResponse::decode(first.as_slice()).expect("a watch answer");
             answer.cancel_reason

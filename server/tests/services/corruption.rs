@@ -14,13 +14,13 @@ use tonic::Code;
 
 use crate::support::{self, TestMember, eventually};
 
-/// A member that tells a wrong digest of its state while it lies.
+/// A member that reports a wrong digest of its state while `lies` is set.
 struct CorruptMember {
     honest: Arc<dyn PeerHandler>,
     lies: Arc<AtomicBool>,
 }
 
-fn told(lies: &AtomicBool, mut response: peer::AppendResponse) -> peer::AppendResponse {
+fn falsify(lies: &AtomicBool, mut response: peer::AppendResponse) -> peer::AppendResponse {
     if let Some(applied) = response.applied.as_mut().filter(|_| lies.load(Ordering::Acquire)) {
         let wrong: Vec<u8> = applied.digest.iter().map(|byte| !byte).collect();
         applied.digest = wrong.into();
@@ -49,7 +49,7 @@ impl PeerHandler for CorruptMember {
 
     fn heartbeat(&self, request: peer::AppendRequest) -> PeerAnswer<'_, peer::AppendResponse> {
         let answer = self.honest.heartbeat(request);
-        async move { answer.await.map(|response| told(&self.lies, response)) }.boxed()
+        async move { answer.await.map(|response| falsify(&self.lies, response)) }.boxed()
     }
 
     fn append(
@@ -59,7 +59,7 @@ impl PeerHandler for CorruptMember {
         let (answers, lies) = (self.honest.append(requests), Arc::clone(&self.lies));
         async move {
             let answers = answers.await?;
-            Ok(answers.map(move |answer| answer.map(|response| told(&lies, response))).boxed())
+            Ok(answers.map(move |answer| answer.map(|response| falsify(&lies, response))).boxed())
         }
         .boxed()
     }

@@ -45,8 +45,8 @@ async fn health_of_a_name_that_nobody_knows_is_told_in_etcds_words() {
     let refused = health.check(ask("etcdserverpb.KV")).await.expect_err("refused");
     assert_eq!((refused.code(), refused.message()), (Code::NotFound, "unknown service"));
     for (name, state) in [("", ServingStatus::Serving), ("x", ServingStatus::ServiceUnknown)] {
-        let mut told = health.watch(ask(name)).await.expect("answered").into_inner();
-        let first = told.message().await.expect("open").expect("a state");
+        let mut updates = health.watch(ask(name)).await.expect("answered").into_inner();
+        let first = updates.message().await.expect("open").expect("a state");
         assert_eq!(first.status(), state, "{name}");
     }
 }
@@ -92,9 +92,9 @@ async fn a_compressed_request_is_answered_compressed_and_a_plain_one_is_not() {
     ] {
         let mut client = client;
         let answer = client.range(range.clone()).await.expect("answered");
-        let told =
+        let used_encoding =
             answer.metadata().get("grpc-encoding").map(|value| value.to_str().expect("text"));
-        assert_eq!(told, encoding);
+        assert_eq!(used_encoding, encoding);
         assert_eq!(answer.into_inner().kvs[0].value.len(), 100_000);
     }
 }
@@ -155,14 +155,14 @@ async fn the_variables_for_debugging_tell_of_the_process_and_of_raft() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_state_is_told_with_its_digest() {
     let node = one().await;
-    let told = async || {
+    let fetch_state = async || {
         let (code, page) = http(&node.address, "GET", "/engram/state").await;
         assert_eq!(code, 200);
         serde_json::from_str::<serde_json::Value>(&page).expect("JSON")
     };
-    let before = told().await;
+    let before = fetch_state().await;
     node.put("a", "1").await;
-    let after = told().await;
+    let after = fetch_state().await;
     for field in ["applied_index", "revision", "digest"] {
         assert!(!after[field].is_null() && before[field] != after[field], "{field}: {after}");
     }
@@ -196,7 +196,7 @@ async fn metrics_have_etcds_names_from_the_first_scrape() {
         format!("grpc_server_handling_seconds_count{{{put}}} 1"),
     ] {
         assert!(
-            page.lines().any(|told| told == line),
+            page.lines().any(|page_line| page_line == line),
             "{line} is missing in
 {page}"
         );
@@ -214,7 +214,7 @@ async fn metrics_have_etcds_names_from_the_first_scrape() {
         "etcd_disk_wal_fsync_duration_seconds_bucket",
         "process_resident_memory_bytes",
     ] {
-        assert!(page.lines().any(|told| told.starts_with(name)), "{name} is missing");
+        assert!(page.lines().any(|page_line| page_line.starts_with(name)), "{name} is missing");
     }
     assert!(!page.contains("_total_total"));
 }
@@ -253,9 +253,9 @@ async fn calls_that_ask_for_a_leader_are_refused_without_one_and_streams_end() {
         async move { kv.range(request).await.err() }
     })
     .await;
-    let told = (Code::Unavailable, "etcdserver: no leader");
-    assert_eq!((refused.code(), refused.message()), told);
+    let no_leader = (Code::Unavailable, "etcdserver: no leader");
+    assert_eq!((refused.code(), refused.message()), no_leader);
     last.kv().range(range).await.expect("without the wish it is answered");
     let ended = stream.into_inner().message().await.expect_err("the stream ends");
-    assert_eq!((ended.code(), ended.message()), told);
+    assert_eq!((ended.code(), ended.message()), no_leader);
 }

@@ -193,8 +193,8 @@ async fn the_gateway_and_the_profiler_are_switched_by_their_flags() {
     assert!(code == 200 && line.contains("services"), "{line}");
 }
 
-/// The names that the page says are told.
-fn told() -> Vec<String> {
+/// The series that the compatibility page lists as exported.
+fn exported_series() -> Vec<String> {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/compatibility/etcd.md");
     let page = std::fs::read_to_string(path).expect("the page is there");
     let rows = page.lines().filter_map(|line| line.strip_suffix(" | same | |"));
@@ -205,7 +205,7 @@ fn told() -> Vec<String> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_series_of_the_page_is_told_from_the_first_scrape() {
     let nodes = cluster(3).await;
-    let names = told();
+    let names = exported_series();
     assert!(names.len() > 60, "{names:?}");
     for node in &nodes {
         let (_, page) = http(&node.address, "GET", "/metrics").await;

@@ -73,9 +73,9 @@ async fn a_full_member_raises_the_alarm_and_still_deletes() {
     let text = "etcdserver: mvcc: database space exceeded";
     assert_eq!((refused.code(), refused.message()), (Code::ResourceExhausted, text));
     let alarms = node.maintenance().alarm(pb::AlarmRequest::default()).await.expect("listed");
-    let told = (node.member.ids().member_id, pb::AlarmType::Nospace as i32);
+    let expected_alarm = (node.member.ids().member_id, pb::AlarmType::Nospace as i32);
     let alarms = alarms.into_inner().alarms;
-    assert_eq!(alarms.iter().map(|a| (a.member_id, a.alarm)).collect::<Vec<_>>(), [told]);
+    assert_eq!(alarms.iter().map(|a| (a.member_id, a.alarm)).collect::<Vec<_>>(), [expected_alarm]);
     let delete = pb::DeleteRangeRequest { key: "a".into(), ..Default::default() };
     let deleted = node.kv().delete_range(delete).await.expect("still works").into_inner().deleted;
     assert_eq!(deleted, 1);

@@ -143,8 +143,8 @@ async fn a_leader_that_is_removed_hands_over_first_and_its_name_is_forgotten() {
     assert_eq!(now.term, term + 1, "one election: the office was handed over");
     let said = |node: &TestMember| node.member.reader().members().len();
     eventually("the name is gone", || async { (said(others[1]) == 2).then_some(()) }).await;
-    let told = tokio::time::timeout(support::PATIENCE, leader.member.consensus().removed());
-    told.await.expect("the one removed hears of it");
+    let notice = tokio::time::timeout(support::PATIENCE, leader.member.consensus().removed());
+    notice.await.expect("the one removed hears of it");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -153,8 +153,8 @@ async fn a_follower_removes_itself_and_hears_of_it() {
     let (_, followers) = by_office(&nodes).await;
     let id = followers[0].member.ids().member_id;
     remove(followers[0], id).await.expect("removed");
-    let told = tokio::time::timeout(support::PATIENCE, followers[0].member.consensus().removed());
-    told.await.expect("the one removed hears of it");
+    let notice = tokio::time::timeout(support::PATIENCE, followers[0].member.consensus().removed());
+    notice.await.expect("the one removed hears of it");
     assert_eq!(list(followers[1]).await.len(), 2);
 }
 
@@ -204,14 +204,14 @@ async fn a_downgrade_is_validated_noted_and_cancelled() {
     let under_way = "etcdserver: cluster has a downgrade job in progress";
     assert_refused(ask(Validate, "3.6").await, Code::FailedPrecondition, under_way);
     assert_refused(ask(Enable, "3.6.0").await, Code::FailedPrecondition, under_way);
-    let told = || async {
+    let downgrade_state = || async {
         let status = node.maintenance().status(pb::StatusRequest {}).await.expect("told");
         status.into_inner().downgrade_info.expect("always there")
     };
     let target_version = "3.6.0".to_owned();
-    assert_eq!(told().await, pb::DowngradeInfo { enabled: true, target_version });
+    assert_eq!(downgrade_state().await, pb::DowngradeInfo { enabled: true, target_version });
     ask(Cancel, "").await.expect("cancelled");
-    assert_eq!(told().await, pb::DowngradeInfo::default());
+    assert_eq!(downgrade_state().await, pb::DowngradeInfo::default());
     let request = pb::DowngradeRequest { action: 7, version: String::new() };
     let refused = node.maintenance().downgrade(request).await;
     assert_refused(refused, Code::Unknown, "etcdserver: unknown method");

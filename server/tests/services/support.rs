@@ -85,7 +85,7 @@ impl TestMember {
     }
 }
 
-/// A clock that goes only when it is told to.
+/// A clock that advances only when the test steps it.
 #[derive(Default)]
 pub(crate) struct SteppedClock(std::sync::Mutex<Duration>);
 

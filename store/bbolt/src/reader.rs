@@ -194,7 +194,7 @@ fn meta_at(
     Ok(Meta::decode(&page))
 }
 
-/// The second meta page, when the first cannot tell where it is.
+/// Searches for the second meta page when the first cannot provide its offset.
 fn second_meta(source: &impl ByteSource, length: u64) -> Result<Result<Meta, String>, BboltError> {
     for offset in SECOND_META {
         if let Ok(meta) = meta_at(source, offset, length)?

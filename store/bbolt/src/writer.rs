@@ -134,7 +134,7 @@ impl<W: Write + Seek> BboltWriter<W> {
     }
 }
 
-/// A bucket in the making. One that is not finished leaves a file that nobody can read.
+/// A bucket being written. If it is not finished, the file is unreadable.
 #[derive(Debug)]
 pub struct BucketWriter<'a, W> {
     name: Vec<u8>,

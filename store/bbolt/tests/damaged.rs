@@ -1,4 +1,4 @@
-//! Files that nobody should have written: an error each, never a panic, never endless.
+//! Damaged files: each causes an error, never a panic or an endless loop.
 
 use std::io::Cursor;
 

@@ -221,7 +221,7 @@ fn visit_rows(
             Direction::Descending => rows.prev(),
         }
     }
-    // An iterator that met a bad block just ends: only its status tells.
+    // An iterator that hits a bad block just ends; only its status shows the error.
     rows.status().map_err(engine_error)
 }
 

@@ -1,7 +1,7 @@
 //! What is asked for, as far as permissions are concerned: one variant for each kind of call.
 //!
-//! Invariant: whatever has no variant of its own is [`Call::Administration`], so that a call nobody
-//! thought of needs root.
+//! Invariant: a call without a variant of its own is [`Call::Administration`], so that an
+//! overlooked call needs root.
 //! Must not know: who asks, and what is granted.
 
 use proto::etcdserverpb::alarm_request::AlarmAction;

@@ -1,8 +1,8 @@
 //! Users, roles and permissions.
 //!
-//! [`AuthState`] is what the log made of users and roles; [`Call`] is what somebody asks for, with
-//! the parts that matter; one function in `permit` decides. Doors ask it before they propose or
-//! read, and applying asks it once more, because users may have changed meanwhile.
+//! [`AuthState`] holds the users and roles that result from the log; [`Call`] holds the relevant
+//! parts of a request; one function in `permit` decides. Doors call it before they propose or read,
+//! and it is called again when a command is applied, because users may have changed meanwhile.
 //!
 //! Must not know: passwords in clear, tokens, clocks.
 
@@ -19,8 +19,8 @@ pub(crate) use permit::permit;
 /// The user of a call.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Asker<'a> {
-    /// Empty: nobody.
+    /// Empty if there is no user.
     pub username: &'a str,
-    /// The auth revision at which the user was known; 0: nobody.
+    /// The auth revision at which the user was known; 0 if there is no user.
     pub auth_revision: u64,
 }

@@ -1,8 +1,8 @@
 //! Checks the permissions that a call needs against those of its caller.
 //!
 //! Invariants: default deny: a call needs root unless it says otherwise; a tree needs what all its
-//! parts need, whichever branch is taken and however deep it is; a range is checked in the words
-//! in which it came, before anybody rewrites its end (GHSA-xg4h-6gfc-h4m8).
+//! parts need, whichever branch is taken and however deep it is; a range is checked as the client
+//! sent it, before its end is rewritten (GHSA-xg4h-6gfc-h4m8).
 //! Compat: which error comes first is etcd's, text by text.
 
 use proto::etcdserverpb::request_op::Request as Operation;

@@ -20,7 +20,7 @@ pub(super) struct IndexRow {
     tombstone: bool,
 }
 
-// The flag's spare values tell one row from many: an entry is no larger than a row.
+// The flag's spare values distinguish one row from many, so an entry is no larger than a row.
 const _: () = assert!(size_of::<IndexRow>() == 32 && size_of::<History>() == 32);
 
 impl IndexRow {

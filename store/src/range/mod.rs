@@ -1,10 +1,9 @@
 //! Ranges: from a request and a view to the answer with its encoded values.
 //!
-//! Invariants: `count` is the number of keys in the range at the revision, whatever limit and
-//! filters say; `more` tells whether the filtered result is longer than the limit; the header
-//! carries the view's revision, not the requested one. A page costs O(log n + page), and in the
-//! past what changed since on top: the index counts its subtrees, and knows the newest change in
-//! each.
+//! Invariants: `count` is the number of keys in the range at the revision, regardless of limit and
+//! filters; `more` is whether the filtered result is longer than the limit; the header carries the
+//! view's revision, not the requested one. A page costs O(log n + page), plus, for a past revision,
+//! the changes since then: the index counts its subtrees, and knows the newest change in each.
 
 mod bounds;
 mod cursor;

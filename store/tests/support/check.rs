@@ -162,12 +162,12 @@ impl ModelRun {
 
     /// Compares events with the model's changes from the given one on.
     fn compare_events(&self, events: &[RevisionEvents], first: usize) {
-        let told = events.iter().flat_map(|one| {
+        let actual_events = events.iter().flat_map(|one| {
             assert!(!one.events.is_empty());
             one.events.iter().map(|event| (one.revision.0, event))
         });
         let mut changes = self.model.changes[first..].iter();
-        for (revision, event) in told {
+        for (revision, event) in actual_events {
             let change = changes.next().expect("no more events than changes");
             assert_eq!(revision, change.main);
             compare_event(event, change);
@@ -232,8 +232,8 @@ impl ModelRun {
         let leases = reader.leases();
         assert_eq!(leases.len(), self.model.leases.len());
         for (lease, (id, (granted, left))) in leases.iter().zip(&self.model.leases) {
-            let LeaseId(told) = lease.id;
-            assert_eq!((told, lease.granted_ttl_s, lease.remaining_ttl_s), (*id, *granted, *left));
+            let LeaseId(held) = lease.id;
+            assert_eq!((held, lease.granted_ttl_s, lease.remaining_ttl_s), (*id, *granted, *left));
             assert_eq!(reader.lease_keys(lease.id), self.model.lease_keys(*id));
         }
     }

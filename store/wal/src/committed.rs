@@ -1,9 +1,9 @@
 //! How many entries of a log a restarted etcd would apply.
 //!
-//! Invariant: what was known to be committed counts. What comes after it counts only where this
-//! member alone decides: a sole voter that starts again commits its whole log, and may have
-//! answered for all of it. With others, nobody can tell from one log; `etcd --force-new-cluster`
-//! gives such entries up too.
+//! Invariant: entries known to be committed count. Later entries count only if this member is the
+//! sole voter: on restart it commits its whole log, and it may have acknowledged all of it. With
+//! several voters, one log does not show whether they were committed; `etcd --force-new-cluster`
+//! drops such entries too.
 
 use std::collections::BTreeSet;
 
@@ -37,7 +37,7 @@ pub fn committed(
     }
     for (place, entry) in entries.iter().enumerate() {
         let alone = voters.iter().eq([&node_id]);
-        // The changes that found a cluster are in force before anybody votes.
+        // The changes that found a cluster take effect before any member votes.
         let founds = voters.is_empty() && entry.kind == entry_kind::CONF_CHANGE;
         if entry.index > hard_state.commit && !alone && !founds {
             return Ok(place);

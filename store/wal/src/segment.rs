@@ -41,7 +41,7 @@ pub struct Segment<S> {
     pub content: S,
 }
 
-/// Puts the files in order. *Errors*: there is none, or one in the middle is missing.
+/// Sorts the files. *Errors*: there are no files, or one in the middle is missing.
 pub(crate) fn order<S>(segments: &mut [Segment<S>]) -> Result<(), WalError> {
     segments.sort_by_key(|segment| segment.name);
     if segments.is_empty() {

@@ -1,8 +1,8 @@
 //! Every record of a log's files, in order.
 //!
-//! Invariants: all files tell of one member; the chain of checksums holds from file to file; the
-//! entries kept follow each other without a gap and terms never fall; an entry that comes again
-//! replaces all from its place on, as a new leader has it, but never one that was applied.
+//! Invariants: all files belong to one member; the chain of checksums holds from file to file; the
+//! entries kept follow each other without a gap and terms never fall; an entry with a repeated
+//! index (from a new leader) replaces all entries from that index on, but never an applied one.
 
 use std::io::{BufReader, Read, Seek};
 

@@ -39,7 +39,7 @@ struct WatchSpec {
 
 #[derive(Clone, Debug)]
 enum HubStep {
-    /// Revisions are applied; the hub is told when the second part says so, else later.
+    /// Applies revisions, and publishes them to the hub now if the flag is set, else later.
     Commit(Vec<Vec<(usize, bool, u8)>>, bool),
     Install(Vec<(usize, bool, u8)>),
     Compact(i64),
@@ -77,7 +77,7 @@ fn step() -> impl Strategy<Value = HubStep> {
     let meanwhile = prop::collection::vec(revision(), 0..4);
     prop_oneof![
         8 => (commits, prop::bool::weighted(0.8))
-            .prop_map(|(all, told)| HubStep::Commit(all, told)),
+            .prop_map(|(all, publish_now)| HubStep::Commit(all, publish_now)),
         1 => revision().prop_map(HubStep::Install),
         1 => (0i64..6).prop_map(HubStep::Compact),
         5 => (0..STREAMS, ask()).prop_map(|(stream, ask)| HubStep::Create(stream, ask)),
@@ -262,9 +262,9 @@ impl HubRun {
 
     fn step(&mut self, step: HubStep) {
         match step {
-            HubStep::Commit(revisions, told) => {
+            HubStep::Commit(revisions, publish_now) => {
                 commit(&self.world.ledger, &revisions);
-                if told {
+                if publish_now {
                     tell(&self.world.ledger, &self.world.hub);
                 }
             }

@@ -133,7 +133,7 @@ table! {
     AuthNotEnabled, FailedPrecondition, "authentication is not enabled";
     /// The token is unknown or has expired; authenticate again.
     InvalidAuthToken, Unauthenticated, "invalid auth token";
-    /// The change would lock everybody out.
+    /// The change would lock all users out.
     InvalidAuthMgmt, InvalidArgument, "invalid auth management";
     /// Users or roles changed since the token was given; authenticate again.
     AuthOldRevision, InvalidArgument, "revision of auth store is old";

@@ -1,9 +1,9 @@
-//! JWTs: the user, the auth revision and the end of the token, signed.
+//! JWTs: the user, the auth revision and the expiry time, signed.
 //!
 //! Invariants: only the configured method is accepted, so a token cannot choose how it is checked;
 //! a token without a user or a revision is invalid.
-//! Compat: etcd's claims. A JWT cannot be taken back: it ends by its time, or by the first change
-//! of users, which makes its revision old.
+//! Compat: etcd's claims. A JWT cannot be revoked: it is valid until it expires, or until the first
+//! change of users makes its revision old.
 
 use std::path::Path;
 use std::time::Duration;
@@ -78,7 +78,7 @@ impl JwtTokens {
             .map_err(|_| EtcdError::InvalidAuthToken)?
             .claims;
         // Rounds as Go's conversion does, towards zero.
-        // Compat: 0 means "nobody"; below it lies no revision, so it is an old one.
+        // Compat: 0 means "no user". No revision is negative, so a negative one counts as old.
         let auth_revision = if given.revision < 0.0 { 1 } else { given.revision as u64 };
         Ok(TokenClaims { username: given.username.into(), auth_revision })
     }

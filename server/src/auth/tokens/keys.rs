@@ -1,7 +1,7 @@
 //! Loads the signing and verifying keys of JWTs from the files in `--auth-token`.
 //!
-//! Invariants: a private key alone verifies too; a public key alone only verifies; two keys that
-//! are no pair are refused. No error tells a key's content.
+//! Invariants: a private key alone verifies too; a public key alone only verifies; two keys that do
+//! not match are refused. No error reveals a key's content.
 
 use jsonwebtoken::{Algorithm, DecodingKey, EncodingKey};
 use ring::rand::SystemRandom;

@@ -15,7 +15,7 @@ const JSON: HeaderValue = HeaderValue::from_static("application/json");
 pub(super) fn http_code(code: Code) -> StatusCode {
     match code {
         Code::Ok => StatusCode::OK,
-        // Nobody has standardised it; nginx made it up for clients that went away.
+        // Not a standard code; nginx introduced it for clients that disconnected.
         Code::Cancelled => StatusCode::from_u16(499).expect("it is in the range of codes"),
         Code::InvalidArgument | Code::FailedPrecondition | Code::OutOfRange => {
             StatusCode::BAD_REQUEST

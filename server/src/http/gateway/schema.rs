@@ -109,7 +109,7 @@ impl Schema {
         index
     }
 
-    /// `None` for a kind that etcd's API does not have; a test holds that there is none.
+    /// `None` for a kind that etcd's API does not use; a test checks that no field has one.
     fn field(&mut self, field: &FieldDescriptor) -> Option<MessageField> {
         let kind = match field.kind() {
             Described::Bool => FieldKind::Bool,

@@ -194,7 +194,7 @@ fn compact<L: Layout>(
     Ok(())
 }
 
-/// What this process caused to be written. *Units*: bytes; 0 where the system does not tell.
+/// What this process caused to be written. *Units*: bytes; 0 if the system does not report it.
 fn written_bytes() -> u64 {
     let io = std::fs::read_to_string("/proc/self/io").unwrap_or_default();
     let line = io.lines().find_map(|line| line.strip_prefix("write_bytes: "));
