@@ -125,7 +125,8 @@ fn context<'a>(action: &'a str, path: &'a Path) -> impl FnOnce(io::Error) -> io:
 impl LogFiles for RealLogFiles {
     fn list(&self) -> io::Result<Vec<String>> {
         let mut names = Vec::new();
-        let entries = std::fs::read_dir(&self.directory).map_err(context("list", &self.directory))?;
+        let entries =
+            std::fs::read_dir(&self.directory).map_err(context("list", &self.directory))?;
         for entry in entries {
             let name = entry.map_err(context("list", &self.directory))?.file_name();
             if let Some(name) = name.to_str().filter(|name| *name != LOCK_NAME) {

@@ -1,4 +1,5 @@
-//! Runs stages two at a time: most suites wait for the timers of servers, and leave a processor idle.
+//! Runs stages two at a time: most suites wait for the timers of servers, and leave a processor
+//! idle.
 //!
 //! Invariants: the lanes draw different ports; a stage's output is printed in one piece at its end.
 

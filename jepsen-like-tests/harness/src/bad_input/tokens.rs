@@ -1,8 +1,8 @@
 //! Tokens that are malformed, from another cluster, prefixed, expired, unsigned, signed with
 //! another key, or for no user. Covers simple tokens and JWTs, on both servers.
 //!
-//! Invariants: a read with such a token is answered with the same code and text by both, and reads
-//! nothing; afterwards a sound token still reads.
+//! Invariants: a read with such a token is answered with the same code and text by both;
+//! afterwards a valid token still reads.
 //!
 //! Must not know: how a server checks a token.
 

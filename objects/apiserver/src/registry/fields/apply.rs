@@ -10,7 +10,7 @@ use schema::{Value, typed};
 use super::comparison::{VersionRow, has_same_shape, zero};
 use super::last_applied;
 use super::owners::{Owners, Ownership};
-use super::track::{stand_in, take_nobodys};
+use super::track::{remove_unowned, stand_in};
 use super::{Author, mask};
 use crate::registry::object;
 use crate::registry::served_resource::ServedResource;
@@ -120,7 +120,7 @@ impl Registry {
         }
         owners.give_up(Some(&owner), &comparisons);
         if let Some(mut own) = owners.remove(&owner) {
-            take_nobodys(&mut own.fields);
+            remove_unowned(&mut own.fields);
             // Compat: an apply that changes nothing gets no timestamp.
             if new != before {
                 own.time = Some(author.now.clone());

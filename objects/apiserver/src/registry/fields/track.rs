@@ -16,7 +16,7 @@ use crate::registry::served_resource::ServedResource;
 use crate::registry::serving::Registry;
 
 /// Fields that never have an owner.
-static NOBODYS: LazyLock<FieldSet> = LazyLock::new(|| {
+static UNOWNED_FIELDS: LazyLock<FieldSet> = LazyLock::new(|| {
     let of_metadata = [
         "name",
         "namespace",
@@ -143,7 +143,7 @@ pub(super) fn update(owners: &mut Owners, owner: FieldOwner, now: &str, comparis
     let Some(changes) = comparisons.of(&owner.api_version) else { return };
     let mut fields = changes.modified.clone();
     fields.add(&changes.added);
-    take_nobodys(&mut fields);
+    remove_unowned(&mut fields);
     if !fields.is_empty() {
         if let Some(had) = owners.get(&owner) {
             fields.add(&had.fields);
@@ -154,8 +154,8 @@ pub(super) fn update(owners: &mut Owners, owner: FieldOwner, now: &str, comparis
 }
 
 /// Removes the fields that never have an owner.
-pub(super) fn take_nobodys(fields: &mut FieldSet) {
-    fields.take(&NOBODYS);
+pub(super) fn remove_unowned(fields: &mut FieldSet) {
+    fields.take(&UNOWNED_FIELDS);
 }
 
 /// The owners for an object that has none: a placeholder owns all its existing fields.
