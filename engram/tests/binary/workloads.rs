@@ -112,3 +112,18 @@ async fn a_take_over_to_or_from_the_real_controllers_restarts_no_pod() {
     change_sets(&kubectl, &touch(9)).await;
     assert_eq!(kubectl.ok(identities).await, before);
 }
+
+#[tokio::test]
+async fn a_deployment_whose_controller_died_after_creating_a_set_reports_that_set() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let (_dev, _) = Process::dev(folder.path(), free_ports(), &[]).await;
+    let Some(kubectl) = Kubectl::find(&folder.path().join("kubeconfig")) else { return };
+    kubectl.ok("create deployment web --image=web").await;
+    kubectl.ok("rollout status deployment/web").await;
+    // The condition as the rollout before this one left it.
+    let stale = r#"{"status":{"conditions":[{"type":"Progressing","message":"older"}]}}"#;
+    kubectl.ok(&format!("patch deployment web --subresource=status -p {stale}")).await;
+    let set = kubectl.ok("get replicasets -o jsonpath={.items[0].metadata.name}").await;
+    let message = format!("ReplicaSet \"{set}\" has successfully progressed.");
+    kubectl.until("get deployment web -o jsonpath={..message}", &message).await;
+}

@@ -63,7 +63,14 @@ impl Deployments {
             self.patch_set(view, &new, patch).await?;
         }
         let (deployment, name) = (view.deployment.clone(), new.name_any());
-        status::note(&deployment, &mut view.status, &NewSetOutcome::Found(&name), self.now());
+        // A controller may have died between creating the set and noting that.
+        let is_first_use = !annotations.contains_key(revision::HISTORY);
+        let outcome = if is_first_use && status::is_complete_for_another_set(&view.status, &name) {
+            NewSetOutcome::Created(&name)
+        } else {
+            NewSetOutcome::Found(&name)
+        };
+        status::note(&deployment, &mut view.status, &outcome, self.now());
         view.revision = annotations.get(revision::REVISION).cloned();
         Ok(())
     }

@@ -192,7 +192,14 @@ pub(super) fn note(
     set(status, condition(PROGRESSING, word, reason, message, now));
 }
 
-/// What a look for the new set brought.
+/// Whether the Progressing condition still reports the finished rollout of another set.
+pub(super) fn is_complete_for_another_set(status: &DeploymentStatus, name: &str) -> bool {
+    find(status, PROGRESSING).filter(|it| reason(it) == AVAILABLE_REASON).is_some_and(|it| {
+        it.message.as_ref().is_some_and(|message| !message.contains(&format!("{name:?}")))
+    })
+}
+
+/// Whether the new set was found or created.
 #[derive(Debug)]
 pub(super) enum NewSetOutcome<'a> {
     /// It was there.
