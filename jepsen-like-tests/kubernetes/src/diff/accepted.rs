@@ -91,17 +91,17 @@ pub const ACCEPTED: &[AcceptedDifference] = &[
     },
     AcceptedDifference {
         asked: "* persistentvolumeclaims*",
-        place: "resourceVersion after an * that changes nothing",
+        place: "resourceVersion after an update that changes nothing",
         values: None,
         reason: "the real one stores a new claim without its phase, so it writes the first update \
             even if that changes nothing; ours keeps the version",
     },
     AcceptedDifference {
-        asked: "PATCH */status",
-        place: "resourceVersion after an apply that changes nothing",
+        asked: "*",
+        place: "resourceVersion after an update that only reorders managedFields",
         values: None,
-        reason: "if the body has another spec, which both ignore, the real one writes a new time \
-            for the manager, unless the second is still the same; ours keeps the version",
+        reason: "both sort the owners by the second of their last write and store a new order; \
+            a second may end between the two servers' writes",
     },
     AcceptedDifference {
         asked: "* persistentvolume*",

@@ -18,7 +18,7 @@ use super::mask::{mask, mask_text};
 use super::memory::{Memory, is_written_in, object_path};
 use super::protobuf;
 use super::report::{DiffReport, Difference};
-use super::steps::{APPLY, Act, Request, Scenario};
+use super::steps::{Act, Request, Scenario};
 use crate::client::{ApiAnswer, Client, WatchStream};
 use crate::pause;
 use crate::webhook_server::{WebhookIdentity, WebhookServer};
@@ -207,22 +207,30 @@ impl<'a> Conversation<'a> {
         Ok(())
     }
 
-    /// Gives its own place to an update that only the real one wrote, although the object stayed
-    /// the same. Both sides then have the same label again, so later writes are still compared.
+    /// Gives its own place to an update that only one side wrote, although the object stayed the
+    /// same. Both sides then have the same label again, so later writes are still compared.
     fn name_empty_write(&mut self, request: &Request, only: &mut ValueDifference, step: usize) {
         let (Some(Value::String(theirs)), Some(Value::String(ours))) = (&only.theirs, &only.ours)
         else {
             return;
         };
-        if matches!(request.method, "PUT" | "PATCH")
-            && only.path == "$.body.metadata.resourceVersion"
-            && is_written_in(theirs, step)
-            && !is_written_in(ours, step)
-        {
-            self.sides[0].memory.rename(theirs, ours);
-            let verb = if request.content_type == APPLY { "apply" } else { "update" };
-            only.path = format!("resourceVersion after an {verb} that changes nothing");
+        let is_version = only.path == "$.body.metadata.resourceVersion";
+        if !is_version || !matches!(request.method, "PUT" | "PATCH") {
+            return;
         }
+        let (writer, new, old) = match (is_written_in(theirs, step), is_written_in(ours, step)) {
+            (true, false) => (0, theirs, ours),
+            (false, true) => (1, ours, theirs),
+            _ => return,
+        };
+        let memory = &mut self.sides[writer].memory;
+        let place = match (memory.has_reordered_owners(), writer) {
+            (true, _) => "resourceVersion after an update that only reorders managedFields",
+            (false, 0) => "resourceVersion after an update that changes nothing",
+            (false, _) => return,
+        };
+        memory.rename(new, old);
+        place.clone_into(&mut only.path);
     }
 
     async fn open(
