@@ -12,7 +12,9 @@ use super::replicas::{
 use super::template::{always_restarts, strategy_shown};
 use crate::registry::kind::{GENERIC, Hooks, Kind};
 use crate::registry::rules::{Generation, ResourceRule, Scale};
-use crate::resources::core::persistent_volume_claim::{default_claim, validate_claim_spec};
+use crate::resources::core::persistent_volume_claim::{
+    default_claim, validate_claim_spec, warnings_of_spec,
+};
 use crate::resources::core::pod;
 use crate::status::{BadValue, FieldErrors};
 use crate::tables::columns::{AGE, NAME, Printer};
@@ -44,6 +46,12 @@ pub(crate) const KIND: Kind = Kind {
 
 fn warnings(new: &Value, old: Option<&Value>) -> Vec<String> {
     let mut warnings = pod::template_warnings(new, old, "spec.template");
+    for claim in At::root(new).at("spec.volumeClaimTemplates").items() {
+        let spec = claim.at("spec").value;
+        // Compat: the path has no `spec` on a create, and `Spec` on an update.
+        let shown = if old.is_some() { claim.at("Spec").with(spec) } else { claim.with(spec) };
+        warnings_of_spec(&shown, &mut warnings);
+    }
     let kept = new.pointer("/spec/revisionHistoryLimit").and_then(Value::as_i64);
     if kept.is_some_and(|kept| kept < 0) {
         let words = "a negative value retains all historical revisions; a value >= 0 is \

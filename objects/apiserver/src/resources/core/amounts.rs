@@ -136,6 +136,14 @@ pub(crate) fn is_of_pods(name: &str) -> bool {
     COMPUTE.contains(&name) || name == "pods"
 }
 
+/// Refuses a negative capacity. Compat: it is shown as a whole number, rounded away from zero.
+pub(crate) fn not_below_zero(amount: &At, errors: &mut FieldErrors) {
+    if let Some(negative) = Amount::of_json(amount.value).filter(|it| it.is_negative()) {
+        let whole = i64::try_from(negative.thousandths().div_euclid(1000)).unwrap_or(i64::MIN);
+        amount.invalid_as(errors, whole, "must be a valid resource quantity");
+    }
+}
+
 /// The warning of an amount of bytes that is not whole.
 pub(crate) fn part_of_a_byte(amount: &At, warnings: &mut Vec<String>) {
     if !Amount::of_json(amount.value).is_none_or(Amount::is_whole) {

@@ -33,6 +33,11 @@ pub(crate) const KIND: Kind = Kind {
         prepare_status: |new, old| edit::take_from(new, old, "spec"),
         create: |claim, errors| validate_claim_spec(&claim.at("spec"), errors),
         update: update_claim,
+        status: |claim, _, errors| {
+            for amounts in ["status.capacity", "status.allocatedResources"].map(|it| claim.at(it)) {
+                amounts.entries().for_each(|(_, amount)| amounts::not_below_zero(&amount, errors));
+            }
+        },
         warnings: |claim, _| warnings(&At::root(claim)),
         ..GENERIC
     },
@@ -58,7 +63,7 @@ fn warnings(claim: &At) -> Vec<String> {
 }
 
 /// Warnings of a claim's spec, also in a template.
-pub(super) fn warnings_of_spec(spec: &At, warnings: &mut Vec<String>) {
+pub(crate) fn warnings_of_spec(spec: &At, warnings: &mut Vec<String>) {
     for side in ["resources.requests", "resources.limits"] {
         amounts::part_of_a_byte(&spec.at(side).key("storage"), warnings);
     }

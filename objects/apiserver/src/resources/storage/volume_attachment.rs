@@ -19,6 +19,7 @@ pub(crate) const KIND: Kind = Kind {
         prepare_status: |new, old| edit::take_from(new, old, "spec"),
         create: |it, errors| attachment(&it.at("spec"), errors),
         update: |new, old, errors| {
+            attachment(&new.at("spec"), errors);
             checks::immutable_unshown(&new.at("spec"), &old.at("spec"), errors);
         },
         ..GENERIC
