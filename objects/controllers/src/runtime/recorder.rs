@@ -179,8 +179,11 @@ struct Write {
 struct Correlator {
     sent: HashMap<EventKey, (String, i32, Timestamp)>,
     alike: HashMap<EventKey, (Instant, Vec<String>)>,
-    budgets: HashMap<(&'static str, [String; 4]), (Instant, f64)>,
+    budgets: HashMap<BudgetKey, (Instant, f64)>,
 }
+
+/// Component, object and severity: repeated warnings must not crowd out an object's other events.
+type BudgetKey = (&'static str, [String; 4], Severity);
 
 impl Correlator {
     /// What is to be written of this news, if anything.
@@ -201,7 +204,7 @@ impl Correlator {
         } else {
             key.message.clone_from(&news.message);
         }
-        if !self.within_budget((news.component, object), now) {
+        if !self.within_budget((news.component, object, news.severity), now) {
             return None;
         }
         let known = self.sent.get(&key);
@@ -233,8 +236,8 @@ impl Correlator {
         messages.len() >= ALIKE_MAX
     }
 
-    fn within_budget(&mut self, object: (&'static str, [String; 4]), now: Instant) -> bool {
-        let (at, budget) = self.budgets.entry(object).or_insert((now, BURST));
+    fn within_budget(&mut self, key: BudgetKey, now: Instant) -> bool {
+        let (at, budget) = self.budgets.entry(key).or_insert((now, BURST));
         let earned = now.duration_since(*at).as_secs_f64() / REFILL.as_secs_f64();
         *budget = (*budget + earned).min(BURST);
         *at = now;
@@ -338,6 +341,14 @@ mod tests {
         assert_eq!(write(&mut correlator, "m", now), Some((1, "m".into())));
         assert_eq!(write(&mut correlator, "m", now), Some((2, "m".into())));
         assert_eq!(write(&mut correlator, "other", now), Some((1, "other".into())));
+    }
+
+    #[test]
+    fn repeated_warnings_do_not_use_up_the_budget_of_normal_events() {
+        let (mut correlator, now) = (Correlator::default(), Instant::now());
+        let warning = || EventReport { severity: Severity::Warning, ..news("refused") };
+        assert_eq!((0..40).filter_map(|_| correlator.correlate(warning(), now)).count(), 25);
+        assert!(write(&mut correlator, "created", now).is_some());
     }
 
     #[test]
