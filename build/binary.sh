@@ -12,7 +12,8 @@ profile=quick
 case ${1:-} in quick | release) profile=$1 && shift ;; esac
 
 output=$ENGRAM_TARGET_DIR/$profile
-build=(cargo build --profile "$profile" --locked)
+build=(--profile "$profile" --locked)
+last_crate=()
 if [ "$profile" = release ]; then
   system=$(rustc -vV | sed -n 's/^host: //p')
   recorded=build/profile-$(rustc -vV | sed -n 's/^release: //p').gz
@@ -25,6 +26,14 @@ if [ "$profile" = release ]; then
     build+=(--target "$system" --config "build.rustflags=[\"-Cprofile-use=$counts\"]")
     # Rust links with lld on this system, which can keep one copy of functions that have the same code.
     build+=(--config 'build.rustflags=["-Clink-arg=-Wl,--icf=all"]')
+    # For the limit of 50 MB: less inlining than LLVM's 3000 for hot calls and 45 for cold ones, and relocations as a
+    # bitmap, which glibc reads from 2.36 on.
+    build+=(--config 'build.rustflags=["-Cllvm-args=-hot-callsite-threshold=1000 -inline-cold-callsite-threshold=15"]')
+    if printf '%s\n' 'glibc 2.36' "$(getconf GNU_LIBC_VERSION)" | sort --check=quiet --version-sort; then
+      build+=(--config 'build.rustflags=["-Clink-arg=-Wl,-z,pack-relative-relocs"]')
+    fi
+    # Not in Cargo.toml, where it would also slow down `cargo install` and the recording of the profile.
+    last_crate=(-Clto=fat)
     output=$ENGRAM_TARGET_DIR/$system/release
   else
     printf 'build: no profile for %s and this system: the binary will be slower\n' "$(rustc -V)" >&2
@@ -41,14 +50,14 @@ leave() {
 }
 
 if [ "${1:-}" = --harness ]; then
-  "${build[@]}" --package engram-harness --bins
+  cargo build "${build[@]}" --package engram-harness --bins
   leave engram-harness
   exit
 fi
 # On its own: asked for together with others it would be built with their features, and anew for `make run`.
-"${build[@]}" --package engram --bins
+cargo rustc "${build[@]}" --package engram --bin engram -- "${last_crate[@]}"
 if [ "${1:-}" = --suites ]; then
-  "${build[@]}" --package engram-harness --package engram-kubernetes-harness --bins
+  cargo build "${build[@]}" --package engram-harness --package engram-kubernetes-harness --bins
   leave engram-harness
   leave engram-kubernetes
 fi
