@@ -32,8 +32,9 @@ if [ "$profile" = release ]; then
     if printf '%s\n' 'glibc 2.36' "$(getconf GNU_LIBC_VERSION)" | sort --check=quiet --version-sort; then
       build+=(--config 'build.rustflags=["-Clink-arg=-Wl,-z,pack-relative-relocs"]')
     fi
-    # Not in Cargo.toml, where it would also slow down `cargo install` and the recording of the profile.
-    last_crate=(-Clto=fat)
+    # One module, functions at multiples of 4 bytes, and strings that share their ends. Fat LTO is not in Cargo.toml,
+    # where it would also slow down `cargo install` and the recording of the profile.
+    last_crate=(-Clto=fat -Cllvm-args=-align-all-functions=2 '-Clink-arg=-Wl,-O2')
     output=$ENGRAM_TARGET_DIR/$system/release
   else
     printf 'build: no profile for %s and this system: the binary will be slower\n' "$(rustc -V)" >&2
