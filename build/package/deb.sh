@@ -44,6 +44,8 @@ deb_control() {
   install -D /dev/null "$work/debian/control"
   install -D -t "$1/DEBIAN" build/package/debian/{postinst,prerm,postrm}
   libraries=$(cd "$work" && dpkg-shlibdeps -O "$1/usr/bin/engram")
+  # dpkg-shlibdeps does not see that packed relocations need this version.
+  if objdump -p "$1/usr/bin/engram" | grep GLIBC_ABI_DT_RELR >/dev/null; then libraries+=', libc6 (>= 2.36)'; fi
   # For dpkg, 1.0~rc.1 comes before 1.0, and 1.0-rc.1 after it.
   sed -e "s/@VERSION@/${version/-/\~}/; s/@ARCHITECTURE@/$2/; s/@LIBRARIES@/${libraries#*=}/" \
     -e "s/@SIZE@/$(du -sk --apparent-size "$1" | cut -f1)/" build/package/debian/control >"$1/DEBIAN/control"
