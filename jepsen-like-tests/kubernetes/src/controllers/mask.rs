@@ -92,7 +92,7 @@ impl Masks {
     }
 
     pub(super) fn text(&self, text: &str) -> String {
-        if let Some((head, names)) = text.split_once("more than one HPA (e.g. ") {
+        if let Some((head, names)) = text.split_once("multiple HPAs: ") {
             // The real controller prints them in the order of a hash map.
             let mut names: Vec<_> = names.split(['[', ']', ' ']).collect();
             names.sort_unstable();

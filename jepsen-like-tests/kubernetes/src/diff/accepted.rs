@@ -90,20 +90,6 @@ pub const ACCEPTED: &[AcceptedDifference] = &[
         reason: "the real one prints its internal Go types",
     },
     AcceptedDifference {
-        asked: "* persistentvolumeclaims*",
-        place: "resourceVersion after an update that changes nothing",
-        values: None,
-        reason: "the real one stores a new claim without its phase, so it writes the first update \
-            even if that changes nothing; ours keeps the version",
-    },
-    AcceptedDifference {
-        asked: "*",
-        place: "resourceVersion after an update that only reorders managedFields",
-        values: None,
-        reason: "both sort the owners by the second of their last write and store a new order; \
-            a second may end between the two servers' writes",
-    },
-    AcceptedDifference {
         asked: "* persistentvolume*",
         place: "*message",
         values: Some("*immutable after creation*"),

@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 
 use super::compare::{ValueDifference, compare};
 use super::mask::{mask, mask_text};
-use super::memory::{Memory, is_written_in, object_path};
+use super::memory::{Memory, object_path};
 use super::protobuf;
 use super::report::{DiffReport, Difference};
 use super::steps::{Act, Request, Scenario};
@@ -179,10 +179,7 @@ impl<'a> Conversation<'a> {
             .zip(&mut self.sides)
             .map(|(answer, side)| side.view(request.method, path, &answer, step));
         let views: Vec<Value> = views.collect();
-        let mut found = compare(&views[0], &views[1]);
-        if let [only] = found.as_mut_slice() {
-            self.name_empty_write(request, only, step);
-        }
+        let found = compare(&views[0], &views[1]);
         if known {
             self.report.follow_ups += found.len() as u64;
             return Ok(());
@@ -205,32 +202,6 @@ impl<'a> Conversation<'a> {
             });
         }
         Ok(())
-    }
-
-    /// Gives its own place to an update that only one side wrote, although the object stayed the
-    /// same. Both sides then have the same label again, so later writes are still compared.
-    fn name_empty_write(&mut self, request: &Request, only: &mut ValueDifference, step: usize) {
-        let (Some(Value::String(theirs)), Some(Value::String(ours))) = (&only.theirs, &only.ours)
-        else {
-            return;
-        };
-        let is_version = only.path == "$.body.metadata.resourceVersion";
-        if !is_version || !matches!(request.method, "PUT" | "PATCH") {
-            return;
-        }
-        let (writer, new, old) = match (is_written_in(theirs, step), is_written_in(ours, step)) {
-            (true, false) => (0, theirs, ours),
-            (false, true) => (1, ours, theirs),
-            _ => return,
-        };
-        let memory = &mut self.sides[writer].memory;
-        let place = match (memory.has_reordered_owners(), writer) {
-            (true, _) => "resourceVersion after an update that only reorders managedFields",
-            (false, 0) => "resourceVersion after an update that changes nothing",
-            (false, _) => return,
-        };
-        memory.rename(new, old);
-        place.clone_into(&mut only.path);
     }
 
     async fn open(
@@ -402,12 +373,6 @@ impl Speaker<'_> {
                 events.push(Value::String(line));
                 continue;
             };
-            let version = event["object"]["metadata"]["resourceVersion"].as_str();
-            if event["type"] == "MODIFIED"
-                && version.is_some_and(|it| self.memory.is_empty_write(it))
-            {
-                continue;
-            }
             if event["type"] == "BOOKMARK" {
                 if event.pointer(ENDS_INITIAL_EVENTS).is_some() {
                     event["object"]["metadata"]["resourceVersion"] = "<bookmark>".into();

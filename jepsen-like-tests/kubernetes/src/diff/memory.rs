@@ -14,10 +14,6 @@ use serde_json::Value;
 pub struct Memory {
     objects: HashMap<String, KnownObject>,
     labels: BTreeMap<u64, String>,
-    empty_writes: BTreeSet<u64>,
-    /// By uid, the owners of an object's fields in their last order.
-    owner_orders: HashMap<String, Vec<String>>,
-    has_reordered_owners: bool,
     bases: BTreeSet<String>,
     own_port: u16,
     /// What placeholders of a run's own stand for.
@@ -99,7 +95,6 @@ impl Memory {
             text(&metadata["resourceVersion"]).clone_into(&mut known.version);
             text(&metadata["uid"]).clone_into(&mut known.uid);
         }
-        self.learn_owners(metadata);
         let mut versions = Vec::new();
         gather_versions(answer, &mut versions);
         versions.sort_unstable();
@@ -116,44 +111,12 @@ impl Memory {
         }
     }
 
-    fn learn_owners(&mut self, metadata: &Value) {
-        self.has_reordered_owners = false;
-        let Some(owners) = metadata["managedFields"].as_array() else { return };
-        let name =
-            |it: &Value| ["manager", "operation", "subresource"].map(|at| text(&it[at])).join(" ");
-        let order: Vec<String> = owners.iter().map(name).collect();
-        let before = self.owner_orders.insert(text(&metadata["uid"]).to_owned(), order.clone());
-        self.has_reordered_owners = before.is_some_and(|before| {
-            before != order && BTreeSet::from_iter(before) == BTreeSet::from_iter(order)
-        });
-    }
-
-    /// Whether the last answer had the same owners as its object had before, in another order.
-    #[must_use]
-    pub fn has_reordered_owners(&self) -> bool {
-        self.has_reordered_owners
-    }
-
     /// Takes in objects that the server made by itself.
     pub fn learn_made(&mut self, answer: &Value) {
         let mut versions = Vec::new();
         gather_versions(answer, &mut versions);
         let made = versions.into_iter().map(|version| (version, "<rv made>".to_owned()));
         self.labels.extend(made);
-    }
-
-    /// Gives the version of a write that changed nothing the label of the version before it.
-    pub fn rename(&mut self, label: &str, earlier: &str) {
-        if let Some((version, known)) = self.labels.iter_mut().rfind(|(_, it)| *it == label) {
-            earlier.clone_into(known);
-            self.empty_writes.insert(*version);
-        }
-    }
-
-    /// Whether [`Self::rename`] was called for this version.
-    #[must_use]
-    pub fn is_empty_write(&self, version: &str) -> bool {
-        version.parse().is_ok_and(|version| self.empty_writes.contains(&version))
     }
 
     /// The label of a resourceVersion.
@@ -208,12 +171,6 @@ impl Memory {
             Err(_) => "<list rv is no number>",
         }
     }
-}
-
-/// Whether a label is that of a version which this step saw first, and which was the newest then.
-#[must_use]
-pub fn is_written_in(label: &str, step: usize) -> bool {
-    label.starts_with(&format!("<rv new {step}."))
 }
 
 fn text(value: &Value) -> &str {
@@ -279,17 +236,6 @@ mod tests {
         memory.learn("POST", "/api/v1/nodes", &answer, 1);
         assert_eq!(memory.fill("x={{rv:/api/v1/nodes/a}}&{{uid:/api/v1/nodes/a}}"), "x=7&u");
         assert_eq!(memory.fill("{{rv:/nowhere}} {{other}} {{"), "1 {{other}} {{");
-    }
-
-    #[test]
-    fn only_the_same_owners_in_another_order_count_as_reordered() {
-        let mut memory = Memory::default();
-        for (managers, is_reordered) in [("a", false), ("ab", false), ("ba", true), ("ba", false)] {
-            let owners: Vec<_> = managers.chars().map(|it| json!({"manager": it})).collect();
-            let answer = json!({"metadata": {"name": "a", "uid": "u", "managedFields": owners}});
-            memory.learn("PATCH", "/n/a", &answer, 1);
-            assert_eq!(memory.has_reordered_owners(), is_reordered, "{managers}");
-        }
     }
 
     #[test]
