@@ -10,6 +10,13 @@ const POD: &str = "{metadata: {labels: {app: NAME}}, spec: {containers: [{name: 
                    env: [{name: E, value: '<&>'}]}]}}";
 const SETS: [&str; 2] = ["statefulset/db", "daemonset/agent"];
 
+/// `None` when there is no kubectl.
+async fn start() -> Option<(Kubectl, (Process, tempfile::TempDir))> {
+    let folder = tempfile::tempdir().expect("a folder");
+    let (dev, _) = Process::dev(folder.path(), free_ports(), &[]).await;
+    Some((Kubectl::find(&folder.path().join("kubeconfig"))?, (dev, folder)))
+}
+
 async fn create(kubectl: &Kubectl, kind: &str, name: &str, more: &str) {
     let manifest = format!(
         "{{apiVersion: apps/v1, kind: {kind}, metadata: {{name: NAME}}, spec: {{selector: \
@@ -37,9 +44,7 @@ async fn change_sets(kubectl: &Kubectl, line: &str) {
 
 #[tokio::test]
 async fn kubectl_undoes_the_update_of_a_stateful_set_and_of_a_daemon_set() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let (_dev, _) = Process::dev(folder.path(), free_ports(), &[]).await;
-    let Some(kubectl) = Kubectl::find(&folder.path().join("kubeconfig")) else { return };
+    let Some((kubectl, _dev)) = start().await else { return };
     create_sets(&kubectl).await;
     let images = "get pods -o jsonpath={.items[*].spec.containers[0].image}";
     change_sets(&kubectl, "set image SET c=a:2").await;
@@ -55,9 +60,7 @@ async fn kubectl_undoes_the_update_of_a_stateful_set_and_of_a_daemon_set() {
 
 #[tokio::test]
 async fn claims_and_finished_jobs_are_deleted_when_their_owners_ask_for_it() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let (_dev, _) = Process::dev(folder.path(), free_ports(), &[]).await;
-    let Some(kubectl) = Kubectl::find(&folder.path().join("kubeconfig")) else { return };
+    let Some((kubectl, _dev)) = start().await else { return };
     kubectl.ok("create job once --image=a -- true").await;
     kubectl.ok(r#"patch job once -p {"spec":{"ttlSecondsAfterFinished":0}}"#).await;
     kubectl.until("get jobs", "No resources").await;
@@ -115,9 +118,7 @@ async fn a_take_over_to_or_from_the_real_controllers_restarts_no_pod() {
 
 #[tokio::test]
 async fn a_deployment_whose_controller_died_after_creating_a_set_reports_that_set() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let (_dev, _) = Process::dev(folder.path(), free_ports(), &[]).await;
-    let Some(kubectl) = Kubectl::find(&folder.path().join("kubeconfig")) else { return };
+    let Some((kubectl, _dev)) = start().await else { return };
     kubectl.ok("create deployment web --image=web").await;
     kubectl.ok("rollout status deployment/web").await;
     // The condition as the rollout before this one left it.

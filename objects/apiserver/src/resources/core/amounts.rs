@@ -137,7 +137,7 @@ pub(crate) fn is_of_pods(name: &str) -> bool {
 }
 
 /// Refuses a negative capacity. Compat: it is shown as a whole number, rounded away from zero.
-pub(crate) fn not_below_zero(amount: &At, errors: &mut FieldErrors) {
+pub(crate) fn valid_capacity(amount: &At, errors: &mut FieldErrors) {
     if let Some(negative) = Amount::of_json(amount.value).filter(|it| it.is_negative()) {
         let whole = i64::try_from(negative.thousandths().div_euclid(1000)).unwrap_or(i64::MIN);
         amount.invalid_as(errors, whole, "must be a valid resource quantity");

@@ -142,7 +142,7 @@ fn volume(spec: &At, errors: &mut FieldErrors) {
         capacity.not_supported_as(errors, capacity.value.into(), &["storage"]);
     }
     for (_, amount) in capacity.entries() {
-        amounts::not_below_zero(&amount, errors);
+        amounts::valid_capacity(&amount, errors);
         if Amount::of_json(amount.value) <= Some(Amount::ZERO) {
             amount.invalid_as(errors, amounts::shown(amount.value), "must be greater than zero");
         }

@@ -35,7 +35,7 @@ pub(crate) const KIND: Kind = Kind {
         update: update_claim,
         status: |claim, _, errors| {
             for amounts in ["status.capacity", "status.allocatedResources"].map(|it| claim.at(it)) {
-                amounts.entries().for_each(|(_, amount)| amounts::not_below_zero(&amount, errors));
+                amounts.entries().for_each(|(_, amount)| amounts::valid_capacity(&amount, errors));
             }
         },
         warnings: |claim, _| warnings(&At::root(claim)),
