@@ -37,6 +37,23 @@ async fn a_deleted_claim_goes_and_so_does_a_namespace_with_claims() {
 }
 
 #[tokio::test]
+async fn only_the_first_empty_update_of_a_claim_gets_a_new_version() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let Some((_dev, kubectl)) = cluster(folder.path()).await else { return };
+    // No controller writes to a claim whose class is missing.
+    let claim = "{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: a}, spec: \
+        {storageClassName: none, accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}}";
+    let file = folder.path().join("claim.yaml");
+    std::fs::write(&file, format!("---\n{claim}")).expect("written");
+    let version = "-o jsonpath={.metadata.resourceVersion}";
+    let created = kubectl.ok(&format!("create -f {} {version}", file.display())).await;
+    let first = kubectl.ok(&format!("patch pvc a --type=merge -p {{}} {version}")).await;
+    let second = kubectl.ok(&format!("patch pvc a --type=merge -p {{}} {version}")).await;
+    assert_ne!(created, first);
+    assert_eq!(first, second);
+}
+
+#[tokio::test]
 async fn a_node_is_drained_as_its_budget_allows() {
     let folder = tempfile::tempdir().expect("a folder");
     let Some((_dev, kubectl)) = cluster(folder.path()).await else { return };

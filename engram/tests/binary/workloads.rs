@@ -128,3 +128,17 @@ async fn a_deployment_whose_controller_died_after_creating_a_set_reports_that_se
     let message = format!("ReplicaSet \"{set}\" has successfully progressed.");
     kubectl.until("get deployment web -o jsonpath={..message}", &message).await;
 }
+
+#[tokio::test]
+async fn a_refusal_shows_empty_labels_as_they_were_sent() {
+    let Some((kubectl, _cluster)) = start().await else { return };
+    for (labels, shown) in [("{}", "{}"), ("null", "null")] {
+        let template = POD.replace("{app: NAME}", labels);
+        let manifest = format!(
+            "{{apiVersion: apps/v1, kind: DaemonSet, metadata: {{name: a}}, spec: {{selector: \
+             {{matchLabels: {{app: a}}}}, template: {template}}}}}"
+        );
+        let (_, text) = kubectl.apply(&manifest).await;
+        assert!(text.contains(&format!("labels: Invalid value: {shown}: `selector`")), "{text}");
+    }
+}

@@ -21,7 +21,7 @@ use std::cell::Cell;
 
 use serde_json::Map;
 
-pub use self::empty::has_empty_parts;
+pub use self::empty::{EmptyPart, empty_parts};
 pub use self::strict::strict_findings;
 pub use self::unknown::unknown_fields;
 use crate::Value;

@@ -115,12 +115,6 @@ pub const ACCEPTED: &[AcceptedDifference] = &[
             always does",
     },
     AcceptedDifference {
-        asked: "* persistentvolumes",
-        place: "*message",
-        values: Some("*Unsupported value: {}* | *Unsupported value: null*"),
-        reason: "an empty map of capacities is taken for an absent one",
-    },
-    AcceptedDifference {
         asked: "PATCH deployments",
         place: "header.warning",
         values: Some("*$setElementOrder/* | nothing"),
@@ -172,7 +166,7 @@ pub const NOT_ASKED: &[(&str, &str)] = &[
     ("volume sources of single vendors", "recognized, but their fields are not validated"),
     (
         "an empty text, map or list where an absent one means the same to Go",
-        "treated as absent, except where it changes the generation",
+        "treated as absent, except in messages and where it changes the generation",
     ),
     (
         "webhooks and policies in files (`staticManifestsDir`)",

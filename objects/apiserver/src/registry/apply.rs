@@ -5,7 +5,9 @@
 
 use schema::Value;
 use schema::decode::{self, DecodedDocument, Limits, type_name};
+use schema::typed;
 
+use super::empty_parts::SentEmptyParts;
 use super::fields::apply::ApplyConfiguration;
 use super::fields::{Author, scale};
 use super::object;
@@ -38,12 +40,14 @@ impl Registry {
         options: &PatchOptions,
     ) -> Result<VerbAnswer, Status> {
         let application = self.read_application(context, target, bytes, options)?;
+        let (schema, sent) = (&target.resource.schema, &application.applied.value);
+        let empty_parts = typed::empty_parts(schema, application.body.type_id, sent);
         let change = UpdateSpec {
             target,
             part,
             dry_run: options.write.dry_run,
             may_create: matches!(part, UpdatePart::Whole),
-            has_empty_parts: None,
+            empty_parts: Some(&SentEmptyParts::new(empty_parts)),
         };
         let changed = self
             .change(context, &change, |current| {

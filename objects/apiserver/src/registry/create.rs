@@ -2,6 +2,7 @@
 
 use schema::Value;
 
+use super::empty_parts::SentEmptyParts;
 use super::object;
 use super::plugin::Admission;
 use super::prepare;
@@ -38,7 +39,8 @@ impl Registry {
         self.check_namespace_alive(row, &target.namespace, object::text(&new, "name")).await?;
         let dry_run = options.dry_run;
         let part = UpdatePart::Whole;
-        let change = UpdateSpec { target, part, dry_run, may_create: true, has_empty_parts: None };
+        let empty_parts = Some(&SentEmptyParts::new(input.empty_parts));
+        let change = UpdateSpec { target, part, dry_run, may_create: true, empty_parts };
         self.admit(context, &change, &mut new, None).await?;
         let is_generated = object::text(&new, "name").is_empty();
         let mut attempts = 0;

@@ -20,6 +20,7 @@ mod create;
 pub(crate) mod custom;
 mod delete;
 pub(crate) mod deletion;
+pub(crate) mod empty_parts;
 pub(crate) mod fields;
 pub(crate) mod kind;
 mod lifecycle;

@@ -3,14 +3,13 @@
 //! Invariant: a patch that carries no resourceVersion never meets a conflict: it is done again on
 //! what others wrote.
 
-use std::sync::atomic::{AtomicBool, Ordering};
-
 use schema::Value;
 use schema::patch::{Patch, go_text};
 use schema::typed;
 use schema::types::Schema;
 use serde_json::Map;
 
+use super::empty_parts::SentEmptyParts;
 use super::fields::{self, Author};
 use super::options::{FieldValidation, PatchOptions};
 use super::prepare;
@@ -36,8 +35,8 @@ pub(crate) struct ParsedPatch<'a> {
     pub(crate) body: BodyType<'a>,
     pub(crate) mode: FieldValidation,
     pub(crate) target: &'a Target,
-    /// Whether a list or map of what it leaves came empty, where that counts.
-    has_empty_parts: AtomicBool,
+    /// The empty lists and maps of what it leaves.
+    empty_parts: SentEmptyParts,
 }
 
 impl Registry {
@@ -67,7 +66,7 @@ impl Registry {
             body: self.body_type(target)?,
             mode: options.write.field_validation,
             target,
-            has_empty_parts: AtomicBool::new(false),
+            empty_parts: SentEmptyParts::default(),
         })
     }
 
@@ -85,7 +84,7 @@ impl Registry {
             part,
             dry_run: options.write.dry_run,
             may_create: false,
-            has_empty_parts: Some(&patching.has_empty_parts),
+            empty_parts: Some(&patching.empty_parts),
         };
         let author =
             Author::of(context, target, &options.write.field_manager, self.seams().now_text());
@@ -145,10 +144,7 @@ impl Registry {
             let left = patching.left_of(schema, served()?)?;
             return Err(patching.refusal(&left, &strict::sentence(&findings)));
         }
-        if body.counts_empty_parts {
-            let has = typed::has_empty_parts(schema, body.type_id, &left);
-            patching.has_empty_parts.store(has, Ordering::Relaxed);
-        }
+        patching.empty_parts.set(typed::empty_parts(schema, body.type_id, &left));
         fields::mark_reset(&mut left);
         let new = match typed::normalize_sent(schema, body.type_id, left) {
             Ok(new) => new,

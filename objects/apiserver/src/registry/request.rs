@@ -7,6 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use schema::Value;
+use schema::typed::EmptyPart;
 
 use super::options::CreateOptions;
 use super::served_resource::ServedResource;
@@ -103,8 +104,8 @@ pub struct Input {
     pub value: Value,
     /// Findings as `unknown field "spec.foo"`, in the order of the real one.
     pub findings: Vec<String>,
-    /// Whether a list or map of it came empty, where that counts.
-    pub has_empty_parts: bool,
+    /// Its lists and maps that came empty.
+    pub empty_parts: Vec<EmptyPart>,
 }
 
 /// A POST to a resource or to a subresource.

@@ -98,6 +98,9 @@ pub struct ResourceRule {
     /// Whether an empty list or map that replaces none is a change. Compat: some of the real one's
     /// comparisons find that it is.
     pub counts_empty_parts: bool,
+    /// Whether the first update of an object is written even if it changes nothing. Compat: the
+    /// real one stores the new object without a default of its status, which that update adds.
+    pub writes_first_update: bool,
     /// Whether a status given on creation is kept; else it is dropped where the resource has a
     /// status subresource.
     pub status_on_create: bool,
@@ -141,6 +144,7 @@ impl ResourceRule {
         delete_warning: None,
         generation: Generation::Uncounted,
         counts_empty_parts: false,
+        writes_first_update: false,
         status_on_create: false,
         status_metadata: StatusMetadata::Free,
         returns_deleted: false,

@@ -122,13 +122,7 @@ impl Registry {
 }
 
 fn change(target: &Target, dry_run: bool) -> UpdateSpec<'_> {
-    UpdateSpec {
-        target,
-        part: UpdatePart::Whole,
-        dry_run,
-        may_create: false,
-        has_empty_parts: None,
-    }
+    UpdateSpec { target, part: UpdatePart::Whole, dry_run, may_create: false, empty_parts: None }
 }
 
 fn changed_answer(target: &Target, changed: &UpdateOutcome) -> VerbAnswer {

@@ -68,8 +68,6 @@ pub struct BodyType<'a> {
     pub kind: &'a str,
     /// The type in the schema.
     pub type_id: TypeId,
-    /// See [`ResourceRule::counts_empty_parts`].
-    pub counts_empty_parts: bool,
 }
 
 impl std::fmt::Debug for ServedResource {
@@ -198,8 +196,7 @@ impl ServedResource {
             }
         };
         let type_id = self.schema.kind(group, version, kind)?;
-        let counts_empty_parts = subresource.is_none() && self.rule.counts_empty_parts;
-        Some(BodyType { group, version, kind, type_id, counts_empty_parts })
+        Some(BodyType { group, version, kind, type_id })
     }
 
     /// How the parts of its objects are merged by server-side apply.

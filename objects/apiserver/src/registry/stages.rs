@@ -165,7 +165,9 @@ impl Registry {
         match change.part {
             UpdatePart::Whole => {
                 self.prepare_update(row, new, old)?;
-                if change.has_empty_parts() {
+                if row.rule.counts_empty_parts
+                    && change.empty_parts.is_some_and(|parts| parts.has_one_in_spec())
+                {
                     prepare::next_generation(new, old);
                 }
             }
@@ -242,6 +244,9 @@ impl Registry {
             context.warnings.add(&said);
         }
         if !errors.is_empty() {
+            if let Some(parts) = change.empty_parts {
+                parts.show_in(&mut errors);
+            }
             return Err(self.invalid(row, new, errors));
         }
         context.warnings.add(&warnings(change, new, old));

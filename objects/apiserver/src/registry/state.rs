@@ -5,7 +5,8 @@
 //!   happens and the caller begins again with what is there now.
 //! - The first guess may come from the cache. A refusal that rests on it counts only after the
 //!   storage has been asked.
-//! - An object that is written as it is already is not written, unless its storage wants it again.
+//! - An object that is written as it is already is not written, unless its storage or its kind
+//!   asks for that.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -196,9 +197,9 @@ impl PendingWrite<'_> {
             if self.was_stale().await? {
                 return Ok(Attempt::Again);
             }
-            let is_stale = self.registry.storage_of(self.row).is_stale(&self.key).await;
+            let is_due = self.is_write_due().await;
             if dry_run
-                || !is_stale.map_err(|error| refusals::of_storage(self.row, self.verb, &error))?
+                || !is_due.map_err(|error| refusals::of_storage(self.row, self.verb, &error))?
             {
                 return Ok(Attempt::Done(revision));
             }
@@ -217,6 +218,18 @@ impl PendingWrite<'_> {
             None => storage.create(&self.key, bytes, ttl).await,
         };
         self.settle(written, Some(object)).await
+    }
+
+    /// Whether the object is to be written although it stays the same.
+    async fn is_write_due(&self) -> Result<bool, StorageError> {
+        let storage = self.registry.storage_of(self.row);
+        if self.row.rule.writes_first_update
+            && let Some(stored) = storage.get(&self.key).await?.stored
+            && stored.revision == stored.create_revision
+        {
+            return Ok(true);
+        }
+        storage.is_stale(&self.key).await
     }
 
     /// Goes on from an object that was just written.

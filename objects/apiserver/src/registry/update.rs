@@ -4,10 +4,9 @@
 //! Invariant: the new object is computed from the state that it replaces; if that state turns out
 //! to be stale, the object is computed again.
 
-use std::sync::atomic::{AtomicBool, Ordering};
-
 use schema::Value;
 
+use super::empty_parts::SentEmptyParts;
 use super::fields::{self, Author};
 use super::kind::ObjectPart;
 use super::object;
@@ -49,14 +48,8 @@ pub(crate) struct UpdateSpec<'a> {
     pub(crate) dry_run: bool,
     /// Whether the object may be created if it is not there.
     pub(crate) may_create: bool,
-    /// Whether a list or map of the new object came empty, where that counts.
-    pub(crate) has_empty_parts: Option<&'a AtomicBool>,
-}
-
-impl UpdateSpec<'_> {
-    pub(crate) fn has_empty_parts(&self) -> bool {
-        self.has_empty_parts.is_some_and(|has| has.load(Ordering::Relaxed))
-    }
+    /// `None` if no client sent the new object.
+    pub(crate) empty_parts: Option<&'a SentEmptyParts>,
 }
 
 /// The end of an update.
@@ -82,13 +75,13 @@ impl Registry {
         let (new, more) = self.convert(target, input.value)?;
         said.extend(more);
         let uid = object::text(&new, "uid").to_owned();
-        let has_empty_parts = AtomicBool::new(input.has_empty_parts);
+        let empty_parts = SentEmptyParts::new(input.empty_parts);
         let change = UpdateSpec {
             target,
             part,
             dry_run: options.dry_run,
             may_create: row.rule.create_on_update && matches!(part, UpdatePart::Whole),
-            has_empty_parts: Some(&has_empty_parts),
+            empty_parts: Some(&empty_parts),
         };
         let author = Author::of(context, target, &options.field_manager, self.seams().now_text());
         let changed = self

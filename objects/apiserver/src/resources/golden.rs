@@ -9,10 +9,11 @@
 //! before a case says why it is not asked for.
 
 use schema::Value;
-use schema::types::Schema;
+use schema::types::{Schema, TypeId};
 use serde_json::json;
 
 use super::KINDS;
+use crate::registry::empty_parts::SentEmptyParts;
 use crate::registry::kind::Hooks;
 use crate::status::FieldErrors;
 use crate::validation::edit;
@@ -33,11 +34,14 @@ impl Base {
         &KINDS.get(group, &self.kind).hooks
     }
 
-    fn normalized(&self, value: Value) -> Value {
-        let schema = Schema::builtin();
+    fn type_id(&self) -> TypeId {
         let (group, version) = self.version.split_once('/').unwrap_or(("", &self.version));
-        let id = schema.kind(group, version, &self.kind).expect("a kind of the schema");
-        schema::typed::normalize(schema, id, value).expect("golden objects have the right types")
+        Schema::builtin().kind(group, version, &self.kind).expect("a kind of the schema")
+    }
+
+    fn normalized(&self, value: Value) -> Value {
+        let normalized = schema::typed::normalize(Schema::builtin(), self.type_id(), value);
+        normalized.expect("golden objects have the right types")
     }
 
     /// The object as it stands before validation on create.
@@ -94,6 +98,9 @@ impl Base {
         let object = self.prepared(changes);
         let mut errors = FieldErrors::new();
         self.hooks().validate_create(&object, self.namespaced, &mut errors);
+        let sent = changed(&self.object, changes);
+        let parts = schema::typed::empty_parts(Schema::builtin(), self.type_id(), &sent);
+        SentEmptyParts::new(parts).show_in(&mut errors);
         (object, errors)
     }
 

@@ -115,8 +115,7 @@ pub(crate) fn object(
         findings.extend(typed::unknown_fields(schema, wanted.type_id, &value));
     }
     let mut value = if value.is_null() { Value::Object(Default::default()) } else { value };
-    let has_empty_parts =
-        wanted.counts_empty_parts && typed::has_empty_parts(schema, wanted.type_id, &value);
+    let empty_parts = typed::empty_parts(schema, wanted.type_id, &value);
     fields::mark_reset(&mut value);
     let mut value = typed::normalize_sent(schema, wanted.type_id, value).map_err(|error| {
         // Compat: the metadata of custom objects is read by itself.
@@ -129,7 +128,7 @@ pub(crate) fn object(
         let unknown = rules.read(&mut value);
         findings.extend(unknown.map_err(|why| refused(wanted.kind, wanted.version, &why))?);
     }
-    Ok(Input { value, findings, has_empty_parts })
+    Ok(Input { value, findings, empty_parts })
 }
 
 fn from_protobuf(
@@ -298,8 +297,7 @@ mod tests {
     fn decoded(body: &str) -> Result<Input, String> {
         let schema = Schema::builtin();
         let type_id = schema.kind("", "v1", "Namespace").expect("built in");
-        let (group, version, kind, counts_empty_parts) = ("", "v1", "Namespace", false);
-        let wanted = BodyType { group, version, kind, type_id, counts_empty_parts };
+        let wanted = BodyType { group: "", version: "v1", kind: "Namespace", type_id };
         object(schema, &wanted, None, Media::Json, body.as_bytes()).map_err(|status| status.message)
     }
 

@@ -250,6 +250,11 @@ impl FieldErrors {
         self.0.iter()
     }
 
+    /// The errors, to be changed.
+    pub fn iter_mut(&mut self) -> std::slice::IterMut<'_, FieldError> {
+        self.0.iter_mut()
+    }
+
     /// Adds an error.
     pub fn push(&mut self, error: FieldError) {
         self.0.push(error);

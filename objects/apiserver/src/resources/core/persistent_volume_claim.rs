@@ -41,7 +41,7 @@ pub(crate) const KIND: Kind = Kind {
         warnings: |claim, _| warnings(&At::root(claim)),
         ..GENERIC
     },
-    rule: ResourceRule { returns_deleted: true, ..ResourceRule::BASE },
+    rule: ResourceRule { returns_deleted: true, writes_first_update: true, ..ResourceRule::BASE },
     printer: COLUMNS,
     behaviour: &ClaimClasses,
     ..Kind::of("", "PersistentVolumeClaim")

@@ -49,7 +49,7 @@ pub(crate) async fn bind(
     }
     registry.check_namespace_alive(&target.resource, &target.namespace, &target.name).await?;
     let (part, dry_run) = (UpdatePart::Made, options.dry_run);
-    let change = UpdateSpec { target, part, dry_run, may_create: false, has_empty_parts: None };
+    let change = UpdateSpec { target, part, dry_run, may_create: false, empty_parts: None };
     let now = registry.seams().now_text();
     registry
         .change(context, &change, |current| {

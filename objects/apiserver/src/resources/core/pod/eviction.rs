@@ -112,7 +112,7 @@ impl Eviction<'_> {
         delete: &mut DeleteOptions,
     ) -> Result<(), Status> {
         let (part, dry_run) = (UpdatePart::Made, false);
-        let change = UpdateSpec { target, part, dry_run, may_create: false, has_empty_parts: None };
+        let change = UpdateSpec { target, part, dry_run, may_create: false, empty_parts: None };
         let now = self.registry.seams().now_text();
         let asked = delete.clone();
         let changed = self
