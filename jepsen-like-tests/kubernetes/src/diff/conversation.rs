@@ -7,7 +7,7 @@
 //! Must not know: what is worth asking.
 
 use std::collections::HashSet;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context, Result, bail};
 use bytes::Bytes;
@@ -22,6 +22,9 @@ use super::steps::{Act, Request, Scenario};
 use crate::client::{ApiAnswer, Client, WatchStream};
 use crate::pause;
 use crate::webhook_server::{WebhookIdentity, WebhookServer};
+
+/// The end of each second in which no write is sent.
+const SECOND_MARGIN_MILLIS: u32 = 100;
 
 /// Headers that clients act on.
 const HEADERS: &[&str] = &[
@@ -162,6 +165,10 @@ impl<'a> Conversation<'a> {
     pub(super) async fn ask(&mut self, scenario: &str, request: &Request) -> Result<()> {
         let body: Value = serde_json::from_slice(&request.body).unwrap_or_default();
         self.sides.iter_mut().for_each(|side| side.memory.learn_request(&body));
+        let writes = request.method != "GET";
+        if writes {
+            await_shared_second().await?;
+        }
         let [theirs, ours] = &self.sides;
         let (a, b) = tokio::join!(theirs.ask(request), ours.ask(request));
         let described = describe(request);
@@ -184,7 +191,6 @@ impl<'a> Conversation<'a> {
             self.report.follow_ups += found.len() as u64;
             return Ok(());
         }
-        let writes = request.method != "GET";
         if status_a.is_success() != status_b.is_success() && writes {
             self.parted.insert(object);
         }
@@ -298,6 +304,17 @@ impl<'a> Conversation<'a> {
             }
         }
     }
+}
+
+/// Waits until both servers will read the same second from the clock. They sort `managedFields` by
+/// the second of each write, and a new order gets a new resourceVersion.
+async fn await_shared_second() -> Result<()> {
+    pause::until("the next second", Duration::from_secs(5), async || {
+        let now = SystemTime::UNIX_EPOCH.elapsed().map_err(|error| error.to_string())?;
+        let has_room = now.subsec_millis() < 1000 - SECOND_MARGIN_MILLIS;
+        has_room.then_some(()).ok_or_else(|| format!("{now:?}"))
+    })
+    .await
 }
 
 impl Speaker<'_> {
