@@ -42,7 +42,8 @@ async fn only_the_first_empty_update_of_a_claim_gets_a_new_version() {
     let Some((_dev, kubectl)) = cluster(folder.path()).await else { return };
     // No controller writes to a claim whose class is missing.
     let claim = "{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: a}, spec: \
-        {storageClassName: none, accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}}";
+        {storageClassName: none, accessModes: [ReadWriteOnce], \
+        resources: {requests: {storage: 1Gi}}}}";
     let file = folder.path().join("claim.yaml");
     std::fs::write(&file, format!("---\n{claim}")).expect("written");
     let version = "-o jsonpath={.metadata.resourceVersion}";
