@@ -3,8 +3,13 @@
 //! Go distinguishes an empty list from a missing one until it has stored the object, and so do
 //! Kubernetes' messages and a few of its comparisons.
 
+use std::fmt::{Arguments, Write as _};
+
 use crate::Value;
 use crate::types::{Schema, Shape, TypeId};
+
+/// Parts with a longer path are left out: each would hold its own copy of a client's long key.
+const PATH_BYTES_MAX: usize = 256;
 
 /// An empty list or map of an object. Normalising removes it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -17,46 +22,73 @@ pub struct EmptyPart {
 
 /// The empty lists and maps of a value that is not normalised yet.
 pub fn empty_parts(schema: &Schema, id: TypeId, value: &Value) -> Vec<EmptyPart> {
-    let mut found = Vec::new();
-    collect(schema, &Shape::Object(id), value, &mut found);
-    for part in &mut found {
-        part.path = part.path.trim_start_matches('.').to_owned();
-    }
-    found
+    let mut search = EmptyPartSearch { schema, path: String::new(), found: Vec::new() };
+    search.visit(&Shape::Object(id), value, format_args!(""));
+    search.found
 }
 
-fn collect(schema: &Schema, shape: &Shape, value: &Value, found: &mut Vec<EmptyPart>) {
-    // Paths are built on the way back, so that an object without empty parts allocates nothing.
-    let mut below = |shape: &Shape, inner: &Value, step: std::fmt::Arguments<'_>| {
-        let known = found.len();
-        collect(schema, shape, inner, found);
-        found[known..].iter_mut().for_each(|part| part.path = format!("{step}{}", part.path));
-    };
-    let is_empty = match (shape, value) {
-        (Shape::Object(id), Value::Object(members)) => {
-            let nested = members.iter().filter(|(_, inner)| inner.is_object() || inner.is_array());
-            for (name, inner) in nested {
-                if let Some(field) = schema.get(*id).field(name) {
-                    below(&field.shape, inner, format_args!(".{name}"));
+struct EmptyPartSearch<'a> {
+    schema: &'a Schema,
+    path: String,
+    found: Vec<EmptyPart>,
+}
+
+impl EmptyPartSearch<'_> {
+    fn visit(&mut self, shape: &Shape, value: &Value, step: Arguments<'_>) {
+        let above = self.path.len();
+        if self.path.write_fmt(step).is_ok() && self.path.len() <= PATH_BYTES_MAX {
+            self.visit_here(shape, value);
+        }
+        self.path.truncate(above);
+    }
+
+    fn visit_here(&mut self, shape: &Shape, value: &Value) {
+        let is_nested = |value: &Value| value.is_object() || value.is_array();
+        let is_empty = match (shape, value) {
+            (Shape::Object(id), Value::Object(members)) => {
+                let facts = self.schema.get(*id);
+                for (name, inner) in members.iter().filter(|(_, inner)| is_nested(inner)) {
+                    if let Some(field) = facts.field(name) {
+                        self.visit(&field.shape, inner, format_args!(".{name}"));
+                    }
                 }
+                false
             }
-            false
-        }
-        (Shape::List(element) | Shape::WrappedList(element), Value::Array(items)) => {
-            for (index, item) in items.iter().enumerate() {
-                below(element, item, format_args!("[{index}]"));
+            (Shape::List(element) | Shape::WrappedList(element), Value::Array(items)) => {
+                for (index, item) in items.iter().enumerate().filter(|(_, item)| is_nested(item)) {
+                    self.visit(element, item, format_args!("[{index}]"));
+                }
+                items.is_empty()
             }
-            items.is_empty()
-        }
-        (Shape::Map(element), Value::Object(entries)) => {
-            for (key, entry) in entries {
-                below(element, entry, format_args!("[{key}]"));
+            (Shape::Map(element), Value::Object(entries)) => {
+                for (key, entry) in entries.iter().filter(|(_, entry)| is_nested(entry)) {
+                    self.visit(element, entry, format_args!("[{key}]"));
+                }
+                entries.is_empty()
             }
-            entries.is_empty()
+            _ => false,
+        };
+        if is_empty {
+            let path = self.path.trim_start_matches('.').to_owned();
+            self.found.push(EmptyPart { path, value: value.clone() });
         }
-        _ => false,
-    };
-    if is_empty {
-        found.push(EmptyPart { path: String::new(), value: value.clone() });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn empty_parts_have_their_paths_and_long_keys_are_not_copied() {
+        let schema = Schema::builtin();
+        let id = schema.kind("authorization.k8s.io", "v1", "SubjectAccessReview").expect("a kind");
+        let extra = json!({"a": [], "b": ["x"], "c".repeat(1000): []});
+        let sent = json!({"metadata": {"labels": {}}, "spec": {"extra": extra}, "status": {}});
+        let parts = empty_parts(schema, id, &sent);
+        let found: Vec<_> = parts.iter().map(|it| format!("{} {}", it.path, it.value)).collect();
+        assert_eq!(found, ["metadata.labels {}", "spec.extra[a] []"]);
     }
 }
