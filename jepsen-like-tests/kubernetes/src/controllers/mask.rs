@@ -92,12 +92,6 @@ impl Masks {
     }
 
     pub(super) fn text(&self, text: &str) -> String {
-        if let Some((head, names)) = text.split_once("multiple HPAs: ") {
-            // The real controller prints them in the order of a hash map.
-            let mut names: Vec<_> = names.split(['[', ']', ' ']).collect();
-            names.sort_unstable();
-            return format!("{head}{names:?}");
-        }
         if !text.contains('-') && !text.contains("10.") {
             return text.to_owned();
         }
@@ -131,6 +125,25 @@ impl Masks {
     }
 }
 
+/// Sorts the names of rival autoscalers in the messages of an object. The real controller prints
+/// them in the order of a hash map, anew in each pass. Only for the real side: ours must print the
+/// sorted message.
+pub(super) fn sort_rival_autoscalers(value: &mut Value) {
+    const START: &str = "more than one HPA (e.g. [";
+    match value {
+        Value::Array(items) => items.iter_mut().for_each(sort_rival_autoscalers),
+        Value::Object(members) => members.values_mut().for_each(sort_rival_autoscalers),
+        Value::String(message) => {
+            let Some((head, rest)) = message.split_once(START) else { return };
+            let Some((names, tail)) = rest.split_once(']') else { return };
+            let mut names: Vec<_> = names.split(' ').collect();
+            names.sort_unstable();
+            *message = format!("{head}{START}{}]{tail}", names.join(" "));
+        }
+        _ => {}
+    }
+}
+
 /// Whether a word is a generated suffix, a hash, or the minute in the name of a CronJob's Job.
 fn looks_random(word: &str) -> bool {
     let is_minute = word.len() == 8 && has_shape(word, "99999999");
@@ -160,5 +173,18 @@ mod tests {
             masks.text("db-7c9d5f6b4-x2kqz and db-1 on node-2 at 10.200.1.7, not 192.0.2.1"),
             "db-<revision 2>-* and db-1 on node-2 at <address>, not 192.0.2.1"
         );
+    }
+
+    #[test]
+    fn rival_autoscalers_are_sorted_and_the_rest_of_a_message_is_kept() {
+        let object = |names| {
+            let message = format!("pods [z y] are controlled by more than one HPA (e.g. {names})");
+            json!({"status": {"conditions": [{"message": message}]}})
+        };
+        let mut real = object("[n/b n/a]");
+        let masked = |object| Masks::default().object(object);
+        assert_ne!(masked(real.clone()), masked(object("[n/a n/b]")));
+        sort_rival_autoscalers(&mut real);
+        assert_eq!(real, object("[n/a n/b]"));
     }
 }

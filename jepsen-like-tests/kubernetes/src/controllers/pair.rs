@@ -16,7 +16,7 @@ use super::mirror::ClusterMirror;
 use super::player::{PACE, Player};
 use super::script::{self, Script, ScriptStep};
 use super::snapshot::ClusterState;
-use super::{ScenarioFlags, stage};
+use super::{ScenarioFlags, mask, stage};
 use crate::cluster::ApiCluster;
 use crate::pause;
 use crate::process::Programs;
@@ -226,7 +226,11 @@ impl ClusterPair<'_> {
             // A killed process takes the events with it that it has not sent.
             ignored.push(("event", ""));
         }
-        let mut state = ClusterState::of(player.objects(), &ignored, !script.is_alone);
+        let mut objects = player.objects();
+        if self.flags.against == "real" || std::ptr::eq(player.mirror, &self.mirrors[0]) {
+            objects.iter_mut().for_each(mask::sort_rival_autoscalers);
+        }
+        let mut state = ClusterState::of(objects, &ignored, !script.is_alone);
         if script.counts_pods {
             let namespaces = player.mirror.namespaces();
             let pods = namespaces.get(&script.namespace).and_then(|it| it.history.get("Pod"));
