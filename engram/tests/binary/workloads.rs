@@ -142,3 +142,18 @@ async fn a_refusal_shows_empty_labels_as_they_were_sent() {
         assert!(text.contains(&format!("labels: Invalid value: {shown}: `selector`")), "{text}");
     }
 }
+
+#[tokio::test]
+async fn an_autoscaler_with_an_empty_list_of_policies_is_refused() {
+    let Some((kubectl, _cluster)) = start().await else { return };
+    let refusal = "scaleDown.policies: Required value: must specify at least one Policy";
+    for (policies, answer) in [("[]", refusal), ("null", "created")] {
+        let manifest = format!(
+            "{{apiVersion: autoscaling/v2, kind: HorizontalPodAutoscaler, metadata: {{name: a}}, \
+             spec: {{maxReplicas: 2, behavior: {{scaleDown: {{policies: {policies}}}}}, \
+             scaleTargetRef: {{apiVersion: apps/v1, kind: Deployment, name: a}}}}}}"
+        );
+        let (_, text) = kubectl.apply(&manifest).await;
+        assert!(text.contains(answer), "{text}");
+    }
+}

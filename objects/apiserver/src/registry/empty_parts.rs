@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use schema::Value;
 use schema::typed::EmptyPart;
 
-use crate::status::{BadValue, FieldErrors};
+use crate::status::{BadValue, FieldErrors, FieldPath};
 
 /// The empty parts of the new object. A patch sets them again in each attempt.
 #[derive(Default)]
@@ -28,6 +28,15 @@ impl SentEmptyParts {
     pub(crate) fn has_one_in_spec(&self) -> bool {
         let is_outside = |path: &str| path.starts_with("metadata.") || path.starts_with("status.");
         self.0.lock().iter().any(|part| !is_outside(&part.path))
+    }
+
+    /// Adds an error for each of these paths that was sent empty, with its message.
+    pub(crate) fn refuse(&self, lists: &[(&str, &str)], errors: &mut FieldErrors) {
+        for (path, message) in lists {
+            if self.0.lock().iter().any(|part| part.path == *path) {
+                errors.required(&FieldPath::new(path), *message);
+            }
+        }
     }
 
     /// Lets errors about an empty part show `[]` or `{}` instead of `null`.

@@ -98,6 +98,9 @@ pub struct ResourceRule {
     /// Whether an empty list or map that replaces none is a change. Compat: some of the real one's
     /// comparisons find that it is.
     pub counts_empty_parts: bool,
+    /// Lists that get a default if they are missing and are refused if they are sent empty: the
+    /// path and the message of each.
+    pub non_empty_lists: &'static [(&'static str, &'static str)],
     /// Whether the first update of an object is written even if it changes nothing. Compat: the
     /// real one stores the new object without a default of its status, which that update adds.
     pub writes_first_update: bool,
@@ -144,6 +147,7 @@ impl ResourceRule {
         delete_warning: None,
         generation: Generation::Uncounted,
         counts_empty_parts: false,
+        non_empty_lists: &[],
         writes_first_update: false,
         status_on_create: false,
         status_metadata: StatusMetadata::Free,

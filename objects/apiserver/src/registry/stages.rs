@@ -237,6 +237,9 @@ impl Registry {
             }
             (UpdatePart::Made, Some(_)) => {}
         }
+        if let (UpdatePart::Whole, Some(parts)) = (change.part, change.empty_parts) {
+            parts.refuse(row.rule.non_empty_lists, &mut errors);
+        }
         let mut said = Vec::new();
         if let (Some(rules), false) = (&row.custom, matches!(change.part, UpdatePart::Made)) {
             let is_status = matches!(change.part, UpdatePart::Status);

@@ -17,6 +17,8 @@ use crate::validation::checks;
 use crate::validation::edit::{self, fill, make};
 use crate::validation::metadata::NameRule;
 
+const NO_POLICY: &str = "must specify at least one Policy";
+
 /// What the server knows of HorizontalPodAutoscaler.
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
@@ -36,6 +38,10 @@ pub(crate) const KIND: Kind = Kind {
     rule: ResourceRule {
         generation: Generation::Spec,
         stored: ("autoscaling", "v2"),
+        non_empty_lists: &[
+            ("spec.behavior.scaleUp.policies", NO_POLICY),
+            ("spec.behavior.scaleDown.policies", NO_POLICY),
+        ],
         ..ResourceRule::BASE
     },
     printer: COLUMNS,
@@ -242,7 +248,7 @@ fn scaling_rules(rules: &At, errors: &mut FieldErrors) {
     checks::optional_one_of(&select, errors, &["Disabled", "Max", "Min"]);
     let policies = rules.at("policies");
     if policies.is_empty() {
-        policies.required(errors, "must specify at least one Policy");
+        policies.required(errors, NO_POLICY);
     }
     for policy in policies.items() {
         checks::one_of(&policy.at("type"), errors, &["Percent", "Pods"]);
