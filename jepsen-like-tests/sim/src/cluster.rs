@@ -133,6 +133,13 @@ pub(crate) struct SimCluster {
     seeds: Mutex<Dice>,
 }
 
+impl Drop for SimCluster {
+    /// The network and an attached member hold each other.
+    fn drop(&mut self) {
+        (0..self.size()).for_each(|member| self.network.detach(member));
+    }
+}
+
 /// The token in every member's configuration.
 const TOKEN: &str = "simulation";
 

@@ -99,6 +99,9 @@ pub fn run(settings: Settings) -> RunOutcome {
         world.findings.add(format_args!("{panic}"));
     }
     let operations = load.map(|load| load.operations()).unwrap_or_default();
+    if Arc::strong_count(&world) > 1 {
+        world.findings.add(format_args!("memory leak: a part of the cluster outlives the run"));
+    }
     let ledger = world.ledger.lock();
     RunOutcome {
         seed: settings.seed,

@@ -5,7 +5,7 @@
 //!
 //! Must not know: what rows mean.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 use store::StorageError;
@@ -67,7 +67,7 @@ impl ObservedEngines {
 
     fn observed(&self, engine: Arc<dyn Engine>) -> Arc<dyn Engine> {
         let hooks = WriteObserver {
-            observer: Arc::clone(&self.observer),
+            observer: Arc::downgrade(&self.observer),
             engine: Arc::clone(&engine),
             flushes: Arc::clone(&self.flushes),
             loss: self.loss.clone(),
@@ -119,7 +119,8 @@ impl CheckpointSink for ObservedSink {
 
 /// Who is shown every write.
 struct WriteObserver {
-    observer: Arc<Observer>,
+    /// Weak: the observer's reader holds the engine.
+    observer: Weak<Observer>,
     engine: Arc<dyn Engine>,
     flushes: Arc<OwnFlushes>,
     loss: Option<Arc<RowLoss>>,
@@ -127,7 +128,9 @@ struct WriteObserver {
 
 impl EngineHooks for WriteObserver {
     fn before_write(&self, batch: WriteBatch) -> WriteBatch {
-        self.observer.look();
+        if let Some(observer) = self.observer.upgrade() {
+            observer.look();
+        }
         if self.flushes.dice.lock().chance(self.flushes.per_mille) {
             // One that fails is tried again by the next.
             drop(self.engine.flush());
