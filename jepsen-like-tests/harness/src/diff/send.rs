@@ -85,7 +85,9 @@ impl Letter {
 }
 
 async fn first(url: &str, path: &str, headers: &str, body: &str) -> Result<String> {
-    OpenResponse::post(url, path, headers, body).await?.next().await
+    // On a connection that stays open, a stream that ends without a line would look like silence.
+    let headers = format!("Connection: close\r\n{headers}");
+    OpenResponse::post(url, path, &headers, body).await?.next().await
 }
 
 fn wanted(rpc: &str) -> WantedMessages {
