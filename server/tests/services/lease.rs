@@ -163,13 +163,20 @@ fn checkpointed(node: &TestMember, id: i64) -> i64 {
     lease.expect("the lease is there").remaining_ttl_s
 }
 
+/// Grants lease 5 for 1000 s, and lets 310 s pass.
+async fn grant_and_step(node: &TestMember, clock: &SteppedClock) {
+    grant(node, 5, 1000).await;
+    // A new leader may grant before it sets deadlines; it answers this only afterwards.
+    time_to_live(node, 5).await;
+    clock.step(Duration::from_secs(310));
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_remaining_time_survives_a_restart_and_a_renewal_clears_it() {
     let clock = Arc::new(SteppedClock::default());
     let ground = MemberDisks::new(Arc::clone(&clock) as _);
     let node = one_on(&ground).await;
-    grant(&node, 5, 1000).await;
-    clock.step(Duration::from_secs(310));
+    grant_and_step(&node, &clock).await;
     eventually("a checkpoint after 300 s", || async {
         (checkpointed(&node, 5) == 690).then_some(())
     })
@@ -204,8 +211,7 @@ async fn move_office(nodes: &[TestMember]) -> usize {
 async fn a_new_leader_of_three_goes_on_with_the_time_that_was_left() {
     let clock = Arc::new(SteppedClock::default());
     let nodes = cluster_under(&clock, 3).await;
-    grant(&nodes[0], 5, 1000).await;
-    clock.step(Duration::from_secs(310));
+    grant_and_step(&nodes[0], &clock).await;
     let all_have = |left_s: i64| {
         let nodes = &nodes;
         eventually("the checkpoint on every member", move || async move {
