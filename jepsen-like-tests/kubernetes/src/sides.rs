@@ -72,7 +72,7 @@ const ADMISSION_OFF: &[&str] = &[
     "PodGroupProtection",
 ];
 
-/// The flag of a run in which webhooks take part. All other runs turn them off, because the
+/// The flag of a run in which webhooks or policies take part. Other runs turn them off, because the
 /// configurations that they write name servers that must not be called.
 pub const WITH_WEBHOOKS: &str = "--disable-admission-plugins=PodGroupProtection,ServiceAccount";
 

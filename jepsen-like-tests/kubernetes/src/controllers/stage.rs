@@ -11,13 +11,14 @@ use anyhow::Result;
 
 use super::extender;
 use crate::process::{self, Process, Programs};
-use crate::sides::{Api, Side};
+use crate::sides::{Api, Side, WITH_WEBHOOKS};
 
 /// The flags of the API server.
 pub(super) const API_FLAGS: &[&str] = &[
     "--authorization-mode=Node,RBAC",
     "--service-cluster-ip-range=10.0.0.0/20",
     "--simulated-metrics",
+    WITH_WEBHOOKS,
 ];
 
 /// The real programs serve no pages here, and do not hold their requests back.
