@@ -91,6 +91,7 @@ pub(crate) async fn campaign(core: Arc<Core>) {
     let mut waits = ElectionWaits::new(core.config.timing, core.config.seed);
     let mut heard = Instant::now();
     let mut wait = waits.first();
+    let mut is_first_wait = true;
     loop {
         tokio::select! {
             biased;
@@ -98,11 +99,16 @@ pub(crate) async fn campaign(core: Arc<Core>) {
             () = tokio::time::sleep_until(heard + wait) => {}
         }
         let Ok(silence) = core.raft.with_raft_state(silence).await else { return };
+        let was_first_wait = std::mem::take(&mut is_first_wait);
         if silence < wait {
             heard = Instant::now() - silence;
+            if was_first_wait {
+                // The cluster has a leader or is electing one, so the short wait has no more use.
+                wait = waits.next();
+            }
             continue;
         }
-        // Without effect on a leader, and on a member that has no vote.
+        // This has no effect on a member that has no vote.
         if core.raft.trigger().elect(true).await.is_err() {
             return;
         }
@@ -110,8 +116,13 @@ pub(crate) async fn campaign(core: Arc<Core>) {
     }
 }
 
-/// How long ago a leader was heard, or a vote was given.
+/// Returns how long ago a leader was heard, or a vote was given.
 fn silence(state: &RaftState<TypeConfig>) -> Duration {
+    // A leader never renews its own vote. If that counted as silence, its request for an election
+    // could be handled just after it has voted for its successor, and depose that successor.
+    if state.server_state == ServerState::Leader {
+        return Duration::ZERO;
+    }
     state.vote_last_modified().map_or(Duration::MAX, |at| at.elapsed())
 }
 
