@@ -26,7 +26,7 @@ if [ "$profile" = release ]; then
     build+=(--target "$system" --config "build.rustflags=[\"-Cprofile-use=$counts\"]")
     # Rust links with lld on this system, which can keep one copy of functions that have the same code.
     build+=(--config 'build.rustflags=["-Clink-arg=-Wl,--icf=all"]')
-    # For the limit of 50 MB: less inlining than LLVM's 3000 for hot calls and 45 for cold ones, and relocations as a
+    # For a small binary: less inlining than LLVM's 3000 for hot calls and 45 for cold ones, and relocations as a
     # bitmap, which glibc reads from 2.36 on.
     build+=(--config 'build.rustflags=["-Cllvm-args=-hot-callsite-threshold=1000 -inline-cold-callsite-threshold=15"]')
     if printf '%s\n' 'glibc 2.36' "$(getconf GNU_LIBC_VERSION)" | sort --check=quiet --version-sort; then

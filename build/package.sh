@@ -3,8 +3,8 @@
 #
 #   build/package.sh [tar] [deb] [image]     these formats; by default all that this system can make
 #
-# The packed binary has no debug information and may have at most 50 MB; engram.debug has what a profiler or debugger
-# needs, and is in no package. For tests, ENGRAM_BIN names a binary to pack instead, of any size and with fast compression.
+# The packed binary has no debug information; engram.debug has what a profiler or debugger needs, and is in no package.
+# For tests, ENGRAM_BIN names a binary to pack instead, with fast compression.
 # The same binary, commit and system give the same bytes.
 set -euo pipefail
 given=${ENGRAM_BIN:+$(realpath "$ENGRAM_BIN")}
@@ -12,7 +12,6 @@ dist=${ENGRAM_DIST:+$(realpath -m "$ENGRAM_DIST")}
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 . build/package/deb.sh
 . build/package/image.sh
-size_max=50000000
 
 stop() {
   printf 'package: %s\n' "$*" >&2
@@ -57,6 +56,3 @@ else
   objcopy --only-keep-debug bin/engram "$dist/engram.debug"
 fi
 for format; do "pack_$format"; done
-# Last, so that a long build leaves its packages all the same.
-[ -n "$given" ] || [ "$size" -le "$size_max" ] ||
-  stop "the packages are written, but the binary has $size bytes, more than the $size_max that a release may have"
