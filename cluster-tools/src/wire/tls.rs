@@ -10,8 +10,7 @@ use std::sync::Arc;
 
 use credentials::{ServerTrust, TrustedCertificates};
 use rustls::crypto::CryptoProvider;
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{ClientConfig, RootCertStore};
 
 use crate::ToolError;
@@ -58,7 +57,9 @@ impl Files {
             (None, None) => builder.with_no_client_auth(),
             (Some(cert), Some(key)) => {
                 let chain = certificates(cert)?;
-                let secret = PrivateKeyDer::from_pem_file(key).map_err(|error| bad(key, error))?;
+                let file = std::fs::read(key).map_err(|error| bad(key, error))?;
+                let secret =
+                    credentials::pem::private_key(&file).map_err(|error| bad(key, error))?;
                 builder.with_client_auth_cert(chain, secret).map_err(|error| bad(cert, error))?
             }
             _ => {
@@ -100,8 +101,8 @@ fn system_cas() -> Option<PathBuf> {
 ///
 /// *Errors*: `TlsFiles` if the file holds no certificate.
 pub(crate) fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, ToolError> {
-    let read = CertificateDer::pem_file_iter(path).map_err(|error| bad(path, error))?;
-    let all: Vec<_> = read.collect::<Result<_, _>>().map_err(|error| bad(path, error))?;
+    let file = std::fs::read(path).map_err(|error| bad(path, error))?;
+    let all = credentials::pem::certificates(&file).map_err(|error| bad(path, error))?;
     if all.is_empty() {
         return Err(bad(path, "it holds no certificate"));
     }

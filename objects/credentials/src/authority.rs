@@ -1,18 +1,17 @@
 //! A certificate authority: a certificate and its key, which sign requests.
 //!
 //! Invariants: no certificate outlives the authority's own; none is an authority itself; of a
-//! request, the subject, the names and the key count, and nothing else.
+//! request, only the decoded subject, the names and the key are signed, never its raw bytes.
 //! *Source*: the signing policy of kube-controller-manager.
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
-use x509_parser::extensions::ParsedExtension;
-use x509_parser::pem::Pem;
 use yasna::models::ObjectIdentifier;
-use yasna::tags::{TAG_GENERALIZEDTIME, TAG_UTCTIME};
-use yasna::{DERWriter, DERWriterSeq, Tag, TagClass};
+use yasna::tags::{TAG_GENERALIZEDTIME, TAG_OID, TAG_PRINTABLESTRING, TAG_UTCTIME, TAG_UTF8STRING};
+use yasna::{DERWriter, DERWriterSeq, Tag};
 
+use crate::certificate::Certificate;
 use crate::key::{KeyError, SigningKey};
+use crate::names::{ATTRIBUTE_PREFIX, COMMON_NAME, ORGANIZATION, SERIAL_NUMBER, is_printable};
+use crate::pem;
 use crate::request::{AlternativeName, CertificateRequest};
 
 /// Certificates begin this long before they are signed, for clocks that differ, in seconds.
@@ -68,25 +67,14 @@ impl Authority {
     ///
     /// *Errors*: one of them is missing, or they are no pair.
     pub fn from_pem(certificate: &str, key: &str) -> Result<Self, AuthorityError> {
-        let mut blocks = Pem::iter_from_buffer(certificate.as_bytes()).filter_map(Result::ok);
-        let block = blocks.find(|block| block.label == "CERTIFICATE");
-        let block = block.ok_or(AuthorityError::NoCertificate)?;
-        let certificate = block.parse_x509().map_err(|_| AuthorityError::NoCertificate)?;
+        let certificate =
+            Certificate::from_pem(certificate).ok_or(AuthorityError::NoCertificate)?;
         let key = SigningKey::from_pem(key)?;
-        let own = crate::key::parts(certificate.public_key().raw);
-        if own.is_none_or(|(_, bits)| !key.public().is(&bits)) {
+        if !certificate.has_key(key.public()) {
             return Err(AuthorityError::OtherKey);
         }
-        let key_id = certificate.extensions().iter().find_map(|one| match one.parsed_extension() {
-            ParsedExtension::SubjectKeyIdentifier(id) => Some(id.0.to_vec()),
-            _ => None,
-        });
-        Ok(Authority {
-            key,
-            name: certificate.subject().as_raw().to_vec(),
-            key_id,
-            end_seconds: certificate.validity().not_after.timestamp(),
-        })
+        let Certificate { raw_subject: name, key_id, validity, .. } = certificate;
+        Ok(Authority { key, name, key_id, end_seconds: validity.end - 1 })
     }
 
     /// A certificate for a request, as PEM.
@@ -130,7 +118,7 @@ impl Authority {
                 writer.next().write_bitvec_bytes(&signature, signature.len() * 8);
             });
         });
-        Ok(to_pem(&certificate))
+        Ok(pem::encode("CERTIFICATE", &certificate))
     }
 
     fn write_extensions(
@@ -172,7 +160,7 @@ impl Authority {
             });
         }
         if !request.names.is_empty() {
-            extension(writer.next(), 17, request.subject.is_empty(), |writer| {
+            extension(writer.next(), 17, signed_attributes(request).is_empty(), |writer| {
                 writer.write_sequence(|writer| {
                     request.names.iter().for_each(|name| write_name(writer.next(), name));
                 });
@@ -250,16 +238,41 @@ fn write_as(writer: DERWriter<'_>, tag: Tag, value: &[u8]) {
     writer.write_tagged_implicit(tag, |writer| writer.write_bytes(value));
 }
 
+/// Returns the attributes 2.5.4.x of the certificate's subject. The user and the groups are the
+/// fields that approvers have judged.
+///
+/// *Source*: Go's `pkix.Name`, which has this order and drops all other attributes.
+fn signed_attributes(request: &CertificateRequest) -> Vec<(u8, Vec<&str>)> {
+    // Country, province, locality, street and postal code come first; 11 is the unit.
+    let order = [6, 8, 7, 9, 17, ORGANIZATION, 11, COMMON_NAME, SERIAL_NUMBER];
+    let values = |number: u8| -> Vec<&str> {
+        let single = match number {
+            COMMON_NAME => Some(request.common_name.as_str()),
+            SERIAL_NUMBER => request.subject.values(number).pop(),
+            ORGANIZATION => return request.organizations.iter().map(String::as_str).collect(),
+            _ => return request.subject.values(number),
+        };
+        single.into_iter().filter(|value| !value.is_empty()).collect()
+    };
+    let attributes = order.into_iter().map(|number| (number, values(number)));
+    attributes.filter(|(_, values)| !values.is_empty()).collect()
+}
+
 fn write_subject(writer: DERWriter<'_>, request: &CertificateRequest) {
+    let write_attribute = |writer: DERWriter<'_>, number: u8, value: &[u8]| {
+        let is_plain = value.iter().all(is_printable);
+        let tag = if is_plain { TAG_PRINTABLESTRING } else { TAG_UTF8STRING };
+        writer.write_sequence(|writer| {
+            write_as(writer.next(), TAG_OID, &[&ATTRIBUTE_PREFIX[..], &[number]].concat());
+            write_as(writer.next(), tag, value);
+        });
+    };
     writer.write_sequence(|writer| {
-        for part in &request.subject {
-            writer.next().write_set(|writer| {
-                writer.next().write_sequence(|writer| {
-                    let universal =
-                        |number| Tag { tag_class: TagClass::Universal, tag_number: number };
-                    write_as(writer.next(), universal(6), &part.attribute);
-                    write_as(writer.next(), universal(part.tag.into()), &part.value);
-                });
+        for (number, values) in signed_attributes(request) {
+            writer.next().write_set_of(|writer| {
+                for value in values {
+                    write_attribute(writer.next(), number, value.as_bytes());
+                }
             });
         }
     });
@@ -273,17 +286,6 @@ fn write_name(writer: DERWriter<'_>, name: &AlternativeName) {
         AlternativeName::Ip(bytes) => (7, &bytes[..]),
     };
     write_as(writer, Tag::context(tag), value);
-}
-
-fn to_pem(der: &[u8]) -> String {
-    const COLUMNS: usize = 64;
-    let text = STANDARD.encode(der);
-    let mut pem = String::from("-----BEGIN CERTIFICATE-----\n");
-    for line in text.as_bytes().chunks(COLUMNS) {
-        pem.extend(line.iter().copied().map(char::from));
-        pem.push('\n');
-    }
-    pem + "-----END CERTIFICATE-----\n"
 }
 
 #[cfg(test)]
@@ -322,7 +324,7 @@ mod tests {
         let usages = ["client auth", "digital signature", "decipher only"].map(str::to_owned);
         let terms = Terms { usages: &usages, now_seconds: NOW, seconds, serial: [0xff; 16] };
         let pem = authority.sign(&request(), &terms).expect("signed");
-        Pem::iter_from_buffer(pem.as_bytes()).next().expect("one").expect("valid").contents
+        pem::blocks(pem.as_bytes()).next().expect("one").expect("valid").contents
     }
 
     #[test]

@@ -9,13 +9,14 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use rustls::SignatureScheme;
 use rustls::crypto::ring;
-use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{
     AlgorithmIdentifier, PrivateKeyDer, SignatureVerificationAlgorithm, alg_id,
 };
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
-use x509_parser::pem::Pem;
+
+use crate::certificate::Certificate;
+use crate::pem::{self, Block, PemError};
 
 /// A text that holds no usable key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -26,6 +27,9 @@ pub enum KeyError {
     /// There is no public key, or one of another sort.
     #[error("data does not contain any valid RSA or ECDSA public keys")]
     NotPublic,
+    /// The file is damaged, or the key is encrypted.
+    #[error(transparent)]
+    Pem(PemError),
 }
 
 /// How a key signs.
@@ -134,21 +138,33 @@ impl PublicKey {
     ///
     /// *Errors*: the text contains no such key.
     pub fn read_all(pem: &str) -> Result<Vec<Self>, KeyError> {
-        let blocks = Pem::iter_from_buffer(pem.as_bytes()).filter_map(Result::ok);
-        let keys: Vec<Self> = blocks.filter_map(|block| Self::from_block(&block)).collect();
+        let blocks = pem::file_blocks(pem.as_bytes()).map_err(KeyError::Pem)?;
+        let mut keys = Vec::new();
+        for block in blocks {
+            keys.extend(Self::from_block(block)?);
+        }
         if keys.is_empty() { Err(KeyError::NotPublic) } else { Ok(keys) }
     }
 
-    fn from_block(block: &Pem) -> Option<Self> {
-        match block.label.as_str() {
+    fn from_block(block: Block) -> Result<Option<Self>, KeyError> {
+        Ok(match block.label.as_str() {
             "PUBLIC KEY" => Self::from_info(&block.contents),
             "RSA PUBLIC KEY" => Self::from_info(&info(Algorithm::Rsa, &block.contents)),
-            "CERTIFICATE" => Self::from_info(block.parse_x509().ok()?.public_key().raw),
-            "RSA PRIVATE KEY" => private(PrivateKeyDer::Pkcs1(block.contents.clone().into())),
-            "EC PRIVATE KEY" => private(PrivateKeyDer::Sec1(block.contents.clone().into())),
-            "PRIVATE KEY" => private(PrivateKeyDer::Pkcs8(block.contents.clone().into())),
+            "CERTIFICATE" => {
+                Certificate::from_der(&block.contents).and_then(|it| Self::from_info(&it.key))
+            }
+            _ if block.is_private_key() => match block.into_private_key() {
+                Err(PemError::Encrypted) => return Err(KeyError::Pem(PemError::Encrypted)),
+                key => key.ok().and_then(|key| SigningKey::from_der(&key)).map(|key| key.public),
+            },
             _ => None,
-        }
+        })
+    }
+
+    /// Returns the SubjectPublicKeyInfo.
+    #[must_use]
+    pub fn to_der(&self) -> Vec<u8> {
+        info(self.algorithm, &self.bits)
     }
 
     /// What tokens call it: a digest of the key.
@@ -196,10 +212,6 @@ impl PublicKey {
     }
 }
 
-fn private(der: PrivateKeyDer<'_>) -> Option<PublicKey> {
-    SigningKey::from_der(&der).map(|key| key.public)
-}
-
 /// A public key in the envelope of certificates.
 fn info(algorithm: Algorithm, key: &[u8]) -> Vec<u8> {
     yasna::construct_der(|writer| {
@@ -235,8 +247,11 @@ impl SigningKey {
     ///
     /// *Errors*: the text has no private key, or the key is neither RSA nor of a known curve.
     pub fn from_pem(pem: &str) -> Result<Self, KeyError> {
-        let der = PrivateKeyDer::from_pem_slice(pem.as_bytes());
-        der.ok().and_then(|der| Self::from_der(&der)).ok_or(KeyError::NotPrivate)
+        match pem::private_key(pem.as_bytes()) {
+            Ok(der) => Self::from_der(&der).ok_or(KeyError::NotPrivate),
+            Err(PemError::NoKey) => Err(KeyError::NotPrivate),
+            Err(error) => Err(KeyError::Pem(error)),
+        }
     }
 
     fn from_der(der: &PrivateKeyDer<'_>) -> Option<Self> {

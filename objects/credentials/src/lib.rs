@@ -6,14 +6,19 @@
 //! Must not know: clocks, files, and who may have what.
 
 pub mod authority;
+pub mod certificate;
+mod der;
 pub mod digest;
 pub mod key;
+pub mod names;
+pub mod pem;
 pub mod possession;
 pub mod request;
 pub mod server_trust;
 pub mod token;
 
 pub use authority::{Authority, Terms};
+pub use certificate::Certificate;
 pub use key::{KeyError, PublicKey, SigningKey};
 pub use possession::{RequestedKey, RequestedKeyError};
 pub use request::{CertificateRequest, RequestError};

@@ -140,7 +140,7 @@ mod tests {
     use super::*;
 
     fn read(pem: &str) -> Result<RequestedKey, RequestedKeyError> {
-        let block = x509_parser::pem::Pem::iter_from_buffer(pem.as_bytes()).next();
+        let block = crate::pem::blocks(pem.as_bytes()).next();
         RequestedKey::from_info(&block.expect("a block").expect("PEM").contents)
     }
 

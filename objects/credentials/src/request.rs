@@ -3,12 +3,14 @@
 //! Invariant: a request is accepted only if the key in it signed it, so that a client cannot get a
 //! certificate for a key that it does not have.
 
-use x509_parser::certification_request::X509CertificationRequest;
-use x509_parser::extensions::{GeneralName, ParsedExtension};
-use x509_parser::pem::Pem;
-use x509_parser::prelude::FromDer as _;
+use crate::der::{self, Element};
+use crate::key::{PublicKey, parts, verifier};
+pub use crate::names::AlternativeName;
+use crate::names::{Subject, alternative_names};
+use crate::pem;
 
-use crate::key::{parts, verifier};
+/// 1.2.840.113549.1.9.14, the attribute that holds the requested extensions.
+const EXTENSION_REQUEST: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 0x01, 0x09, 0x0e];
 
 /// Why a certificate request is invalid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -30,62 +32,41 @@ pub enum RequestError {
     WrongSignature,
 }
 
-/// A name that a certificate is valid for besides its subject's.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum AlternativeName {
-    /// An email address.
-    Email(String),
-    /// A name of the DNS.
-    Dns(String),
-    /// A URI.
-    Uri(String),
-    /// An address: 4 or 16 bytes.
-    Ip(Vec<u8>),
-}
-
-/// A part of the subject, as it stands in the request.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct SubjectPart {
-    /// The attribute's identifier, without its tag.
-    pub(crate) attribute: Vec<u8>,
-    /// The universal tag of the value.
-    pub(crate) tag: u32,
-    pub(crate) value: Vec<u8>,
-}
-
 /// A request, read and found to be signed by its key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CertificateRequest {
-    /// The subject's common name; empty when there is none.
+    /// The subject's last common name; empty when there is none.
     pub common_name: String,
     /// The subject's organizations.
     pub organizations: Vec<String>,
     /// Other names.
     pub names: Vec<AlternativeName>,
-    pub(crate) subject: Vec<SubjectPart>,
+    /// The whole subject, from which the signer takes the attributes that name no user or group.
+    pub(crate) subject: Subject,
     /// The key, as certificates hold it.
     pub(crate) key: Vec<u8>,
 }
-
-/// Attributes of a subject that certificates are given, by the last number of their identifier
-/// (2.5.4.x): name, serial number, country, place, province, street, organization, unit, postal
-/// code. *Source*: Go's `pkix.Name`, which drops all others.
-const ATTRIBUTES: [u8; 9] = [3, 5, 6, 7, 8, 9, 10, 11, 17];
 
 impl CertificateRequest {
     /// An unsigned request, for code that checks requests.
     #[must_use]
     pub fn new(common_name: &str, organizations: Vec<String>, names: Vec<AlternativeName>) -> Self {
-        let (subject, key) = (Vec::new(), Vec::new());
+        let (subject, key) = (Subject::default(), Vec::new());
         let common_name = common_name.to_owned();
         CertificateRequest { common_name, organizations, names, subject, key }
+    }
+
+    /// Sets the key, for a caller that holds the private key itself.
+    #[must_use]
+    pub fn with_key(self, key: &PublicKey) -> Self {
+        CertificateRequest { key: key.to_der(), ..self }
     }
 
     /// Reads a request.
     ///
     /// *Errors*: it is malformed, or its signature is invalid.
     pub fn from_pem(pem: &[u8]) -> Result<Self, RequestError> {
-        let block = Pem::iter_from_buffer(pem).next().and_then(Result::ok);
+        let block = pem::blocks(pem).next().and_then(Result::ok);
         let block = block.filter(|block| block.label == "CERTIFICATE REQUEST");
         Self::from_der(&block.ok_or(RequestError::NotPem)?.contents)
     }
@@ -94,39 +75,47 @@ impl CertificateRequest {
     ///
     /// *Errors*: it is malformed, or its signature is invalid.
     pub fn from_der(der: &[u8]) -> Result<Self, RequestError> {
-        let request = parse(der)?;
-        let info = &request.certification_request_info;
-        check_signature(der, info.subject_pki.raw)?;
-        let text = |part: &x509_parser::x509::AttributeTypeAndValue<'_>| {
-            part.as_str().unwrap_or_default().to_owned()
-        };
-        Ok(CertificateRequest {
-            common_name: info.subject.iter_common_name().last().map(text).unwrap_or_default(),
-            organizations: info.subject.iter_organization().map(text).collect(),
-            names: names(&request),
-            subject: subject(&request),
-            key: info.subject_pki.raw.to_vec(),
-        })
+        let request = parse(der).ok_or(RequestError::Malformed)?;
+        check_signature(der, &request.key)?;
+        Ok(request)
     }
 
     /// The SubjectPublicKeyInfo of a request, without checking its signature.
     ///
     /// *Errors*: it is malformed.
     pub fn key_in(der: &[u8]) -> Result<Vec<u8>, RequestError> {
-        parse(der).map(|request| request.certification_request_info.subject_pki.raw.to_vec())
+        parse(der).map(|request| request.key).ok_or(RequestError::Malformed)
     }
 }
 
-fn parse(der: &[u8]) -> Result<X509CertificationRequest<'_>, RequestError> {
-    match X509CertificationRequest::from_der(der) {
-        Ok(([], request)) => Ok(request),
-        _ => Err(RequestError::Malformed),
+fn parse(der: &[u8]) -> Option<CertificateRequest> {
+    let [content, algorithm, signature] = Element::read(der)?.fields()?;
+    let [version, subject, key, attributes] = content.fields()?;
+    version.expect(der::INTEGER)?;
+    algorithm.expect(der::SEQUENCE)?;
+    signature.expect(der::BIT_STRING)?;
+    parts(key.raw)?;
+    let mut extensions = Vec::new();
+    for attribute in attributes.children(der::CONTEXT_0)? {
+        let [kind, values] = attribute.fields()?;
+        if kind.oid()? == EXTENSION_REQUEST {
+            let [list] = values.children(der::SET)?[..] else { return None };
+            extensions.extend(list.children(der::SEQUENCE)?);
+        }
     }
+    let subject = Subject::read(subject.raw)?;
+    Some(CertificateRequest {
+        common_name: subject.common_name().to_owned(),
+        organizations: subject.organizations(),
+        names: alternative_names(&extensions)?,
+        subject,
+        key: key.raw.to_vec(),
+    })
 }
 
-/// Whether the key in a request signed it.
-fn check_signature(request: &[u8], key: &[u8]) -> Result<(), RequestError> {
-    let parsed = yasna::parse_der(request, |reader| {
+/// Checks that a key signed a request or a certificate.
+pub(crate) fn check_signature(signed: &[u8], key: &[u8]) -> Result<(), RequestError> {
+    let parsed = yasna::parse_der(signed, |reader| {
         reader.read_sequence(|reader| {
             let message = reader.next().read_der()?;
             let kind = reader.next().read_tagged_der()?;
@@ -140,37 +129,6 @@ fn check_signature(request: &[u8], key: &[u8]) -> Result<(), RequestError> {
     let is_rsa = *rustls::pki_types::alg_id::RSA_ENCRYPTION == *key_kind;
     let wrong = if is_rsa { RequestError::WrongRsaSignature } else { RequestError::WrongSignature };
     verifier.verify_signature(&bits, &message, &signature).map_err(|_| wrong)
-}
-
-fn subject(request: &X509CertificationRequest<'_>) -> Vec<SubjectPart> {
-    let parts = request.certification_request_info.subject.iter_attributes();
-    let parts = parts.map(|part| SubjectPart {
-        attribute: part.attr_type().as_bytes().to_vec(),
-        tag: part.attr_value().tag().0,
-        value: part.as_slice().to_vec(),
-    });
-    // 2.5.4 is 0x55 0x04.
-    let known = |part: &SubjectPart| match part.attribute[..] {
-        [0x55, 0x04, last] => ATTRIBUTES.contains(&last),
-        _ => false,
-    };
-    parts.filter(known).collect()
-}
-
-fn names(request: &X509CertificationRequest<'_>) -> Vec<AlternativeName> {
-    let extensions = request.requested_extensions().into_iter().flatten();
-    let names = extensions.filter_map(|extension| match extension {
-        ParsedExtension::SubjectAlternativeName(names) => Some(&names.general_names),
-        _ => None,
-    });
-    let name = |name: &GeneralName<'_>| match name {
-        GeneralName::RFC822Name(text) => Some(AlternativeName::Email((*text).to_owned())),
-        GeneralName::DNSName(text) => Some(AlternativeName::Dns((*text).to_owned())),
-        GeneralName::URI(text) => Some(AlternativeName::Uri((*text).to_owned())),
-        GeneralName::IPAddress(bytes) => Some(AlternativeName::Ip(bytes.to_vec())),
-        _ => None,
-    };
-    names.flatten().filter_map(name).collect()
 }
 
 #[cfg(test)]
@@ -199,21 +157,15 @@ mod tests {
         );
         let names = [AlternativeName::Dns("a.b".into()), AlternativeName::Ip(vec![10, 0, 0, 1])];
         assert_eq!(request.names, names);
-        assert_eq!(request.subject.len(), 2);
     }
 
     #[test]
     fn a_request_that_its_key_did_not_sign_is_refused() {
         let pem = request(&[]);
-        let mut block = Pem::iter_from_buffer(pem.as_bytes()).next().expect("one").expect("valid");
+        let mut block = pem::blocks(pem.as_bytes()).next().expect("one").expect("valid");
         let last = block.contents.len() - 1;
         block.contents[last] ^= 1;
-        let armour = |bytes: &[u8]| {
-            use base64::Engine as _;
-            let text = base64::engine::general_purpose::STANDARD.encode(bytes);
-            let label = "CERTIFICATE REQUEST-----";
-            format!("-----BEGIN {label}\n{text}\n-----END {label}\n")
-        };
+        let armour = |bytes: &[u8]| pem::encode("CERTIFICATE REQUEST", bytes);
         let read = |pem: &str| CertificateRequest::from_pem(pem.as_bytes()).map(drop);
         assert_eq!(read(&armour(&block.contents)), Err(RequestError::WrongSignature));
         assert_eq!(read(&armour(&block.contents[..99])), Err(RequestError::Malformed));

@@ -4,14 +4,15 @@ use std::fmt::Write as _;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use credentials::Certificate;
+use credentials::names::AlternativeName;
 use rustls::pki_types::{CertificateDer, ServerName};
-use x509_parser::prelude::{FromDer as _, GeneralName, X509Certificate};
 
 /// The certificate that the other side of a connection has shown and that was verified.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PeerCertificate {
-    /// The common name of its subject; empty when it has none. With `--client-cert-auth` it is the
-    /// name of the user.
+    /// The last common name of its subject; empty when it has none. With `--client-cert-auth` it is
+    /// the name of the user.
     pub common_name: Arc<str>,
     /// Its DNS names.
     pub dns_names: Vec<String>,
@@ -24,20 +25,17 @@ pub struct PeerCertificate {
 impl PeerCertificate {
     /// Reads a certificate. *Shape*: none for bytes that are no certificate.
     pub(crate) fn read(der: &[u8]) -> Option<Self> {
-        let (_, certificate) = X509Certificate::from_der(der).ok()?;
-        let common_name = certificate.subject().iter_common_name().next();
-        let common_name = common_name.and_then(|name| name.as_str().ok()).unwrap_or_default();
+        let certificate = Certificate::from_der(der)?;
         let mut read = PeerCertificate {
-            common_name: Arc::from(common_name),
+            common_name: Arc::from(certificate.subject.common_name()),
             dns_names: Vec::new(),
             ip_addresses: Vec::new(),
-            serial: hex(&serial_of(&certificate)),
+            serial: hex(&certificate.serial),
         };
-        let names = certificate.subject_alternative_name().ok().flatten();
-        for name in names.iter().flat_map(|names| &names.value.general_names) {
+        for name in certificate.names {
             match name {
-                GeneralName::DNSName(name) => read.dns_names.push((*name).to_owned()),
-                GeneralName::IPAddress(bytes) => read.ip_addresses.extend(ip(bytes)),
+                AlternativeName::Dns(name) => read.dns_names.push(name),
+                AlternativeName::Ip(bytes) => read.ip_addresses.extend(ip(&bytes)),
                 _ => {}
             }
         }
@@ -45,14 +43,9 @@ impl PeerCertificate {
     }
 }
 
-fn serial_of(certificate: &X509Certificate<'_>) -> Vec<u8> {
-    certificate.serial.to_bytes_be()
-}
-
 /// The serial number of a certificate, without leading zeros.
 pub(super) fn serial(der: &[u8]) -> Option<Vec<u8>> {
-    let (_, certificate) = X509Certificate::from_der(der).ok()?;
-    Some(serial_of(&certificate))
+    Certificate::from_der(der).map(|certificate| certificate.serial)
 }
 
 pub(super) fn hex(bytes: &[u8]) -> String {

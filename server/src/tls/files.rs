@@ -8,10 +8,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use credentials::TrustedCertificates;
+use credentials::pem::{self, PemError};
 use rustls::RootCertStore;
 use rustls::crypto::CryptoProvider;
-use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::pki_types::CertificateDer;
 use rustls::sign::CertifiedKey;
 use x509_parser::prelude::{CertificateRevocationList, FromDer as _};
 
@@ -56,10 +56,11 @@ pub(super) fn certified_key(
         let text = "tls: failed to find any PEM data in certificate input";
         return Err(TlsError(format!("{}: {text}", cert.display())));
     }
-    let pem = read(key)?;
     let shown = key.display();
-    let key = PrivateKeyDer::from_pem_slice(&pem)
-        .map_err(|_| TlsError(format!("{shown}: tls: failed to find any PEM data in key input")))?;
+    let key = pem::private_key(&read(key)?).map_err(|error| match error {
+        PemError::Encrypted => TlsError(format!("{shown}: {error}")),
+        _ => TlsError(format!("{shown}: tls: failed to find any PEM data in key input")),
+    })?;
     CertifiedKey::from_der(chain, key, provider).map_err(|error| match error {
         rustls::Error::InconsistentKeys(_) => {
             TlsError(format!("{shown}: tls: private key does not match public key"))
@@ -70,10 +71,8 @@ pub(super) fn certified_key(
     })
 }
 
-fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
-    CertificateDer::pem_slice_iter(pem)
-        .collect::<Result<Vec<_>, _>>()
-        .map_err(|error| format!("it is not valid PEM: {error}"))
+fn certificates(file: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
+    pem::certificates(file).map_err(|error| format!("it is not valid PEM: {error}"))
 }
 
 /// The CAs of a file, or the system's. *Errors*: none is in it.
@@ -102,12 +101,8 @@ pub(super) fn revoked(file: &Path) -> Result<HashSet<Vec<u8>>, TlsError> {
     let bytes = read(file)?;
     let unreadable =
         || TlsError(format!("{}: it is not a certificate revocation list", file.display()));
-    let der = match bytes.starts_with(b"-----") {
-        true => rustls::pki_types::CertificateRevocationListDer::from_pem_slice(&bytes)
-            .map_err(|_| unreadable())?
-            .to_vec(),
-        false => bytes,
-    };
+    let mut blocks = pem::file_blocks(&bytes).map_err(|_| unreadable())?.into_iter();
+    let der = blocks.find(|block| block.label == "X509 CRL").map_or(bytes, |block| block.contents);
     let (_, list) = CertificateRevocationList::from_der(&der).map_err(|_| unreadable())?;
     let serials = list.iter_revoked_certificates();
     Ok(serials.map(|entry| entry.user_certificate.to_bytes_be()).collect())

@@ -26,10 +26,13 @@ pub(super) struct Rules {
 
 impl Rules {
     fn check_names(&self, leaf: &CertificateDer<'_>) -> Result<(), CertificateError> {
+        // A certificate that cannot be read would pass the checks of its serial and its addresses.
+        let shown = PeerCertificate::read(leaf).ok_or(CertificateError::BadEncoding)?;
         let allowed = match &self.allowed {
             AllowedNames::Any => true,
-            AllowedNames::CommonNames(names) => PeerCertificate::read(leaf)
-                .is_some_and(|shown| names.iter().any(|name| **name == *shown.common_name)),
+            AllowedNames::CommonNames(names) => {
+                names.iter().any(|name| **name == *shown.common_name)
+            }
             AllowedNames::Hosts(hosts) => hosts.iter().any(|host| is_valid_for(leaf, host)),
         };
         // Go's alert for it is "bad certificate", which is what this error is sent as.

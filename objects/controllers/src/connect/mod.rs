@@ -3,6 +3,7 @@
 //! Must not know: where the kubeconfig's text comes from.
 
 mod field_owners;
+mod identity;
 mod transport;
 mod updates;
 
@@ -23,6 +24,9 @@ pub enum ConnectError {
     /// It cannot be read, or its parts do not fit.
     #[error("the kubeconfig cannot be used: {0}")]
     Kubeconfig(#[from] kube::config::KubeconfigError),
+    /// The client certificate or its key cannot be read.
+    #[error("the client certificate of the kubeconfig cannot be used: {0}")]
+    Identity(std::io::Error),
     /// The address is invalid.
     #[error("{0:?} is no address of an API server")]
     Address(String),
@@ -81,7 +85,9 @@ fn client(config: &Config) -> Result<Client, ConnectError> {
         // The whole address may have a password in it.
         return Err(ConnectError::Proxy(proxy.host().unwrap_or_default().to_owned()));
     }
-    transport::client(config).map_err(|error| ConnectError::Client(Box::new(error)))
+    let mut config = config.clone();
+    config.auth_info = identity::normalize(&config.auth_info).map_err(ConnectError::Identity)?;
+    transport::client(&config).map_err(|error| ConnectError::Client(Box::new(error)))
 }
 
 fn is_here(address: &Uri) -> bool {

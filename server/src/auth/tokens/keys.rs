@@ -3,14 +3,14 @@
 //! Invariants: a private key alone verifies too; a public key alone only verifies; two keys that do
 //! not match are refused. No error reveals a key's content.
 
+use credentials::pem::{self, PemError};
 use jsonwebtoken::{Algorithm, DecodingKey, EncodingKey};
 use ring::rand::SystemRandom;
 use ring::signature::{
     ECDSA_P256_SHA256_FIXED_SIGNING, ECDSA_P384_SHA384_FIXED_SIGNING, EcdsaKeyPair, Ed25519KeyPair,
     KeyPair as _, RsaKeyPair,
 };
-use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, SubjectPublicKeyInfoDer};
+use rustls::pki_types::PrivateKeyDer;
 use x509_parser::prelude::FromDer as _;
 use x509_parser::x509::SubjectPublicKeyInfo;
 
@@ -87,15 +87,19 @@ struct Private {
 }
 
 impl Private {
-    fn read(family: Family, method: Algorithm, pem: &[u8]) -> Result<Self, AuthTokenError> {
-        let wrong = |_| not_private(family);
-        let der = PrivateKeyDer::from_pem_slice(pem).map_err(wrong)?;
+    fn read(family: Family, method: Algorithm, file: &[u8]) -> Result<Self, AuthTokenError> {
+        let der = pem::private_key(file).map_err(|error| match error {
+            PemError::Encrypted => {
+                AuthTokenError::Key("the private key is encrypted; decrypt it with `openssl pkey`")
+            }
+            _ => not_private(family),
+        })?;
         match (family, &der) {
             (Family::Rsa, PrivateKeyDer::Pkcs1(key)) => {
-                Self::rsa(RsaKeyPair::from_der(key.secret_pkcs1_der()), pem)
+                Self::rsa(RsaKeyPair::from_der(key.secret_pkcs1_der()), &der)
             }
             (Family::Rsa, PrivateKeyDer::Pkcs8(key)) => {
-                Self::rsa(RsaKeyPair::from_pkcs8(key.secret_pkcs8_der()), pem)
+                Self::rsa(RsaKeyPair::from_pkcs8(key.secret_pkcs8_der()), &der)
             }
             (Family::Ec, PrivateKeyDer::Pkcs8(key)) => Self::ec(method, key.secret_pkcs8_der()),
             (Family::Ec, PrivateKeyDer::Sec1(key)) => {
@@ -111,9 +115,13 @@ impl Private {
         }
     }
 
-    fn rsa<E>(pair: Result<RsaKeyPair, E>, pem: &[u8]) -> Result<Self, AuthTokenError> {
+    fn rsa<E>(
+        pair: Result<RsaKeyPair, E>,
+        key: &PrivateKeyDer<'_>,
+    ) -> Result<Self, AuthTokenError> {
         let pair = pair.map_err(|_| not_private(Family::Rsa))?;
-        let signing = EncodingKey::from_rsa_pem(pem).map_err(|_| not_private(Family::Rsa))?;
+        let signing = EncodingKey::from_rsa_pem(pem::encode_private_key(key).as_bytes());
+        let signing = signing.map_err(|_| not_private(Family::Rsa))?;
         Ok(Private { signing, public: pair.public_key().as_ref().to_vec() })
     }
 
@@ -147,10 +155,12 @@ fn not_public(family: Family) -> AuthTokenError {
 }
 
 /// The bits of the public key in a `PUBLIC KEY` or in a certificate.
-fn public_bytes(family: Family, pem: &[u8]) -> Result<Vec<u8>, AuthTokenError> {
-    let bits = match SubjectPublicKeyInfoDer::from_pem_slice(pem) {
-        Ok(der) => spki_bits(&der),
-        Err(_) => CertificateDer::from_pem_slice(pem).ok().and_then(|der| certificate_bits(&der)),
+fn public_bytes(family: Family, file: &[u8]) -> Result<Vec<u8>, AuthTokenError> {
+    let blocks = pem::file_blocks(file).map_err(|_| not_public(family))?;
+    let find = |label: &str| blocks.iter().find(|block| block.label == label);
+    let bits = match find("PUBLIC KEY") {
+        Some(block) => spki_bits(&block.contents),
+        None => find("CERTIFICATE").and_then(|block| certificate_bits(&block.contents)),
     };
     bits.ok_or_else(|| not_public(family))
 }
@@ -161,8 +171,7 @@ fn spki_bits(der: &[u8]) -> Option<Vec<u8>> {
 }
 
 fn certificate_bits(der: &[u8]) -> Option<Vec<u8>> {
-    let (_, certificate) = x509_parser::parse_x509_certificate(der).ok()?;
-    Some(certificate.public_key().subject_public_key.data.to_vec())
+    spki_bits(&credentials::Certificate::from_der(der)?.key)
 }
 
 /// What OpenSSL writes as `EC PRIVATE KEY`, in the envelope that is read here.

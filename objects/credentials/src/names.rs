@@ -1,0 +1,158 @@
+//! Reads the names in certificates and signing requests: the subject and the alternative names.
+//!
+//! Invariants: everything that approves, signs or authenticates reads names here; a name that
+//! cannot be read makes the whole input invalid. Compat: Go's `crypto/x509`.
+
+use std::collections::HashSet;
+
+use crate::der::{self, Element};
+
+/// The last numbers of the attributes 2.5.4.x.
+pub(crate) const COMMON_NAME: u8 = 3;
+pub(crate) const SERIAL_NUMBER: u8 = 5;
+pub(crate) const ORGANIZATION: u8 = 10;
+/// The encoding of 2.5.4.
+pub(crate) const ATTRIBUTE_PREFIX: [u8; 2] = [0x55, 0x04];
+/// 1.3.6.1.4.1.57683.2, in which Kubernetes keeps a user's UID.
+const UID: &[u8] = &[0x2b, 0x06, 0x01, 0x04, 0x01, 0x83, 0xc2, 0x53, 0x02];
+/// 2.5.29.17
+const SUBJECT_ALT_NAME: &[u8] = &[0x55, 0x1d, 0x11];
+
+/// The subject or the issuer of a certificate.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Subject {
+    /// Identifiers and values in their order, with multi-valued components flattened.
+    attributes: Vec<(Vec<u8>, String)>,
+}
+
+impl Subject {
+    pub(crate) fn read(der: &[u8]) -> Option<Self> {
+        let mut attributes = Vec::new();
+        for component in Element::read(der)?.children(der::SEQUENCE)? {
+            for attribute in component.children(der::SET)? {
+                let [kind, value] = attribute.fields()?;
+                attributes.push((kind.oid()?.to_vec(), decode_string(value)?));
+            }
+        }
+        Some(Subject { attributes })
+    }
+
+    /// Returns the last common name, or an empty string.
+    #[must_use]
+    pub fn common_name(&self) -> &str {
+        self.values(COMMON_NAME).last().copied().unwrap_or_default()
+    }
+
+    /// Returns the organizations, which Kubernetes uses as groups.
+    #[must_use]
+    pub fn organizations(&self) -> Vec<String> {
+        self.values(ORGANIZATION).into_iter().map(str::to_owned).collect()
+    }
+
+    /// Returns the values of Kubernetes' UID attribute.
+    #[must_use]
+    pub fn uids(&self) -> Vec<&str> {
+        self.values_by_oid(UID)
+    }
+
+    /// Returns the values of the attribute 2.5.4.`number`.
+    pub(crate) fn values(&self, number: u8) -> Vec<&str> {
+        self.values_by_oid(&[ATTRIBUTE_PREFIX[0], ATTRIBUTE_PREFIX[1], number])
+    }
+
+    fn values_by_oid(&self, oid: &[u8]) -> Vec<&str> {
+        let matching = self.attributes.iter().filter(|(kind, _)| kind == oid);
+        matching.map(|(_, value)| value.as_str()).collect()
+    }
+}
+
+/// Whether a byte may be part of a PrintableString.
+pub(crate) fn is_printable(byte: &u8) -> bool {
+    byte.is_ascii_alphanumeric() || b" '()+,-./:=?".contains(byte)
+}
+
+fn decode_string(value: Element<'_>) -> Option<String> {
+    let bytes = value.content;
+    let latin1_if = |is_valid: fn(&u8) -> bool| {
+        bytes.iter().all(is_valid).then(|| bytes.iter().copied().map(char::from).collect())
+    };
+    match value.tag {
+        // UTF8String
+        0x0c => String::from_utf8(bytes.to_vec()).ok(),
+        // NumericString
+        0x12 => latin1_if(|byte| byte.is_ascii_digit() || *byte == b' '),
+        // PrintableString, with the two more characters that Go tolerates
+        0x13 => latin1_if(|byte| is_printable(byte) || b"*&".contains(byte)),
+        // T61String
+        0x14 => latin1_if(|_| true),
+        // IA5String
+        0x16 => latin1_if(u8::is_ascii),
+        // BMPString: UCS-2, perhaps with a terminator
+        0x1e => {
+            let units = bytes.strip_suffix(&[0, 0]).unwrap_or(bytes).chunks(2);
+            let decode = |unit: &[u8]| match u16::from_be_bytes(unit.try_into().ok()?) {
+                0xfdd0..=0xfdef | 0xfffe.. => None,
+                point => char::from_u32(point.into()),
+            };
+            units.map(decode).collect()
+        }
+        _ => None,
+    }
+}
+
+/// A name that a certificate is valid for besides its subject's.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum AlternativeName {
+    /// An email address.
+    Email(String),
+    /// A DNS name.
+    Dns(String),
+    /// A URI.
+    Uri(String),
+    /// An IP address: 4 or 16 bytes.
+    Ip(Vec<u8>),
+}
+
+impl AlternativeName {
+    /// Returns the entry for an IP address or a DNS name.
+    #[must_use]
+    pub fn for_host(host: &str) -> Self {
+        match host.parse() {
+            Ok(std::net::IpAddr::V4(ip)) => Self::Ip(ip.octets().into()),
+            Ok(std::net::IpAddr::V6(ip)) => Self::Ip(ip.octets().into()),
+            Err(_) => Self::Dns(host.to_owned()),
+        }
+    }
+}
+
+/// Reads the alternative names from a list of extensions, in which no extension may occur twice.
+pub(crate) fn alternative_names(extensions: &[Element<'_>]) -> Option<Vec<AlternativeName>> {
+    let (mut seen, mut names) = (HashSet::new(), Vec::new());
+    for extension in extensions {
+        let (kind, value) = match extension.children(der::SEQUENCE)?[..] {
+            [kind, value] | [kind, Element { tag: der::BOOLEAN, .. }, value] => {
+                (kind.oid()?, value.expect(der::OCTET_STRING)?)
+            }
+            _ => return None,
+        };
+        if !seen.insert(kind) {
+            return None;
+        }
+        if kind != SUBJECT_ALT_NAME {
+            continue;
+        }
+        for Element { tag, content, .. } in Element::read(value)?.children(der::SEQUENCE)? {
+            let ascii = || String::from_utf8(content.to_vec()).ok().filter(|it| it.is_ascii());
+            names.push(match (tag, content.len()) {
+                (0x81, _) => AlternativeName::Email(ascii()?),
+                (0x82, _) => AlternativeName::Dns(ascii()?),
+                (0x86, _) => AlternativeName::Uri(ascii()?),
+                (0x87, 4 | 16) => AlternativeName::Ip(content.to_vec()),
+                (0x87, _) => return None,
+                // Other types of name grant nothing, and the signer does not copy them.
+                _ => continue,
+            });
+        }
+    }
+    Some(names)
+}
