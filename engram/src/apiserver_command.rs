@@ -3,6 +3,7 @@
 
 use std::ffi::OsString;
 use std::net::{IpAddr, SocketAddr};
+use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -10,7 +11,7 @@ use std::time::Instant;
 
 use anyhow::{Context as _, Result};
 use apiserver::encryption::EncryptionConfiguration;
-use apiserver::serve::{self, AbacPolicies, Options, TlsLimits};
+use apiserver::serve::{self, AbacPolicies, Options, RuntimeConfig, TlsLimits};
 use apiserver::storage::{EtcdOptions, EtcdStorage, EtcdTls, Storage};
 use server::config::go_duration;
 
@@ -20,8 +21,8 @@ use crate::component::Component;
 use crate::component_flags::{self, GivenFlags};
 use crate::signals::EndSignals;
 use crate::{
-    admission_flags, audit_flags, front_proxy_flags, help, kubelet_flags, machine, notify,
-    token_flags,
+    admission_flags, audit_flags, file_limit, front_proxy_flags, help, kubelet_flags, machine,
+    notify, token_flags,
 };
 
 /// The exit code of a wrong flag, as in kube-apiserver.
@@ -115,6 +116,7 @@ impl ApiServerSetup {
         };
         let version_min = given.last("tls-min-version").unwrap_or_default();
         options.tls = TlsLimits::read(version_min, &given.list("tls-cipher-suites"))?;
+        read_connections_and_apis(&mut given, &mut options)?;
         options.simulated_metrics = given.is_on("simulated-metrics", false);
         options.anonymous = given.is_on("anonymous-auth", true);
         let policies = given.last("authorization-policy-file").filter(|path| !path.is_empty());
@@ -157,6 +159,17 @@ impl ApiServerSetup {
     }
 }
 
+fn read_connections_and_apis(given: &mut GivenFlags, options: &mut Options) -> Result<(), String> {
+    if let Some(count) = given.parsed::<NonZeroUsize>("max-connections")? {
+        options.connections_max = count.get();
+    }
+    options.apis = Arc::new(RuntimeConfig::parse(&given.list("runtime-config"))?);
+    for key in options.apis.unknown_keys() {
+        given.warnings.push(format!("--runtime-config={key} has no effect: there is no such API"));
+    }
+    Ok(())
+}
+
 fn store_options(given: &GivenFlags) -> Result<EtcdOptions, String> {
     let file = |flag: &str| given.last(flag).filter(|path| !path.is_empty()).map(PathBuf::from);
     let (certificate, key) = (file("etcd-certfile"), file("etcd-keyfile"));
@@ -196,8 +209,11 @@ async fn serve_until_signal(
             Arc::new(storage)
         }
     };
+    // Clients must not take the file descriptors that the store's connections need.
+    options.connections_max = options.connections_max.min(file_limit::connections_max());
     let kubeconfig = options.kubeconfig.clone();
     let server = serve::serve(options, storage).await?;
+    let kubeconfig = kubeconfig.filter(|path| path.exists());
     tracing::info!(
         url = server.url(),
         kubeconfig = kubeconfig.map(|path| path.display().to_string()),

@@ -31,12 +31,15 @@ pub(crate) const HONOURED: &[Flag] = &[
     works("external-hostname", "a name others reach this server by; in its certificate"),
     works(
         "cert-dir",
-        "where certificates are made and kept (engram-apiserver), with \
-         admin.kubeconfig and controllers.kubeconfig",
+        "where the certificates, keys and kubeconfigs that no flag provides are kept \
+         (engram-apiserver)",
     ),
     works("tls-cert-file", "a serving certificate of one's own"),
     works("tls-private-key-file", "its key"),
-    works("client-ca-file", "a CA that signs clients' certificates, besides the generated one"),
+    works(
+        "client-ca-file",
+        "the CAs of client certificates; with a serving certificate of one's own, the only ones",
+    ),
     works("token-auth-file", "bearer tokens: token,user,uid,\"group1,group2\""),
     works("service-cluster-ip-range", "the range of service addresses (10.0.0.0/24)"),
     works(
@@ -46,6 +49,14 @@ pub(crate) const HONOURED: &[Flag] = &[
     .switch(),
     works("max-requests-inflight", "the limit on concurrent reads (400)"),
     works("max-mutating-requests-inflight", "the limit on concurrent writes (200)"),
+    works(
+        "max-connections",
+        "the limit on open connections (100000, or what the file limit allows)",
+    ),
+    works(
+        "runtime-config",
+        "built-in APIs to switch off, such as batch/v1=false; none can be added",
+    ),
     works("simulated-metrics", "whether metrics.k8s.io is served, for simulated nodes").switch(),
     works(
         "anonymous-auth",
@@ -84,6 +95,7 @@ pub(crate) const NOT_ENFORCED: &[Flag] = &[
     not_enforced("allow-privileged", "true", "privileged containers are always allowed").switch(),
     not_enforced("admission-control", "", NO_MORE_CHECKS),
     not_enforced("audit-webhook-config-file", "", NO_AUDIT),
+    not_enforced("feature-gates", "", "no feature is switched; its APIs and fields stay available"),
     not_enforced("strict-transport-security-directives", "", "the header is not sent"),
 ];
 
@@ -139,7 +151,6 @@ pub(crate) const IGNORED: &[Flag] = &[
     ignored("etcd-healthcheck-timeout", NOT_HERE),
     ignored("etcd-readycheck-timeout", NOT_HERE),
     ignored("event-ttl", "events live for an hour"),
-    ignored("feature-gates", "features are not switched one by one"),
     ignored("goaway-chance", NOT_HERE),
     ignored("http2-max-streams-per-connection", NOT_HERE),
     ignored("kubernetes-service-node-port", NOT_HERE),
@@ -152,7 +163,6 @@ pub(crate) const IGNORED: &[Flag] = &[
     ignored("permit-port-sharing", NOT_HERE).switch(),
     ignored("profiling", NOT_HERE).switch(),
     ignored("request-timeout", "a request may take a minute"),
-    ignored("runtime-config", "the default resources are served, no more and no fewer"),
     ignored("service-node-port-range", "the range is always 30000-32767"),
     ignored("shutdown-delay-duration", NOT_HERE),
     ignored("shutdown-send-retry-after", NOT_HERE).switch(),

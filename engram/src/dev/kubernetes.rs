@@ -126,7 +126,7 @@ async fn start(
 ) -> Result<(Server, CancellationToken, JoinHandle<()>)> {
     let began = Instant::now();
     let server = serve::serve(options.apiserver(), storage()?).await?;
-    let kubeconfig = server.controllers().text();
+    let kubeconfig = server.controllers().context("the controllers have no certificate")?.text();
     let client = connect::connect(&kubeconfig, None).await?;
     let mut controllers = controllers::Options {
         sim_nodes: options.sim_nodes,

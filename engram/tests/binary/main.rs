@@ -30,6 +30,7 @@ mod members;
 mod migration;
 mod node;
 mod pings;
+mod pki;
 mod pods;
 mod policies;
 mod quorum;

@@ -1,8 +1,7 @@
 //! Authentication: by proxy headers, client certificate or bearer token; otherwise anonymous.
 //!
-//! Invariants: an invalid credential is refused, even if anonymous access is on; a certificate from
-//! an unknown CA does not fail the handshake, but does not authenticate.
-//! Compat: kube-apiserver's x509 (CN is the user, O its groups) and static-token authenticators.
+//! Invariant: an invalid or unreadable credential is rejected, even if anonymous access is on.
+//! Compat: the order of kube-apiserver's authenticators.
 //!
 //! Must not know: any sort of token whose owner stands in an object; each is a [`TokenCheck`].
 
@@ -10,32 +9,14 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use http::HeaderMap;
-use rustls::client::danger::HandshakeSignatureValid;
-use rustls::crypto::CryptoProvider;
-use rustls::pki_types::{CertificateDer, UnixTime};
-use rustls::server::WebPkiClientVerifier;
-use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
-use rustls::{DigitallySignedStruct, DistinguishedName, Error, RootCertStore, SignatureScheme};
-use sha2::{Digest as _, Sha256};
-use x509_parser::prelude::{FromDer as _, X509Certificate};
+use rustls::pki_types::UnixTime;
+use rustls::server::danger::ClientCertVerifier;
 
+use super::client_certificate::{AnyCertificate, ClientCas, ClientCertificates};
 use super::front_proxy::RequestHeaders;
+use super::headers;
 use super::tokens::Tokens;
-use super::user::{CREDENTIAL_ID, User};
-
-/// What a connection's client showed in the handshake.
-#[derive(Debug, Clone, Default)]
-pub(crate) enum ClientCertificates {
-    /// No certificate.
-    #[default]
-    Nothing,
-    /// One that a CA of ours signed.
-    Certificate(User),
-    /// One that is worth nothing.
-    BadCertificate,
-    /// That of a proxy that may name users, and what it is worth in a request that names none.
-    FrontProxy(Box<ClientCertificates>),
-}
+use super::user::User;
 
 /// A credential that is wrong.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -66,36 +47,33 @@ pub(crate) struct Authenticator {
     audiences: Vec<String>,
     /// Whether requests without a credential are accepted as anonymous.
     anonymous: bool,
-    verifier: Arc<dyn ClientCertVerifier>,
-    front_proxy: Option<(RequestHeaders, Arc<dyn ClientCertVerifier>)>,
+    client_cas: ClientCas,
+    proxy_cas: ClientCas,
+    request_headers: Option<RequestHeaders>,
 }
 
 impl Authenticator {
-    /// Of the tokens, and of the CAs that sign clients' certificates.
-    pub(crate) fn new(
-        tokens: Tokens,
-        client_cas: Vec<CertificateDer<'static>>,
-        anonymous: bool,
-        provider: &Arc<CryptoProvider>,
-    ) -> Result<Self, Error> {
-        let verifier = verifier_of(client_cas, provider)?;
-        let (checks, audiences) = (Vec::new(), Vec::new());
-        Ok(Authenticator { tokens, checks, audiences, anonymous, verifier, front_proxy: None })
+    /// Accepts these tokens, and the certificates that these CAs signed.
+    pub(crate) fn new(tokens: Tokens, client_cas: ClientCas, anonymous: bool) -> Self {
+        Authenticator {
+            tokens,
+            checks: Vec::new(),
+            audiences: Vec::new(),
+            anonymous,
+            client_cas,
+            proxy_cas: ClientCas::default(),
+            request_headers: None,
+        }
     }
 
     /// Also trusts the headers of proxies whose certificates these CAs signed.
-    pub(crate) fn with_front_proxy(
-        self,
-        headers: RequestHeaders,
-        cas: Vec<CertificateDer<'static>>,
-        provider: &Arc<CryptoProvider>,
-    ) -> Result<Self, Error> {
-        Ok(Authenticator { front_proxy: Some((headers, verifier_of(cas, provider)?)), ..self })
+    pub(crate) fn with_front_proxy(self, headers: RequestHeaders, proxy_cas: ClientCas) -> Self {
+        Authenticator { request_headers: Some(headers), proxy_cas, ..self }
     }
 
     /// The headers in which proxies name users.
     pub(crate) fn request_headers(&self) -> Option<&RequestHeaders> {
-        self.front_proxy.as_ref().map(|(headers, _)| headers)
+        self.request_headers.as_ref()
     }
 
     /// The same with more sorts of tokens; `audiences` are the names of this server in them.
@@ -109,60 +87,36 @@ impl Authenticator {
 
     /// For the handshake: takes any certificate whose key the client has.
     pub(crate) fn handshake_verifier(&self) -> Arc<dyn ClientCertVerifier> {
-        // Go's clients show a certificate only to a server that names its CA.
-        let all = self.front_proxy.iter().map(|(_, verifier)| verifier).chain([&self.verifier]);
-        let cas = all.flat_map(|verifier| verifier.root_hint_subjects()).cloned().collect();
-        Arc::new(AnyCertificate(Arc::clone(&self.verifier), cas))
-    }
-
-    /// What a certificate is worth; asked once for each connection.
-    pub(crate) fn shown(&self, chain: Option<&[CertificateDer<'_>]>) -> ClientCertificates {
-        let Some([leaf, intermediates @ ..]) = chain else { return ClientCertificates::Nothing };
-        let owner_by = |verifier: &Arc<dyn ClientCertVerifier>| {
-            verifier.verify_client_cert(leaf, intermediates, UnixTime::now()).ok()?;
-            owner(leaf)
-        };
-        let shown = owner_by(&self.verifier)
-            .map_or(ClientCertificates::BadCertificate, ClientCertificates::Certificate);
-        let is_proxy = self.front_proxy.as_ref().is_some_and(|(headers, verifier)| {
-            let names = &headers.allowed_names;
-            owner_by(verifier).is_some_and(|it| names.is_empty() || names.contains(&it.name))
-        });
-        if is_proxy { ClientCertificates::FrontProxy(Box::new(shown)) } else { shown }
+        Arc::new(AnyCertificate::new([&self.proxy_cas, &self.client_cas]))
     }
 
     /// Authenticates a request. *Errors*: all its credentials are invalid, or a required one is
     /// missing.
     pub(crate) async fn user(
         &self,
-        mut shown: &ClientCertificates,
+        certificates: &ClientCertificates,
         headers: &HeaderMap,
-        authorization: Option<&str>,
     ) -> Result<User, BadCredential> {
-        if let ClientCertificates::FrontProxy(otherwise) = shown {
-            match self.request_headers().and_then(|names| names.user(headers)) {
-                Some(user) => return Ok(user),
-                None => shown = otherwise,
+        let verdict = certificates.verify(&self.client_cas, &self.proxy_cas, UnixTime::now());
+        let mut is_invalid = verdict.user.is_err();
+        if let (Some(proxy), Some(names)) = (&verdict.proxy_name, &self.request_headers) {
+            if !names.allowed_names.is_empty() && !names.allowed_names.contains(proxy) {
+                is_invalid = true;
+            } else if let Some(user) = names.user(headers).map_err(|_| BadCredential)? {
+                return Ok(user);
             }
         }
-        if let ClientCertificates::Certificate(user) = shown {
+        if let Ok(Some(user)) = &verdict.user {
             return Ok(user.clone());
         }
-        let token = authorization.and_then(|header| {
-            let (scheme, token) = header.trim().split_once(' ')?;
-            scheme.eq_ignore_ascii_case("bearer").then(|| token.trim())
-        });
-        match (token, shown) {
-            (Some(token), _) if !token.is_empty() => match self.token(token, &[]).await {
-                Ok(owner) => Ok(owner.user),
-                Err(fault) => {
-                    tracing::debug!(fault, "a token is refused");
-                    Err(BadCredential)
-                }
-            },
-            (_, ClientCertificates::BadCertificate) => Err(BadCredential),
-            _ if !self.anonymous => Err(BadCredential),
-            _ => Ok(User::anonymous()),
+        let authorization = headers::first(headers, "authorization").map_err(|_| BadCredential)?;
+        match bearer_token(authorization) {
+            Some(token) => self.token(token, &[]).await.map(|owner| owner.user).map_err(|fault| {
+                tracing::debug!(fault, "a token is refused");
+                BadCredential
+            }),
+            None if is_invalid || !self.anonymous => Err(BadCredential),
+            None => Ok(User::anonymous()),
         }
     }
 
@@ -197,74 +151,9 @@ impl Authenticator {
     }
 }
 
-fn verifier_of(
-    cas: Vec<CertificateDer<'static>>,
-    provider: &Arc<CryptoProvider>,
-) -> Result<Arc<dyn ClientCertVerifier>, Error> {
-    let mut roots = RootCertStore::empty();
-    for ca in cas {
-        roots.add(ca)?;
-    }
-    let builder =
-        WebPkiClientVerifier::builder_with_provider(Arc::new(roots), Arc::clone(provider));
-    builder.build().map_err(|error| Error::General(error.to_string()))
-}
-
-fn owner(leaf: &CertificateDer<'_>) -> Option<User> {
-    let (_, certificate) = X509Certificate::from_der(leaf).ok()?;
-    let subject = certificate.subject();
-    let name = subject.iter_common_name().next()?.as_str().ok()?.to_owned();
-    let groups = subject.iter_organization().filter_map(|group| group.as_str().ok());
-    let groups = groups.map(str::to_owned).collect();
-    let mut id = "X509SHA256=".to_owned();
-    for byte in Sha256::digest(leaf) {
-        id.push_str(&format!("{byte:02x}"));
-    }
-    let extra = vec![(CREDENTIAL_ID.to_owned(), vec![id])];
-    Some(User { name, groups, extra, ..User::default() }.authenticated())
-}
-
-/// Leaves the judgement of the chain for later, where there is a way to say what is wrong.
-#[derive(Debug)]
-struct AnyCertificate(Arc<dyn ClientCertVerifier>, Vec<DistinguishedName>);
-
-impl ClientCertVerifier for AnyCertificate {
-    fn client_auth_mandatory(&self) -> bool {
-        false
-    }
-
-    fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        &self.1
-    }
-
-    fn verify_client_cert(
-        &self,
-        _: &CertificateDer<'_>,
-        _: &[CertificateDer<'_>],
-        _: UnixTime,
-    ) -> Result<ClientCertVerified, Error> {
-        Ok(ClientCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.0.verify_tls12_signature(message, certificate, signed)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.0.verify_tls13_signature(message, certificate, signed)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.0.supported_verify_schemes()
-    }
+/// Compat: the token ends at the next space, and two spaces after the scheme mean no token.
+fn bearer_token(authorization: &str) -> Option<&str> {
+    let mut words = authorization.trim().split(' ');
+    words.next().filter(|scheme| scheme.eq_ignore_ascii_case("bearer"))?;
+    words.next().filter(|token| !token.is_empty())
 }

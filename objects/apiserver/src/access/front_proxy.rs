@@ -3,12 +3,10 @@
 //!
 //! Invariant: headers count only on a connection whose certificate the proxies' CA signed.
 
-use std::collections::BTreeMap;
-
 use http::{HeaderMap, HeaderName, HeaderValue};
 
-use super::path;
-use super::user::{ANONYMOUS, UNAUTHENTICATED, User};
+use super::headers::{self, UnreadableHeader};
+use super::user::User;
 
 const USER: &str = "X-Remote-User";
 const UID: &str = "X-Remote-Uid";
@@ -41,25 +39,22 @@ impl RequestHeaders {
     }
 
     /// The user that the headers name, if they name one.
-    pub(super) fn user(&self, headers: &HeaderMap) -> Option<User> {
-        let text = |value: &HeaderValue| String::from_utf8_lossy(value.as_bytes()).into_owned();
-        let values = |names: &[String]| -> Vec<String> {
-            let all = names.iter().flat_map(|name| headers.get_all(name));
-            all.filter(|value| !value.is_empty()).map(text).collect()
+    pub(super) fn user(&self, headers: &HeaderMap) -> Result<Option<User>, UnreadableHeader> {
+        // Compat: only the first value of each header counts, even if it is empty.
+        let first = |names: &[String]| {
+            let mut values = names.iter().map(|name| headers::first(headers, name));
+            values.find(|value| *value != Ok("")).unwrap_or(Ok("")).map(str::to_owned)
         };
-        let name = values(&self.user).into_iter().next()?;
-        let uid = values(&self.uid).into_iter().next().unwrap_or_default();
-        let mut extra = BTreeMap::<String, Vec<String>>::new();
-        for (header, value) in headers {
-            if let Some(key) = self.extra_key(header) {
-                let key = path::decode(key).unwrap_or_else(|_| key.to_owned());
-                extra.entry(key).or_default().push(text(value));
-            }
+        let name = first(&self.user)?;
+        if name.is_empty() {
+            return Ok(None);
         }
-        let (groups, extra) = (values(&self.group), extra.into_iter().collect());
-        let user = User { name, uid, groups, extra };
-        let is_unknown = user.name == ANONYMOUS || user.is_in(UNAUTHENTICATED);
-        Some(if is_unknown { user } else { user.authenticated() })
+        let mut groups = Vec::new();
+        for header in &self.group {
+            groups.extend(headers::all(headers, header)?.into_iter().filter(|it| !it.is_empty()));
+        }
+        let extra = headers::extra(headers, |header| self.extra_key(header))?;
+        Ok(Some(User { name, uid: first(&self.uid)?, groups, extra }.authenticated()))
     }
 
     /// Whether a header is one of these.

@@ -12,7 +12,7 @@ use http::HeaderMap;
 use super::action::{ActedOn, Action};
 use super::attributes::Attributes;
 use super::authz::Authorizers;
-use super::path::decode;
+use super::headers::{self, UnreadableHeader};
 use super::rule::quoted_list;
 use super::user::{
     ANONYMOUS, AUTHENTICATED, MASTERS, UNAUTHENTICATED, User, service_account,
@@ -31,25 +31,20 @@ const MANY: usize = 4;
 /// What is known of a service account whose token is bound to a node.
 const NODE_NAME: &str = "authentication.kubernetes.io/node-name";
 
-/// The user that a request wants to act as, in its own words. *Errors*: 400 for a user without a
-/// name.
+fn read_user(headers: &HeaderMap) -> Result<User, UnreadableHeader> {
+    Ok(User {
+        name: headers::first(headers, USER)?.to_owned(),
+        uid: headers::first(headers, UID)?.to_owned(),
+        groups: headers::all(headers, GROUP)?,
+        extra: headers::extra(headers, |name| name.as_str().strip_prefix(EXTRA))?,
+    })
+}
+
+/// Returns the user that a request wants to act as. *Errors*: 400 for a user without a name, or a
+/// header that is not UTF-8.
 pub(crate) fn wanted(headers: &HeaderMap) -> Result<Option<User>, Status> {
-    let text = |name: &str| {
-        let value = headers.get(name).and_then(|value| value.to_str().ok());
-        value.unwrap_or_default().to_owned()
-    };
-    let all = |name: &str| -> Vec<String> {
-        let values = headers.get_all(name).iter();
-        values.filter_map(|value| value.to_str().ok()).map(str::to_owned).collect()
-    };
-    let mut user = User { name: text(USER), uid: text(UID), groups: all(GROUP), extra: Vec::new() };
-    for name in headers.keys().map(http::HeaderName::as_str) {
-        if let Some(key) = name.strip_prefix(EXTRA) {
-            // Compat: a bad escape is kept as it is.
-            user.extra.push((decode(key).unwrap_or_else(|_| key.to_owned()), all(name)));
-        }
-    }
-    user.extra.sort();
+    let unreadable = |_| Status::bad_request("impersonation headers must be valid UTF-8");
+    let user = read_user(headers).map_err(unreadable)?;
     if !user.name.is_empty() {
         return Ok(Some(user));
     }

@@ -115,6 +115,10 @@ pub(crate) fn why_no_segment(name: &str) -> Option<&'static str> {
 
 /// What a text with percent signs stands for.
 pub(super) fn decode(raw: &str) -> Result<String, BadEscape> {
+    String::from_utf8(decode_bytes(raw)?).map_err(|_| BadEscape)
+}
+
+pub(super) fn decode_bytes(raw: &str) -> Result<Vec<u8>, BadEscape> {
     let mut bytes = Vec::with_capacity(raw.len());
     let mut rest = raw.bytes();
     while let Some(byte) = rest.next() {
@@ -126,7 +130,7 @@ pub(super) fn decode(raw: &str) -> Result<String, BadEscape> {
         let (Some(high), Some(low)) = (digit(), digit()) else { return Err(BadEscape) };
         bytes.push((high * 16 + low) as u8);
     }
-    String::from_utf8(bytes).map_err(|_| BadEscape)
+    Ok(bytes)
 }
 
 #[cfg(test)]

@@ -40,8 +40,8 @@ impl Tokens {
         Self::parse(&text)
     }
 
-    /// Reads the text of a token file. Lines without a token are skipped; the first line of a
-    /// token counts.
+    /// Reads the text of a token file. Lines without a token are skipped; as in
+    /// kube-apiserver, the last line of a token counts.
     pub fn parse(text: &str) -> Result<Self, TokensError> {
         let mut tokens = HashMap::new();
         for (at, line) in text.lines().enumerate() {
@@ -61,7 +61,7 @@ impl Tokens {
             let groups = groups.split(',').map(str::trim).filter(|group| !group.is_empty());
             let groups = groups.map(str::to_owned).collect();
             let user = User { name, uid, groups, ..User::default() };
-            tokens.entry(token).or_insert(user);
+            tokens.insert(token, user);
         }
         Ok(Tokens(tokens))
     }
@@ -103,7 +103,8 @@ mod tests {
 
     #[test]
     fn lines_of_the_real_format_are_read() {
-        let text = "admin-token,admin,1,\"system:masters,dev\"\n\nplain,joe,2\n,nobody,3\n";
+        let text =
+            "admin-token,admin,1,\"system:masters,dev\"\n\nplain,ann,4\nplain,joe,2\n,nobody,3\n";
         let tokens = Tokens::parse(text).expect("valid");
         let admin = tokens.user("admin-token").expect("there");
         assert_eq!(admin.groups, ["system:masters", "dev"]);

@@ -39,9 +39,9 @@ impl User {
         User::named(ANONYMOUS, UNAUTHENTICATED)
     }
 
-    /// The same, in the group of the authenticated.
+    /// Adds the group of authenticated users, unless the credential names the anonymous user.
     pub fn authenticated(mut self) -> Self {
-        if !self.is_authenticated() {
+        if !self.is_authenticated() && self.name != ANONYMOUS && !self.is_in(UNAUTHENTICATED) {
             self.groups.push(AUTHENTICATED.to_owned());
         }
         self

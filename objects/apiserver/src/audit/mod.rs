@@ -42,6 +42,11 @@ impl AuditLog {
         Ok(AuditLog { policy, lines: AuditQueue::start(mode, WAIT_MAX, file)? })
     }
 
+    /// Waits, for a limited time, until all queued events are written.
+    pub(crate) async fn flush(&self) {
+        self.lines.flush().await;
+    }
+
     /// Its metrics, with kube-apiserver's names.
     pub(crate) fn metrics(&self) -> String {
         let [written, lost] = self.lines.counts().read();

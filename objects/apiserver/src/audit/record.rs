@@ -1,7 +1,8 @@
 //! The record of one request: an event for each stage that the policy does not leave out.
 //!
-//! Invariants: an event is one line; bodies are shared with the request, not copied, until a line
-//! is written. Compat: the members of `audit.k8s.io/v1` Event, in kube-apiserver's order.
+//! Invariants: every record has a last event, also if its request is cancelled; an event is one
+//! line; bodies are shared with the request, not copied, until a line is written.
+//! Compat: the members of `audit.k8s.io/v1` Event, in kube-apiserver's order.
 
 use std::net::IpAddr;
 use std::pin::Pin;
@@ -26,6 +27,9 @@ use crate::access::user::User;
 
 /// What is kept of a client's name for itself, in bytes.
 const USER_AGENT_BYTES_MAX: usize = 1024;
+
+/// Compat: kube-apiserver records a request whose client has gone as timed out.
+const CANCELLED: u16 = 504;
 
 /// What a request begins with.
 #[derive(Debug)]
@@ -52,6 +56,8 @@ pub(crate) struct Record {
     content_type: String,
     body: Frames,
     is_refused: bool,
+    /// The status code of the event that dropping the record writes; `None` after the last event.
+    unfinished_code: Option<u16>,
 }
 
 /// What every event begins with.
@@ -69,7 +75,7 @@ impl AuditLog {
         subject: &AuditSubject<'_>,
     ) -> Option<Record> {
         let scope = self.policy.scope(subject)?.clone();
-        let header = |name| head.headers.get(name).and_then(|value| value.to_str().ok());
+        let header = |name| head.headers.get(name).map(|it| String::from_utf8_lossy(it.as_bytes()));
         let mut request = Map::new();
         let mut set = |name: &str, value: Value| request.insert(name.to_owned(), value);
         set("auditID", head.id.into());
@@ -81,7 +87,7 @@ impl AuditLog {
             set("sourceIPs", addresses.into());
         }
         if let Some(agent) = header(USER_AGENT) {
-            set("userAgent", shortened(agent).into());
+            set("userAgent", shortened(&agent).into());
         }
         let mut object = Map::new();
         for (name, text) in subject.object.iter().flat_map(|object| {
@@ -108,9 +114,10 @@ impl AuditLog {
             object,
             annotations,
             received: Timestamp::now(),
-            content_type: header(CONTENT_TYPE).unwrap_or_default().to_owned(),
+            content_type: header(CONTENT_TYPE).unwrap_or_default().into_owned(),
             body: Frames::default(),
             is_refused: false,
+            unfinished_code: Some(CANCELLED),
         })
     }
 }
@@ -118,8 +125,8 @@ impl AuditLog {
 /// Compat: addresses from proxy headers come first, though any client can set those headers.
 fn addresses(head: &RequestHead<'_>) -> Vec<String> {
     let said = |name: &str| {
-        let texts = head.headers.get(name).and_then(|value| value.to_str().ok());
-        let texts = texts.unwrap_or_default().split(',').map(str::trim);
+        let texts = head.headers.get(name).map(|value| String::from_utf8_lossy(value.as_bytes()));
+        let texts = texts.as_deref().unwrap_or_default().split(',').map(str::trim);
         texts.filter_map(|text| text.parse::<IpAddr>().ok()).collect::<Vec<_>>()
     };
     let mut all = said("x-forwarded-for");
@@ -130,7 +137,7 @@ fn addresses(head: &RequestHead<'_>) -> Vec<String> {
 }
 
 fn shortened(text: &str) -> String {
-    match text.get(..USER_AGENT_BYTES_MAX) {
+    match text.get(..text.floor_char_boundary(USER_AGENT_BYTES_MAX)) {
         Some(begin) if text.len() > USER_AGENT_BYTES_MAX => format!("{begin}...TRUNCATED"),
         _ => text.to_owned(),
     }
@@ -169,8 +176,9 @@ impl Record {
     }
 
     /// The same for a request that was refused for its credential: compat, it has one event.
-    pub(crate) fn of_refused(self) -> Self {
-        Record { is_refused: true, ..self }
+    pub(crate) fn of_refused(mut self) -> Self {
+        self.is_refused = true;
+        self
     }
 
     /// The request is about to be answered. Returns whether it may be: false where what is not
@@ -181,18 +189,21 @@ impl Record {
     }
 
     /// The answer is ready.
-    pub(crate) async fn completed(&self, facts: &AnswerFacts) {
+    pub(crate) async fn completed(mut self, facts: &AnswerFacts) {
+        self.unfinished_code = None;
         let stage = if self.is_refused { Stage::ResponseStarted } else { Stage::ResponseComplete };
         self.put(stage, facts).await;
     }
 
-    /// The answer has begun, and goes on.
-    pub(crate) async fn started(&self, facts: &AnswerFacts) {
+    /// Records the start of a streamed response. Dropping the record records its end.
+    pub(crate) async fn started(&mut self, facts: &AnswerFacts) {
+        self.unfinished_code = Some(facts.code);
         self.put(Stage::ResponseStarted, facts).await;
     }
 
     /// There is no answer.
-    pub(crate) async fn panicked(&self, facts: &AnswerFacts) {
+    pub(crate) async fn panicked(mut self, facts: &AnswerFacts) {
+        self.unfinished_code = None;
         self.put(Stage::Panic, facts).await;
     }
 
@@ -200,11 +211,6 @@ impl Record {
         if let Some(line) = self.line(stage, Some(facts)) {
             self.log.lines.put(line).await;
         }
-    }
-
-    /// Records the end of an answer when it is dropped.
-    pub(crate) fn until_end(self, code: u16) -> RecordEnd {
-        RecordEnd { record: self, code }
     }
 
     /// The event of a stage; `None` where the policy leaves it out.
@@ -355,18 +361,12 @@ impl Members {
     }
 }
 
-/// Records that an answer ended, wherever it is dropped.
-#[derive(Debug)]
-pub(crate) struct RecordEnd {
-    record: Record,
-    code: u16,
-}
-
-impl Drop for RecordEnd {
+impl Drop for Record {
     fn drop(&mut self) {
-        let facts = AnswerFacts { code: self.code, json: Vec::new() };
-        if let Some(line) = self.record.line(Stage::ResponseComplete, Some(&facts)) {
-            self.record.log.lines.leave(line);
+        let Some(code) = self.unfinished_code else { return };
+        let facts = AnswerFacts { code, json: Vec::new() };
+        if let Some(line) = self.line(Stage::ResponseComplete, Some(&facts)) {
+            self.log.lines.leave(line);
         }
     }
 }

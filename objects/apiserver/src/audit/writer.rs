@@ -110,6 +110,10 @@ impl AuditQueue {
         is_sent
     }
 
+    pub(super) async fn flush(&self) {
+        drop(tokio::time::timeout(self.wait_max, self.room.acquire_many(WAITING_KIB_MAX)).await);
+    }
+
     fn lose(&self) {
         // One line of the log for each power of two: a full disk would fill it, too.
         let lost = self.counts.lost.fetch_add(1, Ordering::Relaxed) + 1;

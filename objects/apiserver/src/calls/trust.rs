@@ -5,7 +5,6 @@ use std::sync::{Arc, OnceLock};
 use credentials::{ServerTrust, TrustedCertificates};
 use rustls::crypto::ring;
 use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject as _;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, RootCertStore};
 
@@ -29,7 +28,7 @@ pub(crate) fn config(
         None => ServerTrust::anyone(Arc::clone(&provider)),
         Some(pem) => {
             let roots = if pem.is_empty() { of_machine() } else { of_bundle(pem)? };
-            let listed = CertificateDer::pem_slice_iter(pem).map_while(Result::ok).collect();
+            let listed = certificates(pem);
             ServerTrust::of_cas(Arc::clone(&provider), roots, TrustedCertificates::new(listed))
                 .map_err(|error| CallError::Setup(error.to_string()))?
         }
@@ -48,11 +47,17 @@ pub(crate) fn config(
     Ok(Arc::new(config))
 }
 
+/// Compat: a damaged block in a bundle is not trusted, and does not affect the others.
+fn certificates(bundle: &[u8]) -> Vec<CertificateDer<'static>> {
+    credentials::pem::certificates(bundle).unwrap_or_else(|_| {
+        let blocks = credentials::pem::blocks(bundle).flatten();
+        blocks.filter(|it| it.label == "CERTIFICATE").map(|it| it.contents.into()).collect()
+    })
+}
+
 fn of_bundle(pem: &[u8]) -> Result<RootCertStore, CallError> {
     let mut roots = RootCertStore::empty();
-    for certificate in CertificateDer::pem_slice_iter(pem).flatten() {
-        roots.add_parsable_certificates([certificate]);
-    }
+    roots.add_parsable_certificates(certificates(pem));
     if roots.is_empty() {
         let why = "unable to load root certificates: unable to parse bytes as PEM block";
         return Err(CallError::Setup(why.to_owned()));

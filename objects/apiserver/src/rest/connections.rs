@@ -6,24 +6,26 @@
 use std::convert::Infallible;
 use std::io;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use hyper::body::Incoming;
 use hyper::server::conn::{http1, http2};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpListener;
+use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
-use tokio_util::sync::CancellationToken;
 
+use super::connection_limits::{CountedSocket, OpenRequests};
 use super::door::ApiState;
 use super::limits::{
     CONNECTION_WINDOW_BYTES, HANDSHAKE_TIMEOUT, HEAD_BYTES_MAX, IDLE_TIMEOUT, REQUEST_TIMEOUT,
     STREAM_WINDOW_BYTES, STREAMS_PER_CONNECTION_MAX,
 };
 use super::request_info::Peer;
+use crate::access::client_certificate::ClientCertificates;
 use crate::calls::{CallBody, TCP_KEEPALIVE};
 
 /// After a failed accept (often: no file descriptors left) others get time to close some.
@@ -31,22 +33,40 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// How often an idle HTTP/2 peer is asked whether it is still there, and how long it may think.
 const KEEP_ALIVE: Duration = Duration::from_secs(30);
 
+/// How often the log reports that the limit on connections is reached.
+const LIMIT_WARNING_INTERVAL: Duration = Duration::from_secs(60);
+
 /// Serves until the shutdown; returns when the connections have ended.
 pub(crate) async fn serve(
     listener: TcpListener,
     acceptor: TlsAcceptor,
     door: Arc<ApiState>,
-    shutdown: CancellationToken,
+    connections_max: usize,
 ) {
-    let mut connections = JoinSet::new();
+    let (shutdown, mut connections) = (door.shutdown.clone(), JoinSet::new());
+    let permits = Arc::new(Semaphore::new(connections_max.min(Semaphore::MAX_PERMITS)));
+    let mut warned: Option<Instant> = None;
     loop {
+        if permits.available_permits() == 0
+            && warned.is_none_or(|at| at.elapsed() > LIMIT_WARNING_INTERVAL)
+        {
+            warned = Some(Instant::now());
+            tracing::warn!(
+                limit = connections_max,
+                "the limit on connections is reached; new clients wait"
+            );
+        }
+        let accept = async {
+            let permit = Arc::clone(&permits).acquire_owned().await.expect("it is never closed");
+            listener.accept().await.map(|(socket, _)| CountedSocket { socket, _permit: permit })
+        };
         tokio::select! {
             () = shutdown.cancelled() => break,
             Some(_) = connections.join_next(), if !connections.is_empty() => {}
-            accepted = listener.accept() => match accepted {
-                Ok((stream, _)) => {
+            accepted = accept => match accepted {
+                Ok(stream) => {
                     let (acceptor, door) = (acceptor.clone(), Arc::clone(&door));
-                    connections.spawn(connection(stream, acceptor, door, shutdown.clone()));
+                    connections.spawn(connection(stream, acceptor, door));
                 }
                 Err(error) => {
                     tracing::warn!(%error, "a connection could not be accepted");
@@ -59,47 +79,52 @@ pub(crate) async fn serve(
     let ended = async { while connections.join_next().await.is_some() {} };
     // What has not ended by now is cut by dropping its task.
     drop(tokio::time::timeout(REQUEST_TIMEOUT, ended).await);
+    drop(connections);
+    door.writes.finished().await;
+    if let Some(log) = &door.audit {
+        log.flush().await;
+    }
 }
 
-async fn connection(
-    stream: TcpStream,
-    acceptor: TlsAcceptor,
-    door: Arc<ApiState>,
-    shutdown: CancellationToken,
-) {
+async fn connection(stream: CountedSocket, acceptor: TlsAcceptor, door: Arc<ApiState>) {
     let handshake = async {
-        stream.set_nodelay(true)?;
-        socket2::SockRef::from(&stream).set_tcp_keepalive(&TCP_KEEPALIVE)?;
+        stream.socket.set_nodelay(true)?;
+        socket2::SockRef::from(&stream.socket).set_tcp_keepalive(&TCP_KEEPALIVE)?;
         acceptor.accept(stream).await
     };
     let stream = tokio::select! {
-        () = shutdown.cancelled() => return,
+        () = door.shutdown.cancelled() => return,
         stream = tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake) => match stream {
             Ok(Ok(stream)) => stream,
             Ok(Err(error)) => return tracing::debug!(%error, "a handshake failed"),
             Err(_) => return,
         },
     };
-    if let Err(error) = spoken(stream, door, shutdown).await {
+    if let Err(error) = serve_http(stream, door).await {
         tracing::debug!(%error, "a connection closed with an error");
     }
 }
 
-async fn spoken(
-    stream: TlsStream<TcpStream>,
+async fn serve_http(
+    stream: TlsStream<CountedSocket>,
     door: Arc<ApiState>,
-    shutdown: CancellationToken,
 ) -> Result<(), hyper::Error> {
-    let (socket, session) = stream.get_ref();
+    let (CountedSocket { socket, .. }, session) = stream.get_ref();
     let peer = socket.peer_addr().ok().map(|address| Peer(address.ip().to_canonical()));
-    let shown = Arc::new(door.authenticator.shown(session.peer_certificates()));
+    let shown = Arc::new(ClientCertificates::new(session.peer_certificates()));
     let is_http2 = session.alpn_protocol() == Some(b"h2");
+    let (shutdown, requests) = (door.shutdown.clone(), OpenRequests::default());
+    let counter = requests.clone();
     let service = service_fn(move |mut request: hyper::Request<Incoming>| {
         let (door, shown) = (Arc::clone(&door), Arc::clone(&shown));
         if let Some(peer) = peer {
             request.extensions_mut().insert(peer);
         }
-        async move { Ok::<_, Infallible>(door.answer(request.map(CallBody::Client), &shown).await) }
+        let open = counter.open();
+        async move {
+            let response = door.answer(request.map(CallBody::Client), shown).await;
+            Ok::<_, Infallible>(response.map(|body| body.keeping(open)))
+        }
     });
     let stream = TokioIo::new(stream);
     if is_http2 {
@@ -107,9 +132,15 @@ async fn spoken(
         let mut connection = std::pin::pin!(connection);
         tokio::select! {
             ended = connection.as_mut() => return ended,
-            () = shutdown.cancelled() => connection.as_mut().graceful_shutdown(),
+            () = shutdown.cancelled() => {}
+            () = requests.idle_for(IDLE_TIMEOUT) => {}
         }
-        connection.await
+        connection.as_mut().graceful_shutdown();
+        // A client that ignores the GOAWAY frame, or never sent its preface, is cut off.
+        tokio::select! {
+            ended = connection => ended,
+            () = requests.idle_for(IDLE_TIMEOUT) => Ok(()),
+        }
     } else {
         let connection = http1::Builder::new()
             .timer(TokioTimer::new())

@@ -12,6 +12,7 @@ use schema::openapi::{DescribedResource, OpenApi, v2_in_protobuf};
 use tokio::sync::Mutex;
 
 use super::discovery::Discovery;
+use super::runtime_config::RuntimeConfig;
 use crate::aggregation::{Aggregator, Extensions, open_api};
 use crate::registry::{Catalogue, Registry, ServedResource};
 use crate::status::Status;
@@ -30,6 +31,7 @@ pub(crate) struct Documents {
 pub(crate) struct OfOneMoment {
     catalogue: Arc<Catalogue>,
     extensions: Arc<Extensions>,
+    apis: Arc<RuntimeConfig>,
     /// The v2 document in JSON and in protobuf, and its hash, if extensions add to it.
     merged_v2: OnceLock<Option<(Bytes, Bytes, String)>>,
     discovery: OnceLock<Discovery>,
@@ -39,16 +41,33 @@ pub(crate) struct OfOneMoment {
 }
 
 impl OfOneMoment {
-    fn new(catalogue: Arc<Catalogue>, extensions: Arc<Extensions>, before: Option<&Self>) -> Self {
+    fn new(
+        catalogue: Arc<Catalogue>,
+        extensions: Arc<Extensions>,
+        apis: Arc<RuntimeConfig>,
+        before: Option<&Self>,
+    ) -> Self {
         let made = before.and_then(|before| before.open_api.get().or(before.before.as_ref()));
         let (discovery, open_api, before) = (OnceLock::new(), OnceLock::new(), made.cloned());
-        Self { catalogue, extensions, merged_v2: OnceLock::new(), discovery, open_api, before }
+        Self {
+            catalogue,
+            extensions,
+            apis,
+            merged_v2: OnceLock::new(),
+            discovery,
+            open_api,
+            before,
+        }
+    }
+
+    fn resources(&self) -> Vec<&Arc<ServedResource>> {
+        self.catalogue.resources().iter().filter(|row| self.apis.serves(row)).collect()
     }
 
     /// What there is to be asked for.
     pub(crate) fn discovery(&self) -> &Discovery {
-        let rows = self.catalogue.resources().iter().map(|row| &row.facts);
-        self.discovery.get_or_init(|| Discovery::new(rows, &self.extensions))
+        let rows = || self.resources().into_iter().map(|row| &row.facts);
+        self.discovery.get_or_init(|| Discovery::new(rows(), &self.extensions))
     }
 
     /// What it looks like.
@@ -81,20 +100,23 @@ impl OfOneMoment {
     }
 
     fn describe(&self) -> OpenApi {
-        let rows = self.catalogue.resources();
         let described = |row: &Arc<ServedResource>| {
             let (schema, facts) = (Arc::clone(&row.schema), Arc::clone(&row.facts));
             DescribedResource { schema, facts }
         };
-        let described: Vec<_> = rows.iter().map(described).collect();
+        let described: Vec<_> = self.resources().into_iter().map(described).collect();
         OpenApi::new(&described, self.before.as_deref())
     }
 }
 
 impl Documents {
     /// Of what is served now.
-    pub(crate) fn new(registry: &Registry, aggregator: Arc<Aggregator>) -> Self {
-        let first = OfOneMoment::new(registry.catalogue(), aggregator.extensions(), None);
+    pub(crate) fn new(
+        registry: &Registry,
+        aggregator: Arc<Aggregator>,
+        apis: Arc<RuntimeConfig>,
+    ) -> Self {
+        let first = OfOneMoment::new(registry.catalogue(), aggregator.extensions(), apis, None);
         Self { last: ArcSwap::from_pointee(first), aggregator, v2_turn: Arc::default() }
     }
 
@@ -122,7 +144,12 @@ impl Documents {
         {
             return known;
         }
-        let new = Arc::new(OfOneMoment::new(catalogue, extensions, Some(&known)));
+        let new = Arc::new(OfOneMoment::new(
+            catalogue,
+            extensions,
+            Arc::clone(&known.apis),
+            Some(&known),
+        ));
         self.last.store(Arc::clone(&new));
         new
     }
@@ -150,7 +177,7 @@ resource shop.example.com/v1 crontabs crontab CronTab namespaced verbs=get,list 
     async fn discovery_and_openapi_follow_what_is_served() {
         let (storage, options) = (Arc::new(MemoryStorage::new()), RegistryOptions::default());
         let registry = Registry::new(KINDS, storage, options).expect("no range of addresses");
-        let documents = Documents::new(&registry, Arc::default());
+        let documents = Documents::new(&registry, Arc::default(), Arc::default());
         let published = || {
             let now = documents.now(&registry);
             let list = now.discovery().resource_list("shop.example.com", "v1");

@@ -10,13 +10,14 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use http::header::{ACCEPT_ENCODING, AUTHORIZATION, CACHE_CONTROL};
+use http::header::{ACCEPT_ENCODING, CACHE_CONTROL};
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, Request, StatusCode};
 use http_body_util::BodyExt as _;
 use tokio_util::sync::CancellationToken;
 
 use super::answer::{self, Answer};
+use super::completion::{EarlyResponse, RunningWrites};
 use super::documents::Documents;
 use super::health::Health;
 use super::inflight::{self, InflightLimits};
@@ -24,10 +25,12 @@ use super::limits::{REQUEST_TIMEOUT, UNREAD_BYTES_MAX, UNREAD_TIMEOUT};
 use super::metrics::{ApiMetrics, GaugeGuard, Labels};
 use super::negotiate::ResponseForm;
 use super::request_info::{self, RequestInfo};
+use super::runtime_config::RuntimeConfig;
 use super::watch_turns::WatchTurns;
 use super::{pages, proxy, recorded, verbs, websocket};
-use crate::access::authn::{Authenticator, ClientCertificates};
+use crate::access::authn::Authenticator;
 use crate::access::authz::Authorizers;
+use crate::access::client_certificate::ClientCertificates;
 use crate::access::impersonation;
 use crate::access::path::{self, Path};
 use crate::access::user::User;
@@ -37,6 +40,7 @@ use crate::calls::{CallBody, NodeCaller};
 use crate::fairness::RequestClass;
 use crate::registry::Registry;
 use crate::status::Status;
+use crate::storage::WriteProgress;
 
 const TOO_LATE: &str = "request did not complete within the allotted timeout";
 
@@ -61,6 +65,8 @@ pub(crate) struct ApiState {
     pub(crate) metrics: ApiMetrics,
     pub(crate) audit: Option<Arc<AuditLog>>,
     pub(crate) seats: InflightLimits,
+    pub(crate) writes: RunningWrites,
+    pub(crate) apis: Arc<RuntimeConfig>,
     pub(crate) watch_turns: WatchTurns,
     /// `host:port`, as discovery reports it.
     pub(crate) address: String,
@@ -75,14 +81,28 @@ impl std::fmt::Debug for ApiState {
 }
 
 impl ApiState {
-    /// Answers one request.
+    /// Handles one request.
+    ///
+    /// *Cancellation*: a write that has reached the store goes on; see `completion`.
     pub(crate) async fn answer(
-        self: &Arc<Self>,
+        self: Arc<Self>,
         request: Request<CallBody>,
-        shown: &ClientCertificates,
+        shown: Arc<ClientCertificates>,
+    ) -> Answer {
+        if !request_info::is_write(request.method()) {
+            return self.handle(request, shown, None).await;
+        }
+        self.writes.run(|early| Arc::clone(&self).handle(request, shown, Some(early))).await
+    }
+
+    async fn handle(
+        self: Arc<Self>,
+        request: Request<CallBody>,
+        shown: Arc<ClientCertificates>,
+        early: Option<EarlyResponse>,
     ) -> Answer {
         let (head, mut body) = request.into_parts();
-        let answer = self.answer_to(Request::from_parts(head, &mut body), shown).await;
+        let answer = self.answer_to(Request::from_parts(head, &mut body), &shown, early).await;
         // An HTTP/2 stream whose request is not fully read is reset, often before its response is
         // sent: a client that is refused early would not learn why.
         drain(&mut body).await;
@@ -93,13 +113,14 @@ impl ApiState {
         self: &Arc<Self>,
         request: Request<&mut CallBody>,
         shown: &ClientCertificates,
+        early: Option<EarlyResponse>,
     ) -> Answer {
         let began = Instant::now();
         let accept_encoding = request_info::header(request.headers(), ACCEPT_ENCODING).to_owned();
-        let mut notes = Notes { id: audit_id(request.headers()), ..Notes::default() };
+        let mut notes = Notes { id: audit_id(request.headers()), early, ..Notes::default() };
         let answered = AssertUnwindSafe(self.filtered(request, shown, &mut notes));
         let answered = answered.catch_unwind().await;
-        let Notes { id, labels, record, class } = notes;
+        let Notes { id, labels, record, class, .. } = notes;
         let mut answer = match answered {
             Ok(answer) => recorded::end(record, answer).await,
             Err(_) => {
@@ -162,11 +183,20 @@ impl ApiState {
             return answer::refusal_of_access(&status, ask.refusal_form());
         }
         notes.labels = Labels::of(&ask.attributes);
+        if self.is_switched_off(&ask.attributes.path) {
+            return answer::refusal(&Status::no_such_path(), ask.refusal_form());
+        }
         if let Some(stream) = (self.streams)(self, &ask, body) {
             return stream.await;
         }
         let body = AuditedBody { body, frames: notes.record.as_ref().map(Record::follow) };
-        self.limited(&ask, body, notes.class.as_deref(), &notes.id).await
+        self.limited(&ask, body, notes.class.as_deref(), &notes.id, notes.early.take()).await
+    }
+
+    fn is_switched_off(&self, path: &Path) -> bool {
+        let Path::Resource(path) = path else { return false };
+        let resource = self.registry.resource(&path.group, &path.version, &path.resource);
+        resource.is_some_and(|resource| !self.apis.serves(&resource))
     }
 
     /// Answers within the limits of number and time.
@@ -176,6 +206,7 @@ impl ApiState {
         body: AuditedBody<&mut CallBody>,
         class: Option<&RequestClass>,
         id: &str,
+        early: Option<EarlyResponse>,
     ) -> Answer {
         let limit = timeout(ask).unwrap_or(REQUEST_TIMEOUT);
         let deadline = tokio::time::Instant::now() + limit;
@@ -195,8 +226,17 @@ impl ApiState {
             drop(seat);
             Box::pin(proxy::answer(self, ask, &extension, id, body)).await
         };
-        let late = |_| answer::refusal(&Status::timeout(TOO_LATE, 0), ask.refusal_form());
-        tokio::time::timeout_at(deadline, answer).await.unwrap_or_else(late)
+        let mut answer = std::pin::pin!(answer);
+        if let Ok(answer) = tokio::time::timeout_at(deadline, &mut answer).await {
+            return answer;
+        }
+        let mut late = answer::refusal(&Status::timeout(TOO_LATE, 0), ask.refusal_form());
+        let has_written = WriteProgress::current().is_some_and(|it| it.has_started());
+        let Some(early) = early.filter(|_| has_written) else { return late };
+        stamp(late.headers_mut(), id);
+        // The client may be gone.
+        drop(early.send(late));
+        answer.await
     }
 
     async fn routed<B>(self: &Arc<Self>, ask: &RequestInfo, body: B) -> Answer
@@ -218,9 +258,7 @@ impl ApiState {
         shown: &ClientCertificates,
     ) -> Result<User, Status> {
         websocket::move_token(headers)?;
-        let authorization = Some(request_info::header(headers, AUTHORIZATION));
-        let authorization = authorization.filter(|text| !text.is_empty());
-        let user = self.authenticator.user(shown, headers, authorization).await;
+        let user = self.authenticator.user(shown, headers).await;
         user.map_err(|_| Status::unauthorized())
     }
 
@@ -260,6 +298,7 @@ struct Notes {
     labels: Labels,
     record: Option<Record>,
     class: Option<Arc<RequestClass>>,
+    early: Option<EarlyResponse>,
 }
 
 /// Reads what is left of a request that was answered early: so much, and for so long.

@@ -22,6 +22,7 @@ use super::door::ApiState;
 use super::limits::{REQUEST_TIMEOUT, UNREAD_TIMEOUT};
 use super::request_info::RequestInfo;
 use crate::access::front_proxy::RequestHeaders;
+use crate::access::headers::text;
 
 /// Headers about one connection, which end with it. *Source*: RFC 9110, 7.6.1.
 const OF_CONNECTION: [&str; 9] = [
@@ -61,7 +62,7 @@ pub(crate) fn headers(
         let cookies = HeaderValue::try_from(cookies.join(&b"; "[..]))?;
         headers.try_insert(COOKIE, cookies)?;
     }
-    let earlier = ask.headers.get_all("x-forwarded-for").iter().flat_map(HeaderValue::to_str);
+    let earlier = ask.headers.get_all("x-forwarded-for").iter().flat_map(text);
     let peer = ask.peer.map(|peer| peer.to_string());
     let way = earlier.chain(peer.as_deref()).collect::<Vec<_>>().join(", ");
     let mut own = more.to_vec();
@@ -79,7 +80,7 @@ pub(crate) fn headers(
 fn end_to_end(headers: &HeaderMap, is_dropped: &dyn Fn(&HeaderName) -> bool) -> HeaderMap {
     let kept = headers.iter().filter(|(name, _)| !is_dropped(name));
     let mut kept: HeaderMap = kept.map(|(name, value)| (name.clone(), value.clone())).collect();
-    let listed = headers.get_all(CONNECTION).iter().flat_map(HeaderValue::to_str);
+    let listed = headers.get_all(CONNECTION).iter().flat_map(text);
     for name in listed.flat_map(|names| names.split(',')).chain(OF_CONNECTION) {
         kept.remove(name.trim());
     }

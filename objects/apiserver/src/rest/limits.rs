@@ -6,9 +6,11 @@ use std::time::Duration;
 pub(crate) const BODY_BYTES_MAX: usize = 3 * 1024 * 1024;
 /// The timeout of requests other than watches.
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long a write that has reached the store goes on after its client has gone.
+pub(crate) const FINISH_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a handshake may take.
 pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long an HTTP/1.1 connection may be without a whole head of a request.
+/// How long a connection may be without a request.
 ///
 /// *Source*: kube-apiserver keeps idle ones 90 s, as long as Go's clients do.
 pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(90);

@@ -27,14 +27,19 @@ pub(super) fn begin(
         }),
     };
     let verb = ask.attributes.action().verb;
-    let subject = AuditSubject { user, verb, path: ask.uri.path(), object };
+    // The policy must see the path that is served: `/%6detrics` is `/metrics`.
+    let path = match &ask.attributes.path {
+        Path::Page(decoded) => decoded,
+        Path::Resource(_) => ask.uri.path(),
+    };
+    let subject = AuditSubject { user, verb, path, object };
     let head = RequestHead { id, uri: &ask.uri, headers: &ask.headers, peer: ask.peer };
     log.begin(&head, &subject)
 }
 
 /// Records a response, and later its end if it is streamed.
 pub(super) async fn end(record: Option<Record>, answer: Answer) -> Answer {
-    let Some(record) = record else { return answer };
+    let Some(mut record) = record else { return answer };
     let code = answer.status().as_u16();
     let media = answer.headers().get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
     let is_json = media.is_some_and(|media| media.starts_with("application/json"));
@@ -47,8 +52,7 @@ pub(super) async fn end(record: Option<Record>, answer: Answer) -> Answer {
         }
         None => {
             record.started(&AnswerFacts { code, json: Vec::new() }).await;
-            let end = record.until_end(code);
-            answer.map(|body| body.keeping(end))
+            answer.map(|body| body.keeping(record))
         }
     }
 }

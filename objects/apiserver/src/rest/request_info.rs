@@ -90,7 +90,7 @@ impl RequestInfo {
 
     /// Whether it may change something.
     pub(crate) fn writes(&self) -> bool {
-        !matches!(self.method, Method::GET | Method::HEAD | Method::OPTIONS)
+        is_write(&self.method)
     }
 
     /// A header's text.
@@ -127,6 +127,11 @@ impl RequestInfo {
     }
 }
 
+/// Whether requests with this method may change something.
+pub(super) fn is_write(method: &Method) -> bool {
+    !matches!(*method, Method::GET | Method::HEAD | Method::OPTIONS)
+}
+
 /// The same before a request is read.
 pub(crate) fn refusal_form(headers: &HeaderMap, pretty: Option<&str>) -> ResponseForm {
     let pretty = negotiate::wants_pretty(pretty, header(headers, USER_AGENT));
@@ -135,9 +140,10 @@ pub(crate) fn refusal_form(headers: &HeaderMap, pretty: Option<&str>) -> Respons
     form.unwrap_or(plain)
 }
 
-/// A header's text; empty if it is missing or invalid.
+/// Returns a header's first value, or an empty string. A value that is not UTF-8 becomes the
+/// replacement character, so that it is never taken for a missing header.
 pub(crate) fn header(headers: &HeaderMap, name: http::HeaderName) -> &str {
-    headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default()
+    crate::access::headers::first(headers, name.as_str()).unwrap_or("\u{fffd}")
 }
 
 /// 406, in the words of the real one.

@@ -29,6 +29,7 @@ use super::limits::{REQUEST_TIMEOUT, UNREAD_TIMEOUT};
 use super::negotiate::Encoding;
 use super::protobuf::LENGTH_BYTES;
 use super::request_info::{self, RequestInfo};
+use crate::access::headers::text;
 use crate::status::Status;
 
 /// Browsers cannot set headers, so they send their token as the name of a subprotocol.
@@ -58,6 +59,9 @@ pub(super) fn move_token(headers: &mut HeaderMap) -> Result<(), Status> {
     if !is_asked(headers) {
         return Ok(());
     }
+    if headers.get_all(SEC_WEBSOCKET_PROTOCOL).iter().any(|list| text(list).is_err()) {
+        return Err(Status::unauthorized());
+    }
     let (tokens, others): (Vec<&str>, Vec<&str>) =
         protocols(headers).partition(|name| name.starts_with(TOKEN_PROTOCOL));
     let token = match tokens[..] {
@@ -78,7 +82,7 @@ pub(super) fn move_token(headers: &mut HeaderMap) -> Result<(), Status> {
 
 /// The subprotocols that a client offers, the preferred one first.
 pub(crate) fn protocols(headers: &HeaderMap) -> impl Iterator<Item = &str> {
-    let lists = headers.get_all(SEC_WEBSOCKET_PROTOCOL).iter().flat_map(HeaderValue::to_str);
+    let lists = headers.get_all(SEC_WEBSOCKET_PROTOCOL).iter().flat_map(text);
     lists.flat_map(|list| list.split(',')).map(str::trim)
 }
 

@@ -33,13 +33,18 @@ impl FrontProxyOptions {
     /// The same with what `generates` asks for.
     pub(super) fn completed(&self, cert_dir: &Path) -> Result<Self, PkiError> {
         if !self.generates {
-            return Ok(self.clone());
+            let mut options = self.clone();
+            if let Some(headers) = &mut options.headers {
+                headers.ca =
+                    pki::plain_certificates(&headers.ca, "--requestheader-client-ca-file")?;
+            }
+            return Ok(options);
         }
         // Not the users' CA, which signs any approved request: its certificates must not be able to
         // assert other users.
-        let pki = Pki::open_ca(cert_dir, "front-proxy-ca")?;
+        let pki = Pki::open(cert_dir, "front-proxy-ca")?;
         let client = pki.client(CLIENT, &User { name: CLIENT.to_owned(), ..User::default() })?;
-        let (ca, allowed_names) = (pki.ca_certificate().to_owned(), vec![CLIENT.to_owned()]);
+        let (ca, allowed_names) = (pki.ca().certificate, vec![CLIENT.to_owned()]);
         let headers = RequestHeaders { ca, allowed_names, ..RequestHeaders::standard() };
         Ok(Self { client: Some(client), headers: Some(headers), ..self.clone() })
     }

@@ -1,62 +1,98 @@
 //! Writes kubeconfig files: the server's address and a user's credentials.
+//!
+//! Invariant: an existing file is changed only if it holds a certificate that Engram issued, and
+//! then only in Engram's own entries.
 
+use std::io;
 use std::path::Path;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use schema::decode::{self, Limits};
 use serde_json::{Value, json};
 
-use super::pki::PemPair;
+use super::pki::{self, PemPair, PkiError};
 use super::private_file;
 
-/// The parts of a kubeconfig with one cluster, one user and one context.
+/// The name of the cluster and of the context.
+const NAME: &str = "engram";
+
+/// A kubeconfig with one cluster, one user and one context.
 #[derive(Debug, Clone)]
-pub struct Kubeconfig {
-    /// The name of the cluster and of the context.
-    pub name: String,
-    /// What the file calls its user: `admin` of the cluster `engram` is `engram-admin`.
-    pub user: String,
-    /// As `https://127.0.0.1:6443`.
-    pub server: String,
-    /// What signed the server's certificate, as PEM.
-    pub ca_certificate: String,
-    /// What the client shows.
-    pub client: PemPair,
-}
+pub struct Kubeconfig(Value);
 
 impl Kubeconfig {
-    /// The file's text: JSON, which is YAML too.
-    pub fn text(&self) -> String {
-        let mut text = format!("{:#}", self.document());
-        text.push('\n');
-        text
-    }
-
-    fn document(&self) -> Value {
-        let data = |pem: &str| STANDARD.encode(pem);
-        let (name, user) = (&self.name, format!("{}-{}", self.name, self.user));
-        json!({
+    /// The file calls the user `admin` `engram-admin`. `server` is a URL, and `cas` is PEM.
+    pub(super) fn new(
+        user: &str,
+        server: String,
+        cas: &str,
+        client: &PemPair,
+    ) -> Result<Self, PkiError> {
+        let source = format!("the client certificate of {user}");
+        let certificate = pki::plain_certificates(&client.certificate, &source)?;
+        let key = credentials::pem::encode_private_key(&pki::private_key(&client.key, &source)?);
+        let user = format!("{NAME}-{user}");
+        Ok(Kubeconfig(json!({
             "apiVersion": "v1",
             "kind": "Config",
-            "clusters": [{"name": name, "cluster": {
-                "server": self.server,
-                "certificate-authority-data": data(&self.ca_certificate),
+            "clusters": [{"name": NAME, "cluster": {
+                "server": server,
+                "certificate-authority-data": STANDARD.encode(cas),
             }}],
             "users": [{"name": user, "user": {
-                "client-certificate-data": data(&self.client.certificate),
-                "client-key-data": data(&self.client.key),
+                "client-certificate-data": STANDARD.encode(certificate),
+                "client-key-data": STANDARD.encode(key),
             }}],
-            "contexts": [{"name": name, "context": {"cluster": name, "user": user}}],
-            "current-context": name,
-        })
+            "contexts": [{"name": NAME, "context": {"cluster": NAME, "user": user}}],
+            "current-context": NAME,
+        })))
     }
 
-    /// Writes it, readable by its owner alone.
-    pub fn write(&self, path: &Path) -> std::io::Result<()> {
-        let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty());
-        if let Some(parent) = parent {
-            private_file::make_folder(parent)?;
+    /// The file's text: JSON, which is YAML too.
+    pub fn text(&self) -> String {
+        format!("{:#}\n", self.0)
+    }
+
+    /// Creates or updates the file, readable by its owner alone.
+    pub(super) fn write(&self, path: &Path) -> io::Result<()> {
+        let Some(text) = private_file::read_if_present(path)? else {
+            let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty());
+            parent.map_or(Ok(()), private_file::make_folder)?;
+            return private_file::create(path, &self.text());
+        };
+        // `kubectl config` rewrites the file as YAML.
+        let old = decode::yaml(text.as_bytes(), Limits::default()).ok().map(|it| it.value);
+        match old.clone().and_then(|old| self.merge_into(old)) {
+            new @ Some(_) if new == old => Ok(()),
+            Some(new) if !path.is_symlink() => private_file::replace(path, &Self(new).text()),
+            _ => {
+                let path = path.display().to_string();
+                tracing::warn!(
+                    path,
+                    "Engram did not create this kubeconfig, and leaves it as it is"
+                );
+                Ok(())
+            }
         }
-        private_file::write(path, &self.text())
+    }
+
+    /// Updates Engram's entries in a kubeconfig. Returns `None` if it has none.
+    fn merge_into(&self, mut file: Value) -> Option<Value> {
+        let user = self.entry_in(&mut file, "users", "user")?;
+        let certificate = STANDARD.decode(user["client-certificate-data"].as_str()?).ok()?;
+        if !pki::is_issued_by_engram(&String::from_utf8_lossy(&certificate)) {
+            return None;
+        }
+        for (list, kind) in [("users", "user"), ("clusters", "cluster")] {
+            let fields = self.0[list][0][kind].as_object()?.clone();
+            self.entry_in(&mut file, list, kind)?.as_object_mut()?.extend(fields);
+        }
+        Some(file)
+    }
+
+    fn entry_in<'a>(&self, file: &'a mut Value, list: &str, kind: &str) -> Option<&'a mut Value> {
+        let mut entries = file.get_mut(list)?.as_array_mut()?.iter_mut();
+        entries.find(|entry| entry["name"] == self.0[list][0]["name"])?.get_mut(kind)
     }
 }

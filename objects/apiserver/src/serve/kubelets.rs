@@ -52,10 +52,10 @@ impl KubeletOptions {
         let Self { mut client, mut ca, .. } = self;
         if self.generates_client {
             let user = User::named("kube-apiserver-kubelet-client", MASTERS);
-            client = Some(Pki::open(cert_dir)?.client("apiserver-kubelet-client", &user)?);
+            client = Some(Pki::open(cert_dir, "ca")?.client("apiserver-kubelet-client", &user)?);
         }
         if self.trusts_own_ca {
-            ca = Some(Pki::open(cert_dir)?.ca_certificate().to_owned());
+            ca = Some(Pki::open(cert_dir, "ca")?.ca().certificate);
         }
         if let Some(ca) = &ca {
             pki::certificates(ca, "--kubelet-certificate-authority")?;

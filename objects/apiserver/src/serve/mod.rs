@@ -1,7 +1,8 @@
 //! Configures, starts and stops an API server.
 //!
-//! `pki` keeps the certificates, `authorization` builds the authorizers, `bootstrap` creates the
-//! objects that clients expect, and `kubeconfig` gives users the settings to connect.
+//! `identity` collects the credentials, `pki` keeps the certificate folder, `authorization` builds
+//! the authorizers, `bootstrap` creates the objects that clients expect, and `kubeconfig` gives
+//! users the settings to connect.
 //!
 //! Order of the start: certificates → port → registry and caches → listening → system objects →
 //! ready. Must not know: flags, environment, how the store works.
@@ -10,11 +11,12 @@ mod authorization;
 pub(crate) mod bootstrap;
 mod encryption;
 mod front_proxy;
+mod identity;
 pub mod kubeconfig;
 mod kubelets;
 mod local_store;
 pub mod pki;
-pub(crate) mod private_file;
+mod private_file;
 mod server;
 mod tls_limits;
 
@@ -22,6 +24,7 @@ pub use crate::access::abac::AbacPolicies;
 pub use crate::access::front_proxy::RequestHeaders;
 pub use crate::access::issuer::{KeyFileError, TokenOptions};
 pub use crate::resources::admission_configuration::AdmissionConfiguration;
+pub use crate::rest::RuntimeConfig;
 pub use authorization::AuthorizationMode;
 pub use encryption::encrypted;
 pub use front_proxy::FrontProxyOptions;

@@ -1,37 +1,38 @@
-//! The certificate folder: a CA of our own and what it signs, made when it is not there.
+//! The certificate folder: a CA and the certificates that it signs, created when they are missing.
 //!
 //! ```text
 //! <cert-dir>/ca.crt, ca.key                  the CA, for ten years
-//! <cert-dir>/apiserver.crt, apiserver.key    what the server shows
-//! <cert-dir>/<file>.crt, <file>.key          what a client shows: CN is the user, O its groups
-//! <cert-dir>/front-proxy-ca.crt, .key        the CA of what is shown to extension servers
-//! <cert-dir>/sa.key                          what signs the tokens of service accounts
+//! <cert-dir>/apiserver.crt, apiserver.key    the serving certificate
+//! <cert-dir>/<file>.crt, <file>.key          a client certificate: CN is the user, O its groups
+//! <cert-dir>/front-proxy-ca.crt, .key        the CA of the certificate for extension servers
+//! <cert-dir>/sa.key                          the key that signs service account tokens
 //! ```
 //!
-//! Invariants: keys are readable by their owner alone; a file is written whole or not at all; a
-//! certificate that is about to expire, or that lacks a wanted name, is made again.
+//! Invariants: the only files that are ever replaced are certificates that Engram issued, and their
+//! keys; a CA is never replaced; a start that is interrupted leaves a folder that the next can use.
 
 use std::io;
 use std::path::{Path, PathBuf};
 
-use rcgen::{
-    BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
-    KeyUsagePurpose, SerialNumber,
-};
-use rustls::pki_types::pem::PemObject as _;
+use credentials::authority::AuthorityError;
+use credentials::names::AlternativeName;
+use credentials::pem::{self, PemError};
+use credentials::{Authority, Certificate, CertificateRequest, SigningKey, Terms};
+use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, KeyPair, KeyUsagePurpose};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use x509_parser::prelude::{FromDer as _, GeneralName, ParsedExtension, X509Certificate};
+use sha2::{Digest as _, Sha256};
 
 use super::private_file;
 use crate::access::user::User;
 
-const CA_YEARS: i16 = 10;
-const YEARS: i16 = 1;
-/// A certificate is made again this long before its end, in seconds.
-const RENEW_BEFORE_SECONDS: i64 = 30 * 24 * 3600;
+const DAY_SECONDS: i64 = 24 * 3600;
+const CA_SECONDS: i64 = 3652 * DAY_SECONDS;
+const LEAF_SECONDS: i64 = 365 * DAY_SECONDS;
+/// A certificate is renewed this long before it expires.
+const RENEW_BEFORE_SECONDS: i64 = 30 * DAY_SECONDS;
 
 /// A certificate chain and its key, as PEM.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PemPair {
     /// The chain.
     pub certificate: String,
@@ -45,243 +46,319 @@ pub enum PkiError {
     /// The folder or a file in it.
     #[error("cannot access {path}: {source}")]
     File {
-        /// Which.
+        /// The file.
         path: String,
-        /// Why not.
+        /// The system's error.
         source: io::Error,
     },
-    /// A file that holds something else.
+    /// A file holds something else.
     #[error("{path} holds no {what}")]
     Content {
-        /// Which.
+        /// The file.
         path: String,
-        /// What was looked for.
+        /// The expected content.
         what: &'static str,
     },
-    /// A certificate could not be made.
+    /// A file is damaged or encrypted.
+    #[error("{0}: {1}")]
+    Pem(String, PemError),
+    /// A file is missing, and Engram cannot create it.
+    #[error("{0} is missing, and cannot be created without {1}")]
+    Missing(String, String),
+    /// The CA cannot sign.
+    #[error("cannot issue {0} with the CA {1}: {2}; Engram never replaces a CA")]
+    Issue(String, String, AuthorityError),
+    /// A key or a CA could not be generated.
     #[error("cannot make a certificate: {0}")]
     Make(#[from] rcgen::Error),
 }
 
-/// The folder, open.
+/// A CA in the certificate folder.
 #[derive(Debug)]
-pub struct Pki {
+pub(super) struct Pki {
     folder: PathBuf,
     /// The name of the CA's files.
-    ca_file: &'static str,
-    ca: PemPair,
-    ca_key: KeyPair,
+    name: &'static str,
+    ca: Certificate,
+    ca_certificate: String,
+    /// `None` if the operator keeps the key elsewhere.
+    ca_key: Option<String>,
 }
 
 impl Pki {
-    /// Opens the folder; makes it and its CA when they are not there.
-    pub fn open(folder: &Path) -> Result<Self, PkiError> {
-        Self::open_ca(folder, "ca")
+    /// Opens the CA whose files have this name. Creates the folder and the CA if they are missing.
+    pub(super) fn open(folder: &Path, name: &'static str) -> Result<Self, PkiError> {
+        private_file::make_folder(folder).map_err(at(folder))?;
+        let (path, key_path) = pair_paths(folder, name);
+        let text = read_or_create(&path, || {
+            let key = read_or_create(&key_path, || Ok(KeyPair::generate()?.serialize_pem()))?;
+            self_signed_ca(name, &key, &key_path)
+        })?;
+        let ca_certificate = plain_certificates(&text, &show(&path))?;
+        let ca = Certificate::from_pem(&ca_certificate)
+            .ok_or_else(|| PkiError::Content { path: show(&path), what: "valid certificate" })?;
+        warn_of_expiry(&ca, &path);
+        let ca_key = private_file::read_if_present(&key_path).map_err(at(&key_path))?;
+        Ok(Pki { folder: folder.to_owned(), name, ca, ca_certificate, ca_key })
     }
 
-    /// The same with the CA whose files have this name.
-    pub(super) fn open_ca(folder: &Path, ca_file: &'static str) -> Result<Self, PkiError> {
-        private_file::make_folder(folder).map_err(|source| at(folder, source))?;
-        let files = (folder.join(format!("{ca_file}.crt")), folder.join(format!("{ca_file}.key")));
-        let ca = match read_pair(&files.0, &files.1)? {
-            Some(ca) if still_good(&ca.certificate, &[]) => ca,
-            _ => {
-                let key = KeyPair::generate()?;
-                let certificate = ca_params(ca_file)?.self_signed(&key)?.pem();
-                let ca = PemPair { certificate, key: key.serialize_pem() };
-                write_pair(&files.0, &files.1, &ca)?;
-                ca
-            }
-        };
-        let ca_key = KeyPair::from_pem(&ca.key)?;
-        Ok(Pki { folder: folder.to_owned(), ca_file, ca, ca_key })
+    /// Returns the CA's certificate and its key, which is empty if the folder lacks it.
+    pub(super) fn ca(&self) -> PemPair {
+        let key = self.ca_key.clone().unwrap_or_default();
+        PemPair { certificate: self.ca_certificate.clone(), key }
     }
 
-    /// The CA's certificate, as PEM.
-    pub fn ca_certificate(&self) -> &str {
-        &self.ca.certificate
+    /// Whether the CA is meant for this server: Engram created it, or was given its key.
+    pub(super) fn is_own(&self) -> bool {
+        self.ca_key.is_some() || self.ca.subject.common_name() == ca_name(self.name)
     }
 
-    /// What the server shows, valid for these names and addresses.
-    pub fn server(&self, names: &[String]) -> Result<PemPair, PkiError> {
-        let mut params = CertificateParams::new(names.to_vec())?;
-        params.distinguished_name.push(DnType::CommonName, "kube-apiserver");
-        params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
-        self.signed("apiserver", params, names)
+    /// Whether this CA signed the first certificate of a chain.
+    pub(super) fn has_signed(&self, chain: &str) -> bool {
+        Certificate::from_pem(chain).is_some_and(|leaf| leaf.is_signed_by(&self.ca))
     }
 
-    /// What a client shows to be this user.
-    pub fn client(&self, file: &str, user: &User) -> Result<PemPair, PkiError> {
-        let mut params = CertificateParams::default();
-        params.distinguished_name = rcgen::DistinguishedName::new();
-        for group in &user.groups {
-            params.distinguished_name.push(DnType::OrganizationName, group.as_str());
-        }
-        params.distinguished_name.push(DnType::CommonName, user.name.as_str());
-        params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
-        self.signed(file, params, &[])
+    /// Returns the serving certificate, valid for these names and addresses.
+    pub(super) fn server(&self, hosts: &[String]) -> Result<PemPair, PkiError> {
+        let names = hosts.iter().map(|host| AlternativeName::for_host(host)).collect();
+        let request = CertificateRequest::new("kube-apiserver", Vec::new(), names);
+        self.leaf("apiserver", request, "server auth")
     }
 
-    /// The CA itself, to sign what others ask for.
-    pub(super) fn ca(&self) -> &PemPair {
-        &self.ca
+    /// Returns the client certificate of a user.
+    pub(super) fn client(&self, file: &str, user: &User) -> Result<PemPair, PkiError> {
+        let request = CertificateRequest::new(&user.name, user.groups.clone(), Vec::new());
+        self.leaf(file, request, "client auth")
     }
 
-    /// The key that signs tokens of service accounts, as PEM; made once, for tokens outlive the
-    /// server that signed them.
-    pub(super) fn token_key(&self) -> Result<String, PkiError> {
-        let path = self.folder.join("sa.key");
-        if path.exists() {
-            return read(&path);
-        }
-        let key = KeyPair::generate()?.serialize_pem();
-        private_file::write(&path, &key).map_err(|source| at(&path, source))?;
-        Ok(key)
-    }
-
-    fn signed(
+    fn leaf(
         &self,
         file: &str,
-        mut params: CertificateParams,
-        names: &[String],
+        request: CertificateRequest,
+        usage: &str,
     ) -> Result<PemPair, PkiError> {
-        let certificate_file = self.folder.join(format!("{file}.crt"));
-        let key_file = self.folder.join(format!("{file}.key"));
-        if let Some(pair) = read_pair(&certificate_file, &key_file)?
-            && still_good(&pair.certificate, names)
-            && self.signed_by_us(&pair.certificate)
-        {
+        if let Some(pair) = foreign_pair(&self.folder, file)? {
             return Ok(pair);
         }
-        for_years(&mut params, YEARS);
-        params.key_usages =
-            vec![KeyUsagePurpose::DigitalSignature, KeyUsagePurpose::KeyEncipherment];
-        params.use_authority_key_identifier_extension = true;
-        params.serial_number = Some(SerialNumber::from_slice(&rand::random::<[u8; 16]>()));
-        let key = KeyPair::generate()?;
-        let ca = ca_params(self.ca_file)?;
-        let issuer = Issuer::from_params(&ca, &self.ca_key);
-        let certificate = params.signed_by(&key, &issuer)?.pem();
-        let pair = PemPair { certificate, key: key.serialize_pem() };
-        write_pair(&certificate_file, &key_file, &pair)?;
-        Ok(pair)
+        let (path, key_path) = pair_paths(&self.folder, file);
+        let old = private_file::read_if_present(&path).map_err(at(&path))?;
+        let old_key = private_file::read_if_present(&key_path).map_err(at(&key_path))?;
+        if let (Some(certificate), Some(key)) = (old.clone(), old_key.clone())
+            && let Some(leaf) = Certificate::from_pem(&certificate)
+            && (self.is_current(&leaf, &request) || self.ca_key.is_none())
+            && is_pair(&leaf, &key)
+        {
+            warn_of_expiry(&leaf, &path);
+            return Ok(PemPair { certificate, key });
+        }
+        // A key that does not belong to a certificate of Engram's may be the operator's.
+        let is_own = |key: &String| {
+            old.as_deref().and_then(Certificate::from_pem).is_some_and(|it| is_pair(&it, key))
+        };
+        let kept_key = old_key.clone().filter(|key| !is_own(key));
+        let key = kept_key.clone().map_or_else(new_key, Ok)?;
+        let certificate = self.issue(file, request, usage, &key)?;
+        // Order: the key first. The next start issues a certificate for a key that has none.
+        match (old_key, kept_key) {
+            (None, _) => private_file::create(&key_path, &key).map_err(at(&key_path))?,
+            (Some(_), None) => private_file::replace(&key_path, &key).map_err(at(&key_path))?,
+            (Some(_), Some(_)) => {}
+        }
+        let write = if old.is_some() { private_file::replace } else { private_file::create };
+        write(&path, &certificate).map_err(at(&path))?;
+        Ok(PemPair { certificate, key })
     }
 
-    fn signed_by_us(&self, certificate: &str) -> bool {
-        let (Some(ca), Some(der)) = (first_der(&self.ca.certificate), first_der(certificate))
-        else {
-            return false;
+    fn is_current(&self, leaf: &Certificate, request: &CertificateRequest) -> bool {
+        // No certificate outlives its CA, so renewing it in the CA's last days gains nothing.
+        leaf.validity.end >= (now() + RENEW_BEFORE_SECONDS).min(self.ca.validity.end)
+            && request.names.iter().all(|name| leaf.names.contains(name))
+            && leaf.is_signed_by(&self.ca)
+    }
+
+    fn issue(
+        &self,
+        file: &str,
+        request: CertificateRequest,
+        usage: &str,
+        key: &str,
+    ) -> Result<String, PkiError> {
+        let (path, key_path) = pair_paths(&self.folder, file);
+        let (ca_path, ca_key_path) = pair_paths(&self.folder, self.name);
+        let Some(ca_key) = &self.ca_key else {
+            return Err(PkiError::Missing(show(&path), show(&ca_key_path)));
         };
-        let (Ok((_, ca)), Ok((_, certificate))) =
-            (X509Certificate::from_der(&ca), X509Certificate::from_der(&der))
-        else {
-            return false;
+        private_key(key, &show(&key_path))?;
+        let key = SigningKey::from_pem(key)
+            .map_err(|_| PkiError::Content { path: show(&key_path), what: "RSA or ECDSA key" })?;
+        let usages = ["digital signature", "key encipherment", usage].map(str::to_owned);
+        let terms = Terms {
+            usages: &usages,
+            // It is valid from yesterday on, for clocks that differ.
+            now_seconds: now() - DAY_SECONDS,
+            seconds: LEAF_SECONDS,
+            serial: serial_for(&key.public().to_der()),
         };
-        // The CA's name is always the same, its key is not.
-        let key_id = |x: &X509Certificate<'_>| {
-            x.extensions().iter().find_map(|extension| match extension.parsed_extension() {
-                ParsedExtension::SubjectKeyIdentifier(id) => Some(id.0.to_vec()),
-                _ => None,
-            })
+        let authority = match self.ca.validity.end > now() {
+            true => Authority::from_pem(&self.ca_certificate, ca_key),
+            false => Err(AuthorityError::Expired),
         };
-        let signer = certificate.extensions().iter().find_map(|extension| {
-            match extension.parsed_extension() {
-                ParsedExtension::AuthorityKeyIdentifier(id) => {
-                    id.key_identifier.as_ref().map(|id| id.0.to_vec())
-                }
-                _ => None,
-            }
-        });
-        signer.is_some() && signer == key_id(&ca)
+        authority
+            .and_then(|authority| authority.sign(&request.with_key(key.public()), &terms))
+            .map_err(|error| PkiError::Issue(show(&path), show(&ca_path), error))
     }
 }
 
-/// Reads a chain from PEM. *Errors*: there is no certificate in it.
-pub fn certificates(pem: &str, path: &str) -> Result<Vec<CertificateDer<'static>>, PkiError> {
-    let parsed: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem.as_bytes()).collect();
-    let missing = || PkiError::Content { path: path.to_owned(), what: "PEM certificate" };
-    parsed.ok().filter(|chain| !chain.is_empty()).ok_or_else(missing)
+/// Returns a certificate of the folder and its key, if the operator put them there.
+///
+/// *Errors*: the key is missing.
+pub(super) fn foreign_pair(folder: &Path, file: &str) -> Result<Option<PemPair>, PkiError> {
+    let (path, key_path) = pair_paths(folder, file);
+    let certificate = private_file::read_if_present(&path).map_err(at(&path))?;
+    let is_linked = path.is_symlink() || key_path.is_symlink();
+    let Some(certificate) = certificate.filter(|it| is_linked || !is_issued_by_engram(it)) else {
+        return Ok(None);
+    };
+    Certificate::from_pem(&certificate).inspect(|leaf| warn_of_expiry(leaf, &path));
+    let key = match private_file::read_if_present(&key_path).map_err(at(&key_path))? {
+        Some(key) => key,
+        None if pem::private_key(certificate.as_bytes()).is_ok() => certificate.clone(),
+        None => return Err(PkiError::Missing(show(&key_path), format!("replacing {file}.crt"))),
+    };
+    Ok(Some(PemPair { certificate, key }))
 }
 
-/// Reads a private key from PEM. *Errors*: the text contains no private key.
-pub fn private_key(pem: &str, path: &str) -> Result<PrivateKeyDer<'static>, PkiError> {
-    let missing = |_| PkiError::Content { path: path.to_owned(), what: "PEM private key" };
-    PrivateKeyDer::from_pem_slice(pem.as_bytes()).map_err(missing)
+/// Whether a file is exactly one certificate that an API server issued for its folder. An operator
+/// may have signed others with the same CA.
+pub(super) fn is_issued_by_engram(file: &str) -> bool {
+    let is_alone = pem::file_blocks(file.as_bytes()).is_ok_and(|blocks| blocks.len() == 1);
+    let Some(leaf) = Certificate::from_pem(file).filter(|_| is_alone) else { return false };
+    // Compat: the first releases chose random serials, and whole days as validity.
+    let is_midnight = |seconds: i64| seconds % DAY_SECONDS == 0;
+    leaf.serial == serial_for(&leaf.key)
+        || (["ca", "front-proxy-ca"].map(ca_name).iter().any(|it| it == leaf.issuer.common_name())
+            && is_midnight(leaf.validity.start)
+            && is_midnight(leaf.validity.end - 1))
+}
+
+/// Derives the serial number from the key. This marks the certificates that Engram may renew,
+/// whichever CA signed them. It is not a secret and grants nothing.
+fn serial_for(key: &[u8]) -> [u8; 16] {
+    let digest = Sha256::new_with_prefix("engram cert-dir").chain_update(key).finalize();
+    let mut serial = [1; 16];
+    serial[1..].copy_from_slice(&digest[..15]);
+    serial
+}
+
+/// Returns the key that signs service account tokens. It is created once, because tokens outlive
+/// the server that signed them.
+pub(super) fn token_key(folder: &Path) -> Result<String, PkiError> {
+    private_file::make_folder(folder).map_err(at(folder))?;
+    read_or_create(&folder.join("sa.key"), || Ok(KeyPair::generate()?.serialize_pem()))
+}
+
+/// Reads a chain from PEM. *Errors*: the text is damaged, or has no certificate.
+pub(super) fn certificates(
+    text: &str,
+    path: &str,
+) -> Result<Vec<CertificateDer<'static>>, PkiError> {
+    match pem::certificates(text.as_bytes()) {
+        Ok(chain) if !chain.is_empty() => Ok(chain),
+        Ok(_) => Err(PkiError::Content { path: path.to_owned(), what: "PEM certificate" }),
+        Err(error) => Err(PkiError::Pem(path.to_owned(), error)),
+    }
+}
+
+/// Returns only the certificates of a file, so that a key in the same file is not published.
+pub(super) fn plain_certificates(text: &str, path: &str) -> Result<String, PkiError> {
+    Ok(certificates(text, path)?.iter().map(|der| pem::encode("CERTIFICATE", der)).collect())
+}
+
+/// Reads a private key from PEM. *Errors*: the text is damaged, or has no unencrypted key.
+pub(super) fn private_key(text: &str, path: &str) -> Result<PrivateKeyDer<'static>, PkiError> {
+    pem::private_key(text.as_bytes()).map_err(|error| match error {
+        PemError::NoKey => PkiError::Content { path: path.to_owned(), what: "PEM private key" },
+        error => PkiError::Pem(path.to_owned(), error),
+    })
 }
 
 /// Reads a PEM file.
-pub fn read(path: &Path) -> Result<String, PkiError> {
-    std::fs::read_to_string(path).map_err(|source| at(path, source))
+pub(super) fn read(path: &Path) -> Result<String, PkiError> {
+    Ok(String::from_utf8_lossy(&std::fs::read(path).map_err(at(path))?).into_owned())
 }
 
-fn ca_params(file: &str) -> Result<CertificateParams, rcgen::Error> {
+fn read_or_create(
+    path: &Path,
+    generate: impl FnOnce() -> Result<String, PkiError>,
+) -> Result<String, PkiError> {
+    if let Some(text) = private_file::read_if_present(path).map_err(at(path))? {
+        return Ok(text);
+    }
+    let text = generate()?;
+    match private_file::create(path, &text) {
+        // Another server that shares the folder was faster.
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => read(path),
+        created => created.map(|()| text).map_err(at(path)),
+    }
+}
+
+fn new_key() -> Result<String, PkiError> {
+    let pkcs8 = KeyPair::generate()?.serialize_der();
+    Ok(pem::encode_private_key(&PrivateKeyDer::Pkcs8(pkcs8.into())))
+}
+
+fn is_pair(certificate: &Certificate, key: &str) -> bool {
+    SigningKey::from_pem(key).is_ok_and(|key| certificate.has_key(key.public()))
+}
+
+fn ca_name(file: &str) -> String {
+    format!("engram-{file}")
+}
+
+fn self_signed_ca(file: &str, key: &str, key_path: &Path) -> Result<String, PkiError> {
+    let key = KeyPair::try_from(&private_key(key, &show(key_path))?).map_err(|_| {
+        let path = show(&key_path.with_extension("crt"));
+        PkiError::Missing(path, format!("replacing {file}.key"))
+    })?;
     let mut params = CertificateParams::new(Vec::new())?;
     params.distinguished_name = rcgen::DistinguishedName::new();
-    params.distinguished_name.push(DnType::CommonName, format!("engram-{file}"));
+    params.distinguished_name.push(DnType::CommonName, ca_name(file));
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     params.key_usages = vec![
         KeyUsagePurpose::DigitalSignature,
         KeyUsagePurpose::KeyCertSign,
         KeyUsagePurpose::CrlSign,
     ];
-    for_years(&mut params, CA_YEARS);
-    Ok(params)
-}
-
-/// Valid from yesterday on, for clocks that differ.
-fn for_years(params: &mut CertificateParams, years: i16) {
-    let now = jiff::Timestamp::now().to_zoned(jiff::tz::TimeZone::UTC).date();
-    let begin = now.yesterday().unwrap_or(now);
-    let year = i32::from(now.year()) + i32::from(years);
-    let month = u8::try_from(begin.month()).unwrap_or(1);
-    let day = u8::try_from(begin.day()).unwrap_or(1);
-    params.not_before = rcgen::date_time_ymd(i32::from(begin.year()), month, day);
-    // Every month of every year has a day up to the 28th.
-    params.not_after = rcgen::date_time_ymd(year, month, day.min(28));
-}
-
-fn still_good(pem: &str, names: &[String]) -> bool {
-    let Some(der) = first_der(pem) else { return false };
-    let Ok((_, certificate)) = X509Certificate::from_der(&der) else { return false };
-    let end = certificate.validity().not_after.timestamp();
-    let now = jiff::Timestamp::now().as_second();
-    let has = |name: &String| {
-        let alternatives = certificate.subject_alternative_name().ok().flatten();
-        alternatives.is_some_and(|all| all.value.general_names.iter().any(|one| is(one, name)))
+    let time = |seconds: i64| {
+        let since_epoch = std::time::Duration::from_secs(seconds.try_into().unwrap_or(0));
+        (std::time::UNIX_EPOCH + since_epoch).into()
     };
-    now + RENEW_BEFORE_SECONDS < end && names.iter().all(has)
+    (params.not_before, params.not_after) = (time(now() - DAY_SECONDS), time(now() + CA_SECONDS));
+    Ok(pem::encode("CERTIFICATE", params.self_signed(&key)?.der()))
 }
 
-fn is(general: &GeneralName<'_>, name: &str) -> bool {
-    match (general, name.parse::<std::net::IpAddr>()) {
-        (GeneralName::DNSName(dns), Err(_)) => *dns == name,
-        (GeneralName::IPAddress(bytes), Ok(std::net::IpAddr::V4(ip))) => *bytes == ip.octets(),
-        (GeneralName::IPAddress(bytes), Ok(std::net::IpAddr::V6(ip))) => *bytes == ip.octets(),
-        _ => false,
+fn warn_of_expiry(certificate: &Certificate, path: &Path) {
+    let seconds_left = certificate.validity.end - now();
+    if seconds_left < RENEW_BEFORE_SECONDS {
+        let (path, days_left) = (show(path), seconds_left.div_euclid(DAY_SECONDS));
+        tracing::warn!(path, days_left, "a certificate is expiring, and Engram cannot renew it");
     }
 }
 
-fn first_der(pem: &str) -> Option<CertificateDer<'static>> {
-    CertificateDer::from_pem_slice(pem.as_bytes()).ok()
+fn now() -> i64 {
+    jiff::Timestamp::now().as_second()
 }
 
-fn read_pair(certificate: &Path, key: &Path) -> Result<Option<PemPair>, PkiError> {
-    let read = |path: &Path| match std::fs::read_to_string(path) {
-        Ok(text) => Ok(Some(text)),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(source) => Err(at(path, source)),
-    };
-    let (certificate, key) = (read(certificate)?, read(key)?);
-    Ok(certificate.zip(key).map(|(certificate, key)| PemPair { certificate, key }))
+fn pair_paths(folder: &Path, file: &str) -> (PathBuf, PathBuf) {
+    (folder.join(format!("{file}.crt")), folder.join(format!("{file}.key")))
 }
 
-fn write_pair(certificate: &Path, key: &Path, pair: &PemPair) -> Result<(), PkiError> {
-    private_file::write(key, &pair.key).map_err(|source| at(key, source))?;
-    private_file::write(certificate, &pair.certificate).map_err(|source| at(certificate, source))
+fn show(path: &Path) -> String {
+    path.display().to_string()
 }
 
-fn at(path: &Path, source: io::Error) -> PkiError {
-    PkiError::File { path: path.display().to_string(), source }
+fn at(path: &Path) -> impl FnOnce(io::Error) -> PkiError {
+    move |source| PkiError::File { path: show(path), source }
 }
 
 #[cfg(test)]
@@ -291,22 +368,27 @@ mod tests {
     #[test]
     fn certificates_are_made_once_and_again_when_a_name_is_missing() {
         let folder = tempfile::tempdir().expect("a folder");
-        let pki = Pki::open(folder.path()).expect("made");
+        let pki = Pki::open(folder.path(), "ca").expect("made");
         let names = |extra: &str| vec!["localhost".to_owned(), extra.to_owned()];
         let first = pki.server(&names("127.0.0.1")).expect("made");
-        let pki = Pki::open(folder.path()).expect("read");
+        let pki = Pki::open(folder.path(), "ca").expect("read");
         assert_eq!(pki.server(&names("127.0.0.1")).expect("read"), first);
-        let second = pki.server(&names("10.0.0.1")).expect("made anew");
-        assert_ne!(second, first);
+        let second = pki.server(&names("10.0.0.1")).expect("renewed");
+        assert!(second.certificate != first.certificate && second.key != first.key);
     }
 
     #[test]
-    fn another_ca_signs_everything_anew() {
+    fn a_start_after_any_lost_file_has_a_valid_pair() {
         let folder = tempfile::tempdir().expect("a folder");
         let user = User { name: "admin".to_owned(), ..User::default() };
-        let first = Pki::open(folder.path()).expect("made").client("admin", &user).expect("made");
-        std::fs::remove_file(folder.path().join("ca.key")).expect("removed");
-        let second = Pki::open(folder.path()).expect("made").client("admin", &user).expect("made");
-        assert_ne!(first, second);
+        let lost: [&[&str]; 5] =
+            [&[], &["admin.crt"], &["admin.key"], &["ca.crt"], &["ca.crt", "ca.key"]];
+        for files in lost {
+            files.iter().for_each(|it| std::fs::remove_file(folder.path().join(it)).expect(it));
+            let pki = Pki::open(folder.path(), "ca").expect("opened");
+            let pair = pki.client("admin", &user).expect("issued");
+            let leaf = Certificate::from_pem(&pair.certificate).expect("valid");
+            assert!(leaf.is_signed_by(&pki.ca) && is_pair(&leaf, &pair.key), "{files:?}");
+        }
     }
 }

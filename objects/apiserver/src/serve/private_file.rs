@@ -12,21 +12,36 @@ pub(crate) fn make_folder(path: &Path) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(path)
 }
 
-/// Writes a file of mode 600 in place of what is there.
-pub(crate) fn write(path: &Path, text: &str) -> io::Result<()> {
-    let name = path.file_name().unwrap_or_default().to_string_lossy();
-    let beside = path.with_file_name(format!(".{name}.{}", std::process::id()));
-    let written = fill(&beside, text).and_then(|()| std::fs::rename(&beside, path));
-    if written.is_err() {
-        // Only the first error is returned.
-        drop(std::fs::remove_file(&beside));
+/// Reads a file; returns `None` if it does not exist.
+pub(super) fn read_if_present(path: &Path) -> io::Result<Option<String>> {
+    match std::fs::read(path) {
+        Ok(bytes) => Ok(Some(String::from_utf8_lossy(&bytes).into_owned())),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(error),
     }
-    written
 }
 
-fn fill(path: &Path, text: &str) -> io::Result<()> {
-    let mut file =
-        File::options().create(true).truncate(true).write(true).mode(0o600).open(path)?;
-    file.write_all(text.as_bytes())?;
-    file.sync_all()
+/// Writes a new file of mode 600. *Errors*: `AlreadyExists` if anything has that name.
+pub(super) fn create(path: &Path, text: &str) -> io::Result<()> {
+    publish(path, text, |staged| match std::fs::hard_link(staged, path) {
+        // Some file systems have no hard links.
+        Err(_) if path.symlink_metadata().is_err() => std::fs::rename(staged, path),
+        linked => linked,
+    })
+}
+
+/// Writes a file of mode 600 in place of one that Engram created.
+pub(super) fn replace(path: &Path, text: &str) -> io::Result<()> {
+    publish(path, text, |staged| std::fs::rename(staged, path))
+}
+
+fn publish(path: &Path, text: &str, name: impl FnOnce(&Path) -> io::Result<()>) -> io::Result<()> {
+    let file_name = path.file_name().unwrap_or_default().to_string_lossy();
+    let staged = path.with_file_name(format!(".{file_name}.{:x}", rand::random::<u64>()));
+    let mut file = File::options().create_new(true).write(true).mode(0o600).open(&staged)?;
+    let written = file.write_all(text.as_bytes()).and_then(|()| file.sync_all());
+    let published = written.and_then(|()| name(&staged));
+    // After a rename the staged file is gone already.
+    drop(std::fs::remove_file(&staged));
+    published
 }

@@ -1,12 +1,10 @@
-//! Starts and stops the API server and creates its certificates.
+//! Starts and stops the API server.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rustls::ServerConfig;
-use rustls::crypto::{CryptoProvider, ring};
 use tokio::task::JoinHandle;
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
@@ -14,15 +12,15 @@ use tokio_util::sync::CancellationToken;
 use super::authorization::{self, AuthorizationMode};
 use super::bootstrap::{self, ClusterAssumptions};
 use super::front_proxy::FrontProxyOptions;
+use super::identity::ServerIdentity;
 use super::kubeconfig::Kubeconfig;
 use super::kubelets::KubeletOptions;
-use super::pki::{self, PemPair, Pki, PkiError};
+use super::pki::{PemPair, PkiError};
 use super::tls_limits::TlsLimits;
 use crate::access::abac::AbacPolicies;
-use crate::access::authn::{Authenticator, TokenCheck};
+use crate::access::authn::TokenCheck;
 use crate::access::issuer::{Issuer, KeyFileError, TokenOptions};
-use crate::access::tokens::{Tokens, TokensError};
-use crate::access::user::{MASTERS, User};
+use crate::access::tokens::TokensError;
 use crate::audit::AuditLog;
 use crate::encryption::EncryptedStorage;
 use crate::registry::{Cidr, Registry, RegistryOptions};
@@ -32,8 +30,8 @@ use crate::resources::{
     apiregistration, flowcontrol,
 };
 use crate::rest::{
-    self, ApiMetrics, ApiState, Documents, Health, HealthCheck, InflightLimits, Ping, StartupStep,
-    WatchTurns,
+    self, ApiMetrics, ApiState, Documents, Health, HealthCheck, InflightLimits, Ping,
+    RunningWrites, RuntimeConfig, StartupStep, WatchTurns,
 };
 use crate::storage::{Compactor, Storage};
 
@@ -49,7 +47,7 @@ pub struct Options {
     pub cert_dir: PathBuf,
     /// A certificate and key of one's own, in place of the generated ones.
     pub serving: Option<(PathBuf, PathBuf)>,
-    /// The CA that signs clients' certificates, besides the generated one.
+    /// The CA that signs clients' certificates.
     pub client_ca: Option<PathBuf>,
     /// Extension servers and authenticating proxies.
     pub front_proxy: FrontProxyOptions,
@@ -81,6 +79,10 @@ pub struct Options {
     pub node_restriction: bool,
     /// What a connection must at least have.
     pub tls: TlsLimits,
+    /// The most open connections. Further clients wait in the kernel's queue.
+    pub connections_max: usize,
+    /// The built-in APIs that are switched off.
+    pub apis: Arc<RuntimeConfig>,
     /// The range of service addresses.
     pub service_cidr: String,
     /// Where others reach the server, when that is not where it listens.
@@ -100,6 +102,8 @@ pub struct Options {
     pub compaction_interval: Option<Duration>,
 }
 
+/// Twenty for each of the 5,000 nodes of the largest cluster that Kubernetes supports.
+const CONNECTIONS_MAX: usize = 100_000;
 /// Compat: kube-apiserver's default.
 const COMPACTION_INTERVAL: Duration = Duration::from_secs(300);
 
@@ -126,6 +130,8 @@ impl Options {
             policies: Arc::default(),
             node_restriction: false,
             tls: TlsLimits::default(),
+            connections_max: CONNECTIONS_MAX,
+            apis: Arc::default(),
             service_cidr: "10.0.0.0/24".to_owned(),
             advertise: None,
             names: Vec::new(),
@@ -239,9 +245,8 @@ pub async fn serve(options: Options, storage: Arc<dyn Storage>) -> Result<Server
     let listener = rest::listen(options.address)
         .map_err(|source| ServeError::Listen { address: options.address, source })?;
     let address = listener.local_addr().unwrap_or(options.address);
-    let identity = ServerIdentity::make(&options, cidr, address)?;
-    let provider = Arc::new(ring::default_provider());
-    let authenticator = identity.authenticator(&options, &provider)?;
+    let identity = ServerIdentity::load(&options, cidr, address)?;
+    let authenticator = identity.authenticator(&options)?;
     let tls = identity.tls(&authenticator, &options.tls)?;
     let mut plugins = authorization::plugins(&options);
     plugins.extend(admission::plugins(&options.plugins_off, &options.admission));
@@ -269,7 +274,9 @@ pub async fn serve(options: Options, storage: Arc<dyn Storage>) -> Result<Server
     let aggregator = identity.front_proxy.aggregator()?;
     let door = Arc::new(ApiState {
         watch_turns: WatchTurns::start(),
-        documents: Documents::new(&registry, Arc::clone(&aggregator)),
+        documents: Documents::new(&registry, Arc::clone(&aggregator), Arc::clone(&options.apis)),
+        apis: options.apis,
+        writes: RunningWrites::default(),
         aggregator,
         nodes: options.kubelets.caller(&options.cert_dir)?,
         streams: crate::resources::streams::route,
@@ -283,11 +290,11 @@ pub async fn serve(options: Options, storage: Arc<dyn Storage>) -> Result<Server
         shutdown: shutdown.clone(),
         registry: Arc::clone(&registry),
     });
-    let assumed = identity.assumed(cidr, options.advertise, address);
+    let assumed = assumptions(&identity, cidr, options.advertise, address);
     let (of_objects, over) = (Arc::clone(&registry), shutdown.clone());
     let keeping = bootstrap::keep(of_objects, assumed, Arc::clone(&steps.objects), over);
     let background = background(Arc::clone(&door), steps.clone());
-    let serving = rest::serve(listener, TlsAcceptor::from(tls), door, shutdown.clone());
+    let serving = rest::serve(listener, TlsAcceptor::from(tls), door, options.connections_max);
     let store = ask_store(storage, Arc::clone(&steps.store));
     let serving = tokio::spawn(async move {
         // Requests under way need what goes on beside them until they have ended.
@@ -399,24 +406,24 @@ impl Server {
         url_of(self.address)
     }
 
-    /// What signed the serving certificate, as PEM.
+    /// The certificates with which clients verify the server, as PEM.
     pub fn ca_certificate(&self) -> &str {
-        &self.identity.ca.certificate
+        &self.identity.server_cas
     }
 
-    /// The CA and its key, for signing client certificates.
+    /// The CA of the certificate folder and its key; empty if they are not in use.
     pub fn ca(&self) -> &PemPair {
         &self.identity.ca
     }
 
-    /// The server's own key for tokens of service accounts, as PEM.
+    /// The server's own key for tokens of service accounts, as PEM; empty if a flag names one.
     pub fn token_key(&self) -> &str {
         &self.identity.token_key
     }
 
-    /// The way of the controllers to this server, as `system:kube-controller-manager`.
-    pub fn controllers(&self) -> &Kubeconfig {
-        &self.identity.controllers
+    /// The kubeconfig of `system:kube-controller-manager`, if the server has its certificate.
+    pub fn controllers(&self) -> Option<&Kubeconfig> {
+        self.identity.controllers.as_ref()
     }
 
     /// Waits until it is ready.
@@ -450,147 +457,24 @@ fn published(advertise: Option<IpAddr>, address: SocketAddr) -> Option<Ipv4Addr>
     }
 }
 
-fn url_of(address: SocketAddr) -> String {
+pub(super) fn url_of(address: SocketAddr) -> String {
     let loopback = SocketAddr::from(([127, 0, 0, 1], address.port()));
     let shown = if address.ip().is_unspecified() { loopback } else { address };
     format!("https://{shown}")
 }
 
-/// The credentials of the server and of its first clients.
-#[derive(Debug)]
-struct ServerIdentity {
-    ca: PemPair,
-    /// All CAs of clients' certificates, as PEM.
-    client_cas: String,
-    front_proxy: FrontProxyOptions,
-    token_key: String,
-    serving: PemPair,
-    serving_path: String,
-    controllers: Kubeconfig,
-}
-
-impl ServerIdentity {
-    fn make(options: &Options, cidr: Cidr, address: SocketAddr) -> Result<Self, ServeError> {
-        // Beside the other certificates, because each new file waits for the disk.
-        let (front_proxy, folder) = (options.front_proxy.clone(), options.cert_dir.clone());
-        let front_proxy = std::thread::spawn(move || front_proxy.completed(&folder));
-        let pki = Pki::open(&options.cert_dir)?;
-        let (serving, serving_path) = match &options.serving {
-            Some((certificate, key)) => {
-                let pair = PemPair { certificate: pki::read(certificate)?, key: pki::read(key)? };
-                (pair, certificate.display().to_string())
-            }
-            None => (pki.server(&names(options, cidr, address))?, "apiserver.crt".to_owned()),
-        };
-        let admin = pki.client("admin", &User::named("engram-admin", MASTERS))?;
-        let controllers =
-            User { name: "system:kube-controller-manager".to_owned(), ..User::default() };
-        let controllers = pki.client("controller-manager", &controllers)?;
-        let ca = pki.ca().clone();
-        let kubeconfig = |user: &str, client: PemPair| Kubeconfig {
-            name: "engram".to_owned(),
-            user: user.to_owned(),
-            server: url_of(address),
-            ca_certificate: ca.certificate.clone(),
-            client,
-        };
-        let controllers = kubeconfig("controllers", controllers);
-        if let Some(path) = &options.kubeconfig {
-            write(&kubeconfig("admin", admin), path)?;
-            write(&controllers, &options.cert_dir.join("controllers.kubeconfig"))?;
-        }
-        let token_key = pki.token_key()?;
-        let mut client_cas = ca.certificate.clone();
-        if let Some(path) = &options.client_ca {
-            let pem = pki::read(path)?;
-            pki::certificates(&pem, &path.display().to_string())?;
-            client_cas = format!("{client_cas}\n{pem}");
-        }
-        let front_proxy = front_proxy.join().expect("making certificates does not panic")?;
-        Ok(ServerIdentity {
-            ca,
-            client_cas,
-            front_proxy,
-            token_key,
-            serving,
-            serving_path,
-            controllers,
-        })
+fn assumptions(
+    identity: &ServerIdentity,
+    cidr: Cidr,
+    advertise: Option<IpAddr>,
+    address: SocketAddr,
+) -> ClusterAssumptions {
+    ClusterAssumptions {
+        service_cidr: cidr.to_string(),
+        service_ip: cidr.first().to_string(),
+        port: address.port(),
+        published: published(advertise, address),
+        client_ca: identity.client_cas.clone(),
+        request_headers: identity.front_proxy.headers.clone(),
     }
-
-    fn assumed(
-        &self,
-        cidr: Cidr,
-        advertise: Option<IpAddr>,
-        address: SocketAddr,
-    ) -> ClusterAssumptions {
-        ClusterAssumptions {
-            service_cidr: cidr.to_string(),
-            service_ip: cidr.first().to_string(),
-            port: address.port(),
-            published: published(advertise, address),
-            client_ca: self.client_cas.clone(),
-            request_headers: self.front_proxy.headers.clone(),
-        }
-    }
-
-    fn authenticator(
-        &self,
-        options: &Options,
-        provider: &Arc<CryptoProvider>,
-    ) -> Result<Authenticator, ServeError> {
-        let tokens = match &options.token_file {
-            Some(path) => Tokens::read(path)?,
-            None => Tokens::default(),
-        };
-        let cas = pki::certificates(&self.client_cas, "ca.crt")?;
-        let authenticator = Authenticator::new(tokens, cas, options.anonymous, provider)?;
-        let Some(headers) = &self.front_proxy.headers else { return Ok(authenticator) };
-        let cas = pki::certificates(&headers.ca, "--requestheader-client-ca-file")?;
-        Ok(authenticator.with_front_proxy(headers.clone(), cas, provider)?)
-    }
-
-    fn tls(
-        &self,
-        authenticator: &Authenticator,
-        limits: &TlsLimits,
-    ) -> Result<Arc<ServerConfig>, ServeError> {
-        let chain = pki::certificates(&self.serving.certificate, &self.serving_path)?;
-        let key = pki::private_key(&self.serving.key, &self.serving_path)?;
-        let mut config = ServerConfig::builder_with_provider(Arc::new(limits.provider()))
-            .with_protocol_versions(&limits.versions())?
-            .with_client_cert_verifier(authenticator.handshake_verifier())
-            .with_single_cert(chain, key)?;
-        config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
-        Ok(Arc::new(config))
-    }
-}
-
-fn write(kubeconfig: &Kubeconfig, path: &Path) -> Result<(), ServeError> {
-    kubeconfig
-        .write(path)
-        .map_err(|source| ServeError::Kubeconfig { path: path.display().to_string(), source })
-}
-
-fn names(options: &Options, cidr: Cidr, address: SocketAddr) -> Vec<String> {
-    let mut names: Vec<String> = [
-        "localhost",
-        "kubernetes",
-        "kubernetes.default",
-        "kubernetes.default.svc",
-        "kubernetes.default.svc.cluster.local",
-        "127.0.0.1",
-        "::1",
-    ]
-    .map(str::to_owned)
-    .to_vec();
-    names.push(cidr.first().to_string());
-    if !address.ip().is_unspecified() {
-        names.push(address.ip().to_string());
-    }
-    names.extend(options.advertise.map(|ip| ip.to_string()));
-    names.extend(options.names.iter().cloned());
-    names.sort();
-    names.dedup();
-    names
 }

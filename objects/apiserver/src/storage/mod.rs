@@ -19,6 +19,7 @@ pub mod suite;
 #[cfg(test)]
 pub(crate) mod testing;
 mod types;
+mod write_progress;
 
 use std::time::Duration;
 
@@ -33,6 +34,7 @@ pub use types::{
     ChangeBatch, ChangeKind, KeyChange, KeyState, PageAnswer, PageRequest, Revision, StorageWatch,
     StoredValue, WatchFrom, WatchingParts, WriteOutcome,
 };
+pub(crate) use write_progress::WriteProgress;
 
 /// What the API server asks of its storage.
 ///

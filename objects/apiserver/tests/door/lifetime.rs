@@ -43,6 +43,36 @@ async fn an_idle_connection_is_kept_longer_than_clients_keep_it() {
 }
 
 #[tokio::test]
+async fn an_idle_http2_connection_is_closed_but_one_with_a_watch_is_kept() {
+    let started = TestServer::new(|_| {}).await;
+    let open = async |path: &str| {
+        let stream = TokioIo::new(started.connect(b"h2").await);
+        let (mut sender, connection) =
+            http2::handshake(TokioExecutor::new(), stream).await.expect("HTTP/2");
+        let connection = tokio::spawn(connection);
+        let request = http::Request::get(format!("https://localhost{path}"));
+        let request = request.header("authorization", "Bearer secret");
+        let request = request.body(Full::new(Bytes::new())).expect("a request");
+        let response = sender.send_request(request).await.expect("a response");
+        (sender, connection, response)
+    };
+    let (mut watcher, _, _watch) = open("/api/v1/configmaps?watch=true").await;
+    let (_sender, idle, _) = open("/livez").await;
+    let mut without_preface = started.connect(b"h2").await;
+    let silent = tokio::spawn(async move { without_preface.read_to_end(&mut Vec::new()).await });
+    // The steps are short, and each has a round trip, so that the clients answer all pings.
+    for step in 0..60 {
+        assert!(step > 15 || !idle.is_finished(), "closed after {step} steps");
+        pass(Duration::from_secs(4)).await;
+        assert_eq!(started.get("/livez").await.code, 200);
+    }
+    let request = http::Request::get("https://localhost/livez").body(Full::new(Bytes::new()));
+    watcher.send_request(request.expect("a request")).await.expect("it is still open");
+    tokio::time::timeout(PATIENCE, idle).await.expect("closed").expect("no panic").expect("GOAWAY");
+    drop(tokio::time::timeout(PATIENCE, silent).await.expect("closed"));
+}
+
+#[tokio::test]
 async fn a_request_under_way_is_answered_when_the_server_stops() {
     let started = TestServer::new(|_| {}).await;
     let mut stream = started.connect(b"http/1.1").await;

@@ -9,7 +9,6 @@ use credentials::CertificateRequest;
 use schema::Value;
 use schema::apply::Mask;
 use serde_json::json;
-use x509_parser::pem::Pem;
 
 use super::request_changes::{self as changes, RequestPart};
 use super::signers::{may, signer_name};
@@ -110,12 +109,12 @@ impl Behaviour for Requests {
         if !is_for_client || !registry.runs_plugin("CertificateSubjectRestriction") {
             return Ok(());
         }
-        let asked = CertificateRequest::from_pem(&decoded(&spec["request"]));
-        if asked.is_ok_and(|asked| asked.organizations.iter().any(|group| group == MASTERS)) {
-            let why = format!("use of {CLIENT} signer with {MASTERS} group is not allowed");
-            return Err(refusals::of_admission(&target.resource, new, &why));
-        }
-        Ok(())
+        let why = match CertificateRequest::from_pem(&decoded(&spec["request"])) {
+            Ok(asked) if !asked.organizations.iter().any(|group| group == MASTERS) => return Ok(()),
+            Ok(_) => format!("use of {CLIENT} signer with {MASTERS} group is not allowed"),
+            Err(error) => format!("failed to parse CSR: {error}"),
+        };
+        Err(refusals::of_admission(&target.resource, new, &why))
     }
 }
 
@@ -212,7 +211,7 @@ fn request(object: &At, errors: &mut FieldErrors) {
 
 fn has_certificate(text: &str) -> bool {
     let bytes = STANDARD.decode(text).unwrap_or_default();
-    Pem::iter_from_buffer(&bytes).filter_map(Result::ok).any(|it| it.label == "CERTIFICATE")
+    credentials::pem::blocks(&bytes).flatten().any(|it| it.label == "CERTIFICATE")
 }
 
 const COLUMNS: Printer = Printer::of(&[

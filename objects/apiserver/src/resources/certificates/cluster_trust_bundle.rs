@@ -4,7 +4,6 @@ use async_trait::async_trait;
 use schema::Value;
 use serde_json::json;
 use values::formats;
-use x509_parser::pem::Pem;
 
 use super::certificate_signing_request::{FIELDS, selectable_fields};
 use super::signers::{may, signer_name};
@@ -80,16 +79,16 @@ fn bundle(new: &At, old: Option<&At>, errors: &mut FieldErrors) {
 fn faults_of_bundle(text: &str) -> Vec<String> {
     let mut anchors: Vec<Vec<u8>> = Vec::new();
     let (mut faults, mut twice) = (Vec::new(), Vec::new());
-    for (index, pem) in Pem::iter_from_buffer(text.as_bytes()).filter_map(Result::ok).enumerate() {
+    for (index, pem) in credentials::pem::blocks(text.as_bytes()).flatten().enumerate() {
         if pem.label != "CERTIFICATE" {
             faults.push(format!("entry {index} has bad block type: {}", pem.label));
             continue;
         }
-        let Ok(certificate) = pem.parse_x509() else {
+        let Some(certificate) = credentials::Certificate::from_der(&pem.contents) else {
             faults.push(format!("entry {index} does not parse as X.509"));
             continue;
         };
-        if !certificate.is_ca() {
+        if !certificate.is_ca {
             faults.push(format!("entry {index} does not have the CA bit set"));
             continue;
         }

@@ -5,12 +5,10 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use credentials::CertificateRequest;
+use credentials::names::AlternativeName;
+use credentials::{Certificate, CertificateRequest, pem};
 use jiff::{SignedDuration, Timestamp};
 use schema::Value;
-use x509_parser::extensions::GeneralName;
-use x509_parser::pem::Pem;
-use x509_parser::prelude::{FromDer as _, X509Certificate};
 
 use crate::registry::Seams;
 use crate::registry::names::parse_time;
@@ -99,7 +97,7 @@ fn issued(request: &At, now: Timestamp, errors: &mut FieldErrors) {
     if chain.text().len() > CHAIN_MAX {
         return chain.too_long(errors, CHAIN_MAX);
     }
-    let mut blocks = Pem::iter_from_buffer(chain.text().as_bytes()).filter_map(Result::ok);
+    let mut blocks = pem::blocks(chain.text().as_bytes()).flatten();
     let Some(first) = blocks.next() else {
         return chain
             .invalid(errors, "issued certificate chain must contain at least one certificate");
@@ -108,11 +106,11 @@ fn issued(request: &At, now: Timestamp, errors: &mut FieldErrors) {
     if first.label != "CERTIFICATE" {
         return chain.invalid(errors, only);
     }
-    let Ok((_, leaf)) = X509Certificate::from_der(&first.contents) else {
+    let Some(leaf) = Certificate::from_der(&first.contents) else {
         return chain.invalid(errors, "leaf certificate does not parse as valid X.509");
     };
     names(&leaf, &chain, errors);
-    if requested_key(&request.at("spec")).is_none_or(|key| key != leaf.public_key().raw) {
+    if requested_key(&request.at("spec")).is_none_or(|key| key != leaf.key) {
         let words = "leaf certificate was not issued to the requested public key";
         return chain.invalid(errors, words);
     }
@@ -125,7 +123,7 @@ fn issued(request: &At, now: Timestamp, errors: &mut FieldErrors) {
             // Compat: the real one's spelling.
             return chain.invalid(errors, only.replace("CERTIFICATE", "CERTFICATE"));
         }
-        if X509Certificate::from_der(&block.contents).is_err() {
+        if Certificate::from_der(&block.contents).is_none() {
             let words = "intermediate certificate does not parse as valid X.509";
             return chain.invalid(errors, words);
         }
@@ -133,12 +131,11 @@ fn issued(request: &At, now: Timestamp, errors: &mut FieldErrors) {
 }
 
 /// The names that a certificate is valid for have their forms.
-fn names(leaf: &X509Certificate, chain: &At, errors: &mut FieldErrors) {
-    let names = leaf.subject_alternative_name().ok().flatten();
-    for name in names.into_iter().flat_map(|names| &names.value.general_names) {
+fn names(leaf: &Certificate, chain: &At, errors: &mut FieldErrors) {
+    for name in &leaf.names {
         let mut fault = |name: &str, words: &str| chain.invalid_as(errors, name, words);
-        match *name {
-            GeneralName::DNSName(name) => {
+        match name {
+            AlternativeName::Dns(name) => {
                 if name.is_empty() {
                     fault(name, "leaf certificate should not contain empty DNSName");
                 }
@@ -149,7 +146,7 @@ fn names(leaf: &X509Certificate, chain: &At, errors: &mut FieldErrors) {
                     fault(name, "leaf certificate's DNSName should not start or end with '.'");
                 }
             }
-            GeneralName::RFC822Name(address) => {
+            AlternativeName::Email(address) => {
                 let parts = address.rsplit_once('@');
                 if parts.is_none_or(|(who, host)| who.is_empty() || host.is_empty()) {
                     fault(address, "leaf certificate should not contain invalid EmailAddress");
@@ -170,7 +167,7 @@ fn requested_key(spec: &At) -> Option<Vec<u8>> {
 }
 
 /// The times of a status are those of its certificate, which holds as long as asked for at most.
-fn times(request: &At, leaf: &X509Certificate, now: Timestamp, errors: &mut FieldErrors) {
+fn times(request: &At, leaf: &Certificate, now: Timestamp, errors: &mut FieldErrors) {
     let status = request.at("status");
     let [begins, ends, refreshes] =
         ["notBefore", "notAfter", "beginRefreshAt"].map(|it| status.at(it));
@@ -184,8 +181,7 @@ fn times(request: &At, leaf: &X509Certificate, now: Timestamp, errors: &mut Fiel
     }
     let times = [&begins, &ends, &refreshes].map(|at| parse_time(at.text()));
     let [Some(begin), Some(end), Some(refresh)] = times else { return };
-    let validity = leaf.validity();
-    if begin.as_second() != validity.not_before.timestamp() {
+    if begin.as_second() != leaf.validity.start {
         let words = "must be set to the NotBefore time encoded in the leaf certificate";
         return begins.invalid(errors, words);
     }
@@ -193,7 +189,7 @@ fn times(request: &At, leaf: &X509Certificate, now: Timestamp, errors: &mut Fiel
         let words = "must be set to within 5 minutes of kube-apiserver's current time";
         return begins.invalid(errors, words);
     }
-    if end.as_second() != validity.not_after.timestamp() {
+    if end.as_second() != leaf.validity.end - 1 {
         let words = "must be set to the NotAfter time encoded in the leaf certificate";
         return ends.invalid(errors, words);
     }

@@ -3,13 +3,10 @@
 //! Invariant: a server adds what it needs and removes nothing but expired certificates, so that
 //! servers with different CAs can share a cluster while a CA is replaced.
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
-use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject as _;
+use credentials::pem;
+use credentials::server_trust::validity;
 use schema::Value;
 use serde_json::json;
-use x509_parser::prelude::{FromDer as _, X509Certificate};
 
 use super::ClusterAssumptions;
 use crate::registry::Registry;
@@ -40,6 +37,7 @@ pub(super) async fn publish(
             add_names(&mut data["requestheader-uid-headers"], &headers.uid);
         }
     }
+    data.as_object_mut().into_iter().for_each(|data| data.retain(|_, value| !value.is_null()));
     let write = match old {
         None => SystemWrite::Create(new),
         Some(old) if old != new => SystemWrite::Update(new),
@@ -70,21 +68,16 @@ fn add_names(value: &mut Value, names: &[String]) {
     *value = json!(all).to_string().into();
 }
 
-fn add_certificates(value: &mut Value, pem: &str) {
+fn add_certificates(value: &mut Value, added: &str) {
     let now = jiff::Timestamp::now().as_second();
-    let bundles = [value.as_str().unwrap_or_default(), pem];
-    let all = bundles
-        .iter()
-        .flat_map(|pem| CertificateDer::pem_slice_iter(pem.as_bytes()).map_while(Result::ok));
+    let bundles = [value.as_str().unwrap_or_default(), added];
     let mut merged = String::new();
-    for der in all {
-        // 48 bytes are a line of 64 characters.
-        let lines: String = der.chunks(48).map(|line| STANDARD.encode(line) + "\n").collect();
-        let is_valid = X509Certificate::from_der(&der)
-            .is_ok_and(|(_, parsed)| parsed.validity().not_after.timestamp() > now);
-        if is_valid && !merged.contains(&lines) {
-            merged += &format!("-----BEGIN CERTIFICATE-----\n{lines}-----END CERTIFICATE-----\n");
+    for block in bundles.iter().flat_map(|bundle| pem::blocks(bundle.as_bytes()).flatten()) {
+        let text = pem::encode("CERTIFICATE", &block.contents);
+        if validity(&block.contents).is_some_and(|it| it.end > now) && !merged.contains(&text) {
+            merged += &text;
         }
     }
-    *value = merged.into();
+    // Compat: a server without a client CA publishes no such entry.
+    *value = if merged.is_empty() { Value::Null } else { merged.into() };
 }

@@ -13,8 +13,7 @@ use http::Uri;
 use hyper_util::client::legacy::connect::HttpConnector;
 use rustls::ClientConfig;
 use rustls::crypto::ring;
-use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use rustls::pki_types::ServerName;
 use rustls::sign::CertifiedKey;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream};
@@ -60,9 +59,13 @@ impl EtcdTls {
 
 fn identity(chain_file: &Path, key_file: &Path) -> Result<Arc<CertifiedKey>, String> {
     let pem = read_certificates(chain_file)?;
-    let chain = CertificateDer::pem_slice_iter(&pem).map_while(Result::ok).collect();
-    let key = PrivateKeyDer::from_pem_slice(&read(key_file)?)
-        .map_err(|_| format!("{} holds no PEM private key", key_file.display()))?;
+    let chain = credentials::pem::certificates(&pem).unwrap_or_default();
+    let key = credentials::pem::private_key(&read(key_file)?).map_err(|error| match error {
+        credentials::pem::PemError::NoKey => {
+            format!("{} holds no PEM private key", key_file.display())
+        }
+        error => format!("{}: {error}", key_file.display()),
+    })?;
     CertifiedKey::from_der(chain, key, &ring::default_provider()).map(Arc::new).map_err(|error| {
         format!("cannot use {} as the key of {}: {error}", key_file.display(), chain_file.display())
     })
@@ -71,9 +74,13 @@ fn identity(chain_file: &Path, key_file: &Path) -> Result<Arc<CertifiedKey>, Str
 /// An empty file is an error: it must not stand for the CAs of the machine.
 fn read_certificates(path: &Path) -> Result<Vec<u8>, String> {
     let pem = read(path)?;
-    CertificateDer::from_pem_slice(&pem)
-        .map_err(|_| format!("{} holds no PEM certificate", path.display()))?;
-    Ok(pem)
+    match credentials::pem::certificates(&pem) {
+        Ok(found) if found.is_empty() => {
+            Err(format!("{} holds no PEM certificate", path.display()))
+        }
+        Ok(_) => Ok(pem),
+        Err(error) => Err(format!("{}: {error}", path.display())),
+    }
 }
 
 fn read(path: &Path) -> Result<Vec<u8>, String> {

@@ -121,6 +121,7 @@ impl StorageParts {
                 Some(value) => self.keys.put(key, expected, value.clone(), lease),
                 None => self.keys.delete(key, expected),
             };
+            super::WriteProgress::mark_started();
             match self.calls.txn(request).await {
                 Err(error) if again && lease != 0 && leases::is_gone(&error) => {
                     again = false;

@@ -1,0 +1,9 @@
+//! Certificates, keys, the certificate folder and the connections of the API server.
+
+mod cert_dir;
+mod connections;
+mod envtest;
+mod identities;
+mod key_encodings;
+mod rig;
+mod x509;

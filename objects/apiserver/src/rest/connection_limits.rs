@@ -1,0 +1,82 @@
+//! Bounds the number of connections, and the time for which one may stay unused.
+
+use std::io;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::TcpStream;
+use tokio::sync::{OwnedSemaphorePermit, watch};
+
+/// Counts the open requests of one connection.
+#[derive(Debug, Clone, Default)]
+pub(super) struct OpenRequests(watch::Sender<()>);
+
+impl OpenRequests {
+    /// Counts a request until the returned value is dropped.
+    pub(super) fn open(&self) -> watch::Receiver<()> {
+        self.0.send_replace(());
+        self.0.subscribe()
+    }
+
+    /// Returns once no request has been open for this long.
+    pub(super) async fn idle_for(&self, timeout: Duration) {
+        loop {
+            self.0.closed().await;
+            let mut opened = self.0.subscribe();
+            // A request may have been opened between those two lines.
+            if self.0.receiver_count() == 1
+                && tokio::time::timeout(timeout, opened.changed()).await.is_err()
+            {
+                return;
+            }
+        }
+    }
+}
+
+/// A socket that counts against the limit until it is closed, also after a protocol upgrade.
+pub(super) struct CountedSocket {
+    pub(super) socket: TcpStream,
+    pub(super) _permit: OwnedSemaphorePermit,
+}
+
+impl AsyncRead for CountedSocket {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.socket).poll_read(context, buffer)
+    }
+}
+
+impl AsyncWrite for CountedSocket {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.socket).poll_write(context, bytes)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        slices: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.socket).poll_write_vectored(context, slices)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.socket.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.socket).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.socket).poll_shutdown(context)
+    }
+}

@@ -1,0 +1,72 @@
+//! `--runtime-config`: which built-in APIs are switched off.
+//!
+//! Invariant: such an API is missing from discovery and its paths return 404; its stored objects
+//! stay. Compat: the most specific key decides, and custom resources are not affected.
+
+use std::collections::BTreeMap;
+
+use schema::types::Schema;
+
+use crate::registry::ServedResource;
+
+/// The switches by key: a wildcard, `group/version` or `group/version/resource`.
+#[derive(Debug, Clone, Default)]
+pub struct RuntimeConfig(BTreeMap<String, bool>);
+
+impl RuntimeConfig {
+    /// Reads entries of the form `key`, `key=true` or `key=false`.
+    ///
+    /// *Errors*: an invalid value.
+    pub fn parse(entries: &[String]) -> Result<Self, String> {
+        let mut switches = BTreeMap::new();
+        for entry in entries {
+            let (key, value) = entry.split_once('=').unwrap_or((entry, ""));
+            let is_on = match value.trim() {
+                "" | "1" | "t" | "T" | "TRUE" | "true" | "True" => true,
+                "0" | "f" | "F" | "FALSE" | "false" | "False" => false,
+                _ => return Err(format!("--runtime-config: invalid value of {key}: {value}")),
+            };
+            // Compat: the core group has several spellings.
+            let key = match key.trim() {
+                "api/legacy" => "/v1".to_owned(),
+                key => match key.strip_prefix("api/").unwrap_or(key) {
+                    core if core == "v1" || core.starts_with("v1/") => format!("/{core}"),
+                    _ => key.to_owned(),
+                },
+            };
+            switches.insert(key, is_on);
+        }
+        Ok(RuntimeConfig(switches))
+    }
+
+    /// Returns the keys that have no effect, because they name no API that Engram has.
+    pub fn unknown_keys(&self) -> impl Iterator<Item = &str> {
+        let is_known = |key: &String| {
+            let mut resources = Schema::builtin().resources().iter();
+            resources.any(|it| keys(&it.group, &it.version, &it.plural).contains(key))
+        };
+        // `api/alpha=false` holds without any such API.
+        let wanted = self.0.iter().filter(|(key, is_on)| **is_on || !key.starts_with("api/"));
+        wanted.map(|(key, _)| key).filter(move |key| !is_known(key)).map(String::as_str)
+    }
+
+    /// Whether a resource is served.
+    pub(crate) fn serves(&self, resource: &ServedResource) -> bool {
+        if self.0.is_empty() || resource.custom.is_some() {
+            return true;
+        }
+        let keys = keys(&resource.facts.group, &resource.facts.version, &resource.facts.plural);
+        keys.iter().find_map(|key| self.0.get(key)).copied().unwrap_or(true)
+    }
+}
+
+/// Returns the keys that apply to a resource, the most specific first.
+fn keys(group: &str, version: &str, plural: &str) -> [String; 4] {
+    let level = ["alpha", "beta"].into_iter().find(|it| version.contains(it)).unwrap_or("ga");
+    [
+        format!("{group}/{version}/{plural}"),
+        format!("{group}/{version}"),
+        format!("api/{level}"),
+        "api/all".to_owned(),
+    ]
+}
