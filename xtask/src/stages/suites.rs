@@ -249,6 +249,7 @@ pub(crate) const SUITES: &[Suite] = &[
     short("Kubernetes recorded answers", Kubernetes, Runner::Kubernetes, &["record", "--check"]),
     suite("kubectl transcripts", Kubernetes, Runner::Kubernetes, None, &["kubectl"]),
     suite("ecosystem", Ecosystem, Runner::Kubernetes, None, &["ecosystem"]),
+    suite("envtest", Etcd, Runner::Script, None, &["jepsen-like-tests/ecosystem/envtest/run.sh"]),
     suite("swap cells", Kubernetes, Runner::Kubernetes, None, &["swap"]),
     suite(
         "controller scenarios",
