@@ -21,13 +21,8 @@ fn storage(ports: &[u16]) -> Arc<EtcdStorage> {
 }
 
 fn cache(storage: &Arc<EtcdStorage>) -> Arc<Cache> {
-    let shape = ObjectShape {
-        prefix: "/things/".to_owned(),
-        namespaced: true,
-        fields: None,
-        decode: None,
-        reader: None,
-    };
+    let shape =
+        ObjectShape { prefix: "/things/".to_owned(), namespaced: true, fields: None, reader: None };
     Cache::start(Arc::clone(storage) as Arc<dyn Storage>, shape)
 }
 

@@ -46,13 +46,8 @@ async fn main() {
         let written = storage.create(&key(number), value(number, "first").into(), None).await;
         revisions.push(done(written.expect("memory does not fail")));
     }
-    let shape = ObjectShape {
-        prefix: "/configmaps/".into(),
-        namespaced: true,
-        fields: None,
-        decode: None,
-        reader: None,
-    };
+    let shape =
+        ObjectShape { prefix: "/configmaps/".into(), namespaced: true, fields: None, reader: None };
     let began = Instant::now();
     let cache = Cache::start(Arc::clone(&storage) as Arc<dyn Storage>, shape);
     cache.ready().await.expect("filled");

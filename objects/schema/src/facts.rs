@@ -42,8 +42,23 @@ use crate::types::{ByKind, Gvk, MapType, Name, Schema, Type, TypeId, Union};
 
 /// The facts of Kubernetes 1.37, as they are checked in.
 pub const KUBERNETES_1_37: &str = include_str!("../facts/kubernetes-1.37");
+/// Versions that only a store holds. They use the types of the generated facts.
+const STORED_1_37: &str = include_str!("../facts/stored-1.37");
 
 impl Schema {
+    /// Returns the type of a stored object, and the schema that has it. That includes versions
+    /// that no request may use; their schema is parsed when it is first needed.
+    pub fn of_stored(api_version: &str, kind: &str) -> Option<(&'static Schema, TypeId)> {
+        static STORED: OnceLock<Schema> = OnceLock::new();
+        let (group, version) = split_group_version(api_version);
+        let find = |schema: &'static Schema| Some((schema, schema.kind(group, version, kind)?));
+        let parse_stored = || {
+            parse(&[KUBERNETES_1_37, STORED_1_37].concat())
+                .expect("the checked-in facts are parsed by a test")
+        };
+        find(Self::builtin()).or_else(|| find(STORED.get_or_init(parse_stored)))
+    }
+
     /// The schema of the built-in kinds of Kubernetes 1.37, parsed on first use, with the versions
     /// that Kubernetes no longer serves and we do.
     pub fn builtin() -> &'static Arc<Schema> {

@@ -43,6 +43,8 @@ pub struct StructuralSchema {
     kind: Name,
     is_nullable: bool,
     keeps_unknown: bool,
+    /// Whether neither fields nor nulls are dropped, whatever the schema says.
+    is_unpruned: bool,
     is_resource: bool,
     is_int_or_string: bool,
     default: Option<Value>,

@@ -45,7 +45,7 @@ pub use list_json::ListJson;
 pub(crate) use mirror::{ByName, Mirror};
 pub(crate) use object::EncodedPart;
 pub use object::{
-    Decode, Extract, Object, ObjectError, ObjectShape, ReadObject, SelectableFields, StoredReader,
+    Extract, Object, ObjectError, ObjectShape, ReadObject, SelectableFields, StoredReader,
 };
 pub(crate) use query::parsed_as_uint;
 pub use query::{ListPage, ListQuery, Match, Selection, WatchQuery};

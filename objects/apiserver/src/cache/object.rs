@@ -24,21 +24,20 @@ use crate::storage::{Revision, StoredValue};
 /// Reads the selectable fields of an object, apart from `metadata.name` and `metadata.namespace`.
 pub type Extract = fn(&serde_json::Value) -> Vec<(&'static str, String)>;
 
-/// Turns a stored value that is not JSON (it begins with `k8s\0`) into the JSON that would have
-/// been stored; the error says why it cannot be read.
-pub type Decode = fn(&[u8]) -> Result<Bytes, String>;
-
-/// Reads stored objects whose form is data and may have changed since they were written.
+/// Decodes, converts and defaults the stored values of a resource.
 pub trait StoredReader: fmt::Debug + Send + Sync {
-    /// *Errors*: why the value is not an object.
-    fn read(&self, json: &[u8]) -> Result<ReadObject, String>;
+    /// *Errors*: why the value is not an object of the resource.
+    fn read(&self, stored: &[u8]) -> Result<ReadObject, String>;
 }
 
-/// A stored object as it counts now.
+/// A stored object as it is served.
 #[derive(Debug)]
 pub struct ReadObject {
-    /// Its JSON; `None` if it is what is stored.
-    pub json: Option<Bytes>,
+    /// Its JSON.
+    pub json: Bytes,
+    /// Whether it is stored in an old version or without a default, so that an update without a
+    /// change still writes it.
+    pub is_outdated: bool,
     /// The selectable fields.
     pub fields: SelectableFields,
 }
@@ -56,9 +55,7 @@ pub struct ObjectShape {
     pub namespaced: bool,
     /// Reads the selectable fields; `None` if there are no others than name and namespace.
     pub fields: Option<Extract>,
-    /// Reads values that are not JSON.
-    pub decode: Option<Decode>,
-    /// Reads values whose form is data; their fields too, in place of `fields`.
+    /// Reads values and their fields, in place of `fields`; `None` takes the JSON as it is.
     pub reader: Option<Arc<dyn StoredReader>>,
 }
 
@@ -99,6 +96,7 @@ pub struct Object {
     uid: Box<str>,
     labels: BTreeMap<String, String>,
     fields: SelectableFields,
+    is_outdated: bool,
     /// One slot for each [`EncodedPart`]; boxed, because most objects never need them.
     encoded: OnceLock<Box<[EncodedSlot; 2]>>,
 }
@@ -123,7 +121,7 @@ struct Metadata {
 impl Object {
     /// Reads a stored value.
     ///
-    /// *Errors*: it is neither JSON nor decodable, or its key is not one of this resource.
+    /// *Errors*: it cannot be decoded, or its key is not one of this resource.
     pub fn read(shape: &ObjectShape, stored: &StoredValue) -> Result<Arc<Object>, ObjectError> {
         let fail = |reason: String| ObjectError { key: stored.key.clone(), reason };
         let place = stored
@@ -136,15 +134,8 @@ impl Object {
             None if !shape.namespaced => 0,
             _ => return Err(fail("the key has the wrong number of parts".to_owned())),
         };
-        let decoded;
-        let json: &[u8] = if stored.value.starts_with(b"k8s\0") {
-            let decode = shape.decode.ok_or_else(|| fail("it is protobuf".to_owned()))?;
-            decoded = decode(&stored.value).map_err(fail)?;
-            &decoded
-        } else {
-            &stored.value
-        };
-        Self::lay_out(shape, place, name_at, json, stored.revision).map(Arc::new).map_err(fail)
+        let object = Self::lay_out(shape, place, name_at, &stored.value, stored.revision);
+        object.map(Arc::new).map_err(fail)
     }
 
     fn lay_out(
@@ -154,17 +145,17 @@ impl Object {
         json: &[u8],
         revision: Revision,
     ) -> Result<Object, String> {
-        let (read, fields) = match (&shape.reader, shape.fields) {
+        let (read, fields, is_outdated) = match (&shape.reader, shape.fields) {
             (Some(reader), _) => {
                 let read = reader.read(json)?;
-                (read.json, read.fields)
+                (Some(read.json), read.fields, read.is_outdated)
             }
             (None, Some(extract)) => {
                 let value = serde_json::from_slice(json).map_err(|error| error.to_string())?;
                 let named = |(name, value)| (Cow::Borrowed(name), value);
-                (None, extract(&value).into_iter().map(named).collect())
+                (None, extract(&value).into_iter().map(named).collect(), false)
             }
-            (None, None) => (None, Vec::new()),
+            (None, None) => (None, Vec::new(), false),
         };
         let json = read.as_deref().unwrap_or(json);
         let top = members(json, 0).ok_or("it is not a JSON object")?;
@@ -188,6 +179,7 @@ impl Object {
             uid: index.uid.into(),
             labels: index.labels.unwrap_or_default(),
             fields,
+            is_outdated,
             encoded: OnceLock::new(),
         })
     }
@@ -211,6 +203,7 @@ impl Object {
             uid: self.uid.clone(),
             labels: self.labels.clone(),
             fields: self.fields.clone(),
+            is_outdated: self.is_outdated,
             encoded: OnceLock::new(),
         }
     }
@@ -245,6 +238,11 @@ impl Object {
         self.revision
     }
 
+    /// See [`ReadObject::is_outdated`].
+    pub(crate) fn is_outdated(&self) -> bool {
+        self.is_outdated
+    }
+
     /// `metadata.labels`.
     #[must_use]
     pub fn labels(&self) -> &BTreeMap<String, String> {
@@ -268,7 +266,7 @@ impl Object {
         &self.body
     }
 
-    /// The JSON of the object as it was stored, with its revision.
+    /// The JSON of the object in the version that is stored, with its revision.
     #[must_use]
     pub fn json(&self) -> Bytes {
         self.joined(&self.kind, &self.api_version)

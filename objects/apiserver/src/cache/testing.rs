@@ -20,7 +20,6 @@ pub(super) fn shape() -> ObjectShape {
         fields: Some(|value| {
             vec![("spec.node", value["spec"]["node"].as_str().unwrap_or_default().to_owned())]
         }),
-        decode: None,
         reader: None,
     }
 }

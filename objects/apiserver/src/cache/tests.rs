@@ -304,13 +304,6 @@ fn an_object_has_its_revision_and_loses_nothing() {
     for bad in ["", "[]", "{\"metadata\":{}", "{}", "k8s\0abc", "{\"metadata\":{\"labels\":5}}"] {
         assert!(super::Object::read(&shape(), &stored(bad)).is_err(), "{bad}");
     }
-    let mut shape = shape();
-    shape.decode = Some(|bytes| match bytes {
-        b"k8s\0abc" => Ok(r#"{"metadata":{"uid":"p"}}"#.into()),
-        _ => Err("not that".to_owned()),
-    });
-    let object = super::Object::read(&shape, &stored("k8s\0abc")).expect("decoded");
-    assert_eq!(object.uid(), "p");
 }
 
 // Watches.

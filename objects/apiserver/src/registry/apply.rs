@@ -75,7 +75,7 @@ impl Registry {
         let row = scale::row(target)?;
         self.change_scale(context, target, options.write.dry_run, |current, live| {
             application.check_type()?;
-            let live = Current { value: live, revision: current.revision };
+            let live = Current { value: live, ..*current };
             let new = self.apply_to(&row, &application.applied, Some(&live))?;
             Ok((new, application.judge()?))
         })

@@ -88,26 +88,48 @@ pub struct Conversion {
     pub from_stored: Convert,
 }
 
+/// A version of a kind that a store may hold, and that Engram does not write.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct OldVersion {
+    pub(crate) api_version: &'static str,
+    pub(crate) kind: &'static str,
+    /// Converts a normalized object to the version that Engram stores.
+    pub(crate) convert: fn(&mut Value),
+    /// Whether kube-apiserver writes this version, so that its objects need no migration.
+    pub(crate) is_still_written: bool,
+}
+
 /// The kinds of which a server knows more than their schema.
 #[derive(Clone, Copy)]
-pub struct Kinds(&'static [Kind]);
+pub struct Kinds {
+    kinds: &'static [Kind],
+    old_versions: &'static [OldVersion],
+}
 
 impl std::fmt::Debug for Kinds {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_list().entries(self.0.iter().map(|kind| (kind.group, kind.name))).finish()
+        f.debug_list().entries(self.kinds.iter().map(|kind| (kind.group, kind.name))).finish()
     }
 }
 
 impl Kinds {
     /// These kinds.
     pub const fn new(kinds: &'static [Kind]) -> Self {
-        Self(kinds)
+        Self { kinds, old_versions: &[] }
+    }
+
+    pub(crate) const fn with_old_versions(self, old_versions: &'static [OldVersion]) -> Self {
+        Self { old_versions, ..self }
+    }
+
+    pub(crate) fn old_version(&self, kind: &str, api_version: &str) -> Option<&'static OldVersion> {
+        self.old_versions.iter().find(|old| old.kind == kind && old.api_version == api_version)
     }
 
     /// What is known of a kind: the generic behaviour, if nothing else is.
     pub fn get(&self, group: &str, name: &str) -> &'static Kind {
         static GENERIC_KIND: Kind = Kind::of("", "");
-        let found = self.0.iter().find(|kind| kind.name == name && kind.group == group);
+        let found = self.kinds.iter().find(|kind| kind.name == name && kind.group == group);
         found.unwrap_or(&GENERIC_KIND)
     }
 }
@@ -150,8 +172,10 @@ impl OwnAdmission {
 pub struct Hooks {
     /// What its objects may be called.
     pub name: NameRule,
-    /// Fills what the client left out.
+    /// Fills what the client left out, and what a stored object lacks.
     pub default: fn(&mut Value),
+    /// Fills what only a stored object can lack: a write sets these fields at a later stage.
+    pub default_stored: fn(&mut Value),
     /// What a default admission plugin adds without looking at other objects; what looks at others
     /// is a part of the kind's behaviour.
     pub admission: OwnAdmission,
@@ -184,6 +208,7 @@ pub struct Hooks {
 pub(crate) const GENERIC: Hooks = Hooks {
     name: NameRule::PathSegment,
     default: |_| {},
+    default_stored: |_| {},
     admission: OwnAdmission::of_creations("", |_| {}),
     asked_by: |_, _| {},
     early_warnings: |_| Vec::new(),

@@ -42,6 +42,7 @@ pub(crate) mod serving;
 mod shown;
 mod stages;
 pub(crate) mod state;
+mod stored;
 pub(crate) mod strict;
 pub(crate) mod system_objects;
 pub(crate) mod update;

@@ -21,9 +21,10 @@ use super::plugin::{Admission, Plugin};
 use super::request::{Creation, Input, PatchKind, RequestContext, Target, VerbAnswer};
 use super::seams::Seams;
 use super::served_resource::{BodyType, ResourceOrigin, ServedResource};
+use super::stored::BuiltInReader;
 use super::update::UpdatePart;
 use crate::access::issuer::Issuer;
-use crate::cache::{Cache, ListPage, ObjectShape, Watcher};
+use crate::cache::{Cache, ListPage, ObjectShape, StoredReader, Watcher};
 use crate::status::Status;
 use crate::storage::{Revision, Storage};
 
@@ -60,13 +61,6 @@ impl std::fmt::Debug for Registry {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Registry").field("catalogue", &self.catalogue).finish_non_exhaustive()
     }
-}
-
-/// Reads a stored value that is protobuf.
-fn decode(bytes: &[u8]) -> Result<bytes::Bytes, String> {
-    let (_, value) =
-        schema::protobuf::decode(Schema::builtin(), bytes).map_err(|error| error.to_string())?;
-    serde_json::to_vec(&value).map(Into::into).map_err(|error| error.to_string())
 }
 
 impl Registry {
@@ -175,9 +169,11 @@ impl Registry {
             let shape = ObjectShape {
                 prefix: row.folder.clone(),
                 namespaced: row.namespaced(),
-                fields: row.rule.extract,
-                decode: Some(decode),
-                reader: row.custom.as_ref().map(|rules| Arc::clone(rules) as _),
+                reader: Some(match &row.custom {
+                    Some(rules) => Arc::clone(rules) as Arc<dyn StoredReader>,
+                    None => Arc::new(BuiltInReader::new(row, self.kinds)),
+                }),
+                fields: None,
             };
             Cache::start(self.storage_of(row), shape)
         })

@@ -5,8 +5,8 @@
 //!   happens and the caller begins again with what is there now.
 //! - The first guess may come from the cache. A refusal that rests on it counts only after the
 //!   storage has been asked.
-//! - An object that is written as it is already is not written, unless its storage or its kind
-//!   asks for that.
+//! - An object that is written as it is already is not written, unless its stored form is outdated,
+//!   or its storage or its kind asks for that.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,6 +32,8 @@ pub(crate) struct Current {
     pub(crate) value: Value,
     /// The revision.
     pub(crate) revision: Revision,
+    /// Whether the store holds an older form than `value`.
+    pub(super) is_outdated: bool,
 }
 
 /// A write under way.
@@ -161,7 +163,7 @@ impl Registry {
 fn of_cached(object: &Object) -> Result<Current, Status> {
     let mut value: Value = serde_json::from_slice(&object.json()).map_err(Status::internal)?;
     object::metadata_mut(&mut value).remove("resourceVersion");
-    Ok(Current { value, revision: object.revision() })
+    Ok(Current { value, revision: object.revision(), is_outdated: object.is_outdated() })
 }
 
 impl PendingWrite<'_> {
@@ -191,8 +193,8 @@ impl PendingWrite<'_> {
         dry_run: bool,
         ttl: Option<Duration>,
     ) -> Result<Attempt, Status> {
-        let same = self.current.as_ref().filter(|current| current.value == *object);
-        if let Some(revision) = same.map(|current| current.revision) {
+        let bytes = Bytes::from(serde_json::to_vec(object).map_err(Status::internal)?);
+        if let Some(revision) = self.revision_if_same(object, &bytes).await? {
             // A guess of the cache that equals the new object may hide a newer state.
             if self.was_stale().await? {
                 return Ok(Attempt::Again);
@@ -211,13 +213,29 @@ impl PendingWrite<'_> {
             let revision = self.current.as_ref().map_or(Revision::NONE, |c| c.revision);
             return Ok(Attempt::Done(revision));
         }
-        let bytes = Bytes::from(serde_json::to_vec(object).map_err(Status::internal)?);
         let storage = self.registry.storage_of(self.row);
         let written = match &self.current {
             Some(current) => storage.replace(&self.key, current.revision, bytes, ttl).await,
             None => storage.create(&self.key, bytes, ttl).await,
         };
         self.settle(written, Some(object)).await
+    }
+
+    /// Returns the current revision if writing the object would change nothing.
+    async fn revision_if_same(
+        &self,
+        object: &Value,
+        bytes: &Bytes,
+    ) -> Result<Option<Revision>, Status> {
+        let Some(current) = &self.current else { return Ok(None) };
+        if !current.is_outdated {
+            return Ok((current.value == *object).then_some(current.revision));
+        }
+        // Reading may undo what a write sets. Only the bytes then show that nothing changes.
+        let got = self.registry.storage_of(self.row).get(&self.key).await;
+        let got = got.map_err(|error| refusals::of_storage(self.row, self.verb, &error))?;
+        let same = got.stored.filter(|it| it.revision == current.revision && it.value == *bytes);
+        Ok(same.map(|stored| stored.revision))
     }
 
     /// Whether the object is to be written although it stays the same.
@@ -234,7 +252,7 @@ impl PendingWrite<'_> {
 
     /// Goes on from an object that was just written.
     pub(crate) fn go_on_from(&mut self, object: Value, revision: Revision) {
-        self.current = Some(Arc::new(Current { value: object, revision }));
+        self.current = Some(Arc::new(Current { value: object, revision, is_outdated: false }));
         self.fresh = true;
     }
 

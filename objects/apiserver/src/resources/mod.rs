@@ -26,6 +26,7 @@ pub(crate) mod metrics;
 mod networking;
 mod node;
 pub(crate) mod node_authorizer;
+mod old_versions;
 mod pod_security;
 mod policy;
 pub(crate) mod rbac;
@@ -47,7 +48,7 @@ pub(crate) use self::core::service_account::{AccountTokenCheck, LegacyTokenCheck
 use crate::registry::{Kind, Kinds};
 
 /// Every kind of which the server knows more than its schema says.
-pub static KINDS: Kinds = Kinds::new(ALL);
+pub static KINDS: Kinds = Kinds::new(ALL).with_old_versions(old_versions::ALL);
 
 const ALL: &[Kind] = &[
     core::binding::KIND,

@@ -9,8 +9,24 @@ use crate::Value;
 const OF_EVERY_RESOURCE: [&str; 3] = ["apiVersion", "kind", "metadata"];
 
 impl StructuralSchema {
+    /// Turns pruning off at every level, as `spec.preserveUnknownFields` of a definition does. The
+    /// schema still validates.
+    pub fn stop_pruning(&mut self) {
+        (self.is_unpruned, self.keeps_unknown) = (true, true);
+        self.properties.values_mut().for_each(Self::stop_pruning);
+        if let Some(items) = &mut self.items {
+            items.stop_pruning();
+        }
+        if let AdditionalProperties::Of(additional) = &mut self.additional {
+            additional.stop_pruning();
+        }
+    }
+
     /// Drops what the schema of a whole object does not know; the paths of that, sorted.
     pub fn prune(&self, object: &mut Value) -> Vec<String> {
+        if self.is_unpruned {
+            return Vec::new();
+        }
         let mut pruning = Pruning { dropped: Some(Vec::new()) };
         if let Value::Object(map) = object {
             pruning.members(self, true, self.keeps_unknown, map, &SchemaPath::Root(""));
@@ -27,6 +43,9 @@ impl StructuralSchema {
 
     /// Drops nulls where none may stand, unless a default takes their place.
     pub fn drop_nulls(&self, value: &mut Value) {
+        if self.is_unpruned {
+            return;
+        }
         match value {
             Value::Object(map) => map.retain(|name, value| {
                 let Some(schema) = self.member(name) else { return true };

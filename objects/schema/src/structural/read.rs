@@ -32,6 +32,7 @@ impl StructuralSchema {
             kind: text(map, "type").into(),
             is_nullable: flag(map, "nullable"),
             keeps_unknown: flag(map, "x-kubernetes-preserve-unknown-fields"),
+            is_unpruned: false,
             is_resource: flag(map, "x-kubernetes-embedded-resource"),
             is_int_or_string: flag(map, "x-kubernetes-int-or-string"),
             default: map.get("default").filter(|value| !value.is_null()).cloned(),

@@ -7,7 +7,7 @@ use schema::Value;
 
 use super::CustomRules;
 use crate::cache::{ReadObject, StoredReader};
-use crate::registry::selectable;
+use crate::registry::{object, selectable};
 use crate::status::FieldError;
 
 /// Objects may have been stored by an older schema: they are read by the present one.
@@ -17,24 +17,29 @@ impl StoredReader for CustomRules {
         if !value.is_object() {
             return Err("it is not a JSON object".to_owned());
         }
-        let is_same_version = value["apiVersion"] == self.api_version.as_str();
-        let before = (is_same_version && !self.schema.has_defaults()).then(|| value.clone());
-        if !is_same_version {
-            value["apiVersion"] = self.api_version.as_str().into();
+        self.versions.check_known(&value)?;
+        let before = value.clone();
+        value["apiVersion"] = self.api_version.as_str().into();
+        // Compat: objects from before Kubernetes 1.11 have no generation.
+        if value["metadata"].is_object() && object::integer(&value, "generation").unwrap_or(0) == 0
+        {
+            object::set(&mut value, "generation", 1.into());
         }
         self.schema.prune(&mut value);
         self.schema.drop_nulls(&mut value);
         // With several versions, the storage added the defaults of the one it was written in.
-        if is_same_version && !self.versions.are_several() {
+        if !self.versions.are_several() {
             self.schema.add_defaults(&mut value);
         }
         let fields = self.selectable.iter();
         let fields = fields
             .map(|path| (Cow::Owned(path.to_string()), selectable::scalar(&value, path)))
             .collect();
-        let is_as_stored = before.is_some_and(|before| before == value);
-        let json = if is_as_stored { None } else { Some(Bytes::from(value.to_string())) };
-        Ok(ReadObject { json, fields })
+        Ok(ReadObject {
+            json: Bytes::from(value.to_string()),
+            fields,
+            is_outdated: value != before,
+        })
     }
 }
 

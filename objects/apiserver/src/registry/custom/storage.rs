@@ -30,7 +30,8 @@ pub(crate) struct VersionStorage {
 }
 
 impl VersionStorage {
-    /// Converts stored values in place, batch by batch. The cache reports those that are not JSON.
+    /// Converts stored values in place, batch by batch. Values that are not JSON or have an
+    /// unknown version stay as they are, and the cache reports them.
     async fn decode(&self, mut values: Vec<&mut Bytes>) -> Result<(), StorageError> {
         let CustomRules { versions, api_version, .. } = &*self.rules;
         while !values.is_empty() {
@@ -40,7 +41,9 @@ impl VersionStorage {
                 bytes > BATCH_BYTES_MAX
             });
             let rest = values.split_off(too_much.unwrap_or(values.len()).max(1));
-            let mut objects: Vec<Value> = values.iter().map(|value| parse(value)).collect();
+            let known = |object: &Value| versions.check_known(object).is_ok();
+            let objects = values.iter().map(|value| Some(parse(value)).filter(known));
+            let mut objects: Vec<Value> = objects.map(Option::unwrap_or_default).collect();
             versions.decode(&mut objects, api_version).await.map_err(StorageError::Conversion)?;
             for (value, object) in values.into_iter().zip(objects) {
                 if object.is_object() {
@@ -145,11 +148,14 @@ impl Storage for VersionStorage {
         self.decode_written(self.inner.delete_if(key, expected).await?).await
     }
 
-    /// A write without a change moves an object to the version that is stored now.
+    /// A write without a change moves an object to the present storage version and schema.
     async fn is_stale(&self, key: &str) -> Result<bool, StorageError> {
         let Some(stored) = self.inner.get(key).await?.stored else { return Ok(false) };
-        let has_other_version = parse(&stored.value)["apiVersion"] != self.rules.versions.stored;
-        Ok(has_other_version || self.inner.is_stale(key).await?)
+        let (versions, stored) = (&self.rules.versions, parse(&stored.value));
+        let mut read = stored.clone();
+        versions.prune_and_default(&mut read);
+        let is_outdated = stored["apiVersion"] != versions.stored || read != stored;
+        Ok(is_outdated || self.inner.is_stale(key).await?)
     }
 
     async fn watch(&self, watch: WatchFrom<'_>) -> Result<StorageWatch, StorageError> {

@@ -38,16 +38,28 @@ impl CustomVersions {
         self.schemas.len() > 1
     }
 
+    /// Rejects a stored object in a version that the definition lacks: no schema describes it, and
+    /// another version's schema would prune it.
+    pub(super) fn check_known(&self, object: &Value) -> Result<(), String> {
+        let written_in = object["apiVersion"].as_str().unwrap_or_default();
+        if self.schemas.contains_key(written_in) {
+            return Ok(());
+        }
+        Err(format!("request to convert CR from an invalid group/version: {written_in}"))
+    }
+
+    /// Applies the present schema of its own version to a stored object.
+    pub(super) fn prune_and_default(&self, object: &mut Value) {
+        if let Some(schema) = self.schemas.get(object["apiVersion"].as_str().unwrap_or_default()) {
+            schema.prune(object);
+            schema.drop_nulls(object);
+            schema.add_defaults(object);
+        }
+    }
+
     /// Converts objects that come from the store, each of the version that it was written in.
     pub(crate) async fn decode(&self, objects: &mut [Value], wanted: &str) -> Result<(), String> {
-        for object in objects.iter_mut() {
-            let written_in = object["apiVersion"].as_str().unwrap_or_default();
-            if let Some(schema) = self.schemas.get(written_in) {
-                schema.prune(object);
-                schema.drop_nulls(object);
-                schema.add_defaults(object);
-            }
-        }
+        objects.iter_mut().for_each(|object| self.prune_and_default(object));
         self.convert(objects, wanted).await
     }
 

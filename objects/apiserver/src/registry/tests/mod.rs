@@ -16,6 +16,7 @@ mod quotas;
 mod rows;
 mod several;
 mod signing;
+mod stored;
 mod subresources;
 mod unknown;
 mod writes;

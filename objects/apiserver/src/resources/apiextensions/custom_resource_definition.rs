@@ -22,6 +22,11 @@ pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         known_finalizers: false,
         default: default_definition,
+        default_stored: |definition| {
+            if items(definition, "status.storedVersions").is_empty() {
+                note_stored_version(definition);
+            }
+        },
         prepare_create: note_stored_version,
         prepare_update: |new, _| note_stored_version(new),
         create: |definition, errors| self::definition(definition, None, errors),

@@ -1,5 +1,6 @@
 //! What is served for a definition.
 
+use std::borrow::Cow;
 use std::collections::HashMap;
 use std::sync::Arc;
 
@@ -10,6 +11,7 @@ use schema::Value;
 use schema::custom::CustomVersion;
 use schema::structural::StructuralSchema;
 use schema::types::{Name, ResourceFacts, Schema, SubresourceFacts};
+use serde_json::json;
 use sha2::{Digest as _, Sha256};
 use values::versions::priority;
 
@@ -40,7 +42,7 @@ pub(super) fn custom_resource(
     for version in versions {
         let (api_version, is_served) =
             (api_version(definition, version), version["served"] == true);
-        let schema = &version["schema"]["openAPIV3Schema"];
+        let schema = &*served_schema(definition, version);
         let selectable = selectable(version);
         rules.push(Arc::new(CustomRules {
             schema: Arc::clone(&all.schemas[&api_version]),
@@ -73,8 +75,20 @@ fn all_versions(
     let (mut schemas, mut digest) = (HashMap::new(), Sha256::new());
     digest.update(text(definition, "metadata.uid"));
     digest.update(conversion.to_string());
+    digest.update([u8::from(preserves_unknown_fields(definition))]);
     for version in items(definition, "spec.versions") {
-        let schema = StructuralSchema::read(&version["schema"]["openAPIV3Schema"])?;
+        let mut schema = StructuralSchema::read(&served_schema(definition, version))?;
+        if preserves_unknown_fields(definition) {
+            schema.stop_pruning();
+        } else if !has_schema(version) {
+            schema.stop_pruning();
+            tracing::warn!(
+                name = text(definition, "metadata.name"),
+                version = text(version, "name"),
+                "a definition has no schema, so its objects are neither validated nor pruned; \
+                 apply the definition again"
+            );
+        }
         schemas.insert(api_version(definition, version), Arc::new(schema));
         for field in ["name", "served", "schema", "selectableFields"] {
             digest.update(version[field].to_string());
@@ -87,6 +101,28 @@ fn all_versions(
         converter: (conversion["strategy"] == "Webhook").then(|| Box::new(webhook()) as _),
         digest: digest.finalize().into(),
     })
+}
+
+/// Definitions that were created through `v1beta1` have this by default.
+pub(super) fn preserves_unknown_fields(definition: &Value) -> bool {
+    definition["spec"]["preserveUnknownFields"] == true
+}
+
+pub(super) fn has_schema(version: &Value) -> bool {
+    version["schema"]["openAPIV3Schema"].is_object()
+}
+
+/// Returns the schema that validates and describes a version. If nothing is pruned, the schema says
+/// so, and clients accept unknown fields.
+fn served_schema<'a>(definition: &Value, version: &'a Value) -> Cow<'a, Value> {
+    let schema = &version["schema"]["openAPIV3Schema"];
+    if has_schema(version) && !preserves_unknown_fields(definition) {
+        return Cow::Borrowed(schema);
+    }
+    let is_usable = has_schema(version) && StructuralSchema::read(schema).is_ok();
+    let mut schema = if is_usable { schema.clone() } else { json!({"type": "object"}) };
+    schema["x-kubernetes-preserve-unknown-fields"] = true.into();
+    Cow::Owned(schema)
 }
 
 fn api_version(definition: &Value, version: &Value) -> String {

@@ -2,6 +2,7 @@
 //! restart.
 
 mod conversion;
+mod stored;
 
 use std::sync::Arc;
 use std::time::Duration;

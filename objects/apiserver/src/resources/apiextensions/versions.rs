@@ -8,6 +8,7 @@ use schema::structural::{SchemaPath, StructuralSchema, checks as schemas, is_kno
 use values::formats;
 use values::quote::quoted;
 
+use super::reading::{has_schema, preserves_unknown_fields};
 use crate::status::{BadValue, FieldErrors};
 use crate::tables::read::{items, text};
 use crate::validation::at::At;
@@ -21,12 +22,8 @@ const SELECTABLE_MAX: usize = 8;
 /// Compat: a schema that did not change is not judged again: what was stored stays acceptable.
 pub(super) fn check(spec: &At, old: Option<&At>, errors: &mut FieldErrors) {
     let versions = spec.at("versions");
-    for version in versions.items() {
-        let schema = version.at("schema.openAPIV3Schema");
-        if !schema.is_set() {
-            schema.required(errors, "");
-        }
-    }
+    require_schemas(spec, old, errors);
+    let old = old.filter(|old| !starts_pruning(spec, old));
     let before = |version: &At| {
         let old = old?.at("spec.versions").value.as_array()?;
         old.iter().find(|it| it["name"] == version.value["name"]).cloned()
@@ -58,9 +55,30 @@ pub(super) fn check(spec: &At, old: Option<&At>, errors: &mut FieldErrors) {
     }
 }
 
+/// Compat: a definition that was stored without a schema may stay so, unless it prunes.
+fn require_schemas(spec: &At, old: Option<&At>, errors: &mut FieldErrors) {
+    let had_all = old.is_none_or(|old| items(old.value, "spec.versions").iter().all(has_schema));
+    let prunes = !spec.at("preserveUnknownFields").flag();
+    for version in spec.at("versions").items().filter(|version| !has_schema(version.value)) {
+        let schema = version.at("schema.openAPIV3Schema");
+        if had_all {
+            schema.required(errors, "");
+        } else if prunes && version.at("served").flag() {
+            schema.required(errors, "because otherwise all fields are pruned");
+        }
+    }
+}
+
+/// Whether an update turns pruning on. An unchanged schema must then be checked too: one that is
+/// not structural would prune fields that it seems to describe.
+fn starts_pruning(spec: &At, old: &At) -> bool {
+    preserves_unknown_fields(old.value) && !spec.at("preserveUnknownFields").flag()
+}
+
 /// What all versions say alike.
 pub(super) fn check_common(spec: &At, old: Option<&At>, errors: &mut FieldErrors) {
     let Some(first) = spec.value["versions"].get(0) else { return };
+    let old = old.filter(|old| !starts_pruning(spec, old));
     let before = old.and_then(|old| old.value["spec"]["versions"].get(0).cloned());
     for part in PARTS.iter().filter(|part| part.is_common(spec)) {
         let value = part.own.split('.').fold(first, |value, name| &value[name]);

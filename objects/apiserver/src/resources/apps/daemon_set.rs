@@ -23,6 +23,7 @@ pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         name: NameRule::Subdomain,
         default,
+        default_stored: |object| set_template_generation(object, template_generation(object)),
         prepare_create: |object| set_template_generation(object, 1),
         prepare_update,
         prepare_status: |new, old| {

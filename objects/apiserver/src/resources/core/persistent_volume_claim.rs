@@ -23,6 +23,7 @@ pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         name: NameRule::Subdomain,
         default: default_claim,
+        default_stored: |claim| with(claim, "spec", copy_data_source),
         admission: OwnAdmission::of_creations("StorageObjectInUseProtection", |claim| {
             add_finalizer(claim, "kubernetes.io/pvc-protection")
         }),
@@ -158,6 +159,18 @@ fn copied_from(spec: &At, errors: &mut FieldErrors) {
         .any(|field| source.text_of(field) != reference.text_of(field))
     {
         spec.invalid_as(errors, empty(), "must match dataSourceRef");
+    }
+}
+
+/// Fills the field that a claim from before Kubernetes 1.24 lacks, and drops nothing.
+fn copy_data_source(spec: &mut Value) {
+    let (old, new) = (spec.get("dataSource").cloned(), spec.get("dataSourceRef").cloned());
+    match (old, new) {
+        (Some(old), None) => set(spec, "dataSourceRef", old),
+        (None, Some(new)) if edit::text(&new, "namespace").is_empty() => {
+            set(spec, "dataSource", new)
+        }
+        _ => {}
     }
 }
 

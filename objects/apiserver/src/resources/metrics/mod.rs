@@ -13,7 +13,7 @@ use schema::Value;
 use serde_json::json;
 
 use super::simulated::{is_simulated, is_stopped};
-use crate::cache::{ListPage, Object};
+use crate::cache::{ListPage, Object, ObjectShape};
 use crate::registry::{Behaviour, GetOptions, Kind, ListOptions, Registry, Target, VerbAnswer};
 use crate::status::Status;
 use crate::storage::StoredValue;
@@ -149,5 +149,5 @@ fn complete(
     let key = shape.key(measured.namespace(), measured.name());
     let stored =
         StoredValue { key, value: metrics.to_string().into(), revision, create_revision: revision };
-    Object::read(shape, &stored).map_err(Status::internal)
+    Object::read(&ObjectShape { reader: None, ..shape.clone() }, &stored).map_err(Status::internal)
 }

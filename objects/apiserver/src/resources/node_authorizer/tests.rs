@@ -18,7 +18,6 @@ fn object(place: &str, value: Value) -> Arc<Object> {
         prefix: "/x/".to_owned(),
         namespaced: place.contains('/'),
         fields: None,
-        decode: None,
         reader: None,
     };
     let value = serde_json::to_vec(&value).expect("a value").into();

@@ -29,6 +29,7 @@ pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         name: NameRule::Label,
         default,
+        default_stored: |service| edit::with(service, "spec", default_stored),
         prepare_create: |service| edit::with(service, "spec", list_address),
         prepare_update,
         prepare_status: |new, old| edit::take_from(new, old, "spec"),
@@ -114,6 +115,28 @@ fn default(service: &mut Value) {
     }
     if kind == "LoadBalancer" {
         fill(spec, "allocateLoadBalancerNodePorts", true);
+    }
+}
+
+/// Fills the fields that Services from before Kubernetes 1.20 lack.
+fn default_stored(spec: &mut Value) {
+    list_address(spec);
+    if edit::text(spec, "type") == "ExternalName" {
+        return edit::remove(spec, "internalTrafficPolicy");
+    }
+    if !is_zero(spec.get("ipFamilies")) {
+        return;
+    }
+    let addresses = spec["clusterIPs"].as_array().into_iter().flatten().filter_map(Value::as_str);
+    let mut families: Vec<&str> =
+        addresses.map(|address| if address.contains(':') { "IPv6" } else { "IPv4" }).collect();
+    if edit::text(spec, "clusterIP") == "None" && spec.get("selector").is_none() {
+        families.push("IPv6");
+    }
+    if !families.is_empty() {
+        let policy = if families.len() == 1 { "SingleStack" } else { "RequireDualStack" };
+        set(spec, "ipFamilyPolicy", policy);
+        set(spec, "ipFamilies", families);
     }
 }
 

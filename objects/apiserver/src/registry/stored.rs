@@ -1,0 +1,120 @@
+//! Reads the stored values of a built-in resource: decodes, converts and defaults them.
+//!
+//! A cluster keeps an object in its old form until somebody writes it again, so a store holds every
+//! version that kube-apiserver ever wrote, as JSON or protobuf.
+//!
+//! Invariant: the result has the version that Engram stores, with all its defaults. A value in an
+//! unknown version is an error, never a guess. Must not know: any single kind.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use schema::types::{Schema, TypeId};
+use schema::{Value, protobuf, typed};
+
+use super::kind::{Hooks, Kinds, OldVersion};
+use super::served_resource::ServedResource;
+use crate::cache::{Extract, ReadObject, StoredReader};
+
+/// The reader of one built-in resource.
+pub(super) struct BuiltInReader {
+    schema: Arc<Schema>,
+    type_id: TypeId,
+    kind: String,
+    api_version: String,
+    hooks: &'static Hooks,
+    extract: Option<Extract>,
+    kinds: Kinds,
+}
+
+impl std::fmt::Debug for BuiltInReader {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "BuiltInReader({} {})", self.api_version, self.kind)
+    }
+}
+
+impl BuiltInReader {
+    pub(super) fn new(row: &ServedResource, kinds: Kinds) -> Self {
+        Self {
+            schema: Arc::clone(&row.schema),
+            type_id: row.stored_type_id,
+            kind: row.kind().to_owned(),
+            api_version: row.stored_api_version(),
+            hooks: row.hooks,
+            extract: row.rule.extract,
+            kinds,
+        }
+    }
+
+    /// Returns the old version that a value names, or `None` if it names the current one or none.
+    fn version_of(&self, api_version: &str, kind: &str) -> Result<Option<&OldVersion>, String> {
+        if !kind.is_empty() && kind != self.kind {
+            return Err(format!("its kind is {kind:?}, not {:?}", self.kind));
+        }
+        if api_version.is_empty() || api_version == self.api_version {
+            return Ok(None);
+        }
+        let unknown =
+            || format!("no kind {:?} is registered for version {api_version:?}", self.kind);
+        self.kinds.old_version(&self.kind, api_version).map(Some).ok_or_else(unknown)
+    }
+
+    fn type_of(&self, old: Option<&OldVersion>) -> Result<(&Schema, TypeId), String> {
+        let Some(old) = old else { return Ok((&self.schema, self.type_id)) };
+        let found = Schema::of_stored(old.api_version, old.kind);
+        found.ok_or_else(|| format!("the schema lacks {} {}", old.api_version, old.kind))
+    }
+
+    /// Decodes a value by the type of the version that it was written in.
+    fn decode(&self, stored: &[u8]) -> Result<(Value, Option<&OldVersion>), String> {
+        if stored.starts_with(&protobuf::MAGIC) {
+            let envelope = protobuf::envelope(stored).map_err(|error| error.to_string())?;
+            if envelope.kind.is_empty() || envelope.api_version.is_empty() {
+                return Err("its protobuf envelope names no kind and version".to_owned());
+            }
+            let old = self.version_of(&envelope.api_version, &envelope.kind)?;
+            let (schema, id) = self.type_of(old)?;
+            let value = protobuf::decode_as(schema, id, stored);
+            return Ok((value.map_err(|error| error.to_string())?, old));
+        }
+        let value: Value = serde_json::from_slice(stored).map_err(|error| error.to_string())?;
+        if !value["metadata"].is_object() {
+            return Err("it has no metadata".to_owned());
+        }
+        let text = |field: &str| value[field].as_str().unwrap_or_default();
+        let old = self.version_of(text("apiVersion"), text("kind"))?;
+        let (schema, id) = self.type_of(old)?;
+        Ok((typed::normalize(schema, id, value).map_err(|error| error.to_string())?, old))
+    }
+
+    fn normalize(&self, value: Value) -> Result<Value, String> {
+        typed::normalize(&self.schema, self.type_id, value).map_err(|error| error.to_string())
+    }
+}
+
+impl StoredReader for BuiltInReader {
+    fn read(&self, stored: &[u8]) -> Result<ReadObject, String> {
+        let (mut value, old) = self.decode(stored)?;
+        if let Some(old) = old {
+            (old.convert)(&mut value);
+            value = self.normalize(value)?;
+        }
+        value["apiVersion"] = self.api_version.as_str().into();
+        value["kind"] = self.kind.as_str().into();
+        let decoded = value.clone();
+        (self.hooks.default)(&mut value);
+        (self.hooks.default_stored)(&mut value);
+        let mut lacks_defaults = value != decoded;
+        if lacks_defaults {
+            value = self.normalize(value)?;
+            lacks_defaults = value != decoded;
+        }
+        let fields = self.extract.map(|extract| extract(&value)).unwrap_or_default();
+        Ok(ReadObject {
+            json: Bytes::from(serde_json::to_vec(&value).map_err(|error| error.to_string())?),
+            fields: fields.into_iter().map(|(name, text)| (Cow::Borrowed(name), text)).collect(),
+            is_outdated: lacks_defaults || old.is_some_and(|old| !old.is_still_written),
+        })
+    }
+}

@@ -1,0 +1,62 @@
+//! Workloads in `extensions/v1beta1` and `apps/v1beta1`, whose defaults differ from `apps/v1`'s.
+
+use schema::Value;
+use serde_json::json;
+
+use super::take;
+use crate::validation::edit::{fill, fill_zero, make, set, with};
+
+/// `apps/v1` keeps these two fields in annotations.
+const ROLLBACK_TO: &str = "deprecated.deployment.rollback.to";
+const TEMPLATE_GENERATION: &str = "deprecated.daemonset.template.generation";
+
+/// Takes a missing selector and missing labels from the labels of the pod template.
+pub(super) fn default_from_template(object: &mut Value) {
+    let Some(labels) = object.pointer("/spec/template/metadata/labels").cloned() else { return };
+    with(object, "spec", |spec| fill(spec, "selector", json!({"matchLabels": labels})));
+    with(object, "metadata", |metadata| fill(metadata, "labels", labels));
+}
+
+pub(super) fn extensions_daemon_set(object: &mut Value) {
+    default_from_template(object);
+    with(object, "spec.updateStrategy", |strategy| fill_zero(strategy, "type", "OnDelete"));
+    let generation = object["spec"]["templateGeneration"].as_i64().unwrap_or(0);
+    annotate(object, TEMPLATE_GENERATION, generation);
+}
+
+pub(super) fn extensions_deployment(object: &mut Value) {
+    with(object, "spec", |spec| {
+        fill(spec, "progressDeadlineSeconds", i32::MAX);
+        fill(spec, "revisionHistoryLimit", i32::MAX);
+    });
+    with(object, "spec.strategy", |strategy| {
+        fill_zero(strategy, "type", "RollingUpdate");
+        if strategy["type"] == "RollingUpdate" {
+            fill(strategy, "rollingUpdate", json!({}));
+        }
+        with(strategy, "rollingUpdate", |rolling| {
+            fill(rolling, "maxUnavailable", 1);
+            fill(rolling, "maxSurge", 1);
+        });
+    });
+    beta_deployment(object);
+}
+
+pub(super) fn beta_deployment(object: &mut Value) {
+    default_from_template(object);
+    with(object, "spec", |spec| fill(spec, "revisionHistoryLimit", 2));
+    if let Some(rollback) = object.get_mut("spec").and_then(|spec| take(spec, "rollbackTo")) {
+        annotate(object, ROLLBACK_TO, rollback["revision"].as_i64().unwrap_or(0));
+    }
+}
+
+pub(super) fn beta_stateful_set(object: &mut Value) {
+    default_from_template(object);
+    with(object, "spec.updateStrategy", |strategy| fill_zero(strategy, "type", "OnDelete"));
+}
+
+fn annotate(object: &mut Value, name: &str, number: i64) {
+    if let Some(annotations) = make(object, "metadata").and_then(|it| make(it, "annotations")) {
+        set(annotations, name, number.to_string());
+    }
+}
