@@ -44,6 +44,7 @@ mod spans;
 mod start;
 mod storage;
 mod store_tls;
+mod stored_objects;
 mod streams;
 mod support;
 mod take_over;

@@ -13,6 +13,11 @@ impl ContentsVersion {
     fn of(state: &CacheState) -> Self {
         Self(state.life, state.recent.end())
     }
+
+    /// Whether the cache was not reloaded in between, so that equal revisions mean equal objects.
+    pub(crate) fn is_of_same_load(self, other: Self) -> bool {
+        self.0 == other.0
+    }
 }
 
 impl Cache {
@@ -31,6 +36,9 @@ impl Cache {
         let (version, snapshot) =
             self.shared.look(|state| (ContentsVersion::of(state), state.snapshot.clone()));
         let (from, to) = snapshot.range("");
-        Ok((version, snapshot.between(from, to).cloned().collect()))
+        Ok((
+            version,
+            snapshot.between(from, to).filter(|it| !it.is_placeholder()).cloned().collect(),
+        ))
     }
 }

@@ -4,6 +4,7 @@
 
 use std::fmt;
 
+use super::ObjectError;
 use crate::storage::{Revision, StorageError};
 
 /// Why a read or a watch was refused.
@@ -79,6 +80,21 @@ impl CacheError {
 impl From<StorageError> for CacheError {
     fn from(error: StorageError) -> Self {
         CacheError::Storage(error)
+    }
+}
+
+/// Compat: the message begins as kube-apiserver's does.
+impl From<ObjectError> for CacheError {
+    fn from(ObjectError { key, revision, reason, is_encrypted }: ObjectError) -> Self {
+        if is_encrypted {
+            return CacheError::Storage(StorageError::Unreadable(vec![(key, reason)]));
+        }
+        let message = format!(
+            "StorageError: corrupt object, Code: 7, Key: {key}, ResourceVersion: 0, \
+             AdditionalErrorMsg: object not decodable revision={revision}: {reason}; it can be \
+             deleted, but not read or updated"
+        );
+        CacheError::Corrupt { message }
     }
 }
 

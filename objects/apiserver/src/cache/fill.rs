@@ -2,8 +2,8 @@
 //!
 //! The path of a change: a batch of the watch → each value read as an object → applied to a copy of
 //! the snapshot → swapped in, with the events for watchers. A lost watch is opened again from the
-//! revision after the last one seen, so that nothing is missed; if that revision was compacted,
-//! everything is read again and existing watchers are ended.
+//! revision after the last one seen, so that nothing is missed; if that revision was compacted, or
+//! the store was restored, everything is read again and existing watchers are ended.
 //!
 //! Must not know: readers and watchers.
 
@@ -13,32 +13,57 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::limits::{ASK_AGAIN, FILL_PAGE, IDLE_PROGRESS, RETRY_PAUSE, RETRY_PAUSE_MAX};
+use super::limits::{
+    ASK_AGAIN, DECRYPT_AGAIN, FILL_PAGE, IDLE_PROGRESS, RETRY_PAUSE, RETRY_PAUSE_MAX,
+};
 use super::recent::{Event, EventKind};
 use super::snapshot::CacheSnapshot;
 use super::state::{CacheUpdate, SharedCache};
-use super::{Object, ObjectError};
+use super::{ObjectError, unreadable};
 use crate::storage::{
     ChangeBatch, ChangeKind, KeyChange, PageRequest, Revision, StorageError, StorageWatch,
     StoredValue, WatchFrom,
 };
 
+/// Why a watch is no longer followed.
+#[derive(Debug, thiserror::Error)]
+enum FollowError {
+    #[error(transparent)]
+    Store(#[from] StorageError),
+    #[error("the store was restored to an earlier state")]
+    Restored,
+    #[error("an unreadable object can be decrypted now")]
+    Decryptable,
+}
+
 /// Runs until it is aborted.
 pub(super) async fn run(shared: Arc<SharedCache>) {
-    let prefix = shared.shape.prefix.clone();
-    let mut pause = RETRY_PAUSE;
+    let mut restores = shared.restores.subscribe();
     loop {
-        match read_all(&shared).await {
-            Ok((snapshot, revision)) => shared.fill(snapshot, revision),
-            Err(error) => {
-                tracing::warn!(%error, prefix, "the cache could not be filled");
-                wait(&mut pause).await;
-                continue;
-            }
+        let restores_seen = *restores.borrow_and_update();
+        tokio::select! {
+            () = fill_and_follow(&shared, restores_seen) => {}
+            // The sender lives as long as `shared`.
+            _ = restores.changed() => {}
         }
-        pause = RETRY_PAUSE;
-        let error = follow(&shared).await;
-        tracing::warn!(%error, prefix, "reloading the cache from the store");
+    }
+}
+
+/// Returns when the cache has to be filled again.
+async fn fill_and_follow(shared: &SharedCache, restores_seen: u64) {
+    let (prefix, mut pause) = (&shared.shape.prefix, RETRY_PAUSE);
+    loop {
+        let read = read_all(shared).await;
+        shared.lacks_key.store(matches!(read, Err(StorageError::Unreadable(_))), Ordering::Relaxed);
+        match read {
+            Ok((snapshot, revision)) => break shared.fill(snapshot, revision, restores_seen),
+            Err(error) => tracing::warn!(%error, prefix, "the cache could not be filled"),
+        }
+        wait(&mut pause).await;
+    }
+    match follow(shared).await {
+        FollowError::Restored => shared.announce_restore(restores_seen),
+        error => tracing::warn!(%error, prefix, "reloading the cache from the store"),
     }
 }
 
@@ -57,30 +82,26 @@ async fn read_all(shared: &SharedCache) -> Result<(CacheSnapshot, Revision), Sto
         let answer = shared.storage.page(page).await?;
         revision = answer.revision;
         start = answer.items.last().map(|last| format!("{}\0", last.key));
-        objects.extend(answer.items.iter().filter_map(|stored| read(shared, stored)));
+        let read = |stored| shared.read_or_stand_in(stored, |place| shared.cached(place));
+        objects.extend(answer.items.iter().filter_map(|it| read(it).inspect_err(report).ok()));
         if !answer.more {
+            unreadable::check_key(unreadable::undecryptable(objects.iter()))?;
+            objects.iter().filter_map(|object| object.read_error()).for_each(report);
             return Ok((CacheSnapshot::of_sorted(objects), revision));
         }
     }
 }
 
-fn read(shared: &SharedCache, stored: &StoredValue) -> Option<Arc<Object>> {
-    let read = Object::read(&shared.shape, stored);
-    read.inspect_err(report).ok()
-}
-
-/// Logs a value that no API server can have written: an operator has to look at it.
+/// Logs a value that an operator has to repair or delete.
 fn report(error: &ObjectError) {
     tracing::error!(%error, "skipping a stored object that cannot be read");
 }
 
-/// Follows the watch across reconnects; ends when changes are permanently lost.
-async fn follow(shared: &SharedCache) -> StorageError {
-    let mut pause = RETRY_PAUSE;
+/// Follows the watch across reconnects; ends when the cache has to be filled again.
+async fn follow(shared: &SharedCache) -> FollowError {
+    let (mut pause, mut is_reconnect) = (RETRY_PAUSE, false);
     loop {
-        let revision = shared.passed().next();
-        let from = WatchFrom { prefix: &shared.shape.prefix, revision };
-        let error = match shared.storage.watch(from).await {
+        let error = match open(shared, is_reconnect).await {
             Ok(watching) => {
                 shared.tells_progress.store(watching.tells_progress(), Ordering::Relaxed);
                 let mut follower = Follower::new(shared, watching);
@@ -92,8 +113,9 @@ async fn follow(shared: &SharedCache) -> StorageError {
             }
             Err(error) => error,
         };
+        let FollowError::Store(cause) = &error else { return error };
         if matches!(
-            error,
+            cause,
             StorageError::Compacted { .. }
                 | StorageError::Unreadable(_)
                 | StorageError::Conversion(_)
@@ -101,8 +123,19 @@ async fn follow(shared: &SharedCache) -> StorageError {
             return error;
         }
         tracing::debug!(%error, prefix = shared.shape.prefix, "the watch is opened again");
+        is_reconnect = true;
         wait(&mut pause).await;
     }
+}
+
+async fn open(shared: &SharedCache, is_reconnect: bool) -> Result<StorageWatch, FollowError> {
+    let from = WatchFrom { prefix: &shared.shape.prefix, revision: shared.passed().next() };
+    let watching = shared.storage.watch(from).await?;
+    // Order: a restore after this check breaks the watch, which leads to another check.
+    if is_reconnect && !shared.matches_store().await? {
+        return Err(FollowError::Restored);
+    }
+    Ok(watching)
 }
 
 /// One watch that is followed.
@@ -122,14 +155,27 @@ impl<'a> Follower<'a> {
         Follower { shared, watching, asked: None, again: false, heard: false }
     }
 
-    async fn run(&mut self) -> StorageError {
+    async fn run(&mut self) -> FollowError {
+        let mut decrypt_at = Instant::now() + DECRYPT_AGAIN;
         loop {
+            let undecryptable = self.shared.undecryptable();
+            let has_undecryptable = !undecryptable.is_empty();
+            if let Err(error) = unreadable::check_key(undecryptable) {
+                return error.into();
+            }
             tokio::select! {
                 batch = self.watching.next() => match batch {
                     Some(Ok(batch)) => self.apply(&batch),
-                    Some(Err(error)) => return error,
-                    None => return StorageError::unavailable("the watch ended"),
+                    Some(Err(error)) => return error.into(),
+                    None => return StorageError::unavailable("the watch ended").into(),
                 },
+                () = tokio::time::sleep_until(decrypt_at), if has_undecryptable => {
+                    if self.shared.can_decrypt_again().await {
+                        return FollowError::Decryptable;
+                    }
+                    decrypt_at = Instant::now() + DECRYPT_AGAIN;
+                    self.ask();
+                }
                 () = self.shared.wanted.notified() => self.ask(),
                 () = tokio::time::sleep(IDLE_PROGRESS) => self.ask(),
             }
@@ -181,7 +227,9 @@ fn apply(
         revision: change.revision,
         create_revision: change.revision,
     };
-    let object = read(shared, &stored)?;
+    let object = shared.read_or_stand_in(&stored, |place| snapshot.get(place).cloned());
+    let object = object.inspect_err(report).ok()?;
+    object.read_error().into_iter().for_each(report);
     let previous = snapshot.insert(Arc::clone(&object));
     let kind = if previous.is_some() { EventKind::Modified } else { EventKind::Added };
     Some(Event::new(kind, object, previous))

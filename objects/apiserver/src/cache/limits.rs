@@ -37,6 +37,10 @@ pub(super) const IDLE_PROGRESS: Duration = Duration::from_secs(10);
 /// the caches of all resources try.
 pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(50);
 pub(super) const RETRY_PAUSE_MAX: Duration = Duration::from_secs(1);
+/// How many objects of a resource may be undecryptable before the server is taken to lack a key,
+/// and how often they are tried again.
+pub(super) const UNDECRYPTABLE_MAX: usize = 10;
+pub(super) const DECRYPT_AGAIN: Duration = Duration::from_secs(2);
 /// How often a watcher that asked for bookmarks gets one, and how long before its end.
 ///
 /// *Source*: kube-apiserver: one minute, two seconds.

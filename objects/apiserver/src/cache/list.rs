@@ -14,7 +14,7 @@ use super::query::{invalid_resource_version, parse_resource_version};
 use super::snapshot::CacheSnapshot;
 use super::state::SharedCache;
 use super::token::ContinueToken;
-use super::{CacheError, ListPage, ListQuery, Match, Object};
+use super::{CacheError, ListPage, ListQuery, Match, Object, unreadable};
 use crate::storage::{PageRequest, Revision, StorageError};
 
 /// The state that a list means.
@@ -75,7 +75,8 @@ impl<'a> ListPlan<'a> {
 
     fn matches(&self, object: &Object) -> bool {
         let named = self.query.name.as_ref().is_none_or(|name| object.name() == name);
-        named && self.query.selection.matches(object)
+        let is_shown = self.query.with_placeholders || !object.is_placeholder();
+        named && is_shown && self.query.selection.matches(object)
     }
 
     fn selects_all(&self) -> bool {
@@ -142,8 +143,11 @@ fn present(shared: &SharedCache, plan: &ListPlan<'_>) -> ListPage {
 /// know that it has.
 async fn newest(shared: &SharedCache, plan: &ListPlan<'_>) -> Result<ListPage, CacheError> {
     if shared.tells_progress.load(Ordering::Relaxed) && shared.look(|state| state.ready) {
+        let (passed, restores_seen) = shared.look(|state| (state.passed, state.restores_seen));
         let revision = shared.storage.current_revision().await?;
-        if shared.wait_passed(revision).await.is_ok() {
+        if revision < passed {
+            shared.announce_restore(restores_seen);
+        } else if shared.wait_passed(revision).await.is_ok() {
             return Ok(present(shared, plan));
         }
     }
@@ -182,16 +186,26 @@ async fn stored(
         };
         revision = answer.revision;
         let (mut seen, got) = (0, answer.items.len());
+        let mut stand_ins = Vec::new();
         for stored in &answer.items {
             if plan.limit != 0 && items.len() == plan.limit {
                 break;
             }
             seen += 1;
-            let object = Object::read(&shared.shape, stored)
-                .map_err(|error| CacheError::Corrupt { message: error.to_string() })?;
+            let Ok(object) = shared.read_or_stand_in(stored, |place| shared.cached(place)) else {
+                continue;
+            };
+            stand_ins.extend(object.read_error().map(|_| Arc::clone(&object)));
             if plan.matches(&object) {
                 items.push(object);
             }
+        }
+        // Only the cache knows whether these are single objects, or a key is missing.
+        let undecryptable = unreadable::undecryptable(stand_ins.iter());
+        if !undecryptable.is_empty()
+            && (shared.lacks_key.load(Ordering::Relaxed) || shared.wait_ready().await.is_err())
+        {
+            return Err(refused(shared, plan, revision, unreadable::missing_key(undecryptable)));
         }
         let full = plan.limit != 0 && items.len() == plan.limit;
         if full || !answer.more || got == 0 {

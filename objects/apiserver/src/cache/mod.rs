@@ -25,12 +25,16 @@ mod mirror;
 mod object;
 mod query;
 mod recent;
+mod restores;
 mod scan;
 mod snapshot;
 mod state;
 mod token;
+mod unreadable;
 mod watcher;
 
+#[cfg(test)]
+mod restore_tests;
 #[cfg(test)]
 mod testing;
 #[cfg(test)]
@@ -49,6 +53,7 @@ pub use object::{
 };
 pub(crate) use query::parsed_as_uint;
 pub use query::{ListPage, ListQuery, Match, Selection, WatchQuery};
+pub(crate) use restores::Restores;
 pub use watcher::{WatchEvent, WatchedObject, Watcher};
 
 use self::query::parse_resource_version;
@@ -78,7 +83,16 @@ impl Cache {
     /// stops when the last `Arc` of it is dropped; its watchers end then.
     #[must_use]
     pub fn start(storage: Arc<dyn Storage>, shape: ObjectShape) -> Arc<Cache> {
-        let shared = Arc::new(SharedCache::new(storage, shape));
+        Self::start_among(storage, shape, Restores::default())
+    }
+
+    /// Starts one of several caches that all reload when one of them notices a restore.
+    pub(crate) fn start_among(
+        storage: Arc<dyn Storage>,
+        shape: ObjectShape,
+        restores: Restores,
+    ) -> Arc<Cache> {
+        let shared = Arc::new(SharedCache::new(storage, shape, restores));
         let task = tokio::spawn(fill::run(Arc::clone(&shared)));
         Arc::new(Cache { shared, task })
     }
@@ -97,16 +111,20 @@ impl Cache {
 
     /// Reads a stored value as this resource's object.
     pub fn read(&self, stored: &StoredValue) -> Result<Arc<Object>, CacheError> {
-        Object::read(self.shape(), stored)
-            .map_err(|error| CacheError::Corrupt { message: error.to_string() })
+        Ok(Object::read(self.shape(), stored)?)
     }
 
     /// The object as the cache has it now, however old that is: a first guess for a write.
     #[must_use]
     pub fn peek(&self, namespace: Option<&str>, name: &str) -> Option<Arc<Object>> {
+        self.entry(namespace, name).filter(|object| !object.is_placeholder())
+    }
+
+    /// Returns the cached object, or what stands in for it.
+    fn entry(&self, namespace: Option<&str>, name: &str) -> Option<Arc<Object>> {
         let key = self.shape().key(namespace, name);
         let place = key.strip_prefix(&self.shape().prefix)?;
-        self.shared.look(|state| state.snapshot.get(place).cloned())
+        self.shared.cached(place)
     }
 
     /// The objects of a namespace as the cache has them now, in the order of their names. Every
@@ -124,7 +142,7 @@ impl Cache {
             return Ok(Vec::new());
         }
         let (from, to) = snapshot.range(&format!("{namespace}/"));
-        Ok(snapshot.between(from, to).cloned().collect())
+        Ok(snapshot.between(from, to).filter(|it| !it.is_placeholder()).cloned().collect())
     }
 
     /// One object. `resource_version` unset: the newest, linearizable; `0`: as it is cached; else
@@ -141,7 +159,10 @@ impl Cache {
             return self.get_stored(namespace, name).await;
         }
         self.wait_passed(asked).await?;
-        Ok(self.peek(namespace, name))
+        match self.entry(namespace, name) {
+            Some(cached) if cached.read_error().is_some() => self.get_stored(namespace, name).await,
+            cached => Ok(cached),
+        }
     }
 
     async fn get_stored(
@@ -151,7 +172,7 @@ impl Cache {
     ) -> Result<Option<Arc<Object>>, CacheError> {
         let key = self.shape().key(namespace, name);
         let Some(stored) = self.shared.storage.get(&key).await?.stored else { return Ok(None) };
-        match self.peek(namespace, name) {
+        match self.peek(namespace, name).filter(|cached| cached.read_error().is_none()) {
             Some(cached) if cached.revision() == stored.revision => Ok(Some(cached)),
             _ => self.read(&stored).map(Some),
         }

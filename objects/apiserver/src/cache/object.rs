@@ -17,6 +17,7 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 use serde::Deserialize;
+use serde_json::json;
 
 use super::scan::{JsonMember, members};
 use crate::storage::{Revision, StoredValue};
@@ -68,6 +69,12 @@ impl ObjectShape {
             _ => format!("{}{name}", self.prefix),
         }
     }
+
+    /// Returns `namespace/name` or the name; `None` if no object of the resource has such a key.
+    pub(super) fn place_of<'key>(&self, key: &'key str) -> Option<&'key str> {
+        let place = key.strip_prefix(&self.prefix)?;
+        (!place.is_empty() && place.contains('/') == self.namespaced).then_some(place)
+    }
 }
 
 /// A stored value that cannot be read.
@@ -76,8 +83,20 @@ impl ObjectShape {
 pub struct ObjectError {
     /// Its key.
     pub key: String,
+    /// The revision that wrote it.
+    pub revision: Revision,
     /// Why.
     pub reason: String,
+    /// Whether it cannot be decrypted, which another key may change.
+    pub is_encrypted: bool,
+}
+
+/// Why an object stands in for its stored value.
+#[derive(Clone)]
+struct StandIn {
+    error: ObjectError,
+    /// Whether it has nothing but its name, because no earlier state is known.
+    is_placeholder: bool,
 }
 
 /// An object as it is cached and sent.
@@ -97,6 +116,7 @@ pub struct Object {
     labels: BTreeMap<String, String>,
     fields: SelectableFields,
     is_outdated: bool,
+    stand_in: Option<Box<StandIn>>,
     /// One slot for each [`EncodedPart`]; boxed, because most objects never need them.
     encoded: OnceLock<Box<[EncodedSlot; 2]>>,
 }
@@ -123,25 +143,47 @@ impl Object {
     ///
     /// *Errors*: it cannot be decoded, or its key is not one of this resource.
     pub fn read(shape: &ObjectShape, stored: &StoredValue) -> Result<Arc<Object>, ObjectError> {
-        let fail = |reason: String| ObjectError { key: stored.key.clone(), reason };
-        let place = stored
-            .key
-            .strip_prefix(&shape.prefix)
-            .filter(|place| !place.is_empty())
-            .ok_or_else(|| fail(format!("the key is not under {:?}", shape.prefix)))?;
-        let name_at = match place.split_once('/') {
-            Some((namespace, _)) if shape.namespaced => namespace.len() + 1,
-            None if !shape.namespaced => 0,
-            _ => return Err(fail("the key has the wrong number of parts".to_owned())),
+        let (key, revision) = (&stored.key, stored.revision);
+        let fail =
+            |reason, is_encrypted| ObjectError { key: key.clone(), revision, reason, is_encrypted };
+        let Some(place) = shape.place_of(key) else {
+            return Err(fail(format!("no object under {:?} has such a key", shape.prefix), false));
         };
-        let object = Self::lay_out(shape, place, name_at, &stored.value, stored.revision);
-        object.map(Arc::new).map_err(fail)
+        if let Some(reason) = stored.decryption_fault() {
+            return Err(fail(reason, true));
+        }
+        let object = Self::lay_out(shape, place, &stored.value, revision);
+        object.map(Arc::new).map_err(|reason| fail(reason, false))
+    }
+
+    /// Makes what the cache keeps for an unreadable value: its last state, or a placeholder.
+    ///
+    /// *Errors*: the given one, if the key cannot belong to an object.
+    pub(super) fn stand_in(
+        shape: &ObjectShape,
+        error: ObjectError,
+        last: Option<&Object>,
+    ) -> Result<Arc<Object>, ObjectError> {
+        let placeholder = || {
+            let place = shape.place_of(&error.key)?;
+            let metadata = match place.split_once('/') {
+                Some((namespace, name)) => json!({"name": name, "namespace": namespace}),
+                None => json!({"name": place}),
+            };
+            let plain = ObjectShape { fields: None, reader: None, ..shape.clone() };
+            let json = json!({"metadata": metadata}).to_string();
+            Self::lay_out(&plain, place, json.as_bytes(), error.revision).ok()
+        };
+        let object = last.map(|last| last.at_revision(error.revision)).or_else(placeholder);
+        let Some(mut object) = object else { return Err(error) };
+        let is_placeholder = last.is_none_or(Object::is_placeholder);
+        object.stand_in = Some(Box::new(StandIn { error, is_placeholder }));
+        Ok(Arc::new(object))
     }
 
     fn lay_out(
         shape: &ObjectShape,
         place: &str,
-        name_at: usize,
         json: &[u8],
         revision: Revision,
     ) -> Result<Object, String> {
@@ -170,7 +212,7 @@ impl Object {
         let (body, revision_at) = body(json, &top, metadata, revision)?;
         Ok(Object {
             place: place.into(),
-            name_at,
+            name_at: place.find('/').map_or(0, |slash| slash + 1),
             kind: text(b"kind")?,
             api_version: text(b"apiVersion")?,
             revision,
@@ -180,6 +222,7 @@ impl Object {
             labels: index.labels.unwrap_or_default(),
             fields,
             is_outdated,
+            stand_in: None,
             encoded: OnceLock::new(),
         })
     }
@@ -204,6 +247,7 @@ impl Object {
             labels: self.labels.clone(),
             fields: self.fields.clone(),
             is_outdated: self.is_outdated,
+            stand_in: self.stand_in.clone(),
             encoded: OnceLock::new(),
         }
     }
@@ -241,6 +285,16 @@ impl Object {
     /// See [`ReadObject::is_outdated`].
     pub(crate) fn is_outdated(&self) -> bool {
         self.is_outdated
+    }
+
+    /// Returns why the stored value cannot be read, if this object only stands in for it.
+    pub(crate) fn read_error(&self) -> Option<&ObjectError> {
+        self.stand_in.as_ref().map(|it| &it.error)
+    }
+
+    /// Whether it stands in for an unreadable value with nothing but its name.
+    pub(crate) fn is_placeholder(&self) -> bool {
+        self.stand_in.as_ref().is_some_and(|it| it.is_placeholder)
     }
 
     /// `metadata.labels`.

@@ -71,6 +71,8 @@ pub struct ListQuery {
     pub limit: usize,
     /// `continue`; `None` if unset or empty.
     pub continue_token: Option<String>,
+    /// Whether placeholders of unreadable objects are included.
+    pub with_placeholders: bool,
     /// Which objects.
     pub selection: Selection,
 }
@@ -101,6 +103,8 @@ pub struct WatchQuery {
     pub send_initial_events: Option<bool>,
     /// `allowWatchBookmarks`.
     pub bookmarks: bool,
+    /// Whether placeholders of unreadable objects are included.
+    pub with_placeholders: bool,
     /// When the watch ends by itself: `timeoutSeconds`, or the server's choice.
     pub timeout: Option<Duration>,
     /// Which objects.

@@ -6,7 +6,7 @@
 //!
 //! Must not know: who reads.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
@@ -14,9 +14,9 @@ use parking_lot::RwLock;
 use tokio::sync::{Notify, watch};
 
 use super::limits::{ASK_AGAIN, FRESH_TIMEOUT, RETRY_AFTER_SECONDS, STATES_MAX};
-use super::recent::{Event, Recent};
+use super::recent::{Event, EventKind, Recent};
 use super::snapshot::CacheSnapshot;
-use super::{CacheError, ObjectShape};
+use super::{CacheError, Object, ObjectShape, Restores};
 use crate::storage::{Revision, Storage};
 
 /// The shared parts of a cache.
@@ -32,6 +32,9 @@ pub(super) struct SharedCache {
     pub(super) wanted: Notify,
     /// Whether the store answers progress requests.
     pub(super) tells_progress: AtomicBool,
+    /// Whether the last attempt to fill the cache found too many undecryptable objects.
+    pub(super) lacks_key: AtomicBool,
+    pub(super) restores: Restores,
 }
 
 #[derive(Debug)]
@@ -43,6 +46,12 @@ pub(super) struct CacheState {
     pub(super) passed: Revision,
     pub(super) snapshot: CacheSnapshot,
     pub(super) recent: Recent,
+    /// The objects of the snapshot that stand in for unreadable values, by place.
+    pub(super) unreadable: BTreeMap<String, Arc<Object>>,
+    /// The count of restores when the snapshot was read.
+    pub(super) restores_seen: u64,
+    /// The highest revision that the cache had passed before a restore.
+    pub(super) lost_until: Revision,
     /// Earlier states, and from which to which revision each was the state.
     earlier: VecDeque<(Revision, Revision, CacheSnapshot)>,
     /// Since when the present one is.
@@ -59,7 +68,7 @@ pub(super) struct CacheUpdate {
 }
 
 impl SharedCache {
-    pub(super) fn new(storage: Arc<dyn Storage>, shape: ObjectShape) -> Self {
+    pub(super) fn new(storage: Arc<dyn Storage>, shape: ObjectShape, restores: Restores) -> Self {
         let state = CacheState {
             life: 0,
             ready: false,
@@ -67,6 +76,9 @@ impl SharedCache {
             passed: Revision::NONE,
             snapshot: CacheSnapshot::default(),
             recent: Recent::new(Revision::NONE, 0),
+            unreadable: BTreeMap::new(),
+            restores_seen: 0,
+            lost_until: Revision::NONE,
             earlier: VecDeque::new(),
             since: Revision::NONE,
             compacted: Revision::NONE,
@@ -79,6 +91,8 @@ impl SharedCache {
             moved: watch::Sender::new(0),
             wanted: Notify::new(),
             tells_progress: AtomicBool::new(true),
+            lacks_key: AtomicBool::new(false),
+            restores,
         }
     }
 
@@ -93,8 +107,16 @@ impl SharedCache {
     }
 
     /// Begins a new life with everything that there is at a revision.
-    pub(super) fn fill(&self, snapshot: CacheSnapshot, revision: Revision) {
+    pub(super) fn fill(&self, snapshot: CacheSnapshot, revision: Revision, restores_seen: u64) {
+        let (from, to) = snapshot.range("");
+        let unreadable = snapshot.between(from, to).filter(|it| it.read_error().is_some());
+        let unreadable = unreadable.map(|it| (it.place().to_owned(), Arc::clone(it))).collect();
         let mut state = self.state.write();
+        if std::mem::replace(&mut state.restores_seen, restores_seen) != restores_seen {
+            state.lost_until = state.lost_until.max(state.passed);
+            state.compacted = Revision::NONE;
+        }
+        state.unreadable = unreadable;
         state.life += 1;
         state.ready = true;
         state.passed = revision;
@@ -123,6 +145,12 @@ impl SharedCache {
         let passed = state.passed;
         let now = std::time::Instant::now();
         for event in step.events {
+            let object = &event.object;
+            if object.read_error().is_some() && event.kind != EventKind::Deleted {
+                state.unreadable.insert(object.place().to_owned(), Arc::clone(object));
+            } else {
+                state.unreadable.remove(object.place());
+            }
             state.recent.push(event, now);
         }
         drop(state);

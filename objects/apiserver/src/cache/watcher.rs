@@ -82,6 +82,7 @@ pub struct Watcher {
     namespace: Option<String>,
     name: Option<String>,
     selection: Selection,
+    with_placeholders: bool,
     /// What has to be sent before anything else.
     ready: VecDeque<WatchEvent>,
     initial: Option<Initial>,
@@ -169,6 +170,11 @@ async fn asked(shared: &SharedCache, query: &WatchQuery) -> Result<Revision, Cac
         true => shared.storage.current_revision().await?,
         false => parse_resource_version(query.resource_version.as_deref())?,
     };
+    // A client from before a restore would wait for its revision, and miss the changes up to it.
+    let (passed, lost_until) = shared.look(|state| (state.passed, state.lost_until));
+    if passed < asked && asked <= lost_until && shared.storage.current_revision().await? < asked {
+        return Err(CacheError::watch_expired(asked, passed));
+    }
     if query.send_initial_events == Some(true) {
         shared.wait_passed(asked).await?;
     }
@@ -186,6 +192,7 @@ impl Watcher {
             namespace: query.namespace.clone().filter(|_| namespaced),
             name: query.name.clone(),
             selection: query.selection.clone(),
+            with_placeholders: query.with_placeholders,
             ready: VecDeque::new(),
             initial: None,
             next: 0,
@@ -337,6 +344,7 @@ impl Watcher {
     fn selects(&self, object: &Object) -> bool {
         self.namespace.as_deref().is_none_or(|namespace| object.namespace() == Some(namespace))
             && self.name.as_deref().is_none_or(|name| object.name() == name)
+            && (self.with_placeholders || !object.is_placeholder())
             && self.selection.matches(object)
     }
 

@@ -51,7 +51,7 @@ impl EncryptionConfiguration {
         Self::parse(&text).map_err(|why| format!("error while parsing file: {why}"))
     }
 
-    pub(super) fn parse(text: &str) -> Result<Self, String> {
+    pub(crate) fn parse(text: &str) -> Result<Self, String> {
         let decoded = decode::yaml(text.as_bytes(), Limits::default());
         let value = decoded.map_err(|error| error.to_string())?.value;
         check_type(&value)?;

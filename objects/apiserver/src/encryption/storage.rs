@@ -91,20 +91,12 @@ impl Seals {
         Ok(opened.is_stale)
     }
 
-    /// *Errors*: lists the values that cannot be decrypted, so that an operator can repair them
-    /// all.
-    async fn open_page(&self, items: &mut [StoredValue]) -> Result<(), StorageError> {
-        let mut unreadable = Vec::new();
-        for stored in items {
-            match self.try_open(&stored.key, &stored.value).await {
-                Ok(opened) => stored.value = opened.value.into(),
-                Err(why) => unreadable.push((self.path(&stored.key), why)),
-            }
-            if unreadable.len() == StorageError::UNREADABLE_MAX {
-                break;
-            }
-        }
-        if unreadable.is_empty() { Ok(()) } else { Err(StorageError::Unreadable(unreadable)) }
+    /// Opens one of many values in its place. A failure must not hide the others, so it is marked.
+    async fn open_or_mark(&self, key: &str, value: &mut Bytes) {
+        *value = match self.try_open(key, value).await {
+            Ok(opened) => opened.value.into(),
+            Err(why) => StoredValue::undecryptable(&why),
+        };
     }
 
     async fn open_written(&self, mut written: WriteOutcome) -> Result<WriteOutcome, StorageError> {
@@ -121,10 +113,10 @@ impl Seals {
         let mut batch = batch?;
         for change in &mut batch.changes {
             if !change.value.is_empty() {
-                self.open(&change.key, &mut change.value).await?;
+                self.open_or_mark(&change.key, &mut change.value).await;
             }
             if let Some(previous) = &mut change.previous {
-                self.open(&change.key, previous).await?;
+                self.open_or_mark(&change.key, previous).await;
             }
         }
         Ok(batch)
@@ -163,7 +155,7 @@ impl EncryptedStorage {
     }
 
     /// Seals and opens by other rules from now on.
-    fn change(&self, configuration: EncryptionConfiguration) {
+    pub(crate) fn change(&self, configuration: EncryptionConfiguration) {
         self.seals.rules.store(Arc::new(configuration));
     }
 
@@ -209,8 +201,18 @@ impl Storage for EncryptedStorage {
 
     async fn page(&self, page: PageRequest<'_>) -> Result<PageAnswer, StorageError> {
         let mut answer = self.inner.page(page).await?;
-        self.seals.open_page(&mut answer.items).await?;
+        for stored in &mut answer.items {
+            self.seals.open_or_mark(&stored.key, &mut stored.value).await;
+        }
         Ok(answer)
+    }
+
+    async fn key_revisions(
+        &self,
+        prefix: &str,
+        revision: Revision,
+    ) -> Result<Vec<(String, Revision)>, StorageError> {
+        self.inner.key_revisions(prefix, revision).await
     }
 
     async fn create(

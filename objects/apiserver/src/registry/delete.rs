@@ -33,9 +33,24 @@ struct PendingDeletion<'a> {
 }
 
 impl Registry {
+    /// Deletes an object, also one that cannot be read.
+    pub(crate) async fn delete_object(
+        &self,
+        context: &RequestContext,
+        target: &Target,
+        options: &DeleteOptions,
+    ) -> Result<VerbAnswer, Status> {
+        match self.delete_readable(context, target, options).await {
+            Err(failure) if failure.reason == Reason::InternalError => {
+                Box::pin(self.delete_unreadable(context, target, options)).await?.ok_or(failure)
+            }
+            outcome => outcome,
+        }
+    }
+
     /// Deletes an object, or marks it: again and again until that is stored, refused, or found done
     /// already.
-    pub(crate) async fn delete_object(
+    async fn delete_readable(
         &self,
         context: &RequestContext,
         target: &Target,
@@ -182,7 +197,7 @@ impl Registry {
             presented_list(row, &listed)?
         };
         let mut each = Vec::with_capacity(listed.items.len());
-        for item in &listed.items {
+        for item in listed.items.iter().filter(|item| item.read_error().is_none()) {
             each.push(Target {
                 resource: target.resource.clone(),
                 namespace: item.namespace().unwrap_or_default().to_owned(),
@@ -197,6 +212,10 @@ impl Registry {
         // Compat: one after the other, in the order of the list.
         for one in &each {
             self.delete_one(context, one, options).await?;
+        }
+        // An unreadable object may have finalizers, so it is only deleted by name.
+        if list.label_selector.is_empty() && list.field_selector.is_empty() {
+            self.check_readable(row, target.scope(), None)?;
         }
         Ok(VerbAnswer::object(answer))
     }
@@ -235,7 +254,7 @@ impl Registry {
         target: &Target,
         options: &DeleteOptions,
     ) -> Result<(), Status> {
-        match self.delete_object(context, target, options).await {
+        match self.delete_readable(context, target, options).await {
             Err(status) if status.reason != Reason::NotFound => Err(status),
             _ => Ok(()),
         }

@@ -45,6 +45,7 @@ pub(crate) mod state;
 mod stored;
 pub(crate) mod strict;
 pub(crate) mod system_objects;
+mod unreadable;
 pub(crate) mod update;
 mod versions;
 

@@ -118,6 +118,8 @@ pub struct ListOptions {
     pub continue_token: String,
     /// Whether a watch begins with the state.
     pub send_initial_events: Option<bool>,
+    /// Whether the client gets nothing but metadata, as garbage collectors do.
+    pub is_metadata_only: bool,
 }
 
 fn first<'a>(query: &'a Query, name: &str) -> Option<&'a str> {
@@ -343,6 +345,7 @@ impl ListOptions {
             limit: integer(query, "limit")?.unwrap_or(0),
             continue_token: text(query, "continue"),
             send_initial_events: flag(query, "sendInitialEvents"),
+            is_metadata_only: false,
         };
         let mut errors = FieldErrors::new();
         if options.watch {

@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::options::{GetOptions, ListOptions};
 use super::refusals;
 use super::request::{Target, VerbAnswer};
+use super::served_resource::ServedResource;
 use super::serving::Registry;
 use crate::cache::{ListPage, ListQuery, Match, Object, Selection, WatchQuery, Watcher};
 use crate::selector::{FieldLabels, Lookup, Selector};
@@ -42,8 +43,9 @@ impl Registry {
         let asked = ReadScope::read(target, options)?;
         let some = |text: &String| (!text.is_empty()).then(|| text.clone());
         let query = ListQuery {
-            namespace: asked.namespace,
-            name: asked.name,
+            namespace: asked.namespace.clone(),
+            name: asked.name.clone(),
+            with_placeholders: options.is_metadata_only,
             resource_version: some(&options.resource_version),
             resource_version_match: match options.resource_version_match.as_str() {
                 "Exact" => Some(Match::Exact),
@@ -52,10 +54,21 @@ impl Registry {
             },
             limit: usize::try_from(options.limit).unwrap_or(0),
             continue_token: some(&options.continue_token),
-            selection: asked.selection,
+            selection: asked.selection.clone(),
         };
         let listed = self.cache(row).list(query).await;
-        listed.map_err(|error| refusals::of_cache(row, "list", error))
+        let listed = listed.map_err(|error| refusals::of_cache(row, "list", error))?;
+        self.check_named(row, &asked)?;
+        Ok(listed)
+    }
+
+    /// Fails as a get does if a list or watch is of one object, and that is unreadable. A kubelet
+    /// would otherwise take its Secret for missing.
+    fn check_named(&self, row: &ServedResource, asked: &ReadScope) -> Result<(), Status> {
+        if asked.name.is_none() || (row.namespaced() && asked.namespace.is_none()) {
+            return Ok(());
+        }
+        self.check_readable(row, asked.namespace.as_deref(), asked.name.as_deref())
     }
 
     pub(crate) async fn watch_objects(
@@ -65,6 +78,7 @@ impl Registry {
     ) -> Result<Watcher, Status> {
         let row = &*target.resource;
         let asked = ReadScope::read(target, options)?;
+        self.check_named(row, &asked)?;
         let seconds = match options.timeout_seconds {
             // Compat: nothing is a timeout that the client did not choose.
             None | Some(0) => WATCH_SECONDS_MIN + self.seams().entropy.next() % WATCH_SECONDS_MIN,
@@ -75,6 +89,7 @@ impl Registry {
             name: asked.name,
             resource_version: Some(options.resource_version.clone()).filter(|s| !s.is_empty()),
             send_initial_events: options.send_initial_events,
+            with_placeholders: options.is_metadata_only,
             bookmarks: options.allow_watch_bookmarks,
             timeout: Some(Duration::from_secs(seconds)),
             selection: asked.selection,

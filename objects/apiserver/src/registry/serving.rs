@@ -24,7 +24,7 @@ use super::served_resource::{BodyType, ResourceOrigin, ServedResource};
 use super::stored::BuiltInReader;
 use super::update::UpdatePart;
 use crate::access::issuer::Issuer;
-use crate::cache::{Cache, ListPage, ObjectShape, StoredReader, Watcher};
+use crate::cache::{Cache, ListPage, ObjectShape, Restores, StoredReader, Watcher};
 use crate::status::Status;
 use crate::storage::{Revision, Storage};
 
@@ -55,6 +55,7 @@ pub struct Registry {
     catalogue: ArcSwap<Catalogue>,
     /// Held while the catalogue changes.
     changing: Mutex<()>,
+    restores: Restores,
 }
 
 impl std::fmt::Debug for Registry {
@@ -100,6 +101,7 @@ impl Registry {
             plugins_off,
             catalogue: ArcSwap::from_pointee(catalogue),
             changing: Mutex::default(),
+            restores: Restores::default(),
         }))
     }
 
@@ -175,7 +177,7 @@ impl Registry {
                 }),
                 fields: None,
             };
-            Cache::start(self.storage_of(row), shape)
+            Cache::start_among(self.storage_of(row), shape, self.restores.clone())
         })
     }
 
@@ -275,11 +277,17 @@ impl Registry {
     /// GET of a collection. A name in the target restricts it to that object.
     pub async fn list(
         &self,
-        _context: &RequestContext,
+        context: &RequestContext,
         target: &Target,
         options: &ListOptions,
     ) -> Result<ListPage, Status> {
-        target.resource.behaviour.list(self, target, options).await
+        let listed = target.resource.behaviour.list(self, target, options).await?;
+        // A field selector may be all that the user is allowed to list.
+        if options.field_selector.is_empty() && target.name.is_empty() && !options.is_metadata_only
+        {
+            self.warn_of_unreadable(context, target);
+        }
+        Ok(listed)
     }
 
     /// A stream of the changes of a collection.

@@ -80,7 +80,8 @@ impl Registry {
             attempts: 0,
         };
         let cache = self.cache(row);
-        match cache.peek(row.namespaced().then_some(namespace), name) {
+        let cached = cache.peek(row.namespaced().then_some(namespace), name);
+        match cached.filter(|object| object.read_error().is_none()) {
             Some(object) => writing.current = Some(Arc::new(of_cached(&object)?)),
             None => writing.read_again().await?,
         }
@@ -124,11 +125,17 @@ impl Registry {
     }
 
     /// All objects of a resource, with every write that the storage has acknowledged.
+    ///
+    /// *Errors*: also if one of them is unreadable.
     pub(crate) async fn all_newest(
         &self,
         resource: (&str, &str, &str),
     ) -> Result<Vec<Value>, Status> {
-        self.all(resource, ListQuery::default()).await
+        let all = self.all(resource, ListQuery::default()).await?;
+        if let Some(row) = self.resource(resource.0, resource.1, resource.2) {
+            self.check_readable(&row, None, None)?;
+        }
+        Ok(all)
     }
 
     async fn all(

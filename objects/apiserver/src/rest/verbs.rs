@@ -243,12 +243,15 @@ impl ResourceRequest<'_> {
             // These are answered elsewhere.
             Verb::Watch | Verb::Patch => Err(Status::method_not_allowed()),
             Verb::List => {
-                let options = ListOptions::from_query(pairs)?;
+                let mut options = ListOptions::from_query(pairs)?;
+                options.is_metadata_only = form.is_metadata_only();
                 let listed = registry.list(context, target, &options).await?;
-                match CachedEncoder::new(self, form, true) {
+                let mut answer = match CachedEncoder::new(self, form, true) {
                     Some(encoder) => lists::in_protobuf(self, &encoder, &listed, form).await,
                     None => lists::answer(self, &listed, form),
-                }
+                }?;
+                warn(&mut answer, &context.warnings.all());
+                Ok(answer)
             }
             Verb::Get => {
                 let options = GetOptions::from_query(pairs)?;

@@ -40,7 +40,8 @@ pub(crate) async fn answer(
     let mut pairs = ask.query.pairs().to_vec();
     // The legacy path says so without the parameter.
     pairs.insert(0, ("watch".to_owned(), "true".to_owned()));
-    let options = ListOptions::from_query(&pairs)?;
+    let mut options = ListOptions::from_query(&pairs)?;
+    options.is_metadata_only = form.is_metadata_only();
     let media = match form.encoding {
         Encoding::Protobuf => "application/vnd.kubernetes.protobuf;stream=watch",
         _ => "application/json",

@@ -51,9 +51,7 @@ impl Compactor {
                     Err(error) => tracing::warn!(%error, "a round of compaction failed"),
                 }
                 sender.send_if_modified(|seen| {
-                    let raised = known.compacted > *seen;
-                    *seen = known.compacted.max(*seen);
-                    raised
+                    std::mem::replace(seen, known.compacted) != known.compacted
                 });
             }
         });
@@ -77,6 +75,9 @@ async fn round(
     storage: &dyn Storage,
     known: CompactionRound,
 ) -> Result<CompactionRound, StorageError> {
+    // After a restore, the known revisions may lie in the store's future.
+    let is_restored = storage.current_revision().await? < known.revision;
+    let known = if is_restored { CompactionRound::default() } else { known };
     let now = storage.compaction_round(known).await?;
     // The record says `compacted`; the one that raised it has to keep that promise.
     let ours = now.number == known.number + 1 && now.compacted == known.revision;
@@ -114,5 +115,12 @@ mod tests {
         assert!(matches!(gone, Err(StorageError::Compacted { .. })), "{gone:?}");
         let now = storage.page(PageRequest { revision: Revision::NONE, ..page }).await;
         assert_eq!(now.map(|page| page.items.len()), Ok(1));
+    }
+
+    #[tokio::test]
+    async fn rounds_begin_again_after_a_restore() {
+        let lost = CompactionRound { number: 9, revision: Revision(900), compacted: Revision(800) };
+        let now = round(&MemoryStorage::new(), lost).await.expect("memory");
+        assert_eq!(now.compacted, Revision::NONE);
     }
 }

@@ -38,7 +38,7 @@ struct SharedMemory {
     newest: watch::Sender<Revision>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 struct StorageState {
     revision: Revision,
     compacted: Revision,
@@ -63,6 +63,14 @@ impl Default for MemoryStorage {
 }
 
 impl MemoryStorage {
+    /// Replaces all data and history with those of another storage, as a restore does.
+    #[cfg(test)]
+    pub(crate) fn restore(&self, snapshot: &Self) {
+        let state = snapshot.shared.state.lock().clone();
+        self.shared.newest.send_replace(state.revision);
+        *self.shared.state.lock() = state;
+    }
+
     /// An empty storage, at revision 1 as a new etcd is.
     #[must_use]
     pub fn new() -> Self {

@@ -51,6 +51,19 @@ pub trait Storage: Send + Sync + 'static {
     /// revision that was asked for.
     async fn page(&self, page: PageRequest<'_>) -> Result<PageAnswer, StorageError>;
 
+    /// Returns the keys under a prefix at a revision, in order, each with the revision of its last
+    /// write. The read is linearizable.
+    ///
+    /// *Errors*: those of [`Storage::page`].
+    async fn key_revisions(
+        &self,
+        prefix: &str,
+        revision: Revision,
+    ) -> Result<Vec<(String, Revision)>, StorageError> {
+        let all = self.page(PageRequest { prefix, start: None, limit: 0, revision }).await?;
+        Ok(all.items.into_iter().map(|stored| (stored.key, stored.revision)).collect())
+    }
+
     /// Writes a key that does not exist; with `ttl` the store removes it that long afterwards, or
     /// a little later.
     async fn create(

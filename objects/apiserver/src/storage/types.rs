@@ -66,6 +66,28 @@ pub struct StoredValue {
     pub create_revision: Revision,
 }
 
+/// What every encrypted value begins with.
+const ENCRYPTED: &[u8] = b"k8s:enc:";
+/// What stands in the place of a value that no key opens, followed by the reason.
+const UNDECRYPTABLE: &[u8] = b"k8s:enc:undecryptable:";
+
+impl StoredValue {
+    /// Returns what a page or a watch carries in place of a value that cannot be decrypted. It is
+    /// never stored.
+    pub(crate) fn undecryptable(reason: &str) -> Bytes {
+        [UNDECRYPTABLE, reason.as_bytes()].concat().into()
+    }
+
+    /// Returns why the value is still encrypted, if it is.
+    pub(crate) fn decryption_fault(&self) -> Option<String> {
+        match self.value.strip_prefix(UNDECRYPTABLE) {
+            Some(reason) => Some(String::from_utf8_lossy(reason).into_owned()),
+            None => (self.value.starts_with(ENCRYPTED))
+                .then(|| "identity transformer tried to read encrypted data".to_owned()),
+        }
+    }
+}
+
 /// The state of one key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KeyState {

@@ -115,6 +115,14 @@ impl Storage for VersionStorage {
         Ok(answer)
     }
 
+    async fn key_revisions(
+        &self,
+        prefix: &str,
+        revision: Revision,
+    ) -> Result<Vec<(String, Revision)>, StorageError> {
+        self.inner.key_revisions(prefix, revision).await
+    }
+
     async fn create(
         &self,
         key: &str,

@@ -19,6 +19,7 @@ mod signing;
 mod stored;
 mod subresources;
 mod unknown;
+mod unreadable;
 mod writes;
 
 use std::sync::Arc;

@@ -73,8 +73,9 @@ impl<T> Configurations<T> {
         let mut latest = self.latest.lock();
         if latest.version < Some(version) {
             let mut by_name = BTreeMap::new();
+            let is_same_load = latest.version.is_some_and(|it| it.is_of_same_load(version));
             for object in objects {
-                let read = match latest.by_name.get(object.name()) {
+                let read = match latest.by_name.get(object.name()).filter(|_| is_same_load) {
                     Some((revision, read)) if *revision == object.revision() => Arc::clone(read),
                     _ => {
                         let value = serde_json::from_slice(&object.json());

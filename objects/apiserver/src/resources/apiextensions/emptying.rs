@@ -110,7 +110,7 @@ async fn delete_all(registry: &Arc<Registry>, definition: &Value) -> Result<(), 
             };
             let listed = registry.list(&context(), &all, &ListOptions::default()).await?;
             if listed.items.is_empty() {
-                return Ok(());
+                return registry.check_readable(row, None, None);
             }
             let alive = listed.items.iter().filter(|item| !is_deleting(&item.json()));
             let namespaces: BTreeSet<&str> =

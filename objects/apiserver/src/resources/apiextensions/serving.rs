@@ -202,6 +202,8 @@ impl Definitions {
         known.has_conflict = !holds(&after, "NamesAccepted");
         serve(&self.registry, known, &after, exchange);
         let is_held = object::finalizers(&after).contains(&judgement::FINALIZER);
+        // A restore of the store may undo a deletion.
+        known.is_emptied &= object::is_deleting(&after);
         if object::is_deleting(&after) && is_held && !known.is_emptied {
             known.is_emptied = true;
             let registry = Arc::clone(&self.registry);

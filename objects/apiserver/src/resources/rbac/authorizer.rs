@@ -65,6 +65,10 @@ impl Rbac {
 
 /// An object that is not JSON cannot be in a cache.
 pub(super) fn put(grants: &mut Grants, part: RbacPart, object: &Object) {
+    // The unreadable value may have revoked what its last state granted.
+    if object.read_error().is_some() {
+        return grants.remove(part, object.place());
+    }
     let value: Value = serde_json::from_slice(&object.json()).unwrap_or_default();
     grants.put(part, object.place(), &value);
 }

@@ -38,6 +38,9 @@ use super::{
     StorageWatch, WatchFrom, WriteOutcome,
 };
 
+/// How many keys are read at once without their values.
+const KEYS_PAGE: usize = 10_000;
+
 /// How a store is reached.
 #[derive(Debug, Clone)]
 pub struct EtcdOptions {
@@ -147,6 +150,24 @@ impl Storage for EtcdStorage {
 
     async fn page(&self, page: PageRequest<'_>) -> Result<PageAnswer, StorageError> {
         self.0.range(self.0.keys.range(page)).await
+    }
+
+    async fn key_revisions(
+        &self,
+        prefix: &str,
+        revision: Revision,
+    ) -> Result<Vec<(String, Revision)>, StorageError> {
+        let (mut keys, mut start) = (Vec::new(), None::<String>);
+        loop {
+            let page = PageRequest { prefix, start: start.as_deref(), limit: KEYS_PAGE, revision };
+            let request = RangeRequest { keys_only: true, ..self.0.keys.range(page) };
+            let answer = self.0.range(request).await?;
+            start = answer.items.last().map(|last| format!("{}\0", last.key));
+            keys.extend(answer.items.into_iter().map(|stored| (stored.key, stored.revision)));
+            if !answer.more {
+                return Ok(keys);
+            }
+        }
     }
 
     async fn create(

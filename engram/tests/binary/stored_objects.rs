@@ -1,0 +1,146 @@
+//! An API server on a store that holds old or unreadable objects, or that is restored under it.
+
+use std::path::Path;
+use std::process::Stdio;
+
+use rustix::process::Signal;
+use serde_json::json;
+use tokio::io::{AsyncBufReadExt as _, BufReader};
+
+use crate::kubernetes::{ApiServer, Kubectl};
+use crate::support::{PATIENCE, Process, command, engram, free_ports, run};
+use crate::tls::{engram_server, flags, started};
+
+async fn api_server(folder: &Path, store: u16) -> ApiServer {
+    let more = ["--authorization-mode=RBAC".to_owned()];
+    ApiServer::start_with(folder, "api", store, store + 100, &more).await
+}
+
+fn controllers(api: &ApiServer) -> Process {
+    let kubeconfig = format!("--kubeconfig={}", api.kubeconfig.display());
+    let words = ["controllers", &kubeconfig, "--leader-elect=false"];
+    let child = command(engram(), &words).stderr(Stdio::null()).spawn().expect("it starts");
+    Process { child, port: api.process.port }
+}
+
+#[tokio::test]
+async fn a_label_keeps_the_spec_of_an_object_whose_definition_kube_apiserver_stored() {
+    let (folder, port) = (tempfile::tempdir().expect("a folder"), free_ports());
+    let store = engram_server(flags(&folder.path().join("store"), "http", port, ""), port).await;
+    let size = json!({"type": "object", "properties": {"size": {"type": "integer"}}});
+    let definition = json!({
+        "apiVersion": "apiextensions.k8s.io/v1beta1", "kind": "CustomResourceDefinition",
+        "metadata": {"name": "tabs.example.com", "uid": "d"},
+        "spec": {"group": "example.com", "version": "v1", "scope": "Cluster",
+            "names": {"plural": "tabs", "kind": "Tab"}, "preserveUnknownFields": false,
+            "versions": [{"name": "v1", "served": true, "storage": true}],
+            "validation": {"openAPIV3Schema": {"type": "object", "properties": {"spec": size}}},
+            "additionalPrinterColumns": [{"name": "Size", "type": "integer", "JSONPath": ".spec.size"}]},
+    });
+    let key = "/registry/apiextensions.k8s.io/customresourcedefinitions/tabs.example.com";
+    store.put(key, &definition.to_string()).await;
+    let tab = json!({"apiVersion": "example.com/v1", "kind": "Tab",
+        "metadata": {"name": "a", "uid": "a"}, "spec": {"size": 37}});
+    store.put("/registry/example.com/tabs/a", &tab.to_string()).await;
+    let api = api_server(folder.path(), port).await;
+    let Some(kubectl) = Kubectl::find(&api.kubeconfig) else { return };
+    kubectl.ok("label tab a b=c").await;
+    let stored = store.get("/registry/example.com/tabs/a").await.expect("stored");
+    assert!(stored.contains(r#""spec":{"size":37}"#), "{stored}");
+    assert!(kubectl.ok("get tabs").await.contains("37"));
+}
+
+#[tokio::test]
+async fn an_unreadable_object_holds_its_namespace_until_it_is_deleted() {
+    let (folder, port) = (tempfile::tempdir().expect("a folder"), free_ports());
+    let store = engram_server(flags(&folder.path().join("store"), "http", port, ""), port).await;
+    let api = api_server(folder.path(), port).await;
+    let Some(kubectl) = Kubectl::find(&api.kubeconfig) else { return };
+    let _controllers = controllers(&api);
+    kubectl.ok("create namespace team").await;
+    kubectl.ok("-n team create configmap good").await;
+    store.put("/registry/configmaps/team/bad", "garbage").await;
+    let listed = kubectl.ok("-n team get configmaps").await;
+    assert!(listed.contains("good") && listed.contains("\"team/bad\" cannot be read"), "{listed}");
+    kubectl.ok("delete namespace team --wait=false").await;
+    kubectl.until("get namespace team -o yaml", "/configmaps/team/bad").await;
+    assert_eq!(store.get("/registry/configmaps/team/good").await, None);
+    kubectl.ok("-n team delete configmap bad").await;
+    assert_eq!(store.get("/registry/configmaps/team/bad").await, None);
+    kubectl.until("get namespace team", "NotFound").await;
+}
+
+/// Restores a store under an API server and its controllers. `etcd` is the folder of etcd's
+/// programs, if they are to be used. With `writes`, the store passes the API server's revision
+/// before they meet again.
+async fn restore_under_api_server(etcd: Option<&Path>, writes: usize) {
+    let (folder, port) = (tempfile::tempdir().expect("a folder"), free_ports());
+    let start = async |name: &str| {
+        let flags = flags(&folder.path().join(name), "http", port, "");
+        match etcd {
+            Some(etcd) => started(&etcd.join("etcd"), flags, port).await,
+            None => engram_server(flags, port).await,
+        }
+    };
+    let mut store = start("store").await;
+    let api = api_server(folder.path(), port).await;
+    let Some(kubectl) = Kubectl::find(&api.kubeconfig) else { return };
+    let _controllers = controllers(&api);
+    let replicas = "get replicasets -o jsonpath={.items[*].spec.replicas}";
+    kubectl.ok("create deployment web --image=demo --replicas=1").await;
+    kubectl.until(replicas, "1").await;
+    let snapshot = folder.path().join("night.db").display().to_string();
+    let endpoint = format!("--endpoints=127.0.0.1:{port}");
+    assert_eq!(run(&["ctl", &endpoint, "snapshot", "save", &snapshot]).await.0, 0);
+    kubectl.ok("scale deployment web --replicas=2").await;
+    kubectl.until(replicas, "2").await;
+    kubectl.ok("create clusterrolebinding eve --clusterrole=cluster-admin --user=eve").await;
+    kubectl.until("auth can-i get secrets --as=eve", "yes").await;
+
+    let Some(program) = programs::kubectl() else { return };
+    let kubeconfig = format!("--kubeconfig={}", api.kubeconfig.display());
+    let words = [&kubeconfig, "get", "--raw", "/api/v1/namespaces?watch=true"];
+    let mut watch = command(&program, &words).stdout(Stdio::piped()).spawn().expect("it starts");
+    let mut events = BufReader::new(watch.stdout.take().expect("piped")).lines();
+    events.next_line().await.expect("read").expect("the watch is open");
+
+    store.end(Signal::KILL).await;
+    let line = format!(
+        "util snapshot restore {snapshot} --data-dir {} --name n --initial-cluster n={peer} \
+         --initial-advertise-peer-urls {peer}",
+        folder.path().join("restored").display(),
+        peer = format_args!("http://127.0.0.1:{}", port + 1),
+    );
+    let words: Vec<&str> = line.split_whitespace().collect();
+    let mut restore = match etcd {
+        Some(etcd) => command(&etcd.join("etcdutl"), &words[1..]),
+        None => command(engram(), &words),
+    };
+    assert!(restore.output().await.expect("it runs").status.success());
+    api.process.signal(Signal::STOP);
+    let store = start("restored").await;
+    for _ in 0..writes {
+        store.put("/other", "").await;
+    }
+    api.process.signal(Signal::CONT);
+
+    let expired = async {
+        while !events.next_line().await.expect("read").expect("an event").contains("\"code\":410") {
+        }
+    };
+    tokio::time::timeout(PATIENCE, expired).await.expect("the watch gets 410");
+    kubectl.until_it("auth can-i get secrets --as=eve", "no", |text| text.trim() == "no").await;
+    kubectl.until("scale deployment web --replicas=3", "scaled").await;
+    kubectl.until("get deployment web -o jsonpath={.status.replicas}", "3").await;
+}
+
+#[tokio::test]
+async fn a_restored_store_takes_back_rights_and_controllers_go_on() {
+    restore_under_api_server(None, 0).await;
+}
+
+#[tokio::test]
+async fn a_restored_etcd_is_noticed_although_it_has_passed_the_old_revision() {
+    let Some(peers) = programs::peers_with(&["etcd", "etcdutl"]) else { return };
+    restore_under_api_server(Some(&peers), 200).await;
+}

@@ -1,0 +1,97 @@
+//! Caches over a store that is restored from a snapshot.
+
+use std::sync::Arc;
+
+use super::testing::{Breakable, next_event, shape};
+use super::{Cache, ListQuery, ObjectShape, Restores, WatchQuery, Watcher};
+use crate::storage::{MemoryStorage, Revision, Storage};
+
+async fn watch_from(cache: &Cache, revision: Revision) -> Watcher {
+    cache.wait_passed(revision).await.expect("passed");
+    let query = WatchQuery { resource_version: Some(revision.to_string()), ..Default::default() };
+    cache.watch(query).await.expect("opened")
+}
+
+async fn assert_expires(watcher: &mut Watcher) {
+    let event = next_event(watcher).await;
+    assert!(event.starts_with("ERROR too old resource version"), "{event}");
+}
+
+/// Stops the store and restores it. No watch can be opened until the test allows that.
+fn restore(storage: &Breakable, snapshot: &MemoryStorage) {
+    storage.refuse(true);
+    storage.cut();
+    storage.memory.restore(snapshot);
+}
+
+fn snapshot_of(storage: &Breakable) -> MemoryStorage {
+    let snapshot = MemoryStorage::new();
+    snapshot.restore(&storage.memory);
+    snapshot
+}
+
+fn app_of(cache: &Cache, name: &str) -> Option<String> {
+    cache.peek(Some("a"), name).map(|object| object.labels()["app"].clone())
+}
+
+#[tokio::test]
+async fn a_store_at_an_older_revision_reloads_every_cache() {
+    let (storage, restores) = (Breakable::new(), Restores::default());
+    let start = |shape| Cache::start_among(Arc::clone(&storage) as _, shape, restores.clone());
+    let things = start(shape());
+    let others = start(ObjectShape { prefix: "/others/".to_owned(), ..shape() });
+    let first = storage.put("a/x", "web", "n").await;
+    let mut other_watcher = watch_from(&others, first).await;
+    let snapshot = snapshot_of(&storage);
+    storage.delete("a/x").await;
+    let last = storage.put("a/y", "web", "n").await;
+    let mut watcher = watch_from(&things, last).await;
+    restore(&storage, &snapshot);
+    storage.refuse(false);
+    assert_expires(&mut watcher).await;
+    assert_expires(&mut other_watcher).await;
+    assert_eq!((app_of(&things, "x").is_some(), app_of(&things, "y")), (true, None));
+    let late = WatchQuery { resource_version: Some(last.to_string()), ..Default::default() };
+    assert_expires(&mut things.watch(late).await.expect("opened")).await;
+}
+
+#[tokio::test]
+async fn a_restore_is_noticed_after_the_store_has_passed_the_cached_revision() {
+    // The new history writes another key, or the same key at the same revision.
+    for (place, wanted) in [("a/z", None), ("a/y", Some("new".to_owned()))] {
+        let storage = Breakable::new();
+        let (cache, snapshot) = (storage.cache().await, snapshot_of(&storage));
+        let last = storage.put("a/y", "lost", "n").await;
+        let mut watcher = watch_from(&cache, last).await;
+        restore(&storage, &snapshot);
+        assert_eq!(storage.put(place, "new", "n").await, last);
+        storage.put("a/later", "new", "n").await;
+        storage.refuse(false);
+        assert_expires(&mut watcher).await;
+        assert_eq!(app_of(&cache, "y"), wanted);
+    }
+}
+
+#[tokio::test]
+async fn a_consistent_list_notices_a_restore_while_no_watch_can_be_opened() {
+    let storage = Breakable::new();
+    let (cache, snapshot) = (storage.cache().await, snapshot_of(&storage));
+    let mut watcher = watch_from(&cache, storage.put("a/x", "web", "n").await).await;
+    restore(&storage, &snapshot);
+    assert!(cache.list(ListQuery::default()).await.expect("listed").items.is_empty());
+    assert_expires(&mut watcher).await;
+}
+
+#[tokio::test]
+async fn a_reconnect_to_the_same_history_ends_no_watch() {
+    let storage = Breakable::new();
+    storage.memory.create("/things/no-namespace", "{}".into(), None).await.expect("written");
+    storage.memory.create("/things/a/garbage", "?".into(), None).await.expect("written");
+    let cache = storage.cache().await;
+    let mut watcher = watch_from(&cache, storage.put("a/x", "web", "n").await).await;
+    storage.refuse(true);
+    storage.cut();
+    let deleted = storage.delete("a/x").await;
+    storage.refuse(false);
+    assert_eq!(next_event(&mut watcher).await, format!("DELETED a/x at {deleted}"));
+}

@@ -1,0 +1,70 @@
+//! Notices that the store was restored from a snapshot, so that its revisions are used again.
+//!
+//! A restore breaks every watch. Before a cache trusts a new watch, it compares its keys with the
+//! store's at the revision that it has passed. The read is linearizable, so a member that lags
+//! catches up first; and it also finds a restored store that has passed that revision again.
+
+use std::sync::Arc;
+
+use tokio::sync::watch;
+
+use super::Object;
+use super::state::SharedCache;
+use crate::storage::{PageRequest, Revision, StorageError};
+
+/// Counts the restores that the caches of one store have noticed. Clones share the count.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Restores(watch::Sender<u64>);
+
+impl Restores {
+    pub(super) fn subscribe(&self) -> watch::Receiver<u64> {
+        self.0.subscribe()
+    }
+}
+
+impl SharedCache {
+    /// Makes all caches reload, unless that happened since this one was filled at `restores_seen`.
+    pub(super) fn announce_restore(&self, restores_seen: u64) {
+        let is_news = self.restores.0.send_if_modified(|count| {
+            let is_news = *count == restores_seen;
+            *count += u64::from(is_news);
+            is_news
+        });
+        if is_news {
+            tracing::warn!(
+                prefix = self.shape.prefix,
+                "the store was restored to an earlier state; reloading all caches"
+            );
+        }
+    }
+
+    /// Whether the store's history still leads to what the cache holds.
+    pub(super) async fn matches_store(&self) -> Result<bool, StorageError> {
+        let (snapshot, passed) = self.look(|state| (state.snapshot.clone(), state.passed));
+        let stored = match self.storage.key_revisions(&self.shape.prefix, passed).await {
+            Err(StorageError::FutureRevision) => return Ok(false),
+            stored => stored?,
+        };
+        let stored = stored.iter().filter_map(|(key, at)| Some((self.shape.place_of(key)?, *at)));
+        let (from, to) = snapshot.range("");
+        if !stored.eq(snapshot.between(from, to).map(|it| (it.place(), it.revision()))) {
+            return Ok(false);
+        }
+        // Both histories may have written the same keys at the same revisions.
+        let readable = snapshot.between(from, to).filter(|it| it.read_error().is_none());
+        match readable.max_by_key(|it| it.revision()) {
+            Some(newest) => self.has_value(newest, passed).await,
+            None => Ok(true),
+        }
+    }
+
+    async fn has_value(&self, cached: &Arc<Object>, at: Revision) -> Result<bool, StorageError> {
+        let prefix = &self.shape.prefix;
+        let key = format!("{prefix}{}", cached.place());
+        let page = PageRequest { prefix, start: Some(&key), limit: 1, revision: at };
+        let stored = self.storage.page(page).await?.items;
+        // A value that has become undecryptable says nothing about the history.
+        let read = stored.first().and_then(|stored| Object::read(&self.shape, stored).ok());
+        Ok(read.is_none_or(|read| read.body() == cached.body()))
+    }
+}

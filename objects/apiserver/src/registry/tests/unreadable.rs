@@ -1,0 +1,147 @@
+//! Stored values that cannot be decrypted or decoded.
+
+use std::time::Duration;
+
+use super::stored::store;
+use super::*;
+use crate::access::authz::{AlwaysDeny, Authorizers};
+use crate::cache::{WatchEvent, Watcher};
+use crate::encryption::{EncryptedStorage, EncryptionConfiguration};
+
+const BAD: &str = "/configmaps/default/bad";
+const VALUES: [&[u8]; 7] = [
+    b"garbage",
+    b"k8s\0garbage",
+    b"k8s:enc:aesgcm:v1:lost:garbage",
+    br#"{"apiVersion":"v9","kind":"ConfigMap","metadata":{"name":"bad"}}"#,
+    br#"{"apiVersion":"v1","kind":"Secret","metadata":{"name":"bad"}}"#,
+    br#"{"apiVersion":"v1","kind":"ConfigMap","metadata":{"name":"bad"},"data":7}"#,
+    br#"{"apiVersion":"v1","kind":"ConfigMap","metadata":{"name":"bad"},"data":{]}"#,
+];
+
+fn metadata_only() -> ListOptions {
+    ListOptions { is_metadata_only: true, ..ListOptions::default() }
+}
+
+async fn names(api: &Api) -> Result<Vec<String>, Status> {
+    api.names("configmaps", ListOptions::default()).await
+}
+
+/// Opens a watch of ConfigMaps that begins now.
+async fn watch(api: &Api) -> Watcher {
+    let options = ListOptions { send_initial_events: Some(false), ..ListOptions::default() };
+    api.registry.watch(&api.context, &api.target("configmaps"), &options).await.expect("opened")
+}
+
+async fn next(watcher: &mut Watcher) -> String {
+    match tokio::time::timeout(Duration::from_secs(60), watcher.next()).await.expect("an event") {
+        Some(WatchEvent::Added(it)) => format!("added {}", it.object().name()),
+        Some(WatchEvent::Modified(it)) => format!("modified {}", it.object().name()),
+        Some(WatchEvent::Deleted(it)) => format!("deleted {}", it.object().name()),
+        other => format!("{other:?}"),
+    }
+}
+
+#[tokio::test]
+async fn an_unreadable_object_can_only_be_deleted_and_hides_no_other() {
+    for value in VALUES {
+        let api = Api::new().await;
+        store(&api, BAD, value).await;
+        let mut watcher = watch(&api).await;
+        api.create("configmaps", named("good")).await.expect("created");
+        assert_eq!(next(&mut watcher).await, "added good");
+        assert_eq!(names(&api).await.expect("listed"), ["good"]);
+        assert!(api.context.warnings.all()[0].contains("\"default/bad\" cannot be read"));
+        assert_eq!(
+            api.names("configmaps", metadata_only()).await.expect("listed"),
+            ["bad", "good"]
+        );
+        for outcome in [
+            api.get("configmaps bad").await,
+            api.update("configmaps bad", named("bad")).await,
+            api.merge("configmaps bad", json!({"data": {"a": "b"}})).await,
+            api.names("configmaps bad", ListOptions::default()).await.map(Value::from),
+        ] {
+            let (code, message) = message(outcome);
+            assert!(code == 500 && message.contains(BAD), "{message}");
+        }
+        api.delete("configmaps bad", DeleteOptions::default()).await.expect("deleted");
+        assert_eq!(api.names("configmaps", metadata_only()).await.expect("listed"), ["good"]);
+    }
+}
+
+#[tokio::test]
+async fn an_object_that_becomes_unreadable_is_not_reported_as_deleted() {
+    let api = Api::new().await;
+    api.create("configmaps", named("bad")).await.expect("created");
+    let mut watcher = watch(&api).await;
+    store(&api, BAD, "garbage").await;
+    assert_eq!(next(&mut watcher).await, "modified bad");
+    assert_eq!(names(&api).await.expect("listed"), ["bad"]);
+    assert_eq!(message(api.merge("configmaps bad", json!({})).await).0, 500);
+    api.delete("configmaps bad", DeleteOptions::default()).await.expect("deleted");
+    assert_eq!(next(&mut watcher).await, "deleted bad");
+}
+
+#[tokio::test]
+async fn only_a_privileged_deletion_by_name_removes_an_unreadable_object() {
+    let mut api = Api::new().await;
+    store(&api, BAD, "garbage").await;
+    api.create("configmaps", named("good")).await.expect("created");
+    let (target, options) = (api.target("configmaps"), DeleteOptions::default());
+    let list = ListOptions::default();
+    let all = api.registry.delete_collection(&api.context, &target, &options, &list).await;
+    assert!(all.expect_err("one is left").message.contains(BAD));
+    let preconditions = Preconditions { uid: Some("u".to_owned()), ..Default::default() };
+    let collected = DeleteOptions { preconditions, ..options.clone() };
+    assert_eq!(message(api.delete("configmaps bad", collected).await).0, 500);
+    let dry_run = DeleteOptions { dry_run: true, ..options.clone() };
+    api.delete("configmaps bad", dry_run).await.expect("it would be deleted");
+    api.ask_as(User::named("ann", "staff"));
+    api.context.authorizers = Some(Arc::new(Authorizers::new(vec![Arc::new(AlwaysDeny)])));
+    assert_eq!(message(api.delete("configmaps bad", options).await).0, 403);
+    assert_eq!(api.names("configmaps", metadata_only()).await.expect("listed"), ["bad"]);
+}
+
+fn keys(names: &[&str]) -> EncryptionConfiguration {
+    let keys = names.iter().map(|name| json!({"name": name, "secret": "MDEyMzQ1Njc4OWFiY2RlZg=="}));
+    let providers = json!([{"aesgcm": {"keys": keys.collect::<Value>()}}]);
+    let file = json!({"apiVersion": "apiserver.config.k8s.io/v1", "kind": "EncryptionConfiguration",
+        "resources": [{"resources": ["configmaps"], "providers": providers}]});
+    EncryptionConfiguration::parse(&file.to_string()).expect("valid")
+}
+
+/// Returns a server with the key `new`, on a store in which so many objects need the key `old`.
+async fn without_key_for(count: usize) -> (Api, EncryptedStorage) {
+    let memory: Arc<dyn Storage> = Arc::new(MemoryStorage::new());
+    let with =
+        |key| EncryptedStorage::new(Arc::clone(&memory), "registry", Vec::new(), keys(&[key]));
+    let writer = Api::on(Arc::new(with("old")), 1);
+    writer.create("namespaces", named("default")).await.expect("created");
+    for number in 0..count {
+        writer.create("configmaps", named(&format!("old{number}"))).await.expect("created");
+    }
+    let storage = with("new");
+    (Api::on(Arc::new(storage.clone()), 2), storage)
+}
+
+#[tokio::test(start_paused = true)]
+async fn undecryptable_objects_can_be_deleted_or_come_back_with_their_key() {
+    let (api, storage) = without_key_for(2).await;
+    api.create("configmaps", named("new")).await.expect("created");
+    assert_eq!(names(&api).await.expect("listed"), ["new"]);
+    api.delete("configmaps old0", DeleteOptions::default()).await.expect("deleted");
+    let mut watcher = watch(&api).await;
+    storage.change(keys(&["new", "old"]));
+    assert!(next(&mut watcher).await.contains("too old resource version"));
+    assert_eq!(names(&api).await.expect("listed"), ["new", "old1"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_server_that_lacks_a_key_for_many_objects_lists_none() {
+    let (api, _) = without_key_for(11).await;
+    let page = ListOptions { limit: 500, ..ListOptions::default() };
+    let failure = api.names("configmaps", page).await.expect_err("no list");
+    assert!(failure.message.contains("/registry/configmaps/default/old0"), "{failure:?}");
+    assert!(!api.registry.cache(&api.row("configmaps")).is_ready());
+}

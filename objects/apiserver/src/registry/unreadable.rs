@@ -1,0 +1,119 @@
+//! What requests do about objects that cannot be decrypted or decoded.
+//!
+//! A request for such an object fails and names it. A request for a collection goes on without it,
+//! unless it has to cover every object.
+
+use super::options::DeleteOptions;
+use super::refusals;
+use super::request::{RequestContext, Target, VerbAnswer};
+use super::served_resource::ServedResource;
+use super::serving::Registry;
+use crate::access::action::{ActedOn, Action};
+use crate::status::{Details, Status, success};
+use crate::storage::{PageRequest, Revision, StoredValue, WriteOutcome};
+
+/// The verb that Kubernetes requires for deleting an object without reading it.
+const UNSAFE_DELETE: &str = "unsafe-delete-ignore-read-errors";
+/// How many objects the warnings of one list name.
+const WARNINGS_MAX: usize = 10;
+
+impl Registry {
+    /// Fails if a namespace, or the whole resource, has an unreadable object (with this name).
+    pub(crate) fn check_readable(
+        &self,
+        row: &ServedResource,
+        namespace: Option<&str>,
+        name: Option<&str>,
+    ) -> Result<(), Status> {
+        let unreadable = self.cache(row).unreadable(namespace);
+        let mut meant = unreadable.iter().filter(|it| name.is_none_or(|name| it.name() == name));
+        match meant.find_map(|it| it.read_error()) {
+            Some(error) => Err(refusals::of_cache(row, "get", error.clone().into())),
+            None => Ok(()),
+        }
+    }
+
+    /// Tells the client of a list which objects are missing from it or out of date.
+    pub(super) fn warn_of_unreadable(&self, context: &RequestContext, target: &Target) {
+        let row = &target.resource;
+        let unreadable = self.cache(row).unreadable(target.scope());
+        let warnings = unreadable.iter().take(WARNINGS_MAX).map(|object| {
+            let effect = if object.is_placeholder() { "left out" } else { "shown as last read" };
+            format!(
+                "{} {:?} cannot be read from the store, and is {effect}",
+                row.kind(),
+                object.place()
+            )
+        });
+        context.warnings.add(&warnings.collect::<Vec<_>>());
+    }
+
+    /// Deletes the target if it is unreadable; returns `None` if it is not. Finalizers and
+    /// admission need the object, so they are skipped, and the user needs a further permission.
+    ///
+    /// A deletion with preconditions is not made: garbage collectors send those.
+    pub(super) async fn delete_unreadable(
+        &self,
+        context: &RequestContext,
+        target: &Target,
+        options: &DeleteOptions,
+    ) -> Result<Option<VerbAnswer>, Status> {
+        let row = &*target.resource;
+        if options.preconditions != Default::default() {
+            return Ok(None);
+        }
+        let Some(stored) = self.unreadable_value(target).await else { return Ok(None) };
+        check_may_delete_unread(context, target)?;
+        if !options.dry_run {
+            let deleted = self.storage().delete_if(&stored.key, stored.revision).await;
+            let deleted = deleted.map_err(|error| refusals::of_storage(row, "delete", &error))?;
+            if !matches!(deleted, WriteOutcome::Done { .. }) {
+                return Err(Status::modified(row.group(), row.plural(), &target.name));
+            }
+            let user = context.user.name.as_str();
+            tracing::warn!(key = stored.key, user, "deleted a stored object that cannot be read");
+        }
+        let details = Details {
+            name: target.name.clone(),
+            group: row.group().to_owned(),
+            kind: row.plural().to_owned(),
+            ..Details::default()
+        };
+        Ok(Some(VerbAnswer::status(200, success(None, Some(&details)))))
+    }
+
+    async fn unreadable_value(&self, target: &Target) -> Option<StoredValue> {
+        let row = &*target.resource;
+        let key = row.key(&target.namespace, &target.name);
+        // Unlike a get, a page returns a value that cannot be decrypted.
+        let page = PageRequest { prefix: &key, start: None, limit: 1, revision: Revision::NONE };
+        let stored = self.storage_of(row).page(page).await.ok()?.items.pop()?;
+        (stored.key == key && self.cache(row).read(&stored).is_err()).then_some(stored)
+    }
+}
+
+impl Target {
+    /// Returns the namespace that a collection is limited to.
+    pub(super) fn scope(&self) -> Option<&str> {
+        Some(self.namespace.as_str()).filter(|it| self.resource.namespaced() && !it.is_empty())
+    }
+}
+
+fn check_may_delete_unread(context: &RequestContext, target: &Target) -> Result<(), Status> {
+    let Some(authorizers) = &context.authorizers else { return Ok(()) };
+    let row = &target.resource;
+    let object = ActedOn {
+        group: row.group(),
+        resource: row.plural(),
+        namespace: &target.namespace,
+        name: &target.name,
+        ..ActedOn::default()
+    };
+    if authorizers.verdict(&Action::on(&context.user, UNSAFE_DELETE, object)).is_allowed {
+        return Ok(());
+    }
+    let why = format!(
+        "the stored object cannot be read, and deleting it needs the verb {UNSAFE_DELETE:?}"
+    );
+    Err(Status::forbidden(row.group(), row.plural(), &target.name, &why))
+}
