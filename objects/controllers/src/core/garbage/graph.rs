@@ -114,11 +114,11 @@ impl Graph {
         work
     }
 
-    /// An object is gone. Returned are the uids that are to be examined.
+    /// An object is no longer listed. Returned are the uids that are to be examined. It counts as
+    /// gone only once a get confirms that: a list also leaves out what the server cannot read.
     pub(super) fn remove(&mut self, uid: &str) -> Vec<String> {
         let mut work = self.dependents.get(uid).cloned().map(Vec::from_iter).unwrap_or_default();
         if let Some(object) = self.objects.remove(uid) {
-            self.note_gone(uid, &object.namespace);
             for owner in &object.owners {
                 self.disconnect(&owner.uid, uid);
                 work.extend(self.if_waiting(&owner.uid));
@@ -214,7 +214,7 @@ mod tests {
         graph.observe(observed(json!({"uid": "o"})));
         graph.observe(owned("d", "o"));
         assert_eq!(graph.remove("o"), ["d"]);
-        assert!(graph.is_gone("o", ""));
+        assert!(!graph.is_gone("o", ""), "only the server can confirm that");
     }
 
     #[test]
