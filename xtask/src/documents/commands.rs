@@ -9,8 +9,10 @@
 //!   page's end;
 //! - `<!-- run: dry -->` only make targets, asked for with `make -n`.
 //!
-//! `<!-- run: unseen COMMAND -->` is a block that readers do not see. A page that has the line
-//! `<!-- run: sandbox -->` starts containers: [`super::sandbox`] says how it runs.
+//! `<!-- run: unseen COMMAND -->` is a block that readers do not see, and `<!-- run: stop -->`
+//! stops the newest background block. A page that has the line `<!-- run: sandbox -->` starts
+//! containers: [`super::sandbox`] says how it runs. A page that has [`KUBERNETES_MARK`] runs only
+//! where the real control plane is built.
 
 use std::io::{BufRead, BufReader, Read};
 use std::os::unix::process::CommandExt;
@@ -29,6 +31,9 @@ use super::sandbox;
 const BLOCK_TIME_MAX: Duration = Duration::from_secs(120);
 /// Pages mostly wait for timers, and each has its own ports and folder.
 const PAGES_AT_ONCE: usize = 3;
+/// Marks a page that starts the real kube-apiserver.
+const KUBERNETES_MARK: &str = "<!-- run: with Kubernetes -->";
+
 
 /// How a block runs.
 #[derive(Debug, PartialEq, Eq)]
@@ -36,6 +41,7 @@ enum Mode {
     Whole,
     Until(String),
     Dry,
+    Stop,
 }
 
 /// A block of commands, with what it must print.
@@ -54,7 +60,7 @@ pub(crate) fn run(root: &Path, words: &[String]) -> Result<bool> {
         words.iter().map(String::as_str).partition(|word| word.starts_with("--"));
     let mut pages = super::pages(root)?;
     pages.retain(|(path, _)| words.is_empty() || words.iter().any(|word| path.contains(word)));
-    let (with_containers, plain): (Vec<_>, Vec<_>) =
+    let (with_containers, mut plain): (Vec<_>, Vec<_>) =
         pages.into_iter().partition(|(_, text)| text.lines().any(|line| line == sandbox::MARK));
     match flags[..] {
         [] => {}
@@ -62,6 +68,10 @@ pub(crate) fn run(root: &Path, words: &[String]) -> Result<bool> {
         [sandbox::INSIDE] => return run_in_sandbox(root, &with_containers),
         _ => bail!("`readme` has one flag: --sandbox"),
     }
+    plain.retain(|(_, text)| {
+        !text.lines().any(|line| line == KUBERNETES_MARK)
+            || programs::peers_with(&["kube-apiserver"]).is_some()
+    });
     let (passed, failed) = run_side_by_side(root, plain)?;
     if !with_containers.is_empty() {
         let count = with_containers.len();
@@ -129,7 +139,10 @@ fn blocks(text: &str) -> Result<Vec<Block>> {
         if let Some(says) = line.strip_prefix("<!-- run: ").and_then(|s| s.strip_suffix(" -->")) {
             if let Some(commands) = says.strip_prefix("unseen ").map(str::to_owned) {
                 blocks.push(Block { line: number + 1, mode: Mode::Whole, commands, prints: None });
-            } else if line != sandbox::MARK {
+            } else if says == "stop" {
+                let commands = String::new();
+                blocks.push(Block { line: number + 1, mode: Mode::Stop, commands, prints: None });
+            } else if line != sandbox::MARK && line != KUBERNETES_MARK {
                 mode = mode_of(says).with_context(|| format!("line {}", number + 1))?;
             }
         } else if let Some(kind) = line.strip_prefix("```") {
@@ -207,6 +220,10 @@ impl PageRun {
     fn run(&mut self, block: &Block) -> Result<()> {
         if block.mode == Mode::Dry {
             return self.dry(&block.commands);
+        }
+        if block.mode == Mode::Stop {
+            stop(&mut self.background.pop().context("nothing runs in the background")?);
+            return Ok(());
         }
         let mut command = self.command(&block.commands)?;
         let mut child = command.spawn().context("starting bash")?;
