@@ -91,38 +91,30 @@ pub(crate) async fn campaign(core: Arc<Core>) {
     let mut waits = ElectionWaits::new(core.config.timing, core.config.seed);
     let mut heard = Instant::now();
     let mut wait = waits.first();
-    let mut is_first_wait = true;
     loop {
         tokio::select! {
             biased;
             () = core.stopped() => return,
             () = tokio::time::sleep_until(heard + wait) => {}
         }
-        let Ok(silence) = core.raft.with_raft_state(silence).await else { return };
-        let was_first_wait = std::mem::take(&mut is_first_wait);
+        let state = core.raft.with_raft_state(|state| (silence(state), state.server_state));
+        let Ok((silence, role)) = state.await else { return };
         if silence < wait {
             heard = Instant::now() - silence;
-            if was_first_wait {
-                // The cluster has a leader or is electing one, so the short wait has no more use.
-                wait = waits.next();
-            }
             continue;
         }
-        // This has no effect on a member that has no vote.
-        if core.raft.trigger().elect(true).await.is_err() {
+        // A leader never renews its own vote, so it always seems to hear nothing. Its request for
+        // an election could be handled just after it has voted for a successor, and depose that
+        // successor. On a member that has no vote, the request has no effect.
+        if role != ServerState::Leader && core.raft.trigger().elect(true).await.is_err() {
             return;
         }
         (heard, wait) = (Instant::now(), waits.next());
     }
 }
 
-/// Returns how long ago a leader was heard, or a vote was given.
+/// How long ago a leader was heard, or a vote was given.
 fn silence(state: &RaftState<TypeConfig>) -> Duration {
-    // A leader never renews its own vote. If that counted as silence, its request for an election
-    // could be handled just after it has voted for its successor, and depose that successor.
-    if state.server_state == ServerState::Leader {
-        return Duration::ZERO;
-    }
     state.vote_last_modified().map_or(Duration::MAX, |at| at.elapsed())
 }
 
