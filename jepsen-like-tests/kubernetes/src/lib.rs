@@ -22,6 +22,7 @@ pub mod record;
 pub mod served;
 pub mod sides;
 pub mod swap;
+pub mod take_over;
 pub mod walk;
 pub mod webhook_server;
 pub mod workload;

@@ -85,6 +85,12 @@ enum Suite {
         #[arg(long)]
         only: Option<String>,
     },
+    /// Take over a cluster that Kubernetes has filled, change every object, and hand it back.
+    TakeOver {
+        /// Which control plane takes over.
+        #[arg(long, value_enum, default_value = "ours")]
+        against: ServerChoice,
+    },
     /// Walk through a Deployment's life on three members, with the leader killed in the middle.
     Walk {
         /// Which API servers.
@@ -273,6 +279,9 @@ async fn run(suite: Suite) -> Result<()> {
         Suite::BenchControllers(sizes) => controllers::bench::run(&programs, &sizes).await,
         Suite::Ecosystem { against, only } => ecosystem::run(&programs, against.api(), &only).await,
         Suite::Swap { only } => swap_cells(&programs, only.as_deref()).await,
+        Suite::TakeOver { against } => {
+            engram_kubernetes_harness::take_over::run(&programs, against.api()).await
+        }
         Suite::Walk { against, store } => walk_through(&programs, against, store).await,
         Suite::ControlPlane { maps, replicas, flag } => {
             let folder = tempfile::tempdir()?;

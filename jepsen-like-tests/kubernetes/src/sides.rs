@@ -20,7 +20,7 @@ pub const TOKEN: &str = "admin-token";
 /// A user without a group and without rights, called `worker`.
 pub const WORKER_TOKEN: &str = "worker-token";
 /// The users of the real kube-controller-manager and kube-scheduler, as kubeadm names them.
-const MANAGER: &str = "system:kube-controller-manager";
+pub(crate) const MANAGER: &str = "system:kube-controller-manager";
 const SCHEDULER: &str = "system:kube-scheduler";
 /// By default the real ones hold themselves back to 20 requests a second; that is not what is
 /// compared.

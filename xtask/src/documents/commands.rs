@@ -34,7 +34,6 @@ const PAGES_AT_ONCE: usize = 3;
 /// Marks a page that starts the real kube-apiserver.
 const KUBERNETES_MARK: &str = "<!-- run: with Kubernetes -->";
 
-
 /// How a block runs.
 #[derive(Debug, PartialEq, Eq)]
 enum Mode {

@@ -250,6 +250,7 @@ pub(crate) const SUITES: &[Suite] = &[
     suite("kubectl transcripts", Kubernetes, Runner::Kubernetes, None, &["kubectl"]),
     suite("ecosystem", Ecosystem, Runner::Kubernetes, None, &["ecosystem"]),
     suite("envtest", Etcd, Runner::Script, None, &["jepsen-like-tests/ecosystem/envtest/run.sh"]),
+    suite("take-over", Ecosystem, Runner::Kubernetes, None, &["take-over"]),
     suite("swap cells", Kubernetes, Runner::Kubernetes, None, &["swap"]),
     suite(
         "controller scenarios",
