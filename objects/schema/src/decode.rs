@@ -18,6 +18,8 @@ pub struct Limits {
     /// the stack too; and what is read here must be readable again, by ourselves and by clients,
     /// in a list and in a patch. `serde_json` reads 127 levels.
     pub depth_max: usize,
+    /// Objects with at least one member. They take most of the memory of a value tree.
+    pub objects_max: usize,
     /// Values in a YAML document after its aliases are replaced by what they stand for.
     pub nodes_max: usize,
     /// Bytes of all texts in a YAML document after its aliases are replaced.
@@ -34,6 +36,7 @@ impl Default for Limits {
     fn default() -> Self {
         Self {
             depth_max: 100,
+            objects_max: crate::size::OBJECTS_MAX,
             nodes_max: 1_000_000,
             text_bytes_max: 16 << 20,
             duplicates_max: 100,
@@ -41,6 +44,15 @@ impl Default for Limits {
         }
     }
 }
+
+/// The error text for a document that exceeds [`Limits::objects_max`].
+fn too_many_objects(limits: Limits) -> String {
+    format!("document has more than {} non-empty objects", limits.objects_max)
+}
+
+/// The most text that is written about the unknown and duplicate fields of one document, in bytes.
+/// Every finding repeats its path, and a path can hold a key as long as the document.
+pub(crate) const FINDINGS_BYTES_MAX: usize = 1 << 20;
 
 /// A document as read.
 #[derive(Clone, Debug, PartialEq)]

@@ -11,6 +11,7 @@ pub mod openapi;
 pub mod patch;
 pub mod protobuf;
 pub mod roles;
+pub mod size;
 pub mod structural;
 pub mod typed;
 pub mod types;

@@ -71,6 +71,10 @@ impl PatchError {
         Self::new(PatchErrorClass::Internal, message)
     }
 
+    fn too_large(reason: &str) -> Self {
+        Self::new(PatchErrorClass::TooLarge, format!("Request entity too large: {reason}"))
+    }
+
     fn unprocessable(cause: impl Into<String>) -> Self {
         Self {
             class: PatchErrorClass::Unprocessable,
@@ -103,14 +107,11 @@ impl Patch {
         let mut warnings: Vec<_> = duplicates.iter().map(|d| format!("json patch {d}")).collect();
         let operations = json::operations(value, &mut warnings)?;
         if operations.len() > JSON_PATCH_OPERATIONS_MAX {
-            return Err(PatchError::new(
-                PatchErrorClass::TooLarge,
-                format!(
-                    "Request entity too large: The allowed maximum operations in a JSON patch is \
-                     {JSON_PATCH_OPERATIONS_MAX}, got {}",
-                    operations.len()
-                ),
-            ));
+            return Err(PatchError::too_large(&format!(
+                "The allowed maximum operations in a JSON patch is {JSON_PATCH_OPERATIONS_MAX}, \
+                 got {}",
+                operations.len()
+            )));
         }
         Ok(Self { form: PatchForm::Json(operations), warnings })
     }

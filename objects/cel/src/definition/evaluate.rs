@@ -3,6 +3,8 @@
 //! Invariant: all rules of one object share one budget; when it is spent, that is said once and no
 //! further rule runs.
 
+use std::collections::HashMap;
+
 use serde_json::{Map, Value as Json, json};
 
 use super::{CompiledRule, FaultReason, FaultValue, RuleFault, RuleNode, SchemaRules};
@@ -13,6 +15,12 @@ use crate::value::{Value, read};
 
 const NO_BUDGET: &str = "validation failed due to running out of cost budget, no further \
     validation rules will be run";
+
+/// The most characters that a path shows of a map's key. Each value below the key repeats it.
+const NAME_CHARS_MAX: usize = 1024;
+
+/// The most faults that are kept of the changed parts of an object, and of the unchanged parts.
+const FAULTS_MAX: usize = 2000;
 
 /// What an object was before the write.
 #[derive(Clone, Copy)]
@@ -29,6 +37,8 @@ struct OutOfBudget;
 struct RuleRun<'r> {
     budget: u64,
     faults: &'r mut Vec<RuleFault>,
+    /// How many faults were found in changed and in unchanged parts.
+    counts: [usize; 2],
 }
 
 impl SchemaRules {
@@ -36,7 +46,7 @@ impl SchemaRules {
     #[must_use]
     pub fn evaluate(&self, object: &Json, old: Option<&Json>) -> Vec<RuleFault> {
         let mut faults = Vec::new();
-        let mut run = RuleRun { budget: OBJECT_COST_MAX, faults: &mut faults };
+        let mut run = RuleRun { budget: OBJECT_COST_MAX, faults: &mut faults, counts: [0; 2] };
         let before = Before { value: old, is_unchanged: old == Some(object) };
         // What was found until the budget was spent stands.
         let _ = run.node(&self.root, "", object, before);
@@ -75,12 +85,13 @@ impl RuleRun<'_> {
         before: Before<'_>,
     ) -> Result<(), OutOfBudget> {
         let Some(inner) = &node.items else { return Ok(()) };
-        let old = before.value.and_then(Json::as_array);
+        let keys = &node.item_keys;
+        let old = before.value.and_then(Json::as_array).filter(|_| !keys.is_empty());
+        // Order: of elements with equal keys, the first counts.
+        let old: HashMap<_, _> =
+            old.into_iter().flatten().rev().map(|old| (key_of(keys, old), old)).collect();
         for (index, element) in elements.iter().enumerate() {
-            let same =
-                |old: &&Json| node.item_keys.iter().all(|key| old.get(key) == element.get(key));
-            let old =
-                old.filter(|_| !node.item_keys.is_empty()).and_then(|old| old.iter().find(same));
+            let old = old.get(&key_of(keys, element)).copied();
             let before = before.within(old, element);
             self.node(inner, &format!("{path}[{index}]"), element, before)?;
         }
@@ -98,7 +109,7 @@ impl RuleRun<'_> {
         for (name, value) in fields {
             let before = before.within(old.and_then(|old| old.get(name)), value);
             if let Some(inner) = &node.values {
-                self.node(inner, &format!("{path}[{name}]"), value, before)?;
+                self.node(inner, &format!("{path}[{name:.NAME_CHARS_MAX$}]"), value, before)?;
             }
             if let Some(inner) = node.properties.get(name) {
                 self.node(inner, &joined(path, name), value, before)?;
@@ -164,11 +175,19 @@ impl RuleRun<'_> {
         }
     }
 
+    fn report(&mut self, fault: RuleFault) {
+        let count = &mut self.counts[usize::from(fault.is_unchanged)];
+        *count += 1;
+        if *count <= FAULTS_MAX {
+            self.faults.push(fault);
+        }
+    }
+
     /// A fault of the part itself, which shows its type in place of its value.
     fn invalid(&mut self, path: &str, node: &RuleNode, detail: String) {
         let (path, value) = (path.to_owned(), Some(FaultValue::Json(json!(node.kind))));
         let reason = FaultReason::Invalid;
-        self.faults.push(RuleFault { path, reason, value, detail, is_unchanged: false });
+        self.report(RuleFault { path, reason, value, detail, is_unchanged: false });
     }
 
     fn stop(&mut self, path: &str, node: &RuleNode, detail: String) -> OutOfBudget {
@@ -204,7 +223,7 @@ impl RuleRun<'_> {
                     detail,
                     is_unchanged,
                 };
-                self.faults.push(fault);
+                self.report(fault);
                 return Err(OutOfBudget);
             }
         };
@@ -213,7 +232,7 @@ impl RuleRun<'_> {
         let value = shows_value.then(|| FaultValue::Json(value.clone()));
         // Compat: of a value that is there twice nothing more is said.
         let detail = if rule.reason == FaultReason::Duplicate { String::new() } else { detail };
-        self.faults.push(RuleFault { path, reason: rule.reason, value, detail, is_unchanged });
+        self.report(RuleFault { path, reason: rule.reason, value, detail, is_unchanged });
         spent.map_or(Ok(()), Err)
     }
 
@@ -251,6 +270,10 @@ impl<'j> Before<'j> {
         let is_unchanged = old.map_or(self.is_unchanged, |old| old == new);
         Before { value: old, is_unchanged }
     }
+}
+
+fn key_of<'j>(keys: &[String], element: &'j Json) -> Vec<Option<&'j Json>> {
+    keys.iter().map(|key| element.get(key)).collect()
 }
 
 fn joined(path: &str, name: &str) -> String {

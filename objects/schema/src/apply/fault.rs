@@ -5,24 +5,52 @@
 use super::element;
 use super::layout::{Layout, LayoutForm, Scalar};
 use crate::Value;
+use crate::decode::FINDINGS_BYTES_MAX;
 use crate::patch::{go_text, go_type};
 
 /// What is wrong with an applied object; `None` if nothing is.
 pub fn fault(layout: Layout<'_>, value: &Value) -> Option<String> {
-    let mut faults = Vec::new();
-    check(layout, value, "", &mut faults);
-    match faults.as_slice() {
+    let mut search = FaultSearch::default();
+    check(layout, value, &mut search);
+    match search.faults.as_slice() {
         [] => None,
         [one] => Some(one.clone()),
         several => Some(format!("errors:\n  {}", several.join("\n  "))),
     }
 }
 
-fn say(path: &str, what: &str, faults: &mut Vec<String>) {
-    faults.push(if path.is_empty() { what.to_owned() } else { format!("{path}: {what}") });
+#[derive(Default)]
+struct FaultSearch {
+    /// The path of the value that is being checked.
+    path: String,
+    faults: Vec<String>,
+    fault_bytes: usize,
 }
 
-fn check(layout: Layout<'_>, value: &Value, path: &str, faults: &mut Vec<String>) {
+impl FaultSearch {
+    fn report(&mut self, reason: &str) {
+        if self.fault_bytes > FINDINGS_BYTES_MAX {
+            return;
+        }
+        let path = &self.path;
+        self.fault_bytes += path.len() + reason.len();
+        self.faults.push(if path.is_empty() {
+            reason.to_owned()
+        } else {
+            format!("{path}: {reason}")
+        });
+    }
+
+    /// Runs `visit` with `step` appended to the path.
+    fn below(&mut self, step: &[&str], visit: impl FnOnce(&mut Self)) {
+        let length = self.path.len();
+        self.path.extend(step.iter().copied());
+        visit(self);
+        self.path.truncate(length);
+    }
+}
+
+fn check(layout: Layout<'_>, value: &Value, search: &mut FaultSearch) {
     if value.is_null() {
         return;
     }
@@ -30,17 +58,17 @@ fn check(layout: Layout<'_>, value: &Value, path: &str, faults: &mut Vec<String>
     let wrong = match (layout.scalar(), value) {
         (Some(scalar), value) => wrong_scalar(scalar, value),
         (None, Value::Object(members)) if !layout.is_list() => {
-            return check_members(layout, members, path, faults);
+            return check_members(layout, members, search);
         }
         (None, Value::Array(items)) if !layout.is_map() => {
-            return check_items(layout, value, items, path, faults);
+            return check_items(layout, value, items, search);
         }
         (None, _) if layout.is_map() => expected("map"),
         (None, _) if layout.is_list() => expected("list"),
         _ => None,
     };
     if let Some(wrong) = wrong {
-        say(path, &wrong, faults);
+        search.report(&wrong);
     }
 }
 
@@ -68,25 +96,18 @@ fn wrong_scalar(scalar: Scalar, value: &Value) -> Option<String> {
 fn check_members(
     layout: Layout<'_>,
     members: &serde_json::Map<String, Value>,
-    path: &str,
-    faults: &mut Vec<String>,
+    search: &mut FaultSearch,
 ) {
     for (name, value) in members {
-        let path = format!("{path}.{name}");
-        match layout.member(name) {
-            Some((inside, _)) => check(inside, value, &path, faults),
-            None => return say(&path, "field not declared in schema", faults),
-        }
+        let step = [".", name];
+        let Some((inside, _)) = layout.member(name) else {
+            return search.below(&step, |search| search.report("field not declared in schema"));
+        };
+        search.below(&step, |search| check(inside, value, search));
     }
 }
 
-fn check_items(
-    layout: Layout<'_>,
-    list: &Value,
-    items: &[Value],
-    path: &str,
-    faults: &mut Vec<String>,
-) {
+fn check_items(layout: Layout<'_>, list: &Value, items: &[Value], search: &mut FaultSearch) {
     let form = layout.form(list);
     let mut seen = std::collections::HashSet::new();
     for (index, item) in items.iter().enumerate() {
@@ -96,14 +117,14 @@ fn check_items(
                 Ok(name) => {
                     let place = element::in_path(&name);
                     if !seen.insert(name) {
-                        say(path, &format!("duplicate entries for key {place}"), faults);
+                        search.report(&format!("duplicate entries for key {place}"));
                     }
                     place
                 }
-                Err(why) => return say(path, &format!("element {index}: {why}"), faults),
+                Err(why) => return search.report(&format!("element {index}: {why}")),
             },
         };
-        check(layout.element(), item, &format!("{path}{place}"), faults);
+        search.below(&[&place], |search| check(layout.element(), item, search));
     }
 }
 

@@ -54,11 +54,6 @@ fn merged_list(
     let name = |item: &Value| element::of(layout, form, item);
     let live_names = live.iter().map(name).collect::<Result<Vec<_>, _>>()?;
     let names = applied.iter().map(name).collect::<Result<Vec<_>, _>>()?;
-    // What is there twice is nothing that can be merged with.
-    let mut places: HashMap<&str, Option<usize>> = HashMap::new();
-    for (index, name) in live_names.iter().enumerate() {
-        places.entry(name).and_modify(|place| *place = None).or_insert(Some(index));
-    }
     let mut live: Vec<Option<Value>> = live.into_iter().map(Some).collect();
     // The position of each name; `None` for a duplicate, which cannot be merged.
     let mut places: HashMap<&str, Option<usize>> = HashMap::with_capacity(live.len());

@@ -150,9 +150,10 @@ impl FieldSet {
 
     /// The paths of all fields, as refusals name them: `.spec.containers[name="c"].image`. Those of
     /// one level stand before what is inside of them.
-    pub fn paths(&self) -> Vec<String> {
+    /// The list ends when its text has used up `bytes_left`.
+    pub fn paths(&self, bytes_left: &mut usize) -> Vec<String> {
         let mut paths = Vec::new();
-        list(&self.0, "", &mut paths);
+        list(&self.0, "", &mut paths, bytes_left);
         paths
     }
 }
@@ -213,7 +214,13 @@ fn unite_nodes(there: &mut Value, other: &Value) {
 }
 
 fn take(from: &mut Map<String, Value>, other: &Map<String, Value>) {
-    for (name, gone) in other.iter().filter(|(name, _)| *name != SELF) {
+    // One large set is taken from the small sets of many owners, so the smaller side is walked.
+    let named: Vec<(&String, &Value)> = if from.len() < other.len() {
+        from.keys().filter_map(|name| other.get_key_value(name)).collect()
+    } else {
+        other.iter().collect()
+    };
+    for (name, gone) in named.into_iter().filter(|(name, _)| *name != SELF) {
         let Some(Value::Object(there)) = from.get_mut(name) else { continue };
         let Value::Object(gone) = gone else { continue };
         let stays = SetNode(there).is_member() && !SetNode(gone).is_member();
@@ -289,14 +296,19 @@ fn keep_only(fields: &mut Map<String, Value>, paths: &[&[&str]]) {
     });
 }
 
-fn list(fields: &Map<String, Value>, before: &str, paths: &mut Vec<String>) {
+fn list(fields: &Map<String, Value>, before: &str, paths: &mut Vec<String>, left: &mut usize) {
     let named = || fields.iter().filter(|(name, _)| *name != SELF);
     for (name, _) in named().filter(|(_, inner)| is_member(inner)) {
-        paths.push(format!("{before}{}", element::in_path(name)));
+        if *left == 0 {
+            return;
+        }
+        let path = format!("{before}{}", element::in_path(name));
+        *left = left.saturating_sub(path.len());
+        paths.push(path);
     }
     for (name, inner) in named() {
-        if let Value::Object(inner) = inner {
-            list(inner, &format!("{before}{}", element::in_path(name)), paths);
+        if let Some(inner) = inner.as_object().filter(|inner| !inner.is_empty() && *left > 0) {
+            list(inner, &format!("{before}{}", element::in_path(name)), paths, left);
         }
     }
 }

@@ -55,7 +55,7 @@ fn what_is_there_twice_is_one_field_without_parts() {
     let one = containers(json!([{"name": "a", "image": "1"}]));
     let two = containers(json!([{"name": "a", "image": "1"}, {"name": "a", "image": "2"}]));
     let found = changes(layout("apps", "Deployment"), &one, &two).expect("both have keys");
-    assert_eq!(found.added.paths(), [".spec.template.spec.containers[name=\"a\"]"]);
+    assert_eq!(found.added.paths(&mut 1000), [".spec.template.spec.containers[name=\"a\"]"]);
     assert!(found.modified.is_empty());
 }
 

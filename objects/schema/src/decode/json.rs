@@ -7,7 +7,7 @@
 use serde_json::{Map, Number};
 use values::quote::{quoted, quoted_byte};
 
-use super::{DecodeError, DecodedDocument, Limits};
+use super::{DecodeError, DecodedDocument, FINDINGS_BYTES_MAX, Limits, too_many_objects};
 use crate::Value;
 
 /// Reads one document.
@@ -16,9 +16,11 @@ pub(super) fn read(bytes: &[u8], limits: Limits) -> Result<DecodedDocument, Deco
         bytes,
         at: 0,
         depth: 0,
+        objects: 0,
         limits,
         path: Vec::new(),
         duplicates: Vec::new(),
+        reported_bytes: 0,
         too_large: None,
     };
     reader.skip_space();
@@ -39,10 +41,13 @@ struct JsonReader<'a> {
     bytes: &'a [u8],
     at: usize,
     depth: usize,
+    objects: usize,
     limits: Limits,
     /// Where the value being read stands: the keys and indexes of the containers around it.
     path: Vec<JsonStep>,
     duplicates: Vec<String>,
+    /// The size of all reports of duplicates, including those that repeat an earlier report.
+    reported_bytes: usize,
     /// The first number that overflows a float. It is reported only if the rest is valid.
     too_large: Option<String>,
 }
@@ -97,6 +102,10 @@ impl JsonReader<'_> {
             self.at += 1;
             return Ok(Value::Object(object));
         }
+        self.objects += 1;
+        if self.objects > self.limits.objects_max {
+            return Err(DecodeError::Json(too_many_objects(self.limits)));
+        }
         loop {
             if self.peek() != Some(b'"') {
                 return Err(self.unexpected("looking for beginning of object key string"));
@@ -143,11 +152,12 @@ impl JsonReader<'_> {
     }
 
     fn array(&mut self) -> Result<Value, DecodeError> {
-        let mut items = Vec::new();
         if self.peek() == Some(b']') {
             self.at += 1;
-            return Ok(Value::Array(items));
+            return Ok(Value::Array(Vec::new()));
         }
+        // The default capacity of four would multiply the memory of deeply nested lists.
+        let mut items = Vec::with_capacity(1);
         loop {
             self.path.push(JsonStep::Index(items.len()));
             let item = self.value();
@@ -296,7 +306,9 @@ impl JsonReader<'_> {
     }
 
     fn report_duplicate(&mut self, key: &str) {
-        if self.duplicates.len() >= self.limits.duplicates_max {
+        if self.duplicates.len() >= self.limits.duplicates_max
+            || self.reported_bytes > FINDINGS_BYTES_MAX
+        {
             return;
         }
         let mut path = String::new();
@@ -317,6 +329,7 @@ impl JsonReader<'_> {
         }
         path.push_str(key);
         let duplicate = format!("duplicate field {}", quoted(&path));
+        self.reported_bytes += duplicate.len();
         if !self.duplicates.contains(&duplicate) {
             self.duplicates.push(duplicate);
         }

@@ -16,8 +16,12 @@ use values::quote::quoted;
 
 use super::yaml_scalar::{self, ScalarKind};
 use super::yaml_words;
-use super::{DecodeError, DecodedDocument, Limits};
+use super::{DecodeError, DecodedDocument, Limits, too_many_objects};
 use crate::Value;
+use crate::size::memory_bytes;
+
+/// The most memory for the values that anchors name, in bytes.
+const KEPT_BYTES_MAX: usize = 32 << 20;
 
 /// Reads the first document of a stream.
 pub(super) fn read(bytes: &[u8], limits: Limits) -> Result<DecodedDocument, DecodeError> {
@@ -35,7 +39,9 @@ pub(super) fn read(bytes: &[u8], limits: Limits) -> Result<DecodedDocument, Deco
         depth: 0,
         nodes: 0,
         alias_nodes: 0,
+        objects: 0,
         kept_nodes: 0,
+        kept_bytes: 0,
         text_bytes: 0,
         anchors: HashMap::new(),
         names: HashMap::new(),
@@ -106,7 +112,9 @@ struct Loader<'a> {
     /// Values loaded, those that aliases stand for among them.
     nodes: usize,
     alias_nodes: usize,
+    objects: usize,
     kept_nodes: usize,
+    kept_bytes: usize,
     text_bytes: usize,
     anchors: HashMap<usize, Anchor>,
     names: HashMap<usize, String>,
@@ -117,6 +125,7 @@ struct Loader<'a> {
 struct Anchor {
     value: Value,
     nodes: usize,
+    objects: usize,
     text_bytes: usize,
     depth: usize,
 }
@@ -154,7 +163,7 @@ impl Loader<'_> {
     }
 
     fn node(&mut self, event: Event<'static>, line: usize) -> Result<Value, DecodeError> {
-        let before = (self.nodes, self.text_bytes);
+        let (nodes, objects, text_bytes) = (self.nodes, self.objects, self.text_bytes);
         self.count(1, 0)?;
         let (value, anchor) = match event {
             Event::Alias(id) => return self.alias(id),
@@ -170,8 +179,20 @@ impl Loader<'_> {
             _ => (Value::Null, 0),
         };
         if anchor != 0 {
-            let (nodes, text_bytes) = (self.nodes - before.0, self.text_bytes - before.1);
-            self.keep(anchor, &value, nodes, text_bytes)?;
+            // Anchors within anchors are kept several times over.
+            self.kept_bytes += memory_bytes(&value);
+            self.kept_nodes += self.nodes - nodes;
+            if self.kept_bytes > KEPT_BYTES_MAX || self.kept_nodes > self.limits.nodes_max {
+                return Err(too_much());
+            }
+            let kept = Anchor {
+                value: value.clone(),
+                nodes: self.nodes - nodes,
+                objects: self.objects - objects,
+                text_bytes: self.text_bytes - text_bytes,
+                depth: depth(&value),
+            };
+            self.anchors.insert(anchor, kept);
         }
         Ok(value)
     }
@@ -208,6 +229,7 @@ impl Loader<'_> {
                 (Event::MappingEnd | Event::StreamEnd, _) => return Ok(Value::Object(object)),
                 found => found,
             };
+            self.count_objects(usize::from(object.is_empty()))?;
             let merges = matches!(
                 &event,
                 Event::Scalar(text, ScalarStyle::Plain, _, None) if text == "<<"
@@ -232,7 +254,7 @@ impl Loader<'_> {
             let name = self.names.get(&id).cloned().unwrap_or_default();
             return Err(failure(format_args!("anchor '{name}' value contains itself")));
         };
-        let (nodes, text_bytes, depth) = (anchor.nodes, anchor.text_bytes, anchor.depth);
+        let Anchor { nodes, objects, text_bytes, depth, .. } = *anchor;
         if self.depth + depth > self.limits.depth_max {
             return Err(failure(yaml_words::too_deep(1, self.limits.depth_max)));
         }
@@ -241,6 +263,7 @@ impl Loader<'_> {
         if self.alias_nodes > 100 && self.nodes > 1000 && self.mostly_aliases() {
             return Err(too_much());
         }
+        self.count_objects(objects)?;
         Ok(self.anchors.get(&id).map(|anchor| anchor.value.clone()).unwrap_or_default())
     }
 
@@ -263,20 +286,11 @@ impl Loader<'_> {
         Ok(())
     }
 
-    fn keep(
-        &mut self,
-        id: usize,
-        value: &Value,
-        nodes: usize,
-        text_bytes: usize,
-    ) -> Result<(), DecodeError> {
-        // Anchors within anchors are kept several times over.
-        self.kept_nodes += nodes;
-        if self.kept_nodes > self.limits.nodes_max {
-            return Err(too_much());
+    fn count_objects(&mut self, objects: usize) -> Result<(), DecodeError> {
+        self.objects += objects;
+        if self.objects > self.limits.objects_max {
+            return Err(failure(too_many_objects(self.limits)));
         }
-        let anchor = Anchor { value: value.clone(), nodes, text_bytes, depth: depth(value) };
-        self.anchors.insert(id, anchor);
         Ok(())
     }
 }

@@ -8,8 +8,23 @@ use values::quote::quoted;
 
 use crate::Value;
 use crate::decode::{Limits, type_name};
+use crate::size::{VALUE_BYTES, memory_bytes};
 
 use super::{JSON_PATCH_COPY_BYTES_MAX, PatchError};
+
+/// The most memory that the copies of one patch may take, in bytes.
+const COPIED_MEMORY_BYTES_MAX: usize = 96 << 20;
+
+/// The most memory that one patch may shift within lists or visit to check depths, in bytes.
+const TOUCHED_BYTES_MAX: usize = 2 << 30;
+
+/// What the operations of a patch have cost so far, beyond the size of the patch itself.
+#[derive(Default)]
+struct PatchCost {
+    copied_json_bytes: usize,
+    copied_memory_bytes: usize,
+    touched_bytes: usize,
+}
 
 /// One operation as written. What it lacks is found out only when it is done.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -84,41 +99,56 @@ fn undecodable(value: &Value, target: &str) -> PatchError {
 
 /// Does the operations in order.
 pub(super) fn apply(mut document: Value, operations: &[Operation]) -> Result<Value, PatchError> {
-    let mut copied_bytes = 0;
+    let mut cost = PatchCost::default();
     for operation in operations {
-        done(&mut document, operation, &mut copied_bytes).map_err(PatchError::unprocessable)?;
+        done(&mut document, operation, &mut cost).map_err(PatchError::unprocessable)?;
+        if cost.touched_bytes > TOUCHED_BYTES_MAX {
+            return Err(PatchError::too_large("the JSON patch moves too much data"));
+        }
     }
     Ok(document)
 }
 
-fn done(
-    document: &mut Value,
-    operation: &Operation,
-    copied_bytes: &mut usize,
-) -> Result<(), String> {
+fn done(document: &mut Value, operation: &Operation, cost: &mut PatchCost) -> Result<(), String> {
     let op = operation.op.as_deref().unwrap_or_default();
     let path = || operation.path.as_deref().ok_or("operation without a path");
     let from = || operation.from.as_deref().ok_or("operation without a from");
     match op {
-        "add" => add(document, path()?, operation.value.clone()),
-        "remove" => remove(document, path()?).map(drop),
+        "add" => {
+            check_depth(path()?, &operation.value)?;
+            add(document, path()?, operation.value.clone(), cost)
+        }
+        "remove" => {
+            let context = format!("error in remove for path: '{}'", path()?);
+            take(document, path()?, &context, cost).map(drop)
+        }
         "replace" => replace(document, path()?, operation.value.clone()),
         "test" => test(document, path()?, &operation.value),
         "move" => {
             let key = reach(document, op, "doc is missing from path", from()?)?;
-            let value = take(document, from()?, &format!("error in move for path: '{key}'"))?;
+            let value = take(document, from()?, &format!("error in move for path: '{key}'"), cost)?;
             reach(document, op, "doc is missing destination path", path()?)?;
-            add(document, path()?, value)
+            if level(path()?) > level(from()?) {
+                cost.touched_bytes += memory_bytes(&value);
+                check_depth(path()?, &value)?;
+            }
+            add(document, path()?, value, cost)
         }
         "copy" => {
             reach(document, op, "doc is missing from path", from()?)?;
             reach(document, op, "doc is missing destination path", path()?)?;
-            let value = get(document, from()?)?.cloned();
-            *copied_bytes += value.as_ref().map_or(0, |value| value.to_string().len());
-            if *copied_bytes > JSON_PATCH_COPY_BYTES_MAX {
+            let value = get(document, from()?)?;
+            cost.copied_json_bytes += value.map_or(0, |value| value.to_string().len());
+            cost.copied_memory_bytes += value.map_or(0, memory_bytes);
+            if cost.copied_json_bytes > JSON_PATCH_COPY_BYTES_MAX {
                 return Err(format!("copied values are over {JSON_PATCH_COPY_BYTES_MAX} bytes"));
             }
-            add(document, path()?, value.unwrap_or_default())
+            if cost.copied_memory_bytes > COPIED_MEMORY_BYTES_MAX {
+                return Err("copied values have too many parts".to_owned());
+            }
+            let value = value.cloned().unwrap_or_default();
+            check_depth(path()?, &value)?;
+            add(document, path()?, value, cost)
         }
         other => Err(format!("Unexpected kind: {other}")),
     }
@@ -127,9 +157,13 @@ fn done(
 /// A document must never be deeper than one that is read: copies of a value into itself would
 /// double its depth with each operation, and a deep document cannot even be dropped.
 fn check_depth(path: &str, value: &Value) -> Result<(), String> {
-    let depth = path.bytes().filter(|byte| *byte == b'/').count() + depth(value);
+    let depth = level(path) + depth(value);
     let depth_max = Limits::default().depth_max;
     if depth > depth_max { Err(format!("exceeded max depth of {depth_max}")) } else { Ok(()) }
+}
+
+fn level(path: &str) -> usize {
+    path.bytes().filter(|byte| *byte == b'/').count()
 }
 
 fn depth(value: &Value) -> usize {
@@ -145,8 +179,7 @@ fn missing(operation: &str, path: &str) -> String {
     format!("{operation} operation does not apply: doc is missing path: {path}: missing value")
 }
 
-fn add(document: &mut Value, path: &str, value: Value) -> Result<(), String> {
-    check_depth(path, &value)?;
+fn add(document: &mut Value, path: &str, value: Value, cost: &mut PatchCost) -> Result<(), String> {
     match place(document, path).map_err(|_| missing("add", &quoted(path)))? {
         (Value::Object(object), key) => {
             object.insert(key, value);
@@ -155,18 +188,13 @@ fn add(document: &mut Value, path: &str, value: Value) -> Result<(), String> {
         (Value::Array(items), key) => {
             // An index may be one past the end here: it is counted in the list as it will be.
             let index = index(&key, items.len() + 1);
-            items.insert(
-                index.map_err(|why| format!("error in add for path: '{path}': {why}"))?,
-                value,
-            );
+            let index = index.map_err(|why| format!("error in add for path: '{path}': {why}"))?;
+            cost.touched_bytes += (items.len() - index) * VALUE_BYTES;
+            items.insert(index, value);
         }
         _ => return Err(format!("no object or list at the parent of {path}")),
     }
     Ok(())
-}
-
-fn remove(document: &mut Value, path: &str) -> Result<Value, String> {
-    take(document, path, &format!("error in remove for path: '{path}'"))
 }
 
 /// Returns the last part of a path. *Errors*: its parent is missing.
@@ -176,13 +204,22 @@ fn reach(document: &mut Value, op: &str, what: &str, path: &str) -> Result<Strin
 }
 
 /// Removes a value; errors begin with `context`.
-fn take(document: &mut Value, path: &str, context: &str) -> Result<Value, String> {
+fn take(
+    document: &mut Value,
+    path: &str,
+    context: &str,
+    cost: &mut PatchCost,
+) -> Result<Value, String> {
     let failed = |why: String| format!("{context}: {why}");
     match place(document, path).map_err(|_| missing("remove", &quoted(path)))? {
         (Value::Object(object), key) => object.remove(&key).ok_or_else(|| {
             failed(format!("Unable to remove nonexistent key: {key}: missing value"))
         }),
-        (Value::Array(items), key) => Ok(items.remove(index(&key, items.len()).map_err(failed)?)),
+        (Value::Array(items), key) => {
+            let index = index(&key, items.len()).map_err(failed)?;
+            cost.touched_bytes += (items.len() - index) * VALUE_BYTES;
+            Ok(items.remove(index))
+        }
         _ => Err(format!("no object or list at the parent of {path}")),
     }
 }

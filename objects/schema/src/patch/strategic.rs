@@ -5,6 +5,7 @@
 //! always refused for the same one. Compat: a list whose strategy is not to merge is taken from the
 //! patch as it is; directives below it have no meaning and stay.
 
+use std::cell::Cell;
 use std::collections::{HashMap, HashSet};
 
 use serde_json::Map;
@@ -16,12 +17,17 @@ use super::strategic_words::{
 };
 use super::{PatchError, go_text, restore};
 use crate::Value;
+use crate::size::memory_bytes;
 use crate::types::{PatchStrategy, Schema, Shape, TypeId};
 
 const DIRECTIVE: &str = "$patch";
 const RETAIN_KEYS: &str = "$retainKeys";
 const SET_ELEMENT_ORDER: &str = "$setElementOrder";
 const DELETE_FROM_PRIMITIVE_LIST: &str = "$deleteFromPrimitiveList";
+
+/// The most memory of list elements that one patch may merge into repeatedly, in bytes. Each merge
+/// copies the lists inside the element, so a patch that repeats a merge key costs its square.
+const MERGED_AGAIN_BYTES_MAX: usize = 64 << 20;
 
 type JsonObject = Map<String, Value>;
 
@@ -37,7 +43,7 @@ pub(super) fn apply(
         _ => JsonObject::new(),
     };
     let mut patch = patch.as_object().cloned().unwrap_or_default();
-    let merger = Merger { schema };
+    let merger = Merger { schema, merged_again_bytes: Cell::new(0) };
     let shape = Shape::Object(kind);
     let mut merged = Value::Object(merger.map(original, &mut patch, &shape)?);
     restore::restore_types(schema, kind, &mut merged).map_err(|wrong| invalid(&patch, wrong))?;
@@ -51,6 +57,7 @@ fn invalid(patch: &JsonObject, wrong: String) -> PatchError {
 
 struct Merger<'a> {
     schema: &'a Schema,
+    merged_again_bytes: Cell<usize>,
 }
 
 /// A field's type and merge strategy, from the schema.
@@ -183,6 +190,7 @@ impl<'a> Merger<'a> {
                 positions.entry(key.clone()).or_insert(index);
             }
         }
+        let mut patched = HashSet::new();
         for element in patch {
             let Value::Object(patch) = element else { continue };
             let Some(key) = patch.get(merge_key) else {
@@ -190,6 +198,9 @@ impl<'a> Merger<'a> {
             };
             match positions.get(key).and_then(|index| merged.get_mut(*index)) {
                 Some(old) => {
+                    if !patched.insert(key.clone()) {
+                        self.charge_repeated_merge(old)?;
+                    }
                     let old_map = match old.take() {
                         Value::Object(old_map) => old_map,
                         _ => JsonObject::new(),
@@ -203,6 +214,14 @@ impl<'a> Merger<'a> {
             }
         }
         Ok(merged)
+    }
+
+    fn charge_repeated_merge(&self, element: &Value) -> Result<(), PatchError> {
+        self.merged_again_bytes.set(self.merged_again_bytes.get() + memory_bytes(element));
+        if self.merged_again_bytes.get() > MERGED_AGAIN_BYTES_MAX {
+            return Err(PatchError::too_large("the patch repeats a merge key too often"));
+        }
+        Ok(())
     }
 
     /// Does the lists for which the patch says the order of elements, and takes them out of it.

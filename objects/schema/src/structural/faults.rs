@@ -4,9 +4,13 @@
 
 use super::SchemaPath;
 use crate::Value;
+use crate::size::memory_bytes;
+
+/// A search of an object stops after so many faults. The object is rejected in any case.
+pub(super) const FAULTS_MAX: usize = 2000;
 
 /// The sort of a fault, as the causes of a refusal name it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum FaultKind {
     /// A value that must be unique is there twice.
     Duplicate,
@@ -27,7 +31,7 @@ pub enum FaultKind {
 }
 
 /// One fault.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Fault {
     /// The path of the field; empty where no field is to blame.
     pub path: String,
@@ -47,6 +51,11 @@ impl Fault {
         detail: impl Into<String>,
     ) -> Self {
         Self { path: at.text(), kind, value, detail: detail.into() }
+    }
+
+    /// Returns about how many bytes the fault takes.
+    pub(super) fn memory_bytes(&self) -> usize {
+        self.path.len() + self.detail.len() + self.value.as_ref().map_or(0, memory_bytes)
     }
 
     pub(super) fn required(at: &SchemaPath<'_>, detail: impl Into<String>) -> Self {

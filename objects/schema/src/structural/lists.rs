@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 
+use super::faults::FAULTS_MAX;
 use super::{Fault, SchemaPath, StructuralSchema};
 use crate::Value;
 use crate::types::ListType;
@@ -16,6 +17,9 @@ impl StructuralSchema {
     }
 
     fn find_duplicates(&self, at: &SchemaPath<'_>, value: &Value, faults: &mut Vec<Fault>) {
+        if faults.len() >= FAULTS_MAX {
+            return;
+        }
         match value {
             Value::Object(map) => {
                 for (name, value) in map {
@@ -68,7 +72,7 @@ fn repeated(at: &SchemaPath<'_>, items: impl Iterator<Item = Value>, faults: &mu
     for (index, item) in items.enumerate() {
         let times = seen.entry(item.to_string()).or_default();
         *times += 1;
-        if *times == 2 {
+        if *times == 2 && faults.len() < FAULTS_MAX {
             let kind = super::FaultKind::Duplicate;
             faults.push(Fault::new(&at.index(index), kind, Some(item), ""));
         }

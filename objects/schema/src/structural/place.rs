@@ -4,6 +4,9 @@
 
 use std::fmt::Write as _;
 
+/// The most bytes that a path shows of one name. Each fault below a name repeats it.
+const NAME_BYTES_MAX: usize = 1024;
+
 /// A path, chained to its beginning by references.
 #[derive(Clone, Copy, Debug)]
 pub enum SchemaPath<'a> {
@@ -52,7 +55,7 @@ impl<'a> SchemaPath<'a> {
                 if !text.is_empty() {
                     text.push('.');
                 }
-                text.push_str(name);
+                push_name(text, name);
             }
             Self::Index(above, index) => {
                 above.write(text);
@@ -60,8 +63,17 @@ impl<'a> SchemaPath<'a> {
             }
             Self::Key(above, key) => {
                 above.write(text);
-                write!(text, "[{key}]").expect("a string takes any text");
+                text.push('[');
+                push_name(text, key);
+                text.push(']');
             }
         }
+    }
+}
+
+fn push_name(text: &mut String, name: &str) {
+    text.push_str(&name[..name.floor_char_boundary(NAME_BYTES_MAX)]);
+    if name.len() > NAME_BYTES_MAX {
+        text.push_str("...");
     }
 }

@@ -4,6 +4,7 @@ use serde_json::Map;
 
 use super::{AdditionalProperties, SchemaPath, StructuralSchema};
 use crate::Value;
+use crate::decode::FINDINGS_BYTES_MAX;
 
 /// What every resource has, whatever its schema says.
 const OF_EVERY_RESOURCE: [&str; 3] = ["apiVersion", "kind", "metadata"];
@@ -22,23 +23,29 @@ impl StructuralSchema {
         }
     }
 
-    /// Drops what the schema of a whole object does not know; the paths of that, sorted.
+    /// Drops what the schema of a whole object does not know; the paths of that, sorted. The
+    /// list ends after about 1 MiB of text.
     pub fn prune(&self, object: &mut Value) -> Vec<String> {
         if self.is_unpruned {
             return Vec::new();
         }
-        let mut pruning = Pruning { dropped: Some(Vec::new()) };
+        let mut pruning = Pruning { dropped: Vec::new(), bytes_left: FINDINGS_BYTES_MAX };
         if let Value::Object(map) = object {
             pruning.members(self, true, self.keeps_unknown, map, &SchemaPath::Root(""));
         }
-        let mut dropped = pruning.dropped.unwrap_or_default();
+        let mut dropped = pruning.dropped;
         dropped.sort_unstable();
         dropped
     }
 
     /// The same for a part of an object, without a list of what is dropped.
     pub(super) fn prune_part(&self, value: &mut Value) {
-        Pruning { dropped: None }.value(Some(self), false, value, &SchemaPath::Root(""));
+        Pruning { dropped: Vec::new(), bytes_left: 0 }.value(
+            Some(self),
+            false,
+            value,
+            &SchemaPath::Root(""),
+        );
     }
 
     /// Drops nulls where none may stand, unless a default takes their place.
@@ -66,11 +73,21 @@ impl StructuralSchema {
 }
 
 struct Pruning {
-    /// The paths of the dropped fields, if the caller wants them.
-    dropped: Option<Vec<String>>,
+    /// The paths of the dropped fields.
+    dropped: Vec<String>,
+    /// How much more text `dropped` may take.
+    bytes_left: usize,
 }
 
 impl Pruning {
+    fn note_dropped(&mut self, at: &SchemaPath<'_>) {
+        if self.bytes_left > 0 {
+            let path = at.text();
+            self.bytes_left = self.bytes_left.saturating_sub(path.len());
+            self.dropped.push(path);
+        }
+    }
+
     /// Without a schema all fields are unknown. `keeps` is set inside a list that preserves unknown
     /// fields.
     fn value(
@@ -86,9 +103,7 @@ impl Pruning {
                 self.members(schema, schema.is_resource, keeps, map, at);
             }
             (Value::Object(map), None) if !keeps => {
-                if let Some(dropped) = &mut self.dropped {
-                    dropped.extend(map.keys().map(|name| at.field(name).text()));
-                }
+                map.keys().for_each(|name| self.note_dropped(&at.field(name)));
                 map.clear();
             }
             (Value::Array(items), _) => {
@@ -123,9 +138,7 @@ impl Pruning {
                 (None, AdditionalProperties::Any(_)) => self.value(None, false, value, &place),
                 (None, AdditionalProperties::Unstated) if keeps => {}
                 (None, AdditionalProperties::Unstated) => {
-                    if let Some(dropped) = &mut self.dropped {
-                        dropped.push(place.text());
-                    }
+                    self.note_dropped(&place);
                     return false;
                 }
             }

@@ -2,6 +2,7 @@
 
 use values::formats;
 
+use super::faults::FAULTS_MAX;
 use super::{AdditionalProperties, Fault, SchemaPath, StructuralSchema};
 use crate::Value;
 use crate::typed;
@@ -29,7 +30,9 @@ impl StructuralSchema {
     ) -> Vec<Fault> {
         let mut faults = Vec::new();
         let visited = self.each_resource(&SchemaPath::Root(""), object, &mut |at, resource| {
-            check_type(at, resource, &mut faults);
+            if faults.len() < FAULTS_MAX {
+                check_type(at, resource, &mut faults);
+            }
             if let Some(metadata) = resource.get("metadata") {
                 look(&at.field("metadata"), metadata);
             }

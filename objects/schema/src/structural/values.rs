@@ -6,12 +6,18 @@
 //! Invariant: a part that is invalid and was so before, unchanged, is not a fault. Must not know:
 //! what the metadata of an object must be.
 
+use std::collections::{HashMap, HashSet};
+
+use super::faults::FAULTS_MAX;
 use super::numbers::{Number, go_text, is_integral, truncated};
 use super::{
     AdditionalProperties, Fault, FaultKind, Limits, SchemaPath, StructuralSchema, formats,
 };
 use crate::Value;
-use crate::types::ListType;
+use crate::types::{ListType, Name};
+
+/// A search stops after faults of so many bytes: each one can repeat a long `enum` of the schema.
+const FAULT_BYTES_MAX: usize = 4 << 20;
 
 impl StructuralSchema {
     /// What is wrong with a value, which may replace an old one. Paths begin at `root`.
@@ -19,6 +25,8 @@ impl StructuralSchema {
     pub fn validate(&self, root: &str, value: &Value, old: Option<&Value>) -> Vec<Fault> {
         let old = old.map(|value| Old { value, schema: self });
         let mut faults = self.judge(&SchemaPath::Root(""), value, old).faults;
+        let mut seen = HashSet::new();
+        faults.retain(|fault| seen.insert(fault.clone()));
         if !root.is_empty() {
             for fault in &mut faults {
                 let separator = if fault.path.is_empty() { "" } else { "." };
@@ -32,7 +40,7 @@ impl StructuralSchema {
     fn judge(&self, at: &SchemaPath<'_>, value: &Value, old: Option<Old<'_>>) -> Judgement {
         let mut judgement = self.check(at, value, old);
         if !judgement.faults.is_empty() && old.is_some_and(|old| old.value == value) {
-            judgement.faults.clear();
+            judgement = Judgement { passes: judgement.passes, ..Judgement::default() };
         }
         judgement
     }
@@ -222,8 +230,12 @@ impl StructuralSchema {
         judgement: &mut Judgement,
     ) {
         if let Some(schema) = self.items() {
+            let old = old.and_then(Old::elements);
             for (index, item) in items.iter().enumerate() {
-                let old = old.and_then(|old| old.element(item));
+                if judgement.is_full() {
+                    return;
+                }
+                let old = old.as_ref().and_then(|old| old.find(item));
                 judgement.merge(schema.judge(&at.index(index), item, old));
             }
         }
@@ -254,6 +266,9 @@ impl StructuralSchema {
             judgement.add(Some(too_many(at, count, most)));
         }
         for (name, value) in map {
+            if judgement.is_full() {
+                return;
+            }
             let place = at.field(name);
             let schema = match (self.properties.get(name.as_str()), &self.additional) {
                 (Some(schema), _) => schema,
@@ -292,26 +307,50 @@ impl<'a> Old<'a> {
         Some(Self { value: self.value.get(name)?, schema })
     }
 
-    /// The old element of the same keys; only lists that are maps have them.
-    fn element(self, new: &Value) -> Option<Self> {
+    /// Indexes the elements by their keys; only lists that are maps have keys.
+    fn elements(self) -> Option<OldElements<'a>> {
         let ListType::Map(keys) = &self.schema.list else { return None };
-        let is_same = |old: &&Value| keys.iter().all(|key| old.get(&**key) == new.get(&**key));
-        let value = self.value.as_array()?.iter().find(is_same)?;
-        Some(Self { value, schema: self.schema.items()? })
+        // Order: of elements with equal keys, the first counts.
+        let items = self.value.as_array()?.iter().rev();
+        let by_key = items.map(|item| (key_of(keys, item), item)).collect();
+        Some(OldElements { keys, by_key, schema: self.schema.items()? })
     }
+}
+
+/// The previous elements of a list that is a map.
+struct OldElements<'a> {
+    keys: &'a [Name],
+    by_key: HashMap<Vec<Option<&'a Value>>, &'a Value>,
+    schema: &'a StructuralSchema,
+}
+
+impl<'a> OldElements<'a> {
+    fn find(&self, new: &'a Value) -> Option<Old<'a>> {
+        let value = self.by_key.get(&key_of(self.keys, new))?;
+        Some(Old { value, schema: self.schema })
+    }
+}
+
+fn key_of<'a>(keys: &[Name], element: &'a Value) -> Vec<Option<&'a Value>> {
+    keys.iter().map(|key| element.get(&**key)).collect()
 }
 
 /// Faults, and how many checks were passed on the way.
 #[derive(Default)]
 struct Judgement {
     faults: Vec<Fault>,
+    fault_bytes: usize,
     passes: usize,
 }
 
 impl Judgement {
-    /// Adds a fault that is not there yet.
+    fn is_full(&self) -> bool {
+        self.faults.len() >= FAULTS_MAX || self.fault_bytes >= FAULT_BYTES_MAX
+    }
+
     fn add(&mut self, fault: Option<Fault>) {
-        if let Some(fault) = fault.filter(|fault| !self.faults.contains(fault)) {
+        if let Some(fault) = fault.filter(|_| !self.is_full()) {
+            self.fault_bytes += fault.memory_bytes();
             self.faults.push(fault);
         }
     }

@@ -10,6 +10,7 @@ use values::quote::quoted;
 
 use super::unknown::{FINDINGS_MAX, has_fields, unknown_fields};
 use crate::Value;
+use crate::decode::FINDINGS_BYTES_MAX;
 use crate::types::{Schema, Shape, TypeId};
 
 /// Unknown and duplicate fields of a JSON text, in Kubernetes' words and in the order of the text.
@@ -28,8 +29,13 @@ pub fn strict_findings(
     if unknown.is_empty() && duplicates.is_empty() {
         return unknown;
     }
-    let mut search =
-        StrictSearch { schema, path: String::new(), seen: HashSet::new(), found: Vec::new() };
+    let mut search = StrictSearch {
+        schema,
+        path: String::new(),
+        seen: HashSet::new(),
+        found: Vec::new(),
+        found_bytes: 0,
+    };
     let walk = Walk { search: &mut search, inside: Inside::Object(id) };
     let mut reader = serde_json::Deserializer::from_slice(text);
     if walk.deserialize(&mut reader).is_ok() {
@@ -45,6 +51,8 @@ struct StrictSearch<'schema> {
     path: String,
     seen: HashSet<String>,
     found: Vec<String>,
+    /// The size of all findings, including those that repeat an earlier finding.
+    found_bytes: usize,
 }
 
 impl StrictSearch<'_> {
@@ -59,8 +67,12 @@ impl StrictSearch<'_> {
     }
 
     fn add(&mut self, what: &str) {
+        if self.found.len() == FINDINGS_MAX || self.found_bytes > FINDINGS_BYTES_MAX {
+            return;
+        }
         let finding = format!("{what} {}", quoted(&self.path));
-        if self.found.len() < FINDINGS_MAX && self.seen.insert(finding.clone()) {
+        self.found_bytes += finding.len();
+        if self.seen.insert(finding.clone()) {
             self.found.push(finding);
         }
     }

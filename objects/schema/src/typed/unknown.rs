@@ -5,6 +5,7 @@ use std::fmt::Write as _;
 use values::quote::quoted;
 
 use crate::Value;
+use crate::decode::FINDINGS_BYTES_MAX;
 use crate::types::{Schema, Shape, TypeId};
 
 /// Kubernetes names no more than these.
@@ -16,7 +17,8 @@ pub(super) const FINDINGS_MAX: usize = 100;
 /// *Shape*: at most 100, sorted by name within an object. Compat: Kubernetes names them in the
 /// order of the text. Values of the wrong type are skipped: [`super::normalize`] refuses them.
 pub fn unknown_fields(schema: &Schema, id: TypeId, value: &Value) -> Vec<String> {
-    let mut search = UnknownFieldSearch { schema, path: Vec::new(), found: Vec::new() };
+    let mut search =
+        UnknownFieldSearch { schema, path: Vec::new(), found: Vec::new(), found_bytes: 0 };
     search.object(id, value);
     search.found
 }
@@ -31,6 +33,7 @@ struct UnknownFieldSearch<'value> {
     schema: &'value Schema,
     path: Vec<PathStep<'value>>,
     found: Vec<String>,
+    found_bytes: usize,
 }
 
 impl<'value> UnknownFieldSearch<'value> {
@@ -71,7 +74,7 @@ impl<'value> UnknownFieldSearch<'value> {
     }
 
     fn add(&mut self) {
-        if self.found.len() == FINDINGS_MAX {
+        if self.found.len() == FINDINGS_MAX || self.found_bytes > FINDINGS_BYTES_MAX {
             return;
         }
         let mut path = String::new();
@@ -82,6 +85,7 @@ impl<'value> UnknownFieldSearch<'value> {
                 PathStep::Index(index) => write!(path, "[{index}]").expect("a string takes all"),
             }
         }
+        self.found_bytes += path.len();
         self.found.push(format!("unknown field {}", quoted(&path)));
     }
 }

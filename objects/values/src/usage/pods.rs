@@ -58,9 +58,12 @@ pub(super) fn total(spec: &Value, of_container: impl Fn(&Value) -> Amounts) -> A
     let (mut staying, mut largest) = (Amounts::default(), Amounts::default());
     for container in items(&spec["initContainers"]) {
         let mut now = of_container(container);
-        now.add(&staying);
+        // Other resources of the sidecars so far cannot exceed the sum of all sidecars.
+        let beside =
+            now.names().filter_map(|name| Some((name.to_owned(), staying.get(name)?.clone())));
+        now.add(&beside.collect());
         if container["restartPolicy"] == "Always" {
-            staying = now.clone();
+            now.iter().for_each(|(name, amount)| staying.set(name, amount.clone()));
         }
         largest.raise_to(&now);
     }

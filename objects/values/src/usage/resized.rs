@@ -3,6 +3,8 @@
 //!
 //! *Source*: Kubernetes 1.37, KEP-1287.
 
+use std::collections::HashMap;
+
 use serde_json::Value;
 
 use super::pods::{put_whole, total};
@@ -12,7 +14,7 @@ use super::{Amounts, ResourceSide, items};
 pub(super) fn taken_up(pod: &Value, side: ResourceSide) -> Amounts {
     let (spec, field) = (&pod["spec"], side.field());
     let asked = |container: &Value| Amounts::of_json(&container["resources"][field]);
-    let (node, is_infeasible) = (NodeReport(&pod["status"]), is_infeasible(&pod["status"]));
+    let (node, is_infeasible) = (NodeReport::new(&pod["status"]), is_infeasible(&pod["status"]));
     let mut sum = if is_infeasible { Amounts::default() } else { total(spec, asked) };
     if is_infeasible || node.tells_resources() {
         // Values that the node does not report default to the request, unless that is infeasible.
@@ -50,23 +52,26 @@ fn is_infeasible(status: &Value) -> bool {
     pending.is_some_and(|pending| pending["reason"] == "Infeasible")
 }
 
-/// A pod's status, as its node reports it.
-struct NodeReport<'a>(&'a Value);
+/// The statuses of a pod's containers by name, as its node reports them.
+struct NodeReport<'a>(HashMap<&'a Value, &'a Value>);
 
 impl<'a> NodeReport<'a> {
-    fn containers(&self) -> impl Iterator<Item = &'a Value> {
-        let status = self.0;
-        ["containerStatuses", "initContainerStatuses"].into_iter().flat_map(|it| items(&status[it]))
+    fn new(status: &'a Value) -> Self {
+        let mut by_name = HashMap::new();
+        for list in ["containerStatuses", "initContainerStatuses"] {
+            for report in items(&status[list]) {
+                by_name.entry(&report["name"]).or_insert(report);
+            }
+        }
+        Self(by_name)
     }
 
     fn tells_resources(&self) -> bool {
-        let tells = |it: &Value| !it["resources"].is_null() || !it["allocatedResources"].is_null();
-        self.containers().any(tells)
+        self.0.values().any(|it| !it["resources"].is_null() || !it["allocatedResources"].is_null())
     }
 
     fn of(&self, container: &Value) -> &'a Value {
-        let found = self.containers().find(|report| report["name"] == container["name"]);
-        found.unwrap_or(&Value::Null)
+        self.0.get(&container["name"]).copied().unwrap_or(&Value::Null)
     }
 }
 

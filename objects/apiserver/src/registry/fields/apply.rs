@@ -18,6 +18,9 @@ use crate::registry::serving::Registry;
 use crate::registry::state::Current;
 use crate::status::{Reason, Status};
 
+/// The most text of conflicting paths that one response lists, in bytes.
+const CONFLICT_BYTES_MAX: usize = 1 << 20;
+
 /// The configuration that a client applies.
 #[derive(Debug)]
 pub(crate) struct ApplyConfiguration {
@@ -284,8 +287,10 @@ fn unconverted(row: &ServedResource, patch: &Value, why: &str) -> String {
 fn conflict(conflicts: &[Ownership]) -> Status {
     let mut conflicts: Vec<&Ownership> = conflicts.iter().collect();
     conflicts.sort_by_key(|it| it.owner.conflict_order());
-    let fields: Vec<(String, Vec<String>)> =
-        conflicts.iter().map(|it| (it.owner.said(), it.fields.paths())).collect();
+    let mut bytes_left = CONFLICT_BYTES_MAX;
+    let mut fields: Vec<(String, Vec<String>)> =
+        conflicts.iter().map(|it| (it.owner.said(), it.fields.paths(&mut bytes_left))).collect();
+    fields.retain(|(_, paths)| !paths.is_empty());
     let count: usize = fields.iter().map(|(_, paths)| paths.len()).sum();
     let message = match fields.as_slice() {
         [(owner, paths)] if count == 1 => {

@@ -3,6 +3,7 @@
 //! Invariant: objects are compared once for each shape that they have in these versions.
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 use std::ops::Deref;
 use std::sync::Arc;
 
@@ -78,8 +79,9 @@ impl Registry {
         owners: &Owners,
         new: &Value,
     ) -> Result<(), String> {
-        for it in owners.iter() {
-            if let Some(VersionRow::Other(other)) = self.in_version(row, &it.owner.api_version)
+        let versions: BTreeSet<&String> = owners.iter().map(|it| &it.owner.api_version).collect();
+        for version in versions {
+            if let Some(VersionRow::Other(other)) = self.in_version(row, version)
                 && let Some(why) = fault(other.layout(), new)
             {
                 return Err(why);

@@ -1,5 +1,7 @@
 //! Checks which keywords a schema may use, and in which combinations.
 
+use std::collections::HashSet;
+
 use serde_json::Map;
 
 use super::{below, is_true, list, members, properties, rules, text};
@@ -252,7 +254,7 @@ fn elements(at: &SchemaPath<'_>, map: &Map<String, Value>, faults: &mut Vec<Faul
         return;
     }
     let of_items = all.field("properties");
-    let required = list(items, "required");
+    let required: HashSet<&Value> = list(items, "required").iter().collect();
     for key in list(map, "x-kubernetes-list-map-keys") {
         let name = key.as_str().unwrap_or_default();
         let Some(schema) = properties(items).get(name).map(members) else { continue };

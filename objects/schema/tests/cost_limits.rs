@@ -1,0 +1,44 @@
+//! Small inputs cannot cause much work or take much memory.
+
+use engram_schema::decode::{self, Limits};
+use engram_schema::patch::{PatchError, PatchErrorClass, json_patch};
+use serde_json::{Value, json};
+
+fn patched(document: &Value, operations: impl Iterator<Item = Value>) -> Result<Value, PatchError> {
+    json_patch(document, operations.collect::<Value>().to_string().as_bytes())
+}
+
+#[test]
+fn objects_are_counted_in_json_and_through_yaml_aliases() {
+    let limits = Limits { objects_max: 3, ..Limits::default() };
+    assert!(decode::json(br#"[{"a":{"b":1}},{"c":{}},{}]"#, limits).is_ok());
+    assert!(decode::json(br#"[{"a":{"b":1}},{"c":{"d":1}}]"#, limits).is_err());
+    assert!(decode::yaml(b"[&a {b: 1, c: {}}, *a, *a]", limits).is_ok());
+    let error = decode::yaml(b"[&a {b: 1}, *a, *a, *a]", limits).expect_err("four objects");
+    assert_eq!(error.to_string(), "yaml: document has more than 3 non-empty objects");
+}
+
+#[test]
+fn a_json_patch_cannot_shift_a_long_list_without_end() {
+    let document = json!({"list": vec![1; 20_000]});
+    let inserts = |count| (0..count).map(|_| json!({"op": "add", "path": "/list/0", "value": 2}));
+    assert!(patched(&document, inserts(100)).is_ok());
+    let error = patched(&document, inserts(10_000)).expect_err("too much work");
+    assert_eq!(error.class, PatchErrorClass::TooLarge);
+}
+
+#[test]
+fn copies_of_tiny_objects_are_limited_by_their_memory() {
+    let document = json!({"a": vec![json!({"": 1}); 1000]});
+    let copies = (0..300).map(|at| json!({"op": "copy", "from": "/a", "path": format!("/{at}")}));
+    let error = patched(&document, copies).expect_err("2 MB of JSON, 200 MB in memory");
+    assert_eq!(error.cause, "copied values have too many parts");
+}
+
+#[test]
+fn a_move_cannot_exceed_the_depth_limit() {
+    let deep = || (0..60).fold(json!({}), |inner, _| json!({"a": inner}));
+    let into = json!({"op": "move", "from": "/x", "path": format!("/y{}", "/a".repeat(60))});
+    let error = patched(&json!({"x": deep(), "y": deep()}), [into].into_iter()).expect_err("deep");
+    assert!(error.cause.contains("exceeded max depth"), "{error:?}");
+}
