@@ -65,6 +65,23 @@ where
     }
 }
 
+/// Estimates how much JSON a body stands for, in bytes, without decoding it. YAML aliases and the
+/// `copy` operations of a JSON patch multiply it; the estimate errs on the large side.
+pub(crate) fn expanded_bytes(content_type: Option<&str>, bytes: &[u8]) -> usize {
+    /// The YAML reader lets 99 of 100 values come from aliases.
+    const ALIAS_FACTOR: usize = 100;
+    let has = |word: &[u8]| bytes.windows(word.len()).any(|window| window == word);
+    match media_type(content_type).unwrap_or_default().as_str() {
+        "application/json-patch+json" if has(b"copy") || has(b"\\u006") || has(b"\\u007") => {
+            BODY_BYTES_MAX
+        }
+        media if media.ends_with("yaml") && bytes.contains(&b'&') && bytes.contains(&b'*') => {
+            bytes.len() * ALIAS_FACTOR
+        }
+        _ => bytes.len(),
+    }
+}
+
 /// Decodes an object of the wanted kind.
 ///
 /// *Errors*: bytes that are no object, another kind or version, values of wrong types.

@@ -61,6 +61,7 @@ pub(crate) struct ApiState {
     pub(crate) streams: StreamRoute,
     /// The discovery and OpenAPI documents.
     pub(crate) documents: Documents,
+    pub(crate) large: super::LargeRequests,
     pub(crate) health: Health,
     pub(crate) metrics: ApiMetrics,
     pub(crate) audit: Option<Arc<AuditLog>>,

@@ -12,6 +12,18 @@ use super::verbs::ResourceRequest;
 use crate::cache::ListPage;
 use crate::status::Status;
 
+/// Returns how many bytes [`answer`] has to decode: none if it sends the cached JSON as it is.
+pub(super) fn decoded_bytes(
+    asked: &ResourceRequest<'_>,
+    listed: &ListPage,
+    form: ResponseForm,
+) -> usize {
+    if asked.sends_cached_json(form) {
+        return 0;
+    }
+    listed.items.iter().map(|item| item.body().len()).sum()
+}
+
 /// The answer of a list.
 pub(crate) fn answer(
     asked: &ResourceRequest<'_>,

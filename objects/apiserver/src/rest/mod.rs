@@ -3,7 +3,8 @@
 //! A request passes `connections` (TLS and HTTP), `door` (who asks, how many, how long), then
 //! `verbs` for resources or `pages` for the rest. `ask`, `query` and `negotiate` read its head,
 //! `body` its body; it leaves as an `answer`, shaped by `lists`, `watches` and `shapes`.
-//! `proxy` passes on what an extension server answers, by way of `forward`.
+//! `proxy` passes on what an extension server answers, by way of `forward`. `large` keeps large
+//! requests from blocking the others.
 //!
 //! Must not know: how the store works, what any single kind means.
 
@@ -19,6 +20,7 @@ mod door;
 pub(crate) mod forward;
 mod health;
 mod inflight;
+mod large;
 mod limits;
 mod lists;
 mod metrics;
@@ -46,6 +48,7 @@ pub(crate) use documents::Documents;
 pub(crate) use door::ApiState;
 pub use health::{Health, HealthCheck, Ping, StartupStep};
 pub(crate) use inflight::InflightLimits;
+pub(crate) use large::LargeRequests;
 pub(crate) use metrics::ApiMetrics;
 pub use pages::KUBERNETES_VERSION;
 pub use runtime_config::RuntimeConfig;

@@ -245,50 +245,102 @@ impl ResourceRequest<'_> {
             Verb::List => {
                 let mut options = ListOptions::from_query(pairs)?;
                 options.is_metadata_only = form.is_metadata_only();
-                let listed = registry.list(context, target, &options).await?;
+                let selectors = options.label_selector.len() + options.field_selector.len();
+                let listed = self.run(selectors, registry.list(context, target, &options)).await?;
                 let mut answer = match CachedEncoder::new(self, form, true) {
                     Some(encoder) => lists::in_protobuf(self, &encoder, &listed, form).await,
-                    None => lists::answer(self, &listed, form),
+                    None => {
+                        let bytes = lists::decoded_bytes(self, &listed, form);
+                        self.run(bytes, async { lists::answer(self, &listed, form) }).await
+                    }
                 }?;
                 warn(&mut answer, &context.warnings.all());
                 Ok(answer)
             }
             Verb::Get => {
                 let options = GetOptions::from_query(pairs)?;
-                self.one(registry.get(context, target, &options).await?, form)
+                let bytes = if self.sends_cached_json(form) { 0 } else { self.stored_bytes() };
+                let get = async { self.one(registry.get(context, target, &options).await?, form) };
+                self.run(bytes, get).await
             }
             Verb::Create => {
                 let options = CreateOptions::for_create(pairs)?;
-                let input = self.input(body).await?;
-                let said = field_warnings(&input, options.field_validation);
-                let outcome = Box::pin(registry.create(context, target, input, &options)).await;
-                self.written(outcome, &said, form)
+                let bytes = body::read(body).await?;
+                let create = Box::pin(async {
+                    let input = self.input(&bytes)?;
+                    let said = field_warnings(&input, options.field_validation);
+                    self.written(
+                        registry.create(context, target, input, &options).await,
+                        &said,
+                        form,
+                    )
+                });
+                self.run_write(&bytes, create).await
             }
             Verb::Update => {
                 let options = UpdateOptions::for_update(pairs)?;
-                let input = self.input(body).await?;
-                let said = field_warnings(&input, options.field_validation);
-                let outcome = Box::pin(registry.update(context, target, input, &options)).await;
-                self.written(outcome, &said, form)
+                let bytes = body::read(body).await?;
+                let update = Box::pin(async {
+                    let input = self.input(&bytes)?;
+                    let said = field_warnings(&input, options.field_validation);
+                    self.written(
+                        registry.update(context, target, input, &options).await,
+                        &said,
+                        form,
+                    )
+                });
+                self.run_write(&bytes, update).await
             }
             Verb::Delete => {
-                let (options, context) = self.delete_options(body).await?;
-                let (said, context) = (self.said_of_delete(&options), &context);
-                self.written(
-                    Box::pin(registry.delete(context, target, &options)).await,
-                    &said,
-                    form,
-                )
+                let bytes = body::read(body).await?;
+                let delete = Box::pin(async {
+                    let (options, context) = self.delete_options(&bytes)?;
+                    let said = self.said_of_delete(&options);
+                    self.written(registry.delete(&context, target, &options).await, &said, form)
+                });
+                self.run_write(&bytes, delete).await
             }
             Verb::DeleteCollection => {
                 let list = ListOptions::from_query(pairs)?;
-                let (options, context) = self.delete_options(body).await?;
-                let (said, context) = (self.said_of_delete(&options), &context);
-                let gone =
-                    Box::pin(registry.delete_collection(context, target, &options, &list)).await;
-                self.written(gone, &said, form)
+                let bytes = body::read(body).await?;
+                let delete = Box::pin(async {
+                    let (options, context) = self.delete_options(&bytes)?;
+                    let said = self.said_of_delete(&options);
+                    let gone = registry.delete_collection(&context, target, &options, &list).await;
+                    self.written(gone, &said, form)
+                });
+                self.run_write(&bytes, delete).await
             }
         }
+    }
+
+    /// Runs work on about `bytes` of JSON, away from other requests if that is much.
+    fn run<F: Future>(&self, bytes: usize, work: F) -> impl Future<Output = F::Output> {
+        self.door.large.run(&self.context.user.name, bytes, work)
+    }
+
+    /// Runs a write, whose cost depends on its body and on the object that it changes.
+    fn run_write<F: Future>(&self, body: &[u8], work: F) -> impl Future<Output = F::Output> {
+        let sent = body::expanded_bytes(self.ask.content_type(), body);
+        self.run(sent.saturating_add(self.stored_bytes()), work)
+    }
+
+    /// Returns the size of the named object in the cache; 0 if there is none.
+    fn stored_bytes(&self) -> usize {
+        let Target { resource, namespace, name, .. } = &self.target;
+        if name.is_empty() || !resource.facts.has_verb("watch") {
+            return 0;
+        }
+        let namespace = resource.namespaced().then_some(namespace.as_str());
+        let object = self.door.registry.cache(resource).peek(namespace, name);
+        object.map_or(0, |object| object.body().len())
+    }
+
+    /// Whether the response consists of cached bytes that need no decoding.
+    pub(super) fn sends_cached_json(&self, form: ResponseForm) -> bool {
+        let is_plain = form.encoding == Encoding::Json && !form.pretty;
+        let is_whole = form.shape == ResponseShape::Object && self.target.subresource.is_none();
+        is_plain && is_whole && self.resource().is_stored_version()
     }
 
     async fn patch<B>(&self, kind: PatchKind, body: B, form: ResponseForm) -> Result<Answer, Status>
@@ -300,34 +352,26 @@ impl ResourceRequest<'_> {
         let apply = matches!(kind, PatchKind::ApplyYaml | PatchKind::ApplyCbor);
         let options = PatchOptions::from_query(self.ask.query.pairs(), apply)?;
         let registry = &self.door.registry;
-        let patched =
-            Box::pin(registry.patch(&self.context, &self.target, kind, &bytes, &options)).await;
-        self.written(patched, &[], form)
+        let patch = Box::pin(async {
+            let patched = registry.patch(&self.context, &self.target, kind, &bytes, &options).await;
+            self.written(patched, &[], form)
+        });
+        self.run_write(&bytes, patch).await
     }
 
-    /// Reads and decodes the object in the body.
-    async fn input<B>(&self, body: B) -> Result<registry::Input, Status>
-    where
-        B: http_body::Body<Data = Bytes> + Send,
-        B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
-    {
-        let bytes = body::read(body).await?;
+    /// Decodes the object in the body.
+    fn input(&self, bytes: &[u8]) -> Result<registry::Input, Status> {
         let media = Media::of(self.ask.content_type())?;
         let wanted = self.resource().body_type(self.target.subresource.as_deref());
         let wanted = wanted.ok_or_else(Status::no_such_path)?;
         let row = self.resource();
-        body::object(&row.schema, &wanted, row.rules_of(&wanted), media, &bytes)
+        body::object(&row.schema, &wanted, row.rules_of(&wanted), media, bytes)
     }
 
     /// What is asked of a deletion, and its context, which knows that too.
-    async fn delete_options<B>(&self, body: B) -> Result<(DeleteOptions, RequestContext), Status>
-    where
-        B: http_body::Body<Data = Bytes> + Send,
-        B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
-    {
-        let bytes = body::read(body).await?;
+    fn delete_options(&self, bytes: &[u8]) -> Result<(DeleteOptions, RequestContext), Status> {
         let media = self.ask.content_type();
-        let (options, shown) = match body::delete_options(&self.resource().schema, media, &bytes)? {
+        let (options, shown) = match body::delete_options(&self.resource().schema, media, bytes)? {
             Some(value) => (DeleteOptions::from_body(&value)?, value),
             None => {
                 let query = self.ask.query.pairs();
@@ -409,15 +453,18 @@ where
     let options = CreateOptions::for_create(ask.query.pairs())?;
     let bytes = body::read(body).await?;
     let media = Media::of(ask.content_type())?;
-    let mut input = body::object(&resource.schema, &wanted, None, media, &bytes)?;
     let asked = asked(door, ask, named)?;
-    door.registry.track_new(&asked.context, &asked.target, &options, &mut input.value).await;
-    let (user, namespace) = (&ask.attributes.user, &named.path.namespace);
-    let value = match facts.plural.as_str() {
-        "tokenreviews" => token_review::answer(door, input.value).await?,
-        plural => reviews::answer(&door.authorizers, user, plural, namespace, input.value)?,
+    let review = async {
+        let mut input = body::object(&resource.schema, &wanted, None, media, &bytes)?;
+        door.registry.track_new(&asked.context, &asked.target, &options, &mut input.value).await;
+        let (user, namespace) = (&ask.attributes.user, &named.path.namespace);
+        let value = match facts.plural.as_str() {
+            "tokenreviews" => token_review::answer(door, input.value).await?,
+            plural => reviews::answer(&door.authorizers, user, plural, namespace, input.value)?,
+        };
+        Ok(answer::document(StatusCode::CREATED, form, &value))
     };
-    Ok(answer::document(StatusCode::CREATED, form, &value))
+    asked.run_write(&bytes, review).await
 }
 
 /// Compat: deprecated since 1.19; the store is the one component that is known here.

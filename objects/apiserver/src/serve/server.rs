@@ -277,6 +277,7 @@ pub async fn serve(options: Options, storage: Arc<dyn Storage>) -> Result<Server
         documents: Documents::new(&registry, Arc::clone(&aggregator), Arc::clone(&options.apis)),
         apis: options.apis,
         writes: RunningWrites::default(),
+        large: rest::LargeRequests::default(),
         aggregator,
         nodes: options.kubelets.caller(&options.cert_dir)?,
         streams: crate::resources::streams::route,

@@ -2,6 +2,7 @@
 
 mod kinds;
 mod lifetime;
+mod panics;
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -9,7 +10,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use apiserver::serve::{Options, Server, TlsLimits, serve};
-use apiserver::storage::MemoryStorage;
+use apiserver::storage::{MemoryStorage, Storage};
 use bytes::Bytes;
 use engram_apiserver as apiserver;
 use http_body_util::{BodyExt as _, Full};
@@ -57,7 +58,7 @@ impl TestServer {
         Self::over(Arc::new(MemoryStorage::default()), change).await
     }
 
-    async fn over(storage: Arc<MemoryStorage>, change: impl FnOnce(&mut Options)) -> Self {
+    async fn over(storage: Arc<impl Storage>, change: impl FnOnce(&mut Options)) -> Self {
         let folder = tempfile::tempdir().expect("a folder");
         let tokens = folder.path().join("tokens");
         std::fs::write(&tokens, "secret,joe,1\n").expect("written");
