@@ -36,6 +36,7 @@ mod policies;
 mod quorum;
 mod refused_calls;
 mod released;
+mod request_costs;
 mod scheduler;
 mod server;
 mod signing_requests;

@@ -135,6 +135,10 @@ pub const NOT_ASKED: &[(&str, &str)] = &[
         "400 where the real one reads 10,000: what is stored must be readable by clients that stop at 127",
     ),
     (
+        "very large requests",
+        "some are rejected, and long lists of errors are cut: see [the limits](../reference/request-limits.md)",
+    ),
+    (
         "numbers too large for a float, in fields that are not known",
         "400 where the real one ignores the field",
     ),

@@ -294,7 +294,10 @@ impl Record {
             media if media.ends_with("yaml") => {
                 decode::yaml(&bytes, Limits::default()).ok().map(|decoded| decoded.value)
             }
-            _ => serde_json::from_slice(&bytes).ok(),
+            _ => {
+                let limits = Limits { merge_duplicates: false, ..Limits::default() };
+                decode::json(&bytes, limits).ok().map(|decoded| decoded.value)
+            }
         }?;
         if self.scope.omit_managed_fields {
             drop_managed_fields(&mut object);

@@ -120,7 +120,7 @@ fn mark_now(object: &mut Value, now: Timestamp) {
 fn bump_generation(object: &mut Value) {
     let generation = object::integer(object, "generation").unwrap_or(0);
     if generation > 0 {
-        object::set(object, "generation", Value::from(generation + 1));
+        object::set(object, "generation", Value::from(generation.saturating_add(1)));
     }
 }
 
@@ -162,7 +162,8 @@ fn shorten(object: &mut Value, asked: Option<i64>, now: Timestamp) -> GraceStep 
     }
     let Some(mut seconds) = asked.filter(|asked| *asked < left) else { return GraceStep::Pending };
     let end = parse_time(object::text(object, "deletionTimestamp")).unwrap_or(now);
-    let mut end = end.saturating_add(SignedDuration::from_secs(seconds - left)).unwrap_or(now);
+    let mut end =
+        end.saturating_add(SignedDuration::from_secs(seconds.saturating_sub(left))).unwrap_or(now);
     if end < now {
         end = now;
         // Compat: a graceful deletion must still be completed, unless no grace period was
@@ -192,7 +193,8 @@ pub(crate) fn collector_finalizers(
         Propagation::Foreground => finalizers.push(FOREGROUND),
         Propagation::Background => {}
     }
-    let same = finalizers.len() == present.len() && finalizers.iter().all(|f| present.contains(f));
+    let mut added = finalizers.iter().filter(|name| [ORPHAN, FOREGROUND].contains(name));
+    let same = finalizers.len() == present.len() && added.all(|name| present.contains(name));
     (!same).then(|| finalizers.into_iter().map(str::to_owned).collect())
 }
 

@@ -233,7 +233,7 @@ impl Hooks {
         metadata::validate(&root.at("metadata"), self.name, namespaced, errors);
         self.finalizers(&root, errors);
         (self.create)(&root, errors);
-        metadata::each_once(errors);
+        errors.dedup();
     }
 
     /// Whether the object may replace the old one.
@@ -284,7 +284,7 @@ impl Hooks {
         metadata::validate_update(&metadata, &old.at("metadata"), errors);
         self.finalizers(&new, errors);
         own(&new, &old, errors);
-        metadata::each_once(errors);
+        errors.dedup();
     }
 
     fn finalizers(&self, object: &At, errors: &mut FieldErrors) {

@@ -3,6 +3,8 @@
 //!
 //! Invariant: these are pure functions of the row, the new object and the old one.
 
+use std::collections::HashSet;
+
 use schema::Value;
 use serde_json::Map;
 
@@ -38,16 +40,16 @@ pub(crate) fn check_namespace(
 pub(crate) fn drop_double_owners(object: &mut Value) -> Option<String> {
     let metadata = object.get_mut("metadata")?;
     let owners = metadata.get_mut("ownerReferences")?.as_array_mut()?;
-    let mut kept: Vec<Value> = Vec::with_capacity(owners.len());
-    let mut double = Vec::new();
-    for owner in owners.drain(..) {
-        if kept.contains(&owner) {
+    let mut seen = HashSet::new();
+    let is_first: Vec<bool> = owners.iter().map(|owner| seen.insert(owner)).collect();
+    let (mut is_first, mut double) = (is_first.into_iter(), Vec::new());
+    owners.retain(|owner| {
+        let is_kept = is_first.next() == Some(true);
+        if !is_kept {
             double.push(owner["uid"].as_str().unwrap_or_default().to_owned());
-        } else {
-            kept.push(owner);
         }
-    }
-    *owners = kept;
+        is_kept
+    });
     if double.is_empty() {
         return None;
     }
@@ -196,7 +198,7 @@ pub(crate) fn count_generation(row: &ServedResource, new: &mut Value, old: &Valu
 
 /// The new object is the next generation of the old one.
 pub(crate) fn next_generation(new: &mut Value, old: &Value) {
-    let next = object::integer(old, "generation").unwrap_or(0) + 1;
+    let next = object::integer(old, "generation").unwrap_or(0).saturating_add(1);
     object::set(new, "generation", Value::from(next));
 }
 

@@ -14,6 +14,9 @@ use crate::status::Status;
 /// How long a watch lasts at least when the client does not say; at most twice as long.
 const WATCH_SECONDS_MIN: u64 = 1800;
 
+/// Over a century. A longer timeout could overflow the clock.
+const WATCH_SECONDS_MAX: u64 = 1 << 32;
+
 impl Registry {
     pub(crate) async fn get_object(
         &self,
@@ -82,7 +85,7 @@ impl Registry {
         let seconds = match options.timeout_seconds {
             // Compat: nothing is a timeout that the client did not choose.
             None | Some(0) => WATCH_SECONDS_MIN + self.seams().entropy.next() % WATCH_SECONDS_MIN,
-            Some(seconds) => u64::try_from(seconds).unwrap_or(0),
+            Some(seconds) => u64::try_from(seconds).unwrap_or(0).min(WATCH_SECONDS_MAX),
         };
         let query = WatchQuery {
             namespace: asked.namespace,

@@ -22,6 +22,9 @@ use super::serving::Registry;
 use super::update::{UpdatePart, UpdateSpec, UpdatedObject};
 use crate::status::{FieldErrors, Status};
 
+/// More warnings than the headers of a response can hold.
+const WARNINGS_MAX: usize = 1000;
+
 impl Registry {
     /// Brings what a client sent, or what its patch left, into the stored version and fills in the
     /// defaults.
@@ -314,8 +317,10 @@ impl Registry {
 
 /// Warnings for a stored object.
 pub(crate) fn warnings(change: &UpdateSpec<'_>, new: &Value, old: Option<&Value>) -> Vec<String> {
-    match change.part {
+    let mut warnings = match change.part {
         UpdatePart::Whole => (change.target.resource.hooks.warnings)(new, old),
         _ => Vec::new(),
-    }
+    };
+    warnings.truncate(WARNINGS_MAX);
+    warnings
 }

@@ -1,34 +1,84 @@
 //! Warnings: lines of a header that kubectl shows to its user.
+//!
+//! Compat: each text is sent once. If all texts together exceed [`TOTAL_CHARS_MAX`], each is cut to
+//! [`CUT_CHARS`], and no more are added once the total is reached.
+
+use std::collections::HashSet;
 
 use http::header::WARNING;
 
 use super::answer::{self, Answer};
 use crate::registry::ServedResource;
 
-/// Adds warnings, each once. Compat: characters not allowed in a quoted string are left out.
+const TOTAL_CHARS_MAX: usize = 4096;
+const CUT_CHARS: usize = 256;
+
+/// The whole texts of a response's warnings. A later warning can cause them all to be cut.
+#[derive(Clone, Default)]
+struct SentWarnings(Vec<String>);
+
+/// Adds warnings.
 pub(crate) fn warn(answer: &mut Answer, warnings: &[String]) {
-    for warning in warnings {
-        let text: String = warning.chars().filter(|c| !c.is_control()).collect();
-        let quoted = text.replace('\\', "\\\\").replace('"', "\\\"");
-        let line = format!("299 - \"{quoted}\"");
-        let is_duplicate =
-            answer.headers().get_all(WARNING).iter().any(|one| one.as_bytes() == line.as_bytes());
-        if !is_duplicate {
-            answer::header(answer, WARNING, &line);
-        }
+    if !warnings.is_empty() {
+        let SentWarnings(earlier) = answer.extensions_mut().remove().unwrap_or_default();
+        set_warnings(answer, earlier.iter().chain(warnings));
     }
 }
 
 /// Compat: the warning of a version stands before all others.
 pub(crate) fn warn_of_version(answer: &mut Answer, row: &ServedResource) {
     let Some(warning) = row.deprecation_warning() else { return };
-    let headers = answer.headers_mut();
-    let others: Vec<_> = headers.get_all(WARNING).iter().cloned().collect();
-    headers.remove(WARNING);
-    warn(answer, &[warning]);
-    for other in others {
-        if answer.headers().get_all(WARNING).iter().all(|given| given != other) {
-            answer.headers_mut().append(WARNING, other);
+    let SentWarnings(others) = answer.extensions_mut().remove().unwrap_or_default();
+    set_warnings(answer, std::iter::once(&warning).chain(&others));
+}
+
+fn set_warnings<'a>(answer: &mut Answer, warnings: impl Iterator<Item = &'a String>) {
+    let (mut seen, mut sent) = (HashSet::new(), Vec::new());
+    let (mut whole_chars, mut cut_chars) = (0, 0);
+    for warning in warnings.filter(|warning| !warning.is_empty() && seen.insert(*warning)) {
+        let chars = warning.chars().count();
+        whole_chars += chars;
+        cut_chars += chars.min(CUT_CHARS);
+        sent.push(warning.clone());
+        if whole_chars > TOTAL_CHARS_MAX && cut_chars >= TOTAL_CHARS_MAX {
+            break;
         }
+    }
+    let chars_max = if whole_chars > TOTAL_CHARS_MAX { CUT_CHARS } else { usize::MAX };
+    answer.headers_mut().remove(WARNING);
+    for warning in &sent {
+        // Compat: characters not allowed in a quoted string are left out.
+        let text: String = warning.chars().take(chars_max).filter(|c| !c.is_control()).collect();
+        let quoted = text.replace('\\', "\\\\").replace('"', "\\\"");
+        answer::header(answer, WARNING, &format!("299 - \"{quoted}\""));
+    }
+    answer.extensions_mut().insert(SentWarnings(sent));
+}
+
+#[cfg(test)]
+mod tests {
+    use http::StatusCode;
+
+    use super::*;
+
+    /// Returns the length of each warning's text after the batches were added.
+    fn lengths(batches: &[&[String]]) -> Vec<usize> {
+        let mut answer = answer::bare(StatusCode::OK);
+        batches.iter().for_each(|batch| warn(&mut answer, batch));
+        answer
+            .headers()
+            .get_all(WARNING)
+            .iter()
+            .map(|line| line.len() - "299 - \"\"".len())
+            .collect()
+    }
+
+    #[test]
+    fn warnings_are_cut_only_when_together_they_exceed_4096_characters() {
+        let (long, short) = (["a".repeat(4000)], ["b".repeat(96)]);
+        assert_eq!(lengths(&[&long, &short, &long]), [4000, 96]);
+        assert_eq!(lengths(&[&long, &short, &["c".to_owned()]]), [256, 96, 1]);
+        let many: Vec<String> = (0..1000).map(|number| format!("{number:0100}")).collect();
+        assert_eq!(lengths(&[&many, &short]), [100; 41]);
     }
 }

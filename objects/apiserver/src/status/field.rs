@@ -1,13 +1,22 @@
 //! Field errors from validation, with their paths and Kubernetes' messages.
 //!
 //! Invariant: the order of finding is kept; the aggregate names equal errors once, the causes
-//! name each.
+//! name each. A collection keeps a limited number of errors, and then says that there were more.
 //!
 //! *Source*: apimachinery `pkg/util/validation/field`.
 
+use std::collections::HashSet;
+
+use schema::size::memory_bytes;
 use serde_json::Value;
 
 use super::quote::{json_html, quoted};
+
+/// The most errors that one response reports.
+const ERRORS_MAX: usize = 1000;
+
+/// No error is added once those before it take so many bytes. Each one can show a whole list.
+const ERROR_BYTES_MAX: usize = 1 << 20;
 
 /// The path of a field: `spec.containers[0].name`, `metadata.labels[app]`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -58,7 +67,7 @@ impl std::fmt::Display for FieldPath {
 }
 
 /// What kind of error a field has.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[allow(missing_docs, reason = "the words are the documentation")]
 pub enum FieldErrorKind {
     NotFound,
@@ -121,7 +130,7 @@ impl FieldErrorKind {
 }
 
 /// The value an error is about, as it is shown.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum BadValue {
     /// Not shown.
     Omitted,
@@ -174,7 +183,7 @@ impl From<bool> for BadValue {
 }
 
 /// One error of one field.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct FieldError {
     /// The path's text.
     pub path: String,
@@ -187,6 +196,15 @@ pub struct FieldError {
 }
 
 impl FieldError {
+    fn memory_bytes(&self) -> usize {
+        let value = match &self.value {
+            BadValue::Omitted => 0,
+            BadValue::Value(value) => memory_bytes(value),
+            BadValue::Raw(text) => text.len(),
+        };
+        self.path.len() + value + self.detail.len()
+    }
+
     /// The sentence without the path.
     #[must_use]
     pub fn body(&self) -> String {
@@ -224,7 +242,11 @@ impl std::fmt::Display for FieldError {
 
 /// The errors found, in the order of finding.
 #[derive(Debug, Clone, PartialEq, Default)]
-pub struct FieldErrors(Vec<FieldError>);
+pub struct FieldErrors {
+    errors: Vec<FieldError>,
+    bytes: usize,
+    is_full: bool,
+}
 
 impl FieldErrors {
     /// None yet.
@@ -236,33 +258,52 @@ impl FieldErrors {
     /// Whether none was found.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.errors.is_empty()
     }
 
-    /// How many were found.
+    /// Whether further errors are dropped. A check whose errors are costly to build can stop then.
+    #[must_use]
+    pub fn is_full(&self) -> bool {
+        self.is_full
+    }
+
+    /// How many were kept.
     #[must_use]
     pub fn len(&self) -> usize {
-        self.0.len()
+        self.errors.len()
     }
 
     /// The errors.
     pub fn iter(&self) -> std::slice::Iter<'_, FieldError> {
-        self.0.iter()
+        self.errors.iter()
     }
 
     /// The errors, to be changed.
     pub fn iter_mut(&mut self) -> std::slice::IterMut<'_, FieldError> {
-        self.0.iter_mut()
+        self.errors.iter_mut()
     }
 
-    /// Adds an error.
+    /// Adds an error, unless the collection is full.
     pub fn push(&mut self, error: FieldError) {
-        self.0.push(error);
+        self.is_full |= self.errors.len() >= ERRORS_MAX || self.bytes >= ERROR_BYTES_MAX;
+        if !self.is_full {
+            self.bytes += error.memory_bytes();
+            self.errors.push(error);
+        }
+    }
+
+    /// Removes errors that equal an earlier one.
+    pub fn dedup(&mut self) {
+        if self.errors.len() > 1 {
+            let mut seen = HashSet::new();
+            self.errors.retain(|error| seen.insert(error.clone()));
+        }
     }
 
     /// Adds all of another collection.
-    pub fn append(&mut self, mut other: Self) {
-        self.0.append(&mut other.0);
+    pub fn append(&mut self, other: Self) {
+        other.errors.into_iter().for_each(|error| self.push(error));
+        self.is_full |= other.is_full;
     }
 
     fn add(
@@ -272,7 +313,10 @@ impl FieldErrors {
         value: impl Into<BadValue>,
         detail: impl Into<String>,
     ) {
-        self.0.push(FieldError {
+        if self.is_full {
+            return;
+        }
+        self.push(FieldError {
             path: path.as_str().to_owned(),
             kind,
             value: value.into(),
@@ -374,22 +418,20 @@ impl FieldErrors {
     /// The sentence of all: `None` of none, one plain, several in brackets and each once.
     #[must_use]
     pub fn aggregate(&self) -> Option<String> {
-        aggregated(self.0.iter().map(ToString::to_string))
+        let more = self.is_full.then(|| "further errors are not shown".to_owned());
+        aggregated(self.errors.iter().map(ToString::to_string).chain(more))
     }
 }
 
 /// Several texts as one, each once; none for none.
 pub fn aggregated(texts: impl IntoIterator<Item = String>) -> Option<String> {
-    let mut seen: Vec<String> = Vec::new();
-    for text in texts {
-        if !seen.contains(&text) {
-            seen.push(text);
-        }
-    }
-    match seen.len() {
+    let mut seen = HashSet::new();
+    let mut distinct: Vec<String> =
+        texts.into_iter().filter(|text| seen.insert(text.clone())).collect();
+    match distinct.len() {
         0 => None,
-        1 => seen.pop(),
-        _ => Some(format!("[{}]", seen.join(", "))),
+        1 => distinct.pop(),
+        _ => Some(format!("[{}]", distinct.join(", "))),
     }
 }
 
@@ -398,7 +440,7 @@ impl IntoIterator for FieldErrors {
     type IntoIter = std::vec::IntoIter<FieldError>;
 
     fn into_iter(self) -> Self::IntoIter {
-        self.0.into_iter()
+        self.errors.into_iter()
     }
 }
 

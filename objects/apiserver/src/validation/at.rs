@@ -4,6 +4,7 @@
 //! Absent fields read as null, empty string, zero, false and empty list, as the typed zero values
 //! of Kubernetes do. Must not know: any kind, and what a valid value is.
 
+use std::collections::{HashMap, HashSet};
 use std::fmt::Write;
 
 use schema::Value;
@@ -120,6 +121,17 @@ impl<'p, 'v> At<'p, 'v> {
         reach(self.value, fields).as_str().unwrap_or("")
     }
 
+    /// Returns the texts that the elements of the list here have in a field.
+    pub(crate) fn texts_of(&self, fields: &str) -> HashSet<&'v str> {
+        self.items().map(|item| item.text_of(fields)).collect()
+    }
+
+    /// Indexes the elements of the list here by `name`. Of equal names, the first counts.
+    pub(crate) fn by_name<'b>(&'b self) -> HashMap<&'v str, At<'b, 'v>> {
+        let last_first = (0..self.len()).rev().map(|index| self.index(index));
+        last_first.map(|item| (item.text_of("name"), item)).collect()
+    }
+
     /// Whether a field is there.
     pub(crate) fn has(&self, fields: &str) -> bool {
         !reach(self.value, fields).is_null()
@@ -155,10 +167,14 @@ impl At<'_, '_> {
         &self,
         errors: &mut FieldErrors,
         kind: FieldErrorKind,
-        value: BadValue,
+        value: impl Into<BadValue>,
         detail: impl Into<String>,
     ) {
-        errors.push(FieldError { path: self.path(), kind, value, detail: detail.into() });
+        // Order: the path and the value are copied only for an error that is kept.
+        if !errors.is_full() {
+            let (path, value, detail) = (self.path(), value.into(), detail.into());
+            errors.push(FieldError { path, kind, value, detail });
+        }
     }
 
     /// Something must stand here.
@@ -178,7 +194,7 @@ impl At<'_, '_> {
         shown: impl Into<BadValue>,
         detail: impl Into<String>,
     ) {
-        self.report(errors, FieldErrorKind::Invalid, shown.into(), detail);
+        self.report(errors, FieldErrorKind::Invalid, shown, detail);
     }
 
     /// Reports that the value is not one of those listed.
@@ -207,7 +223,7 @@ impl At<'_, '_> {
 
     /// The same, with the value that is shown.
     pub(crate) fn duplicate_as(&self, errors: &mut FieldErrors, shown: impl Into<BadValue>) {
-        self.report(errors, FieldErrorKind::Duplicate, shown.into(), "");
+        self.report(errors, FieldErrorKind::Duplicate, shown, "");
     }
 
     /// The same, with more words.
@@ -217,12 +233,12 @@ impl At<'_, '_> {
         shown: impl Into<BadValue>,
         detail: impl Into<String>,
     ) {
-        self.report(errors, FieldErrorKind::Duplicate, shown.into(), detail);
+        self.report(errors, FieldErrorKind::Duplicate, shown, detail);
     }
 
     /// The value names nothing.
     pub(crate) fn not_found(&self, errors: &mut FieldErrors) {
-        self.report(errors, FieldErrorKind::NotFound, self.value.into(), "");
+        self.report(errors, FieldErrorKind::NotFound, self.value, "");
     }
 
     /// The same, with the value that is shown and more words.
@@ -232,7 +248,7 @@ impl At<'_, '_> {
         shown: impl Into<BadValue>,
         detail: impl Into<String>,
     ) {
-        self.report(errors, FieldErrorKind::NotFound, shown.into(), detail);
+        self.report(errors, FieldErrorKind::NotFound, shown, detail);
     }
 
     /// Nothing may stand here, or not this.
@@ -251,7 +267,7 @@ impl At<'_, '_> {
         let plural = if items_max == 1 { "" } else { "s" };
         let detail = format!("must have at most {items_max} item{plural}");
         let count = Value::from(self.len());
-        self.report(errors, FieldErrorKind::TooMany, count.into(), detail);
+        self.report(errors, FieldErrorKind::TooMany, count, detail);
     }
 }
 

@@ -2,6 +2,8 @@
 //!
 //! Must not know: what else an object has, and how names are generated.
 
+use std::collections::HashSet;
+
 use values::formats::{self, Faults, Format};
 
 use super::at::At;
@@ -177,6 +179,7 @@ fn owners(at: &At, errors: &mut FieldErrors) {
             let this = format!("{kind}/{}", owner.text_of("name"));
             match &controller {
                 None => controller = Some(this),
+                Some(_) if errors.is_full() => return,
                 Some(first) => at.invalid_as(
                     errors,
                     shown_owners(at),
@@ -236,25 +239,12 @@ pub(crate) fn known_finalizer(place: &At, name: &str, errors: &mut FieldErrors) 
     }
 }
 
-/// Removes duplicate errors.
-pub(crate) fn each_once(errors: &mut FieldErrors) {
-    if errors.len() < 2 {
-        return;
-    }
-    let mut kept = Vec::new();
-    for error in std::mem::take(errors) {
-        if !kept.contains(&error) {
-            kept.push(error);
-        }
-    }
-    kept.into_iter().for_each(|error| errors.push(error));
-}
-
 fn no_new_finalizers(new: &At, old: &At, errors: &mut FieldErrors) {
+    let known: HashSet<&str> = old.items().map(|item| item.text()).collect();
     let mut extra: Vec<&str> = new
         .items()
         .map(|item| item.value.as_str().unwrap_or_default())
-        .filter(|name| !old.items().any(|item| item.text() == *name))
+        .filter(|name| !known.contains(name))
         .collect();
     if extra.is_empty() {
         return;

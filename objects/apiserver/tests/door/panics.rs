@@ -28,7 +28,13 @@ impl Storage for FaultyStorage {
         self.0.page(page).await
     }
 
-    async fn replace(&self, key: &str, expected: Revision, value: Bytes, ttl: Option<Duration>) -> Stored<WriteOutcome> {
+    async fn replace(
+        &self,
+        key: &str,
+        expected: Revision,
+        value: Bytes,
+        ttl: Option<Duration>,
+    ) -> Stored<WriteOutcome> {
         self.0.replace(key, expected, value, ttl).await
     }
 

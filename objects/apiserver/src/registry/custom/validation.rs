@@ -97,7 +97,7 @@ impl CustomRules {
     /// on others.
     fn evaluate(&self, new: &Value, old: Option<&Value>, errors: &mut FieldErrors) -> Vec<String> {
         let Some(rules) = &self.rules else { return Vec::new() };
-        if errors.iter().any(|error| UNFIT.contains(&error.kind)) {
+        if errors.is_full() || errors.iter().any(|error| UNFIT.contains(&error.kind)) {
             let words = "some validation rules were not checked because the object was invalid; \
                          correct the existing errors to complete validation";
             errors.invalid(&FieldPath::new("<nil>"), Value::Null, words);

@@ -183,9 +183,10 @@ fn stored_versions(object: &At, errors: &mut FieldErrors) {
     }
     let versions = object.at("spec.versions");
     let known: HashSet<&str> = versions.items().map(|version| version.text_of("name")).collect();
+    let listed: HashSet<&str> = stored.items().map(|version| version.text()).collect();
     for version in versions.items().filter(|version| version.at("storage").flag()) {
         let name = version.text_of("name");
-        if !stored.items().any(|stored| stored.text() == name) {
+        if !listed.contains(name) {
             stored.invalid(errors, format!("must have the storage version {name}"));
         }
     }

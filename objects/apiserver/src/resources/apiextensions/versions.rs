@@ -24,10 +24,9 @@ pub(super) fn check(spec: &At, old: Option<&At>, errors: &mut FieldErrors) {
     let versions = spec.at("versions");
     require_schemas(spec, old, errors);
     let old = old.filter(|old| !starts_pruning(spec, old));
-    let before = |version: &At| {
-        let old = old?.at("spec.versions").value.as_array()?;
-        old.iter().find(|it| it["name"] == version.value["name"]).cloned()
-    };
+    let old_versions = old.map(|old| old.at("spec.versions"));
+    let old_versions = old_versions.as_ref().map(At::by_name).unwrap_or_default();
+    let own_parts: Vec<_> = VersionPart::each_own(spec).collect();
     for version in versions.items() {
         let name = version.at("name");
         let faults = formats::dns_1035_label(name.text());
@@ -35,10 +34,10 @@ pub(super) fn check(spec: &At, old: Option<&At>, errors: &mut FieldErrors) {
             name.invalid(errors, faults.join(","));
         }
         deprecation(&version, errors);
-        VersionPart::each_own(spec).for_each(|part| {
-            let place = version.at(part.own);
-            part.check(&place, version.value, before(&version).as_ref(), errors);
-        });
+        let before = old_versions.get(name.text()).map(|before| before.value);
+        for part in &own_parts {
+            part.check(&version.at(part.own), version.value, before, errors);
+        }
     }
     let different: HashSet<_> = versions.items().map(|it| it.text_of("name")).collect();
     if different.len() < versions.len() {

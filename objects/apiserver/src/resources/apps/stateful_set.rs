@@ -1,5 +1,7 @@
 //! StatefulSet: numbered pods of one template, each with its own name and storage.
 
+use std::collections::HashSet;
+
 use schema::Value;
 use serde_json::json;
 use values::formats;
@@ -191,7 +193,8 @@ fn with_claimed_volumes(spec: &Value) -> Option<Value> {
         .map(|name| json!({ "name": name, "persistentVolumeClaim": { "claimName": name } }))
         .collect();
     let own = pod.get("volumes").and_then(Value::as_array).cloned().unwrap_or_default();
-    list.extend(own.into_iter().filter(|volume| !names.contains(&edit::text(volume, "name"))));
+    let names: HashSet<&str> = names.into_iter().collect();
+    list.extend(own.into_iter().filter(|volume| !names.contains(edit::text(volume, "name"))));
     set(pod, "volumes", list);
     Some(template)
 }

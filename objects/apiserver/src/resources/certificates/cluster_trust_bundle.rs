@@ -1,5 +1,7 @@
 //! ClusterTrustBundle: certificates that pods trust.
 
+use std::collections::HashMap;
+
 use async_trait::async_trait;
 use schema::Value;
 use serde_json::json;
@@ -77,7 +79,7 @@ fn bundle(new: &At, old: Option<&At>, errors: &mut FieldErrors) {
 
 /// What is wrong with a text that should be certificates of authorities, each once.
 fn faults_of_bundle(text: &str) -> Vec<String> {
-    let mut anchors: Vec<Vec<u8>> = Vec::new();
+    let mut anchors: HashMap<Vec<u8>, usize> = HashMap::new();
     let (mut faults, mut twice) = (Vec::new(), Vec::new());
     for (index, pem) in credentials::pem::blocks(text.as_bytes()).flatten().enumerate() {
         if pem.label != "CERTIFICATE" {
@@ -92,10 +94,10 @@ fn faults_of_bundle(text: &str) -> Vec<String> {
             faults.push(format!("entry {index} does not have the CA bit set"));
             continue;
         }
-        if let Some(first) = anchors.iter().position(|known| *known == pem.contents) {
+        let first = *anchors.entry(pem.contents).or_insert(index);
+        if first != index {
             twice.push(format!("duplicate trust anchor (indices [{first} {index}])"));
         }
-        anchors.push(pem.contents);
     }
     if faults.is_empty() && anchors.is_empty() {
         faults.push("at least one trust anchor must be provided".to_owned());

@@ -1,7 +1,7 @@
 //! Allowed changes of a CertificateSigningRequest: approval or denial, and the signer's
 //! certificate. Neither can be undone.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 
 use schema::Value;
 
@@ -29,16 +29,16 @@ pub(super) fn is_signed_anew(new: &Value, old: &Value) -> bool {
 
 /// Gives conditions without a time the present one.
 pub(super) fn stamp(new: &mut Value, old: &Value, now: &str) {
+    let key = |condition: &Value| (condition["type"].clone(), condition["status"].clone());
+    let last_first = conditions(old).iter().rev();
+    let times: HashMap<_, _> = last_first.map(|it| (key(it), &it["lastTransitionTime"])).collect();
     let list = new.pointer_mut("/status/conditions").and_then(Value::as_array_mut);
     for condition in list.into_iter().flatten().filter(|condition| condition.is_object()) {
         if edit::is_zero(condition.get("lastUpdateTime")) {
             condition["lastUpdateTime"] = now.into();
         }
         if edit::is_zero(condition.get("lastTransitionTime")) {
-            let mut same = conditions(old).iter().filter(|one| {
-                one["type"] == condition["type"] && one["status"] == condition["status"]
-            });
-            let since = same.next().map(|one| &one["lastTransitionTime"]);
+            let since = times.get(&key(condition)).copied();
             let since = since.filter(|time| !time.is_null()).cloned();
             condition["lastTransitionTime"] = since.unwrap_or_else(|| now.into());
         }

@@ -8,7 +8,7 @@ use crate::registry::kind::{GENERIC, Hooks, Kind};
 use crate::registry::rules::ResourceRule;
 use crate::status::FieldErrors;
 use crate::tables::columns::{AGE, Column, NAME, Printer};
-use crate::tables::read::{SHOWN_MAX, integer, items, text, with_more};
+use crate::tables::read::{SHOWN_MAX, integer, items, text};
 use crate::validation::at::At;
 use crate::validation::edit::{each, fill_zero};
 use crate::validation::metadata::NameRule;
@@ -89,18 +89,24 @@ pub(crate) fn addresses_with_ports(object: &Value) -> String {
     if subsets.is_empty() {
         return "<none>".to_owned();
     }
-    let mut all = Vec::new();
+    // Each address counts once for each port, so only those that are shown are written out.
+    let (mut shown, mut count) = (Vec::new(), 0);
     for subset in subsets {
-        let addresses = items(subset, "addresses");
+        let hosts = items(subset, "addresses").iter().map(|address| text(address, "ip"));
         let ports = items(subset, "ports");
+        count += hosts.len() * ports.len().max(1);
+        let room = SHOWN_MAX - shown.len();
         if ports.is_empty() {
-            all.extend(addresses.iter().map(|address| text(address, "ip").to_owned()));
-        }
-        for port in ports {
-            all.extend(addresses.iter().map(|a| host_port(text(a, "ip"), integer(port, "port"))));
+            shown.extend(hosts.take(room).map(str::to_owned));
+        } else {
+            let of_port = |port| hosts.clone().map(move |it| host_port(it, integer(port, "port")));
+            shown.extend(ports.iter().flat_map(of_port).take(room));
         }
     }
-    with_more(&all, SHOWN_MAX, ",")
+    match count - shown.len() {
+        0 => shown.join(","),
+        more => format!("{} + {more} more...", shown.join(",")),
+    }
 }
 
 fn host_port(host: &str, port: i64) -> String {

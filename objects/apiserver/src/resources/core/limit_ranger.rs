@@ -106,12 +106,14 @@ async fn ranges(registry: &Registry, namespace: &str) -> Result<Vec<Vec<Value>>,
 /// Gives the containers of a pod what they do not say themselves, and notes it on the pod.
 fn fill_pod(pod: &mut Value, range: &[Value]) {
     let mut notes = Vec::new();
+    let sides = [
+        ("requests", defaults_of(range, "defaultRequest"), "request"),
+        ("limits", defaults_of(range, "default"), "limit"),
+    ];
     for (list, called) in CONTAINERS {
         edit::each(pod, &format!("spec.{list}"), |container| {
-            for (side, defaults, noun) in
-                [("requests", "defaultRequest", "request"), ("limits", "default", "limit")]
-            {
-                let filled = fill_container(container, side, &defaults_of(range, defaults));
+            for (side, defaults, noun) in &sides {
+                let filled = fill_container(container, side, defaults);
                 if !filled.is_empty() {
                     let name = edit::text(container, "name");
                     notes.push(format!("{} {noun} for {called} {name}", filled.join(", ")));

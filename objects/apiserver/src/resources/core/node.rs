@@ -1,6 +1,6 @@
 //! Node: a machine that runs pods.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashSet};
 
 use schema::Value;
 use serde_json::json;
@@ -177,8 +177,9 @@ fn update(new: &At, old: &At, errors: &mut FieldErrors) {
     resources(new, errors);
     declared_features(&new.at("status.declaredFeatures"), errors);
     let addresses = new.at("status.addresses");
-    for (index, address) in addresses.items().enumerate() {
-        if addresses.items().take(index).any(|other| other.value == address.value) {
+    let mut seen = HashSet::new();
+    for address in addresses.items() {
+        if !seen.insert(address.value) {
             let text = |field| Value::from(address.text_of(field));
             let (kind, number) = (text("type"), text("address"));
             let shown = format!("{{\"Type\":{kind},\"Address\":{number}}}");

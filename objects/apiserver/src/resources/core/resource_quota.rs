@@ -1,6 +1,6 @@
 //! ResourceQuota: how much the objects of a namespace may use together.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashSet};
 
 use schema::Value;
 use serde_json::json;
@@ -61,9 +61,15 @@ fn quota(spec: &At, errors: &mut FieldErrors) {
     }
     let scopes = spec.at("scopes");
     let has = |name: &str| scopes.items().any(|scope| scope.text() == name);
+    let mut seen = HashSet::new();
     for scope in scopes.items() {
         if !SCOPES.contains(&scope.text()) {
             scopes.invalid(errors, "unsupported scope");
+            continue;
+        }
+        // A repeated scope would only repeat its errors.
+        if !seen.insert(scope.text()) {
+            continue;
         }
         for (name, _) in hard.entries() {
             if amounts::is_quota_name(name) && !scope_fits(scope.text(), name) {

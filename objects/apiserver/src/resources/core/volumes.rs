@@ -2,7 +2,7 @@
 //!
 //! Vendor-specific sources are recognized and counted, but their fields are not checked.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 
 use schema::Value;
 use values::formats;
@@ -22,23 +22,28 @@ pub(crate) fn validate_all<'p, 'v>(
     list: &'p At<'p, 'v>,
     pod_name: Option<&str>,
     errors: &mut FieldErrors,
-) -> Vec<(&'v str, At<'p, 'v>)> {
-    let mut good: Vec<(&str, At)> = Vec::new();
+) -> HashMap<&'v str, At<'p, 'v>> {
+    let ephemeral = list.items().filter(|volume| volume.has("ephemeral"));
+    let ephemeral: HashSet<&str> = ephemeral.map(|volume| volume_name(volume.value)).collect();
+    let mut good = HashMap::new();
     for volume in list.items() {
+        if errors.is_full() {
+            break;
+        }
         let mut found = FieldErrors::new();
         source(&volume, pod_name, &mut found);
         let name = volume.at("name");
         checks::required_format(&name, &mut found, formats::dns_label);
         let text = name.value.as_str().unwrap_or("");
-        if good.iter().any(|(other, _)| *other == text) {
+        if good.contains_key(text) {
             name.duplicate(&mut found);
         }
         if found.is_empty() {
-            good.push((volume_name(volume.value), volume));
+            good.insert(volume_name(volume.value), volume);
         } else {
             errors.append(found);
         }
-        claim_is_not_made_here(list, &volume, pod_name, errors);
+        claim_is_not_made_here(&ephemeral, &volume, pod_name, errors);
     }
     good
 }
@@ -47,13 +52,16 @@ fn volume_name(volume: &Value) -> &str {
     volume.get("name").and_then(Value::as_str).unwrap_or("")
 }
 
-fn claim_is_not_made_here(list: &At, volume: &At, pod: Option<&str>, errors: &mut FieldErrors) {
+fn claim_is_not_made_here(
+    ephemeral: &HashSet<&str>,
+    volume: &At,
+    pod: Option<&str>,
+    errors: &mut FieldErrors,
+) {
     let claim = volume.at("persistentVolumeClaim").at("claimName").value;
     let (Some(pod), Some(name)) = (pod, claim.as_str()) else { return };
-    let made = list.items().any(|other| {
-        other.has("ephemeral") && format!("{pod}-{}", volume_name(other.value)) == name
-    });
-    if made {
+    let owner = name.strip_prefix(pod).and_then(|rest| rest.strip_prefix('-'));
+    if owner.is_some_and(|owner| ephemeral.contains(owner)) {
         let words = "must not reference a PVC that gets created for an ephemeral volume";
         volume.at("persistentVolumeClaim").at("claimName").invalid(errors, words);
     }

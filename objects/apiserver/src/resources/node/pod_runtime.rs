@@ -101,6 +101,11 @@ fn add_nodes(spec: &mut Value, class: &Value) -> Result<(), String> {
 
 /// Tolerations without those that another one includes.
 fn merged(all: Vec<Value>) -> Vec<Value> {
+    // All pairs are compared. A longer list stays as it is, and tolerates the same taints.
+    const COMPARED_MAX: usize = 256;
+    if all.len() > COMPARED_MAX {
+        return all;
+    }
     let mut kept: Vec<Value> = Vec::new();
     for (place, one) in all.iter().enumerate() {
         let later = &all[place + 1..];
@@ -115,9 +120,9 @@ fn merged(all: Vec<Value>) -> Vec<Value> {
 
 /// Whether a toleration tolerates all that another one does.
 fn includes(wide: &Value, one: &Value) -> bool {
-    let text = |toleration: &'_ Value, field: &str| {
-        toleration[field].as_str().unwrap_or_default().to_owned()
-    };
+    fn text<'a>(toleration: &'a Value, field: &str) -> &'a str {
+        toleration[field].as_str().unwrap_or_default()
+    }
     let same = |field: &str| text(wide, field) == text(one, field);
     if wide == one {
         return true;
@@ -133,7 +138,7 @@ fn includes(wide: &Value, one: &Value) -> bool {
     {
         return false;
     }
-    match operator.as_str() {
+    match operator {
         // Compat: an absent operator of the other one does not count as `Equal`.
         "" | "Equal" => one["operator"] == "Equal" && same("value"),
         "Exists" => true,

@@ -11,6 +11,8 @@ mod existing;
 mod policy;
 mod restricted;
 
+use std::collections::HashSet;
+
 use async_trait::async_trait;
 use schema::Value;
 
@@ -209,10 +211,9 @@ fn runs_something_else(new: &Value, old: &Value) -> bool {
         let [images, before] = images;
         !images.eq(before)
     };
-    let is_new = |added: &Value| {
-        let mut known = items(&old["ephemeralContainers"]);
-        !known.any(|known| known["name"] == added["name"] && known["image"] == added["image"])
-    };
+    let known = items(&old["ephemeralContainers"]).map(|it| (&it["name"], &it["image"]));
+    let known: HashSet<_> = known.collect();
+    let is_new = |added: &Value| !known.contains(&(&added["name"], &added["image"]));
     ["containers", "initContainers"].iter().any(differs)
         || items(&new["ephemeralContainers"]).any(is_new)
 }

@@ -2,7 +2,7 @@
 //!
 //! Expressions in CEL are not compiled.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use schema::Value;
 use values::formats;
@@ -32,7 +32,7 @@ pub(super) fn default_claim(spec: &mut Value) {
 }
 
 /// The requests of a claim, with those of which one is enough.
-struct Names<'v>(HashMap<&'v str, Vec<&'v str>>);
+struct Names<'v>(HashMap<&'v str, HashSet<&'v str>>);
 
 impl<'v> Names<'v> {
     fn of(requests: &At<'_, 'v>) -> Self {
@@ -47,7 +47,7 @@ impl<'v> Names<'v> {
     fn has(&self, name: &str) -> bool {
         match name.split_once('/') {
             None => self.0.contains_key(name),
-            Some((request, one)) => self.0.get(request).is_some_and(|all| all.contains(&one)),
+            Some((request, one)) => self.0.get(request).is_some_and(|all| all.contains(one)),
         }
     }
 }

@@ -65,8 +65,9 @@ fn topology_keys(driver: &At, errors: &mut FieldErrors) {
 fn update_node(new: &At, old: &At, errors: &mut FieldErrors) {
     let (list, was) = (new.at("spec.drivers"), old.at("spec.drivers"));
     drivers(&list, errors);
+    let by_name = list.by_name();
     for before in was.items() {
-        let Some(now) = list.items().find(|it| it.text_of("name") == before.text_of("name")) else {
+        let Some(now) = by_name.get(before.text_of("name")) else {
             continue;
         };
         let fixed = ["nodeID", "topologyKeys"];

@@ -87,13 +87,11 @@ type TermValues<'v> = BTreeMap<&'v str, BTreeSet<&'v str>>;
 /// Where volumes may be: no term asks for what another one does.
 fn topologies(terms: &At, errors: &mut FieldErrors) {
     // Compat: a term that asks for nothing counts as one that was there before.
-    let mut seen = vec![TermValues::new()];
+    let mut seen = BTreeSet::from([TermValues::new()]);
     for term in terms.items() {
         let asked = term_of(&term, errors);
-        if seen.contains(&asked) {
+        if !seen.insert(asked) {
             term.at("matchLabelExpressions").duplicate_as(errors, "");
-        } else {
-            seen.push(asked);
         }
     }
 }

@@ -26,11 +26,14 @@ pub(super) fn failure(spec: &At, errors: &mut FieldErrors) {
     if rules.len() > RULES_MAX {
         rules.too_many(errors, RULES_MAX);
     }
+    let pod = spec.at("template.spec");
+    let mut containers = pod.at("containers").texts_of("name");
+    containers.extend(pod.at("initContainers").texts_of("name"));
     for rule in rules.items() {
         action(&rule.at("action"), spec.has("backoffLimitPerIndex"), errors);
         let codes = rule.at("onExitCodes");
         if codes.is_set() {
-            exit_codes(&codes, spec, errors);
+            exit_codes(&codes, &containers, errors);
         }
         pod_conditions(&rule.at("onPodConditions"), errors);
         let both = match (codes.is_set(), !rule.at("onPodConditions").is_empty()) {
@@ -55,7 +58,7 @@ fn action(action: &At, per_index: bool, errors: &mut FieldErrors) {
     }
 }
 
-fn exit_codes(codes: &At, spec: &At, errors: &mut FieldErrors) {
+fn exit_codes(codes: &At, containers: &HashSet<&str>, errors: &mut FieldErrors) {
     const VALUES_MAX: usize = 255;
     let (operator, container) = (codes.at("operator"), codes.at("containerName"));
     if operator.is_empty() {
@@ -63,11 +66,7 @@ fn exit_codes(codes: &At, spec: &At, errors: &mut FieldErrors) {
     } else {
         checks::one_of(&operator, errors, &["In", "NotIn"]);
     }
-    let pod = spec.at("template.spec");
-    let is_there = ["containers", "initContainers"].into_iter().any(|list| {
-        pod.at(list).items().any(|container_of| container_of.text_of("name") == container.text())
-    });
-    if container.is_set() && !is_there {
+    if container.is_set() && !containers.contains(container.text()) {
         let words = "must be one of the container or initContainer names in the pod template";
         container.invalid(errors, words);
     }

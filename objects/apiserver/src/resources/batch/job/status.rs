@@ -172,8 +172,9 @@ impl StatusChange<'_, '_> {
         let ranges = |list: &At| index_ranges(list.text(), total.int()).unwrap_or_default();
         let (done, lost) = (ranges(&done), ranges(&failed));
         let shared = done.iter().find_map(|(first, last)| {
-            let meets = |(from, to): &&(i64, i64)| from <= last && first <= to;
-            lost.iter().find(meets).map(|(from, _)| first.max(from))
+            // The ranges ascend.
+            let (from, _) = lost.get(lost.partition_point(|(_, to)| to < first))?;
+            (from <= last).then(|| first.max(from))
         });
         if let Some(index) = shared {
             let words = format!("failedIndexes and completedIndexes overlap at index: {index}");

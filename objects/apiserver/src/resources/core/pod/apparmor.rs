@@ -4,6 +4,8 @@
 //! Invariant: nodes read the fields alone, so a new pod's fields say what its annotations say.
 //! *Source*: the version skew rules of KEP-24, as kube-apiserver 1.37 follows them.
 
+use std::cell::LazyCell;
+
 use schema::Value;
 use serde_json::json;
 
@@ -103,13 +105,10 @@ pub(super) fn profile(profile: &At, errors: &mut FieldErrors) {
 
 /// Checks annotations: each names a container of the spec, and a profile.
 pub(super) fn annotations(annotations: &At, spec: &At, errors: &mut FieldErrors) {
+    let containers = LazyCell::new(|| LISTS.map(|list| spec.at(list).texts_of("name")));
     for (key, value) in annotations.entries() {
         let Some(name) = key.strip_prefix(PREFIX) else { continue };
-        let is_there = |list: &&str| {
-            let list = spec.at(list);
-            list.items().any(|container| container.text_of("name") == name)
-        };
-        if !LISTS.iter().any(is_there) {
+        if !containers.iter().any(|names| names.contains(name)) {
             value.invalid_as(errors, name, "container not found");
         }
         let profile = value.text();

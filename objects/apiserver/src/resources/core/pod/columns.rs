@@ -3,6 +3,8 @@
 //! Order: init containers are looked at first, up to the one that holds the others up; containers
 //! only when they are done; deletion overrides it all.
 
+use std::collections::HashSet;
+
 use jiff::Timestamp;
 use schema::Value;
 use serde_json::json;
@@ -94,7 +96,8 @@ fn summary(pod: &Value, now: Timestamp) -> Summary {
         ready += containers.ready;
         reason = containers.reason(pod, reason);
     }
-    let sidecars = items(pod, "spec.initContainers").iter().filter(|c| is_restartable(c)).count();
+    let declared = items(pod, "spec.initContainers");
+    let sidecars = declared.iter().filter(|c| is_restartable(c)).count();
     Summary {
         ready,
         total: items(pod, "spec.containers").len() + sidecars,
@@ -168,11 +171,11 @@ struct InitContainers {
 impl InitContainers {
     fn of(pod: &Value) -> Self {
         let declared = items(pod, "spec.initContainers");
+        let sidecars = declared.iter().filter(|it| is_restartable(it));
+        let sidecars: HashSet<&str> = sidecars.map(|it| text(it, "name")).collect();
         let mut sum = Self::default();
         for (index, status) in items(pod, "status.initContainerStatuses").iter().enumerate() {
-            let restartable = declared
-                .iter()
-                .any(|c| text(c, "name") == text(status, "name") && is_restartable(c));
+            let restartable = sidecars.contains(text(status, "name"));
             sum.all.add(status);
             if restartable {
                 sum.restartable.add(status);

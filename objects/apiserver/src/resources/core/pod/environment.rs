@@ -96,6 +96,7 @@ fn value_from(from: &At, has_value: bool, errors: &mut FieldErrors) {
 /// The files that variables are read from lie in volumes that the pod has for itself.
 pub(super) fn files_of(spec: &At, errors: &mut FieldErrors) {
     let volumes = spec.at("volumes");
+    let volumes = volumes.by_name();
     for list in ["initContainers", "containers", "ephemeralContainers"] {
         for container in spec.at(list).items() {
             for variable in container.at("env").items() {
@@ -104,7 +105,7 @@ pub(super) fn files_of(spec: &At, errors: &mut FieldErrors) {
                     continue;
                 }
                 let name = file.at("volumeName");
-                match volumes.items().find(|volume| volume.text_of("name") == name.text()) {
+                match volumes.get(name.text()) {
                     None => name.not_found_as(errors, name.text(), ""),
                     Some(volume) if !volume.has("emptyDir") => {
                         name.invalid(errors, "referenced volume must be of type emptyDir");

@@ -16,13 +16,14 @@ pub(super) fn of_container(container: &At, context: &PodContext, errors: &mut Fi
 
 fn folders(container: &At, context: &PodContext, errors: &mut FieldErrors) {
     let (list, devices) = (container.at("volumeMounts"), container.at("volumeDevices"));
+    let (device_names, device_paths) = (devices.texts_of("name"), devices.texts_of("devicePath"));
     let mut points = HashSet::new();
     for mount in list.items() {
         let (name, point) = (mount.at("name"), mount.at("mountPath"));
         if name.is_empty() {
             name.required(errors, "");
         }
-        if !context.volumes.iter().any(|(volume, _)| *volume == name.text()) {
+        if !context.volumes.contains_key(name.text()) {
             name.not_found(errors);
         }
         if point.is_empty() {
@@ -31,13 +32,11 @@ fn folders(container: &At, context: &PodContext, errors: &mut FieldErrors) {
         if !points.insert(point.text()) {
             point.invalid_as(errors, point.text(), "must be unique");
         }
-        for device in devices.items() {
-            if device.text_of("name") == name.text() {
-                name.invalid(errors, "must not already exist in volumeDevices");
-            }
-            if device.text_of("devicePath") == point.text() {
-                point.invalid(errors, "must not already exist as a path in volumeDevices");
-            }
+        if device_names.contains(name.text()) {
+            name.invalid(errors, "must not already exist in volumeDevices");
+        }
+        if device_paths.contains(point.text()) {
+            point.invalid(errors, "must not already exist as a path in volumeDevices");
         }
         // Compat: what follows is said of the list, not of the mount.
         let (part, expression) = (mount.at("subPath"), mount.at("subPathExpr"));
@@ -89,6 +88,10 @@ fn read_only_below(list: &At, mount: &At, errors: &mut FieldErrors) {
 
 fn devices(container: &At, context: &PodContext, errors: &mut FieldErrors) {
     let (list, mounts) = (container.at("volumeDevices"), container.at("volumeMounts"));
+    if list.is_empty() {
+        return;
+    }
+    let (mount_names, mount_paths) = (mounts.texts_of("name"), mounts.texts_of("mountPath"));
     let (mut paths, mut names) = (HashSet::new(), HashSet::new());
     for device in list.items() {
         let (name, path) = (device.at("name"), device.at("devicePath"));
@@ -98,11 +101,9 @@ fn devices(container: &At, context: &PodContext, errors: &mut FieldErrors) {
         if names.contains(name.text()) {
             name.invalid(errors, "must be unique");
         }
-        match context.volumes.iter().find(|(volume, _)| *volume == name.text()) {
+        match context.volumes.get(name.text()) {
             None => name.not_found(errors),
-            Some((_, volume))
-                if !volume.has("persistentVolumeClaim") && !volume.has("ephemeral") =>
-            {
+            Some(volume) if !volume.has("persistentVolumeClaim") && !volume.has("ephemeral") => {
                 name.invalid(
                     errors,
                     "can only use volume source type of PersistentVolumeClaim or Ephemeral for \
@@ -122,13 +123,11 @@ fn devices(container: &At, context: &PodContext, errors: &mut FieldErrors) {
         } else {
             paths.insert(path.text());
         }
-        for mount in mounts.items() {
-            if mount.text_of("name") == name.text() {
-                name.invalid(errors, "must not already exist in volumeMounts");
-            }
-            if mount.text_of("mountPath") == path.text() {
-                path.invalid(errors, "must not already exist as a path in volumeMounts");
-            }
+        if mount_names.contains(name.text()) {
+            name.invalid(errors, "must not already exist in volumeMounts");
+        }
+        if mount_paths.contains(path.text()) {
+            path.invalid(errors, "must not already exist as a path in volumeMounts");
         }
         names.insert(name.text());
     }

@@ -1,46 +1,76 @@
 //! Warnings of files in one volume that take each other's place.
 
+use std::rc::Rc;
+
 use crate::validation::at::At;
+
+/// The most overlapping pairs that are collected in one volume.
+const PAIRS_MAX: usize = 1 << 16;
+
+/// The most text of these warnings for one pod, in bytes: more than a response can hold.
+const TEXT_BYTES_MAX: usize = 64 << 10;
 
 /// A file, and where its content comes from.
 struct File {
     path: String,
-    source: String,
+    source: Rc<str>,
 }
 
 impl File {
-    fn of(path: &str, source: &str) -> Self {
-        Self { path: path.trim_end_matches('/').to_owned(), source: source.to_owned() }
+    fn of(path: &str, source: impl Into<Rc<str>>) -> Self {
+        Self { path: path.trim_end_matches('/').to_owned(), source: source.into() }
     }
 
     fn shown(&self) -> String {
-        match self.source.as_str() {
+        match &*self.source {
             "" => format!("\"{}\"", self.path),
             source => format!("\"{}\" ({source})", self.path),
         }
     }
 
-    /// The same path, or one that is a folder of the other.
-    fn overlaps(&self, other: &Self) -> bool {
-        let is_in = |inner: &str, outer: &str| {
-            inner.strip_prefix(outer).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
-        };
-        !self.path.is_empty() && (is_in(&self.path, &other.path) || is_in(&other.path, &self.path))
+    /// Whether the other path is the same one, or a folder that holds this file.
+    fn is_in(&self, other: &Self) -> bool {
+        let rest = self.path.strip_prefix(&other.path);
+        rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
     }
+}
+
+/// Returns the indexes of overlapping files in ascending order, the later file of each pair first.
+fn overlapping_pairs(files: &[File]) -> Vec<(usize, usize)> {
+    let mut order: Vec<usize> = (0..files.len()).filter(|at| !files[*at].path.is_empty()).collect();
+    // In this order, all the files in a folder directly follow the folder.
+    order.sort_by(|one, other| files[*one].path.split('/').cmp(files[*other].path.split('/')));
+    let (mut pairs, mut folders) = (Vec::new(), Vec::<usize>::new());
+    for at in order {
+        while folders.pop_if(|folder| !files[at].is_in(&files[*folder])).is_some() {}
+        pairs.extend(folders.iter().map(|folder| (at.max(*folder), at.min(*folder))));
+        if pairs.len() >= PAIRS_MAX {
+            break;
+        }
+        folders.push(at);
+    }
+    pairs.sort_unstable();
+    pairs
 }
 
 /// Looks at each volume that is made of files.
 pub(super) fn warnings(volumes: &At, warnings: &mut Vec<String>) {
+    let mut text_bytes = 0;
     for volume in volumes.items() {
         let name = volume.text_of("name");
         let mut tell = |files: Vec<File>, source: &str| {
-            for (index, file) in files.iter().enumerate() {
-                for other in files[..index].iter().filter(|other| file.overlaps(other)) {
-                    warnings.push(format!(
-                        "volume \"{name}\" ({source}): overlapping paths: {} with {}",
-                        file.shown(),
-                        other.shown()
-                    ));
+            let pairs =
+                if text_bytes < TEXT_BYTES_MAX { overlapping_pairs(&files) } else { Vec::new() };
+            for (file, other) in pairs {
+                let warning = format!(
+                    "volume \"{name}\" ({source}): overlapping paths: {} with {}",
+                    files[file].shown(),
+                    files[other].shown()
+                );
+                text_bytes += warning.len();
+                warnings.push(warning);
+                if text_bytes >= TEXT_BYTES_MAX {
+                    break;
                 }
             }
         };
@@ -54,14 +84,16 @@ pub(super) fn warnings(volumes: &At, warnings: &mut Vec<String>) {
         tell(items(&volume.at("downwardAPI"), ""), "DownwardAPI");
         let sources = volume.at("projected.sources");
         tell(sources.items().flat_map(|source| projected(&source)).collect(), "Projected");
-        let nothing = sources.items().filter(|source| source.entries().next().is_none()).count();
-        let words = format!("volume \"{name}\" (Projected) has no sources provided");
-        warnings.extend(std::iter::repeat_n(words, nothing));
+        if sources.items().any(|source| source.entries().next().is_none()) {
+            warnings.push(format!("volume \"{name}\" (Projected) has no sources provided"));
+        }
     }
 }
 
 fn items(source: &At, shown: &str) -> Vec<File> {
-    source.at("items").items().map(|item| File::of(item.text_of("path"), shown)).collect()
+    let shown = Rc::<str>::from(shown);
+    let files = source.at("items");
+    files.items().map(|item| File::of(item.text_of("path"), Rc::clone(&shown))).collect()
 }
 
 /// The files of one source of a projected volume.
@@ -83,7 +115,7 @@ fn projected(source: &At) -> Vec<File> {
     if bundle.is_set() {
         let name = if bundle.has("name") { "name" } else { "signerName" };
         let shown = format!("ClusterTrustBundle \"{}\"", bundle.text_of(name));
-        return vec![File::of(bundle.text_of("path"), &shown)];
+        return vec![File::of(bundle.text_of("path"), shown)];
     }
     let certificate = source.at("podCertificate");
     [

@@ -30,7 +30,7 @@ fn claims(at: &At, claims: &HashSet<&str>, errors: &mut FieldErrors) {
             let shown = [name.text(), request.text()].join("/");
             claim.duplicate_as(errors, shown.trim_end_matches('/'));
         }
-        if !claims.contains(name.text()) {
+        if !claims.contains(name.text()) && !errors.is_full() {
             let words = if claims.is_empty() {
                 "must be one of the names in pod.spec.resourceClaims which is empty".to_owned()
             } else {

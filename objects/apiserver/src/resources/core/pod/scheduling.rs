@@ -1,5 +1,7 @@
 //! Where a pod may run: affinity, tolerations, spreading.
 
+use std::collections::HashMap;
+
 use values::formats;
 
 use crate::resources::core::taints;
@@ -167,10 +169,8 @@ pub(crate) fn tolerations(list: &At, errors: &mut FieldErrors) {
 
 /// How evenly the pods of a kind stand.
 pub(super) fn topology_spread(list: &At, errors: &mut FieldErrors) {
-    let pair = |constraint: &At| {
-        let text = |field| constraint.text_of(field).to_owned();
-        (text("topologyKey"), text("whenUnsatisfiable"))
-    };
+    let pairs = list.items().map(|it| (it.text_of("topologyKey"), it.text_of("whenUnsatisfiable")));
+    let last_index: HashMap<_, usize> = pairs.zip(0..).collect();
     for (index, constraint) in list.items().enumerate() {
         let action = constraint.at("whenUnsatisfiable");
         checks::positive(&constraint.at("maxSkew"), errors);
@@ -179,8 +179,8 @@ pub(super) fn topology_spread(list: &At, errors: &mut FieldErrors) {
             topology.required(errors, "can not be empty");
         }
         checks::one_of(&action, errors, &["DoNotSchedule", "ScheduleAnyway"]);
-        let (key, when) = pair(&constraint);
-        if list.items().skip(index + 1).any(|other| pair(&other) == (key.clone(), when.clone())) {
+        let (key, when) = (topology.text(), action.text());
+        if last_index.get(&(key, when)) != Some(&index) {
             let place = constraint.at("{topologyKey, whenUnsatisfiable}");
             place.duplicate_as(errors, format!("{{{key}, {when}}}"));
         }

@@ -2,7 +2,7 @@
 //!
 //! The order of the checks is the order in which Kubernetes reports them.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 
 use values::formats;
 
@@ -15,7 +15,7 @@ use crate::validation::{checks, ip};
 /// What the parts of a pod need to know of each other.
 pub(super) struct PodContext<'p, 'v> {
     /// The volumes that are in order, by name.
-    pub(super) volumes: Vec<(&'v str, At<'p, 'v>)>,
+    pub(super) volumes: HashMap<&'v str, At<'p, 'v>>,
     pub(super) grace_seconds: Option<i64>,
     pub(super) host_users: bool,
     /// Names of the resource claims of the pod.

@@ -1,5 +1,7 @@
 //! What may change in a pod after it was made: images, tolerations, a deadline; little else.
 
+use std::collections::{HashMap, HashSet};
+
 use schema::Value;
 use values::formats;
 
@@ -64,7 +66,7 @@ fn tolerations(new: &At, old: &At, errors: &mut FieldErrors) {
         edit::remove(&mut value, "tolerationSeconds");
         value
     };
-    let kept: Vec<Value> = new.items().map(|it| without_seconds(&it)).collect();
+    let kept: HashSet<Value> = new.items().map(|it| without_seconds(&it)).collect();
     if old.items().any(|toleration| !kept.contains(&without_seconds(&toleration))) {
         let words = "existing toleration can not be modified except its tolerationSeconds";
         return new.forbidden(errors, words);
@@ -73,9 +75,10 @@ fn tolerations(new: &At, old: &At, errors: &mut FieldErrors) {
 }
 
 fn gates(new: &At, old: &At, errors: &mut FieldErrors) {
+    let known = old.texts_of("name");
     for gate in new.items() {
         let name = gate.text_of("name");
-        if !old.items().any(|was| was.text_of("name") == name) {
+        if !known.contains(name) {
             let words = format!("only deletion is allowed, but found new scheduling gate '{name}'");
             gate.at("name").forbidden(errors, words);
         }
@@ -204,9 +207,10 @@ pub(super) fn keep_all_but_resources(new: &mut Value, old: &Value) {
 }
 
 fn resize(containers: &mut Value, wanted: &Value) {
+    let last_first = wanted.as_array().into_iter().flatten().rev();
+    let wanted: HashMap<&str, &Value> = last_first.map(|it| (edit::text(it, "name"), it)).collect();
     for container in containers.as_array_mut().into_iter().flatten() {
-        let mut wanted = wanted.as_array().into_iter().flatten();
-        let Some(wanted) = wanted.find(|one| one["name"] == container["name"]) else { continue };
+        let Some(wanted) = wanted.get(edit::text(container, "name")).copied() else { continue };
         for field in ["resources", "resizePolicy"] {
             object::keep_top(container, wanted, field);
         }
@@ -235,9 +239,10 @@ pub(super) fn validate_ephemeral(new: &At, old: &At, errors: &mut FieldErrors) {
     super::whole(new, errors);
     apparmor::stay(&new.at("metadata.annotations"), &old.at("metadata.annotations"), errors);
     let (list, was) = (new.at("spec.ephemeralContainers"), old.at("spec.ephemeralContainers"));
+    let by_name = list.by_name();
     for before in was.items() {
         let name = before.text_of("name");
-        match list.items().find(|container| container.text_of("name") == name) {
+        match by_name.get(name) {
             None => list.forbidden(
                 errors,
                 format!("existing ephemeral containers \"{name}\" may not be removed\n"),

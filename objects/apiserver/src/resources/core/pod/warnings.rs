@@ -1,5 +1,7 @@
 //! Warnings about valid pods.
 
+use std::collections::{HashMap, HashSet};
+
 use schema::Value;
 use values::formats;
 
@@ -121,9 +123,10 @@ fn placement(spec: &At, warnings: &mut Vec<String>) {
 }
 
 fn given_twice(list: &At, field: &str, warnings: &mut Vec<String>) {
-    for (index, item) in list.items().enumerate() {
+    let mut seen = HashSet::new();
+    for item in list.items() {
         let text = item.text_of(field);
-        if list.items().take(index).any(|other| other.text_of(field) == text) {
+        if !seen.insert(text) {
             warnings.push(format!("{}: duplicate {field} \"{text}\"", item.at(field).path()));
         }
     }
@@ -149,11 +152,12 @@ fn parts_of_bytes(container: &At, warnings: &mut Vec<String>) {
 /// A variable that is given twice: the second hides the first, unless it is made from it.
 fn hidden_variables(container: &At, warnings: &mut Vec<String>) {
     let list = container.at("env");
-    for (index, variable) in list.items().enumerate() {
+    let mut seen = HashSet::new();
+    for variable in list.items() {
         let (name, value) = (variable.text_of("name"), variable.text_of("value"));
         let reference = format!("$({name})");
         let hides = variable.has("valueFrom") || value == reference || !value.contains(&reference);
-        if hides && list.items().take(index).any(|other| other.text_of("name") == name) {
+        if !seen.insert(name) && hides {
             warnings.push(format!(
                 "{}: hides previous definition of \"{name}\", which may be dropped when using \
                  apply",
@@ -171,7 +175,10 @@ fn ports(spec: &At, warnings: &mut Vec<String>) {
         name: String,
         host: (i64, String),
     }
-    let mut seen: Vec<Port> = Vec::new();
+    // Ports with the same number are compared in pairs, and each pair can cause a warning.
+    let (mut pairs_left, mut warnings_left) = (1_000_000_usize, 1000_usize);
+    let mut by_number: HashMap<(i64, String), Vec<Port>> = HashMap::new();
+    let mut path_by_name: HashMap<String, String> = HashMap::new();
     let mut names = Vec::new();
     each_container(spec, |container| {
         for port in container.at("ports").items() {
@@ -189,7 +196,12 @@ fn ports(spec: &At, warnings: &mut Vec<String>) {
                     this.path, this.name, this.inside.0, this.inside.1, this.host.1
                 ));
             }
-            for other in seen.iter().filter(|other| other.inside == this.inside) {
+            let seen = by_number.entry(this.inside.clone()).or_default();
+            for other in seen.iter() {
+                if pairs_left == 0 || warnings_left == 0 {
+                    break;
+                }
+                pairs_left -= 1;
                 let one_address = this.host.1.is_empty() != other.host.1.is_empty();
                 let how = if this.host == other.host {
                     "duplicate"
@@ -200,15 +212,17 @@ fn ports(spec: &At, warnings: &mut Vec<String>) {
                 } else {
                     continue;
                 };
+                warnings_left -= 1;
                 warnings.push(format!("{}: {how} port definition with {}", this.path, other.path));
             }
-            let named = seen.iter().find(|other| !this.name.is_empty() && other.name == this.name);
-            if let Some(other) = named {
+            if let Some(first) = path_by_name.get(&this.name) {
                 names.push(format!(
-                    "{}: duplicate port name \"{}\" with {}, services and probes that select \
-                     ports by name will use {}",
-                    this.path, this.name, other.path, other.path
+                    "{}: duplicate port name \"{}\" with {first}, services and probes that select \
+                     ports by name will use {first}",
+                    this.path, this.name
                 ));
+            } else if !this.name.is_empty() {
+                path_by_name.insert(this.name.clone(), this.path.clone());
             }
             seen.push(this);
         }

@@ -6,6 +6,8 @@
 //!
 //! *Source*: the service strategy and storage of kube-apiserver 1.37.0.
 
+use std::collections::{HashMap, HashSet};
+
 use schema::Value;
 use serde_json::json;
 
@@ -136,7 +138,7 @@ fn primary_leads(new: &mut Value, old: &Value) {
 fn drop_useless(new: &mut Value, old: &Value) {
     // Ports may come, go and change along with the type, as long as no new number is asked for.
     let had = node_ports(old);
-    let asks_for_none = node_ports(new).iter().all(|number| had.contains(number));
+    let asks_for_none = node_ports(new).is_subset(&had);
     if may_have_ports(old) && !may_have_ports(new) && asks_for_none {
         for port in new["spec"]["ports"].as_array_mut().into_iter().flatten() {
             if let Some(port) = port.as_object_mut() {
@@ -154,21 +156,22 @@ fn drop_useless(new: &mut Value, old: &Value) {
     }
 }
 
-fn node_ports(service: &Value) -> Vec<u64> {
+fn node_ports(service: &Value) -> HashSet<u64> {
     let ports = spec(service, "ports").as_array().into_iter().flatten();
     ports.filter_map(|port| port["nodePort"].as_u64()).filter(|number| *number != 0).collect()
 }
 
 /// Ports that ask for no number keep the one that the port of their name had.
 fn keep_ports(new: &mut Value, old: &Value) {
-    let before = spec(old, "ports").as_array().cloned().unwrap_or_default();
+    let last_first = spec(old, "ports").as_array().into_iter().flatten().rev();
+    let before: HashMap<&Value, Option<u64>> =
+        last_first.map(|port| (&port["name"], port["nodePort"].as_u64())).collect();
     let taken = node_ports(new);
     for port in new["spec"]["ports"].as_array_mut().into_iter().flatten() {
         if !is_zero(&port["nodePort"]) {
             continue;
         }
-        let same = |before: &&Value| before["name"] == port["name"];
-        let number = before.iter().find(same).and_then(|b| b["nodePort"].as_u64());
+        let number = before.get(&port["name"]).copied().flatten();
         if let Some(number) = number.filter(|number| *number != 0 && !taken.contains(number)) {
             port["nodePort"] = Value::from(number);
         }

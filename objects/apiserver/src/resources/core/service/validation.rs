@@ -136,8 +136,9 @@ fn cluster_addresses(spec: &At, errors: &mut FieldErrors) {
     for family in families.items() {
         checks::one_of(&family, errors, &["IPv4", "IPv6"]);
     }
-    for (index, family) in families.items().enumerate() {
-        if families.items().take(index).any(|other| other.text() == family.text()) {
+    let mut seen = HashSet::new();
+    for family in families.items() {
+        if !seen.insert(family.text()) {
             family.duplicate(errors);
         }
     }

@@ -1,0 +1,254 @@
+//! The cost of requests to the API server: linear in their size, and paid by their sender alone.
+//!
+//! These tests measure the server's CPU time and memory, never the time on the clock.
+
+mod shapes;
+
+use std::path::Path;
+use std::sync::Arc;
+
+use futures::FutureExt as _;
+use http_body_util::{BodyExt as _, Full};
+use hyper::body::Bytes;
+use hyper_util::rt::TokioIo;
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, ServerName};
+use rustls::{ClientConfig, RootCertStore};
+use serde_json::{Value, json};
+use tempfile::TempDir;
+use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
+
+use self::shapes::{CONFIG_MAPS, JSON, PODS, Request, YAML, create, list, pod};
+use crate::support::{PATIENCE, Process, command, engram, free_ports};
+
+/// An API server with two worker threads, and the users `ann` and `joe`.
+struct Server {
+    api: Process,
+    tls: TlsConnector,
+    _store: Process,
+    _folder: TempDir,
+}
+
+struct Response {
+    code: u16,
+    warning_bytes: usize,
+    text: String,
+}
+
+impl Server {
+    async fn start() -> Self {
+        let folder = tempfile::tempdir().expect("a folder");
+        let (store_port, path) = (free_ports(), folder.path());
+        let store = Process::server(engram(), &["server"], &path.join("store"), store_port).await;
+        std::fs::write(path.join("tokens"), "ann,ann,1\njoe,joe,2\n").expect("written");
+        // On one processor, the server starts its smallest number of threads.
+        let allowed = status_field("self", "Cpus_allowed_list");
+        let processor = allowed.split([',', '-']).next().expect("one processor");
+        let port = store_port + 100;
+        let words = [
+            "--cpu-list",
+            processor,
+            engram().to_str().expect("text"),
+            "apiserver",
+            "--bind-address=127.0.0.1",
+            "--disable-admission-plugins=ServiceAccount",
+            &format!("--etcd-servers=http://127.0.0.1:{store_port}"),
+            &format!("--secure-port={port}"),
+            &format!("--cert-dir={}", path.join("certs").display()),
+            &format!("--token-auth-file={}", path.join("tokens").display()),
+        ];
+        let child = command(Path::new("taskset"), &words).spawn().expect("taskset runs");
+        let api = Process::said(child, port, "ready to serve").await;
+        let mut roots = RootCertStore::empty();
+        let authority = CertificateDer::from_pem_file(path.join("certs/ca.crt"));
+        roots.add(authority.expect("a certificate")).expect("a root");
+        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let config = ClientConfig::builder_with_provider(provider)
+            .with_safe_default_protocol_versions()
+            .expect("versions")
+            .with_root_certificates(roots)
+            .with_no_client_auth();
+        Self { api, tls: Arc::new(config).into(), _store: store, _folder: folder }
+    }
+
+    async fn send(&self, user: &str, request: &Request) -> Response {
+        let socket = TcpStream::connect(("127.0.0.1", self.api.port)).await.expect("it listens");
+        socket.set_nodelay(true).expect("an option of TCP");
+        let name = ServerName::try_from("localhost").expect("a name");
+        let socket = TokioIo::new(self.tls.connect(name, socket).await.expect("TLS"));
+        let (mut sender, connection) = hyper::client::conn::http1::Builder::new()
+            .max_headers(1000)
+            .handshake(socket)
+            .await
+            .expect("HTTP");
+        tokio::spawn(connection);
+        let is_watch = request.path.contains("watch=");
+        let request = hyper::Request::builder()
+            .method(request.method)
+            .uri(&request.path)
+            .header("host", "localhost")
+            .header("authorization", format!("Bearer {user}"))
+            .header("accept", request.accept)
+            .header("content-type", request.media)
+            .body(Full::new(Bytes::from(request.body.clone())));
+        let response = sender.send_request(request.expect("a request")).await.expect("a response");
+        let (head, body) = response.into_parts();
+        let warning_bytes = head.headers.get_all("warning").iter().map(|it| it.len()).sum();
+        let body =
+            if is_watch { Bytes::new() } else { body.collect().await.expect("a body").to_bytes() };
+        let text = String::from_utf8_lossy(&body).into();
+        Response { code: head.status.as_u16(), warning_bytes, text }
+    }
+
+    fn pid(&self) -> String {
+        self.api.child.id().expect("it runs").to_string()
+    }
+
+    fn cpu_ms(&self) -> u64 {
+        let stat = std::fs::read_to_string(format!("/proc/{}/stat", self.pid())).expect("Linux");
+        // proc(5): fields 14 and 15 are the user and system time, in hundredths of a second.
+        let fields = stat.rsplit_once(") ").expect("a name").1.split(' ').skip(11).take(2);
+        fields.map(|ticks| 10 * ticks.parse::<u64>().expect("a number")).sum()
+    }
+
+    fn peak_memory_mib(&self) -> u64 {
+        let kib = status_field(&self.pid(), "VmHWM");
+        kib.trim_end_matches(" kB").parse::<u64>().expect("a number") / 1024
+    }
+
+    /// Sends the requests of a shape, and returns the CPU time of the last one.
+    async fn measure(&self, shape: &shapes::Shape, count: usize) -> u64 {
+        let (name, mut requests) = (shape.name, (shape.requests)(count));
+        let last = requests.pop().expect("one request");
+        for request in &requests {
+            // An earlier attempt may have created the object.
+            let Response { code, text, .. } = self.send("ann", request).await;
+            assert!([200, 201, 409].contains(&code), "{name}: {code} {text:.500}");
+        }
+        let before_ms = self.cpu_ms();
+        let response = tokio::time::timeout(2 * PATIENCE, self.send("ann", &last)).await;
+        let Response { code, warning_bytes, text } = response.expect(name);
+        assert!(shape.codes.contains(&code), "{name}: {code} {text:.500}");
+        assert!(warning_bytes < 6000, "{name}: {warning_bytes} bytes of warnings");
+        assert!(text.len() < 8 << 20, "{name}: a response of {} bytes", text.len());
+        self.cpu_ms() - before_ms
+    }
+}
+
+fn status_field(pid: &str, name: &str) -> String {
+    let status = std::fs::read_to_string(format!("/proc/{pid}/status")).expect("Linux");
+    let value = status.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
+    value.expect(name).trim().to_owned()
+}
+
+#[tokio::test]
+async fn cpu_time_grows_linearly_with_the_size_of_a_request() {
+    let server = Server::start().await;
+    server.send("ann", &shapes::definition()).await;
+    let widgets = Request::get(shapes::WIDGETS);
+    let served = async { while server.send("ann", &widgets).await.code != 200 {} };
+    tokio::time::timeout(PATIENCE, served).await.expect("the definition is served");
+    let mut superlinear = Vec::new();
+    for shape in
+        shapes::of_pods().iter().chain(&shapes::of_other_kinds()).chain(&shapes::of_changes())
+    {
+        let mut times_ms = Vec::new();
+        // The server's background work can spoil a measurement, but not three.
+        while times_ms.len() < 3 {
+            let small = server.measure(shape, shape.count).await;
+            let large = server.measure(shape, 10 * shape.count).await;
+            if large <= 25 * small + 300 {
+                break;
+            }
+            times_ms.push((small, large));
+        }
+        if times_ms.len() == 3 {
+            superlinear.push((shape.name, times_ms));
+        }
+    }
+    assert!(superlinear.is_empty(), "CPU time in ms at 1x and 10x: {superlinear:?}");
+}
+
+#[tokio::test]
+async fn a_body_cannot_multiply_into_hundreds_of_megabytes() {
+    let anchors: String = (0..90).map(|at| format!("&a{at} [")).collect();
+    let (text, closing) = ("x".repeat(1_000_000), "]".repeat(90));
+    let anchors = format!("kind: ConfigMap\nt: &t {text}\nu: {anchors}*t,*t,*t,*t,*t{closing}\n");
+    let wide = format!("{{\"x\":[{}1]}}", r#"{"":{"":{"":1}}},"#.repeat(180_000));
+    let unknown: String = (0..100).map(|at| format!("\"{at}\":1,")).collect();
+    let long_path = format!(
+        r#"{{"spec":{{"versions":[{{"schema":{{"openAPIV3Schema":{{"properties":
+            {{"{text}{text}{text}":{{{unknown}"x":1}}}}}}}}}}]}}}}"#
+    );
+    let definitions = shapes::definition().path + "?fieldValidation=Strict";
+    let server = Server::start().await;
+    let before_mib = server.peak_memory_mib();
+    for (request, reason) in [
+        (Request::new("POST", CONFIG_MAPS, YAML, anchors), "excessive aliasing"),
+        (Request::new("POST", CONFIG_MAPS, JSON, wide), "more than 131072 non-empty objects"),
+        (Request::new("POST", &definitions, JSON, long_path), "unknown field"),
+    ] {
+        let Response { code, text, .. } = server.send("ann", &request).await;
+        let grown_mib = server.peak_memory_mib() - before_mib;
+        assert!(grown_mib < 256, "{reason}: {grown_mib} MiB");
+        assert!(code == 400 && text.contains(reason), "{code} {text:.500}");
+    }
+}
+
+#[tokio::test]
+async fn large_requests_block_neither_health_checks_nor_other_users() {
+    const AT_ONCE: u64 = 4;
+    let server = Server::start().await;
+    let labels = |count| -> Value { (0..count).map(|at| (format!("label-{at}"), "v")).collect() };
+    let large = json!({"metadata": {"name": "large", "labels": labels(15_000)}});
+    let stored =
+        server.send("ann", &Request::new("POST", CONFIG_MAPS, JSON, large.to_string())).await;
+    assert_eq!(stored.code, 201, "{:.500}", stored.text);
+    let variables = list(10_000, |at| json!({"name": format!("V{at}")}));
+    let large_body = create(PODS, &pod(json!({"env": variables}), json!({})));
+    let large_object = shapes::merge_patch(CONFIG_MAPS, "large", &json!({"data": {"a": "b"}}));
+    let probes = [Request::get("/livez"), create(CONFIG_MAPS, &json!({"metadata": {"name": "s"}}))];
+    // The first use of a resource fills its cache.
+    server.send("ann", &large_body).await;
+    for request in [large_body, large_object] {
+        let start_ms = server.cpu_ms();
+        let all = futures::future::join_all((0..AT_ONCE).map(|_| server.send("ann", &request)));
+        let all = all.map(|all| all.iter().all(|response| response.code < 300)).shared();
+        let probing = async {
+            let mut waits_ms = Vec::new();
+            while all.peek().is_none() {
+                let before_ms = server.cpu_ms();
+                for probe in &probes {
+                    assert!(server.send("joe", probe).await.code < 300);
+                }
+                waits_ms.push(server.cpu_ms() - before_ms);
+            }
+            waits_ms
+        };
+        let (succeeded, waits_ms) = tokio::join!(all.clone(), probing);
+        assert!(succeeded);
+        // A blocked probe waits while the server computes for a whole large request.
+        let total_ms = server.cpu_ms() - start_ms;
+        let blocked_ms: u64 = waits_ms.iter().filter(|ms| **ms > total_ms / AT_ONCE).sum();
+        assert!(blocked_ms < total_ms / 2, "{}: probes waited {waits_ms:?} ms", request.path);
+    }
+}
+
+#[tokio::test]
+async fn extreme_timeouts_and_times_cause_no_server_error() {
+    let server = Server::start().await;
+    let path = format!("{CONFIG_MAPS}?watch=1&allowWatchBookmarks=1&timeoutSeconds={}", i64::MAX);
+    assert_eq!(server.send("ann", &Request::get(&path)).await.code, 200);
+    for (time, code) in [
+        ("9999-12-31T23:59:59Z", 201),
+        ("9999-12-31T23:59:59-00:01", 400),
+        ("0000-01-01T00:00:00Z", 201),
+        ("0000-01-01T00:00:00+00:01", 400),
+    ] {
+        let event = json!({"metadata": {"name": "e"}, "firstTimestamp": time});
+        let response =
+            server.send("ann", &create("/api/v1/namespaces/default/events", &event)).await;
+        assert_eq!(response.code, code, "{time}: {}", response.text);
+    }
+}
