@@ -3,11 +3,14 @@
 //! Compat: `*` stands for all verbs, groups and resources, `*/sub` for a subresource of every
 //! resource, and a path that ends in `*` for all that begin so. Must not know: who has a role.
 
+mod coverage;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use schema::Value;
 use serde_json::{Map, json};
 
+pub(crate) use self::coverage::missing;
 use super::action::{ActedOn, Action, ActionObject};
 use crate::status::quoted;
 
@@ -74,57 +77,6 @@ impl PolicyRule {
         }
     }
 
-    /// Rules of one verb, group, resource and name each that together are this one.
-    fn parts(&self) -> Vec<PolicyRule> {
-        let one = |text: &String| vec![text.clone()];
-        let names: Vec<Vec<String>> = match self.names.as_slice() {
-            [] => vec![Vec::new()],
-            names => names.iter().map(one).collect(),
-        };
-        let mut parts = Vec::new();
-        for group in &self.groups {
-            for resource in &self.resources {
-                for verb in &self.verbs {
-                    parts.extend(names.iter().map(|names| PolicyRule {
-                        verbs: one(verb),
-                        groups: one(group),
-                        resources: one(resource),
-                        names: names.clone(),
-                        paths: Vec::new(),
-                    }));
-                }
-            }
-        }
-        for path in &self.paths {
-            let of_path =
-                |verb| PolicyRule { verbs: one(verb), paths: one(path), ..PolicyRule::default() };
-            parts.extend(self.verbs.iter().map(of_path));
-        }
-        parts
-    }
-
-    /// Whether it allows all that one of the parts of a rule does.
-    fn covers(&self, part: &PolicyRule) -> bool {
-        let is_named = match part.names.first() {
-            None => self.names.is_empty(),
-            Some(name) => self.names.is_empty() || self.names.contains(name),
-        };
-        let covers_resource = |wanted: &String| {
-            let of_all = wanted.split_once('/').map(|(_, subresource)| subresource);
-            self.resources.iter().any(|known| {
-                let known_of_all = known.strip_prefix("*/");
-                known == ALL
-                    || known == wanted
-                    || (known_of_all.is_some() && known_of_all == of_all)
-            })
-        };
-        is_named
-            && part.verbs.iter().all(|verb| has(&self.verbs, verb))
-            && part.groups.iter().all(|group| has(&self.groups, group))
-            && part.resources.iter().all(covers_resource)
-            && part.paths.iter().all(|path| self.paths.iter().any(|it| covers_path(it, path)))
-    }
-
     /// As refusals show it.
     fn shown(&self) -> String {
         let parts = [
@@ -139,13 +91,6 @@ impl PolicyRule {
             there.map(|(name, list)| format!("{name}:{}", quoted_list(list))).collect();
         format!("{{{}}}", shown.join(", "))
     }
-}
-
-/// The rights in `wanted` that nothing in `owned` gives: rules of one verb, group, resource and
-/// name each.
-pub(crate) fn missing(owned: &[PolicyRule], wanted: &[PolicyRule]) -> Vec<PolicyRule> {
-    let parts = wanted.iter().flat_map(PolicyRule::parts);
-    parts.filter(|part| !owned.iter().any(|rule| rule.covers(part))).collect()
 }
 
 /// Missing rights as refusals show them: a line for the verbs on each resource, in order.
@@ -291,7 +236,7 @@ mod tests {
         ];
         for (owned, wanted, lacks) in table {
             let missing = missing(&[rule(owned)], &[rule(wanted)]);
-            assert_eq!(shown(&missing), lacks, "{owned} for {wanted}");
+            assert_eq!(shown(&missing.rules), lacks, "{owned} for {wanted}");
         }
     }
 }

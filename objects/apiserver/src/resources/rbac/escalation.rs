@@ -141,17 +141,22 @@ impl RoleAuthor<'_> {
     /// *Errors*: 403 that lists the rights which the maker lacks.
     fn check(&self, grants: &Grants, wanted: &[PolicyRule], new: &Value) -> Result<(), Status> {
         let user = &self.context.user;
-        let owned = grants.rules(user, &self.target.namespace);
-        let missing = rule::missing(&owned.rules, wanted);
-        if missing.is_empty() {
-            return Ok(());
+        let owned = grants.roles(user, &self.target.namespace);
+        let missing = rule::missing(owned.rules(), wanted);
+        if missing.rules.is_empty() {
+            let why = "the rules are too large to compare with the user's permissions: split them \
+                       into smaller rules, or grant the user \"escalate\" or \"bind\"";
+            return if missing.is_incomplete { Err(self.forbidden(new, why)) } else { Ok(()) };
         }
         let mut why = format!(
             "user {} (groups={}) is attempting to grant RBAC permissions not currently held:\n{}",
             quoted(&user.name),
             rule::quoted_list(&user.groups),
-            rule::shown(&missing)
+            rule::shown(&missing.rules)
         );
+        if missing.is_incomplete {
+            why.push_str("\n(the list is truncated)");
+        }
         match &owned.errors[..] {
             [] => {}
             [one] => why.push_str(&format!("; resolution errors: [{one}]")),

@@ -124,7 +124,7 @@ impl Grants {
         }
     }
 
-    /// The bindings of a user in a namespace. One that names the user twice comes twice.
+    /// The bindings of a user in a namespace. One may come once for each of the user's groups.
     fn bindings<'a>(
         &'a self,
         user: &'a User,
@@ -155,7 +155,7 @@ impl Grants {
                 binding.subject(action.user)
             );
         }
-        match &self.rules(action.user, action.namespace()).errors[..] {
+        match &self.roles(action.user, action.namespace()).errors[..] {
             [] => String::new(),
             [one] => format!("RBAC: {one}"),
             several => format!("RBAC: [{}]", several.join(", ")),
@@ -164,24 +164,40 @@ impl Grants {
 
     /// The rules that a user has in a namespace; or everywhere, if it is empty.
     pub(super) fn rules(&self, user: &User, namespace: &str) -> KnownRules {
-        let mut known = KnownRules::default();
-        let mut seen = BTreeSet::new();
-        for binding in self.bindings(user, namespace) {
-            if !seen.insert(&binding.shown) {
-                continue;
-            }
+        let roles = self.roles(user, namespace);
+        let rules = roles.rules().cloned().collect();
+        KnownRules { rules, errors: roles.errors, is_incomplete: false }
+    }
+
+    /// Returns the roles of a user in a namespace, each once however often it is bound.
+    pub(super) fn roles(&self, user: &User, namespace: &str) -> BoundRoles<'_> {
+        let (mut found, mut seen) = (BoundRoles::default(), BTreeSet::new());
+        for binding in self.bindings(user, namespace).filter(|it| seen.insert(&it.role)) {
             match self.roles.get(&binding.role) {
-                Some(rules) => known.rules.extend(rules.iter().cloned()),
-                None if known.errors.contains(&binding.no_role) => {}
-                None => known.errors.push(binding.no_role.clone()),
+                Some(rules) => found.roles.push(rules),
+                None => found.errors.push(binding.no_role.clone()),
             }
         }
-        known
+        found
     }
 
     /// The rules of a role: by its name, or by `namespace/name`.
     pub(super) fn role(&self, place: &str) -> Option<&[PolicyRule]> {
         self.roles.get(place).map(Vec::as_slice)
+    }
+}
+
+/// The roles that are bound to a user.
+#[derive(Default)]
+pub(super) struct BoundRoles<'g> {
+    roles: Vec<&'g [PolicyRule]>,
+    /// One message for each role that does not exist.
+    pub(super) errors: Vec<String>,
+}
+
+impl<'g> BoundRoles<'g> {
+    pub(super) fn rules(&self) -> impl Iterator<Item = &'g PolicyRule> {
+        self.roles.iter().copied().flatten()
     }
 }
 
@@ -194,7 +210,11 @@ impl Bindings {
                 RoleSubject::User { name, .. } => self.by_user.entry(name.clone()),
                 RoleSubject::Group { name, .. } => self.by_group.entry(name.clone()),
             };
-            of_name.or_default().push(Arc::clone(&binding));
+            // A repeated subject must not repeat the work of every authorization.
+            let bindings = of_name.or_default();
+            if !bindings.last().is_some_and(|last| Arc::ptr_eq(last, &binding)) {
+                bindings.push(Arc::clone(&binding));
+            }
         }
         self.by_name.insert(name.to_owned(), binding);
     }

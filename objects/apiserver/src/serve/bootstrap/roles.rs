@@ -122,7 +122,7 @@ fn change(there: &Value, wanted: &Value) -> RoleChange {
     }
     if wanted["roleRef"].is_null() {
         let missing = rule::missing(&PolicyRule::all_of(there), &PolicyRule::all_of(wanted));
-        add_items(&mut new, "rules", missing.iter().map(PolicyRule::to_value));
+        add_items(&mut new, "rules", missing.rules.iter().map(PolicyRule::to_value));
         add_selectors(&mut new, wanted);
     } else {
         let subjects = wanted["subjects"].as_array().into_iter().flatten().cloned();
