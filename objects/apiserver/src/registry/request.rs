@@ -23,6 +23,8 @@ pub struct RequestContext {
     pub user: Arc<User>,
     /// The client's `User-Agent`; its first part is the default field manager.
     pub user_agent: String,
+    /// The verb that was authorized, such as `patch`; empty for the server's own writes.
+    pub(crate) verb: String,
     /// For additional permission checks; with `None` all such checks fail.
     pub(crate) authorizers: Option<Arc<Authorizers>>,
     /// Where something is added to the events of the audit log; none for what is not recorded.

@@ -217,6 +217,7 @@ pub(crate) fn context(door: &ApiState, ask: &RequestInfo) -> RequestContext {
     RequestContext {
         user: Arc::clone(&ask.attributes.user),
         user_agent: ask.header(USER_AGENT).to_owned(),
+        verb: ask.attributes.action().verb.to_owned(),
         authorizers: Some(Arc::clone(&door.authorizers)),
         annotations: ask.annotations.clone(),
         options: Arc::new(options::shown_write(ask.query.pairs())),

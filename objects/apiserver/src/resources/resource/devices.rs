@@ -77,7 +77,8 @@ pub(super) fn claim(spec: &At, errors: &mut FieldErrors) {
     }
 }
 
-fn fits(list: &At, most: usize, errors: &mut FieldErrors) -> bool {
+/// Whether a list has at most so many items. Reports it otherwise.
+pub(super) fn fits(list: &At, most: usize, errors: &mut FieldErrors) -> bool {
     if list.len() > most {
         list.too_many(errors, most);
     }

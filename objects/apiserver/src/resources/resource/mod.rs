@@ -1,5 +1,7 @@
 //! The kinds of the group `resource.k8s.io`.
 
+mod claim_access;
+mod claim_status;
 pub(crate) mod device_class;
 pub(crate) mod device_taint_rule;
 mod devices;

@@ -3,13 +3,12 @@
 use schema::Value;
 use serde_json::json;
 
-use super::devices;
+use super::claim_access::ClaimAccess;
+use super::{claim_status, devices};
 use crate::registry::kind::{Hooks, Kind, NAMED};
 use crate::registry::rules::{ResourceRule, StatusMetadata};
-use crate::status::FieldErrors;
 use crate::tables::columns::{AGE, Column, NAME, Printer};
 use crate::tables::read::{at, count, is_being_deleted};
-use crate::validation::at::At;
 use crate::validation::checks;
 use crate::validation::edit::with;
 
@@ -21,7 +20,8 @@ pub(crate) const KIND: Kind = Kind {
         update: |new, old, errors| {
             checks::immutable_unshown(&new.at("spec"), &old.at("spec"), errors);
         },
-        status: |new, _, errors| status(&new.at("status"), errors),
+        prepare_status: claim_status::drop_deallocated,
+        status: claim_status::validate,
         ..NAMED
     },
     rule: ResourceRule {
@@ -30,24 +30,9 @@ pub(crate) const KIND: Kind = Kind {
         ..ResourceRule::BASE
     },
     printer: COLUMNS,
+    behaviour: &ClaimAccess { requests: "spec.devices.requests" },
     ..Kind::of("resource.k8s.io", "ResourceClaim")
 };
-
-/// Who may use the devices.
-fn status(status: &At, errors: &mut FieldErrors) {
-    let users = status.at("reservedFor");
-    for user in users.items() {
-        for field in ["resource", "name", "uid"] {
-            checks::required(&user.at(field), errors);
-        }
-    }
-    checks::unique(users.items().map(|it| it.text_of("uid")), errors, |index, errors, uid| {
-        users.index(index).duplicate_as(errors, uid);
-    });
-    if !users.is_empty() && !status.has("allocation") {
-        users.forbidden(errors, "may not be specified when `allocated` is not set");
-    }
-}
 
 const COLUMNS: Printer = Printer::of(&[
     NAME,

@@ -1,5 +1,6 @@
 //! ResourceClaimTemplate: from which each pod gets a claim of its own.
 
+use super::claim_access::ClaimAccess;
 use super::device_class::COLUMNS;
 use super::devices;
 use crate::registry::kind::{Hooks, Kind, NAMED};
@@ -17,5 +18,6 @@ pub(crate) const KIND: Kind = Kind {
     },
     rule: ResourceRule { returns_deleted: true, ..ResourceRule::BASE },
     printer: COLUMNS,
+    behaviour: &ClaimAccess { requests: "spec.spec.devices.requests" },
     ..Kind::of("resource.k8s.io", "ResourceClaimTemplate")
 };
