@@ -13,6 +13,8 @@ use crate::validation::edit::{is_zero, set, take_from};
 const PLUGIN: &str = "RuntimeClass";
 const CLASSES: (&str, &str, &str) = ("node.k8s.io", "v1", "runtimeclasses");
 const NAME: &str = "runtimeClassName";
+const OTHER_OVERHEAD: &str =
+    "pod rejected: Pod's Overhead doesn't match RuntimeClass's defined Overhead";
 
 /// Gives a new pod what its class says.
 ///
@@ -22,36 +24,49 @@ pub(crate) async fn fill(
     row: &ServedResource,
     pod: &mut Value,
 ) -> Result<(), Status> {
-    let Some(name) = pod["spec"][NAME].as_str().filter(|_| registry.runs_plugin(PLUGIN)) else {
+    if !registry.runs_plugin(PLUGIN) {
         return Ok(());
-    };
-    let Some(class) = registry.named(CLASSES, "", name).await? else {
-        let why = format!("pod rejected: RuntimeClass {} not found", quoted(name));
-        return Err(refusals::of_admission(row, pod, &why));
-    };
+    }
+    let Some(class) = class_of(registry, row, pod).await? else { return Ok(()) };
     let filled =
         add_overhead(&mut pod["spec"], &class).and_then(|()| add_nodes(&mut pod["spec"], &class));
     filled.map_err(|why| refusals::of_admission(row, pod, &why))
 }
 
-/// Refuses a new pod that says itself what it costs beside its containers.
+/// Rejects a new pod whose overhead is not that of its class, also after a webhook has changed it.
 pub(crate) async fn check(
     registry: &Registry,
     row: &ServedResource,
     pod: &Value,
 ) -> Result<(), Status> {
-    if pod["spec"]["overhead"].is_null() || !registry.runs_plugin(PLUGIN) {
+    if !registry.runs_plugin(PLUGIN) {
         return Ok(());
     }
-    let class = match pod["spec"][NAME].as_str() {
-        Some(name) => registry.named(CLASSES, "", name).await?,
-        None => None,
+    let class = class_of(registry, row, pod).await?.unwrap_or_default();
+    let given = &pod["spec"]["overhead"];
+    let why = match &class["overhead"] {
+        Value::Null if given.is_null() => return Ok(()),
+        Value::Null => {
+            "pod rejected: Pod Overhead set without corresponding RuntimeClass defined Overhead"
+        }
+        overhead if amounts(given) == amounts(&overhead["podFixed"]) => return Ok(()),
+        _ => OTHER_OVERHEAD,
     };
-    if class.is_some_and(|class| !class["overhead"].is_null()) {
-        return Ok(());
-    }
-    let why = "pod rejected: Pod Overhead set without corresponding RuntimeClass defined Overhead";
     Err(refusals::of_admission(row, pod, why))
+}
+
+/// Returns the class that a pod names, if it names one. *Errors*: 403 if it does not exist.
+async fn class_of(
+    registry: &Registry,
+    row: &ServedResource,
+    pod: &Value,
+) -> Result<Option<Value>, Status> {
+    let Some(name) = pod["spec"][NAME].as_str() else { return Ok(None) };
+    let Some(class) = registry.named(CLASSES, "", name).await? else {
+        let why = format!("pod rejected: RuntimeClass {} not found", quoted(name));
+        return Err(refusals::of_admission(row, pod, &why));
+    };
+    Ok(Some(class))
 }
 
 fn add_overhead(spec: &mut Value, class: &Value) -> Result<(), String> {
@@ -61,8 +76,7 @@ fn add_overhead(spec: &mut Value, class: &Value) -> Result<(), String> {
     }
     let given = amounts(&spec["overhead"]);
     if !given.is_empty() && given != amounts(&overhead["podFixed"]) {
-        let why = "pod rejected: Pod's Overhead doesn't match RuntimeClass's defined Overhead";
-        return Err(why.to_owned());
+        return Err(OTHER_OVERHEAD.to_owned());
     }
     match &overhead["podFixed"] {
         Value::Null => take_from(spec, &Value::Null, "overhead"),

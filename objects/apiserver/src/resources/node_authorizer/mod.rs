@@ -6,7 +6,7 @@
 //!
 //! Compat: kube-apiserver's node authorizer, with its words.
 
-mod references;
+pub(crate) mod references;
 mod relations;
 pub(crate) mod restriction;
 #[cfg(test)]

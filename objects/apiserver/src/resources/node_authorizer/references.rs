@@ -2,6 +2,8 @@
 //!
 //! Compat: the references that kube-apiserver's node authorizer follows.
 
+use std::collections::HashMap;
+
 use schema::Value;
 
 use super::relations::RelatedObject;
@@ -21,8 +23,17 @@ pub(super) fn of_pod(pod: &Value) -> Vec<RelatedObject> {
     if mirrored.is_null() { all_of_pod(pod) } else { Vec::new() }
 }
 
+/// Whether a pod refers to any Secret.
+pub(crate) fn names_secret(pod: &Value) -> bool {
+    all_of_pod(pod).iter().any(|object| object.resource() == "secrets")
+}
+
 /// Something of the API that a pod needs, as refusals call it.
 pub(super) fn first_named(pod: &Value) -> Option<&'static str> {
+    // Defaults are not applied yet, so the older name of the field counts too.
+    if !text(&pod["spec"], "serviceAccount").is_empty() {
+        return Some("serviceaccounts");
+    }
     let named = all_of_pod(pod);
     let resources = ["serviceaccounts", "secrets", "configmaps", "resourceclaims"];
     let of_resource = |wanted: &&str| named.iter().any(|it| it.resource() == *wanted);
@@ -69,10 +80,15 @@ fn all_of_pod(pod: &Value) -> Vec<RelatedObject> {
         .collect();
     named.extend(made.iter().map(|name| ("persistentvolumeclaims", name.as_str())));
     let status = &pod["status"];
-    let claims = items(spec, "resourceClaims").map(|claim| text(claim, "resourceClaimName"));
-    let claims = claims
-        .chain(items(status, "resourceClaimStatuses").map(|it| text(it, "resourceClaimName")))
-        .chain([text(&status["extendedResourceClaimStatus"], "resourceClaimName")]);
+    let generated: HashMap<&str, &str> = items(status, "resourceClaimStatuses")
+        .map(|it| (text(it, "name"), text(it, "resourceClaimName")))
+        .collect();
+    let claims =
+        items(spec, "resourceClaims").map(|claim| match text(claim, "resourceClaimName") {
+            "" => generated.get(text(claim, "name")).copied().unwrap_or_default(),
+            name => name,
+        });
+    let claims = claims.chain([text(&status["extendedResourceClaimStatus"], "resourceClaimName")]);
     named.extend(claims.map(|name| ("resourceclaims", name)));
     let named = named.into_iter().filter(|(_, name)| !name.is_empty());
     named.map(|(resource, name)| RelatedObject::new(resource, namespace, name)).collect()
@@ -110,18 +126,18 @@ pub(super) fn of_persistent_volume(volume: &Value) -> Option<(RelatedObject, Vec
     let spec = &volume["spec"];
     let claim = Some(&spec["claimRef"]).filter(|claim| claim.is_object())?;
     let namespace = text(claim, "namespace");
-    let secret = |reference: &Value| {
+    let secret = |reference: &Value, default_namespace: &str| {
         let own = text(reference, "namespace");
-        let namespace = if own.is_empty() { namespace } else { own };
+        let namespace = if own.is_empty() { default_namespace } else { own };
         RelatedObject::new("secrets", namespace, text(reference, "name"))
     };
-    let mut secrets: Vec<RelatedObject> =
-        ["cephfs", "cinder", "flexVolume", "rbd", "scaleIO", "iscsi", "storageos"]
-            .iter()
-            .map(|source| secret(&spec[*source]["secretRef"]))
-            .collect();
+    let mut secrets: Vec<RelatedObject> = ["cephfs", "flexVolume", "rbd", "scaleIO", "iscsi"]
+        .map(|source| secret(&spec[source]["secretRef"], namespace))
+        .into();
+    // These sources do not default to the claim's namespace.
+    secrets.extend(["cinder", "storageos"].map(|source| secret(&spec[source]["secretRef"], "")));
     for field in ["nodePublishSecretRef", "nodeStageSecretRef", "nodeExpandSecretRef"] {
-        secrets.push(secret(&spec["csi"][field]));
+        secrets.push(secret(&spec["csi"][field], ""));
     }
     let file = &spec["azureFile"];
     let own = text(file, "secretNamespace");

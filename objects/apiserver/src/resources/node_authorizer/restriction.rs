@@ -5,6 +5,7 @@
 //! Compat: kube-apiserver's plugin of that name, with its words.
 
 mod for_pods;
+mod signing_requests;
 
 use std::collections::BTreeSet;
 
@@ -14,6 +15,7 @@ use serde_json::Map;
 
 use super::{LEASES, node_of, references};
 use crate::registry::plugin::{Admission, Plugin};
+use crate::registry::served_resource::ServedResource;
 use crate::registry::{Registry, object};
 use crate::status::{Status, quoted};
 
@@ -70,6 +72,22 @@ impl Plugin for NodeRestriction {
             }
         })
     }
+
+    fn concerns(&self, row: &ServedResource) -> bool {
+        (row.group(), row.plural()) == ("resource.k8s.io", "resourceslices")
+    }
+
+    /// Checks the deletion of a ResourceSlice, which needs the stored object.
+    async fn check_valid(
+        &self,
+        registry: &Registry,
+        admission: Admission<'_>,
+    ) -> Result<Vec<String>, Status> {
+        if admission.new.is_none() {
+            self.check(registry, admission).await?;
+        }
+        Ok(Vec::new())
+    }
 }
 
 /// A node that asks for something.
@@ -87,7 +105,7 @@ impl RequestingNode<'_> {
         match (row.group(), row.plural(), subresource) {
             ("", "pods", "") => self.pod(),
             ("", "pods", "status") => self.pod_status(),
-            ("", "pods", "eviction") => self.owns_pod(&target.name, "can only evict pods"),
+            ("", "pods", "eviction") => self.eviction(),
             ("", "pods", other) => Err(format!(
                 "unexpected pod subresource {}, only 'status' and 'eviction' are allowed",
                 quoted(other)
@@ -99,11 +117,16 @@ impl RequestingNode<'_> {
                 Err("may only update PVC status".to_owned().into())
             }
             ("", "serviceaccounts", "token") => self.token(),
+            ("certificates.k8s.io", "certificatesigningrequests", _) => self.signing_request(),
             ("certificates.k8s.io", "podcertificaterequests", _) => self.pod_certificate(),
             ("coordination.k8s.io", "leases", _) if target.namespace != LEASES => {
                 Err(format!("can only access leases in the {LEASES:?} system namespace").into())
             }
             ("coordination.k8s.io", "leases", _) => self.named_as_itself("node lease"),
+            ("storage.k8s.io", "csinodes", "status") => {
+                self.named_as_itself("CSINode")?;
+                Err("CSIVolumeHealth feature gate is disabled".to_owned().into())
+            }
             ("storage.k8s.io", "csinodes", _) => self.named_as_itself("CSINode"),
             ("resource.k8s.io", "resourceslices", _) => self.slice(),
             _ => Ok(()),
@@ -154,20 +177,29 @@ impl RequestingNode<'_> {
         serde_json::from_slice(&there.json()).map_err(|it| NodeRefusal::With(Status::internal(it)))
     }
 
-    fn owns_pod(&self, name: &str, what: &str) -> Result<(), NodeRefusal> {
-        let pod = self.peek("pods", Some(&self.admission.target.namespace), name)?;
-        if pod["spec"]["nodeName"] == self.name {
+    /// Whether the pod of the request's path is bound to the node. *Errors*: 404.
+    fn owns_pod(&self) -> Result<bool, NodeRefusal> {
+        let target = self.admission.target;
+        let pod = self.peek("pods", Some(&target.namespace), &target.name)?;
+        Ok(pod["spec"]["nodeName"] == self.name)
+    }
+
+    fn eviction(&self) -> Result<(), NodeRefusal> {
+        if self.owns_pod()? {
             return Ok(());
         }
-        self.refuse(&format!("{what} with spec.nodeName set to itself"))
+        // Compat: this message does not quote the name.
+        Err(format!("node {} can only evict pods with spec.nodeName set to itself", self.name)
+            .into())
     }
 
     /// A node makes and deletes the mirrors of pods that it has from files.
     fn pod(&self) -> Result<(), NodeRefusal> {
         let pod = match (self.admission.new, self.admission.old) {
             (Some(pod), None) => pod,
+            (None, _) if self.owns_pod()? => return Ok(()),
             (None, _) => {
-                return self.owns_pod(&self.admission.target.name, "can only delete pods");
+                return self.refuse("can only delete pods with spec.nodeName set to itself");
             }
             _ => {
                 let name = quoted(self.name);
@@ -240,6 +272,7 @@ impl RequestingNode<'_> {
         for (field, what) in [
             ("resourceClaimStatuses", "resource claim statues"),
             ("extendedResourceClaimStatus", "extended resource claim status"),
+            ("nodeAllocatableResourceClaimStatuses", "node allocatable resource claim statuses"),
         ] {
             if new["status"][field] != old["status"][field] {
                 return self.refuse(&format!("cannot update {what}"));
@@ -257,7 +290,11 @@ impl RequestingNode<'_> {
         let forbidden = |old: &Value| -> Vec<String> {
             labels_changed(new, old).into_iter().filter(|label| !is_own_label(label)).collect()
         };
+        let config_source = &new["spec"]["configSource"];
         let Some(old) = self.admission.old else {
+            if !config_source.is_null() {
+                return self.refuse("is not allowed to create pods with a non-nil configSource");
+            }
             let labels = forbidden(&Value::Null);
             if labels.is_empty() {
                 return Ok(());
@@ -265,6 +302,10 @@ impl RequestingNode<'_> {
             let labels = labels.join(", ");
             return self.refuse(&format!("is not allowed to set the following labels: {labels}"));
         };
+        if !config_source.is_null() && *config_source != old["spec"]["configSource"] {
+            let why = "is not allowed to update configSource to a new non-nil configSource";
+            return self.refuse(why);
+        }
         if new["spec"]["taints"] != old["spec"]["taints"] {
             return self.refuse("is not allowed to modify taints");
         }
@@ -302,14 +343,16 @@ impl RequestingNode<'_> {
     }
 
     fn slice(&self) -> Result<(), NodeRefusal> {
-        let Some(new) = self.admission.new.filter(|_| self.admission.old.is_none()) else {
-            return Ok(());
+        let (slice, verb) = match (self.admission.new, self.admission.old) {
+            (Some(new), None) => (new, "create"),
+            (None, Some(old)) => (old, "delete"),
+            _ => return Ok(()),
         };
-        if new["spec"]["nodeName"] == self.name {
+        if slice["spec"]["nodeName"] == self.name {
             return Ok(());
         }
-        let why = "can only create ResourceSlice with the same NodeName as the requesting node";
-        Err(why.to_owned().into())
+        Err(format!("can only {verb} ResourceSlice with the same NodeName as the requesting node")
+            .into())
     }
 }
 

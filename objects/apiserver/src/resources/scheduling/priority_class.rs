@@ -9,7 +9,7 @@ use crate::registry::kind::{GENERIC, Hooks, Kind};
 use crate::registry::request::{RequestContext, Target};
 use crate::registry::rules::{Generation, ResourceRule};
 use crate::registry::selectable::{Fields, scalars};
-use crate::registry::{Behaviour, Registry};
+use crate::registry::{Behaviour, Registry, deletion, object};
 use crate::status::{FieldErrors, Status};
 use crate::tables::columns::{AGE, Column, NAME, Printer};
 use crate::tables::read::{boolean_or, integer, text};
@@ -23,6 +23,14 @@ pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         name: NameRule::Subdomain,
         default: |object| fill(object, "preemptionPolicy", "PreemptLowerPriority"),
+        deletion: |row, options, current, now| {
+            let name = object::text(&current.value, "name");
+            if matches!(name, "system-node-critical" | "system-cluster-critical") {
+                let why = "this is a system priority class and cannot be deleted";
+                return Err(Status::forbidden(row.group(), row.plural(), name, why));
+            }
+            deletion::plain(row, options, current, now)
+        },
         create: priority,
         update: |new, old, errors| {
             if new.at("value").int() != old.at("value").int() {

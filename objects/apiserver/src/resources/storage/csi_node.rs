@@ -6,7 +6,7 @@ use serde_json::json;
 use values::formats;
 
 use crate::registry::kind::{GENERIC, Hooks, Kind};
-use crate::registry::rules::ResourceRule;
+use crate::registry::rules::{ResourceRule, StatusMetadata};
 use crate::resources::core::volumes;
 use crate::status::{BadValue, FieldErrors};
 use crate::tables::columns::{AGE, Column, NAME, Printer};
@@ -23,7 +23,12 @@ pub(crate) const KIND: Kind = Kind {
         update: update_node,
         ..GENERIC
     },
-    rule: ResourceRule { unconditional_update: false, returns_deleted: true, ..ResourceRule::BASE },
+    rule: ResourceRule {
+        unconditional_update: false,
+        returns_deleted: true,
+        status_metadata: StatusMetadata::KeepAll,
+        ..ResourceRule::BASE
+    },
     printer: COLUMNS,
     ..Kind::of("storage.k8s.io", "CSINode")
 };

@@ -44,6 +44,7 @@ pub(super) async fn evict(
     if object::text(&eviction, "name") != target.name {
         return Err(Status::bad_request("name in URL does not match name in Eviction object"));
     }
+    registry.check_namespace_alive(&target.resource, &target.namespace, &target.name).await?;
     let mut delete = delete_options(&target.name, &eviction["deleteOptions"])?;
     delete.dry_run |= options.dry_run;
     let request = Eviction { registry, context, target, dry_run: delete.dry_run };
@@ -97,7 +98,7 @@ impl Eviction<'_> {
     async fn delete(&self, mut delete: DeleteOptions) -> Result<(), Status> {
         let whole = Target { subresource: None, ..self.target.clone() };
         if !self.dry_run {
-            self.mark_disrupted(&whole, &mut delete).await?;
+            self.mark_disrupted(self.target, &mut delete).await?;
         }
         // Admission has passed the eviction and is not repeated for the deletion.
         let context = RequestContext { is_admitted: true, ..self.context.clone() };

@@ -10,11 +10,14 @@ mod declared_features;
 mod defaults;
 pub(crate) mod environment;
 mod eviction;
+mod gated;
 mod image_name;
+mod label_keys;
 mod mounts;
 pub(crate) mod old_ways;
 mod overlaps;
 mod probe;
+mod resize;
 mod resize_check;
 mod resources;
 pub(crate) mod scheduling;
@@ -101,8 +104,8 @@ pub(crate) const KIND: Kind = Kind {
         },
         ObjectPart {
             name: "resize",
-            keep_others: update::keep_all_but_resources,
-            validate: update::validate_resize,
+            keep_others: resize::keep_all_but_resources,
+            validate: resize::validate,
         },
     ],
     behaviour: &Pods,
@@ -148,7 +151,13 @@ impl Behaviour for Pods {
         old: Option<&Value>,
     ) -> Result<(), Status> {
         match (old, target.subresource.as_deref()) {
-            (None, _) => pod_runtime::check(registry, &target.resource, new).await,
+            (None, _) => {
+                service_account::check(registry, &target.resource, new).await?;
+                pod_runtime::check(registry, &target.resource, new).await
+            }
+            (Some(_), Some("ephemeralcontainers")) => {
+                service_account::check_ephemeral(registry, &target.resource, new).await
+            }
             (Some(old), None) => {
                 declared_features::check(registry, &target.resource, new, old).await
             }
@@ -209,7 +218,12 @@ fn create(pod: &At, errors: &mut FieldErrors) {
         let words = "cannot be set until all schedulingGates have been cleared";
         spec.at("nodeName").forbidden(errors, words);
     }
-    apparmor::agree(&pod.at("metadata.annotations"), &spec, errors);
+    let annotations = pod.at("metadata.annotations");
+    let mirror = annotations.key(service_account::MIRROR);
+    if mirror.is_set() && spec.text_of("nodeName").is_empty() {
+        mirror.invalid(errors, "must set spec.nodeName if mirror pod annotation is set");
+    }
+    apparmor::agree(&annotations, &spec, errors);
 }
 
 /// A template of pods.
@@ -255,6 +269,7 @@ fn tolerate_lost_nodes(spec: &mut Value) {
 
 fn prepare_create(pod: &mut Value) {
     apparmor::follow_annotations(pod);
+    label_keys::merge(pod);
     let mut status = json!({ "phase": "Pending", "qosClass": qos_class(pod) });
     let gates = pod.pointer("/spec/schedulingGates");
     if gates.and_then(Value::as_array).is_some_and(|gates| !gates.is_empty()) {
@@ -281,6 +296,14 @@ fn prepare_status(new: &mut Value, old: &Value) {
         && edit::is_zero(status.get("qosClass"))
     {
         edit::take_from(status, was, "qosClass");
+    }
+    // Compat: a client that does not know these fields must not clear them.
+    for field in ["resourceClaimStatuses", "extendedResourceClaimStatus"] {
+        if let (Some(status), Some(was)) = (make(new, "status"), old.get("status"))
+            && status[field].is_null()
+        {
+            edit::take_from(status, was, field);
+        }
     }
 }
 

@@ -5,6 +5,7 @@
 //! refused. The lookup of `default` is retried for a while, because a controller creates it after
 //! its namespace.
 
+use std::collections::HashSet;
 use std::time::Duration;
 
 use schema::Value;
@@ -13,6 +14,7 @@ use serde_json::json;
 use crate::registry::served_resource::ServedResource;
 use crate::registry::serving::Registry;
 use crate::registry::{object, refusals};
+use crate::resources::node_authorizer::references;
 use crate::status::{Status, quoted};
 
 /// The name by which this plugin is switched off.
@@ -26,7 +28,7 @@ const VOLUME: &str = "kube-api-access-";
 /// Where programs look.
 const MOUNT_PATH: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 /// What marks the copy of a pod that a node runs from a file.
-const MIRROR: &str = "kubernetes.io/config.mirror";
+pub(super) const MIRROR: &str = "kubernetes.io/config.mirror";
 const ONLY_NAMED_SECRETS: &str = "kubernetes.io/enforce-mountable-secrets";
 /// The lists of containers that get the volume.
 const CONTAINERS: [&str; 2] = ["initContainers", "containers"];
@@ -49,15 +51,7 @@ pub(super) async fn fill(
         pod["spec"]["serviceAccountName"] = DEFAULT.into();
         pod["spec"]["serviceAccount"] = DEFAULT.into();
     }
-    let namespace = object::text(pod, "namespace").to_owned();
-    let name = text(&pod["spec"]["serviceAccountName"]).to_owned();
-    let Some(account) = account(registry, &namespace, &name).await? else {
-        let why = format!(
-            "error looking up service account {namespace}/{name}: serviceaccount {} not found",
-            quoted(&name)
-        );
-        return Err(refusals::of_admission(row, pod, &why));
-    };
+    let account = account_of(registry, row, pod).await?;
     let automount = "automountServiceAccountToken";
     let wish = pod["spec"][automount].as_bool().or(account[automount].as_bool());
     if wish.unwrap_or(true) {
@@ -67,12 +61,63 @@ pub(super) async fn fill(
     if is_empty(&pod["spec"]["imagePullSecrets"]) && !is_empty(pulls) {
         pod["spec"]["imagePullSecrets"] = pulls.clone();
     }
-    let strict = text(&account["metadata"]["annotations"][ONLY_NAMED_SECRETS]);
-    // Compat: what Go reads as true.
-    if matches!(strict, "1" | "t" | "T" | "TRUE" | "true" | "True") {
-        check_secrets(&account, pod).map_err(|why| refusals::of_admission(row, pod, &why))?;
+    check_secrets(&account, pod).map_err(|why| refusals::of_admission(row, pod, &why))
+}
+
+/// Repeats the checks of [`fill`] on the final pod, which a webhook may have changed since.
+pub(super) async fn check(
+    registry: &Registry,
+    row: &ServedResource,
+    pod: &Value,
+) -> Result<(), Status> {
+    if !registry.runs_plugin(PLUGIN) {
+        return Ok(());
     }
-    Ok(())
+    if !pod["metadata"]["annotations"][MIRROR].is_null() {
+        return check_mirror(pod).map_err(|why| refusals::of_admission(row, pod, why));
+    }
+    let account = account_of(registry, row, pod).await?;
+    check_secrets(&account, pod).map_err(|why| refusals::of_admission(row, pod, &why))
+}
+
+/// Rejects ephemeral containers that read a Secret which the pod's account does not allow.
+///
+/// *Errors*: 403 if the account is gone. Compat: 500 for such a Secret.
+pub(super) async fn check_ephemeral(
+    registry: &Registry,
+    row: &ServedResource,
+    pod: &Value,
+) -> Result<(), Status> {
+    if !registry.runs_plugin(PLUGIN) {
+        return Ok(());
+    }
+    let account = account_of(registry, row, pod).await?;
+    if !limits_secrets(&account) {
+        return Ok(());
+    }
+    check_environment(&account, &pod["spec"], &["ephemeralContainers"]).map_err(Status::unknown)
+}
+
+/// Returns the account that a pod names. *Errors*: 403 if there is none.
+async fn account_of(
+    registry: &Registry,
+    row: &ServedResource,
+    pod: &Value,
+) -> Result<Value, Status> {
+    let (namespace, name) =
+        (object::text(pod, "namespace"), text(&pod["spec"]["serviceAccountName"]));
+    if name.is_empty() {
+        let pod_name = object::text(pod, "name");
+        let why = format!("no service account specified for pod {namespace}/{pod_name}");
+        return Err(refusals::of_admission(row, pod, &why));
+    }
+    account(registry, namespace, name).await?.ok_or_else(|| {
+        let why = format!(
+            "error looking up service account {namespace}/{name}: serviceaccount {} not found",
+            quoted(name)
+        );
+        refusals::of_admission(row, pod, &why)
+    })
 }
 
 /// Keeps what [`fill`] added where an update leaves it out, as a pod's own manifest does.
@@ -133,15 +178,11 @@ fn check_mirror(pod: &Value) -> Result<(), &'static str> {
     if !text(&spec["serviceAccountName"]).is_empty() {
         return Err("a mirror pod may not reference service accounts");
     }
-    let names_secret = |volume: &Value| !volume["secret"].is_null();
     let needs_token = |volume: &Value| {
         items(&volume["projected"]["sources"])
             .any(|source| !source["serviceAccountToken"].is_null())
     };
-    if items(&spec["volumes"]).any(names_secret)
-        || !is_empty(&spec["imagePullSecrets"])
-        || secrets_of_containers(spec).next().is_some()
-    {
+    if references::names_secret(pod) {
         return Err("a mirror pod may not reference secrets");
     }
     if items(&spec["volumes"]).any(needs_token) {
@@ -150,66 +191,69 @@ fn check_mirror(pod: &Value) -> Result<(), &'static str> {
     Ok(())
 }
 
-/// A secret that a container's environment names.
-struct NamedSecret<'a> {
-    list: &'static str,
-    container: &'a str,
-    /// `envVar NAME`, or `envFrom`.
-    place: String,
-    secret: &'a str,
+/// Whether the pods of an account may use only the Secrets that it lists.
+fn limits_secrets(account: &Value) -> bool {
+    let value = text(&account["metadata"]["annotations"][ONLY_NAMED_SECRETS]);
+    // Compat: what Go reads as true.
+    matches!(value, "1" | "t" | "T" | "TRUE" | "true" | "True")
 }
 
-fn secrets_of_containers(spec: &Value) -> impl Iterator<Item = NamedSecret<'_>> {
-    let containers =
-        CONTAINERS.into_iter().flat_map(|list| items(&spec[list]).map(move |one| (list, one)));
-    containers.flat_map(|(list, container)| {
-        let variables = items(&container["env"]).filter_map(|variable| {
-            let reference = &variable["valueFrom"]["secretKeyRef"];
-            let place = || format!("envVar {}", text(&variable["name"]));
-            (!reference.is_null()).then(|| (place(), text(&reference["name"])))
-        });
-        let sources = items(&container["envFrom"]).filter_map(|source| {
-            let reference = &source["secretRef"];
-            (!reference.is_null()).then(|| ("envFrom".to_owned(), text(&reference["name"])))
-        });
-        let container = text(&container["name"]);
-        variables.chain(sources).map(move |(place, secret)| NamedSecret {
-            list,
-            container,
-            place,
-            secret,
-        })
-    })
+fn names_in<'v>(account: &'v Value, list: &str) -> HashSet<&'v str> {
+    items(&account[list]).map(|reference| text(&reference["name"])).collect()
 }
 
-/// Whether a pod names only secrets that its account does. *Errors*: the first that it does not.
+/// Rejects the first Secret of a pod that its account does not allow.
 fn check_secrets(account: &Value, pod: &Value) -> Result<(), String> {
+    if !limits_secrets(account) {
+        return Ok(());
+    }
     let (spec, owner) = (&pod["spec"], object::text(account, "name"));
-    let has = |list: &str, name: &str| items(&account[list]).any(|one| one["name"] == name);
+    let allowed = names_in(account, "secrets");
     for volume in items(&spec["volumes"]).filter(|volume| !volume["secret"].is_null()) {
         let name = text(&volume["secret"]["secretName"]);
-        if !has("secrets", name) {
+        if !allowed.contains(name) {
             return Err(format!(
                 "volume with secret.secretName=\"{name}\" is not allowed because service account \
                  {owner} does not reference that secret"
             ));
         }
     }
-    for NamedSecret { list, container, place, secret } in secrets_of_containers(spec) {
-        if !has("secrets", secret) {
-            let kind = if list == "initContainers" { "init container" } else { "container" };
-            return Err(format!(
-                "{kind} {container} with {place} referencing secret.secretName=\"{secret}\" is not \
-                 allowed because service account {owner} does not reference that secret"
-            ));
-        }
-    }
+    check_environment(account, spec, &CONTAINERS)?;
+    let allowed = names_in(account, "imagePullSecrets");
     for (at, pull) in items(&spec["imagePullSecrets"]).enumerate() {
         let name = text(&pull["name"]);
-        if !has("imagePullSecrets", name) {
+        if !allowed.contains(name) {
             return Err(format!(
                 "imagePullSecrets[{at}].name=\"{name}\" is not allowed because service account \
                  {owner} does not reference that imagePullSecret"
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Checks `env` and `envFrom` in some lists of containers.
+fn check_environment(account: &Value, spec: &Value, lists: &[&str]) -> Result<(), String> {
+    let (allowed, owner) = (names_in(account, "secrets"), object::text(account, "name"));
+    for list in lists {
+        for container in items(&spec[*list]) {
+            let variables = items(&container["env"])
+                .map(|variable| (&variable["valueFrom"]["secretKeyRef"], Some(&variable["name"])));
+            let sources = items(&container["envFrom"]).map(|source| (&source["secretRef"], None));
+            let forbidden = variables.chain(sources).find(|(reference, _)| {
+                !reference.is_null() && !allowed.contains(text(&reference["name"]))
+            });
+            let Some((reference, variable)) = forbidden else { continue };
+            let kind = match *list {
+                "initContainers" => "init container",
+                "ephemeralContainers" => "ephemeral container",
+                _ => "container",
+            };
+            let place = variable.map_or("envFrom".to_owned(), |it| format!("envVar {}", text(it)));
+            let (name, secret) = (text(&container["name"]), text(&reference["name"]));
+            return Err(format!(
+                "{kind} {name} with {place} referencing secret.secretName=\"{secret}\" is not \
+                 allowed because service account {owner} does not reference that secret"
             ));
         }
     }
@@ -302,7 +346,7 @@ mod tests {
     #[test]
     fn secrets_are_limited_to_those_of_the_account() {
         let account = json!({
-            "metadata": {"name": "a"},
+            "metadata": {"name": "a", "annotations": {ONLY_NAMED_SECRETS: "true"}},
             "secrets": [{"name": "mine"}],
             "imagePullSecrets": [{"name": "pull"}],
         });

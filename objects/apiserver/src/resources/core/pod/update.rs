@@ -1,11 +1,11 @@
 //! What may change in a pod after it was made: images, tolerations, a deadline; little else.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashSet;
 
 use schema::Value;
 use values::formats;
 
-use super::apparmor;
+use super::{apparmor, gated};
 use crate::registry::object;
 use crate::status::{BadValue, FieldErrors};
 use crate::validation::at::At;
@@ -36,6 +36,9 @@ pub(super) fn validate(new: &At, old: &At, errors: &mut FieldErrors) {
     }
     tolerations(&spec.at("tolerations"), &was.at("tolerations"), errors);
     gates(&spec.at("schedulingGates"), &was.at("schedulingGates"), errors);
+    if !was.at("schedulingGates").is_empty() {
+        gated::validate(&spec, &was, errors);
+    }
     if spec.value != was.value && !only_changeable_differs(spec.value, was.value) {
         let words = format!("pod updates may not change fields other than {CHANGEABLE}\n");
         spec.forbidden(errors, words + &difference(was.value, spec.value));
@@ -96,17 +99,14 @@ fn only_changeable_differs(new: &Value, old: &Value) -> bool {
             }
         });
     }
-    let gated = old.get("schedulingGates").and_then(Value::as_array).is_some_and(|g| !g.is_empty());
-    let free: &[&str] = if gated {
-        &["activeDeadlineSeconds", "schedulingGates", "tolerations", "nodeSelector", "affinity"]
-    } else {
-        &["activeDeadlineSeconds", "schedulingGates", "tolerations"]
-    };
-    for field in free {
+    if !edit::is_zero(old.get("schedulingGates")) {
+        gated::restore_checked_fields(&mut new, old);
+    }
+    for field in ["activeDeadlineSeconds", "schedulingGates", "tolerations"] {
         edit::take_from(&mut new, old, field);
     }
     let was = old.get("terminationGracePeriodSeconds").and_then(Value::as_i64);
-    if was.is_some_and(|seconds| seconds < 0) {
+    if was.is_some_and(|seconds| seconds < 0) && new["terminationGracePeriodSeconds"] == 1 {
         edit::take_from(&mut new, old, "terminationGracePeriodSeconds");
     }
     new == *old
@@ -139,6 +139,7 @@ fn collect(old: &Value, new: &Value, path: &str, lines: &mut Vec<String>) {
 
 /// The status of a pod in place of another.
 pub(super) fn validate_status(new: &At, old: &At, errors: &mut FieldErrors) {
+    apparmor::stay(&new.at("metadata.annotations"), &old.at("metadata.annotations"), errors);
     let (status, was) = (new.at("status"), old.at("status"));
     for condition in status.at("conditions").items() {
         let kind = condition.at("type");
@@ -156,7 +157,24 @@ pub(super) fn validate_status(new: &At, old: &At, errors: &mut FieldErrors) {
     if class.text() != was.text_of("qosClass") {
         class.invalid_as(errors, class.text(), IMMUTABLE);
     }
+    claim_statuses(&status.at("resourceClaimStatuses"), &new.at("spec.resourceClaims"), errors);
     addresses(&status, errors);
+}
+
+/// The pod's node may read the claims that are named here.
+fn claim_statuses(statuses: &At, claims: &At, errors: &mut FieldErrors) {
+    let known: HashSet<&str> = claims.items().map(|claim| claim.text_of("name")).collect();
+    let mut seen = HashSet::new();
+    for status in statuses.items() {
+        let name = status.at("name");
+        if !known.contains(name.text()) {
+            name.invalid(errors, "must match the name of an entry in `spec.resourceClaims`");
+        }
+        if !seen.insert(name.text()) {
+            name.duplicate(errors);
+        }
+        checks::optional_format(&status.at("resourceClaimName"), errors, formats::dns_subdomain);
+    }
 }
 
 fn addresses(status: &At, errors: &mut FieldErrors) {
@@ -194,40 +212,9 @@ pub(super) fn keep_all_but_ephemeral(new: &mut Value, old: &Value) {
     *new = made;
 }
 
-/// Takes everything from the old pod but what its containers ask for and may use.
-pub(super) fn keep_all_but_resources(new: &mut Value, old: &Value) {
-    let mut made = old.clone();
-    for field in ["resourceVersion", "managedFields"] {
-        object::keep(&mut made, new, field);
-    }
-    for list in ["containers", "initContainers"] {
-        resize(&mut made["spec"][list], &new["spec"][list]);
-    }
-    *new = made;
-}
-
-fn resize(containers: &mut Value, wanted: &Value) {
-    let last_first = wanted.as_array().into_iter().flatten().rev();
-    let wanted: HashMap<&str, &Value> = last_first.map(|it| (edit::text(it, "name"), it)).collect();
-    for container in containers.as_array_mut().into_iter().flatten() {
-        let Some(wanted) = wanted.get(edit::text(container, "name")).copied() else { continue };
-        for field in ["resources", "resizePolicy"] {
-            object::keep_top(container, wanted, field);
-        }
-    }
-}
-
 /// Whether a pod only stands for one that a kubelet runs by itself.
-fn is_static(pod: &At) -> bool {
+pub(super) fn is_static(pod: &At) -> bool {
     pod.at("metadata.annotations").value.get("kubernetes.io/config.mirror").is_some()
-}
-
-/// A pod in place of another by `pods/resize`.
-pub(super) fn validate_resize(new: &At, old: &At, errors: &mut FieldErrors) {
-    if is_static(old) {
-        return new.forbidden(errors, "static pods cannot be resized");
-    }
-    super::whole(new, errors);
 }
 
 /// A pod in place of another by `pods/ephemeralcontainers`: containers are added, never changed or

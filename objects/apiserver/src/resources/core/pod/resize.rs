@@ -1,0 +1,93 @@
+//! The subresource `pods/resize`: it changes the CPU and memory of containers, and nothing else.
+
+use std::collections::HashMap;
+
+use schema::Value;
+use values::quantity::Amount;
+
+use super::update::is_static;
+use crate::registry::object;
+use crate::status::FieldErrors;
+use crate::validation::at::At;
+
+const LISTS: [&str; 2] = ["containers", "initContainers"];
+const SIDES: [&str; 2] = ["requests", "limits"];
+
+/// Takes everything from the old pod except the resources of its containers.
+pub(super) fn keep_all_but_resources(new: &mut Value, old: &Value) {
+    let mut made = old.clone();
+    for field in ["resourceVersion", "managedFields"] {
+        object::keep(&mut made, new, field);
+    }
+    for list in LISTS {
+        resize(&mut made["spec"][list], &new["spec"][list]);
+    }
+    *new = made;
+}
+
+fn resize(containers: &mut Value, wanted: &Value) {
+    let wanted = wanted.as_array().into_iter().flatten().rev();
+    let wanted: HashMap<_, _> =
+        wanted.map(|container| (container["name"].as_str(), container)).collect();
+    for container in containers.as_array_mut().into_iter().flatten() {
+        let Some(&wanted) = wanted.get(&container["name"].as_str()) else { continue };
+        for field in ["resources", "resizePolicy"] {
+            object::keep_top(container, wanted, field);
+        }
+    }
+}
+
+/// Validates a resize. Both pods have the same containers, in the same order.
+pub(super) fn validate(new: &At, old: &At, errors: &mut FieldErrors) {
+    if is_static(old) {
+        return new.forbidden(errors, "static pods cannot be resized");
+    }
+    if old.text_of("spec.os.name") == "windows" {
+        return new.forbidden(errors, "windows pods cannot be resized");
+    }
+    super::whole(new, errors);
+    let (spec, was) = (new.at("spec"), old.at("spec"));
+    if super::qos_class(new.value) != super::qos_class(old.value) {
+        let message = "Pod QOS Class may not change as a result of resizing";
+        spec.invalid_as(errors, new.text_of("status.qosClass"), message);
+    }
+    for list in LISTS {
+        let (containers, before) = (spec.at(list), was.at(list));
+        for (container, before) in containers.items().zip(before.items()) {
+            let (resources, had) = (container.at("resources"), before.at("resources"));
+            reject_removals(&resources, &had, errors);
+            if fixed_resources(&resources) == fixed_resources(&had) {
+                continue;
+            }
+            if list == "containers" {
+                spec.forbidden(errors, "only cpu and memory resources are mutable");
+            } else {
+                let message =
+                    "only cpu and memory resources for init or sidecar containers are mutable";
+                container.forbidden(errors, message);
+            }
+        }
+    }
+}
+
+fn reject_removals(resources: &At, old: &At, errors: &mut FieldErrors) {
+    for side in SIDES {
+        let amounts = resources.at(side);
+        if old.at(side).entries().any(|(name, _)| !amounts.key(name).is_set()) {
+            amounts.forbidden(errors, format!("resource {side} cannot be removed"));
+        }
+    }
+}
+
+/// Returns the claims and amounts that a resize cannot change.
+fn fixed_resources<'v>(resources: &At<'_, 'v>) -> (&'v Value, [FixedAmounts<'v>; 2]) {
+    let resources = resources.value;
+    let amounts = SIDES.map(|side| {
+        let all = resources[side].as_object().into_iter().flatten();
+        let fixed = all.filter(|(name, _)| !matches!(name.as_str(), "cpu" | "memory"));
+        fixed.map(|(name, amount)| (name, Amount::of_json(amount))).collect()
+    });
+    (&resources["claims"], amounts)
+}
+
+type FixedAmounts<'v> = HashMap<&'v String, Option<Amount>>;
