@@ -29,7 +29,7 @@ pub(crate) struct ContainerFlags {
     containers: bool,
     /// The addresses of pods; each node gets 256 of them
     #[arg(long, default_value = "10.244.0.0/16", value_name = "CIDR", requires = "containers")]
-    pod_range: IpRange,
+    pub(super) pod_range: IpRange,
     /// The addresses of Services
     #[arg(long, default_value = "10.96.0.0/16", value_name = "CIDR", requires = "containers")]
     service_range: IpRange,

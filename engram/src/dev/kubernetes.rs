@@ -14,6 +14,7 @@ use apiserver::storage::Storage;
 use controllers::access::certificates::Signers;
 use controllers::access::service_accounts::pods_can_be_made;
 use controllers::connect;
+use controllers::network::ip_range::IpRange;
 use credentials::{Authority, SigningKey};
 use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;
@@ -95,12 +96,13 @@ impl Kubernetes {
         &mut self,
         host: Arc<NodeHost>,
         kubeconfig: PathBuf,
+        pod_range: IpRange,
     ) -> Result<()> {
         self.server.ready().await;
         create_storage_class(&kubeconfig).await?;
         let node = {
             let _threads = self.threads.0.as_ref().map(Runtime::enter);
-            NodeTask::start(host, Enrolment::Administrator(kubeconfig))
+            NodeTask::start(host, Enrolment::Administrator(kubeconfig, Some(pod_range)))
         };
         self.node.insert(node).ready().await
     }

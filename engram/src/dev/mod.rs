@@ -70,7 +70,8 @@ async fn start_node(
     match (&options.containers.host, kubernetes, state) {
         (Some(_), _, ready_text::Kubernetes::Failed(why)) => bail!("{why}"),
         (Some(host), Some(kubernetes), _) => {
-            kubernetes.start_node(Arc::clone(host), options.kubeconfig()).await
+            let pod_range = options.containers.pod_range;
+            kubernetes.start_node(Arc::clone(host), options.kubeconfig(), pod_range).await
         }
         _ => Ok(()),
     }

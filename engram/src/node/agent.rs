@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use controllers::joining::{ClusterApi, NodeSummary, NodeWatch};
-use controllers::network::ip_range::IpRange;
 use controllers::storage::folders;
 use tokio::sync::mpsc;
 
@@ -15,6 +14,7 @@ use super::containers;
 use super::enrolment::{CLIENT_CERTIFICATE, KUBECONFIG};
 use super::host::NodeHost;
 use super::network::PodNetwork;
+use super::routes::ClusterRanges;
 
 /// How often the machine is checked for what others have changed.
 const CHECK_EVERY: Duration = Duration::from_secs(30);
@@ -27,7 +27,7 @@ pub(super) struct NodeAgent<'a> {
     watch: NodeWatch,
     /// The certificate that `api` shows.
     certificate: Vec<u8>,
-    services: IpRange,
+    ranges: ClusterRanges,
     network: Option<PodNetwork>,
     /// Why `network` could not be applied.
     pub(super) network_fault: Option<String>,
@@ -38,7 +38,8 @@ impl<'a> NodeAgent<'a> {
     pub(super) async fn connect(host: &'a NodeHost) -> Result<Self> {
         let certificate = fs::read(host.path(CLIENT_CERTIFICATE))?;
         let api = node_api(host).await?;
-        let services = api.service_range().await?;
+        let ranges =
+            ClusterRanges { pods: api.pod_range().await?, services: api.service_range().await? };
         let watch = NodeWatch::start(&api);
         let volumes = Path::new(&host.data_dir).join("volumes");
         tokio::spawn(folders::serve_node(
@@ -47,7 +48,7 @@ impl<'a> NodeAgent<'a> {
             volumes,
             watch.shutdown(),
         ));
-        Ok(Self { host, api, watch, certificate, services, network: None, network_fault: None })
+        Ok(Self { host, api, watch, certificate, ranges, network: None, network_fault: None })
     }
 
     pub(super) fn own_node(&self) -> Option<NodeSummary> {
@@ -56,10 +57,17 @@ impl<'a> NodeAgent<'a> {
 
     /// Applies what has changed among the nodes.
     pub(super) async fn follow_nodes(&mut self) {
-        let network = PodNetwork::of(self.host, &self.watch.nodes(), self.services);
+        let network = PodNetwork::of(self.host, &self.watch.nodes(), self.ranges);
         let Some(network) = network.filter(|it| self.network.as_ref() != Some(it)) else { return };
         self.network_fault = network.apply(self.host).await.err().map(|it| format!("{it:#}"));
         self.network_fault.iter().for_each(|fault| self.warn("PodNetworkFailed", fault.clone()));
+        if let [first, others @ ..] = &network.routes.rejected[..] {
+            let more = match others.len() {
+                0 => String::new(),
+                count => format!(", nor are {count} more"),
+            };
+            self.warn("PodRangeRejected", format!("{first}, so it is not routed{more}"));
+        }
         self.network = Some(network);
     }
 
@@ -83,6 +91,9 @@ impl<'a> NodeAgent<'a> {
 
     async fn check(&mut self) {
         self.network = None;
+        if let Ok(Some(pods)) = self.api.pod_range().await {
+            self.ranges.pods = Some(pods);
+        }
         if let Ok(Some(fault)) = self.api.clock_fault(CLOCK_DIFFERENCE_SECONDS_MAX).await {
             self.warn("ClockDiffers", fault);
         }

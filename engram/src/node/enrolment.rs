@@ -7,10 +7,12 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use controllers::joining::{self, ClusterAdmin, ClusterApi, ClusterEndpoint, JoinError, JoinToken};
+use controllers::network::ip_range::IpRange;
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
 
 use super::host::NodeHost;
+use crate::help;
 
 /// The kubelet writes and renews these two.
 pub(super) const CLIENT_CERTIFICATE: &str = "pki/kubelet-client-current.pem";
@@ -21,8 +23,8 @@ const OWN_TOKEN_LIFE: Duration = Duration::from_secs(900);
 
 /// By which right a machine becomes a node.
 pub(crate) enum Enrolment {
-    /// The path of an administrator's kubeconfig.
-    Administrator(PathBuf),
+    /// The path of an administrator's kubeconfig, and the cluster's pod range if it is known.
+    Administrator(PathBuf, Option<IpRange>),
     /// A token, and the cluster that knows it.
     Token(ClusterEndpoint, JoinToken),
     /// The certificate of an earlier start, perhaps with a new address of the API server.
@@ -40,13 +42,14 @@ impl Enrolment {
     }
 
     /// Checks that the node may have its name, and writes its kubeconfigs. An administrator also
-    /// approves the serving certificates of all nodes until `shutdown`.
+    /// approves the certificates of all nodes until `shutdown`.
     pub(super) async fn complete(self, host: &NodeHost, shutdown: CancellationToken) -> Result<()> {
         let pem = host.path(CLIENT_CERTIFICATE);
         let as_node = json!({"client-certificate": pem, "client-key": pem});
+        let needs_approval = matches!(self, Self::Token(..));
         let (endpoint, token) = match self {
             Self::Token(endpoint, token) => (endpoint, Some(token)),
-            Self::Administrator(path) => {
+            Self::Administrator(path, pod_range) => {
                 let admin = ClusterAdmin::open(&path).await?;
                 if stored_endpoint(host).is_ok_and(|it| it.ca_data != admin.endpoint.ca_data)
                     && Path::new(&pem).exists()
@@ -54,8 +57,11 @@ impl Enrolment {
                     bail!("the node belongs to another cluster: remove {}", host.path("pki"));
                 }
                 admin.prepare().await.context("cannot prepare the cluster for nodes")?;
-                admin.start_approver(&host.name, shutdown).await?;
+                if let Some(range) = pod_range {
+                    admin.publish_pod_range(range).await?;
+                }
                 let token = admin.create_token(OWN_TOKEN_LIFE).await?;
+                admin.start_approvers((&host.name, host.address), &token, shutdown).await?;
                 (admin.endpoint, Some(token))
             }
             Self::Member(server) => {
@@ -68,7 +74,7 @@ impl Enrolment {
         if let Some(token) = token {
             let bootstrap = endpoint.kubeconfig(&json!({"token": token.bearer()}));
             if !Path::new(&pem).exists() {
-                check_newcomer(host, &bootstrap).await?;
+                check_newcomer(host, &bootstrap, needs_approval).await?;
             }
             host.write("bootstrap.kubeconfig", &bootstrap)?;
         }
@@ -90,7 +96,8 @@ fn join_again(host: &NodeHost) -> String {
     format!("to join again, remove {} and give a new token", host.path("pki"))
 }
 
-async fn check_newcomer(host: &NodeHost, kubeconfig: &str) -> Result<()> {
+/// `needs_approval`: whether an administrator must let this machine take over an existing Node.
+async fn check_newcomer(host: &NodeHost, kubeconfig: &str, needs_approval: bool) -> Result<()> {
     let api = ClusterApi::new(kubeconfig).await?;
     // A real API server learns of a new token and of new rights a moment after they are stored.
     let mut node = api.node(&host.name).await;
@@ -101,6 +108,14 @@ async fn check_newcomer(host: &NodeHost, kubeconfig: &str) -> Result<()> {
     }
     match node {
         Ok(Some(node)) if node.address != Some(host.address) => refuse_name(host, &api).await,
+        Ok(Some(_)) if needs_approval => {
+            help::complain(&format!(
+                "the node {0:?} exists already, so this machine waits: approve its request \
+                 (`kubectl get csr`, `kubectl certificate approve`), or `kubectl delete node {0}`",
+                host.name
+            ));
+            Ok(())
+        }
         Err(JoinError::Refusal(401, _)) => {
             bail!("the token has expired, or the API server lacks --enable-bootstrap-token-auth")
         }

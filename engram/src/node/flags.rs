@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand};
+use controllers::network::ip_range::IpRange;
 use server::config::go_duration;
 
 /// Make this machine a node that runs containers. Needs root, containerd, the kubelet, kube-proxy
@@ -24,6 +25,9 @@ pub(crate) struct NodeCommand {
     /// An administrator's kubeconfig: prepare that cluster for nodes, and be its first one
     #[arg(long, value_name = "FILE", conflicts_with = "join")]
     pub(super) kubeconfig: Option<PathBuf>,
+    /// The controllers' --cluster-cidr; no node routes addresses outside it to another node
+    #[arg(long, value_name = "CIDR", requires = "kubeconfig", value_parser = pod_range)]
+    pub(super) pod_range: Option<IpRange>,
     /// Where certificates, images and volumes are kept
     #[arg(long, default_value = "engram-node", value_name = "DIR")]
     pub(super) data_dir: PathBuf,
@@ -84,6 +88,11 @@ fn server_url(text: &str) -> Result<String, String> {
         Some(rest) => Ok(format!("https://{rest}")),
         None => Err("a URL such as https://192.0.2.1:6443".to_owned()),
     }
+}
+
+fn pod_range(text: &str) -> Result<IpRange, String> {
+    let range = text.parse::<IpRange>().ok().filter(|range| !range.is_v6());
+    range.ok_or_else(|| "an IPv4 range such as 10.244.0.0/16".to_owned())
 }
 
 fn token_life(text: &str) -> Result<Duration, String> {

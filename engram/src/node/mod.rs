@@ -16,6 +16,7 @@ mod lifecycle;
 mod mounts;
 mod network;
 mod programs;
+mod routes;
 mod supervisor;
 
 use std::ffi::OsString;
@@ -74,7 +75,7 @@ async fn serve(command: NodeCommand) -> Result<()> {
         .transpose()
         .map_err(|it| anyhow!("{it}"))?;
     let enrolment = match (command.kubeconfig, command.join, token) {
-        (Some(path), ..) => Enrolment::Administrator(path),
+        (Some(path), ..) => Enrolment::Administrator(path, command.pod_range),
         (None, server, _) if enrolment::has_joined(&command.data_dir) => Enrolment::Member(server),
         (None, Some(server), Some(token)) => Enrolment::discover(&server, token).await?,
         _ => bail!(

@@ -1,7 +1,6 @@
 //! The network of pods: a bridge with the node's range, and a route to the range of each other
 //! node.
 
-use std::collections::BTreeMap;
 use std::fs;
 use std::net::Ipv4Addr;
 use std::path::Path;
@@ -14,6 +13,7 @@ use serde_json::{Value, json};
 use super::firewall;
 use super::host::{NodeHost, RUN_FOLDER, write_private};
 use super::programs::run_line;
+use super::routes::{ClusterRanges, Routes};
 
 pub(super) const BRIDGE: &str = "engram0";
 pub(super) const CNI_FOLDER: &str = "/run/engram/cni";
@@ -60,30 +60,34 @@ async fn has_bridge() -> bool {
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct PodNetwork {
     own: IpRange,
-    others: BTreeMap<IpRange, Ipv4Addr>,
+    pub(super) routes: Routes,
     services: IpRange,
 }
 
 impl PodNetwork {
     /// None until this node has a range.
-    pub(super) fn of(host: &NodeHost, nodes: &[NodeSummary], services: IpRange) -> Option<Self> {
+    pub(super) fn of(
+        host: &NodeHost,
+        nodes: &[NodeSummary],
+        cluster: ClusterRanges,
+    ) -> Option<Self> {
         let own = nodes.iter().find(|node| node.name == host.name)?.pod_range?;
-        let mut others = BTreeMap::new();
-        others.extend(nodes.iter().filter_map(|node| node.pod_range.zip(node.address)));
-        others.retain(|range, address| *range != own && *address != host.address);
-        Some(Self { own, others, services })
+        let routes = Routes::choose((&host.name, host.address, own), nodes, cluster);
+        Some(Self { own, routes, services: cluster.services })
     }
 
     /// Makes the machine agree with it. *Errors*: a route that fails does not hold up the others.
     pub(super) async fn apply(&self, host: &NodeHost) -> Result<()> {
-        firewall::install(self.own, &self.others.keys().copied().collect::<Vec<_>>()).await?;
+        firewall::install(self.own, &self.routes.via.keys().copied().collect::<Vec<_>>()).await?;
         // Order: with this file the node becomes ready.
         let plugins = self.plugins(mtu(host.address).await?);
         write_private(&format!("{CNI_FOLDER}/engram.conflist"), &plugins.to_string())?;
         // A request to an unused Service address must not leave by the default route.
         let mut wanted =
             vec![format!("{} dev {BRIDGE} scope link src {}", self.services, host.address)];
-        wanted.extend(self.others.iter().map(|(range, address)| format!("{range} via {address}")));
+        wanted.extend(
+            self.routes.via.iter().map(|(range, address)| format!("{range} via {address}")),
+        );
         for line in run_line(&format!("ip route show {PROTOCOL}")).await?.lines() {
             match wanted.iter().position(|route| line.starts_with(&format!("{route} "))) {
                 Some(at) => drop(wanted.swap_remove(at)),

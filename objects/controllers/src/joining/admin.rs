@@ -1,6 +1,6 @@
 //! What an administrator does so that machines can join: rights, the published CA, tokens.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 use std::time::Duration;
 
@@ -12,8 +12,9 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::api::{ClusterApi, ClusterEndpoint, JoinError};
+use super::api::{ClusterApi, ClusterEndpoint, JoinError, POD_RANGE, PUBLIC_CONFIG_MAPS};
 use super::discovery::{CLUSTER_INFO, takes_no_nodes, verified_ca};
+use super::join_approver::{self, OwnNode, TOKEN_GROUP};
 use super::serving_approver;
 use super::token::JoinToken;
 use crate::connect::{ConnectError, connect_directly};
@@ -58,10 +59,28 @@ impl ClusterAdmin {
                 self.api.create(&path, object).await?;
             }
         }
+        self.revoke_any_name().await?;
         let kubeconfig = self.endpoint.kubeconfig(&json!({}));
         let info =
             json!({"metadata": {"name": "cluster-info"}, "data": {"kubeconfig": kubeconfig}});
-        self.api.create("/api/v1/namespaces/kube-public/configmaps", &info).await
+        self.api.create(PUBLIC_CONFIG_MAPS, &info).await
+    }
+
+    /// Removes the rule by which earlier releases let a token request any node's name.
+    async fn revoke_any_name(&self) -> Result<(), JoinError> {
+        let path = "/apis/rbac.authorization.k8s.io/v1/clusterroles/engram:node-joining";
+        let mut role = self.api.get(path).await?;
+        let Some(rules) = role["rules"].as_array_mut() else { return Ok(()) };
+        let count = rules.len();
+        rules.retain(|rule| rule["resources"] != json!(["certificatesigningrequests/nodeclient"]));
+        if rules.len() == count { Ok(()) } else { self.api.replace(path, &role).await }
+    }
+
+    /// Publishes the range of all pod addresses. Nodes route nothing outside it.
+    pub async fn publish_pod_range(&self, range: IpRange) -> Result<(), JoinError> {
+        let object = json!({"metadata": {"name": POD_RANGE}, "data": {"range": range.to_string()}});
+        self.api.create(PUBLIC_CONFIG_MAPS, &object).await?;
+        self.api.replace(&format!("{PUBLIC_CONFIG_MAPS}/{POD_RANGE}"), &object).await
     }
 
     /// Creates a token for a machine that has the CA already.
@@ -75,7 +94,7 @@ impl ClusterAdmin {
                 "token-id": token.id, "token-secret": token.secret,
                 "expiration": format!("{end:.0}"),
                 "usage-bootstrap-authentication": "true", "usage-bootstrap-signing": "true",
-                "auth-extra-groups": "system:bootstrappers:engram",
+                "auth-extra-groups": TOKEN_GROUP,
             },
         });
         self.api.create("/api/v1/namespaces/kube-system/secrets", &secret).await?;
@@ -100,20 +119,39 @@ impl ClusterAdmin {
         Err(JoinError::Input(text.to_owned()))
     }
 
-    /// Approves the serving certificates of kubelets in the background, until shutdown.
-    pub async fn start_approver(
+    /// Approves the certificates of kubelets in the background, until shutdown. The node of this
+    /// name and address runs on this machine, and joins with `own_token`.
+    pub async fn start_approvers(
         &self,
-        own_node: &str,
+        (own_node, own_address): (&str, Ipv4Addr),
+        own_token: &JoinToken,
         shutdown: CancellationToken,
     ) -> Result<(), JoinError> {
         let server: http::Uri = self.endpoint.server.parse().unwrap_or_default();
         let host = server.host().unwrap_or_default().to_owned();
-        let mut ranges = vec![self.api.service_range().await?];
+        let mut ranges = vec![self.api.service_range().await?, IpAddr::V4(own_address).into()];
         ranges.extend(host.parse::<IpAddr>().map(IpRange::from));
-        let names = serving_approver::ServerNames { own_node: own_node.to_owned(), host, ranges };
+        ranges.extend(self.server_addresses().await?.into_iter().map(IpRange::from));
+        let own_node = own_node.to_owned();
+        let token_user = format!("system:bootstrap:{}", own_token.id);
+        let own = OwnNode { name: own_node.clone(), token_user };
+        let names = serving_approver::ServerNames { own_node, own_address, host, ranges };
         let context = Context::new(self.api.0.clone(), Options::default(), shutdown);
+        tokio::spawn(join_approver::run(context.clone(), own));
         tokio::spawn(serving_approver::run(context, names));
         Ok(())
+    }
+
+    /// Returns the addresses that the API servers advertise.
+    async fn server_addresses(&self) -> Result<Vec<IpAddr>, JoinError> {
+        let path = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices/kubernetes";
+        let slice = match self.api.get(path).await {
+            Err(JoinError::Refusal(404, _)) => Value::Null,
+            slice => slice?,
+        };
+        let endpoints = slice["endpoints"].as_array().into_iter().flatten();
+        let addresses = endpoints.filter_map(|it| it["addresses"].as_array()).flatten();
+        Ok(addresses.filter_map(|address| address.as_str()?.parse().ok()).collect())
     }
 }
 

@@ -19,6 +19,9 @@ use crate::network::ip_range::IpRange;
 /// More than any object has. During discovery, the server is not verified yet.
 const ANSWER_BYTES_MAX: usize = 4 << 20;
 const ANSWER_WITHIN: Duration = Duration::from_secs(20);
+pub(super) const PUBLIC_CONFIG_MAPS: &str = "/api/v1/namespaces/kube-public/configmaps";
+/// The ConfigMap in which the first node publishes the cluster's pod range.
+pub(super) const POD_RANGE: &str = "engram-pod-range";
 
 /// Why a step of joining failed.
 #[derive(Debug, thiserror::Error)]
@@ -111,6 +114,17 @@ impl ClusterApi {
         ranges.find(|range| !range.is_v6()).ok_or_else(missing)
     }
 
+    /// Returns the range of all pod addresses, if the cluster publishes it.
+    pub async fn pod_range(&self) -> Result<Option<IpRange>, JoinError> {
+        let object = match self.get(&format!("{PUBLIC_CONFIG_MAPS}/{POD_RANGE}")).await {
+            // 403: the first node runs an earlier release, which grants no such permission.
+            Err(JoinError::Refusal(403 | 404, _)) => return Ok(None),
+            object => object?,
+        };
+        let range = object["data"]["range"].as_str().unwrap_or_default().parse();
+        range.map(Some).map_err(|why| JoinError::Input(format!("kube-public/{POD_RANGE}: {why}")))
+    }
+
     /// A sentence about this machine's clock, if it differs from the server's by more than that.
     pub async fn clock_fault(&self, seconds_max: i64) -> Result<Option<String>, JoinError> {
         let before = Timestamp::now().as_second();
@@ -147,6 +161,10 @@ impl ClusterApi {
             Ok(_) | Err(JoinError::Refusal(409, _)) => Ok(()),
             Err(error) => Err(error),
         }
+    }
+
+    pub(super) async fn replace(&self, path: &str, object: &Value) -> Result<(), JoinError> {
+        self.call(Method::PUT, path, object).await.map(drop)
     }
 
     pub(super) async fn get(&self, path: &str) -> Result<Value, JoinError> {

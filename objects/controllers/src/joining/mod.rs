@@ -6,6 +6,7 @@
 mod admin;
 mod api;
 mod discovery;
+mod join_approver;
 mod node_watch;
 mod serving_approver;
 mod token;

@@ -21,6 +21,8 @@ pub(super) const COMPONENT: &str = "engram-node";
 pub struct NodeSummary {
     /// Its name.
     pub name: String,
+    /// When it was created, in Unix seconds.
+    pub created_at: i64,
     /// Its internal address.
     pub address: Option<Ipv4Addr>,
     /// The IPv4 addresses of its pods.
@@ -41,6 +43,7 @@ impl NodeSummary {
         let report = ready.filter(|it| it.status == "True");
         Self {
             name: node.name_any(),
+            created_at: node.creation_timestamp().map_or(i64::MAX, |it| it.0.as_second()),
             address: internal.find_map(|it| it.address.parse().ok()),
             pod_range: ranges.filter_map(|it| it.parse::<IpRange>().ok()).find(|it| !it.is_v6()),
             ready_at: report.and_then(|it| Some(it.last_heartbeat_time.as_ref()?.0.as_second())),

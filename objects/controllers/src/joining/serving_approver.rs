@@ -28,8 +28,10 @@ const LOOK_AGAIN: Duration = Duration::from_secs(10);
 
 /// The names and addresses by which clients reach the API server.
 pub(super) struct ServerNames {
-    /// The administrator's node, which may share them.
+    /// The administrator's node, which may share them. No join token gets its name.
     pub(super) own_node: String,
+    /// The only address for which that node is trusted, whatever its Node reports.
+    pub(super) own_address: Ipv4Addr,
     pub(super) host: String,
     pub(super) ranges: Vec<IpRange>,
 }
@@ -81,7 +83,7 @@ async fn decide(context: &Context, names: &ServerNames, key: &ObjectKey) -> Reco
 
 impl ServerNames {
     fn allow(&self, wanted: &AlternativeName, node: &NodeSummary, all: &[NodeSummary]) -> bool {
-        let is_trusted = node.name == self.own_node;
+        let is_trusted = node.name == self.own_node && node.address == Some(self.own_address);
         match (wanted, node.address) {
             (AlternativeName::Dns(name), _) if *name == node.name => {
                 is_trusted || !self.has_name(name)
@@ -112,7 +114,8 @@ mod tests {
     #[test]
     fn a_node_gets_no_name_or_address_of_others() {
         let ranges = vec!["10.96.0.0/16".parse().unwrap()];
-        let names = ServerNames { own_node: "one".into(), host: "api".into(), ranges };
+        let own_address = [192, 0, 2, 1].into();
+        let names = ServerNames { own_node: "one".into(), own_address, host: "api".into(), ranges };
         let node = |name: &str, address: [u8; 4]| NodeSummary {
             name: name.to_owned(),
             address: Some(address.into()),
@@ -127,6 +130,8 @@ mod tests {
         assert!(allows("two", own, AlternativeName::Ip(own.into())));
         assert!(!allows("two", own, dns("one")));
         assert!(!allows("two", own, AlternativeName::Ip(vec![192, 0, 2, 3])));
+        assert!(allows("one", [192, 0, 2, 1], AlternativeName::Ip(vec![192, 0, 2, 1])));
+        assert!(!allows("one", [10, 96, 0, 1], AlternativeName::Ip(vec![10, 96, 0, 1])));
         for name in ["api", "kubernetes", "kubernetes.default.svc.cluster.local"] {
             assert!(!allows(name, own, dns(name)), "{name}");
         }

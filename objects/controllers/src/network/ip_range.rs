@@ -30,7 +30,8 @@ impl IpRange {
     }
 
     /// The range of this prefix that holds the first address.
-    pub(crate) fn with_prefix(self, prefix: u32) -> Self {
+    #[must_use]
+    pub fn with_prefix(self, prefix: u32) -> Self {
         Self { first: self.first & !host_bits(prefix), prefix, ..self }
     }
 

@@ -10,7 +10,7 @@ const DIGITAL_SIGNATURE: &str = "digital signature";
 const KEY_ENCIPHERMENT: &str = "key encipherment";
 
 /// Whether a request is for the certificate with which a node is a client.
-pub(super) fn check_client(request: &CertificateRequest, usages: &[String]) -> Result<(), String> {
+pub(crate) fn check_client(request: &CertificateRequest, usages: &[String]) -> Result<(), String> {
     check_group(request)?;
     if let Some(name) = request.names.first() {
         let kind = match name {

@@ -4,7 +4,7 @@
 
 pub mod approving;
 pub mod cleaner;
-mod kubelet;
+pub(crate) mod kubelet;
 pub mod pod_requests;
 pub mod signing;
 pub mod trust_bundle;

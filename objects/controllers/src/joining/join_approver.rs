@@ -1,0 +1,90 @@
+//! Approves the first client certificate of a machine that joins with a token.
+//!
+//! Invariant: a token never gets the name of an existing Node, nor that of the administrator's
+//! node. That certificate could read the Secrets of the node's pods, and request a serving
+//! certificate for the node's address, which may be the API server's. Such a request stays pending,
+//! with an event, until an administrator deletes the Node or approves the request.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use credentials::CertificateRequest;
+use futures::FutureExt as _;
+use k8s_openapi::api::certificates::v1::CertificateSigningRequest;
+
+use super::api::{ClusterApi, JoinError};
+use super::node_watch::{COMPONENT, node_reference};
+use crate::access::certificates::approving::approve;
+use crate::access::certificates::{KUBELET_CLIENT, kubelet};
+use crate::runtime::recorder::Severity;
+use crate::runtime::wiring::{queue_changes, reconcile_keys};
+use crate::{Context, Error, ObjectKey, Queue, ReconcileResult};
+
+/// The group of all join tokens.
+pub(super) const TOKEN_GROUP: &str = "system:bootstrappers:engram";
+const RETRY_AFTER: Duration = Duration::from_secs(5);
+
+/// The node that runs the approver.
+pub(super) struct OwnNode {
+    pub(super) name: String,
+    /// The user of the token that was created for this node alone.
+    pub(super) token_user: String,
+}
+
+pub(super) async fn run(context: Context, own: OwnNode) {
+    let queue = Queue::new();
+    let requests = context.informer::<CertificateSigningRequest>();
+    queue_changes(&requests, &queue, |change| is_pending(change.object()));
+    let it = Arc::new((context.clone(), own));
+    reconcile_keys(&context, "join-approver", 1, &queue, &it, |it, key| {
+        decide(&it.0, &it.1, key).boxed()
+    })
+    .await;
+}
+
+fn is_pending(request: &CertificateSigningRequest) -> bool {
+    let conditions = request.status.as_ref().and_then(|status| status.conditions.as_ref());
+    request.spec.signer_name == KUBELET_CLIENT
+        && request.spec.groups.iter().flatten().any(|group| group == TOKEN_GROUP)
+        && conditions.is_none_or(Vec::is_empty)
+}
+
+async fn decide(context: &Context, own: &OwnNode, key: &ObjectKey) -> ReconcileResult {
+    let object = context.informer::<CertificateSigningRequest>().get(key);
+    let Some(object) = object.filter(|it| is_pending(it)) else { return Ok(None) };
+    let Some(name) = node_name(&object) else { return Ok(None) };
+    let is_free = if name == own.name {
+        object.spec.username.as_ref() == Some(&own.token_user)
+    } else {
+        !node_exists(context, &name).await?
+    };
+    if is_free {
+        return approve(&context.client, &object, "No other node has this name.").await;
+    }
+    let message = format!(
+        "a machine with a join token requests this node's name: if it replaces the node, use \
+         `kubectl certificate approve {}`",
+        key.name
+    );
+    let recorder = context.recorder(COMPONENT);
+    recorder.record(node_reference(&name), Severity::Warning, "NodeNameTaken", message);
+    Ok(Some(RETRY_AFTER))
+}
+
+/// Returns the node's name if this is a valid request for a kubelet's client certificate.
+fn node_name(object: &CertificateSigningRequest) -> Option<String> {
+    let request = CertificateRequest::from_pem(&object.spec.request.0).ok()?;
+    kubelet::check_client(&request, object.spec.usages.as_deref().unwrap_or_default()).ok()?;
+    let name = request.common_name.strip_prefix("system:node:")?;
+    // The name becomes part of a URL.
+    values::formats::dns_subdomain(name).is_empty().then(|| name.to_owned())
+}
+
+/// Asks the API server, because a cache may not have a Node that has just registered.
+async fn node_exists(context: &Context, name: &str) -> Result<bool, Error> {
+    match ClusterApi(context.client.clone()).get(&format!("/api/v1/nodes/{name}")).await {
+        Ok(_) => Ok(true),
+        Err(JoinError::Refusal(404, _)) => Ok(false),
+        Err(error) => Err(Error::Object(format!("cannot read the Node {name}: {error}"))),
+    }
+}
