@@ -21,6 +21,8 @@ mod domain;
 mod encryption;
 mod end;
 mod extension_servers;
+mod guards;
+mod joining;
 mod kubernetes;
 mod limits_and_quotas;
 mod line;

@@ -15,6 +15,7 @@ pub mod diff;
 pub mod door;
 pub mod ecosystem;
 pub mod encrypted;
+pub mod guards;
 pub mod job_handover;
 pub mod kubectl;
 pub mod process;

@@ -180,7 +180,7 @@ pub(crate) const ROOMS: &[Room] = &[
             "credentials",
             "cluster_tools",
         ],
-        tests_use: &["programs"],
+        tests_use: &["programs", "kubernetes_harness"],
     },
     Room {
         name: "programs",

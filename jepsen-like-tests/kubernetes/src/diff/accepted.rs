@@ -240,8 +240,44 @@ pub const NOT_ASKED: &[(&str, &str)] = &[
         "refused: the cryptographic library does not have the curve",
     ),
     (
+        "a role or binding that grants very many permissions which its author lacks",
+        "the 403 lists the first few thousand; rules that take more than 20 million lookups to compare are rejected unless the author may `escalate` or `bind`",
+    ),
+    (
+        "admission plugins that are off by default",
+        "only NodeRestriction exists; enabling another one causes a warning at the start",
+    ),
+    (
+        "`limitedResources` in the configuration of ResourceQuota",
+        "not enforced; the server warns of it at the start",
+    ),
+    (
+        "permission checks on roles, bindings and signers",
+        "run before each round of mutating webhooks, where kube-apiserver runs them after the last",
+    ),
+    (
+        "a ResourceClaim that is both invalid and not permitted",
+        "the 422 lists only the invalid fields; the names and conditions inside an allocation or a device's status are not validated",
+    ),
+    (
+        "`pods/resize`",
+        "changes to pod-level `spec.resources` and to the list of containers are ignored; a kubelet that cannot resize is not detected",
+    ),
+    (
+        "the status of a pod",
+        "a terminated container may become running again; `hostIPs` and the details of container statuses are not validated",
+    ),
+    (
+        "a key in both `matchLabelKeys` and its label selector",
+        "accepted, where kube-apiserver rejects it",
+    ),
+    (
+        "a creation just after its namespace was deleted",
+        "may still succeed until the server's cache has the deletion, where kube-apiserver reads the store",
+    ),
+    (
         "who may do what",
-        "asked by a member of `system:masters`; of the authorizers, webhooks are refused at the start",
+        "compared only by the table in `guards.txt`; of the authorizers, webhooks are refused at the start",
     ),
     (
         "roles of clusters that began before Kubernetes 1.14",

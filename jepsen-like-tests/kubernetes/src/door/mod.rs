@@ -1,5 +1,5 @@
 //! What stands before the registry, on both servers: extension servers, users in headers, protobuf,
-//! WebSocket, priority and fairness.
+//! WebSocket, priority and fairness, and the [`guards`] against restricted users.
 //!
 //! `door.txt` has what plain requests can say. The probes do the rest: each acts on one server,
 //! checks what must hold there and returns what it saw, which must be equal on both.
@@ -24,9 +24,9 @@ use crate::client::Client;
 use crate::diff::compare::compare;
 use crate::diff::conversation::Conversation;
 use crate::diff::{protobuf, topics};
-use crate::pause;
 use crate::process::Programs;
 use crate::sides::{Api, Side, Store};
+use crate::{guards, pause};
 
 const PATIENCE: Duration = Duration::from_secs(90);
 const PROBES: [&str; 8] = [
@@ -66,6 +66,14 @@ pub async fn run(programs: &Programs, seed: u64) -> Result<()> {
     for name in PROBES {
         let [real, other] = [&theirs, &ours].map(|it| probe(name, &it.client, &certificates, seed));
         let result = agree(tokio::join!(real, other));
+        results.push(result.inspect_err(|error| println!("{name}: {error:#}")).is_ok());
+    }
+    drop((theirs, ours));
+    for (name, api, store) in
+        [("guards-real", Api::Real, Store::Etcd), ("guards-ours", Api::Ours, Store::Engram)]
+    {
+        let side = Side::start(programs, folder.path(), name, api, store, &guards::FLAGS).await?;
+        let result = guards::check(&side.client).await;
         results.push(result.inspect_err(|error| println!("{name}: {error:#}")).is_ok());
     }
     let count = |wanted: bool| results.iter().filter(|result| **result == wanted).count() as u64;
