@@ -74,10 +74,10 @@ pub(super) fn validate(new: &At, old: &At, errors: &mut FieldErrors) {
             consumers.forbidden(errors, message);
         }
     }
-    if allocation.is_set() && was.has("allocation") {
-        checks::immutable_unshown(&allocation, &was.at("allocation"), errors);
-    } else {
+    if !allocation.is_set() || !was.has("allocation") {
         devices::fits(&allocation.at("devices.results"), RESULTS_MAX, errors);
+    } else if allocation.value != was.at("allocation").value {
+        allocation.invalid_as(errors, Value::Null, "field cannot be modified once set");
     }
 }
 
