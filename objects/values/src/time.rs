@@ -68,6 +68,13 @@ impl From<jiff::Timestamp> for Time {
     }
 }
 
+/// Reads an RFC 3339 time for comparisons with the clock. jiff's calendar ends 26 hours before
+/// Go's, so a later time, such as `9999-12-31T23:59:59Z` for "never", becomes jiff's last one.
+pub fn parse_saturating(text: &str) -> Option<jiff::Timestamp> {
+    let Time { seconds, nanos } = Time::parse(text).ok()?;
+    Some(jiff::Timestamp::new(seconds, nanos.cast_signed()).unwrap_or(jiff::Timestamp::MAX))
+}
+
 /// A time as most objects have it: whole seconds, UTC.
 pub fn text(time: jiff::Timestamp) -> String {
     Time::from(time).to_seconds_text()
@@ -314,6 +321,16 @@ mod tests {
             );
             assert_eq!(error, expected);
         }
+    }
+
+    #[test]
+    fn a_time_beyond_the_calendar_of_jiff_becomes_its_last_one() {
+        for text in ["9999-12-31T23:59:59Z", "9999-12-30T23:00:00-24:00"] {
+            assert_eq!(parse_saturating(text), Some(jiff::Timestamp::MAX));
+        }
+        let first = parse_saturating("0000-01-01T00:00:00+01:00");
+        assert_eq!(first, "-000001-12-31T23:00:00Z".parse().ok());
+        assert_eq!(parse_saturating("never"), None);
     }
 
     #[test]

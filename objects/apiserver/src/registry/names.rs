@@ -59,5 +59,5 @@ fn suffix(entropy: &dyn Entropy) -> String {
 
 /// Reads a time of an object.
 pub(crate) fn parse_time(text: &str) -> Option<Timestamp> {
-    text.parse().ok()
+    values::time::parse_saturating(text)
 }

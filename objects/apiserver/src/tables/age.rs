@@ -13,7 +13,7 @@ pub(crate) fn since(timestamp: &Value, now: Timestamp) -> String {
 
 /// Reads a stored timestamp, in whole seconds or in microseconds.
 pub(crate) fn read(timestamp: &Value) -> Option<Timestamp> {
-    timestamp.as_str()?.parse().ok()
+    values::time::parse_saturating(timestamp.as_str()?)
 }
 
 /// A duration with two or three significant figures.

@@ -95,7 +95,7 @@ fn signature(token: &Secret, kubeconfig: &str) -> Option<(String, String)> {
 /// A token whose expiration is invalid counts as expired.
 fn expiry(secret: &Secret) -> Option<Timestamp> {
     let text = field(secret, "expiration").filter(|_| is_bootstrap_token(secret))?;
-    Some(text.parse().unwrap_or(Timestamp::UNIX_EPOCH))
+    Some(values::time::parse_saturating(&text).unwrap_or(Timestamp::UNIX_EPOCH))
 }
 
 fn field(secret: &Secret, key: &str) -> Option<String> {

@@ -9,6 +9,7 @@ use futures::{StreamExt as _, stream};
 use jiff::Timestamp;
 use schema::Value;
 use values::shell::ScriptEnd;
+use values::time::parse_saturating;
 
 use super::{NOT_RUN, follow, status_of};
 use crate::registry::Registry;
@@ -31,8 +32,8 @@ pub(crate) fn log(
 ) -> Result<ByteChunks, Status> {
     let (name, now) = (text(container, "name"), Timestamp::now());
     let run = wanted_run(pod, name, options.previous)?;
-    let finished = text(run, "finishedAt").parse::<Timestamp>().ok();
-    let mut lines = lines(pod, container, text(run, "startedAt").parse().unwrap_or(now));
+    let finished = parse_saturating(text(run, "finishedAt"));
+    let mut lines = lines(pod, container, parse_saturating(text(run, "startedAt")).unwrap_or(now));
     lines.retain(|(time, _)| time.as_second() >= options.since(now));
     let until = finished.unwrap_or(now);
     let past = lines.partition_point(|(time, _)| *time <= until);
