@@ -32,10 +32,11 @@ pub mod table;
 
 pub use kube::Client;
 pub use options::Options;
-pub use run::run;
+pub use run::{run, run_campaigning};
 pub use runtime::accounts::AnonymousClient;
 pub use runtime::context::Context;
 pub use runtime::error::{Error, ReconcileResult};
+pub use runtime::health::Health;
 pub use runtime::informer::{Change, Informer, InformerKind, Informers};
 pub use runtime::key::ObjectKey;
 pub use runtime::queue::Queue;

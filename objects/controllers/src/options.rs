@@ -12,6 +12,7 @@ use crate::network::ip_range::IpRange;
 use crate::node::lifecycle::NodeLifecycleSettings;
 use crate::node::ranges::NodeRangeSettings;
 use crate::runtime::accounts::AnonymousClient;
+use crate::runtime::health::Health;
 use crate::runtime::leader;
 use crate::scheduler::SchedulerConfig;
 use crate::storage::VolumeSettings;
@@ -25,7 +26,7 @@ pub struct Options {
     pub scheduler: SchedulerConfig,
     /// How many simulated nodes there are; 0 for none.
     pub sim_nodes: usize,
-    /// How many keys of one kind are worked on at the same time.
+    /// How many keys of one kind and one namespace are worked on at the same time.
     pub workers: usize,
     /// Whether only the holder of a Lease works; needed as soon as two of these processes run.
     pub leader_elect: bool,
@@ -60,6 +61,8 @@ pub struct Options {
     pub finished_pods_max: usize,
     /// When a node counts as lost, and how fast lost nodes lose their pods.
     pub node_lifecycle: NodeLifecycleSettings,
+    /// Where the controllers report whether they work.
+    pub health: Health,
 }
 
 impl Default for Options {
@@ -85,6 +88,7 @@ impl Default for Options {
             autoscaler: AutoscalerSettings::default(),
             finished_pods_max: 12_500,
             node_lifecycle: NodeLifecycleSettings::default(),
+            health: Health::default(),
         }
     }
 }

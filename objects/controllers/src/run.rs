@@ -6,47 +6,61 @@ use kube::Client;
 use tokio_util::sync::CancellationToken;
 
 use crate::options::Options;
+use crate::runtime::accounts::AnonymousClient;
 use crate::runtime::context::Context;
-use crate::runtime::leader::{self, Election};
+use crate::runtime::leader::{self, Election, Term};
 use crate::table::{CONTROLLERS, Controller};
 
-/// Runs the controllers until `shutdown`, or, when elected, until the leadership is lost: a process
-/// that lost it should end, so that nothing of its old knowledge is acted upon. Returns when all
-/// work has stopped.
+/// Runs the controllers until `shutdown`, and returns when their work has stopped. With leader
+/// election it also returns, at once, when the leadership is lost; nothing is written after that.
 ///
 /// The API server may start later than this: everything waits for it.
-pub async fn run(client: Client, options: Options, shutdown: CancellationToken) {
-    if !options.leader_elect {
-        return run_now(client, options, shutdown).await;
+pub async fn run(client: Client, mut options: Options, shutdown: CancellationToken) {
+    let health = options.health.clone();
+    if options.leader_elect {
+        let election = Election {
+            lease: options.lease_name.clone(),
+            identity: options.identity.clone(),
+            duration: options.lease_duration,
+        };
+        let work = |term: Term| {
+            options.accounts_by = options.accounts_by.map(|it| AnonymousClient(term.fence(&it.0)));
+            run_now(term.fence(&client), options, term.stop)
+        };
+        leader::lead(client.clone(), election, shutdown, work).await;
+    } else {
+        run_now(client, options, shutdown).await;
     }
-    let election = Election {
-        lease: options.lease_name.clone(),
-        identity: options.identity.clone(),
-        duration: options.lease_duration,
-    };
-    let for_work = client.clone();
-    let work = move |token| run_now(for_work, options, token);
-    leader::lead(client, election, shutdown, work).await;
+    health.set_leading(false);
+}
+
+/// As [`run`], for a process that must not exit: after it has lost the leadership it campaigns
+/// again, and then starts the controllers with empty caches.
+pub async fn run_campaigning(client: Client, options: Options, shutdown: CancellationToken) {
+    while !shutdown.is_cancelled() {
+        run(client.clone(), options.clone(), shutdown.clone()).await;
+    }
 }
 
 async fn run_now(client: Client, options: Options, shutdown: CancellationToken) {
     crate::names::warn_of_missing(&options.controllers);
+    options.health.set_leading(true);
     let context = Context::new(client, options, shutdown);
     for controller in
         CONTROLLERS.iter().filter(|row| context.options.controllers.contains(row.name))
     {
-        start(controller, &context);
+        let health = context.options.health.controller(controller.name);
+        context.tasks.spawn(health.supervise(start(controller, context.clone())));
     }
     context.shutdown.cancelled().await;
     context.tasks.close();
     context.tasks.wait().await;
 }
 
-fn start(controller: &Controller, context: &Context) {
+async fn start(controller: &Controller, context: Context) {
     let mut context = context.with_own_events();
     if let Some(account) = controller.account {
         context = context.by_account(account);
     }
-    let tasks = context.tasks.clone();
-    tasks.spawn((controller.run)(context));
+    (controller.run)(context).await;
 }

@@ -86,7 +86,7 @@ struct Filler {
 
 impl Filler {
     async fn reconcile(&self, key: &ObjectKey) -> ReconcileResult {
-        let Some(secret) = self.secrets.get(key) else {
+        let Some(secret) = self.secrets.try_get(key)? else {
             self.forget(key).await?;
             return Ok(None);
         };

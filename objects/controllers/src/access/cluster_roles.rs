@@ -2,6 +2,7 @@
 //!
 //! Invariant: a role never gathers itself. Roles that gather each other come to rest.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use k8s_openapi::api::rbac::v1::{ClusterRole, PolicyRule};
@@ -9,7 +10,7 @@ use kube::api::{Patch, PatchParams};
 use kube::{Client, ResourceExt};
 use serde_json::json;
 
-use crate::runtime::api::Api;
+use crate::runtime::api::{Api, body};
 use crate::runtime::context::Context;
 use crate::runtime::error::ReconcileResult;
 use crate::runtime::informer::Informer;
@@ -72,13 +73,10 @@ fn gathered(role: &ClusterRole, mut all: Vec<Arc<ClusterRole>>) -> Option<Vec<Po
     let selectors = role.aggregation_rule.as_ref()?.cluster_role_selectors.iter().flatten();
     all.retain(|other| other.name_any() != role.name_any());
     all.sort_by_key(|other| other.name_any());
-    let mut rules: Vec<PolicyRule> = Vec::new();
+    let (mut rules, mut seen) = (Vec::new(), HashSet::new());
     for selector in selectors {
-        let selected = all.iter().filter(|it| selects(selector, it.metadata.labels.as_ref()));
-        for rule in selected.flat_map(|other| other.rules.iter().flatten()) {
-            if !rules.contains(rule) {
-                rules.push(rule.clone());
-            }
+        for other in all.extract_if(.., |it| selects(selector, it.metadata.labels.as_ref())) {
+            rules.extend(other.rules.iter().flatten().filter(|it| seen.insert(body(it))).cloned());
         }
     }
     Some(rules)

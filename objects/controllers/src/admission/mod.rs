@@ -30,6 +30,8 @@ use crate::runtime::worker::work;
 const NAME: &str = "validatingadmissionpolicy-status";
 /// Compat: no more kinds are checked after one rule has named this many.
 const KINDS_MAX: usize = 10;
+/// A rule names the product of its groups, versions and resources.
+const LOOKUPS_MAX: usize = 10_000;
 
 impl InformerKind for ValidatingAdmissionPolicy {}
 
@@ -111,15 +113,18 @@ async fn named_kinds(
             |name: &&String| name.is_empty() || values::formats::dns_subdomain(name).is_empty();
         names.iter().flatten().filter(is_plain).cloned().collect()
     };
-    let mut kinds = BTreeSet::new();
+    let (mut kinds, mut lookups) = (BTreeSet::new(), 0);
     let rules = spec.match_constraints.as_ref().and_then(|it| it.resource_rules.as_deref());
     for rule in rules.unwrap_or_default() {
         let full = kinds.len() + KINDS_MAX;
-        for group in plain(&rule.api_groups) {
-            for version in plain(&rule.api_versions) {
-                for resource in plain(&rule.resources) {
-                    kinds.extend(shapes.kind(&group, &version, &resource).await?);
-                    if kinds.len() == full {
+        let [groups, versions, resources] =
+            [&rule.api_groups, &rule.api_versions, &rule.resources].map(plain);
+        for group in groups.iter().filter(|_| !versions.is_empty() && !resources.is_empty()) {
+            for version in &versions {
+                for resource in &resources {
+                    kinds.extend(shapes.kind(group, version, resource).await?);
+                    lookups += 1;
+                    if kinds.len() == full || lookups == LOOKUPS_MAX {
                         return Ok(kinds);
                     }
                 }

@@ -9,6 +9,7 @@ use kube::Client;
 use serde_json::{Value, json};
 
 use crate::runtime::error::{Error, ignore_not_found};
+use crate::runtime::paths::version_path;
 
 /// A kind in one version.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -70,10 +71,8 @@ impl KindShapes {
     }
 
     async fn document(&mut self, root: &str, group: &str, version: &str) -> Result<&Value, Error> {
-        let path = match group {
-            "" => format!("{root}/api/{version}"),
-            _ => format!("{root}/apis/{group}/{version}"),
-        };
+        let Ok(path) = version_path(&format!("{group}/{version}")) else { return Ok(&Value::Null) };
+        let path = format!("{root}{path}");
         if !self.documents.contains_key(&path) {
             let request = http::Request::get(&path).header("Accept", "application/json");
             let request = request.body(Vec::new()).map_err(|it| Error::Object(it.to_string()))?;

@@ -100,7 +100,7 @@ impl Autoscalers {
 
     async fn reconcile(&self, key: &ObjectKey) -> ReconcileResult {
         let is_behind = self.statuses.unseen(key, |key| self.autoscalers.get(key)).is_some();
-        let Some(autoscaler) = self.autoscalers.get(key) else {
+        let Some(autoscaler) = self.autoscalers.try_get(key)? else {
             self.statuses.forget(key);
             self.histories.lock().remove(key);
             self.selectors.lock().remove(key);

@@ -21,6 +21,7 @@ use values::selector::LabelSelector;
 use super::samples::{PodSample, saturate};
 use crate::runtime::api::{body, parse};
 use crate::runtime::error::{ignore_not_found, message_of, reason_of, status_of};
+use crate::runtime::paths::{escape, segment};
 
 const CUSTOM_GROUP: &str = "custom.metrics.k8s.io";
 /// A discovery document is read again after this long: kinds and adapters come and go.
@@ -57,7 +58,10 @@ impl MetricSources {
         target: &CrossVersionObjectReference,
     ) -> Result<String, String> {
         let (root, plural) = self.find_kind(target).await?;
-        Ok(format!("{root}/namespaces/{namespace}/{plural}/{}/scale", encode(&target.name)))
+        Ok(format!(
+            "{root}/namespaces/{namespace}/{plural}/{}/scale",
+            segment("resource name", &target.name)?
+        ))
     }
 
     /// What the selected pods, or one container of each, use of a resource.
@@ -69,7 +73,7 @@ impl MetricSources {
         container: Option<&str>,
     ) -> PodSamples {
         let pods = format!("/apis/metrics.k8s.io/v1beta1/namespaces/{namespace}/pods");
-        let path = format!("{pods}?labelSelector={}", encode(selector));
+        let path = format!("{pods}?labelSelector={}", escape(selector));
         let items = self.items("resource", &path, "pods.metrics.k8s.io").await?;
         Ok(items.iter().filter_map(|item| resource_sample(item, resource, container)).collect())
     }
@@ -83,7 +87,7 @@ impl MetricSources {
         let (root, series) = (self.custom_root().await?, series(metric, "metricLabelSelector")?);
         let path = format!(
             "{root}/namespaces/{namespace}/pods/%2A/{series}&labelSelector={}",
-            encode(selector)
+            escape(selector)
         );
         let items = self.items("custom", &path, &format!("pods.{CUSTOM_GROUP} *")).await?;
         let sample = |item: &Value| {
@@ -104,8 +108,8 @@ impl MetricSources {
         let place = match (group_of(object), plural.as_str()) {
             // Whatever name is given: an autoscaler may read only its own namespace.
             ("", "namespaces") => "metrics".to_owned(),
-            ("", _) => format!("{plural}/{}", encode(&object.name)),
-            (group, _) => format!("{plural}.{group}/{}", encode(&object.name)),
+            ("", _) => format!("{plural}/{}", segment("resource name", &object.name)?),
+            (group, _) => format!("{plural}.{group}/{}", segment("resource name", &object.name)?),
         };
         let path = format!("{root}/namespaces/{namespace}/{place}/{series}");
         let items = self
@@ -174,7 +178,7 @@ impl MetricSources {
         if group.is_empty() {
             return Ok(vec!["/api/v1".to_owned()]);
         }
-        let document = self.discover(&format!("/apis/{}", encode(group))).await?;
+        let document = self.discover(&format!("/apis/{}", segment("group", group)?)).await?;
         let versions = elements(&document["versions"]).filter_map(|it| it["groupVersion"].as_str());
         Ok(versions.map(|version| format!("/apis/{version}")).collect())
     }
@@ -203,7 +207,7 @@ fn resource_sample(
     let value = sum(containers.map(|it| &it["usage"][resource]))?;
     let start = || {
         let window = values::duration::parse(item["window"].as_str().unwrap_or("0")).ok()?;
-        let end: Timestamp = item["timestamp"].as_str()?.parse().ok()?;
+        let end = values::time::parse_saturating(item["timestamp"].as_str()?)?;
         end.checked_sub(SignedDuration::from_nanos(window)).ok()
     };
     let cpu_since = (resource == "cpu").then(|| start().unwrap_or(Timestamp::MIN));
@@ -236,16 +240,11 @@ fn group_of(object: &CrossVersionObjectReference) -> &str {
 fn series(metric: &MetricIdentifier, parameter: &str) -> Result<String, String> {
     let selector = json!(metric.selector.clone().unwrap_or_default());
     let selector = LabelSelector::from_object(&selector).map_err(|error| error.0)?;
-    Ok(format!("{}?{parameter}={}", encode(&metric.name), encode(&selector.to_string())))
-}
-
-/// Escapes a segment of a path or the value of a query parameter.
-fn encode(text: &str) -> String {
-    let escape = |byte: u8| match byte.is_ascii_alphanumeric() || b"-._".contains(&byte) {
-        true => char::from(byte).to_string(),
-        false => format!("%{byte:02X}"),
-    };
-    text.bytes().map(escape).collect()
+    Ok(format!(
+        "{}?{parameter}={}",
+        segment("metric name", &metric.name)?,
+        escape(&selector.to_string())
+    ))
 }
 
 fn unfetched(api: &str, why: &str) -> String {

@@ -39,7 +39,7 @@ struct JobExpiry {
 
 impl JobExpiry {
     async fn reconcile(&self, key: &ObjectKey) -> ReconcileResult {
-        let Some(job) = self.jobs.get(key) else { return Ok(None) };
+        let Some(job) = self.jobs.try_get(key)? else { return Ok(None) };
         let Some(expiry) = expiry(&job) else { return Ok(None) };
         let left = expiry.duration_since(Timestamp::now());
         if left.is_positive() {

@@ -4,6 +4,7 @@
 
 mod field_owners;
 mod identity;
+mod retry;
 mod transport;
 mod updates;
 
@@ -16,7 +17,7 @@ use kube::{Client, Config};
 use crate::runtime::accounts::AnonymousClient;
 
 pub(crate) use transport::AnswerBytesMax;
-pub(crate) use updates::Sender;
+pub(crate) use updates::{OfSubresource, Sender};
 
 /// A kubeconfig that leads nowhere.
 #[derive(Debug, thiserror::Error)]

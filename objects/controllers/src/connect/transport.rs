@@ -17,13 +17,13 @@ use hyper::body::Bytes;
 use hyper_util::client::legacy::Client as HttpClient;
 use hyper_util::client::legacy::connect::{Connect, HttpConnector};
 use hyper_util::rt::{TokioExecutor, TokioTimer};
-use kube::client::retry::RetryPolicy;
 use kube::client::{Body, ConfigExt as _};
 use kube::{Client, Config};
 use tower::retry::RetryLayer;
 use tower::{BoxError, ServiceBuilder, service_fn};
 
 use super::field_owners::FieldOwnersFilter;
+use super::retry::RetryAfter;
 use super::updates::Updates;
 
 /// How long a call may take, answer and all. A kube-apiserver gives up on one after a minute.
@@ -58,7 +58,7 @@ pub(super) fn client(config: &Config) -> Result<Client, kube::Error> {
         .pool_timer(TokioTimer::new())
         .pool_idle_timeout(IDLE_MAX)
         .build(https);
-    let retries = config.default_retry.then(|| RetryLayer::new(RetryPolicy::server_retry()));
+    let retries = config.default_retry.then(|| RetryLayer::new(RetryAfter::default()));
     let updates = Arc::new(Updates::default());
     let service = ServiceBuilder::new()
         .layer(config.base_uri_layer())

@@ -27,6 +27,11 @@ const ATTEMPTS_MAX: usize = 5;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) struct Sender(pub(crate) &'static str);
 
+/// An extension of a request whose path ends with a subresource, such as `status`. The path alone
+/// does not say so, because an object may have the same name.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct OfSubresource;
+
 /// A sort of patches: who sends them, and a path without names.
 type Sort = (Option<Sender>, String);
 
@@ -49,7 +54,7 @@ impl Updates {
     {
         let Some(patch) = merge_patch(&request) else { return answer(request).await };
         let (head, _) = request.into_parts();
-        let sort = (head.extensions.get::<Sender>().copied(), without_names(head.uri.path()));
+        let sort = (head.extensions.get::<Sender>().copied(), without_names(split_path(&head)));
         let bytes = patch.collect_bytes().await?;
         let patched = || answer(again(&head, Method::PATCH, &head.uri, bytes.to_vec()));
         let mut refusal = None;
@@ -93,7 +98,7 @@ where
     let insists = !patch["metadata"]["resourceVersion"].is_null();
     let mut attempts = 1;
     loop {
-        let there = answer(again(head, Method::GET, &object_of(&head.uri)?, Vec::new())).await?;
+        let there = answer(again(head, Method::GET, &object_of(head)?, Vec::new())).await?;
         match there.status() {
             StatusCode::FORBIDDEN => return Ok(None),
             status if !status.is_success() => return Ok(Some(there)),
@@ -119,22 +124,23 @@ fn merge_patch(request: &Request<Body>) -> Option<Body> {
         .then(|| request.body().try_clone())?
 }
 
-/// Parts of an object that have a path of their own.
-const PARTS: [&str; 2] = ["/status", "/approval"];
+/// Returns the path of the object, and the rest: `/status`, say, or nothing.
+fn split_path(head: &Parts) -> (&str, &str) {
+    let path = head.uri.path();
+    let end = path.rfind('/').filter(|_| head.extensions.get::<OfSubresource>().is_some());
+    path.split_at(end.unwrap_or(path.len()))
+}
 
-/// The path of the object that a path names a part of; of any other, the path itself.
-fn object_of(uri: &Uri) -> Result<Uri, BoxError> {
-    let path = PARTS.iter().find_map(|part| uri.path().strip_suffix(part));
-    let Some(path) = path else { return Ok(uri.clone()) };
+/// The address from which the patched object is read.
+fn object_of(head: &Parts) -> Result<Uri, BoxError> {
+    let (uri, (path, _)) = (&head.uri, split_path(head));
     let mut parts = uri.clone().into_parts();
     parts.path_and_query = Some(path.parse()?);
     Ok(Uri::from_parts(parts)?)
 }
 
 /// A path with neither the object's name nor its namespace's.
-fn without_names(path: &str) -> String {
-    let part = PARTS.iter().find(|part| path.ends_with(*part)).copied().unwrap_or_default();
-    let object = path.strip_suffix(part).unwrap_or(path);
+fn without_names((object, part): (&str, &str)) -> String {
     let resource = object.rsplit_once('/').map_or(object, |(resource, _)| resource);
     let sort = match resource.split_once("/namespaces/") {
         Some((group, rest)) => [group, rest.split_once('/').map_or("", |(_, rest)| rest)].join("/"),
@@ -204,6 +210,7 @@ mod tests {
         };
         let request = Request::patch("http://a/apis/apps/v1/replicasets/x/status")
             .header(CONTENT_TYPE, "application/merge-patch+json")
+            .extension(OfSubresource)
             .body(Body::from(patch.to_string().into_bytes()))
             .expect("a request");
         let answered = updates.send(request, answer).await.expect("answered");
@@ -231,8 +238,15 @@ mod tests {
             ("/api/v1/namespaces/a/status", "/api/v1/namespaces/status"),
             ("/api/v1/nodes/a", "/api/v1/nodes"),
         ] {
-            assert_eq!(without_names(path), sort);
+            let object = path.strip_suffix("/status").unwrap_or(path);
+            assert_eq!(without_names(path.split_at(object.len())), sort);
         }
+    }
+
+    #[test]
+    fn an_object_may_have_the_name_of_a_subresource() {
+        let (head, ()) = Request::patch("/api/v1/nodes/status").body(()).unwrap().into_parts();
+        assert_eq!(object_of(&head).unwrap(), "/api/v1/nodes/status");
     }
 
     #[tokio::test]

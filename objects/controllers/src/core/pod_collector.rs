@@ -27,7 +27,7 @@ use crate::runtime::key::ObjectKey;
 use crate::runtime::lookup::Lookup;
 use crate::runtime::ownership::is_being_deleted;
 use crate::runtime::pods;
-use crate::runtime::queue::Queue;
+use crate::runtime::queue::{Queue, QueueKey};
 use crate::runtime::worker::work;
 
 /// For so long a node is waited for. Compat: as in kube-controller-manager.
@@ -84,6 +84,8 @@ enum CollectorDuty {
     /// Look at the pods that are finished or being deleted.
     Sweep,
 }
+
+impl QueueKey for CollectorDuty {}
 
 impl fmt::Display for CollectorDuty {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

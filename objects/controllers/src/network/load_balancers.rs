@@ -71,7 +71,7 @@ impl LoadBalancers {
     }
 
     async fn reconcile(&self, key: &ObjectKey) -> ReconcileResult {
-        let mut service = self.services.get(key).map(Arc::unwrap_or_clone).unwrap_or_default();
+        let mut service = self.services.try_get(key)?.map(Arc::unwrap_or_clone).unwrap_or_default();
         let Some(spec) = balancer_spec(&service) else {
             if self.reservations.lock().remove(key).is_some() {
                 self.queue_balancers();

@@ -51,20 +51,12 @@ struct EndpointsMirror {
 
 impl EndpointsMirror {
     async fn reconcile(&self, key: &ObjectKey) -> ReconcileResult {
-        let (template, groups) = match self.source(key) {
-            Some(source) => (template(&source), self.groups(&source)),
-            None => (SliceTemplate::default(), Vec::new()),
-        };
+        let (template, groups) =
+            match source(self.services.try_get(key)?, self.endpoints.try_get(key)?) {
+                Some(source) => (template(&source), self.groups(&source)),
+                None => (SliceTemplate::default(), Vec::new()),
+            };
         self.slices.write(key, template, groups).await.map(|()| None)
-    }
-
-    /// The Endpoints of this name, if they are to be mirrored.
-    fn source(&self, key: &ObjectKey) -> Option<Arc<Endpoints>> {
-        let (service, endpoints) = (self.services.get(key)?, self.endpoints.get(key)?);
-        let is_mirrored = service.spec.as_ref()?.selector.as_ref().is_none_or(|it| it.is_empty())
-            && endpoints.labels().get(SKIP).is_none_or(|skip| skip != "true")
-            && !endpoints.annotations().contains_key(LEADER);
-        is_mirrored.then_some(endpoints)
     }
 
     fn groups(&self, source: &Endpoints) -> Vec<EndpointGroup> {
@@ -98,6 +90,18 @@ impl EndpointsMirror {
         groups.retain(|group| !group.endpoints.is_empty());
         groups
     }
+}
+
+/// The Endpoints of this name, if they are to be mirrored.
+fn source(
+    service: Option<Arc<Service>>,
+    endpoints: Option<Arc<Endpoints>>,
+) -> Option<Arc<Endpoints>> {
+    let (service, endpoints) = (service?, endpoints?);
+    let is_mirrored = service.spec.as_ref()?.selector.as_ref().is_none_or(|it| it.is_empty())
+        && endpoints.labels().get(SKIP).is_none_or(|skip| skip != "true")
+        && !endpoints.annotations().contains_key(LEADER);
+    is_mirrored.then_some(endpoints)
 }
 
 fn template(source: &Endpoints) -> SliceTemplate {

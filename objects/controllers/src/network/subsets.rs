@@ -1,35 +1,72 @@
 //! The canonical form of the subsets of an Endpoints object.
 
-use std::collections::BTreeMap;
+use std::collections::hash_map::Entry;
+use std::collections::{BTreeMap, HashMap};
+use std::hash::Hash;
 
 use k8s_openapi::api::core::v1::{EndpointAddress, EndpointPort, EndpointSubset};
+
+/// An address is copied into each subset that has one of its ports; at most this often in all.
+const COPIES_MAX: usize = 100_000;
 
 /// Addresses by IP and pod, with whether they are ready.
 type PortMembers<'a> = BTreeMap<(&'a str, Option<&'a str>), (&'a EndpointAddress, bool)>;
 
 /// The same addresses and ports, sorted, with each port in one subset. Ports share a subset if they
 /// have the same addresses. An address that is listed as both ready and not ready is not ready.
+///
+/// Subsets whose canonical form would be vastly larger are returned as they are.
 pub(super) fn canonical(subsets: &[EndpointSubset]) -> Vec<EndpointSubset> {
-    let mut by_port = BTreeMap::<_, (Option<&EndpointPort>, PortMembers<'_>)>::new();
-    for subset in subsets {
+    // Each port with the positions of the subsets that list it.
+    let mut by_port = BTreeMap::<_, (Option<&EndpointPort>, Vec<usize>)>::new();
+    for (at, subset) in subsets.iter().enumerate().filter(|(_, it)| addresses(it).next().is_some())
+    {
         let ports = subset.ports.as_deref().unwrap_or_default();
         for port in ports.iter().map(Some).chain(ports.is_empty().then_some(None)) {
             let key = port.map(|it| (&it.name, it.port, &it.protocol, &it.app_protocol));
-            for (address, is_ready) in addresses(subset) {
-                let members = &mut by_port.entry(key).or_insert((port, BTreeMap::new())).1;
-                let pod = address.target_ref.as_ref().and_then(|target| target.uid.as_deref());
-                members.entry((&address.ip, pod)).or_insert((address, true)).1 &= is_ready;
-            }
+            by_port.entry(key).or_insert((port, Vec::new())).1.push(at);
         }
     }
     let mut groups: Vec<(Vec<EndpointPort>, PortMembers<'_>)> = Vec::new();
-    for (port, members) in by_port.into_values() {
-        match groups.iter_mut().find(|(_, known)| *known == members) {
-            Some((ports, _)) => ports.extend(port.cloned()),
-            None => groups.push((Vec::from_iter(port.cloned()), members)),
-        }
+    let (mut by_sources, mut by_members) = (HashMap::new(), HashMap::new());
+    let mut copies_left = subsets.iter().flat_map(addresses).count() + COPIES_MAX;
+    for (port, sources) in by_port.values() {
+        let entry = match by_sources.entry(sources) {
+            Entry::Occupied(known) => known,
+            Entry::Vacant(new) => {
+                let listed = sources.iter().flat_map(|at| addresses(&subsets[*at]));
+                let listed: Vec<_> = listed.take(copies_left + 1).collect();
+                let Some(left) = copies_left.checked_sub(listed.len()) else {
+                    return subsets.to_vec();
+                };
+                copies_left = left;
+                let members = merge(listed);
+                let at = *by_members.entry(identity(&members)).or_insert(groups.len());
+                groups.extend((at == groups.len()).then_some((Vec::new(), members)));
+                new.insert_entry(at)
+            }
+        };
+        groups[*entry.get()].0.extend(port.cloned());
     }
     groups.into_iter().map(|(ports, members)| subset(ports, members.into_values())).collect()
+}
+
+fn merge(listed: Vec<(&EndpointAddress, bool)>) -> PortMembers<'_> {
+    let mut members = PortMembers::new();
+    for (address, is_ready) in listed {
+        let pod = address.target_ref.as_ref().and_then(|target| target.uid.as_deref());
+        members.entry((&address.ip, pod)).or_insert((address, true)).1 &= is_ready;
+    }
+    members
+}
+
+/// Is equal for two ports if they have the same addresses.
+fn identity<'a>(members: &PortMembers<'a>) -> Vec<impl Eq + Hash + use<'a>> {
+    let parts = members.iter().map(|(key, &(address, is_ready))| {
+        let target = address.target_ref.as_ref().map(|it| (&it.kind, &it.namespace, &it.name));
+        (*key, &address.hostname, &address.node_name, target, is_ready)
+    });
+    parts.collect()
 }
 
 /// The addresses of a subset, the ready ones first, with whether they are ready.
@@ -50,4 +87,32 @@ pub(super) fn subset<'a>(
         list.get_or_insert_default().push(address.clone());
     }
     subset
+}
+
+#[cfg(test)]
+mod tests {
+    use std::ops::Range;
+
+    use super::*;
+
+    fn listing(ports: Range<i32>, hosts: Range<u32>) -> EndpointSubset {
+        let ports = ports.map(|port| EndpointPort { port, ..EndpointPort::default() });
+        let hosts =
+            hosts.map(|it| EndpointAddress { ip: format!("{it:05}"), ..Default::default() });
+        subset(ports.collect(), Vec::from_iter(hosts).iter().map(|address| (address, true)))
+    }
+
+    #[test]
+    fn ports_share_a_subset_if_they_have_the_same_addresses() {
+        let split = [listing(1..2, 0..2), listing(2..4, 0..1), listing(2..3, 1..2)];
+        assert_eq!(canonical(&split), [listing(1..3, 0..2), listing(3..4, 0..1)]);
+    }
+
+    #[test]
+    fn addresses_are_not_multiplied_by_ports() {
+        let mut subsets = vec![listing(0..10_000, 0..10_000)];
+        assert!(canonical(&subsets) == subsets);
+        subsets.extend((0..10_000).map(|port| listing(port..port + 1, 10_000..10_001)));
+        assert!(canonical(&subsets) == subsets);
+    }
 }

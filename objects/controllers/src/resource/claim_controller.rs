@@ -152,7 +152,9 @@ impl ResourceClaimController {
     /// The name of the claim that an entry with a template already has.
     async fn find(&self, pod: &Pod, entry: &PodResourceClaim) -> Result<Option<String>, Error> {
         let key = ObjectKey::of(pod);
-        let owned = self.claims.controlled_by(&pod.uid().unwrap_or_default());
+        let uid = pod.uid().unwrap_or_default();
+        self.claims.check_controlled_by(&uid)?;
+        let owned = self.claims.controlled_by(&uid);
         let created = self.created.lock().get(&key).and_then(|it| it.get(&entry.name).cloned());
         let in_status = claims::key_of(pod, entry).map(|key| key.name);
         for name in in_status.into_iter().chain(created) {

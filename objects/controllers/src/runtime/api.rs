@@ -9,14 +9,15 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use futures::future::BoxFuture;
-use kube::api::{DeleteParams, GetParams, ListMeta, ListParams, Patch, PatchParams, PostParams};
-use kube::core::Request;
+use kube::api::{DeleteParams, ListMeta, ListParams, Patch, PatchParams, PostParams};
 use kube::{Client, Error, Resource, Result};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::Value;
 
-type HttpRequest = Result<http::Request<Vec<u8>>, kube::core::request::Error>;
+use crate::runtime::json::restore_times;
+pub(crate) use crate::runtime::json::{body, parse};
+use crate::runtime::paths::{HttpRequest, ResourcePath};
 
 /// The objects of a kind, in one namespace or in all.
 #[derive(Clone)]
@@ -29,8 +30,7 @@ pub struct Api<K> {
 #[derive(Clone)]
 pub(crate) struct ResourceEndpoint {
     pub(crate) client: Client,
-    pub(crate) requests: Request,
-    pub(crate) metadata_only: bool,
+    pub(crate) path: ResourcePath,
 }
 
 /// A call that is sent when it is awaited.
@@ -66,23 +66,16 @@ impl<K: Resource> Api<K> {
 
     /// An empty namespace stands for the whole cluster.
     pub(crate) fn namespaced_with(client: Client, namespace: &str, kind: &K::DynamicType) -> Self {
-        let requests = requests_for(&K::api_version(kind), namespace, &K::plural(kind));
-        let endpoint = ResourceEndpoint { client, requests, metadata_only: K::metadata_api() };
+        let path = ResourcePath::new(&K::api_version(kind), namespace, &K::plural(kind));
+        let endpoint =
+            ResourceEndpoint { client, path: path.with_metadata_only(K::metadata_api()) };
         Self { endpoint, kind: PhantomData }
     }
 }
 
-fn requests_for(api_version: &str, namespace: &str, plural: &str) -> Request {
-    let root = if api_version.contains('/') { "apis" } else { "api" };
-    Request::new(match namespace {
-        "" => format!("/{root}/{api_version}/{plural}"),
-        _ => format!("/{root}/{api_version}/namespaces/{namespace}/{plural}"),
-    })
-}
-
 impl<K: DeserializeOwned> Api<K> {
     pub(crate) fn get(&self, name: &str) -> ApiCall<K> {
-        self.endpoint.get(name).returning()
+        self.call(|to| to.get(name)).returning()
     }
 
     /// `None` if the object does not exist.
@@ -91,11 +84,11 @@ impl<K: DeserializeOwned> Api<K> {
             Err(Error::Api(status)) if status.is_not_found() => Ok(None),
             other => parse(&other?).map(Some),
         };
-        ApiCall { response: self.endpoint.get(name).response, read }
+        ApiCall { response: self.call(|to| to.get(name)).response, read }
     }
 
     pub(crate) fn list(&self, params: &ListParams) -> ApiCall<ListPage<K>> {
-        self.endpoint.list(params).returning()
+        self.call(|to| to.list(params)).returning()
     }
 
     pub(crate) fn patch(
@@ -104,7 +97,7 @@ impl<K: DeserializeOwned> Api<K> {
         params: &PatchParams,
         patch: &Patch<Value>,
     ) -> ApiCall<K> {
-        self.endpoint.patch(name, params, patch).returning()
+        self.call(|to| to.patch(name, params, patch)).returning()
     }
 
     pub(crate) fn patch_status(
@@ -121,8 +114,8 @@ impl<K: DeserializeOwned> Api<K> {
     }
 
     /// Any other call. Its response is read only after [`ApiCall::returning`].
-    pub(crate) fn call(&self, request: impl FnOnce(&Request) -> HttpRequest) -> ApiCall<()> {
-        self.endpoint.send(request(&self.endpoint.requests))
+    pub(crate) fn call(&self, request: impl FnOnce(&ResourcePath) -> HttpRequest) -> ApiCall<()> {
+        self.endpoint.send(request(&self.endpoint.path))
     }
 }
 
@@ -141,25 +134,8 @@ impl<K: DeserializeOwned + Serialize> Api<K> {
 }
 
 impl ResourceEndpoint {
-    fn get(&self, name: &str) -> ApiCall<()> {
-        let get = if self.metadata_only { Request::get_metadata } else { Request::get };
-        self.send(get(&self.requests, name, &GetParams::default()))
-    }
-
-    pub(crate) fn list(&self, params: &ListParams) -> ApiCall<()> {
-        let list = if self.metadata_only { Request::list_metadata } else { Request::list };
-        self.send(list(&self.requests, params))
-    }
-
-    fn patch(&self, name: &str, params: &PatchParams, patch: &Patch<Value>) -> ApiCall<()> {
-        self.send(match self.metadata_only {
-            true => self.requests.patch_metadata(name, params, patch),
-            false => self.requests.patch(name, params, patch),
-        })
-    }
-
-    fn send(&self, request: HttpRequest) -> ApiCall<()> {
-        let client = self.client.clone();
+    pub(crate) fn send(&self, request: HttpRequest) -> ApiCall<()> {
+        let (client, request) = (self.client.clone(), request.map(|it| it.map(restore_times)));
         let response =
             async move { client.request_text(request.map_err(Error::BuildRequest)?).await };
         ApiCall { response: Box::pin(response), read: |response| response.map(drop) }
@@ -167,6 +143,11 @@ impl ResourceEndpoint {
 }
 
 impl<T> ApiCall<T> {
+    /// The same call, with its response as text.
+    pub(crate) fn returning_text(self) -> ApiCall<String> {
+        ApiCall { response: self.response, read: |response| response }
+    }
+
     /// The same call, with its response read as another type.
     pub(crate) fn returning<R: DeserializeOwned>(self) -> ApiCall<R> {
         ApiCall { response: self.response, read: |response| parse(&response?) }
@@ -186,21 +167,4 @@ impl<K> ListPage<K> {
     pub(crate) fn items(&self) -> &[K] {
         self.items.as_deref().unwrap_or_default()
     }
-}
-
-pub(crate) fn parse<T: DeserializeOwned>(text: &str) -> Result<T> {
-    serde_json::from_str(text)
-        .or_else(|_| serde_json::from_str(&with_zero_times(text)))
-        .map_err(Error::SerdeError)
-}
-
-/// Compat: Go writes its zero time as `null`, also in the two fields where our types need a time.
-/// Inside a JSON string quotes are escaped, so no text of a user matches.
-fn with_zero_times(text: &str) -> String {
-    text.replace(r#""lastTransitionTime":null"#, r#""lastTransitionTime":"0001-01-01T00:00:00Z""#)
-        .replace(r#""lastObservedTime":null"#, r#""lastObservedTime":"0001-01-01T00:00:00Z""#)
-}
-
-pub(crate) fn body(object: &impl Serialize) -> Vec<u8> {
-    json!(object).to_string().into_bytes()
 }

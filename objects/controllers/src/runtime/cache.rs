@@ -5,6 +5,7 @@
 
 use std::any::Any;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::fmt;
 use std::sync::Arc;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
@@ -16,6 +17,7 @@ use crate::runtime::key::ObjectKey;
 use crate::runtime::ownership::controller_of;
 use crate::runtime::reflector::Update;
 use crate::runtime::selector::Labels;
+use crate::runtime::supervise;
 
 /// An object of any kind.
 pub(crate) trait AnyObject: Any + Send + Sync {
@@ -23,6 +25,34 @@ pub(crate) trait AnyObject: Any + Send + Sync {
 
     /// What `InformerKind::index` and `InformerKind::required_labels` return.
     fn index_values(&self) -> (Option<&str>, Option<&Labels>);
+}
+
+/// An object that exists, but whose newest version could not be parsed.
+pub(super) struct UnreadableObject {
+    pub(super) metadata: ObjectMeta,
+    /// The last version that was parsed, if there was one.
+    pub(super) last_read: Option<SharedObject>,
+}
+
+impl UnreadableObject {
+    pub(super) fn of(object: &SharedObject) -> Option<&Self> {
+        (&**object as &dyn Any).downcast_ref()
+    }
+}
+
+impl AnyObject for UnreadableObject {
+    fn metadata(&self) -> &ObjectMeta {
+        &self.metadata
+    }
+
+    fn index_values(&self) -> (Option<&str>, Option<&Labels>) {
+        self.last_read.as_ref().map_or((None, None), |object| object.index_values())
+    }
+}
+
+/// Returns the object, or its last readable version.
+pub(super) fn readable(object: &SharedObject) -> Option<SharedObject> {
+    UnreadableObject::of(object).map_or_else(|| Some(object.clone()), |it| it.last_read.clone())
 }
 
 pub(crate) type SharedObject = Arc<dyn AnyObject>;
@@ -44,7 +74,8 @@ pub(crate) struct ObjectCache {
     contents: RwLock<CacheContents>,
     /// Held while a change is stored and handled, so that late handlers miss and repeat nothing.
     /// Order: `handlers` before `contents`.
-    handlers: Mutex<Vec<ChangeHandler>>,
+    /// `None` after the watch has ended.
+    handlers: Mutex<Option<Vec<ChangeHandler>>>,
     synced: watch::Sender<bool>,
 }
 
@@ -57,7 +88,16 @@ struct CacheContents {
 impl ObjectCache {
     pub(super) fn new() -> Arc<Self> {
         let synced = watch::Sender::new(false);
-        Arc::new(Self { contents: RwLock::default(), handlers: Mutex::default(), synced })
+        Arc::new(Self {
+            contents: RwLock::default(),
+            handlers: Mutex::new(Some(Vec::new())),
+            synced,
+        })
+    }
+
+    /// Drops the handlers. They hold their controllers, which hold this cache.
+    pub(super) fn close(&self) {
+        self.handlers.lock().take();
     }
 
     pub(super) fn get(&self, key: &ObjectKey) -> Option<SharedObject> {
@@ -105,7 +145,12 @@ impl ObjectCache {
 
     /// Calls `handler` for every object that is there, and then for every change.
     pub(crate) fn subscribe(&self, handler: ChangeHandler) {
+        let health = supervise::current();
+        let handler: ChangeHandler = Box::new(move |change| {
+            health.guard(&ObjectName(change.object().metadata()), || handler(change));
+        });
         let mut handlers = self.handlers.lock();
+        let Some(handlers) = &mut *handlers else { return };
         for object in self.list() {
             handler(&Change::Added(object));
         }
@@ -128,13 +173,15 @@ impl ObjectCache {
             Update::Applied(object) => vec![self.contents.write().insert(object)],
             Update::Deleted(object) => {
                 // The server's last state is newer than the stored one.
-                self.contents.write().remove(&key_of(&object));
+                let mut contents = self.contents.write();
+                let object = contents.with_last_read(object);
+                contents.remove(&key_of(&object));
                 vec![Change::Deleted(object)]
             }
             Update::Restarted(state) => self.contents.write().replace(state),
         };
         for change in &changes {
-            handlers.iter().for_each(|handler| handler(change));
+            handlers.iter().flatten().for_each(|handler| handler(change));
         }
         if !self.is_synced() {
             self.synced.send_replace(true);
@@ -148,7 +195,18 @@ impl CacheContents {
         keys.filter_map(|key| self.objects.get(key).cloned()).collect()
     }
 
+    /// Lets an unreadable object keep its last readable version.
+    fn with_last_read(&self, object: SharedObject) -> SharedObject {
+        let Some(UnreadableObject { metadata, .. }) = UnreadableObject::of(&object) else {
+            return object;
+        };
+        let old = self.objects.get(&key_of(&object));
+        let last_read = old.filter(|old| old.metadata().uid == metadata.uid).and_then(readable);
+        Arc::new(UnreadableObject { metadata: metadata.clone(), last_read })
+    }
+
     fn insert(&mut self, new: SharedObject) -> Change<dyn AnyObject> {
+        let new = self.with_last_read(new);
         let key = Arc::new(key_of(&new));
         if let Some(slot) = self.objects.get_mut(&key)
             && slot.index_values() == new.index_values()
@@ -188,9 +246,17 @@ impl CacheContents {
     }
 }
 
+/// Prints the key of an object only when a log line needs it.
+struct ObjectName<'a>(&'a ObjectMeta);
+
+impl fmt::Display for ObjectName<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        ObjectKey::of_meta(self.0).fmt(f)
+    }
+}
+
 fn key_of(object: &SharedObject) -> ObjectKey {
-    let ObjectMeta { namespace, name, .. } = object.metadata();
-    ObjectKey::new(namespace.clone().unwrap_or_default(), name.clone().unwrap_or_default())
+    ObjectKey::of_meta(object.metadata())
 }
 
 fn terms_of(object: &SharedObject) -> Vec<IndexTerm> {

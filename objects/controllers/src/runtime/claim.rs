@@ -50,7 +50,8 @@ pub fn claim<O: Resource, K: Resource>(owner: &O, selector: &LabelSelector, obje
 /// the server returned it.
 ///
 /// # Errors
-/// A failed adoption or release; the others were still done.
+/// A failed adoption or release; the others were still done. An object of the owner that cannot be
+/// read, which the owner would otherwise replace.
 pub async fn claim_all<O, K>(
     client: &Client,
     owner: &O,
@@ -97,6 +98,7 @@ where
 {
     let meta = owner.meta();
     let namespace = meta.namespace.as_deref().unwrap_or_default();
+    informer.check_controlled_by(meta.uid.as_deref().unwrap_or_default())?;
     let candidates = informer.claimable(meta, selector.match_labels.as_ref());
     let api = Api::<K>::namespaced(client.clone(), namespace);
     let (mut mine, mut failure, mut alive) = (Vec::new(), None, None);

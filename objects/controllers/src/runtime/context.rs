@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
 use kube::Client;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -11,6 +12,7 @@ use crate::runtime::accounts::Accounts;
 use crate::runtime::cache::ObjectCache;
 use crate::runtime::informer::{Informer, InformerKind, Informers};
 use crate::runtime::recorder::{EventSink, Recorder};
+use crate::runtime::supervise;
 
 /// What every controller is handed. Cheap to clone.
 #[derive(Clone)]
@@ -34,7 +36,8 @@ impl Context {
     /// Everything a set of controllers shares. No watch starts until a controller asks for it.
     pub fn new(client: Client, options: Options, shutdown: CancellationToken) -> Self {
         let tasks = TaskTracker::new();
-        let informers = Informers::new(client.clone(), shutdown.clone(), tasks.clone());
+        let health = options.health.clone();
+        let informers = Informers::new(client.clone(), shutdown.clone(), tasks.clone(), health);
         let events = EventSink::start(client.clone(), shutdown.clone(), &tasks);
         let anonymous = options.accounts_by.clone();
         let accounts = anonymous.map(|way| Accounts::new(client.clone(), way));
@@ -57,6 +60,12 @@ impl Context {
     /// one when one user does everything.
     pub(crate) fn client_of(&self, account: &'static str) -> Client {
         self.accounts.as_ref().map_or_else(|| self.client.clone(), |all| all.client(account))
+    }
+
+    /// Starts a task that the calling controller cannot do without.
+    pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        let task: BoxFuture<'static, ()> = Box::pin(task);
+        self.tasks.spawn(supervise::current().supervise(task));
     }
 
     /// The shared informer of a kind.

@@ -5,6 +5,8 @@
 
 use std::time::Duration;
 
+use crate::runtime::key::ObjectKey;
+
 /// What a reconciler answers: `Some(delay)` asks to be called again then, `None` waits for events.
 pub type ReconcileResult = Result<Option<Duration>, Error>;
 
@@ -20,6 +22,12 @@ pub enum Error {
     /// The object cannot be reconciled until it is changed.
     #[error("{0}")]
     Object(String),
+    /// An object that the decision depends on exists, but could not be parsed.
+    #[error("{0} cannot be read")]
+    Unreadable(ObjectKey),
+    /// The reconciler has a bug, which was logged.
+    #[error("the reconciler panicked")]
+    Panicked,
     /// Not all of several steps succeeded; the first failure's text stands for all.
     #[error("{failed} of {tried} calls failed, the first with: {first}")]
     Partly {

@@ -3,7 +3,8 @@
 //! Invariants: handlers of one informer are called one at a time, in the order of the watch, each
 //! after the copy shows the change; a handler that comes late first gets all existing objects.
 //! Objects are kept without `managedFields`, which no controller reads and which are often half of
-//! an object's size.
+//! an object's size. An object that cannot be read appears as its last readable version, or not at
+//! all; a controller that acts on an object's absence uses [`Informer::try_get`].
 //!
 //! Must not know: any controller. Handlers must not block: they put keys on queues.
 
@@ -21,7 +22,11 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::runtime::api::{Api, ResourceEndpoint, parse};
-use crate::runtime::cache::{AnyObject, IndexTerm, ObjectCache, SharedObject};
+use crate::runtime::cache::{
+    AnyObject, IndexTerm, ObjectCache, SharedObject, UnreadableObject, readable,
+};
+use crate::runtime::error::Error;
+use crate::runtime::health::Health;
 use crate::runtime::key::ObjectKey;
 use crate::runtime::reflector::{ObjectReader, Update, follow_with};
 use crate::runtime::selector::Labels;
@@ -71,7 +76,7 @@ pub enum Change<K: ?Sized> {
     Deleted(Arc<K>),
 }
 
-impl<K> Change<K> {
+impl<K: ?Sized> Change<K> {
     /// The object as it is now, or was last.
     pub fn object(&self) -> &Arc<K> {
         match self {
@@ -95,7 +100,15 @@ pub struct Informer<K> {
 impl<K: InformerKind> Informer<K> {
     /// The object of this name.
     pub fn get(&self, key: &ObjectKey) -> Option<Arc<K>> {
-        self.cache.get(key).map(typed)
+        typed(&self.cache.get(key)?)
+    }
+
+    /// The object of this name, or `None` if it is known not to exist.
+    ///
+    /// # Errors
+    /// The object exists, but cannot be read.
+    pub fn try_get(&self, key: &ObjectKey) -> Result<Option<Arc<K>>, Error> {
+        self.cache.get(key).as_ref().map(try_typed).transpose()
     }
 
     /// All objects.
@@ -129,6 +142,12 @@ impl<K: InformerKind> Informer<K> {
         all_typed(self.cache.claimable(owner, labels))
     }
 
+    /// Checks that all objects of this managing owner can be read, so that none seems missing.
+    pub(crate) fn check_controlled_by(&self, uid: &str) -> Result<(), Error> {
+        let objects = self.cache.find(&IndexTerm::Controller(uid.to_owned()));
+        objects.iter().try_for_each(|object| try_typed::<K>(object).map(drop))
+    }
+
     /// All objects whose selector selects this one, and maybe others of its namespace, in no order.
     pub fn may_select(&self, object: &ObjectMeta) -> Vec<Arc<K>> {
         all_typed(self.cache.selectors_for(object))
@@ -146,13 +165,17 @@ impl<K: InformerKind> Informer<K> {
 
     fn subscribe_boxed(&self, handler: Handler<K>) {
         self.cache.subscribe(Box::new(move |change| {
-            handler(&match change {
-                Change::Added(object) => Change::Added(typed(object.clone())),
-                Change::Deleted(object) => Change::Deleted(typed(object.clone())),
-                Change::Updated { old, new } => {
-                    Change::Updated { old: typed(old.clone()), new: typed(new.clone()) }
-                }
-            });
+            let (old, new) = match change {
+                Change::Added(new) => (None, typed(new)),
+                Change::Deleted(old) => (typed(old), None),
+                Change::Updated { old, new } => (typed(old), typed(new)),
+            };
+            match (old, new) {
+                (Some(old), Some(new)) => handler(&Change::Updated { old, new }),
+                (None, Some(new)) => handler(&Change::Added(new)),
+                (Some(old), None) => handler(&Change::Deleted(old)),
+                (None, None) => {}
+            }
         }));
     }
 
@@ -167,13 +190,22 @@ impl<K: InformerKind> Informer<K> {
     }
 }
 
-fn typed<K: InformerKind>(object: SharedObject) -> Arc<K> {
-    let object: Arc<dyn Any + Send + Sync> = object;
-    object.downcast().expect("a resource is watched as one type")
+fn typed<K: InformerKind>(object: &SharedObject) -> Option<Arc<K>> {
+    let object: Arc<dyn Any + Send + Sync> = readable(object)?;
+    Some(object.downcast().expect("a resource is watched as one type"))
+}
+
+fn try_typed<K: InformerKind>(object: &SharedObject) -> Result<Arc<K>, Error> {
+    let typed = typed(object).filter(|_| UnreadableObject::of(object).is_none());
+    typed.ok_or_else(|| Error::Unreadable(ObjectKey::of_meta(object.metadata())))
 }
 
 fn all_typed<K: InformerKind>(objects: Vec<SharedObject>) -> Vec<Arc<K>> {
-    objects.into_iter().map(typed).collect()
+    objects.iter().filter_map(typed).collect()
+}
+
+fn stand_in(metadata: ObjectMeta) -> Option<SharedObject> {
+    Some(Arc::new(UnreadableObject { metadata, last_read: None }))
 }
 
 fn read<K: InformerKind>(text: &str) -> kube::Result<SharedObject> {
@@ -189,14 +221,20 @@ pub struct Informers {
     client: Client,
     shutdown: CancellationToken,
     tasks: TaskTracker,
+    health: Health,
     /// By `plural.group`.
     caches: Arc<Mutex<HashMap<String, Arc<ObjectCache>>>>,
 }
 
 impl Informers {
     /// No informers yet. Their tasks are tracked by `tasks` and end with `shutdown`.
-    pub fn new(client: Client, shutdown: CancellationToken, tasks: TaskTracker) -> Self {
-        Self { client, shutdown, tasks, caches: Arc::default() }
+    pub fn new(
+        client: Client,
+        shutdown: CancellationToken,
+        tasks: TaskTracker,
+        health: Health,
+    ) -> Self {
+        Self { client, shutdown, tasks, health, caches: Arc::default() }
     }
 
     /// The objects of a resource, if a controller has asked for its informer.
@@ -221,15 +259,15 @@ impl Informers {
         let start = || {
             let cache = ObjectCache::new();
             let (target, shutdown) = (cache.clone(), self.shutdown.clone());
-            let reader = ObjectReader::<SharedObject> { parse, metadata: |it| it.metadata() };
-            let apply = move |update: Update<SharedObject>| target.apply(update);
-            self.tasks.spawn(follow_with(
-                reader,
-                endpoint,
-                WatchParams::default(),
-                shutdown,
-                Box::new(apply),
-            ));
+            let reader = ObjectReader { parse, stand_in, metadata: |it| it.metadata() };
+            let apply = Box::new(move |update: Update<SharedObject>| target.apply(update));
+            let watch = follow_with(reader, endpoint, WatchParams::default(), shutdown, apply);
+            let health = self.health.watch(format!("{plural}.{group}").trim_end_matches('.'));
+            let (watch, closing) = (health.supervise(watch), cache.clone());
+            self.tasks.spawn(async move {
+                watch.await;
+                closing.close();
+            });
             cache
         };
         self.caches.lock().entry(format!("{plural}.{group}")).or_insert_with(start).clone()
@@ -308,6 +346,24 @@ mod tests {
         informer.take(Update::Restarted(vec![config_map("c", None)]));
         assert_eq!(*log.lock(), ["added b", "deleted b", "added c"]);
         assert!(informer.is_synced());
+    }
+
+    #[test]
+    fn an_unreadable_object_is_not_taken_for_deleted() {
+        let informer = Informer::detached();
+        informer.take(Update::Applied(config_map("a", Some("x"))));
+        let log = seen(&informer);
+        let unreadable = |name| stand_in(config_map(name, Some("x")).metadata).unwrap();
+        informer.cache.apply(Update::Restarted(vec![unreadable("a"), unreadable("b")]));
+        assert_eq!(informer.list().len(), 1, "the last readable version stays");
+        for name in ["a", "b"] {
+            assert!(informer.try_get(&ObjectKey::new("n", name)).is_err());
+        }
+        assert!(informer.check_controlled_by("x").is_err());
+        informer.cache.apply(Update::Deleted(unreadable("a")));
+        informer.take(Update::Applied(config_map("b", Some("x"))));
+        assert!(informer.check_controlled_by("x").is_ok());
+        assert_eq!(*log.lock(), ["added a", "updated a", "deleted a", "added b"]);
     }
 
     #[test]

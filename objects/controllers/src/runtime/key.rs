@@ -6,6 +6,7 @@
 use std::fmt;
 
 use kube::Resource;
+use kube::api::ObjectMeta;
 
 /// Namespace and name of an object; its kind is known from where the key is used.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -25,7 +26,10 @@ impl ObjectKey {
     /// The key of an object that a server sent. An object without a name (never sent by a server)
     /// has an empty one.
     pub fn of<K: Resource>(object: &K) -> Self {
-        let meta = object.meta();
+        Self::of_meta(object.meta())
+    }
+
+    pub(crate) fn of_meta(meta: &ObjectMeta) -> Self {
         Self {
             namespace: meta.namespace.clone().unwrap_or_default(),
             name: meta.name.clone().unwrap_or_default(),

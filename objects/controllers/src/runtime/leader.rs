@@ -1,21 +1,27 @@
 //! Leader election by a Lease: of several processes one works, the others stand by.
 //!
 //! Invariants: clocks of different processes are never compared: a Lease has expired when this
-//! process saw no change in it for its duration. A leader that cannot renew stops working before
+//! process saw no change in it for its duration. A leader that cannot renew stops writing before
 //! others may begin. Every step is a compare-and-set on the Lease's resourceVersion.
 //!
 //! Must not know: what the leader does.
 
-use std::future::Future;
+use std::future::{Future, poll_fn};
+use std::pin::pin;
+use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, ObjectMeta};
 use kube::api::PostParams;
+use kube::client::Body;
 use kube::{Client, Resource};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
+use tower::{BoxError, service_fn};
 
 use crate::runtime::api::Api;
 use crate::runtime::error::is_not_found;
@@ -47,34 +53,72 @@ impl Election {
     }
 }
 
-/// Waits for the Lease, runs `work` with a token that is cancelled when the Lease is lost or at
-/// `shutdown`, gives the Lease back, and returns when `work` has.
+/// One period of leadership. Cheap to clone.
+#[derive(Debug, Clone)]
+pub struct Term {
+    /// Cancelled when the Lease is lost, and at shutdown.
+    pub stop: CancellationToken,
+    lost: CancellationToken,
+    /// Until when no other process can lead, less a margin for requests under way.
+    deadline: Arc<Mutex<Instant>>,
+}
+
+impl Term {
+    /// Returns a client whose requests fail once the Lease is lost, also those that have begun.
+    pub(crate) fn fence(&self, client: &Client) -> Client {
+        let (term, inner) = (self.clone(), client.clone());
+        let send = service_fn(move |request: http::Request<Body>| {
+            let (term, inner) = (term.clone(), inner.clone());
+            async move {
+                tokio::select! {
+                    biased;
+                    () = term.wait_until_lost() => Err(BoxError::from("the leader lease was lost")),
+                    response = inner.send(request) => response.map_err(BoxError::from),
+                }
+            }
+        });
+        Client::new(send, client.default_namespace())
+    }
+
+    /// Reads the clock at every poll: after a pause of the process, a worker may run before the
+    /// task that renews the Lease does.
+    async fn wait_until_lost(&self) {
+        let mut lost = pin!(self.lost.cancelled());
+        poll_fn(|context| match Instant::now() < *self.deadline.lock() {
+            true => lost.as_mut().poll(context),
+            false => Poll::Ready(()),
+        })
+        .await;
+    }
+}
+
+/// Waits for the Lease and runs `work`. At `shutdown` it waits for `work` to return, and then gives
+/// the Lease back. If the Lease is lost, it drops `work` and returns at once.
 pub async fn lead<F, W>(client: Client, election: Election, shutdown: CancellationToken, work: F)
 where
-    F: FnOnce(CancellationToken) -> W,
+    F: FnOnce(Term) -> W,
     W: Future<Output = ()>,
 {
     let api = Api::<Lease>::namespaced(client, LEASE_NAMESPACE);
     let mut candidate = Candidate { api, election, seen: None };
-    loop {
-        match candidate.try_hold().await {
-            Ok(true) => break,
-            Ok(false) => {}
-            Err(error) => tracing::debug!(%error, "the lease was not looked at"),
-        }
-        tokio::select! {
-            () = shutdown.cancelled() => return,
-            () = tokio::time::sleep(candidate.election.period()) => {}
-        }
-    }
+    let Some(deadline) = shutdown.run_until_cancelled(candidate.acquire()).await else { return };
     tracing::info!(identity = candidate.election.identity, "leading");
-    let token = shutdown.child_token();
-    let keep = async {
-        candidate.keep(&token).await;
-        token.cancel();
+    let term = Term {
+        stop: shutdown.child_token(),
+        lost: CancellationToken::new(),
+        deadline: Arc::new(Mutex::new(deadline)),
     };
-    tokio::join!(work(token.clone()), keep);
-    candidate.release().await;
+    let has_finished = tokio::select! {
+        biased;
+        () = candidate.keep(&term) => false,
+        () = work(term.clone()) => true,
+    };
+    // Order: no request of this term is sent after another process can get the Lease.
+    term.lost.cancel();
+    term.stop.cancel();
+    if has_finished {
+        candidate.release().await;
+    }
 }
 
 struct Candidate {
@@ -85,25 +129,38 @@ struct Candidate {
 }
 
 impl Candidate {
-    /// Renews until the deadline is missed or `stop`.
-    async fn keep(&mut self, stop: &CancellationToken) {
-        let mut renewed = Instant::now();
+    /// Waits until it holds the Lease, and returns the deadline for the first renewal.
+    async fn acquire(&mut self) -> Instant {
         loop {
-            tokio::select! {
-                () = stop.cancelled() => return,
-                () = tokio::time::sleep(self.election.period()) => {}
-            }
             // Others count from the write, which may be long before its response.
-            let began = Instant::now();
-            let deadline = renewed + self.election.renew_deadline();
+            let deadline = Instant::now() + self.election.renew_deadline();
             match tokio::time::timeout_at(deadline, self.try_hold()).await {
-                Ok(Ok(true)) => renewed = began,
-                Ok(Ok(false)) => return tracing::warn!("another instance took the leader lease"),
-                Ok(Err(error)) => tracing::debug!(%error, "the lease was not renewed"),
-                Err(_) => {}
+                Ok(Ok(true)) => return deadline,
+                Ok(Err(error)) => tracing::debug!(%error, "the lease was not acquired"),
+                Ok(Ok(false)) | Err(_) => {}
             }
-            if renewed.elapsed() >= self.election.renew_deadline() {
-                return tracing::warn!("the lease could not be renewed in time");
+            tokio::time::sleep(self.election.period()).await;
+        }
+    }
+
+    /// Renews the Lease, and returns when it is lost.
+    async fn keep(&mut self, term: &Term) {
+        loop {
+            let deadline = *term.deadline.lock();
+            let renewal = async {
+                tokio::time::sleep(self.election.period()).await;
+                (Instant::now(), self.try_hold().await)
+            };
+            let outcome = tokio::time::timeout_at(deadline, renewal).await.ok();
+            match outcome.filter(|_| Instant::now() < deadline) {
+                Some((began, Ok(true))) => {
+                    *term.deadline.lock() = began + self.election.renew_deadline();
+                }
+                Some((_, Ok(false))) => {
+                    return tracing::warn!("another instance took the leader lease");
+                }
+                Some((_, Err(error))) => tracing::debug!(%error, "the lease was not renewed"),
+                None => return tracing::warn!("the lease could not be renewed in time"),
             }
         }
     }
@@ -123,11 +180,8 @@ impl Candidate {
         }
         let mut wanted = lease;
         wanted.spec = Some(self.held(&spec, mine));
-        match self.api.replace(&self.election.lease, &PostParams::default(), &wanted).await {
-            Ok(_) => Ok(true),
-            Err(error) if crate::runtime::error::is_conflict(&error) => Ok(false),
-            Err(error) => Err(error),
-        }
+        // A conflict is an error like any other: an earlier renewal may have arrived late.
+        self.api.replace(&self.election.lease, &PostParams::default(), &wanted).await.map(|_| true)
     }
 
     fn ran_out(&mut self, lease: &Lease, spec: &LeaseSpec) -> bool {
@@ -167,7 +221,7 @@ impl Candidate {
             lease_duration_seconds: i32::try_from(self.election.duration.as_secs()).ok(),
             acquire_time: if mine { before.acquire_time.clone() } else { Some(now.clone()) },
             renew_time: Some(now),
-            lease_transitions: Some(if mine || first { transitions } else { transitions + 1 }),
+            lease_transitions: Some(transitions.saturating_add((!mine && !first).into())),
             ..before.clone()
         }
     }

@@ -10,12 +10,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::stream::{self, StreamExt};
-use k8s_openapi::api::core::v1::{ObjectReference, Pod};
+use k8s_openapi::api::core::v1::{ObjectReference, Pod, PodTemplateSpec};
 use kube::api::{DeleteParams, PostParams, Preconditions};
 use kube::{Client, Resource};
 use serde::Deserialize;
 
-use crate::runtime::api::Api;
+use crate::runtime::api::{Api, ApiCall, body};
 use crate::runtime::error::{Error, is_namespace_terminating, is_not_found, message_of};
 use crate::runtime::expectations::Expectations;
 use crate::runtime::informer::Change;
@@ -25,7 +25,11 @@ use crate::runtime::queue::Queue;
 use crate::runtime::recorder::{Recorder, Severity, reference_to};
 
 /// So many calls are under way at the same time: each takes a connection of its own.
-const CALLS_MAX: usize = 32;
+pub(crate) const CALLS_MAX: usize = 32;
+
+/// The templates of the pods that one owner has under way add up to at most this many bytes of
+/// JSON, or are a single one. A pod in memory is tens of times larger than its JSON.
+const TEMPLATE_BYTES_MAX: usize = 512 * 1024;
 
 /// An owner of many pods is looked at again at most this often while they change.
 const PACE: Duration = Duration::from_millis(20);
@@ -121,30 +125,42 @@ impl OwnedPods {
         }
     }
 
-    /// Creates pods for an owner.
+    /// Creates `count` pods from a template. `make` builds each by its position, just before it is
+    /// sent.
     ///
     /// # Errors
     /// The first refusal; pods that were created stay. A terminating namespace is not an error,
     /// because the owner is deleted with it.
-    pub async fn create<K>(&self, key: &ObjectKey, owner: &K, pods: Vec<Pod>) -> Result<(), Error>
+    pub async fn create<K>(
+        &self,
+        key: &ObjectKey,
+        owner: &K,
+        template: &PodTemplateSpec,
+        count: usize,
+        make: &(dyn Fn(usize) -> Pod + Sync),
+    ) -> Result<(), Error>
     where
         K: Resource<DynamicType = ()>,
     {
-        self.create_for(key, &reference_to(owner), pods).await
+        self.create_for(key, &reference_to(owner), template, count, make).await
     }
 
     async fn create_for(
         &self,
         key: &ObjectKey,
         owner: &ObjectReference,
-        pods: Vec<Pod>,
+        template: &PodTemplateSpec,
+        count: usize,
+        make: &(dyn Fn(usize) -> Pod + Sync),
     ) -> Result<(), Error> {
+        if count == 0 {
+            return Ok(());
+        }
         let api = Api::<Pod>::namespaced(self.client.clone(), &key.namespace);
-        let count = pods.len();
         self.expectations.expect_creations(key, count);
-        let api = &api;
-        let (created, result) =
-            slow_start(pods, |pod| async move { self.create_one(owner, api, &pod).await }).await;
+        let send =
+            |position| self.create_one(owner, api.create(&PostParams::default(), &make(position)));
+        let (created, result) = slow_start(0..count, creations_max(template), send).await;
         self.expectations.creations_lapsed(key, count - created);
         match result {
             Err(error) if is_namespace_terminating(&error) => Ok(()),
@@ -155,10 +171,9 @@ impl OwnedPods {
     async fn create_one(
         &self,
         owner: &ObjectReference,
-        api: &Api<Pod>,
-        pod: &Pod,
+        call: ApiCall<Pod>,
     ) -> Result<(), kube::Error> {
-        match api.create(&PostParams::default(), pod).returning::<NewPod>().await {
+        match call.returning::<NewPod>().await {
             Ok(created) => {
                 let name = created.metadata.name;
                 self.recorder.record(
@@ -253,20 +268,32 @@ impl OwnedPods {
     }
 }
 
+/// Returns how many pods of this template may be under way at the same time.
+pub(crate) fn creations_max(template: &PodTemplateSpec) -> usize {
+    (TEMPLATE_BYTES_MAX / body(template).len().max(1)).clamp(1, CALLS_MAX)
+}
+
 /// Calls `one` for the items in batches of 1, 2, 4 … until all are done or a batch had a failure;
-/// how many succeeded, and the first failure.
-pub(crate) async fn slow_start<T, F, R, E>(items: Vec<T>, one: F) -> (usize, Result<(), E>)
+/// how many succeeded, and the first failure. At most `calls_max` calls exist at a time.
+pub(crate) async fn slow_start<T, F, R, E>(
+    mut items: impl ExactSizeIterator<Item = T>,
+    calls_max: usize,
+    one: F,
+) -> (usize, Result<(), E>)
 where
     F: Fn(T) -> R,
     R: Future<Output = Result<(), E>>,
 {
     let (mut done, mut batch) = (0, 1);
-    let mut items = items.into_iter();
     while items.len() > 0 {
         let calls = stream::iter(items.by_ref().take(batch).map(&one));
-        let results: Vec<_> = calls.buffer_unordered(CALLS_MAX).collect().await;
-        done += results.iter().filter(|r| r.is_ok()).count();
-        if let Some(Err(error)) = results.into_iter().find(Result::is_err) {
+        let (mut calls, mut failure) = (calls.buffer_unordered(calls_max), None);
+        // Only the first error is kept, because an error may quote the whole pod.
+        while let Some(result) = calls.next().await {
+            done += usize::from(result.is_ok());
+            failure = failure.or(result.err());
+        }
+        if let Some(error) = failure {
             return (done, Err(error));
         }
         batch *= 2;
@@ -287,7 +314,7 @@ mod tests {
             calls.set(calls.get() + 1);
             async { Err("no") }
         };
-        assert_eq!(slow_start(vec![(); 500], refuse).await, (0, Err("no")));
+        assert_eq!(slow_start(0..500, CALLS_MAX, refuse).await, (0, Err("no")));
         assert_eq!(calls.get(), 1);
     }
 
@@ -298,7 +325,7 @@ mod tests {
             calls.set(calls.get() + 1);
             async { Ok::<_, ()>(()) }
         };
-        assert_eq!(slow_start(vec![(); 10], accept).await, (10, Ok(())));
+        assert_eq!(slow_start(0..10, CALLS_MAX, accept).await, (10, Ok(())));
         assert_eq!(calls.get(), 10);
     }
 }

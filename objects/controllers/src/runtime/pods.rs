@@ -1,11 +1,16 @@
 //! What a pod's status says, as several controllers need it.
 
+use std::collections::{HashMap, HashSet};
+
 use jiff::{SignedDuration, Timestamp};
-use k8s_openapi::api::core::v1::{ObjectReference, Pod, PodCondition, PodTemplateSpec};
+use k8s_openapi::api::core::v1::{
+    ContainerStatus, ObjectReference, Pod, PodCondition, PodTemplateSpec,
+};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use kube::Resource;
 
 use crate::runtime::ownership::is_being_deleted;
+use crate::runtime::times::saturating_add;
 
 /// The pod's phase; empty if it has none yet.
 pub fn phase(pod: &Pod) -> &str {
@@ -51,8 +56,25 @@ pub fn until_available(
     now: Timestamp,
 ) -> Option<std::time::Duration> {
     let since = ready_since(pod)?;
-    let at = since + SignedDuration::from_secs(i64::from(min_ready_seconds.max(0)));
+    let at = saturating_add(since, SignedDuration::from_secs(min_ready_seconds.max(0).into()));
     Some(at.duration_since(now).max(SignedDuration::ZERO).unsigned_abs())
+}
+
+/// The statuses of the pod's containers of all roles, by name.
+pub(crate) fn container_statuses(pod: &Pod) -> HashMap<&str, &ContainerStatus> {
+    let lists = pod.status.iter().flat_map(|it| {
+        [&it.ephemeral_container_statuses, &it.init_container_statuses, &it.container_statuses]
+    });
+    lists.flatten().flatten().map(|status| (status.name.as_str(), status)).collect()
+}
+
+/// The statuses of the init containers that run beside the others.
+pub(crate) fn sidecar_statuses(pod: &Pod) -> impl Iterator<Item = &ContainerStatus> {
+    let containers = pod.spec.iter().flat_map(|spec| spec.init_containers.iter().flatten());
+    let sidecars = containers.filter(|it| it.restart_policy.as_deref() == Some("Always"));
+    let names: HashSet<&String> = sidecars.map(|it| &it.name).collect();
+    let statuses = pod.status.iter().flat_map(|it| it.init_container_statuses.iter().flatten());
+    statuses.filter(move |status| names.contains(&status.name))
 }
 
 /// The pod's node, once it has one.

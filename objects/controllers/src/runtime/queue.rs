@@ -8,9 +8,11 @@
 //! meanwhile: a burst of events about one key becomes a few looks at it, and the first look is not
 //! delayed.
 //!
-//! Must not know: what the keys mean.
+//! Namespaces take turns, and the keys of one namespace are handed out in order.
+//!
+//! Must not know: what the keys mean, besides their namespaces.
 
-use std::collections::{BTreeSet, HashMap, HashSet, VecDeque};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::hash::Hash;
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,10 +21,34 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+use crate::runtime::key::ObjectKey;
+use crate::runtime::ready_keys::ReadyKeys;
+
 /// The delay after the first failure; it doubles with each.
 const RETRY_MIN: Duration = Duration::from_millis(5);
 /// The longest delay after a failure.
 const RETRY_MAX: Duration = Duration::from_secs(60);
+
+/// Delays come from objects, and may exceed what the clock can hold. A reconciler that is called
+/// early asks for the rest.
+const DELAY_MAX: Duration = Duration::from_secs(24 * 3600);
+
+/// A key of a [`Queue`].
+pub trait QueueKey: Eq + Hash + Ord + Clone {
+    /// The namespace whose share of the workers the key uses; empty for none.
+    fn namespace(&self) -> &str {
+        ""
+    }
+}
+
+impl QueueKey for ObjectKey {
+    fn namespace(&self) -> &str {
+        &self.namespace
+    }
+}
+
+impl QueueKey for String {}
+impl QueueKey for &str {}
 
 /// A queue of keys. Cheap to clone; all clones are the same queue.
 #[derive(Debug)]
@@ -46,7 +72,7 @@ struct SharedQueue<T> {
 
 #[derive(Debug)]
 struct QueueState<T> {
-    ready: VecDeque<T>,
+    ready: ReadyKeys<T>,
     /// Keys in `ready`, and keys being worked on that were added again.
     dirty: HashSet<T>,
     working: HashSet<T>,
@@ -58,13 +84,13 @@ struct QueueState<T> {
     failures: HashMap<T, u32>,
 }
 
-impl<T: Eq + Hash + Ord + Clone> Default for Queue<T> {
+impl<T: QueueKey> Default for Queue<T> {
     fn default() -> Self {
         Self::new()
     }
 }
 
-impl<T: Eq + Hash + Ord + Clone> Queue<T> {
+impl<T: QueueKey> Queue<T> {
     /// An empty queue.
     pub fn new() -> Self {
         Self::paced(Duration::ZERO)
@@ -73,7 +99,7 @@ impl<T: Eq + Hash + Ord + Clone> Queue<T> {
     /// An empty queue whose keys rest for `pace` where they would follow upon themselves.
     pub fn paced(pace: Duration) -> Self {
         let state = QueueState {
-            ready: VecDeque::new(),
+            ready: ReadyKeys::new(),
             dirty: HashSet::new(),
             working: HashSet::new(),
             delayed: BTreeSet::new(),
@@ -84,6 +110,11 @@ impl<T: Eq + Hash + Ord + Clone> Queue<T> {
         Self {
             inner: Arc::new(SharedQueue { state: Mutex::new(state), changed: Notify::new(), pace }),
         }
+    }
+
+    /// Hands out at most this many keys of one namespace at a time. Must precede [`Self::next`].
+    pub(super) fn limit_each_namespace(&self, workers: usize) {
+        self.inner.state.lock().ready.taken_max = workers;
     }
 
     /// Asks for the key to be looked at.
@@ -98,7 +129,7 @@ impl<T: Eq + Hash + Ord + Clone> Queue<T> {
         if delay.is_zero() {
             return self.add(key);
         }
-        self.inner.state.lock().delayed.insert((Instant::now() + delay, key));
+        self.inner.state.lock().delayed.insert((Instant::now() + delay.min(DELAY_MAX), key));
         // A waiting worker must learn of an earlier time than the one it sleeps until.
         self.inner.changed.notify_one();
     }
@@ -106,7 +137,7 @@ impl<T: Eq + Hash + Ord + Clone> Queue<T> {
     /// As [`Self::add_after`], in place of the key's last revisit. Otherwise each change of an
     /// object that is checked periodically would start one more series of checks.
     pub fn revisit(&self, key: T, delay: Duration) {
-        let (mut state, at) = (self.inner.state.lock(), Instant::now() + delay);
+        let (mut state, at) = (self.inner.state.lock(), Instant::now() + delay.min(DELAY_MAX));
         if let Some(earlier) = state.revisits.insert(key.clone(), at) {
             state.delayed.remove(&(earlier, key.clone()));
         }
@@ -120,7 +151,7 @@ impl<T: Eq + Hash + Ord + Clone> Queue<T> {
             let mut state = self.inner.state.lock();
             let failures = state.failures.entry(key.clone()).or_default();
             let delay = retry_delay(*failures);
-            *failures += 1;
+            *failures = failures.saturating_add(1);
             delay
         };
         self.add_after(key, delay);
@@ -144,7 +175,7 @@ impl<T: Eq + Hash + Ord + Clone> Queue<T> {
                 let mut state = self.inner.state.lock();
                 state.ripen(Instant::now());
                 if let Some(key) = state.take() {
-                    if !state.ready.is_empty() || state.next_time().is_some() {
+                    if state.ready.has_next() || state.next_time().is_some() {
                         self.inner.changed.notify_one();
                     }
                     return key;
@@ -164,17 +195,19 @@ impl<T: Eq + Hash + Ord + Clone> Queue<T> {
     /// The key taken by [`Queue::next`] is no longer being worked on.
     pub fn done(&self, key: &T) {
         let mut state = self.inner.state.lock();
-        state.working.remove(key);
-        if !state.dirty.contains(key) {
+        if !state.working.remove(key) {
             return;
         }
-        if self.inner.pace.is_zero() {
-            state.ready.push_back(key.clone());
-        } else {
+        state.ready.release(key);
+        let is_dirty = state.dirty.contains(key);
+        if is_dirty && self.inner.pace.is_zero() {
+            state.ready.push(key.clone());
+        } else if is_dirty {
             state.resting.insert((Instant::now() + self.inner.pace, key.clone()));
         }
-        drop(state);
-        self.inner.changed.notify_one();
+        if is_dirty || state.ready.has_next() {
+            self.inner.changed.notify_one();
+        }
     }
 
     /// How many keys are waiting, without the delayed ones.
@@ -183,13 +216,13 @@ impl<T: Eq + Hash + Ord + Clone> Queue<T> {
     }
 }
 
-impl<T: Eq + Hash + Ord + Clone> QueueState<T> {
+impl<T: QueueKey> QueueState<T> {
     /// Whether a worker has something new to take.
     fn add(&mut self, key: T) -> bool {
         if !self.dirty.insert(key.clone()) || self.working.contains(&key) {
             return false;
         }
-        self.ready.push_back(key);
+        self.ready.push(key);
         true
     }
 
@@ -207,7 +240,7 @@ impl<T: Eq + Hash + Ord + Clone> QueueState<T> {
             && *at <= now
             && let Some((_, key)) = self.resting.pop_first()
         {
-            self.ready.push_back(key);
+            self.ready.push(key);
         }
     }
 
@@ -218,7 +251,7 @@ impl<T: Eq + Hash + Ord + Clone> QueueState<T> {
     }
 
     fn take(&mut self) -> Option<T> {
-        let key = self.ready.pop_front()?;
+        let key = self.ready.take()?;
         self.dirty.remove(&key);
         self.working.insert(key.clone());
         Some(key)
@@ -242,6 +275,28 @@ mod tests {
         queue.done(&queue.next().await);
         assert_eq!(start.elapsed().as_secs(), 3);
         assert!(tokio::time::timeout(Duration::from_secs(9), queue.next()).await.is_err());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn namespaces_take_turns() {
+        let queue = Queue::new();
+        for (namespace, name) in [("a", "1"), ("a", "2"), ("a", "3"), ("b", "1"), ("b", "2")] {
+            queue.add(ObjectKey::new(namespace, name));
+        }
+        for wanted in ["a/1", "b/1", "a/2", "b/2", "a/3"] {
+            let key = queue.next().await;
+            assert_eq!(key.to_string(), wanted);
+            queue.done(&key);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_delay_beyond_the_clock_is_shortened() {
+        let (queue, start) = (Queue::new(), Instant::now());
+        queue.revisit("a", Duration::MAX);
+        queue.add_after("a", Duration::MAX);
+        queue.next().await;
+        assert_eq!(start.elapsed(), DELAY_MAX);
     }
 
     #[tokio::test(start_paused = true)]

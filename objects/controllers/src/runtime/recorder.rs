@@ -20,9 +20,12 @@ use tokio_util::task::TaskTracker;
 
 use crate::runtime::api::Api;
 use crate::runtime::error::is_not_found;
+use crate::runtime::supervise;
 
 /// Events waiting to be sent; more are dropped.
 const WAITING_MAX: usize = 1000;
+/// Messages quote objects and errors of any size, and are kept in memory.
+const MESSAGE_BYTES_MAX: usize = 4096;
 /// Remembered events; when full, all are forgotten and counts start anew.
 const REMEMBERED_MAX: usize = 4096;
 /// This many alike within [`ALIKE_WINDOW`] become one. Compat: Kubernetes' event correlator.
@@ -85,8 +88,11 @@ impl Recorder {
         about: ObjectReference,
         severity: Severity,
         reason: &str,
-        message: String,
+        mut message: String,
     ) {
+        if message.len() > MESSAGE_BYTES_MAX {
+            message = format!("{} ...", &message[..message.floor_char_boundary(MESSAGE_BYTES_MAX)]);
+        }
         let news = EventReport {
             component: self.component,
             about,
@@ -124,7 +130,7 @@ impl EventSink {
     pub fn start(client: Client, shutdown: CancellationToken, tasks: &TaskTracker) -> Self {
         let (to, mut from) = mpsc::channel(WAITING_MAX);
         let mut correlator = Correlator::default();
-        tasks.spawn(async move {
+        tasks.spawn(supervise::current().supervise(async move {
             loop {
                 let news = tokio::select! {
                     () = shutdown.cancelled() => return,
@@ -137,7 +143,7 @@ impl EventSink {
                     correlator.sent(write.key, name, write.count, write.first);
                 }
             }
-        });
+        }));
         Self { to }
     }
 }

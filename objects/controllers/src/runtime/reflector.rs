@@ -7,26 +7,33 @@
 //! whole state is listed again. After a failure, before a new list, and after a watch that ended at
 //! once there is a pause, longer each time, so that a server in trouble is not asked without end.
 //!
+//! An object that cannot be read is logged, and only its metadata is passed on: it neither stops
+//! the watch nor looks deleted.
+//!
 //! Must not know: what is done with the objects.
 
-use std::borrow::Cow;
 use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use futures::stream::BoxStream;
 use futures::{AsyncBufReadExt, StreamExt};
 use kube::Resource;
-use kube::api::{ListParams, ObjectMeta, WatchParams};
-use kube::core::Request;
+use kube::api::{ListMeta, ListParams, ObjectMeta, WatchParams};
 use kube::core::watch::Bookmark;
-use serde::de::DeserializeOwned;
-use serde_json::Value;
+use serde::de::{DeserializeOwned, Error as _, IgnoredAny};
+use serde_json::json;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::runtime::api::{Api, ListPage, ResourceEndpoint, parse};
+use crate::runtime::api::{Api, ResourceEndpoint};
 use crate::runtime::error::status_of;
+use crate::runtime::health::{TaskHealth, WorkerPool};
+use crate::runtime::json::{elements, member, parse, parse_identity};
 use crate::runtime::pauses::{PAUSE_MAX, Pauses};
+use crate::runtime::supervise;
 
 /// The longest pause while the server is not reached: a retry costs it nothing, and the caller
 /// sees no changes until it is back.
@@ -72,13 +79,19 @@ pub async fn follow<K>(
 ) where
     K: Resource + DeserializeOwned + Send + 'static,
 {
-    let reader = ObjectReader { parse: parse::<K>, metadata: K::meta };
+    let reader = ObjectReader { parse: parse::<K>, stand_in: of_metadata, metadata: K::meta };
     follow_with(reader, api.endpoint, selector, shutdown, Box::new(tell)).await;
+}
+
+fn of_metadata<K: DeserializeOwned>(metadata: ObjectMeta) -> Option<K> {
+    parse(&json!({"metadata": metadata}).to_string()).ok()
 }
 
 /// Turns JSON into what a follower keeps. All informers keep one type, and so share this code.
 pub(crate) struct ObjectReader<K> {
     pub(crate) parse: fn(&str) -> kube::Result<K>,
+    /// Makes what is passed on in place of an object that cannot be parsed.
+    pub(crate) stand_in: fn(ObjectMeta) -> Option<K>,
     pub(crate) metadata: fn(&K) -> &ObjectMeta,
 }
 
@@ -93,23 +106,26 @@ pub(crate) async fn follow_with<K>(
     shutdown: CancellationToken,
     tell: UpdateHandler<K>,
 ) {
-    let mut reflector = Reflector {
-        reader,
-        tell,
-        endpoint,
-        selector,
-        revision: None,
-        streaming: true,
-        has_bookmarks: false,
-    };
+    let mut reflector = Reflector::new(reader, endpoint, selector, tell);
+    let health = supervise::current();
     let mut pauses = Pauses::default();
     loop {
         let had_state = reflector.revision.is_some();
         let began = Instant::now();
         let end = tokio::select! {
             () = shutdown.cancelled() => return,
-            end = reflector.once() => end.unwrap_or_else(WatchEnd::Failed),
+            end = health.guard_async(&"the watch", reflector.once()) => end,
         };
+        // After a panic it is unknown which changes were passed on, so everything is listed again.
+        let end = end.unwrap_or(Ok(WatchEnd::Expired)).unwrap_or_else(WatchEnd::Failed);
+        match &end {
+            WatchEnd::Closed if began.elapsed() >= WATCH_MIN && reflector.revision.is_some() => {}
+            // The server does not serve this kind, and a restart would not change that.
+            WatchEnd::Failed(error) if status_of(error) == Some(404) => reflector.note_success(),
+            _ => {
+                health.watch_failing_since.lock().get_or_insert_with(Instant::now);
+            }
+        }
         let pause_max = match end {
             WatchEnd::Closed if began.elapsed() >= WATCH_MIN && reflector.revision.is_some() => {
                 continue;
@@ -124,9 +140,9 @@ pub(crate) async fn follow_with<K>(
                     reflector.streaming = false;
                     continue;
                 }
-                let url = reflector.endpoint.requests.url_path.as_str();
+                let url = reflector.endpoint.path.as_str();
                 if matches!(error, kube::Error::SerdeError(_)) {
-                    tracing::warn!(url, %error, "cannot read an object of a watch");
+                    tracing::warn!(url, %error, "cannot read an event of a watch");
                 } else {
                     tracing::debug!(url, %error, "watch broke off");
                 }
@@ -155,9 +171,55 @@ struct Reflector<K> {
     streaming: bool,
     /// Whether the server sends bookmarks of its own accord, so that its silence says something.
     has_bookmarks: bool,
+    health: Arc<TaskHealth>,
+    /// Shows a handler that never returns.
+    handling: Arc<WorkerPool>,
 }
 
 impl<K> Reflector<K> {
+    fn new(
+        reader: ObjectReader<K>,
+        endpoint: ResourceEndpoint,
+        selector: WatchParams,
+        tell: UpdateHandler<K>,
+    ) -> Self {
+        let health = supervise::current();
+        Self {
+            reader,
+            tell,
+            endpoint,
+            selector,
+            revision: None,
+            streaming: true,
+            has_bookmarks: false,
+            handling: health.add_pool(1),
+            health,
+        }
+    }
+
+    fn note_success(&self) {
+        self.health.watch_failing_since.lock().take();
+    }
+
+    fn pass_on(&mut self, update: Update<K>) {
+        let _busy = self.handling.mark_busy(0);
+        (self.tell)(update);
+    }
+
+    /// *Errors*: the text is not an object, as when a connection broke in the middle of it.
+    fn read_object(&self, text: &str) -> kube::Result<K> {
+        (self.reader.parse)(text).or_else(|error| {
+            let is_whole = serde_json::from_str::<IgnoredAny>(text).is_ok();
+            let identity = parse_identity(text).filter(|_| is_whole);
+            let Some(stand_in) = identity.and_then(self.reader.stand_in) else {
+                return Err(error);
+            };
+            self.health.unreadable_objects.fetch_add(1, Relaxed);
+            tracing::warn!(url = self.endpoint.path.as_str(), %error, "cannot read an object");
+            Ok(stand_in)
+        })
+    }
+
     async fn once(&mut self) -> Result<WatchEnd, kube::Error> {
         if self.revision.is_none() && !self.streaming {
             self.list().await?;
@@ -184,17 +246,24 @@ impl<K> Reflector<K> {
             field_selector: self.selector.field_selector.clone(),
             ..ListParams::default()
         };
-        let list: ListPage<Value> = self.endpoint.list(&params).returning().await?;
-        let objects = list.items().iter().map(|object| (self.reader.parse)(&object.to_string()));
-        let state = objects.collect::<Result<_, _>>()?;
-        (self.tell)(Update::Restarted(state));
-        self.revision = list.metadata.resource_version;
+        let list = self.endpoint.send(self.endpoint.path.list(&params)).returning_text().await?;
+        let metadata: ListMeta = parse(member(&list, "metadata").unwrap_or_default())?;
+        let items = member(&list, "items").ok_or_else(|| malformed("a list has no items"))?;
+        let state = elements(items).map(|item| self.read_object(item)).collect::<Result<_, _>>()?;
+        self.pass_on(Update::Restarted(state));
+        self.revision = metadata.resource_version;
         Ok(())
     }
 
     /// Reads events until the watch is closed, cut off or silent.
-    async fn drain(&mut self, mut lines: EventLines) -> kube::Result<()> {
+    async fn drain(&mut self, lines: EventLines) -> kube::Result<()> {
         let mut initial: Option<Vec<K>> = self.revision.is_none().then(Vec::new);
+        let mut lines = lines.peekable();
+        // A resumed watch works if it stays open, also when nothing changes.
+        let first = Pin::new(&mut lines).peek();
+        if initial.is_none() && tokio::time::timeout(WATCH_MIN, first).await.is_err() {
+            self.note_success();
+        }
         loop {
             let idle_max = if self.has_bookmarks { BOOKMARK_IDLE } else { WATCH_IDLE };
             let Ok(Some(Ok(line))) = tokio::time::timeout(idle_max, lines.next()).await else {
@@ -203,7 +272,10 @@ impl<K> Reflector<K> {
             if !line.is_empty()
                 && let Some(update) = self.read_event(&line, &mut initial)?
             {
-                (self.tell)(update);
+                self.pass_on(update);
+            }
+            if initial.is_none() {
+                self.note_success();
             }
         }
     }
@@ -216,7 +288,7 @@ impl<K> Reflector<K> {
     ) -> kube::Result<Option<Update<K>>> {
         let (kind, object) = split_event(line)?;
         if kind == "BOOKMARK" {
-            let bookmark = parse::<Bookmark>(&object)?.metadata;
+            let bookmark = parse::<Bookmark>(object)?.metadata;
             let ends = bookmark.annotations.contains_key(INITIAL_EVENTS_END);
             self.has_bookmarks |= !ends;
             let state = initial.take_if(|_| ends);
@@ -225,7 +297,7 @@ impl<K> Reflector<K> {
             }
             return Ok(state.map(Update::Restarted));
         }
-        let (object, metadata) = ((self.reader.parse)(&object)?, self.reader.metadata);
+        let (object, metadata) = (self.read_object(object)?, self.reader.metadata);
         let is_gone = kind == "DELETED";
         let Some(state) = initial else {
             self.revision = metadata(&object).resource_version.clone().or(self.revision.take());
@@ -250,26 +322,32 @@ pub(crate) async fn watch(
     params: &WatchParams,
     from: &str,
 ) -> kube::Result<EventLines> {
-    let request = if endpoint.metadata_only { Request::watch_metadata } else { Request::watch };
-    let request = request(&endpoint.requests, params, from).map_err(kube::Error::BuildRequest)?;
-    Ok(endpoint.client.request_stream(request).await?.lines().boxed())
+    let request = endpoint.path.watch(params, from).map_err(kube::Error::BuildRequest)?;
+    let body = Box::pin(endpoint.client.request_stream(request).await?);
+    let lines = futures::stream::try_unfold(body, |mut body| async {
+        let mut line = Vec::new();
+        body.read_until(b'\n', &mut line).await?;
+        // Compat: kube-apiserver does not check that the raw JSON within objects is UTF-8.
+        let text = String::from_utf8_lossy(&line).trim_end().to_owned();
+        Ok((!line.is_empty()).then_some((text, body)))
+    });
+    Ok(lines.boxed())
 }
 
 /// The type of an event and the JSON of its object. An event of the type `ERROR` is an error.
-pub(crate) fn split_event(line: &str) -> kube::Result<(Cow<'_, str>, Cow<'_, str>)> {
+pub(crate) fn split_event(line: &str) -> kube::Result<(&str, &str)> {
     // API servers write this layout, in which the object is found without parsing it twice.
     let inner = line.strip_prefix(r#"{"type":""#).and_then(|rest| rest.strip_suffix('}'));
-    let usual = inner.and_then(|inner| inner.split_once('"'));
-    let (kind, object): (Cow<'_, str>, Cow<'_, str>) =
-        match usual.and_then(|(kind, rest)| Some((kind, rest.strip_prefix(r#","object":"#)?))) {
-            Some((kind, object)) => (kind.into(), object.into()),
-            None => {
-                let event: Value = parse(line)?;
-                let kind = event["type"].as_str().unwrap_or("ERROR").to_owned();
-                (kind.into(), event.get("object").unwrap_or(&event).to_string().into())
-            }
-        };
-    if kind == "ERROR" { Err(kube::Error::Api(parse(&object)?)) } else { Ok((kind, object)) }
+    let usual = inner.and_then(|inner| inner.split_once(r#"","object":"#));
+    let (kind, object) = usual.unwrap_or_else(|| {
+        let kind = member(line, "type").map_or("ERROR", |kind| kind.trim_matches('"'));
+        (kind, member(line, "object").unwrap_or(line))
+    });
+    if kind == "ERROR" { Err(kube::Error::Api(parse(object)?)) } else { Ok((kind, object)) }
+}
+
+fn malformed(message: &str) -> kube::Error {
+    kube::Error::SerdeError(serde_json::Error::custom(message))
 }
 
 /// The annotation on the bookmark after which a streaming list is whole.
@@ -279,22 +357,20 @@ const INITIAL_EVENTS_END: &str = "k8s.io/initial-events-end";
 mod tests {
     use futures::stream::{iter, pending};
     use k8s_openapi::api::core::v1::ConfigMap;
-    use serde_json::json;
 
     use super::*;
 
     /// How long a watch is listened to that says nothing after these bookmarks.
     async fn listens(bookmarks: &[&str]) -> Duration {
         let client = crate::connect::connect_plainly("http://127.0.0.1:1").expect("a client");
-        let mut reflector = Reflector {
-            reader: ObjectReader { parse: parse::<ConfigMap>, metadata: ConfigMap::meta },
-            tell: Box::new(drop),
-            endpoint: Api::<ConfigMap>::all(client).endpoint,
-            selector: WatchParams::default(),
-            revision: None,
-            streaming: true,
-            has_bookmarks: false,
+        let reader = ObjectReader {
+            parse: parse::<ConfigMap>,
+            stand_in: of_metadata,
+            metadata: ConfigMap::meta,
         };
+        let endpoint = Api::<ConfigMap>::all(client).endpoint;
+        let mut reflector =
+            Reflector::new(reader, endpoint, WatchParams::default(), Box::new(drop));
         let events = bookmarks.iter().map(|annotation| {
             let metadata =
                 json!({ "resourceVersion": "7", "annotations": { *annotation: "true" } });

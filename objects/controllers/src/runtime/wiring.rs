@@ -10,6 +10,7 @@ use crate::runtime::error::ReconcileResult;
 use crate::runtime::informer::{Change, Informer, InformerKind};
 use crate::runtime::key::ObjectKey;
 use crate::runtime::queue::Queue;
+use crate::runtime::supervise;
 use crate::runtime::worker::work;
 
 /// Waits for the first state of several informers; false if shutdown came first.
@@ -50,7 +51,7 @@ pub(crate) fn queue_all<K: InformerKind>(queue: &Queue<ObjectKey>, objects: Vec<
 /// Calls `tick` after each `period`, until shutdown.
 pub(crate) async fn every(context: &Context, period: Duration, tick: impl Fn()) {
     while context.shutdown.run_until_cancelled(tokio::time::sleep(period)).await.is_some() {
-        tick();
+        supervise::current().guard(&"a periodic task", &tick);
     }
 }
 

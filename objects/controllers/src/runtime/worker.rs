@@ -1,21 +1,25 @@
 //! The loop every controller runs: take a key, reconcile it, give it back; again after failures.
 //!
 //! Invariant: a failed key is retried with back-off until it succeeds or its object is gone; a key
-//! that is being reconciled at shutdown is finished, none is begun after.
+//! that is being reconciled at shutdown is finished, none is begun after. A panic is a failure of
+//! its key.
 
 use std::fmt::Display;
 use std::future::Future;
-use std::hash::Hash;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use futures::future::BoxFuture;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::runtime::error::ReconcileResult;
-use crate::runtime::queue::Queue;
+use crate::runtime::error::{Error, ReconcileResult};
+use crate::runtime::queue::{Queue, QueueKey};
+use crate::runtime::supervise;
 
-/// Runs `workers` loops over `queue` until `shutdown`, and returns when all are done.
+/// Reconciles the keys of `queue` until `shutdown`, and returns when all workers are done.
+/// One namespace gets at most `workers` workers, and one more is kept for the others. With a single
+/// worker there is no spare, so that the keys are reconciled one at a time.
 /// `name` is the controller's name in the log.
 pub fn work<T, F, R>(
     name: &'static str,
@@ -25,7 +29,7 @@ pub fn work<T, F, R>(
     reconcile: F,
 ) -> BoxFuture<'static, ()>
 where
-    T: Eq + Hash + Ord + Clone + Display + Send + Sync + 'static,
+    T: QueueKey + Display + Send + Sync + 'static,
     F: Fn(T) -> R + Send + Sync + 'static,
     R: Future<Output = ReconcileResult> + Send + 'static,
 {
@@ -43,22 +47,33 @@ async fn work_boxed<T>(
     shutdown: CancellationToken,
     reconcile: BoxedReconciler<T>,
 ) where
-    T: Eq + Hash + Ord + Clone + Display + Send + Sync + 'static,
+    T: QueueKey + Display + Send + Sync + 'static,
 {
-    let tasks = TaskTracker::new();
-    for _ in 0..workers.max(1) {
+    queue.limit_each_namespace(workers.max(1));
+    let workers = if workers > 1 { workers + 1 } else { 1 };
+    let (tasks, health) = (TaskTracker::new(), supervise::current());
+    let pool = health.add_pool(workers);
+    for worker in 0..workers {
         let (queue, shutdown, reconcile) = (queue.clone(), shutdown.clone(), reconcile.clone());
-        tasks.spawn(async move {
+        let (health, pool) = (health.clone(), pool.clone());
+        tasks.spawn(health.clone().supervise(async move {
             loop {
                 let key = tokio::select! {
                     biased;
                     () = shutdown.cancelled() => return,
                     key = queue.next() => key,
                 };
-                let result = reconcile(key.clone()).await;
+                let _busy = pool.mark_busy(worker);
+                let result = health.guard_async(&key, async { reconcile(key.clone()).await }).await;
+                if shutdown.is_cancelled() {
+                    return;
+                }
+                let result = result.unwrap_or(Err(Error::Panicked));
+                health.reconciles.fetch_add(1, Relaxed);
+                health.failures.fetch_add(result.is_err().into(), Relaxed);
                 settle(name, &queue, key, result);
             }
-        });
+        }));
     }
     tasks.close();
     tasks.wait().await;
@@ -66,7 +81,7 @@ async fn work_boxed<T>(
 
 fn settle<T>(name: &'static str, queue: &Queue<T>, key: T, result: ReconcileResult)
 where
-    T: Eq + Hash + Ord + Clone + Display,
+    T: QueueKey + Display,
 {
     match result {
         Ok(again) => {

@@ -7,12 +7,12 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt as _;
 use futures::StreamExt;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::ObjectReference;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::MicroTime;
 use kube::api::{Patch, PatchParams, PostParams};
-use kube::core::Request;
 use serde_json::json;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -20,6 +20,7 @@ use tokio::time::Instant;
 use super::snapshot::PodInfo;
 use crate::runtime::context::Context;
 use crate::runtime::error::is_already_exists;
+use crate::runtime::paths::ResourcePath;
 use crate::runtime::recorder::reference_to;
 
 const UNSENT_MAX: usize = 20_000;
@@ -80,7 +81,7 @@ impl PodEvents {
                 }
             }
         });
-        context.tasks.spawn(context.shutdown.clone().run_until_cancelled_owned(work));
+        context.spawn(context.shutdown.clone().run_until_cancelled_owned(work).map(drop));
         Self(sender)
     }
 
@@ -143,7 +144,7 @@ impl PodEvent {
             "reportingInstance": format!("{}-{}", self.profile, context.options.identity),
         });
         let namespace = self.regarding.namespace.as_deref().unwrap_or_default();
-        let events = Request::new(format!("/apis/events.k8s.io/v1/namespaces/{namespace}/events"));
+        let events = ResourcePath::new("events.k8s.io/v1", namespace, "events");
         let create = events.create(&PostParams::default(), serde_json::to_vec(&event)?)?;
         let mut outcome = context.client.request_text(create).await;
         if outcome.as_ref().is_err_and(is_already_exists) {

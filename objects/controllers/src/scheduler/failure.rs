@@ -19,6 +19,7 @@ use super::watches::SchedulerInput;
 use super::writer::SchedulerWriter;
 use crate::runtime::disrupt::delete_with_condition;
 use crate::runtime::error::message_of;
+use crate::runtime::health::TaskHealth;
 use crate::runtime::pods;
 
 pub(super) struct FailureReport {
@@ -31,8 +32,9 @@ pub(super) struct FailureReport {
 }
 
 impl FailureReport {
-    pub(super) async fn write(mut self, writer: Arc<SchedulerWriter>) {
-        if let Err(error) = self.try_write(&writer).await {
+    pub(super) async fn write(mut self, writer: Arc<SchedulerWriter>, health: Arc<TaskHealth>) {
+        let result = health.guard_async(&self.pod.key, self.try_write(&writer)).await;
+        if let Err(error) = result.unwrap_or_else(|| Err("the report panicked".to_owned())) {
             tracing::info!(controller = "scheduler", key = %self.pod.key, error, "tried again");
             self.failure.triggers.clear();
         }

@@ -11,7 +11,9 @@ use super::snapshot::{PodInfo, nominated_node};
 use super::watches::SchedulerInput;
 use crate::resource::claims;
 use crate::runtime::informer::Change;
+use crate::runtime::key::ObjectKey;
 use crate::runtime::pods;
+use crate::runtime::supervise;
 
 impl Scheduler {
     /// Applies what has come so far. Lists have no order, so pods are queued by their age.
@@ -22,8 +24,18 @@ impl Scheduler {
             _ => (true, None),
         });
         for input in inputs {
-            self.apply(input);
+            self.apply_guarded(input);
         }
+    }
+
+    /// Applies an input, and skips it if that panics.
+    pub(super) fn apply_guarded(&mut self, input: SchedulerInput) {
+        let subject = match &input {
+            SchedulerInput::Pod(change) => ObjectKey::of(&**change.object()),
+            SchedulerInput::Node(change) => ObjectKey::of(&**change.object()),
+            _ => ObjectKey::default(),
+        };
+        supervise::current().guard(&subject, || self.apply(input));
     }
 
     pub(super) fn apply(&mut self, input: SchedulerInput) {

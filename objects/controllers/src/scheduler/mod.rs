@@ -33,6 +33,7 @@ use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use crate::resource::inventory::DeviceInventory;
 use crate::runtime::context::Context;
 use crate::runtime::key::ObjectKey;
+use crate::runtime::supervise;
 
 use binding::Placement;
 pub use config::SchedulerConfig;
@@ -53,14 +54,15 @@ pub async fn run(context: Context) {
     let (runtime, stop) = (tokio::runtime::Handle::current(), context.shutdown.child_token());
     let _stops_when_dropped = stop.clone().drop_guard();
     // Decisions are computation, for devices up to seconds of it: they get a thread of their own.
+    let health = supervise::current();
     let thread = tokio::task::spawn_blocking(move || {
-        runtime.block_on(async {
+        runtime.block_on(health.supervise(async {
             tokio::select! {
                 biased;
                 () = stop.cancelled() => {}
                 () = Scheduler::new(context).work() => {}
             }
-        });
+        }));
     });
     if let Err(error) = thread.await {
         tracing::error!(%error, "the scheduler has stopped");
@@ -99,24 +101,34 @@ impl Scheduler {
 
     async fn work(mut self) {
         self.writer.objects.synced().await;
+        let pool = supervise::current().add_pool(1);
         self.apply_first_lists();
         loop {
+            let busy = pool.mark_busy(0);
             while let Ok(input) = self.inbox.try_recv() {
-                self.apply(input);
+                self.apply_guarded(input);
             }
             if let Some(pod) = self.queue.pop() {
-                self.schedule(pod).await;
+                self.schedule_guarded(pod).await;
                 // Lets `run` notice a shutdown.
                 tokio::task::yield_now().await;
                 continue;
             }
+            drop(busy);
             let input = match self.queue.next_timer() {
                 Some(due) => tokio::time::timeout_at(due, self.inbox.recv()).await.ok().flatten(),
                 None => self.inbox.recv().await,
             };
             if let Some(input) = input {
-                self.apply(input);
+                self.apply_guarded(input);
             }
+        }
+    }
+
+    /// A pod whose decision panics is tried again after its backoff.
+    async fn schedule_guarded(&mut self, pod: Arc<PodInfo>) {
+        if supervise::current().guard_async(&pod.key, self.schedule(pod.clone())).await.is_none() {
+            self.queue.park(&pod.uid, &[]);
         }
     }
 
@@ -162,8 +174,10 @@ impl Scheduler {
         if placement.is_slow() {
             self.slow_bindings.insert(placement.pod.uid.clone(), placement.clone());
         }
+        let health = supervise::current();
         self.writer.spawn(|writer| async move {
-            let outcome = placement.write(&writer).await;
+            let outcome = health.guard_async(&placement.pod.key, placement.write(&writer)).await;
+            let outcome = outcome.unwrap_or_else(|| Err("the binding panicked".to_owned()));
             writer.tell(SchedulerInput::BindingEnd(placement, outcome));
         });
     }
@@ -210,6 +224,6 @@ impl Scheduler {
         let Some(entry) = self.queue.entry(&pod.uid) else { return };
         let event_count = entry.series.count(&failure.message);
         let report = FailureReport { pod, failure, displaced, event_count };
-        self.writer.spawn(|writer| report.write(writer));
+        self.writer.spawn(|writer| report.write(writer, supervise::current()));
     }
 }

@@ -211,3 +211,53 @@ fn an_invalid_configuration_names_its_fault() {
         assert!(found.contains(error), "{config}: {found}");
     }
 }
+
+#[tokio::test]
+async fn a_pod_whose_decision_panics_waits_and_the_next_pod_is_placed() {
+    let mut it = cluster("", &["a"]);
+    // Breaks the invariant that every pod in the queue has a profile.
+    it.queue.put(PodInfo::new(object("odd", "spec: {schedulerName: none}")), true);
+    it.add_pod("web", &web(1, ""));
+    while let Some(pod) = it.queue.pop() {
+        it.schedule_guarded(pod).await;
+    }
+    assert!(it.snapshot.is_placed("web") && it.queue.next_timer().is_some());
+}
+
+/// Returns the processor time for placing one large pod and deciding on another beside it.
+#[cfg(target_os = "linux")]
+async fn measure_large_pods(size: i32) -> u64 {
+    let read_clock = || -> u64 {
+        let text = std::fs::read_to_string("/proc/thread-self/stat").unwrap();
+        let fields = text.rsplit(')').next().unwrap().split_whitespace();
+        fields.skip(11).take(2).map(|ticks| ticks.parse::<u64>().unwrap()).sum()
+    };
+    let large_pod = |name: &str, node: Option<&str>, first: i32| {
+        let numbers = || first..first + size;
+        let labels: Value = numbers().map(|at| (format!("k{at}"), format!("v{at}"))).collect();
+        let containers = numbers().map(|at| {
+            let resources = json!({"requests": {format!("example.com/r{at}"): "1"}});
+            json!({"name": at.to_string(), "ports": [{"hostPort": at}], "resources": resources})
+        });
+        let statuses: Value = numbers().map(|at| json!({"name": at.to_string()})).collect();
+        let pod = json!({
+            "metadata": {"name": name, "uid": name, "labels": labels},
+            "spec": {"nodeName": node, "initContainers": containers.collect::<Value>()},
+            "status": {"initContainerStatuses": statuses},
+        });
+        SchedulerInput::Pod(Change::Added(Arc::new(serde_json::from_value(pod).unwrap())))
+    };
+    let (mut it, start) = (cluster("", &["a"]), read_clock());
+    it.apply(large_pod("placed", Some("a"), 1));
+    it.apply(large_pod("waiting", None, size + 1));
+    let pod = it.queue.pop().unwrap();
+    assert!(it.decide(&pod).await.is_err());
+    read_clock() - start
+}
+
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn the_cost_of_a_pod_grows_linearly_with_its_size() {
+    let (small, large) = (measure_large_pods(1000).await, measure_large_pods(10_000).await);
+    assert!(large < 30 * (small + 2), "{small} and {large} clock ticks");
+}

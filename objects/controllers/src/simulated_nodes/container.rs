@@ -59,10 +59,11 @@ impl<'a> SimulatedContainer<'a> {
         pod: &'a Pod,
         spec: &'a Container,
         role: ContainerRole,
+        known: Option<&ContainerStatus>,
         around: &'a PodSurroundings,
         effects: &'a Effects,
     ) -> Self {
-        let status = status_of(pod, &spec.name).cloned().unwrap_or_else(|| ContainerStatus {
+        let status = known.cloned().unwrap_or_else(|| ContainerStatus {
             name: spec.name.clone(),
             image: spec.image.clone().unwrap_or_default(),
             state: Some(waiting("PodInitializing", None)),
@@ -347,14 +348,6 @@ impl<'a> SimulatedContainer<'a> {
         let field_path = format!("spec.{list}{{{}}}", self.spec.name);
         self.effects.record(Some(field_path), severity, reason, message);
     }
-}
-
-/// The status of the pod's container with this name.
-pub(super) fn status_of<'a>(pod: &'a Pod, name: &str) -> Option<&'a ContainerStatus> {
-    let it = pod.status.as_ref()?;
-    let lists =
-        [&it.container_statuses, &it.init_container_statuses, &it.ephemeral_container_statuses];
-    lists.into_iter().flatten().flatten().find(|status| status.name == name)
 }
 
 fn waiting(reason: &str, message: Option<String>) -> ContainerState {

@@ -13,7 +13,7 @@ use super::container::{KILLED, SimulatedContainer};
 use super::program::{self, after};
 use super::resize::{self, ResizeRefusal};
 use super::status;
-use crate::runtime::pods::is_finished;
+use crate::runtime::pods::{container_statuses, is_finished};
 use crate::runtime::recorder::Severity;
 
 const OVERDUE: &str = "Pod was active on the node longer than the specified deadline";
@@ -85,13 +85,16 @@ pub(super) fn next(pod: &Pod, around: &PodSurroundings, effects: &Effects) -> Po
         let has_grace = pod.metadata.deletion_grace_period_seconds != Some(0);
         return if is_deleted && has_grace { PodAction::Remove } else { PodAction::Nothing };
     };
-    let ephemeral = ephemeral_containers(spec);
+    let (ephemeral, statuses) = (ephemeral_containers(spec), container_statuses(pod));
     let init = spec.init_containers.iter().flatten();
     let mut containers: Vec<_> = init
         .map(|it| (it, if it.restart_policy.as_deref() == Some("Always") { Sidecar } else { Init }))
         .chain(spec.containers.iter().map(|it| (it, Main)))
         .chain(ephemeral.iter().map(|it| (it, Ephemeral)))
-        .map(|(container, role)| SimulatedContainer::new(pod, container, role, around, effects))
+        .map(|(container, role)| {
+            let known = statuses.get(container.name.as_str()).copied();
+            SimulatedContainer::new(pod, container, role, known, around, effects)
+        })
         .collect();
     if stopped_at(pod, &containers).is_some_and(|at| !effects.has_come(at, around.now)) {
         return PodAction::Nothing;

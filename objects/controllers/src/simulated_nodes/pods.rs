@@ -8,9 +8,8 @@ use std::sync::Arc;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, ObjectReference, Pod};
+use kube::ResourceExt as _;
 use kube::api::{DeleteParams, ListParams, Patch, PatchParams, Preconditions};
-use kube::core::Request;
-use kube::{Resource as _, ResourceExt as _};
 use parking_lot::Mutex;
 use serde_json::json;
 
@@ -22,6 +21,7 @@ use crate::runtime::context::Context;
 use crate::runtime::error::{self, ReconcileResult};
 use crate::runtime::informer::{Change, Informer};
 use crate::runtime::key::ObjectKey;
+use crate::runtime::paths::field_equals;
 use crate::runtime::pods::node_name;
 use crate::runtime::queue::Queue;
 use crate::runtime::recorder::{Recorder, reference_to};
@@ -111,7 +111,7 @@ impl PodRunner {
             _turn = self.resizes.acquire().await;
             // The informer may not show the resize before this one yet.
             let on_node =
-                ListParams::default().fields(&format!("spec.nodeName={}", node.name_any()));
+                ListParams::default().fields(&field_equals("spec.nodeName", &node.name_any()));
             let pods = Api::<Pod>::all(self.context.client.clone()).list(&on_node).await?;
             around.resize_refusal = resize::refusal(&pod, &node, pods.items());
         }
@@ -150,13 +150,15 @@ impl PodRunner {
         pod: &Pod,
         action: PodAction,
     ) -> Result<bool, kube::Error> {
-        let pods = Request::new(Pod::url_path(&(), Some(&key.namespace)));
-        let request = match action {
+        let pods = Api::<Pod>::namespaced(self.context.client.clone(), &key.namespace);
+        let call = match action {
             PodAction::Nothing => return Ok(false),
             PodAction::Report(status) => {
                 let metadata = json!({"resourceVersion": pod.metadata.resource_version});
                 let patch = Patch::Merge(json!({"metadata": metadata, "status": status}));
-                pods.patch_subresource("status", &key.name, &PatchParams::default(), &patch)
+                pods.call(|to| {
+                    to.patch_subresource("status", &key.name, &PatchParams::default(), &patch)
+                })
             }
             PodAction::Remove => {
                 // Another pod of the same name is another pod.
@@ -167,10 +169,10 @@ impl PodRunner {
                 )
             }
         };
-        match self.context.client.request_text(request.map_err(kube::Error::BuildRequest)?).await {
+        match call.await {
             // The watch brings the change that came first.
             Err(error) if error::is_not_found(&error) || error::is_conflict(&error) => Ok(false),
-            answer => answer.map(|_| true),
+            result => result.map(|()| true),
         }
     }
 }

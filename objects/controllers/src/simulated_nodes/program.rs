@@ -8,6 +8,8 @@ use k8s_openapi::api::core::v1::{Container, EnvVar, Pod};
 use kube::ResourceExt as _;
 use values::shell::{self, ScriptEnd, ScriptRun};
 
+use crate::runtime::times::saturating_add;
+
 /// A pod's script for those of its containers whose command is unknown.
 const SCRIPT: &str = "engram.dev/script";
 /// No registry has an image with one of these in its name.
@@ -69,7 +71,7 @@ pub(super) fn whole_seconds(time: Duration) -> i64 {
 
 /// So many seconds later, or the end of time.
 pub(super) fn after(time: Timestamp, seconds: i64) -> Timestamp {
-    time.checked_add(SignedDuration::from_secs(seconds)).unwrap_or(Timestamp::MAX)
+    saturating_add(time, SignedDuration::from_secs(seconds))
 }
 
 fn environment<'a>(pod: &'a Pod, container: &'a Container) -> Vec<(&'a str, &'a str)> {

@@ -5,12 +5,11 @@ use k8s_openapi::api::core::v1::{
 };
 use serde_json::json;
 
-use super::container::status_of;
 use super::life::{Effects, PodSurroundings};
 use super::program::after;
 use super::room::NodeRoom;
 use super::status::set_condition;
-use crate::runtime::pods::is_active;
+use crate::runtime::pods::{container_statuses, is_active};
 use crate::runtime::recorder::Severity;
 
 const PENDING: &str = "PodResizePending";
@@ -30,8 +29,9 @@ pub(super) fn is_wanted(pod: &Pod) -> bool {
     let differs = |granted: &Option<ResourceRequirements>, asked: &Option<_>| {
         granted.as_ref().zip(asked.as_ref()).is_some_and(|(granted, asked)| granted != asked)
     };
+    let statuses = container_statuses(pod);
     let of_container = spec.init_containers.iter().flatten().chain(&spec.containers).any(|it| {
-        status_of(pod, &it.name).is_some_and(|status| {
+        statuses.get(it.name.as_str()).is_some_and(|status| {
             let has_ended = status.state.as_ref().is_some_and(|it| it.terminated.is_some());
             !has_ended && differs(&status.resources, &it.resources)
         })

@@ -6,8 +6,7 @@ use k8s_openapi::api::core::v1::{Node, Pod, PodSpec};
 use serde_json::json;
 use values::usage::{Amounts, ResourceSide, asked_of_spec};
 
-use super::container::status_of;
-use crate::runtime::pods::is_finished;
+use crate::runtime::pods::{container_statuses, is_finished};
 
 /// Amounts by the names of resources. *Units*: thousandths.
 #[derive(Debug, Clone, Default)]
@@ -35,9 +34,9 @@ impl NodeRoom {
 
     /// What a pod has, which is not what it asks for while a resize is pending.
     pub(super) fn granted(pod: &Pod) -> Self {
-        let mut spec = pod.spec.clone().unwrap_or_default();
+        let (mut spec, statuses) = (pod.spec.clone().unwrap_or_default(), container_statuses(pod));
         for container in spec.init_containers.iter_mut().flatten().chain(&mut spec.containers) {
-            let granted = status_of(pod, &container.name).and_then(|it| it.resources.clone());
+            let granted = statuses.get(container.name.as_str()).and_then(|it| it.resources.clone());
             container.resources = granted.or(container.resources.take());
         }
         spec.resources = pod.status.as_ref().and_then(|it| it.resources.clone()).or(spec.resources);

@@ -2,6 +2,8 @@
 //!
 //! Invariants: what others wrote into the status stays; a condition's time is when it last changed.
 
+use std::collections::HashMap;
+
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{HostIP, Pod, PodCondition, PodIP, PodStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -9,7 +11,6 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use super::container::ContainerRole::{self, Ephemeral, Init, Main, Sidecar};
 use super::container::SimulatedContainer;
 use super::life::PodSurroundings;
-use crate::runtime::pods::condition;
 
 /// The reason and the message of a condition.
 pub(super) type Explanation = (&'static str, String);
@@ -100,7 +101,9 @@ pub(super) fn set_condition(
 
 fn closed_gates(pod: &Pod) -> Option<Explanation> {
     let gates = pod.spec.as_ref()?.readiness_gates.as_ref()?.iter().map(|it| &it.condition_type);
-    let closed = gates.filter_map(|gate| match condition(pod, gate).map(|it| it.status.as_str()) {
+    let conditions = pod.status.iter().flat_map(|it| it.conditions.iter().flatten()).rev();
+    let states: HashMap<_, _> = conditions.map(|it| (&it.type_, it.status.as_str())).collect();
+    let closed = gates.filter_map(|gate| match states.get(gate).copied() {
         Some("True") => None,
         Some(other) => {
             Some(format!("the status of pod readiness gate {gate:?} is not \"True\", but {other}"))

@@ -27,10 +27,10 @@ pub(crate) async fn one_leads_and_the_next_takes_over(world: World) {
             identity: identity.into(),
             duration: Duration::from_secs(3),
         };
-        tokio::spawn(lead(world.client.clone(), election, stop, move |lost| async move {
+        tokio::spawn(lead(world.client.clone(), election, stop, move |term| async move {
             let now = leading.fetch_add(1, Ordering::SeqCst) + 1;
             most.fetch_max(now, Ordering::SeqCst);
-            lost.cancelled().await;
+            term.stop.cancelled().await;
             leading.fetch_sub(1, Ordering::SeqCst);
         }))
     };

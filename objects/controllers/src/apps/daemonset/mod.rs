@@ -91,7 +91,8 @@ impl DaemonSets {
     }
 
     async fn reconcile(&self, key: &ObjectKey) -> ReconcileResult {
-        let Some(set) = self.sets.get(key).filter(|set| !is_being_deleted(&set.metadata)) else {
+        let Some(set) = self.sets.try_get(key)?.filter(|set| !is_being_deleted(&set.metadata))
+        else {
             self.own.expectations.forget(key);
             self.history.forget(key);
             self.restarts.forget(key);
@@ -136,8 +137,9 @@ impl DaemonSets {
             plan = layout.update();
         }
         plan.delete.truncate(BURST);
-        let new = plan.create.iter().take(BURST).map(|node| template.pod_for(node)).collect();
-        let created = self.own.create(&key, set, new).await;
+        let (count, make) =
+            (plan.create.len().min(BURST), |at: usize| template.pod_for(plan.create[at]));
+        let created = self.own.create(&key, set, &set.spec.template, count, &make).await;
         self.own.delete(&key, set, &plan.delete).await?;
         created.map(|()| delays.into_iter().min())
     }

@@ -103,7 +103,7 @@ pub fn first_size(budget: Budget, old: &[Size]) -> i32 {
 /// Equal to what went in when there is nothing to do for now.
 pub fn roll(budget: Budget, new: Size, old: &[Size]) -> (i32, Vec<i32>) {
     let stay: Vec<i32> = old.iter().map(|set| set.wanted).collect();
-    let room = budget.most().saturating_sub(new.occupied() + occupied(old)).max(0);
+    let room = budget.most().saturating_sub(new.occupied().saturating_add(occupied(old))).max(0);
     let next = budget.desired.min(new.wanted.saturating_add(room));
     // Order: what is added is seen to be unavailable before anything else is taken away.
     if next != new.wanted {
@@ -118,21 +118,21 @@ pub fn roll(budget: Budget, new: Size, old: &[Size]) -> (i32, Vec<i32>) {
 fn shrink(budget: Budget, new: Size, old: &[Size]) -> Vec<i32> {
     let mut sizes: Vec<i32> = old.iter().map(|set| set.wanted).collect();
     // Every old replica counts as serving here: one that does not yet may do so in a moment.
-    let mut slack = total(old) + new.staying() - budget.fewest();
+    let surplus = i64::from(new.staying()) - i64::from(budget.fewest());
+    let mut slack = wide_total(old.iter().map(|set| set.wanted)) + surplus;
     if slack <= 0 {
         return sizes;
     }
     for (size, set) in sizes.iter_mut().zip(old) {
-        let idle = (set.wanted - set.available).clamp(0, slack);
+        let idle = (set.wanted - set.available).clamp(0, narrow(slack));
         *size -= idle;
-        slack -= idle;
+        slack -= i64::from(idle);
     }
-    let serving: i32 = old.iter().map(|set| set.staying()).sum();
-    let mut spare = serving + new.staying() - budget.fewest();
+    let mut spare = wide_total(old.iter().map(|set| set.staying())) + surplus;
     for size in &mut sizes {
-        let taken = spare.clamp(0, *size);
+        let taken = narrow(spare).min(*size);
         *size -= taken;
-        spare -= taken;
+        spare -= i64::from(taken);
     }
     sizes
 }
@@ -143,17 +143,17 @@ fn shrink(budget: Budget, new: Size, old: &[Size]) -> Vec<i32> {
 /// when shrinking.
 pub fn in_proportion(budget: Budget, replicas_now: i32, sets: &[Size]) -> Vec<i32> {
     let allowed = if budget.desired > 0 { budget.most() } else { 0 };
-    let change = allowed - total(sets);
+    let change = i64::from(allowed) - wide_total(sets.iter().map(|set| set.wanted));
     let mut sizes: Vec<i32> = sets.iter().map(|set| set.wanted).collect();
     let mut left = change;
     for (size, set) in sizes.iter_mut().zip(sets) {
-        let share = share(budget, allowed, replicas_now, *set);
+        let share = i64::from(share(budget, allowed, replicas_now, *set));
         let part = if change > 0 { share.min(left) } else { share.max(left) };
-        *size += part;
+        *size = narrow(i64::from(*size) + part);
         left -= part;
     }
     if let Some(first) = sizes.first_mut() {
-        *first = (*first + left).max(0);
+        *first = narrow(i64::from(*first) + left);
     }
     sizes
 }
@@ -173,11 +173,21 @@ fn share(budget: Budget, allowed: i32, replicas_now: i32, set: Size) -> i32 {
 }
 
 fn occupied(sets: &[Size]) -> i32 {
-    sets.iter().map(|set| set.occupied()).sum()
+    total(sets.iter().map(|set| set.occupied()))
 }
 
-fn total(sets: &[Size]) -> i32 {
-    sets.iter().map(|set| set.wanted).sum()
+/// Adds counts of replicas. Each may be as large as the API allows, so the sum saturates.
+pub(super) fn total(counts: impl Iterator<Item = i32>) -> i32 {
+    narrow(wide_total(counts))
+}
+
+fn wide_total(counts: impl Iterator<Item = i32>) -> i64 {
+    counts.map(i64::from).sum()
+}
+
+/// Returns the nearest count that the API allows.
+fn narrow(count: i64) -> i32 {
+    i32::try_from(count.max(0)).unwrap_or(i32::MAX)
 }
 
 #[cfg(test)]

@@ -266,3 +266,15 @@ proptest! {
         prop_assert_eq!(after, if desired == 0 { 0 } else { budget.most() });
     }
 }
+
+#[test]
+fn the_largest_counts_do_not_overflow() {
+    let most = i32::MAX;
+    let full =
+        Size { wanted: most, actual: most, available: most, counted: true, allowed_before: 1 };
+    let budget = Budget { desired: most, surge: most, unavailable: 0 };
+    assert_eq!(first_size(budget, &[full, full]), 0);
+    assert_eq!(roll(budget, full, &[full, full]), (most, vec![0, 0]));
+    let sizes = in_proportion(Budget { desired: 1, surge: 0, unavailable: 0 }, most, &[full; 3]);
+    assert!(sizes.iter().all(|size| *size >= 0), "{sizes:?}");
+}

@@ -187,7 +187,7 @@ impl Deployments {
     }
 
     async fn reconcile(&self, key: &ObjectKey) -> ReconcileResult {
-        let Some(deployment) = self.deployments.get(key) else {
+        let Some(deployment) = self.deployments.try_get(key)? else {
             self.own.forget(key);
             self.written.forget(key);
             return Ok(None);

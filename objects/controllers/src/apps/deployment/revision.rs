@@ -137,14 +137,14 @@ pub(super) fn annotations(deployment: &Deployment, set: &ReplicaSet, next: i64) 
 
 /// The list of past numbers with one more, the first dropped where it gets too long.
 fn appended(history: &str, past: &str) -> String {
-    let mut list = if history.is_empty() { past.to_owned() } else { format!("{history},{past}") };
-    while list.len() > HISTORY_MAX {
-        match list.split_once(',') {
-            Some((_, rest)) => list = rest.to_owned(),
-            None => break,
-        }
+    let list = if history.is_empty() { past.to_owned() } else { format!("{history},{past}") };
+    let mut kept = list.as_str();
+    while kept.len() > HISTORY_MAX
+        && let Some((_, rest)) = kept.split_once(',')
+    {
+        kept = rest;
     }
-    list
+    kept.to_owned()
 }
 
 #[cfg(test)]

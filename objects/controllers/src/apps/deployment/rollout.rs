@@ -138,7 +138,7 @@ impl Deployments {
             return Ok(());
         }
         let budget = view.budget();
-        let grows = budget.most() > active.iter().map(|set| wanted(set)).sum();
+        let grows = budget.most() > arithmetic::total(active.iter().map(|set| wanted(set)));
         active.sort_by(|a, b| {
             let by_age = revision::older(a, b);
             wanted(b).cmp(&wanted(a)).then(if grows { by_age.reverse() } else { by_age })

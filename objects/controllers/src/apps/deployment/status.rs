@@ -11,7 +11,8 @@ use k8s_openapi::api::apps::v1::{
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
-use super::arithmetic::Budget;
+use super::arithmetic::{Budget, total};
+use crate::runtime::times::saturating_add;
 
 const PROGRESSING: &str = "Progressing";
 const REPLICA_FAILURE: &str = "ReplicaFailure";
@@ -42,16 +43,16 @@ pub(super) fn counted(
     now: Timestamp,
 ) -> DeploymentStatus {
     let budget = Budget::of(&deployment.spec);
-    let sum = |of: fn(&ReplicaSetStatus) -> i32| sets.iter().map(|set| status_of(set, of)).sum();
+    let sum = |of: fn(&ReplicaSetStatus) -> i32| total(sets.iter().map(|set| status_of(set, of)));
     let available: i32 = sum(|s| s.available_replicas.unwrap_or_default());
-    let wanted: i32 = sets.iter().map(|set| super::wanted(set)).sum();
+    let wanted: i32 = total(sets.iter().map(|set| super::wanted(set)));
     let mut status = DeploymentStatus {
         observed_generation: deployment.metadata.generation,
         replicas: Some(sum(|s| s.replicas)),
         updated_replicas: Some(new.map_or(0, |set| status_of(set, |s| s.replicas))),
         ready_replicas: Some(sum(|s| s.ready_replicas.unwrap_or_default())),
         available_replicas: Some(available),
-        unavailable_replicas: Some((wanted - available).max(0)),
+        unavailable_replicas: Some(wanted.saturating_sub(available).max(0)),
         terminating_replicas: terminating(sets),
         collision_count: before.collision_count,
         conditions: before.conditions.clone(),
@@ -82,7 +83,7 @@ fn terminating(sets: &[Arc<ReplicaSet>]) -> Option<i32> {
         let not_looked_at = status.observed_generation.unwrap_or_default() == 0;
         status.terminating_replicas.or(not_looked_at.then_some(0))
     };
-    sets.iter().map(of).sum()
+    sets.iter().try_fold(0_i32, |sum, set| Some(sum.saturating_add(of(set)?)))
 }
 
 /// Brings the Progressing condition up to date with how the rollout goes.
@@ -221,7 +222,7 @@ pub(super) fn next_look(
     if is_complete(deployment, status) || reason(current) == TIMED_OUT {
         return None;
     }
-    let left = (current.last_update_time.as_ref()?.0 + deadline).duration_since(now);
+    let left = saturating_add(current.last_update_time.as_ref()?.0, deadline).duration_since(now);
     // A second more: stored times are whole seconds.
     Some(left.max(SignedDuration::ZERO).unsigned_abs() + Duration::from_secs(1))
 }
@@ -249,7 +250,7 @@ fn has_timed_out(current: &DeploymentCondition, deadline: SignedDuration, now: T
     match reason(current) {
         AVAILABLE_REASON => false,
         TIMED_OUT => true,
-        _ => current.last_update_time.as_ref().is_some_and(|t| t.0 + deadline < now),
+        _ => current.last_update_time.as_ref().is_some_and(|t| saturating_add(t.0, deadline) < now),
     }
 }
 

@@ -63,7 +63,7 @@ struct ReplicaSets<K> {
 
 impl<K: ReplicaKind> ReplicaSets<K> {
     async fn reconcile(&self, key: &ObjectKey) -> ReconcileResult {
-        let Some(owner) = self.sets.get(key) else {
+        let Some(owner) = self.sets.try_get(key)? else {
             self.own.expectations.forget(key);
             return Ok(None);
         };
@@ -102,9 +102,9 @@ impl<K: ReplicaKind> ReplicaSets<K> {
         let wanted = usize::try_from(wanted).unwrap_or_default();
         if active.len() < wanted {
             let template = set.spec.template.clone().unwrap_or_default();
-            let pod = pods::from_template(set, controller_reference(owner), &template);
+            let make = |_| pods::from_template(set, controller_reference(owner), &template);
             let count = (wanted - active.len()).min(BURST);
-            self.own.create(key, owner, vec![pod; count]).await
+            self.own.create(key, owner, &template, count, &make).await
         } else if active.len() > wanted {
             let count = (active.len() - wanted).min(BURST);
             let victims = ranking::victims(active, &self.related(set), count);

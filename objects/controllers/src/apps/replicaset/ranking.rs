@@ -81,12 +81,7 @@ fn restarts(pod: &Pod) -> i32 {
 }
 
 fn sidecar_restarts(pod: &Pod) -> i32 {
-    let is_sidecar = |name: &str| {
-        let mut containers = pod.spec.iter().flat_map(|spec| spec.init_containers.iter().flatten());
-        containers.any(|it| it.name == name && it.restart_policy.as_deref() == Some("Always"))
-    };
-    let statuses = pod.status.iter().flat_map(|it| it.init_container_statuses.iter().flatten());
-    statuses.filter(|it| is_sidecar(&it.name)).map(|it| it.restart_count).max().unwrap_or_default()
+    pods::sidecar_statuses(pod).map(|it| it.restart_count).max().unwrap_or_default()
 }
 
 /// The magnitude of an age: how often it doubles a nanosecond; 0 for what lies in the future.

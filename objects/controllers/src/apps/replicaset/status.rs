@@ -21,9 +21,13 @@ pub(super) fn of(
     failure: Option<&str>,
     now: Timestamp,
 ) -> ReplicaSetStatus {
-    let spec = set.spec.clone();
+    let spec = &set.spec;
     let availability = Availability::at(now, spec.min_ready_seconds);
-    let labels = spec.template.and_then(|t| t.metadata).and_then(|m| m.labels).unwrap_or_default();
+    let labels = spec
+        .template
+        .as_ref()
+        .and_then(|it| it.metadata.as_ref()?.labels.clone())
+        .unwrap_or_default();
     let before = set.status.clone().unwrap_or_default();
     let too_few = active.len() < usize::try_from(spec.replicas.unwrap_or(1)).unwrap_or_default();
     ReplicaSetStatus {

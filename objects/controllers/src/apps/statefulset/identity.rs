@@ -1,5 +1,6 @@
 //! What makes a pod one particular member of a StatefulSet: its name, labels, host name and claims.
 
+use std::collections::{HashMap, HashSet};
 use std::ops::Range;
 
 use k8s_openapi::api::apps::v1::StatefulSet;
@@ -55,8 +56,9 @@ pub(super) fn new_pod(
 /// The merge patch that restores the identity of an adopted or edited pod, if it needs one. The
 /// server refuses a change of volumes, and the event about that tells the user to delete the pod.
 pub(super) fn repair(set: &StatefulSet, pod: &Pod) -> Option<Value> {
+    let by_name: HashMap<_, _> = volumes(pod).iter().map(|it| (&it.name, it)).collect();
     let has_claims = claim_templates(set).iter().all(|template| {
-        let volume = volumes(pod).iter().find(|volume| volume.name == template.name_any());
+        let volume = by_name.get(&template.name_any());
         let source = volume.and_then(|volume| volume.persistent_volume_claim.as_ref());
         source.is_some_and(|source| source.claim_name == claim_name(template, pod))
     });
@@ -93,11 +95,7 @@ fn volumes_with_claims(set: &StatefulSet, pod: &Pod) -> Vec<Volume> {
         }),
         ..Volume::default()
     });
-    let mut all: Vec<Volume> = Vec::new();
-    for volume in claims.chain(volumes(pod).iter().cloned()) {
-        if all.iter().all(|earlier| earlier.name != volume.name) {
-            all.push(volume);
-        }
-    }
-    all
+    let mut names = HashSet::new();
+    let all = claims.chain(volumes(pod).iter().cloned());
+    all.filter(|volume| names.insert(volume.name.clone())).collect()
 }

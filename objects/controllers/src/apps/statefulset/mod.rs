@@ -13,7 +13,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use jiff::Timestamp;
-use k8s_openapi::api::apps::v1::{StatefulSet, StatefulSetStatus};
+use k8s_openapi::api::apps::v1::{ControllerRevision, StatefulSet, StatefulSetStatus};
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use kube::ResourceExt;
 
@@ -25,7 +25,7 @@ use crate::runtime::error::{Error, ReconcileResult, ignore_not_found};
 use crate::runtime::informer::{Change, Informer};
 use crate::runtime::key::ObjectKey;
 use crate::runtime::own_writes::OwnWrites;
-use crate::runtime::owned_pods::{OwnedPods, slow_start};
+use crate::runtime::owned_pods::{OwnedPods, creations_max, slow_start};
 use crate::runtime::ownership::is_being_deleted;
 use crate::runtime::requests;
 use crate::runtime::wiring::{all_synced, on_change, reconcile_keys};
@@ -84,7 +84,7 @@ impl StatefulSets {
     async fn reconcile(&self, key: &ObjectKey) -> ReconcileResult {
         // Order: before the set is read, or the copy could be older than the one that was checked.
         let is_behind = self.statuses.unseen(key, |key| self.sets.get(key)).is_some();
-        let Some(set) = self.sets.get(key) else {
+        let Some(set) = self.sets.try_get(key)? else {
             self.own.expectations.forget(key);
             self.statuses.forget(key);
             self.history.forget(key);
@@ -132,12 +132,37 @@ impl StatefulSets {
         for pod in &plan.repair {
             self.repair_pod(set, pod).await?;
         }
-        let new = new_pods(set, &plan.create, revisions)?;
-        slow_start(new, |pod| self.create_pod(set, pod)).await.1?;
+        self.create_pods(set, &plan.create, revisions).await?;
         for pod in &plan.surplus {
             self.set_claim_owners(set, pod).await?;
         }
         self.delete_pods(set, &plan.delete).await
+    }
+
+    async fn create_pods(
+        &self,
+        set: &StatefulSet,
+        ordinals: &[i64],
+        revisions: &OwnerRevisions,
+    ) -> Result<(), Error> {
+        let is_current =
+            |it: &&Arc<ControllerRevision>| it.metadata.name.as_deref() == current_revision(set);
+        let current = revisions.older.iter().find(is_current).unwrap_or(&revisions.newest);
+        let held_back = ordinals.partition_point(|it| plan::stays_on_current_revision(set, *it));
+        let (lower, higher) = ordinals.split_at(held_back);
+        for (revision, ordinals) in [(current, lower), (&revisions.newest, higher)] {
+            if ordinals.is_empty() {
+                continue;
+            }
+            let name = revision.name_any();
+            let invalid = || Error::Object(format!("revision {name} has no pod template"));
+            let template = template_of(revision).ok_or_else(invalid)?;
+            let create = |at: usize| {
+                self.create_pod(set, identity::new_pod(set, ordinals[at], &template, &name))
+            };
+            slow_start(0..ordinals.len(), creations_max(&template), create).await.1?;
+        }
+        Ok(())
     }
 
     async fn write_status(
@@ -177,21 +202,4 @@ impl StatefulSets {
 /// The revision that all pods had when the last update was complete.
 fn current_revision(set: &StatefulSet) -> Option<&str> {
     set.status.as_ref()?.current_revision.as_deref()
-}
-
-fn new_pods(
-    set: &StatefulSet,
-    ordinals: &[i64],
-    revisions: &OwnerRevisions,
-) -> Result<Vec<Pod>, Error> {
-    let current =
-        revisions.older.iter().find(|it| it.metadata.name.as_deref() == current_revision(set));
-    let new_pod = |&ordinal: &i64| {
-        let current = current.filter(|_| plan::stays_on_current_revision(set, ordinal));
-        let revision = current.unwrap_or(&revisions.newest);
-        let name = revision.name_any();
-        let invalid = || Error::Object(format!("revision {name} has no pod template"));
-        Ok(identity::new_pod(set, ordinal, &template_of(revision).ok_or_else(invalid)?, &name))
-    };
-    ordinals.iter().map(new_pod).collect()
 }

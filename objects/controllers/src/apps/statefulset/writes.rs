@@ -13,7 +13,7 @@ use crate::runtime::error::{
     Error, is_already_exists, is_conflict, is_namespace_terminating, is_not_found,
 };
 use crate::runtime::key::ObjectKey;
-use crate::runtime::owned_pods::slow_start;
+use crate::runtime::owned_pods::{CALLS_MAX, slow_start};
 use crate::runtime::requests;
 
 impl StatefulSets {
@@ -55,7 +55,7 @@ impl StatefulSets {
         set: &StatefulSet,
         pods: &[Arc<Pod>],
     ) -> Result<(), Error> {
-        slow_start(pods.to_vec(), |pod| self.delete_pod(set, pod)).await.1
+        slow_start(0..pods.len(), CALLS_MAX, |at| self.delete_pod(set, pods[at].clone())).await.1
     }
 
     async fn delete_pod(&self, set: &StatefulSet, pod: Arc<Pod>) -> Result<(), Error> {

@@ -87,7 +87,7 @@ impl CronJobs {
     async fn reconcile(&self, key: &ObjectKey) -> ReconcileResult {
         // Order: before it is read, or the copy could be older than the one that was checked.
         let unseen = self.own.unseen(key, |k| self.cron_jobs.get(k));
-        let Some(cron_job) = self.cron_jobs.get(key) else {
+        let Some(cron_job) = self.cron_jobs.try_get(key)? else {
             self.own.forget(key);
             self.written.forget(key);
             return Ok(None);
@@ -95,7 +95,9 @@ impl CronJobs {
         if let Some(object) = unseen.or_else(|| self.written.unseen(key, |k| self.jobs.get(k))) {
             return Err(Error::Behind(object.to_string()));
         }
-        let mut jobs = self.jobs.controlled_by(&cron_job.uid().unwrap_or_default());
+        let uid = cron_job.uid().unwrap_or_default();
+        self.jobs.check_controlled_by(&uid)?;
+        let mut jobs = self.jobs.controlled_by(&uid);
         jobs.sort_by_key(|job| started(job));
         let before = cron_job.status.clone().unwrap_or_default();
         let mut status = before.clone();

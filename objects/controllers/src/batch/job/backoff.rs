@@ -71,14 +71,7 @@ pub(super) fn ended_at(pod: &Pod) -> Timestamp {
 /// Nothing while one of them still runs. Sidecars end last, and count too.
 fn last_container_end(pod: &Pod) -> Option<Timestamp> {
     let status = pod.status.as_ref()?;
-    let is_sidecar = |status: &&ContainerStatus| {
-        let mut first = pod.spec.iter().flat_map(|spec| spec.init_containers.iter().flatten());
-        first.any(|container| {
-            container.name == status.name && container.restart_policy.as_deref() == Some("Always")
-        })
-    };
-    let sidecars = status.init_container_statuses.iter().flatten().filter(is_sidecar);
-    let all = status.container_statuses.iter().flatten().chain(sidecars);
+    let all = status.container_statuses.iter().flatten().chain(pods::sidecar_statuses(pod));
     let end = |container: &ContainerStatus| {
         Some(container.state.as_ref()?.terminated.as_ref()?.finished_at.as_ref()?.0)
     };

@@ -112,7 +112,7 @@ fn by_failed_indexes(view: &JobView) -> Option<JobEnd> {
         let message = "Job has exceeded the specified maximal number of failed indexes";
         return Some(JobEnd::failure("MaxFailedIndexesExceeded", message));
     }
-    let all_ended = failed + indexes.succeeded.len() >= view.completions();
+    let all_ended = failed.saturating_add(indexes.succeeded.len()) >= view.completions();
     (failed > 0 && all_ended).then(|| JobEnd::failure("FailedIndexes", "Job has failed indexes"))
 }
 

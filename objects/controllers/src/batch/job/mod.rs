@@ -126,7 +126,7 @@ impl PodOwners for Jobs {
 
 impl Jobs {
     async fn reconcile(&self, key: &ObjectKey) -> ReconcileResult {
-        let Some(job) = self.jobs.get(key) else {
+        let Some(job) = self.jobs.try_get(key)? else {
             self.own.expectations.forget(key);
             self.memory.forget(key);
             return Ok(None);
@@ -209,11 +209,9 @@ impl Jobs {
             }
             self.own.delete(key, job, &delete).await?;
         }
-        let new: Vec<_> = changes.create.iter().map(|new| template::pod_of(job, new)).collect();
-        let created = new.len();
-        if created > 0 {
-            self.own.create(key, job, new).await?;
-        }
+        let (created, make) =
+            (changes.create.len(), |at: usize| template::pod_of(job, &changes.create[at]));
+        self.own.create(key, job, &view.spec.template, created, &make).await?;
         Ok((created, delete))
     }
 

@@ -75,10 +75,10 @@ impl Orphans {
     async fn reconcile(&self, key: &ObjectKey) -> ReconcileResult {
         let Some(pod) = self.pods.get(key) else { return Ok(None) };
         let owner = controller_of(&pod.metadata);
-        let job = owner.and_then(|owner| {
-            let job = self.jobs.get(&ObjectKey::new(&key.namespace, &owner.name));
-            job.filter(|job| job.metadata.uid.as_ref() == Some(&owner.uid))
-        });
+        let job =
+            owner.map(|owner| self.jobs.try_get(&ObjectKey::new(&key.namespace, &owner.name)));
+        let job = job.transpose()?.flatten();
+        let job = job.filter(|job| job.metadata.uid.as_ref() == owner.map(|owner| &owner.uid));
         if has_finalizer(&pod) && is_orphan(owner, job.as_deref()) {
             // A Job may adopt the pod at the same moment: then it has changed, and is left to it.
             remove_finalizer(&self.client, &pod, Precondition::Unchanged).await?;

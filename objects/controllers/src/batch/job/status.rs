@@ -103,7 +103,7 @@ fn count(view: &JobView, end: &Option<JobEnd>, status: &mut JobStatus) -> Vec<Ar
         let before = uids.len();
         uids.retain(|uid| view.tracks(uid));
         let moved = number(before - uids.len());
-        *counter = Some((counter.unwrap_or_default() + moved).max(least));
+        *counter = Some(counter.unwrap_or_default().saturating_add(moved).max(least));
     }
     let mut counted = Vec::new();
     for pod in view.pods.iter().filter(|pod| may_be_released(view, end, pod)) {

@@ -29,8 +29,9 @@ pub(super) fn pod_of(job: &Job, new: &NewPod) -> Pod {
             let ignored =
                 new.replaces.as_ref().map(|last| judge(policy, last) == PodFailure::Ignored);
             let before = |name| new.replaces.as_ref().map_or(0, |last| count_of(last, name));
-            let failures = before(FAILURES) + i32::from(ignored == Some(false));
-            let passed_over = before(IGNORED_FAILURES) + i32::from(ignored == Some(true));
+            let failures = before(FAILURES).saturating_add((ignored == Some(false)).into());
+            let passed_over =
+                before(IGNORED_FAILURES).saturating_add((ignored == Some(true)).into());
             pod.annotations_mut().insert(FAILURES.into(), failures.to_string());
             if passed_over > 0 {
                 pod.annotations_mut().insert(IGNORED_FAILURES.into(), passed_over.to_string());

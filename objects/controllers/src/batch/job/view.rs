@@ -149,8 +149,8 @@ impl<'a> JobView<'a> {
             counter.saturating_add(number(listed.len())).max(shown)
         };
         self.succeeded = before(self.succeeded, &succeeded, counted[0]);
-        self.succeeded += number(new_successes.len());
-        self.failed = before(self.failed, &failed, counted[1]) + number(counting);
+        self.succeeded = self.succeeded.saturating_add(number(new_successes.len()));
+        self.failed = before(self.failed, &failed, counted[1]).saturating_add(number(counting));
         self.counted = counted;
         (self.newly_succeeded, self.newly_failed) = (new_successes, new_failures);
     }

@@ -1,8 +1,9 @@
 //! The garbage collector's calls: looking owners up, and carrying verdicts out.
 
+use std::collections::HashSet;
 use std::time::Duration;
 
-use futures::future::join_all;
+use futures::stream::{self, StreamExt as _};
 use k8s_openapi::api::core::v1::ObjectReference;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::api::{DeleteParams, Patch, PatchParams, Preconditions, PropagationPolicy};
@@ -12,6 +13,7 @@ use super::Collector;
 use super::graph::{FOREGROUND, ORPHAN, ObservedObject};
 use super::verdict::{GarbageVerdict, OwnerState, judge};
 use crate::runtime::error::{Error, ReconcileResult, ignore_not_found, is_conflict};
+use crate::runtime::owned_pods::CALLS_MAX;
 use crate::runtime::recorder::Severity;
 
 /// An owner that is there and was not seen is looked for again after this long: its end might be
@@ -115,7 +117,8 @@ impl Collector {
         let dependents = self.graph.lock().dependents_of(&owner.uid);
         let drops =
             dependents.iter().map(|d| self.drop_owners(d, std::slice::from_ref(&owner.uid)));
-        let failure = join_all(drops).await.into_iter().find_map(Result::err);
+        let results = stream::iter(Vec::from_iter(drops)).buffer_unordered(CALLS_MAX);
+        let failure = results.collect::<Vec<_>>().await.into_iter().find_map(Result::err);
         failure.map_or(Ok(()), Err)?;
         self.remove_finalizer(owner, ORPHAN).await
     }
@@ -128,7 +131,7 @@ impl Collector {
         }
         // Their ends wake this owner again.
         for dependent in blocking.iter().filter(|d| !d.deleting) {
-            self.queue.add(dependent.uid.clone());
+            self.enqueue(dependent.uid.clone());
         }
         Ok(None)
     }
@@ -140,7 +143,7 @@ impl Collector {
     }
 
     async fn drop_owners(&self, object: &ObservedObject, owners: &[String]) -> ReconcileResult {
-        let mut left = object.owners.clone();
+        let (mut left, owners) = (object.owners.clone(), HashSet::<&String>::from_iter(owners));
         left.retain(|reference| !owners.contains(&reference.uid));
         self.patch(object, json!({"ownerReferences": left})).await
     }

@@ -87,12 +87,13 @@ impl Graph {
         let old = self.objects.insert(uid.clone(), object.clone());
         let owners_before = old.as_ref().map(|o| o.owners.clone()).unwrap_or_default();
         let mut work = Vec::new();
+        let present: HashMap<_, _> = object.owners.iter().map(|it| (&it.uid, it)).collect();
         for owner in &owners_before {
-            if !object.owners.contains(owner) {
+            if present.get(&owner.uid) != Some(&owner) {
                 // It does not hold this owner up any more, or in another way.
                 work.extend(self.if_waiting(&owner.uid));
             }
-            if !object.owners.iter().any(|o| o.uid == owner.uid) {
+            if !present.contains_key(&owner.uid) {
                 self.disconnect(&owner.uid, &uid);
             }
         }

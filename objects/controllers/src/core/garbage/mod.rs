@@ -23,8 +23,10 @@ use tokio_util::sync::CancellationToken;
 
 use crate::runtime::context::Context;
 use crate::runtime::discovery::ResourceType;
+use crate::runtime::key::ObjectKey;
 use crate::runtime::queue::Queue;
 use crate::runtime::recorder::Recorder;
+use crate::runtime::supervise;
 use crate::runtime::worker::work;
 
 use graph::{Graph, ObservedObject};
@@ -52,9 +54,9 @@ pub async fn run(context: Context) {
     let (queue, shutdown) = (collector.queue.clone(), context.shutdown.clone());
     // As many as kube-controller-manager: most of the time is spent waiting for the server.
     let workers = context.options.workers * 4;
-    let work = work("garbage-collector", workers, queue, shutdown, move |uid| {
+    let work = work("garbage-collector", workers, queue, shutdown, move |key: ObjectKey| {
         let collector = collector.clone();
-        async move { collector.examine(&uid).await }
+        async move { collector.examine(&key.name).await }
     });
     tokio::join!(discover, work);
 }
@@ -65,7 +67,8 @@ async fn rediscover(monitors: monitors::Monitors, shutdown: CancellationToken) {
             () = shutdown.cancelled() => return,
             () = tokio::time::sleep(REDISCOVERY) => {}
         }
-        if let Err(error) = monitors.discover().await {
+        let result = supervise::current().guard_async(&"discovery", monitors.discover()).await;
+        if let Some(Err(error)) = result {
             tracing::debug!(%error, "resources were not discovered");
         }
     }
@@ -79,18 +82,26 @@ struct Collector {
     recorder: Recorder,
     resources: RwLock<HashMap<GroupKind, Arc<ResourceType>>>,
     graph: Mutex<Graph>,
-    queue: Queue<String>,
+    /// The name in each key is the object's uid.
+    queue: Queue<ObjectKey>,
 }
 
 impl Collector {
     fn observe(&self, object: ObservedObject) {
         let work = self.graph.lock().observe(object);
-        work.into_iter().for_each(|uid| self.queue.add(uid));
+        work.into_iter().for_each(|uid| self.enqueue(uid));
     }
 
     fn removed(&self, uid: &str) {
         let work = self.graph.lock().remove(uid);
-        work.into_iter().for_each(|uid| self.queue.add(uid));
+        work.into_iter().for_each(|uid| self.enqueue(uid));
+    }
+
+    fn enqueue(&self, uid: String) {
+        let object = self.graph.lock().get(&uid);
+        if let Some(object) = object {
+            self.queue.add(ObjectKey::new(&object.namespace, uid));
+        }
     }
 
     fn resource(&self, api_version: &str, kind: &str) -> Option<Arc<ResourceType>> {

@@ -132,15 +132,10 @@ impl Monitors {
         let api = resource.objects(&self.context.client, "");
         let collector = self.collector.clone();
         let mut seen = HashSet::new();
-        self.context.tasks.spawn(reflector::follow(
-            api,
-            WatchParams::default(),
-            stop,
-            move |update| {
-                take(&collector, &resource, &mut seen, update);
-                done.send_replace(true);
-            },
-        ));
+        self.context.spawn(reflector::follow(api, WatchParams::default(), stop, move |update| {
+            take(&collector, &resource, &mut seen, update);
+            done.send_replace(true);
+        }));
     }
 }
 

@@ -22,7 +22,6 @@ use kube::api::PostParams;
 use kube::{Client, ResourceExt};
 use serde::Serialize;
 use serde_json::{Value, json};
-use tokio_util::sync::CancellationToken;
 use values::quantity::Quantity;
 use values::usage::{Amounts, QuotaMeasure, paid_by_pod, pod_of_claim};
 
@@ -32,6 +31,7 @@ use crate::runtime::error::{Error, ReconcileResult, ignore_not_found};
 use crate::runtime::informer::{Change, Informer, InformerKind};
 use crate::runtime::key::ObjectKey;
 use crate::runtime::queue::Queue;
+use crate::runtime::wiring::every;
 use crate::runtime::worker::work;
 
 use charges::{RecentCharges, UNTIL_SEEN};
@@ -75,21 +75,12 @@ pub async fn run(context: Context) {
     let to = wake.clone();
     controller.device_classes.subscribe(move |_| to.all());
     let (workers, shutdown) = (context.options.workers, context.shutdown.clone());
-    let recount = recount(wake.clone(), shutdown.clone());
-    let quotas = work("resourcequota", workers, wake.queue, shutdown, move |key| {
+    let recount = every(&context, RECOUNT, || wake.all());
+    let quotas = work("resourcequota", workers, wake.queue.clone(), shutdown, move |key| {
         let controller = controller.clone();
         async move { controller.reconcile(&key).await }
     });
     tokio::join!(quotas, recount);
-}
-
-async fn recount(wake: QuotaWaker, shutdown: CancellationToken) {
-    loop {
-        tokio::select! {
-            () = shutdown.cancelled() => return,
-            () = tokio::time::sleep(RECOUNT) => wake.all(),
-        }
-    }
 }
 
 /// Asks for quotas to be looked at. Cheap to clone.
@@ -214,13 +205,16 @@ impl QuotaCounter {
         used.add(&look.sum("services", &self.services));
         used.add(&look.sum("persistentvolumeclaims", &self.claims));
         used.add(&self.count_devices(&look)?);
+        let mut served = None;
         for name in hard.names() {
             let Some((group, resource)) = QuotaMeasure::counted_resource(name) else { continue };
             let measure = QuotaMeasure::of(group, resource).filter(|_| used.get(name).is_none());
             let Some(measure) = measure else { continue };
             if !measure.is_in_scope(spec, &Value::Null) {
                 used.set(name, Quantity::from(0));
-            } else if let Some(number) = self.numbers.of(group, resource, namespace).await? {
+            } else if let Some(number) =
+                self.numbers.of(group, resource, namespace, &mut served).await?
+            {
                 used.set(name, Quantity::from(number));
             }
         }

@@ -22,6 +22,9 @@ const REDISCOVERY: Duration = Duration::from_secs(30);
 /// After this long a quota is filled without a resource that cannot be listed.
 const PATIENCE: Duration = Duration::from_secs(10);
 
+/// The resources of the server, by their dotted names.
+pub(super) type ServedResources = HashMap<String, Arc<ResourceType>>;
+
 /// The numbers of objects.
 pub(super) struct ObjectNumbers {
     context: Context,
@@ -42,7 +45,8 @@ impl ObjectNumbers {
         Self { context, wake, resources: Mutex::default() }
     }
 
-    /// How many objects of a resource a namespace has; none if that cannot be known.
+    /// How many objects of a resource a namespace has; none if that cannot be known. `served` keeps
+    /// the result of a discovery for the other resources of the same quota.
     ///
     /// # Errors
     /// The server was not reached, or has not listed them yet.
@@ -51,6 +55,7 @@ impl ObjectNumbers {
         group: &str,
         resource: &str,
         namespace: &str,
+        served: &mut Option<ServedResources>,
     ) -> Result<Option<u32>, Error> {
         let dotted = format!("{resource}.{group}");
         let behind = || Err(Error::Behind(format!("{dotted} is being listed")));
@@ -64,9 +69,15 @@ impl ObjectNumbers {
             Some(CountedResource::Missing(at)) if at.elapsed() < REDISCOVERY => return Ok(None),
             _ => {}
         }
-        let served = discover(&self.context.client).await?;
-        let found = served.into_iter().find(|it| it.dotted() == dotted && it.namespaced);
-        let found = found.filter(|it| it.can(&["list", "watch"]));
+        if served.is_none() {
+            let all = discover(&self.context.client).await?;
+            *served = Some(all.into_iter().map(|it| (it.dotted(), it)).collect());
+            self.resources.lock().retain(|_, known| {
+                !matches!(known, CountedResource::Missing(at) if at.elapsed() >= REDISCOVERY)
+            });
+        }
+        let found = served.as_ref().and_then(|served| served.get(&dotted));
+        let found = found.filter(|it| it.namespaced && it.can(&["list", "watch"]));
         let (mut resources, now) = (self.resources.lock(), Instant::now());
         let Some(resource) = found else {
             resources.insert(dotted, CountedResource::Missing(now));
@@ -74,7 +85,7 @@ impl ObjectNumbers {
         };
         // Another worker may have begun meanwhile.
         if !matches!(resources.get(&dotted), Some(CountedResource::Watched(..))) {
-            let watched = CountedResource::Watched(now, self.watch(&resource));
+            let watched = CountedResource::Watched(now, self.watch(resource));
             resources.insert(dotted.clone(), watched);
         }
         behind()
@@ -93,7 +104,7 @@ impl ObjectNumbers {
                 QuotasToWake::All => wake.all(),
             }
         });
-        self.context.tasks.spawn(follow);
+        self.context.spawn(follow);
         names
     }
 }

@@ -68,7 +68,7 @@ struct EndpointsPublisher {
 impl EndpointsPublisher {
     async fn reconcile(&self, key: &ObjectKey) -> ReconcileResult {
         let old = self.endpoints.get(key);
-        let Some(service) = self.members.services.get(key) else {
+        let Some(service) = self.members.services.try_get(key)? else {
             self.trigger_times.forget(key);
             // Endpoints have no owner reference, so the garbage collector leaves them.
             if let Some(old) = old {

@@ -24,7 +24,8 @@ pub async fn run(context: Context) {
     let members = Arc::new(ServiceMembers::new(&context));
     if context.options.controllers.contains("endpoints-controller") {
         let own = context.clone().by_account("endpoint-controller");
-        context.tasks.spawn(legacy::run(own, members.clone()));
+        let health = context.options.health.controller("endpoints-controller");
+        context.tasks.spawn(health.supervise(legacy::run(own, members.clone())));
     }
     publisher::run(context, members).await;
 }

@@ -2,6 +2,8 @@
 //!
 //! Must not know: the API. Services and pods go in, endpoints come out.
 
+use std::cell::LazyCell;
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{ObjectReference, Pod, Service};
@@ -138,10 +140,11 @@ pub(super) fn target(pod: &Pod) -> ObjectReference {
 /// out.
 pub(super) fn ports(service: &Service, pod: &Pod) -> Vec<EndpointPort> {
     let of_service = service.spec.as_ref().and_then(|s| s.ports.as_deref()).unwrap_or_default();
+    let named = LazyCell::new(|| named_ports(pod));
     let resolved = of_service.iter().filter_map(|port| {
         let protocol = port.protocol.clone().unwrap_or_else(|| "TCP".to_owned());
         let number = match &port.target_port {
-            Some(IntOrString::String(name)) => named_port(pod, name, &protocol)?,
+            Some(IntOrString::String(name)) => *named.get(&(name.as_str(), protocol.as_str()))?,
             Some(IntOrString::Int(number)) if *number != 0 => *number,
             _ => port.port,
         };
@@ -155,19 +158,17 @@ pub(super) fn ports(service: &Service, pod: &Pod) -> Vec<EndpointPort> {
     resolved.collect()
 }
 
-fn named_port(pod: &Pod, name: &str, protocol: &str) -> Option<i32> {
-    let spec = pod.spec.as_ref()?;
-    let sidecars = spec
-        .init_containers
-        .iter()
-        .flatten()
-        .filter(|c| c.restart_policy.as_deref() == Some("Always"));
-    let mut ports = spec.containers.iter().chain(sidecars).flat_map(|c| c.ports.iter().flatten());
-    let found = ports.find(|port| {
-        let its = port.protocol.as_deref().unwrap_or("TCP");
-        port.name.as_deref() == Some(name) && its == protocol
+/// The numbers of the pod's ports by name and protocol. The first of two equal ones counts.
+fn named_ports(pod: &Pod) -> HashMap<(&str, &str), i32> {
+    let Some(spec) = &pod.spec else { return HashMap::new() };
+    let first = spec.init_containers.iter().flatten();
+    let sidecars = first.filter(|it| it.restart_policy.as_deref() == Some("Always"));
+    let ports = spec.containers.iter().chain(sidecars).flat_map(|it| it.ports.iter().flatten());
+    let entries = ports.rev().filter_map(|port| {
+        let protocol = port.protocol.as_deref().unwrap_or("TCP");
+        Some(((port.name.as_deref()?, protocol), port.container_port))
     });
-    found.map(|port| port.container_port)
+    entries.collect()
 }
 
 #[cfg(test)]

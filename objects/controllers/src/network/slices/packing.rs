@@ -5,7 +5,7 @@
 //! Must not know: the API.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointPort, EndpointSlice};
@@ -23,7 +23,8 @@ impl EndpointGroup {
         let ports = slice.ports.as_deref().unwrap_or_default();
         slice.address_type == self.family
             && ports.len() == self.ports.len()
-            && ports.iter().all(|port| self.ports.contains(port))
+            && ports.first().is_none_or(|port| self.ports.contains(port))
+            && (ports == self.ports || port_set(ports) == port_set(&self.ports))
     }
 }
 
@@ -99,6 +100,10 @@ fn pack_group(
 fn identity(endpoint: &Endpoint) -> (Option<String>, Option<String>) {
     let pod = endpoint.target_ref.as_ref().and_then(|target| target.name.clone());
     (endpoint.addresses.first().cloned(), pod)
+}
+
+fn port_set(ports: &[EndpointPort]) -> impl PartialEq {
+    BTreeSet::from_iter(ports.iter().map(|it| (&it.name, it.port, &it.protocol, &it.app_protocol)))
 }
 
 #[cfg(test)]

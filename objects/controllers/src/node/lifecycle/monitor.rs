@@ -9,6 +9,7 @@ use tokio::time::{Instant, MissedTickBehavior};
 use super::zones::{ClusterChange, Zones};
 use super::{EvictionTaint, NodeKeeper, taints};
 use crate::runtime::key::ObjectKey;
+use crate::runtime::supervise;
 
 /// Looks at the nodes until shutdown.
 pub(super) async fn run(keeper: &NodeKeeper) {
@@ -22,12 +23,13 @@ async fn look_again_and_again(keeper: &NodeKeeper) {
     let mut zones = Zones::new(keeper.settings.clone());
     let mut periods = tokio::time::interval(keeper.settings.monitor_period);
     periods.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let health = supervise::current();
     loop {
         let turn = zones.next_turn();
         tokio::select! {
-            _ = periods.tick() => keeper.review(&mut zones).await,
-            () = until(turn) => keeper.take_next(&mut zones).await,
-        }
+            _ = periods.tick() => health.guard_async(&"all nodes", keeper.review(&mut zones)).await,
+            () = until(turn) => health.guard_async(&"a zone", keeper.take_next(&mut zones)).await,
+        };
     }
 }
 

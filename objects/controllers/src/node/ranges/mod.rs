@@ -71,7 +71,7 @@ impl NodeRanges {
         let (node, ranges) = {
             // Order: locked first, so that the ranges of a node that appears now are not freed.
             let mut pool = self.pool.lock();
-            let Some(node) = self.nodes.get(key) else {
+            let Some(node) = self.nodes.try_get(key)? else {
                 pool.assign(&key.name, Vec::new());
                 return Ok(None);
             };

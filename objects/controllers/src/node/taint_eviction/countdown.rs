@@ -6,7 +6,7 @@
 //!
 //! Must not know: the API server. The time is handed in.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Taint, Toleration};
@@ -34,7 +34,8 @@ impl Countdown {
         now: Instant,
     ) -> Option<Instant> {
         let names: Vec<String> = taints.iter().map(name).collect();
-        self.since.retain(|name, _| names.contains(name));
+        let present: HashSet<_> = names.iter().collect();
+        self.since.retain(|name, _| present.contains(name));
         let ends = taints.iter().zip(names).filter_map(|(taint, name)| {
             let since = *self.since.entry(name).or_insert(now);
             // Compat: the first that covers the taint counts, as in Kubernetes.

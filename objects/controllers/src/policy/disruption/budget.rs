@@ -19,6 +19,7 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
 use crate::runtime::ownership::is_being_deleted;
 use crate::runtime::pods;
+use crate::runtime::times::saturating_add;
 
 const ALLOWED: &str = "DisruptionAllowed";
 /// So long after an eviction was allowed the pod must be seen to go; after that it counts again.
@@ -84,7 +85,7 @@ impl DisruptedPods {
             let name = pod.metadata.name.as_deref().unwrap_or_default();
             match listed.get(name) {
                 None => {}
-                Some(since) if since.0 + DELETED_WITHIN < now => {
+                Some(since) if saturating_add(since.0, DELETED_WITHIN) < now => {
                     disrupted.overdue.push(pod.clone())
                 }
                 Some(since) => {
@@ -97,7 +98,8 @@ impl DisruptedPods {
 
     /// When the first of them is overdue.
     pub(super) fn look_again_after(&self, now: Timestamp) -> Option<Duration> {
-        let first = self.waiting.values().map(|since| since.0 + DELETED_WITHIN).min()?;
+        let first =
+            self.waiting.values().map(|since| saturating_add(since.0, DELETED_WITHIN)).min()?;
         // A moment later, so that its time has surely passed.
         Some(first.duration_since(now).unsigned_abs() + Duration::from_millis(100))
     }

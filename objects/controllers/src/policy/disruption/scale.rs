@@ -12,6 +12,7 @@ use std::time::Duration;
 use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet, StatefulSet};
 use k8s_openapi::api::autoscaling::v1::Scale;
 use k8s_openapi::api::core::v1::{Pod, ReplicationController};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::APIResourceList;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::Client;
 use kube::core::{ApiResource, DynamicObject, GroupVersionKind};
@@ -24,6 +25,7 @@ use crate::runtime::error::{Error, ignore_not_found, is_not_found};
 use crate::runtime::informer::{Informer, InformerKind};
 use crate::runtime::key::ObjectKey;
 use crate::runtime::ownership::controller_of;
+use crate::runtime::paths::version_path;
 
 /// What is known of a kind is asked for again after this long: definitions change.
 const KIND_KNOWN_FOR: Duration = Duration::from_secs(30);
@@ -160,10 +162,9 @@ impl PodOwners {
             Some(parts) => parts,
             None => ("", owner.api_version.as_str()),
         };
-        let listed = match group {
-            "" => self.client.list_core_api_resources(version).await,
-            _ => self.client.list_api_group_resources(&owner.api_version).await,
-        };
+        let path = version_path(&owner.api_version).map_err(Error::Object)?;
+        let request = http::Request::get(path).body(Vec::new()).map_err(kube::Error::HttpError)?;
+        let listed = self.client.request::<APIResourceList>(request).await;
         let resources = match listed {
             Ok(listed) => listed.resources,
             Err(error) if is_not_found(&error) => Vec::new(),

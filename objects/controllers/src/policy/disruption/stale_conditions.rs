@@ -21,6 +21,7 @@ use crate::runtime::key::ObjectKey;
 use crate::runtime::ownership::is_being_deleted;
 use crate::runtime::pods;
 use crate::runtime::queue::Queue;
+use crate::runtime::times::saturating_add;
 use crate::runtime::worker::work;
 
 const CONDITION: &str = "DisruptionTarget";
@@ -35,7 +36,7 @@ pub(super) async fn run(context: Context, pods: Informer<Pod>) {
     pods.subscribe(move |change| {
         let pod = change.object();
         if let Some(wait) = stale_after(pod, Timestamp::now()) {
-            to.add_after(ObjectKey::of(&**pod), wait);
+            to.revisit(ObjectKey::of(&**pod), wait);
         }
     });
     let conditions = Arc::new(StaleConditions { client: context.client.clone(), pods });
@@ -56,7 +57,7 @@ fn stale_after(pod: &Pod, now: Timestamp) -> Option<Duration> {
         return None;
     }
     let since = condition.last_transition_time.as_ref().map_or(Timestamp::UNIX_EPOCH, |t| t.0);
-    let left = (since + STALE_AFTER).duration_since(now);
+    let left = saturating_add(since, STALE_AFTER).duration_since(now);
     Some(left.max(SignedDuration::ZERO).unsigned_abs())
 }
 

@@ -8,8 +8,8 @@ mod volumes;
 
 use std::sync::Arc;
 
+use k8s_openapi::api::core::v1::Pod;
 use kube::api::PostParams;
-use kube::core::Request;
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
 
@@ -21,6 +21,7 @@ use super::plugins::volume_binding::{VolumeChoice, VolumeNeeds};
 use super::rejection::Rejection;
 use super::snapshot::{NodeInfo, PodInfo};
 use super::writer::SchedulerWriter;
+use crate::runtime::api::body;
 use crate::runtime::error::message_of;
 use crate::runtime::key::ObjectKey;
 
@@ -110,10 +111,9 @@ impl Placement {
             "metadata": { "name": name, "namespace": namespace, "uid": self.pod.uid },
             "target": { "kind": "Node", "name": self.node },
         });
-        let request = Request::new(format!("/api/v1/namespaces/{namespace}/pods"))
-            .create_subresource("binding", name, &PostParams::default(), binding.to_string().into())
-            .map_err(|error| error.to_string())?;
-        let outcome = writer.context.client.request_text(request).await.map(drop);
+        let (pods, params) = (writer.api::<Pod>(&self.pod), PostParams::default());
+        let outcome =
+            pods.call(|to| to.create_subresource("binding", name, &params, body(&binding))).await;
         outcome
             .map_err(|why| format!("running Bind plugin \"DefaultBinder\": {}", message_of(&why)))
     }

@@ -1,19 +1,32 @@
 //! `NodePorts`: two pods on a node cannot have the same host port.
 
+use std::collections::{HashMap, HashSet};
+
 use k8s_openapi::api::core::v1::ContainerPort;
 
 use super::{Cycle, PreFilter, occupied_if, per_node};
 use crate::scheduler::snapshot::{PodInfo, is_sidecar};
 
 pub(super) fn filter<'a>(cycle: &'a Cycle<'a>) -> PreFilter<'a> {
-    let wanted: Vec<_> = host_ports(cycle.pod).collect();
+    // The addresses that the pod wants, by port and protocol.
+    let mut wanted: HashMap<_, HashSet<_>> = HashMap::new();
+    for port in host_ports(cycle.pod) {
+        wanted.entry((port.host_port, &port.protocol)).or_default().insert(address(port));
+    }
     if wanted.is_empty() {
         return Ok(None);
     }
     per_node(move |view| {
+        let collides = |taken: &ContainerPort| {
+            wanted.get(&(taken.host_port, &taken.protocol)).is_some_and(|addresses| {
+                address(taken).is_none()
+                    || addresses.contains(&None)
+                    || addresses.contains(&address(taken))
+            })
+        };
         let mut taken = view.pods().flat_map(|pod| host_ports(pod));
         occupied_if(
-            taken.any(|taken| wanted.iter().any(|port| collide(port, taken))),
+            taken.any(collides),
             "node(s) didn't have free ports for the requested pod ports",
         )
     })
@@ -26,10 +39,7 @@ fn host_ports(pod: &PodInfo) -> impl Iterator<Item = &ContainerPort> {
     ports.filter(|port| port.host_port > Some(0))
 }
 
-fn collide(one: &ContainerPort, other: &ContainerPort) -> bool {
-    let is_wildcard =
-        |port: &ContainerPort| matches!(port.host_ip.as_deref(), None | Some("" | "0.0.0.0"));
-    one.host_port == other.host_port
-        && one.protocol == other.protocol
-        && (one.host_ip == other.host_ip || is_wildcard(one) || is_wildcard(other))
+/// Returns `None` for a port that listens on all addresses.
+fn address(port: &ContainerPort) -> Option<&str> {
+    port.host_ip.as_deref().filter(|ip| !matches!(*ip, "" | "0.0.0.0"))
 }

@@ -1,5 +1,7 @@
 //! `VolumeRestrictions`: disks that one pod per node may write, and `ReadWriteOncePod` claims.
 
+use std::collections::HashSet;
+
 use k8s_openapi::api::core::v1::Volume;
 
 use super::volume_binding::find_claim;
@@ -9,23 +11,23 @@ const IN_USE: &str = "node(s) unavailable due to PersistentVolumeClaim with Read
                       access mode already in-use by another pod";
 
 pub(super) fn filter<'a>(cycle: &'a Cycle<'a>) -> PreFilter<'a> {
-    let mut exclusive = Vec::new();
+    let mut exclusive = HashSet::new();
     for key in cycle.pod.named_claims() {
         let claim = find_claim(cycle, &key)?;
         let mut modes = claim.spec.iter().flat_map(|spec| spec.access_modes.iter().flatten());
-        if modes.any(|mode| mode == "ReadWriteOncePod") && !exclusive.contains(&key) {
-            exclusive.push(key);
+        if modes.any(|mode| mode == "ReadWriteOncePod") {
+            exclusive.insert(key);
         }
     }
-    let disks: Vec<_> = cycle.pod.volumes().iter().flat_map(disks_of).collect();
+    let disks: HashSet<_> = cycle.pod.volumes().iter().flat_map(disks_of).collect();
     if disks.is_empty() && exclusive.is_empty() {
         return Ok(None);
     }
     let users: i64 = exclusive.iter().map(|key| cycle.snapshot.index.claim_users(key)).sum();
     per_node(move |view| {
-        let collides = disks.iter().any(|(disk, is_shared)| {
-            let mut mounted = view.pods().flat_map(|pod| pod.volumes()).flat_map(disks_of);
-            mounted.any(|(other, also_shared)| other == *disk && !(*is_shared && also_shared))
+        let mut mounted = view.pods().flat_map(|pod| pod.volumes()).flat_map(disks_of);
+        let collides = mounted.any(|(disk, is_shared)| {
+            disks.contains(&(disk.clone(), false)) || (!is_shared && disks.contains(&(disk, true)))
         });
         occupied_if(collides, "node(s) had no available disk")?;
         let more = view.difference(&|pod| {

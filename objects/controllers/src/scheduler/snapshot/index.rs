@@ -4,6 +4,7 @@
 //! then reads one count per node. Invariant: no count is zero and no group is empty.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
+use std::hash::{BuildHasher as _, Hash, Hasher};
 use std::sync::Arc;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
@@ -24,10 +25,18 @@ pub(crate) struct PodIndex {
 }
 
 /// What the pods of a group have in common.
-#[derive(Debug, PartialEq, Eq, Hash)]
+#[derive(Debug, PartialEq, Eq)]
 pub(crate) struct LabelGroup {
+    /// Of the labels. A group is indexed once for each of them, so it is hashed only once.
+    hash: u64,
     pub(crate) labels: Labels,
     pub(crate) is_terminating: bool,
+}
+
+impl Hash for LabelGroup {
+    fn hash<H: Hasher>(&self, hasher: &mut H) {
+        hasher.write_u64(self.hash);
+    }
 }
 
 #[derive(Debug, Default)]
@@ -94,11 +103,14 @@ impl PodIndex {
 
 impl LabelGroups {
     fn count(&mut self, pod: &PodInfo, slot: usize, step: i64) {
-        let group = Arc::new(LabelGroup {
+        let entry = self.counts.entry(Arc::new(LabelGroup {
+            hash: self.counts.hasher().hash_one(pod.labels()),
             labels: pod.labels().clone(),
             is_terminating: pod.is_terminating(),
-        });
-        let counts = self.counts.entry(group.clone()).or_default();
+        }));
+        // The stored group is compared with itself by address, and not label by label.
+        let group = entry.key().clone();
+        let counts = entry.or_default();
         if counts.is_empty() {
             for value in group.labels.values() {
                 self.by_value.entry(value.clone()).or_default().insert(group.clone());

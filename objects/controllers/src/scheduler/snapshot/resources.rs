@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use k8s_openapi::api::core::v1::{Container, Pod, PodSpec, ResourceRequirements};
+use k8s_openapi::api::core::v1::{Container, ContainerStatus, Pod, PodSpec, ResourceRequirements};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
 use crate::resource::{thousandths, units};
@@ -18,7 +18,7 @@ const ASSUMED_REQUESTS: [(&str, i128); 2] = [("cpu", 100), ("memory", 200 << 20)
 pub(crate) struct Resources {
     cpu: i128,
     memory: i128,
-    others: Vec<(String, i128)>,
+    others: BTreeMap<String, i128>,
 }
 
 impl Resources {
@@ -35,7 +35,7 @@ impl Resources {
         match name {
             "cpu" => self.cpu,
             "memory" => self.memory,
-            _ => self.others.iter().find(|other| other.0 == name).map_or(0, |other| other.1),
+            _ => self.others.get(name).copied().unwrap_or(0),
         }
     }
 
@@ -63,14 +63,7 @@ impl Resources {
         match name {
             "cpu" => &mut self.cpu,
             "memory" => &mut self.memory,
-            _ => {
-                let at =
-                    self.others.iter().position(|other| other.0 == name).unwrap_or_else(|| {
-                        self.others.push((name.to_owned(), 0));
-                        self.others.len() - 1
-                    });
-                &mut self.others[at].1
-            }
+            _ => self.others.entry(name.to_owned()).or_default(),
         }
     }
 }
@@ -80,10 +73,10 @@ impl Resources {
 pub(super) fn requests(pod: &Pod, spec: &PodSpec, for_scores: bool) -> Resources {
     let resize = pods::condition(pod, "PodResizePending");
     let is_infeasible = resize.is_some_and(|it| it.reason.as_deref() == Some("Infeasible"));
-    let mut total = Resources::default();
+    let (mut total, statuses) = (Resources::default(), pods::container_statuses(pod));
     for stage in usize::from(is_infeasible)..3 {
         total.raise_to(&peak(spec, &|container| {
-            let stages = resize_stages(pod, container);
+            let stages = resize_stages(container, statuses.get(container.name.as_str()).copied());
             let quantities = stages[..=stage].iter().rev().find_map(|stage| *stage);
             let mut amounts = Resources::parse(quantities);
             for (name, assumed) in ASSUMED_REQUESTS {
@@ -110,10 +103,10 @@ pub(super) fn requests(pod: &Pod, spec: &PodSpec, for_scores: bool) -> Resources
 }
 
 /// The requests of a container as its spec has them, as granted, and as in effect.
-fn resize_stages<'a>(pod: &'a Pod, container: &'a Container) -> [Option<&'a Quantities>; 3] {
-    let lists =
-        pod.status.iter().flat_map(|it| [&it.container_statuses, &it.init_container_statuses]);
-    let status = lists.flatten().flatten().find(|status| status.name == container.name);
+fn resize_stages<'a>(
+    container: &'a Container,
+    status: Option<&'a ContainerStatus>,
+) -> [Option<&'a Quantities>; 3] {
     [
         requests_in(&container.resources),
         status.and_then(|status| status.allocated_resources.as_ref()),
@@ -128,7 +121,10 @@ fn peak(spec: &PodSpec, need: &dyn Fn(&Container) -> Resources) -> Resources {
         let amounts = need(container);
         running.add(&amounts, 1);
         if !is_sidecar(container) {
-            peak.raise_to(&running);
+            // Other resources reach their peaks when the main containers run.
+            for (name, _) in amounts.iter() {
+                *peak.entry(name) = running.get(name).max(peak.get(name));
+            }
             running.add(&amounts, -1);
         }
     }

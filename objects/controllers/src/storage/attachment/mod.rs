@@ -189,7 +189,7 @@ impl DiskAttacher {
 
     /// One disk that fails does not hold up the others.
     async fn advance(&self, key: &ObjectKey, disks: &mut NodeDisks) -> ReconcileResult {
-        let node = self.nodes.get(key);
+        let node = self.nodes.try_get(key)?;
         let is_managed = node.as_ref().is_none_or(|node| node.annotations().contains_key(MANAGED));
         if disks.is_empty() && (node.is_none() || !is_managed) {
             return Ok(None);

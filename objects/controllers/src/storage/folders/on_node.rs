@@ -14,6 +14,7 @@ use tokio_util::sync::CancellationToken;
 use super::volumes::RETRY_PERIOD;
 use super::{CREATE, DELETE, DONE, ROOT, TASK_PREFIX, tasks};
 use crate::runtime::api::Api;
+use crate::runtime::paths::field_equals;
 use crate::runtime::reflector::{Update, follow};
 use crate::runtime::requests::patch;
 
@@ -26,7 +27,7 @@ pub async fn serve_node(
     shutdown: CancellationToken,
 ) {
     let (sender, mut latest) = tokio::sync::watch::channel(None::<Node>);
-    let selector = WatchParams::default().fields(&format!("metadata.name={node_name}"));
+    let selector = WatchParams::default().fields(&field_equals("metadata.name", &node_name));
     let watch = follow(Api::all(client.clone()), selector, shutdown, move |update| {
         sender.send_replace(match update {
             Update::Restarted(mut nodes) => nodes.pop(),

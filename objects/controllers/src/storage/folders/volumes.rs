@@ -22,7 +22,7 @@ pub(super) const RETRY_PERIOD: Duration = Duration::from_secs(15);
 
 impl FolderProvisioner {
     pub(super) async fn reconcile_volume(&self, key: &ObjectKey) -> ReconcileResult {
-        let mut volume = self.volumes.get(key).map(Arc::unwrap_or_clone).unwrap_or_default();
+        let mut volume = self.volumes.try_get(key)?.map(Arc::unwrap_or_clone).unwrap_or_default();
         let Some((task, node_name)) = task_for(&volume).zip(volume.annotations().get(NODE)) else {
             for node in self.nodes.list().iter().filter(|node| task_on(node, key).is_some()) {
                 self.set_task(node, key, None).await?;
@@ -30,7 +30,7 @@ impl FolderProvisioner {
             return self.let_go(volume).await;
         };
         let reason = if task == CREATE { "ProvisioningFailed" } else { "VolumeFailedDelete" };
-        let Some(node) = self.nodes.get(&ObjectKey::new("", node_name)) else {
+        let Some(node) = self.nodes.try_get(&ObjectKey::new("", node_name))? else {
             let why = format!("node {node_name:?} is gone; if it stays so, delete this volume");
             self.recorder.warning(&volume, reason, why);
             return self.let_go(volume).await.map(|_| Some(RETRY_PERIOD));

@@ -111,10 +111,10 @@ impl ClaimProtection {
 
     async fn check(&self, namespace: &str, keys: &BTreeSet<ObjectKey>) -> ReconcileResult {
         let claims: Vec<_> = keys.iter().filter_map(|key| self.claims.get(key)).collect();
-        let known: Vec<_> =
-            keys.iter().flat_map(|key| self.pods_by_claim.get(&key.to_string())).collect();
+        let users = keys.iter().flat_map(|key| self.pods_by_claim.get(&key.to_string()));
+        let known: HashMap<_, _> = users.map(|pod| (pod.name_any(), pod)).collect();
         let mut usage = ClaimUsage::default();
-        usage.count(known.iter().map(|pod| &**pod));
+        usage.count(known.values().map(|pod| &**pod));
         let mut changes = claims.iter().filter_map(|claim| due(claim, &usage));
         if changes.any(|change| change == DueChange::RemoveFinalizer) {
             let api = Api::<Pod>::namespaced(self.client.clone(), namespace);

@@ -1,0 +1,81 @@
+//! Decides which requests are sent again.
+//!
+//! Invariant: a request is repeated only if the server asks for that with `Retry-After`. After any
+//! other failure the request may have taken effect, so the controller must look at the cluster
+//! first. *Source*: client-go's `rest/with_retry.go`.
+
+use std::time::Duration;
+
+use http::header::RETRY_AFTER;
+use http::{Request, Response, StatusCode};
+use kube::client::Body;
+use tower::retry::Policy;
+
+/// *Source*: client-go's default.
+const RETRIES_MAX: u32 = 10;
+/// A request waits at most this long in all. Then it fails, and frees its worker for other keys.
+const WAIT_MAX: Duration = Duration::from_secs(60);
+
+/// The retries of one request so far.
+#[derive(Debug, Clone, Default)]
+pub(super) struct RetryAfter {
+    retries: u32,
+    waited: Duration,
+}
+
+impl RetryAfter {
+    fn next_wait<B>(&mut self, response: &Response<B>) -> Option<Duration> {
+        let status = response.status();
+        if status != StatusCode::TOO_MANY_REQUESTS && !status.is_server_error() {
+            return None;
+        }
+        let seconds: u32 = response.headers().get(RETRY_AFTER)?.to_str().ok()?.parse().ok()?;
+        let wait = Duration::from_secs(seconds.into());
+        (self.retries, self.waited) = (self.retries + 1, self.waited + wait);
+        (self.retries <= RETRIES_MAX && self.waited <= WAIT_MAX).then_some(wait)
+    }
+}
+
+impl<B, E> Policy<Request<Body>, Response<B>, E> for RetryAfter {
+    type Future = tokio::time::Sleep;
+
+    fn retry(
+        &mut self,
+        _: &mut Request<Body>,
+        result: &mut Result<Response<B>, E>,
+    ) -> Option<Self::Future> {
+        self.next_wait(result.as_ref().ok()?).map(tokio::time::sleep)
+    }
+
+    fn clone_request(&mut self, request: &Request<Body>) -> Option<Request<Body>> {
+        let mut copy = Request::new(request.body().try_clone()?);
+        *copy.method_mut() = request.method().clone();
+        *copy.uri_mut() = request.uri().clone();
+        *copy.headers_mut() = request.headers().clone();
+        *copy.extensions_mut() = request.extensions().clone();
+        Some(copy)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn count_retries(code: u16, retry_after: Option<&str>) -> usize {
+        let mut response = Response::builder().status(code).body(()).unwrap();
+        response.headers_mut().extend(retry_after.map(|it| (RETRY_AFTER, it.parse().unwrap())));
+        let mut policy = RetryAfter::default();
+        std::iter::from_fn(|| policy.next_wait(&response)).count()
+    }
+
+    #[test]
+    fn a_request_is_repeated_only_when_the_server_asks_for_it() {
+        for code in [429, 500, 503, 504] {
+            assert_eq!(count_retries(code, None), 0, "{code}");
+            assert_eq!(count_retries(code, Some("1")), 10, "{code}");
+        }
+        assert_eq!(count_retries(409, Some("1")), 0);
+        assert_eq!(count_retries(503, Some("Fri, 31 Dec 1999 23:59:59 GMT")), 0);
+        assert_eq!(count_retries(429, Some("30")), 2);
+    }
+}

@@ -1,0 +1,204 @@
+//! Builds requests from names that users chose.
+//!
+//! Invariant: a name is one segment of a path, or one value of a selector, whatever it contains.
+//! *Source*: client-go rejects the same names, with the same messages, and escapes the others.
+
+use kube::api::{DeleteParams, GetParams, ListParams, Patch, PatchParams, PostParams, WatchParams};
+use kube::core::Request;
+use kube::core::request::Error;
+use serde_json::Value;
+
+use crate::connect::OfSubresource;
+
+pub(crate) type HttpRequest = Result<http::Request<Vec<u8>>, Error>;
+
+/// The path of a resource, in one namespace or in all. Its methods are those of kube's `Request`.
+#[derive(Debug, Clone)]
+pub(crate) struct ResourcePath {
+    /// The error is a message about an invalid segment, and every request fails with it.
+    collection: Result<Request, String>,
+    metadata_only: bool,
+}
+
+impl ResourcePath {
+    /// An empty namespace stands for the whole cluster.
+    pub(crate) fn new(api_version: &str, namespace: &str, plural: &str) -> Self {
+        let build = || {
+            let (root, plural) = (version_path(api_version)?, segment("resource", plural)?);
+            Ok(Request::new(match namespace {
+                "" => format!("{root}/{plural}"),
+                _ => format!("{root}/namespaces/{}/{plural}", segment("namespace", namespace)?),
+            }))
+        };
+        Self { collection: build(), metadata_only: false }
+    }
+
+    /// Chooses whether reads and patches return only the metadata of objects.
+    pub(super) fn with_metadata_only(self, metadata_only: bool) -> Self {
+        Self { metadata_only, ..self }
+    }
+
+    pub(super) fn as_str(&self) -> &str {
+        self.collection.as_ref().map_or("", |it| &it.url_path)
+    }
+
+    fn collection(&self) -> Result<&Request, Error> {
+        self.collection.as_ref().map_err(|message| Error::Validation(message.clone()))
+    }
+
+    pub(crate) fn get(&self, name: &str) -> HttpRequest {
+        let get = if self.metadata_only { Request::get_metadata } else { Request::get };
+        get(self.collection()?, &object(name)?, &GetParams::default())
+    }
+
+    pub(crate) fn list(&self, params: &ListParams) -> HttpRequest {
+        let list = if self.metadata_only { Request::list_metadata } else { Request::list };
+        list(self.collection()?, params)
+    }
+
+    pub(crate) fn watch(&self, params: &WatchParams, from: &str) -> HttpRequest {
+        let watch = if self.metadata_only { Request::watch_metadata } else { Request::watch };
+        watch(self.collection()?, params, from)
+    }
+
+    pub(crate) fn create(&self, params: &PostParams, body: Vec<u8>) -> HttpRequest {
+        self.collection()?.create(params, body)
+    }
+
+    pub(crate) fn replace(&self, name: &str, params: &PostParams, body: Vec<u8>) -> HttpRequest {
+        self.collection()?.replace(&object(name)?, params, body)
+    }
+
+    pub(crate) fn patch(
+        &self,
+        name: &str,
+        params: &PatchParams,
+        patch: &Patch<Value>,
+    ) -> HttpRequest {
+        match self.metadata_only {
+            true => self.collection()?.patch_metadata(&object(name)?, params, patch),
+            false => self.collection()?.patch(&object(name)?, params, patch),
+        }
+    }
+
+    pub(crate) fn delete(&self, name: &str, params: &DeleteParams) -> HttpRequest {
+        self.collection()?.delete(&object(name)?, params)
+    }
+
+    pub(crate) fn delete_collection(&self, how: &DeleteParams, which: &ListParams) -> HttpRequest {
+        self.collection()?.delete_collection(how, which)
+    }
+
+    pub(crate) fn get_subresource(&self, subresource: &'static str, name: &str) -> HttpRequest {
+        self.collection()?.get_subresource(subresource, &object(name)?)
+    }
+
+    pub(crate) fn create_subresource(
+        &self,
+        subresource: &'static str,
+        name: &str,
+        params: &PostParams,
+        body: Vec<u8>,
+    ) -> HttpRequest {
+        self.collection()?.create_subresource(subresource, &object(name)?, params, body)
+    }
+
+    pub(crate) fn replace_subresource(
+        &self,
+        subresource: &'static str,
+        name: &str,
+        params: &PostParams,
+        body: Vec<u8>,
+    ) -> HttpRequest {
+        self.collection()?.replace_subresource(subresource, &object(name)?, params, body)
+    }
+
+    pub(crate) fn patch_subresource(
+        &self,
+        subresource: &'static str,
+        name: &str,
+        params: &PatchParams,
+        patch: &Patch<Value>,
+    ) -> HttpRequest {
+        let mut request =
+            self.collection()?.patch_subresource(subresource, &object(name)?, params, patch)?;
+        request.extensions_mut().insert(OfSubresource);
+        Ok(request)
+    }
+}
+
+fn object(name: &str) -> Result<String, Error> {
+    segment("resource name", name).map_err(Error::Validation)
+}
+
+/// Returns `/api/v1` for `v1`, and `/apis/apps/v1` for `apps/v1`.
+pub(crate) fn version_path(api_version: &str) -> Result<String, String> {
+    Ok(match api_version.split_once('/').unwrap_or(("", api_version)) {
+        ("", version) => format!("/api/{}", segment("version", version)?),
+        (group, version) => {
+            format!("/apis/{}/{}", segment("group", group)?, segment("version", version)?)
+        }
+    })
+}
+
+/// Escapes a name for use in a path. *Errors*: no object can have this name; `role` says in the
+/// message what the name stands for.
+pub(crate) fn segment(role: &str, name: &str) -> Result<String, String> {
+    let faults = match name {
+        "" => return Err(format!("{role} may not be empty")),
+        "." | ".." => vec![format!("may not be '{name}'")],
+        _ => {
+            let found = ['/', '%'].into_iter().filter(|it| name.contains(*it));
+            found.map(|it| format!("may not contain '{it}'")).collect()
+        }
+    };
+    if !faults.is_empty() {
+        return Err(format!("invalid {role} {name:?}: [{}]", faults.join(" ")));
+    }
+    Ok(escape(name))
+}
+
+/// Percent-encodes a text for use in a path or a query.
+pub(crate) fn escape(text: &str) -> String {
+    let mut escaped = String::with_capacity(text.len());
+    for byte in text.bytes() {
+        match byte.is_ascii_alphanumeric() || b"-._~:".contains(&byte) {
+            true => escaped.push(char::from(byte)),
+            false => escaped += &format!("%{byte:02X}"),
+        }
+    }
+    escaped
+}
+
+/// Returns the field selector that requires this value.
+pub(crate) fn field_equals(field: &'static str, value: &str) -> String {
+    format!("{field}={}", value.replace('\\', r"\\").replace(',', r"\,").replace('=', r"\="))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_is_escaped_or_rejected() {
+        let get = |api_version, namespace, name| {
+            let request = ResourcePath::new(api_version, namespace, "pods").get(name);
+            request.map(|it| it.uri().to_string()).map_err(|error| error.to_string())
+        };
+        let path = get("v1", "a b", "c?watch=true#é").unwrap();
+        assert_eq!(path, "/api/v1/namespaces/a%20b/pods/c%3Fwatch%3Dtrue%23%C3%A9");
+        let error = get("v1", "a", "b/proxy").unwrap_err();
+        assert!(error.ends_with(r#"invalid resource name "b/proxy": [may not contain '/']"#));
+        for name in ["", ".", "..", "a%2Fb"] {
+            assert!(get("v1", "a", name).is_err(), "{name}");
+        }
+        assert!(get("v1", "a/secrets", "b").is_err());
+        assert!(get("apps/v1/secrets", "a", "b").is_err());
+        assert!(get("../v1", "a", "b").is_err());
+    }
+
+    #[test]
+    fn a_value_adds_no_term_to_a_field_selector() {
+        assert_eq!(field_equals("a", r"b,c=d\"), r"a=b\,c\=d\\");
+    }
+}

@@ -1,0 +1,118 @@
+//! What panics and stalls do to controllers, and how they show.
+
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::ConfigMap;
+use tokio::sync::mpsc::unbounded_channel;
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+
+use super::*;
+use crate::runtime::health::Health;
+use crate::runtime::reflector::Update;
+use crate::runtime::wiring::every;
+use crate::runtime::worker::work;
+use crate::{Context, Informer, ObjectKey, Options, Queue};
+
+const PANICS: &str = "engram_controllers_panics_total{controller=\"test\"}";
+
+fn leading() -> (Health, Arc<TaskHealth>) {
+    let health = Health::default();
+    health.set_leading(true);
+    let task = health.controller("test");
+    (health, task)
+}
+
+fn fault(health: &Health) -> Option<&'static str> {
+    health.controller_faults()[0].1
+}
+
+/// A context whose API server responds to every request with this status code.
+fn context(health: &Health, code: u16) -> Context {
+    let respond = tower::service_fn(move |_: http::Request<kube::client::Body>| async move {
+        http::Response::builder().status(code).body(kube::client::Body::empty())
+    });
+    let options = Options { health: health.clone(), ..Options::default() };
+    Context::new(kube::Client::new(respond, "default"), options, CancellationToken::new())
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_worker_survives_a_panic_and_tries_the_key_again() {
+    let ((health, task), queue) = (leading(), Queue::new());
+    let (done, mut reconciled) = unbounded_channel();
+    let failures = queue.clone();
+    let workers = work("test", 1, queue.clone(), CancellationToken::new(), move |key| {
+        assert!(key == "good" || failures.failures(&key) == 2, "a bug");
+        done.send(key).unwrap();
+        async { Ok(None) }
+    });
+    tokio::spawn(task.supervise(workers));
+    queue.add("bad");
+    queue.add("good");
+    assert_eq!([reconciled.recv().await, reconciled.recv().await], [Some("good"), Some("bad")]);
+    assert!(health.metrics().contains(&format!("{PANICS} 2\n")), "{}", health.metrics());
+    assert_eq!(fault(&health), None);
+}
+
+#[tokio::test]
+async fn a_handler_that_panics_does_not_keep_a_change_from_the_others() {
+    let ((health, task), informer) = (leading(), Informer::<ConfigMap>::detached());
+    let queue = Queue::new();
+    task.supervise(async { informer.subscribe(|_| panic!("a bug")) }).await;
+    let target = queue.clone();
+    informer.subscribe(move |_| target.add("seen"));
+    informer.take(Update::Applied(ConfigMap::default()));
+    assert_eq!(queue.waiting(), 1);
+    assert!(health.metrics().contains(&format!("{PANICS} 1\n")));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_periodic_task_goes_on_after_a_panic() {
+    let (health, task) = leading();
+    let context = context(&health, 200);
+    let ticks = every(&context, Duration::from_secs(2), || panic!("a bug"));
+    tokio::time::timeout(Duration::from_secs(7), task.supervise(ticks)).await.unwrap_err();
+    assert!(health.metrics().contains(&format!("{PANICS} 3\n")));
+}
+
+#[tokio::test]
+async fn a_controller_whose_task_has_ended_is_unhealthy() {
+    let (health, task) = leading();
+    task.supervise(async { panic!("a bug") }).await;
+    assert_eq!(fault(&health), Some("it has stopped after a panic"));
+    assert!(health.metrics().contains("engram_controllers_up{controller=\"test\"} 0\n"));
+    health.set_leading(false);
+    assert_eq!(fault(&health), None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_namespace_leaves_a_worker_free_and_only_a_full_stall_is_unhealthy() {
+    let ((health, task), queue) = (leading(), Queue::new());
+    let (begun, mut reconciled) = unbounded_channel();
+    let workers =
+        work("test", 2, queue.clone(), CancellationToken::new(), move |key: ObjectKey| {
+            begun.send(key.namespace).unwrap();
+            std::future::pending()
+        });
+    tokio::spawn(task.supervise(workers));
+    (0..10).for_each(|number| queue.add(ObjectKey::new("greedy", number.to_string())));
+    sleep(Duration::from_secs(400)).await;
+    assert_eq!(fault(&health), None);
+    queue.add(ObjectKey::new("other", "a"));
+    sleep(Duration::from_secs(400)).await;
+    let namespaces = Vec::from_iter(std::iter::from_fn(|| reconciled.try_recv().ok()));
+    assert_eq!(namespaces, ["greedy", "greedy", "other"]);
+    assert_eq!(fault(&health), Some("all its workers are stuck"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_watch_that_keeps_failing_is_unhealthy_unless_the_server_lacks_its_kind() {
+    for (code, wanted) in [(403, Some("its watch keeps failing")), (404, None)] {
+        let (health, _) = leading();
+        context(&health, code).informer::<ConfigMap>();
+        sleep(Duration::from_secs(60)).await;
+        assert_eq!(health.watch_faults(), [("configmaps".to_owned(), None)]);
+        sleep(Duration::from_secs(70)).await;
+        assert_eq!(health.watch_faults(), [("configmaps".to_owned(), wanted)]);
+    }
+}
