@@ -15,6 +15,7 @@ use crate::autoscaler_flags::{AUTOSCALER_FLAGS, autoscaler};
 use crate::cluster_flags::{self, CLUSTER_FLAGS};
 use crate::component::Component;
 use crate::component_flags::{self, Flag, GivenFlags, ignored, works};
+use crate::controllers_health::{HEALTH_FLAGS, HealthSettings};
 use crate::help;
 use crate::node_flags::{NODE_FLAGS, node_lifecycle};
 use crate::signals::EndSignals;
@@ -32,7 +33,8 @@ const USAGE: &str = "Usage: engram controllers --kubeconfig=FILE [flags]\n\n\
     unless they are asked for.";
 
 const TUNES: &str = "Engram has no such setting";
-const SERVES: &str = "the controllers have no HTTP server";
+const REVIEWS: &str = "tokens are reviewed with the credentials of --kubeconfig";
+const TOKENS_ONLY: &str = "metrics are served only to holders of bearer tokens";
 
 const HONOURED: &[Flag] = &[
     works("kubeconfig", "the API server's address and the credentials to use"),
@@ -60,14 +62,12 @@ const HONOURED: &[Flag] = &[
 ];
 
 const IGNORED: &[Flag] = &[
-    ignored("authentication-kubeconfig", SERVES),
-    ignored("authentication-skip-lookup", SERVES).switch(),
-    ignored("authentication-tolerate-lookup-failure", SERVES).switch(),
-    ignored("authorization-always-allow-paths", SERVES),
-    ignored("authorization-kubeconfig", SERVES),
-    ignored("bind-address", SERVES),
-    ignored("cert-dir", SERVES),
-    ignored("client-ca-file", SERVES),
+    ignored("authentication-kubeconfig", REVIEWS),
+    ignored("authentication-skip-lookup", TOKENS_ONLY).switch(),
+    ignored("authentication-tolerate-lookup-failure", TOKENS_ONLY).switch(),
+    ignored("authorization-kubeconfig", REVIEWS),
+    ignored("cert-dir", "the self-signed certificate is kept in memory"),
+    ignored("client-ca-file", TOKENS_ONLY),
     ignored("cluster-name", TUNES),
     ignored("concurrent-deployment-syncs", TUNES),
     ignored("concurrent-gc-syncs", TUNES),
@@ -83,17 +83,14 @@ const IGNORED: &[Flag] = &[
     ignored("leader-elect-resource-lock", TUNES),
     ignored("leader-elect-retry-period", TUNES),
     ignored("min-resync-period", TUNES),
-    ignored("profiling", SERVES).switch(),
-    ignored("requestheader-client-ca-file", SERVES),
+    ignored("profiling", TUNES).switch(),
+    ignored("requestheader-client-ca-file", TOKENS_ONLY),
     ignored("resource-quota-sync-period", TUNES),
-    ignored("secure-port", SERVES),
-    ignored("tls-cert-file", SERVES),
-    ignored("tls-private-key-file", SERVES),
 ];
 
 /// All of it.
-pub(crate) const TABLES: [&[Flag]; 6] =
-    [HONOURED, AUTOSCALER_FLAGS, NODE_FLAGS, CLUSTER_FLAGS, SIGNING_FLAGS, IGNORED];
+pub(crate) const TABLES: [&[Flag]; 7] =
+    [HONOURED, HEALTH_FLAGS, AUTOSCALER_FLAGS, NODE_FLAGS, CLUSTER_FLAGS, SIGNING_FLAGS, IGNORED];
 
 /// By which name the program was called.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -110,6 +107,7 @@ struct ControllersSetup {
     kubeconfig: Option<String>,
     master: Option<String>,
     own_accounts: bool,
+    serving: HealthSettings,
     component: Component,
 }
 
@@ -136,7 +134,8 @@ pub(crate) fn run(words: impl Iterator<Item = OsString>, called: CalledAs) -> Ex
 }
 
 fn live(setup: ControllersSetup) -> Result<()> {
-    let ControllersSetup { mut options, kubeconfig, master, own_accounts, component } = setup;
+    let ControllersSetup { mut options, kubeconfig, master, own_accounts, serving, component } =
+        setup;
     component.live(async {
         let master = master.as_deref();
         let (client, anonymous) = match &kubeconfig {
@@ -150,6 +149,7 @@ fn live(setup: ControllersSetup) -> Result<()> {
             }
         };
         options.accounts_by = own_accounts.then_some(anonymous);
+        serving.serve(options.health.clone(), client.clone()).await?;
         run_until_signal(client, options).await
     })
 }
@@ -206,8 +206,9 @@ impl ControllersSetup {
         if kubeconfig.is_none() && master.is_none() {
             return Err("--kubeconfig or --master must be specified".to_owned());
         }
+        let serving = HealthSettings::read(&given, called)?;
         let component = Component::read("controllers", given)?;
-        Ok(ControllersSetup { options, kubeconfig, master, own_accounts, component })
+        Ok(ControllersSetup { options, kubeconfig, master, own_accounts, serving, component })
     }
 }
 

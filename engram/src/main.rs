@@ -11,6 +11,7 @@ mod cluster_flags;
 mod component;
 mod component_flags;
 mod controllers_command;
+mod controllers_health;
 mod data_dir;
 mod dev;
 mod dns;

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
+use apiserver::rest::Health;
 use apiserver::serve::{self, Server};
 use apiserver::storage::Storage;
 use controllers::access::certificates::Signers;
@@ -22,6 +23,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::containers::create_storage_class;
 use super::options::Options;
+use crate::controllers_health::ControllersCheck;
 use crate::help;
 use crate::node::{Enrolment, NodeHost, NodeTask};
 
@@ -127,11 +129,19 @@ async fn start(
     storage: impl FnOnce() -> Result<Arc<dyn Storage>>,
 ) -> Result<(Server, CancellationToken, JoinHandle<()>)> {
     let began = Instant::now();
-    let server = serve::serve(options.apiserver(), storage()?).await?;
+    let health = controllers::Health::default();
+    let more_checks = Health::new(vec![Arc::new(ControllersCheck(health.clone()))]);
+    let server =
+        serve::serve(serve::Options { more_checks, ..options.apiserver() }, storage()?).await?;
     let kubeconfig = server.controllers().context("the controllers have no certificate")?.text();
     let client = connect::connect(&kubeconfig, None).await?;
     let mut controllers = controllers::Options {
         sim_nodes: options.sim_nodes,
+        health,
+        leader_elect: true,
+        lease_name: "kube-controller-manager".to_owned(),
+        // Always the same, so that a start after a crash does not wait for the old lease.
+        identity: "engram-dev".to_owned(),
         accounts_by: Some(connect::connect_anonymously(&kubeconfig, None).await?),
         root_ca_pem: Some(server.ca_certificate().to_owned()),
         token_key: Some(SigningKey::from_pem(server.token_key())?),
@@ -142,7 +152,8 @@ async fn start(
     let deadline = tokio::time::Instant::now() + READY_WITHIN;
     let ready = tokio::time::timeout_at(deadline, server.ready()).await.is_ok();
     let shutdown = CancellationToken::new();
-    let running = tokio::spawn(controllers::run(client.clone(), controllers, shutdown.clone()));
+    let running =
+        tokio::spawn(controllers::run_campaigning(client.clone(), controllers, shutdown.clone()));
     let first_pod = tokio::time::timeout_at(deadline, pods_can_be_made(&client)).await;
     let took_ms = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
     if ready && matches!(first_pod, Ok(Ok(()))) {

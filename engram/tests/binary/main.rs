@@ -9,6 +9,8 @@ mod certificates;
 mod claims_and_budgets;
 mod config;
 mod console;
+mod controllers_failures;
+mod controllers_isolation;
 mod controllers_rights;
 mod costs;
 mod ctl;

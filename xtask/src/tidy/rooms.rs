@@ -329,8 +329,8 @@ pub(crate) const CRATES: &[(&str, CrateOwner)] = &[
     (
         "rcgen",
         RoomsAndTests(
-            &["apiserver", "kubernetes_harness", "server", "raft_transport", "harness"],
-            &["credentials", "engram"],
+            &["apiserver", "kubernetes_harness", "server", "raft_transport", "harness", "engram"],
+            &["credentials"],
         ),
     ),
     ("x509-parser", Rooms(&["credentials", "apiserver", "server", "cluster_tools"])),

@@ -17,6 +17,10 @@ pub trait HealthCheck: Send + Sync {
     fn fault(&self) -> Option<String>;
     /// Whether a process that fails it should be ended.
     fn is_vital(&self) -> bool;
+    /// Series that it adds to `/metrics`, in Prometheus' text format.
+    fn metrics(&self) -> String {
+        String::new()
+    }
 }
 
 /// A step of the start, or something that is asked now and then: in order once it is done.
@@ -102,6 +106,16 @@ impl Health {
     /// These checks, in the order in which they are shown.
     pub fn new(checks: Vec<Arc<dyn HealthCheck>>) -> Self {
         Health(checks)
+    }
+
+    /// Adds the checks of another part of the process.
+    pub(crate) fn with(mut self, more: Health) -> Self {
+        self.0.extend(more.0);
+        self
+    }
+
+    pub(crate) fn metrics(&self) -> String {
+        self.0.iter().map(|check| check.metrics()).collect()
     }
 
     /// What is wrong with one check, if there is such a check and something is.

@@ -42,6 +42,7 @@ pub(crate) async fn answer(
         }
         ["metrics"] => {
             let mut page = door.metrics.page();
+            page += &door.health.metrics();
             page += &door.aggregator.metrics();
             page.extend(door.seats.fairness().map(|fairness| fairness.metrics()));
             page.extend(door.audit.iter().map(|log| log.metrics()));

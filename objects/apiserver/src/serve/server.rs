@@ -67,6 +67,8 @@ pub struct Options {
     pub plugins_off: Vec<String>,
     /// The storage whose KMS plugins `/readyz` reports.
     pub kms_check: Option<EncryptedStorage>,
+    /// Checks of other parts of the process, which `/readyz` and `/metrics` report too.
+    pub more_checks: Health,
     /// How admission plugins work.
     pub admission: AdmissionConfiguration,
     /// Whether anonymous clients may read health and version.
@@ -124,6 +126,7 @@ impl Options {
             simulated_metrics: false,
             plugins_off: Vec::new(),
             kms_check: None,
+            more_checks: Health::default(),
             admission: AdmissionConfiguration::default(),
             anonymous: true,
             authorization: vec![AuthorizationMode::AlwaysAllow],
@@ -269,7 +272,7 @@ pub async fn serve(options: Options, storage: Arc<dyn Storage>) -> Result<Server
     let (authorizers, following) =
         authorization::authorizers(&options.authorization, &registry, &options.policies);
     let steps = Steps::new(&options.authorization);
-    let health = steps.health(options.kms_check);
+    let health = steps.health(options.kms_check).with(options.more_checks);
     let shutdown = CancellationToken::new();
     let aggregator = identity.front_proxy.aggregator()?;
     let door = Arc::new(ApiState {

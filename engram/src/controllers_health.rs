@@ -1,0 +1,253 @@
+//! Serves the health checks and metrics of the controllers: over HTTPS for `engram controllers`,
+//! and as one check of the API server in `engram dev`.
+//!
+//! Invariant: only the paths of `--authorization-always-allow-paths` are served without a token
+//! that the API server authorizes.
+
+use std::convert::Infallible;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result};
+use apiserver::rest::HealthCheck;
+use apiserver::serve::pki;
+use controllers::runtime::reviews::authorize_path;
+use controllers::{Client, Health};
+use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue};
+use hyper::http::request::Parts;
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper::{Request, Response, StatusCode};
+use hyper_util::rt::TokioIo;
+use rustls::ServerConfig;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::Semaphore;
+use tokio_rustls::TlsAcceptor;
+
+use crate::component_flags::{Flag, GivenFlags, works};
+use crate::controllers_command::CalledAs;
+
+/// Compat: kube-controller-manager's port, which kubeadm probes.
+const DEFAULT_PORT: u16 = 10257;
+const CONNECTIONS_MAX: usize = 256;
+/// A connection carries one request, and is closed after this long in any case.
+const CONNECTION_TIMEOUT: Duration = Duration::from_secs(10);
+/// After a failed accept, other connections get time to free their file descriptors.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+
+pub(crate) const HEALTH_FLAGS: &[Flag] = &[
+    works("secure-port", "the HTTPS port of health checks and metrics (10257); 0 for none"),
+    works("bind-address", "its address (127.0.0.1; 0.0.0.0 when called kube-controller-manager)"),
+    works("tls-cert-file", "its certificate (a self-signed one, kept in memory)"),
+    works("tls-private-key-file", "the key of that certificate"),
+    works(
+        "authorization-always-allow-paths",
+        "the paths that need no token; * at the end matches any rest (/healthz,/readyz,/livez)",
+    ),
+];
+
+/// The check `controllers` of an API server in the same process.
+pub(crate) struct ControllersCheck(pub(crate) Health);
+
+impl HealthCheck for ControllersCheck {
+    fn name(&self) -> &'static str {
+        "controllers"
+    }
+
+    fn fault(&self) -> Option<String> {
+        describe(self.0.controller_faults().into_iter().chain(self.0.watch_faults()))
+    }
+
+    fn is_vital(&self) -> bool {
+        false
+    }
+
+    fn metrics(&self) -> String {
+        self.0.metrics()
+    }
+}
+
+fn describe(checks: impl Iterator<Item = (String, Option<&'static str>)>) -> Option<String> {
+    let faults = checks.filter_map(|(name, fault)| Some(format!("{name}: {}", fault?)));
+    Some(faults.collect::<Vec<_>>().join("; ")).filter(|text| !text.is_empty())
+}
+
+/// The settings of the HTTPS server.
+#[derive(Debug)]
+pub(crate) struct HealthSettings {
+    address: IpAddr,
+    /// `None` if the flag was not given.
+    port: Option<u16>,
+    certificate: Option<(String, String)>,
+    open_paths: Vec<String>,
+}
+
+struct HealthServer {
+    acceptor: TlsAcceptor,
+    open_paths: Vec<String>,
+    health: Health,
+    client: Client,
+}
+
+impl HealthSettings {
+    /// *Errors*: a message for the user.
+    pub(crate) fn read(given: &GivenFlags, called: CalledAs) -> Result<Self, String> {
+        let default_address = match called {
+            CalledAs::Engram => Ipv4Addr::LOCALHOST,
+            CalledAs::ControllerManager => Ipv4Addr::UNSPECIFIED,
+        };
+        let file = |flag| given.last(flag).filter(|path| !path.is_empty()).map(str::to_owned);
+        let certificate = match (file("tls-cert-file"), file("tls-private-key-file")) {
+            (Some(certificate), Some(key)) => Some((certificate, key)),
+            (None, None) => None,
+            _ => return Err("--tls-cert-file and --tls-private-key-file go together".to_owned()),
+        };
+        let open_paths = match given.last("authorization-always-allow-paths") {
+            Some(_) => given.list("authorization-always-allow-paths"),
+            None => ["/healthz", "/readyz", "/livez"].map(str::to_owned).into(),
+        };
+        let address = given.parsed("bind-address")?.unwrap_or(default_address.into());
+        Ok(Self { address, port: given.parsed("secure-port")?, certificate, open_paths })
+    }
+
+    /// Starts to serve in the background. If only the default port is taken, as by a second process
+    /// on the same machine, the controllers run without the server.
+    pub(crate) async fn serve(self, health: Health, client: Client) -> Result<()> {
+        let address = SocketAddr::new(self.address, self.port.unwrap_or(DEFAULT_PORT));
+        if address.port() == 0 {
+            return Ok(());
+        }
+        let acceptor = self.acceptor()?;
+        let listener = match TcpListener::bind(address).await {
+            Err(error) if self.port.is_none() => {
+                tracing::warn!(%address, %error, "health checks are not served: set --secure-port");
+                return Ok(());
+            }
+            bound => bound.with_context(|| format!("cannot listen on {address}"))?,
+        };
+        tracing::info!(%address, "serving health checks and metrics");
+        let server = HealthServer { acceptor, open_paths: self.open_paths, health, client };
+        tokio::spawn(Arc::new(server).accept(listener));
+        Ok(())
+    }
+
+    fn acceptor(&self) -> Result<TlsAcceptor> {
+        let (chain, key) = match &self.certificate {
+            Some((chain, key)) => (
+                pki::certificates(&pki::read(Path::new(chain))?, chain)?,
+                pki::private_key(&pki::read(Path::new(key))?, key)?,
+            ),
+            None => {
+                let names = ["localhost", "127.0.0.1"].map(str::to_owned);
+                let made = rcgen::generate_simple_self_signed(names)?;
+                (vec![made.cert.der().clone()], made.signing_key.into())
+            }
+        };
+        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let config = ServerConfig::builder_with_provider(provider)
+            .with_safe_default_protocol_versions()?
+            .with_no_client_auth()
+            .with_single_cert(chain, key)
+            .context("cannot use --tls-cert-file with --tls-private-key-file")?;
+        Ok(Arc::new(config).into())
+    }
+}
+
+impl HealthServer {
+    async fn accept(self: Arc<Self>, listener: TcpListener) {
+        let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+        while let Ok(place) = Arc::clone(&places).acquire_owned().await {
+            let Ok((stream, _)) = listener.accept().await else {
+                tokio::time::sleep(ACCEPT_PAUSE).await;
+                continue;
+            };
+            let connection = Arc::clone(&self).serve_connection(stream);
+            tokio::spawn(async move {
+                if let Ok(Err(error)) = tokio::time::timeout(CONNECTION_TIMEOUT, connection).await {
+                    tracing::debug!(%error, "a connection closed with an error");
+                }
+                drop(place);
+            });
+        }
+    }
+
+    async fn serve_connection(self: Arc<Self>, stream: TcpStream) -> Result<()> {
+        let stream = TokioIo::new(self.acceptor.accept(stream).await?);
+        let service = service_fn(|request: Request<_>| {
+            let server = Arc::clone(&self);
+            async move {
+                let (status, text) = server.respond(&request.into_parts().0).await;
+                let mut response = Response::new(text);
+                *response.status_mut() = status;
+                let plain = HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8");
+                response.headers_mut().insert(CONTENT_TYPE, plain);
+                Ok::<_, Infallible>(response)
+            }
+        });
+        Ok(http1::Builder::new().keep_alive(false).serve_connection(stream, service).await?)
+    }
+
+    async fn respond(&self, request: &Parts) -> (StatusCode, String) {
+        let path = request.uri.path();
+        if let Err(status) = self.authorize(request).await {
+            return (status, status.canonical_reason().unwrap_or_default().to_owned());
+        }
+        match path {
+            "/metrics" => (StatusCode::OK, self.health.metrics()),
+            "/healthz" | "/readyz" | "/livez" => {
+                report(&self.health, &path[1..], request.uri.query().unwrap_or_default())
+            }
+            _ => (StatusCode::NOT_FOUND, "404 page not found\n".to_owned()),
+        }
+    }
+
+    async fn authorize(&self, request: &Parts) -> Result<(), StatusCode> {
+        let path = request.uri.path();
+        let matches =
+            |open: &String| open.strip_suffix('*').map_or(open == path, |it| path.starts_with(it));
+        if self.open_paths.iter().any(matches) {
+            return Ok(());
+        }
+        let header = request.headers.get(AUTHORIZATION).and_then(|value| value.to_str().ok());
+        match header.and_then(|header| header.split_once(' ')) {
+            Some((scheme, token)) if scheme.eq_ignore_ascii_case("bearer") && !token.is_empty() => {
+                authorize_path(&self.client, token, path).await
+            }
+            _ => Err(StatusCode::FORBIDDEN),
+        }
+    }
+}
+
+/// Lists the checks as Kubernetes does. `/livez` leaves out the watches, which fail for reasons
+/// that a restart does not remove.
+fn report(health: &Health, page: &str, query: &str) -> (StatusCode, String) {
+    let mut checks = vec![("ping".to_owned(), None)];
+    checks.extend(
+        health.controller_faults().into_iter().map(|(it, fault)| (it, fault.map(Into::into))),
+    );
+    if page != "livez" {
+        checks.push(("watches".to_owned(), describe(health.watch_faults().into_iter())));
+    }
+    let (mut text, mut has_failed) = (String::new(), false);
+    for (name, fault) in checks {
+        text += &match fault {
+            _ if query.split('&').any(|it| it.strip_prefix("exclude=") == Some(&name)) => {
+                format!("[+]{name} excluded: ok\n")
+            }
+            None => format!("[+]{name} ok\n"),
+            Some(fault) => {
+                has_failed = true;
+                format!("[-]{name} failed: {fault}\n")
+            }
+        };
+    }
+    if has_failed {
+        (StatusCode::INTERNAL_SERVER_ERROR, format!("{text}{page} check failed\n"))
+    } else if query.split(['&', '=']).any(|word| word == "verbose") {
+        (StatusCode::OK, format!("{text}{page} check passed\n"))
+    } else {
+        (StatusCode::OK, "ok".to_owned())
+    }
+}

@@ -1,0 +1,220 @@
+//! What the controllers do when they lose their lease or a response, and how their health shows.
+
+use std::path::Path;
+use std::sync::{Arc, Mutex};
+
+use http_body_util::{BodyExt as _, Either, Full};
+use hyper::body::{Bytes, Incoming};
+use hyper::service::service_fn;
+use hyper::{Method, Request, Response};
+use hyper_util::rt::TokioIo;
+use serde_json::{Value, json};
+use tokio::net::TcpListener;
+
+use crate::controllers_isolation::workload;
+use crate::kubernetes::{ApiServer, Kubectl};
+use crate::support::{PATIENCE, Process, command, engram, free_ports};
+
+const LEASE: &str = "lease/kube-controller-manager -n kube-system";
+
+/// A response in place of the API server's, or a change to it.
+#[derive(Clone, Copy)]
+enum Fault {
+    /// Returns 503 and asks for a retry, without passing the request on.
+    Unavailable,
+    /// Passes the request on, and returns 504 after the controllers have seen its effect.
+    ResponseLost,
+    /// Replaces the first text in the response with the second.
+    Rewrite(&'static str, &'static str),
+}
+
+type FaultRule = Box<dyn FnMut(&Method, &str) -> Option<Fault> + Send>;
+
+/// A store, an API server, and a proxy without TLS in front of it.
+struct Proxied {
+    kubectl: Kubectl,
+    rule: Arc<Mutex<FaultRule>>,
+    url: String,
+    port: u16,
+    _processes: (Process, Process, tempfile::TempDir),
+}
+
+impl Proxied {
+    /// Returns `None` when there is no kubectl.
+    async fn start() -> Option<Self> {
+        let (folder, port) = (tempfile::tempdir().expect("a folder"), free_ports());
+        let store = folder.path().join("store");
+        let (store, _) = Process::dev(&store, port, &["--no-kubernetes"]).await;
+        let flags = ["--disable-admission-plugins=ServiceAccount".to_owned()];
+        let api = ApiServer::start_with(folder.path(), "api", port, port + 100, &flags).await;
+        let kubectl = Kubectl::find(&api.kubeconfig)?;
+        let rule: FaultRule = Box::new(|_, _| None);
+        let rule = Arc::new(Mutex::new(rule));
+        let url = start_proxy(&api.kubeconfig, Arc::clone(&rule)).await;
+        Some(Self { kubectl, rule, url, port, _processes: (store, api.process, folder) })
+    }
+
+    fn set_rule(&self, rule: impl FnMut(&Method, &str) -> Option<Fault> + Send + 'static) {
+        *self.rule.lock().expect("not poisoned") = Box::new(rule);
+    }
+
+    async fn start_controllers(&self, flags: &[&str]) -> Process {
+        let (master, port) = (format!("--master={}", self.url), self.port + 200);
+        let words = ["controllers", &master, &format!("--secure-port={port}")];
+        let child = command(engram(), &[&words, flags].concat()).spawn().expect("it starts");
+        Process::said(child, port, "leading").await
+    }
+
+    async fn create(&self, object: &Value) {
+        let (code, text) = self.kubectl.apply(&object.to_string()).await;
+        assert_eq!(code, 0, "{text}");
+    }
+
+    async fn count_pods(&self, app: &str) -> usize {
+        self.kubectl.ok(&format!("get pods -l app={app} -o name")).await.matches("pod/").count()
+    }
+}
+
+async fn start_proxy(kubeconfig: &Path, rule: Arc<Mutex<FaultRule>>) -> String {
+    let kubeconfig = std::fs::read_to_string(kubeconfig).expect("a kubeconfig");
+    let client = controllers::connect::connect(&kubeconfig, None).await.expect("a client");
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let url = format!("http://{}", listener.local_addr().expect("an address"));
+    let service = service_fn(move |request: Request<Incoming>| {
+        let fault = rule.lock().expect("not poisoned")(request.method(), request.uri().path());
+        let client = client.clone();
+        async move {
+            let empty = || Either::Left(Full::<Bytes>::default());
+            if let Some(Fault::Unavailable) = fault {
+                return Ok(Response::builder()
+                    .status(503)
+                    .header("retry-after", 5)
+                    .body(empty())?);
+            }
+            let (mut head, body) = request.into_parts();
+            head.headers.remove("host");
+            let body = body.collect().await?.to_bytes();
+            let (mut head, body) =
+                client.send(Request::from_parts(head, body.into())).await?.into_parts();
+            if let Some(Fault::ResponseLost) = fault {
+                tokio::time::sleep(std::time::Duration::from_secs(2)).await;
+                return Ok(Response::builder().status(504).body(empty())?);
+            }
+            head.headers.remove("content-length");
+            let rewrite = move |data: Bytes| match fault {
+                Some(Fault::Rewrite(from, to)) => {
+                    String::from_utf8_lossy(&data).replace(from, to).into()
+                }
+                _ => data,
+            };
+            let body = body.map_frame(move |frame| frame.map_data(rewrite));
+            anyhow::Ok(Response::from_parts(head, Either::Right(body)))
+        }
+    });
+    tokio::spawn(async move {
+        while let Ok((stream, _)) = listener.accept().await {
+            let builder = hyper::server::conn::http1::Builder::new();
+            tokio::spawn(builder.serve_connection(TokioIo::new(stream), service.clone()));
+        }
+    });
+    url
+}
+
+#[tokio::test]
+async fn controllers_that_lose_their_lease_exit_without_finishing_their_requests() {
+    let Some(cluster) = Proxied::start().await else { return };
+    let mut controllers = cluster.start_controllers(&["--controllers=replicaset"]).await;
+    let (sender, mut attempts) = tokio::sync::mpsc::unbounded_channel();
+    cluster.set_rule(move |method, path| {
+        let is_creation = method == Method::POST && path.ends_with("/pods");
+        is_creation
+            .then_some(Fault::Unavailable)
+            .inspect(|_| sender.send(()).expect("the test waits"))
+    });
+    cluster.create(&workload("ReplicaSet", "web")).await;
+    attempts.recv().await;
+    let taken = json!({"spec": {"holderIdentity": "other", "leaseDurationSeconds": 600}});
+    cluster.kubectl.ok(&format!("patch lease/engram-controllers -n kube-system -p {taken}")).await;
+    let ended = tokio::time::timeout(PATIENCE, controllers.child.wait()).await;
+    assert_eq!(ended.expect("it exits").expect("a status").code(), Some(1));
+    let status = cluster.kubectl.ok("get replicaset web -o jsonpath={.status.conditions}").await;
+    assert_eq!(status, "", "the failed creation is not reported after the loss");
+}
+
+#[tokio::test]
+async fn dev_stays_ready_without_its_lease_and_works_again_when_it_has_it_back() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let (dev, _) = Process::dev(folder.path(), free_ports(), &["--sim-nodes", "1"]).await;
+    let Some(kubectl) = Kubectl::find(&folder.path().join("kubeconfig")) else { return };
+    let give_to = |holder| json!({"spec": {"holderIdentity": holder, "leaseDurationSeconds": 600}});
+    kubectl.ok(&format!("patch {LEASE} -p {}", give_to("other"))).await;
+    kubectl.until("get --raw /metrics", "engram_controllers_leading 0").await;
+    kubectl.ok("create deployment web --image=demo").await;
+    assert!(kubectl.ok("get --raw /readyz?verbose").await.contains("[+]controllers ok"));
+    dev.put("greeting", "hello").await;
+    assert_eq!(kubectl.ok("get replicasets -o name").await, "");
+    kubectl.ok(&format!("patch {LEASE} -p {}", give_to(""))).await;
+    kubectl.until("get deployment web", "1/1").await;
+}
+
+#[tokio::test]
+async fn a_creation_whose_response_is_lost_is_not_repeated() {
+    let Some(cluster) = Proxied::start().await else { return };
+    let _controllers = cluster.start_controllers(&["--controllers=job"]).await;
+    let creations = Arc::new(Mutex::new(0));
+    let counter = Arc::clone(&creations);
+    cluster.set_rule(move |method, path| {
+        (method == Method::POST && path.ends_with("/pods")).then_some(())?;
+        let mut count = counter.lock().expect("not poisoned");
+        *count += 1;
+        (*count == 1).then_some(Fault::ResponseLost)
+    });
+    cluster.create(&workload("Job", "once")).await;
+    cluster.kubectl.until("get job once -o jsonpath={.status.active}", "1").await;
+    assert_eq!(*creations.lock().expect("not poisoned"), 1);
+}
+
+#[tokio::test]
+async fn an_unreadable_pod_is_not_replaced_and_does_not_stop_other_replica_sets() {
+    let Some(cluster) = Proxied::start().await else { return };
+    cluster.set_rule(|_, _| Some(Fault::Rewrite(r#""image":"odd""#, r#""image":12345"#)));
+    let flags = ["--controllers=replicaset,garbagecollector"];
+    let mut controllers = cluster.start_controllers(&flags).await;
+    cluster.create(&workload("ReplicaSet", "odd")).await;
+    cluster.kubectl.until("get replicaset odd -o jsonpath={.status.replicas}", "1").await;
+    cluster.kubectl.ok("set image pods -l app=odd c=odd").await;
+    // After a restart there is no earlier version of the pod to rely on.
+    controllers.end(rustix::process::Signal::TERM).await;
+    let _controllers = cluster.start_controllers(&flags).await;
+    cluster.create(&workload("ReplicaSet", "other")).await;
+    cluster.kubectl.until("get replicaset other -o jsonpath={.status.replicas}", "1").await;
+    assert_eq!(cluster.count_pods("odd").await, 1);
+    cluster.kubectl.ok("delete replicaset odd").await;
+    cluster.kubectl.until("get pods -l app=odd", "No resources found").await;
+}
+
+#[tokio::test]
+async fn probes_need_no_token_and_metrics_need_an_authorized_one() {
+    let (folder, port) = (tempfile::tempdir().expect("a folder"), free_ports());
+    let (_dev, _) = Process::dev(folder.path(), port, &["--sim-nodes", "0"]).await;
+    let Some(kubectl) = Kubectl::find(&folder.path().join("kubeconfig")) else { return };
+    let kubeconfig = format!("--kubeconfig={}", folder.path().join("kubeconfig").display());
+    let words =
+        ["controllers", &kubeconfig, "--controllers=ttl", &format!("--secure-port={}", port + 200)];
+    let child = command(engram(), &words).spawn().expect("it starts");
+    let _controllers = Process::said(child, port, "leading").await;
+    let nobody = kubectl.as_user(port + 200, "nobody", "{username: nobody, password: x}");
+    nobody.until("get --raw /healthz?verbose", "[+]ttl-controller ok\n[+]watches ok").await;
+    assert_eq!(nobody.ok("get --raw /livez").await, "ok");
+    assert!(nobody.run("get --raw /metrics").await.1.contains("Forbidden"));
+    let forged = kubectl.as_user(port + 200, "forged", "{token: wrong}");
+    assert!(forged.run("get --raw /metrics").await.1.contains("logged in"));
+    let token = kubectl.ok("create token default").await;
+    let reader = kubectl.as_user(port + 200, "reader", &format!("{{token: {}}}", token.trim()));
+    assert!(reader.run("get --raw /metrics").await.1.contains("Forbidden"));
+    let binding = "--clusterrole=system:monitoring --serviceaccount=default:default";
+    kubectl.ok(&format!("create clusterrolebinding monitor {binding}")).await;
+    reader
+        .until("get --raw /metrics", "engram_controllers_up{controller=\"ttl-controller\"} 1")
+        .await;
+}

@@ -1,0 +1,196 @@
+//! One object with extreme values affects only itself.
+
+use std::path::Path;
+
+use serde_json::{Value, json};
+
+use crate::kubernetes::{ApiServer, Kubectl};
+use crate::support::{Process, command, engram, free_ports};
+
+const NEVER: &str = "9999-12-31T23:59:59Z";
+
+/// `engram dev` with one node.
+struct Cluster {
+    kubectl: Kubectl,
+    dev: Process,
+    folder: tempfile::TempDir,
+}
+
+impl Cluster {
+    /// Returns `None` when there is no kubectl.
+    async fn start() -> Option<Self> {
+        let folder = tempfile::tempdir().expect("a folder");
+        let (dev, _) = Process::dev(folder.path(), free_ports(), &["--sim-nodes", "1"]).await;
+        Some(Self { kubectl: Kubectl::find(&folder.path().join("kubeconfig"))?, dev, folder })
+    }
+
+    async fn create(&self, object: &Value) {
+        let file = self.folder.path().join("object.json");
+        std::fs::write(&file, object.to_string()).expect("written");
+        self.kubectl.ok(&format!("create --validate=false -f {}", file.display())).await;
+    }
+
+    async fn wait_for(&self, object: &str, path: &str, wanted: &str) {
+        self.kubectl.until(&format!("get {object} -o jsonpath={{{path}}}"), wanted).await;
+    }
+
+    async fn assert_no_panics(&self) {
+        let metrics = self.kubectl.ok("get --raw /metrics").await;
+        let counters = Vec::from_iter(metrics.lines().filter(|it| it.contains("panics_total{")));
+        assert!(
+            !counters.is_empty() && counters.iter().all(|it| it.ends_with(" 0")),
+            "{counters:?}"
+        );
+    }
+
+    fn peak_memory_mib(&self) -> u64 {
+        let id = self.dev.child.id().expect("it runs").to_string();
+        let status = std::fs::read_to_string(Path::new("/proc").join(id).join("status"));
+        let status = status.expect("a status");
+        let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).expect("a peak");
+        line.trim_end_matches("kB").trim().parse::<u64>().expect("a number") / 1024
+    }
+}
+
+/// A workload of one replica, or a Job.
+pub(crate) fn workload(kind: &str, name: &str) -> Value {
+    let (labels, containers) = (json!({"app": name}), json!([{"name": "c", "image": "pause"}]));
+    let mut spec = json!({
+        "template": {"metadata": {"labels": labels}, "spec": {"containers": containers}},
+    });
+    match kind {
+        "Job" => spec["template"]["spec"]["restartPolicy"] = json!("Never"),
+        _ => spec["selector"] = json!({"matchLabels": labels}),
+    }
+    let api_version = if kind == "Job" { "batch/v1" } else { "apps/v1" };
+    json!({"apiVersion": api_version, "kind": kind, "metadata": {"name": name}, "spec": spec})
+}
+
+#[tokio::test]
+async fn workloads_with_the_first_and_last_dates_get_pods_and_keep_their_dates() {
+    let Some(cluster) = Cluster::start().await else { return };
+    for (name, time) in [("last", NEVER), ("first", "0000-01-01T00:00:00Z")] {
+        for kind in ["Deployment", "StatefulSet"] {
+            let name = format!("{name}-{}", kind.to_lowercase());
+            let mut object = workload(kind, &name);
+            object["spec"]["template"]["metadata"]["creationTimestamp"] = json!(time);
+            cluster.create(&object).await;
+            cluster.wait_for(&format!("{kind}/{name}"), ".status.readyReplicas", "1").await;
+        }
+    }
+    let copies = async |kind: &str, template: &str| {
+        let path = format!("{{.items[*].{template}.metadata.creationTimestamp}}");
+        cluster.kubectl.ok(&format!("get {kind} -o jsonpath={path}")).await
+    };
+    let both = format!("0000-01-01T00:00:00Z {NEVER}");
+    assert_eq!(copies("replicasets", "spec.template").await, both);
+    assert_eq!(copies("controllerrevisions", "data.spec.template").await, both);
+}
+
+#[tokio::test]
+async fn a_controller_that_rewrites_taints_keeps_their_far_dates() {
+    let Some(cluster) = Cluster::start().await else { return };
+    let taint = json!({"key": "later", "effect": "NoSchedule", "timeAdded": NEVER});
+    let spec = json!({"unschedulable": true, "taints": [taint]});
+    let node = json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "n"}, "spec": spec});
+    cluster.create(&node).await;
+    cluster.wait_for("node/n", ".spec.taints[*].key", "node.kubernetes.io/unschedulable").await;
+    cluster.wait_for("node/n", ".spec.taints[0].timeAdded", NEVER).await;
+}
+
+#[tokio::test]
+async fn the_largest_deadlines_and_counts_cause_no_panic() {
+    let Some(cluster) = Cluster::start().await else { return };
+    for number in 0..7 {
+        let mut job = workload("Job", &format!("long-{number}"));
+        job["spec"]["activeDeadlineSeconds"] = json!(i64::MAX);
+        cluster.create(&job).await;
+    }
+    cluster.wait_for("jobs", ".items[*].status.ready", "1 1 1 1 1 1 1").await;
+    cluster.kubectl.ok("create quota none --hard=pods=0").await;
+    cluster.wait_for("quota/none", ".status.used.pods", "7").await;
+    let mut many = workload("Deployment", "many");
+    many["spec"]["replicas"] = json!(i32::MAX);
+    let rolling = json!({"maxSurge": i32::MAX, "maxUnavailable": "100%"});
+    many["spec"]["strategy"] = json!({"rollingUpdate": rolling});
+    cluster.create(&many).await;
+    for name in ["second", "third"] {
+        let mut set = workload("ReplicaSet", "many");
+        set["metadata"] = json!({"name": name, "labels": {"app": "many"}});
+        set["spec"]["replicas"] = json!(i32::MAX);
+        set["spec"]["template"]["spec"]["hostname"] = json!(name);
+        cluster.create(&set).await;
+        let replicas = format!("get replicaset/{name} -o jsonpath={{.spec.replicas}}");
+        cluster.kubectl.until_it(&replicas, "0", |text| text == "0").await;
+    }
+    cluster.assert_no_panics().await;
+}
+
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn a_large_template_is_not_copied_for_pods_that_are_never_sent() {
+    let Some(cluster) = Cluster::start().await else { return };
+    cluster.kubectl.ok("create quota none --hard=pods=0").await;
+    cluster.wait_for("quota/none", ".status.used.pods", "0").await;
+    let before = cluster.peak_memory_mib();
+    for kind in ["ReplicaSet", "StatefulSet", "Job"] {
+        let name = kind.to_lowercase();
+        let mut object = workload(kind, &name);
+        let variables: Value = (0..2000).map(|at| json!({"name": format!("A{at}")})).collect();
+        object["spec"]["template"]["spec"]["containers"][0]["env"] = variables;
+        object["spec"]["podManagementPolicy"] = json!("Parallel");
+        object["spec"][if kind == "Job" { "parallelism" } else { "replicas" }] = json!(500);
+        cluster.create(&object).await;
+        let events = format!("events --field-selector=involvedObject.name={name}");
+        cluster.wait_for(&events, ".items[*].reason", "FailedCreate").await;
+    }
+    let growth = cluster.peak_memory_mib() - before;
+    assert!(growth < 200, "{growth} MiB");
+}
+
+#[tokio::test]
+async fn names_of_owners_do_not_keep_the_garbage_collector_in_watches() {
+    let Some(cluster) = Cluster::start().await else { return };
+    let owned = |name: &str, kind: &str, owner: &str| {
+        let owner = json!({"apiVersion": "v1", "kind": kind, "name": owner, "uid": name});
+        let metadata = json!({"name": name, "ownerReferences": [owner]});
+        json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata})
+    };
+    let odd = (0..25).map(|at| owned(&format!("a{at}"), "Namespace", "default/pods?watch=true"));
+    let mut items: Vec<_> = odd.collect();
+    items.push(owned("garbage", "Secret", "gone?#"));
+    cluster.create(&json!({"apiVersion": "v1", "kind": "List", "items": items})).await;
+    cluster.kubectl.until("get configmap garbage", "NotFound").await;
+}
+
+#[tokio::test]
+async fn a_bootstrap_token_may_expire_on_the_last_date() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let port = free_ports();
+    let (_store, _) = Process::dev(&folder.path().join("store"), port, &["--no-kubernetes"]).await;
+    let flags = ["--enable-bootstrap-token-auth".to_owned()];
+    let start = ApiServer::start_with(folder.path(), "api", port, port + 100, &flags);
+    let api = start.await;
+    let Some(kubectl) = Kubectl::find(&api.kubeconfig) else { return };
+    for (id, end) in [("aaaaaa", NEVER), ("bbbbbb", "2001-01-01T00:00:00Z")] {
+        let fields = [
+            &format!("token-id={id}"),
+            "token-secret=0123456789abcdef",
+            "usage-bootstrap-authentication=true",
+            &format!("expiration={end}"),
+        ];
+        let secret = format!(
+            "create secret generic bootstrap-token-{id} -n kube-system \
+             --type=bootstrap.kubernetes.io/token --from-literal={}",
+            fields.join(" --from-literal=")
+        );
+        kubectl.ok(&secret).await;
+    }
+    let kubeconfig = format!("--kubeconfig={}", api.kubeconfig.display());
+    let flags = ["controllers", &kubeconfig, "--controllers=tokencleaner", "--secure-port=0"];
+    let child = command(engram(), &flags).spawn();
+    let _cleaner = Process::said(child.expect("it starts"), port, "leading").await;
+    kubectl.until("get secret bootstrap-token-bbbbbb -n kube-system", "NotFound").await;
+    let holder = kubectl.as_user(port + 100, "holder", "{token: aaaaaa.0123456789abcdef}");
+    assert!(holder.ok("auth whoami").await.contains("system:bootstrap:aaaaaa"));
+}
