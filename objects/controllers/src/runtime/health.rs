@@ -1,7 +1,7 @@
 //! Whether the controllers work, for health checks and metrics.
 //!
-//! Invariants: a process that waits for the leader lease is healthy. A single object is never a
-//! fault, whatever happens to it, because a restart would not help.
+//! Invariants: a process that waits for the leader lease is healthy. A reconcile that fails or
+//! panics is not a fault, because a restart would not help its object.
 //!
 //! Must not know: how checks and metrics are served.
 

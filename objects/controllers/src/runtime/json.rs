@@ -28,9 +28,24 @@ pub(crate) fn parse<T: DeserializeOwned>(text: &str) -> Result<T> {
 }
 
 fn adapt(text: &str) -> Option<String> {
-    let mut object: Value = serde_json::from_str(text).ok()?;
+    let mut object: Value = serde_json::from_str(&without_managed_fields(text)).ok()?;
     times::adapt(&mut object);
     Some(object.to_string())
+}
+
+/// Drops the `managedFields` of an object, or of a list's items. No controller reads them, and they
+/// are nested as deeply as the object, which may be more than serde_json accepts.
+fn without_managed_fields(text: &str) -> String {
+    let objects = std::iter::once(text).chain(member(text, "items").into_iter().flat_map(elements));
+    let (mut kept, mut from) = (String::with_capacity(text.len()), 0);
+    for fields in objects.filter_map(|it| member(member(it, "metadata")?, "managedFields")) {
+        let start = fields.as_ptr().addr() - text.as_ptr().addr();
+        if let Some(before) = text.get(from..start) {
+            kept.extend([before, "null"]);
+            from = start + fields.len();
+        }
+    }
+    kept + &text[from..]
 }
 
 fn name_in(error: serde_json::Error, text: &str) -> Error {
@@ -105,6 +120,8 @@ mod tests {
     use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 
     use super::*;
+    use crate::runtime::api::ListPage;
+    use crate::runtime::discovery::Metadata;
 
     fn written_back<T: DeserializeOwned + Serialize>(object: &Value) -> Value {
         let parsed: T = parse(&object.to_string()).unwrap();
@@ -153,6 +170,16 @@ mod tests {
         let status =
             json!({"disruptedPods": {"a": null}, "conditions": [{"lastTransitionTime": null}]});
         parse::<PodDisruptionBudget>(&json!({"status": status}).to_string()).unwrap();
+    }
+
+    #[test]
+    fn deeply_nested_managed_fields_do_not_make_metadata_unreadable() {
+        let deep = r#"{"f:a":"#.repeat(500) + "{}" + &"}".repeat(500);
+        let object = format!(r#"{{"metadata": {{"managedFields": [{{"fieldsV1": {deep}}}]}}}}"#);
+        parse::<Metadata>(&object).unwrap();
+        let list: ListPage<Metadata> =
+            parse(&format!(r#"{{"items": [{object}, {object}]}}"#)).unwrap();
+        assert_eq!(list.items().len(), 2);
     }
 
     #[test]
