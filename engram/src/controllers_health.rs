@@ -6,15 +6,14 @@
 
 use std::convert::Infallible;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use apiserver::rest::HealthCheck;
-use apiserver::serve::pki;
 use controllers::runtime::reviews::authorize_path;
 use controllers::{Client, Health};
+use credentials::pem;
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue};
 use hyper::http::request::Parts;
 use hyper::server::conn::http1;
@@ -135,10 +134,14 @@ impl HealthSettings {
 
     fn acceptor(&self) -> Result<TlsAcceptor> {
         let (chain, key) = match &self.certificate {
-            Some((chain, key)) => (
-                pki::certificates(&pki::read(Path::new(chain))?, chain)?,
-                pki::private_key(&pki::read(Path::new(key))?, key)?,
-            ),
+            Some((chain, key)) => {
+                let read =
+                    |path| std::fs::read(path).with_context(|| format!("cannot read {path}"));
+                (
+                    pem::certificates(&read(chain)?).context("--tls-cert-file")?,
+                    pem::private_key(&read(key)?).context("--tls-private-key-file")?,
+                )
+            }
             None => {
                 let names = ["localhost", "127.0.0.1"].map(str::to_owned);
                 let made = rcgen::generate_simple_self_signed(names)?;
