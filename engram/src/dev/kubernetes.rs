@@ -30,6 +30,8 @@ use crate::node::{Enrolment, NodeHost, NodeTask};
 const THREADS: usize = 2;
 /// How long the text waits for it to be ready.
 const READY_WITHIN: Duration = Duration::from_secs(15);
+/// Three times the usual, so that a busy machine does not restart the controllers.
+const LEASE_DURATION: Duration = Duration::from_secs(45);
 /// How long the controllers may take to end.
 const END_WITHIN: Duration = Duration::from_millis(300);
 
@@ -140,6 +142,7 @@ async fn start(
         health,
         leader_elect: true,
         lease_name: "kube-controller-manager".to_owned(),
+        lease_duration: LEASE_DURATION,
         // Always the same, so that a start after a crash does not wait for the old lease.
         identity: "engram-dev".to_owned(),
         accounts_by: Some(connect::connect_anonymously(&kubeconfig, None).await?),
