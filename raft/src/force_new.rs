@@ -45,8 +45,8 @@ pub(crate) async fn force_new_cluster(
     log.append_durably(Entry::new(log_id(term, index), Payload::Membership(alone))).await?;
     tracing::warn!(
         %member, term, index = index + 1,
-        "forcing a new cluster: this member continues alone, all others are removed; start it \
-         without --force-new-cluster next time, and never start the others again"
+        "forcing a new cluster: this member continues alone, all others are removed; remove \
+         --force-new-cluster, and never start the others again"
     );
     Ok(())
 }

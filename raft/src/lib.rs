@@ -24,6 +24,7 @@ mod convert;
 mod deliveries;
 mod digest;
 mod errors;
+mod force_guard;
 mod force_new;
 mod handler;
 mod identity;

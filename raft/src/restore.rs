@@ -12,6 +12,7 @@ use store::{LogId, MemberId};
 
 use crate::config::{InitialMember, MemberConfig};
 use crate::errors::StartError;
+use crate::force_guard;
 use crate::identity::{ClusterId, IDENTITY_FILE, Identity};
 use crate::log::{LogFiles, LogLimits};
 use crate::membership::encode_membership;
@@ -114,6 +115,7 @@ pub fn bind_restored(
         member_id: restored.member_id,
         data_mark: new_mark(seed, restored.member_id),
     };
+    force_guard::record_restore(files)?;
     Ok(files.write_file(IDENTITY_FILE, &identity.encode())?)
 }
 

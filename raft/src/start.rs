@@ -25,6 +25,7 @@ use crate::config::{Bootstrap, MemberConfig};
 use crate::consensus::{Consensus, Core};
 use crate::digest::Digests;
 use crate::errors::StartError;
+use crate::force_guard::ForceGuard;
 use crate::force_new::force_new_cluster;
 use crate::identity::{ClusterId, DataMark, IDENTITY_FILE, Identity};
 use crate::leadership::{self, Contact, Leadership};
@@ -117,12 +118,20 @@ async fn start_on(
     let applied = state.reader.applied();
     let (log, running_log) =
         open_log(&identity, &parts, config.log_limits, applied, blocking).await?;
-    if config.force_new_cluster {
+    let guard = ForceGuard {
+        config: &config,
+        parts: &parts,
+        identity: identity.identity(),
+        log: &log,
+        apply: &state.apply,
+    };
+    if guard.must_force().await? {
         let peer_urls = config.this_member()?.peer_urls.clone();
         force_new_cluster(&log, identity.member_id(), peer_urls, applied).await?;
     } else {
         check_vote(&log, identity.member_id(), applied).await?;
     }
+    guard.record_start()?;
     let addresses = Addresses::default();
     let network = Network {
         addresses: addresses.clone(),

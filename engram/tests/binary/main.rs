@@ -23,6 +23,7 @@ mod domain;
 mod encryption;
 mod end;
 mod extension_servers;
+mod force_once;
 mod guards;
 mod joining;
 mod kubernetes;

@@ -17,7 +17,7 @@ fn endpoint(port: u16) -> String {
 }
 
 /// Adds a voter that will listen at `port` + 1. Its variables, as the command prints them.
-async fn add(at: &str, name: &str, port: u16) -> Vec<(String, String)> {
+pub(crate) async fn add(at: &str, name: &str, port: u16) -> Vec<(String, String)> {
     let line = format!("member add {name} --peer-urls=http://127.0.0.1:{} -o simple", port + 1);
     let began = Instant::now();
     let out = ctl(at, &line).await;
@@ -31,7 +31,7 @@ async fn add(at: &str, name: &str, port: u16) -> Vec<(String, String)> {
 }
 
 /// Starts a member on what `member add` printed.
-async fn join(folder: &Path, port: u16, variables: Vec<(String, String)>) -> Process {
+pub(crate) async fn join(folder: &Path, port: u16, variables: Vec<(String, String)>) -> Process {
     let data_dir = folder.join(format!("joined{port}"));
     let client = format!("http://127.0.0.1:{port}");
     let words = [

@@ -2,6 +2,7 @@
 
 mod cluster;
 mod far_apart;
+mod force_once;
 mod identities;
 mod membership;
 mod pending_voters;

@@ -1,0 +1,130 @@
+//! `--force-new-cluster` acts once, also if it stays in a unit file.
+
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use rustix::process::Signal;
+use tempfile::TempDir;
+
+use crate::ctl::ctl;
+use crate::members::join;
+use crate::support::{PATIENCE, Process, command, engram, free_ports, run};
+use crate::tls::flags;
+
+const FORCE: &str = "--force-new-cluster";
+const IGNORED: &str = "ignoring --force-new-cluster";
+
+/// The member that is forced.
+struct Survivor {
+    folder: TempDir,
+    port: u16,
+}
+
+impl Survivor {
+    fn new() -> Self {
+        Self { folder: tempfile::tempdir().expect("a folder"), port: free_ports() }
+    }
+
+    fn data_dir(&self) -> PathBuf {
+        self.folder.path().join("data")
+    }
+
+    /// Starts the member, and waits for a line of its log.
+    async fn start(&self, flag: &str, line: &str) -> Process {
+        let flags = flags(&self.data_dir(), "http", self.port, flag);
+        let child = command(engram(), &["server"]).args(flags).spawn().expect("it starts");
+        Process::said(child, self.port, line).await
+    }
+
+    async fn ctl(&self, line: &str) -> String {
+        ctl(&format!("--endpoints=127.0.0.1:{}", self.port), line).await
+    }
+
+    /// Adds a member, and returns once it has applied a write.
+    async fn add_member(&self) -> Process {
+        let port = free_ports();
+        let (urls, own) = (format!("http://127.0.0.1:{}", port + 1), self.port + 1);
+        self.ctl(&format!("member add other --peer-urls={urls}")).await;
+        let variables = [
+            ("ETCD_NAME", "other".to_owned()),
+            ("ETCD_INITIAL_CLUSTER", format!("n=http://127.0.0.1:{own},other={urls}")),
+            ("ETCD_INITIAL_CLUSTER_STATE", "existing".to_owned()),
+        ];
+        let variables = variables.map(|(name, value)| (name.to_owned(), value));
+        let other = join(self.folder.path(), port, variables.into()).await;
+        other.put("key", "kept").await;
+        other
+    }
+
+    /// Waits until the member serves clients, and returns the size of its cluster.
+    async fn cluster_size(&self) -> usize {
+        let (began, at) = (Instant::now(), format!("--endpoints=127.0.0.1:{}", self.port));
+        let mut pause = tokio::time::interval(Duration::from_millis(50));
+        loop {
+            let (code, out, error) = run(&["ctl", &at, "member", "list", "-o", "simple"]).await;
+            if code == 0 {
+                return out.lines().count();
+            }
+            assert!(began.elapsed() < PATIENCE, "{error}");
+            pause.tick().await;
+        }
+    }
+
+    /// Returns the member after it has been forced, and the member that was added afterwards.
+    async fn force_and_repair(&self) -> (Process, Process) {
+        self.start("", "ready to serve").await.end(Signal::TERM).await;
+        let forced = self.start(FORCE, "forcing a new cluster").await;
+        assert_eq!(self.cluster_size().await, 1);
+        (forced, self.add_member().await)
+    }
+}
+
+#[tokio::test]
+async fn a_forgotten_flag_does_not_force_again() {
+    let survivor = Survivor::new();
+    let (mut forced, mut other) = survivor.force_and_repair().await;
+    forced.kill().await;
+    forced = survivor.start(FORCE, IGNORED).await;
+    assert_eq!(survivor.cluster_size().await, 2);
+    assert_eq!(other.get("key").await.as_deref(), Some("kept"));
+
+    // In the next disaster, the operator does what the log says.
+    other.kill().await;
+    forced.kill().await;
+    survivor.start(FORCE, IGNORED).await.kill().await;
+    survivor.start("", "will take effect when it is next given").await.kill().await;
+    forced = survivor.start(FORCE, "forcing a new cluster").await;
+    assert_eq!(survivor.cluster_size().await, 1);
+    assert_eq!(forced.get("key").await.as_deref(), Some("kept"));
+}
+
+/// Earlier releases kept no record of the flag.
+#[tokio::test]
+async fn a_member_that_an_earlier_release_forced_is_not_forced_again() {
+    let survivor = Survivor::new();
+    let (mut forced, mut other) = survivor.force_and_repair().await;
+    other.kill().await;
+    forced.kill().await;
+    let record = survivor.data_dir().join("member/raft/force-new-cluster");
+    std::fs::remove_file(record).expect("every start writes it");
+    survivor.start(FORCE, "has forced a new cluster already").await;
+}
+
+#[tokio::test]
+async fn a_forgotten_flag_does_not_split_a_restored_cluster() {
+    let survivor = Survivor::new();
+    let mut member = survivor.start("", "ready to serve").await;
+    let snapshot = survivor.folder.path().join("backup.db").display().to_string();
+    survivor.ctl(&format!("snapshot save {snapshot}")).await;
+    member.kill().await;
+    std::fs::remove_dir_all(survivor.data_dir()).expect("removed");
+    let [own, other] = [1, 101].map(|more| format!("http://127.0.0.1:{}", survivor.port + more));
+    let line = format!(
+        "util snapshot restore {snapshot} --data-dir={} --name=n \
+         --initial-advertise-peer-urls={own} --initial-cluster=n={own},other={other}",
+        survivor.data_dir().display()
+    );
+    let (code, _, error) = run(&line.split(' ').collect::<Vec<_>>()).await;
+    assert_eq!(code, 0, "{error}");
+    survivor.start(FORCE, IGNORED).await;
+}
