@@ -7,6 +7,7 @@ x-member: &member
     ETCD_DATA_DIR: /var/lib/etcd/data
     ETCD_LISTEN_CLIENT_URLS: http://0.0.0.0:2379
     ETCD_LISTEN_PEER_URLS: http://0.0.0.0:2380
+    ETCD_REJECT_FOREIGN_REQUESTS: "true"
     ETCD_INITIAL_CLUSTER: m1=http://m1:2380,m2=http://m2:2380,m3=http://m3:2380
   healthcheck:
     test: [CMD, etcdctl, endpoint, health]

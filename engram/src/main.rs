@@ -33,6 +33,7 @@ mod signals;
 mod signing_flags;
 mod start_line;
 mod start_lines;
+mod store_access;
 mod take_over;
 mod token_flags;
 mod wiring;

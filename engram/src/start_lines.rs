@@ -29,6 +29,24 @@ pub(crate) fn starting(config: &ServerConfig, data_dir: &DataDir) {
         "configuring client listeners"
     );
     start_line::say(config, data_dir.is_initialized());
+    if is_open_to_web_pages(config) {
+        tracing::warn!(
+            cors = ?config.cors,
+            "host-whitelist" = ?config.host_whitelist,
+            "any web page in a browser that reaches the client port can send requests to this \
+             member; to prevent that, set --reject-foreign-requests, without * in --cors or \
+             --host-whitelist"
+        );
+    }
+}
+
+/// A browser cannot open a unix socket, and has no client certificate unless it was given one.
+fn is_open_to_web_pages(config: &ServerConfig) -> bool {
+    let allows_all = config.cors.iter().chain(&config.host_whitelist).any(|entry| entry == "*");
+    let needs_certificate = |url: &Endpoint| url.is_secure() && config.tls.clients.client_cert_auth;
+    let mut urls = config.listen_client_urls.iter().chain(&config.listen_client_http_urls);
+    (allows_all || !config.reject_foreign_requests)
+        && urls.any(|url| !url.is_unix() && !needs_certificate(url))
 }
 
 /// When clients are served.

@@ -20,6 +20,7 @@ use tokio::task::JoinSet;
 use crate::data_dir::DataDir;
 use crate::peers::Peers;
 use crate::signals::EndSignals;
+use crate::store_access::OwnerFilter;
 use crate::{file_limit, founding, notify, start_lines, take_over};
 
 /// What runs beside a member, from when its clients are served until before it stops.
@@ -226,13 +227,24 @@ struct Ports {
 impl Ports {
     fn reserve(config: &ServerConfig, tls: Tls) -> Result<Self> {
         let options = config.sockets;
-        Ok(Ports {
+        let mut ports = Ports {
             clients: reserve(&config.listen_client_urls, "listen-client-urls", options)?,
             peers: reserve(&config.listen_peer_urls, "listen-peer-urls", options)?,
             http: reserve(&config.listen_client_http_urls, "listen-client-http-urls", options)?,
             metrics: reserve(&config.listen_metrics_urls, "listen-metrics-urls", options)?,
             tls,
-        })
+        };
+        if config.admits_only_owner {
+            let filter = Arc::new(OwnerFilter::new());
+            filter.probe()?;
+            // A metrics listener serves no keys, and stays open.
+            for port in
+                [&mut ports.clients, &mut ports.http, &mut ports.peers].into_iter().flatten()
+            {
+                port.set_filter(Arc::clone(&filter) as Arc<_>);
+            }
+        }
+        Ok(ports)
     }
 }
 

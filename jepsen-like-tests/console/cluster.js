@@ -105,11 +105,12 @@ export class Cluster {
     return this.members[0];
   }
 
-  async dev() {
+  /** @param {string[]} flags */
+  async dev(...flags) {
     const port = await freePorts();
     this.kubePort = await freePorts();
     const ports = [`--client-port=${port}`, `--kube-port=${this.kubePort}`];
-    this.members = [new Member("n1", port, ["dev", `--data-dir=${this.folder}`, ...ports])];
+    this.members = [new Member("n1", port, ["dev", `--data-dir=${this.folder}`, ...ports, ...flags])];
     await this.members[0].start();
     return this.members[0];
   }

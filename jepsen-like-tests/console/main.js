@@ -4,6 +4,7 @@ import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { chromium } from "playwright-core";
 import { Cluster } from "./cluster.js";
+import { FOREIGN_PAGE_TESTS } from "./foreign.js";
 import { KUBERNETES_TESTS } from "./kubernetes.js";
 import { STORE_TESTS } from "./store.js";
 import { Tab } from "./tab.js";
@@ -17,10 +18,16 @@ async function fromSource(route) {
 
 const browser = await chromium.launch({
   executablePath: process.env.CHROMIUM,
-  args: ["--disable-gpu", "--no-proxy-server", "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"],
+  args: [
+    "--disable-gpu",
+    "--no-proxy-server",
+    "--host-resolver-rules=MAP page.example 127.0.0.1, MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
+  ],
+  // Chromium's sandbox does not run as root.
+  chromiumSandbox: process.getuid?.() !== 0,
 });
 let [passed, failed] = [0, 0];
-for (const [name, test] of Object.entries({ ...STORE_TESTS, ...KUBERNETES_TESTS })) {
+for (const [name, test] of Object.entries({ ...STORE_TESTS, ...KUBERNETES_TESTS, ...FOREIGN_PAGE_TESTS })) {
   if (!name.match(process.argv[2] ?? "")) continue;
   const [tab, cluster] = [new Tab(await browser.newPage()), new Cluster()];
   try {

@@ -92,6 +92,8 @@ for member in m1 m2 m3; do
   mapfile -t health_check < <(service $member '.healthcheck.test[1:][]')
   holds "$member of the compose file is healthy" inside $member "${health_check[@]}"
 done
+holds_now "a member serves its advertised name" is 200 status m1:2379
+holds_now "and rejects web pages" is 403 status -H 'Origin: https://page.example' m1:2379
 soon inside m1 etcdctl put greeting hello
 ctr tasks kill --signal=KILL m1
 holds "two members serve what the lost third one took" prints hello inside m2 etcdctl --endpoints=m3:2379 get greeting

@@ -31,6 +31,8 @@ enter_sandbox() {
 
 is() { [ "$("${@:2}" | tee "$SANDBOX/answer.log")" = "$1" ]; }
 is_silent() { "$@" >"$SANDBOX/answer.log" 2>&1 && [ ! -s "$SANDBOX/answer.log" ]; }
+# status CURL-FLAGS... ADDRESS: the HTTP status of a read through the JSON gateway.
+status() { curl -s -o /dev/null -w '%{http_code}' -d '{"key": "YQ=="}' "${@:1:$#-1}" "http://${!#}/v3/kv/range"; }
 
 # furnish ROOT PROGRAM: adds what the program needs to run there.
 furnish() {

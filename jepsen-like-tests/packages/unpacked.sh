@@ -38,3 +38,6 @@ check_control_plane
 holds_now "a member reports readiness" "$here/start_unit.py" deb engram
 chroot deb /usr/bin/engram ctl put greeting hello >/dev/null
 holds_now "and stores keys" is hello chroot deb /usr/lib/engram/bin/etcdctl get greeting --print-value-only
+holds_now "it rejects web pages" is 403 status -H 'Origin: https://page.example' localhost:2379
+holds_now "and foreign host names" is 421 status -H 'Host: page.example' localhost:2379
+holds_now "but serves its console" is 200 status -H 'Origin: http://localhost:2379' localhost:2379

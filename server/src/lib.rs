@@ -40,9 +40,9 @@ pub use auth::{AuthTokenError, AuthTokenOptions};
 pub use compatibility::etcd_page;
 pub use discovery::{DiscoveryError, FindServers, discover, discover_by_domain};
 pub use doors::{
-    ClientRuntimes, ClientService, ClientThreads, Connection, ConnectionInfo, Listener,
-    PeerCertificate, ReservedAddress, client_service, incoming_peers, reserve, reserve_all,
-    serve_client_http, serve_clients, serve_metrics,
+    ClientRuntimes, ClientService, ClientThreads, Connection, ConnectionFilter, ConnectionInfo,
+    Listener, PeerCertificate, ReservedAddress, client_service, incoming_peers, reserve,
+    reserve_all, serve_client_http, serve_clients, serve_metrics,
 };
 pub use errors::ServeError;
 pub use founding::check_founding;

@@ -27,7 +27,7 @@ data:
       alertmanagers: [{static_configs: [{targets: ["alertmanager:9093"]}]}]
     scrape_configs:
     - job_name: store
-      static_configs: [{targets: ["127.0.0.1:2379"]}]
+      static_configs: [{targets: ["127.0.0.1:2381"]}]
     - job_name: apiserver
       scheme: https
       authorization: &token {credentials_file: /var/run/secrets/kubernetes.io/serviceaccount/token}

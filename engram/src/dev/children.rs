@@ -20,6 +20,7 @@ use super::options::{Node, Options};
 use super::ready_text;
 use crate::server_command::PARENT_VARIABLE;
 use crate::signals::EndSignals;
+use crate::store_access::reserve_port;
 use crate::{help, logging, notify};
 
 /// How long the members may take until all are healthy.
@@ -46,14 +47,17 @@ struct RunningMember {
 async fn live(options: &Options) -> Result<()> {
     let began = Instant::now();
     let mut signals = EndSignals::new().context("cannot listen for signals")?;
-    options.make_data_dir()?;
     if !options.no_kubernetes {
         let log = options.kubernetes_log().display().to_string();
         logging::start("info", LogFormat::Json, &[log])?;
     }
     let mut running = Vec::new();
+    let mut reserved_ports = Vec::new();
     for node in options.nodes() {
-        let mut child = spawn(&node)?;
+        if options.is_private() {
+            reserved_ports.extend([reserve_port(node.client_port)?, reserve_port(node.peer_port)?]);
+        }
+        let mut child = spawn(&node, options.is_private())?;
         let stdin = child.stdin.take();
         running.push(RunningMember { node, child, _stdin: stdin });
     }
@@ -107,11 +111,12 @@ async fn end(mut running: Vec<RunningMember>, kubernetes: Option<Kubernetes>) ->
     ended.context("a member did not end in time")
 }
 
-fn spawn(node: &Node) -> Result<Child> {
+fn spawn(node: &Node, has_reserved_ports: bool) -> Result<Child> {
     let program = std::env::current_exe().context("cannot find the own program")?;
     Command::new(program)
         .arg("server")
         .args(node.flags())
+        .args(has_reserved_ports.then_some("--socket-reuse-port"))
         .env(PARENT_VARIABLE, "1")
         // This process says itself when all are ready.
         .env_remove(notify::SOCKET_VARIABLE)

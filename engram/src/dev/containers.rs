@@ -26,7 +26,7 @@ const RANGES_FILE: &str = "cluster-ranges";
 pub(crate) struct ContainerFlags {
     /// Run real containers on this machine, and let other machines join; needs root
     #[arg(long, conflicts_with_all = ["no_kubernetes", "sim_nodes"])]
-    containers: bool,
+    pub(super) containers: bool,
     /// The addresses of pods; each node gets 256 of them
     #[arg(long, default_value = "10.244.0.0/16", value_name = "CIDR", requires = "containers")]
     pub(super) pod_range: IpRange,

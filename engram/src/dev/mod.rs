@@ -6,6 +6,7 @@
 
 mod children;
 mod containers;
+mod first_start;
 mod kubernetes;
 mod options;
 mod ready_text;
@@ -22,6 +23,7 @@ use clap::Parser as _;
 use server::Member;
 use server::config::LogFormat;
 
+use crate::store_access::OwnerFilter;
 use crate::{help, logging, wiring};
 use kubernetes::Kubernetes;
 pub(crate) use options::Options;
@@ -33,16 +35,7 @@ pub(crate) fn run(words: impl Iterator<Item = OsString>) -> ExitCode {
         Ok(options) => options,
         Err(error) => error.exit(),
     };
-    if let Err(error) = options.containers.claim_host(&options.data_dir) {
-        help::complain(&format!("{error:#}"));
-        return ExitCode::FAILURE;
-    }
-    let ended = match options.nodes {
-        1 => alone(&options),
-        _ => children::run(&options),
-    };
-    let removed = options.remove_if_ephemeral();
-    match ended.and(removed) {
+    match check_and_run(&mut options) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             help::complain(&format!("{error:#}"));
@@ -51,9 +44,32 @@ pub(crate) fn run(words: impl Iterator<Item = OsString>) -> ExitCode {
     }
 }
 
+fn check_and_run(options: &mut Options) -> Result<()> {
+    // Order: wrong flags are rejected before anything is written, or removed by `--ephemeral`.
+    first_start::check(options)?;
+    options.nodes()[0].config()?;
+    if options.is_private() {
+        OwnerFilter::new().check_folder(&options.data_dir)?;
+    }
+    options.containers.claim_host(&options.data_dir)?;
+    let _lock = options.lock_data_dir()?;
+    if options.is_private() {
+        options.make_logs_private()?;
+    }
+    let had_data = options.nodes()[0].data_dir.exists();
+    let ended = match options.nodes {
+        1 => alone(options),
+        _ => children::run(options),
+    };
+    // A start that fails, for instance on a taken port, must not remove earlier data.
+    if ended.is_err() && had_data {
+        return ended;
+    }
+    ended.and(options.remove_if_ephemeral())
+}
+
 fn alone(options: &Options) -> Result<()> {
     let node = options.nodes().remove(0);
-    options.make_data_dir()?;
     logging::start("info", LogFormat::Json, &[node.log.display().to_string()])?;
     let beside = DevSidecar { options: options.clone(), kubernetes: None };
     let life = wiring::MemberProcess { has_parent: false, beside: Some(Box::new(beside)) };

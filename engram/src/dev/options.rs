@@ -1,10 +1,12 @@
 //! The options of `engram dev`, and the configuration of each member.
 
 use std::collections::BTreeMap;
+use std::fs::{File, Permissions, TryLockError};
 use std::net::SocketAddr;
+use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, bail};
 use apiserver::serve::AuthorizationMode;
 use clap::Parser;
 use server::config::{self, ServerConfig};
@@ -19,7 +21,7 @@ pub(crate) struct Options {
     /// Where the data is kept
     #[arg(long, default_value = "engram-dev", value_name = "DIR")]
     pub(crate) data_dir: PathBuf,
-    /// Members: 1, or 3 or 5 child processes that form a quorum
+    /// Members: 1, or 3 or 5 child processes that form a quorum; fixed by the first start
     #[arg(long, default_value_t = 1, value_parser = odd_members)]
     pub(crate) nodes: usize,
     /// Client port of the first member; its peer port is the next one
@@ -37,6 +39,20 @@ pub(crate) struct Options {
     /// Remove the data at the end
     #[arg(long)]
     pub(crate) ephemeral: bool,
+    /// Origins of web pages that may use the store, comma separated; * for all [default: only the
+    /// console]
+    #[arg(long, value_name = "ORIGINS")]
+    cors: Option<String>,
+    /// More host names for the store, beside localhost, comma separated; * for all
+    #[arg(long, value_name = "HOSTS")]
+    host_whitelist: Option<String>,
+    /// Local users who may connect to the store; the owner is root and whoever ran this command
+    /// [default: owner with --containers, otherwise everyone]
+    #[arg(long, value_name = "WHO", value_parser = ["owner", "everyone"])]
+    store_access: Option<String>,
+    /// A port for the first member's metrics and health alone, open to all local users and pods
+    #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..=65_000))]
+    metrics_port: Option<u16>,
     #[command(flatten)]
     pub(super) containers: ContainerFlags,
 }
@@ -59,19 +75,30 @@ pub(crate) struct Node {
     pub(crate) data_dir: PathBuf,
     pub(crate) log: PathBuf,
     initial_cluster: String,
+    /// The flags that follow from optional flags of `engram dev`.
+    optional_flags: Vec<String>,
 }
 
 /// The distance of two members' ports: 2379, 2479 … keeps clear of kubeadm's 2381 and of etcd's.
 const PORT_STEP: u16 = 100;
 /// Where kubectl looks for a cluster on its own machine.
 const KUBE_PORT: u16 = 6443;
+/// The largest value of `--client-port`.
+pub(super) const CLIENT_PORT_MAX: u16 = 65_000;
+pub(super) const NODES_MAX: usize = 5;
+pub(super) const CLUSTER_TOKEN: &str = "engram-dev";
+
+/// Returns the peer URL of the member at this position, from 0.
+pub(super) fn peer_url(first_client_port: u16, at: usize) -> String {
+    format!("http://127.0.0.1:{}", first_client_port + PORT_STEP * at as u16 + 1)
+}
 
 impl Options {
     /// The members, first first.
     pub(crate) fn nodes(&self) -> Vec<Node> {
         let client_port = |at: usize| self.client_port + PORT_STEP * at as u16;
         let peers: Vec<String> = (0..self.nodes)
-            .map(|at| format!("n{}=http://127.0.0.1:{}", at + 1, client_port(at) + 1))
+            .map(|at| format!("n{}={}", at + 1, peer_url(self.client_port, at)))
             .collect();
         let node = |at: usize| {
             let name = format!("n{}", at + 1);
@@ -81,10 +108,38 @@ impl Options {
                 data_dir: self.data_dir.join(&name),
                 log: self.data_dir.join(format!("{name}.log")),
                 initial_cluster: peers.join(","),
+                optional_flags: self.optional_flags(at),
                 name,
             }
         };
         (0..self.nodes).map(node).collect()
+    }
+
+    fn optional_flags(&self, at: usize) -> Vec<String> {
+        let metrics_port = self.metrics_port.map(|port| port + PORT_STEP * at as u16);
+        let rows = [
+            ("cors", self.cors.clone()),
+            ("host-whitelist", self.host_whitelist.clone()),
+            ("store-access", self.is_private().then(|| "owner".to_owned())),
+            ("listen-metrics-urls", metrics_port.map(|port| format!("http://127.0.0.1:{port}"))),
+        ];
+        rows.into_iter().filter_map(|(name, value)| Some(format!("--{name}={}", value?))).collect()
+    }
+
+    /// Returns whether the store is closed to other local users.
+    pub(super) fn is_private(&self) -> bool {
+        self.store_access.as_ref().map_or(self.containers.containers, |who| who == "owner")
+    }
+
+    /// Closes the logs to other users, in case they can enter the data directory.
+    pub(super) fn make_logs_private(&self) -> Result<()> {
+        let kubernetes = (self.nodes > 1 && !self.no_kubernetes).then(|| self.kubernetes_log());
+        for log in self.nodes().into_iter().map(|node| node.log).chain(kubernetes) {
+            let file = File::options().create(true).append(true).mode(0o600).open(&log);
+            file.and_then(|file| file.set_permissions(Permissions::from_mode(0o600)))
+                .with_context(|| format!("cannot write {}", log.display()))?;
+        }
+        Ok(())
     }
 
     /// How the API server is made.
@@ -112,11 +167,19 @@ impl Options {
         self.data_dir.join("kubernetes.log")
     }
 
-    /// Makes the directory that holds all members and their logs.
-    pub(crate) fn make_data_dir(&self) -> Result<()> {
+    /// Makes the directory that holds all members and their logs, and locks it until the returned
+    /// file is dropped.
+    pub(crate) fn lock_data_dir(&self) -> Result<File> {
         use std::os::unix::fs::DirBuilderExt as _;
         let made = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.data_dir);
-        made.with_context(|| format!("cannot make {}", self.data_dir.display()))
+        let shown = self.data_dir.display();
+        let folder = made.and_then(|()| File::open(&self.data_dir));
+        let folder = folder.with_context(|| format!("cannot make {shown}"))?;
+        // NFS cannot lock a directory. Each member's own lock still holds there.
+        if matches!(folder.try_lock(), Err(TryLockError::WouldBlock)) {
+            bail!("cannot lock data directory {shown}: it is in use by another process");
+        }
+        Ok(folder)
     }
 
     /// Keeps the promise of `--ephemeral`.
@@ -170,12 +233,14 @@ impl Node {
             ("listen-peer-urls", peer_url.clone()),
             ("initial-advertise-peer-urls", peer_url),
             ("initial-cluster", self.initial_cluster.clone()),
-            ("initial-cluster-token", "engram-dev".to_owned()),
+            ("initial-cluster-token", CLUSTER_TOKEN.to_owned()),
+            ("reject-foreign-requests", "true".to_owned()),
             ("log-outputs", self.log.display().to_string()),
             // History must not grow for ever on a developer's laptop.
             ("auto-compaction-retention", "1h".to_owned()),
         ];
-        rows.into_iter().map(|(name, value)| format!("--{name}={value}")).collect()
+        let flags = rows.into_iter().map(|(name, value)| format!("--{name}={value}"));
+        flags.chain(self.optional_flags.iter().cloned()).collect()
     }
 
     /// The same as a configuration.
@@ -204,6 +269,13 @@ mod tests {
             let config = node.config().expect("valid flags");
             assert_eq!(config.initial_cluster.members.len(), 3);
         }
+    }
+
+    #[test]
+    fn containers_make_the_store_private_unless_the_flag_opens_it() {
+        let is_private = |line| options(line).expect("valid").is_private();
+        assert!(is_private("--containers") && is_private("--store-access=owner"));
+        assert!(!is_private("") && !is_private("--containers --store-access=everyone"));
     }
 
     #[test]

@@ -99,9 +99,10 @@ fn kept(options: &Options) -> &'static str {
 }
 
 fn reach(options: &Options) -> &'static str {
-    match options.containers.host {
-        Some(_) => "Local users can become root",
-        None => "Loopback only",
+    match (&options.containers.host, options.is_private()) {
+        (_, true) => "The store admits only you and root",
+        (Some(_), false) => "Local users can become root",
+        (None, false) => "Loopback only",
     }
 }
 

@@ -12,7 +12,7 @@ use super::flags::{self, HostFlags};
 use super::programs;
 
 /// What lasts only as long as the containers do.
-pub(super) const RUN_FOLDER: &str = "/run/engram";
+pub(crate) const RUN_FOLDER: &str = "/run/engram";
 /// Holds the data directory of the node whose containers may be running.
 pub(super) const OWNER_FILE: &str = "/run/engram/data-dir";
 const PID_FILE: &str = "/run/engram/node.pid";

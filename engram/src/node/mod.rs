@@ -35,7 +35,7 @@ use crate::{help, logging, notify};
 pub(crate) use enrolment::Enrolment;
 use flags::NodeAction;
 pub(crate) use flags::{HostFlags, NodeCommand};
-pub(crate) use host::NodeHost;
+pub(crate) use host::{NodeHost, RUN_FOLDER};
 pub(crate) use lifecycle::NodeTask;
 pub(crate) use mounts::ensure_unmounted;
 

@@ -23,6 +23,17 @@ check_rights() {
   holds_now "the node removes a deleted pod" kubectl delete pod client --timeout=90s
 }
 
+check_store_access() {
+  local url=http://127.0.0.1:2379/version
+  holds_now "root reads the store" prints secrets/default/mine engram ctl get --prefix --keys-only /registry/secrets/
+  holds_now "another user does not" fails setpriv --reuid=65534 --regid=65534 --clear-groups curl -fs $url
+  holds "the log names that user" grep 'user 65534 did not start' one/n1.log
+  pod intruder "wget -qO- $url || echo rejected" "hostNetwork: true, restartPolicy: Never"
+  holds "nor does a pod that runs as root on the host's network" prints '^rejected$' kubectl logs intruder
+  holds_now "the log names the reason" grep 'the client runs in a pod' one/n1.log
+  kubectl delete pod intruder >/dev/null
+}
+
 check_services() {
   web web-a "hostname: web-a, subdomain: all" "ports: [{containerPort: 80, hostPort: 8080}]"
   web web-b
@@ -104,6 +115,7 @@ holds_now "the node is ready when the command says so" prints '^one *Ready' kube
 load_image "$(busybox_image)"
 kubectl create secret generic mine --from-literal=word=hello >/dev/null
 check_rights
+check_store_access
 check_services
 check_volumes
 check_restarts

@@ -14,6 +14,7 @@ use services::gathered::GatheredWrites;
 use services::peer::peer_server::{Peer, PeerServer};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
+use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Server;
 use tonic::transport::server::Connected;
 use tonic::{Request, Response, Status, Streaming};
@@ -58,12 +59,21 @@ where
         .initial_stream_window_size(limits::STREAM_WINDOW_BYTES)
         .initial_connection_window_size(limits::CONNECTION_WINDOW_BYTES)
         .max_frame_size(limits::FRAME_BYTES_MAX)
-        .add_service(PeerService::server(handler))
+        .add_service(InterceptedService::new(PeerService::server(handler), reject_web_pages))
         .serve_with_incoming(incoming.map(|accepted| accepted.map(GatheredWrites::answers)));
     tokio::select! {
         biased;
         () = stop => Ok(()),
         served = server => served.map_err(io::Error::other),
+    }
+}
+
+/// Rejects requests with an `Origin`, which browsers send with every POST and peers never do. A
+/// browser can reach this port if it has TLS without client certificates.
+fn reject_web_pages(request: Request<()>) -> Result<Request<()>, Status> {
+    match request.metadata().contains_key("origin") {
+        true => Err(Status::permission_denied("the peer port does not serve web pages")),
+        false => Ok(request),
     }
 }
 

@@ -105,7 +105,7 @@ const DIGESTS: &str = "members compare their state digest all the time";
 const OWN_STEPS: &str = "compaction works in bounded steps of its own";
 const LONG_GONE: &str = "an old flag that etcd ignores as well";
 
-/// Every flag of etcd 3.7, and one of our own.
+/// Every flag of etcd 3.7, and our own.
 #[rustfmt::skip]
 pub const FLAGS: &[Flag] = &[
     works("name", Text, "default", "Human-readable name of this member."),
@@ -284,7 +284,7 @@ pub const FLAGS: &[Flag] = &[
         "the log kept for slow members is bounded in bytes"),
     works("force-new-cluster", Bool, "false",
         "After a loss of quorum: remove all other members and continue alone with this \
-         member's data."),
+         member's data. Acts once, and again only after a start without it."),
     ignored("unsafe-no-fsync", Bool, "false", "the log is always synced"),
     works("config-file", Text, "",
         "etcd's YAML file; flags and variables given beside it do not count, as in etcd."),
@@ -293,6 +293,13 @@ pub const FLAGS: &[Flag] = &[
          backup. Without this flag such a directory is refused."),
     works("console", Text, "loopback",
         "Engram only: who is served the web console at `/console/`: `loopback`, `everywhere` or `off`."),
+    works("reject-foreign-requests", Bool, "false",
+        "Engram only: reject requests from web pages of other origins, and HTTP requests for \
+         unknown host names. --cors and --host-whitelist then list the exceptions, and are empty \
+         by default."),
+    works("store-access", Text, "everyone",
+        "Engram only: with `owner`, only root and the user who started this member may connect to \
+         its client and peer ports, from this machine and not from a pod."),
     long_gone("cluster-active-size"),
     long_gone("cluster-remove-delay"),
     long_gone("cluster-sync-interval"),

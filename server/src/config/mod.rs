@@ -5,6 +5,7 @@
 //! Everything here is a pure function of its inputs: the process environment and the arguments are
 //! read by the binary. Must not know: sockets, files, the rooms below.
 
+mod access;
 mod cluster;
 mod console;
 mod discovery;

@@ -11,7 +11,8 @@ use super::tls::TlsSettings;
 use super::values::Values;
 use super::{
     ConfigError, ConsoleReach, DiscoveryDomain, DiscoverySettings, Endpoint, FeatureGates, Flag,
-    FlagValues, InitialCluster, Machine, SpanSettings, Treatment, discovery, gates, logs, spans,
+    FlagValues, InitialCluster, Machine, SpanSettings, Treatment, access, discovery, gates, logs,
+    spans,
 };
 use crate::auth::AuthTokenOptions;
 use crate::limits::{
@@ -172,9 +173,13 @@ pub struct ServerConfig {
     pub spans: Option<SpanSettings>,
     /// Whether `/debug/pprof/` is served.
     pub enable_pprof: bool,
-    /// Origins that browsers may ask from; empty or `*` for all.
+    /// `--store-access=owner`.
+    pub admits_only_owner: bool,
+    /// Whether other origins and host names than the member's own are rejected, unless listed.
+    pub reject_foreign_requests: bool,
+    /// Origins that browsers may ask from; `*` for all.
     pub cors: Vec<String>,
-    /// Host names that clients without TLS may call us by; empty or `*` for all.
+    /// Host names that clients without TLS may call us by; `*` for all.
     pub host_whitelist: Vec<String>,
     /// What was given, without passwords, for the first line of the log.
     pub given: FlagValues,
@@ -245,8 +250,6 @@ pub fn resolve(mut given: FlagValues, machine: &dyn Machine) -> Result<Resolutio
     check_the_rest(&values, &mut warnings)?;
     let (initial_cluster, founding_error) =
         initial_cluster(&values, &name, &urls.advertise_peer, refused);
-    let compaction_mode = values.text("auto-compaction-mode");
-    let retention = values.text("auto-compaction-retention");
     let config = ServerConfig {
         data_dir: data_dir(&values, &name),
         import_etcd_data: values.switch("import-etcd-data"),
@@ -280,7 +283,7 @@ pub fn resolve(mut given: FlagValues, machine: &dyn Machine) -> Result<Resolutio
         keepalive_interval: keepalive_interval(&values),
         keepalive_timeout: Some(values.duration("grpc-keepalive-timeout")).filter(not_zero),
         watch_progress_interval: values.duration("watch-progress-notify-interval"),
-        auto_compaction: auto_compaction(compaction_mode, retention, &mut warnings)?,
+        auto_compaction: auto_compaction(&values, &mut warnings)?,
         log_level: logs::level(values.text("log-level"))?,
         log_format: logs::format(values.text("log-format"))?,
         log_rotation: logs::rotation(&values)?,
@@ -291,8 +294,10 @@ pub fn resolve(mut given: FlagValues, machine: &dyn Machine) -> Result<Resolutio
         console: ConsoleReach::read(values.text("console"))?,
         spans: spans::read(&values)?,
         enable_pprof: values.switch("enable-pprof"),
-        cors: origins(&values)?,
-        host_whitelist: values.list("host-whitelist"),
+        admits_only_owner: access::admits_only_owner(&values)?,
+        reject_foreign_requests: values.switch("reject-foreign-requests"),
+        cors: access::origins(&values)?,
+        host_whitelist: access::allowed(&values, "host-whitelist"),
         auth_token: AuthTokenOptions::read(values.text("auth-token"), &mut warnings)
             .map_err(|error| ConfigError::unusable(error.to_string()))?,
         auth_token_ttl: auth_token_ttl(values.number("auth-token-ttl")),
@@ -392,15 +397,6 @@ fn same_as_default(flag: &Flag, value: &str) -> bool {
         || matches!(flag.kind, super::FlagKind::Bool) && go_bool(value) == go_bool(flag.default)
         || matches!(flag.kind, super::FlagKind::Duration)
             && go_duration(value) == go_duration(flag.default)
-}
-
-/// Compat: an origin must have the form of a URL with a port.
-fn origins(values: &Values<'_>) -> Result<Vec<String>, ConfigError> {
-    let text = values.text("cors");
-    if !matches!(text, "" | "*") {
-        Endpoint::read_list(text)?;
-    }
-    Ok(values.list("cors"))
 }
 
 /// *Source*: grpc-go, when etcd sets nothing because of a zero.
@@ -539,11 +535,11 @@ fn request_bytes(bytes: u64, warnings: &mut Vec<String>) -> Result<usize, Config
 /// *Source*: etcd `parseCompactionRetention`: a number counts revisions or hours, all else is a
 /// duration.
 fn auto_compaction(
-    mode: &str,
-    retention: &str,
+    values: &Values<'_>,
     warnings: &mut Vec<String>,
 ) -> Result<AutoCompaction, ConfigError> {
-    let by_revision = match mode {
+    let retention = values.text("auto-compaction-retention");
+    let by_revision = match values.text("auto-compaction-mode") {
         "revision" => true,
         "periodic" => false,
         "" => return Err(ConfigError::unusable("undefined auto-compaction-mode")),

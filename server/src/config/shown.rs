@@ -70,6 +70,12 @@ pub(super) const SHOWN: &[(&str, &[&str])] = &[
         &["enable-grpc-gateway", "enable-pprof"],
     ),
     ("services/gateway::unknown_hosts_and_origins_are_kept_out", &["cors", "host-whitelist"]),
+    (
+        "binary/foreign_requests::a_protected_member_serves_its_advertised_names_on_every_port",
+        &["reject-foreign-requests"],
+    ),
+    ("binary/store_access::another_user_reaches_no_port_and_no_file", &["store-access"]),
+    ("binary/force_once::a_forgotten_flag_does_not_force_again", &["force-new-cluster"]),
     ("binary/console::other_host_names_are_served_only_when_asked_for", &["console"]),
 ];
 

@@ -29,7 +29,7 @@ use super::in_process::InProcessUser;
 use super::services::Services;
 use crate::auth::Caller;
 use crate::errors::status;
-use crate::http::not_found;
+use crate::http::{Access, not_found};
 use crate::member::Member;
 use crate::metrics::calls::{CallInProgress, Calls};
 use crate::rpc::LongAnswer;
@@ -60,6 +60,7 @@ pub(crate) struct Dispatch(Arc<DispatchTargets>);
 struct DispatchTargets {
     grpc: GrpcDoor,
     http: axum::Router,
+    access: Access,
     serves: PortServices,
 }
 
@@ -68,7 +69,8 @@ impl Dispatch {
     pub(crate) fn new(member: &Arc<Member>, serves: PortServices) -> Self {
         let grpc = GrpcDoor::new(Arc::clone(member));
         let http = crate::http::client_pages(Arc::clone(member), grpc.clone());
-        Dispatch(Arc::new(DispatchTargets { grpc, http, serves }))
+        let access = Access::new(member.config());
+        Dispatch(Arc::new(DispatchTargets { grpc, http, access, serves }))
     }
 }
 
@@ -309,6 +311,9 @@ impl tower::Service<Request<Body>> for Dispatch {
         let joined = &*self.0;
         if joined.serves == PortServices::Http || !is_call(&request) {
             return joined.page(request);
+        }
+        if let Err(rejection) = joined.access.check_call(&request) {
+            return DispatchFuture::refused(rejection, None);
         }
         match grpc_go::timeout(request.headers()) {
             Ok(timeout) => joined.grpc.0.grpc(request, timeout),

@@ -22,6 +22,14 @@ use crate::tls::TlsSide;
 /// Connections that the kernel holds until they are accepted.
 const BACKLOG: i32 = 1024;
 
+/// Decides whether a TCP connection is served, before anything is read from it.
+pub trait ConnectionFilter: std::fmt::Debug + Send + Sync {
+    /// Checks the connection from `remote` to `local`. May block.
+    ///
+    /// *Errors*: the reason for the rejection, for the log.
+    fn check(&self, remote: SocketAddr, local: SocketAddr) -> Result<(), String>;
+}
+
 /// A bound address that does not listen yet: clients are refused at once instead of hanging.
 #[derive(Debug)]
 pub struct ReservedAddress {
@@ -30,6 +38,7 @@ pub struct ReservedAddress {
     url: String,
     plain: bool,
     secure: bool,
+    filter: Option<Arc<dyn ConnectionFilter>>,
 }
 
 /// What an address is, once it is resolved.
@@ -106,7 +115,7 @@ fn bind(url: &Endpoint, at: BindAddress, options: SocketOptions) -> io::Result<R
     };
     socket.set_nonblocking(true)?;
     let secure = url.is_secure();
-    Ok(ReservedAddress { socket, at, url: url.text.clone(), plain: !secure, secure })
+    Ok(ReservedAddress { socket, at, url: url.text.clone(), plain: !secure, secure, filter: None })
 }
 
 /// The wildcard of IPv6 takes connections over IPv4 too.
@@ -144,6 +153,11 @@ fn remove_stale(path: &Path) -> io::Result<()> {
 }
 
 impl ReservedAddress {
+    /// Serves only the connections that `filter` admits.
+    pub fn set_filter(&mut self, filter: Arc<dyn ConnectionFilter>) {
+        self.filter = Some(filter);
+    }
+
     /// Begins to listen without TLS. Must be called on a tokio runtime.
     ///
     /// *Errors*: also when another process took the port meanwhile, and for a secure URL.
@@ -178,6 +192,7 @@ impl ReservedAddress {
             plain: self.plain,
             tls: tls.filter(|_| self.secure).cloned(),
             url: self.url,
+            filter: self.filter,
             slots: Arc::new(Semaphore::new(connections_max.min(Semaphore::MAX_PERMITS))),
             _file: file.map(SocketFile),
         })
@@ -196,6 +211,7 @@ pub struct Listener {
     pub(crate) url: String,
     /// One for each connection that may be open.
     pub(crate) slots: Arc<Semaphore>,
+    filter: Option<Arc<dyn ConnectionFilter>>,
     _file: Option<SocketFile>,
 }
 
@@ -233,9 +249,27 @@ impl Listener {
         }
     }
 
+    async fn check(&self, stream: &TcpStream, remote: SocketAddr) -> io::Result<()> {
+        let Some(filter) = self.filter.clone() else { return Ok(()) };
+        let local = stream.local_addr()?;
+        let verdict = tokio::task::spawn_blocking(move || filter.check(remote, local)).await?;
+        verdict.map_err(io::Error::other)?;
+        // Order: after the filter. If the connection was reset meanwhile, the filter may have
+        // judged a new connection between the same addresses.
+        stream.peer_addr().map(drop)
+    }
+
     pub(crate) async fn accept(&self) -> io::Result<SocketStream> {
         match &self.socket {
-            ListenerSocket::Tcp(listener) => Ok(SocketStream::Tcp(listener.accept().await?.0)),
+            ListenerSocket::Tcp(listener) => loop {
+                let (stream, remote) = listener.accept().await?;
+                match self.check(&stream, remote).await {
+                    Ok(()) => return Ok(SocketStream::Tcp(stream)),
+                    Err(error) => tracing::warn!(
+                        "remote-addr" = %remote, address = self.url, %error, "rejected connection"
+                    ),
+                }
+            },
             ListenerSocket::Unix(listener) => Ok(SocketStream::Unix(listener.accept().await?.0)),
         }
     }

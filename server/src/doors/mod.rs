@@ -27,7 +27,7 @@ pub(crate) use connection::Traffic;
 pub use connection::{Connection, ConnectionInfo, PeerCertificate};
 pub(crate) use dispatch::{GrpcDoor, MeteredBody};
 pub use in_process::{ClientService, client_service};
-pub use listen::{Listener, ReservedAddress, reserve, reserve_all};
+pub use listen::{ConnectionFilter, Listener, ReservedAddress, reserve, reserve_all};
 pub use serve::{serve_client_http, serve_clients, serve_metrics};
 pub(crate) use stream_end::StreamEnd;
 pub use threads::{ClientRuntimes, ClientThreads};

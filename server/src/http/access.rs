@@ -5,44 +5,138 @@
 //! Compat: etcd's order: host, then the headers for other origins, then OPTIONS, then the pages.
 //! Must not know: the pages.
 
+use std::borrow::Cow;
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use axum::extract::{Request, State};
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, Uri, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
+use raft::PeerUrl;
+use tonic::Status;
 
 use super::pages::plain_error;
+use crate::config::ServerConfig;
 use crate::doors::ConnectionInfo;
 
-/// What the flags allow; an empty list or `*` allows all.
+/// The host names and origins that the flags allow.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Access {
-    /// Host names, without ports.
-    pub(crate) hosts: Vec<String>,
-    /// Origins, as browsers name them.
-    pub(crate) origins: Vec<String>,
+    /// Host names, without ports; `*` allows all.
+    hosts: Vec<String>,
+    /// Origins, as browsers name them; `*` allows all.
+    origins: Vec<String>,
+    /// `--reject-foreign-requests`. Without it, as in etcd, an empty list allows all, and a foreign
+    /// origin is served but cannot read the response.
+    rejects_foreign: bool,
+}
+
+/// Why a request is rejected.
+#[derive(Debug, PartialEq, Eq)]
+enum Foreign {
+    Host(String),
+    Origin(String),
 }
 
 impl Access {
+    pub(crate) fn new(config: &ServerConfig) -> Self {
+        let rejects_foreign = config.reject_foreign_requests;
+        let mut hosts = config.host_whitelist.clone();
+        if rejects_foreign {
+            let advertised = config.advertise_client_urls.iter().chain(&config.advertise_peer_urls);
+            hosts.extend(advertised.map(|url| url.host.clone()));
+            hosts.push("localhost".to_owned());
+        }
+        Access { hosts, origins: config.cors.clone(), rejects_foreign }
+    }
+
+    /// Rejects a gRPC call from a foreign web page. A call without `Origin` is not a browser's, and
+    /// its authority is not checked: gRPC libraries often send one name to all members.
+    pub(crate) fn check_call<B>(&self, request: &Request<B>) -> Result<(), Status> {
+        if !self.rejects_foreign || !request.headers().contains_key(header::ORIGIN) {
+            return Ok(());
+        }
+        self.check(request).map_err(|foreign| Status::permission_denied(foreign.report().1))
+    }
+
+    fn check<B>(&self, request: &Request<B>) -> Result<(), Foreign> {
+        let connection = request.extensions().get::<ConnectionInfo>();
+        let secure = connection.is_some_and(|info| info.secure);
+        // Browsers cannot open unix sockets, whose clients make a host name up.
+        let is_unix = self.rejects_foreign && connection.is_some_and(|info| info.local.is_none());
+        let host = host_name(request.uri(), request.headers());
+        if !secure && !is_unix && !self.allows_host(&host) {
+            return Err(Foreign::Host(host));
+        }
+        if !self.rejects_foreign {
+            return Ok(());
+        }
+        for origin in request.headers().get_all(header::ORIGIN) {
+            let scheme = if secure { "https" } else { "http" };
+            let own = format!("{scheme}://{}", authority(request.uri(), request.headers()));
+            if !is_same_origin(&own, origin) && self.origin(Some(origin)).is_none() {
+                return Err(Foreign::Origin(String::from_utf8_lossy(origin.as_bytes()).into()));
+            }
+        }
+        Ok(())
+    }
+
     fn allows_host(&self, host: &str) -> bool {
-        allows(&self.hosts, |allowed| allowed.eq_ignore_ascii_case(host))
+        // DNS rebinding needs a name, and browsers always send a host.
+        let is_no_name = host.is_empty() || host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok();
+        (self.rejects_foreign && is_no_name)
+            || self.allows(&self.hosts, |allowed| allowed.eq_ignore_ascii_case(host))
     }
 
     /// The origin to name in an answer to a request from `origin`.
     fn origin(&self, origin: Option<&HeaderValue>) -> Option<HeaderValue> {
-        if allows(&self.origins, |_| false) {
+        if self.allows(&self.origins, |_| false) {
             return Some(HeaderValue::from_static("*"));
         }
-        let asking = raft::PeerUrl::read(origin?.to_str().ok()?);
-        // Browsers leave the port of the scheme out, and the flag must have one.
-        let is_asking = |allowed: &str| raft::PeerUrl::read(allowed) == asking;
-        origin.filter(|_| allows(&self.origins, is_asking)).cloned()
+        let origin = origin?;
+        self.allows(&self.origins, |allowed| is_same_origin(allowed, origin))
+            .then(|| origin.clone())
+    }
+
+    fn allows(&self, list: &[String], is_meant: impl Fn(&str) -> bool) -> bool {
+        (list.is_empty() && !self.rejects_foreign)
+            || list.iter().any(|allowed| allowed == "*" || is_meant(allowed))
     }
 }
 
-fn allows(list: &[String], is_meant: impl Fn(&str) -> bool) -> bool {
-    list.is_empty() || list.iter().any(|allowed| allowed == "*" || is_meant(allowed))
+/// Compares by meaning: browsers leave the port of the scheme out, and the flag must have one.
+fn is_same_origin(url: &str, origin: &HeaderValue) -> bool {
+    origin.to_str().is_ok_and(|origin| PeerUrl::read(origin) == PeerUrl::read(url))
+}
+
+impl Foreign {
+    /// Logs the rejection, and returns the status and the message for the client.
+    fn report(&self) -> (StatusCode, String) {
+        match self {
+            Foreign::Host(host) => {
+                tracing::warn!(host, "rejecting HTTP request to prevent DNS rebinding attacks");
+                (StatusCode::MISDIRECTED_REQUEST, misdirected(host))
+            }
+            Foreign::Origin(origin) => {
+                tracing::warn!(origin, "rejecting request from a web page of another origin");
+                let message = format!("the origin {origin:?} is not allowed; --cors can allow it");
+                (StatusCode::FORBIDDEN, message)
+            }
+        }
+    }
+}
+
+/// Checks the host and the origin alone, for a metrics listener.
+pub(super) async fn reject_foreign(
+    State(access): State<Arc<Access>>,
+    request: Request,
+    next: Next,
+) -> Response {
+    match access.check(&request).map_err(|foreign| foreign.report()) {
+        Ok(()) => next.run(request).await,
+        Err((status, message)) => plain_error(status, &message),
+    }
 }
 
 /// Checks a request before the pages see it.
@@ -51,11 +145,9 @@ pub(super) async fn guard(
     request: Request,
     next: Next,
 ) -> Response {
-    let secure = request.extensions().get::<ConnectionInfo>().is_some_and(|info| info.secure);
-    let host = host_name(request.uri(), request.headers());
-    if !secure && !access.allows_host(&host) {
-        tracing::warn!(host, "rejecting HTTP request to prevent DNS rebinding attacks");
-        return plain_error(StatusCode::MISDIRECTED_REQUEST, &misdirected(&host));
+    if let Err(foreign) = access.check(&request) {
+        let (status, message) = foreign.report();
+        return plain_error(status, &message);
     }
     let origin = access.origin(request.headers().get(header::ORIGIN));
     let mut response = match request.method() {
@@ -77,10 +169,15 @@ pub(super) async fn guard(
     response
 }
 
+/// Returns the host and port that the request is addressed to.
+fn authority<'a>(uri: &'a Uri, headers: &'a HeaderMap) -> Cow<'a, str> {
+    let header = headers.get(header::HOST).map(|host| String::from_utf8_lossy(host.as_bytes()));
+    uri.authority().map(|host| host.as_str().into()).or(header).unwrap_or_default()
+}
+
 /// The name that the client called us by, without the port.
 pub(super) fn host_name(uri: &Uri, headers: &HeaderMap) -> String {
-    let header = headers.get(header::HOST).map(|host| String::from_utf8_lossy(host.as_bytes()));
-    let host = uri.authority().map(|host| host.as_str().into()).or(header).unwrap_or_default();
+    let host = authority(uri, headers);
     match host.rsplit_once(':') {
         // Without brackets, more than one colon is no host and port.
         Some((name, _)) if !name.contains(':') => name.to_owned(),
@@ -159,7 +256,8 @@ mod tests {
 
     #[test]
     fn names_and_origins_are_allowed_by_their_lists() {
-        let access = Access { hosts: vec!["a".into()], origins: vec!["http://b:1".into()] };
+        let (hosts, origins) = (vec!["a".into()], vec!["http://b:1".into()]);
+        let access = Access { hosts, origins, rejects_foreign: false };
         assert!(access.allows_host("a") && !access.allows_host("b"));
         assert!(access.allows_host("A"), "names have no case");
         assert!(Access::default().allows_host("b"));
@@ -170,6 +268,21 @@ mod tests {
         let access = Access { origins: vec!["http://Shop:80".into()], ..Access::default() };
         let origin = HeaderValue::from_static("http://shop");
         assert_eq!(access.origin(Some(&origin)), Some(origin), "as browsers write it");
+    }
+
+    #[test]
+    fn over_tls_the_origin_is_checked_and_the_host_is_not() {
+        let access = Access { rejects_foreign: true, ..Access::default() };
+        let check = |origin: &str| {
+            let local = Some(([192, 0, 2, 1], 443).into());
+            let connection = ConnectionInfo { secure: true, local, ..ConnectionInfo::default() };
+            let request = Request::post("https://store.example/v3/kv/put").extension(connection);
+            access.check(&request.header(header::ORIGIN, origin).body(()).expect("valid"))
+        };
+        assert_eq!(check("https://store.example"), Ok(()));
+        for origin in ["http://store.example", "https://store.example:8443", "null", ""] {
+            assert_eq!(check(origin), Err(Foreign::Origin(origin.to_owned())));
+        }
     }
 
     #[test]

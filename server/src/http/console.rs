@@ -93,7 +93,8 @@ fn file(name: &str) -> Response {
         (header::CONTENT_TYPE, content_type),
         (header::CONTENT_SECURITY_POLICY, POLICY),
         (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
-        (header::REFERRER_POLICY, "no-referrer"),
+        // With `no-referrer`, some browsers would send the console's requests with `Origin: null`.
+        (header::REFERRER_POLICY, "same-origin"),
         // After an upgrade, old and new modules must not mix.
         (header::CACHE_CONTROL, "no-cache"),
     ];

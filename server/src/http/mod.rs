@@ -10,6 +10,7 @@ mod health;
 mod pages;
 mod tables;
 
+pub(crate) use access::Access;
 pub(crate) use gateway::Gateway;
 pub use gateway::{GATEWAY_PATHS, fuzz_gateway};
 pub(crate) use health::ProbeCheck;

@@ -10,7 +10,7 @@ use axum::middleware::from_fn_with_state;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodRouter, any, get};
 
-use super::access::{Access, guard};
+use super::access::{Access, guard, reject_foreign};
 use super::health::{ProbeCheck, health, run_checks};
 use super::{Gateway, console, debug};
 use crate::config::ConsoleReach;
@@ -24,7 +24,7 @@ type MemberState = State<Arc<Member>>;
 /// The pages of the client port.
 pub(crate) fn client_pages(member: Arc<Member>, grpc: GrpcDoor) -> Router {
     let config = member.config();
-    let access = Access { hosts: config.host_whitelist.clone(), origins: config.cors.clone() };
+    let access = Access::new(config);
     let mut router = observed(Router::new())
         .route("/version", only_get(get(version)))
         .route("/engram/state", only_get(get(state_page)))
@@ -53,7 +53,13 @@ pub(crate) fn client_pages(member: Arc<Member>, grpc: GrpcDoor) -> Router {
 
 /// The pages of a metrics listener.
 pub(crate) fn metrics_pages(member: Arc<Member>) -> Router {
-    observed(Router::new()).fallback(not_found).with_state(member)
+    let mut router = observed(Router::new()).fallback(not_found);
+    // Compat: etcd checks neither hosts nor origins here.
+    if member.config().reject_foreign_requests {
+        let access = Arc::new(Access::new(member.config()));
+        router = router.layer(from_fn_with_state(access, reject_foreign));
+    }
+    router.with_state(member)
 }
 
 /// An unknown path.

@@ -437,7 +437,7 @@ pub(crate) const CRATES: &[(&str, CrateOwner)] = &[
             "sim",
         ]),
     ),
-    ("socket2", Rooms(&["server", "raft_transport", "apiserver", "programs"])),
+    ("socket2", Rooms(&["server", "raft_transport", "apiserver", "programs", "engram"])),
     ("url", Rooms(&["server", "apiserver"])),
     (
         "tokio-stream",

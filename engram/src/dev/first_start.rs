@@ -1,0 +1,69 @@
+//! Rejects flags that contradict the first start in a data directory. Another `--nodes` would found
+//! a second cluster or wait for missing members, and the members of a quorum know each other by
+//! their ports.
+//!
+//! Invariant: nothing is written. The first flags follow from the ids in a member's identity file,
+//! which every release has written.
+
+use std::fs;
+
+use anyhow::{Result, ensure};
+use raft::{Identity, cluster_id, static_member_id};
+use store::MemberId;
+
+use super::options::{CLIENT_PORT_MAX, CLUSTER_TOKEN, NODES_MAX, Options, peer_url};
+
+/// The flags that founded a cluster.
+struct FirstStart {
+    nodes: usize,
+    /// `None` if the port may change, or is unknown.
+    client_port: Option<u16>,
+}
+
+/// *Errors*: the data directory needs other flags; the message names them.
+pub(super) fn check(options: &Options) -> Result<()> {
+    let Some(first) = FirstStart::read(options) else { return Ok(()) };
+    let (folder, nodes) = (options.data_dir.display(), first.nodes);
+    ensure!(
+        nodes == options.nodes,
+        "the cluster in {folder} needs --nodes {nodes}, as at its first start; --nodes {} needs \
+         another --data-dir",
+        options.nodes
+    );
+    let port = first.client_port.unwrap_or(options.client_port);
+    ensure!(
+        port == options.client_port,
+        "the cluster in {folder} needs --client-port {port}, as at its first start"
+    );
+    Ok(())
+}
+
+impl FirstStart {
+    /// Returns `None` if no member has started here yet.
+    fn read(options: &Options) -> Option<Self> {
+        let identity_of = |at: usize| {
+            let bytes =
+                fs::read(options.data_dir.join(format!("n{}/member/raft/identity", at + 1)));
+            Some((at, Identity::decode(&bytes.ok()?).ok()?))
+        };
+        let members: Vec<(usize, Identity)> = (0..NODES_MAX).filter_map(identity_of).collect();
+        let (at, identity) = *members.first()?;
+        if cluster_id([identity.member_id]) == identity.cluster_id {
+            return Some(Self { nodes: 1, client_port: None });
+        }
+        // An id is a hash of the member's port, so the port can only be found by trying.
+        let mut ports = std::iter::once(options.client_port).chain(1..=CLIENT_PORT_MAX);
+        let client_port = ports.find(|port| member_id(*port, at) == identity.member_id);
+        let founded = |port: u16| {
+            let id = |nodes: usize| cluster_id((0..nodes).map(|at| member_id(port, at)));
+            [3, NODES_MAX].into_iter().find(|nodes| id(*nodes) == identity.cluster_id)
+        };
+        // Members that were restored from a snapshot have other ids.
+        let present = (members.last()?.0 + 1) | 1;
+        Some(Self { nodes: client_port.and_then(founded).unwrap_or(present), client_port })
+    }
+}
+
+fn member_id(first_client_port: u16, at: usize) -> MemberId {
+    static_member_id(&[peer_url(first_client_port, at)], CLUSTER_TOKEN)
+}

@@ -1,0 +1,76 @@
+//! A later start of `engram dev` with other flags does no damage.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::time::SystemTime;
+
+use rustix::process::Signal;
+
+use crate::support::{PATIENCE, Process, free_ports, run};
+
+/// Returns every file and folder with the time of its last change.
+fn changes(path: &Path) -> BTreeMap<PathBuf, SystemTime> {
+    let changed = path.metadata().and_then(|metadata| metadata.modified()).expect("it exists");
+    let children = path.read_dir().into_iter().flatten().flatten();
+    children.flat_map(|child| changes(&child.path())).chain([(path.into(), changed)]).collect()
+}
+
+async fn start(folder: &Path, port: u16, nodes: &str) -> Process {
+    Process::dev(folder, port, &["--no-kubernetes", "--nodes", nodes]).await.0
+}
+
+async fn first_start(folder: &Path, port: u16, nodes: &str) {
+    let mut dev = start(folder, port, nodes).await;
+    dev.put("key", "kept").await;
+    dev.end(Signal::TERM).await;
+}
+
+async fn assert_fails(folder: &Path, port: u16, flags: &str, message: &str) {
+    let folder = folder.display();
+    let line = format!("dev --no-kubernetes --data-dir {folder} --client-port {port} {flags}");
+    let words: Vec<&str> = line.split(' ').collect();
+    let (code, _, error) = tokio::time::timeout(PATIENCE, run(&words)).await.expect("it exits");
+    assert!(code == 1 && error.contains(message), "{line}: {error}");
+}
+
+#[tokio::test]
+async fn another_number_of_members_is_rejected_and_changes_nothing() {
+    for (first, others) in [("1", ["3", "5"]), ("3", ["1", "5"])] {
+        let (folder, port) = (tempfile::tempdir().expect("a folder"), free_ports());
+        first_start(folder.path(), port, first).await;
+        let before = changes(folder.path());
+        for other in others {
+            let (flags, message) =
+                (format!("--nodes {other} --ephemeral"), format!("needs --nodes {first}"));
+            assert_fails(folder.path(), port, &flags, &message).await;
+        }
+        assert_eq!(changes(folder.path()), before);
+        let dev = start(folder.path(), port, first).await;
+        assert_eq!(dev.get("key").await.as_deref(), Some("kept"));
+    }
+}
+
+#[tokio::test]
+async fn a_quorum_keeps_its_ports_and_its_size_when_a_folder_is_lost() {
+    let (folder, port) = (tempfile::tempdir().expect("a folder"), free_ports());
+    first_start(folder.path(), port, "3").await;
+    let message = format!("needs --client-port {port}");
+    assert_fails(folder.path(), free_ports(), "--nodes 3", &message).await;
+    for member in ["n2", "n3"] {
+        std::fs::remove_dir_all(folder.path().join(member)).expect("removed");
+    }
+    assert_fails(folder.path(), port, "--nodes 1", "needs --nodes 3").await;
+}
+
+#[tokio::test]
+async fn a_start_that_fails_removes_no_data_and_one_member_may_change_its_port() {
+    let (folder, port) = (tempfile::tempdir().expect("a folder"), free_ports());
+    let mut dev = start(folder.path(), port, "1").await;
+    dev.put("key", "kept").await;
+    assert_fails(folder.path(), free_ports(), "--ephemeral", "in use by another process").await;
+    dev.end(Signal::TERM).await;
+    let _taken = std::net::TcpListener::bind(("127.0.0.1", port)).expect("free");
+    assert_fails(folder.path(), port, "--ephemeral", "address already in use").await;
+    let dev = start(folder.path(), free_ports(), "1").await;
+    assert_eq!(dev.get("key").await.as_deref(), Some("kept"));
+}
