@@ -23,20 +23,20 @@ use self::shapes::{CONFIG_MAPS, JSON, PODS, Request, YAML, create, list, pod};
 use crate::support::{PATIENCE, Process, command, engram, free_ports};
 
 /// An API server with two worker threads, and the users `ann` and `joe`.
-struct Server {
+struct MeasuredServer {
     api: Process,
     tls: TlsConnector,
     _store: Process,
     _folder: TempDir,
 }
 
-struct Response {
+struct HttpReply {
     code: u16,
     warning_bytes: usize,
     text: String,
 }
 
-impl Server {
+impl MeasuredServer {
     async fn start() -> Self {
         let folder = tempfile::tempdir().expect("a folder");
         let (store_port, path) = (free_ports(), folder.path());
@@ -72,7 +72,7 @@ impl Server {
         Self { api, tls: Arc::new(config).into(), _store: store, _folder: folder }
     }
 
-    async fn send(&self, user: &str, request: &Request) -> Response {
+    async fn send(&self, user: &str, request: &Request) -> HttpReply {
         let socket = TcpStream::connect(("127.0.0.1", self.api.port)).await.expect("it listens");
         socket.set_nodelay(true).expect("an option of TCP");
         let name = ServerName::try_from("localhost").expect("a name");
@@ -98,7 +98,7 @@ impl Server {
         let body =
             if is_watch { Bytes::new() } else { body.collect().await.expect("a body").to_bytes() };
         let text = String::from_utf8_lossy(&body).into();
-        Response { code: head.status.as_u16(), warning_bytes, text }
+        HttpReply { code: head.status.as_u16(), warning_bytes, text }
     }
 
     fn pid(&self) -> String {
@@ -123,12 +123,12 @@ impl Server {
         let last = requests.pop().expect("one request");
         for request in &requests {
             // An earlier attempt may have created the object.
-            let Response { code, text, .. } = self.send("ann", request).await;
+            let HttpReply { code, text, .. } = self.send("ann", request).await;
             assert!([200, 201, 409].contains(&code), "{name}: {code} {text:.500}");
         }
         let before_ms = self.cpu_ms();
         let response = tokio::time::timeout(2 * PATIENCE, self.send("ann", &last)).await;
-        let Response { code, warning_bytes, text } = response.expect(name);
+        let HttpReply { code, warning_bytes, text } = response.expect(name);
         assert!(shape.codes.contains(&code), "{name}: {code} {text:.500}");
         assert!(warning_bytes < 6000, "{name}: {warning_bytes} bytes of warnings");
         assert!(text.len() < 8 << 20, "{name}: a response of {} bytes", text.len());
@@ -144,7 +144,7 @@ fn status_field(pid: &str, name: &str) -> String {
 
 #[tokio::test]
 async fn cpu_time_grows_linearly_with_the_size_of_a_request() {
-    let server = Server::start().await;
+    let server = MeasuredServer::start().await;
     server.send("ann", &shapes::definition()).await;
     let widgets = Request::get(shapes::WIDGETS);
     let served = async { while server.send("ann", &widgets).await.code != 200 {} };
@@ -182,14 +182,14 @@ async fn a_body_cannot_multiply_into_hundreds_of_megabytes() {
             {{"{text}{text}{text}":{{{unknown}"x":1}}}}}}}}}}]}}}}"#
     );
     let definitions = shapes::definition().path + "?fieldValidation=Strict";
-    let server = Server::start().await;
+    let server = MeasuredServer::start().await;
     let before_mib = server.peak_memory_mib();
     for (request, reason) in [
         (Request::new("POST", CONFIG_MAPS, YAML, anchors), "excessive aliasing"),
         (Request::new("POST", CONFIG_MAPS, JSON, wide), "more than 131072 non-empty objects"),
         (Request::new("POST", &definitions, JSON, long_path), "unknown field"),
     ] {
-        let Response { code, text, .. } = server.send("ann", &request).await;
+        let HttpReply { code, text, .. } = server.send("ann", &request).await;
         let grown_mib = server.peak_memory_mib() - before_mib;
         assert!(grown_mib < 256, "{reason}: {grown_mib} MiB");
         assert!(code == 400 && text.contains(reason), "{code} {text:.500}");
@@ -199,7 +199,7 @@ async fn a_body_cannot_multiply_into_hundreds_of_megabytes() {
 #[tokio::test]
 async fn large_requests_block_neither_health_checks_nor_other_users() {
     const AT_ONCE: u64 = 4;
-    let server = Server::start().await;
+    let server = MeasuredServer::start().await;
     let labels = |count| -> Value { (0..count).map(|at| (format!("label-{at}"), "v")).collect() };
     let large = json!({"metadata": {"name": "large", "labels": labels(15_000)}});
     let stored =
@@ -237,7 +237,7 @@ async fn large_requests_block_neither_health_checks_nor_other_users() {
 
 #[tokio::test]
 async fn extreme_timeouts_and_times_cause_no_server_error() {
-    let server = Server::start().await;
+    let server = MeasuredServer::start().await;
     let path = format!("{CONFIG_MAPS}?watch=1&allowWatchBookmarks=1&timeoutSeconds={}", i64::MAX);
     assert_eq!(server.send("ann", &Request::get(&path)).await.code, 200);
     for (time, code) in [

@@ -243,21 +243,7 @@ impl ResourceRequest<'_> {
         match verb {
             // These are answered elsewhere.
             Verb::Watch | Verb::Patch => Err(Status::method_not_allowed()),
-            Verb::List => {
-                let mut options = ListOptions::from_query(pairs)?;
-                options.is_metadata_only = form.is_metadata_only();
-                let selectors = options.label_selector.len() + options.field_selector.len();
-                let listed = self.run(selectors, registry.list(context, target, &options)).await?;
-                let mut answer = match CachedEncoder::new(self, form, true) {
-                    Some(encoder) => lists::in_protobuf(self, &encoder, &listed, form).await,
-                    None => {
-                        let bytes = lists::decoded_bytes(self, &listed, form);
-                        self.run(bytes, async { lists::answer(self, &listed, form) }).await
-                    }
-                }?;
-                warn(&mut answer, &context.warnings.all());
-                Ok(answer)
-            }
+            Verb::List => self.list(form).await,
             Verb::Get => {
                 let options = GetOptions::from_query(pairs)?;
                 let bytes = if self.sends_cached_json(form) { 0 } else { self.stored_bytes() };
@@ -270,11 +256,8 @@ impl ResourceRequest<'_> {
                 let create = Box::pin(async {
                     let input = self.input(&bytes)?;
                     let said = field_warnings(&input, options.field_validation);
-                    self.written(
-                        registry.create(context, target, input, &options).await,
-                        &said,
-                        form,
-                    )
+                    let outcome = registry.create(context, target, input, &options).await;
+                    self.written(outcome, &said, form)
                 });
                 self.run_write(&bytes, create).await
             }
@@ -284,11 +267,8 @@ impl ResourceRequest<'_> {
                 let update = Box::pin(async {
                     let input = self.input(&bytes)?;
                     let said = field_warnings(&input, options.field_validation);
-                    self.written(
-                        registry.update(context, target, input, &options).await,
-                        &said,
-                        form,
-                    )
+                    let outcome = registry.update(context, target, input, &options).await;
+                    self.written(outcome, &said, form)
                 });
                 self.run_write(&bytes, update).await
             }
@@ -313,6 +293,23 @@ impl ResourceRequest<'_> {
                 self.run_write(&bytes, delete).await
             }
         }
+    }
+
+    async fn list(&self, form: ResponseForm) -> Result<Answer, Status> {
+        let mut options = ListOptions::from_query(self.ask.query.pairs())?;
+        options.is_metadata_only = form.is_metadata_only();
+        let selectors = options.label_selector.len() + options.field_selector.len();
+        let listing = self.door.registry.list(&self.context, &self.target, &options);
+        let listed = self.run(selectors, listing).await?;
+        let mut answer = match CachedEncoder::new(self, form, true) {
+            Some(encoder) => lists::in_protobuf(self, &encoder, &listed, form).await,
+            None => {
+                let bytes = lists::decoded_bytes(self, &listed, form);
+                self.run(bytes, async { lists::answer(self, &listed, form) }).await
+            }
+        }?;
+        warn(&mut answer, &self.context.warnings.all());
+        Ok(answer)
     }
 
     /// Runs work on about `bytes` of JSON, away from other requests if that is much.

@@ -267,8 +267,7 @@ pub async fn serve(options: Options, storage: Arc<dyn Storage>) -> Result<Server
     }
     let checks = token_checks(&registry, &issuer, options.bootstrap_tokens);
     let authenticator = authenticator.with_checks(checks, issuer.audiences().to_vec());
-    let interval = options.compaction_interval;
-    let forgetting = forget(Arc::clone(&registry), Arc::clone(&storage), interval);
+    let forgetting = forget(Arc::clone(&registry), storage.clone(), options.compaction_interval);
     let (authorizers, following) =
         authorization::authorizers(&options.authorization, &registry, &options.policies);
     let steps = Steps::new(&options.authorization);
@@ -295,8 +294,7 @@ pub async fn serve(options: Options, storage: Arc<dyn Storage>) -> Result<Server
         registry: Arc::clone(&registry),
     });
     let assumed = assumptions(&identity, cidr, options.advertise, address);
-    let (of_objects, over) = (Arc::clone(&registry), shutdown.clone());
-    let keeping = bootstrap::keep(of_objects, assumed, Arc::clone(&steps.objects), over);
+    let keeping = bootstrap::keep(registry, assumed, Arc::clone(&steps.objects), shutdown.clone());
     let background = background(Arc::clone(&door), steps.clone());
     let serving = rest::serve(listener, TlsAcceptor::from(tls), door, options.connections_max);
     let store = ask_store(storage, Arc::clone(&steps.store));
