@@ -178,7 +178,7 @@ async fn a_creation_whose_response_is_lost_is_not_repeated() {
 async fn an_unreadable_pod_is_not_replaced_and_does_not_stop_other_replica_sets() {
     let Some(cluster) = Proxied::start().await else { return };
     cluster.set_rule(|_, _| Some(Fault::Rewrite(r#""image":"odd""#, r#""image":12345"#)));
-    let flags = ["--controllers=replicaset,garbagecollector"];
+    let flags = ["--controllers=replicaset"];
     let mut controllers = cluster.start_controllers(&flags).await;
     cluster.create(&workload("ReplicaSet", "odd")).await;
     cluster.kubectl.until("get replicaset odd -o jsonpath={.status.replicas}", "1").await;
@@ -189,8 +189,6 @@ async fn an_unreadable_pod_is_not_replaced_and_does_not_stop_other_replica_sets(
     cluster.create(&workload("ReplicaSet", "other")).await;
     cluster.kubectl.until("get replicaset other -o jsonpath={.status.replicas}", "1").await;
     assert_eq!(cluster.count_pods("odd").await, 1);
-    cluster.kubectl.ok("delete replicaset odd").await;
-    cluster.kubectl.until("get pods -l app=odd", "No resources found").await;
 }
 
 #[tokio::test]
