@@ -18,7 +18,7 @@ use serde_json::{Value, json};
 use values::quote::html_safe;
 
 use super::workload::{Workload, adopter_keys, owner_key};
-use crate::runtime::api::{Api, parse};
+use crate::runtime::api::Api;
 use crate::runtime::claim::claim_all;
 use crate::runtime::context::Context;
 use crate::runtime::error::{Error, is_already_exists};
@@ -171,7 +171,8 @@ impl TemplateHistory {
 /// The template in a revision; none if its data is something else.
 pub(super) fn template_of(revision: &ControllerRevision) -> Option<PodTemplateSpec> {
     // From text, as responses are read: reading from a value would compile the reader twice.
-    parse(&revision.data.0.pointer("/spec/template")?.to_string()).ok()
+    // The times in the data were adapted when the revision was read.
+    serde_json::from_str(&revision.data.0.pointer("/spec/template")?.to_string()).ok()
 }
 
 fn has_template(revision: &ControllerRevision, template: &PodTemplateSpec) -> bool {
