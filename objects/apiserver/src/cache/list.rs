@@ -207,6 +207,10 @@ async fn stored(
         {
             return Err(refused(shared, plan, revision, unreadable::missing_key(undecryptable)));
         }
+        // The caller asks the cache which objects are unreadable, so the cache must know them.
+        if let Some(newest) = stand_ins.iter().map(|object| object.revision()).max() {
+            shared.wait_passed(newest).await?;
+        }
         let full = plan.limit != 0 && items.len() == plan.limit;
         if full || !answer.more || got == 0 {
             return Ok(plan.listed(items, revision, answer.count.saturating_sub(seen)));
