@@ -143,6 +143,7 @@ async fn a_large_template_is_not_copied_for_pods_that_are_never_sent() {
         cluster.create(&object).await;
         let events = format!("events --field-selector=involvedObject.name={name}");
         cluster.wait_for(&events, ".items[*].reason", "FailedCreate").await;
+        cluster.kubectl.ok(&format!("delete {kind}/{name}")).await;
     }
     let growth = cluster.peak_memory_mib() - before;
     assert!(growth < 200, "{growth} MiB");
