@@ -20,8 +20,10 @@ use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper_util::rt::TokioIo;
-use rustls::ClientConfig;
-use rustls::pki_types::ServerName;
+use rustls::client::WantsClientCert;
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use rustls::{ClientConfig, ConfigBuilder};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
@@ -61,14 +63,19 @@ impl std::fmt::Debug for TlsConnector0 {
 impl Client {
     /// A client of the server on a loopback port, with a bearer token.
     pub fn new(port: u16, token: &str) -> Result<Self> {
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let tls = ClientConfig::builder_with_provider(provider.clone())
-            .with_safe_default_protocol_versions()?
-            .dangerous()
-            .with_custom_certificate_verifier(Arc::new(ServerTrust::anyone(provider)))
-            .with_no_client_auth();
+        Ok(Self::with_tls(port, token, trust_any_server()?.with_no_client_auth()))
+    }
+
+    /// A client of the server on a loopback port, with a client certificate and its key in PEM.
+    pub fn with_certificate(port: u16, certificate: &[u8], key: &[u8]) -> Result<Self> {
+        let chain = vec![CertificateDer::from_pem_slice(certificate)?];
+        let key = PrivateKeyDer::from_pem_slice(key)?;
+        Ok(Self::with_tls(port, "", trust_any_server()?.with_client_auth_cert(chain, key)?))
+    }
+
+    fn with_tls(port: u16, token: &str, tls: ClientConfig) -> Self {
         let tls = TlsConnector0(TlsConnector::from(Arc::new(tls)));
-        Ok(Self { port, token: token.to_owned(), tls, kept: tokio::sync::Mutex::new(None) })
+        Self { port, token: token.to_owned(), tls, kept: tokio::sync::Mutex::new(None) }
     }
 
     /// The server's port.
@@ -176,8 +183,10 @@ impl Client {
         let mut request = Request::builder()
             .method(method)
             .uri(target)
-            .header("Host", format!("127.0.0.1:{}", self.port))
-            .header("Authorization", format!("Bearer {}", self.token));
+            .header("Host", format!("127.0.0.1:{}", self.port));
+        if !self.token.is_empty() {
+            request = request.header("Authorization", format!("Bearer {}", self.token));
+        }
         for (name, value) in headers {
             request = request.header(*name, *value);
         }
@@ -193,6 +202,14 @@ impl Client {
         tokio::spawn(connection);
         Ok(sender)
     }
+}
+
+fn trust_any_server() -> Result<ConfigBuilder<ClientConfig, WantsClientCert>> {
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    Ok(ClientConfig::builder_with_provider(provider.clone())
+        .with_safe_default_protocol_versions()?
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(ServerTrust::anyone(provider))))
 }
 
 /// What a stream delivered so far.

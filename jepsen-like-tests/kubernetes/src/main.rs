@@ -14,7 +14,8 @@ use engram_kubernetes_harness::diff::{self, bad_input, report::DiffReport};
 use engram_kubernetes_harness::process::{self, Programs};
 use engram_kubernetes_harness::sides::{Api, Side, Store, WITH_WEBHOOKS};
 use engram_kubernetes_harness::{
-    bench, control_plane, door, ecosystem, encrypted, job_handover, kubectl, record, swap, walk,
+    bench, control_plane, cost, door, ecosystem, encrypted, extremes, job_handover, kubectl,
+    record, swap, walk,
 };
 use programs::finish;
 
@@ -145,6 +146,10 @@ enum Suite {
         #[arg(long)]
         check: bool,
     },
+    /// Send the extreme values of every field to `engram dev`.
+    Extremes(extremes::ExtremesFlags),
+    /// Measure the CPU time and memory of large requests.
+    Cost(cost::CostFlags),
     /// Print the page of differences that the documents hold.
     Page,
     /// Hold conversations with both in which webhooks take part.
@@ -248,9 +253,12 @@ async fn run(suite: Suite) -> Result<()> {
         print!("{}", diff::accepted::page()?);
         return Ok(());
     }
-    let programs = process::find()?;
+    let is_compared = !matches!(suite, Suite::Extremes(_));
+    let programs = if is_compared { process::find()? } else { Programs::with_peers(&[])? };
     match suite {
         Suite::Page => Ok(()),
+        Suite::Extremes(flags) => extremes::run(&programs, &flags).await,
+        Suite::Cost(flags) => cost::run(&programs, &flags).await,
         Suite::Diff { seed, random, manifests, protobuf, only, against } => {
             let (mut scenarios, mut again) = match &manifests {
                 Some(file) => {

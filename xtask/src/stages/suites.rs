@@ -221,6 +221,14 @@ pub(crate) const SUITES: &[Suite] = &[
         None,
         &["jepsen-like-tests/packages/cargo-install.sh"],
     ),
+    suite(
+        "extreme values",
+        Etcd,
+        Runner::Kubernetes,
+        Some(&["extremes", "--sample", "600"]),
+        &["extremes"],
+    ),
+    suite("request cost", Kubernetes, Runner::Kubernetes, None, &["cost"]),
     // What the pages show is done with kubectl.
     short("documents", Kubectl, Xtask, &["readme"]),
     suite(
@@ -342,7 +350,7 @@ impl Suite {
 
     /// Whether no other suite may run at the same time: it measures, or opens thousands of ports.
     pub(crate) fn runs_alone(&self) -> bool {
-        matches!(self.whole[0], "bench" | "silent")
+        matches!(self.whole[0], "bench" | "cost" | "silent")
     }
 
     /// Whether `make long PART=…` means this suite.
