@@ -333,7 +333,7 @@ pub(crate) const CRATES: &[(&str, CrateOwner)] = &[
             &["credentials"],
         ),
     ),
-    ("x509-parser", Rooms(&["credentials", "apiserver", "server", "cluster_tools"])),
+    ("x509-parser", Rooms(&["credentials", "server", "cluster_tools"])),
     ("yasna", Rooms(&["credentials"])),
     ("num-bigint", Rooms(&["credentials"])),
     ("aes", Rooms(&["apiserver"])),

@@ -107,7 +107,8 @@ async fn certificates_of_the_first_releases_are_renewed_under_the_same_ca() {
     let kubeconfig = format!(
         "clusters:\n- {{name: engram, cluster: {{server: 'https://127.0.0.1:1'}}}}\n\
          contexts:\n- {{name: engram, context: {{namespace: shop}}}}\n\
-         users:\n- {{name: engram-admin, user: {{client-certificate-data: {}, client-key-data: {}}}}}\n",
+         users:\n- {{name: engram-admin, \
+         user: {{client-certificate-data: {}, client-key-data: {}}}}}\n",
         to_base64(&certificate),
         to_base64(&key)
     );

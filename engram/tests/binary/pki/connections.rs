@@ -16,7 +16,8 @@ async fn start_with_audit(rig: &Rig) -> Process {
     let rules =
         "[{level: Metadata, verbs: [create]}, {level: Metadata, nonResourceURLs: [/version]}]";
     let policy = format!(
-        "{{apiVersion: audit.k8s.io/v1, kind: Policy, omitStages: [RequestReceived], rules: {rules}}}"
+        "{{apiVersion: audit.k8s.io/v1, kind: Policy, omitStages: [RequestReceived], \
+         rules: {rules}}}"
     );
     rig.write("policy", &format!("---\n{policy}"));
     rig.apiserver("--audit-policy-file=policy --audit-log-path=audit.log").await
@@ -78,6 +79,9 @@ async fn a_write_that_times_out_in_the_store_is_finished_and_audited() {
     let mut admin = rig.admin().await;
     let line = "POST /api/v1/namespaces?timeout=1s";
     rig.store.signal(Signal::STOP);
+    let status = format!("/proc/{}/status", rig.store.child.id().expect("it runs"));
+    let is_stopped = || std::fs::read_to_string(&status).expect("it runs").contains("(stopped)");
+    eventually("the store stops", async || is_stopped().then_some(())).await;
     let (code, _) = admin.send(line, &[], &json!({"metadata": {"name": "late"}})).await;
     rig.store.signal(Signal::CONT);
     assert_eq!(code, 504);

@@ -124,7 +124,7 @@ async fn a_certificate_that_expires_during_its_connection_gets_401() {
     let (ca, expired) = (Issuer::new("users"), Issuer::valid_during("old", 0..now() - DAY));
     rig.write("users.crt", &format!("{}{}", ca.pair.certificate, expired.pair.certificate));
     let _server = rig.apiserver("--client-ca-file=users.crt").await;
-    // On a slow machine the first request may come too late; then the next certificate lasts longer.
+    // On a slow machine the first request may be too late; the next certificate lasts longer.
     let mut seconds = 1;
     let mut client = eventually("a short certificate authenticates", async || {
         seconds *= 2;
@@ -144,8 +144,8 @@ async fn headers_that_name_users_are_read_as_utf8_or_rejected() {
     let (rig, proxies) = (Rig::start().await, Issuer::new("proxies"));
     rig.write("proxies.crt", &proxies.pair.certificate);
     rig.write("tokens", "sécret,ann,1\n");
-    let flags = "--token-auth-file=tokens --anonymous-auth=true --requestheader-allowed-names=proxy \
-                 --requestheader-client-ca-file=proxies.crt --requestheader-username-headers=X-User \
+    let flags = "--token-auth-file=tokens --requestheader-client-ca-file=proxies.crt \
+                 --requestheader-allowed-names=proxy --requestheader-username-headers=X-User \
                  --requestheader-group-headers=X-Group";
     let _server = rig.apiserver(flags).await;
     let (user, group, jozef) = ("impersonate-user", "impersonate-group", "józef".as_bytes());

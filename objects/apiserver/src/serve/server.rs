@@ -5,6 +5,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt as _;
+use futures::future::{join, join4};
 use tokio::task::JoinHandle;
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
@@ -298,18 +300,17 @@ pub async fn serve(options: Options, storage: Arc<dyn Storage>) -> Result<Server
     let background = background(Arc::clone(&door), steps.clone());
     let serving = rest::serve(listener, TlsAcceptor::from(tls), door, options.connections_max);
     let store = ask_store(storage, Arc::clone(&steps.store));
-    let serving = tokio::spawn(async move {
-        // Requests under way need what goes on beside them until they have ended.
-        let beside = async {
-            tokio::join!(background, following, store, forgetting);
-            std::future::pending().await
-        };
-        tokio::select! {
-            _ = async { tokio::join!(serving, keeping) } => {}
-            () = beside => {}
-        }
-    });
+    let beside = Box::pin(join4(background, following, store, forgetting));
+    let serving = tokio::spawn(run_beside(join(serving, keeping), beside));
     Ok(Server { address, identity, health, steps, shutdown, serving })
+}
+
+/// Runs `main` to its end. Open requests need the work in `beside` until then.
+async fn run_beside(main: impl Future, beside: impl Future) {
+    tokio::select! {
+        _ = main => {}
+        () = beside.then(|_| std::future::pending::<()>()) => {}
+    }
 }
 
 fn seats(options: &Options) -> Result<InflightLimits, ServeError> {
