@@ -64,7 +64,7 @@ fn read_block<'a>(first: &[u8], lines: &mut impl Iterator<Item = &'a [u8]>) -> O
         }
         if !has_content && line.contains(&b':') {
             // Go would start a new block here.
-            if line.windows(BEGIN.len()).any(|part| part == BEGIN.as_bytes()) {
+            if String::from_utf8_lossy(line).contains(BEGIN.trim_end()) {
                 return None;
             }
             has_headers = true;
