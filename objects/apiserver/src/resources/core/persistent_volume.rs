@@ -105,7 +105,7 @@ fn default_volume(volume: &mut Value) {
     amounts::round_up(spec, "capacity");
 }
 
-const SOURCES: [&str; 20] = [
+const SOURCES: [&str; 22] = [
     "hostPath",
     "gcePersistentDisk",
     "awsElasticBlockStore",
@@ -118,6 +118,7 @@ const SOURCES: [&str; 20] = [
     "iscsi",
     "cinder",
     "fc",
+    "flexVolume",
     "azureFile",
     "vsphereVolume",
     "photonPersistentDisk",
@@ -125,6 +126,7 @@ const SOURCES: [&str; 20] = [
     "azureDisk",
     "scaleIO",
     "local",
+    "storageos",
     "csi",
 ];
 
