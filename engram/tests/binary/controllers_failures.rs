@@ -10,6 +10,7 @@ use hyper::{Method, Request, Response};
 use hyper_util::rt::TokioIo;
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
+use tokio::sync::Notify;
 
 use crate::controllers_isolation::workload;
 use crate::kubernetes::{ApiServer, Kubectl};
@@ -17,18 +18,20 @@ use crate::support::{PATIENCE, Process, command, engram, free_ports};
 
 const LEASE: &str = "lease/kube-controller-manager -n kube-system";
 
+static LOSE_RESPONSE: Notify = Notify::const_new();
+
 /// A response in place of the API server's, or a change to it.
 #[derive(Clone, Copy)]
-enum Fault {
+enum ProxyFault {
     /// Returns 503 and asks for a retry, without passing the request on.
     Unavailable,
-    /// Passes the request on, and returns 504 after the controllers have seen its effect.
+    /// Passes the request on, and returns 504 when [`LOSE_RESPONSE`] is notified.
     ResponseLost,
     /// Replaces the first text in the response with the second.
     Rewrite(&'static str, &'static str),
 }
 
-type FaultRule = Box<dyn FnMut(&Method, &str) -> Option<Fault> + Send>;
+type FaultRule = Box<dyn FnMut(&Method, &str) -> Option<ProxyFault> + Send>;
 
 /// A store, an API server, and a proxy without TLS in front of it.
 struct Proxied {
@@ -54,7 +57,7 @@ impl Proxied {
         Some(Self { kubectl, rule, url, port, _processes: (store, api.process, folder) })
     }
 
-    fn set_rule(&self, rule: impl FnMut(&Method, &str) -> Option<Fault> + Send + 'static) {
+    fn set_rule(&self, rule: impl FnMut(&Method, &str) -> Option<ProxyFault> + Send + 'static) {
         *self.rule.lock().expect("not poisoned") = Box::new(rule);
     }
 
@@ -85,7 +88,7 @@ async fn start_proxy(kubeconfig: &Path, rule: Arc<Mutex<FaultRule>>) -> String {
         let client = client.clone();
         async move {
             let empty = || Either::Left(Full::<Bytes>::default());
-            if let Some(Fault::Unavailable) = fault {
+            if let Some(ProxyFault::Unavailable) = fault {
                 return Ok(Response::builder()
                     .status(503)
                     .header("retry-after", 5)
@@ -96,13 +99,13 @@ async fn start_proxy(kubeconfig: &Path, rule: Arc<Mutex<FaultRule>>) -> String {
             let body = body.collect().await?.to_bytes();
             let (mut head, body) =
                 client.send(Request::from_parts(head, body.into())).await?.into_parts();
-            if let Some(Fault::ResponseLost) = fault {
-                tokio::time::sleep(std::time::Duration::from_secs(2)).await;
+            if let Some(ProxyFault::ResponseLost) = fault {
+                LOSE_RESPONSE.notified().await;
                 return Ok(Response::builder().status(504).body(empty())?);
             }
             head.headers.remove("content-length");
             let rewrite = move |data: Bytes| match fault {
-                Some(Fault::Rewrite(from, to)) => {
+                Some(ProxyFault::Rewrite(from, to)) => {
                     String::from_utf8_lossy(&data).replace(from, to).into()
                 }
                 _ => data,
@@ -128,7 +131,7 @@ async fn controllers_that_lose_their_lease_exit_without_finishing_their_requests
     cluster.set_rule(move |method, path| {
         let is_creation = method == Method::POST && path.ends_with("/pods");
         is_creation
-            .then_some(Fault::Unavailable)
+            .then_some(ProxyFault::Unavailable)
             .inspect(|_| sender.send(()).expect("the test waits"))
     });
     cluster.create(&workload("ReplicaSet", "web")).await;
@@ -160,16 +163,19 @@ async fn dev_stays_ready_without_its_lease_and_works_again_when_it_has_it_back()
 #[tokio::test]
 async fn a_creation_whose_response_is_lost_is_not_repeated() {
     let Some(cluster) = Proxied::start().await else { return };
-    let _controllers = cluster.start_controllers(&["--controllers=job"]).await;
+    let _controllers = cluster.start_controllers(&["--controllers=job,scheduler"]).await;
     let creations = Arc::new(Mutex::new(0));
     let counter = Arc::clone(&creations);
     cluster.set_rule(move |method, path| {
         (method == Method::POST && path.ends_with("/pods")).then_some(())?;
         let mut count = counter.lock().expect("not poisoned");
         *count += 1;
-        (*count == 1).then_some(Fault::ResponseLost)
+        (*count == 1).then_some(ProxyFault::ResponseLost)
     });
     cluster.create(&workload("Job", "once")).await;
+    // The scheduler shares the cache of pods, so its report shows that the pod has arrived there.
+    cluster.kubectl.until("get pods -o jsonpath={.items[*].status}", "Unschedulable").await;
+    LOSE_RESPONSE.notify_one();
     cluster.kubectl.until("get job once -o jsonpath={.status.active}", "1").await;
     assert_eq!(*creations.lock().expect("not poisoned"), 1);
 }
@@ -177,7 +183,7 @@ async fn a_creation_whose_response_is_lost_is_not_repeated() {
 #[tokio::test]
 async fn an_unreadable_pod_is_not_replaced_and_does_not_stop_other_replica_sets() {
     let Some(cluster) = Proxied::start().await else { return };
-    cluster.set_rule(|_, _| Some(Fault::Rewrite(r#""image":"odd""#, r#""image":12345"#)));
+    cluster.set_rule(|_, _| Some(ProxyFault::Rewrite(r#""image":"odd""#, r#""image":12345"#)));
     let flags = ["--controllers=replicaset"];
     let mut controllers = cluster.start_controllers(&flags).await;
     cluster.create(&workload("ReplicaSet", "odd")).await;

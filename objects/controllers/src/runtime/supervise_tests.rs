@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::ConfigMap;
 use tokio::sync::mpsc::unbounded_channel;
-use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use super::*;
@@ -25,6 +24,13 @@ fn leading() -> (Health, Arc<TaskHealth>) {
 
 fn fault(health: &Health) -> Option<&'static str> {
     health.controller_faults()[0].1
+}
+
+/// Moves the paused clock in steps, so that tasks run in between.
+async fn advance_seconds(seconds: u64) {
+    for _ in 0..seconds * 10 {
+        tokio::time::advance(Duration::from_millis(100)).await;
+    }
 }
 
 /// A context whose API server responds to every request with this status code.
@@ -96,10 +102,10 @@ async fn one_namespace_leaves_a_worker_free_and_only_a_full_stall_is_unhealthy()
         });
     tokio::spawn(task.supervise(workers));
     (0..10).for_each(|number| queue.add(ObjectKey::new("greedy", number.to_string())));
-    sleep(Duration::from_secs(400)).await;
+    advance_seconds(400).await;
     assert_eq!(fault(&health), None);
     queue.add(ObjectKey::new("other", "a"));
-    sleep(Duration::from_secs(400)).await;
+    advance_seconds(400).await;
     let namespaces = Vec::from_iter(std::iter::from_fn(|| reconciled.try_recv().ok()));
     assert_eq!(namespaces, ["greedy", "greedy", "other"]);
     assert_eq!(fault(&health), Some("all its workers are stuck"));
@@ -110,9 +116,9 @@ async fn a_watch_that_keeps_failing_is_unhealthy_unless_the_server_lacks_its_kin
     for (code, wanted) in [(403, Some("its watch keeps failing")), (404, None)] {
         let (health, _) = leading();
         context(&health, code).informer::<ConfigMap>();
-        sleep(Duration::from_secs(60)).await;
+        advance_seconds(60).await;
         assert_eq!(health.watch_faults(), [("configmaps".to_owned(), None)]);
-        sleep(Duration::from_secs(70)).await;
+        advance_seconds(70).await;
         assert_eq!(health.watch_faults(), [("configmaps".to_owned(), wanted)]);
     }
 }
