@@ -23,9 +23,12 @@ const SELF_DESCRIPTIONS: [&str; 4] = [
     "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices/kubernetes",
 ];
 
-/// What a control plane may add: events, and the accounts and roles of its own components.
-const ADDITIONS: [&str; 5] = [
+/// What a control plane may add: events, its list of client CAs, and the accounts and roles of its
+/// own components.
+const ADDITIONS: [&str; 7] = [
     "*/events/*",
+    "/api/v1/namespaces/kube-system/configmaps/extension-apiserver-authentication",
+    "/apis/rbac.authorization.k8s.io/v1/clusterrolebindings/engram-*",
     "/api/v1/namespaces/kube-system/serviceaccounts/*",
     "/apis/rbac.authorization.k8s.io/v1/clusterrole*/system:*",
     "/apis/rbac.authorization.k8s.io/v1/namespaces/kube-system/role*/system:*",
@@ -57,6 +60,8 @@ impl Inventory {
             let versions = items(&group["versions"]);
             prefixes.extend(versions.map(|it| format!("/apis/{}", text(&it["groupVersion"]))));
         }
+        // Only Engram serves this version of CronJobs.
+        prefixes.retain(|prefix| prefix != "/apis/batch/v1beta1");
         let mut inventory = Self::default();
         for prefix in prefixes {
             for resource in items(&get(client, &prefix).await?["resources"]) {
@@ -69,7 +74,14 @@ impl Inventory {
     }
 
     async fn add_resource(&mut self, client: &Client, prefix: &str, resource: &str) -> Result<()> {
-        for object in items(&get(client, &format!("{prefix}/{resource}")).await?["items"]) {
+        let path = format!("{prefix}/{resource}");
+        // kube-apiserver returns 429 while it fills the cache of a resource.
+        let list =
+            pause::until("the cache is filled", TIMEOUT, async || match get(client, &path).await {
+                Err(error) if error.to_string().contains(": 429 ") => Err(error.to_string()),
+                list => Ok(list),
+            });
+        for object in items(&list.await??["items"]) {
             let name = text(&object["metadata"]["name"]);
             let path = match object["metadata"]["namespace"].as_str() {
                 Some(namespace) => format!("{prefix}/namespaces/{namespace}/{resource}/{name}"),
