@@ -70,6 +70,49 @@ async fn an_unreadable_object_holds_its_namespace_until_it_is_deleted() {
     kubectl.until("get namespace team", "NotFound").await;
 }
 
+#[tokio::test]
+async fn admission_rejects_writes_while_one_of_its_rules_is_unreadable() {
+    let (folder, port) = (tempfile::tempdir().expect("a folder"), free_ports());
+    let store = engram_server(flags(&folder.path().join("store"), "http", port, ""), port).await;
+    let api = api_server(folder.path(), port).await;
+    let Some(kubectl) = Kubectl::find(&api.kubeconfig) else { return };
+    kubectl.ok("create serviceaccount default").await;
+    let create = "run web --image=demo --dry-run=server";
+    for (resource, namespace) in [
+        ("validatingwebhookconfigurations", ""),
+        ("mutatingwebhookconfigurations", ""),
+        ("resourcequotas", "default/"),
+        ("limitranges", "default/"),
+    ] {
+        let key = format!("/{resource}/{namespace}bad");
+        store.put(&format!("/registry{key}"), "garbage").await;
+        kubectl.until(create, &key).await;
+        kubectl.ok(&format!("delete {resource} bad")).await;
+        kubectl.until(create, "pod/web created").await;
+    }
+}
+
+#[tokio::test]
+async fn an_unreadable_pod_keeps_protecting_the_claims_of_its_namespace() {
+    let (folder, port) = (tempfile::tempdir().expect("a folder"), free_ports());
+    let store = engram_server(flags(&folder.path().join("store"), "http", port, ""), port).await;
+    store.put("/registry/pods/default/bad", "garbage").await;
+    let api = api_server(folder.path(), port).await;
+    let Some(kubectl) = Kubectl::find(&api.kubeconfig) else { return };
+    let claim = json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim",
+        "metadata": {"name": "data"}, "spec": {"accessModes": ["ReadWriteOnce"],
+        "resources": {"requests": {"storage": "1Gi"}}}});
+    assert_eq!(kubectl.apply(&claim.to_string()).await.0, 0);
+    kubectl.ok("delete pvc data --wait=false").await;
+    let kubeconfig = format!("--kubeconfig={}", api.kubeconfig.display());
+    let words = ["controllers", &kubeconfig, "--leader-elect=false", "--secure-port=0"];
+    let child = command(engram(), &words).spawn().expect("it starts");
+    let _controllers = Process::said(child, port, "the pod bad cannot be read").await;
+    kubectl.ok("get pvc data").await;
+    kubectl.ok("delete pod bad").await;
+    kubectl.until("get pvc data", "NotFound").await;
+}
+
 /// Restores a store under an API server and its controllers. `etcd` is the folder of etcd's
 /// programs, if they are to be used. With `writes`, the store passes the API server's revision
 /// before they meet again.

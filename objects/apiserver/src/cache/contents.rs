@@ -30,11 +30,14 @@ impl Cache {
         self.shared.look(ContentsVersion::of)
     }
 
-    /// Returns all objects in the order of their keys. *Errors*: it is not filled in time.
+    /// Returns all objects in the order of their keys.
+    ///
+    /// *Errors*: it is not filled in time, or an object has never been read.
     pub(crate) async fn contents(&self) -> Result<(ContentsVersion, Vec<Arc<Object>>), CacheError> {
         self.ready().await?;
         let (version, snapshot) =
             self.shared.look(|state| (ContentsVersion::of(state), state.snapshot.clone()));
+        self.check_complete(None)?;
         let (from, to) = snapshot.range("");
         Ok((
             version,

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use super::limits::UNDECRYPTABLE_MAX;
 use super::state::SharedCache;
-use super::{Cache, Object, ObjectError};
+use super::{Cache, CacheError, Object, ObjectError};
 use crate::storage::{StorageError, StoredValue};
 
 impl Cache {
@@ -18,6 +18,31 @@ impl Cache {
     pub(crate) fn unreadable(&self, namespace: Option<&str>) -> Vec<Arc<Object>> {
         let is_in = |it: &&Arc<Object>| namespace.is_none() || it.namespace() == namespace;
         self.shared.look(|state| state.unreadable.values().filter(is_in).cloned().collect())
+    }
+
+    /// Whether the resource has objects and none can be decrypted, as with a wrong key.
+    pub(crate) fn decrypts_nothing(&self) -> bool {
+        self.shared.look(|state| {
+            let count = undecryptable(state.unreadable.values()).len();
+            count > 0 && count == state.snapshot.len()
+        })
+    }
+
+    /// Like [`Cache::in_namespace`], for admission, which must not skip a rule.
+    pub(crate) async fn all_in_namespace(
+        &self,
+        namespace: &str,
+    ) -> Result<Vec<Arc<Object>>, CacheError> {
+        let objects = self.in_namespace(namespace).await?;
+        self.check_complete(Some(namespace)).map(|()| objects)
+    }
+
+    /// Fails if an object of a namespace, or of any, has never been read.
+    pub(super) fn check_complete(&self, namespace: Option<&str>) -> Result<(), CacheError> {
+        let unreadable = self.unreadable(namespace);
+        let error =
+            unreadable.iter().filter(|it| it.is_placeholder()).find_map(|it| it.read_error());
+        error.map_or(Ok(()), |error| Err(error.clone().into()))
     }
 }
 

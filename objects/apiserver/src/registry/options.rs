@@ -93,7 +93,12 @@ pub struct DeleteOptions {
     pub propagation: Option<Propagation>,
     /// Whether nothing shall be stored.
     pub dry_run: bool,
+    /// Whether an object that cannot be decrypted may be deleted.
+    pub ignore_read_errors: bool,
 }
+
+/// The name of [`DeleteOptions::ignore_read_errors`] in a query or a body.
+pub(super) const IGNORE_READ_ERRORS: &str = "ignoreStoreReadErrorWithClusterBreakingPotential";
 
 /// Options of a list or watch.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -300,6 +305,7 @@ impl DeleteOptions {
         Ok(Self {
             grace_period_seconds,
             preconditions: Preconditions::default(),
+            ignore_read_errors: flag(query, IGNORE_READ_ERRORS).unwrap_or(false),
             orphan_dependents,
             propagation,
             dry_run,
@@ -320,6 +326,7 @@ impl DeleteOptions {
         let of = |name: &str| body["preconditions"][name].as_str().map(str::to_owned);
         Ok(Self {
             grace_period_seconds: body["gracePeriodSeconds"].as_i64(),
+            ignore_read_errors: body[IGNORE_READ_ERRORS] == true,
             preconditions: Preconditions {
                 uid: of("uid"),
                 resource_version: of("resourceVersion"),

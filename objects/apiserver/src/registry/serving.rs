@@ -112,6 +112,10 @@ impl Registry {
         for cache in caches {
             // It gives up after a while each time; the store may need longer.
             while cache.ready().await.is_err() {}
+            // A rolling restart with a wrong key must stop at the first server.
+            while cache.decrypts_nothing() {
+                tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+            }
         }
     }
 

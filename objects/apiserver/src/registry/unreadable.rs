@@ -3,7 +3,7 @@
 //! A request for such an object fails and names it. A request for a collection goes on without it,
 //! unless it has to cover every object.
 
-use super::options::DeleteOptions;
+use super::options::{DeleteOptions, IGNORE_READ_ERRORS};
 use super::refusals;
 use super::request::{RequestContext, Target, VerbAnswer};
 use super::served_resource::ServedResource;
@@ -64,6 +64,14 @@ impl Registry {
         }
         let Some(stored) = self.unreadable_value(target).await else { return Ok(None) };
         check_may_delete_unread(context, target)?;
+        // The object may be intact: this server may only lack its key.
+        if stored.decryption_fault().is_some() && !options.ignore_read_errors {
+            let why = format!(
+                "the stored object cannot be decrypted; if its key is lost for good, delete it \
+                 with the option {IGNORE_READ_ERRORS}=true"
+            );
+            return Err(Status::forbidden(row.group(), row.plural(), &target.name, &why));
+        }
         if !options.dry_run {
             let deleted = self.storage().delete_if(&stored.key, stored.revision).await;
             let deleted = deleted.map_err(|error| refusals::of_storage(row, "delete", &error))?;

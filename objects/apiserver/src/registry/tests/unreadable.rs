@@ -23,6 +23,10 @@ fn metadata_only() -> ListOptions {
     ListOptions { is_metadata_only: true, ..ListOptions::default() }
 }
 
+fn ignoring_read_errors() -> DeleteOptions {
+    DeleteOptions { ignore_read_errors: true, ..DeleteOptions::default() }
+}
+
 async fn names(api: &Api) -> Result<Vec<String>, Status> {
     api.names("configmaps", ListOptions::default()).await
 }
@@ -65,7 +69,7 @@ async fn an_unreadable_object_can_only_be_deleted_and_hides_no_other() {
             let (code, message) = message(outcome);
             assert!(code == 500 && message.contains(BAD), "{message}");
         }
-        api.delete("configmaps bad", DeleteOptions::default()).await.expect("deleted");
+        api.delete("configmaps bad", ignoring_read_errors()).await.expect("deleted");
         assert_eq!(api.names("configmaps", metadata_only()).await.expect("listed"), ["good"]);
     }
 }
@@ -130,7 +134,8 @@ async fn undecryptable_objects_can_be_deleted_or_come_back_with_their_key() {
     let (api, storage) = without_key_for(2).await;
     api.create("configmaps", named("new")).await.expect("created");
     assert_eq!(names(&api).await.expect("listed"), ["new"]);
-    api.delete("configmaps old0", DeleteOptions::default()).await.expect("deleted");
+    assert_eq!(message(api.delete("configmaps old0", DeleteOptions::default()).await).0, 403);
+    api.delete("configmaps old0", ignoring_read_errors()).await.expect("deleted");
     let mut watcher = watch(&api).await;
     storage.change(keys(&["new", "old"]));
     assert!(next(&mut watcher).await.contains("too old resource version"));
@@ -144,4 +149,14 @@ async fn a_server_that_lacks_a_key_for_many_objects_lists_none() {
     let failure = api.names("configmaps", page).await.expect_err("no list");
     assert!(failure.message.contains("/registry/configmaps/default/old0"), "{failure:?}");
     assert!(!api.registry.cache(&api.row("configmaps")).is_ready());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_server_that_decrypts_no_object_of_a_resource_is_not_ready() {
+    let (api, storage) = without_key_for(1).await;
+    let is_ready =
+        async || tokio::time::timeout(Duration::from_secs(60), api.registry.ready()).await.is_ok();
+    assert!(!is_ready().await);
+    storage.change(keys(&["new", "old"]));
+    assert!(is_ready().await);
 }

@@ -120,7 +120,7 @@ impl ParameterReference {
             });
         }
         let mut objects = match namespace {
-            Some(namespace) => cache.in_namespace(namespace).await?,
+            Some(namespace) => cache.all_in_namespace(namespace).await?,
             None => cache.contents().await?.1,
         };
         objects.retain(|object| self.selector.matches(object.labels()));

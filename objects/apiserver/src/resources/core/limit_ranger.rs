@@ -91,7 +91,7 @@ impl Plugin for LimitRanger {
 /// What each LimitRange of a namespace says.
 async fn ranges(registry: &Registry, namespace: &str) -> Result<Vec<Vec<Value>>, Status> {
     let Some(row) = registry.resource("", "v1", "limitranges") else { return Ok(Vec::new()) };
-    let there = registry.cache(&row).in_namespace(namespace).await;
+    let there = registry.cache(&row).all_in_namespace(namespace).await;
     let there = there.map_err(|error| refusals::of_cache(&row, "list", error))?;
     let limits = there.iter().map(|range| {
         let mut range: Value = serde_json::from_slice(&range.json()).map_err(Status::internal)?;

@@ -15,6 +15,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, PersistentVolumeClaimCondition, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::api::{ListParams, Patch, PatchParams};
+use kube::core::PartialObjectMeta;
 use kube::{Client, ResourceExt};
 use parking_lot::Mutex;
 use serde_json::json;
@@ -117,6 +118,7 @@ impl ClaimProtection {
         usage.count(known.values().map(|pod| &**pod));
         let mut changes = claims.iter().filter_map(|claim| due(claim, &usage));
         if changes.any(|change| change == DueChange::RemoveFinalizer) {
+            self.check_pods_readable(namespace).await?;
             let api = Api::<Pod>::namespaced(self.client.clone(), namespace);
             let mut params = ListParams::default().limit(PAGE_PODS);
             loop {
@@ -137,6 +139,17 @@ impl ClaimProtection {
             }
         }
         failure.map_or(Ok(None), Err)
+    }
+
+    /// A list leaves out a pod that the server cannot read, and that pod may use any claim. A list
+    /// of metadata has it, without a uid.
+    async fn check_pods_readable(&self, namespace: &str) -> Result<(), Error> {
+        let api = Api::<PartialObjectMeta<Pod>>::namespaced(self.client.clone(), namespace);
+        let pods = api.list(&ListParams::default()).await?;
+        match pods.items().iter().find(|pod| pod.metadata.uid.is_none()) {
+            Some(pod) => Err(Error::Object(format!("the pod {} cannot be read", pod.name_any()))),
+            None => Ok(()),
+        }
     }
 
     async fn carry_out(

@@ -84,7 +84,7 @@ impl<'a> Payer<'a> {
     }
 
     async fn accounts(self) -> Result<Vec<Account<'a>>, Status> {
-        let quotas = self.registry.cache(self.row).in_namespace(self.namespace).await;
+        let quotas = self.registry.cache(self.row).all_in_namespace(self.namespace).await;
         let quotas =
             quotas.map_err(|error| crate::registry::refusals::of_cache(self.row, "list", error))?;
         let mut accounts = Vec::with_capacity(quotas.len());

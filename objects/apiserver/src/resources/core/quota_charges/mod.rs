@@ -71,7 +71,7 @@ impl Plugin for QuotaCharges {
             return Ok(None);
         }
         let Some(row) = registry.resource("", "v1", "resourcequotas") else { return Ok(None) };
-        let quotas = registry.cache(&row).in_namespace(namespace).await;
+        let quotas = registry.cache(&row).all_in_namespace(namespace).await;
         let quotas = quotas.map_err(|error| refusals::of_cache(&row, "list", error))?;
         let bill = if quotas.is_empty() { None } else { Bill::of(registry, admission).await? };
         let Some(bill) = bill.map(Arc::new) else { return Ok(None) };
