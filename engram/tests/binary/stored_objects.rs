@@ -35,7 +35,8 @@ async fn a_label_keeps_the_spec_of_an_object_whose_definition_kube_apiserver_sto
             "names": {"plural": "tabs", "kind": "Tab"}, "preserveUnknownFields": false,
             "versions": [{"name": "v1", "served": true, "storage": true}],
             "validation": {"openAPIV3Schema": {"type": "object", "properties": {"spec": size}}},
-            "additionalPrinterColumns": [{"name": "Size", "type": "integer", "JSONPath": ".spec.size"}]},
+            "additionalPrinterColumns": [
+                {"name": "Size", "type": "integer", "JSONPath": ".spec.size"}]},
     });
     let key = "/registry/apiextensions.k8s.io/customresourcedefinitions/tabs.example.com";
     store.put(key, &definition.to_string()).await;

@@ -1,7 +1,8 @@
 //! Stored values that cannot be decrypted or decoded.
 //!
 //! Such a value keeps its place in the cache: as the object's last readable state if the cache had
-//! one, or else as a placeholder with nothing but a name. Only readers of metadata get placeholders.
+//! one, or else as a placeholder with nothing but a name. Only readers of metadata get
+//! placeholders.
 //!
 //! Invariant: no watcher sees an object deleted because it became unreadable. A garbage collector
 //! would delete its dependents.

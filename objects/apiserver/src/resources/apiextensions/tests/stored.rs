@@ -36,7 +36,8 @@ fn label() -> Value {
 
 #[tokio::test]
 async fn a_definition_stored_as_v1beta1_validates_and_keeps_its_objects() {
-    let spec = json!({"version": "v1", "preserveUnknownFields": false, "subresources": {"status": {}},
+    let spec = json!({"version": "v1", "preserveUnknownFields": false,
+        "subresources": {"status": {}},
         "validation": validation(json!({"type": "integer", "maximum": 5}))});
     let (storage, server) = started_on("v1beta1", spec, json!({"size": 3})).await;
     // The first server wrote the definition's status, so this one reads what Engram wrote.
