@@ -86,8 +86,9 @@ fn default(object: &mut Value) {
     fill(spec, "replicas", 1);
     fill(spec, "revisionHistoryLimit", 10);
     each(spec, "volumeClaimTemplates", |claim| {
-        fill(claim, "apiVersion", "v1");
-        fill(claim, "kind", "PersistentVolumeClaim");
+        // Compat: Kubernetes replaces whatever the client has sent here.
+        set(claim, "apiVersion", "v1");
+        set(claim, "kind", "PersistentVolumeClaim");
         default_claim(claim);
     });
 }
