@@ -48,3 +48,46 @@ async fn a_policy_is_enforced_counted_and_warned_of_its_types() {
     let mended = r#"{"observedGeneration":2,"typeChecking":{}}"#;
     kubectl.until(&format!("{get}{{.status}}"), mended).await;
 }
+
+const RETIRED_VERSION: &str = r#"
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata: {name: things.example.com}
+spec:
+  group: example.com
+  scope: Cluster
+  names: {plural: things, kind: Thing}
+  versions:
+  - {name: v1, served: false, storage: false, schema: {openAPIV3Schema: {type: object}}}
+  - {name: v2, served: true, storage: true, schema: {openAPIV3Schema: {type: object}}}
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata: {name: old}
+spec:
+  matchConstraints:
+    resourceRules:
+    - {apiGroups: [example.com], apiVersions: [v1], operations: [CREATE], resources: [things]}
+  validations:
+  - {expression: "false", messageExpression: "'seen as ' + string(object.apiVersion)"}
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata: {name: old}
+spec: {policyName: old, validationActions: [Deny]}
+"#;
+
+#[tokio::test]
+async fn a_policy_for_a_version_that_is_not_served_covers_the_other_versions() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let (_dev, _) = Process::dev(folder.path(), free_ports(), &[]).await;
+    let Some(kubectl) = Kubectl::find(&folder.path().join("kubeconfig")) else { return };
+    let (code, text) = kubectl.apply(RETIRED_VERSION).await;
+    assert_eq!(code, 0, "{text}");
+    let file = folder.path().join("thing.json");
+    let thing = r#"{"apiVersion":"example.com/v2","kind":"Thing","metadata":{"name":"a"}}"#;
+    std::fs::write(&file, thing).expect("written");
+    let path = "/apis/example.com/v2/things?dryRun=All";
+    let create = format!("create --raw {path} -f {}", file.display());
+    kubectl.until(&create, "denied request: seen as example.com/v1").await;
+}

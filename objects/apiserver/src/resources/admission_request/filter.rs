@@ -114,7 +114,12 @@ impl AdmissionRequest<'_> {
                 && !Arc::ptr_eq(other, row)
                 && subresource.is_none_or(|name| other.facts.subresource(name).is_some())
         };
-        let others: Vec<_> = catalogue.resources().iter().filter(is_other).collect();
+        // A rule for a version of a custom resource still applies when that is no longer served.
+        let rows = match row.custom {
+            Some(_) => catalogue.versions(row.group(), row.plural()),
+            None => catalogue.resources(),
+        };
+        let others: Vec<_> = rows.iter().filter(is_other).collect();
         // Order: an earlier rule wins over an earlier version.
         let first = |rule| others.iter().find(|other| self.fits(rule, other));
         rules.iter().find_map(first).map(|other| Arc::clone(other))
@@ -163,12 +168,12 @@ impl AdmissionRequest<'_> {
     /// Whether the request's namespace has them. What is in none is always selected.
     async fn selects_namespace(&self, filter: &RequestFilter) -> Result<bool, Status> {
         let selector = filter.namespaces.as_ref().map_err(Status::internal)?;
-        let name = self.namespace();
-        if name.is_empty() || selector.is_everything() {
+        let (name, target) = (self.namespace(), self.target());
+        let is_whole = target.resource.rule.is_namespace && target.subresource.is_none();
+        // A namespace with a `generateName` has no name yet, but it has labels.
+        if (name.is_empty() && !is_whole) || selector.is_everything() {
             return Ok(true);
         }
-        let target = self.target();
-        let is_whole = target.resource.rule.is_namespace && target.subresource.is_none();
         // The new labels count, not those that are cached.
         if let Some(new) = self.admission.new.filter(|_| is_whole) {
             return Ok(selector.matches(&new["metadata"]["labels"]));

@@ -385,6 +385,20 @@ async fn only_those_are_asked_whom_a_request_concerns() {
 }
 
 #[tokio::test]
+async fn a_namespace_with_a_generated_name_is_selected_by_its_labels() {
+    let api = WebhookApi::answering(|_, _| allowed()).await;
+    let rules = json!([{"operations": ["CREATE"], "apiGroups": [""], "apiVersions": ["v1"],
+        "resources": ["namespaces"]}]);
+    let differs = json!({"rules": rules, "namespaceSelector": {"matchLabels": {"team": "a"}}});
+    api.configure(MUTATING, "m", differs).await;
+    for (team, calls) in [("b", 0), ("a", 1)] {
+        let namespace = json!({"metadata": {"generateName": "n-", "labels": {"team": team}}});
+        api.create("namespaces", namespace).await.expect("created");
+        assert_eq!(api.asked().len(), calls, "team {team}");
+    }
+}
+
+#[tokio::test]
 async fn subresources_are_shown_as_what_they_are() {
     let api = WebhookApi::answering(|_, request| match request["kind"]["kind"].as_str() {
         Some("Scale") => patch(&json!([{"op": "replace", "path": "/spec/replicas", "value": 7}])),
