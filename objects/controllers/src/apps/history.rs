@@ -172,7 +172,11 @@ impl TemplateHistory {
 pub(super) fn template_of(revision: &ControllerRevision) -> Option<PodTemplateSpec> {
     // From text, as responses are read: reading from a value would compile the reader twice.
     // The times in the data were adapted when the revision was read.
-    serde_json::from_str(&revision.data.0.pointer("/spec/template")?.to_string()).ok()
+    match revision.data.0.pointer("/spec/template")? {
+        // The informer keeps it as text.
+        Value::String(text) => serde_json::from_str(text).ok(),
+        template => serde_json::from_str(&template.to_string()).ok(),
+    }
 }
 
 fn has_template(revision: &ControllerRevision, template: &PodTemplateSpec) -> bool {
@@ -193,6 +197,16 @@ fn hash(data: &Value, collisions: i32) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_informer_keeps_only_the_text_of_the_template() {
+        let template = PodTemplateSpec { metadata: Some(ObjectMeta::default()), spec: None };
+        let data = RawExtension(json!({"spec": {"template": template}, "other": [{"a": 1}]}));
+        let mut revision = ControllerRevision { data, ..Default::default() };
+        crate::runtime::informer::InformerKind::trim(&mut revision);
+        assert_eq!(revision.data.0, json!({"spec": {"template": r#"{"metadata":{}}"#}}));
+        assert!(has_template(&revision, &template));
+    }
 
     #[test]
     fn a_revision_from_an_older_kubernetes_matches_and_foreign_data_does_not() {

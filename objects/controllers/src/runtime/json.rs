@@ -166,6 +166,16 @@ mod tests {
     }
 
     #[test]
+    fn a_label_that_is_named_like_a_time_keeps_its_value() {
+        let mut node = node("2099-12-31T00:00:00Z");
+        let labels = json!({"buildTime": "1766757290", "expiresAt": "9999-12-31"});
+        node["metadata"]["labels"] = labels.clone();
+        let parsed: Node = parse(&node.to_string()).unwrap();
+        assert_eq!(json!(parsed.metadata.labels), labels);
+        assert_eq!(written_back::<Node>(&node), node);
+    }
+
+    #[test]
     fn the_zero_time_is_read_where_a_time_is_required() {
         let status =
             json!({"disruptedPods": {"a": null}, "conditions": [{"lastTransitionTime": null}]});

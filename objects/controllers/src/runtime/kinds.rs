@@ -56,6 +56,14 @@ impl InformerKind for Pod {
     }
 }
 
+impl InformerKind for ControllerRevision {
+    /// Keeps only the template, as text: a tree of arbitrary JSON takes up to 90 times as much.
+    fn trim(&mut self) {
+        let template = self.data.0.pointer("/spec/template").map(ToString::to_string);
+        self.data.0 = serde_json::json!({"spec": {"template": template}});
+    }
+}
+
 impl InformerKind for ConfigMap {
     /// Only the CA's ConfigMap is read, and that one is known by name.
     fn trim(&mut self) {
@@ -135,7 +143,6 @@ informed!(
     CertificateSigningRequest,
     ClusterRole,
     ClusterTrustBundle,
-    ControllerRevision,
     CronJob,
     DeviceClass,
     DeviceTaintRule,

@@ -136,7 +136,7 @@ impl Candidate {
             let deadline = Instant::now() + self.election.renew_deadline();
             match tokio::time::timeout_at(deadline, self.try_hold()).await {
                 Ok(Ok(true)) => return deadline,
-                Ok(Err(error)) => tracing::debug!(%error, "the lease was not acquired"),
+                Ok(Err(error)) => tracing::warn!(%error, "the lease was not acquired"),
                 Ok(Ok(false)) | Err(_) => {}
             }
             tokio::time::sleep(self.election.period()).await;
@@ -159,7 +159,7 @@ impl Candidate {
                 Some((_, Ok(false))) => {
                     return tracing::warn!("another instance took the leader lease");
                 }
-                Some((_, Err(error))) => tracing::debug!(%error, "the lease was not renewed"),
+                Some((_, Err(error))) => tracing::warn!(%error, "the lease was not renewed"),
                 None => return tracing::warn!("the lease could not be renewed in time"),
             }
         }

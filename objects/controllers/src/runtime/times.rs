@@ -29,7 +29,7 @@ pub(super) fn may_move(text: &str) -> bool {
 pub(super) fn adapt(object: &mut Value) {
     for_each_time(object, &|time, is_required| match time {
         Value::Null if is_required => *time = ZERO.into(),
-        Value::String(text) => {
+        Value::String(text) if has_form_of_time(text) => {
             // Only protobuf and offsets lead to these years, and no server accepts them in JSON.
             if text.starts_with('-') {
                 *text = "0000-01-01T00:00:00Z".to_owned();
@@ -48,11 +48,18 @@ pub(super) fn adapt(object: &mut Value) {
 pub(super) fn restore(body: &mut Value) {
     for_each_time(body, &|time, _| {
         if let Value::String(text) = time
+            && has_form_of_time(text)
             && let Some([to, _, from]) = MOVES.iter().find(|[.., from]| text.starts_with(from))
         {
             text.replace_range(..from.len(), to);
         }
     });
+}
+
+/// A key such as `buildTime` may also be a label's, whose value is never a date with a clock time.
+fn has_form_of_time(text: &str) -> bool {
+    let is_date = |date: &str| date.bytes().all(|byte| byte.is_ascii_digit() || byte == b'-');
+    text.split_once('T').is_some_and(|(date, clock)| is_date(date) && clock.contains(':'))
 }
 
 /// Visits each time field, and tells the visitor whether a type may require a value there.
