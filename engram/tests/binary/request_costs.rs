@@ -197,6 +197,25 @@ async fn a_body_cannot_multiply_into_hundreds_of_megabytes() {
 }
 
 #[tokio::test]
+async fn a_table_decodes_one_object_at_a_time() {
+    const REVISIONS: &str = "/apis/apps/v1/namespaces/default/controllerrevisions";
+    let server = MeasuredServer::start().await;
+    let data = json!({"list": list(20_000, |_| json!({"a": 1}))});
+    let revision = json!({"metadata": {"generateName": "r"}, "revision": 1, "data": data});
+    let creation = Request::new("POST", REVISIONS, JSON, revision.to_string());
+    for _ in 0..20 {
+        assert_eq!(server.send("ann", &creation).await.code, 201);
+    }
+    let before_mib = server.peak_memory_mib();
+    let accept = "application/json;as=Table;v=v1;g=meta.k8s.io";
+    let table = server.send("ann", &Request { accept, ..Request::get(REVISIONS) }).await;
+    let table: Value = serde_json::from_str(&table.text).expect("JSON");
+    assert_eq!(table["rows"].as_array().map(Vec::len), Some(20));
+    let grown_mib = server.peak_memory_mib() - before_mib;
+    assert!(grown_mib < 100, "{grown_mib} MiB");
+}
+
+#[tokio::test]
 async fn large_requests_block_neither_health_checks_nor_other_users() {
     const AT_ONCE: u64 = 4;
     let server = MeasuredServer::start().await;
@@ -232,6 +251,22 @@ async fn large_requests_block_neither_health_checks_nor_other_users() {
         let total_ms = server.cpu_ms() - start_ms;
         let blocked_ms: u64 = waits_ms.iter().filter(|ms| **ms > total_ms / AT_ONCE).sum();
         assert!(blocked_ms < total_ms / 2, "{}: probes waited {waits_ms:?} ms", request.path);
+    }
+}
+
+#[tokio::test]
+async fn a_get_that_waits_for_a_revision_holds_no_budget() {
+    let server = MeasuredServer::start().await;
+    let large = json!({"metadata": {"name": "large"}, "data": {"a": "x".repeat(1_000_000)}});
+    let creation = Request::new("POST", CONFIG_MAPS, JSON, large.to_string());
+    assert_eq!(server.send("ann", &creation).await.code, 201);
+    let path = format!("{CONFIG_MAPS}/large");
+    assert_eq!(server.send("ann", &Request::get(&path)).await.code, 200);
+    // Each waits for three seconds. Three at a time would not finish within their timeout.
+    let path = format!("{path}?resourceVersion=99999999&timeout=10s");
+    let get = Request { accept: YAML, ..Request::get(&path) };
+    for reply in futures::future::join_all((0..15).map(|_| server.send("ann", &get))).await {
+        assert!(reply.text.contains("Too large resource version"), "{}", reply.text);
     }
 }
 

@@ -37,6 +37,21 @@ impl Registry {
         }
     }
 
+    /// Waits until the cache has the revision that a get names. *Errors*: those of the get.
+    pub(crate) async fn wait_for_version(
+        &self,
+        target: &Target,
+        options: &GetOptions,
+    ) -> Result<(), Status> {
+        let (row, version) = (&*target.resource, options.resource_version.as_str());
+        if version.is_empty() {
+            return Ok(());
+        }
+        let namespace = row.namespaced().then_some(target.namespace.as_str());
+        let found = self.cache(row).get(namespace, &target.name, Some(version)).await;
+        found.map(drop).map_err(|error| refusals::of_cache(row, "get", error))
+    }
+
     pub(crate) async fn list_objects(
         &self,
         target: &Target,

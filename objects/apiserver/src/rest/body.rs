@@ -72,7 +72,7 @@ pub(crate) fn expanded_bytes(content_type: Option<&str>, bytes: &[u8]) -> usize 
     const ALIAS_FACTOR: usize = 100;
     let has = |word: &[u8]| bytes.windows(word.len()).any(|window| window == word);
     match media_type(content_type).unwrap_or_default().as_str() {
-        "application/json-patch+json" if has(b"copy") || has(b"\\u006") || has(b"\\u007") => {
+        "application/json-patch+json" if has(b"\"copy\"") || has(b"\\u006") || has(b"\\u007") => {
             BODY_BYTES_MAX
         }
         media if media.ends_with("yaml") && bytes.contains(&b'&') && bytes.contains(&b'*') => {
@@ -381,5 +381,13 @@ mod tests {
         assert_eq!(media("application/vnd.kubernetes.protobuf"), Ok(Media::Protobuf));
         assert_eq!(media("application/cbor"), Err(415));
         assert_eq!(media("garbage;;;"), Err(415));
+    }
+
+    #[test]
+    fn only_the_operation_copy_makes_a_json_patch_large() {
+        let bytes =
+            |text: &str| expanded_bytes(Some("application/json-patch+json"), text.as_bytes());
+        assert_eq!(bytes(r#"[{"op":"copy"}]"#), BODY_BYTES_MAX);
+        assert!(bytes(r#"[{"op":"add","value":"copyright"}]"#) < 100);
     }
 }

@@ -37,6 +37,11 @@ pub(crate) fn answer(
     let items = listed.items.iter().map(|item| {
         serde_json::from_slice::<Value>(&resource.presented(item)).map_err(Status::internal)
     });
+    let shaper = Shaper::new(asked)?;
+    if shaper.shapes_items_alone(form) {
+        let document = shaper.list_one_by_one(items, &metadata(listed), form)?;
+        return Ok(answer::document(StatusCode::OK, form, &document));
+    }
     let mut items: Vec<Value> = items.collect::<Result<_, _>>()?;
     if form.shape == ResponseShape::Object && resource.custom.is_none() {
         items.iter_mut().filter_map(Value::as_object_mut).for_each(|item| {
@@ -51,7 +56,7 @@ pub(crate) fn answer(
     {
         metadata["continue"] = "".into();
     }
-    let document = Shaper::new(asked)?.list(items.iter(), &metadata, form)?;
+    let document = shaper.list(items.iter(), &metadata, form)?;
     Ok(answer::document(StatusCode::OK, form, &document))
 }
 

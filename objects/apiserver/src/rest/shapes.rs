@@ -119,6 +119,46 @@ impl Shaper {
         }
     }
 
+    /// Whether a list of this form shows a part of each item, whatever the other items are.
+    pub(crate) fn shapes_items_alone(&self, form: ResponseForm) -> bool {
+        match (form.shape, self.printer(&self.facts.group, &self.facts.kind)) {
+            (ResponseShape::Table(_), Columns::OfKind(printer)) => {
+                printer.order.is_none() && printer.default_of.is_none()
+            }
+            (ResponseShape::Table(_) | ResponseShape::MetadataList(_), _) => true,
+            _ => false,
+        }
+    }
+
+    /// As [`Self::list`], if [`Self::shapes_items_alone`]. Only one decoded object exists at a
+    /// time: it may take a hundred times the memory of its JSON.
+    pub(crate) fn list_one_by_one(
+        &self,
+        items: impl Iterator<Item = Result<Value, Status>>,
+        metadata: &Value,
+        form: ResponseForm,
+    ) -> Result<Value, Status> {
+        let printer = self.printer(&self.facts.group, &self.facts.kind);
+        let mut parts = Vec::new();
+        for item in items {
+            let item = item?;
+            let item = &*self.internal(&item);
+            parts.push(match form.shape {
+                ResponseShape::Table(version) => {
+                    let mut table = self.table(printer, [item], metadata, version, Headers::Hidden);
+                    table["rows"][0].take()
+                }
+                _ => tables::partial_object(item),
+            });
+        }
+        let mut document = self.list(std::iter::empty(), metadata, form)?;
+        if !parts.is_empty() {
+            let is_table = matches!(form.shape, ResponseShape::Table(_));
+            document[if is_table { "rows" } else { "items" }] = Value::Array(parts);
+        }
+        Ok(document)
+    }
+
     /// An object without what its internal form has elsewhere.
     fn internal<'a>(&self, object: &'a Value) -> Cow<'a, Value> {
         let found = |name: &&str| object.pointer("/metadata/annotations").map(|it| it.get(*name));

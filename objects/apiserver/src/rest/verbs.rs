@@ -247,6 +247,10 @@ impl ResourceRequest<'_> {
             Verb::Get => {
                 let options = GetOptions::from_query(pairs)?;
                 let bytes = if self.sends_cached_json(form) { 0 } else { self.stored_bytes() };
+                if bytes > 0 {
+                    // Order: a request that waits for a future revision must not hold a budget.
+                    registry.wait_for_version(target, &options).await?;
+                }
                 let get = async { self.one(registry.get(context, target, &options).await?, form) };
                 self.run(bytes, get).await
             }
