@@ -179,8 +179,10 @@ pub const NOT_ASKED: &[(&str, &str)] = &[
     ("a policy's apply configuration for a Scale", "applied, where the real one finds no schema"),
     ("KMS v1", "refused at the start, as there unless a feature gate is set"),
     (
-        "an object that no key decrypts",
-        "cannot be deleted through the API; the 429 of a whole list does not name it",
+        "an object that cannot be decrypted or decoded",
+        "[lists go on without it](../reference/stored-objects.md#unreadable-objects), and deleting \
+         it needs `ignoreStoreReadErrorWithClusterBreakingPotential` only if it cannot be \
+         decrypted",
     ),
     (
         "what a failure leaves of a Service",

@@ -17,12 +17,12 @@ const VALUE_BYTES_MAX: usize = 63;
 /// Adds a requirement to each selector for each of its keys that is a label of the pod.
 pub(super) fn merge(pod: &mut Value) {
     let labels = pod["metadata"]["labels"].clone();
-    let mut merge = |term: &mut Value| merge_term(term, &labels);
+    let merge = |term: &mut Value| merge_term(term, &labels);
     for affinity in ["spec.affinity.podAffinity", "spec.affinity.podAntiAffinity"] {
         edit::with(pod, affinity, |affinity| {
-            edit::each(affinity, "requiredDuringSchedulingIgnoredDuringExecution", &mut merge);
+            edit::each(affinity, "requiredDuringSchedulingIgnoredDuringExecution", merge);
             edit::each(affinity, "preferredDuringSchedulingIgnoredDuringExecution", |weighted| {
-                edit::with(weighted, "podAffinityTerm", &mut merge);
+                edit::with(weighted, "podAffinityTerm", merge);
             });
         });
     }
