@@ -25,7 +25,9 @@ const SELF_DESCRIPTIONS: [&str; 4] = [
 
 /// What a control plane may add: events, its list of client CAs, and the accounts and roles of its
 /// own components.
-const ADDITIONS: [&str; 7] = [
+const ADDITIONS: [&str; 8] = [
+    // Without `--root-ca-file`, only kube-controller-manager publishes it.
+    "/api/v1/namespaces/second/configmaps/kube-root-ca.crt",
     "*/events/*",
     "/api/v1/namespaces/kube-system/configmaps/extension-apiserver-authentication",
     "/apis/rbac.authorization.k8s.io/v1/clusterrolebindings/engram-*",

@@ -128,7 +128,8 @@ impl Registry {
             };
         }
         let bytes = serde_json::to_vec(new).map_err(Status::internal)?;
-        match self.storage_of(row).create(&key, bytes.into(), row.rule.ttl).await {
+        let bytes = object::escape_for_storage(&row.rule, bytes.into());
+        match self.storage_of(row).create(&key, bytes, row.rule.ttl).await {
             Ok(WriteOutcome::Done { revision }) => Ok(revision),
             Ok(WriteOutcome::Changed { current, .. }) => {
                 let there = current.map(|stored| self.read_stored(row, &stored)).transpose()?;

@@ -104,6 +104,14 @@ pub(crate) fn to_stored(object: &mut Value) {
     metadata.remove("selfLink");
 }
 
+/// Returns the bytes to store for an object's JSON.
+pub(crate) fn escape_for_storage(rule: &super::rules::ResourceRule, json: Bytes) -> Bytes {
+    if !rule.needs_go_escapes {
+        return json;
+    }
+    values::quote::html_safe(&String::from_utf8_lossy(&json)).into()
+}
+
 /// The JSON of an object as it is answered: kind and version first, as the real one writes it.
 pub(crate) fn answer(object: &Value, kind: &str, api_version: &str, revision: Revision) -> Bytes {
     let mut out = Vec::with_capacity(1024);

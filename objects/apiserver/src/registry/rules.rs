@@ -128,6 +128,9 @@ pub struct ResourceRule {
     pub scale: Option<Scale>,
     /// Whether objects are namespaces: they are deleted in two phases, by `spec.finalizers`.
     pub is_namespace: bool,
+    /// Whether objects are stored with Go's escapes for `<`, `>` and `&`. kube-apiserver keeps the
+    /// bytes of embedded JSON, and Kubernetes compares those of this kind with Go's encoding.
+    pub needs_go_escapes: bool,
     /// An annotation that the real one's internal form has as a field, and its zero value: tables
     /// and metadata alone, which are made from that form, are without it.
     pub internal_annotation: Option<(&'static str, &'static str)>,
@@ -160,6 +163,7 @@ impl ResourceRule {
         extract: None,
         scale: None,
         is_namespace: false,
+        needs_go_escapes: false,
         internal_annotation: None,
         default_labels: None,
     };

@@ -4,6 +4,7 @@ use schema::Value;
 use serde_json::json;
 
 use crate::registry::kind::{GENERIC, Hooks, Kind};
+use crate::registry::rules::ResourceRule;
 use crate::status::FieldErrors;
 use crate::tables::columns::{AGE, Column, NAME, Printer};
 use crate::tables::read::{integer, items, text};
@@ -22,6 +23,7 @@ pub(crate) const KIND: Kind = Kind {
         },
         ..GENERIC
     },
+    rule: ResourceRule { needs_go_escapes: true, ..ResourceRule::BASE },
     printer: COLUMNS,
     ..Kind::of("apps", "ControllerRevision")
 };
