@@ -111,15 +111,6 @@ spec:
     metadata: {labels: {app: legacy}}
     spec: {containers: [{name: main, image: "demo:1"}]}
 ---
-apiVersion: autoscaling/v2
-kind: HorizontalPodAutoscaler
-metadata: {name: idle}
-spec:
-  scaleTargetRef: {apiVersion: apps/v1, kind: Deployment, name: idle}
-  maxReplicas: 3
-  metrics: [{type: Resource, resource: {name: memory, target: {type: AverageValue, averageValue: 1Gi}}}]
-  behavior: {scaleDown: {stabilizationWindowSeconds: 60}}
----
 apiVersion: apps/v1
 kind: Deployment
 metadata: {name: idle}
@@ -129,6 +120,16 @@ spec:
   template:
     metadata: {labels: {app: idle}}
     spec: {containers: [{name: main, image: "demo:1"}]}
+---
+# After its target: an autoscaler that misses it corrects its status only 15 s later.
+apiVersion: autoscaling/v2
+kind: HorizontalPodAutoscaler
+metadata: {name: idle}
+spec:
+  scaleTargetRef: {apiVersion: apps/v1, kind: Deployment, name: idle}
+  maxReplicas: 3
+  metrics: [{type: Resource, resource: {name: memory, target: {type: AverageValue, averageValue: 1Gi}}}]
+  behavior: {scaleDown: {stabilizationWindowSeconds: 60}}
 ---
 apiVersion: batch/v1
 kind: Job

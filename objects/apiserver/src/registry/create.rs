@@ -128,7 +128,7 @@ impl Registry {
             };
         }
         let bytes = serde_json::to_vec(new).map_err(Status::internal)?;
-        let bytes = object::escape_for_storage(&row.rule, bytes.into());
+        let bytes = object::escape_for_storage(row.rule, bytes.into());
         match self.storage_of(row).create(&key, bytes, row.rule.ttl).await {
             Ok(WriteOutcome::Done { revision }) => Ok(revision),
             Ok(WriteOutcome::Changed { current, .. }) => {

@@ -221,7 +221,7 @@ impl PendingWrite<'_> {
             return Ok(Attempt::Done(revision));
         }
         let storage = self.registry.storage_of(self.row);
-        let bytes = super::object::escape_for_storage(&self.row.rule, bytes);
+        let bytes = super::object::escape_for_storage(self.row.rule, bytes);
         let written = match &self.current {
             Some(current) => storage.replace(&self.key, current.revision, bytes, ttl).await,
             None => storage.create(&self.key, bytes, ttl).await,
