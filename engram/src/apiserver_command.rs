@@ -163,7 +163,8 @@ fn read_connections_and_apis(given: &mut GivenFlags, options: &mut Options) -> R
     if let Some(count) = given.parsed::<NonZeroUsize>("max-connections")? {
         options.connections_max = count.get();
     }
-    options.apis = Arc::new(RuntimeConfig::parse(&given.list("runtime-config"))?);
+    let apis = RuntimeConfig::parse(&given.list("runtime-config"));
+    options.apis = Arc::new(apis.map_err(|error| error.to_string())?);
     for key in options.apis.unknown_keys() {
         given.warnings.push(format!("--runtime-config={key} has no effect: there is no such API"));
     }

@@ -13,18 +13,26 @@ use crate::registry::ServedResource;
 #[derive(Debug, Clone, Default)]
 pub struct RuntimeConfig(BTreeMap<String, bool>);
 
+/// An entry of `--runtime-config` whose value is not a boolean.
+#[derive(Debug, thiserror::Error)]
+#[error("--runtime-config: invalid value of {key}: {value}")]
+pub struct InvalidSwitch {
+    key: String,
+    value: String,
+}
+
 impl RuntimeConfig {
     /// Reads entries of the form `key`, `key=true` or `key=false`.
     ///
     /// *Errors*: an invalid value.
-    pub fn parse(entries: &[String]) -> Result<Self, String> {
+    pub fn parse(entries: &[String]) -> Result<Self, InvalidSwitch> {
         let mut switches = BTreeMap::new();
         for entry in entries {
             let (key, value) = entry.split_once('=').unwrap_or((entry, ""));
             let is_on = match value.trim() {
                 "" | "1" | "t" | "T" | "TRUE" | "true" | "True" => true,
                 "0" | "f" | "F" | "FALSE" | "false" | "False" => false,
-                _ => return Err(format!("--runtime-config: invalid value of {key}: {value}")),
+                _ => return Err(InvalidSwitch { key: key.to_owned(), value: value.to_owned() }),
             };
             // Compat: the core group has several spellings.
             let key = match key.trim() {

@@ -17,7 +17,7 @@ impl StoredReader for CustomRules {
         if !value.is_object() {
             return Err("it is not a JSON object".to_owned());
         }
-        self.versions.check_known(&value)?;
+        self.versions.check_known(&value).map_err(|error| error.to_string())?;
         let before = value.clone();
         value["apiVersion"] = self.api_version.as_str().into();
         // Compat: objects from before Kubernetes 1.11 have no generation.

@@ -10,6 +10,11 @@ use async_trait::async_trait;
 use schema::Value;
 use schema::structural::StructuralSchema;
 
+/// A stored object is in a version that its definition lacks.
+#[derive(Debug, thiserror::Error)]
+#[error("request to convert CR from an invalid group/version: {0}")]
+pub(super) struct UnknownVersion(String);
+
 /// Converts objects between versions whose shapes differ.
 #[async_trait]
 pub(crate) trait VersionConverter: std::fmt::Debug + Send + Sync {
@@ -40,12 +45,12 @@ impl CustomVersions {
 
     /// Rejects a stored object in a version that the definition lacks: no schema describes it, and
     /// another version's schema would prune it.
-    pub(super) fn check_known(&self, object: &Value) -> Result<(), String> {
+    pub(super) fn check_known(&self, object: &Value) -> Result<(), UnknownVersion> {
         let written_in = object["apiVersion"].as_str().unwrap_or_default();
         if self.schemas.contains_key(written_in) {
             return Ok(());
         }
-        Err(format!("request to convert CR from an invalid group/version: {written_in}"))
+        Err(UnknownVersion(written_in.to_owned()))
     }
 
     /// Applies the present schema of its own version to a stored object.
