@@ -46,7 +46,7 @@ pub(crate) struct Options {
     /// More host names for the store, beside localhost, comma separated; * for all
     #[arg(long, value_name = "HOSTS")]
     host_whitelist: Option<String>,
-    /// Local users who may connect to the store; the owner is root and whoever ran this command
+    /// Local users who may connect to the store; owner admits root and the invoking user
     /// [default: owner with --containers, otherwise everyone]
     #[arg(long, value_name = "WHO", value_parser = ["owner", "everyone"])]
     store_access: Option<String>,

@@ -1,5 +1,5 @@
-//! `--store-access=owner`: keeps other local users and pods out of a member. Whoever can write to
-//! the store of `engram dev --containers` is the cluster's administrator, and root of the machine.
+//! `--store-access=owner`: keeps other local users and pods out of a member. Write access to the
+//! store of `engram dev --containers` gives control of the cluster, and root on the machine.
 //!
 //! Invariant: a connection whose owner cannot be established is rejected.
 //! Must not know: what a connection carries.
@@ -95,7 +95,7 @@ fn is_held_outside_pods(proc: &str, inode: u32) -> bool {
 }
 
 /// Keeps a member's port from other users, also after the member has been killed: the API server
-/// and the other members would trust whoever listens there. The member binds it with
+/// and the other members would trust any process on that port. The member binds it with
 /// `SO_REUSEPORT`, which works only among sockets of one user.
 pub(crate) fn reserve_port(port: u16) -> Result<Socket> {
     let address = SocketAddrV4::new(Ipv4Addr::LOCALHOST, port);

@@ -170,10 +170,10 @@ async fn headers_that_name_users_are_read_as_utf8_or_rejected() {
         json!({"a": ["józef", "x"]})
     );
 
-    let mut nobody = Client::connect(rig.port, None, None).await;
-    assert_eq!(nobody.whoami(&[("authorization", "Bearer sécret".as_bytes())]).await, "ann");
+    let mut client = Client::connect(rig.port, None, None).await;
+    assert_eq!(client.whoami(&[("authorization", "Bearer sécret".as_bytes())]).await, "ann");
     let unreadable: Headers<'_> = &[("authorization", b"Bearer \xff")];
-    assert_eq!(nobody.send("GET /version", unreadable, &Value::Null).await.0, 401);
+    assert_eq!(client.send("GET /version", unreadable, &Value::Null).await.0, 401);
 
     let table: [(&[Vec<u8>], Headers<'_>, &str); 4] = [
         (&[cn("other"), cn("proxy")], &[("x-user", jozef), ("x-group", b"dev")], "józef dev"),
