@@ -68,5 +68,6 @@ check_control_plane() {
   holds "pods get the CA" prints 'BEGIN CERTIFICATE' kubectl get configmap kube-root-ca.crt -o yaml
   holds "extension servers can verify the API server" prints front-proxy-client \
     kubectl -n kube-system get configmap extension-apiserver-authentication -o yaml
-  holds_now "the API server has the only open port" is_silent ss -Hltn 'not sport = 6443'
+  holds_now "only the API server and the controllers' health checks, on loopback, have a port" \
+    is_silent ss -Hltn 'not sport = 6443 and not src 127.0.0.1:10257'
 }
