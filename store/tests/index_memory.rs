@@ -19,11 +19,10 @@ fn key(number: u64) -> String {
     format!("/registry/pods/namespace-{namespace:03}/p{:018}", scattered % 10_u64.pow(18))
 }
 
-/// *Units*: bytes. `None` if the system does not report it.
-fn resident_bytes() -> Option<u64> {
-    let statm = std::fs::read_to_string("/proc/self/statm").ok()?;
-    let pages: u64 = statm.split(' ').nth(1)?.parse().ok()?;
-    Some(pages * 4096)
+fn resident_bytes() -> u64 {
+    let statm = std::fs::read_to_string("/proc/self/statm").expect("Linux reports memory");
+    let pages: u64 = statm.split(' ').nth(1).and_then(|it| it.parse().ok()).expect("a number");
+    pages * 4096
 }
 
 #[test]
@@ -42,9 +41,9 @@ fn a_million_keys_stay_within_the_budget() {
     drop(published);
     assert_eq!(index.count(&[], None, At::Latest), KEYS);
     let counted = index.heap_bytes() as u64 / KEYS;
-    let resident = before.zip(resident_bytes()).map(|(before, after)| (after - before) / KEYS);
-    let summary = format!("bytes per key: {counted} counted, {resident:?} resident");
+    let resident = (resident_bytes() - before) / KEYS;
+    let summary = format!("bytes per key: {counted} counted, {resident} resident");
     assert!(counted <= BYTES_PER_KEY_MAX, "{summary}");
     // The allocator keeps pieces between the index's own: a quarter is granted to it.
-    assert!(resident.is_none_or(|resident| resident <= BYTES_PER_KEY_MAX * 5 / 4), "{summary}");
+    assert!(resident <= BYTES_PER_KEY_MAX * 5 / 4, "{summary}");
 }

@@ -170,7 +170,7 @@ impl Ready {
                 ensure!(fetched, "the client libraries could not be fetched");
                 Ok(true)
             }
-            Needs::Kubectl if !self.builds => Ok(programs::kubectl().is_some()),
+            Needs::Kubectl if !self.builds => Ok(programs::peers()?.join("kubectl").is_file()),
             Needs::Kubectl | Needs::Kubernetes => {
                 if self.builds {
                     let built = run::step(root, "build/peers.sh", &[needs.peers()])?;

@@ -17,8 +17,7 @@ struct AuthorizingServer {
 }
 
 impl AuthorizingServer {
-    /// *Shape*: none when there is no kubectl.
-    async fn start(modes: &str) -> Option<Self> {
+    async fn start(modes: &str) -> Self {
         let folder = tempfile::tempdir().expect("a folder");
         let port = free_ports();
         let data = folder.path().join("store");
@@ -36,8 +35,8 @@ impl AuthorizingServer {
         ];
         let port = port + 100;
         let api = ApiServer::start_with(folder.path(), "api", port - 100, port, &flags).await;
-        let admin = Kubectl::find(&api.kubeconfig)?;
-        Some(AuthorizingServer { api, admin, port, folder, _store: store })
+        let admin = Kubectl::find(&api.kubeconfig);
+        AuthorizingServer { api, admin, port, folder, _store: store }
     }
 
     /// A kubectl for a user of the token file; anonymous if the name is empty.
@@ -54,13 +53,14 @@ impl AuthorizingServer {
             self.port
         );
         std::fs::write(&path, text).expect("written");
-        Kubectl::find(&path).expect("it was found before")
+        Kubectl::find(&path)
     }
 }
 
 #[tokio::test]
+#[ignore = "needs kubectl"]
 async fn a_role_gives_its_users_what_it_names_and_no_more() {
-    let Some(api) = AuthorizingServer::start("Node,RBAC").await else { return };
+    let api = AuthorizingServer::start("Node,RBAC").await;
     let joe = api.user("joe");
     let (code, text) = joe.run("get pods").await;
     let refusal = "Error from server (Forbidden): pods is forbidden: User \"joe\" cannot list \
@@ -82,8 +82,9 @@ async fn a_role_gives_its_users_what_it_names_and_no_more() {
 }
 
 #[tokio::test]
+#[ignore = "needs kubectl"]
 async fn nobody_passes_on_more_than_they_have() {
-    let Some(api) = AuthorizingServer::start("RBAC").await else { return };
+    let api = AuthorizingServer::start("RBAC").await;
     let ann = api.user("ann");
     let verbs = "--verb=create,get,delete";
     let roles = "--resource=roles.rbac.authorization.k8s.io,rolebindings.rbac.authorization.k8s.io";
@@ -104,8 +105,9 @@ async fn nobody_passes_on_more_than_they_have() {
 }
 
 #[tokio::test]
+#[ignore = "needs kubectl"]
 async fn acting_as_another_user_is_a_right() {
-    let Some(api) = AuthorizingServer::start("RBAC").await else { return };
+    let api = AuthorizingServer::start("RBAC").await;
     let ann = api.user("ann");
     let (_, text) = ann.run("get --raw /api --as=joe").await;
     assert!(text.contains("User \"ann\" cannot impersonate"), "{text}");
@@ -119,8 +121,9 @@ async fn acting_as_another_user_is_a_right() {
 }
 
 #[tokio::test]
+#[ignore = "needs kubectl"]
 async fn a_node_sees_its_own_pods_and_their_secrets() {
-    let Some(api) = AuthorizingServer::start("Node,RBAC").await else { return };
+    let api = AuthorizingServer::start("Node,RBAC").await;
     let node = api.user("node");
     api.admin.ok("create secret generic key --from-literal=a=b").await;
     api.admin.ok("create secret generic other --from-literal=a=b").await;
@@ -135,8 +138,9 @@ async fn a_node_sees_its_own_pods_and_their_secrets() {
 }
 
 #[tokio::test]
+#[ignore = "needs kubectl"]
 async fn a_node_changes_itself_and_its_own_pods_alone() {
-    let Some(api) = AuthorizingServer::start("Node,RBAC").await else { return };
+    let api = AuthorizingServer::start("Node,RBAC").await;
     let node = api.user("node");
     let file = api.folder.path().join("objects.yaml");
     let object = |name: &str, label: &str| {
@@ -164,8 +168,9 @@ async fn a_node_changes_itself_and_its_own_pods_alone() {
 }
 
 #[tokio::test]
+#[ignore = "needs kubectl"]
 async fn a_node_gets_tokens_for_the_audiences_that_its_pods_name() {
-    let Some(api) = AuthorizingServer::start("Node,RBAC").await else { return };
+    let api = AuthorizingServer::start("Node,RBAC").await;
     let node = api.user("node");
     api.admin.ok("create serviceaccount ann").await;
     let overrides = "--overrides={\"spec\":{\"nodeName\":\"n1\",\"serviceAccountName\":\"ann\",\
@@ -188,8 +193,9 @@ async fn a_node_gets_tokens_for_the_audiences_that_its_pods_name() {
 }
 
 #[tokio::test]
+#[ignore = "needs kubectl"]
 async fn an_anonymous_user_has_few_rights() {
-    let Some(api) = AuthorizingServer::start("RBAC").await else { return };
+    let api = AuthorizingServer::start("RBAC").await;
     let nobody = api.user("");
     nobody.until("get --raw /healthz", "ok").await;
     let (_, text) = nobody.run("get --raw /metrics").await;
@@ -198,8 +204,9 @@ async fn an_anonymous_user_has_few_rights() {
 }
 
 #[tokio::test]
+#[ignore = "needs kubectl"]
 async fn the_administrator_is_never_locked_out() {
-    let Some(mut api) = AuthorizingServer::start("AlwaysDeny").await else { return };
+    let mut api = AuthorizingServer::start("AlwaysDeny").await;
     let (_, text) = api.user("joe").run("get --raw /version").await;
     assert!(text.contains("alwaysdeny: Everything is forbidden."), "{text}");
     api.admin.ok("get pods").await;
@@ -207,6 +214,7 @@ async fn the_administrator_is_never_locked_out() {
 }
 
 #[tokio::test]
+#[ignore = "needs kubectl"]
 async fn a_mode_that_is_not_there_stops_the_start() {
     let start = |mode: &str| format!("--authorization-mode={mode}");
     for (mode, wanted) in [

@@ -8,11 +8,11 @@ use serde_json::{Value, json};
 use crate::kubernetes::Kubectl;
 use crate::support::{Process, free_ports};
 
-/// `engram dev` and its administrator's kubectl; `None` when there is no kubectl.
-async fn cluster(folder: &Path) -> Option<(Process, Kubectl)> {
+/// `engram dev` and its administrator's kubectl.
+async fn cluster(folder: &Path) -> (Process, Kubectl) {
     let (dev, _) = Process::dev(folder, free_ports(), &["--sim-nodes", "1"]).await;
-    let kubectl = Kubectl::find(&folder.join("kubeconfig"))?;
-    Some((dev, kubectl))
+    let kubectl = Kubectl::find(&folder.join("kubeconfig"));
+    (dev, kubectl)
 }
 
 /// The server's response to `auth whoami` from a client with this token.
@@ -29,9 +29,10 @@ async fn is_refused(dev: &Process, kubectl: &Kubectl, token: &str) {
 }
 
 #[tokio::test]
+#[ignore = "needs kubectl"]
 async fn a_token_counts_as_long_as_its_account_is_there() {
     let folder = tempfile::tempdir().expect("a folder");
-    let Some((dev, kubectl)) = cluster(folder.path()).await else { return };
+    let (dev, kubectl) = cluster(folder.path()).await;
     kubectl.ok("create serviceaccount app").await;
     let token = kubectl.ok("create token app --duration=15m").await;
     let (code, text) = whoami(&dev, &kubectl, &token).await;
@@ -56,9 +57,10 @@ async fn a_token_counts_as_long_as_its_account_is_there() {
 }
 
 #[tokio::test]
+#[ignore = "needs kubectl"]
 async fn a_pod_has_an_account_and_its_token_ends_with_it() {
     let folder = tempfile::tempdir().expect("a folder");
-    let Some((dev, kubectl)) = cluster(folder.path()).await else { return };
+    let (dev, kubectl) = cluster(folder.path()).await;
     kubectl.until("get configmap kube-root-ca.crt -o yaml", "BEGIN CERTIFICATE").await;
     kubectl.ok("run p --image=demo").await;
     let pod = kubectl.ok("get pod p -o yaml").await;
@@ -85,9 +87,10 @@ async fn a_pod_has_an_account_and_its_token_ends_with_it() {
 }
 
 #[tokio::test]
+#[ignore = "needs kubectl"]
 async fn forged_expired_and_foreign_tokens_are_refused() {
     let folder = tempfile::tempdir().expect("a folder");
-    let Some((dev, kubectl)) = cluster(folder.path()).await else { return };
+    let (dev, kubectl) = cluster(folder.path()).await;
     let pem = std::fs::read_to_string(folder.path().join("kubernetes/sa.key")).expect("the key");
     let own = SigningKey::from_pem(&pem).expect("a key");
     let other = rcgen::KeyPair::generate().expect("made").serialize_pem();
@@ -129,9 +132,10 @@ async fn forged_expired_and_foreign_tokens_are_refused() {
 }
 
 #[tokio::test]
+#[ignore = "needs kubectl"]
 async fn a_secret_is_filled_with_a_token_that_ends_with_it() {
     let folder = tempfile::tempdir().expect("a folder");
-    let Some((dev, kubectl)) = cluster(folder.path()).await else { return };
+    let (dev, kubectl) = cluster(folder.path()).await;
     let secret = |name: &str, account: &str| {
         format!(
             "{{apiVersion: v1, kind: Secret, type: kubernetes.io/service-account-token, metadata: \
@@ -155,9 +159,10 @@ async fn a_secret_is_filled_with_a_token_that_ends_with_it() {
 }
 
 #[tokio::test]
+#[ignore = "needs kubectl"]
 async fn others_check_tokens_by_the_pages_of_the_issuer() {
     let folder = tempfile::tempdir().expect("a folder");
-    let Some((_dev, kubectl)) = cluster(folder.path()).await else { return };
+    let (_dev, kubectl) = cluster(folder.path()).await;
     let page = kubectl.ok("get --raw /.well-known/openid-configuration").await;
     let page: Value = serde_json::from_str(&page).expect("JSON");
     assert_eq!(page["issuer"], "https://kubernetes.default.svc.cluster.local");

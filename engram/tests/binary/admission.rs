@@ -4,10 +4,11 @@ use crate::kubernetes::Kubectl;
 use crate::support::{Process, free_ports};
 
 #[tokio::test]
+#[ignore = "needs kubectl"]
 async fn a_namespace_keeps_its_pods_to_a_standard() {
     let folder = tempfile::tempdir().expect("a folder");
     let (_dev, _) = Process::dev(folder.path(), free_ports(), &["--sim-nodes", "0"]).await;
-    let Some(kubectl) = Kubectl::find(&folder.path().join("kubeconfig")) else { return };
+    let kubectl = Kubectl::find(&folder.path().join("kubeconfig"));
     kubectl.ok("run old --image=x --privileged").await;
     let label = "label namespace default pod-security.kubernetes.io/enforce";
     let warned = kubectl.ok(&format!("{label}=baseline")).await;
@@ -29,10 +30,11 @@ async fn a_namespace_keeps_its_pods_to_a_standard() {
 }
 
 #[tokio::test]
+#[ignore = "needs kubectl"]
 async fn objects_get_the_default_class_and_pods_the_zone_of_their_node() {
     let folder = tempfile::tempdir().expect("a folder");
     let (_dev, _) = Process::dev(folder.path(), free_ports(), &["--sim-nodes", "1"]).await;
-    let Some(kubectl) = Kubectl::find(&folder.path().join("kubeconfig")) else { return };
+    let kubectl = Kubectl::find(&folder.path().join("kubeconfig"));
     let manifest = "
 apiVersion: storage.k8s.io/v1
 kind: StorageClass

@@ -18,13 +18,13 @@ struct LoggingMember {
     log: PathBuf,
 }
 
-/// Ours, and the real etcd where there is one.
-async fn both(folder: &Path, more: &str) -> Vec<LoggingMember> {
-    let mut all = vec![logged(engram(), "server", folder.join("engram"), more).await];
-    if let Some(peers) = programs::peers_with(&["etcd"]) {
-        all.push(logged(&peers.join("etcd"), "", folder.join("etcd"), more).await);
-    }
-    all
+/// Starts Engram and etcd, in this order.
+async fn both(folder: &Path, more: &str) -> [LoggingMember; 2] {
+    let etcd = programs::peers_with(&["etcd"]).join("etcd");
+    [
+        logged(engram(), "server", folder.join("engram"), more).await,
+        logged(&etcd, "", folder.join("etcd"), more).await,
+    ]
 }
 
 async fn logged(program: &Path, first: &str, data_dir: PathBuf, more: &str) -> LoggingMember {
@@ -53,30 +53,45 @@ async fn hash(process: &Process, revision: i64) -> (u32, i64, i64) {
     (answer.hash, answer.compact_revision, answer.hash_revision)
 }
 
+/// The revisions to compact at, and whether each compaction is physical.
+const COMPACTIONS: [(i64, bool); 2] = [(6, false), (8, true)];
+
+async fn write_history(process: &Process) {
+    for value in ["1", "2", "3"] {
+        process.put("a", value).await;
+        process.put("b", value).await;
+        delete(process, "b").await;
+    }
+}
+
 #[tokio::test]
 async fn the_hash_of_a_revision_is_the_same_before_and_after_a_compaction_at_it() {
+    let (folder, port) = (tempfile::tempdir().expect("a folder"), free_ports());
+    let process = engram_server(flags(folder.path(), "http", port, ""), port).await;
+    write_history(&process).await;
+    for (revision, physical) in COMPACTIONS {
+        let before = hash(&process, revision).await;
+        compact(&process, revision, physical).await;
+        assert_eq!(hash(&process, revision).await, before, "physical: {physical}");
+    }
+}
+
+/// Hashes are taken before each compaction, because etcd returns another hash while it compacts.
+#[tokio::test]
+#[ignore = "needs etcd"]
+async fn hashes_of_a_compacted_history_equal_etcds() {
     let folder = tempfile::tempdir().expect("a folder");
     let mut hashes = Vec::new();
     for LoggingMember { process, .. } in &both(folder.path(), "").await {
-        for value in ["1", "2", "3"] {
-            process.put("a", value).await;
-            process.put("b", value).await;
-            delete(process, "b").await;
-        }
-        let is_ours = hashes.is_empty();
+        write_history(process).await;
         let mut all = Vec::new();
-        for (physical, revision) in [(false, 6), (true, 8)] {
-            let before = hash(process, revision).await;
+        for (revision, physical) in COMPACTIONS {
+            all.push(hash(process, revision).await);
             compact(process, revision, physical).await;
-            // etcd answers with another hash until its compaction has ended.
-            if is_ours {
-                assert_eq!(hash(process, revision).await, before, "physical: {physical}");
-            }
-            all.push(before);
         }
         hashes.push(all);
     }
-    assert!(hashes.iter().all(|one| *one == hashes[0]), "as the real etcd's: {hashes:?}");
+    assert_eq!(hashes[0], hashes[1]);
 }
 
 /// A message with the keys of its line in their order; ours are left out.
@@ -95,6 +110,7 @@ fn keys(log: &Path, message: &str) -> Vec<String> {
 }
 
 #[tokio::test]
+#[ignore = "needs etcd"]
 async fn the_start_old_flags_and_compactions_are_logged_in_etcds_words_and_order() {
     let folder = tempfile::tempdir().expect("a folder");
     let more = "--max-snapshots 4 --v2-deprecation write-only";
@@ -129,6 +145,7 @@ fn series(page: &str) -> Vec<&str> {
 }
 
 #[tokio::test]
+#[ignore = "needs etcd"]
 async fn every_series_of_etcd_is_told_or_a_row_says_why_not() {
     let folder = tempfile::tempdir().expect("a folder");
     let mut pages = Vec::new();
@@ -136,7 +153,7 @@ async fn every_series_of_etcd_is_told_or_a_row_says_why_not() {
         process.put("a", "1").await;
         pages.push(plain_http(process.port, "/metrics").await);
     }
-    let [ours, theirs] = pages.as_slice() else { return };
+    let (ours, theirs) = (&pages[0], &pages[1]);
     let documented = include_str!("../../../docs/compatibility/etcd.md");
     let rows = documented.lines().filter(|line| line.contains("| missing |"));
     let rows: Vec<&str> = rows.flat_map(|line| line.split('`').skip(1).step_by(2)).collect();

@@ -17,6 +17,7 @@ rules:
 ";
 
 #[tokio::test]
+#[ignore = "needs kubectl"]
 async fn who_did_what_is_recorded_and_secrets_are_not() {
     let folder = tempfile::tempdir().expect("a folder");
     let port = free_ports();
@@ -28,7 +29,7 @@ async fn who_did_what_is_recorded_and_secrets_are_not() {
         format!("--audit-log-path={}", log.display()),
     ];
     let server = ApiServer::start_with(folder.path(), "api", port, port + 100, &flags).await;
-    let Some(kubectl) = Kubectl::find(&server.kubeconfig) else { return };
+    let kubectl = Kubectl::find(&server.kubeconfig);
     kubectl.ok("create secret generic s --from-literal=password=hunter2").await;
     kubectl.ok("create configmap c --from-literal=colour=blue").await;
     kubectl.ok("get configmap c").await;

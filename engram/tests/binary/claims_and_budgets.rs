@@ -6,11 +6,11 @@ use std::path::Path;
 use crate::kubernetes::Kubectl;
 use crate::support::{Process, command, engram, free_ports};
 
-/// `engram dev` and a kubectl for it; `None` when there is no kubectl.
-async fn cluster(folder: &Path) -> Option<(Process, Kubectl)> {
+/// `engram dev` and a kubectl for it.
+async fn cluster(folder: &Path) -> (Process, Kubectl) {
     let (dev, _) = Process::dev(folder, free_ports(), &[]).await;
-    let kubectl = Kubectl::find(&folder.join("kubeconfig"))?;
-    Some((dev, kubectl))
+    let kubectl = Kubectl::find(&folder.join("kubeconfig"));
+    (dev, kubectl)
 }
 
 async fn apply(kubectl: &Kubectl, folder: &Path, objects: &str) {
@@ -20,9 +20,10 @@ async fn apply(kubectl: &Kubectl, folder: &Path, objects: &str) {
 }
 
 #[tokio::test]
+#[ignore = "needs kubectl"]
 async fn a_deleted_claim_goes_and_so_does_a_namespace_with_claims() {
     let folder = tempfile::tempdir().expect("a folder");
-    let Some((_dev, kubectl)) = cluster(folder.path()).await else { return };
+    let (_dev, kubectl) = cluster(folder.path()).await;
     kubectl.ok("create namespace team").await;
     let claim = |name: &str| {
         format!(
@@ -37,9 +38,10 @@ async fn a_deleted_claim_goes_and_so_does_a_namespace_with_claims() {
 }
 
 #[tokio::test]
+#[ignore = "needs kubectl"]
 async fn only_the_first_empty_update_of_a_claim_gets_a_new_version() {
     let folder = tempfile::tempdir().expect("a folder");
-    let Some((_dev, kubectl)) = cluster(folder.path()).await else { return };
+    let (_dev, kubectl) = cluster(folder.path()).await;
     // No controller writes to a claim whose class is missing.
     let claim = "{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: a}, spec: \
         {storageClassName: none, accessModes: [ReadWriteOnce], \
@@ -55,9 +57,10 @@ async fn only_the_first_empty_update_of_a_claim_gets_a_new_version() {
 }
 
 #[tokio::test]
+#[ignore = "needs kubectl"]
 async fn a_node_is_drained_as_its_budget_allows() {
     let folder = tempfile::tempdir().expect("a folder");
-    let Some((_dev, kubectl)) = cluster(folder.path()).await else { return };
+    let (_dev, kubectl) = cluster(folder.path()).await;
     // Each of them has pods then.
     let is_ready = |text: &str| text.matches(" Ready ").count() == 3;
     kubectl.until_it("get nodes", "three that are ready", is_ready).await;
@@ -77,9 +80,10 @@ async fn a_node_is_drained_as_its_budget_allows() {
 }
 
 #[tokio::test]
+#[ignore = "needs kubectl"]
 async fn of_many_finished_pods_the_youngest_are_kept() {
     let folder = tempfile::tempdir().expect("a folder");
-    let Some((dev, kubectl)) = cluster(folder.path()).await else { return };
+    let (dev, kubectl) = cluster(folder.path()).await;
     let kubeconfig = format!("--kubeconfig={}", folder.path().join("kubeconfig").display());
     let words = [
         "controllers",

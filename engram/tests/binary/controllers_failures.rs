@@ -43,18 +43,17 @@ struct Proxied {
 }
 
 impl Proxied {
-    /// Returns `None` when there is no kubectl.
-    async fn start() -> Option<Self> {
+    async fn start() -> Self {
         let (folder, port) = (tempfile::tempdir().expect("a folder"), free_ports());
         let store = folder.path().join("store");
         let (store, _) = Process::dev(&store, port, &["--no-kubernetes"]).await;
         let flags = ["--disable-admission-plugins=ServiceAccount".to_owned()];
         let api = ApiServer::start_with(folder.path(), "api", port, port + 100, &flags).await;
-        let kubectl = Kubectl::find(&api.kubeconfig)?;
+        let kubectl = Kubectl::find(&api.kubeconfig);
         let rule: FaultRule = Box::new(|_, _| None);
         let rule = Arc::new(Mutex::new(rule));
         let url = start_proxy(&api.kubeconfig, Arc::clone(&rule)).await;
-        Some(Self { kubectl, rule, url, port, _processes: (store, api.process, folder) })
+        Self { kubectl, rule, url, port, _processes: (store, api.process, folder) }
     }
 
     fn set_rule(&self, rule: impl FnMut(&Method, &str) -> Option<ProxyFault> + Send + 'static) {
@@ -124,8 +123,9 @@ async fn start_proxy(kubeconfig: &Path, rule: Arc<Mutex<FaultRule>>) -> String {
 }
 
 #[tokio::test]
+#[ignore = "needs kubectl"]
 async fn controllers_that_lose_their_lease_exit_without_finishing_their_requests() {
-    let Some(cluster) = Proxied::start().await else { return };
+    let cluster = Proxied::start().await;
     let mut controllers = cluster.start_controllers(&["--controllers=replicaset"]).await;
     let (sender, mut attempts) = tokio::sync::mpsc::unbounded_channel();
     cluster.set_rule(move |method, path| {
@@ -145,10 +145,11 @@ async fn controllers_that_lose_their_lease_exit_without_finishing_their_requests
 }
 
 #[tokio::test]
+#[ignore = "needs kubectl"]
 async fn dev_stays_ready_without_its_lease_and_works_again_when_it_has_it_back() {
     let folder = tempfile::tempdir().expect("a folder");
     let (dev, _) = Process::dev(folder.path(), free_ports(), &["--sim-nodes", "1"]).await;
-    let Some(kubectl) = Kubectl::find(&folder.path().join("kubeconfig")) else { return };
+    let kubectl = Kubectl::find(&folder.path().join("kubeconfig"));
     let give_to = |holder| json!({"spec": {"holderIdentity": holder, "leaseDurationSeconds": 600}});
     kubectl.ok(&format!("patch {LEASE} -p {}", give_to("other"))).await;
     kubectl.until("get --raw /metrics", "engram_controllers_leading 0").await;
@@ -161,8 +162,9 @@ async fn dev_stays_ready_without_its_lease_and_works_again_when_it_has_it_back()
 }
 
 #[tokio::test]
+#[ignore = "needs kubectl"]
 async fn a_creation_whose_response_is_lost_is_not_repeated() {
-    let Some(cluster) = Proxied::start().await else { return };
+    let cluster = Proxied::start().await;
     let _controllers = cluster.start_controllers(&["--controllers=job,scheduler"]).await;
     let creations = Arc::new(Mutex::new(0));
     let counter = Arc::clone(&creations);
@@ -181,8 +183,9 @@ async fn a_creation_whose_response_is_lost_is_not_repeated() {
 }
 
 #[tokio::test]
+#[ignore = "needs kubectl"]
 async fn an_unreadable_pod_is_not_replaced_and_does_not_stop_other_replica_sets() {
-    let Some(cluster) = Proxied::start().await else { return };
+    let cluster = Proxied::start().await;
     cluster.set_rule(|_, _| Some(ProxyFault::Rewrite(r#""image":"odd""#, r#""image":12345"#)));
     let flags = ["--controllers=replicaset"];
     let mut controllers = cluster.start_controllers(&flags).await;
@@ -198,10 +201,11 @@ async fn an_unreadable_pod_is_not_replaced_and_does_not_stop_other_replica_sets(
 }
 
 #[tokio::test]
+#[ignore = "needs kubectl"]
 async fn probes_need_no_token_and_metrics_need_an_authorized_one() {
     let (folder, port) = (tempfile::tempdir().expect("a folder"), free_ports());
     let (_dev, _) = Process::dev(folder.path(), port, &["--sim-nodes", "0"]).await;
-    let Some(kubectl) = Kubectl::find(&folder.path().join("kubeconfig")) else { return };
+    let kubectl = Kubectl::find(&folder.path().join("kubeconfig"));
     let kubeconfig = format!("--kubeconfig={}", folder.path().join("kubeconfig").display());
     let words =
         ["controllers", &kubeconfig, "--controllers=ttl", &format!("--secure-port={}", port + 200)];

@@ -17,11 +17,10 @@ struct Cluster {
 }
 
 impl Cluster {
-    /// Returns `None` when there is no kubectl.
-    async fn start() -> Option<Self> {
+    async fn start() -> Self {
         let folder = tempfile::tempdir().expect("a folder");
         let (dev, _) = Process::dev(folder.path(), free_ports(), &["--sim-nodes", "1"]).await;
-        Some(Self { kubectl: Kubectl::find(&folder.path().join("kubeconfig"))?, dev, folder })
+        Self { kubectl: Kubectl::find(&folder.path().join("kubeconfig")), dev, folder }
     }
 
     async fn create(&self, object: &Value) {
@@ -67,8 +66,9 @@ pub(crate) fn workload(kind: &str, name: &str) -> Value {
 }
 
 #[tokio::test]
+#[ignore = "needs kubectl"]
 async fn workloads_with_the_first_and_last_dates_get_pods_and_keep_their_dates() {
-    let Some(cluster) = Cluster::start().await else { return };
+    let cluster = Cluster::start().await;
     for (name, time) in [("last", NEVER), ("first", "0000-01-01T00:00:00Z")] {
         for kind in ["Deployment", "StatefulSet"] {
             let name = format!("{name}-{}", kind.to_lowercase());
@@ -88,8 +88,9 @@ async fn workloads_with_the_first_and_last_dates_get_pods_and_keep_their_dates()
 }
 
 #[tokio::test]
+#[ignore = "needs kubectl"]
 async fn a_controller_that_rewrites_taints_keeps_their_far_dates() {
-    let Some(cluster) = Cluster::start().await else { return };
+    let cluster = Cluster::start().await;
     let taint = json!({"key": "later", "effect": "NoSchedule", "timeAdded": NEVER});
     let spec = json!({"unschedulable": true, "taints": [taint]});
     let node = json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "n"}, "spec": spec});
@@ -99,8 +100,9 @@ async fn a_controller_that_rewrites_taints_keeps_their_far_dates() {
 }
 
 #[tokio::test]
+#[ignore = "needs kubectl"]
 async fn the_largest_deadlines_and_counts_cause_no_panic() {
-    let Some(cluster) = Cluster::start().await else { return };
+    let cluster = Cluster::start().await;
     for number in 0..7 {
         let mut job = workload("Job", &format!("long-{number}"));
         job["spec"]["activeDeadlineSeconds"] = json!(i64::MAX);
@@ -128,8 +130,9 @@ async fn the_largest_deadlines_and_counts_cause_no_panic() {
 
 #[cfg(target_os = "linux")]
 #[tokio::test]
+#[ignore = "needs kubectl"]
 async fn a_large_template_is_not_copied_for_pods_that_are_never_sent() {
-    let Some(cluster) = Cluster::start().await else { return };
+    let cluster = Cluster::start().await;
     cluster.kubectl.ok("create quota none --hard=pods=0").await;
     cluster.wait_for("quota/none", ".status.used.pods", "0").await;
     let before = cluster.peak_memory_mib();
@@ -150,8 +153,9 @@ async fn a_large_template_is_not_copied_for_pods_that_are_never_sent() {
 }
 
 #[tokio::test]
+#[ignore = "needs kubectl"]
 async fn names_of_owners_do_not_keep_the_garbage_collector_in_watches() {
-    let Some(cluster) = Cluster::start().await else { return };
+    let cluster = Cluster::start().await;
     let owned = |name: &str, kind: &str, owner: &str| {
         let owner = json!({"apiVersion": "v1", "kind": kind, "name": owner, "uid": name});
         let metadata = json!({"name": name, "ownerReferences": [owner]});
@@ -165,6 +169,7 @@ async fn names_of_owners_do_not_keep_the_garbage_collector_in_watches() {
 }
 
 #[tokio::test]
+#[ignore = "needs kubectl"]
 async fn a_bootstrap_token_may_expire_on_the_last_date() {
     let folder = tempfile::tempdir().expect("a folder");
     let port = free_ports();
@@ -172,7 +177,7 @@ async fn a_bootstrap_token_may_expire_on_the_last_date() {
     let flags = ["--enable-bootstrap-token-auth".to_owned()];
     let start = ApiServer::start_with(folder.path(), "api", port, port + 100, &flags);
     let api = start.await;
-    let Some(kubectl) = Kubectl::find(&api.kubeconfig) else { return };
+    let kubectl = Kubectl::find(&api.kubeconfig);
     for (id, end) in [("aaaaaa", NEVER), ("bbbbbb", "2001-01-01T00:00:00Z")] {
         let fields = [
             &format!("token-id={id}"),

@@ -57,6 +57,7 @@ spec:
 "#;
 
 #[tokio::test]
+#[ignore = "needs kubectl"]
 async fn controllers_do_their_work_by_accounts_with_no_more_rights_than_they_need() {
     let folder = tempfile::tempdir().expect("a folder");
     let port = free_ports();
@@ -69,7 +70,7 @@ async fn controllers_do_their_work_by_accounts_with_no_more_rights_than_they_nee
         format!("--audit-log-path={}", log.display()),
     ];
     let api = ApiServer::start_with(folder.path(), "api", port, port + 100, &flags).await;
-    let Some(kubectl) = Kubectl::find(&api.kubeconfig) else { return };
+    let kubectl = Kubectl::find(&api.kubeconfig);
     let _controllers = controllers(&folder.path().join("api"), port).await;
     work(&kubectl).await;
     let events = std::fs::read_to_string(&log).expect("a log");

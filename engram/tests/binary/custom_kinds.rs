@@ -6,10 +6,11 @@ use crate::kubernetes::Kubectl;
 use crate::support::{Process, free_ports};
 
 #[tokio::test]
+#[ignore = "needs kubectl"]
 async fn a_namespace_takes_along_a_kind_that_the_preferred_version_of_its_group_lacks() {
     let folder = tempfile::tempdir().expect("a folder");
     let (dev, _) = Process::dev(folder.path(), free_ports(), &[]).await;
-    let Some(kubectl) = Kubectl::find(&folder.path().join("kubeconfig")) else { return };
+    let kubectl = Kubectl::find(&folder.path().join("kubeconfig"));
     for (kind, plural, version) in [("Hat", "hats", "v1"), ("Cap", "caps", "v1alpha1")] {
         let version = json!({"name": version, "served": true, "storage": true,
             "schema": {"openAPIV3Schema": {"type": "object"}}});

@@ -56,8 +56,9 @@ async fn refused(program: &Path, words: &[String]) -> (Option<i32>, String) {
 }
 
 #[tokio::test]
+#[ignore = "needs etcd"]
 async fn three_members_find_each_other_through_etcd_and_a_fourth_is_told_that_they_are_three() {
-    let Some(peers) = programs::peers_with(&["etcd", "etcdctl"]) else { return };
+    let peers = programs::peers_with(&["etcd", "etcdctl"]);
     let folder = tempfile::tempdir().expect("a folder");
     let etcd = peers.join("etcd");
     let sizes = [("three", "3"), ("bad", "many")];
@@ -114,8 +115,9 @@ async fn found(log: &Path) -> String {
 }
 
 #[tokio::test]
+#[ignore = "needs etcd"]
 async fn members_of_both_programs_find_the_same_cluster_through_either() {
-    let Some(peers) = programs::peers_with(&["etcd", "etcdctl"]) else { return };
+    let peers = programs::peers_with(&["etcd", "etcdctl"]);
     let etcd = peers.join("etcd");
     for registry in [etcd.as_path(), engram()] {
         let folder = tempfile::tempdir().expect("a folder");

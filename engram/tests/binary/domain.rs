@@ -16,16 +16,16 @@ struct NameServer {
 }
 
 impl NameServer {
-    /// `None` if the system forbids running a name server or giving a program its own `/etc`.
-    async fn start(folder: &Path, records: Vec<(&'static str, u16)>) -> Option<Self> {
+    async fn start(folder: &Path, records: Vec<(&'static str, u16)>) -> Self {
         // An address of this machine that no other test takes.
         let [high, low] = free_ports().to_be_bytes();
         let address = Ipv4Addr::new(127, high, low, 53);
-        let socket = UdpSocket::bind((address, 53)).await.ok()?;
+        let socket = UdpSocket::bind((address, 53)).await.expect("root may bind port 53");
         let resolv_conf = folder.join("resolv.conf");
         std::fs::write(&resolv_conf, format!("nameserver {address}\n")).expect("written");
         let it = NameServer { resolv_conf };
-        let is_able = it.command(Path::new("/bin/true"), "").status().await.ok()?.success();
+        let status = it.command(Path::new("/bin/true"), "").status().await.expect("unshare runs");
+        assert!(status.success(), "the test needs a mount namespace");
         tokio::spawn(async move {
             let mut question = [0; 512];
             while let Ok((length, from)) = socket.recv_from(&mut question).await {
@@ -33,7 +33,7 @@ impl NameServer {
                 socket.send_to(&answer, from).await.expect("sent");
             }
         });
-        is_able.then_some(it)
+        it
     }
 
     /// A program for which this is the machine's name server.
@@ -80,6 +80,7 @@ fn answer(question: &[u8], records: &[(&str, u16)]) -> Vec<u8> {
 }
 
 #[tokio::test]
+#[ignore = "needs root, mount-namespaces"]
 async fn three_members_and_their_clients_find_each_other_by_the_records_of_a_domain() {
     let folder = tempfile::tempdir().expect("a folder");
     let ports = [free_ports(), free_ports(), free_ports()];
@@ -87,10 +88,6 @@ async fn three_members_and_their_clients_find_each_other_by_the_records_of_a_dom
         [("_etcd-server-one", port + 1), ("_etcd-client-one", *port), ("_etcd-server", 1)]
     });
     let names = NameServer::start(folder.path(), records.collect()).await;
-    let Some(names) = names else {
-        eprintln!("NOT TESTED: only root may give a program a name server of its own");
-        return;
-    };
     let line = |name: &str, port: u16| {
         let (client, peer) =
             (format!("http://127.0.0.1:{port}"), format!("http://127.0.0.1:{}", port + 1));

@@ -18,6 +18,7 @@ fn configuration(keys: &[&str]) -> String {
 }
 
 #[tokio::test]
+#[ignore = "needs kubectl"]
 async fn secrets_are_sealed_and_sealed_anew_when_the_key_changes() {
     let folder = tempfile::tempdir().expect("a folder");
     let port = free_ports();
@@ -32,7 +33,7 @@ async fn secrets_are_sealed_and_sealed_anew_when_the_key_changes() {
     };
     std::fs::write(&file, configuration(&["old"])).expect("written");
     let api = ApiServer::start_with(folder.path(), "api", port, port + 100, &more).await;
-    let Some(kubectl) = Kubectl::find(&api.kubeconfig) else { return };
+    let kubectl = Kubectl::find(&api.kubeconfig);
     kubectl.ok("create secret generic key --from-literal=password=open").await;
     assert!(stored().await.starts_with("k8s:enc:aesgcm:v1:old:"));
 
@@ -47,8 +48,9 @@ async fn secrets_are_sealed_and_sealed_anew_when_the_key_changes() {
         pulse.tick().await;
         kubectl.ok(&format!("replace -f {}", object.display())).await;
         if stored().await.starts_with("k8s:enc:aesgcm:v1:new:") {
-            return;
+            break;
         }
     }
-    panic!("it is still sealed with the old key: {}", stored().await);
+    let stored = stored().await;
+    assert!(stored.starts_with("k8s:enc:aesgcm:v1:new:"), "the old key is still in use: {stored}");
 }

@@ -9,11 +9,12 @@ const TREES: &str = "{apiVersion: apiextensions.k8s.io/v1, kind: CustomResourceD
     schema: {openAPIV3Schema: {type: object, description: It grows.}}}]}}";
 
 #[tokio::test]
+#[ignore = "needs kubectl"]
 async fn kubectl_reaches_an_extension_server_as_its_user_and_outlives_it() {
     let folder = tempfile::tempdir().expect("a folder");
     let port = free_ports();
     let (_dev, _) = Process::dev(folder.path(), port, &[]).await;
-    let Some(front) = Kubectl::find(&folder.path().join("kubeconfig")) else { return };
+    let front = Kubectl::find(&folder.path().join("kubeconfig"));
     let published = "get configmap -n kube-system extension-apiserver-authentication \
                      -o jsonpath={.data.requestheader-client-ca-file}";
     let ca = folder.path().join("published-ca.crt");
@@ -27,7 +28,7 @@ async fn kubectl_reaches_an_extension_server_as_its_user_and_outlives_it() {
     ];
     let (flags, own_port) = (flags.map(str::to_owned), port + 100);
     let garden = ApiServer::start_with(folder.path(), "garden", port, own_port, &flags).await;
-    let behind = Kubectl::find(&garden.kubeconfig).expect("found before");
+    let behind = Kubectl::find(&garden.kubeconfig);
     assert_eq!(behind.apply(TREES).await.0, 0);
 
     front.ok("create service externalname garden --external-name=localhost").await;

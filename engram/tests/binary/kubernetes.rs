@@ -1,6 +1,4 @@
 //! The Kubernetes API of the binary, as kubectl and a bad client meet it over HTTPS.
-//!
-//! A test that does not find the real kubectl reports that and runs as far as it can without it.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -19,10 +17,9 @@ pub(crate) struct Kubectl {
 }
 
 impl Kubectl {
-    /// *Shape*: none when there is no kubectl; that is said on standard error.
-    pub(crate) fn find(kubeconfig: &Path) -> Option<Self> {
-        let program = programs::kubectl()?;
-        Some(Kubectl { program, kubeconfig: kubeconfig.to_owned() })
+    /// Panics without the pinned kubectl: mark the test `#[ignore = "needs kubectl"]`.
+    pub(crate) fn find(kubeconfig: &Path) -> Self {
+        Kubectl { program: programs::kubectl(), kubeconfig: kubeconfig.to_owned() }
     }
 
     /// A kubectl for the same server as another user; `user` is that section of a kubeconfig.
@@ -93,12 +90,13 @@ impl Kubectl {
 }
 
 #[tokio::test]
+#[ignore = "needs kubectl"]
 async fn a_deployment_is_made_scaled_healed_and_gone() {
     let folder = tempfile::tempdir().expect("a folder");
     let (mut dev, text) = Process::dev(folder.path(), free_ports(), &[]).await;
     assert!(text.contains("3 simulated nodes"), "{text}");
     assert!(text.contains("export KUBECONFIG="), "{text}");
-    let Some(kubectl) = Kubectl::find(&folder.path().join("kubeconfig")) else { return };
+    let kubectl = Kubectl::find(&folder.path().join("kubeconfig"));
     kubectl.ok("create deployment web --image=demo --replicas=3").await;
     kubectl.ok("rollout status deployment/web --timeout=20s").await;
     kubectl.ok("scale deployment/web --replicas=2").await;
@@ -113,10 +111,11 @@ async fn a_deployment_is_made_scaled_healed_and_gone() {
 }
 
 #[tokio::test]
+#[ignore = "needs kubectl"]
 async fn kubectl_explains_applies_describes_and_watches() {
     let folder = tempfile::tempdir().expect("a folder");
     let (_dev, _) = Process::dev(folder.path(), free_ports(), &["--sim-nodes", "1"]).await;
-    let Some(kubectl) = Kubectl::find(&folder.path().join("kubeconfig")) else { return };
+    let kubectl = Kubectl::find(&folder.path().join("kubeconfig"));
     let file = folder.path().join("config.yaml");
     let object = |value: &str| {
         format!("apiVersion: v1\nkind: ConfigMap\nmetadata:\n  name: one\ndata:\n  key: {value}\n")
@@ -139,10 +138,11 @@ async fn kubectl_explains_applies_describes_and_watches() {
 }
 
 #[tokio::test]
+#[ignore = "needs kubectl"]
 async fn what_kubectl_asks_wrongly_is_refused_in_its_words() {
     let folder = tempfile::tempdir().expect("a folder");
     let (_dev, _) = Process::dev(folder.path(), free_ports(), &[]).await;
-    let Some(kubectl) = Kubectl::find(&folder.path().join("kubeconfig")) else { return };
+    let kubectl = Kubectl::find(&folder.path().join("kubeconfig"));
     let table = [
         ("get deployment nope", "(NotFound): deployments.apps \"nope\" not found"),
         ("get nonsense", "the server doesn't have a resource type \"nonsense\""),
@@ -163,17 +163,14 @@ async fn what_kubectl_asks_wrongly_is_refused_in_its_words() {
 
 /// The API server over the store of another process, and a second one beside it.
 #[tokio::test]
+#[ignore = "needs kubectl"]
 async fn two_api_servers_on_one_store_behave_as_one() {
     let folder = tempfile::tempdir().expect("a folder");
     let port = free_ports();
     let (_dev, _) = Process::dev(&folder.path().join("store"), port, &["--no-kubernetes"]).await;
     let first = ApiServer::start(folder.path(), "first", port, port + 100).await;
     let second = ApiServer::start(folder.path(), "second", port, port + 200).await;
-    let (Some(one), Some(other)) =
-        (Kubectl::find(&first.kubeconfig), Kubectl::find(&second.kubeconfig))
-    else {
-        return;
-    };
+    let (one, other) = (Kubectl::find(&first.kubeconfig), Kubectl::find(&second.kubeconfig));
     for at in 0..10 {
         one.ok(&format!("create configmap c{at} --from-literal=a=b")).await;
         other.ok(&format!("get configmap c{at}")).await;
@@ -218,10 +215,11 @@ impl ApiServer {
 }
 
 #[tokio::test]
+#[ignore = "needs kubectl"]
 async fn an_anonymous_user_gets_health_and_version_alone() {
     let folder = tempfile::tempdir().expect("a folder");
     let (dev, _) = Process::dev(folder.path(), free_ports(), &[]).await;
-    let Some(kubectl) = Kubectl::find(&folder.path().join("kubeconfig")) else { return };
+    let kubectl = Kubectl::find(&folder.path().join("kubeconfig"));
     let port = dev.port + 300;
     // kubectl prompts for a name if it has no credential; the server ignores a password.
     let nobody = kubectl.as_user(port, "nobody", "{username: nobody, password: x}");
@@ -250,14 +248,14 @@ async fn a_taken_port_of_kubernetes_leaves_the_store_alone() {
 }
 
 #[tokio::test]
+#[ignore = "needs kubectl"]
 async fn a_quorum_serves_kubernetes_too_and_ends_cleanly() {
     let folder = tempfile::tempdir().expect("a folder");
     let (mut dev, text) = Process::dev(folder.path(), free_ports(), &["--nodes", "3"]).await;
     assert!(text.lines().count() <= 22, "{text}");
-    if let Some(kubectl) = Kubectl::find(&folder.path().join("kubeconfig")) {
-        kubectl.ok("create deployment web --image=demo --replicas=2").await;
-        kubectl.ok("rollout status deployment/web --timeout=20s").await;
-    }
+    let kubectl = Kubectl::find(&folder.path().join("kubeconfig"));
+    kubectl.ok("create deployment web --image=demo --replicas=2").await;
+    kubectl.ok("rollout status deployment/web --timeout=20s").await;
     let (status, _) = dev.end(Signal::TERM).await;
     assert!(status.success(), "{status}");
 }

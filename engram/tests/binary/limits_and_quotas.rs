@@ -7,10 +7,11 @@ const LIMITS: &str = "apiVersion: v1\nkind: LimitRange\nmetadata: {name: limits}
                       [{type: Container, default: {cpu: 500m, memory: 1Gi}, max: {cpu: '1'}}]}\n";
 
 #[tokio::test]
+#[ignore = "needs kubectl"]
 async fn a_namespace_holds_what_is_made_in_it_to_its_limits_and_its_quota() {
     let folder = tempfile::tempdir().expect("a folder");
     let (_dev, _) = Process::dev(folder.path(), free_ports(), &["--sim-nodes", "1"]).await;
-    let Some(kubectl) = Kubectl::find(&folder.path().join("kubeconfig")) else { return };
+    let kubectl = Kubectl::find(&folder.path().join("kubeconfig"));
     containers_have_defaults_and_limits(&kubectl).await;
     a_quota_counts_what_is_made_and_frees_what_goes(&kubectl).await;
 }

@@ -65,8 +65,9 @@ async fn peers_meet_over_unix_sockets_with_tls() {
 
 /// Compat: host and path of the URL together are the file's name, from where the program stands.
 #[tokio::test]
+#[ignore = "needs etcd"]
 async fn a_socket_without_a_path_is_a_file_where_the_program_stands_as_with_etcd() {
-    let Some(peers) = programs::peers_with(&["etcd", "etcdctl"]) else { return };
+    let peers = programs::peers_with(&["etcd", "etcdctl"]);
     let etcd = peers.join("etcd");
     for (program, first) in [(engram(), Some("server")), (etcd.as_path(), None)] {
         let folder = tempfile::tempdir().expect("a folder");
@@ -98,8 +99,9 @@ async fn refused(program: &Path, words: &[String]) -> (ExitStatus, String) {
 }
 
 #[tokio::test]
+#[ignore = "needs etcd"]
 async fn a_port_is_shared_only_by_those_that_both_want_it_as_with_etcd() {
-    let Some(peers) = programs::peers_with(&["etcd"]) else { return };
+    let peers = programs::peers_with(&["etcd"]);
     let etcd = peers.join("etcd");
     for (program, first) in [(engram(), Some("server")), (etcd.as_path(), None)] {
         let folder = tempfile::tempdir().expect("a folder");

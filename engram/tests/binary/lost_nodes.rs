@@ -64,10 +64,11 @@ spec: {selector: {app: web}, ports: [{port: 80}]}
 "#;
 
 #[tokio::test]
+#[ignore = "needs kubectl"]
 async fn the_pods_of_a_silent_node_are_replaced_and_it_may_come_back() {
     let folder = tempfile::tempdir().expect("a folder");
     let cluster = ImpatientCluster::start(folder.path()).await;
-    let Some(kubectl) = Kubectl::find(&cluster.api.kubeconfig) else { return };
+    let kubectl = Kubectl::find(&cluster.api.kubeconfig);
     let file = folder.path().join("web.yaml");
     std::fs::write(&file, WORKLOAD).expect("written");
     kubectl.ok(&format!("apply -f {}", file.display())).await;
@@ -96,10 +97,11 @@ async fn the_pods_of_a_silent_node_are_replaced_and_it_may_come_back() {
 }
 
 #[tokio::test]
+#[ignore = "needs kubectl"]
 async fn an_absent_api_server_condemns_no_node() {
     let folder = tempfile::tempdir().expect("a folder");
     let cluster = ImpatientCluster::start(folder.path()).await;
-    let Some(kubectl) = Kubectl::find(&cluster.api.kubeconfig) else { return };
+    let kubectl = Kubectl::find(&cluster.api.kubeconfig);
     let states = "get nodes -o jsonpath={.items[*].status.conditions[?(@.type==\"Ready\")].status}";
     kubectl.until(states, "True True True").await;
     cluster.api.process.signal(Signal::STOP);

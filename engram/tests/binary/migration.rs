@@ -49,10 +49,11 @@ spec: {policyName: frozen, validationActions: [Deny]}
 ";
 
 #[tokio::test]
+#[ignore = "needs kubectl"]
 async fn an_old_version_is_forgotten_only_when_all_objects_have_left_it() {
     let folder = tempfile::tempdir().expect("a folder");
     let (dev, _) = Process::dev(folder.path(), free_ports(), &[]).await;
-    let Some(kubectl) = Kubectl::find(&folder.path().join("kubeconfig")) else { return };
+    let kubectl = Kubectl::find(&folder.path().join("kubeconfig"));
     apply(&kubectl, definition("v1")).await;
     kubectl.until("get hats", "No resources found").await;
     let hat = json!({"apiVersion": "shop.test/v1", "kind": "Hat", "metadata": {"name": "red"}});

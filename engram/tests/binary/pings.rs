@@ -134,8 +134,8 @@ const RANGE_K: &[u8] = &[0x0a, 1, b'k'];
 const NO_PAUSE: Duration = Duration::ZERO;
 
 /// Both programs with these flags: Engram's port, etcd's, and the processes.
-async fn both(folder: &Path, scheme: &str, more: &str) -> Option<([u16; 2], [Process; 2])> {
-    let peers = programs::peers_with(&["etcd"])?;
+async fn both(folder: &Path, scheme: &str, more: &str) -> ([u16; 2], [Process; 2]) {
+    let peers = programs::peers_with(&["etcd"]);
     let (own, theirs) = (free_ports(), free_ports());
     let mut own_flags = flags(&folder.join("own"), scheme, own, more);
     own_flags.insert(0, "server".to_owned());
@@ -143,7 +143,7 @@ async fn both(folder: &Path, scheme: &str, more: &str) -> Option<([u16; 2], [Pro
     let etcd = peers.join("etcd");
     let (a, b) =
         tokio::join!(started(engram(), own_flags, own), started(&etcd, their_flags, theirs));
-    Some(([own, theirs], [a, b]))
+    ([own, theirs], [a, b])
 }
 
 /// Last stream, ENHANCE_YOUR_CALM, and the word that clients look for.
@@ -152,9 +152,10 @@ fn farewell(last_stream: u32) -> Vec<u8> {
 }
 
 #[tokio::test]
+#[ignore = "needs etcd"]
 async fn who_pings_too_often_is_shown_out_as_by_etcd() {
     let folder = tempfile::tempdir().expect("a folder");
-    let Some((ports, _processes)) = both(folder.path(), "http", "").await else { return };
+    let (ports, _processes) = both(folder.path(), "http", "").await;
     for port in ports {
         let mut idle = BareClient::open(port).await;
         let (answered, goaway) = idle.ping(10, NO_PAUSE).await;
@@ -178,10 +179,11 @@ async fn who_pings_too_often_is_shown_out_as_by_etcd() {
 }
 
 #[tokio::test]
+#[ignore = "needs etcd"]
 async fn the_time_between_pings_counts_while_a_call_is_open() {
     let folder = tempfile::tempdir().expect("a folder");
     let more = "--grpc-keepalive-min-time=20ms";
-    let Some((ports, _processes)) = both(folder.path(), "http", more).await else { return };
+    let (ports, _processes) = both(folder.path(), "http", more).await;
     for port in ports {
         let mut watching = BareClient::open(port).await;
         watching.call(1, "/etcdserverpb.Watch/Watch", WATCH_K, false).await;
@@ -194,12 +196,13 @@ async fn the_time_between_pings_counts_while_a_call_is_open() {
 }
 
 #[tokio::test]
+#[ignore = "needs etcd"]
 async fn over_tls_with_http_beside_it_pings_are_free_as_with_etcd() {
     let folder = tempfile::tempdir().expect("a folder");
     let ca = Ca::new(folder.path(), "ca");
     let server = ca.sign("server", &CertificateSpec::local("server", 1));
     let more = server_flags(&server);
-    let Some((ports, _processes)) = both(folder.path(), "https", &more).await else { return };
+    let (ports, _processes) = both(folder.path(), "https", &more).await;
     for port in ports {
         let mut idle = BareClient::over(dial(port, &ca, None, b"h2").await.expect("let in")).await;
         assert_eq!(idle.ping(12, NO_PAUSE).await, (12, None), "{port}");
@@ -207,10 +210,11 @@ async fn over_tls_with_http_beside_it_pings_are_free_as_with_etcd() {
 }
 
 #[tokio::test]
+#[ignore = "needs etcd"]
 async fn a_client_that_answers_no_ping_is_left() {
     let folder = tempfile::tempdir().expect("a folder");
     let more = "--grpc-keepalive-interval=1s --grpc-keepalive-timeout=1s";
-    let Some((ports, _processes)) = both(folder.path(), "http", more).await else { return };
+    let (ports, _processes) = both(folder.path(), "http", more).await;
     for port in ports {
         let (began, mut silent) = (Instant::now(), BareClient::open(port).await);
         silent.until(|frame| frame.kind == PING).await.expect("asked whether it is there");

@@ -4,10 +4,11 @@ use crate::kubernetes::Kubectl;
 use crate::support::{Process, free_ports};
 
 #[tokio::test]
+#[ignore = "needs kubectl"]
 async fn pods_are_debugged_replaced_and_ranked() {
     let folder = tempfile::tempdir().expect("a folder");
     let (_dev, _) = Process::dev(folder.path(), free_ports(), &["--sim-nodes", "1"]).await;
-    let Some(kubectl) = Kubectl::find(&folder.path().join("kubeconfig")) else { return };
+    let kubectl = Kubectl::find(&folder.path().join("kubeconfig"));
     kubectl.ok("run web --image=nginx:1.26").await;
     kubectl.ok("wait --for=condition=Ready pod/web --timeout=20s").await;
 
@@ -37,10 +38,11 @@ async fn pods_are_debugged_replaced_and_ranked() {
 }
 
 #[tokio::test]
+#[ignore = "needs kubectl"]
 async fn a_pod_that_asks_for_more_than_any_node_has_waits_and_says_why() {
     let folder = tempfile::tempdir().expect("a folder");
     let (_dev, _) = Process::dev(folder.path(), free_ports(), &["--sim-nodes", "1"]).await;
-    let Some(kubectl) = Kubectl::find(&folder.path().join("kubeconfig")) else { return };
+    let kubectl = Kubectl::find(&folder.path().join("kubeconfig"));
     let asks = r#"{"name":"big","image":"x","resources":{"requests":{"cpu":"1e99"}}}"#;
     let overrides = format!(r#"{{"spec":{{"containers":[{asks}]}}}}"#);
     kubectl.ok(&format!("run big --image=x --overrides={overrides}")).await;
@@ -49,10 +51,11 @@ async fn a_pod_that_asks_for_more_than_any_node_has_waits_and_says_why() {
 }
 
 #[tokio::test]
+#[ignore = "needs kubectl"]
 async fn projected_certificates_and_trust_bundles_are_validated() {
     let folder = tempfile::tempdir().expect("a folder");
     let (_dev, _) = Process::dev(folder.path(), free_ports(), &["--sim-nodes", "0"]).await;
-    let Some(kubectl) = Kubectl::find(&folder.path().join("kubeconfig")) else { return };
+    let kubectl = Kubectl::find(&folder.path().join("kubeconfig"));
     let certificate =
         |rest: &str| format!("podCertificate: {{signerName: a.test/b, keyType: ED25519, {rest}}}");
     for (source, answer) in [

@@ -24,10 +24,11 @@ spec: {policyName: small, validationActions: [Deny]}
 "#;
 
 #[tokio::test]
+#[ignore = "needs kubectl"]
 async fn a_policy_is_enforced_counted_and_warned_of_its_types() {
     let folder = tempfile::tempdir().expect("a folder");
     let (_dev, _) = Process::dev(folder.path(), free_ports(), &[]).await;
-    let Some(kubectl) = Kubectl::find(&folder.path().join("kubeconfig")) else { return };
+    let kubectl = Kubectl::find(&folder.path().join("kubeconfig"));
     let (code, text) = kubectl.apply(POLICY).await;
     assert_eq!(code, 0, "{text}");
     let create = "create deployment web --image=demo --dry-run=server";
@@ -78,10 +79,11 @@ spec: {policyName: old, validationActions: [Deny]}
 "#;
 
 #[tokio::test]
+#[ignore = "needs kubectl"]
 async fn a_policy_for_a_version_that_is_not_served_covers_the_other_versions() {
     let folder = tempfile::tempdir().expect("a folder");
     let (_dev, _) = Process::dev(folder.path(), free_ports(), &[]).await;
-    let Some(kubectl) = Kubectl::find(&folder.path().join("kubeconfig")) else { return };
+    let kubectl = Kubectl::find(&folder.path().join("kubeconfig"));
     let (code, text) = kubectl.apply(RETIRED_VERSION).await;
     assert_eq!(code, 0, "{text}");
     let file = folder.path().join("thing.json");

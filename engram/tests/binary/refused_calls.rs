@@ -53,8 +53,8 @@ const PAGES: &[ProbeRequest] =
     &[["GET", "/health", "", ""], ["GET", "/health", JSON, ""], ["POST", "/nowhere", JSON, ""]];
 
 /// Engram and etcd with the same flags; with `split`, pages have a port of their own, 100 higher.
-async fn pair(folder: &Path, scheme: &str, split: bool, more: &str) -> Option<[Process; 2]> {
-    let peers = programs::peers_with(&["etcd"])?;
+async fn pair(folder: &Path, scheme: &str, split: bool, more: &str) -> [Process; 2] {
+    let peers = programs::peers_with(&["etcd"]);
     let words = |name: &str, port: u16| {
         let pages = format!("--listen-client-http-urls {scheme}://127.0.0.1:{}", port + 100);
         let more = format!("{more} {}", if split { pages.as_str() } else { "" });
@@ -68,7 +68,7 @@ async fn pair(folder: &Path, scheme: &str, split: bool, more: &str) -> Option<[P
         started(engram(), own_words, own),
         started(&etcd, words("theirs", theirs), theirs)
     );
-    Some([a, b])
+    [a, b]
 }
 
 /// The HTTP status; then gRPC's and its text, or the page and what it allows.
@@ -142,9 +142,10 @@ fn assert_says(replies: &str, lines: &[&str]) {
 }
 
 #[tokio::test]
+#[ignore = "needs etcd"]
 async fn in_the_clear_and_on_ports_of_grpc_alone_refusals_are_grpcs_own_as_with_etcd() {
     let folder = tempfile::tempdir().expect("a folder");
-    let Some(shared) = pair(&folder.path().join("shared"), "http", false, "").await else { return };
+    let shared = pair(&folder.path().join("shared"), "http", false, "").await;
     let replies = equal([shared[0].port, shared[1].port], None, ASKS).await;
     let refused = [
         "400 13 malformed grpc-timeout: strconv.ParseUint: parsing \"soo\": invalid syntax",
@@ -163,12 +164,12 @@ async fn in_the_clear_and_on_ports_of_grpc_alone_refusals_are_grpcs_own_as_with_
 }
 
 #[tokio::test]
+#[ignore = "needs etcd"]
 async fn where_tls_is_shared_with_pages_refusals_are_pages_as_with_etcd() {
     let folder = tempfile::tempdir().expect("a folder");
     let ca = Ca::new(folder.path(), "ca");
     let more = server_flags(&ca.sign("server", &CertificateSpec::local("server", 1)));
     let shared = pair(&folder.path().join("shared"), "https", false, &more).await;
-    let Some(shared) = shared else { return };
     let ports = [shared[0].port, shared[1].port];
     let replies = equal(ports, Some(&ca), ASKS).await;
     assert_says(
@@ -195,9 +196,10 @@ async fn where_tls_is_shared_with_pages_refusals_are_pages_as_with_etcd() {
 }
 
 #[tokio::test]
+#[ignore = "needs etcd"]
 async fn a_call_whose_time_is_over_ends_as_such_and_not_as_given_up() {
     let folder = tempfile::tempdir().expect("a folder");
-    let Some(both) = pair(folder.path(), "http", false, "").await else { return };
+    let both = pair(folder.path(), "http", false, "").await;
     let lock = async |port: u16, timeout: &'static str| {
         let stream = TcpStream::connect(("127.0.0.1", port)).await.expect("open");
         let ask = ["POST", "/v3lockpb.Lock/Lock", GRPC, timeout];

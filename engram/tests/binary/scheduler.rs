@@ -43,13 +43,14 @@ const TAINT: &str = "{apiVersion: resource.k8s.io/v1, kind: DeviceTaintRule, met
  spec: {deviceSelector: {}, taint: {key: hot, effect: NoExecute}}}";
 
 #[tokio::test]
+#[ignore = "needs kubectl"]
 async fn the_scheduler_asks_extenders_preempts_and_reserves_under_its_own_account() {
     let folder = tempfile::tempdir().expect("a folder");
     let port = free_ports();
     let (_store, _) = Process::dev(&folder.path().join("store"), port, &["--no-kubernetes"]).await;
     let flags = ["--authorization-mode=Node,RBAC".to_owned()];
     let api = ApiServer::start_with(folder.path(), "api", port, port + 100, &flags).await;
-    let Some(kubectl) = Kubectl::find(&api.kubeconfig) else { return };
+    let kubectl = Kubectl::find(&api.kubeconfig);
     let (url, bindings) = extender().await;
     let config = CONFIG.replace("URL", &format!("{url:?}"));
     std::fs::write(folder.path().join("config"), config).expect("written");

@@ -38,10 +38,11 @@ async fn ask(
 }
 
 #[tokio::test]
+#[ignore = "needs kubectl"]
 async fn an_approved_request_makes_a_client() {
     let folder = tempfile::tempdir().expect("a folder");
     let (dev, _) = Process::dev(folder.path(), free_ports(), &["--sim-nodes", "0"]).await;
-    let Some(kubectl) = Kubectl::find(&folder.path().join("kubeconfig")) else { return };
+    let kubectl = Kubectl::find(&folder.path().join("kubeconfig"));
     let joe = ["dev", "joe", "kube-apiserver-client"];
     let (code, text) = ask(&kubectl, folder.path(), "joe", joe).await;
     assert_eq!(code, 0, "{text}");
@@ -63,10 +64,11 @@ async fn an_approved_request_makes_a_client() {
 }
 
 #[tokio::test]
+#[ignore = "needs kubectl"]
 async fn nobody_becomes_an_administrator_by_a_request() {
     let folder = tempfile::tempdir().expect("a folder");
     let (_dev, _) = Process::dev(folder.path(), free_ports(), &["--sim-nodes", "0"]).await;
-    let Some(kubectl) = Kubectl::find(&folder.path().join("kubeconfig")) else { return };
+    let kubectl = Kubectl::find(&folder.path().join("kubeconfig"));
     let root = ["system:masters", "joe", "kube-apiserver-client"];
     let (code, text) = ask(&kubectl, folder.path(), "root", root).await;
     assert_ne!(code, 0, "{text}");

@@ -11,14 +11,14 @@ status: {allocatable: {cpu: '2'}}
 ";
 
 /// A cluster with one node of two CPUs.
-async fn start() -> Option<(Kubectl, (Process, tempfile::TempDir))> {
+async fn start() -> (Kubectl, (Process, tempfile::TempDir)) {
     let folder = tempfile::tempdir().expect("a folder");
     let (dev, _) = Process::dev(folder.path(), free_ports(), &["--sim-nodes", "0"]).await;
-    let kubectl = Kubectl::find(&folder.path().join("kubeconfig"))?;
+    let kubectl = Kubectl::find(&folder.path().join("kubeconfig"));
     assert_eq!(kubectl.apply(SMALL_NODE).await.0, 0);
     kubectl.until("get node small", " Ready").await;
     kubectl.until_it("get node small -o jsonpath={.spec.taints}", "no taint", str::is_empty).await;
-    Some((kubectl, (dev, folder)))
+    (kubectl, (dev, folder))
 }
 
 /// The part of a pod that asks for so much CPU.
@@ -29,8 +29,9 @@ fn asking(cpu: &str) -> serde_json::Value {
 }
 
 #[tokio::test]
+#[ignore = "needs kubectl"]
 async fn a_pod_that_cannot_run_says_why_and_can_be_debugged_and_mended() {
-    let Some((kubectl, _dev)) = start().await else { return };
+    let (kubectl, _dev) = start().await;
     let init = r#"{"spec":{"initContainers":[{"name":"i","image":"x","command":["false"]}]}}"#;
     kubectl.ok(&format!("run held --image=web --overrides={init}")).await;
     kubectl.ok("run web --image=web:missing").await;
@@ -46,8 +47,9 @@ async fn a_pod_that_cannot_run_says_why_and_can_be_debugged_and_mended() {
 }
 
 #[tokio::test]
+#[ignore = "needs kubectl"]
 async fn a_resize_waits_for_room_and_top_shows_what_the_annotations_say() {
-    let Some((kubectl, _dev)) = start().await else { return };
+    let (kubectl, _dev) = start().await;
     for (name, usage) in [("a", "90%"), ("b", "nonsense")] {
         let flags =
             format!("--annotations=engram.dev/cpu-usage={usage} --overrides={}", asking("1"));
@@ -70,8 +72,9 @@ async fn a_resize_waits_for_room_and_top_shows_what_the_annotations_say() {
 }
 
 #[tokio::test]
+#[ignore = "needs kubectl"]
 async fn a_group_grows_for_pods_that_fit_up_to_its_limit_and_shrinks_when_idle() {
-    let Some((kubectl, _dev)) = start().await else { return };
+    let (kubectl, _dev) = start().await;
     for (name, cpu) in [("huge", "3"), ("a", "2"), ("b", "2"), ("c", "2"), ("d", "2")] {
         kubectl.ok(&format!("run {name} --image=web --overrides={}", asking(cpu))).await;
     }

@@ -182,8 +182,9 @@ async fn spans_from_both(
 }
 
 #[tokio::test]
+#[ignore = "needs etcd"]
 async fn a_collector_is_told_of_calls_as_by_etcd() {
-    let Some(peers) = programs::peers_with(&["etcd", "etcdctl"]) else { return };
+    let peers = programs::peers_with(&["etcd", "etcdctl"]);
     let folder = tempfile::tempdir().expect("a folder");
     let (port, mut received) = collector().await;
     let (own, theirs) = (free_ports(), free_ports());

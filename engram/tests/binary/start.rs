@@ -117,24 +117,33 @@ async fn a_member_whose_peer_url_was_moved_starts_with_its_old_flags() {
     assert_eq!(list[0].peer_urls, [moved]);
 }
 
-#[tokio::test]
-async fn who_listens_on_all_addresses_is_reached_over_both_families_and_is_advertised() {
-    let folder = tempfile::tempdir().expect("a folder");
+async fn start_on_all_addresses(folder: &Path) -> Process {
     let port = free_ports();
     let words = [
         "--name=n".to_owned(),
-        format!("--data-dir={}", folder.path().display()),
+        format!("--data-dir={}", folder.display()),
         format!("--listen-client-urls=http://0.0.0.0:{port}"),
         format!("--advertise-client-urls=http://127.0.0.1:{port}"),
         format!("--listen-peer-urls=http://0.0.0.0:{}", port + 1),
     ];
-    let process = engram_server(words.to_vec(), port).await;
-    process.put("a", "1").await;
-    if std::net::TcpListener::bind("[::1]:0").is_ok() {
-        for port in [port, port + 1] {
-            TcpStream::connect(("::1", port)).await.expect("it is open there too");
-        }
+    engram_server(words.to_vec(), port).await
+}
+
+#[tokio::test]
+#[ignore = "needs ipv6"]
+async fn a_member_on_all_addresses_is_reached_over_ipv6() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let process = start_on_all_addresses(folder.path()).await;
+    for port in [process.port, process.port + 1] {
+        TcpStream::connect(("::1", port)).await.expect("the port is open");
     }
+}
+
+#[tokio::test]
+async fn a_member_on_all_addresses_advertises_one_that_can_be_dialled() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let process = start_on_all_addresses(folder.path()).await;
+    process.put("a", "1").await;
     let mut members = ClusterClient::new(process.channel().await);
     let list = members.member_list(pb::MemberListRequest { linearizable: true }).await;
     let urls = &list.expect("listed").into_inner().members[0].peer_urls;
@@ -189,6 +198,7 @@ async fn systemd_is_told_that_the_member_serves() {
 
 /// Probes in containers call etcdctl, and scripts read what it says.
 #[tokio::test]
+#[ignore = "needs etcd"]
 async fn called_etcdctl_or_etcdutl_it_answers_as_those_do() {
     let folder = tempfile::tempdir().expect("a folder");
     let port = free_ports();
@@ -216,9 +226,7 @@ async fn called_etcdctl_or_etcdutl_it_answers_as_those_do() {
         let line = format!("{endpoint} {line}");
         let ours = etcdctl(&own, &line).await;
         assert_eq!(ours.0, 0, "{line}: {}", ours.1);
-        if let Some(real) = &real {
-            assert_eq!(ours, etcdctl(real, &line).await, "{line}");
-        }
+        assert_eq!(ours, etcdctl(&real, &line).await, "{line}");
     }
     let output = command(&own.join("etcdutl"), &["version"]).output().await.expect("it runs");
     assert_eq!(output.stdout, b"etcdutl version: 3.7.3\nAPI version: 3.7\n");

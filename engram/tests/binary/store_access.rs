@@ -13,16 +13,9 @@ use crate::support::{PATIENCE, Process, command, engram, free_ports, run};
 const NOBODY: u32 = 65_534;
 const OWNER: &str = "--store-access=owner";
 
-fn can_switch_users(test: &str) -> bool {
-    let is_root = rustix::process::geteuid().is_root();
-    if !is_root {
-        eprintln!("NOT RUN: {test} needs root, to act as a second user");
-    }
-    is_root
-}
-
 /// Runs a script as a user, and returns its output.
 async fn run_as(uid: u32, script: &str) -> String {
+    assert!(rustix::process::geteuid().is_root(), "the test needs root, to act as a second user");
     let mut bash = command(Path::new("/bin/bash"), &["-c", script]);
     let output = bash.uid(uid).gid(uid).current_dir("/").env("PATH", "/usr/bin:/bin").output();
     let output = tokio::time::timeout(PATIENCE, output).await.expect("it ends").expect("it runs");
@@ -46,10 +39,8 @@ async fn eventually(claim: &str, holds: impl Fn() -> bool) {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn another_user_reaches_no_port_and_no_file() {
-    if !can_switch_users("another_user_reaches_no_port_and_no_file") {
-        return;
-    }
     for nodes in [1, 3] {
         let folder = tempfile::tempdir().expect("a folder");
         std::fs::set_permissions(&folder, Permissions::from_mode(0o755)).expect("changed");
@@ -65,10 +56,8 @@ async fn another_user_reaches_no_port_and_no_file() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn every_user_is_served_by_default_and_the_user_of_sudo_always() {
-    if !can_switch_users("every_user_is_served_by_default_and_the_user_of_sudo_always") {
-        return;
-    }
     for (flag, serves_others) in [("--ephemeral", true), (OWNER, false)] {
         let (folder, port) = (tempfile::tempdir().expect("a folder"), free_ports());
         let mut dev = command(engram(), &["dev", "--no-kubernetes", flag]);
@@ -83,10 +72,8 @@ async fn every_user_is_served_by_default_and_the_user_of_sudo_always() {
 
 /// The kernel reports a socket that has been closed as root's.
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_user_who_hangs_up_at_once_is_not_taken_for_root() {
-    if !can_switch_users("a_user_who_hangs_up_at_once_is_not_taken_for_root") {
-        return;
-    }
     let folder = tempfile::tempdir().expect("a folder");
     let (dev, _) = Process::dev(folder.path(), free_ports(), &[OWNER, "--no-kubernetes"]).await;
     let put = r#"POST /v3/kv/put HTTP/1.0\r\nContent-Length: 14\r\n\r\n{"key":"YQ=="}"#;
@@ -121,10 +108,8 @@ async fn the_ports_of_a_killed_member_stay_taken() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn the_metrics_port_is_open_to_other_users_and_serves_no_keys() {
-    if !can_switch_users("the_metrics_port_is_open_to_other_users_and_serves_no_keys") {
-        return;
-    }
     let (folder, port) = (tempfile::tempdir().expect("a folder"), free_ports());
     let metrics = (port + 100).to_string();
     let flags = [OWNER, "--no-kubernetes", "--metrics-port", &metrics];

@@ -58,7 +58,7 @@ impl StoreCertificates {
     }
 
     async fn assert_objects_are_stored(&self) {
-        let Some(kubectl) = Kubectl::find(&self.path("api/admin.kubeconfig")) else { return };
+        let kubectl = Kubectl::find(&self.path("api/admin.kubeconfig"));
         kubectl.until_it("get --raw /readyz", "ok", |text| text == "ok").await;
         kubectl.ok("create configmap greeting --from-literal=word=hello").await;
         kubectl.until("get configmaps -o yaml", "word: hello").await;
@@ -70,8 +70,9 @@ fn flag(name: &str, file: &Path) -> String {
 }
 
 #[tokio::test]
+#[ignore = "needs etcd, kubectl"]
 async fn objects_are_stored_in_the_real_etcd_over_tls() {
-    let Some(peers) = programs::peers_with(&["etcd"]) else { return };
+    let peers = programs::peers_with(&["etcd"]);
     let it = StoreCertificates::new();
     let _store = started(&peers.join("etcd"), it.store_flags(&["127.0.0.1"]), it.port).await;
     let _server = it.apiserver("", "ready to serve").await;
@@ -79,6 +80,7 @@ async fn objects_are_stored_in_the_real_etcd_over_tls() {
 }
 
 #[tokio::test]
+#[ignore = "needs kubectl"]
 async fn an_expired_client_certificate_is_replaced_without_a_restart() {
     let it = StoreCertificates::new();
     it.ca.sign("client", &CertificateSpec { expired: true, ..CertificateSpec::local("client", 3) });

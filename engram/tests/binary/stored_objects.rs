@@ -24,6 +24,7 @@ fn controllers(api: &ApiServer) -> Process {
 }
 
 #[tokio::test]
+#[ignore = "needs kubectl"]
 async fn a_label_keeps_the_spec_of_an_object_whose_definition_kube_apiserver_stored() {
     let (folder, port) = (tempfile::tempdir().expect("a folder"), free_ports());
     let store = engram_server(flags(&folder.path().join("store"), "http", port, ""), port).await;
@@ -44,7 +45,7 @@ async fn a_label_keeps_the_spec_of_an_object_whose_definition_kube_apiserver_sto
         "metadata": {"name": "a", "uid": "a"}, "spec": {"size": 37}});
     store.put("/registry/example.com/tabs/a", &tab.to_string()).await;
     let api = api_server(folder.path(), port).await;
-    let Some(kubectl) = Kubectl::find(&api.kubeconfig) else { return };
+    let kubectl = Kubectl::find(&api.kubeconfig);
     kubectl.ok("label tab a b=c").await;
     let stored = store.get("/registry/example.com/tabs/a").await.expect("stored");
     assert!(stored.contains(r#""spec":{"size":37}"#), "{stored}");
@@ -52,11 +53,12 @@ async fn a_label_keeps_the_spec_of_an_object_whose_definition_kube_apiserver_sto
 }
 
 #[tokio::test]
+#[ignore = "needs kubectl"]
 async fn an_unreadable_object_holds_its_namespace_until_it_is_deleted() {
     let (folder, port) = (tempfile::tempdir().expect("a folder"), free_ports());
     let store = engram_server(flags(&folder.path().join("store"), "http", port, ""), port).await;
     let api = api_server(folder.path(), port).await;
-    let Some(kubectl) = Kubectl::find(&api.kubeconfig) else { return };
+    let kubectl = Kubectl::find(&api.kubeconfig);
     let _controllers = controllers(&api);
     kubectl.ok("create namespace team").await;
     kubectl.ok("-n team create configmap good").await;
@@ -72,11 +74,12 @@ async fn an_unreadable_object_holds_its_namespace_until_it_is_deleted() {
 }
 
 #[tokio::test]
+#[ignore = "needs kubectl"]
 async fn admission_rejects_writes_while_one_of_its_rules_is_unreadable() {
     let (folder, port) = (tempfile::tempdir().expect("a folder"), free_ports());
     let store = engram_server(flags(&folder.path().join("store"), "http", port, ""), port).await;
     let api = api_server(folder.path(), port).await;
-    let Some(kubectl) = Kubectl::find(&api.kubeconfig) else { return };
+    let kubectl = Kubectl::find(&api.kubeconfig);
     kubectl.ok("create serviceaccount default").await;
     let create = "run web --image=demo --dry-run=server";
     for (resource, namespace) in [
@@ -94,12 +97,13 @@ async fn admission_rejects_writes_while_one_of_its_rules_is_unreadable() {
 }
 
 #[tokio::test]
+#[ignore = "needs kubectl"]
 async fn an_unreadable_pod_keeps_protecting_the_claims_of_its_namespace() {
     let (folder, port) = (tempfile::tempdir().expect("a folder"), free_ports());
     let store = engram_server(flags(&folder.path().join("store"), "http", port, ""), port).await;
     store.put("/registry/pods/default/bad", "garbage").await;
     let api = api_server(folder.path(), port).await;
-    let Some(kubectl) = Kubectl::find(&api.kubeconfig) else { return };
+    let kubectl = Kubectl::find(&api.kubeconfig);
     let claim = json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim",
         "metadata": {"name": "data"}, "spec": {"accessModes": ["ReadWriteOnce"],
         "resources": {"requests": {"storage": "1Gi"}}}});
@@ -128,7 +132,7 @@ async fn restore_under_api_server(etcd: Option<&Path>, writes: usize) {
     };
     let mut store = start("store").await;
     let api = api_server(folder.path(), port).await;
-    let Some(kubectl) = Kubectl::find(&api.kubeconfig) else { return };
+    let kubectl = Kubectl::find(&api.kubeconfig);
     let _controllers = controllers(&api);
     let replicas = "get replicasets -o jsonpath={.items[*].spec.replicas}";
     kubectl.ok("create deployment web --image=demo --replicas=1").await;
@@ -141,7 +145,7 @@ async fn restore_under_api_server(etcd: Option<&Path>, writes: usize) {
     kubectl.ok("create clusterrolebinding eve --clusterrole=cluster-admin --user=eve").await;
     kubectl.until("auth can-i get secrets --as=eve", "yes").await;
 
-    let Some(program) = programs::kubectl() else { return };
+    let program = programs::kubectl();
     let kubeconfig = format!("--kubeconfig={}", api.kubeconfig.display());
     let words = [&kubeconfig, "get", "--raw", "/api/v1/namespaces?watch=true"];
     let mut watch = command(&program, &words).stdout(Stdio::piped()).spawn().expect("it starts");
@@ -179,12 +183,14 @@ async fn restore_under_api_server(etcd: Option<&Path>, writes: usize) {
 }
 
 #[tokio::test]
+#[ignore = "needs kubectl"]
 async fn a_restored_store_takes_back_rights_and_controllers_go_on() {
     restore_under_api_server(None, 0).await;
 }
 
 #[tokio::test]
+#[ignore = "needs etcd, kubectl"]
 async fn a_restored_etcd_is_noticed_although_it_has_passed_the_old_revision() {
-    let Some(peers) = programs::peers_with(&["etcd", "etcdutl"]) else { return };
+    let peers = programs::peers_with(&["etcd", "etcdutl"]);
     restore_under_api_server(Some(&peers), 200).await;
 }

@@ -28,8 +28,9 @@ async fn refused(data_dir: &Path, port: u16, more: &str) -> String {
 }
 
 #[tokio::test]
+#[ignore = "needs etcd"]
 async fn a_stopped_etcds_directory_is_taken_over_by_the_start_when_that_is_allowed() {
-    let Some(peers) = programs::peers_with(&["etcd", "etcdctl"]) else { return };
+    let peers = programs::peers_with(&["etcd", "etcdctl"]);
     let folder = tempfile::tempdir().expect("a folder");
     let port = free_ports();
     let mut etcd = started(&peers.join("etcd"), flags(folder.path(), "http", port, ""), port).await;
@@ -61,8 +62,9 @@ async fn a_stopped_etcds_directory_is_taken_over_by_the_start_when_that_is_allow
 }
 
 #[tokio::test]
+#[ignore = "needs etcd"]
 async fn a_log_in_a_directory_of_its_own_is_taken_over_with_the_data() {
-    let Some(peers) = programs::peers_with(&["etcd"]) else { return };
+    let peers = programs::peers_with(&["etcd"]);
     let folder = tempfile::tempdir().expect("a folder");
     let port = free_ports();
     let data_dir = folder.path().join("data");
@@ -81,8 +83,9 @@ async fn a_log_in_a_directory_of_its_own_is_taken_over_with_the_data() {
 }
 
 #[tokio::test]
+#[ignore = "needs etcd"]
 async fn what_etcdutl_restored_for_several_members_starts_as_one_cluster() {
-    let Some(peers) = programs::peers_with(&["etcd", "etcdctl", "etcdutl"]) else { return };
+    let peers = programs::peers_with(&["etcd", "etcdctl", "etcdutl"]);
     let folder = tempfile::tempdir().expect("a folder");
     let port = free_ports();
     let data_dir = folder.path().join("old");
@@ -128,8 +131,9 @@ async fn what_etcdutl_restored_for_several_members_starts_as_one_cluster() {
 
 /// Each may have another end of the history: only who knows may say which one counts.
 #[tokio::test]
+#[ignore = "needs etcd"]
 async fn one_of_several_members_is_taken_over_alone_or_not_at_all() {
-    let Some(peers) = programs::peers_with(&["etcd"]) else { return };
+    let peers = programs::peers_with(&["etcd"]);
     let folder = tempfile::tempdir().expect("a folder");
     let ports = [free_ports(), free_ports()];
     let cluster = format!(

@@ -84,8 +84,9 @@ pub(crate) fn reason(text: &str) -> String {
 }
 
 #[tokio::test]
+#[ignore = "needs etcd"]
 async fn who_is_let_in_and_what_the_others_hear_is_as_with_etcd() {
-    let Some(peers) = programs::peers_with(&["etcd", "etcdctl"]) else { return };
+    let peers = programs::peers_with(&["etcd", "etcdctl"]);
     let folder = tempfile::tempdir().expect("a folder");
     let (ca, other) = (Ca::new(folder.path(), "ca"), Ca::new(folder.path(), "other"));
     let server = ca.sign("server", &CertificateSpec::local("server", 1));
@@ -391,8 +392,9 @@ pub(crate) async fn in_the_log(log: &Path, wanted: &str) -> String {
 }
 
 #[tokio::test]
+#[ignore = "needs etcd"]
 async fn clients_come_over_unix_sockets_and_auto_tls() {
-    let Some(peers) = programs::peers_with(&["etcdctl"]) else { return };
+    let peers = programs::peers_with(&["etcdctl"]);
     let folder = tempfile::tempdir().expect("a folder");
     let socket = folder.path().join("client.sock");
     let secure = folder.path().join("secure.sock");
@@ -464,8 +466,9 @@ async fn tls_that_cannot_work_stops_the_start_with_a_reason() {
 
 /// What both programs say to flags that they refuse, without what is about the program.
 #[tokio::test]
+#[ignore = "needs etcd"]
 async fn versions_and_suites_are_refused_in_etcds_words() {
-    let Some(peers) = programs::peers_with(&["etcd"]) else { return };
+    let peers = programs::peers_with(&["etcd"]);
     let etcd = peers.join("etcd");
     let rows = [
         ("--tls-min-version=TLS1.1", "unexpected TLS version \"TLS1.1\""),
@@ -519,10 +522,11 @@ async fn dial_with(
 }
 
 #[tokio::test]
+#[ignore = "needs etcd"]
 async fn only_the_versions_and_suites_that_were_asked_for_are_spoken() {
     use rustls::crypto::ring::cipher_suite as suites;
     use rustls::version::{TLS12, TLS13};
-    let Some(peers) = programs::peers_with(&["etcd"]) else { return };
+    let peers = programs::peers_with(&["etcd"]);
     let folder = tempfile::tempdir().expect("a folder");
     let ca = Ca::new(folder.path(), "ca");
     let server = ca.sign("server", &CertificateSpec::local("server", 1));

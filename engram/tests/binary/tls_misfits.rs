@@ -53,8 +53,9 @@ impl MisfitServers {
 }
 
 #[tokio::test]
+#[ignore = "needs etcd"]
 async fn members_with_certificates_that_do_not_fit_start_and_are_refused_as_etcd_is() {
-    let Some(peers) = programs::peers_with(&["etcd", "etcdctl"]) else { return };
+    let peers = programs::peers_with(&["etcd", "etcdctl"]);
     let folder = tempfile::tempdir().expect("a folder");
     let ca = Ca::new(folder.path(), "ca");
     let usual = CertificateSpec::local("server", 1);
@@ -99,8 +100,9 @@ async fn members_with_certificates_that_do_not_fit_start_and_are_refused_as_etcd
 }
 
 #[tokio::test]
+#[ignore = "needs etcd"]
 async fn clients_with_certificates_that_do_not_fit_are_met_as_by_etcd() {
-    let Some(peers) = programs::peers_with(&["etcd", "etcdctl"]) else { return };
+    let peers = programs::peers_with(&["etcd", "etcdctl"]);
     let folder = tempfile::tempdir().expect("a folder");
     let (ca, other) = (Ca::new(folder.path(), "ca"), Ca::new(folder.path(), "other"));
     let server = ca.sign("server", &CertificateSpec::local("server", 1));
@@ -152,8 +154,9 @@ async fn clients_with_certificates_that_do_not_fit_are_met_as_by_etcd() {
 }
 
 #[tokio::test]
+#[ignore = "needs etcd"]
 async fn keys_that_everybody_may_read_are_warned_about_and_taken_as_by_etcd() {
-    let Some(peers) = programs::peers_with(&["etcd", "etcdctl"]) else { return };
+    let peers = programs::peers_with(&["etcd", "etcdctl"]);
     let folder = tempfile::tempdir().expect("a folder");
     let ca = Ca::new(folder.path(), "ca");
     let server = ca.sign("server", &CertificateSpec::local("server", 1));

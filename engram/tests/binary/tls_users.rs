@@ -19,8 +19,8 @@ struct TlsServers {
 }
 
 impl TlsServers {
-    async fn start(folder: &Path, more: &str) -> Option<Self> {
-        let peers = programs::peers_with(&["etcd", "etcdctl"])?;
+    async fn start(folder: &Path, more: &str) -> Self {
+        let peers = programs::peers_with(&["etcd", "etcdctl"]);
         let ports = [free_ports(), free_ports()];
         let logs = ["own.log", "theirs.log"].map(|name| folder.join(name));
         let words = |at: usize, name: &str| {
@@ -34,7 +34,7 @@ impl TlsServers {
             started(engram(), own, ports[0]),
             started(&etcd, words(1, "theirs"), ports[1])
         );
-        Some(TlsServers { peers, ports, logs, _processes: [a, b] })
+        TlsServers { peers, ports, logs, _processes: [a, b] }
     }
 
     /// One line of etcdctl to both: the exit code and the last line of what was said.
@@ -62,6 +62,7 @@ impl TlsServers {
 }
 
 #[tokio::test]
+#[ignore = "needs etcd"]
 async fn the_common_name_of_a_certificate_is_a_user_as_with_etcd() {
     let folder = tempfile::tempdir().expect("a folder");
     let ca = Ca::new(folder.path(), "ca");
@@ -71,7 +72,7 @@ async fn the_common_name_of_a_certificate_is_a_user_as_with_etcd() {
         server_flags(&server),
         ca.file().display()
     );
-    let Some(both) = TlsServers::start(folder.path(), &more).await else { return };
+    let both = TlsServers::start(folder.path(), &more).await;
     let sign = |name: &'static str, serial| {
         ca.sign(&format!("cn-{name}"), &CertificateSpec::local(name, serial))
     };
@@ -162,6 +163,7 @@ async fn range_by_json(port: u16, ca: &Ca, files: &Files) -> (String, String) {
 }
 
 #[tokio::test]
+#[ignore = "needs etcd"]
 async fn without_a_list_of_the_revoked_nobody_is_let_in_as_with_etcd() {
     let folder = tempfile::tempdir().expect("a folder");
     let ca = Ca::new(folder.path(), "ca");
@@ -173,7 +175,7 @@ async fn without_a_list_of_the_revoked_nobody_is_let_in_as_with_etcd() {
         ca.file().display(),
         list.display()
     );
-    let Some(both) = TlsServers::start(folder.path(), &more).await else { return };
+    let both = TlsServers::start(folder.path(), &more).await;
     let good = client_flags(&ca.file(), Some(&ca.sign("good", &CertificateSpec::local("good", 2))));
     let put = |code: i32, what: &'static str| {
         let (both, good) = (&both, &good);

@@ -16,12 +16,11 @@ struct BareControlPlane {
 }
 
 impl BareControlPlane {
-    /// None when there is no kubectl.
-    async fn start() -> Option<Self> {
+    async fn start() -> Self {
         Self::start_with("--service-cluster-ip-range=10.0.0.0/30").await
     }
 
-    async fn start_with(flag: &str) -> Option<Self> {
+    async fn start_with(flag: &str) -> Self {
         let (folder, port) = (tempfile::tempdir().expect("a folder"), free_ports());
         let (store, _) =
             Process::dev(&folder.path().join("store"), port, &["--no-kubernetes"]).await;
@@ -34,7 +33,7 @@ impl BareControlPlane {
             &flags.map(str::to_owned),
         )
         .await;
-        Some(Self { kubectl: Kubectl::find(&api.kubeconfig)?, port, servers: (api, store), folder })
+        Self { kubectl: Kubectl::find(&api.kubeconfig), port, servers: (api, store), folder }
     }
 
     fn controllers(&self) -> Process {
@@ -96,8 +95,9 @@ fn pod_on(node: &str, source: &str) -> String {
 }
 
 #[tokio::test]
+#[ignore = "needs kubectl"]
 async fn a_mounted_disk_goes_to_no_second_node_even_after_a_restart() {
-    let Some(it) = BareControlPlane::start().await else { return };
+    let it = BareControlPlane::start().await;
     let mut controllers = it.controllers();
     it.kubectl.until("get serviceaccounts -o name", "/default").await;
     let claim = format!("PersistentVolumeClaim, metadata: {{name: data}}, spec: {CLAIM_SPEC}");
@@ -123,8 +123,9 @@ async fn a_mounted_disk_goes_to_no_second_node_even_after_a_restart() {
 }
 
 #[tokio::test]
+#[ignore = "needs kubectl"]
 async fn the_volume_of_an_ephemeral_claim_is_recycled_after_its_pod() {
-    let Some(it) = BareControlPlane::start().await else { return };
+    let it = BareControlPlane::start().await;
     let _controllers = it.controllers();
     it.kubectl.until("get serviceaccounts -o name", "/default").await;
     let disk = volume("hostPath: {path: /nowhere}, persistentVolumeReclaimPolicy: Recycle");
@@ -139,8 +140,9 @@ async fn the_volume_of_an_ephemeral_claim_is_recycled_after_its_pod() {
 }
 
 #[tokio::test]
+#[ignore = "needs kubectl"]
 async fn nodes_and_services_get_addresses_from_their_ranges() {
-    let Some(it) = BareControlPlane::start().await else { return };
+    let it = BareControlPlane::start().await;
     it.apply(&[&node("a"), "Node, metadata: {name: z}, spec: {podCIDR: 10.0.1.0/24}"]).await;
     let _controllers = it.controllers();
     it.until_field("node a", ".spec.podCIDR", "10.0.2.0/24").await;
@@ -166,8 +168,9 @@ async fn nodes_and_services_get_addresses_from_their_ranges() {
 }
 
 #[tokio::test]
+#[ignore = "needs kubectl"]
 async fn bootstrap_tokens_sign_and_unused_or_expired_tokens_are_deleted() {
-    let Some(it) = BareControlPlane::start().await else { return };
+    let it = BareControlPlane::start().await;
     let bootstrap = |id: &str, year: u32| {
         format!(
             "Secret, metadata: {{name: bootstrap-token-{id}, namespace: kube-system}},
@@ -214,9 +217,10 @@ async fn bootstrap_tokens_sign_and_unused_or_expired_tokens_are_deleted() {
 }
 
 #[tokio::test]
+#[ignore = "needs kubectl"]
 async fn load_balancers_keep_their_addresses_and_wait_for_a_free_one() {
     let services = "--service-cluster-ip-range=10.0.0.0/24";
-    let Some(it) = BareControlPlane::start_with(services).await else { return };
+    let it = BareControlPlane::start_with(services).await;
     let mut controllers = it.controllers();
     let service = |name: &str, rest: &str| {
         let spec = format!("type: LoadBalancer, ports: [{{port: 80}}], {rest}");
@@ -240,8 +244,9 @@ async fn load_balancers_keep_their_addresses_and_wait_for_a_free_one() {
 }
 
 #[tokio::test]
+#[ignore = "needs kubectl"]
 async fn a_claim_gets_a_folder_on_its_node_which_is_reclaimed_by_the_policy() {
-    let Some(it) = BareControlPlane::start().await else { return };
+    let it = BareControlPlane::start().await;
     let _controllers = it.controllers();
     let root = it.folder.path().join("volumes");
     let kubeconfig = std::fs::read_to_string(&it.servers.0.kubeconfig).expect("a kubeconfig");
@@ -282,8 +287,9 @@ async fn a_claim_gets_a_folder_on_its_node_which_is_reclaimed_by_the_policy() {
 }
 
 #[tokio::test]
+#[ignore = "needs kubectl"]
 async fn a_condition_without_a_time_does_not_stop_the_controllers() {
-    let Some(cluster) = BareControlPlane::start().await else { return };
+    let cluster = BareControlPlane::start().await;
     let kubectl = &cluster.kubectl;
     kubectl.ok("create service clusterip web --clusterip=None").await;
     cluster.set_status("service/web", r#"{"conditions":[{"type":"Seen","status":"True"}]}"#).await;
@@ -292,8 +298,9 @@ async fn a_condition_without_a_time_does_not_stop_the_controllers() {
 }
 
 #[tokio::test]
+#[ignore = "needs kubectl"]
 async fn controllers_finish_the_deletions_that_a_failure_interrupted() {
-    let Some(it) = BareControlPlane::start().await else { return };
+    let it = BareControlPlane::start().await;
     let lock = "annotations: {control-plane.alpha.kubernetes.io/leader: x}";
     let endpoints = |metadata: &str| format!("Endpoints, metadata: {{name: {metadata}}}");
     it.apply(&[&endpoints("lost"), &endpoints(&format!("lock, {lock}")), &node("a")]).await;

@@ -10,11 +10,10 @@ const POD: &str = "{metadata: {labels: {app: NAME}}, spec: {containers: [{name: 
                    env: [{name: E, value: '<&>'}]}]}}";
 const SETS: [&str; 2] = ["statefulset/db", "daemonset/agent"];
 
-/// `None` when there is no kubectl.
-async fn start() -> Option<(Kubectl, (Process, tempfile::TempDir))> {
+async fn start() -> (Kubectl, (Process, tempfile::TempDir)) {
     let folder = tempfile::tempdir().expect("a folder");
     let (dev, _) = Process::dev(folder.path(), free_ports(), &[]).await;
-    Some((Kubectl::find(&folder.path().join("kubeconfig"))?, (dev, folder)))
+    (Kubectl::find(&folder.path().join("kubeconfig")), (dev, folder))
 }
 
 async fn create(kubectl: &Kubectl, kind: &str, name: &str, more: &str) {
@@ -43,8 +42,9 @@ async fn change_sets(kubectl: &Kubectl, line: &str) {
 }
 
 #[tokio::test]
+#[ignore = "needs kubectl"]
 async fn kubectl_undoes_the_update_of_a_stateful_set_and_of_a_daemon_set() {
-    let Some((kubectl, _dev)) = start().await else { return };
+    let (kubectl, _dev) = start().await;
     create_sets(&kubectl).await;
     let images = "get pods -o jsonpath={.items[*].spec.containers[0].image}";
     change_sets(&kubectl, "set image SET c=a:2").await;
@@ -59,8 +59,9 @@ async fn kubectl_undoes_the_update_of_a_stateful_set_and_of_a_daemon_set() {
 }
 
 #[tokio::test]
+#[ignore = "needs kubectl"]
 async fn claims_and_finished_jobs_are_deleted_when_their_owners_ask_for_it() {
-    let Some((kubectl, _dev)) = start().await else { return };
+    let (kubectl, _dev) = start().await;
     kubectl.ok("create job once --image=a -- true").await;
     kubectl.ok(r#"patch job once -p {"spec":{"ttlSecondsAfterFinished":0}}"#).await;
     kubectl.until("get jobs", "No resources").await;
@@ -78,12 +79,13 @@ async fn claims_and_finished_jobs_are_deleted_when_their_owners_ask_for_it() {
 }
 
 #[tokio::test]
+#[ignore = "needs kubectl, kubernetes"]
 async fn a_take_over_to_or_from_the_real_controllers_restarts_no_pod() {
-    let Some(peers) = programs::peers_with(&["kube-controller-manager"]) else { return };
+    let peers = programs::peers_with(&["kube-controller-manager"]);
     let (folder, port) = (tempfile::tempdir().expect("a folder"), free_ports());
     let (_store, _) = Process::dev(&folder.path().join("store"), port, &["--no-kubernetes"]).await;
     let api = ApiServer::start(folder.path(), "api", port, port + 100).await;
-    let Some(kubectl) = Kubectl::find(&api.kubeconfig) else { return };
+    let kubectl = Kubectl::find(&api.kubeconfig);
     let start = |name: &str, program: &Path, words: [&str; 2]| {
         let mut command = programs::with_this_thread(program);
         command.args(words).args(["--leader-elect=false", "--kubeconfig"]).arg(&api.kubeconfig);
@@ -117,8 +119,9 @@ async fn a_take_over_to_or_from_the_real_controllers_restarts_no_pod() {
 }
 
 #[tokio::test]
+#[ignore = "needs kubectl"]
 async fn a_deployment_whose_controller_died_after_creating_a_set_reports_that_set() {
-    let Some((kubectl, _dev)) = start().await else { return };
+    let (kubectl, _dev) = start().await;
     kubectl.ok("create deployment web --image=web").await;
     kubectl.ok("rollout status deployment/web").await;
     // The condition as the rollout before this one left it.
@@ -130,8 +133,9 @@ async fn a_deployment_whose_controller_died_after_creating_a_set_reports_that_se
 }
 
 #[tokio::test]
+#[ignore = "needs kubectl"]
 async fn a_refusal_shows_empty_labels_as_they_were_sent() {
-    let Some((kubectl, _cluster)) = start().await else { return };
+    let (kubectl, _cluster) = start().await;
     for (labels, shown) in [("{}", "{}"), ("null", "null")] {
         let template = POD.replace("{app: NAME}", labels);
         let manifest = format!(
@@ -144,8 +148,9 @@ async fn a_refusal_shows_empty_labels_as_they_were_sent() {
 }
 
 #[tokio::test]
+#[ignore = "needs kubectl"]
 async fn an_autoscaler_with_an_empty_list_of_policies_is_refused() {
-    let Some((kubectl, _cluster)) = start().await else { return };
+    let (kubectl, _cluster) = start().await;
     let refusal = "scaleDown.policies: Required value: must specify at least one Policy";
     for (policies, answer) in [("[]", refusal), ("null", "created")] {
         let manifest = format!(

@@ -19,11 +19,6 @@ use anyhow::{Context, Result, bail};
 pub use ports::{LANE_VARIABLE, free_port_with, free_ports};
 pub use process::{Process, tail, with_this_thread};
 
-/// What makes the real etcd and its tools.
-const MAKE_ETCD: &str = "make peers";
-/// What makes the real Kubernetes programs.
-const MAKE_KUBERNETES: &str = "make peers-kubernetes";
-
 /// The folder of what is fetched and built once: `ENGRAM_CACHE`, else `~/.cache/engram`.
 ///
 /// *Errors*: neither `ENGRAM_CACHE` nor `HOME` is set.
@@ -54,34 +49,64 @@ fn cache_by(variable: &dyn Fn(&str) -> Option<OsString>) -> Result<PathBuf> {
     Ok(Path::new(&home).join(".cache/engram"))
 }
 
-/// The folder of the real programs, if all of these are there.
+/// Returns the folder of the third-party programs, for a test that runs the `wanted` ones.
 ///
-/// *Shape*: none when one is missing; that is said on standard error, with the command that makes
-/// it. A test that can do nothing then returns.
+/// The test must be marked `#[ignore = "needs …"]`, with the names that `make fetch` uses.
+///
+/// # Panics
+/// If a program is missing. The message names the command that fetches it.
 #[must_use]
-pub fn peers_with(wanted: &[&str]) -> Option<PathBuf> {
-    match peers().and_then(|peers| all_there(&peers, wanted).map(|()| peers)) {
-        Ok(peers) => Some(peers),
-        Err(missing) => {
-            eprintln!("NOT RUN: {missing:#}");
-            None
-        }
+#[track_caller]
+pub fn peers_with(wanted: &[&str]) -> PathBuf {
+    required(peers().and_then(|peers| all_there(&peers, wanted).map(|()| peers)))
+}
+
+/// Returns the path of the pinned kubectl, for a test that is marked `#[ignore = "needs kubectl"]`.
+///
+/// # Panics
+/// As [`peers_with`].
+#[must_use]
+#[track_caller]
+pub fn kubectl() -> PathBuf {
+    peers_with(&["kubectl"]).join("kubectl")
+}
+
+/// Returns a folder in Go's module cache, such as `k8s.io/api@v0.37.0/testdata`, for a test that is
+/// marked `#[ignore = "needs cel-tests"]`.
+///
+/// # Panics
+/// As [`peers_with`].
+#[must_use]
+#[track_caller]
+pub fn go_module(path: &str) -> PathBuf {
+    required(go_module_by(path, &|name| std::env::var_os(name)))
+}
+
+fn go_module_by(path: &str, variable: &dyn Fn(&str) -> Option<OsString>) -> Result<PathBuf> {
+    let folder = |name| variable(name).filter(|value| !value.is_empty()).map(PathBuf::from);
+    let cache = folder("GOMODCACHE")
+        .or_else(|| Some(std::env::split_paths(&folder("GOPATH")?).next()?.join("pkg/mod")))
+        .or_else(|| Some(folder("HOME")?.join("go/pkg/mod")));
+    let module = cache.context("none of GOMODCACHE, GOPATH and HOME is set")?.join(path);
+    if !module.is_dir() {
+        bail!("{} is missing: run `make fetch WHAT=cel-tests`", module.display());
+    }
+    Ok(module)
+}
+
+#[track_caller]
+fn required(found: Result<PathBuf>) -> PathBuf {
+    match found {
+        Ok(path) => path,
+        Err(missing) => panic!("{missing:#}"),
     }
 }
 
-/// kubectl: the real one that `make peers-kubernetes` built, else the one on the `PATH`.
+/// Reports a case that a suite leaves out, in the form that `make test` reads.
 ///
-/// *Shape*: `None` if kubectl is not found; a notice is then printed on standard error.
-#[must_use]
-pub fn kubectl() -> Option<PathBuf> {
-    let built = peers().ok().map(|peers| peers.join("kubectl"));
-    let on_path = std::env::var_os("PATH").unwrap_or_default();
-    let on_path = std::env::split_paths(&on_path).map(|folder| folder.join("kubectl"));
-    let found = built.into_iter().chain(on_path).find(|program| program.is_file());
-    if found.is_none() {
-        eprintln!("NOT RUN: there is no kubectl: install one, or run `{MAKE_KUBERNETES}`");
-    }
-    found
+/// The suite must not count the case as passed.
+pub fn not_run(case: &str, reason: &str) {
+    println!("NOT RUN: {case}: {reason}");
 }
 
 /// Lets this process open as many files as the system allows; returns how many that is.
@@ -96,9 +121,13 @@ pub fn raise_file_limit() -> u64 {
 fn all_there(peers: &Path, wanted: &[&str]) -> Result<()> {
     for name in wanted {
         let path = peers.join(name);
-        let command = if name.starts_with("etcd") { MAKE_ETCD } else { MAKE_KUBERNETES };
+        let what = match *name {
+            "etcd" | "etcdctl" | "etcdutl" => "etcd",
+            "kubectl" => "kubectl",
+            _ => "kubernetes",
+        };
         if !path.is_file() {
-            bail!("{} is missing: run `{command}`", path.display());
+            bail!("{} is missing: run `make fetch WHAT={what}`", path.display());
         }
     }
     Ok(())
@@ -192,14 +221,29 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_program_is_told_with_the_command_that_makes_it() {
+    fn the_error_for_a_missing_program_names_the_command_that_fetches_it() {
         let folder = tempfile::tempdir().expect("a folder");
         std::fs::write(folder.path().join("etcd"), "").expect("written");
         all_there(folder.path(), &["etcd"]).expect("it is there");
-        for (name, command) in [("etcdctl", "`make peers`"), ("kubectl", "`make peers-kubernetes`")]
+        for (name, what) in
+            [("etcdctl", "etcd"), ("kubectl", "kubectl"), ("kube-apiserver", "kubernetes")]
         {
+            let command = format!("`make fetch WHAT={what}`");
             let missing = all_there(folder.path(), &["etcd", name]).expect_err("it is not there");
-            assert!(missing.to_string().ends_with(command), "{missing}");
+            assert!(missing.to_string().ends_with(&command), "{missing}");
+        }
+    }
+
+    #[test]
+    fn a_go_module_is_found_where_go_stores_it() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let module = folder.path().join("go/pkg/mod/example.com/m@v1.0.0");
+        std::fs::create_dir_all(&module).expect("created");
+        for (key, value) in [("HOME", ""), ("GOPATH", "go"), ("GOMODCACHE", "go/pkg/mod")] {
+            let variable = |name: &str| (name == key).then(|| folder.path().join(value).into());
+            assert_eq!(go_module_by("example.com/m@v1.0.0", &variable).expect(key), module);
+            let missing = go_module_by("example.com/m@v2.0.0", &variable).expect_err(key);
+            assert!(missing.to_string().ends_with("`make fetch WHAT=cel-tests`"), "{missing}");
         }
     }
 

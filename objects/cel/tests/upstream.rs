@@ -1,8 +1,8 @@
 //! The tables of cel-go, of the language's own conformance tests and of Kubernetes, read from the
-//! module folder of Go where there is one: what they expect is what this crate must do.
+//! module cache of Go: what they expect is what this crate must do.
 //!
 //! Some rows are of parts that Kubernetes does not have (protocol buffers); those are left out and
-//! counted. Where the folder is missing, a test says that it did not run.
+//! counted.
 
 #[path = "upstream/go.rs"]
 mod go;
@@ -11,28 +11,12 @@ mod proto;
 #[path = "upstream/schemas.rs"]
 mod schemas;
 
-use std::path::PathBuf;
-
 use engram_cel::{Bindings, Environment, Evaluation, Program, Shape, limits};
 use go::Go;
 use serde_json::Value as Json;
 
 const DEFINITIONS: &str = "k8s.io/apiextensions-apiserver@v0.37.0/pkg/apiserver/schema/cel";
 const CONFORMANCE: &str = "cel.dev/expr@v0.25.1/tests/simple/testdata";
-
-/// A folder of the module cache; says so where it is missing.
-fn folder(path: &str) -> Option<PathBuf> {
-    let set = |name: &str| std::env::var_os(name).map(PathBuf::from);
-    let cache = set("GOMODCACHE")
-        .or_else(|| set("GOPATH").map(|path| path.join("pkg/mod")))
-        .or_else(|| set("HOME").map(|home| home.join("go/pkg/mod")))?;
-    let folder = cache.join(path);
-    if folder.is_dir() {
-        return Some(folder);
-    }
-    println!("NOT RUN: {} is missing; set GOMODCACHE to the module cache of Go", folder.display());
-    None
-}
 
 /// The outcome of a table's rows.
 #[derive(Default)]
@@ -97,8 +81,9 @@ impl RuleCase {
 }
 
 #[test]
+#[ignore = "needs cel-tests"]
 fn rules_of_custom_resources_hold_and_fail_as_upstream() {
-    let Some(folder) = folder(DEFINITIONS) else { return };
+    let folder = programs::go_module(DEFINITIONS);
     let source = std::fs::read_to_string(folder.join("validation_test.go")).expect("it is there");
     let mut tally = Tally::default();
     for row in go::rows(&source, "func TestValidationExpressions(") {
@@ -143,8 +128,9 @@ fn rules_of_custom_resources_hold_and_fail_as_upstream() {
 }
 
 #[test]
+#[ignore = "needs cel-tests"]
 fn rules_cost_what_they_cost_upstream() {
-    let Some(folder) = folder(DEFINITIONS) else { return };
+    let folder = programs::go_module(DEFINITIONS);
     let mut tally = Tally::default();
     for (file, start, is_estimate) in [
         ("celcoststability_test.go", "func TestCelCostStability(", false),
@@ -181,8 +167,9 @@ fn rules_cost_what_they_cost_upstream() {
 }
 
 #[test]
+#[ignore = "needs cel-tests"]
 fn expressions_have_the_values_of_the_conformance_tests() {
-    let Some(folder) = folder(CONFORMANCE) else { return };
+    let folder = programs::go_module(CONFORMANCE);
     let mut tally = Tally::default();
     for file in [
         "basic",

@@ -1,12 +1,9 @@
 //! The published OpenAPI documents of Kubernetes, held against ours: schemas with their extensions,
 //! and paths with their operations and query parameters.
 //!
-//! Descriptions are left out on both sides. The documents are not checked in: `go` fetches the
-//! module. Without Go the test says so and fails where `CI` is set.
+//! Descriptions are left out on both sides. The documents are read from Go's module cache.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
-use std::process::Command;
 
 use engram_schema::Value;
 use engram_schema::openapi::{DescribedResource, OpenApi};
@@ -15,21 +12,7 @@ use engram_schema::types::Schema;
 /// Query parameters of features that are off by default.
 const OFF: &[&str] = &["shardSelector"];
 
-fn folder() -> Option<PathBuf> {
-    let generator = concat!(env!("CARGO_MANIFEST_DIR"), "/generator");
-    let module = ["mod", "download", "-json", "k8s.io/kubernetes@v1.37.0"];
-    let output = match Command::new("go").args(module).current_dir(generator).output() {
-        Ok(output) => output,
-        Err(error) => {
-            assert!(std::env::var_os("CI").is_none(), "go: {error}");
-            eprintln!("did not run: Go is not on this machine ({error})");
-            return None;
-        }
-    };
-    let answer: Value = serde_json::from_slice(&output.stdout).expect("go answers in JSON");
-    let folder = answer["Dir"].as_str().expect("the module was fetched");
-    Some(PathBuf::from(folder).join("api/openapi-spec"))
-}
+const DOCUMENTS: &str = "k8s.io/kubernetes@v1.37.0/api/openapi-spec";
 
 /// Our documents.
 fn ours() -> OpenApi {
@@ -38,7 +21,7 @@ fn ours() -> OpenApi {
 
 /// Ours and theirs of every group version that is served and that Kubernetes has.
 fn documents() -> Vec<(String, Value, Value)> {
-    let Some(folder) = folder() else { return Vec::new() };
+    let folder = programs::go_module(DOCUMENTS);
     let rows = Schema::builtin().resources().iter();
     let mut paths: BTreeSet<String> = rows
         .filter(|row| row.version != "v1beta1")
@@ -93,6 +76,7 @@ fn comparable(value: &Value) -> Value {
 }
 
 #[test]
+#[ignore = "needs cel-tests"]
 fn schemas_are_those_of_the_published_documents() {
     let mut different = Vec::new();
     for (path, ours, theirs) in documents() {
@@ -148,6 +132,7 @@ fn operations(document: &Value) -> BTreeMap<(String, String), String> {
 }
 
 #[test]
+#[ignore = "needs cel-tests"]
 fn operations_are_those_of_the_published_documents() {
     let mut different = Vec::new();
     for (_, ours, theirs) in documents() {
@@ -164,8 +149,9 @@ fn operations_are_those_of_the_published_documents() {
 }
 
 #[test]
+#[ignore = "needs cel-tests"]
 fn definitions_and_operations_of_version_two_are_those_of_the_published_document() {
-    let Some(folder) = folder() else { return };
+    let folder = programs::go_module(DOCUMENTS);
     let theirs = std::fs::read(folder.join("swagger.json")).expect("a file");
     let theirs: Value = serde_json::from_slice(&theirs).expect("JSON");
     let ours: Value = serde_json::from_slice(&ours().document_v2().bytes).expect("JSON");

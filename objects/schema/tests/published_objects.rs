@@ -1,14 +1,12 @@
 //! The published test data of `k8s.io/api`: one object of every kind as JSON, YAML and protobuf,
 //! with every field set, must come through the schema unchanged.
 //!
-//! The data is not checked in: `go` fetches the module that the generator pins. Without Go the test
-//! says so and fails where `CI` is set.
-
-use std::path::PathBuf;
-use std::process::Command;
+//! The data is read from Go's module cache.
 
 use engram_schema::types::{Schema, TypeId};
 use engram_schema::{Value, protobuf, typed};
+
+const OBJECTS: &str = "k8s.io/api@v0.37.0/testdata/HEAD";
 
 struct PublishedObject {
     name: String,
@@ -16,25 +14,6 @@ struct PublishedObject {
     json: Value,
     yaml: String,
     protobuf: Vec<u8>,
-}
-
-/// The folder of the data, or none when Go is not on the machine.
-fn folder() -> Option<PathBuf> {
-    let generator = concat!(env!("CARGO_MANIFEST_DIR"), "/generator");
-    let go =
-        |arguments: &[&str]| Command::new("go").args(arguments).current_dir(generator).output();
-    let fetched = match go(&["mod", "download", "k8s.io/api"]) {
-        Ok(output) => output,
-        Err(error) => {
-            assert!(std::env::var_os("CI").is_none(), "go: {error}");
-            eprintln!("did not run: Go is not on this machine ({error})");
-            return None;
-        }
-    };
-    assert!(fetched.status.success(), "{}", String::from_utf8_lossy(&fetched.stderr));
-    let listed = go(&["list", "-m", "-f", "{{.Dir}}", "k8s.io/api"]).expect("go runs");
-    let text = String::from_utf8(listed.stdout).expect("a path");
-    Some(PathBuf::from(text.trim()).join("testdata/HEAD"))
 }
 
 /// `apps.v1.Deployment`, `admission.k8s.io.v1.AdmissionReview`, `core.v1.Pod`.
@@ -47,7 +26,7 @@ fn kind(name: &str) -> TypeId {
 }
 
 fn published() -> Vec<PublishedObject> {
-    let Some(folder) = folder() else { return Vec::new() };
+    let folder = programs::go_module(OBJECTS);
     let mut found = Vec::new();
     for entry in std::fs::read_dir(&folder).expect("the folder is there") {
         let path = entry.expect("an entry").path();
@@ -69,6 +48,7 @@ fn published() -> Vec<PublishedObject> {
 }
 
 #[test]
+#[ignore = "needs cel-tests"]
 fn protobuf_of_every_kind_is_its_json_and_is_written_again_byte_for_byte() {
     let schema = Schema::builtin();
     for PublishedObject { name, kind, json, protobuf, .. } in published() {
@@ -82,6 +62,7 @@ fn protobuf_of_every_kind_is_its_json_and_is_written_again_byte_for_byte() {
 }
 
 #[test]
+#[ignore = "needs cel-tests"]
 fn json_and_yaml_of_every_kind_are_left_as_they_are() {
     let schema = Schema::builtin();
     for PublishedObject { name, kind, json, yaml, .. } in published() {

@@ -8,15 +8,15 @@ use engram_raft::log::{Log, LogLimits, RealLogFiles};
 
 use crate::support::{OWNER, Plain, SMALL, entry};
 
-/// Bytes that this thread made the kernel write; 0 if the kernel does not report them, and on a
-/// file system without a disk.
+/// Returns the bytes that this thread made the kernel write to a disk.
 fn written_bytes() -> u64 {
-    let io = std::fs::read_to_string("/proc/thread-self/io").unwrap_or_default();
+    let io = std::fs::read_to_string("/proc/thread-self/io").expect("the kernel counts I/O");
     let bytes = io.lines().find_map(|line| line.strip_prefix("write_bytes: "));
-    bytes.and_then(|bytes| bytes.parse().ok()).unwrap_or(0)
+    bytes.and_then(|bytes| bytes.parse().ok()).expect("a count of written bytes")
 }
 
 #[test]
+#[ignore = "needs io-counters"]
 fn an_append_writes_the_pages_that_it_touches_and_no_more() {
     const APPENDS: u64 = 200;
     let directory = tempfile::tempdir().expect("a temporary directory");
@@ -29,5 +29,6 @@ fn an_append_writes_the_pages_that_it_touches_and_no_more() {
         driver.step_untimed();
     }
     let each = (written_bytes() - before) / APPENDS;
+    assert!(each > 0, "no bytes were counted: set TMPDIR to a directory on a disk");
     assert!(each <= 2 * 4096, "{each} bytes for an entry of 700");
 }

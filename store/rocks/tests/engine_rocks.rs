@@ -173,11 +173,9 @@ mod mirrored {
 
 const CHILD_DIRECTORY: &str = "ENGRAM_TEST_CHILD_DIRECTORY";
 
-/// Not a test of its own: what the killed process of the next test does.
-#[test]
-fn child_of_the_killed_process_test() {
-    let Ok(directory) = std::env::var(CHILD_DIRECTORY) else { return };
-    let engine = Rocks::open(Path::new(&directory), &small()).expect("opens");
+/// Runs in the child process of the next test.
+fn write_and_abort(directory: &Path) -> ! {
+    let engine = Rocks::open(directory, &small()).expect("opens");
     for number in 0..2000_u32 {
         let mut batch = WriteBatch::new();
         for space in Space::ALL {
@@ -195,11 +193,14 @@ fn child_of_the_killed_process_test() {
 /// Two thousand batches overflow the small write buffer: RocksDB flushes by itself on the way.
 #[test]
 fn a_killed_process_leaves_a_prefix_in_all_spaces() {
+    if let Some(directory) = std::env::var_os(CHILD_DIRECTORY) {
+        write_and_abort(Path::new(&directory));
+    }
     let directory = TempDir::new().expect("a temporary directory");
     let path = directory.path().join("db");
     let myself = std::env::current_exe().expect("a test knows its program");
     let status = Command::new(myself)
-        .args(["--exact", "child_of_the_killed_process_test", "--nocapture"])
+        .args(["--exact", "a_killed_process_leaves_a_prefix_in_all_spaces", "--nocapture"])
         .env(CHILD_DIRECTORY, &path)
         .output()
         .expect("runs")

@@ -67,15 +67,16 @@ pub(crate) fn run(root: &Path, words: &[String]) -> Result<bool> {
         [sandbox::INSIDE] => return run_in_sandbox(root, &with_containers),
         _ => bail!("`readme` has one flag: --sandbox"),
     }
-    plain.retain(|(_, text)| {
-        !text.lines().any(|line| line == KUBERNETES_MARK)
-            || programs::peers_with(&["kube-apiserver"]).is_some()
-    });
-    let (passed, failed) = run_side_by_side(root, plain)?;
-    if !with_containers.is_empty() {
-        let count = with_containers.len();
-        println!("NOT RUN: {count} pages that start containers: `make long PART=pages` runs them");
+    if !programs::peers()?.join("kube-apiserver").is_file() {
+        let needs_kubernetes = |text: &str| text.lines().any(|line| line == KUBERNETES_MARK);
+        for (path, _) in plain.extract_if(.., |(_, text)| needs_kubernetes(text)) {
+            programs::not_run(&path, "kube-apiserver is missing: run `make fetch WHAT=kubernetes`");
+        }
     }
+    for (path, _) in &with_containers {
+        programs::not_run(path, "the page starts containers; `make long PART=pages` runs it");
+    }
+    let (passed, failed) = run_side_by_side(root, plain)?;
     println!("suite documents: {passed} passed, {failed} failed");
     Ok(failed == 0 && passed > 0)
 }

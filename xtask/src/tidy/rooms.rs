@@ -118,7 +118,7 @@ pub(crate) const ROOMS: &[Room] = &[
         folder: "objects/cel",
         is: "the expression language of rules and policies: checked, priced, evaluated on JSON",
         uses: &["values"],
-        tests_use: &[],
+        tests_use: &["programs"],
     },
     Room {
         name: "schema",
@@ -126,7 +126,7 @@ pub(crate) const ROOMS: &[Room] = &[
         folder: "objects/schema",
         is: "the schema of Kubernetes' kinds, and the codecs and patches that it drives",
         uses: &["values"],
-        tests_use: &[],
+        tests_use: &["programs"],
     },
     Room {
         name: "credentials",

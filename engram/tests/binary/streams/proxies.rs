@@ -12,26 +12,19 @@ use super::mock::{MockServer, repeated};
 const INSIDE: &str = "ENGRAM_TEST_HAS_OWN_NETWORK";
 const DEFAULT: &str = "/api/v1/namespaces/default";
 
-/// Whether this process is in the namespace. If not, the test has been run in one.
-fn is_in_own_network(test: &str) -> bool {
+/// Runs the test of this name again in a new network namespace, and `body` in that process.
+async fn run_in_own_network(test: &str, body: impl Future<Output = ()>) {
     if std::env::var_os(INSIDE).is_some() {
-        return true;
+        return body.await;
     }
-    let inside = || {
-        let script = "ip link set lo up && ip address add 192.0.2.1/24 dev lo && exec \"$@\"";
-        let mut command = Command::new("unshare");
-        command.args((!rustix::process::geteuid().is_root()).then_some("--map-root-user"));
-        command.args(["--net", "sh", "-c", script, "sh"]).env(INSIDE, "1");
-        command
-    };
-    if !inside().arg("true").status().is_ok_and(|status| status.success()) {
-        eprintln!("NOT RUN: {test} needs unshare, ip and network namespaces");
-        return false;
-    }
-    let output = inside().arg(std::env::current_exe().expect("a path")).arg(test).output();
-    let output = String::from_utf8_lossy(&output.expect("it runs").stdout).into_owned();
+    let script = "ip link set lo up && ip address add 192.0.2.1/24 dev lo && exec \"$@\"";
+    let mut command = Command::new("unshare");
+    command.args((!rustix::process::geteuid().is_root()).then_some("--map-root-user"));
+    command.args(["--net", "sh", "-c", script, "sh"]).env(INSIDE, "1");
+    command.arg(std::env::current_exe().expect("a path")).args([test, "--ignored"]);
+    let output = command.output().expect("unshare is installed");
+    let output = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
     assert!(output.contains("ok. 1 passed"), "{}", output.replace("test result", "inside"));
-    false
 }
 
 /// A pod at an address, and a service of the same name with one endpoint.
@@ -58,10 +51,13 @@ async fn add_pod(cluster: &MockCluster, name: &str, node: &str, ip: &str, endpoi
 }
 
 #[tokio::test]
+#[ignore = "needs network-namespaces"]
 async fn proxies_pass_requests_on_and_rewrite_links() {
-    if !is_in_own_network("proxies_pass_requests_on_and_rewrite_links") {
-        return;
-    }
+    let name = "proxies_pass_requests_on_and_rewrite_links";
+    run_in_own_network(name, check_forwarding()).await;
+}
+
+async fn check_forwarding() {
     let cluster = MockCluster::start(&["192.0.2.1"]).await;
     MockServer::start("0.0.0.0:8080", None).await;
     add_pod(&cluster, "web", "n", "192.0.2.2", "192.0.2.2").await;
@@ -92,10 +88,13 @@ async fn proxies_pass_requests_on_and_rewrite_links() {
 }
 
 #[tokio::test]
+#[ignore = "needs network-namespaces"]
 async fn no_invented_foreign_or_loopback_address_is_dialled() {
-    if !is_in_own_network("no_invented_foreign_or_loopback_address_is_dialled") {
-        return;
-    }
+    let name = "no_invented_foreign_or_loopback_address_is_dialled";
+    run_in_own_network(name, check_rejected_addresses()).await;
+}
+
+async fn check_rejected_addresses() {
     let cluster = MockCluster::start(&["127.0.0.1"]).await;
     let bystander = MockServer::start("0.0.0.0:8080", None).await;
     let node = json!({

@@ -4,10 +4,11 @@ use crate::kubernetes::Kubectl;
 use crate::support::{Process, free_ports};
 
 #[tokio::test]
+#[ignore = "needs kubectl"]
 async fn a_simulated_pod_has_a_log_and_answers_simple_commands() {
     let folder = tempfile::tempdir().expect("a folder");
     let (_dev, _) = Process::dev(folder.path(), free_ports(), &["--sim-nodes", "1"]).await;
-    let Some(kubectl) = Kubectl::find(&folder.path().join("kubeconfig")) else { return };
+    let kubectl = Kubectl::find(&folder.path().join("kubeconfig"));
     kubectl.ok("run web --image=web --env=COLOUR=blue").await;
     kubectl.ok("run lost --image=missing").await;
     kubectl.ok("run again --image=busybox -- echo once more").await;

@@ -17,13 +17,13 @@ pub(crate) struct Etcd {
 }
 
 impl Etcd {
-    /// Starts one; none, with a loud word, where there is no etcd on this machine.
-    pub(crate) fn start() -> Option<Etcd> {
-        let program = programs::peers_with(&["etcd"])?.join("etcd");
+    /// Starts etcd on free ports.
+    pub(crate) fn start() -> Etcd {
+        let program = programs::peers_with(&["etcd"]).join("etcd");
         let dir = tempfile::tempdir().expect("a directory");
         let ports = programs::free_ports(2).expect("free ports");
         let process = spawn(&program, &dir, &ports);
-        Some(Etcd { process, program, dir, ports })
+        Etcd { process, program, dir, ports }
     }
 
     /// Its client URL.

@@ -1,8 +1,5 @@
 //! The storage against the real etcd: the suite that every implementation must pass, and what only
 //! processes and sockets can show.
-//!
-//! Needs the real etcd under `$ENGRAM_CACHE/peers/bin` (or `$ENGRAM_PEERS`); says loudly when it is
-//! not there.
 
 mod etcd;
 
@@ -28,16 +25,18 @@ fn storage(endpoints: &[String]) -> EtcdStorage {
 }
 
 #[tokio::test]
+#[ignore = "needs etcd"]
 async fn the_real_etcd_behaves_as_a_storage_must() {
-    let Some(etcd) = Etcd::start() else { return };
+    let etcd = Etcd::start();
     let storage = storage(&[etcd.url()]);
     etcd.ready(&storage).await;
     suite::run(Arc::new(storage)).await;
 }
 
 #[tokio::test]
+#[ignore = "needs etcd"]
 async fn keys_stand_under_the_prefix_and_prefixes_do_not_see_each_other() {
-    let Some(etcd) = Etcd::start() else { return };
+    let etcd = Etcd::start();
     let ours = storage(&[etcd.url()]);
     etcd.ready(&ours).await;
     let bare = EtcdOptions { prefix: String::new(), ..options() };
@@ -52,8 +51,9 @@ async fn keys_stand_under_the_prefix_and_prefixes_do_not_see_each_other() {
 }
 
 #[tokio::test]
+#[ignore = "needs etcd"]
 async fn a_dead_endpoint_is_left_for_the_next_one() {
-    let Some(etcd) = Etcd::start() else { return };
+    let etcd = Etcd::start();
     let port = programs::free_ports(1).expect("a free port")[0];
     let dead = format!("http://127.0.0.1:{port}");
     let storage = storage(&[dead, etcd.url()]);
@@ -69,8 +69,9 @@ async fn a_dead_endpoint_is_left_for_the_next_one() {
 }
 
 #[tokio::test]
+#[ignore = "needs etcd"]
 async fn a_store_that_is_gone_is_told_in_time_and_found_again_when_it_is_back() {
-    let Some(mut etcd) = Etcd::start() else { return };
+    let mut etcd = Etcd::start();
     let storage = storage(&[etcd.url()]);
     etcd.ready(&storage).await;
     storage.create("/a", Bytes::from_static(b"1"), None).await.expect("written");

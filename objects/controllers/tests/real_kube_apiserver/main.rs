@@ -2,8 +2,7 @@
 //! no moment with fewer replicas than allowed, and what is deleted goes as asked.
 //!
 //! One cluster and one set of controllers for all scenarios, each in a namespace of its own, all at
-//! the same time. Without the real programs (`make peers peers-kubernetes`) nothing runs, and that
-//! is said.
+//! the same time.
 
 mod cluster;
 mod collection;
@@ -77,8 +76,9 @@ const SCENARIOS: &[Scenario] = &scenarios![
 const ROOT_CA: &str = "a certificate";
 
 #[test]
+#[ignore = "needs etcd, kubernetes"]
 fn what_is_declared_comes_true_on_the_real_kube_apiserver() {
-    let Some(peers) = programs::peers_with(&["etcd", "kube-apiserver"]) else { return };
+    let peers = programs::peers_with(&["etcd", "kube-apiserver"]);
     // Started from this thread, which lives as long as the processes are to.
     let cluster = Cluster::start(&peers);
     let runtime = tokio::runtime::Builder::new_multi_thread()
