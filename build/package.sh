@@ -21,7 +21,7 @@ report() { printf 'package: %s (%d MB; the binary has %d MB)\n' "$1" $(($(stat -
 archive() { tar --create --sort=name --owner=0 --group=0 --numeric-owner --mtime="@$SOURCE_DATE_EPOCH" "$@"; }
 
 pack_tar() {
-  install -D -m 644 -t "$work/$name" README.md CHANGELOG.md LICENSE
+  install -D -m 644 -t "$work/$name" README.md CHANGELOG.md "${licences[@]}"
   ln "$binary" "$work/$name/engram"
   archive -C "$work" "$name" | gzip -n "$gzip_level" >"$dist/$name.tar.gz"
   report "$dist/$name.tar.gz"
@@ -44,6 +44,9 @@ name=engram-$version-$(uname -s | tr '[:upper:]' '[:lower:]')-$(uname -m)
 mkdir -p "${dist:=dist}"
 work=$(mktemp -d -p "$(realpath "$dist")")
 trap 'rm -rf "$work"' EXIT
+
+licences=(LICENSE NOTICE "$work/THIRD-PARTY-LICENSES")
+build/package/licences.sh >"$work/THIRD-PARTY-LICENSES"
 
 binary=$work/engram
 objcopy --strip-debug --strip-unneeded "${given:-bin/engram}" "$binary"

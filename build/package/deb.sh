@@ -33,7 +33,7 @@ deb_manuals() {
   "$binary" completions bash >"$1/bash-completion/completions/engram"
   "$binary" completions zsh >"$1/zsh/vendor-completions/_engram"
   "$binary" completions fish >"$1/fish/vendor_completions.d/engram.fish"
-  install -m 644 -t "$1/doc/engram" README.md docs/how-to/install.md build/package/debian/copyright
+  install -m 644 -t "$1/doc/engram" README.md docs/how-to/install.md build/package/debian/copyright "${licences[@]}"
   install -m 644 CHANGELOG.md "$1/doc/engram/changelog"
   gzip -9n "$1"/man/man1/* "$1/doc/engram/changelog"
 }
@@ -44,8 +44,6 @@ deb_control() {
   install -D /dev/null "$work/debian/control"
   install -D -t "$1/DEBIAN" build/package/debian/{postinst,prerm,postrm}
   libraries=$(cd "$work" && dpkg-shlibdeps -O "$1/usr/bin/engram")
-  # dpkg-shlibdeps does not see that packed relocations need this version.
-  if objdump -p "$1/usr/bin/engram" | grep GLIBC_ABI_DT_RELR >/dev/null; then libraries+=', libc6 (>= 2.36)'; fi
   # For dpkg, 1.0~rc.1 comes before 1.0, and 1.0-rc.1 after it.
   sed -e "s/@VERSION@/${version/-/\~}/; s/@ARCHITECTURE@/$2/; s/@LIBRARIES@/${libraries#*=}/" \
     -e "s/@SIZE@/$(du -sk --apparent-size "$1" | cut -f1)/" build/package/debian/control >"$1/DEBIAN/control"

@@ -44,8 +44,8 @@ image_files() {
   echo 'root:x:0:0:root:/root:/sbin/nologin' >"$1/etc/passwd"
   echo 'root:x:0:' >"$1/etc/group"
   echo 'hosts: files dns' >"$1/etc/nsswitch.conf"
-  install -D -m 644 LICENSE "$1/usr/share/doc/engram/copyright"
-  # Their licences, and their versions where image scanners look for them.
+  install -D -m 644 -t "$1/usr/share/doc/engram" build/package/debian/copyright "${licences[@]}"
+  # The licences of Debian's files, and their versions where image scanners look for them.
   mkdir -p "$1/var/lib/dpkg/status.d"
   for package in libc6 libgcc-s1 libstdc++6 ca-certificates; do
     install -D -m 644 {,"$1"}"/usr/share/doc/$package/copyright"

@@ -60,6 +60,9 @@ soon ctr version
 holds_now "containerd imports it" ctr images import "$dist"/*.oci.tar
 image=$(ctr images list --quiet)
 
+mkdir files && tar -xOf "$dist"/*.oci.tar "$(tar -xOf "$dist"/*.oci.tar manifest.json | jq -r '.[0].Layers[0]')" | tar -C files -xz
+holds_now "it has the licences" has_licences files/usr/share/doc/engram
+
 launch plain "$image" plain
 holds "without a command it is a member" inside plain etcdctl put greeting hello
 holds_now "as the first process it ends cleanly on SIGTERM" terminate plain $!

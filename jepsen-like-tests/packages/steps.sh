@@ -4,6 +4,8 @@
 . "$(dirname "${BASH_SOURCE[0]}")/../cluster/checks.sh"
 . "$root/build/package/image.sh"
 here=$root/jepsen-like-tests/packages
+# Packing reads licences from Cargo's sources, and a suite changes HOME.
+export CARGO_HOME=${CARGO_HOME:-$HOME/.cargo} RUSTUP_HOME=${RUSTUP_HOME:-$HOME/.rustup}
 [ -z "${ENGRAM_DIST:-}" ] || ENGRAM_DIST=$(realpath "$ENGRAM_DIST")
 
 # prepare SUITE DEBIAN-PACKAGES...
@@ -33,6 +35,16 @@ is() { [ "$("${@:2}" | tee "$SANDBOX/answer.log")" = "$1" ]; }
 is_silent() { "$@" >"$SANDBOX/answer.log" 2>&1 && [ ! -s "$SANDBOX/answer.log" ]; }
 # status CURL-FLAGS... ADDRESS: the HTTP status of a read through the JSON gateway.
 status() { curl -s -o /dev/null -w '%{http_code}' -d '{"key": "YQ=="}' "${@:1:$#-1}" "http://${!#}/v3/kv/range"; }
+
+# has_licences FOLDER: of Engram, of crates with and without a licence file, of bundled code and of Rust's library.
+has_licences() {
+  local text
+  [ -s "$1/LICENSE" ] && grep -q 'The Kubernetes Authors' "$1/NOTICE" || return 1
+  for text in '^tokio [0-9]' '^--- openraft .*Apache-2.0' 'The LevelDB Authors' 'LZ4 Library' 'jemalloc/COPYING' \
+    'LICENSE-BoringSSL' 'tz code and data' '^The standard library of Rust'; do
+    grep -q -e "$text" "$1/THIRD-PARTY-LICENSES" || { echo "missing: $text" && return 1; }
+  done
+}
 
 # furnish ROOT PROGRAM: adds what the program needs to run there.
 furnish() {

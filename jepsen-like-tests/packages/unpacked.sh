@@ -13,10 +13,24 @@ completes() (
   echo "${COMPREPLY[*]}"
 )
 
+# Lists the licences of a workspace whose only dependency has no licence file.
+list_unlicensed_crate() (
+  mkdir -p mock/{engram,bare}/src && touch mock/{engram,bare}/src/lib.rs && cd mock/engram
+  printf '[package]\nname = "bare"\nversion = "1.0.0"\nlicense = "MIT"\n' >../bare/Cargo.toml
+  printf '[package]\nname = "engram"\n[dependencies]\nbare.path = "../bare"\n' >Cargo.toml
+  cargo generate-lockfile --offline --quiet
+  ! "$root/build/package/licences.sh" >/dev/null 2>errors && cat errors
+)
+
 mkdir tar && tar -C tar -xf "$dist"/*.tar.gz
-name=engram-$(env tar/*/engram version | cut -d' ' -f2)-linux-$(uname -m)
+version=$(env tar/*/engram version | cut -d' ' -f2)
+name=engram-$version-linux-$(uname -m)
 holds_now "the archive has its released name" test -f "$dist/$name.tar.gz"
-holds_now "and its released layout" is 'CHANGELOG.md, LICENSE, README.md, engram' env LC_ALL=C ls -m "tar/$name"
+holds_now "and its released layout" is 'CHANGELOG.md, LICENSE, NOTICE, README.md, THIRD-PARTY-LICENSES, engram' \
+  env LC_ALL=C ls -m --width=0 "tar/$name"
+holds_now "it has the licences of everything in the binary" has_licences "tar/$name"
+holds_now "a crate without a licence text stops the packing" prints 'bare 1.0.0 (MIT) has no licence file' list_unlicensed_crate
+holds_now "the compose file names this version" grep -Fx "  image: localhost/engram:$version" "$root/build/package/compose.yaml"
 furnish tar "$name/engram"
 chroot tar "/$name/engram" dev >dev.log 2>&1 &
 export KUBECONFIG=$PWD/tar/engram-dev/kubeconfig
@@ -26,6 +40,7 @@ holds_now "its binary rolls a Deployment out" kubectl rollout status deployment/
 kill $! && wait $!
 
 unpack_deb
+holds_now "the .deb has the licences" has_licences deb/usr/share/doc/engram
 units=(deb/lib/systemd/system/*)
 cp /lib/systemd/system/{sysinit,basic}.target deb/lib/systemd/system/
 holds_now "systemd-analyze has no remark on the units" is_silent systemd-analyze verify --root="$PWD/deb" --man=no "${units[@]##*/}"
