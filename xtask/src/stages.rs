@@ -8,6 +8,7 @@ mod background;
 mod checks;
 mod count;
 mod lanes;
+pub(crate) mod machine;
 mod report;
 mod run;
 mod suites;

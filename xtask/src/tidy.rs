@@ -9,6 +9,7 @@ mod bans;
 mod code;
 mod kinds;
 pub(crate) mod rooms;
+mod skips;
 mod text;
 mod type_names;
 pub(crate) mod wrap;
@@ -29,6 +30,8 @@ pub(crate) enum Rule {
     Arrow,
     /// A crate is named by a room that does not own it.
     Owner,
+    /// The workspace declares a dependency that no crate uses.
+    UnusedDependency,
     /// A crate does not take the workspace's lints.
     Lints,
     /// A file is too long.
@@ -65,8 +68,10 @@ pub(crate) enum Rule {
     Unwrap,
     /// A test sleeps.
     Sleep,
-    /// A test is ignored, or passes by panicking.
+    /// A test passes by panicking.
     WeakTest,
+    /// A test is skipped in another way than by `#[ignore = "needs …"]`.
+    Skip,
     /// Something was left to be done.
     LeftOver,
     /// A generated document is not what it is generated from.
@@ -144,11 +149,12 @@ pub(crate) fn check(root: &Path) -> Result<Findings> {
 fn check_files(root: &Path) -> Result<Findings> {
     let mut findings = Findings::default();
     let mut type_names = type_names::TypeNames::default();
+    let needs = skips::KnownNeeds::read(root)?;
     for (path, text) in sources(root)? {
         findings.files += 1;
         text::check(&path, &text, &mut findings);
         if path.ends_with(".rs") {
-            code::check(&path, &text, &mut type_names, &mut findings);
+            code::check(&path, &text, &needs, &mut type_names, &mut findings);
         }
     }
     type_names.check(&mut findings);

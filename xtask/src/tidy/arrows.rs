@@ -48,6 +48,28 @@ pub(crate) fn check(root: &Path, findings: &mut Findings) -> Result<()> {
             check_dependency(room, uses, kind, &place, findings);
         }
     }
+    check_workspace_dependencies(root, packages, findings)
+}
+
+/// Reports the entries of `[workspace.dependencies]` that no crate uses.
+fn check_workspace_dependencies(
+    root: &Path,
+    packages: &[Value],
+    findings: &mut Findings,
+) -> Result<()> {
+    let dependencies = packages.iter().filter_map(|it| it["dependencies"].as_array()).flatten();
+    let used: Vec<&str> =
+        dependencies.filter_map(|it| it["rename"].as_str().or(it["name"].as_str())).collect();
+    let manifest = std::fs::read_to_string(root.join("Cargo.toml")).context("Cargo.toml")?;
+    let lines = manifest.lines().zip(1..);
+    let table = lines.skip_while(|(line, _)| *line != "[workspace.dependencies]").skip(1);
+    for (line, number) in table.take_while(|(line, _)| !line.starts_with('[')) {
+        let Some((name, _)) = line.split_once(" = ") else { continue };
+        if line.starts_with(char::is_alphabetic) && !used.contains(&name) {
+            let message = format!("no crate uses `{name}`: remove it");
+            findings.add(Rule::UnusedDependency, "Cargo.toml", number, message);
+        }
+    }
     Ok(())
 }
 

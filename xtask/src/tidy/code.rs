@@ -12,6 +12,7 @@ use syn::visit::{self, Visit};
 
 use super::bans::BANS;
 use super::rooms::room_of;
+use super::skips::{self, KnownNeeds};
 use super::type_names::TypeNames;
 use super::{Findings, Rule, kinds};
 
@@ -35,7 +36,13 @@ const WAITING: &[&str] = &[
 ];
 
 /// Looks at the syntax tree of a Rust file.
-pub(super) fn check(path: &str, text: &str, type_names: &mut TypeNames, findings: &mut Findings) {
+pub(super) fn check(
+    path: &str,
+    text: &str,
+    needs: &KnownNeeds,
+    type_names: &mut TypeNames,
+    findings: &mut Findings,
+) {
     let file = match syn::parse_file(text) {
         Ok(file) => file,
         Err(error) => {
@@ -46,13 +53,9 @@ pub(super) fn check(path: &str, text: &str, type_names: &mut TypeNames, findings
     };
     type_names.add(path, &file);
     let room = room_of(path).map_or("", |room| room.name);
-    let mut look = FileVisitor {
-        path,
-        room,
-        names: BTreeMap::new(),
-        in_tests: is_test_file(path) || file.attrs.iter().any(is_test_attribute),
-        findings,
-    };
+    let in_tests = is_test_file(path) || file.attrs.iter().any(is_test_attribute);
+    skips::check(path, &file, in_tests, needs, findings);
+    let mut look = FileVisitor { path, room, names: BTreeMap::new(), in_tests, findings };
     let mut names = Names::default();
     names.visit_file(&file);
     look.names = names.0;
@@ -302,11 +305,9 @@ impl<'ast> Visit<'ast> for FileVisitor<'_> {
     }
 
     fn visit_attribute(&mut self, attribute: &'ast syn::Attribute) {
-        for weak in ["ignore", concat!("should", "_panic")] {
-            if attribute.path().is_ident(weak) {
-                let message = format!("`#[{weak}]`: a test runs, and passes by what it asserts");
-                self.add(Rule::WeakTest, attribute.span().start().line, message);
-            }
+        if attribute.path().is_ident("should_panic") {
+            let message = "`#[should_panic]`: a test passes by its assertions";
+            self.add(Rule::WeakTest, attribute.span().start().line, message);
         }
         visit::visit_attribute(self, attribute);
     }

@@ -469,11 +469,9 @@ pub(crate) const CRATES: &[(&str, CrateOwner)] = &[
     ),
     // Ten thousand names, most of them short: those take no memory of their own.
     ("compact_str", Rooms(&["schema"])),
-    // Files and digests.
-    ("fs4", Rooms(&["raft", "server", "engram"])),
+    // Digests.
     ("crc32c", Rooms(&["store", "store_rocks", "raft", "bbolt", "etcd_wal"])),
     ("rpds", Rooms(&["store"])),
-    ("crc32fast", Rooms(&["store"])),
     ("sha1", Rooms(&["raft"])),
     (
         "sha2",

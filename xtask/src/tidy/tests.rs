@@ -25,6 +25,14 @@ fn manifest(package: &str, dependencies: &str) -> String {
     )
 }
 
+/// The workspace's manifest, with lines for its shared dependencies.
+fn workspace(dependencies: &str) -> String {
+    format!(
+        "[workspace]\nresolver = \"3\"\nmembers = [\"proto/messages\", \"store\", \"raft\"]\n\
+         [workspace.dependencies]\n{dependencies}\n[workspace.lints.rust]\n"
+    )
+}
+
 /// A Rust file with a header and these lines.
 fn file(lines: &str) -> String {
     format!("//! A seeded file.\n\n{lines}\n")
@@ -43,9 +51,8 @@ const PROVEN: &str = "docs/compatibility/proven.md";
 fn clean_tree() -> TempDir {
     let tree = TempDir::new().expect("a temp folder");
     let root = tree.path();
-    let members = "members = [\"proto/messages\", \"store\", \"raft\"]";
-    let workspace = format!("[workspace]\nresolver = \"3\"\n{members}\n[workspace.lints.rust]\n");
-    write(root, "Cargo.toml", &workspace);
+    write(root, "Cargo.toml", &workspace(""));
+    write(root, "build/fetch.sh", "printf 'etcd\\ttest\\tthe server and its tools\\n'\n");
     write(root, "proto/messages/Cargo.toml", &manifest("engram-proto", ""));
     let proto = "[dependencies]\nengram-proto = { path = \"../proto/messages\" }";
     write(root, "store/Cargo.toml", &manifest("engram-store", proto));
@@ -86,6 +93,7 @@ fn manifest_seeds() -> Vec<Seed> {
         seed(Rule::Arrow, "store/Cargo.toml", manifest("engram-cupboard", "")),
         seed(Rule::Owner, "store/Cargo.toml", manifest("engram-store", registry)),
         seed(Rule::Owner, "store/Cargo.toml", manifest("engram-store", unknown)),
+        seed(Rule::UnusedDependency, "Cargo.toml", workspace("left-pad = \"1\"")),
         seed(Rule::Lints, "store/Cargo.toml", unlinted),
     ]
 }
@@ -157,11 +165,7 @@ fn code_seeds() -> Vec<Seed> {
             "raft/src/a.rs",
             file(&format!("{test}use std::thread;\nfn a() {{ thread::{}(b); }}\n}}", "sleep")),
         ),
-        seed(
-            Rule::WeakTest,
-            "raft/src/a.rs",
-            file(&format!("{test}#[test]\n#[{}]\nfn a() {{}}\n}}", "ignore")),
-        ),
+        seed(Rule::Skip, "raft/src/a.rs", file("#[test]\n#[ignore]\nfn a() {}")),
         seed(
             Rule::WeakTest,
             "raft/tests/a.rs",
@@ -214,6 +218,27 @@ mod tests {
     let kinds = "objects/apiserver/src/resources/core/pod.rs";
     write(tree.path(), kinds, &file("use crate::resources::core;\nfn a() { b(\"pods\"); }"));
     assert_eq!(broken_rules(tree.path()), []);
+}
+
+#[test]
+fn a_test_is_skipped_only_by_naming_known_needs() {
+    let tree = clean_tree();
+    for (is_allowed, code) in [
+        (true, r#"#[test] #[ignore = "needs etcd, root"] fn a() {}"#),
+        (false, r#"#[test] #[ignore = "needs etcd, luck"] fn a() {}"#),
+        (false, r#"#[test] #[ignore = "etcd"] fn a() {}"#),
+        (false, "#[test] fn a() { let Some(b) = c() else { return }; }"),
+        (false, "#[tokio::test] async fn a() -> R { if b() { return Ok(()); } c() }"),
+        (false, "#[test] fn a() { b(|| 1); if c() { return; } }"),
+        (true, "#[test] fn a() -> R { if b() { return Err(c); } d() }"),
+        (true, "#[test] fn a() { b(|| { return; }); c(async { return; }); fn d() { return; } }"),
+        (false, r#"fn helper() { eprintln!("NOT RUN: no etcd"); }"#),
+        (true, r#"#[test] fn a() { assert!(b().contains("NOT RUN")); }"#),
+    ] {
+        write(tree.path(), "raft/tests/a.rs", &file(code));
+        let expected: &[Rule] = if is_allowed { &[] } else { &[Rule::Skip] };
+        assert_eq!(broken_rules(tree.path()), expected, "{code}");
+    }
 }
 
 #[test]
