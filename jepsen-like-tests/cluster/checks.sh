@@ -19,7 +19,7 @@ declare -A nodes=()
 in_sandbox() { [ -n "${SANDBOX:-}" ]; }
 
 not_run() {
-  printf 'NOT RUN: %s\nsuite %s: 0 passed, 0 failed\n' "$1" "$suite"
+  printf 'NOT RUN: %s: %s\n' "$suite" "$1"
   exit
 }
 

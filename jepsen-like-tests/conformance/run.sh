@@ -66,7 +66,7 @@ report() {
 
 if [ "$mode" != report ]; then
   if ! unshare --net --mount true 2>/dev/null; then
-    printf 'NOT RUN: containers need root and namespaces\nsuite conformance: 0 passed, 0 failed\n'
+    printf 'NOT RUN: conformance: containers need root and namespaces\n'
     exit
   fi
   "$here/../../build/node.sh"

@@ -13,7 +13,7 @@ home=${ENGRAM_CACHE:-$HOME/.cache/engram}/console
 for program in "${CHROMIUM:=chromium}" npm; do
   if command -v "$program" >/dev/null; then continue; fi
   if [ "$(id -u)" != 0 ] || ! command -v apt-get >/dev/null; then
-    printf 'NOT RUN: %s is not installed\nsuite console: 0 passed, 0 failed\n' "$program"
+    printf 'NOT RUN: console: %s is not installed\n' "$program"
     exit
   fi
   apt-get update -qq

@@ -3,7 +3,7 @@
 //!
 //! Invariants: a program prints a line for each of its steps, `ok NAME what` or `FAIL NAME why`;
 //! both servers are fresh, and a step passes when the line is an `ok`, and the same on both. A
-//! program that was not fetched (`build/clients.sh`) is a failure that says what to install.
+//! program that was not fetched is a failure that says what to install.
 //!
 //! Must not know: what a program does.
 
@@ -111,12 +111,22 @@ pub struct Choice {
     pub only: Option<String>,
     /// Not those whose name contains this.
     pub except: Option<String>,
+    /// The languages that this machine can run; `None` means all. The chosen libraries of other
+    /// languages are reported as not run.
+    pub languages: Option<Vec<String>>,
 }
 
 impl Choice {
     fn holds(&self, name: &str) -> bool {
         self.only.as_ref().is_none_or(|only| name.contains(only))
             && !self.except.as_ref().is_some_and(|except| name.contains(except))
+    }
+
+    /// Splits the chosen libraries into those to run and those to report as not run.
+    fn partition(&self) -> (Vec<&'static Library>, Vec<&'static Library>) {
+        LIBRARIES.iter().filter(|library| self.holds(library.name)).partition(|library| {
+            self.languages.as_ref().is_none_or(|all| all.iter().any(|it| it == library.language))
+        })
     }
 }
 
@@ -125,8 +135,11 @@ impl Choice {
 /// *Errors*: a server did not start.
 pub async fn run(programs: &Programs, folder: &Path, choice: &Choice) -> Result<ClientsOutcome> {
     let cache = programs::cache()?.join("clients");
-    let chosen = LIBRARIES.iter().filter(|library| choice.holds(library.name));
-    let driven = chosen.map(|library| on_both(programs, folder, &cache, library));
+    let (chosen, left_out) = choice.partition();
+    for library in left_out {
+        programs::not_run(&format!("clients, {}", library.name), &how_to_fetch(library));
+    }
+    let driven = chosen.into_iter().map(|library| on_both(programs, folder, &cache, library));
     let mut driven = futures::stream::iter(driven).buffered(AT_ONCE);
     let mut outcome = ClientsOutcome::default();
     while let Some(one) = driven.next().await {
@@ -161,8 +174,11 @@ async fn on_both(
 }
 
 fn not_fetched(library: &Library) -> String {
-    let Library { name, language, needs, .. } = library;
-    format!("{name} was not run: install {needs}, then run build/clients.sh {language}")
+    format!("{} is missing: {}", library.name, how_to_fetch(library))
+}
+
+fn how_to_fetch(Library { language, needs, .. }: &Library) -> String {
+    format!("`make fetch WHAT=clients-{language}` fetches it, and needs {needs}")
 }
 
 /// What a program prints against one fresh server.
@@ -234,8 +250,17 @@ mod tests {
     fn what_was_not_fetched_fails_and_says_what_to_install() {
         let java = LIBRARIES.iter().find(|it| it.language == "java").expect("it is listed");
         let said = not_fetched(java);
-        assert!(said.contains("install a JDK 17"), "{said}");
-        assert!(said.ends_with("then run build/clients.sh java"), "{said}");
+        assert!(said.contains("needs a JDK 17"), "{said}");
+        assert!(said.contains("`make fetch WHAT=clients-java`"), "{said}");
+    }
+
+    #[test]
+    fn libraries_of_other_languages_are_left_out() {
+        let choice = Choice { languages: Some(vec!["go".to_owned()]), ..Choice::default() };
+        let (chosen, left_out) = choice.partition();
+        assert_eq!(chosen.iter().map(|it| it.name).collect::<Vec<_>>(), ["Go clientv3"]);
+        assert_eq!(left_out.len(), LIBRARIES.len() - 1);
+        assert!(Choice::default().partition().1.is_empty());
     }
 
     #[test]

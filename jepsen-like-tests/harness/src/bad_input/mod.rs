@@ -67,7 +67,7 @@ pub struct BadInputOutcome {
 impl BadInputOutcome {
     /// Notes a check that cannot be made here, and says so.
     fn skip(&mut self, row: u8, name: &str, why: &str) {
-        println!("  NOT RUN: row {row}, {name}: {why}");
+        programs::not_run(&format!("bad input, row {row}, {name}"), why);
         self.ran.insert((row, name.to_owned()));
     }
 
