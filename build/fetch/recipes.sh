@@ -1,0 +1,246 @@
+# shellcheck shell=bash
+# The recipes of build/fetch/table. Each runs with `set -e`, in jepsen-like-tests, and names its results with `provides`.
+# A row's stamp covers its recipe and the functions of this file that the recipe calls, so keep versions and flags inside them.
+: "${root:?}" "${cache:?}"
+
+# The system packages of a row. Only rows of the tier `long` may have any.
+system_packages() {
+  case $1 in
+    # The last four are for the suites.
+    node) echo containerd runc containernetworking-plugins iptables conntrack iproute2 catatonit busybox-static procps curl jq ;;
+    addons) echo jq openssl iptables ipset libpq5 libxml2 libreadline8 libestr0 libfastjson4 ;;
+    conformance) echo bind9-dnsutils netcat-openbsd openssl jq ;;
+  esac
+}
+
+empty_folder() { rm -rf "$1" && mkdir -p "$1"; }
+
+# go_build PROGRAM MODULE ARGUMENTS...: all Go builds use -trimpath and no cgo, so that they share Go's build cache.
+go_build() {
+  log "building ${1##*/}"
+  mkdir -p "${1%/*}"
+  go -C "$2" build -trimpath -o "$1.new" "${@:3}"
+  mv "$1.new" "$1"
+  provides "$1"
+}
+
+# build_kubernetes MODULE PROGRAM...
+build_kubernetes() {
+  local version program
+  version=$(go -C "$1" list -m -f '{{.Version}}' k8s.io/kubernetes)
+  for program in "${@:2}"; do
+    go_build "$cache/peers/bin/$program" "$1" -ldflags "-X k8s.io/component-base/version.gitVersion=$version" \
+      "k8s.io/kubernetes/cmd/$program"
+  done
+}
+
+# make_link TARGET LINK
+make_link() {
+  mkdir -p "${2%/*}"
+  ln -sfn "$1" "$2"
+  provides "$2"
+}
+
+# link_modules FOLDER MODULE DEPENDENCY...: downloads the versions that MODULE pins, and links them into FOLDER.
+link_modules() {
+  local dependency
+  go -C "$2" mod download "${@:3}"
+  for dependency in "${@:3}"; do make_link "$(go -C "$2" list -m -f '{{.Dir}}' "$dependency")" "$1/${dependency##*/}"; done
+}
+
+# unpack_deb FOLDER PACKAGE: installs nothing and starts no service.
+unpack_deb() (
+  empty_folder "$1"
+  cd "$1" || exit
+  if ! apt-get download -q "$2"; then
+    # The package lists may be old or missing.
+    [ "$(id -u)" = 0 ] || unavailable "apt-get cannot download $2; run apt-get update as root"
+    apt-get update -q
+    apt-get download -q "$2"
+  fi
+  dpkg-deb -x ./*.deb .
+  rm ./*.deb
+)
+
+# from_conda FOLDER PACKAGE...
+from_conda() { rm -rf "$1" && micromamba create -q -y -p "$1" -c conda-forge "${@:2}"; }
+
+# from_npm FOLDER SOURCE: copies the scripts of SOURCE, and installs the packages of its lock file next to them.
+from_npm() {
+  empty_folder "$1"
+  cp "$2"/*.mjs "$2"/package*.json "$1"
+  npm ci --prefix "$1" --no-audit --no-fund --ignore-scripts
+  provides "$1/node_modules"
+}
+
+# from_pip FOLDER REQUIREMENTS
+from_pip() {
+  python3 -m venv --clear "$1"
+  "$1/bin/python" -m pip install --disable-pip-version-check --no-deps -r "$2"
+  provides "$1/bin/python"
+}
+
+get_etcd() {
+  go_build "$cache/peers/bin/etcd" peers/etcd .
+  for program in etcdctl etcdutl; do go_build "$cache/peers/bin/$program" peers/etcd "go.etcd.io/etcd/$program/v3"; done
+}
+
+get_kubectl() { build_kubernetes peers/kubernetes kubectl; }
+
+get_kubernetes() { build_kubernetes peers/kubernetes kube-apiserver kube-controller-manager kube-scheduler kubelet; }
+
+get_node() {
+  build_kubernetes peers/node kube-proxy
+  go_build "$cache/peers/bin/coredns" peers/node .
+}
+
+get_clients_go() { go_build "$cache/clients/go/clientv3" clients/go .; }
+
+get_clients_java() {
+  local home=$cache/clients/java
+  empty_folder "$home"
+  mvn -q -B -f clients/java -Dmaven.repo.local="$cache/clients/maven" dependency:copy-dependencies -DoutputDirectory="$home/jars"
+  (cd "$home/jars" && sha256sum --check --strict --quiet) <clients/java/jars.sha256
+  javac -nowarn -d "$home/classes" -cp "$home/jars/*" clients/java/src/clients/*.java
+  provides "$home/classes"
+}
+
+get_clients_node() { from_npm "$cache/clients/node" clients/node; }
+
+get_clients_python() {
+  from_pip "$cache/clients/python" clients/python/requirements.txt
+  cp clients/python/*.py "$cache/clients/python"
+}
+
+get_clients_rust() {
+  local home=$cache/clients/rust
+  unset "${!CARGO_PKG_@}" CARGO_MANIFEST_DIR CARGO_MANIFEST_PATH
+  export CARGO_TARGET_DIR=$home/target CARGO_INCREMENTAL=0
+  cd clients/rust || exit
+  # The crate needs protoc to build. It gets an implementation in Rust, so that Cargo.lock pins everything.
+  cargo build --locked --no-default-features --features protoc --bin protoc
+  PROTOC=$home/target/debug/protoc cargo build --locked --bin etcd-client
+  mv "$home/target/debug/etcd-client" "$home"
+  rm -rf "$home/target"
+  provides "$home/etcd-client"
+}
+
+get_old_etcd() {
+  local program=$cache/old-etcd/usr/bin/etcd
+  [ -x "$program" ] || unpack_deb "$cache/old-etcd" etcd-server
+  # Later releases have fixed the faults that the harness looks for.
+  if ! [[ $("$program" --version) =~ Version:\ 3\.4\.(1?[0-9]|2[0-4])[^0-9] ]]; then
+    rm "$program"
+    unavailable "this system's etcd-server is not 3.4.24 or an earlier 3.4; put etcd 3.4.23 at $program"
+  fi
+  provides "$program"
+}
+
+get_prometheus() {
+  local program=$cache/prometheus/usr/bin/prometheus
+  [ -x "$program" ] || unpack_deb "$cache/prometheus" prometheus
+  provides "$program"
+}
+
+# The tests read Go's module cache. The links only show whether the modules are still there.
+get_cel_tests() { link_modules "$cache/cel-tests" peers/kubernetes cel.dev/expr k8s.io/{apiextensions-apiserver,kubernetes}; }
+
+get_cargo_deny() {
+  local home=$cache/tools/cargo-deny version=0.19.0
+  if command -v micromamba; then
+    from_conda "$home" "cargo-deny=$version"
+  else
+    log "compiling cargo-deny, which takes several minutes"
+    env -u CARGO_TARGET_DIR cargo install --locked --force --root "$home" "cargo-deny@$version"
+  fi
+  make_link "$home/bin/cargo-deny" "$cache/tools/bin/cargo-deny"
+}
+
+get_linters() { :; }
+
+# Debian 12 has the same version. Without micromamba, another system gets the version of its own package.
+get_shellcheck() {
+  local home=$cache/tools/shellcheck
+  if command -v micromamba; then
+    from_conda "$home/usr" shellcheck=0.9.0
+  else
+    require apt
+    unpack_deb "$home" shellcheck
+  fi
+  make_link "$home/usr/bin/shellcheck" "$cache/tools/bin/shellcheck"
+}
+
+get_ruff_mypy() { from_pip "$cache/tools/python" ../build/lint/python.txt; }
+
+get_eslint() { from_npm "$cache/tools/eslint" ../build/lint/eslint; }
+
+get_ecosystem() {
+  local home=$cache/ecosystem
+  link_modules "$home" ecosystem github.com/cert-manager/cert-manager sigs.k8s.io/gateway-api
+  if command -v micromamba && from_conda "$home/conda" kubernetes-helm=4.2.0; then
+    make_link "$home/conda/bin/helm" "$home/bin/helm"
+  else
+    GOBIN=$home/bin go install -trimpath helm.sh/helm/v4/cmd/helm@v4.3.2
+  fi
+  go -C ecosystem build -trimpath -o "$home/bin/" ./runtime-operator ./openapi-check
+  go -C ecosystem test -c -trimpath -vet=off -o "$home/bin/cert-manager-webhook" ./cert-manager-webhook
+  cd "$root" || exit
+  # shellcheck source=build/env.sh
+  . build/env.sh
+  # With the features of the whole workspace, cargo reuses the crates that it compiled for the tests.
+  cargo build --locked --workspace --example kube_operator
+  cp "$ENGRAM_TARGET_DIR/debug/examples/kube_operator" "$home/bin/kube-operator"
+  provides "$home"/bin/{helm,runtime-operator,openapi-check,cert-manager-webhook,kube-operator}
+}
+
+# addon_image NAME PART...: writes the image localhost/NAME:1 to NAME.tar.
+addon_image() {
+  make_image "$cache/addons/$1.tar" "localhost/$1:1" "${@:2}"
+  provides "$cache/addons/$1.tar"
+}
+
+get_addons() {
+  # Large packages that no other build shares compile faster without optimisation.
+  local home=$cache/addons flags=(-trimpath -ldflags=-s) unoptimised='-N -l -dwarf=false' metrics=sigs.k8s.io/metrics-server@v0.8.1
+  PATH=$home/bin:$PATH:/usr/sbin
+  # shellcheck source=/dev/null
+  . "$PWD/cluster/image.sh"
+  make_link "$(debian_files hey)/usr/bin/hey" "$home/bin/hey"
+  make_link "$(busybox_image)" "$home/busybox.tar"
+  # The path is relative, so that every clone checks for its own link.
+  make_link "$home" ../bin/addons
+  from_conda "$home/conda" traefik=3.7.1 kubernetes-helm=4.2.0 kustomize=5.8.1
+  ln -sf "$home"/conda/bin/{traefik,helm,kustomize} "$home/bin/"
+  go -C "$root" build -trimpath -o "$home/bin/" docs/cluster/files/injector.go
+  go -C peers/kube-router build "${flags[@]}" -gcflags=github.com/{aws,osrg}/...="$unoptimised" -o "$home/bin/" tool
+  # metrics-server keeps its own libraries: those of Kubernetes 1.37 have other names for its OpenAPI models.
+  GOBIN=$home/bin go install "${flags[@]}" "-gcflags=all=$unoptimised" "${metrics/@//cmd/metrics-server@}"
+  make_link "$(go env GOMODCACHE)/$metrics/charts/metrics-server" "$home/metrics-server-chart"
+  for program in traefik injector metrics-server; do addon_image "$program" "program:$program" -- "$program"; done
+  addon_image kube-router deb:{iptables,netbase} program:{kube-router,ipset,iptables,iptables-save,iptables-restore} -- kube-router
+  addon_image postgres busybox deb:{postgresql-15,postgresql-client-15,tzdata} 'config:{"Env": ["PATH=/usr/lib/postgresql/15/bin:/bin"]}'
+  addon_image prometheus deb:prometheus{,-alertmanager}
+  addon_image node-exporter deb:prometheus-node-exporter -- prometheus-node-exporter
+  addon_image rsyslog busybox deb:rsyslog -- rsyslogd -n -iNONE
+}
+
+get_conformance() {
+  local home=$cache/conformance version major minor variables flags tests
+  cd conformance || exit
+  # Some tests choose their pods by the version that they were built with.
+  version=$(go list -m -f '{{.Version}}' k8s.io/kubernetes)
+  IFS=. read -r major minor _ <<<"${version#v}"
+  variables=$(printf ' -X k8s.io/component-base/version.git%s' "Version=$version" "Major=$major" "Minor=$minor")
+  # The tests wait more than they compute, so they are compiled without optimisation.
+  flags=(-trimpath -ldflags "-s -w$variables" -gcflags 'k8s.io/kubernetes/test/...=-N -l -dwarf=false')
+  mkdir -p "$home/bin"
+  go test -c -vet=off "${flags[@]}" -o "$home/bin/e2e.test" .
+  go build "${flags[@]}" -o "$home/bin/" tool k8s.io/kubernetes/test/images/nonewprivs
+  tests=$(go list -m -f '{{.Dir}}' k8s.io/kubernetes)/test
+  "$home/bin/e2e.test" -names | sort >"$home/names"
+  if [ "$(wc -l <"$home/names")" != "$(grep -c '^- testname:' "$tests/conformance/testdata/conformance.yaml")" ]; then
+    echo "$home/names does not have the published number of tests" && exit 1
+  fi
+  PATH=$home/bin:$cache/peers/bin:$PATH ./images.sh "$home/registry" "$tests/images"
+  provides "$home"/{names,registry,bin/e2e.test}
+}
