@@ -1,52 +1,27 @@
 #!/usr/bin/env bash
-# Builds the binary and leaves it at bin/engram. Called through build/ready.sh.
+# Builds the binary and leaves it in bin/, or in $ENGRAM_BIN_DIR. Called through build/ready.sh.
 #
-#   build/binary.sh [quick|release] [--suites]     with the programs of the suites
-#   build/binary.sh --harness                      bin/engram-harness alone
+#   build/binary.sh [dev|quick|release] [--suites]   --suites adds the programs of the suites
+#   build/binary.sh --harness                        bin/engram-harness alone
 #
-# The release is compiled by a profile (docs/adr/0018-the-release-has-a-profile.md). It holds for one system and one
-# version of Rust, since the names of functions contain both.
+# Cargo.toml describes the three builds; the default is $ENGRAM_BUILD, or quick. The release build uses the profile that
+# build/profile.sh has left in the cache, if there is one (docs/adr/0018-the-release-has-a-profile.md).
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
-profile=quick
-case ${1:-} in quick | release) profile=$1 && shift ;; esac
+. build/pgo/settings.sh
+profile=${ENGRAM_BUILD:-quick}
+case ${1:-} in dev | quick | release) profile=$1 && shift ;; esac
 
-output=$ENGRAM_TARGET_DIR/$profile
+bin=${ENGRAM_BIN_DIR:-bin}
+output=$ENGRAM_TARGET_DIR/${profile/dev/debug}
 build=(--profile "$profile" --locked)
-last_crate=()
-if [ "$profile" = release ]; then
-  system=$(rustc -vV | sed -n 's/^host: //p')
-  recorded=build/profile-$(rustc -vV | sed -n 's/^release: //p').gz
-  if [ "$system" = x86_64-unknown-linux-gnu ] && [ -e "$recorded" ]; then
-    counts=$ENGRAM_CACHE/profile/$(sha256sum "$recorded" | cut -c1-16).profdata
-    if [ ! -e "$counts" ]; then
-      mkdir -p "$ENGRAM_CACHE/profile"
-      gzip -dc "$recorded" >"$counts.$$" && mv "$counts.$$" "$counts"
-    fi
-    build+=(--target "$system" --config "build.rustflags=[\"-Cprofile-use=$counts\"]")
-    # Rust links with lld on this system, which can keep one copy of functions that have the same code.
-    build+=(--config 'build.rustflags=["-Clink-arg=-Wl,--icf=all"]')
-    # For a small binary: less inlining than LLVM's 3000 for hot calls and 45 for cold ones, and relocations as a
-    # bitmap, which glibc reads from 2.36 on.
-    build+=(--config 'build.rustflags=["-Cllvm-args=-hot-callsite-threshold=1000 -inline-cold-callsite-threshold=15"]')
-    if printf '%s\n' 'glibc 2.36' "$(getconf GNU_LIBC_VERSION)" | sort --check=quiet --version-sort; then
-      build+=(--config 'build.rustflags=["-Clink-arg=-Wl,-z,pack-relative-relocs"]')
-    fi
-    # One module, functions at multiples of 4 bytes, and strings that share their ends. Fat LTO is not in Cargo.toml,
-    # where it would also slow down `cargo install` and the recording of the profile.
-    last_crate=(-Clto=fat -Cllvm-args=-align-all-functions=2 '-Clink-arg=-Wl,-O2')
-    output=$ENGRAM_TARGET_DIR/$system/release
-  else
-    printf 'build: no profile for %s and this system: the binary will be slower\n' "$(rustc -V)" >&2
-  fi
-fi
 
 # A running program cannot be written to, but it can be replaced.
 leave() {
-  mkdir -p bin
-  if ! cmp -s "$output/$1" "bin/$1"; then
-    cp "$output/$1" "bin/.$1.$$"
-    mv "bin/.$1.$$" "bin/$1"
+  mkdir -p "$bin"
+  if ! cmp -s "$output/$1" "$bin/$1"; then
+    cp "$output/$1" "$bin/.$1.$$"
+    mv "$bin/.$1.$$" "$bin/$1"
   fi
 }
 
@@ -55,11 +30,27 @@ if [ "${1:-}" = --harness ]; then
   leave engram-harness
   exit
 fi
-# On its own: asked for together with others it would be built with their features, and anew for `make run`.
-cargo rustc "${build[@]}" --package engram --bin engram -- "${last_crate[@]}"
-if [ "${1:-}" = --suites ]; then
+
+if [ "$profile" = dev ]; then
+  # Naming one small test gives every crate the features that it has in `cargo test`, so both share their output.
+  cargo build "${build[@]}" --workspace --test wire --bin engram --bin engram-harness --bin engram-kubernetes
+elif [ "${1:-}" = --suites ]; then
   cargo build "${build[@]}" --package engram-harness --package engram-kubernetes-harness --bins
+fi
+if [ "${1:-}" = --suites ]; then
   leave engram-harness
   leave engram-kubernetes
 fi
+
+description="the release build without a profile; \`make release\` builds a faster one"
+if [ "$profile" = release ] && [ -e "$pgo_dir/recorded" ]; then
+  read -r counts description <"$pgo_dir/recorded"
+  description="the profile-guided release build; $description"
+  # LLVM would warn of each function that has changed since the recording, although only its speed is affected.
+  build+=("${pgo_flags[@]}" --config "build.rustflags=[\"-Cprofile-use=$pgo_dir/$counts\", \"-Awarnings\"]")
+  output=$pgo_output
+fi
+# The binary is built on its own, so that it does not get the features of the suites' programs.
+[ "$profile" = dev ] || cargo build "${build[@]}" --package engram --bin engram
 leave engram
+[ "$profile" != release ] || printf 'build: %s is %s\n' "$bin/engram" "$description" >&2
