@@ -1,74 +1,92 @@
-# The daily verbs. Thin: what needs logic is in build/ (getting ready to compile) and in `cargo xtask`.
+# The commands of daily work. The logic is in build/ and in `cargo xtask`; docs/TESTING.md describes the tiers of tests.
 
 SHELL := /bin/bash
 .DEFAULT_GOAL := help
-.PHONY: help run test long build harness package verify fix profile peers peers-kubernetes bench run3 sim fuzz jepsen conformance clean
+.PHONY: help run run3 build harness check test long fix fetch package profile release-check release bench sim fuzz jepsen \
+	conformance clean verify peers peers-kubernetes
 
 ready := build/ready.sh
 SEED ?=
 TARGET ?=
 ROUNDS ?= 30
 PART ?=
+FRESH ?=
+WHAT ?=
 ROW ?=
 ARGS ?=
 
-help: ## say what there is
-	@grep -hE '^[a-z0-9-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/^([a-z0-9-]+):[^#]*## /  make \1\t/' | expand -t 26
+help: ## list the targets
+	@grep -hE '^[a-z0-9-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/^([a-z0-9-]+):[^#]*## /  make \1\t/' | expand -t 22
 
-run: ## build the binary and start `engram dev`
-	@$(ready) build/binary.sh
+run: build ## build the binary and start `engram dev`
 	@exec bin/engram dev $(ARGS)
 
-test: ## the source and every test, with a sample of what is long
-	@$(ready) build/mirror.sh cargo xtask test
-
-long: ## hours: all of what is long; PART="simulation drills" for the parts with these words
-	@$(ready) build/mirror.sh cargo xtask long $(PART)
-
-build: ## leave the binary at bin/engram: compiled quickly, for this machine's own use
-	@$(ready) build/binary.sh
-
-harness: ## leave the program that checks any etcd v3 cluster at bin/engram-harness
-	@. build/env.sh && build/binary.sh --harness
-
-package: ## the optimised binary as tar archive, .deb and OCI image, in dist/
-	@ENGRAM_BIN= $(ready) build/package.sh
-
-profile: ## record what the optimised binary is compiled by: after a change of Rust's version, before a release
-	@build/peers.sh etcd && build/peers.sh kubernetes
-	@$(ready) build/profile.sh
-
-verify: ## formatting, lints, docs, licences, tidy and `cargo test`; writes nothing
-	@$(ready) build/mirror.sh cargo xtask verify
-
-fix: ## formatting and the lints that can mend themselves; generated documents
-	@$(ready) cargo xtask fix
-
-peers: ## the real etcd, etcdctl and etcdutl, in the cache
-	@build/peers.sh etcd
-
-peers-kubernetes: ## the real Kubernetes programs, in the cache
-	@build/peers.sh kubernetes
-
-bench: ## the optimised binary beside the real etcd and kube-apiserver; ROW="put 64" for rows with these words
-	@build/peers.sh etcd
-	@$(if $(ROW),,build/peers.sh kubernetes)
-	@$(ready) cargo xtask bench $(if $(ROW),--row "$(ROW)")
-
-run3: build ## a quorum of three members on this machine
+run3: build ## start a quorum of three members on this machine
 	@exec bin/engram dev --nodes 3 $(ARGS)
 
-sim: ## a simulated cluster; SEED=n for one seed
+build: ## build a lightly optimised bin/engram
+	@$(ready) build/binary.sh
+
+harness: ## build bin/engram-harness, which checks any etcd v3 cluster
+	@. build/env.sh && build/binary.sh --harness
+
+check: ## run rustfmt, clippy, tidy, and the tests that need only the build
+	@$(ready) build/mirror.sh cargo xtask check
+
+test: ## run those checks, all Rust tests, and a sample of the suites
+	@ENGRAM_BUILD=dev $(ready) build/mirror.sh cargo xtask test
+
+long: ## run all suites in full (hours), resuming an unfinished run; PART=list, PART=3, PART=drills, FRESH=1
+	@$(ready) build/mirror.sh cargo xtask long $(if $(FRESH),--fresh) $(PART)
+
+fix: ## format the code, apply clippy's fixes, and regenerate documents
+	@$(ready) cargo xtask fix
+
+fetch: ## get third-party programs, such as WHAT="etcd kubectl"; without WHAT, list them
+	@build/fetch.sh $(or $(WHAT),--list)
+
+package: ## build the optimised binary, and pack it into dist/ as tar archive, .deb and OCI image
+	@ENGRAM_BIN= $(ready) build/package.sh
+
+profile: ## record the profile that `make package` optimises with
+	@build/fetch.sh etcd kubernetes
+	@$(ready) build/binary.sh dev --suites
+	@$(ready) build/profile.sh
+
+release-check: ## run the comparisons, crash rounds and package tests on the packages in dist/; PART=word
+	@$(ready) build/binary.sh dev --suites
+	@$(ready) build/release-check.sh $(PART)
+
+release: ## record a profile, build and pack the binary with it, and check the packages
+	@$(MAKE) --no-print-directory profile
+	@rm -f dist/engram[-_.]*
+	@$(MAKE) --no-print-directory package
+	@$(MAKE) --no-print-directory release-check PART=
+
+bench: ## measure the optimised binary beside etcd and kube-apiserver; ROW="put 64" selects rows
+	@build/fetch.sh etcd $(if $(ROW),,kubernetes)
+	@$(ready) cargo xtask bench $(if $(ROW),--row "$(ROW)")
+
+sim: ## run the simulated cluster; SEED=n for one seed
 	@$(ready) cargo xtask sim $(SEED)
 
-fuzz: ## libFuzzer on what reads bytes from outside; TARGET=requests|bbolt|wal|log|gateway, SECONDS=n for each
+fuzz: ## run libFuzzer; TARGET=requests|bbolt|wal|log|gateway, SECONDS=n for each
 	@build/fuzz.sh "$(TARGET)" "$(or $(SECONDS),60)"
 
-jepsen: peers build ## kill -9, pause and restart real members under load; ROUNDS=n
+jepsen: peers ## kill, pause and restart real members under load; ROUNDS=n
 	@$(ready) cargo xtask jepsen $(ROUNDS)
 
-conformance: peers peers-kubernetes build ## Kubernetes' conformance tests on a real node, as root; ARGS="--focus Job --resume"
+conformance: peers peers-kubernetes build ## run Kubernetes' conformance tests on a real node, as root; ARGS="--focus Job --resume"
 	@jepsen-like-tests/conformance/run.sh $(ARGS)
 
-clean: ## remove build output (not the cache)
+clean: ## remove the build output, but not the cache
 	@rm -rf bin dist target engram-dev
+
+# The names that version 0.2.0 used.
+verify: check
+
+peers:
+	@build/fetch.sh etcd
+
+peers-kubernetes:
+	@build/fetch.sh kubernetes

@@ -17,9 +17,12 @@ const USAGE: &str = "\
 cargo xtask <command>
 
   tidy            arrows, owners, limits, forbidden calls, documents
-  test            the source and every test, with a sample of what is long; the sum in the last line
-  long [PART...]  all of what is long, or the parts whose name holds one of these words
-  verify          formatting, lints, docs, licences, tidy and cargo test; writes nothing
+  check           formatting, tidy, clippy, and the tests that need only the build
+  test            that, all other Rust tests, and a sample of the suites
+  long [--fresh] [PART...]
+                  everything, or suites by part number or name; `long list` lists them
+  release-check [PART...]
+                  the suites of a release, on ENGRAM_BIN and ENGRAM_DIST
   fix             formatting, the lints that mend themselves, generated documents
   generate        write the generated parts of the documents anew
   facts           write the facts of Kubernetes anew; needs Go
@@ -39,9 +42,10 @@ fn main() -> ExitCode {
     let root = workspace_root();
     let outcome = match arguments.first().map(String::as_str) {
         Some("tidy") => tidy::run(&root),
+        Some("check" | "verify") => stages::check(&root),
         Some("test") => stages::test(&root),
         Some("long") => stages::long(&root, rest),
-        Some("verify") => stages::verify(&root),
+        Some("release-check") => stages::release_check(&root, rest),
         Some("fix") => stages::fix(&root),
         Some("generate") => stages::generate(&root),
         Some("facts") => facts::run(&root),

@@ -1,202 +1,191 @@
-//! What `make test`, `make long`, `make verify` and their like consist of, in order.
+//! The stages of `make check`, `make test`, `make long` and `make release-check`, in order.
 //!
 //! Invariants: a stage that fails does not keep the next from running, unless nothing could run
-//! without it; a suite that ends without its count is one failure; the last line of `test` and
-//! `long` is the sum; `test` never builds a foreign program that takes over a minute.
+//! without it; a suite that does not run has a row in the report, with the reason.
 
-mod background;
+mod cargo_tests;
 mod checks;
 mod count;
 mod lanes;
 pub(crate) mod machine;
+mod needs;
+mod progress;
 mod report;
 mod run;
+mod suite;
 mod suites;
 
 use std::path::{Path, PathBuf};
-use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
 
-use background::Background;
+use cargo_tests::TestGroup;
+use needs::{Availability, Provider};
+use progress::Progress;
 use report::StageReport;
-use run::{Stage, plain};
-use suites::{Extent, Needs, SUITES, Suite};
+use run::{Stage, StageOutcome, plain};
+use suite::Suite;
+use suites::SUITES;
 
-/// The profile of the binary that suites drive, and the folder that cargo names after it.
-const PROFILE: &str = "quick";
-/// What `make bench` measures and `make package` ships.
-const SHIPPED_PROFILE: &str = "release";
+const TEST_GROUPS: [TestGroup; 3] =
+    [TestGroup::InProcess, TestGroup::Documentation, TestGroup::Binary];
 
-/// Looks at the source, and runs every test with a sample of what is long.
-pub(crate) fn test(root: &Path) -> Result<bool> {
-    let started = Instant::now();
-    let mut report = StageReport::default();
-    // Some 200 MB from the registries of the languages, once.
-    let languages = ["go", "java", "node", "python"];
-    let clients = Background::start(root, &target(root), "build/clients.sh", &languages);
-    let built = built(root, &mut report);
+/// How much is tested.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Tier {
+    /// `make check`: no third-party program, and no suite.
+    Check,
+    /// `make test`: a sample of each suite whose programs are quick to get.
+    Test,
+    /// `make long`: everything.
+    Long,
+    /// `make release-check`: the suites that check the packaged binary.
+    Release,
+}
+
+/// Checks the source, and runs the tests that need only the build.
+pub(crate) fn check(root: &Path) -> Result<bool> {
+    let mut report = StageReport::start();
+    let mut provider = Provider::new(root, Tier::Check)?;
     checks::source(root, &mut report);
-    report.add("cargo test", run::counted(root, &target(root), &cargo_test()));
-    if built {
-        let mut ready = Ready { clients: Some(clients), ..Ready::default() };
-        let (alone, paired): (Vec<_>, Vec<_>) = SUITES.iter().partition(|it| it.runs_alone());
-        let prepare = |suite| prepare(root, suite, Extent::Sample, &mut ready, &mut report);
-        let stages: Vec<Stage> = paired.into_iter().filter_map(prepare).collect();
-        for (stage, outcome) in stages.iter().zip(lanes::run(root, &target(root), &stages)) {
-            report.add(stage.name, outcome);
-        }
-        for suite in alone {
-            run_suite(root, suite, Extent::Sample, &mut ready, &mut report);
-        }
-    }
-    Ok(report.print(started.elapsed()))
+    report.add(TestGroup::InProcess.name(), TestGroup::InProcess.run(root, &mut provider));
+    Ok(report.print())
 }
 
-/// Runs all of what `make test` runs a sample of, or the parts whose name holds one of these words.
-pub(crate) fn long(root: &Path, parts: &[String]) -> Result<bool> {
-    let started = Instant::now();
-    let mut report = StageReport::default();
-    let asked: Vec<&Suite> = SUITES
-        .iter()
-        .filter(|suite| parts.is_empty() || parts.iter().any(|part| suite.is_called(part)))
-        .collect();
-    if asked.is_empty() {
-        println!("no part is called {:?}; the parts are:", parts.join(" "));
-        SUITES.iter().for_each(|suite| println!("  {}", suite.name));
-        return Ok(false);
+/// Checks the source, and runs all Rust tests and a sample of the suites, on one build.
+pub(crate) fn test(root: &Path) -> Result<bool> {
+    let mut report = StageReport::start();
+    let mut provider = Provider::new(root, Tier::Test)?;
+    let mut prefetch = provider.prefetch()?;
+    checks::source(root, &mut report);
+    checks::rustdoc(root, &mut report);
+    let is_built = report.check("build", || {
+        let tests = ["build", "--workspace", "--tests", "--bin", "engram", "--locked"];
+        Ok(plain(root, "cargo", &tests)? && build_suites(root, "dev")?)
+    });
+    // Tests with timers need the processors, so they start only when nothing is being built.
+    println!("waiting for the third-party programs");
+    prefetch.wait().context("waiting for build/fetch.sh")?;
+    if !is_built {
+        return Ok(report.print());
     }
-    let built = built(root, &mut report);
-    let mut ready = Ready { builds: true, ..Ready::default() };
-    if parts.is_empty() {
-        // Some tests of `cargo test` drive them.
-        report.step("real Kubernetes", ready.have(root, Needs::Kubernetes));
+    for group in TEST_GROUPS {
+        report.add(group.name(), group.run(root, &mut provider));
+    }
+    let (mut paired, mut alone, mut skipped) = (Vec::new(), Vec::new(), Vec::new());
+    for suite in SUITES {
+        match prepare(root, suite, Tier::Test, &mut provider) {
+            Ok(stage) if suite.runs_alone => alone.push(stage),
+            Ok(stage) => paired.push(stage),
+            Err(outcome) => skipped.push((suite.name, outcome)),
+        }
+    }
+    for (stage, outcome) in paired.iter().zip(lanes::run(root, &paired)) {
+        report.add(stage.name, outcome);
+    }
+    for stage in alone {
+        report.add(stage.name, run::counted(root, &stage));
+    }
+    for (name, outcome) in skipped {
+        report.add(name, Ok(outcome));
+    }
+    Ok(report.print())
+}
+
+/// Runs everything, or the suites that these words select. Resumes an unfinished run.
+pub(crate) fn long(root: &Path, arguments: &[String]) -> Result<bool> {
+    let words: Vec<String> = arguments.iter().filter(|it| *it != "--fresh").cloned().collect();
+    if words == ["list"] {
+        println!("part minutes  suite");
+        for (part, suite) in suites::with_parts() {
+            println!("{part:>4} {:>7}  {}", suite.budget_minutes, suite.name);
+        }
+        return Ok(true);
+    }
+    let suites = suites::select(&words)?;
+    let groups = if words.is_empty() { &TEST_GROUPS[..] } else { &[] };
+    let mut names: Vec<&str> = groups.iter().map(|group| group.name()).collect();
+    names.extend(suites.iter().map(|suite| suite.name));
+    let mut report = StageReport::start();
+    let mut provider = Provider::new(root, Tier::Long)?;
+    let mut progress = Progress::load(root, target(root).join("long-progress.json"))?;
+    if words.len() < arguments.len() {
+        progress.forget(&names)?;
+    }
+    if words.is_empty() {
         checks::source(root, &mut report);
-        report.add("cargo test", run::counted(root, &target(root), &cargo_test()));
+        checks::rustdoc(root, &mut report);
     }
-    if built {
-        for suite in asked {
-            run_suite(root, suite, Extent::Whole, &mut ready, &mut report);
+    if report.check("build", || build_suites(root, "quick")) {
+        for group in groups {
+            let run = || group.run(root, &mut provider);
+            report.add(group.name(), progress.resume(group.name(), run));
+        }
+        for suite in suites {
+            let run = || run_suite(root, suite, Tier::Long, &mut provider);
+            report.add(suite.name, progress.resume(suite.name, run));
         }
     }
-    Ok(report.print(started.elapsed()))
+    let has_passed = report.print();
+    if has_passed {
+        progress.forget(&names)?;
+    }
+    Ok(has_passed)
 }
 
-/// The binary, the programs of the suites and the real etcd.
-fn built(root: &Path, report: &mut StageReport) -> bool {
-    report.step("binary", run::step(root, "build/binary.sh", &[PROFILE, "--suites"]))
-        && report.step("real etcd", run::step(root, "build/peers.sh", &["etcd"]))
+/// Runs the suites of a release on `ENGRAM_BIN` and `ENGRAM_DIST`. None of them may be skipped.
+pub(crate) fn release_check(root: &Path, words: &[String]) -> Result<bool> {
+    let is_set = ["ENGRAM_BIN", "ENGRAM_DIST"].iter().all(|it| std::env::var_os(it).is_some());
+    ensure!(is_set, "run `make release-check`, which takes the binary from the packages");
+    let mut suites = suites::select(words)?;
+    suites.retain(|suite| suite.arguments_in(Tier::Release).is_some());
+    ensure!(!suites.is_empty(), "the release check has no such suite");
+    let mut report = StageReport::start();
+    let mut provider = Provider::new(root, Tier::Release)?;
+    for suite in suites {
+        report.add(suite.name, run_suite(root, suite, Tier::Release, &mut provider));
+    }
+    let has_passed = report.print();
+    ensure!(report.not_run_count() == 0, "a release must be checked on a machine that runs it all");
+    Ok(has_passed)
 }
 
-/// Tests of the real binary wait for its timers most of the time: two at once leave the machine
-/// idle.
-const TESTS_AT_ONCE_MIN: usize = 4;
-
-fn cargo_test() -> Stage {
-    let processors = std::thread::available_parallelism().map_or(1, usize::from);
-    let threads = format!("--test-threads={}", processors.max(TESTS_AT_ONCE_MIN));
-    let arguments = ["test", "--workspace", "--no-fail-fast", "--locked", "--", &threads];
-    Stage::cargo("cargo test", &arguments)
+/// Builds the binary and the programs of the suites into `bin/`.
+fn build_suites(root: &Path, profile: &str) -> Result<bool> {
+    run::step(root, "build/binary.sh", &[profile, "--suites"])
 }
 
 fn run_suite(
     root: &Path,
     suite: &Suite,
-    extent: Extent,
-    ready: &mut Ready,
-    report: &mut StageReport,
-) {
-    if let Some(stage) = prepare(root, suite, extent, ready, report) {
-        report.add(suite.name, run::counted(root, &target(root), &stage));
-    }
+    tier: Tier,
+    provider: &mut Provider,
+) -> Result<StageOutcome> {
+    prepare(root, suite, tier, provider).map_or_else(Ok, |stage| run::counted(root, &stage))
 }
 
-/// Gets what a suite needs. Returns `None` if the suite is left out or cannot run.
+/// Provides a suite's needs. Returns its stage, or the outcome to report if it cannot run.
 fn prepare(
     root: &Path,
     suite: &Suite,
-    extent: Extent,
-    ready: &mut Ready,
-    report: &mut StageReport,
-) -> Option<Stage> {
-    let stage = suite.stage(root, &target(root), extent).transpose()?;
-    match stage.and_then(|stage| Ok((ready.have(root, suite.needs)?, stage))) {
-        Ok((true, stage)) => return Some(stage),
-        Ok((false, _)) => println!("NOT RUN: {}: {}", suite.name, suite.needs.missing()),
-        Err(error) => report.add(suite.name, Err(error)),
+    tier: Tier,
+    provider: &mut Provider,
+) -> Result<Stage, StageOutcome> {
+    if suite.arguments_in(tier).is_none() {
+        return Err(StageOutcome::not_run("only `make long` runs it".to_owned()));
     }
-    None
-}
-
-/// What suites need besides the real etcd, got when the first of them asks.
-#[derive(Default)]
-struct Ready {
-    /// Whether foreign programs may be built, however long it takes.
-    builds: bool,
-    /// The client libraries, when they are being fetched already.
-    clients: Option<Result<Background>>,
-    /// What was asked for before, and whether it is there.
-    known: Vec<(Needs, bool)>,
-}
-
-impl Ready {
-    /// Whether it is there; `false` where the machine cannot have it, or only `make long` gets it.
-    ///
-    /// *Errors*: getting it failed. The suites after that get `false`.
-    fn have(&mut self, root: &Path, needs: Needs) -> Result<bool> {
-        if let Some((_, is_there)) = self.known.iter().find(|(known, _)| *known == needs) {
-            return Ok(*is_there);
+    match provider.provide(suite.needs) {
+        Availability::Present => {
+            suite.stage(root, tier).map_err(|error| StageOutcome::failed(format!("{error:#}")))
         }
-        let got = self.get(root, needs);
-        self.known.push((needs, *got.as_ref().unwrap_or(&false)));
-        got
-    }
-
-    fn get(&mut self, root: &Path, needs: Needs) -> Result<bool> {
-        match needs {
-            Needs::Etcd => Ok(true),
-            // Where Debian's packages cannot be had the script says so.
-            Needs::Prometheus => run::step(root, "build/prometheus.sh", &[]),
-            Needs::OldEtcd => run::step(root, "build/old-etcd.sh", &[]),
-            Needs::Ecosystem => {
-                let built = self.builds && run::step(root, "build/ecosystem.sh", &[])?;
-                ensure!(built || !self.builds, "Helm or an operator did not build");
-                Ok(built)
-            }
-            Needs::Clients => {
-                let fetched = match self.clients.take() {
-                    Some(under_way) => under_way?.wait()?,
-                    None => run::step(root, "build/clients.sh", &[])?,
-                };
-                ensure!(fetched, "the client libraries could not be fetched");
-                Ok(true)
-            }
-            Needs::Kubectl if !self.builds => Ok(programs::peers()?.join("kubectl").is_file()),
-            Needs::Kubectl | Needs::Kubernetes => {
-                if self.builds {
-                    let built = run::step(root, "build/peers.sh", &[needs.peers()])?;
-                    ensure!(built, "the real Kubernetes programs did not build");
-                }
-                let peers = programs::peers()?;
-                Ok(needs.programs().iter().all(|name| peers.join(name).is_file()))
-            }
-        }
+        Availability::Missing(reason) => Err(StageOutcome::not_run(reason)),
+        Availability::Failed(reason) => Err(StageOutcome::failed(reason)),
     }
 }
 
-/// Where cargo builds to.
+/// Returns the folder that cargo builds into.
 fn target(root: &Path) -> PathBuf {
     std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| root.join("target"), PathBuf::from)
-}
-
-/// Everything that looks at the source, and `cargo test`; writes nothing.
-pub(crate) fn verify(root: &Path) -> Result<bool> {
-    let started = Instant::now();
-    let mut report = StageReport::default();
-    checks::source(root, &mut report);
-    report.check("licences and bans", || checks::deny(root));
-    report.add("cargo test", run::counted(root, &target(root), &cargo_test()));
-    Ok(report.print(started.elapsed()))
 }
 
 /// Mends what can be mended without thought.
@@ -257,15 +246,14 @@ pub(crate) fn planted(root: &Path, rest: &[String]) -> Result<bool> {
 /// Crash rounds against real members.
 pub(crate) fn jepsen(root: &Path, rest: &[String]) -> Result<bool> {
     let rounds = rest.first().map_or("30", String::as_str);
-    ensure!(run::step(root, "build/binary.sh", &[PROFILE, "--suites"])?, "the build failed");
-    let harness = suites::built(&target(root), "engram-harness").display().to_string();
+    ensure!(build_suites(root, "quick")?, "the build failed");
+    let harness = root.join("bin/engram-harness").display().to_string();
     plain(root, &harness, &["rounds", "--rounds", rounds])
 }
 
 /// Engram beside the real etcd, and its objects beside the real kube-apiserver.
 pub(crate) fn bench(root: &Path, rest: &[String]) -> Result<bool> {
-    let build = run::step(root, "build/binary.sh", &[SHIPPED_PROFILE, "--suites"])?;
-    ensure!(build, "the build failed");
+    ensure!(build_suites(root, "release")?, "the build failed");
     let program = |name| root.join("bin").join(name).display().to_string();
     let mut arguments = vec!["bench"];
     arguments.extend(rest.iter().map(String::as_str));

@@ -24,8 +24,9 @@ pub(crate) fn check(sources: &[(String, String)], findings: &mut Findings) {
 
 fn wrong(word: &str, sources: &[(String, String)]) -> Option<String> {
     if let Some(suite) = word.strip_prefix("suite ").filter(|suite| *suite != "NAME") {
-        let run = format!("&[\"{suite}\"");
-        let is_run = sources.iter().any(|(path, text)| path == STAGES && text.contains(&run));
+        let runs =
+            |text: &str| ['"', ' '].iter().any(|it| text.contains(&format!(", \"{suite}{it}")));
+        let is_run = sources.iter().any(|(path, text)| path == STAGES && runs(text));
         return (!is_run).then(|| format!("`{word}` is no suite that {STAGES} runs"));
     }
     let (file, test) = word.split_once("::")?;

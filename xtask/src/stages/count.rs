@@ -1,21 +1,23 @@
-//! Counts of tests, read from what programs print: libtest's `test result:` lines and our suites'
-//! `suite` lines.
+//! Reads counts of tests from libtest's `test result:` lines and from the `suite` lines of suites.
 
 use std::ops::AddAssign;
 
-/// How many tests passed and failed.
+/// Numbers of tests.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Count {
     /// Tests that passed.
     pub(crate) passed: u64,
     /// Tests that failed.
     pub(crate) failed: u64,
+    /// Tests that libtest left out because of `--skip`.
+    pub(crate) filtered_out: u64,
 }
 
 impl AddAssign for Count {
     fn add_assign(&mut self, other: Self) {
         self.passed += other.passed;
         self.failed += other.failed;
+        self.filtered_out += other.filtered_out;
     }
 }
 
@@ -30,7 +32,14 @@ pub(crate) fn of_line(line: &str) -> Option<Count> {
         let at = counts.find(word)?;
         counts[..at].trim_end().rsplit([' ', ';', ',']).next()?.parse().ok()
     };
-    Some(Count { passed: before("passed")?, failed: before("failed")? })
+    let filtered_out = before("filtered out").unwrap_or(0);
+    Some(Count { passed: before("passed")?, failed: before("failed")?, filtered_out })
+}
+
+/// Returns the reason if the line reports a case or a test that was not run.
+pub(crate) fn not_run_reason(line: &str) -> Option<&str> {
+    let is_ignored = line.starts_with("test ") && line.contains(" ... ignored");
+    line.strip_prefix("NOT RUN: ").or(is_ignored.then_some(line))
 }
 
 #[cfg(test)]
@@ -39,16 +48,17 @@ mod tests {
 
     #[test]
     fn both_kinds_of_lines_are_counted() {
-        let libtest = "test result: ok. 12 passed; 3 failed; 0 ignored; 0 measured; 0 filtered out";
-        assert_eq!(of_line(libtest), Some(Count { passed: 12, failed: 3 }));
+        let libtest = "test result: ok. 12 passed; 3 failed; 0 ignored; 0 measured; 2 filtered out";
+        assert_eq!(of_line(libtest), Some(Count { passed: 12, failed: 3, filtered_out: 2 }));
         let suite = "suite crash rounds: 30 passed, 1 failed";
-        assert_eq!(of_line(suite), Some(Count { passed: 30, failed: 1 }));
+        assert_eq!(of_line(suite), Some(Count { passed: 30, failed: 1, filtered_out: 0 }));
     }
 
     #[test]
     fn other_lines_are_not() {
         for line in ["", "running 12 tests", "test a_b ... ok", "suite x", "12 passed, 3 failed"] {
             assert_eq!(of_line(line), None, "{line}");
+            assert_eq!(not_run_reason(line), None, "{line}");
         }
     }
 }

@@ -12,7 +12,7 @@ use anyhow::Result;
 use super::run::{Stage, StageOutcome, counted_in_lane};
 
 /// Returns the outcomes in the order of the stages.
-pub(super) fn run(root: &Path, target: &Path, stages: &[Stage]) -> Vec<Result<StageOutcome>> {
+pub(super) fn run(root: &Path, stages: &[Stage]) -> Vec<Result<StageOutcome>> {
     let next = AtomicUsize::new(0);
     let work = |lane: &str| {
         let mut outcomes = Vec::new();
@@ -20,7 +20,7 @@ pub(super) fn run(root: &Path, target: &Path, stages: &[Stage]) -> Vec<Result<St
             let position = next.fetch_add(1, Ordering::Relaxed);
             let Some(stage) = stages.get(position) else { return outcomes };
             let mut shown = Vec::new();
-            let outcome = counted_in_lane(root, target, stage, Some(lane), &mut shown);
+            let outcome = counted_in_lane(root, stage, Some(lane), &mut shown);
             let printed = std::io::stdout().write_all(&shown);
             outcomes.push((position, printed.map_err(Into::into).and(outcome)));
         }
@@ -48,9 +48,9 @@ mod tests {
                 "touch $ENGRAM_TEST_LANE; timeout 30 sh -c 'until [ -e 0 -a -e 1 ]; do :; done' &&
                  echo 'suite {name}: {passed} passed, 0 failed'"
             );
-            Stage::program(name, Path::new("sh"), &["-c", &script])
+            Stage::new(name, Path::new("sh"), &["-c", &script])
         };
-        let outcomes = run(folder.path(), folder.path(), &[stage("a", 1), stage("b", 2)]);
+        let outcomes = run(folder.path(), &[stage("a", 1), stage("b", 2)]);
         let counts = outcomes.into_iter().map(|it| it.expect("it ran").count);
         assert_eq!(Vec::from_iter(counts.map(|it| (it.passed, it.failed))), [(1, 0), (2, 0)]);
     }

@@ -1,74 +1,116 @@
-//! The table at the end of a run: what each stage passed and failed, and the sum.
+//! The table at the end of a run: how many tests of each stage passed, failed and were not run.
 
-use std::time::Duration;
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+use std::time::{Duration, Instant};
 
 use anyhow::Result;
 
-use super::count::Count;
 use super::run::StageOutcome;
 
-/// How much of a failure's line the end repeats.
+/// The report cuts a failure's line to this length.
 const FAILURE_CHARS_MAX: usize = 200;
 
 /// The stages so far.
-#[derive(Default)]
 pub(crate) struct StageReport {
+    started: Instant,
     rows: Vec<(&'static str, StageOutcome)>,
-    total: Count,
 }
 
 impl StageReport {
-    /// A stage whose tests were counted.
+    /// Starts the clock of a run.
+    pub(crate) fn start() -> Self {
+        Self { started: Instant::now(), rows: Vec::new() }
+    }
+
+    /// Adds a stage. An error counts as one failure.
     pub(crate) fn add(&mut self, name: &'static str, outcome: Result<StageOutcome>) {
         let outcome = outcome.unwrap_or_else(|error| {
             println!("{name}: {error:#}");
-            let count = Count { passed: 0, failed: 1 };
-            StageOutcome { count, took: Duration::ZERO, failures: vec![format!("{error:#}")] }
+            StageOutcome::failed(format!("{error:#}"))
         });
-        self.total += outcome.count;
         self.rows.push((name, outcome));
     }
 
-    /// A stage that is one check.
-    pub(crate) fn check(&mut self, name: &'static str, run: impl FnOnce() -> Result<bool>) {
-        let started = std::time::Instant::now();
-        let outcome = run();
-        println!("{name}: {}", if matches!(outcome, Ok(true)) { "ok" } else { "failed" });
-        let count = |passed: bool| Count { passed: passed.into(), failed: (!passed).into() };
-        self.add(
-            name,
-            outcome.map(|passed| StageOutcome {
-                count: count(passed),
-                took: started.elapsed(),
-                failures: Vec::new(),
-            }),
-        );
+    /// Runs a stage that is one check, and returns whether it passed.
+    pub(crate) fn check(&mut self, name: &'static str, run: impl FnOnce() -> Result<bool>) -> bool {
+        let started = Instant::now();
+        let result = run();
+        let has_passed = matches!(result, Ok(true));
+        println!("{name}: {}", if has_passed { "ok" } else { "failed" });
+        let mut outcome = StageOutcome { took: started.elapsed(), ..StageOutcome::default() };
+        (outcome.count.passed, outcome.count.failed) = (has_passed.into(), (!has_passed).into());
+        self.add(name, result.map(|_| outcome));
+        has_passed
     }
 
-    /// A stage that tests nothing, but without which later ones cannot run.
-    pub(crate) fn step(&mut self, name: &'static str, outcome: Result<bool>) -> bool {
-        let done = matches!(outcome, Ok(true));
-        if !done {
-            self.check(name, || outcome);
-        }
-        done
+    /// Returns how many tests were not run.
+    pub(crate) fn not_run_count(&self) -> usize {
+        self.rows.iter().map(|(_, outcome)| outcome.not_run.len()).sum()
     }
 
-    /// Prints the table; `true` when nothing failed.
-    pub(crate) fn print(&self, took: Duration) -> bool {
-        println!("\n{:<28} {:>8} {:>8} {:>8}", "stage", "passed", "failed", "seconds");
-        for (name, StageOutcome { count, took, .. }) in &self.rows {
-            let seconds = took.as_secs();
-            println!("{name:<28} {:>8} {:>8} {seconds:>8}", count.passed, count.failed);
-        }
+    /// Prints the table, and returns whether nothing failed.
+    pub(crate) fn print(&self) -> bool {
+        print!("{}", self.render(self.started.elapsed()));
+        self.rows.iter().all(|(_, outcome)| outcome.count.failed == 0)
+    }
+
+    /// Puts the failures last, so that the end of a long log shows them.
+    fn render(&self, took: Duration) -> String {
+        let mut table = format!("\n{:<38} passed  failed not run seconds\n", "stage");
+        let (mut passed, mut failed, mut failures) = (0, 0, String::new());
         for (name, outcome) in &self.rows {
+            let StageOutcome { count, not_run, took, remark, .. } = outcome;
+            let mut reasons = BTreeMap::new();
+            not_run.iter().for_each(|reason| *reasons.entry(reason).or_insert(0) += 1);
+            let reasons = reasons.into_iter().map(|(reason, tests)| match not_run.len() {
+                1 => reason.clone(),
+                _ => format!("{tests}: {reason}"),
+            });
+            let notes: Vec<String> = remark.iter().cloned().chain(reasons).collect();
+            let notes = notes.join(&format!("\n{:71}", ""));
+            let figures = [count.passed, count.failed, not_run.len() as u64, took.as_secs()];
+            let figures = figures.map(|figure| format!("{figure:>8}")).concat();
+            // Writing to a string cannot fail.
+            let _ = writeln!(table, "{}", format!("{name:<37}{figures}  {notes}").trim_end());
             for line in &outcome.failures {
-                println!("{name}: {}", line.chars().take(FAILURE_CHARS_MAX).collect::<String>());
+                let _ = writeln!(failures, "{name}: {line:.FAILURE_CHARS_MAX$}");
             }
+            (passed, failed) = (passed + count.passed, failed + count.failed);
         }
-        let Count { passed, failed } = self.total;
-        let seconds = took.as_secs();
-        println!("{} min {} s\n{passed} tests passed, {failed} failed", seconds / 60, seconds % 60);
-        failed == 0
+        let (minutes, seconds) = (took.as_secs() / 60, took.as_secs() % 60);
+        let not_run = self.not_run_count();
+        format!(
+            "{table}{failures}{minutes} min {seconds} s, {not_run} not run\n\
+             {passed} tests passed, {failed} failed\n"
+        )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_table_shows_what_was_not_run_and_why() {
+        let mut report = StageReport::start();
+        report.check("formatting", || Ok(true));
+        report.add("console", Ok(StageOutcome::not_run("no browser".to_owned())));
+        let not_run = ["no Go", "no JDK", "no Go"].map(str::to_owned).into();
+        report.add("tests", Ok(StageOutcome { not_run, ..StageOutcome::failed("boom".into()) }));
+        let text = report.render(Duration::from_secs(61));
+        let lines = text.lines().map(|it| Vec::from_iter(it.split_whitespace()).join(" "));
+        let expected = [
+            "",
+            "stage passed failed not run seconds",
+            "formatting 1 0 0 0",
+            "console 0 0 1 0 no browser",
+            "tests 0 1 3 0 2: no Go",
+            "1: no JDK",
+            "tests: boom",
+            "1 min 1 s, 4 not run",
+            "1 tests passed, 1 failed",
+        ];
+        assert_eq!(Vec::from_iter(lines), expected);
     }
 }

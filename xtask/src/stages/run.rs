@@ -1,45 +1,88 @@
-//! Runs a stage's program: plainly, or with its output thinned to what a person reads and its
-//! counts added up.
+//! Runs a stage's program: plainly, or within a time limit and with its counts added up.
 //!
-//! The whole output of a counted stage is kept in `target/test-logs/`; what a failing test printed
-//! is shown at once.
+//! The whole output of a counted stage is kept in `target/test-logs/`. The terminal gets all of it
+//! except the lines of tests that passed.
 
-use std::collections::VecDeque;
-use std::ffi::OsStr;
+use std::ffi::{OsStr, OsString};
 use std::fs::File;
 use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::{Child, Command, ExitStatus, Stdio};
+use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 
-use super::count::{Count, of_line};
+use super::count::{Count, not_run_reason, of_line};
+
+/// The report repeats at most this many lines of a stage that failed.
+const FAILURES_MAX: usize = 8;
+/// How long to wait for more output once a stage's program has exited.
+const OUTPUT_WAIT: Duration = Duration::from_secs(2);
 
 /// A program whose tests are counted.
 pub(crate) struct Stage {
-    /// What it is called in the report.
+    /// The name in the report.
     pub(crate) name: &'static str,
+    /// After this time the program and its children are stopped, and the stage fails.
+    pub(crate) limit: Duration,
+    /// The report notes a stage that takes longer than this.
+    pub(crate) budget: Option<Duration>,
+    /// Additional environment variables.
+    pub(crate) variables: Vec<(&'static str, OsString)>,
     program: PathBuf,
     arguments: Vec<String>,
 }
 
 impl Stage {
-    /// A cargo command.
-    pub(crate) fn cargo(name: &'static str, arguments: &[&str]) -> Self {
-        Self::program(name, Path::new("cargo"), arguments)
+    /// Returns a stage with a time limit of a minute.
+    pub(crate) fn new(name: &'static str, program: &Path, arguments: &[&str]) -> Self {
+        let arguments = arguments.iter().map(|&argument| argument.to_owned()).collect();
+        let (limit, program) = (Duration::from_mins(1), program.to_owned());
+        Self { name, limit, budget: None, variables: Vec::new(), program, arguments }
+    }
+}
+
+/// The result of a stage.
+#[derive(Default)]
+pub(crate) struct StageOutcome {
+    /// The tests that ran.
+    pub(crate) count: Count,
+    /// One reason for each test that did not run.
+    pub(crate) not_run: Vec<String>,
+    /// How long the stage ran.
+    pub(crate) took: Duration,
+    /// The lines that report the failures, or else the program's last lines.
+    pub(crate) failures: Vec<String>,
+    /// A note for the stage's row in the report.
+    pub(crate) remark: Option<String>,
+}
+
+impl StageOutcome {
+    /// Returns the outcome of a stage that failed before it could run a test.
+    pub(crate) fn failed(reason: String) -> Self {
+        let mut outcome = Self::default();
+        outcome.fail(reason);
+        outcome
     }
 
-    /// Any program.
-    pub(crate) fn program(name: &'static str, program: &Path, arguments: &[&str]) -> Self {
-        let arguments = arguments.iter().map(|&argument| argument.to_owned()).collect();
-        Self { name, program: program.to_owned(), arguments }
+    /// Returns the outcome of a stage that was skipped as a whole.
+    pub(crate) fn not_run(reason: String) -> Self {
+        Self { not_run: vec![reason], ..Self::default() }
+    }
+
+    /// Counts one more failure.
+    pub(crate) fn fail(&mut self, reason: String) {
+        self.count.failed += 1;
+        if !self.failures.contains(&reason) {
+            self.failures.push(reason);
+        }
     }
 }
 
 /// A command without the variables that cargo set for xtask itself: build scripts that watch them
 /// would run again, and everything that depends on them would be compiled again.
-fn command_for(program: impl AsRef<OsStr>) -> Command {
+pub(super) fn command_for(program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new(program);
     for (name, _) in std::env::vars_os() {
         let text = name.to_string_lossy();
@@ -54,13 +97,6 @@ fn command_for(program: impl AsRef<OsStr>) -> Command {
 pub(crate) fn plain(root: &Path, program: &str, arguments: &[&str]) -> Result<bool> {
     let status = command_for(program).args(arguments).current_dir(root).status();
     Ok(status.with_context(|| format!("running {program}"))?.success())
-}
-
-/// Whether a program succeeds, whatever it says.
-pub(crate) fn quiet(root: &Path, program: &str, arguments: &[&str]) -> bool {
-    let mut command = command_for(program);
-    command.args(arguments).current_dir(root).stdout(Stdio::null()).stderr(Stdio::null());
-    command.status().is_ok_and(|status| status.success())
 }
 
 /// Runs a program as [`plain`] does, with one variable set.
@@ -90,81 +126,95 @@ pub(crate) fn step(root: &Path, script: &str, arguments: &[&str]) -> Result<bool
     plain(root, &root.join(script).display().to_string(), arguments)
 }
 
-/// What a stage came to.
-pub(crate) struct StageOutcome {
-    /// Its tests.
-    pub(crate) count: Count,
-    /// How long it ran.
-    pub(crate) took: Duration,
-    /// What its program said of the failures: the lines with the word, else its last ones.
-    pub(crate) failures: Vec<String>,
+/// Runs a stage and counts its tests.
+///
+/// A program that fails without a failed test, or that reports no test at all, counts as a failure.
+pub(crate) fn counted(root: &Path, stage: &Stage) -> Result<StageOutcome> {
+    counted_in_lane(root, stage, None, &mut std::io::stdout())
 }
 
-/// How many lines of a stage that failed the end of a run repeats: who sees only that end learns
-/// where to look.
-const FAILURES_MAX: usize = 8;
-
-/// Runs a stage and counts its tests. A program that fails without a failed test, or ends without a
-/// count, is one.
-pub(crate) fn counted(root: &Path, target: &Path, stage: &Stage) -> Result<StageOutcome> {
-    counted_in_lane(root, target, stage, None, &mut std::io::stdout())
-}
-
-/// Runs a stage as [`counted`] does, with the ports of a lane, and writes to `shown`.
+/// Runs a stage as [`counted`] does, with the ports of a lane, and writes to `terminal`.
 pub(crate) fn counted_in_lane(
     root: &Path,
-    target: &Path,
     stage: &Stage,
     lane: Option<&str>,
-    shown: &mut impl Write,
+    terminal: &mut impl Write,
 ) -> Result<StageOutcome> {
     let started = Instant::now();
-    writeln!(shown, "\n== {}", stage.name)?;
-    let mut child = command_for(&stage.program)
+    writeln!(terminal, "\n== {}", stage.name)?;
+    let mut log = log_file(root, stage.name)?;
+    let (mut outcome, mut shown) = (StageOutcome::default(), Vec::new());
+    let status = read_lines(spawn(root, stage, lane)?, |line| {
+        writeln!(log, "{line}").context("writing the stage's log")?;
+        if is_shown(&line) {
+            writeln!(terminal, "{line}")?;
+        }
+        if let Some(count) = of_line(&line) {
+            outcome.count += count;
+        } else if let Some(reason) = not_run_reason(&line) {
+            outcome.not_run.push(reason.to_owned());
+        } else if is_shown(&line) {
+            shown.push(line);
+        }
+        Ok(())
+    })?;
+    outcome.took = started.elapsed();
+    if !status.success() || outcome.count.failed > 0 {
+        let failed = shown.iter().filter(|line| line.contains("FAILED"));
+        outcome.failures = failed.take(FAILURES_MAX).cloned().collect();
+        if outcome.failures.is_empty() {
+            outcome.failures = shown.split_off(shown.len().saturating_sub(FAILURES_MAX));
+        }
+    }
+    if !status.success() && outcome.took >= stage.limit {
+        outcome.fail(format!("stopped at its time limit of {} s", stage.limit.as_secs()));
+    } else if !status.success() && outcome.count.failed == 0 {
+        outcome.fail(status.to_string());
+    } else if outcome.count.passed + outcome.count.failed == 0 && outcome.not_run.is_empty() {
+        outcome.fail("the suite reported no test".to_owned());
+    }
+    let exceeded = stage.budget.filter(|budget| outcome.took > *budget);
+    outcome.remark = exceeded.map(|it| format!("over its budget of {} s", it.as_secs()));
+    Ok(outcome)
+}
+
+/// Starts a stage under `timeout`, which stops the whole process group: at the time limit, and when
+/// xtask itself is interrupted.
+fn spawn(root: &Path, stage: &Stage, lane: Option<&str>) -> Result<Child> {
+    command_for("setpriv")
+        .args(["--pdeathsig", "TERM", "--", "timeout", "--kill-after=30"])
+        .arg(stage.limit.as_secs_f64().to_string())
+        .arg(&stage.program)
         .args(&stage.arguments)
+        .envs(stage.variables.iter().cloned())
         .envs(lane.map(|lane| (programs::LANE_VARIABLE, lane)))
-        .current_dir(root)
         .env("CARGO_TERM_COLOR", "never")
+        .current_dir(root)
+        .stdin(Stdio::null())
         .stdout(Stdio::piped())
         .spawn()
-        .with_context(|| format!("running {}", stage.program.display()))?;
+        .context("running setpriv, which is part of util-linux")
+}
+
+/// Passes on the child's lines until it exits, even if a process that it left keeps the pipe open.
+fn read_lines(
+    mut child: Child,
+    mut on_line: impl FnMut(String) -> Result<()>,
+) -> Result<ExitStatus> {
     let stdout = child.stdout.take().context("the stage's output is not a pipe")?;
-    let mut log = log_file(target, stage.name)?;
-    let mut count = None;
-    let (mut failures, mut last) = (Vec::new(), VecDeque::new());
-    for line in BufReader::new(stdout).lines() {
-        // A test may print a line that is not UTF-8.
-        let Ok(line) = line else { continue };
-        writeln!(log, "{line}").context("writing the stage's log")?;
-        if let Some(more) = of_line(&line) {
-            *count.get_or_insert_with(Count::default) += more;
-        }
-        if !is_shown(&line) {
-            continue;
-        }
-        writeln!(shown, "{line}")?;
-        if of_line(&line).is_none() {
-            if line.contains("FAILED") && failures.len() < FAILURES_MAX {
-                failures.push(line.clone());
-            }
-            last.push_back(line);
-            if last.len() > FAILURES_MAX {
-                last.pop_front();
-            }
+    let (sender, lines) = mpsc::sync_channel(1024);
+    std::thread::spawn(move || {
+        let mut lines = BufReader::new(stdout).split(b'\n').map_while(Result::ok);
+        lines.try_for_each(|line| sender.send(String::from_utf8_lossy(&line).into_owned()))
+    });
+    loop {
+        let has_exited = child.try_wait()?.is_some();
+        match lines.recv_timeout(OUTPUT_WAIT) {
+            Ok(line) => on_line(line)?,
+            Err(RecvTimeoutError::Timeout) if !has_exited => {}
+            Err(_) => return child.wait().context("waiting for the stage"),
         }
     }
-    let status = child.wait().context("waiting for the stage")?;
-    let mut count = count.unwrap_or(Count { passed: 0, failed: 1 });
-    if !status.success() && count.failed == 0 {
-        writeln!(shown, "{}: {status}", stage.name)?;
-        count.failed = 1;
-    }
-    if count.failed == 0 {
-        failures.clear();
-    } else if failures.is_empty() {
-        failures = last.into();
-    }
-    Ok(StageOutcome { count, took: started.elapsed(), failures })
 }
 
 /// Whether a line is for people: not the thousand tests that passed, and not the empty suites.
@@ -175,9 +225,46 @@ fn is_shown(line: &str) -> bool {
     !passed && !frame && !nothing
 }
 
-fn log_file(target: &Path, name: &str) -> Result<File> {
-    let folder = target.join("test-logs");
+fn log_file(root: &Path, name: &str) -> Result<File> {
+    let folder = super::target(root).join("test-logs");
     std::fs::create_dir_all(&folder).with_context(|| folder.display().to_string())?;
     let path = folder.join(format!("{}.log", name.replace(' ', "-")));
     File::create(&path).with_context(|| path.display().to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn run_script(script: &str, limit: Duration) -> StageOutcome {
+        let root = tempfile::tempdir().unwrap();
+        let stage = Stage { limit, ..Stage::new("script", Path::new("sh"), &["-c", script]) };
+        counted_in_lane(root.path(), &stage, None, &mut Vec::new()).unwrap()
+    }
+
+    fn counts(script: &str) -> (u64, u64, usize) {
+        let outcome = run_script(script, Duration::from_mins(1));
+        (outcome.count.passed, outcome.count.failed, outcome.not_run.len())
+    }
+
+    #[test]
+    fn a_suite_that_hangs_is_stopped_and_fails() {
+        let script = "echo 'suite a: 1 passed, 0 failed'; sleep 600";
+        let outcome = run_script(script, Duration::from_secs(1));
+        assert_eq!(outcome.failures, ["stopped at its time limit of 1 s"]);
+        assert_eq!(outcome.count.failed, 1);
+    }
+
+    #[test]
+    fn a_case_that_was_not_run_is_neither_passed_nor_failed() {
+        assert_eq!(counts("echo 'NOT RUN: a: no root'"), (0, 0, 1));
+        assert_eq!(counts("echo 'NOT RUN: a: b'; echo 'suite a: 2 passed, 0 failed'"), (2, 0, 1));
+    }
+
+    #[test]
+    fn a_suite_that_tests_nothing_or_exits_with_an_error_fails() {
+        assert_eq!(counts("true"), (0, 1, 0));
+        assert_eq!(counts("echo 'suite a: 0 passed, 0 failed'"), (0, 1, 0));
+        assert_eq!(counts("echo 'suite a: 2 passed, 0 failed'; exit 1"), (2, 1, 0));
+    }
 }

@@ -1,388 +1,198 @@
-//! The suites that drive the built binary: one row each, with what `make test` asks of it and what
-//! `make long` does.
+//! The table of suites: what each one needs, how much of it each tier runs, and how long it may
+//! take.
 //!
 //! Must not know: what a suite checks.
 
-use std::path::{Path, PathBuf};
+use super::suite::{Runner, Suite};
 
-use anyhow::{Context, Result, ensure};
-
-use super::run::{Stage, plain};
-
-/// Who runs a suite.
-#[derive(Clone, Copy)]
-enum Runner {
-    /// `engram-harness`, beside the real etcd.
-    Harness,
-    /// `engram-kubernetes`, beside the real Kubernetes programs.
-    Kubernetes,
-    /// A script of the repository, named by the first argument.
-    Script,
-    /// This program.
-    Xtask,
-    /// A program of the workspace by cargo, with the checks of a development build.
-    Package(&'static str),
+const fn store(name: &'static str, minutes: u64, arguments: &'static str) -> Suite {
+    Suite::new(name, minutes, Runner::Program("engram-harness"), arguments).needs("etcd")
 }
 
-/// What a suite needs besides the real etcd.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Needs {
-    /// Nothing.
-    Etcd,
-    /// The libraries that `build/clients.sh` fetches.
-    Clients,
-    /// What `build/prometheus.sh` installs.
-    Prometheus,
-    /// What `build/old-etcd.sh` fetches.
-    OldEtcd,
-    /// What `build/ecosystem.sh` builds.
-    Ecosystem,
-    /// Any kubectl.
-    Kubectl,
-    /// The real Kubernetes programs, which only `make long` builds. Where they are, `make test`
-    /// runs what takes seconds.
-    Kubernetes,
+const fn kubernetes(name: &'static str, minutes: u64, arguments: &'static str) -> Suite {
+    Suite::new(name, minutes, Runner::Program("engram-kubernetes"), arguments)
+        .needs("etcd, kubernetes")
 }
 
-impl Needs {
-    /// What `build/peers.sh` calls them.
-    pub(crate) fn peers(self) -> &'static str {
-        if self == Self::Kubectl { "kubectl" } else { "kubernetes" }
-    }
-
-    /// The real Kubernetes programs that must be built.
-    pub(crate) fn programs(self) -> &'static [&'static str] {
-        match self {
-            Self::Kubectl => &["kubectl"],
-            Self::Kubernetes => &[
-                "kubectl",
-                "kube-apiserver",
-                "kube-controller-manager",
-                "kube-scheduler",
-                "kubelet",
-            ],
-            _ => &[],
-        }
-    }
-
-    /// What to do where it is missing.
-    pub(crate) fn missing(self) -> &'static str {
-        match self {
-            Self::Prometheus => "Prometheus could not be installed",
-            Self::OldEtcd => "Debian's etcd 3.4 could not be fetched",
-            _ => "`make long` and `make peers-kubernetes` build the real Kubernetes programs",
-        }
-    }
+const fn script(name: &'static str, minutes: u64, arguments: &'static str) -> Suite {
+    Suite::new(name, minutes, Runner::Script, arguments)
 }
 
-/// A suite.
-pub(crate) struct Suite {
-    /// Its name in the report, and of the part that `make long PART=…` runs.
-    pub(crate) name: &'static str,
-    /// What must be there.
-    pub(crate) needs: Needs,
-    runner: Runner,
-    /// The arguments in `make test`; `None` where only `make long` runs it.
-    sample: Option<&'static [&'static str]>,
-    /// The arguments in `make long`.
-    whole: &'static [&'static str],
+const fn on_nodes(name: &'static str, minutes: u64, arguments: &'static str) -> Suite {
+    script(name, minutes, arguments).needs("root, node")
 }
 
-/// How much of a suite is run.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Extent {
-    /// A sample, for `make test`.
-    Sample,
-    /// All of it, for `make long`.
-    Whole,
-}
-
-const fn suite(
-    name: &'static str,
-    needs: Needs,
-    runner: Runner,
-    sample: Option<&'static [&'static str]>,
-    whole: &'static [&'static str],
-) -> Suite {
-    Suite { name, needs, runner, sample, whole }
-}
-
-/// A suite that `make test` runs as a whole.
-const fn short(
-    name: &'static str,
-    needs: Needs,
-    runner: Runner,
-    arguments: &'static [&'static str],
-) -> Suite {
-    suite(name, needs, runner, Some(arguments), arguments)
-}
-
-use Needs::{Clients, Ecosystem, Etcd, Kubectl, Kubernetes, OldEtcd, Prometheus};
-use Runner::{Harness, Package, Xtask};
-
-/// All of them, in the order they run in.
+/// All suites, in the order in which they run. Each row gives the name, the time budget in minutes
+/// and the arguments for `make long`.
 pub(crate) const SUITES: &[Suite] = &[
-    suite(
-        "differential, keys",
-        Etcd,
-        Harness,
-        Some(&["diff", "--rpcs", "keys", "--conversations", "2", "--requests", "3000"]),
-        &["diff", "--rpcs", "keys", "--conversations", "20", "--requests", "3000"],
-    ),
-    // Eight cells: one member and three, with authentication and without, as gRPC and as JSON.
-    suite("differential", Etcd, Harness, Some(&["diff"]), &["diff", "--requests", "7000"]),
-    suite(
-        "authentication",
-        Etcd,
-        Harness,
-        Some(&["auth", "--requests", "150"]),
-        &["auth", "--requests", "2000"],
-    ),
-    short("etcdctl transcripts", Etcd, Harness, &["etcdctl"]),
-    suite("bad input", Etcd, Harness, Some(&["bad-input"]), &["bad-input", "--scale", "10"]),
-    suite("snapshots", Etcd, Harness, Some(&["snapshots"]), &["snapshots", "--keys", "20000"]),
-    short("ctl beside etcdctl", Etcd, Harness, &["ctl"]),
-    suite("gateway", Etcd, Harness, Some(&["gateway"]), &["gateway", "--requests", "8000"]),
-    suite(
-        "silent connections",
-        Etcd,
-        Harness,
-        Some(&["silent", "--connections", "2000"]),
-        &["silent", "--connections", "9900"],
-    ),
-    suite(
-        "bench, short",
-        Etcd,
-        Harness,
-        Some(&["bench", "--row=get", "--rounds=1", "--seconds=0.4", "--keys=20000"]),
-        &["bench", "--rounds=1", "--seconds=1", "--keys=100000"],
-    ),
-    suite(
-        "crash rounds",
-        Etcd,
-        Harness,
-        Some(&["rounds", "--rounds", "20"]),
-        &["rounds", "--rounds", "300"],
-    ),
-    suite("known faults", OldEtcd, Harness, Some(&["known-faults", "--short"]), &["known-faults"]),
-    suite("member drills", Etcd, Harness, Some(&["drills"]), &["drills", "--drills", "200"]),
-    suite("fuzz", Etcd, Package("engram-fuzz"), Some(&["--seconds", "2"]), &["--seconds", "300"]),
-    // Some seeds run twice and must go the same way.
-    suite(
-        "simulation",
-        Etcd,
-        Package("engram-sim"),
-        Some(&["--seeds", "10", "--twice", "2"]),
-        &["--seeds", "500", "--twice", "50"],
-    ),
+    script("linters", 5, "build/lint.sh --all").needs("linters").sample("build/lint.sh"),
+    script("cargo-deny", 1, "build/deny.sh --advisories")
+        .needs("cargo-deny")
+        .sample("build/deny.sh"),
+    store("differential, keys", 4, "diff --rpcs keys --conversations 20 --requests 3000")
+        .sample("diff --rpcs keys --conversations 2 --requests 3000")
+        .in_release(),
+    // One member and three, with and without authentication, as gRPC and as JSON.
+    store("differential", 10, "diff --requests 7000").sample("diff").in_release(),
+    store("authentication", 3, "auth --requests 2000").sample("auth --requests 150").in_release(),
+    store("etcdctl transcripts", 1, "etcdctl").whole_in_test().in_release(),
+    store("bad input", 5, "bad-input --scale 10").sample("bad-input").in_release(),
+    store("snapshots", 4, "snapshots --keys 20000").sample("snapshots").in_release(),
+    store("ctl beside etcdctl", 1, "ctl").whole_in_test().in_release(),
+    store("gateway", 1, "gateway --requests 8000").sample("gateway").in_release(),
+    store("silent connections", 1, "silent --connections 9900")
+        .sample("silent --connections 2000")
+        .alone(),
+    store("bench, short", 10, "bench --rounds=1 --seconds=1 --keys=100000")
+        .sample("bench --row=get --rounds=1 --seconds=0.4 --keys=20000")
+        .alone(),
+    store("crash rounds", 10, "rounds --rounds 300")
+        .sample("rounds --rounds 20")
+        .in_release_with("rounds --rounds 100"),
+    store("known faults", 3, "known-faults").needs("etcd, old-etcd").sample("known-faults --short"),
+    store("member drills", 12, "drills --drills 200").sample("drills").in_release(),
+    Suite::new("fuzz", 25, Runner::TestBuild("engram-fuzz"), "--seconds 300").sample("--seconds 2"),
+    // Some seeds run twice and must take the same course.
+    Suite::new("simulation", 12, Runner::TestBuild("engram-sim"), "--seeds 500 --twice 50")
+        .sample("--seeds 10 --twice 2"),
     // Builds the simulation once more, from a copy of the source.
-    suite("planted bugs", Etcd, Xtask, None, &["planted"]),
-    short("metrics", Prometheus, Harness, &["metrics"]),
-    suite(
-        "dashboard and alerts",
-        Prometheus,
-        Runner::Script,
-        None,
-        &["jepsen-like-tests/monitoring/check.py"],
-    ),
-    suite("console", Etcd, Runner::Script, None, &["jepsen-like-tests/console/run.sh"]),
-    suite("clients", Clients, Harness, Some(&["clients", "--except", "Rust"]), &["clients"]),
-    short(
-        "packages, unpacked",
-        Kubectl,
-        Runner::Script,
-        &["jepsen-like-tests/packages/unpacked.sh"],
-    ),
-    suite(
-        "packages, Debian",
-        Kubectl,
-        Runner::Script,
-        None,
-        &["jepsen-like-tests/packages/debian.sh"],
-    ),
-    suite(
-        "packages, image",
-        Kubectl,
-        Runner::Script,
-        None,
-        &["jepsen-like-tests/packages/image.sh"],
-    ),
-    suite(
-        "packages, nodes",
-        Kubernetes,
-        Runner::Script,
-        None,
-        &["jepsen-like-tests/packages/nodes.sh"],
-    ),
-    suite(
-        "cargo install",
-        Kubectl,
-        Runner::Script,
-        None,
-        &["jepsen-like-tests/packages/cargo-install.sh"],
-    ),
-    suite(
-        "extreme values",
-        Etcd,
-        Runner::Kubernetes,
-        Some(&["extremes", "--sample", "600"]),
-        &["extremes"],
-    ),
-    suite("request cost", Kubernetes, Runner::Kubernetes, None, &["cost"]),
-    // What the pages show is done with kubectl.
-    short("documents", Kubectl, Xtask, &["readme"]),
-    suite(
-        "Kubernetes conversations",
-        Kubernetes,
-        Runner::Kubernetes,
-        None,
-        &["diff", "--random", "8000"],
-    ),
-    suite(
-        "Kubernetes conversations in protobuf",
-        Kubernetes,
-        Runner::Kubernetes,
-        None,
-        &["diff", "--protobuf", "--random", "2000"],
-    ),
-    suite("Kubernetes door", Kubernetes, Runner::Kubernetes, None, &["door"]),
-    short("Kubernetes bad input", Kubernetes, Runner::Kubernetes, &["bad-input"]),
-    suite(
-        "Kubernetes webhooks",
-        Kubernetes,
-        Runner::Kubernetes,
-        Some(&["webhooks"]),
-        &["webhooks", "--random", "300"],
-    ),
-    short("Kubernetes recorded answers", Kubernetes, Runner::Kubernetes, &["record", "--check"]),
-    suite("kubectl transcripts", Kubernetes, Runner::Kubernetes, None, &["kubectl"]),
-    suite("ecosystem", Ecosystem, Runner::Kubernetes, None, &["ecosystem"]),
-    suite("envtest", Etcd, Runner::Script, None, &["jepsen-like-tests/ecosystem/envtest/run.sh"]),
-    suite("take-over", Ecosystem, Runner::Kubernetes, None, &["take-over"]),
-    suite("swap cells", Kubernetes, Runner::Kubernetes, None, &["swap"]),
-    suite(
-        "controller scenarios",
-        Kubernetes,
-        Runner::Kubernetes,
-        Some(&["controllers", "--sample"]),
-        &["controllers", "--random", "130"],
-    ),
-    suite(
-        "controllers with faults",
-        Kubernetes,
-        Runner::Kubernetes,
-        None,
-        // An address that a fault leaves without its Service is freed after 90 s.
-        &["controllers", "--faults", "--random", "40", "--patience", "150"],
-    ),
-    suite(
-        "one node",
-        Kubernetes,
-        Runner::Script,
-        None,
-        &["jepsen-like-tests/cluster/node/one-machine.sh"],
-    ),
-    suite(
-        "two nodes",
-        Kubernetes,
-        Runner::Script,
-        None,
-        &["jepsen-like-tests/cluster/node/two-machines.sh"],
-    ),
-    suite(
-        "node faults",
-        Kubernetes,
-        Runner::Script,
-        None,
-        &["jepsen-like-tests/cluster/node/faults.sh"],
-    ),
-    suite(
-        "node footprint",
-        Kubernetes,
-        Runner::Script,
-        None,
-        &["jepsen-like-tests/cluster/node/footprint.sh"],
-    ),
-    suite(
-        "containers",
-        Kubernetes,
-        Runner::Script,
-        Some(&["jepsen-like-tests/cluster/node/sample.sh"]),
-        &["jepsen-like-tests/cluster/node/sample.sh"],
-    ),
-    suite("streams", Kubernetes, Runner::Script, None, &["jepsen-like-tests/cluster/streams.sh"]),
-    suite(
-        "pages with containers",
-        Kubernetes,
-        Runner::Script,
-        None,
-        &["jepsen-like-tests/cluster/pages.sh"],
-    ),
-    suite("walk", Kubernetes, Runner::Kubernetes, None, &["walk"]),
-    suite("control plane", Kubernetes, Runner::Kubernetes, None, &["control-plane"]),
+    Suite::new("planted bugs", 30, Runner::Xtask, "planted"),
+    store("metrics", 1, "metrics").needs("etcd, prometheus").whole_in_test(),
+    script("dashboard and alerts", 2, "jepsen-like-tests/monitoring/check.py")
+        .needs("prometheus")
+        .whole_in_test(),
+    script("console", 5, "jepsen-like-tests/console/run.sh"),
+    store("clients, Go", 1, "clients --only Go").needs("etcd, clients-go").whole_in_test(),
+    store("clients, Java", 1, "clients --only Java").needs("etcd, clients-java").whole_in_test(),
+    store("clients, Node", 1, "clients --only Node").needs("etcd, clients-node").whole_in_test(),
+    store("clients, Python", 1, "clients --only Python")
+        .needs("etcd, clients-python")
+        .whole_in_test(),
+    store("clients, Patroni", 1, "clients --only Patroni")
+        .needs("etcd, clients-python")
+        .whole_in_test(),
+    store("clients, Rust", 1, "clients --only Rust").needs("etcd, clients-rust"),
+    script("packages, unpacked", 1, "jepsen-like-tests/packages/unpacked.sh")
+        .needs("root, kubectl")
+        .whole_in_test()
+        .in_release(),
+    script("packages, Debian", 4, "jepsen-like-tests/packages/debian.sh")
+        .needs("root, kubectl")
+        .in_release(),
+    on_nodes("packages, image", 2, "jepsen-like-tests/packages/image.sh").in_release(),
+    on_nodes("packages, nodes", 5, "jepsen-like-tests/packages/nodes.sh").in_release(),
+    script("cargo install", 30, "jepsen-like-tests/packages/cargo-install.sh")
+        .needs("root, kubectl"),
+    kubernetes("extreme values, 1 of 3", 30, "extremes --shard 1/3")
+        .needs("etcd")
+        .sample("extremes --sample 600"),
+    kubernetes("extreme values, 2 of 3", 30, "extremes --shard 2/3").needs("etcd"),
+    kubernetes("extreme values, 3 of 3", 30, "extremes --shard 3/3").needs("etcd"),
+    kubernetes("request cost, 1 of 2", 30, "cost --shard 1/2").on_release_build(),
+    kubernetes("request cost, 2 of 2", 30, "cost --shard 2/2").on_release_build(),
+    Suite::new("documents", 2, Runner::Xtask, "readme").needs("etcd, kubectl").whole_in_test(),
+    kubernetes("Kubernetes conversations", 10, "diff --random 8000").in_release_with("diff"),
+    kubernetes("Kubernetes conversations in protobuf", 6, "diff --protobuf --random 2000")
+        .in_release_with("diff --protobuf"),
+    kubernetes("Kubernetes door", 3, "door").in_release(),
+    kubernetes("Kubernetes bad input", 1, "bad-input").whole_in_test().in_release(),
+    kubernetes("Kubernetes webhooks", 2, "webhooks --random 300").sample("webhooks").in_release(),
+    kubernetes("Kubernetes recorded answers", 1, "record --check").whole_in_test(),
+    kubernetes("kubectl transcripts", 4, "kubectl").in_release(),
+    kubernetes("ecosystem", 5, "ecosystem").needs("etcd, ecosystem"),
+    script("envtest", 4, "jepsen-like-tests/ecosystem/envtest/run.sh").needs("kubectl"),
+    kubernetes("take-over", 5, "take-over").needs("etcd, ecosystem"),
+    kubernetes("swap cells", 5, "swap"),
+    kubernetes("controller scenarios", 30, "controllers --random 130")
+        .sample("controllers --sample")
+        .in_release_with("controllers"),
+    // An address that a fault leaves without its Service is freed after 90 s.
+    kubernetes("controllers with faults", 30, "controllers --faults --random 40 --patience 150"),
+    on_nodes("one node", 6, "jepsen-like-tests/cluster/node/one-machine.sh"),
+    on_nodes("two nodes", 6, "jepsen-like-tests/cluster/node/two-machines.sh"),
+    on_nodes("node faults", 10, "jepsen-like-tests/cluster/node/faults.sh"),
+    on_nodes("node footprint", 4, "jepsen-like-tests/cluster/node/footprint.sh").on_release_build(),
+    on_nodes("containers", 1, "jepsen-like-tests/cluster/node/sample.sh").whole_in_test(),
+    on_nodes("streams", 3, "jepsen-like-tests/cluster/streams.sh"),
+    on_nodes("pages with containers", 30, "jepsen-like-tests/cluster/pages.sh"),
+    kubernetes("walk", 2, "walk"),
+    kubernetes("control plane", 5, "control-plane"),
 ];
 
-impl Suite {
-    /// The stage to run; none where this extent leaves the suite out.
-    pub(crate) fn stage(
-        &self,
-        root: &Path,
-        target: &Path,
-        extent: Extent,
-    ) -> Result<Option<Stage>> {
-        let arguments = if extent == Extent::Whole { Some(self.whole) } else { self.sample };
-        let Some(arguments) = arguments else { return Ok(None) };
-        let program = match self.runner {
-            Runner::Harness => built(target, "engram-harness"),
-            Runner::Kubernetes => built(target, "engram-kubernetes"),
-            Runner::Script => PathBuf::from("env"),
-            Runner::Xtask => std::env::current_exe().context("finding xtask itself")?,
-            Runner::Package(program) => {
-                // With the features of `cargo test`, so that what it compiled serves here too.
-                let build =
-                    ["build", "--quiet", "--locked", "--workspace", "--tests", "--bin", program];
-                ensure!(plain(root, "cargo", &build)?, "{program} did not build");
-                target.join("debug").join(program)
-            }
-        };
-        Ok(Some(Stage::program(self.name, &program, arguments)))
-    }
+/// The budgets of the suites in one part of `make long` add up to at most this many minutes.
+const PART_MINUTES_MAX: u64 = 35;
 
-    /// Whether no other suite may run at the same time: it measures, or opens thousands of ports.
-    pub(crate) fn runs_alone(&self) -> bool {
-        matches!(self.whole[0], "bench" | "cost" | "silent")
-    }
-
-    /// Whether `make long PART=…` means this suite.
-    pub(crate) fn is_called(&self, part: &str) -> bool {
-        self.name.to_lowercase().contains(&part.to_lowercase())
-    }
+/// Returns each suite with the number of its part, which starts at 1.
+pub(crate) fn with_parts() -> Vec<(u32, &'static Suite)> {
+    let (mut part, mut minutes) = (1, 0);
+    let number = |suite: &'static Suite| {
+        if minutes + suite.budget_minutes > PART_MINUTES_MAX {
+            (part, minutes) = (part + 1, 0);
+        }
+        minutes += suite.budget_minutes;
+        (part, suite)
+    };
+    SUITES.iter().map(number).collect()
 }
 
-/// A program of the suites, built beside the binary.
-pub(crate) fn built(target: &Path, program: &str) -> PathBuf {
-    target.join(super::PROFILE).join(program)
+/// Returns the suites that these words select: by the number of their part, or by their name.
+///
+/// *Errors*: a word selects no suite.
+pub(crate) fn select(words: &[String]) -> anyhow::Result<Vec<&'static Suite>> {
+    let matches = |word: &str, part: u32, suite: &Suite| match word.parse::<u32>() {
+        Ok(number) => number == part,
+        Err(_) => suite.name.to_lowercase().contains(&word.to_lowercase()),
+    };
+    let mut suites = with_parts();
+    for word in words {
+        let is_known = suites.iter().any(|(part, suite)| matches(word, *part, suite));
+        anyhow::ensure!(is_known, "{word:?} selects no suite; `make long PART=list` lists them");
+    }
+    suites.retain(|(part, it)| words.is_empty() || words.iter().any(|w| matches(w, *part, it)));
+    Ok(suites.into_iter().map(|(_, suite)| suite).collect())
 }
 
 #[cfg(test)]
 mod tests {
+    use super::super::Tier;
     use super::*;
 
+    fn names(words: &[&str]) -> anyhow::Result<Vec<&'static str>> {
+        let words: Vec<String> = words.iter().map(|&word| word.to_owned()).collect();
+        Ok(select(&words)?.iter().map(|suite| suite.name).collect())
+    }
+
     #[test]
-    fn a_sample_is_no_other_suite_than_the_whole() {
+    fn every_tier_runs_the_same_command_of_a_suite() {
         for suite in SUITES {
-            let first = suite.sample.map(|sample| sample[0]);
-            assert!(first.is_none_or(|first| first == suite.whole[0]), "{}", suite.name);
+            let command = |tier| suite.arguments_in(tier).map(|arguments| arguments[0]);
+            for tier in [Tier::Test, Tier::Release] {
+                let is_same = command(tier).is_none() || command(tier) == command(Tier::Long);
+                assert!(is_same, "{}", suite.name);
+            }
         }
     }
 
     #[test]
-    fn a_part_is_found_by_any_of_its_words() {
-        let called =
-            |part| SUITES.iter().filter(|it| it.is_called(part)).map(|it| it.name).collect();
-        let drills: Vec<&str> = called("drills");
-        assert_eq!(drills, ["member drills"]);
-        let differential: Vec<&str> = called("Differential");
-        assert_eq!(differential, ["differential, keys", "differential"]);
+    fn a_suite_is_selected_by_any_word_of_its_name() {
+        assert_eq!(names(&["drills"]).unwrap(), ["member drills"]);
+        assert_eq!(names(&["Differential"]).unwrap(), ["differential, keys", "differential"]);
+    }
+
+    #[test]
+    fn a_word_that_selects_nothing_is_rejected() {
+        assert!(names(&["drills", "drils"]).is_err());
+        assert!(names(&["0"]).is_err());
+    }
+
+    #[test]
+    fn the_parts_hold_every_suite_once_and_keep_to_their_budget() {
+        let mut all = Vec::new();
+        for part in 1..=with_parts().last().unwrap().0 {
+            let suites = select(&[part.to_string()]).unwrap();
+            assert!(suites.iter().map(|it| it.budget_minutes).sum::<u64>() <= PART_MINUTES_MAX);
+            all.extend(suites.iter().map(|it| it.name));
+        }
+        assert_eq!(all, names(&[]).unwrap());
     }
 }

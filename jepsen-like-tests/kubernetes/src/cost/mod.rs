@@ -13,7 +13,7 @@ use rand::SeedableRng;
 use rand::seq::SliceRandom;
 use rand_chacha::ChaCha8Rng;
 
-use crate::fields;
+use crate::fields::{self, shard::Shard};
 use crate::process::Programs;
 use crate::sides::Api;
 use cases::CostCase;
@@ -40,6 +40,9 @@ pub struct CostFlags {
     /// `*` matches any text. The flag can be repeated.
     #[arg(long)]
     only: Vec<String>,
+    /// Take only one part of the cases, such as `2/3`.
+    #[arg(long, default_value = "1/1")]
+    shard: Shard,
     /// Measure only so many of the cases, chosen at random.
     #[arg(long)]
     sample: Option<usize>,
@@ -70,6 +73,7 @@ pub async fn run(programs: &Programs, flags: &CostFlags) -> Result<()> {
         let patterns: Vec<_> = flags.only.iter().map(|only| format!("*{only}*")).collect();
         cases.retain(|case| patterns.iter().any(|it| programs::glob(it, &case.name())));
     }
+    flags.shard.retain(&mut cases);
     ensure!(!cases.is_empty(), "no case has such a name");
     println!("{} cases of {} and {} bytes", cases.len(), flags.bytes / 10, flags.bytes);
     if let Some(count) = flags.sample {

@@ -20,7 +20,10 @@ use crate::fields::request::{JsonRequest, ObjectName};
 const OBJECTS_MAX: usize = 32;
 
 /// The messages of server errors that kube-apiserver returns too, each with the reason.
-const EXPECTED_SERVER_ERRORS: &[(&str, &str)] = &[];
+const EXPECTED_SERVER_ERRORS: &[(&str, &str)] = &[(
+    "resourceVersion should not be set on objects to be created",
+    "kube-apiserver's storage layer returns a plain error, which becomes a 500",
+)];
 
 /// The encodings in which the stored objects are listed.
 const LIST_ENCODINGS: [&str; 3] =

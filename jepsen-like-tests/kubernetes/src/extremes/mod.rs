@@ -15,6 +15,7 @@ use rand::seq::{IndexedRandom, index};
 use rand_chacha::ChaCha8Rng;
 use schema::types::Shape;
 
+use crate::fields::shard::Shard;
 use crate::fields::{self, FieldPath};
 use crate::process::Programs;
 use batch::{Admission, CaseBatch};
@@ -37,6 +38,9 @@ pub struct ExtremesFlags {
     /// Send only so many of the values, chosen at random.
     #[arg(long)]
     sample: Option<usize>,
+    /// Take only one part of the cases, such as `2/3`.
+    #[arg(long, default_value = "1/1")]
+    shard: Shard,
     /// Send only the cases whose name contains this, such as `v1/Job spec.parallelism = 0`.
     /// `*` matches any text. The flag can be repeated.
     #[arg(long)]
@@ -64,7 +68,8 @@ impl ExtremeCase<'_> {
 /// Runs the suite.
 pub async fn run(programs: &Programs, flags: &ExtremesFlags) -> Result<()> {
     let paths = fields::all();
-    let cases = choose_cases(&paths, flags);
+    let mut cases = choose_cases(&paths, flags);
+    flags.shard.retain(&mut cases);
     ensure!(!cases.is_empty(), "no case has such a name");
     println!("{} values; the schema has {} writable fields", cases.len(), paths.len());
     if flags.explain {
@@ -79,6 +84,9 @@ pub async fn run(programs: &Programs, flags: &ExtremesFlags) -> Result<()> {
         (batch, rest) = rest.split_at(admissions.len());
         for (case, admission) in batch.iter().zip(admissions) {
             tally.count(case, admission);
+        }
+        if runner.batches.is_multiple_of(BATCHES_PER_CLUSTER * 5) {
+            println!("{} of {} values sent", tally.sent, cases.len());
         }
         let Some(failure) = failure else { continue };
         let is_new = !tally.failures.contains_key(&signature(&failure));
@@ -129,11 +137,14 @@ fn is_numeric(shape: &Shape) -> bool {
     matches!(scalar, Int32 | Int64 | Float64 | Time | MicroTime | Duration | Quantity | IntOrString)
 }
 
-/// Returns a failure's text without the numbers that differ between its occurrences.
+/// Returns a failure's text without the numbers and paths that differ between its occurrences.
 fn signature(failure: &str) -> String {
     match failure.split_once("panicked at ") {
         Some((_, location)) => location.split(' ').next().unwrap_or_default().to_owned(),
-        None => failure.chars().filter(char::is_ascii_alphabetic).take(160).collect(),
+        None => {
+            let message = failure.split(" (in response to ").next().unwrap_or_default();
+            message.chars().filter(char::is_ascii_alphabetic).take(160).collect()
+        }
     }
 }
 

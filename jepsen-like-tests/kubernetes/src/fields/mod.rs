@@ -6,6 +6,7 @@
 mod examples;
 pub(crate) mod items;
 pub(crate) mod request;
+pub(crate) mod shard;
 
 use std::sync::LazyLock;
 
