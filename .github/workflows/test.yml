@@ -1,0 +1,59 @@
+name: test
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+  workflow_dispatch:
+    inputs:
+      part:
+        description: A part of `make long` to run in place of `make test`
+        default: ""
+
+permissions:
+  contents: read
+
+concurrency:
+  group: ${{ github.ref }}-${{ inputs.part }}
+  cancel-in-progress: ${{ github.event_name == 'pull_request' }}
+
+jobs:
+  test:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 180
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0
+          persist-credentials: false
+
+      - uses: actions/setup-go@v6
+        with:
+          go-version-file: jepsen-like-tests/peers/etcd/go.mod
+          cache: false
+
+      - name: Install the Rust version of Cargo.toml
+        run: |
+          version=$(sed -n 's/^rust-version = "\(.*\)"$/\1/p' Cargo.toml)
+          rustup toolchain install "$version" --profile minimal --component clippy,rustfmt
+          rustup default "$version"
+
+      - name: Restore RocksDB and the third-party programs
+        uses: actions/cache@v4
+        with:
+          path: |
+            ~/.cache/engram/*
+            !~/.cache/engram/target
+            !~/.cache/engram/source*
+          key: engram-${{ hashFiles('Cargo.lock', 'build/fetch/**', 'jepsen-like-tests/**/go.sum') }}
+          restore-keys: engram-
+
+      # The tests of packages and nodes need root, for their namespaces.
+      - name: Test
+        env:
+          PART: ${{ inputs.part }}
+        run: |
+          target=(test)
+          [ -z "$PART" ] || target=(long "PART=$PART")
+          sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" make "${target[@]}"
+          sudo chown -R "$USER" ~/.cache/engram
