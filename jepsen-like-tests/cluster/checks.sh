@@ -29,9 +29,9 @@ begin_suite() {
   if ! in_sandbox; then
     [ "$(id -u)" = 0 ] || not_run "containers need root"
     unshare --net --mount true || not_run "this machine allows no namespaces"
-    if ! "$root/build/node.sh" --check; then
-      [ "${NODE_PROGRAMS:-}" != present ] || not_run "the programs of a node are missing; build/node.sh gets them"
-      "$root/build/node.sh"
+    if ! "$root/build/fetch.sh" --check node; then
+      [ "${NODE_PROGRAMS:-}" != present ] || not_run "the programs of a node are missing; build/fetch.sh node gets them"
+      "$root/build/fetch.sh" node
     fi
     busybox_image >/dev/null
     exec "$cluster/sandbox.sh" "$(realpath "$0")" "${@:2}"

@@ -6,6 +6,5 @@ suite="pages with containers"
 unshare --net --mount true || not_run "this machine allows no namespaces"
 command -v micromamba >/dev/null || not_run "Traefik, Helm and kustomize need micromamba"
 cd "$root"
-build/node.sh
-build/addons.sh
+build/fetch.sh node addons
 exec cargo xtask readme --sandbox "$@"

@@ -69,8 +69,7 @@ if [ "$mode" != report ]; then
     printf 'NOT RUN: conformance: containers need root and namespaces\n'
     exit
   fi
-  "$here/../../build/node.sh"
-  "$here/../../build/conformance.sh"
+  "$here/../../build/fetch.sh" conformance
 fi
 work=$(mktemp -d) results=$(realpath -m "$results")
 trap 'rm -rf "$work"' EXIT

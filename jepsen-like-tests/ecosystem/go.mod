@@ -1,4 +1,4 @@
-// The Go programs of the ecosystem suite; build/ecosystem.sh builds them.
+// The Go programs of the ecosystem suite; `build/fetch.sh ecosystem` builds them.
 module engram.example/ecosystem
 
 go 1.26.0

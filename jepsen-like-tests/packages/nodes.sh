@@ -2,7 +2,7 @@
 # Real nodes join the packaged control plane with its default settings, and run containers.
 . "$(dirname "$0")/steps.sh"
 prepare "packages, nodes" systemd python3
-in_sandbox || "$root/build/node.sh"
+in_sandbox || "$root/build/fetch.sh" node
 busybox=$(. "$cluster/image.sh" && busybox_image)
 enter_sandbox deb
 

@@ -159,7 +159,7 @@ async fn on_both(
 ) -> Result<ClientsOutcome> {
     let mut outcome = ClientsOutcome::default();
     let home = cache.join(library.language);
-    if !home.join("stamp").is_file() {
+    if !cache.with_file_name(format!("fetch/clients-{}.stamp", library.language)).is_file() {
         outcome.failed.push(not_fetched(library));
         return Ok(outcome);
     }
@@ -266,13 +266,12 @@ mod tests {
     #[test]
     fn each_folder_of_programs_is_fetched_and_driven() {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-        let script =
-            std::fs::read_to_string(root.join("../build/clients.sh")).expect("it is there");
+        let table = include_str!("../../../build/fetch/table");
         let folders = std::fs::read_dir(root.join("clients")).expect("it is there");
         for folder in folders {
             let folder = folder.expect("read").file_name().into_string().expect("a plain name");
             assert!(LIBRARIES.iter().any(|it| it.language == folder), "{folder} is not driven");
-            assert!(script.contains(&format!("\none {folder} ")), "{folder} is not fetched");
+            assert!(table.contains(&format!("\nclients-{folder} ")), "{folder} is not fetched");
         }
     }
 

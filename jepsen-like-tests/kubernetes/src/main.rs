@@ -71,7 +71,7 @@ enum Suite {
     Controllers(ScenarioFlags),
     /// Measure our controllers and scheduler beside the real ones.
     BenchControllers(BenchSizes),
-    /// Run Helm, operators and other projects; `build/ecosystem.sh` builds them.
+    /// Run Helm, operators and other projects; `build/fetch.sh ecosystem` builds them.
     Ecosystem {
         /// Which API server.
         #[arg(long, value_enum, default_value = "ours")]

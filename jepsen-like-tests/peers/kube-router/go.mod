@@ -1,4 +1,4 @@
-// The NetworkPolicy plugin that build/addons.sh builds. Its libraries have the versions of ../kubernetes, so that Go compiles them once.
+// The NetworkPolicy plugin that `build/fetch.sh addons` builds. Its libraries have the versions of ../kubernetes, so that Go compiles them once.
 module engram.example/peers/kube-router
 
 go 1.26.0

@@ -48,10 +48,10 @@ pub struct KnownFaults {
     pub failed: Vec<String>,
 }
 
-/// Where `build/old-etcd.sh` puts Debian's etcd.
+/// Where `build/fetch.sh old-etcd` puts Debian's etcd.
 fn old_etcd() -> Result<PathBuf> {
     let program = programs::cache()?.join("old-etcd/usr/bin/etcd");
-    ensure!(program.is_file(), "{} is missing: build/old-etcd.sh fetches it", program.display());
+    ensure!(program.is_file(), "{} is missing: run `build/fetch.sh old-etcd`", program.display());
     Ok(program)
 }
 

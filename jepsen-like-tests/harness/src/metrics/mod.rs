@@ -50,7 +50,7 @@ pub async fn run(
         None => programs::cache()?.join("prometheus/usr/bin/prometheus"),
     };
     if !program.is_file() {
-        bail!("{} is missing: build/prometheus.sh fetches it", program.display());
+        bail!("{} is missing: run `build/fetch.sh prometheus`", program.display());
     }
     let mut members = process::cluster(programs, ServerKind::Engram, folder, 3, &[])?;
     for member in &mut members {

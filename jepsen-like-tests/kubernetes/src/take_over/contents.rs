@@ -25,7 +25,7 @@ pub(super) async fn install_projects(cluster: &ControlPlane<'_>) -> Result<()> {
         "gateway-api/examples/standard",
     ]
     .map(|folder| format!("--filename={}", projects.join(folder).display()));
-    ensure!(projects.join("gateway-api").exists(), "run `build/ecosystem.sh go` first");
+    ensure!(projects.join("gateway-api").exists(), "run `build/fetch.sh ecosystem` first");
     cluster.kubectl(&["apply", "--server-side", &certificates, &gateways], "").await?;
     retry(cluster, &["apply", "--server-side", "--recursive", &examples], "").await
 }
