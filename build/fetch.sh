@@ -71,6 +71,7 @@ run_recipe() {
     apt-get update -qq
     DEBIAN_FRONTEND=noninteractive apt-get -o DPkg::Lock::Timeout=600 install -y -qq --no-install-recommends "${packages[@]}"
   fi
+  # Another process may have fetched the row while this one waited for the lock.
   if is_current; then return; fi
   log "fetching ($description)"
   rm -f "$state.stamp"
@@ -96,19 +97,17 @@ fetch() {
   stamp=$(compute_stamp | sha256sum) started=$SECONDS || exit 1
   if is_current && has_packages; then return; fi
   [ "$mode" != --check ] || exit 1
-  mkdir -p "$cache/fetch"
-  {
-    flock 9
-    rm -f "$state.reason"
-    (set -e && shopt -s inherit_errexit; run_recipe) &>"$state.log" </dev/null 9>&-
-    result[$name]=$?
-    if [ -e "$state.reason" ]; then
-      result[$name]=3 reasons+=("$name: $(cat "$state.reason")")
-    elif [ "${result[$name]}" != 0 ]; then
-      tail -n 20 "$state.log" >&2
-      result[$name]=1 failures+=("$name: failed; see $state.log")
-    fi
-  } 9>"$state.lock" || exit 1
+  mkdir -p "$cache/fetch" && exec 9>"$state.lock" && flock 9 || exit 1
+  rm -f "$state.reason"
+  (set -e && shopt -s inherit_errexit; run_recipe) &>"$state.log" </dev/null 9>&-
+  result[$name]=$?
+  if [ -e "$state.reason" ]; then
+    result[$name]=3 reasons+=("$name: $(cat "$state.reason")")
+  elif [ "${result[$name]}" != 0 ]; then
+    tail -n 20 "$state.log" >&2
+    result[$name]=1 failures+=("$name: failed; see $state.log")
+  fi
+  exec 9>&-
 }
 
 mode=

@@ -93,5 +93,5 @@ for linter in shellcheck go ruff-mypy eslint; do
     if "lint_${linter//-/_}" "$file" </dev/null; then passed=$((passed + 1)); else fail "$file"; fi
   done <<<"${files[$linter]%$'\n'}"
 done
-echo "suite linters: $passed passed, $failed failed"
+[ $((passed + failed)) = 0 ] || echo "suite linters: $passed passed, $failed failed"
 [ "$failed" = 0 ]
