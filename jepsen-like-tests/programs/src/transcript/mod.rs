@@ -174,7 +174,7 @@ impl Transcript {
             None => Stdio::null(),
         });
         let Ok(output) = tokio::time::timeout(self.patience, command.output()).await else {
-            let stderr = format!("did not end in {} s", self.patience.as_secs());
+            let stderr = format!("timed out in {}", side.folder.display());
             return Ok(WatchOutput { code: None, stdout: Vec::new(), stderr: stderr.into_bytes() });
         };
         let output = output.with_context(|| format!("starting {}", self.program.display()))?;
