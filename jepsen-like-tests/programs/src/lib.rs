@@ -176,6 +176,7 @@ impl Programs {
 ///
 /// *Errors*: something failed; the command that repeats it stands in the message.
 pub fn finish(suite: &str, passed: u64, failed: u64, again: &str) -> Result<()> {
+    anyhow::ensure!(passed + failed > 0, "{suite} checked nothing; again: {again}");
     println!("suite {suite}: {passed} passed, {failed} failed");
     if failed > 0 {
         bail!("{failed} of {} failed; again: {again}", passed + failed);
