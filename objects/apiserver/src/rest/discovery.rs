@@ -140,7 +140,7 @@ impl Discovery {
 
     /// The paths of all groups and versions, for `/`.
     pub(crate) fn paths(&self) -> Vec<String> {
-        let mut paths = vec!["/api".to_owned(), "/apis".to_owned(), "/apis/".to_owned()];
+        let mut paths = vec!["/apis".to_owned(), "/apis/".to_owned()];
         for group in &self.groups {
             let root = match group.name.as_str() {
                 "" => "/api".to_owned(),
