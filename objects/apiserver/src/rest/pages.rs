@@ -175,6 +175,7 @@ fn paths(door: &ApiState, ask: &RequestInfo, discovery: &Discovery) -> Result<An
     let mut paths = discovery.paths();
     paths.extend(door.health.paths());
     paths.extend(["/metrics", "/openapi/v3", "/openapi/v3/", "/version"].map(str::to_owned));
+    paths.push("/openapi/v2".to_owned());
     if door.registry.issuer().is_some_and(|it| it.configuration(&door.address).is_some()) {
         let pages = ["/.well-known/openid-configuration", "/openid/v1/jwks"];
         paths.extend(pages.map(str::to_owned));
