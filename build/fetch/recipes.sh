@@ -137,9 +137,8 @@ get_old_etcd() {
 }
 
 get_prometheus() {
-  local program=$cache/prometheus/usr/bin/prometheus
-  [ -x "$program" ] || unpack_deb "$cache/prometheus" prometheus
-  provides "$program"
+  unpack_deb "$cache/prometheus" prometheus
+  provides "$cache/prometheus/usr/bin/prometheus"
 }
 
 # The tests read Go's module cache. The links only show whether the modules are still there.
