@@ -142,7 +142,7 @@ get_prometheus() {
 }
 
 # The tests read Go's module cache. The links only show whether the modules are still there.
-get_cel_tests() { link_modules "$cache/cel-tests" peers/kubernetes cel.dev/expr k8s.io/{apiextensions-apiserver,kubernetes}; }
+get_cel_tests() { link_modules "$cache/cel-tests" peers/kubernetes cel.dev/expr k8s.io/{api,apiextensions-apiserver,kubernetes}; }
 
 get_cargo_deny() {
   local home=$cache/tools/cargo-deny version=0.19.0
