@@ -44,7 +44,7 @@ pub(super) fn check(flags: &HostFlags) -> Result<()> {
     }
     if !releases.is_empty() {
         let names = releases.join(", ");
-        steps.push(format!("put {names} on the PATH (from their releases, or build/fetch.sh node)"));
+        steps.push(format!("put {names} on the PATH (from a release, or `make fetch WHAT=node`)"));
     }
     if flags.uses_ipvs() && !Path::new("/proc/net/ip_vs").exists() {
         steps.push("load IPVS with `modprobe ip_vs`, or use --proxy-mode iptables".to_owned());
