@@ -20,10 +20,14 @@ use crate::fields::request::{JsonRequest, ObjectName};
 const OBJECTS_MAX: usize = 32;
 
 /// The messages of server errors that kube-apiserver returns too, each with the reason.
-const EXPECTED_SERVER_ERRORS: &[(&str, &str)] = &[(
-    "resourceVersion should not be set on objects to be created",
-    "kube-apiserver's storage layer returns a plain error, which becomes a 500",
-)];
+const EXPECTED_SERVER_ERRORS: &[(&str, &str)] = &[
+    (
+        "resourceVersion should not be set on objects to be created",
+        "kube-apiserver's storage layer returns a plain error, which becomes a 500",
+    ),
+    ("Error: target.name: Required value", "the errors of a Binding's validation become a 500"),
+    ("Error: target.kind: Unsupported value", "the errors of a Binding's validation become a 500"),
+];
 
 /// The encodings in which the stored objects are listed.
 const LIST_ENCODINGS: [&str; 3] =
