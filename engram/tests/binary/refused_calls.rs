@@ -155,7 +155,7 @@ async fn in_the_clear_and_on_ports_of_grpc_alone_refusals_are_grpcs_own_as_with_
         "200 12 unknown service no.Service",
     ];
     assert_says(&replies, &refused);
-    let split = pair(&folder.path().join("split"), "http", true, "").await.expect("as before");
+    let split = pair(&folder.path().join("split"), "http", true, "").await;
     let ports = [split[0].port, split[1].port];
     assert_says(&equal(ports, None, ASKS).await, &refused);
     // That port serves no pages.
@@ -183,7 +183,6 @@ async fn where_tls_is_shared_with_pages_refusals_are_pages_as_with_etcd() {
     );
     assert_says(&equal(ports, Some(&ca), PAGES).await, &["200  {\"health\":\"true\""]);
     let split = pair(&folder.path().join("split"), "https", true, &more).await;
-    let split = split.expect("as before");
     let ports = [split[0].port, split[1].port];
     let replies = equal(ports, Some(&ca), ASKS).await;
     assert_says(&replies, &["415 3 invalid gRPC request content-type \"application/grpcx\""]);
