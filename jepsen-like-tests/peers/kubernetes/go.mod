@@ -1,4 +1,4 @@
-// The Kubernetes programs Engram is compared with, pinned; built on demand by `make peers-kubernetes`.
+// The Kubernetes programs Engram is compared with, pinned; `build/fetch.sh kubernetes` builds them.
 // k8s.io/kubernetes requires its parts at v0.0.0, so each is replaced by the release published with it.
 module engram.example/peers/kubernetes
 

@@ -1,4 +1,4 @@
-// kube-proxy and CoreDNS, built by build/node.sh. The versions are those of ../kubernetes, so that Go compiles a package once.
+// kube-proxy and CoreDNS, built by `build/fetch.sh node`. The versions are those of ../kubernetes, so that Go compiles a package once.
 // k8s.io/kubernetes requires its parts at v0.0.0, so each is replaced by the release published with it.
 module engram.example/peers/node
 
