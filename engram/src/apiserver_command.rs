@@ -132,9 +132,7 @@ impl ApiServerSetup {
         options.token_file = given.last("token-auth-file").map(PathBuf::from);
         token_flags::read(&mut given, &mut options)?;
         options.audit = audit_flags::open(&mut given)?;
-        if let Some(range) = given.last("service-cluster-ip-range") {
-            options.service_cidr = range.to_owned();
-        }
+        read_service_range(&mut given, &mut options);
         options.fairness = given.is_on("enable-priority-and-fairness", true);
         options.reads_max = given.parsed("max-requests-inflight")?.unwrap_or(options.reads_max);
         let writes_max = given.parsed("max-mutating-requests-inflight")?;
@@ -169,6 +167,20 @@ fn read_connections_and_apis(given: &mut GivenFlags, options: &mut Options) -> R
         given.warnings.push(format!("--runtime-config={key} has no effect: there is no such API"));
     }
     Ok(())
+}
+
+/// Takes the first range of a dual-stack pair, and warns about the second.
+fn read_service_range(given: &mut GivenFlags, options: &mut Options) {
+    let Some(ranges) = given.last("service-cluster-ip-range") else { return };
+    let (first, rest) = ranges.split_once(',').unwrap_or((ranges, ""));
+    options.service_cidr = first.to_owned();
+    if !rest.is_empty() {
+        let warning = format!(
+            "--service-cluster-ip-range: {rest} is ignored: Services get IPv4 addresses from \
+             {first} only"
+        );
+        given.warnings.push(warning);
+    }
 }
 
 fn store_options(given: &GivenFlags) -> Result<EtcdOptions, String> {

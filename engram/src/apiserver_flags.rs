@@ -41,7 +41,11 @@ pub(crate) const HONOURED: &[Flag] = &[
         "the CAs of client certificates; with a serving certificate of one's own, the only ones",
     ),
     works("token-auth-file", "bearer tokens: token,user,uid,\"group1,group2\""),
-    works("service-cluster-ip-range", "the range of service addresses (10.0.0.0/24)"),
+    works(
+        "service-cluster-ip-range",
+        "the IPv4 range of Services (10.0.0.0/24). IPv6 is not supported: a second range is \
+         ignored with a warning, and an IPv6 range in first place stops the start",
+    ),
     works(
         "enable-priority-and-fairness",
         "whether priority levels share the sum of the next two limits, with queues (true)",

@@ -320,3 +320,20 @@ async fn controllers_finish_the_deletions_that_a_failure_interrupted() {
     it.kubectl.until("get endpoints lost", "NotFound").await;
     it.kubectl.ok("get endpoints lock").await;
 }
+
+#[tokio::test]
+async fn the_api_server_warns_that_it_ignores_a_second_service_range() {
+    let (folder, port) = (tempfile::tempdir().expect("a folder"), free_ports());
+    let _store = Process::dev(&folder.path().join("store"), port, &["--no-kubernetes"]).await;
+    let words = [
+        "apiserver",
+        &format!("--etcd-servers=http://127.0.0.1:{port}"),
+        "--bind-address=127.0.0.1",
+        &format!("--secure-port={}", port + 100),
+        &format!("--cert-dir={}", folder.path().join("api").display()),
+        "--service-cluster-ip-range=10.0.0.0/24,fd00::/108",
+    ];
+    let child = command(engram(), &words).spawn().expect("it starts");
+    let warning = "fd00::/108 is ignored: Services get IPv4 addresses from 10.0.0.0/24 only";
+    Process::said(child, port + 100, warning).await;
+}
