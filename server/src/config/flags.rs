@@ -279,7 +279,7 @@ pub const FLAGS: &[Flag] = &[
         "there is no file to defragment at the start"),
     works("max-learners", Unsigned, "1", "Maximum number of learners."),
     ignored("compaction-sleep-interval", Duration, "10ms", OWN_STEPS),
-    ignored("downgrade-check-time", Duration, "5s", "downgrade is not supported"),
+    ignored("downgrade-check-time", Duration, "5s", "a downgrade changes no version"),
     ignored("snapshot-catchup-entries", Unsigned, "5000",
         "the log kept for slow members is bounded in bytes"),
     works("force-new-cluster", Bool, "false",
