@@ -257,6 +257,8 @@ impl PageRun {
         let data = data.display();
         let dev = format!("--client-port {etcd} --kube-port {kube} --data-dir {data}");
         let make = format!("make --no-print-directory -C {} run ARGS='{dev}'", self.root.display());
+        // A command that the page marks with this comment must fail.
+        let commands = &commands.replace(" # fails", " && exit 1 || true");
         let commands = if self.is_in_sandbox {
             format!("{}\n{commands}", sandbox::PRELUDE)
         } else {
@@ -460,6 +462,7 @@ intro\n<!-- run: until \"ready\" -->\n```sh\nmake run\n```\n\n```sh\nengram ctl 
     fn a_page_fails_when_they_do_not() {
         assert!(!page_passes("<!-- run: unseen false -->\n```sh\ntrue\n```\n"));
         assert!(!page_passes("```sh\nfalse\n```\n"));
+        assert!(!page_passes("```sh\ntrue  # fails\n```\n"));
         assert!(!page_passes("```sh\necho a\n```\n```text\nb\n```\n"));
         assert!(!page_passes("<!-- run: until \"ready\" -->\n```sh\necho never\n```\n"));
         assert!(!page_passes("<!-- run: dry -->\n```sh\nmake nothing\n```\n"));
