@@ -1,170 +1,98 @@
-//! The data that the released version wrote and the names that it uses keep working.
+//! The data that released versions wrote, and the names that they had, keep working.
+//!
+//! Each release has a folder in `tests/released`. If `RECORD_VERSION` and `RECORD_BINARY` are set,
+//! each test first records its part of that folder from that binary. The README there has details.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
+mod kubernetes;
+mod names;
+mod store;
 
-use serde_json::{Value, json};
-use server::config::FLAGS;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use std::path::{Path, PathBuf};
 
-use crate::config::plain_http;
-use crate::support::{Process, command, free_ports, run};
-use crate::tls::{engram_server, flags};
+use crate::support::{PATIENCE, command};
 
-/// What a member of the released version was asked. Its data directory, as `kill -9` left it, is in
-/// `data.tgz`; `tar --sparse` packed it.
-const HISTORY: &str = include_str!("../released/history.txt");
 const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/released");
+/// The only release whose folder has nothing but its names and a single member.
+const FIRST_VERSION: &str = "0.1.0";
 
-/// Sends a request to the JSON gateway, as a user or anonymously.
-async fn ask(port: u16, path: &str, body: &str, token: &str) -> Value {
-    let stream = tokio::net::TcpStream::connect(("127.0.0.1", port)).await;
-    let mut stream = stream.expect("open");
-    let length = body.len();
-    let request = format!(
-        "POST /v3/{path} HTTP/1.0\r\nHost: a\r\nAuthorization: {token}\r\nContent-Length: \
-         {length}\r\n\r\n{body}"
-    );
-    stream.write_all(request.as_bytes()).await.expect("sent");
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).await.expect("text");
-    let (head, body) = answer.split_once("\r\n\r\n").expect("an answer of HTTP");
-    assert!(head.contains(" 200 "), "{path}: {answer}");
-    serde_json::from_str(body).expect("JSON")
+/// The folder of one released version.
+struct Release {
+    version: String,
 }
 
-async fn root(port: u16) -> String {
-    let user = json!({"name": "root", "password": "root's word"}).to_string();
-    let answer = ask(port, "auth/authenticate", &user, "").await;
-    answer["token"].as_str().expect("a token").to_owned()
+impl Release {
+    fn all() -> Vec<Self> {
+        let entries = std::fs::read_dir(FOLDER).expect("the folder of releases").flatten();
+        let folders = entries.filter(|entry| entry.path().is_dir());
+        let versions = folders.map(|entry| entry.file_name().to_string_lossy().into_owned());
+        let all: Vec<Self> = versions.map(|version| Release { version }).collect();
+        assert!(all.len() >= 2, "releases are missing in {FOLDER}");
+        all
+    }
+
+    fn all_but_first() -> impl Iterator<Item = Self> {
+        Self::all().into_iter().filter(|release| release.version != FIRST_VERSION)
+    }
+
+    /// Returns the release that the environment asks to record, and its binary.
+    fn to_record() -> Option<(Self, PathBuf)> {
+        let release = Release { version: std::env::var("RECORD_VERSION").ok()? };
+        let binary = PathBuf::from(std::env::var_os("RECORD_BINARY").expect("RECORD_BINARY"));
+        assert!(binary.is_absolute(), "RECORD_BINARY must be an absolute path");
+        std::fs::create_dir_all(release.path("")).expect("created");
+        Some((release, binary))
+    }
+
+    fn path(&self, file: &str) -> String {
+        format!("{FOLDER}/{}/{file}", self.version)
+    }
+
+    /// Returns the lines of a file, which must not be empty.
+    fn read(&self, file: &str) -> Vec<String> {
+        let path = self.path(file);
+        let text = std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{path}: {error}"));
+        assert!(!text.is_empty(), "{path} is empty");
+        text.lines().map(str::to_owned).collect()
+    }
+
+    fn write(&self, file: &str, lines: &[String]) {
+        std::fs::write(self.path(file), lines.join("\n") + "\n").expect("written");
+    }
+
+    /// Unpacks an archive into a new temporary folder.
+    async fn unpack(&self, archive: &str) -> tempfile::TempDir {
+        let folder = temporary_folder();
+        run_in(folder.path(), Path::new("tar"), &["-xzf", &self.path(archive)]).await;
+        folder
+    }
+
+    /// Packs directories of a folder, without the diagnostic logs, which name local paths, and
+    /// without the certificates, which expire. Engram issues new ones for the keys that it finds.
+    async fn pack(&self, archive: &str, folder: &Path, directories: &[&str]) {
+        let options = "--sparse --hole-detection=raw --sort=name --owner=0 --group=0 \
+                       --numeric-owner --mtime=@0 --exclude=LOG --exclude=LOG.* --exclude=n?.log \
+                       --exclude=kubernetes.log --exclude=*.crt --exclude=*kubeconfig -czf";
+        let path = self.path(archive);
+        let words = options.split(' ').chain([path.as_str()]).chain(directories.iter().copied());
+        run_in(folder, Path::new("tar"), &words.collect::<Vec<_>>()).await;
+    }
 }
 
-/// An answer without what each cluster has for itself, and without the time.
-fn essence(mut answer: Value) -> Value {
-    let revision = answer["header"]["revision"].take();
-    let fields = answer.as_object_mut().expect("an object");
-    fields.remove("TTL");
-    fields.insert("header".to_owned(), revision);
-    answer
+fn temporary_folder() -> tempfile::TempDir {
+    tempfile::tempdir().expect("a folder")
 }
 
-#[tokio::test]
-async fn a_data_directory_of_the_released_version_opens_whole() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let (packed, to) = (format!("{FOLDER}/data.tgz"), folder.path().display().to_string());
-    let unpacked = command(Path::new("tar"), &["-xzf", &packed, "-C", &to]).status().await;
-    assert!(unpacked.expect("it runs").success());
-    let (port, new) = (free_ports(), free_ports());
-    let old = engram_server(flags(&folder.path().join("data"), "http", port, ""), port).await;
-    // The same history, written today.
-    let _today = engram_server(flags(&folder.path().join("today"), "http", new, ""), new).await;
-    for line in HISTORY.lines().filter(|line| !line.starts_with('#')) {
-        if let Some((path, body)) = line.split_once(' ') {
-            ask(new, path, body, "").await;
-        }
-    }
-    let tokens = [root(port).await, root(new).await];
-    let everything = r#""key": "AA==", "range_end": "AA==""#;
-    for (path, body) in [
-        ("kv/range", format!("{{{everything}}}")),
-        ("kv/range", format!("{{{everything}, \"revision\": \"14\"}}")),
-        ("maintenance/hashkv", "{}".to_owned()),
-        ("lease/leases", "{}".to_owned()),
-        ("lease/timetolive", r#"{"ID": "127", "keys": true}"#.to_owned()),
-        ("lease/timetolive", r#"{"ID": "128", "keys": true}"#.to_owned()),
-        ("auth/status", "{}".to_owned()),
-        ("auth/user/list", "{}".to_owned()),
-        ("auth/user/get", r#"{"name": "ann"}"#.to_owned()),
-        ("auth/role/get", r#"{"role": "reader"}"#.to_owned()),
-    ] {
-        let [mut old, mut today] = [
-            essence(ask(port, path, &body, &tokens[0]).await),
-            essence(ask(new, path, &body, &tokens[1]).await),
-        ];
-        for answer in [&mut old, &mut today] {
-            if let Some(leases) = answer["leases"].as_array_mut() {
-                leases.sort_by_key(ToString::to_string);
-            }
-        }
-        assert_eq!(old, today, "{path} {body}");
-    }
-    let put = r#"{"key": "bmV3", "value": "MQ=="}"#;
-    ask(port, "kv/put", put, &tokens[0]).await;
-    drop(old);
+/// Runs a program in a folder, expects success, and returns its standard output.
+async fn run_in(folder: &Path, program: &Path, words: &[&str]) -> String {
+    let output = command(program, words).current_dir(folder).output().await.expect("it runs");
+    let error = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{} {words:?}: {error}", program.display());
+    String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
-/// The commands and their flags, from the manual pages. A flag that all commands of a group share
-/// is listed once.
-async fn commands() -> BTreeMap<String, BTreeSet<String>> {
-    let folder = tempfile::tempdir().expect("a folder");
-    let (code, _, error) = run(&["man", &folder.path().display().to_string()]).await;
-    assert_eq!(code, 0, "{error}");
-    let mut all = BTreeMap::new();
-    for page in std::fs::read_dir(folder.path()).expect("pages") {
-        let page = std::fs::read_to_string(page.expect("a page").path()).expect("text");
-        let page = page.replace("\\-", "-");
-        let (_, usage) = page.split_once(".SH SYNOPSIS\n").expect("each page has one");
-        let words = usage.lines().next().expect("a line").split("\\fB").skip(1);
-        let mut words = words.filter_map(|word| word.split_once("\\fR")).map(|(word, _)| word);
-        let name = words.next().expect("the command").to_owned();
-        let flags = words.filter(|word| word.starts_with("--")).map(str::to_owned);
-        all.insert(name, flags.collect::<BTreeSet<_>>());
-    }
-    let server = all.get_mut("engram server").expect("it has a page");
-    // Flags without effect are not in the manual, and are taken all the same.
-    server.extend(FLAGS.iter().map(|flag| format!("--{}", flag.name)));
-    let groups = all.clone();
-    for (name, flags) in &mut all {
-        let group = name.rsplit_once(' ').and_then(|(group, _)| groups.get(group));
-        flags.retain(|flag| group.is_none_or(|group| !group.contains(flag)));
-    }
-    all
-}
-
-/// The paths of a member that answer, among those that the documents name.
-async fn routes(process: &Process) -> BTreeSet<String> {
-    let documented = include_str!("../../../docs/compatibility/etcd.md");
-    let names = documented.split('`').skip(1).step_by(2);
-    let is_path =
-        |name: &&str| name.starts_with('/') && name.is_ascii() && !name.contains(['{', ' ']);
-    let mut found = BTreeSet::new();
-    for path in names.filter(is_path) {
-        // No call of the gateway begins with this method, and an unknown path says so.
-        let answer = plain_http(process.port, path).await;
-        if !answer.lines().next().unwrap_or_default().contains(" 404 ") {
-            found.insert(path.to_owned());
-        }
-    }
-    found
-}
-
-/// `UPDATE_GOLDENFILES=1` adds the current names to the list. Names are never removed, because
-/// users' scripts, dashboards and alerts depend on them.
-#[tokio::test]
-async fn commands_flags_routes_and_series_that_were_released_are_there() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let port = free_ports();
-    let more = "--enable-pprof --log-level debug";
-    let process = engram_server(flags(folder.path(), "http", port, more), port).await;
-    process.put("a", "1").await;
-    let mut today: BTreeSet<String> = routes(&process).await;
-    for (name, flags) in commands().await {
-        today.extend(flags.into_iter().map(|flag| format!("{name} {flag}")));
-        today.insert(name);
-    }
-    let page = plain_http(port, "/metrics").await;
-    let series = page.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split(' ').next());
-    today.extend(series.map(str::to_owned));
-
-    let list = format!("{FOLDER}/names.txt");
-    let released = std::fs::read_to_string(&list).unwrap_or_default();
-    if std::env::var_os("UPDATE_GOLDENFILES").is_some() {
-        today.extend(released.lines().map(str::to_owned));
-        let names: Vec<_> = today.into_iter().collect();
-        std::fs::write(&list, names.join("\n") + "\n").expect("written");
-        return;
-    }
-    assert!(released.lines().count() > 500, "the list is there");
-    let gone: Vec<_> = released.lines().filter(|name| !today.contains(*name)).collect();
-    assert!(gone.is_empty(), "released names that are gone: {gone:#?}");
+/// Repeats an attempt until it succeeds. Panics with its last error after the timeout.
+async fn eventually<T>(claim: &str, mut attempt: impl AsyncFnMut() -> anyhow::Result<T>) -> T {
+    let attempt = async || attempt().await.map_err(|error| format!("{error:#}"));
+    let result = programs::pause::until(claim, PATIENCE, attempt).await;
+    result.unwrap_or_else(|error| panic!("{error}"))
 }
