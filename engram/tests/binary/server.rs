@@ -118,7 +118,8 @@ async fn wrong_lines_end_with_code_2_and_a_reason() {
 #[tokio::test]
 async fn the_versions_and_the_help_are_told() {
     let (code, out, _) = run(&["version"]).await;
-    assert_eq!((code, out.as_str()), (0, "engram 0.1.0 (etcd API 3.7.3)\n"));
+    let version = concat!("engram ", env!("CARGO_PKG_VERSION"), " (etcd API 3.7.3)\n");
+    assert_eq!((code, out.as_str()), (0, version));
     for words in [&["help"][..], &["--help"], &[], &["server", "--help"], &["dev", "--help"]] {
         let (code, out, _) = run(words).await;
         assert_eq!(code, 0, "{words:?}");

@@ -117,8 +117,11 @@ async fn pages_answer_as_etcds() {
         (
             "/version",
             200,
-            "{\"etcdserver\":\"3.7.3\",\"etcdcluster\":\"3.7.0\",\"storage\":\"3.7.0\",\
-             \"engram\":\"0.1.0\"}",
+            concat!(
+                r#"{"etcdserver":"3.7.3","etcdcluster":"3.7.0","storage":"3.7.0","engram":""#,
+                env!("CARGO_PKG_VERSION"),
+                r#""}"#
+            ),
         ),
         ("/bogus", 404, "404 page not found\n"),
         ("/debug/pprof/", 404, "404 page not found\n"),
