@@ -11,7 +11,7 @@ use controllers::storage::folders;
 use tokio::sync::mpsc;
 
 use super::containers;
-use super::enrolment::{CLIENT_CERTIFICATE, KUBECONFIG};
+use super::enrolment::{CLIENT_CERTIFICATE, KUBECONFIG, copy_client_certificate};
 use super::host::NodeHost;
 use super::network::PodNetwork;
 use super::routes::ClusterRanges;
@@ -124,6 +124,8 @@ pub(super) async fn last_report(host: &NodeHost) -> Option<i64> {
     api.node(&host.name).await.ok()??.ready_at
 }
 
+/// Connects with the kubelet's current certificate, and passes that on to kube-proxy and CoreDNS.
 async fn node_api(host: &NodeHost) -> Result<ClusterApi> {
+    copy_client_certificate(host)?;
     Ok(ClusterApi::new(&fs::read_to_string(host.path(KUBECONFIG))?).await?)
 }

@@ -6,7 +6,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
-use controllers::joining::{self, ClusterAdmin, ClusterApi, ClusterEndpoint, JoinError, JoinToken};
+use controllers::joining::{
+    self, ClusterAdmin, ClusterApi, ClusterEndpoint, CredentialFiles, JoinError, JoinToken,
+};
 use controllers::network::ip_range::IpRange;
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
@@ -17,8 +19,12 @@ use crate::help;
 /// The kubelet writes and renews these two.
 pub(super) const CLIENT_CERTIFICATE: &str = "pki/kubelet-client-current.pem";
 pub(super) const SERVING_CERTIFICATE: &str = "pki/kubelet-server-current.pem";
-/// For kube-proxy, CoreDNS and this process. The kubelet has a copy, which it rewrites.
+/// For kube-proxy, CoreDNS and this process. The kubelet has its own, which it rewrites.
 pub(super) const KUBECONFIG: &str = "node.kubeconfig";
+/// The two parts of `CLIENT_CERTIFICATE`, which `KUBECONFIG` names. Compat: Java's fabric8 client
+/// cannot read a file that holds both.
+const CERTIFICATE_COPY: &str = "pki/node-client.crt";
+const KEY_COPY: &str = "pki/node-client.key";
 const OWN_TOKEN_LIFE: Duration = Duration::from_secs(900);
 
 /// By which right a machine becomes a node.
@@ -81,9 +87,21 @@ impl Enrolment {
         let ca = endpoint.ca_pem().context("the cluster's CA is invalid")?;
         host.write("ca.crt", &String::from_utf8_lossy(&ca))?;
         host.write("name", &host.name)?;
-        host.write(KUBECONFIG, &endpoint.kubeconfig(&as_node))?;
+        let (certificate, key) = (host.path(CERTIFICATE_COPY), host.path(KEY_COPY));
+        let with_copies = json!({"client-certificate": certificate, "client-key": key});
+        host.write(KUBECONFIG, &endpoint.kubeconfig(&with_copies))?;
         host.write("kubelet.kubeconfig", &endpoint.kubeconfig(&as_node)).map(drop)
     }
+}
+
+/// Updates the files that `KUBECONFIG` names from the kubelet's current certificate. If client-go
+/// reloads them between the two writes, it fails and tries again.
+pub(super) fn copy_client_certificate(host: &NodeHost) -> Result<()> {
+    let path = host.path(CLIENT_CERTIFICATE);
+    let read = || anyhow::Ok(CredentialFiles::split(&std::fs::read(&path)?)?);
+    let files = read().with_context(|| format!("cannot read {path}"))?;
+    host.write(KEY_COPY, &files.key)?;
+    host.write(CERTIFICATE_COPY, &files.certificate).map(drop)
 }
 
 fn stored_endpoint(host: &NodeHost) -> Result<ClusterEndpoint> {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use controllers::joining::{ClusterAdmin, ClusterApi, JoinToken};
+use controllers::joining::{ClusterAdmin, ClusterApi, CredentialFiles, JoinToken};
 use kubernetes_harness::guards::signing_request;
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
@@ -100,4 +100,16 @@ async fn nodes_can_read_the_published_pod_range_but_not_change_it() {
     }
     let change = json!({"data": {"range": "0.0.0.0/0"}});
     server.expect(&format!("system:node:two PATCH {PATH}"), &change, 403, "").await;
+}
+
+/// Java's fabric8 client cannot read a file that holds both.
+#[test]
+fn the_kubelets_file_is_split_into_a_chain_and_a_key() {
+    let [leaf, issuer] = [(); 2].map(|()| rcgen::generate_simple_self_signed([]).expect("a pair"));
+    let chain = leaf.cert.pem() + &issuer.cert.pem();
+    let key = credentials::pem::encode_private_key(&leaf.signing_key.into());
+    let files = CredentialFiles::split(format!("{chain}{key}").as_bytes()).expect("both parts");
+    assert_eq!((&files.certificate, &files.key), (&chain, &key));
+    assert!(key.starts_with("-----BEGIN EC PRIVATE KEY-----"));
+    assert!(CredentialFiles::split(chain.as_bytes()).is_err());
 }

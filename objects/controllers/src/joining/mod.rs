@@ -5,6 +5,7 @@
 
 mod admin;
 mod api;
+mod credential;
 mod discovery;
 mod join_approver;
 mod node_watch;
@@ -13,6 +14,7 @@ mod token;
 
 pub use admin::ClusterAdmin;
 pub use api::{ClusterApi, ClusterEndpoint, JoinError};
+pub use credential::CredentialFiles;
 pub use discovery::discover;
 pub use node_watch::{NodeSummary, NodeWatch};
 pub use token::JoinToken;
