@@ -4,7 +4,9 @@ use futures::{SinkExt as _, StreamExt as _};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
 use tokio_tungstenite::tungstenite::Message;
+use tokio_tungstenite::tungstenite::client::IntoClientRequest as _;
 
+use crate::auth;
 use crate::support::{TestMember, cluster, http, one, one_with};
 
 /// One POST; the code, the headers and the body.
@@ -167,6 +169,28 @@ async fn a_watch_goes_over_a_websocket() {
     node.put("foo", "bar").await;
     let event = next().await;
     assert!(event.contains("\"value\":\"YmFy\"") && !event.ends_with('\n'), "{event}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_token_cookie_of_a_websocket_is_read_as_go_reads_it() {
+    let node = one_with(auth::FLAGS).await;
+    let token = auth::switch_on(&node).await.0.expect("a token");
+    for (cookies, is_root) in [
+        (format!("token={token}"), true),
+        (format!("name=Zoë; token={token}"), true),
+        (format!("token =\"{token}\""), true),
+        (format!("token=é; token={token}"), true),
+        (format!("token=wrong; token={token}"), false),
+        (format!("other_token={token}"), false),
+    ] {
+        let url = format!("ws://{}/v3/kv/range", node.address);
+        let mut request = url.into_client_request().expect("a request");
+        request.headers_mut().insert("cookie", cookies.parse().expect("a header"));
+        let (mut socket, _) = tokio_tungstenite::connect_async(request).await.expect("upgraded");
+        socket.send(Message::text(r#"{"key":"Zm9v"}"#)).await.expect("sent");
+        let response = socket.next().await.expect("a response").expect("a message").to_string();
+        assert_eq!(response.starts_with("{\"header\""), is_root, "{cookies}: {response}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -41,17 +41,28 @@ pub(super) async fn upgraded(gateway: Gateway, parts: &mut Parts) -> Response {
     upgrade.protocols(["Bearer"]).on_upgrade(move |socket| carry(gateway, inner, socket))
 }
 
+/// Returns the `Authorization` header that the cookie or the sub-protocol stands for.
 fn token(headers: &HeaderMap) -> Option<HeaderValue> {
-    let cookies =
-        headers.get_all(header::COOKIE).into_iter().filter_map(|value| value.to_str().ok());
-    let cookie = cookies
-        .flat_map(|cookies| cookies.split(';'))
-        .find_map(|cookie| cookie.trim().strip_prefix("token="));
-    let protocol =
-        headers.get(header::SEC_WEBSOCKET_PROTOCOL).and_then(|value| value.to_str().ok());
-    let bearer =
-        protocol.and_then(|value| value.split_once("Bearer,")).map(|(_, token)| token.trim());
-    HeaderValue::from_str(&format!("Bearer {}", cookie.or(bearer)?)).ok()
+    let protocol = headers.get(header::SEC_WEBSOCKET_PROTOCOL);
+    let protocol = String::from_utf8_lossy(protocol.map_or(&[], HeaderValue::as_bytes));
+    let bearer = protocol.split_once("Bearer,").map(|(_, token)| token.trim_ascii().as_bytes());
+    HeaderValue::from_bytes(&[b"Bearer ", token_cookie(headers).or(bearer)?].concat()).ok()
+}
+
+/// Returns the value of the first valid cookie named `token`. Compat: Go skips an invalid cookie
+/// and reads the rest of its header, and it removes quotes around a value.
+fn token_cookie(headers: &HeaderMap) -> Option<&[u8]> {
+    let lines = headers.get_all(header::COOKIE).into_iter().map(HeaderValue::as_bytes);
+    lines.flat_map(|line| line.split(|byte| *byte == b';')).find_map(|cookie| {
+        let mut parts = cookie.trim_ascii().splitn(2, |byte| *byte == b'=');
+        let (name, value) = (parts.next()?.trim_ascii(), parts.next().unwrap_or_default());
+        let value = match value {
+            [b'"', inner @ .., b'"'] => inner,
+            _ => value,
+        };
+        let is_valid = |byte: &u8| matches!(byte, b' '..=b'~') && !b"\"\\".contains(byte);
+        (name == b"token" && value.iter().all(is_valid)).then_some(value)
+    })
 }
 
 /// Runs one call over a socket; ends with either side.
