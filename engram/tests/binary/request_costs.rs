@@ -11,6 +11,8 @@ use futures::FutureExt as _;
 use http_body_util::{BodyExt as _, Full};
 use hyper::body::Bytes;
 use hyper_util::rt::TokioIo;
+use kubernetes_harness::sides::TOKEN;
+use kubernetes_harness::webhook_server::{Reply, WebhookIdentity, WebhookServer};
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{ClientConfig, RootCertStore};
@@ -41,7 +43,9 @@ impl MeasuredServer {
         let folder = tempfile::tempdir().expect("a folder");
         let (store_port, path) = (free_ports(), folder.path());
         let store = Process::server(engram(), &["server"], &path.join("store"), store_port).await;
-        std::fs::write(path.join("tokens"), "ann,ann,1\njoe,joe,2\n").expect("written");
+        // A webhook calls back with `TOKEN`.
+        let tokens = format!("ann,ann,1\njoe,joe,2\n{TOKEN},ann,1\n");
+        std::fs::write(path.join("tokens"), tokens).expect("written");
         // On one processor, the server starts its smallest number of threads.
         let allowed = status_field("self", "Cpus_allowed_list");
         let processor = allowed.split([',', '-']).next().expect("one processor");
@@ -197,7 +201,8 @@ async fn a_body_cannot_multiply_into_hundreds_of_megabytes() {
 }
 
 #[tokio::test]
-async fn a_table_decodes_one_object_at_a_time() {
+async fn lists_and_deletions_decode_one_object_at_a_time() {
+    const TABLE: &str = "application/json;as=Table;v=v1;g=meta.k8s.io";
     const REVISIONS: &str = "/apis/apps/v1/namespaces/default/controllerrevisions";
     let server = MeasuredServer::start().await;
     let data = json!({"list": list(20_000, |_| json!({"a": 1}))});
@@ -207,12 +212,52 @@ async fn a_table_decodes_one_object_at_a_time() {
         assert_eq!(server.send("ann", &creation).await.code, 201);
     }
     let before_mib = server.peak_memory_mib();
-    let accept = "application/json;as=Table;v=v1;g=meta.k8s.io";
-    let table = server.send("ann", &Request { accept, ..Request::get(REVISIONS) }).await;
-    let table: Value = serde_json::from_str(&table.text).expect("JSON");
-    assert_eq!(table["rows"].as_array().map(Vec::len), Some(20));
-    let grown_mib = server.peak_memory_mib() - before_mib;
-    assert!(grown_mib < 100, "{grown_mib} MiB");
+    for (method, query, accept) in [
+        ("GET", "", TABLE),
+        ("GET", "includeObject=Object", TABLE),
+        ("GET", "pretty=true", JSON),
+        ("GET", "", YAML),
+        ("DELETE", "", YAML),
+    ] {
+        let request = Request::new(method, &format!("{REVISIONS}?{query}"), JSON, "");
+        let reply = server.send("ann", &Request { accept, ..request }).await;
+        assert_eq!(reply.text.matches("creationTimestamp").count(), 20, "{:.500}", reply.text);
+        let grown_mib = server.peak_memory_mib() - before_mib;
+        assert!(grown_mib < 150, "{method} {query} {accept}: {grown_mib} MiB");
+    }
+}
+
+#[tokio::test]
+async fn a_webhook_can_make_a_large_request_as_the_user_that_waits_for_it() {
+    const WEBHOOKS: &str = "/apis/admissionregistration.k8s.io/v1/validatingwebhookconfigurations";
+    let server = MeasuredServer::start().await;
+    let identity = WebhookIdentity::new().expect("a certificate");
+    let webhook = WebhookServer::start(&identity).await.expect("a webhook");
+    let large = json!({"metadata": {"name": "large"}, "data": {"a": "x".repeat(100_000)}});
+    let rule = json!({"apiGroups": [""], "apiVersions": ["v1"], "resources": ["configmaps"],
+        "operations": ["UPDATE"]});
+    let configuration = json!({"metadata": {"name": "w"}, "webhooks": [{
+        "name": "w.example.com", "sideEffects": "None", "admissionReviewVersions": ["v1"],
+        "clientConfig": {"url": webhook.url() + "/w", "caBundle": identity.ca_bundle},
+        "rules": [rule], "timeoutSeconds": 30, "objectSelector": {"matchLabels": {"a": "b"}},
+    }]});
+    let small = json!({"metadata": {"name": "small", "labels": {"a": "b"}}});
+    for (path, object) in [(CONFIG_MAPS, large), (CONFIG_MAPS, small), (WEBHOOKS, configuration)] {
+        let reply = server.send("ann", &Request::new("POST", path, JSON, object.to_string())).await;
+        assert_eq!(reply.code, 201, "{:.500}", reply.text);
+    }
+    webhook.answers("/w", Reply::CallBack(server.api.port, format!("{CONFIG_MAPS}/large")));
+    // A patch with `copy` takes all of its user's budget.
+    let copy = r#"[{"op": "copy", "from": "/metadata/labels", "path": "/data"}]"#;
+    let path = format!("{CONFIG_MAPS}/small?dryRun=All");
+    let patch = Request::new("PATCH", &path, "application/json-patch+json", copy);
+    let called = async {
+        while webhook.questions().is_empty() {
+            let reply = server.send("ann", &patch).await;
+            assert_eq!(reply.code, 200, "{}", reply.text);
+        }
+    };
+    tokio::time::timeout(2 * PATIENCE, called).await.expect("the webhook is called");
 }
 
 #[tokio::test]

@@ -118,7 +118,7 @@ pub(super) fn decode(raw: &str) -> Result<String, BadEscape> {
     String::from_utf8(decode_bytes(raw)?).map_err(|_| BadEscape)
 }
 
-pub(super) fn decode_bytes(raw: &str) -> Result<Vec<u8>, BadEscape> {
+pub(crate) fn decode_bytes(raw: &str) -> Result<Vec<u8>, BadEscape> {
     let mut bytes = Vec::with_capacity(raw.len());
     let mut rest = raw.bytes();
     while let Some(byte) = rest.next() {

@@ -223,6 +223,14 @@ impl Cache {
         bytes / sampled * count
     }
 
+    /// Returns the size of the largest cached object, in one namespace or in all.
+    pub(crate) fn largest_bytes(&self, namespace: Option<&str>) -> usize {
+        let prefix = namespace.map(|namespace| format!("{namespace}/")).unwrap_or_default();
+        let snapshot = self.shared.look(|state| state.snapshot.clone());
+        let (from, to) = snapshot.range(&prefix);
+        snapshot.between(from, to).map(|it| it.body().len()).max().unwrap_or(0)
+    }
+
     /// Whether the cache has been filled.
     #[must_use]
     pub fn is_ready(&self) -> bool {

@@ -7,9 +7,7 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use schema::Value;
-use serde_json::json;
 
 use super::deletion::DeletionStep;
 use super::object;
@@ -188,14 +186,9 @@ impl Registry {
         target: &Target,
         options: &DeleteOptions,
         list: &ListOptions,
-    ) -> Result<VerbAnswer, Status> {
+    ) -> Result<ListPage, Status> {
         let row = &*target.resource;
         let listed = self.list(context, target, list).await?;
-        let answer = if row.is_stored_version() {
-            row.list(&listed).whole()
-        } else {
-            presented_list(row, &listed)?
-        };
         let mut each = Vec::with_capacity(listed.items.len());
         for item in listed.items.iter().filter(|item| item.read_error().is_none()) {
             each.push(Target {
@@ -212,38 +205,20 @@ impl Registry {
         // Compat: one after the other, in the order of the list.
         for one in &each {
             self.delete_one(context, one, options).await?;
+            // A dry run may never wait for the store.
+            tokio::task::yield_now().await;
         }
         // An unreadable object may have finalizers, so it is only deleted by name.
         if list.label_selector.is_empty() && list.field_selector.is_empty() {
             self.check_readable(row, target.scope(), None)?;
         }
-        Ok(VerbAnswer::object(answer))
+        Ok(listed)
     }
 }
 
 /// The code of the answer. Compat: 202 only where the old field says that dependents go too.
 fn code(gone: bool, options: &DeleteOptions) -> u16 {
     if !gone && options.orphan_dependents == Some(false) { 202 } else { 200 }
-}
-
-/// The list in the version that was asked for, where it is not the stored one.
-fn presented_list(row: &ServedResource, listed: &ListPage) -> Result<Bytes, Status> {
-    let items = listed.items.iter().map(|item| {
-        let mut object: Value =
-            serde_json::from_slice(&row.presented(item)).map_err(Status::internal)?;
-        if let Some(members) = object.as_object_mut() {
-            members.remove("kind");
-            members.remove("apiVersion");
-        }
-        Ok(object)
-    });
-    let list = json!({
-        "kind": row.list_kind(),
-        "apiVersion": row.facts.api_version(),
-        "metadata": {"resourceVersion": listed.revision.to_string()},
-        "items": items.collect::<Result<Vec<Value>, Status>>()?,
-    });
-    serde_json::to_vec(&list).map(Bytes::from).map_err(Status::internal)
 }
 
 impl Registry {

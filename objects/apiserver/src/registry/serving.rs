@@ -387,7 +387,7 @@ impl Registry {
         target: &Target,
         options: &DeleteOptions,
         list: &ListOptions,
-    ) -> Result<VerbAnswer, Status> {
+    ) -> Result<ListPage, Status> {
         self.delete_all(context, target, options, list).await
     }
 

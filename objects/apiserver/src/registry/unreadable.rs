@@ -102,7 +102,7 @@ impl Registry {
 
 impl Target {
     /// Returns the namespace that a collection is limited to.
-    pub(super) fn scope(&self) -> Option<&str> {
+    pub(crate) fn scope(&self) -> Option<&str> {
         Some(self.namespace.as_str()).filter(|it| self.resource.namespaced() && !it.is_empty())
     }
 }

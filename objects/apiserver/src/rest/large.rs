@@ -3,7 +3,9 @@
 //! Decoding, validation and field tracking take time and memory in proportion to the size of an
 //! object, and they do not yield. A small request runs in place. A large one first waits for a
 //! share of a memory budget, and hands its thread's other tasks to a new thread whenever it
-//! computes.
+//! computes. If it then waits for long, as for a webhook, it moves its share to a second budget, so
+//! that other requests can start, such as those that the webhook makes. It never waits for the
+//! second budget: the requests in there may be waiting for the first.
 //!
 //! Invariants: one user never holds a whole budget; a request that waits for the store or for a
 //! webhook holds no thread; permits are taken in one order, the user's before the server's.
@@ -12,16 +14,21 @@ use std::collections::HashMap;
 use std::pin::pin;
 use std::sync::{Arc, Weak};
 use std::task::Poll;
+use std::time::Duration;
 
 use futures::FutureExt as _;
 use parking_lot::Mutex;
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::time::{Instant, timeout};
 
 use super::limits::BODY_BYTES_MAX;
 
 /// A request is large from this size on, in bytes. Smaller ones compute for a few milliseconds.
 const LARGE_FROM_BYTES: usize = 32 * 1024;
+
+/// A request is slow once it has waited for this long in total. The store responds much sooner.
+const SLOW_AFTER: Duration = Duration::from_millis(250);
 
 /// The most threads that compute for large requests.
 const THREADS_MAX: usize = 8;
@@ -36,6 +43,8 @@ pub(crate) struct LargeRequests {
 struct Budget {
     /// The sizes of the requests in progress.
     bytes: Semaphore,
+    /// The sizes of the slow requests that have left `bytes`.
+    slow_bytes: Semaphore,
     /// The requests that are computing.
     threads: Semaphore,
 }
@@ -49,7 +58,8 @@ impl Default for LargeRequests {
 
 impl LargeRequests {
     fn new(threads: usize) -> Self {
-        let server = Budget::new((threads + 1) * BODY_BYTES_MAX, threads);
+        let bytes = (threads + 1) * BODY_BYTES_MAX;
+        let server = Budget::new(bytes, bytes, threads);
         Self { server, threads_per_user: threads / 2, users: Mutex::default() }
     }
 
@@ -60,7 +70,9 @@ impl LargeRequests {
         }
         let own = self.budget_of(user);
         let bytes = bytes.min(BODY_BYTES_MAX);
-        let _memory = (acquire(&own.bytes, bytes).await, acquire(&self.server.bytes, bytes).await);
+        let mut memory =
+            Some((acquire(&own.bytes, bytes).await, acquire(&self.server.bytes, bytes).await));
+        let (mut slow_memory, mut waited) = (None, Duration::ZERO);
         let mut work = pin!(work);
         loop {
             let thread = (acquire(&own.threads, 1).await, acquire(&self.server.threads, 1).await);
@@ -71,7 +83,18 @@ impl LargeRequests {
             }
             drop(thread);
             // The work has registered this task's waker.
-            yield_until_woken().await;
+            if slow_memory.is_some() {
+                yield_until_woken().await;
+                continue;
+            }
+            let began = Instant::now();
+            // Only the timer's wake-up is needed.
+            drop(timeout(SLOW_AFTER, yield_until_woken()).await);
+            waited += began.elapsed();
+            if waited >= SLOW_AFTER {
+                slow_memory = own.try_take_slow(bytes).zip(self.server.try_take_slow(bytes));
+                drop(memory.take_if(|_| slow_memory.is_some()));
+            }
         }
     }
 
@@ -81,15 +104,21 @@ impl LargeRequests {
             return budget;
         }
         users.retain(|_, budget| budget.strong_count() > 0);
-        let budget = Arc::new(Budget::new(BODY_BYTES_MAX, self.threads_per_user));
+        let budget =
+            Arc::new(Budget::new(BODY_BYTES_MAX, 2 * BODY_BYTES_MAX, self.threads_per_user));
         users.insert(user.to_owned(), Arc::downgrade(&budget));
         budget
     }
 }
 
 impl Budget {
-    fn new(bytes: usize, threads: usize) -> Self {
-        Self { bytes: Semaphore::new(bytes), threads: Semaphore::new(threads) }
+    fn new(bytes: usize, slow_bytes: usize, threads: usize) -> Self {
+        let [bytes, slow_bytes, threads] = [bytes, slow_bytes, threads].map(Semaphore::new);
+        Self { bytes, slow_bytes, threads }
+    }
+
+    fn try_take_slow(&self, bytes: usize) -> Option<SemaphorePermit<'_>> {
+        self.slow_bytes.try_acquire_many(u32::try_from(bytes).ok()?).ok()
     }
 }
 
@@ -120,7 +149,6 @@ async fn yield_until_woken() {
 #[cfg(test)]
 mod tests {
     use std::sync::mpsc;
-    use std::time::Duration;
 
     use tokio::sync::oneshot;
     use tokio::task::JoinHandle;
@@ -175,6 +203,21 @@ mod tests {
         assert!(runs_at_once(&large, "joe", BODY_BYTES_MAX));
         finish.send(()).unwrap();
         waiting.await.unwrap();
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn slow_requests_leave_the_budget_until_the_second_one_is_full() {
+        let large = Arc::new(LargeRequests::new(2));
+        let mut slow = Vec::new();
+        for leaves in [true, true, false] {
+            let (shared, work) = (Arc::clone(&large), std::future::pending::<()>());
+            slow.push(tokio::spawn(async move { shared.run("ann", BODY_BYTES_MAX, work).await }));
+            tokio::time::sleep(2 * SLOW_AFTER).await;
+            assert_eq!(runs_at_once(&large, "ann", BODY_BYTES_MAX), leaves);
+        }
+        slow[0].abort();
+        tokio::time::sleep(2 * SLOW_AFTER).await;
+        assert!(runs_at_once(&large, "ann", BODY_BYTES_MAX));
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]

@@ -1,14 +1,16 @@
 //! Lists: the cached bytes of every object in a row, unless another shape was asked for.
 
+use bytes::Bytes;
 use http::StatusCode;
 use schema::Value;
 use serde_json::json;
 
 use super::answer::{self, Answer, AuditedJson};
-use super::negotiate::{ResponseForm, ResponseShape};
-use super::protobuf::CachedEncoder;
+use super::negotiate::{Encoding, ResponseForm, ResponseShape};
+use super::protobuf::{self, CachedEncoder};
 use super::shapes::Shaper;
 use super::verbs::ResourceRequest;
+use super::yaml;
 use crate::cache::ListPage;
 use crate::status::Status;
 
@@ -24,40 +26,116 @@ pub(super) fn decoded_bytes(
     listed.items.iter().map(|item| item.body().len()).sum()
 }
 
-/// The answer of a list.
+/// Returns the response to a list.
 pub(crate) fn answer(
     asked: &ResourceRequest<'_>,
     listed: &ListPage,
     form: ResponseForm,
 ) -> Result<Answer, Status> {
     let resource = asked.resource();
-    if form.shape == ResponseShape::Object && resource.is_stored_version() {
-        return Ok(answer::list(form, resource.list(listed)));
+    let cached = || answer::list(form, resource.list(listed));
+    if asked.sends_cached_json(form) {
+        return Ok(cached());
     }
-    let items = listed.items.iter().map(|item| {
-        serde_json::from_slice::<Value>(&resource.presented(item)).map_err(Status::internal)
-    });
-    let shaper = Shaper::new(asked)?;
-    if shaper.shapes_items_alone(form) {
-        let document = shaper.list_one_by_one(items, &metadata(listed), form)?;
-        return Ok(answer::document(StatusCode::OK, form, &document));
+    match convert(asked, listed, form) {
+        // An item cannot be decoded here: let the client see it.
+        Err(_) if form.shape == ResponseShape::Object && resource.is_stored_version() => {
+            Ok(cached())
+        }
+        converted => converted,
     }
-    let mut items: Vec<Value> = items.collect::<Result<_, _>>()?;
-    if form.shape == ResponseShape::Object && resource.custom.is_none() {
-        items.iter_mut().filter_map(Value::as_object_mut).for_each(|item| {
-            item.remove("kind");
-            item.remove("apiVersion");
-        });
-    }
+}
+
+/// Decodes, shapes and encodes one item after the other, because a decoded object may take a
+/// hundred times the memory of its JSON.
+fn convert(
+    asked: &ResourceRequest<'_>,
+    listed: &ListPage,
+    form: ResponseForm,
+) -> Result<Answer, Status> {
+    let (resource, shaper) = (asked.resource(), Shaper::new(asked)?);
+    let decoded = || {
+        listed.items.iter().map(|item| {
+            serde_json::from_slice::<Value>(&resource.presented(item)).map_err(Status::internal)
+        })
+    };
     let mut metadata = metadata(listed);
-    if resource.custom.is_some()
-        && form.shape == ResponseShape::Object
-        && listed.continue_token.is_none()
-    {
+    let is_whole = form.shape == ResponseShape::Object;
+    if resource.custom.is_some() && is_whole && listed.continue_token.is_none() {
         metadata["continue"] = "".into();
     }
-    let document = shaper.list(items.iter(), &metadata, form)?;
-    Ok(answer::document(StatusCode::OK, form, &document))
+    if listed.items.is_empty() || !shaper.shapes_items_alone(form) {
+        let items: Vec<Value> = decoded().collect::<Result<_, _>>()?;
+        let document = shaper.list(items.iter(), &metadata, form)?;
+        return Ok(answer::document(StatusCode::OK, form, &document));
+    }
+    let mut empty = shaper.list(std::iter::empty(), &metadata, form)?;
+    let key = if matches!(form.shape, ResponseShape::Table(_)) { "rows" } else { "items" };
+    let items = || decoded().map(|item| Ok(shaper.item(item?, &metadata, form)));
+    let body = match form.encoding {
+        Encoding::Yaml => print_yaml(&empty, key, items())?,
+        Encoding::Json => print_json(&empty, key, items(), form.pretty)?,
+        Encoding::Protobuf if is_whole => protobuf::list(resource, &metadata, items())?,
+        Encoding::Protobuf => {
+            empty[key] = items().collect::<Result<_, Status>>()?;
+            return Ok(answer::document(StatusCode::OK, form, &empty));
+        }
+    };
+    let mut answer = answer::typed(StatusCode::OK, form.content_type(), body);
+    if form.encoding == Encoding::Protobuf && asked.ask.annotations.is_some() {
+        answer.extensions_mut().insert(AuditedJson(print_json(&empty, key, items(), false)?));
+    }
+    Ok(answer)
+}
+
+/// Prints a list with `items`, of which there is at least one, as its member `key`.
+fn print_yaml(
+    list: &Value,
+    key: &str,
+    mut items: impl Iterator<Item = Result<Value, Status>>,
+) -> Result<Bytes, Status> {
+    let mut out = String::new();
+    for (name, value) in list.as_object().into_iter().flatten() {
+        if name != key {
+            out += &yaml::print(&json!({name: value}));
+            continue;
+        }
+        out.extend([key, ":\n"]);
+        for item in &mut items {
+            out += &yaml::print(&Value::Array(vec![item?]));
+        }
+    }
+    Ok(out.into())
+}
+
+/// Like [`print_yaml`], in JSON.
+fn print_json(
+    list: &Value,
+    key: &str,
+    mut items: impl Iterator<Item = Result<Value, Status>>,
+    is_pretty: bool,
+) -> Result<Bytes, Status> {
+    let [colon, top, in_list, in_items] =
+        if is_pretty { [": ", "\n", "\n  ", "\n    "] } else { [":", "", "", ""] };
+    // A string in JSON holds no line break, so each one can be indented.
+    let print = |value: &Value, line_start: &str| match is_pretty {
+        true => format!("{value:#}").replace('\n', line_start),
+        false => value.to_string(),
+    };
+    let mut out = String::new();
+    for (at, (name, value)) in list.as_object().into_iter().flatten().enumerate() {
+        out.extend([if at == 0 { "{" } else { "," }, in_list, "\"", name, "\"", colon]);
+        if name != key {
+            out += &print(value, in_list);
+            continue;
+        }
+        for (at, item) in items.by_ref().enumerate() {
+            out.extend([if at == 0 { "[" } else { "," }, in_items, &print(&item?, in_items)]);
+        }
+        out.extend([in_list, "]"]);
+    }
+    out.extend([top, "}"]);
+    Ok(out.into())
 }
 
 /// The answer of a list, from the messages that the cache keeps.

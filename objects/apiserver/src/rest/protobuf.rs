@@ -43,6 +43,17 @@ pub(super) fn document(value: &Value) -> Result<Bytes, Status> {
     Ok(head.object(&message(type_of(api_version, kind)?, value)?))
 }
 
+/// Encodes a list of a built-in resource, one item after the other.
+pub(super) fn list(
+    resource: &ServedResource,
+    metadata: &Value,
+    items: impl Iterator<Item = Result<Value, Status>>,
+) -> Result<Bytes, Status> {
+    let head = TypeHead { api_version: resource.facts.api_version(), kind: resource.list_kind() };
+    let messages = items.map(|item| message(resource.type_id, &item?));
+    head.list(metadata, &messages.collect::<Result<Vec<_>, _>>()?)
+}
+
 /// An event of a watch around an encoded object.
 pub(super) fn event(word: &str, object: &[u8]) -> Bytes {
     let length = field_bytes(word.len()) + field_bytes(field_bytes(object.len()));

@@ -76,7 +76,12 @@ fn request(
     ];
     let mut headers = forward::headers(door, ask, &more)?;
     name_user(&ask.attributes.user, &mut headers)?;
-    let mut request = Request::builder().method(&ask.method).uri(&ask.uri).body(body)?;
+    // An extension server must not act on a parameter that authorization did not see.
+    let uri = match ask.query.check_complete() {
+        Ok(()) => ask.uri.clone(),
+        Err(_) => format!("{}?{}", ask.uri.path(), ask.query.encode()).parse()?,
+    };
+    let mut request = Request::builder().method(&ask.method).uri(uri).body(body)?;
     *request.headers_mut() = headers;
     Ok(request)
 }

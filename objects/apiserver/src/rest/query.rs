@@ -2,36 +2,91 @@
 //!
 //! Must not know: what a parameter is for.
 
+use url::form_urlencoded::Serializer;
+
+use crate::access::path::decode_bytes;
+use crate::status::Status;
+
+/// Compat: Go reads no parameter of a query that has more.
+const PARAMETERS_MAX: usize = 10_000;
+
 /// The parameters in their order; a name may come more than once.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Query(Vec<(String, String)>);
+pub(crate) struct Query {
+    pairs: Vec<(String, String)>,
+    /// The first reason for which a parameter was dropped.
+    error: Option<QueryError>,
+}
+
+#[derive(Debug, Clone, Copy, thiserror::Error)]
+enum QueryError {
+    #[error("a semicolon must be escaped as %3B")]
+    Semicolon,
+    #[error("a percent sign must be followed by two hexadecimal digits")]
+    BadEscape,
+    #[error("it has more than {PARAMETERS_MAX} parameters")]
+    TooManyParameters,
+}
 
 impl Query {
-    /// Reads what follows the question mark. Compat: a bad escape is kept as it is.
+    /// Reads what follows the question mark. Compat: like Go's `url.ParseQuery`, it drops a
+    /// parameter that has a semicolon or an invalid escape.
     pub(crate) fn parse(raw: Option<&str>) -> Self {
-        let pairs = url::form_urlencoded::parse(raw.unwrap_or_default().as_bytes());
-        Query(pairs.into_owned().collect())
+        let (parts, mut query) = (raw.unwrap_or_default().split('&'), Self::default());
+        if parts.clone().count() > PARAMETERS_MAX {
+            return Self { error: Some(QueryError::TooManyParameters), ..query };
+        }
+        for part in parts.filter(|part| !part.is_empty()) {
+            match parse_pair(part) {
+                Ok(pair) => query.pairs.push(pair),
+                Err(error) => query.error = query.error.or(Some(error)),
+            }
+        }
+        query
+    }
+
+    /// Returns 400 if a parameter was dropped.
+    pub(crate) fn check_complete(&self) -> Result<(), Status> {
+        self.error
+            .map_or(Ok(()), |error| Err(Status::bad_request(format!("invalid query: {error}"))))
+    }
+
+    /// Encodes the parameters that were read.
+    pub(crate) fn encode(&self) -> String {
+        Serializer::new(String::new()).extend_pairs(&self.pairs).finish()
     }
 
     /// Names and values, in their order.
     pub(crate) fn pairs(&self) -> &[(String, String)] {
-        &self.0
+        &self.pairs
     }
 
     /// The first value of a name.
     pub(crate) fn first(&self, name: &str) -> Option<&str> {
-        self.0.iter().find(|(key, _)| key == name).map(|(_, value)| value.as_str())
+        self.pairs.iter().find(|(key, _)| key == name).map(|(_, value)| value.as_str())
     }
 
     /// Every value of a name.
     pub(crate) fn all<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
-        self.0.iter().filter(move |(key, _)| key == name).map(|(_, value)| value.as_str())
+        self.pairs.iter().filter(move |(key, _)| key == name).map(|(_, value)| value.as_str())
     }
 
     /// Compat: everything but `0` and `false` is yes, also nothing at all after the equals sign.
     pub(crate) fn flag(&self, name: &str) -> Option<bool> {
         self.first(name).map(|value| value != "0" && !value.eq_ignore_ascii_case("false"))
     }
+}
+
+fn parse_pair(part: &str) -> Result<(String, String), QueryError> {
+    if part.contains(';') {
+        return Err(QueryError::Semicolon);
+    }
+    let decode = |text: &str| match decode_bytes(&text.replace('+', " ")) {
+        Ok(bytes) => Ok(String::from_utf8_lossy(&bytes).into_owned()),
+        Err(_) => Err(QueryError::BadEscape),
+    };
+    let (name, value) = part.split_once('=').unwrap_or((part, ""));
+    Ok((decode(name)?, decode(value)?))
 }
 
 #[cfg(test)]

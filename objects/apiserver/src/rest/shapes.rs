@@ -41,7 +41,7 @@ impl Shaper {
         Ok(Shaper { kinds, facts, list_kind, custom, internal_annotation, include })
     }
 
-    /// The answer of one object, or of the list that a deletion of a collection answers.
+    /// Returns the response with one object.
     pub(crate) fn answer(
         &self,
         code: StatusCode,
@@ -52,10 +52,7 @@ impl Shaper {
             return Ok(answer::json(code, form, bytes));
         }
         let value: Value = serde_json::from_slice(&bytes).map_err(Status::internal)?;
-        let document = match value.get("items").and_then(Value::as_array) {
-            Some(items) => self.list(items.iter(), &value["metadata"], form)?,
-            None => self.single(&value, form, Headers::Shown)?,
-        };
+        let document = self.single(&value, form, Headers::Shown)?;
         Ok(answer::document(code, form, &document))
     }
 
@@ -125,38 +122,28 @@ impl Shaper {
             (ResponseShape::Table(_), Columns::OfKind(printer)) => {
                 printer.order.is_none() && printer.default_of.is_none()
             }
-            (ResponseShape::Table(_) | ResponseShape::MetadataList(_), _) => true,
-            _ => false,
+            _ => true,
         }
     }
 
-    /// As [`Self::list`], if [`Self::shapes_items_alone`]. Only one decoded object exists at a
-    /// time: it may take a hundred times the memory of its JSON.
-    pub(crate) fn list_one_by_one(
-        &self,
-        items: impl Iterator<Item = Result<Value, Status>>,
-        metadata: &Value,
-        form: ResponseForm,
-    ) -> Result<Value, Status> {
-        let printer = self.printer(&self.facts.group, &self.facts.kind);
-        let mut parts = Vec::new();
-        for item in items {
-            let item = item?;
-            let item = &*self.internal(&item);
-            parts.push(match form.shape {
-                ResponseShape::Table(version) => {
-                    let mut table = self.table(printer, [item], metadata, version, Headers::Hidden);
-                    table["rows"][0].take()
+    /// Returns what a list shows of one item, if [`Self::shapes_items_alone`].
+    pub(crate) fn item(&self, mut item: Value, metadata: &Value, form: ResponseForm) -> Value {
+        match form.shape {
+            ResponseShape::Table(version) => {
+                let printer = self.printer(&self.facts.group, &self.facts.kind);
+                let item = &*self.internal(&item);
+                self.table(printer, [item], metadata, version, Headers::Hidden)["rows"][0].take()
+            }
+            ResponseShape::MetadataList(_) => tables::partial_object(&self.internal(&item)),
+            _ => {
+                // Compat: only the items of custom resources name their kind.
+                if let (None, Some(members)) = (&self.custom, item.as_object_mut()) {
+                    members.remove("kind");
+                    members.remove("apiVersion");
                 }
-                _ => tables::partial_object(item),
-            });
+                item
+            }
         }
-        let mut document = self.list(std::iter::empty(), metadata, form)?;
-        if !parts.is_empty() {
-            let is_table = matches!(form.shape, ResponseShape::Table(_));
-            document[if is_table { "rows" } else { "items" }] = Value::Array(parts);
-        }
-        Ok(document)
     }
 
     /// An object without what its internal form has elsewhere.

@@ -22,6 +22,7 @@ use super::warnings::{warn, warn_of_version};
 use super::{lists, reviews, token_review, watches};
 use crate::access::Verb;
 use crate::access::path::{ResourcePath, why_no_segment};
+use crate::cache::ListPage;
 use crate::registry::options;
 use crate::registry::{
     self, CreateOptions, DeleteOptions, FieldValidation, GetOptions, ListOptions, PatchKind,
@@ -45,6 +46,10 @@ where
     };
     let verb = ask.attributes.verb.ok_or_else(Status::method_not_allowed)?;
     check_names(path)?;
+    // kube-apiserver goes on without the parameter, which may be `dryRun` or a deletion's selector.
+    if ask.writes() {
+        ask.query.check_complete()?;
+    }
     let named = ResourceRoute { facts, path };
     let mut answer = match dispatched(door, ask, &named, verb, body).await {
         Ok(answer) => answer,
@@ -287,14 +292,7 @@ impl ResourceRequest<'_> {
             }
             Verb::DeleteCollection => {
                 let list = ListOptions::from_query(pairs)?;
-                let bytes = body::read(body).await?;
-                let delete = Box::pin(async {
-                    let (options, context) = self.delete_options(&bytes)?;
-                    let said = self.said_of_delete(&options);
-                    let gone = registry.delete_collection(&context, target, &options, &list).await;
-                    self.written(gone, &said, form)
-                });
-                self.run_write(&bytes, delete).await
+                Box::pin(self.delete_collection(&list, &body::read(body).await?, form)).await
             }
         }
     }
@@ -305,11 +303,48 @@ impl ResourceRequest<'_> {
         let selectors = options.label_selector.len() + options.field_selector.len();
         let listing = self.door.registry.list(&self.context, &self.target, &options);
         let listed = self.run(selectors, listing).await?;
+        self.respond_with_list(&listed, form).await
+    }
+
+    async fn delete_collection(
+        &self,
+        list: &ListOptions,
+        body: &[u8],
+        form: ResponseForm,
+    ) -> Result<Answer, Status> {
+        let registry = &self.door.registry;
+        // Objects are decoded one at a time, so the largest one decides the cost.
+        let largest = match self.resource().facts.has_verb("watch") {
+            true => registry.cache(self.resource()).largest_bytes(self.target.scope()),
+            false => 0,
+        };
+        let sent = body::expanded_bytes(self.ask.content_type(), body);
+        let selectors = list.label_selector.len() + list.field_selector.len();
+        let delete = async {
+            let (options, context) = self.delete_options(body)?;
+            let deleted = registry.delete_collection(&context, &self.target, &options, list).await;
+            Ok::<_, Status>((deleted, self.said_of_delete(&options)))
+        };
+        match self.run(sent + selectors + largest, delete).await? {
+            (Ok(deleted), warnings) => {
+                let mut answer = self.respond_with_list(&deleted, form).await?;
+                warn(&mut answer, &warnings);
+                Ok(answer)
+            }
+            (Err(status), warnings) => self.written(Err(status), &warnings, form),
+        }
+    }
+
+    async fn respond_with_list(
+        &self,
+        listed: &ListPage,
+        form: ResponseForm,
+    ) -> Result<Answer, Status> {
         let mut answer = match CachedEncoder::new(self, form, true) {
-            Some(encoder) => lists::in_protobuf(self, &encoder, &listed, form).await,
+            Some(encoder) => lists::in_protobuf(self, &encoder, listed, form).await,
             None => {
-                let bytes = lists::decoded_bytes(self, &listed, form);
-                self.run(bytes, async { lists::answer(self, &listed, form) }).await
+                let bytes = lists::decoded_bytes(self, listed, form);
+                self.run(bytes, async { lists::answer(self, listed, form) }).await
             }
         }?;
         warn(&mut answer, &self.context.warnings.all());

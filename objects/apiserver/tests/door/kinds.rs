@@ -131,3 +131,23 @@ async fn a_service_without_a_name_is_told_of_the_address_that_it_cannot_have() {
     assert_eq!(ask(&format!("{all}?dryRun=All"), r#"{"ports":[{"port":80}]}"#).await, nameless);
     assert_eq!(ask(all, r#"{"clusterIP":"None","ports":[{"port":80}]}"#).await, nameless);
 }
+
+#[tokio::test]
+async fn a_controller_revision_is_stored_with_gos_escapes() {
+    const ALL: &str = "/apis/apps/v1/namespaces/default/controllerrevisions";
+    let storage = Arc::new(MemoryStorage::default());
+    let server = TestServer::over(Arc::clone(&storage), |_| {}).await;
+    let one = format!("{ALL}/a");
+    let merge = ("content-type", "application/merge-patch+json");
+    let revision = r#"{"metadata":{"name":"a"},"revision":1,"data":{"run":"a<b && c>d"}}"#;
+    for (method, path, header, body) in
+        [("POST", ALL, JSON, revision), ("PATCH", &one, merge, r#"{"revision":2}"#)]
+    {
+        let response = server.ask(method, path, &[header], body).await;
+        assert_eq!(response.json()["data"]["run"], "a<b && c>d", "{}", response.message());
+        let state = storage.get("/controllerrevisions/default/a").await;
+        let stored = state.expect("it is read").stored.expect("it exists").value;
+        let stored = String::from_utf8_lossy(&stored);
+        assert!(stored.contains(r#"{"run":"a\u003cb \u0026\u0026 c\u003ed"}"#), "{stored}");
+    }
+}

@@ -2,7 +2,9 @@
 
 mod kinds;
 mod lifetime;
+mod lists;
 mod panics;
+mod queries;
 
 use std::net::SocketAddr;
 use std::path::Path;

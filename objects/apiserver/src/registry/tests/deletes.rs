@@ -168,9 +168,7 @@ async fn a_collection_is_deleted_by_its_selector() {
     let list = ListOptions { label_selector: "l=1".to_owned(), ..ListOptions::default() };
     let options = DeleteOptions::default();
     let answer = api.registry.delete_collection(&api.context, &target, &options, &list).await;
-    let answer = read(&answer.expect("they go"));
-    assert_eq!(answer["kind"], "ConfigMapList");
-    assert_eq!(answer["items"].as_array().expect("a list").len(), 2);
+    assert_eq!(answer.expect("they go").items.len(), 2);
     assert_eq!(api.names("configmaps", ListOptions::default()).await.expect("a list"), ["b"]);
 }
 

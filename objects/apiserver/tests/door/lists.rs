@@ -1,0 +1,62 @@
+//! Lists whose items are converted one after the other.
+
+use serde_json::json;
+
+use super::*;
+
+const AUTOSCALERS: &str = "/apis/autoscaling/v1/namespaces/default/horizontalpodautoscalers";
+
+#[tokio::test]
+async fn every_encoding_of_a_list_holds_the_same_document() {
+    let server = TestServer::new(|_| {}).await;
+    for name in ["a", "b"] {
+        let target = json!({"apiVersion": "apps/v1", "kind": "Deployment", "name": name});
+        let object = json!({
+            "metadata": {"name": name, "annotations": {"text": "two\nlines\n"}},
+            "spec": {"maxReplicas": 3, "scaleTargetRef": target},
+        });
+        assert_eq!(server.ask("POST", AUTOSCALERS, &[JSON], object.to_string()).await.code, 201);
+    }
+    // The store's revision and the ages in a table change between requests.
+    let items = |list: &Value| match list["rows"].as_array() {
+        Some(rows) => rows.iter().map(|row| row["object"].clone()).collect(),
+        None => list["items"].as_array().expect("items").clone(),
+    };
+    for path in [AUTOSCALERS.to_owned(), AUTOSCALERS.replace("/v1/", "/v2/")] {
+        for shape in ["Table", "PartialObjectMetadataList", ""] {
+            let get = async |encoding: &str, pretty: bool| {
+                let accept = match shape {
+                    "" => format!("application/{encoding}"),
+                    _ => format!("application/{encoding};as={shape};v=v1;g=meta.k8s.io"),
+                };
+                let path = format!("{path}?includeObject=Object&pretty={pretty}");
+                server.ask("GET", &path, &[("accept", &accept)], "").await
+            };
+            let (wanted, pretty) =
+                (items(&get("json", false).await.json()), get("json", true).await);
+            assert_eq!(wanted.len(), 2, "{path} {shape}");
+            assert_eq!(items(&pretty.json()), wanted, "{path} {shape}");
+            assert_eq!(pretty.body, format!("{:#}", pretty.json()), "{path} {shape}");
+            let limits = schema::decode::Limits::default();
+            let yaml = schema::decode::yaml(&get("yaml", false).await.body, limits);
+            assert_eq!(items(&yaml.expect("YAML").value), wanted, "{path} {shape}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_list_in_another_version_is_sent_in_protobuf() {
+    let server = TestServer::new(|_| {}).await;
+    let object = r#"{"metadata":{"name":"a"},"spec":{"maxReplicas":3,
+        "scaleTargetRef":{"apiVersion":"apps/v1","kind":"Deployment","name":"its-target"}}}"#;
+    assert_eq!(server.ask("POST", AUTOSCALERS, &[JSON], object).await.code, 201);
+    let accept = [("accept", "application/vnd.kubernetes.protobuf")];
+    for method in ["GET", "DELETE"] {
+        let list = server.ask(method, AUTOSCALERS, &accept, "").await;
+        let text = String::from_utf8_lossy(&list.body);
+        assert!(text.starts_with("k8s\0"), "{method}: {text}");
+        for part in ["autoscaling/v1", "HorizontalPodAutoscalerList", "its-target"] {
+            assert!(text.contains(part), "{method}: {text}");
+        }
+    }
+}
