@@ -206,7 +206,7 @@ impl ControllersSetup {
         if kubeconfig.is_none() && master.is_none() {
             return Err("--kubeconfig or --master must be specified".to_owned());
         }
-        let serving = HealthSettings::read(&given, called)?;
+        let serving = HealthSettings::read(&given, called).map_err(|error| error.to_string())?;
         let component = Component::read("controllers", given)?;
         Ok(ControllersSetup { options, kubeconfig, master, own_accounts, serving, component })
     }

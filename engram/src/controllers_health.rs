@@ -9,7 +9,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Error, Result, bail};
 use apiserver::rest::HealthCheck;
 use controllers::runtime::reviews::authorize_path;
 use controllers::{Client, Health};
@@ -91,8 +91,8 @@ struct HealthServer {
 }
 
 impl HealthSettings {
-    /// *Errors*: a message for the user.
-    pub(crate) fn read(given: &GivenFlags, called: CalledAs) -> Result<Self, String> {
+    /// *Errors*: a flag has an invalid value, or lacks its companion.
+    pub(crate) fn read(given: &GivenFlags, called: CalledAs) -> Result<Self> {
         let default_address = match called {
             CalledAs::Engram => Ipv4Addr::LOCALHOST,
             CalledAs::ControllerManager => Ipv4Addr::UNSPECIFIED,
@@ -101,14 +101,20 @@ impl HealthSettings {
         let certificate = match (file("tls-cert-file"), file("tls-private-key-file")) {
             (Some(certificate), Some(key)) => Some((certificate, key)),
             (None, None) => None,
-            _ => return Err("--tls-cert-file and --tls-private-key-file go together".to_owned()),
+            _ => bail!("--tls-cert-file and --tls-private-key-file go together"),
         };
         let open_paths = match given.last("authorization-always-allow-paths") {
             Some(_) => given.list("authorization-always-allow-paths"),
             None => ["/healthz", "/readyz", "/livez"].map(str::to_owned).into(),
         };
-        let address = given.parsed("bind-address")?.unwrap_or(default_address.into());
-        Ok(Self { address, port: given.parsed("secure-port")?, certificate, open_paths })
+        let address = given.parsed("bind-address").map_err(Error::msg)?;
+        let port = given.parsed("secure-port").map_err(Error::msg)?;
+        Ok(Self {
+            address: address.unwrap_or(default_address.into()),
+            port,
+            certificate,
+            open_paths,
+        })
     }
 
     /// Starts to serve in the background. If only the default port is taken, as by a second process

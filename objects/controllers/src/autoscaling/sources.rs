@@ -60,7 +60,7 @@ impl MetricSources {
         let (root, plural) = self.find_kind(target).await?;
         Ok(format!(
             "{root}/namespaces/{namespace}/{plural}/{}/scale",
-            segment("resource name", &target.name)?
+            segment("resource name", &target.name).map_err(|error| error.to_string())?
         ))
     }
 
@@ -105,11 +105,12 @@ impl MetricSources {
     ) -> Result<i64, String> {
         let (root, series) = (self.custom_root().await?, series(metric, "metricLabelSelector")?);
         let (_, plural) = self.find_kind(object).await.map_err(|why| unfetched("custom", &why))?;
+        let name = || segment("resource name", &object.name).map_err(|error| error.to_string());
         let place = match (group_of(object), plural.as_str()) {
             // Whatever name is given: an autoscaler may read only its own namespace.
             ("", "namespaces") => "metrics".to_owned(),
-            ("", _) => format!("{plural}/{}", segment("resource name", &object.name)?),
-            (group, _) => format!("{plural}.{group}/{}", segment("resource name", &object.name)?),
+            ("", _) => format!("{plural}/{}", name()?),
+            (group, _) => format!("{plural}.{group}/{}", name()?),
         };
         let path = format!("{root}/namespaces/{namespace}/{place}/{series}");
         let items = self
@@ -178,7 +179,8 @@ impl MetricSources {
         if group.is_empty() {
             return Ok(vec!["/api/v1".to_owned()]);
         }
-        let document = self.discover(&format!("/apis/{}", segment("group", group)?)).await?;
+        let group = segment("group", group).map_err(|error| error.to_string())?;
+        let document = self.discover(&format!("/apis/{group}")).await?;
         let versions = elements(&document["versions"]).filter_map(|it| it["groupVersion"].as_str());
         Ok(versions.map(|version| format!("/apis/{version}")).collect())
     }
@@ -242,7 +244,7 @@ fn series(metric: &MetricIdentifier, parameter: &str) -> Result<String, String> 
     let selector = LabelSelector::from_object(&selector).map_err(|error| error.0)?;
     Ok(format!(
         "{}?{parameter}={}",
-        segment("metric name", &metric.name)?,
+        segment("metric name", &metric.name).map_err(|error| error.to_string())?,
         escape(&selector.to_string())
     ))
 }

@@ -12,11 +12,20 @@ use crate::connect::OfSubresource;
 
 pub(crate) type HttpRequest = Result<http::Request<Vec<u8>>, Error>;
 
+/// A name that cannot be a segment of a path. `role` says what the name stands for.
+#[derive(Debug, Clone, thiserror::Error)]
+pub(crate) enum SegmentError {
+    #[error("{role} may not be empty")]
+    Empty { role: &'static str },
+    #[error("invalid {role} {name:?}: [{}]", faults.join(" "))]
+    Invalid { role: &'static str, name: String, faults: Vec<String> },
+}
+
 /// The path of a resource, in one namespace or in all. Its methods are those of kube's `Request`.
 #[derive(Debug, Clone)]
 pub(crate) struct ResourcePath {
-    /// The error is a message about an invalid segment, and every request fails with it.
-    collection: Result<Request, String>,
+    /// If a segment is invalid, every request fails.
+    collection: Result<Request, SegmentError>,
     metadata_only: bool,
 }
 
@@ -43,7 +52,7 @@ impl ResourcePath {
     }
 
     fn collection(&self) -> Result<&Request, Error> {
-        self.collection.as_ref().map_err(|message| Error::Validation(message.clone()))
+        self.collection.as_ref().map_err(|error| Error::Validation(error.to_string()))
     }
 
     pub(crate) fn get(&self, name: &str) -> HttpRequest {
@@ -128,11 +137,11 @@ impl ResourcePath {
 }
 
 fn object(name: &str) -> Result<String, Error> {
-    segment("resource name", name).map_err(Error::Validation)
+    segment("resource name", name).map_err(|error| Error::Validation(error.to_string()))
 }
 
 /// Returns `/api/v1` for `v1`, and `/apis/apps/v1` for `apps/v1`.
-pub(crate) fn version_path(api_version: &str) -> Result<String, String> {
+pub(crate) fn version_path(api_version: &str) -> Result<String, SegmentError> {
     Ok(match api_version.split_once('/').unwrap_or(("", api_version)) {
         ("", version) => format!("/api/{}", segment("version", version)?),
         (group, version) => {
@@ -141,11 +150,10 @@ pub(crate) fn version_path(api_version: &str) -> Result<String, String> {
     })
 }
 
-/// Escapes a name for use in a path. *Errors*: no object can have this name; `role` says in the
-/// message what the name stands for.
-pub(crate) fn segment(role: &str, name: &str) -> Result<String, String> {
+/// Escapes a name for use in a path. *Errors*: no object can have this name.
+pub(crate) fn segment(role: &'static str, name: &str) -> Result<String, SegmentError> {
     let faults = match name {
-        "" => return Err(format!("{role} may not be empty")),
+        "" => return Err(SegmentError::Empty { role }),
         "." | ".." => vec![format!("may not be '{name}'")],
         _ => {
             let found = ['/', '%'].into_iter().filter(|it| name.contains(*it));
@@ -153,7 +161,7 @@ pub(crate) fn segment(role: &str, name: &str) -> Result<String, String> {
         }
     };
     if !faults.is_empty() {
-        return Err(format!("invalid {role} {name:?}: [{}]", faults.join(" ")));
+        return Err(SegmentError::Invalid { role, name: name.to_owned(), faults });
     }
     Ok(escape(name))
 }

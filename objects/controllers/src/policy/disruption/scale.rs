@@ -162,7 +162,7 @@ impl PodOwners {
             Some(parts) => parts,
             None => ("", owner.api_version.as_str()),
         };
-        let path = version_path(&owner.api_version).map_err(Error::Object)?;
+        let path = version_path(&owner.api_version).map_err(|it| Error::Object(it.to_string()))?;
         let request = http::Request::get(path).body(Vec::new()).map_err(kube::Error::HttpError)?;
         let listed = self.client.request::<APIResourceList>(request).await;
         let resources = match listed {
