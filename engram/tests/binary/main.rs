@@ -12,6 +12,7 @@ mod console;
 mod controllers_failures;
 mod controllers_isolation;
 mod controllers_rights;
+mod controllers_values;
 mod costs;
 mod ctl;
 mod ctl_members;

@@ -5,7 +5,7 @@
 //!
 //! Must not know: how devices are chosen.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{Pod, PodResourceClaim};
@@ -15,7 +15,7 @@ use kube::{Client, ResourceExt};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
-use super::claims;
+use super::claims::{self, ResolvedEntry};
 use crate::runtime::api::Api;
 use crate::runtime::context::Context;
 use crate::runtime::error::{Error, ReconcileResult, ignore_not_found, message_of};
@@ -87,6 +87,14 @@ struct ResourceClaimController {
     recorder: Recorder,
 }
 
+/// The cached claims that one pod owns.
+#[derive(Default)]
+struct OwnedClaims {
+    names: HashSet<String>,
+    /// The name of the claim that was created for each entry.
+    by_entry: HashMap<String, String>,
+}
+
 impl ResourceClaimController {
     fn pod_changed(&self, change: &Change<Pod>) {
         if let Change::Updated { old, .. } | Change::Deleted(old) = change {
@@ -118,12 +126,12 @@ impl ResourceClaimController {
             self.created.lock().remove(key);
             return Ok(None);
         };
-        let mut statuses = Vec::new();
-        for entry in claims::entries(&pod) {
-            if entry.resource_claim_name.is_some() || claims::is_unneeded(&pod, entry) {
-                continue;
-            }
-            let name = match self.find(&pod, entry).await? {
+        let (mut statuses, mut entries) = (Vec::new(), claims::resolve(&pod));
+        entries.retain(|it| it.entry.resource_claim_name.is_none() && !it.is_unneeded);
+        let owned = if entries.is_empty() { OwnedClaims::default() } else { self.owned(&pod)? };
+        for ResolvedEntry { entry, key: known, .. } in entries {
+            let in_status = known.map(|key| key.name);
+            let name = match self.find(&pod, entry, in_status.clone(), &owned).await? {
                 Some(name) => name,
                 None => self.create(&pod, entry).await.map_err(|why| {
                     let message = format!("PodResourceClaim {}: {why}", entry.name);
@@ -131,7 +139,7 @@ impl ResourceClaimController {
                     Error::Object(message)
                 })?,
             };
-            if claims::key_of(&pod, entry).is_none_or(|known| known.name != name) {
+            if in_status.is_none_or(|known| known != name) {
                 statuses.push(json!({ "name": entry.name, "resourceClaimName": name }));
             }
         }
@@ -149,16 +157,30 @@ impl ResourceClaimController {
         Ok(None)
     }
 
-    /// The name of the claim that an entry with a template already has.
-    async fn find(&self, pod: &Pod, entry: &PodResourceClaim) -> Result<Option<String>, Error> {
-        let key = ObjectKey::of(pod);
-        let uid = pod.uid().unwrap_or_default();
+    fn owned(&self, pod: &Pod) -> Result<OwnedClaims, Error> {
+        let (uid, mut owned) = (pod.uid().unwrap_or_default(), OwnedClaims::default());
         self.claims.check_controlled_by(&uid)?;
-        let owned = self.claims.controlled_by(&uid);
+        for claim in self.claims.controlled_by(&uid) {
+            owned.names.insert(claim.name_any());
+            if let Some(entry) = claim.annotations().get(ENTRY_ANNOTATION) {
+                owned.by_entry.entry(entry.clone()).or_insert_with(|| claim.name_any());
+            }
+        }
+        Ok(owned)
+    }
+
+    /// The name of the claim that an entry with a template already has.
+    async fn find(
+        &self,
+        pod: &Pod,
+        entry: &PodResourceClaim,
+        in_status: Option<String>,
+        owned: &OwnedClaims,
+    ) -> Result<Option<String>, Error> {
+        let key = ObjectKey::of(pod);
         let created = self.created.lock().get(&key).and_then(|it| it.get(&entry.name).cloned());
-        let in_status = claims::key_of(pod, entry).map(|key| key.name);
         for name in in_status.into_iter().chain(created) {
-            if owned.iter().any(|claim| claim.name_any() == name) {
+            if owned.names.contains(&name) {
                 return Ok(Some(name));
             }
             let stored = self.api(&key).get_opt(&name).await?;
@@ -166,9 +188,7 @@ impl ResourceClaimController {
                 return Ok(Some(name));
             }
         }
-        let found =
-            owned.iter().find(|it| it.annotations().get(ENTRY_ANNOTATION) == Some(&entry.name));
-        Ok(found.map(|claim| claim.name_any()))
+        Ok(owned.by_entry.get(&entry.name).cloned())
     }
 
     async fn create(&self, pod: &Pod, entry: &PodResourceClaim) -> Result<String, String> {
@@ -194,8 +214,8 @@ impl ResourceClaimController {
 
     /// Reserves allocated claims for a pod that got its node without the scheduler.
     async fn reserve(&self, pod: &Pod) -> Result<(), Error> {
-        for entry in claims::entries(pod) {
-            if let Some(claim) = claims::key_of(pod, entry).and_then(|key| self.claims.get(&key))
+        for entry in claims::resolve(pod) {
+            if let Some(claim) = entry.key.and_then(|key| self.claims.get(&key))
                 && claims::allocation(&claim).is_some()
                 && !claims::is_reserved_for(&claim, pod)
                 && claims::consumers(&claim).len() < claims::CONSUMERS_MAX
@@ -280,8 +300,8 @@ fn will_not_run(pod: &Pod) -> bool {
 fn references_of(pod: &Pod) -> Vec<ObjectKey> {
     let key = |name: &String| ObjectKey::new(pod.namespace().unwrap_or_default(), name);
     let extended = pod.status.as_ref().and_then(|it| it.extended_resource_claim_status.as_ref());
-    let of_entries = claims::entries(pod).iter().filter_map(|entry| {
-        claims::key_of(pod, entry).or_else(|| entry.resource_claim_template_name.as_ref().map(key))
+    let of_entries = claims::resolve(pod).into_iter().filter_map(|it| {
+        it.key.or_else(|| it.entry.resource_claim_template_name.as_ref().map(key))
     });
     of_entries.chain(extended.map(|status| key(&status.resource_claim_name))).collect()
 }

@@ -1,9 +1,10 @@
 //! What a ResourceClaim says, and which claims a pod has.
 
+use std::collections::HashMap;
 use std::time::Duration;
 
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{Pod, PodResourceClaim, PodResourceClaimStatus};
+use k8s_openapi::api::core::v1::{Pod, PodResourceClaim};
 use k8s_openapi::api::resource::v1::{
     AllocationResult, DeviceRequestAllocationResult, ResourceClaim, ResourceClaimConsumerReference,
 };
@@ -22,19 +23,27 @@ pub(crate) fn entries(pod: &Pod) -> &[PodResourceClaim] {
     pod.spec.as_ref().and_then(|spec| spec.resource_claims.as_deref()).unwrap_or_default()
 }
 
-/// The claim of an entry; for a template, `None` until the pod's status names it.
-pub(crate) fn key_of(pod: &Pod, entry: &PodResourceClaim) -> Option<ObjectKey> {
-    let generated = || status_of(pod, entry)?.resource_claim_name.as_ref();
-    Some(ObjectKey::new(pod.namespace()?, entry.resource_claim_name.as_ref().or_else(generated)?))
+/// An entry of a pod's `spec.resourceClaims`, with its claim.
+pub(crate) struct ResolvedEntry<'a> {
+    pub(crate) entry: &'a PodResourceClaim,
+    /// For a template, `None` until the pod's status names the claim.
+    pub(crate) key: Option<ObjectKey>,
+    /// Whether the pod's status says that the entry needs no claim.
+    pub(crate) is_unneeded: bool,
 }
 
-/// Whether the pod's status says that the entry needs no claim.
-pub(crate) fn is_unneeded(pod: &Pod, entry: &PodResourceClaim) -> bool {
-    status_of(pod, entry).is_some() && key_of(pod, entry).is_none()
-}
-
-fn status_of<'a>(pod: &'a Pod, entry: &PodResourceClaim) -> Option<&'a PodResourceClaimStatus> {
-    pod.status.as_ref()?.resource_claim_statuses.iter().flatten().find(|it| it.name == entry.name)
+/// Finds the claim of each entry, in time that is linear in the size of the pod.
+pub(crate) fn resolve(pod: &Pod) -> Vec<ResolvedEntry<'_>> {
+    let statuses = pod.status.iter().flat_map(|it| it.resource_claim_statuses.iter().flatten());
+    let generated: HashMap<_, _> =
+        statuses.rev().map(|it| (&it.name, it.resource_claim_name.as_ref())).collect();
+    let resolved = entries(pod).iter().map(|entry| {
+        let status = generated.get(&entry.name).copied();
+        let name = entry.resource_claim_name.as_ref().or(status.flatten());
+        let key = pod.namespace().zip(name).map(|(space, name)| ObjectKey::new(space, name));
+        ResolvedEntry { entry, is_unneeded: status.is_some() && key.is_none(), key }
+    });
+    resolved.collect()
 }
 
 /// The metadata of a claim that belongs to a pod.

@@ -1,12 +1,13 @@
 //! The allocator on a node with one pool.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use k8s_openapi::api::core::v1::{Pod, PodResourceClaim, PodResourceClaimStatus};
 use serde::de::DeserializeOwned;
 
 use super::allocator::allocate;
-use super::claims::results;
+use super::claims::{resolve, results};
 use super::inventory::DeviceInventory;
 use super::requests::ClaimRequests;
 use crate::runtime::informer::Change;
@@ -119,4 +120,26 @@ fn a_search_with_too_many_combinations_times_out() {
         &mut pool(&[&format!("devices: [{}]", Vec::from_iter((0..120).map(device)).join(","))]);
     let claim = request("count: 31") + ", constraints: [{distinctAttribute: gpu.test/bus}]";
     assert!(take_within(it, &claim, Duration::from_millis(20)).contains("timed out"));
+}
+
+#[test]
+fn the_claims_of_a_pod_are_found_without_a_scan_for_each_entry() {
+    // With a scan of the statuses for each entry, this takes minutes.
+    const COUNT: usize = 200_000;
+    let entry = |at| PodResourceClaim { name: format!("e{at:06}"), ..PodResourceClaim::default() };
+    let status = |at: usize| PodResourceClaimStatus {
+        name: entry(at).name,
+        resource_claim_name: at.is_multiple_of(2).then(|| format!("c{at}")),
+    };
+    let mut pod = Pod::default();
+    pod.metadata.namespace = Some("n".to_owned());
+    pod.spec.get_or_insert_default().resource_claims = Some((0..COUNT).map(entry).collect());
+    let statuses = (1..COUNT).map(status).collect();
+    pod.status.get_or_insert_default().resource_claim_statuses = Some(statuses);
+    let began = Instant::now();
+    let resolved = resolve(&pod);
+    assert!(began.elapsed() < Duration::from_secs(30), "{:?}", began.elapsed());
+    let first = resolved.into_iter().take(3).map(|it| (it.key, it.is_unneeded));
+    let wanted = [(None, false), (None, true), (Some(ObjectKey::new("n", "c2")), false)];
+    assert_eq!(first.collect::<Vec<_>>(), wanted);
 }

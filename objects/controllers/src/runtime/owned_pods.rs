@@ -34,6 +34,37 @@ const TEMPLATE_BYTES_MAX: usize = 512 * 1024;
 /// An owner of many pods is looked at again at most this often while they change.
 const PACE: Duration = Duration::from_millis(20);
 
+/// Limits how fast an owner gets pods if it wants so many that they could fill the memory within
+/// minutes. Other owners have no limit.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct CreationRate {
+    is_limited: bool,
+}
+
+impl CreationRate {
+    const UNLIMITED_PODS_MAX: i32 = 20_000;
+    /// *Source*: the default of kube-controller-manager's `--kube-api-qps`.
+    const PODS_PER_SECOND: usize = 20;
+
+    /// Returns the rate of an owner that wants so many pods at a time.
+    pub(crate) fn of(wanted: i32) -> Self {
+        Self { is_limited: wanted > Self::UNLIMITED_PODS_MAX }
+    }
+
+    /// Returns how many of the missing pods one reconcile may create.
+    pub(crate) fn limit(self, missing: usize) -> usize {
+        if self.is_limited { missing.min(Self::PODS_PER_SECOND) } else { missing }
+    }
+
+    /// Waits for the time that so many creations take at this rate: a second at most.
+    pub(crate) async fn pause(self, created: usize) {
+        if self.is_limited {
+            let share = self.limit(created) as f64 / Self::PODS_PER_SECOND as f64;
+            tokio::time::sleep(Duration::from_secs_f64(share)).await;
+        }
+    }
+}
+
 /// How a controller finds its keys from a pod.
 pub trait PodOwners {
     /// The key of the owner that manages the pod, if it is of this controller's kind.

@@ -12,6 +12,11 @@ use crate::runtime::times::saturating_add;
 
 /// A pod's script for those of its containers whose command is unknown.
 const SCRIPT: &str = "engram.dev/script";
+/// Each container follows the script by itself, so its length times their number has this limit.
+const SCRIPT_BYTES_MAX: usize = 64 * 1024;
+/// Any number of variables may refer to one large annotation. The shell substitutes no value of
+/// this length, so a longer one is cut.
+const VALUE_BYTES_MAX: usize = 512;
 /// No registry has an image with one of these in its name.
 const MISSING_WORDS: [&str; 4] = ["missing", "nonexistent", "does-not-exist", "doesnotexist"];
 
@@ -38,6 +43,9 @@ pub(super) fn of(pod: &Pod, container: &Container) -> ScriptRun {
 /// What the pod's annotation says in place of an unknown command.
 pub(super) fn stand_in(pod: &Pod, container: &Container) -> Option<ScriptRun> {
     let script = pod.annotations().get(SCRIPT)?;
+    if script.len().saturating_mul(pod.spec.as_ref()?.containers.len()) > SCRIPT_BYTES_MAX {
+        return None;
+    }
     Some(shell::follow(&["sh", "-c", script], &environment(pod, container)))
 }
 
@@ -78,7 +86,8 @@ fn environment<'a>(pod: &'a Pod, container: &'a Container) -> Vec<(&'a str, &'a 
     let hostname = pod.spec.as_ref().and_then(|spec| spec.hostname.as_deref());
     let hostname = hostname.or(pod.metadata.name.as_deref()).unwrap_or_default();
     let own = container.env.iter().flatten();
-    let own = own.filter_map(|it| Some((it.name.as_str(), value_of(pod, it)?)));
+    let cut = |value: &'a str| &value[..value.floor_char_boundary(VALUE_BYTES_MAX)];
+    let own = own.filter_map(|it| Some((it.name.as_str(), cut(value_of(pod, it)?))));
     [("HOSTNAME", hostname)].into_iter().chain(own).collect()
 }
 

@@ -66,7 +66,11 @@ pub(super) fn of(name: &str, arguments: &[&str], environment: Environment<'_>) -
         ("date", _) => format!("{DATE}\n"),
         ("hostname", _) => format!("{}\n", look_up(environment, "HOSTNAME").unwrap_or_default()),
         ("printenv", [name]) => format!("{}\n", look_up(environment, name)?),
-        ("env" | "printenv", []) => {
+        // Any number of variables may have the value of one large annotation.
+        ("env" | "printenv", [])
+            if environment.iter().map(|it| it.1.len()).sum::<usize>()
+                <= super::OUTPUT_BYTES_MAX =>
+        {
             environment.iter().flat_map(|&(name, value)| [name, "=", value, "\n"]).collect()
         }
         _ => return None,

@@ -21,7 +21,7 @@ use crate::runtime::context::Context;
 use crate::runtime::error::{Error, ReconcileResult, ignore_not_found};
 use crate::runtime::informer::Informer;
 use crate::runtime::key::ObjectKey;
-use crate::runtime::owned_pods::OwnedPods;
+use crate::runtime::owned_pods::{CreationRate, OwnedPods};
 use crate::runtime::ownership::{controller_of, controller_reference, is_being_deleted};
 use crate::runtime::selector::is_empty;
 use crate::runtime::wiring::{all_synced, reconcile_keys};
@@ -99,12 +99,15 @@ impl<K: ReplicaKind> ReplicaSets<K> {
         active: &[Arc<Pod>],
     ) -> Result<(), Error> {
         let wanted = set.spec.replicas.unwrap_or(1);
+        let rate = CreationRate::of(wanted);
         let wanted = usize::try_from(wanted).unwrap_or_default();
         if active.len() < wanted {
             let template = set.spec.template.clone().unwrap_or_default();
             let make = |_| pods::from_template(set, controller_reference(owner), &template);
-            let count = (wanted - active.len()).min(BURST);
-            self.own.create(key, owner, &template, count, &make).await
+            let count = rate.limit(wanted - active.len()).min(BURST);
+            self.own.create(key, owner, &template, count, &make).await?;
+            rate.pause(count).await;
+            Ok(())
         } else if active.len() > wanted {
             let count = (active.len() - wanted).min(BURST);
             let victims = ranking::victims(active, &self.related(set), count);

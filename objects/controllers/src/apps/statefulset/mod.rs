@@ -25,7 +25,7 @@ use crate::runtime::error::{Error, ReconcileResult, ignore_not_found};
 use crate::runtime::informer::{Change, Informer};
 use crate::runtime::key::ObjectKey;
 use crate::runtime::own_writes::OwnWrites;
-use crate::runtime::owned_pods::{OwnedPods, creations_max, slow_start};
+use crate::runtime::owned_pods::{CreationRate, OwnedPods, creations_max, slow_start};
 use crate::runtime::ownership::is_being_deleted;
 use crate::runtime::requests;
 use crate::runtime::wiring::{all_synced, on_change, reconcile_keys};
@@ -132,7 +132,10 @@ impl StatefulSets {
         for pod in &plan.repair {
             self.repair_pod(set, pod).await?;
         }
-        self.create_pods(set, &plan.create, revisions).await?;
+        let rate = CreationRate::of(set.spec.replicas.unwrap_or(1));
+        let ordinals = &plan.create[..rate.limit(plan.create.len())];
+        self.create_pods(set, ordinals, revisions).await?;
+        rate.pause(ordinals.len()).await;
         for pod in &plan.surplus {
             self.set_claim_owners(set, pod).await?;
         }

@@ -44,7 +44,7 @@ use crate::runtime::context::Context;
 use crate::runtime::error::{Error, ReconcileResult, ignore_not_found, message_of};
 use crate::runtime::informer::Informer;
 use crate::runtime::key::ObjectKey;
-use crate::runtime::owned_pods::{OwnedPods, PodOwners};
+use crate::runtime::owned_pods::{CreationRate, OwnedPods, PodOwners};
 use crate::runtime::ownership::{controller_of, is_being_deleted};
 use crate::runtime::pods;
 use crate::runtime::selector::selects;
@@ -209,9 +209,12 @@ impl Jobs {
             }
             self.own.delete(key, job, &delete).await?;
         }
-        let (created, make) =
-            (changes.create.len(), |at: usize| template::pod_of(job, &changes.create[at]));
+        let parallelism = view.spec.parallelism.unwrap_or(1);
+        let rate = CreationRate::of(parallelism.min(view.spec.completions.unwrap_or(i32::MAX)));
+        let created = rate.limit(changes.create.len());
+        let make = |at: usize| template::pod_of(job, &changes.create[at]);
         self.own.create(key, job, &view.spec.template, created, &make).await?;
+        rate.pause(created).await;
         Ok((created, delete))
     }
 

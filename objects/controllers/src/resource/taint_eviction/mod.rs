@@ -161,7 +161,7 @@ impl DeviceEviction {
 
     /// The devices of the claims that are reserved for a pod with a node.
     fn devices_of(&self, pod: &Pod) -> Vec<DeviceRequestAllocationResult> {
-        let keys = claims::entries(pod).iter().filter_map(|entry| claims::key_of(pod, entry));
+        let keys = claims::resolve(pod).into_iter().filter_map(|entry| entry.key);
         keys.filter_map(|key| self.claims.get(&key))
             .filter(|claim| pods::node_name(pod).is_some() && claims::is_reserved_for(claim, pod))
             .flat_map(|claim| claims::results(claims::allocation(&claim)).to_vec())

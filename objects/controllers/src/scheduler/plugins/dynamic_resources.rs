@@ -1,6 +1,7 @@
 //! `DynamicResources`: the node must reach the devices of the pod's allocated ResourceClaims, and
 //! have free devices for the others.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::ContainerExtendedResourceRequest;
@@ -41,14 +42,15 @@ pub(crate) struct DeviceNeeds<'a> {
 /// The pod's claims; `None` while one of them is missing, which keeps the pod in the queue.
 pub(crate) fn claims_of(cycle: &Cycle<'_>) -> Option<Vec<Arc<ResourceClaim>>> {
     let (pod, mut found) = (&*cycle.pod.object, Vec::<Arc<ResourceClaim>>::new());
-    for entry in claims::entries(pod).iter().filter(|entry| !claims::is_unneeded(pod, entry)) {
-        let claim = cycle.objects.resource_claims.get(&claims::key_of(pod, entry)?)?;
+    let mut names = HashSet::new();
+    for resolved in claims::resolve(pod).into_iter().filter(|it| !it.is_unneeded) {
+        let claim = cycle.objects.resource_claims.get(&resolved.key?)?;
         let is_foreign =
-            entry.resource_claim_name.is_none() && !is_controlled_by(&claim.metadata, pod);
+            resolved.entry.resource_claim_name.is_none() && !is_controlled_by(&claim.metadata, pod);
         if is_foreign || is_being_deleted(&claim.metadata) || !cycle.devices.is_complete {
             return None;
         }
-        if found.iter().all(|other| other.metadata.name != claim.metadata.name) {
+        if names.insert(claim.name_any()) {
             found.push(claim);
         }
     }
