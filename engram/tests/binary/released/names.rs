@@ -44,9 +44,9 @@ const STANDARD_METHODS: [&str; 4] = [
 
 /// Names with their attributes, such as a command with its flags or a metric with its labels.
 #[derive(Default)]
-struct Names(BTreeMap<String, BTreeSet<String>>);
+struct PublicNames(BTreeMap<String, BTreeSet<String>>);
 
-impl Names {
+impl PublicNames {
     fn add(&mut self, name: impl Into<String>) -> &mut BTreeSet<String> {
         self.0.entry(name.into()).or_default()
     }
@@ -194,14 +194,14 @@ async fn serves(channel: &Channel, method: &str) -> bool {
 
 /// Three members and an API server of one binary, and the names found so far.
 struct Survey {
-    names: Names,
+    names: PublicNames,
     api: ControlPlane,
     members: Vec<Process>,
 }
 
 impl Survey {
     async fn start(binary: &Path, folder: &Path) -> Self {
-        let mut names = Names::default();
+        let mut names = PublicNames::default();
         names.add_commands(binary).await;
         names.add_ignored_flags(binary).await;
         let more = "--enable-pprof --log-level debug --metrics extensive";
