@@ -399,6 +399,7 @@ async fn refuse(programs: &Programs, plan: &bad_input::BadInputPlan) -> Result<(
 async fn compare_ctl(programs: &Programs) -> Result<()> {
     let etcdctl = programs.peers.join("etcdctl");
     let (mut passed, mut failed) = (0, 0);
+    let mut unused = ctl::UnusedExceptions::all();
     for format in ["simple", "json", "fields", "protobuf"] {
         let folder = tempfile::tempdir()?;
         let mut members = Vec::new();
@@ -414,10 +415,14 @@ async fn compare_ctl(programs: &Programs) -> Result<()> {
         }
         let theirs = (etcdctl.as_path(), members[0].client_url());
         let ours = (programs.engram.as_path(), members[1].client_url());
-        let (alike, findings) = ctl::run(theirs, ours, format).await?;
+        let (alike, findings) = ctl::run(theirs, ours, format, &mut unused).await?;
         findings.iter().for_each(|finding| println!("  {finding}"));
         passed += alike as u64;
         failed += findings.len() as u64;
+    }
+    for finding in unused.findings() {
+        println!("  {finding}");
+        failed += 1;
     }
     let (there, missing) = ctl::verbs::run(&etcdctl, &programs.engram).await?;
     missing.iter().for_each(|missing| println!("  engram ctl does not have: {missing}"));
@@ -467,7 +472,6 @@ async fn transcribe(programs: &Programs, only: Option<&str>) -> Result<()> {
     let outcome =
         etcdctl::run(&etcdctl, &folder.path().join("lines"), [&etcd, &engram], only).await?;
     print!("{}", outcome.text);
-    println!("{} lines differ where a row accepts it", outcome.accepted);
     finish("etcdctl", outcome.passed, outcome.failed, "engram-harness etcdctl")
 }
 

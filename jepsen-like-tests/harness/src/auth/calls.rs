@@ -327,14 +327,15 @@ async fn first_of<T>(
 fn summary<T>(answer: Result<Response<T>, Status>) -> String {
     match answer {
         Ok(_) => "answered".to_owned(),
-        Err(status) => format!("error {:?}: {}", status.code(), status.message()),
+        Err(status) => mask::error_text(&status),
     }
 }
 
 /// Whether the caller was accepted to a call that fails anyhow.
 fn kept_out<T>(answer: Result<Response<T>, Status>) -> String {
-    let message = answer.err().map(|status| status.message().to_owned()).unwrap_or_default();
-    let refusals = ["user name", "auth token", "permission denied", "auth store"];
+    let message = answer.err().map(|status| mask::error_text(&status)).unwrap_or_default();
+    let refusals =
+        ["user name", "auth token", "permission denied", "auth store", mask::NO_RESPONSE];
     match refusals.iter().any(|refusal| message.contains(refusal)) {
         true => message,
         false => "let in".to_owned(),

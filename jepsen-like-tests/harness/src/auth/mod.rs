@@ -128,5 +128,6 @@ async fn compare(
     }
     let (theirs, ours) = tokio::join!(etcd.answer(step), engram.answer(step));
     let (theirs, ours) = (theirs.with_context(at)?, ours.with_context(at)?);
-    Ok((theirs != ours).then(|| format!("{}\n    etcd:   {theirs}\n    engram: {ours}", at())))
+    let differs = !crate::diff::mask::agree(&theirs, &ours);
+    Ok(differs.then(|| format!("{}\n    etcd:   {theirs}\n    engram: {ours}", at())))
 }

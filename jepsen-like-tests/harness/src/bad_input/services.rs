@@ -61,6 +61,10 @@ pub(super) async fn run(
             ensure!(answer.succeeded, "{name}: preparing with {step:?}: {}", answer.text);
         }
     }
+    for (name, _) in OURS_ALONE {
+        let is_used = cases().iter().any(|case| case.name == *name);
+        ensure!(is_used, "this exception matched nothing: {name}");
+    }
     for case in cases() {
         let ours_alone = OURS_ALONE.iter().any(|(name, _)| *name == case.name);
         let mut held = Ok(());

@@ -134,7 +134,7 @@ pub(super) const LINES: &[CtlLine] = &[
     line("user delete cyn"),
     line("role delete root"),
     better("compaction 5"),
-    better("compaction 5"),
+    line("compaction 5"),
     line("get a --rev 2"),
     // As Go quotes them.
     typed("put quoted", "\"a\\b\"\t\u{1b}[1m\u{a0}grün\u{202e}\n東e\u{301}\u{7f}\u{0}"),

@@ -11,7 +11,7 @@ pub(super) fn mask(words: &str, text: &str) -> String {
     let lines = text.lines().map(|line| {
         let is_json = line.starts_with(['[', '{']);
         let line = if is_json { line.to_owned() } else { without(figures, line) };
-        tokens(&ports(&line))
+        tokens(&ports(&line), words.starts_with("lease timetolive"))
     });
     lines.collect::<Vec<_>>().join("\n")
 }
@@ -36,12 +36,11 @@ fn ports(line: &str) -> String {
 }
 
 /// Fields of JSON whose numbers are the server's own affair.
-const FIGURES: [&str; 7] =
-    ["raftIndex", "raftAppliedIndex", "dbSize", "dbSizeInUse", "ttl", "took", "hash"];
+const FIGURES: [&str; 6] =
+    ["raftIndex", "raftAppliedIndex", "dbSize", "dbSizeInUse", "took", "hash"];
 
 /// The same of `-w fields`.
-const SHOWN: [&str; 7] =
-    ["RaftIndex", "RaftAppliedIndex", "DBSize", "DBSizeInUse", "Hash", "Took", "TTL"];
+const SHOWN: [&str; 6] = ["RaftIndex", "RaftAppliedIndex", "DBSize", "DBSizeInUse", "Hash", "Took"];
 
 /// A protobuf message as text, with its ids masked; `None` if the bytes are not a valid message.
 pub(super) fn message(bytes: &[u8]) -> Option<String> {
@@ -88,14 +87,17 @@ fn varint(bytes: &mut &[u8]) -> Option<u64> {
     None
 }
 
-fn tokens(line: &str) -> String {
+/// Masks each word of a line. A TTL is masked only if it is the remaining time of a lease.
+fn tokens(line: &str, ttl_counts_down: bool) -> String {
     let mut masked = String::new();
     let mut rest = line;
     while let Some(first) = rest.chars().next() {
         let is_word = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_' | 'µ');
         let end = rest.find(|c| is_word(c) != is_word(first)).unwrap_or(rest.len());
         let (token, after) = rest.split_at(end);
-        let token = one(&masked, token);
+        let is_ttl = masked.ends_with("\"ttl\":") || masked.ends_with("\"TTL\" : ");
+        let token =
+            if is_ttl && ttl_counts_down { "<figure>".to_owned() } else { one(&masked, token) };
         // An id is padded to sixteen digits, and one in sixteen begins with a zero.
         if token == "<id>" {
             masked
@@ -156,6 +158,8 @@ mod tests {
                 r#"{"member_id":12058907941444434240,"revision":12}"#,
                 r#"{"member_id":<id>,"revision":12}"#,
             ),
+            ("lease grant 300", "\"TTL\" : 300", "\"TTL\" : 300"),
+            ("lease timetolive 7f", "\"TTL\" : 299", "\"TTL\" : <figure>"),
             ("x", "in cluster  f82d3f0ce1b2a3", "in cluster  f82d3f0ce1b2a3"),
             ("x", "in cluster  f82d3f0ce1b2a3c", "in cluster <id>"),
             ("x", "\"MemberID\" : 7feb8ee8bc1675", "\"MemberID\" : <id>"),

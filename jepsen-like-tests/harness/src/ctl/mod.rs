@@ -11,6 +11,7 @@ pub mod replace;
 pub mod sessions;
 pub mod verbs;
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
@@ -39,11 +40,42 @@ struct CtlOutcome {
     text: String,
 }
 
+const DOCUMENT: &str = "`defrag`, `compaction`, `auth enable` and `auth disable`";
+const FORMAT: &str = "`-w fields` and `-w protobuf`, where etcdctl exits with 4";
+const LEASES: &str = "`lease` commands with `-w protobuf`";
+
+/// The accepted differences from etcdctl. The suite fails if one of them matches nothing.
+const ACCEPTED: [(&str, &str); 3] = [
+    (DOCUMENT, "print the requested format; etcdctl always prints a sentence"),
+    (FORMAT, "print the response; etcdctl lacks the format for that command"),
+    (LEASES, "print the whole response; etcdctl prints only its header"),
+];
+
+/// The exceptions that have not matched anything yet.
+#[derive(Debug)]
+pub struct UnusedExceptions(BTreeSet<&'static str>);
+
+impl UnusedExceptions {
+    /// Starts with every row of `ACCEPTED`, and every line that is marked as `better`.
+    #[must_use]
+    pub fn all() -> Self {
+        let lines = LINES.iter().filter(|line| line.better).map(|line| line.words);
+        Self(ACCEPTED.iter().map(|(what, _)| *what).chain(lines).collect())
+    }
+
+    /// Returns one finding for each of them.
+    #[must_use]
+    pub fn findings(&self) -> Vec<String> {
+        self.0.iter().map(|what| format!("this exception matched nothing: {what}")).collect()
+    }
+}
+
 /// Runs all lines; how many are alike, and what differs.
 pub async fn run(
     etcdctl: (&Path, &str),
     engram: (&Path, &str),
     format: &str,
+    unused: &mut UnusedExceptions,
 ) -> Result<(usize, Vec<String>)> {
     let side = |(program, endpoint)| CtlSide {
         program,
@@ -56,7 +88,15 @@ pub async fn run(
     for line in LINES {
         let expected = theirs.run(line, format).await?;
         let found = ours.run(line, format).await?;
-        if expected == found || is_better(line, format, &expected, &found) {
+        if expected == found && found.code.is_some() {
+            passed += 1;
+            continue;
+        }
+        if let Some(row) = accepted_by(line, format, &expected, &found) {
+            unused.0.remove(row);
+            if row == DOCUMENT {
+                unused.0.remove(line.words);
+            }
             passed += 1;
             continue;
         }
@@ -68,20 +108,30 @@ pub async fn run(
     Ok((passed, findings))
 }
 
-/// Whether the answer is there, and whole, where etcdctl prints a sentence, a part, or nothing.
-fn is_better(line: &CtlLine, format: &str, expected: &CtlOutcome, found: &CtlOutcome) -> bool {
-    let sentence = line.better && format != "simple" && expected.code == found.code;
-    let refused = ["fields", "protobuf"].contains(&format)
-        && (expected.code, found.code) == (Some(BAD_FEATURE), Some(0));
-    // Of an answer about leases it prints the header alone.
-    let part = format == "protobuf"
+/// Returns the row of [`ACCEPTED`] that covers a difference. `engram ctl` must have succeeded and
+/// printed the requested format.
+fn accepted_by(
+    line: &CtlLine,
+    format: &str,
+    expected: &CtlOutcome,
+    found: &CtlOutcome,
+) -> Option<&'static str> {
+    let start = match format {
+        "json" | "protobuf" => '{',
+        "fields" => '"',
+        _ => return None,
+    };
+    if found.code != Some(0) || !found.text.starts_with(start) {
+        return None;
+    }
+    let adds_to_header = format == "protobuf"
         && line.words.starts_with("lease ")
-        && expected.code == found.code
         && found.text.starts_with(&format!("{{1:{}", expected.text));
-    match format {
-        "json" => sentence && found.text.starts_with('{'),
-        "fields" => refused || sentence && found.text.starts_with('"'),
-        _ => refused || part || sentence && !found.text.is_empty(),
+    match expected.code? {
+        0 if line.better => Some(DOCUMENT),
+        0 if adds_to_header => Some(LEASES),
+        BAD_FEATURE if format != "json" => Some(FORMAT),
+        _ => None,
     }
 }
 
@@ -151,10 +201,30 @@ fn teaches(line: &CtlLine) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::LINES;
+    use super::*;
 
     #[test]
     fn there_are_enough_lines() {
         assert!(LINES.len() >= 60, "{}", LINES.len());
+    }
+
+    #[test]
+    fn the_page_of_differences_lists_every_exception() {
+        let page = include_str!("../../../../docs/compatibility/differences.md");
+        for (what, how) in ACCEPTED {
+            assert!(page.contains(&format!("| {what} | {how} |")), "the page lacks {what}");
+        }
+        for flag in verbs::HIDDEN {
+            let flag = flag.trim_start_matches("options ");
+            assert!(page.contains(&format!("`{flag}`")), "the page lacks {flag}");
+        }
+    }
+
+    #[test]
+    fn a_format_that_etcdctl_lacks_must_still_be_printed() {
+        let outcome = |code, text: &str| CtlOutcome { code: Some(code), text: text.to_owned() };
+        let accepted = |found| accepted_by(&LINES[0], "fields", &outcome(BAD_FEATURE, ""), &found);
+        assert_eq!(accepted(outcome(0, "\"Revision\" : 2")), Some(FORMAT));
+        assert_eq!(accepted(outcome(0, "")), None);
     }
 }

@@ -5,11 +5,12 @@
 
 use std::path::Path;
 
-use anyhow::{Result, ensure};
+use anyhow::{Result, bail, ensure};
 use tokio::process::Command;
 
 /// Understood by `engram ctl` and not shown: what others can see, or what is refused with a reason.
-const HIDDEN: &[&str] = &["del --range", "user add --new-user-password", "options --write-out"];
+pub(super) const HIDDEN: &[&str] =
+    &["del --range", "user add --new-user-password", "options --write-out"];
 
 /// Compares the trees; how many verbs and flags are there, and what is missing.
 pub async fn run(etcdctl: &Path, engram: &Path) -> Result<(u64, Vec<String>)> {
@@ -40,13 +41,20 @@ pub async fn run(etcdctl: &Path, engram: &Path) -> Result<(u64, Vec<String>)> {
     for flag in options {
         note("options", &flag, &ours, &mut there, &mut missing);
     }
+    ensure!(there > 100, "only {there} verbs and flags were found in the help of etcdctl");
+    for flag in HIDDEN {
+        match missing.iter().position(|it| it == flag) {
+            Some(at) => drop(missing.remove(at)),
+            None => bail!("this exception matched nothing: {flag}"),
+        }
+    }
     Ok((there, missing))
 }
 
 fn note(verb: &str, flag: &str, help: &str, there: &mut u64, missing: &mut Vec<String>) {
     let line = format!("{verb} --{flag}");
     let shown = help.split([' ', '\n', ',', '=', '[']).any(|word| word == format!("--{flag}"));
-    match shown || HIDDEN.contains(&line.as_str()) {
+    match shown {
         true => *there += 1,
         false => missing.push(line),
     }

@@ -138,7 +138,7 @@ async fn take_turn(
     if talk.traces() {
         println!("  {number}: {turn:?}\n    {}", theirs.text);
     }
-    if theirs.text != ours.text {
+    if !super::mask::agree(&theirs.text, &ours.text) {
         let request = format!("{turn:?}");
         return Ok(Some(Difference {
             step: number,

@@ -10,8 +10,16 @@ use tonic::{Response, Status};
 
 /// What is left out of the comparison, and why.
 pub const MASKS: &[(&str, &str)] = &[
-    ("header.cluster_id, header.member_id", "derived from each cluster's own URLs and token"),
-    ("header.raft_term", "counts each cluster's own elections"),
+    (
+        "header.cluster_id, header.member_id",
+        "derived from each cluster's own URLs and token; their presence is compared",
+    ),
+    ("header.raft_term", "counts each cluster's own elections; its presence is compared"),
+    ("non-breaking spaces in messages", "Go's protobuf library chooses the kind of space by build"),
+    (
+        "the headers of watch responses, and how events are grouped into responses",
+        "they depend on timing; the events of each watch and their order are compared",
+    ),
     (
         "the order of keys with equal sort values",
         "etcd's sort is unstable; with a limit, only the sort values are compared",
@@ -57,6 +65,11 @@ pub const MASKS: &[(&str, &str)] = &[
         "etcd 3.7.3 panics and loses the member that was asked; Engram answers with no alarm",
     ),
     ("the order of LeaseLeases", "sorted by expiry, which is real time; the set is compared"),
+    ("the order of keys in LeaseTimeToLive", "random in etcd; the set is compared"),
+    (
+        "in `engram-harness auth`, the bodies of maintenance and membership responses",
+        "that suite compares who may make the call; `diff` compares the bodies",
+    ),
     (
         "sizes, Raft's numbers and the leader in Status, the hash of Hash, the bytes of \
          Snapshot",
@@ -101,8 +114,22 @@ pub fn text<T: std::fmt::Debug>(
             mask(&mut message);
             format!("{message:?}")
         }
-        Err(status) => format!("error {:?}: {}", status.code(), status.message()),
+        Err(status) => error_text(&status),
     }
+}
+
+/// Starts the text of a request that failed in the client or on the connection.
+pub(crate) const NO_RESPONSE: &str = "no response: ";
+
+/// Formats a gRPC error. A status that has a source was made by the client, not sent by the server.
+pub(crate) fn error_text(status: &Status) -> String {
+    let origin = if std::error::Error::source(status).is_some() { NO_RESPONSE } else { "" };
+    format!("{origin}error {:?}: {}", status.code(), status.message())
+}
+
+/// Returns whether both servers responded, and with the same text.
+pub(crate) fn agree(theirs: &str, ours: &str) -> bool {
+    theirs == ours && !theirs.starts_with(NO_RESPONSE)
 }
 
 /// Keeps only the revision.
@@ -150,5 +177,15 @@ mod tests {
         for row in super::MASKS.iter().chain(crate::bad_input::OURS_ALONE) {
             assert!(listed(row), "the page lacks {row:?}");
         }
+    }
+
+    #[test]
+    fn a_failed_connection_on_both_sides_is_a_difference() {
+        use super::{Status, agree, error_text};
+        let refused = std::io::Error::from(std::io::ErrorKind::ConnectionRefused);
+        let failed = error_text(&Status::from_error(refused.into()));
+        assert!(!agree(&failed, &failed));
+        let rejected = error_text(&Status::unavailable("etcdserver: no leader"));
+        assert!(agree(&rejected, &rejected));
     }
 }

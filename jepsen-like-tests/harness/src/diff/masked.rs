@@ -27,7 +27,7 @@ pub(crate) fn mask(rpc: &str, value: &mut Value) {
         Value::Array(elements) => elements.iter_mut().for_each(|element| mask(rpc, element)),
         Value::Object(fields) => {
             for drawn in ["cluster_id", "raft_term"] {
-                fields.remove(drawn);
+                fields.entry(drawn).and_modify(|number| *number = sign(number));
             }
             let counted: &[&str] = match rpc {
                 "etcdserverpb.Maintenance/Status" | "etcdserverpb.Maintenance/Snapshot" => &COUNTED,
@@ -113,8 +113,8 @@ mod tests {
         let (mut one, mut other) = (answer.clone(), answer);
         mask("etcdserverpb.Lease/LeaseTimeToLive", &mut one);
         mask("etcdserverpb.Lease/LeaseGrant", &mut other);
-        assert_eq!(one, json!({"header": {"revision": "7"}, "TTL": 1}));
-        assert_eq!(other, json!({"header": {"revision": "7"}, "TTL": "9"}));
+        assert_eq!(one, json!({"header": {"cluster_id": 1, "revision": "7"}, "TTL": 1}));
+        assert_eq!(other, json!({"header": {"cluster_id": 1, "revision": "7"}, "TTL": "9"}));
     }
 
     #[test]

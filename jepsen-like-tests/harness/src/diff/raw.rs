@@ -66,7 +66,7 @@ pub(crate) async fn ask(
     wanted: WantedMessages,
 ) -> Result<Vec<Bytes>, Status> {
     let mut grpc = Grpc::new(channel).max_decoding_message_size(usize::MAX);
-    grpc.ready().await.map_err(|error| Status::unknown(error.to_string()))?;
+    grpc.ready().await.map_err(|error| Status::from_error(error.into()))?;
     let path = format!("/{rpc}").parse().map_err(|_| Status::internal("no path"))?;
     if wanted == WantedMessages::One {
         let answer = grpc.unary(with_token(request, token), path, RawCodec).await?;

@@ -13,6 +13,7 @@ use tonic::Status;
 use tonic::transport::Channel;
 
 use super::call::{self, DiffCall};
+use super::mask::{NO_RESPONSE, error_text};
 use super::masked;
 use super::names::Names;
 use super::raw::{self, WantedMessages};
@@ -42,8 +43,8 @@ pub(super) struct Letter {
 pub(super) enum Reply {
     Grpc(Result<Vec<Bytes>, Status>),
     Json(http::GatewayAnswer),
-    /// The first line of a stream.
-    Line(String),
+    /// The first line of a stream, if the server sent one before it closed the stream.
+    Line(Option<String>),
     /// No answer of HTTP.
     Broken(String),
 }
@@ -84,10 +85,10 @@ impl Letter {
     }
 }
 
-async fn first(url: &str, path: &str, headers: &str, body: &str) -> Result<String> {
+async fn first(url: &str, path: &str, headers: &str, body: &str) -> Result<Option<String>> {
     // On a connection that stays open, a stream that ends without a line would look like silence.
     let headers = format!("Connection: close\r\n{headers}");
-    OpenResponse::post(url, path, &headers, body).await?.next().await
+    OpenResponse::post(url, path, &headers, body).await?.next_or_end().await
 }
 
 fn wanted(rpc: &str) -> WantedMessages {
@@ -116,15 +117,14 @@ impl DecodedAnswer {
     /// Reads an answer to the call as the side with these names gave it.
     pub(super) fn new(call: &DiffCall, reply: Reply, names: &Names) -> Result<Self> {
         match reply {
-            Reply::Grpc(Err(status)) => {
-                Ok(Self::only(format!("error {:?}: {}", status.code(), status.message())))
-            }
+            Reply::Grpc(Err(status)) => Ok(Self::only(error_text(&status))),
             Reply::Grpc(Ok(messages)) if call.rpc == "etcdserverpb.Maintenance/Snapshot" => {
                 Self::snapshot(&messages)
             }
             Reply::Grpc(Ok(messages)) => Self::message(call, merged(messages), names),
-            Reply::Broken(error) => Ok(Self::only(format!("no answer: {error}"))),
-            Reply::Line(line) => Self::line(call, &line, names),
+            Reply::Broken(error) => Ok(Self::only(format!("{NO_RESPONSE}{error}"))),
+            Reply::Line(Some(line)) => Self::line(call, &line, names),
+            Reply::Line(None) => Ok(Self::only("a stream without a line".to_owned())),
             Reply::Json(answer) => Self::json(call, &answer, names),
         }
     }

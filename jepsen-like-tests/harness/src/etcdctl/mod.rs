@@ -16,9 +16,6 @@ use services::etcdserverpb::cluster_client::ClusterClient;
 
 use crate::process::{Member, dial};
 
-/// Lines whose difference stands: the command line with `*`, and why.
-pub const ACCEPTED: &[(&str, &str)] = &[];
-
 /// The script of this crate.
 ///
 /// *Errors*: a line that stands nowhere.
@@ -42,7 +39,7 @@ pub async fn run(
         name: "etcdctl",
         patience: Duration::from_secs(20),
         watches_print_first: false,
-        accepted: ACCEPTED,
+        accepted: &[],
         sides,
         outcome: TranscriptOutcome::default(),
     };

@@ -7,12 +7,28 @@ use serde_json::Value;
 
 use super::http::{GatewayAnswer, ask};
 
+const OWN_VERSION: &str = "`engram` in the response to `/version`";
+const MISDIRECTED: &str = "the text of 421 Misdirected Request";
+
+/// The rows of [`LEFT_OUT`] that hide a difference in every run. The suite fails if one does not.
+pub(super) const ALWAYS_DIFFERENT: [&str; 2] = [OWN_VERSION, MISDIRECTED];
+
 /// What is left out of the comparison over HTTP, and why.
 pub const LEFT_OUT: &[(&str, &str)] = &[
-    ("`engram` in the answer of `/version`", "our own version, beside etcd's fields"),
-    ("the text of 421 Misdirected Request", "it names the program and the flag"),
+    (OWN_VERSION, "Engram's version, beside etcd's fields"),
+    (MISDIRECTED, "it names the program and the flag"),
     ("the order of the lines of `/readyz?verbose`", "random in etcd"),
-    ("the page behind `/debug/vars`", "it has Go's memory statistics"),
+    (
+        "headers other than `Content-Type`, `Grpc-Metadata-Content-Type`, `Allow`, `Location`, \
+         `X-Content-Type-Options`, `WWW-Authenticate` and those of CORS",
+        "clients do not act on them",
+    ),
+    (
+        "the body of a response to a hand-made gRPC frame, except for health checks",
+        "these cases test the status; `diff` compares bodies",
+    ),
+    ("the header of a watch response", "its revision depends on when the response was sent"),
+    ("the page behind `/debug/vars` (not asked)", "it has Go's memory statistics"),
     ("a JSON request that lets the server choose an id (not asked)", "both draw it at random"),
 ];
 
@@ -35,12 +51,25 @@ pub(super) fn compared(path: &str, theirs: &GatewayAnswer, ours: &GatewayAnswer)
     (etcd != engram).then(|| format!("    etcd:   {etcd}\n    engram: {engram}"))
 }
 
+/// Returns the row of [`ALWAYS_DIFFERENT`] that hides a difference between two responses.
+pub(super) fn hidden_by(
+    path: &str,
+    theirs: &GatewayAnswer,
+    ours: &GatewayAnswer,
+) -> Option<&'static str> {
+    match ours.code {
+        421 if theirs.body != ours.body => Some(MISDIRECTED),
+        200 if path == "/version" && ours.body.contains("\"engram\":") => Some(OWN_VERSION),
+        _ => None,
+    }
+}
+
 /// An answer as text that is equal exactly when the answers are.
 fn shown(path: &str, answer: &GatewayAnswer) -> String {
     let text = head(answer);
     let body = match answer.code {
         421 => "…".to_owned(),
-        _ if path.starts_with("/readyz") => sorted(&answer.body),
+        _ if path.starts_with("/readyz") && path.contains("verbose") => sorted(&answer.body),
         _ => answer.body.lines().map(|line| masked(path, line)).collect::<Vec<_>>().join("\n"),
     };
     format!("{text}\n            {body}")
@@ -76,7 +105,7 @@ fn mask(value: &mut Value, path: &str) {
         Value::Object(fields) => {
             if let Some(Value::Object(header)) = fields.get_mut("header") {
                 for drawn in ["cluster_id", "member_id", "raft_term"] {
-                    header.remove(drawn);
+                    header.entry(drawn).and_modify(|id| *id = "<present>".into());
                 }
             }
             if path == "/version" || path == "//version" {
@@ -129,9 +158,13 @@ mod tests {
         let answer =
             |body: &str| GatewayAnswer { code: 200, headers: Vec::new(), body: body.to_owned() };
         let one = answer(r#"{"header":{"cluster_id":"1","revision":"2"},"count":"1"}"#);
-        let two = answer(r#"{"header":{"revision":"2","member_id":"5"},"count":"1"}"#);
+        let two = answer(r#"{"header":{"revision":"2","cluster_id":"5"},"count":"1"}"#);
         assert_eq!(compared("/v3/kv/range", &one, &two), None);
-        let three = answer(r#"{"header":{"revision":"2"},"count":1}"#);
-        assert!(compared("/v3/kv/range", &one, &three).is_some());
+        for other in [
+            r#"{"header":{"cluster_id":"1","revision":"2"},"count":1}"#,
+            r#"{"header":{"revision":"2"},"count":"1"}"#,
+        ] {
+            assert!(compared("/v3/kv/range", &one, &answer(other)).is_some(), "{other}");
+        }
     }
 }

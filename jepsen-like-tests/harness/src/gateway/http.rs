@@ -125,13 +125,18 @@ impl OpenResponse {
 
     /// The next line that is JSON: sizes of chunks and headers are skipped.
     pub(crate) async fn next(&mut self) -> Result<String> {
+        self.next_or_end().await?.context("the stream has ended")
+    }
+
+    /// Returns the next line that is JSON, or `None` if the server closes the stream first.
+    pub(crate) async fn next_or_end(&mut self) -> Result<Option<String>> {
         let line = async {
-            loop {
-                let line = self.lines.next_line().await?.context("the stream has ended")?;
+            while let Some(line) = self.lines.next_line().await? {
                 if line.starts_with('{') {
-                    return Ok(line);
+                    return Ok(Some(line));
                 }
             }
+            Ok(None)
         };
         tokio::time::timeout(DEADLINE, line).await.map_err(|_| anyhow!("no line in time"))?
     }

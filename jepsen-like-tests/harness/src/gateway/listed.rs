@@ -3,7 +3,7 @@
 //!
 //! Must not know: which paths and series there are; the page says so.
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 
 use super::{GatewayOutcome, UrlPair, ask_both, http};
 
@@ -27,6 +27,7 @@ pub(super) async fn run(pair: UrlPair<'_>, outcome: &mut GatewayOutcome) -> Resu
         outcome.add(ask_both(pair, "GET", &path, "", b"", &format!("GET {path}")).await?.0);
     }
     let exported = http::ask(pair[0], "GET", "/metrics", "", b"").await?;
+    ensure!(exported.body.contains("# TYPE "), "etcd exports no metrics: {}", exported.code);
     let exported = exported.body.lines().filter_map(|line| line.strip_prefix("# TYPE "));
     for series in exported.filter_map(|line| line.split(' ').next()) {
         let missing = (!is_listed(series)).then(|| format!("{series} is not on the page"));

@@ -19,7 +19,7 @@ use anyhow::Result;
 use crate::diff::call;
 use crate::diff::generate::{ConversationPosition, DiffStep, Generator};
 pub use compare::LEFT_OUT;
-use compare::{compared, revision};
+use compare::{ALWAYS_DIFFERENT, compared, hidden_by, revision};
 pub use rows::GUARDED;
 use spell::Speller;
 
@@ -54,12 +54,18 @@ pub async fn run(
     requests: u64,
 ) -> Result<GatewayOutcome> {
     let mut outcome = GatewayOutcome::default();
+    let mut unused = ALWAYS_DIFFERENT.to_vec();
     for (pair, rows) in [(plain, rows::ROWS), (guarded, rows::GUARDED_ROWS)] {
         for (method, path, headers, body) in rows {
             let name = format!("{method} {path} {headers:?} {body}");
-            outcome.add(ask_both(pair, method, path, headers, body.as_bytes(), &name).await?.0);
+            let (finding, [theirs, ours]) =
+                ask_both(pair, method, path, headers, body.as_bytes(), &name).await?;
+            outcome.add(finding);
+            unused.retain(|row| hidden_by(path, &theirs, &ours) != Some(row));
         }
     }
+    let unused = unused.iter().map(|row| format!("this exception matched nothing: {row}"));
+    outcome.findings.extend(unused);
     listed::run(plain, &mut outcome).await?;
     converse(plain, seed, requests, &mut outcome).await?;
     streams::run(plain, &mut outcome).await?;
@@ -88,10 +94,11 @@ async fn converse(
             let name = format!("broken, {name}: {}", String::from_utf8_lossy(&broken));
             outcome.add(ask_both(pair, "POST", path, "", &broken, &name).await?.0);
         }
-        let (finding, code) = ask_both(pair, "POST", path, "", body.as_bytes(), &name).await?;
+        let (finding, [theirs, _]) =
+            ask_both(pair, "POST", path, "", body.as_bytes(), &name).await?;
         outcome.add(finding);
         at.revision = revision(pair[0]).await?;
-        if let (DiffStep::Compact(compact), 200) = (&step, code) {
+        if let (DiffStep::Compact(compact), 200) = (&step, theirs.code) {
             at.compacted = compact.revision;
         }
     }
@@ -111,7 +118,7 @@ fn may_break(step: &DiffStep) -> bool {
     !matches!(step, DiffStep::Compact(_) | DiffStep::Grant(_) | DiffStep::HashKv(_))
 }
 
-/// What differs, if anything, and the real etcd's code.
+/// Returns what differs, if anything, and the responses of etcd and Engram.
 async fn ask_both(
     [etcd, engram]: UrlPair<'_>,
     method: &str,
@@ -119,12 +126,12 @@ async fn ask_both(
     headers: &str,
     body: &[u8],
     name: &str,
-) -> Result<(Option<String>, u16)> {
+) -> Result<(Option<String>, [http::GatewayAnswer; 2])> {
     let (theirs, ours) = tokio::join!(
         http::ask(etcd, method, path, headers, body),
         http::ask(engram, method, path, headers, body)
     );
     let (theirs, ours) = (theirs?, ours?);
     let difference = compared(path, &theirs, &ours);
-    Ok((difference.map(|difference| format!("{name}\n{difference}")), theirs.code))
+    Ok((difference.map(|difference| format!("{name}\n{difference}")), [theirs, ours]))
 }

@@ -31,21 +31,24 @@ pub(super) async fn run(pair: UrlPair<'_>, outcome: &mut GatewayOutcome) -> Resu
         ask(url, "POST", "/v3/kv/deleterange", "", br#"{"key":"d2F0Y2hlZA=="}"#).await?;
     }
     let (theirs, ours) = tokio::join!(lines(pair[0], from), lines(pair[1], from));
-    outcome.add(difference("a watch as lines", &shown(theirs), &shown(ours)));
+    outcome.add(difference("a watch as lines", theirs, ours));
     let (theirs, ours) = tokio::join!(messages(pair[0], from), messages(pair[1], from));
-    outcome.add(difference("a watch over a WebSocket", &shown(theirs), &shown(ours)));
+    outcome.add(difference("a watch over a WebSocket", theirs, ours));
     let (theirs, ours) = tokio::join!(renewed(pair[0]), renewed(pair[1]));
-    outcome.add(difference("keep-alives over a WebSocket", &shown(theirs), &shown(ours)));
+    outcome.add(difference("keep-alives over a WebSocket", theirs, ours));
     Ok(())
 }
 
-/// An error of one side is its answer.
-fn shown(answer: Result<Vec<String>>) -> Vec<String> {
-    answer.unwrap_or_else(|error| vec![format!("error: {error:#}")])
-}
-
-fn difference(what: &str, theirs: &[String], ours: &[String]) -> Option<String> {
-    (theirs != ours).then(|| format!("{what}\n    etcd:   {theirs:#?}\n    engram: {ours:#?}"))
+/// Describes how two streams differ. A stream that could not be read is always a finding, even if
+/// the other one failed in the same way.
+fn difference(
+    what: &str,
+    theirs: Result<Vec<String>>,
+    ours: Result<Vec<String>>,
+) -> Option<String> {
+    let [theirs, ours] = [theirs, ours].map(|lines| lines.map_err(|error| format!("{error:#}")));
+    (theirs.is_err() || theirs != ours)
+        .then(|| format!("{what}\n    etcd:   {theirs:#?}\n    engram: {ours:#?}"))
 }
 
 /// The answers to three events, one text for each event: how many come in one answer is open.
@@ -137,4 +140,19 @@ async fn renewed(url: &str) -> Result<Vec<String>> {
         answers.push(masked("/v3/lease/keepalive", &next(&mut socket).await?));
     }
     Ok(answers)
+}
+
+#[cfg(test)]
+mod tests {
+    use anyhow::anyhow;
+
+    use super::difference;
+
+    #[test]
+    fn the_same_error_on_both_sides_is_a_finding() {
+        let failed = || Err(anyhow!("no WebSocket"));
+        assert!(difference("a watch", failed(), failed()).is_some());
+        let lines = || Ok(vec!["created".to_owned()]);
+        assert_eq!(difference("a watch", lines(), lines()), None);
+    }
 }

@@ -88,4 +88,12 @@ mod tests {
             assert!(!whole.contains("{S}") && !whole.contains("{{"), "{name}: {whole}");
         }
     }
+
+    #[test]
+    fn the_page_of_differences_names_the_alerts_that_may_fire() {
+        let page = include_str!("../../../../docs/compatibility/differences.md");
+        for (name, .., calm) in ALERTS {
+            assert_eq!(page.contains(&format!("`{name}`")), *calm == Open, "{name}");
+        }
+    }
 }
