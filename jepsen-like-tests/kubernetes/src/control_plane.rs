@@ -7,7 +7,7 @@
 //!
 //! Must not know: how either store works.
 
-mod error_lines;
+pub(crate) mod error_lines;
 mod steps;
 
 use std::path::Path;

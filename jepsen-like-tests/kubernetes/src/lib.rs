@@ -21,6 +21,7 @@ pub(crate) mod fields;
 pub mod guards;
 pub mod job_handover;
 pub mod kubectl;
+pub mod page;
 pub mod process;
 pub mod record;
 pub mod served;

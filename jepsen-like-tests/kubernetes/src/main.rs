@@ -4,17 +4,19 @@
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::sync::Arc;
 
 use anyhow::{Context, Result, bail};
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use engram_kubernetes_harness::controllers::{self, ScenarioFlags, bench::BenchSizes};
+use engram_kubernetes_harness::diff::accepted::Occurrence;
 use engram_kubernetes_harness::diff::conversation::Conversation;
 use engram_kubernetes_harness::diff::steps::Scenario;
 use engram_kubernetes_harness::diff::{self, bad_input, report::DiffReport};
 use engram_kubernetes_harness::process::{self, Programs};
 use engram_kubernetes_harness::sides::{Api, Side, Store, WITH_WEBHOOKS};
 use engram_kubernetes_harness::{
-    bench, control_plane, cost, door, ecosystem, encrypted, extremes, job_handover, kubectl,
+    bench, control_plane, cost, door, ecosystem, encrypted, extremes, job_handover, kubectl, page,
     record, swap, walk,
 };
 use programs::finish;
@@ -250,7 +252,7 @@ fn main() -> ExitCode {
 
 async fn run(suite: Suite) -> Result<()> {
     if matches!(suite, Suite::Page) {
-        print!("{}", diff::accepted::page()?);
+        print!("{}", page::generate()?);
         return Ok(());
     }
     let is_compared = !matches!(suite, Suite::Extremes(_));
@@ -273,7 +275,7 @@ async fn run(suite: Suite) -> Result<()> {
                 scenarios.iter_mut().for_each(diff::protobuf::ask_for_it);
                 again += " --protobuf";
             }
-            let is_whole = only.is_none() && manifests.is_none() && random > 0;
+            let is_whole = only.is_none() && manifests.is_none() && !protobuf;
             let folder = tempfile::tempdir()?;
             let (theirs, ours) = pair(&programs, folder.path(), &against, &[]).await?;
             let held = Conversation::with_webhooks(&theirs.client, &ours.client).await?;
@@ -355,7 +357,8 @@ async fn converse(
         failed += u64::from(!agree);
     }
     println!("{again}: {} requests, {} watch events", held.requests, held.events);
-    show(&held.report, against, is_whole)?;
+    show(&held.report, against)?;
+    failed += count_unused(&held.report.unused(Occurrence::InDiff), is_whole, against);
     let again = format!("engram-kubernetes {again}");
     finish("Kubernetes conversations", passed, failed, &again)
 }
@@ -367,7 +370,7 @@ async fn refuse(programs: &Programs, only: Option<&str>, against: &Against) -> R
     held.report.shows_accepted = against.accepted;
     held.begin().await?;
     held.hold(&bad_input::preparation()).await?;
-    let (mut passed, mut failed) = (0, 0);
+    let (mut passed, mut failed) = (0, u64::from(held.report.unaccepted() > 0));
     let wanted = |name: &str| only.is_none_or(|only| name.contains(only));
     for case in bad_input::cases()?.iter().filter(|it| wanted(&it.name)) {
         let before = held.report.unaccepted();
@@ -380,7 +383,8 @@ async fn refuse(programs: &Programs, only: Option<&str>, against: &Against) -> R
         passed += u64::from(agree);
         failed += u64::from(!agree);
     }
-    show(&held.report, against, false)?;
+    show(&held.report, against)?;
+    failed += count_unused(&held.report.unused(Occurrence::InBadInput), only.is_none(), against);
     finish("Kubernetes bad input", passed, failed, "engram-kubernetes bad-input")
 }
 
@@ -424,7 +428,8 @@ async fn transcribe(
     let folder = tempfile::tempdir()?;
     let (mut theirs, mut ours) = pair(programs, folder.path(), against, &[]).await?;
     let wanted = |name: &str| only.is_none_or(|only| name.contains(only));
-    let mut transcript = kubectl::transcript(&programs.peer("kubectl"), &theirs, &ours);
+    let removed = Arc::default();
+    let mut transcript = kubectl::transcript(&programs.peer("kubectl"), &theirs, &ours, &removed);
     let sections = kubectl::script()?;
     let (with, without): (Vec<_>, Vec<_>) = sections
         .iter()
@@ -446,8 +451,8 @@ async fn transcribe(
     if let Some(path) = &against.report {
         std::fs::write(path, &outcome.text)?;
     }
-    println!("{} lines differ where a row accepts it", outcome.accepted);
-    finish("kubectl transcripts", outcome.passed, outcome.failed, "engram-kubernetes kubectl")
+    let failed = outcome.failed + count_unused(&removed.unused(), only.is_none(), against);
+    finish("kubectl transcripts", outcome.passed, failed, "engram-kubernetes kubectl")
 }
 
 async fn swap_cells(programs: &Programs, only: Option<&str>) -> Result<()> {
@@ -500,7 +505,7 @@ fn judge(suite: &str, walked: &walk::WalkOutcome, again: &str) -> Result<()> {
     finish(suite, passed, failed, again)
 }
 
-fn show(report: &DiffReport, against: &Against, whole: bool) -> Result<()> {
+fn show(report: &DiffReport, against: &Against) -> Result<()> {
     print!("{}", report.text(against.groups));
     if let Some(path) = &against.report {
         std::fs::write(path, report.text(usize::MAX))?;
@@ -512,15 +517,17 @@ fn show(report: &DiffReport, against: &Against, whole: bool) -> Result<()> {
         diff::accepted::ACCEPTED.len(),
         report.follow_ups
     );
-    if whole && against.against == ServerChoice::Ours {
-        for row in report.stale() {
-            println!(
-                "did not occur in these conversations: {} {}: {}",
-                row.asked, row.place, row.reason
-            );
-        }
-    }
     Ok(())
+}
+
+/// Prints the exceptions that matched nothing, and returns them as a number of failures. Only an
+/// unfiltered run against Engram must meet every exception.
+fn count_unused(unused: &[String], is_whole: bool, against: &Against) -> u64 {
+    if !is_whole || against.against != ServerChoice::Ours {
+        return 0;
+    }
+    unused.iter().for_each(|row| println!("this exception matched nothing: {row}"));
+    unused.len() as u64
 }
 
 /// Holds the conversations with webhooks and policies, then compares the audit logs.

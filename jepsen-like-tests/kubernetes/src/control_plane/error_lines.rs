@@ -31,22 +31,22 @@ impl ErrorLines {
 }
 
 /// What is in lines that are left out, and why.
-const CHANCE: [(&str, &str); 8] = [
-    ("code = Unavailable", "the member that was asked, or the leader it asked, was killed"),
+pub(crate) const CHANCE: [(&str, &str); 8] = [
+    ("code = Unavailable", "the member that got the request, or the leader, was killed"),
     ("code:0xe,", "the same, as the client library prints it"),
     ("context deadline exceeded", "the request waited for the election"),
     ("code = DeadlineExceeded", "the same, as the client library prints it"),
-    ("is not as new as written version", "the watch hung on the killed member; it is tried again"),
+    ("is not as new as written version", "a watch was connected to the killed member"),
     ("etcdserver: request timed out", "the same, as kube-apiserver passes it on"),
     // At its start, with a single real etcd too: in 15 and 17 of 24 starts.
     (
         "err=\"namespaces \\\"kube-system\\\" not found",
-        "kube-apiserver writes its lease and a ConfigMap while it makes the namespace for them",
+        "kube-apiserver writes its lease and a ConfigMap before it has created their namespace",
     ),
     // What the compactor of kube-apiserver prints of its own watch.
     (
         "]): etcdserver: mvcc: required revision",
-        "opened anew, it starts before the walk's compaction",
+        "kube-apiserver's compactor reopens its watch at a revision that the suite has compacted",
     ),
 ];
 

@@ -1,42 +1,109 @@
-//! The differences between our controllers and the real ones that are accepted.
+//! What the comparison of controllers leaves out in every scenario, and its section of the
+//! compatibility page.
 //!
-//! Invariant: at most ten rows, none about the number of pods, a final spec, the counts of a
-//! status, or conditions.
+//! Invariant: no exception is about the number of pods, a final spec, the counts of a status, or
+//! conditions.
 
-/// What `ignore` would say in a scenario, and why it holds for all of them.
-pub(super) const ACCEPTED: &[(&str, &str, &str)] = &[(
-    "ConfigMap",
-    "metadata.annotations[kubernetes.io/description]",
-    "`kube-root-ca.crt` is described in our own words.",
-)];
+use std::collections::BTreeSet;
 
-const _: () = assert!(ACCEPTED.len() <= 10);
+use anyhow::{Context as _, Result};
+use serde_json::Value;
 
-/// What differs between two runs of the real controllers as well.
-pub(super) const CHANCE: &[(&str, &str)] = &[
-    // Written by whichever pass happens to see a change first, and removed by the next.
-    ("Endpoints", "metadata.annotations[endpoints.kubernetes.io/last-change-trigger-time]"),
-    ("EndpointSlice", "metadata.annotations[endpoints.kubernetes.io/last-change-trigger-time]"),
-    // Two writes raced.
-    ("event", "CIDRAssignmentFailed"),
-    ("event", "FailedToCreateEndpoint"),
-    ("event", "FailedToUpdateEndpoint"),
-    ("event", "FailedToUpdateEndpointSlices"),
-    // Missing when the scenario before had a node of the same name a moment ago.
-    ("event", "RegisteredNode"),
-    ("event", "RemovingNode"),
+use super::mask::SETS;
+use super::{random, scenario_files};
+
+/// What differs between two runs of Kubernetes' controllers as well: a kind and a path, or `event`
+/// and a reason; and the race that causes it.
+pub(super) const RACES: &[(&str, &str, &str)] = &[
+    ("Endpoints", TRIGGER_TIME, "the pass that first sees a change writes it, the next removes it"),
+    ("EndpointSlice", TRIGGER_TIME, "the same"),
+    ("event", "CIDRAssignmentFailed", "a node changes or is deleted while it gets its range"),
+    ("event", "RegisteredNode", "the previous scenario may have had a node of the same name"),
+    ("event", "RemovingNode", "the same"),
 ];
 
-/// The section of the compatibility page.
-pub(crate) fn section() -> String {
-    let mut page = "## Controllers and scheduler\n\n\
-        `engram-kubernetes controllers` plays the same scenarios, scripted and random, with the \
-        real kube-controller-manager and\nkube-scheduler and with ours, and compares all objects \
-        and events. Uids, times, addresses, `managedFields`, the counts of\nevents, and generated \
-        names are masked; the hash of a pod template is not the one that Kubernetes computes.\n\n"
-        .to_owned();
-    for (kind, place, why) in ACCEPTED {
-        page += &format!("- Different: {kind} `{place}`. {why}\n\n");
+const TRIGGER_TIME: &str = "metadata.annotations[endpoints.kubernetes.io/last-change-trigger-time]";
+
+/// Events about a failed write. They are left out only if their message is in [`LOST_RACES`].
+const FAILED_WRITES: [&str; 3] =
+    ["FailedToCreateEndpoint", "FailedToUpdateEndpoint", "FailedToUpdateEndpointSlices"];
+/// Parts of the errors of a write that raced with another, in lower case.
+const LOST_RACES: [&str; 4] =
+    ["already exists", "not found", "cannot be fulfilled", "being terminated"];
+/// Part of the error of an update that lost a race; any controller may report it.
+const CONFLICT: &str = "the object has been modified";
+
+/// How many random scenarios are searched for `ignore` lines.
+const RANDOM_SCENARIOS: u64 = 200;
+
+/// Returns whether an event reports only that a write lost a race.
+pub(super) fn is_lost_race(reason: &str, message: &str) -> bool {
+    let message = message.to_lowercase();
+    message.contains(CONFLICT)
+        || FAILED_WRITES.contains(&reason) && LOST_RACES.iter().any(|part| message.contains(part))
+}
+
+/// Returns the description of a `kube-root-ca.crt` ConfigMap, which Engram words itself.
+pub(super) fn root_ca_description(object: &mut Value) -> Option<&mut Value> {
+    if object["kind"] != "ConfigMap" || object["metadata"]["name"] != "kube-root-ca.crt" {
+        return None;
     }
-    page
+    object.pointer_mut("/metadata/annotations/kubernetes.io~1description")
+}
+
+/// Returns the section of the compatibility page.
+///
+/// *Errors*: a scenario cannot be read, or ignores something without giving a reason.
+pub(crate) fn section() -> Result<String> {
+    let quoted = |words: &[&str]| format!("`{}`", words.join("`, `"));
+    let mut page = include_str!("accepted.md").replace("{sets}", &quoted(SETS));
+    for (kind, place, why) in RACES {
+        page += &format!("| all | {kind} `{place}` | {why} |\n");
+    }
+    page += &format!("| all | events that contain `{CONFLICT}` | two writes race |\n");
+    let (reasons, errors) = (quoted(&FAILED_WRITES), quoted(&LOST_RACES));
+    page += &format!("| all | events {reasons} that contain one of {errors} | the same |\n");
+    let mut rows = BTreeSet::new();
+    for file in scenario_files()? {
+        rows.extend(ignored_in(&std::fs::read_to_string(file)?, None)?);
+    }
+    for number in 0..RANDOM_SCENARIOS {
+        rows.extend(ignored_in(&random::scenario(1, number), Some("random scenarios"))?);
+    }
+    page.extend(rows);
+    Ok(page)
+}
+
+/// Returns a table row for each `ignore` line. The comment before the line is its reason.
+fn ignored_in(text: &str, label: Option<&str>) -> Result<Vec<String>> {
+    let (mut rows, mut scenario, mut comment) = (Vec::new(), "a whole file", None);
+    for line in text.lines() {
+        if let Some(ignored) = line.strip_prefix("ignore ") {
+            let why = comment.with_context(|| format!("{scenario}: `{line}` has no comment"))?;
+            rows.push(format!("| {} | `{ignored}` | {why} |\n", label.unwrap_or(scenario)));
+        } else {
+            scenario = line.strip_prefix("== ").unwrap_or(scenario);
+            comment = line.strip_prefix("# ");
+        }
+    }
+    Ok(rows)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failed_write_is_compared_unless_it_lost_a_race() {
+        assert!(is_lost_race("FailedToCreateEndpoint", "endpoints \"a\" already exists"));
+        assert!(!is_lost_race("FailedToCreateEndpoint", "Endpoints \"a\" is invalid"));
+        assert!(!is_lost_race("FailedCreate", "serviceaccount \"a\" not found"));
+    }
+
+    #[test]
+    fn an_ignore_line_needs_a_reason() {
+        assert!(ignored_in("== a\nignore event Killing", None).is_err());
+        let rows = ignored_in("== a\n# A race.\nignore event Killing", None).unwrap();
+        assert_eq!(rows, ["| a | `event Killing` | A race. |\n"]);
+    }
 }

@@ -12,7 +12,7 @@ const RANDOM_LETTERS: &str = "bcdfghjklmnpqrstvwxz2456789";
 /// Fields of which only the presence counts.
 const ARBITRARY: &[&str] = &["resourceVersion", "nodePort", "healthCheckNodePort"];
 /// Lists whose order means nothing.
-const SETS: &[&str] = &[
+pub(super) const SETS: &[&str] = &[
     "active",
     "addresses",
     "conditions",

@@ -19,7 +19,7 @@ mod script;
 mod snapshot;
 mod stage;
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::path::PathBuf;
 
 use anyhow::{Context, Result, ensure};
@@ -96,23 +96,34 @@ pub async fn run(programs: &Programs, flags: &ScenarioFlags) -> Result<()> {
     let (alone, shared): (Vec<_>, Vec<_>) = scripts.into_iter().rev().partition(|it| it.is_alone);
     let pairs = alone.len().div_ceil(ALONE_PER_PAIR).min(flags.pairs.into());
     let (alone, shared) = (RefCell::new(alone), RefCell::new(shared));
+    let descriptions_differ = Cell::new(false);
     let pairs = (0..=pairs).map(async |number| {
         let folder = folder.path().join(format!("pair-{number}"));
-        pair::play_all(programs, &folder, flags, if number == 0 { &shared } else { &alone }).await
+        let waiting = if number == 0 { &shared } else { &alone };
+        pair::play_all(programs, &folder, flags, waiting, &descriptions_differ).await
     });
     let failed: u64 = try_join_all(pairs).await?.into_iter().sum();
     let again: Vec<_> = std::env::args().collect();
     let suite = if flags.faults { "controllers with faults" } else { "controller scenarios" };
-    programs::finish(suite, count - failed, failed, &again.join(" "))
+    let is_whole = flags.file.is_empty() && flags.only.is_empty() && !flags.sample;
+    let is_unused = is_whole && flags.against == "ours" && !descriptions_differ.get();
+    if is_unused {
+        println!("this exception matched nothing: the description of kube-root-ca.crt");
+    }
+    programs::finish(suite, count - failed, failed + u64::from(is_unused), &again.join(" "))
+}
+
+/// Returns the files of the scripted scenarios, sorted.
+fn scenario_files() -> Result<Vec<PathBuf>> {
+    let entries = std::fs::read_dir(FOLDER).context(FOLDER)?;
+    let mut files: Vec<_> = entries.flatten().map(|it| it.path()).collect();
+    files.retain(|file| file.extension().is_some_and(|it| it == "txt"));
+    files.sort();
+    Ok(files)
 }
 
 fn read(files: &[PathBuf], seed: u64, random: u64) -> Result<Vec<Script>> {
-    let mut files = files.to_vec();
-    if files.is_empty() {
-        files.extend(std::fs::read_dir(FOLDER).context(FOLDER)?.flatten().map(|it| it.path()));
-        files.retain(|file| file.extension().is_some_and(|it| it == "txt"));
-        files.sort();
-    }
+    let files = if files.is_empty() { scenario_files()? } else { files.to_vec() };
     let mut scripts = Vec::new();
     for file in files {
         let text = std::fs::read_to_string(&file).with_context(|| file.display().to_string())?;

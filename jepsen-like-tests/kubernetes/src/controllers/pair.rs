@@ -1,6 +1,6 @@
 //! Two clusters that play the same scenarios in step, and are compared.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -10,7 +10,7 @@ use rand::SeedableRng;
 use rand::seq::IteratorRandom;
 use rand_chacha::ChaCha8Rng;
 
-use super::accepted::{ACCEPTED, CHANCE};
+use super::accepted::{RACES, root_ca_description};
 use super::faults::{self, FaultClock};
 use super::mirror::ClusterMirror;
 use super::player::{PACE, Player};
@@ -50,6 +50,8 @@ struct ClusterPair<'a> {
     sides: [Side; 2],
     mirrors: [ClusterMirror; 2],
     faults: FaultClock,
+    /// Set when the accepted difference in `kube-root-ca.crt` occurs.
+    descriptions_differ: &'a Cell<bool>,
 }
 
 /// Starts two clusters and plays scenarios from the end of a list until it is empty. All of them
@@ -59,6 +61,7 @@ pub(super) async fn play_all(
     folder: &Path,
     flags: &ScenarioFlags,
     waiting: &RefCell<Vec<Script>>,
+    descriptions_differ: &Cell<bool>,
 ) -> Result<u64> {
     let Some(are_alone) = waiting.borrow().last().map(|it| it.is_alone) else { return Ok(0) };
     std::fs::create_dir_all(folder)?;
@@ -84,7 +87,8 @@ pub(super) async fn play_all(
     sides.iter_mut().try_for_each(|side| stage::start_nodes(programs, side, 0))?;
     let [real, ours] = sides.each_ref().map(|side| ClusterMirror::discover(&side.client));
     let mirrors = tokio::try_join!(real, ours)?.into();
-    let pair = ClusterPair { flags, sides, mirrors, faults: FaultClock::default() };
+    let pair =
+        ClusterPair { flags, sides, mirrors, faults: FaultClock::default(), descriptions_differ };
     let faults = async {
         let Some(store) = &mut store else { return std::future::pending().await };
         faults::cause(programs, store, &pair.sides[1], &pair.faults, flags.seed).await
@@ -182,12 +186,15 @@ impl ClusterPair<'_> {
                 bail!("step {}, {line}: {error:#}\n    {}", at + 1, lines.join("\n    "));
             }
         }
+        let [real, ours] = players.each_ref().map(|player| {
+            player.objects().iter_mut().find_map(|it| root_ca_description(it).cloned())
+        });
+        if real.zip(ours).is_some_and(|(real, ours)| real != ours) {
+            self.descriptions_differ.set(true);
+        }
         if self.flags.show_ignored {
-            let accepted: Vec<_> =
-                ACCEPTED.iter().map(|(kind, place, _)| (*kind, *place)).collect();
-            let [real, ours] = players
-                .each_ref()
-                .map(|it| ClusterState::of(it.objects(), &accepted, !script.is_alone));
+            let [real, ours] =
+                players.each_ref().map(|it| ClusterState::of(it.objects(), &[], !script.is_alone));
             ours.differences(&real).iter().for_each(|line| println!("ignored: {line}"));
         }
         Ok(())
@@ -215,8 +222,7 @@ impl ClusterPair<'_> {
 
     fn state(&self, player: &Player<'_>) -> Result<ClusterState> {
         let script = player.script;
-        let mut ignored = CHANCE.to_vec();
-        ignored.extend(ACCEPTED.iter().map(|(kind, place, _)| (*kind, *place)));
+        let mut ignored: Vec<_> = RACES.iter().map(|(kind, place, _)| (*kind, *place)).collect();
         for (kind, place) in &script.ignored {
             let is_of_events = kind == "event" || kind == "message";
             ignored

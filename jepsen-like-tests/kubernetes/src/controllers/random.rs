@@ -104,7 +104,7 @@ impl ScenarioBuilder {
             self.add(format!(
                 "create pdb web {{spec: {{{rule}, selector: {{matchLabels: {{app: web}}}}}}}}"
             ));
-            // The budget may or may not be looked at while pods or their owner are missing.
+            self.add("# The budget may be checked while pods or their owner are missing.");
             for reason in ["NoPods", "UnmanagedPods", "CalculateExpectedPodCountFailed"] {
                 self.add(format!("ignore event {reason}"));
             }
@@ -150,7 +150,7 @@ impl ScenarioBuilder {
             spec["paused"] = false.into();
         }
         self.add(format!("patch {} web {}", self.kind, json!({"spec": spec})));
-        // The size of each step depends on how many pods are ready at that moment.
+        self.add("# The size of each step depends on how many pods are ready at that moment.");
         self.add("ignore message ScalingReplicaSet");
         self.settle();
         "roll"
@@ -215,7 +215,7 @@ impl ScenarioBuilder {
         let (old, new, replicas) = (self.node, self.node + 1, self.replicas);
         self.node = new;
         self.add(format!("node n{new}"));
-        // Whether a countdown is also reported as cancelled depends on when its pod goes.
+        self.add("# A countdown may be reported as cancelled when its pod is deleted.");
         self.add("ignore message TaintManagerEviction");
         let how = self.pick(&["taint a node", "drain a node", "lose a node"]);
         let cordon = format!("patch node n{old} {{spec: {{unschedulable: true}}}}\ncompare");

@@ -5,6 +5,7 @@ use std::fmt;
 
 use serde_json::Value;
 
+use super::accepted::{is_lost_race, root_ca_description};
 use super::mask::Masks;
 use super::mirror::text;
 use super::path::FieldPath;
@@ -38,6 +39,9 @@ impl ClusterState {
             }
             for (_, path) in ignored.iter().filter(|(of, _)| *of == kind) {
                 FieldPath::parse(path).remove(&mut object);
+            }
+            if let Some(description) = root_ca_description(&mut object) {
+                *description = "<description>".into();
             }
             let name = format!("{kind} {}", masks.text(text(&object["metadata"]["name"])));
             let mut flat = FlatObject::new();
@@ -92,7 +96,7 @@ fn event_line(event: &Value, ignored: &[(&str, &str)]) -> Option<String> {
     let (source, reason) = (source.unwrap_or_default(), text(&event["reason"]));
     let ignores = |what| ignored.contains(&(what, reason)) || ignored.contains(&(what, ""));
     let message = text(&event["message"]).trim_start_matches("(combined from similar events): ");
-    if source == "kubelet" || ignores("event") || message.contains("the object has been modified") {
+    if source == "kubelet" || ignores("event") || is_lost_race(reason, message) {
         return None;
     }
     let names_node = reason == "Scheduled" && ignored.contains(&("Pod", "spec.nodeName"));

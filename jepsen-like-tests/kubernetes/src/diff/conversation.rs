@@ -9,12 +9,12 @@
 use std::collections::HashSet;
 use std::time::{Duration, Instant, SystemTime};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
 use serde_json::{Value, json};
 
 use super::compare::{ValueDifference, compare};
-use super::mask::{mask, mask_text};
+use super::mask::{mask, mask_index, mask_text};
 use super::memory::{Memory, object_path};
 use super::protobuf;
 use super::report::{DiffReport, Difference};
@@ -27,7 +27,7 @@ use crate::webhook_server::{WebhookIdentity, WebhookServer};
 const SECOND_MARGIN_MILLIS: u32 = 100;
 
 /// Headers that clients act on.
-const HEADERS: &[&str] = &[
+pub(crate) const HEADERS: &[&str] = &[
     "content-type",
     "warning",
     "cache-control",
@@ -39,7 +39,10 @@ const HEADERS: &[&str] = &[
     "content-encoding",
 ];
 /// Headers whose value is each server's own: compared is whether they are there.
-const PRESENT: &[&str] = &["etag", "audit-id", "x-kubernetes-pf-flowschema-uid"];
+pub(crate) const PRESENT: &[&str] = &["etag", "audit-id", "x-kubernetes-pf-flowschema-uid"];
+/// The object that kube-apiserver makes last, some time after it is ready.
+const MADE_LATE: &str = "/api/v1/namespaces/kube-system/configmaps/\
+    kube-apiserver-legacy-service-account-token-tracking";
 /// Where the servers' own objects are.
 const MADE_BY_SERVERS: &[&str] = &[
     "/api/v1/namespaces",
@@ -60,7 +63,7 @@ const ENDS_INITIAL_EVENTS: &str = "/object/metadata/annotations/k8s.io~1initial-
 /// A watch that says nothing for so long is done.
 const QUIET: Duration = Duration::from_millis(250);
 /// How long the sides have to say the same on their watches.
-const WATCH_PATIENCE: Duration = Duration::from_secs(4);
+const WATCH_PATIENCE: Duration = Duration::from_secs(10);
 /// How long they have for what they do by themselves.
 const WAIT_PATIENCE: Duration = Duration::from_secs(30);
 
@@ -129,6 +132,7 @@ impl<'a> Conversation<'a> {
 
     /// Takes in what the servers made by themselves: in what order they did so is their own.
     pub async fn begin(&mut self) -> Result<()> {
+        self.wait(200, "", MADE_LATE).await?;
         for side in &mut self.sides {
             for path in MADE_BY_SERVERS {
                 let answer = side.client.ask("GET", path, &[], Bytes::new()).await?;
@@ -143,6 +147,8 @@ impl<'a> Conversation<'a> {
     ///
     /// *Errors*: a server gave no answer at all.
     pub async fn hold(&mut self, scenario: &Scenario) -> Result<()> {
+        // A scenario that failed may have left watches open.
+        self.sides.iter_mut().for_each(|side| side.streams.clear());
         for act in &scenario.acts {
             self.requests += 1;
             match act {
@@ -156,9 +162,8 @@ impl<'a> Conversation<'a> {
                 Act::Webhook(act) => self.webhooks(&scenario.name, act).await?,
             }
         }
-        for side in &mut self.sides {
-            side.streams.clear();
-        }
+        let has_open_watches = !self.sides[0].streams.is_empty();
+        ensure!(!has_open_watches, "a watch was opened and never compared: `close` is missing");
         Ok(())
     }
 
@@ -198,14 +203,8 @@ impl<'a> Conversation<'a> {
         let apart = status_a.is_success() != status_b.is_success();
         let found = if apart { vec![parted(&views)] } else { found };
         for place in found {
-            self.report.add(Difference {
-                scenario: scenario.to_owned(),
-                asked: asked(request.method, path),
-                request: described.clone(),
-                place: place.path.trim_start_matches("$.").to_owned(),
-                theirs: place.theirs,
-                ours: place.ours,
-            });
+            let asked = asked(request.method, path);
+            self.report.add(Difference::new(scenario, asked, described.clone(), place));
         }
         Ok(())
     }
@@ -269,14 +268,8 @@ impl<'a> Conversation<'a> {
                 .map(|(stream, number)| self.sides[number].view_stream(&path, &stream, step));
             self.events += views[0]["events"].as_array().map_or(0, Vec::len) as u64;
             for place in compare(&views[0], &views[1]) {
-                self.report.add(Difference {
-                    scenario: scenario.to_owned(),
-                    asked: asked("WATCH", &path),
-                    request: format!("{name}: WATCH {target}"),
-                    place: place.path.trim_start_matches("$.").to_owned(),
-                    theirs: place.theirs,
-                    ours: place.ours,
-                });
+                let request = format!("{name}: WATCH {target}");
+                self.report.add(Difference::new(scenario, asked("WATCH", &path), request, place));
             }
         }
         Ok(())
@@ -293,7 +286,10 @@ impl<'a> Conversation<'a> {
         let mut since = Instant::now();
         loop {
             let ended = last.iter().flatten().all(|(_, ended)| *ended);
-            let settled = last[0] == last[1] && since.elapsed() > QUIET;
+            let mut streams = self.sides[0].streams.iter().zip(&last[0]);
+            let times_out = streams
+                .any(|((_, target, _), (_, ended))| !ended && target.contains("timeoutSeconds="));
+            let settled = last[0] == last[1] && since.elapsed() > QUIET && !times_out;
             if ended || settled || Instant::now() > deadline {
                 return;
             }
@@ -364,18 +360,16 @@ impl Speaker<'_> {
         let content_type = content_type.unwrap_or_default();
         let parsed = if content_type.contains("yaml") {
             serde_saphyr::from_str(&text).ok()
-        } else if content_type.contains("json") {
+        } else if content_type.contains("json") || path == "/openapi/v3" {
             serde_json::from_str(&text).ok()
         } else {
             protobuf::object(&answer.body)
         };
         let Some(mut body) = parsed else {
-            return if answer.body.iter().all(|byte| *byte < 128) {
-                mask_text(&text).into()
-            } else {
-                "<bytes>".into()
-            };
+            let text = std::str::from_utf8(&answer.body);
+            return text.map_or_else(|_| "<bytes>".to_owned(), mask_text).into();
         };
+        mask_index(path, &mut body);
         self.memory.learn(method, path, &body, step);
         mask(&mut body, &self.memory);
         body

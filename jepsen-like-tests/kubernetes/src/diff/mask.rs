@@ -2,16 +2,22 @@
 //!
 //! Must not know: how answers are obtained.
 
+use std::sync::LazyLock;
+use std::time::SystemTime;
+
 use serde_json::Value;
 
 use super::memory::Memory;
 
 /// What is left out of the comparison, and why.
 pub const MASKS: &[(&str, &str)] = &[
-    ("uids", "random; their presence and the references to them are compared"),
-    ("times of this run", "read from each server's clock; times that were sent are compared"),
+    ("uids", "random; their presence is compared"),
     (
-        "resourceVersions",
+        "times from yesterday to a year from now",
+        "read from each server's clock; other times are compared",
+    ),
+    (
+        "resourceVersions, also in messages",
         "specific to each store; an object's must belong to the same write on both sides, and a \
          list's must not be older than its objects",
     ),
@@ -20,25 +26,57 @@ pub const MASKS: &[(&str, &str)] = &[
         "by times, which may fall into one second on one side and into two on the other",
     ),
     ("the five characters after `generateName`", "random; only the length is compared"),
-    ("given addresses and node ports", "each server draws its own from the same range"),
-    ("the order of causes", "random in Go, also where a message lists them"),
-    ("the server's own address and port", "each server has its own"),
-    ("continue tokens", "each server's own secret; the pages that they lead to are compared"),
-    ("ages in Tables", "count seconds"),
-    ("bookmarks, except the one that ends the initial events", "sent when time has passed"),
-    ("the order of an object's members", "JSON gives it no meaning; sorted by name in ours"),
     (
-        "what `kubectl explain` describes",
-        "in our words; kinds, fields, types and values are theirs",
+        "cluster IPs and node ports within their ranges, also those that a request chose",
+        "each server allocates its own",
+    ),
+    ("the order of causes and of type errors", "random in Go, also where a message lists them"),
+    ("the server's own address and port", "each server has its own"),
+    ("continue tokens", "specific to each server; the pages that they lead to are compared"),
+    ("ages in Tables", "they count seconds"),
+    ("bookmarks, except the one that ends the initial events", "sent when time has passed"),
+    ("the order of an object's members", "JSON gives it no meaning; Engram sorts them by name"),
+    ("the order of the paths in `/`, and the hashes in `/openapi/v3`", "the paths are compared"),
+    ("bodies that are neither text nor an object in protobuf", "their headers are compared"),
+    (
+        "all but the last certificate of `client-ca-file` in `extension-apiserver-authentication`",
+        "Engram puts its generated CA before the configured one",
     ),
     (
         "admission plugins",
-        "those that are missing are switched off in the real one, and ServiceAccount in both, as \
-         no controller makes accounts there; webhooks and policies have their own runs; all \
-         others that kube-apiserver turns on by default \
-         are on in both",
+        "PodGroupProtection, which Engram lacks, is off, and so is ServiceAccount, because no \
+         controller creates accounts in these runs; webhooks and policies have their own runs; \
+         all other default plugins are on",
     ),
 ];
+
+/// The day on which this process first masked a time, counted from 1970.
+static TODAY: LazyLock<i64> = LazyLock::new(|| {
+    let seconds = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+    i64::try_from(seconds / 86_400).unwrap_or_default()
+});
+
+/// Prepares the two pages that list paths, so that they are compared path by path.
+pub fn mask_index(page: &str, body: &mut Value) {
+    match (page, body.get_mut("paths")) {
+        ("/", Some(paths)) => {
+            let mut counts = serde_json::Map::new();
+            for path in paths.as_array().into_iter().flatten().filter_map(Value::as_str) {
+                let count = counts.get(path).and_then(Value::as_u64).unwrap_or_default();
+                counts.insert(path.to_owned(), (count + 1).into());
+            }
+            *paths = counts.into();
+        }
+        ("/openapi/v3", Some(Value::Object(paths))) => {
+            for url in paths.values_mut().filter_map(|it| it.get_mut("serverRelativeURL")) {
+                if let Some((path, _)) = url.as_str().and_then(|url| url.split_once("?hash=")) {
+                    *url = format!("{path}?hash=<hash>").into();
+                }
+            }
+        }
+        _ => {}
+    }
+}
 
 /// Takes out of a value what is each server's own.
 pub fn mask(value: &mut Value, memory: &Memory) {
@@ -59,7 +97,9 @@ pub fn mask(value: &mut Value, memory: &Memory) {
             }
             for (name, value) in fields.iter_mut() {
                 match name.as_str() {
-                    "nodePort" | "healthCheckNodePort" if value.as_u64() > Some(29_999) => {
+                    "nodePort" | "healthCheckNodePort"
+                        if value.as_u64().is_some_and(is_node_port) =>
+                    {
                         *value = "<node port>".into();
                     }
                     "serverAddress" => *value = "<address>".into(),
@@ -109,6 +149,10 @@ fn fold_message(status: &mut serde_json::Map<String, Value>) {
     {
         *message = format!("{before} is invalid: [<its causes>]");
     }
+}
+
+fn is_node_port(port: u64) -> bool {
+    (30_000..=32_767).contains(&port)
 }
 
 fn is_own(number: &serde_json::Number, memory: &Memory) -> bool {
@@ -167,9 +211,15 @@ fn mask_cells(cells: &mut Value, memory: &Memory) {
     }
 }
 
-/// `5s`, `2m3s`, `4d`.
+/// Returns whether a text is an age, such as `5s`, `2m3s` or `4d`. `250m` is an amount of CPU.
 #[must_use]
 pub fn is_age(text: &str) -> bool {
+    if text
+        .strip_suffix('m')
+        .is_some_and(|minutes| minutes.parse::<u64>().is_ok_and(|it| it >= 100))
+    {
+        return false;
+    }
     let mut digits = 0;
     for byte in text.bytes() {
         match byte {
@@ -252,8 +302,7 @@ fn own(text: &str) -> Option<(usize, &'static str)> {
     {
         return Some((6, ":<node port>"));
     }
-    // Requests use times in 2001, to distinguish them from times that the servers set.
-    if fits(text, "202d-dd-ddTdd:dd:dd") {
+    if fits(text, "dddd-dd-ddTdd:dd:dd") && is_from_a_clock(text, *TODAY) {
         let fraction = text[19..]
             .strip_prefix('.')
             .map_or(0, |rest| 1 + rest.bytes().take_while(u8::is_ascii_digit).count());
@@ -272,6 +321,21 @@ fn own(text: &str) -> Option<(usize, &'static str)> {
     None
 }
 
+/// Returns whether a text starts with a date that a server may have derived from its clock: today,
+/// or an expiry time. The dates in requests are years ago.
+fn is_from_a_clock(text: &str, today: i64) -> bool {
+    day_number(text).is_some_and(|day| (today - 1..=today + 366).contains(&day))
+}
+
+/// Returns the days from 1970 to the date `YYYY-MM-DD` at the start of a text.
+fn day_number(text: &str) -> Option<i64> {
+    let [year, month, day] = [0..4, 5..7, 8..10].map(|at| text.get(at)?.parse::<i64>().ok());
+    // Counting years from March puts the leap day at their end.
+    let (year, month) = (year? - i64::from(month? < 3), (month? + 9) % 12);
+    let leap_days = year / 4 - year / 100 + year / 400;
+    Some(year * 365 + leap_days + (153 * month + 2) / 5 + day? - 719_469)
+}
+
 /// Whether a text begins as a pattern says: `x` is a hexadecimal digit, `d` a decimal one.
 fn fits(text: &str, pattern: &str) -> bool {
     let begin = text.as_bytes().get(..pattern.len());
@@ -288,14 +352,12 @@ fn fits(text: &str, pattern: &str) -> bool {
 mod tests {
     use serde_json::json;
 
-    use super::{Memory, is_age, mask, mask_text};
+    use super::*;
 
     #[test]
     fn what_is_a_servers_own_is_taken_out_and_the_rest_stays() {
         let cases = [
             ("uid: 01234567-89ab-cdef-0123-456789abcdef.", "uid: <uid>."),
-            ("2026-11-21T12:00:00Z", "<time>"),
-            ("2026-11-21T12:00:00.123456Z", "<precise time>"),
             ("2001-01-01T00:00:00Z", "2001-01-01T00:00:00Z"),
             ("80:30123/TCP", "80:<node port>/TCP"),
             ("10.0.0.17", "<ip>"),
@@ -314,6 +376,7 @@ mod tests {
     fn ages_are_told_from_other_cells() {
         assert!(is_age("5s") && is_age("2m3s"));
         assert!(!is_age("") && !is_age("5") && !is_age("sum") && !is_age("1/1"));
+        assert!(!is_age("250m"));
     }
 
     #[test]
@@ -323,5 +386,19 @@ mod tests {
         memory.learn_request(&json!({"metadata": {"generateName": "a-"}}));
         mask(&mut value, &memory);
         assert_eq!(value["metadata"]["name"], "a-<5>");
+    }
+
+    #[test]
+    fn times_are_masked_by_their_distance_from_today_in_any_year() {
+        assert_eq!(day_number("1970-01-01"), Some(0));
+        assert_eq!(day_number("2000-03-01"), Some(11_017));
+        let today = day_number("2030-01-01").unwrap();
+        assert!(is_from_a_clock("2029-12-31", today) && is_from_a_clock("2030-06-01", today));
+        assert!(!is_from_a_clock("2026-11-21", today) && !is_from_a_clock("2999-01-01", today));
+
+        let mut new_years = (1970..).map(|year| format!("{year}-01-01"));
+        let next = new_years.find(|date| day_number(date) >= Some(*TODAY)).unwrap();
+        assert_eq!(mask_text(&format!("{next}T12:00:00Z")), "<time>");
+        assert_eq!(mask_text(&format!("{next}T12:00:00.123456Z")), "<precise time>");
     }
 }

@@ -1,18 +1,17 @@
 //! Differences, grouped so that one cause is one group.
 //!
 //! Invariants: a group's key names the place and the kind of difference, not the object; each
-//! accepted difference is a row of [`ACCEPTED`] with its reason, and a row that no longer occurs is
-//! reported.
+//! accepted difference is a row of [`ACCEPTED`] with its reason.
 //!
 //! Must not know: how answers are obtained.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
-use programs::glob;
 use serde_json::Value;
 
-use super::accepted::{ACCEPTED, AcceptedDifference};
+use super::accepted::{ACCEPTED, Occurrence};
+use super::compare::ValueDifference;
 
 /// Values longer than this are cut in the key of a group.
 const KEY_CHARACTERS: usize = 90;
@@ -34,11 +33,22 @@ pub struct Difference {
     pub ours: Option<Value>,
 }
 
+impl Difference {
+    /// Records where in a conversation two values differ.
+    #[must_use]
+    pub fn new(scenario: &str, asked: String, request: String, found: ValueDifference) -> Self {
+        let ValueDifference { path, theirs, ours } = found;
+        let place = path.trim_start_matches("$.").to_owned();
+        Self { scenario: scenario.to_owned(), asked, request, place, theirs, ours }
+    }
+}
+
 /// All differences of a run, grouped.
 #[derive(Debug, Default)]
 pub struct DiffReport {
     groups: BTreeMap<String, Group>,
-    accepted: BTreeMap<usize, u64>,
+    /// Counts by the index of a row of [`ACCEPTED`] and one of its places.
+    accepted: BTreeMap<(usize, &'static str), u64>,
     /// Differences on an object on which the sides had already parted.
     pub follow_ups: u64,
     /// Whether what a row accepts is shown too, under the row's number.
@@ -56,8 +66,10 @@ struct Group {
 impl DiffReport {
     /// Takes in a difference.
     pub fn add(&mut self, difference: Difference) {
-        if let Some(row) = ACCEPTED.iter().position(|row| covers(row, &difference)) {
-            *self.accepted.entry(row).or_default() += 1;
+        let mut rows = ACCEPTED.iter().enumerate();
+        let accepting = rows.find_map(|(at, row)| Some((at, row.accepting_place(&difference)?)));
+        if let Some((row, place)) = accepting {
+            *self.accepted.entry((row, place)).or_default() += 1;
             if self.shows_accepted {
                 self.group(format!("row {row}: {}", key(&difference)), difference);
             }
@@ -90,13 +102,15 @@ impl DiffReport {
         self.groups.values().map(|group| group.count).sum()
     }
 
-    /// Accepted rows that did not occur.
-    pub fn stale(&self) -> impl Iterator<Item = &'static AcceptedDifference> {
-        // Webhooks take part in conversations of their own.
-        let seen = |number: &usize| {
-            !self.accepted.contains_key(number) && ACCEPTED[*number].asked != "WEBHOOK"
-        };
-        (0..ACCEPTED.len()).filter(seen).map(|number| &ACCEPTED[number])
+    /// Names the accepted differences that must occur in a suite and have matched nothing.
+    #[must_use]
+    pub fn unused(&self, suite: Occurrence) -> Vec<String> {
+        let mut unused = Vec::new();
+        for (at, row) in ACCEPTED.iter().enumerate().filter(|(_, row)| row.occurs == suite) {
+            let places = row.places.iter().filter(|it| !self.accepted.contains_key(&(at, **it)));
+            unused.extend(places.map(|place| format!("{}: {place}", row.asked)));
+        }
+        unused
     }
 
     /// How many differences the accepted rows cover.
@@ -140,17 +154,9 @@ impl DiffReport {
     }
 }
 
-fn covers(row: &AcceptedDifference, difference: &Difference) -> bool {
-    let whole = |value| brief(value, usize::MAX);
-    let values = format!("{} | {}", whole(&difference.theirs), whole(&difference.ours));
-    glob(row.asked, &difference.asked)
-        && glob(row.place, &difference.place)
-        && row.values.is_none_or(|pattern| glob(pattern, &values))
-}
-
 fn key(difference: &Difference) -> String {
     let Difference { place, theirs, ours, .. } = difference;
-    let [theirs, ours] = [theirs, ours].map(|value| brief(value, KEY_CHARACTERS));
+    let [theirs, ours] = [theirs, ours].map(brief);
     format!("{}: {theirs} -> {ours}", without_names(&of_object(place)))
 }
 
@@ -178,13 +184,13 @@ fn of_object(place: &str) -> String {
     inner.map_or_else(|| place.to_owned(), |inner| format!("object.{inner}"))
 }
 
-/// A value as rows and the keys of groups see it: scalars themselves, without quoted names.
-fn brief(value: &Option<Value>, characters: usize) -> String {
+/// A value as the key of a group shows it: scalars themselves, without quoted names.
+fn brief(value: &Option<Value>) -> String {
     match value {
         None => "nothing".to_owned(),
         Some(Value::Object(_)) => "an object".to_owned(),
         Some(Value::Array(items)) => format!("{} items", items.len()),
-        Some(Value::String(text)) => cut(&without_quoted(text), characters),
+        Some(Value::String(text)) => cut(&without_quoted(text), KEY_CHARACTERS),
         Some(other) => other.to_string(),
     }
 }
@@ -212,43 +218,5 @@ fn cut(text: &str, characters: usize) -> String {
     match text.char_indices().nth(characters) {
         Some((end, _)) => format!("{}…", &text[..end]),
         None => text.to_owned(),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    #[test]
-    fn an_accepted_row_covers_only_its_place() {
-        use super::super::accepted::AcceptedDifference;
-        let row =
-            AcceptedDifference { asked: "GET *", place: "header ETag", values: None, reason: "" };
-        let mut difference = super::Difference {
-            scenario: String::new(),
-            asked: "GET pods".to_owned(),
-            request: String::new(),
-            place: "header ETag".to_owned(),
-            theirs: None,
-            ours: None,
-        };
-        assert!(super::covers(&row, &difference));
-        difference.place = "status".to_owned();
-        assert!(!super::covers(&row, &difference));
-    }
-
-    #[test]
-    fn a_row_sees_the_end_of_a_long_message() {
-        use super::super::accepted::AcceptedDifference;
-        let values = Some("*the end | nothing");
-        let row = AcceptedDifference { asked: "*", place: "*", values, reason: "" };
-        let long = format!("{} the end", "x".repeat(super::KEY_CHARACTERS));
-        let difference = super::Difference {
-            scenario: String::new(),
-            asked: "GET pods".to_owned(),
-            request: String::new(),
-            place: "body.message".to_owned(),
-            theirs: Some(long.into()),
-            ours: None,
-        };
-        assert!(super::covers(&row, &difference));
     }
 }

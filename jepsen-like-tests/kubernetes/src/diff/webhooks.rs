@@ -180,14 +180,8 @@ impl Conversation<'_> {
         }
         self.events += views[0]["questions"].as_array().map_or(0, Vec::len) as u64;
         for place in compare(&views[0], &views[1]) {
-            self.report.add(Difference {
-                scenario: scenario.to_owned(),
-                asked: "WEBHOOK".to_owned(),
-                request: "what webhooks are asked".to_owned(),
-                place: place.path.trim_start_matches("$.").to_owned(),
-                theirs: place.theirs,
-                ours: place.ours,
-            });
+            let request = "what webhooks are asked".to_owned();
+            self.report.add(Difference::new(scenario, "WEBHOOK".to_owned(), request, place));
         }
         Ok(())
     }

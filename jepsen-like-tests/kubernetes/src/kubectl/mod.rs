@@ -2,26 +2,19 @@
 //!
 //! Must not know: which API server a side has.
 
+pub mod accepted;
 mod text;
 
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Result;
 use programs::transcript::script::{self, Section};
 use programs::transcript::{Comparable, Transcript, TranscriptOutcome, TranscriptSide as Home};
 
+use self::accepted::RemovedLines;
 use crate::sides::Side;
-
-/// Lines whose difference stands: the command line with `*`, and why.
-pub const ACCEPTED: &[(&str, &str)] = &[
-    ("version*", "who built the server, from what and with which compiler"),
-    ("get --raw /version", "who built the server, from what and with which compiler"),
-    ("get --raw /apis/apps/v1", "the order of an object's members"),
-    ("api-versions", "`batch/v1beta1` is served beside `batch/v1`"),
-    ("patch pod one *", "the real one shows its internal form of the object in the message"),
-    ("*events", "the real one reports the repair of its own IPAddress objects"),
-];
 
 /// The script of this crate.
 ///
@@ -38,20 +31,25 @@ pub fn needs_controllers(section: &Section) -> bool {
 
 /// kubectl against these two sides; nothing is run yet.
 #[must_use]
-pub fn transcript(kubectl: &Path, theirs: &Side, ours: &Side) -> Transcript {
+pub fn transcript(
+    kubectl: &Path,
+    theirs: &Side,
+    ours: &Side,
+    removed: &Arc<RemovedLines>,
+) -> Transcript {
     Transcript {
         program: kubectl.to_owned(),
         name: "kubectl",
         patience: Duration::from_secs(100),
         watches_print_first: true,
-        accepted: ACCEPTED,
-        sides: [home(theirs), home(ours)],
+        accepted: &[],
+        sides: [home(theirs, 0, Arc::clone(removed)), home(ours, 1, Arc::clone(removed))],
         outcome: TranscriptOutcome::default(),
     }
 }
 
 /// Each side has a home folder of its own, because kubectl caches discovery results there.
-fn home(side: &Side) -> Home {
+fn home(side: &Side, number: usize, removed: Arc<RemovedLines>) -> Home {
     let folder = side.folder.join("kubectl");
     let variable = |name: &str, path: &Path| (name.to_owned(), path.display().to_string());
     let environment = vec![
@@ -62,7 +60,9 @@ fn home(side: &Side) -> Home {
     let port = side.port;
     let comparable: Comparable = Box::new(move |line, output| {
         let explains = line.words.first().is_some_and(|word| word == "explain");
-        text::comparable(output, port, explains)
+        let command = line.shown();
+        let output = text::indent_raw_json(&command, output);
+        text::comparable(&removed.remove(number, &command, &output), port, explains)
     });
     Home::new(folder, environment, comparable)
 }
@@ -74,5 +74,26 @@ mod tests {
         let sections = super::script().expect("the file is part of this crate");
         let lines: usize = sections.iter().map(|section| section.lines().count()).sum();
         assert!(lines >= 120, "{lines}");
+    }
+
+    #[tokio::test]
+    async fn a_command_that_hangs_on_both_sides_fails() {
+        use super::*;
+        let folder = tempfile::tempdir().unwrap();
+        let side = |name| {
+            let comparable: Comparable = Box::new(|_, output| text::comparable(output, 1, false));
+            Home::new(folder.path().join(name), Vec::new(), comparable)
+        };
+        let mut transcript = Transcript {
+            program: "sleep".into(),
+            name: "sleep",
+            patience: Duration::from_millis(10),
+            watches_print_first: false,
+            accepted: &[],
+            sides: [side("real"), side("other")],
+            outcome: TranscriptOutcome::default(),
+        };
+        transcript.run(&script::parse("== a\n$ 1000").unwrap()[0]).await.unwrap();
+        assert_eq!((transcript.outcome.passed, transcript.outcome.failed), (0, 1));
     }
 }

@@ -14,6 +14,17 @@ pub(super) fn comparable(output: &str, own_port: u16, explains: bool) -> Vec<Str
     lines.map(|text| line(&text.replace(&own, "<server>"))).collect()
 }
 
+/// Rewrites the JSON that `get --raw` prints with one member on each line, sorted by name.
+pub(super) fn indent_raw_json(command: &str, output: &str) -> String {
+    match serde_json::from_str::<serde_json::Value>(output) {
+        Ok(mut value) if command.starts_with("get --raw ") => {
+            value.sort_all_objects();
+            format!("{value:#}")
+        }
+        _ => output.to_owned(),
+    }
+}
+
 /// Whether a line of `kubectl explain` names a kind, a field, its type or its values; what
 /// describes them is left out.
 fn is_structure(line: &str) -> bool {
@@ -84,20 +95,20 @@ fn without_log_prefix(text: &str) -> String {
 /// `Sat, 21 Nov 2026 12:26:32 +0000`, and `2026-11-21 12:26:32.1 +0000`.
 fn without_time(text: &str) -> String {
     let text = without_precise_time(text);
-    let Some(at) = text.find(" 202") else { return text };
-    let after = &text[at + 1..];
-    let long = after.len() > 4 && after[4..].starts_with(' ') && after.contains(':');
-    if long && let Some(comma) = text[..at].rfind(", ") {
-        let end = after.find(" +0000").map_or(after.len(), |zone| zone + " +0000".len());
-        return format!("{}<time>{}", &text[..comma.saturating_sub(3)], &after[end..]);
+    let Some(zone) = text.find(" +0000") else { return text };
+    match zone.checked_sub("Sat, 21 Nov 2026 12:26:32".len()) {
+        Some(at) if text.get(at + 3..at + 5) == Some(", ") && text.is_char_boundary(at) => {
+            format!("{}<time>{}", &text[..at], &text[zone + " +0000".len()..])
+        }
+        _ => text,
     }
-    text
 }
 
-/// `2026-11-21 12:26:32.1 +0000`, as `diff` prints it.
+/// `2026-11-21 12:26:32.1 +0000`, as `diff` prints it after the name of a file.
 fn without_precise_time(text: &str) -> String {
-    match text.split_once("\t202") {
-        Some((before, after)) if after.contains(" +0000") => format!("{before} <time>"),
+    let names_file = text.starts_with("--- ") || text.starts_with("+++ ");
+    match text.split_once('\t') {
+        Some((before, _)) if names_file => format!("{before} <time>"),
         _ => text.to_owned(),
     }
 }
@@ -116,6 +127,9 @@ mod tests {
             ("  resourceVersion: \"123\"", "  resourceVersion: <rv>"),
             ("CreationTimestamp:  Sat, 21 Nov 2026 12:26:32 +0000", "CreationTimestamp: <time>"),
             ("E1121 12:26:32.263860   32543 memcache.go:265] \"Unhandled\"", "<log> \"Unhandled\""),
+            ("Start Time: Tue, 01 Jan 2030 00:00:00 +0000", "Start Time: <time>"),
+            ("+++ a\t2030-01-01 00:00:00.1 +0000", "+++ a <time>"),
+            ("cpu: 250m", "cpu: 250m"),
             ("pod \"one\" deleted", "pod \"one\" deleted"),
         ] {
             assert_eq!(line(text), shown);

@@ -1,0 +1,102 @@
+//! Generates `docs/compatibility/kubernetes.md`: first what users notice, then what is served, and
+//! last the exceptions that the suites make.
+
+use anyhow::Result;
+
+use crate::control_plane::error_lines::CHANCE;
+use crate::diff::accepted::{ACCEPTED, Occurrence};
+use crate::diff::conversation::{HEADERS, PRESENT};
+use crate::diff::mask::MASKS;
+use crate::{controllers, kubectl, served};
+
+const COMPARISON: &str = "
+## How the comparisons work
+
+This section lists what the test suites accept or mask. In patterns, `*` matches any text.
+
+### API requests
+
+`engram-kubernetes diff`, `bad-input`, `webhooks` and `door` send the same requests to
+kube-apiserver and Engram. Status codes, bodies, watch streams and these headers must be equal:
+{equal}.
+Only the presence of {present} is compared.
+
+An unfiltered run of the suite in the last column fails if the row matches nothing. A row that is
+marked *race* occurs in some runs only.
+
+| request | place | accepted difference | reason | required in |
+|---|---|---|---|---|
+";
+
+const KUBECTL: &str = "
+### kubectl
+
+`engram-kubernetes kubectl` compares output and exit codes. Besides the values above, it masks
+durations, column widths, temporary files, the prefixes of log lines, the progress lines of a
+rollout, and the descriptions in `kubectl explain`. The following lines may differ, and an
+unfiltered run fails if a row matches no difference.
+
+| command | lines | reason |
+|---|---|---|
+";
+
+const CONTROL_PLANE: &str = "
+### Kubernetes on Engram's store
+
+`engram-kubernetes control-plane` runs Kubernetes on etcd and on Engram, kills the leader, and
+fails if Kubernetes logs an error only with Engram. The errors below depend on races with either
+store, so they are not compared and need not occur.
+
+| the error contains | race |
+|---|---|
+";
+
+/// Returns the page as Markdown.
+///
+/// *Errors*: a file of this crate does not parse.
+pub fn generate() -> Result<String> {
+    let mut page = format!("{}\n{}", include_str!("page.md"), served::section()?);
+    page += &COMPARISON.replace("{equal}", &quote(HEADERS)).replace("{present}", &quote(PRESENT));
+    for row in ACCEPTED {
+        let mut request = quote(&[if row.asked == "GET " { "GET /" } else { row.asked }]);
+        if !row.request.is_empty() {
+            request += &format!(" with `{}`", row.request);
+        }
+        let suite = match row.occurs {
+            Occurrence::InDiff => "`diff`",
+            Occurrence::InBadInput => "`bad-input`",
+            Occurrence::Race => "*race*",
+        };
+        let (places, values) = (quote(row.places), row.values.describe());
+        page += &format!("| {request} | {places} | {values} | {} | {suite} |\n", row.reason);
+    }
+    page += "\nThe following are masked, because chance, time or the setup decides them.\n\n";
+    page += "| masked | reason |\n|---|---|\n";
+    for (what, why) in MASKS {
+        page += &format!("| {what} | {why} |\n");
+    }
+    page += KUBECTL;
+    for (command, lines, why) in kubectl::accepted::ACCEPTED {
+        page += &format!("| `{command}` | {} | {why} |\n", quote(lines));
+    }
+    page += &format!("\n{}{CONTROL_PLANE}", controllers::accepted::section()?);
+    for (text, why) in CHANCE {
+        page += &format!("| `{text}` | {why} |\n");
+    }
+    Ok(page)
+}
+
+fn quote(words: &[&str]) -> String {
+    format!("`{}`", words.join("`, `"))
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_page_of_differences_is_what_the_tables_say() {
+        let page = include_str!("../../../docs/compatibility/kubernetes.md");
+        let again = "run `engram-kubernetes page > docs/compatibility/kubernetes.md`";
+        let written = super::generate().expect("the files of this crate parse");
+        assert!(page == written, "docs/compatibility/kubernetes.md is out of date: {again}");
+    }
+}
