@@ -51,6 +51,12 @@ use tikv_jemallocator::Jemalloc;
 static ALLOCATOR: Jemalloc = Jemalloc;
 
 fn main() -> ExitCode {
+    let code = run_command();
+    store_rocks::prepare_exit();
+    code
+}
+
+fn run_command() -> ExitCode {
     let mut words = std::env::args_os();
     let called = words.next().unwrap_or_default();
     if named(&called, "etcd") {

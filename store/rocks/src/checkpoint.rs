@@ -14,6 +14,7 @@ use store::StorageError;
 use store::engine::{Checkpoint, CheckpointFile, Space};
 
 use crate::database::{Database, engine_error};
+use crate::exit::ExitSafeDb;
 use crate::files;
 use crate::options::{Existence, RocksOptions, database_options, families};
 
@@ -27,7 +28,7 @@ pub(crate) struct RocksCheckpoint {
     files: Vec<CheckpointFile>,
     options: RocksOptions,
     /// Opened, for reading only, when a row is first asked for.
-    opened: OnceLock<DB>,
+    opened: OnceLock<ExitSafeDb>,
 }
 
 impl RocksCheckpoint {
@@ -75,9 +76,10 @@ impl RocksCheckpoint {
         }
         let database = database_options(&self.options, Existence::Required);
         let families = families(&RocksOptions { block_cache_bytes: 1 << 20, ..self.options });
-        let db = DB::open_cf_descriptors_read_only(&database, &self.directory, families, false)
-            .map_err(engine_error)?;
-        Ok(self.opened.get_or_init(|| db))
+        let open =
+            || DB::open_cf_descriptors_read_only(&database, &self.directory, families, false);
+        let db = ExitSafeDb::open(open).map_err(engine_error)?;
+        Ok(&**self.opened.get_or_init(|| db))
     }
 }
 

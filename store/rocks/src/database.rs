@@ -14,6 +14,7 @@ use rocksdb::{
 use store::StorageError;
 use store::engine::{EngineSizes, Operation, Space, WriteBatch};
 
+use crate::exit::ExitSafeDb;
 use crate::manifest;
 use crate::options::{Existence, RocksOptions, database_options, families};
 
@@ -24,7 +25,7 @@ pub(crate) fn engine_error(error: rocksdb::Error) -> StorageError {
 
 /// An open, writable database.
 pub(crate) struct Database {
-    db: DB,
+    db: ExitSafeDb,
     path: PathBuf,
     write_options: WriteOptions,
 }
@@ -38,14 +39,14 @@ impl Database {
         manifest::check(path)?;
         let database = database_options(options, existence);
         let families = families(options);
-        let opened = match existence {
+        let opened = ExitSafeDb::open(|| match existence {
             Existence::ReadOnly => {
                 DB::open_cf_descriptors_read_only(&database, path, families, false)
             }
             Existence::Required | Existence::Created => {
                 DB::open_cf_descriptors(&database, path, families)
             }
-        };
+        });
         let db = opened.map_err(engine_error)?;
         let mut write_options = WriteOptions::default();
         write_options.disable_wal(true);

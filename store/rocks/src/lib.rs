@@ -13,6 +13,7 @@ mod checkpoint;
 mod database;
 mod engine;
 mod engines;
+mod exit;
 mod files;
 mod manifest;
 mod options;
@@ -20,4 +21,5 @@ mod read_ahead;
 
 pub use engine::Rocks;
 pub use engines::RocksEngines;
+pub use exit::prepare_exit;
 pub use options::RocksOptions;
