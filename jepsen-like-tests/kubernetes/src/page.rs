@@ -55,7 +55,7 @@ store, so they are not compared and need not occur.
 ///
 /// *Errors*: a file of this crate does not parse.
 pub fn generate() -> Result<String> {
-    let mut page = format!("{}\n{}", include_str!("page.md"), served::section()?);
+    let mut page = format!("{}\n{}", include_str!("page.md.in"), served::section()?);
     page += &COMPARISON.replace("{equal}", &quote(HEADERS)).replace("{present}", &quote(PRESENT));
     for row in ACCEPTED {
         let mut request = quote(&[if row.asked == "GET " { "GET /" } else { row.asked }]);
