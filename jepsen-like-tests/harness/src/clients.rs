@@ -111,22 +111,12 @@ pub struct Choice {
     pub only: Option<String>,
     /// Not those whose name contains this.
     pub except: Option<String>,
-    /// The languages that this machine can run; `None` means all. The chosen libraries of other
-    /// languages are reported as not run.
-    pub languages: Option<Vec<String>>,
 }
 
 impl Choice {
     fn holds(&self, name: &str) -> bool {
         self.only.as_ref().is_none_or(|only| name.contains(only))
             && !self.except.as_ref().is_some_and(|except| name.contains(except))
-    }
-
-    /// Splits the chosen libraries into those to run and those to report as not run.
-    fn partition(&self) -> (Vec<&'static Library>, Vec<&'static Library>) {
-        LIBRARIES.iter().filter(|library| self.holds(library.name)).partition(|library| {
-            self.languages.as_ref().is_none_or(|all| all.iter().any(|it| it == library.language))
-        })
     }
 }
 
@@ -135,11 +125,8 @@ impl Choice {
 /// *Errors*: a server did not start.
 pub async fn run(programs: &Programs, folder: &Path, choice: &Choice) -> Result<ClientsOutcome> {
     let cache = programs::cache()?.join("clients");
-    let (chosen, left_out) = choice.partition();
-    for library in left_out {
-        programs::not_run(&format!("clients, {}", library.name), &how_to_fetch(library));
-    }
-    let driven = chosen.into_iter().map(|library| on_both(programs, folder, &cache, library));
+    let chosen = LIBRARIES.iter().filter(|library| choice.holds(library.name));
+    let driven = chosen.map(|library| on_both(programs, folder, &cache, library));
     let mut driven = futures::stream::iter(driven).buffered(AT_ONCE);
     let mut outcome = ClientsOutcome::default();
     while let Some(one) = driven.next().await {
@@ -173,12 +160,8 @@ async fn on_both(
     Ok(outcome)
 }
 
-fn not_fetched(library: &Library) -> String {
-    format!("{} is missing: {}", library.name, how_to_fetch(library))
-}
-
-fn how_to_fetch(Library { language, needs, .. }: &Library) -> String {
-    format!("`make fetch WHAT=clients-{language}` fetches it, and needs {needs}")
+fn not_fetched(Library { name, language, needs, .. }: &Library) -> String {
+    format!("{name} is missing: `make fetch WHAT=clients-{language}` fetches it, and needs {needs}")
 }
 
 /// What a program prints against one fresh server.
@@ -252,15 +235,6 @@ mod tests {
         let said = not_fetched(java);
         assert!(said.contains("needs a JDK 17"), "{said}");
         assert!(said.contains("`make fetch WHAT=clients-java`"), "{said}");
-    }
-
-    #[test]
-    fn libraries_of_other_languages_are_left_out() {
-        let choice = Choice { languages: Some(vec!["go".to_owned()]), ..Choice::default() };
-        let (chosen, left_out) = choice.partition();
-        assert_eq!(chosen.iter().map(|it| it.name).collect::<Vec<_>>(), ["Go clientv3"]);
-        assert_eq!(left_out.len(), LIBRARIES.len() - 1);
-        assert!(Choice::default().partition().1.is_empty());
     }
 
     #[test]

@@ -110,10 +110,6 @@ enum Suite {
         /// Not the libraries whose name contains this.
         #[arg(long)]
         except: Option<String>,
-        /// Run only these languages, and report the other libraries as not run.
-        #[arg(long, num_args = 0.., value_delimiter = ',')]
-        #[arg(value_parser = ["go", "java", "node", "python", "rust"])]
-        languages: Option<Vec<String>>,
     },
     /// Run the same etcdctl command lines against both.
     Etcdctl {
@@ -217,8 +213,8 @@ async fn run(suite: Suite) -> Result<()> {
             }
             finish("diff", passed, failed, "engram-harness diff")
         }
-        Suite::Clients { only, except, languages } => {
-            drive_clients(&programs, clients::Choice { only, except, languages }).await
+        Suite::Clients { only, except } => {
+            drive_clients(&programs, clients::Choice { only, except }).await
         }
         Suite::Auth { seed, requests } => authenticate(&programs, seed, requests).await,
         Suite::BadInput { page: true, .. } => {
@@ -333,10 +329,6 @@ async fn drive_clients(programs: &Programs, choice: clients::Choice) -> Result<(
     let outcome = clients::run(programs, folder.path(), &choice).await?;
     for line in &outcome.failed {
         println!("FAILED: {line}");
-    }
-    if outcome.passed == 0 && outcome.failed.is_empty() {
-        // No library was run, so there is no count.
-        return Ok(());
     }
     finish("clients", outcome.passed, outcome.failed.len() as u64, "engram-harness clients")
 }

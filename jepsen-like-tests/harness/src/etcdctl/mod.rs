@@ -39,7 +39,6 @@ pub async fn run(
         name: "etcdctl",
         patience: Duration::from_secs(20),
         watches_print_first: false,
-        accepted: &[],
         sides,
         outcome: TranscriptOutcome::default(),
     };

@@ -42,7 +42,6 @@ pub fn transcript(
         name: "kubectl",
         patience: Duration::from_secs(100),
         watches_print_first: true,
-        accepted: &[],
         sides: [home(theirs, 0, Arc::clone(removed)), home(ours, 1, Arc::clone(removed))],
         outcome: TranscriptOutcome::default(),
     }
@@ -89,7 +88,6 @@ mod tests {
             name: "sleep",
             patience: Duration::from_millis(10),
             watches_print_first: false,
-            accepted: &[],
             sides: [side("real"), side("other")],
             outcome: TranscriptOutcome::default(),
         };

@@ -61,8 +61,6 @@ pub struct Transcript {
     pub patience: Duration,
     /// Whether a line that goes on prints what is there before the next one is run.
     pub watches_print_first: bool,
-    /// Lines whose difference stands: the line with `*`, and why.
-    pub accepted: &'static [(&'static str, &'static str)],
     /// The two servers.
     pub sides: [TranscriptSide; 2],
     /// The outcome of the lines so far.
@@ -76,8 +74,6 @@ pub struct TranscriptOutcome {
     pub passed: u64,
     /// Lines whose output differed.
     pub failed: u64,
-    /// Lines whose difference is accepted.
-    pub accepted: u64,
     /// The differences as text.
     pub text: String,
 }
@@ -188,8 +184,6 @@ impl Transcript {
         let command = line.shown();
         if theirs == ours {
             self.outcome.passed += 1;
-        } else if self.accepted.iter().any(|(pattern, _)| crate::glob(pattern, &command)) {
-            self.outcome.accepted += 1;
         } else {
             self.outcome.failed += 1;
             let differs = difference(&theirs, &ours);
@@ -275,7 +269,6 @@ mod tests {
             name: "sh",
             patience: Duration::from_secs(10),
             watches_print_first: false,
-            accepted: &[("-c echo accepted*", "a test")],
             sides: [side("one"), side("two")],
             outcome: TranscriptOutcome::default(),
         }
@@ -294,10 +287,10 @@ mod tests {
     async fn lines_that_print_the_same_pass_and_others_do_not() {
         let outcome = outcome(concat!(
             "== a\n$ -c \"echo same\"\n$ -c \"echo $SIDE\"\n",
-            "$ -c \"test $SIDE = one\"\n$ -c \"echo accepted; echo $SIDE\"\n",
+            "$ -c \"test $SIDE = one\"\n",
         ))
         .await;
-        assert_eq!((outcome.passed, outcome.failed, outcome.accepted), (1, 2, 1));
+        assert_eq!((outcome.passed, outcome.failed), (1, 2));
         assert!(outcome.text.contains("real one\n   ours two"), "{}", outcome.text);
         assert!(outcome.text.contains("exit Some(0) -> Some(1)"), "{}", outcome.text);
     }
