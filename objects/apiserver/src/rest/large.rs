@@ -205,6 +205,11 @@ mod tests {
         waiting.await.unwrap();
     }
 
+    /// Lets the paused clock run until every waiting request has become slow.
+    async fn pass_slow_time() {
+        timeout(2 * SLOW_AFTER, std::future::pending::<()>()).await.unwrap_err();
+    }
+
     #[tokio::test(start_paused = true)]
     async fn slow_requests_leave_the_budget_until_the_second_one_is_full() {
         let large = Arc::new(LargeRequests::new(2));
@@ -212,11 +217,11 @@ mod tests {
         for leaves in [true, true, false] {
             let (shared, work) = (Arc::clone(&large), std::future::pending::<()>());
             slow.push(tokio::spawn(async move { shared.run("ann", BODY_BYTES_MAX, work).await }));
-            tokio::time::sleep(2 * SLOW_AFTER).await;
+            pass_slow_time().await;
             assert_eq!(runs_at_once(&large, "ann", BODY_BYTES_MAX), leaves);
         }
         slow[0].abort();
-        tokio::time::sleep(2 * SLOW_AFTER).await;
+        pass_slow_time().await;
         assert!(runs_at_once(&large, "ann", BODY_BYTES_MAX));
     }
 
