@@ -11,6 +11,7 @@ cluster=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 root=${cluster%/*/*}
 ENGRAM_BIN=$(realpath -m "${ENGRAM_BIN:-$root/bin/engram}")
 export ENGRAM_BIN ENGRAM_CACHE=${ENGRAM_CACHE:-$HOME/.cache/engram}
+# shellcheck source=jepsen-like-tests/cluster/image.sh
 . "$cluster/image.sh"
 passed=0
 # By the name of a machine, the job that runs its node.
