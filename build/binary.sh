@@ -43,7 +43,9 @@ if [ "${1:-}" = --suites ]; then
 fi
 
 description="the release build without a profile; \`make release\` builds a faster one"
-if [ "$profile" = release ] && [ -e "$pgo_dir/recorded" ]; then
+if [ -n "$pgo_overridden" ]; then
+  description="the release build without a profile, because $pgo_overridden is set"
+elif [ "$profile" = release ] && [ -e "$pgo_dir/recorded" ]; then
   read -r counts description <"$pgo_dir/recorded"
   description="the profile-guided release build; $description"
   # LLVM would warn of each function that has changed since the recording, although only its speed is affected.

@@ -4,6 +4,7 @@
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 . build/pgo/settings.sh
+[ -z "$pgo_overridden" ] || { echo "profile: unset $pgo_overridden, which replaces the flags of a profile" >&2 && exit 1; }
 profdata=$(rustc --print sysroot)/lib/rustlib/$pgo_host/bin/llvm-profdata
 if [ ! -x "$profdata" ]; then
   echo "profile: installing Rust's llvm-tools component" >&2
