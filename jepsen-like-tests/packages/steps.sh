@@ -25,7 +25,11 @@ prepare() {
 
 # enter_sandbox FORMATS...: from here on, the script runs in a sandbox and has these packages in $dist.
 enter_sandbox() {
-  in_sandbox || exec "$cluster/sandbox.sh" "$(realpath "$0")"
+  if ! in_sandbox; then
+    # Packing reads the manifests of more crates than a build downloads, and the sandbox has no network.
+    [ -n "${ENGRAM_DIST:-}" ] || (cd "$root" && cargo fetch --quiet --locked --target "$(rustc --print host-tuple)")
+    exec "$cluster/sandbox.sh" "$(realpath "$0")"
+  fi
   begin_suite "$suite"
   dist=${ENGRAM_DIST:-$SANDBOX/dist}
   [ -n "${ENGRAM_DIST:-}" ] || ENGRAM_DIST=$dist "$root/build/package.sh" "$@"
