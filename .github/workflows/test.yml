@@ -48,6 +48,13 @@ jobs:
           key: engram-${{ hashFiles('Cargo.lock', 'build/fetch/**', 'jepsen-like-tests/**/go.sum') }}
           restore-keys: engram-
 
+      # Ubuntu's etcd has fixed the faults that the suite "known faults" looks for.
+      - name: Unpack Debian 12's etcd
+        run: |
+          mkdir -p ~/.cache/engram/old-etcd
+          docker run --rm --volume ~/.cache/engram/old-etcd:/out --workdir /tmp debian:12 \
+            sh -ec 'apt-get update -qq; apt-get download etcd-server; dpkg-deb -x etcd-server_*.deb /out'
+
       # The tests of packages and nodes need root, for their namespaces.
       - name: Test
         env:
