@@ -1,4 +1,4 @@
-//! The documents: what is generated in them, whether their links lead somewhere, whether the book
+//! The documents: what is generated in them, whether their links lead somewhere, whether the index
 //! names them.
 //!
 //! A generated part stands between `<!-- generated: name -->` and `<!-- end generated -->`; `cargo
@@ -115,7 +115,7 @@ fn links(root: &Path, path: &str, text: &str, findings: &mut Findings) {
     }
 }
 
-/// Each page under `docs/` is named by `docs/SUMMARY.md`, so that the book holds it.
+/// Each page under `docs/` is named by `docs/SUMMARY.md`, the index of the manual.
 fn summary(pages: &[(String, String)], findings: &mut Findings) {
     const SUMMARY: &str = "docs/SUMMARY.md";
     let text = pages.iter().find(|(path, _)| path == SUMMARY).map_or("", |(_, text)| text);

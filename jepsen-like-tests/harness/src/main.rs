@@ -92,7 +92,7 @@ enum Suite {
     },
     /// Let a real Prometheus evaluate etcd's alerts and dashboards over three members.
     Metrics {
-        /// Where `build/prometheus.sh` put it; by default, where it puts it.
+        /// The folder of Prometheus; by default, where `make fetch` puts it.
         #[arg(long)]
         prometheus: Option<std::path::PathBuf>,
     },

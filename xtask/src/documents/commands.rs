@@ -73,7 +73,8 @@ pub(crate) fn run(root: &Path, words: &[String]) -> Result<bool> {
             programs::not_run(&path, "kube-apiserver is missing: run `make fetch WHAT=kubernetes`");
         }
     }
-    for (path, _) in &with_containers {
+    // In a run of all pages, the suite "pages with containers" accounts for these.
+    for (path, _) in with_containers.iter().filter(|_| !words.is_empty()) {
         programs::not_run(path, "the page starts containers; `make long PART=pages` runs it");
     }
     let (passed, failed) = run_side_by_side(root, plain)?;
@@ -316,8 +317,7 @@ impl Drop for PageRun {
 /// Ends the process group a block runs in.
 fn stop(child: &mut Child) {
     for signal in ["-TERM", "-KILL"] {
-        let group = format!("-{}", child.id());
-        let _ = Command::new("kill").args([signal, "--", &group]).stderr(Stdio::null()).status();
+        signal_group(child, signal);
         if signal == "-TERM" {
             let deadline = Instant::now() + Duration::from_secs(5);
             while Instant::now() < deadline && matches!(child.try_wait(), Ok(None)) {
@@ -326,6 +326,13 @@ fn stop(child: &mut Child) {
         }
     }
     let _ = child.wait();
+}
+
+/// Signals the child's process group with bash's `kill`: a minimal system has no such program.
+fn signal_group(child: &Child, signal: &str) {
+    let command = format!("kill {signal} -- -{}", child.id());
+    // The group may have exited already.
+    let _ = Command::new("bash").args(["-c", &command]).stderr(Stdio::null()).status();
 }
 
 /// The lines that a child prints, read beside it.
@@ -370,8 +377,7 @@ impl Output {
                 Ok(line) => printed += &line,
                 Err(RecvTimeoutError::Disconnected) => return Ok(printed),
                 Err(RecvTimeoutError::Timeout) => {
-                    let group = format!("-{}", child.id());
-                    let _ = Command::new("kill").args(["-KILL", "--", &group]).status();
+                    signal_group(child, "-KILL");
                     bail!("did not end in {time_max:?}; it printed:\n{printed}");
                 }
             }

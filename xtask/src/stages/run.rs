@@ -1,6 +1,6 @@
 //! Runs a stage's program: plainly, or within a time limit and with its counts added up.
 //!
-//! The whole output of a counted stage is kept in `target/test-logs/`. The terminal gets all of it
+//! The standard output of a counted stage is kept in `target/test-logs/`. The terminal gets all of it
 //! except the lines of tests that passed.
 
 use std::ffi::{OsStr, OsString};

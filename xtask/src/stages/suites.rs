@@ -85,10 +85,10 @@ pub(crate) const SUITES: &[Suite] = &[
     script("cargo install", 30, "jepsen-like-tests/packages/cargo-install.sh")
         .needs("root, kubectl"),
     kubernetes("extreme values, 1 of 3", 30, "extremes --shard 1/3")
-        .needs("etcd")
+        .needs("")
         .sample("extremes --sample 600"),
-    kubernetes("extreme values, 2 of 3", 30, "extremes --shard 2/3").needs("etcd"),
-    kubernetes("extreme values, 3 of 3", 30, "extremes --shard 3/3").needs("etcd"),
+    kubernetes("extreme values, 2 of 3", 30, "extremes --shard 2/3").needs(""),
+    kubernetes("extreme values, 3 of 3", 30, "extremes --shard 3/3").needs(""),
     kubernetes("request cost, 1 of 6", 30, "cost --shard 1/6").on_release_build(),
     kubernetes("request cost, 2 of 6", 30, "cost --shard 2/6").on_release_build(),
     kubernetes("request cost, 3 of 6", 30, "cost --shard 3/6").on_release_build(),
