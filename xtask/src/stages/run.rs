@@ -1,7 +1,7 @@
 //! Runs a stage's program: plainly, or within a time limit and with its counts added up.
 //!
-//! The standard output of a counted stage is kept in `target/test-logs/`. The terminal gets all of it
-//! except the lines of tests that passed.
+//! The standard output of a counted stage is kept in `target/test-logs/`. The terminal gets all of
+//! it except the lines of tests that passed.
 
 use std::ffi::{OsStr, OsString};
 use std::fs::File;

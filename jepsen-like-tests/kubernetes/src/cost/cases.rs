@@ -89,7 +89,12 @@ pub(super) fn all(paths: &[FieldPath]) -> Result<Vec<CostCase<'_>>> {
         for form in RequestForm::ALL.into_iter().take(forms) {
             if !is_custom || !matches!(form, RequestForm::Protobuf | RequestForm::StrategicPatch) {
                 let case = |&variant| CostCase { paths: vec![path], variant, form };
-                cases.extend(variants.iter().map(case));
+                // Protobuf has no base64 that could be invalid.
+                let has_raw_bytes =
+                    form == RequestForm::Protobuf && field.shape.element() == Some(&Shape::Bytes);
+                let is_encodable =
+                    |variant: &&ItemVariant| !has_raw_bytes || !matches!(variant, Invalid);
+                cases.extend(variants.iter().filter(is_encodable).map(case));
             }
         }
     }
