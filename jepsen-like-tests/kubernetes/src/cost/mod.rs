@@ -119,6 +119,10 @@ impl CostMeter<'_> {
             println!("{}: {figures}, status {status:?}", case.name());
         }
         ensure!(costs.is_linear(), "the cost grows faster than the size: {figures}");
+        ensure!(
+            status.is_some() || !self.flags.growth_only,
+            "the request was abandoned: {figures}"
+        );
         if self.exceeds_budget(large) {
             let upstream = self.measure_upstream(case, count, large).await?;
             let figures = format!("{figures}; kube-apiserver takes at least {upstream}");
