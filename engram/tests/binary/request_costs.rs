@@ -154,9 +154,9 @@ async fn cpu_time_grows_linearly_with_the_size_of_a_request() {
     let served = async { while server.send("ann", &widgets).await.code != 200 {} };
     tokio::time::timeout(PATIENCE, served).await.expect("the definition is served");
     let mut superlinear = Vec::new();
-    for shape in
-        shapes::of_pods().iter().chain(&shapes::of_other_kinds()).chain(&shapes::of_changes())
-    {
+    let groups =
+        [shapes::of_pods, shapes::of_other_kinds, shapes::of_definitions, shapes::of_changes];
+    for shape in &Vec::from_iter(groups.into_iter().flat_map(|group| group())) {
         let mut times_ms = Vec::new();
         // The server's background work can spoil a measurement, but not three.
         while times_ms.len() < 3 {

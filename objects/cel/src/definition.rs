@@ -85,8 +85,9 @@ impl RuleNode {
         }
         let has_rules = !rules.is_empty();
         let shape = has_rules.then(|| Shape::from_schema(schema, "self", is_resource)).flatten();
-        let rules = shape.iter().flat_map(|shape| {
-            rules.iter().filter_map(|rule| CompiledRule::compile(rule, schema, shape))
+        let environments = shape.as_ref().map(RuleEnvironments::new);
+        let rules = environments.iter().flat_map(|all| {
+            rules.iter().filter_map(|rule| CompiledRule::compile(rule, schema, all.of(rule)))
         });
         let keys = schema.get("x-kubernetes-list-map-keys").and_then(Json::as_array);
         let is_map = text(schema, "x-kubernetes-list-type") == "map";
@@ -104,9 +105,8 @@ impl RuleNode {
 }
 
 impl CompiledRule {
-    fn compile(rule: &Json, schema: &Json, shape: &Arc<Shape>) -> Option<CompiledRule> {
-        let environment = environment(rule, shape);
-        let program = Program::compile(text(rule, "rule"), &environment).ok()?;
+    fn compile(rule: &Json, schema: &Json, environment: &Environment) -> Option<CompiledRule> {
+        let program = Program::compile(text(rule, "rule"), environment).ok()?;
         if *program.result_type() != Type::Bool {
             return None;
         }
@@ -116,7 +116,7 @@ impl CompiledRule {
         let message = if by_message { message.to_owned() } else { format!("failed rule: {name}") };
         let message_expression = Some(text(rule, "messageExpression")).filter(|it| !it.is_empty());
         let message_program = message_expression
-            .and_then(|text| Program::compile(text, &environment).ok())
+            .and_then(|text| Program::compile(text, environment).ok())
             .filter(|program| *program.result_type() == Type::String);
         Some(CompiledRule {
             uses_old: program.uses("oldSelf"),
@@ -131,13 +131,26 @@ impl CompiledRule {
     }
 }
 
-/// What a rule may name: the value and the one that it replaces.
-fn environment(rule: &Json, shape: &Arc<Shape>) -> Environment {
-    let environment = Environment::new().variable("self", shape).sized_by(shape);
-    if has_optional_old(rule) {
-        environment.optional_variable("oldSelf", shape)
-    } else {
-        environment.variable("oldSelf", shape)
+/// The declarations of `self` and `oldSelf` for all rules of one part of a schema. They are shared,
+/// because building them takes time in proportion to the part's size.
+struct RuleEnvironments {
+    shape: Arc<Shape>,
+    required_old: Environment,
+    optional_old: Environment,
+}
+
+impl RuleEnvironments {
+    fn new(shape: &Arc<Shape>) -> Self {
+        let common = Environment::new().variable("self", shape).sized_by(shape);
+        Self {
+            shape: Arc::clone(shape),
+            required_old: common.clone().variable("oldSelf", shape),
+            optional_old: common.optional_variable("oldSelf", shape),
+        }
+    }
+
+    fn of(&self, rule: &Json) -> &Environment {
+        if has_optional_old(rule) { &self.optional_old } else { &self.required_old }
     }
 }
 

@@ -2,6 +2,7 @@
 
 use engram_schema::decode::{self, Limits};
 use engram_schema::patch::{PatchError, PatchErrorClass, json_patch};
+use engram_schema::structural::{SchemaPath, checks};
 use serde_json::{Value, json};
 
 fn patched(document: &Value, operations: impl Iterator<Item = Value>) -> Result<Value, PatchError> {
@@ -41,4 +42,16 @@ fn a_move_cannot_exceed_the_depth_limit() {
     let into = json!({"op": "move", "from": "/x", "path": format!("/y{}", "/a".repeat(60))});
     let error = patched(&json!({"x": deep(), "y": deep()}), [into].into_iter()).expect_err("deep");
     assert!(error.cause.contains("exceeded max depth"), "{error:?}");
+}
+
+#[test]
+fn an_error_that_shows_all_list_map_keys_is_reported_once() {
+    let keys = vec!["missing"; 1000];
+    let list = json!({"type": "array", "items": {"type": "object"},
+        "x-kubernetes-list-type": "map", "x-kubernetes-list-map-keys": keys});
+    let schema = json!({"type": "object", "properties": {"list": list}});
+    let faults = checks::check(&SchemaPath::Root("schema"), &schema, false);
+    assert_eq!(faults.len(), 2);
+    assert_eq!(faults[0].detail, "entries must all be names of item properties");
+    assert_eq!(faults[1].detail, "must not contain duplicate entries");
 }

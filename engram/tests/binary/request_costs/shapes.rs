@@ -96,12 +96,47 @@ pub(super) fn definition() -> Request {
         "parts": {"type": "array", "items": item, "maxItems": 100_000,
             "x-kubernetes-list-type": "map", "x-kubernetes-list-map-keys": ["name"]},
     }});
+    definition_with("Widget", &schema)
+}
+
+fn definition_with(kind: &str, schema: &Value) -> Request {
     let version = json!({"name": "v1", "served": true, "storage": true,
         "schema": {"openAPIV3Schema": schema}});
+    let plural = kind.to_lowercase() + "s";
     let spec = json!({"group": "example.com", "scope": "Cluster", "versions": [version],
-        "names": {"plural": "widgets", "kind": "Widget"}});
+        "names": {"plural": plural, "kind": kind}});
     let path = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
-    store(path, "widgets.example.com", json!({"spec": spec}))
+    store(path, &format!("{plural}.example.com"), json!({"spec": spec}))
+}
+
+pub(super) fn of_definitions() -> Vec<Shape> {
+    let of = |name, count, codes, part: fn(usize) -> Value| {
+        shape(name, count, codes, move |count| {
+            let schema = json!({"type": "object", "properties": {"spec": part(count)}});
+            let request = definition_with("Gadget", &schema);
+            vec![Request { path: format!("{}?dryRun=All", request.path), ..request }]
+        })
+    };
+    fn objects(count: usize) -> Value {
+        (0..count).map(|at| (format!("p{at}"), json!({"type": "object"}))).collect()
+    }
+    vec![
+        of("unknown keys of a list", 300, &[422], |n| {
+            json!({"type": "array", "items": {"type": "object"}, "x-kubernetes-list-type": "map",
+                "x-kubernetes-list-map-keys": list(n, |at| at.to_string().into())})
+        }),
+        of("rules for many required fields", 100, &[201], |n| {
+            let rule = json!({"rule": "true", "fieldPath": ".p0"});
+            json!({"type": "object", "properties": objects(n),
+                "required": list(n, |at| format!("p{at}").into()),
+                "x-kubernetes-validations": list(n, |_| rule.clone())})
+        }),
+        of("a rule above a long name with many fields", 400, &[422], |n| {
+            let inner = json!({"type": "object", "properties": objects(n)});
+            json!({"type": "object", "properties": {"x".repeat(250 * n): inner},
+                "x-kubernetes-validations": [{"rule": "true"}]})
+        }),
+    ]
 }
 
 fn widget(field: &str, value: Value) -> Value {

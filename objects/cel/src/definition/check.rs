@@ -1,11 +1,9 @@
 //! The rules of a definition that is written: whether they are expressions, of the right type, and
 //! what they may cost.
 
-use std::sync::Arc;
-
 use serde_json::{Value as Json, json};
 
-use super::{FaultReason, FaultValue, RuleFault, environment, text};
+use super::{FaultReason, FaultValue, RuleEnvironments, RuleFault, text};
 use crate::check::types::Type;
 use crate::program::Program;
 use crate::shape::Shape;
@@ -16,15 +14,41 @@ const RULE_COST_MAX: u64 = 10_000_000;
 const SCHEMA_COST_MAX: u64 = 100_000_000;
 /// So many of the most expensive rules are named when all together cost too much.
 const NAMED_MAX: usize = 4;
+/// The most bytes in the paths of all fields and rules of a schema that has rules. The name of each
+/// CEL type repeats the names of the fields above it.
+const PATH_BYTES_MAX: u64 = 32 << 20;
 
 /// What is wrong with the rules of an `openAPIV3Schema` that is structural and has no other fault.
 /// `path` is where the schema stands.
 #[must_use]
 pub fn check_rules(schema: &Json, path: &str) -> Vec<RuleFault> {
     let mut check = RuleChecker { faults: Vec::new(), total: 0, expensive: Vec::new() };
+    let (rule_count, path_bytes) = measure(schema, 0);
+    if rule_count == 0 {
+        return Vec::new();
+    }
+    if path_bytes > PATH_BYTES_MAX {
+        let detail = "the paths of the fields and rules exceed 32 MiB in total; use shorter names";
+        check.note(path.to_owned(), FaultReason::Forbidden, None, detail);
+        return check.faults;
+    }
     let root = SchemaPart { schema, path: path.to_owned(), times_max: Some(1), lost_at: None };
     check.part(&root, true);
     check.finish(path)
+}
+
+/// Returns the number of rules in a schema, and the bytes in the paths of all its fields and rules.
+fn measure(schema: &Json, own_path_bytes: u64) -> (u64, u64) {
+    let rules = schema.get("x-kubernetes-validations").and_then(Json::as_array);
+    let rule_count = rules.map_or(0, Vec::len) as u64;
+    let properties = schema.get("properties").and_then(Json::as_object).into_iter().flatten();
+    let properties = properties.map(|(name, inner)| (name.as_str(), inner));
+    let elements = ["items", "additionalProperties"].into_iter();
+    let elements = elements.filter_map(|name| Some((name, schema.get(name)?)));
+    let parts = properties.chain(elements);
+    let sizes = parts.map(|(name, inner)| measure(inner, own_path_bytes + name.len() as u64 + 1));
+    let own = (rule_count, own_path_bytes * (rule_count + 1));
+    sizes.fold(own, |sum, size| (sum.0 + size.0, sum.1 + size.1))
 }
 
 /// A part of the schema.
@@ -56,8 +80,9 @@ impl RuleChecker {
             let detail = "unable to convert structural schema to CEL declarations";
             return self.note(place, FaultReason::Invalid, None, detail);
         };
+        let environments = RuleEnvironments::new(&shape);
         for (index, rule) in rules.iter().enumerate() {
-            self.rule(part, rule, &format!("{place}[{index}]"), &shape);
+            self.rule(part, rule, &format!("{place}[{index}]"), &environments);
         }
     }
 
@@ -72,11 +97,11 @@ impl RuleChecker {
         self.faults.push(RuleFault { path, reason, value, detail, is_unchanged: false });
     }
 
-    fn rule(&mut self, part: &SchemaPart<'_>, rule: &Json, place: &str, shape: &Arc<Shape>) {
+    fn rule(&mut self, part: &SchemaPart<'_>, rule: &Json, place: &str, all: &RuleEnvironments) {
         let source = text(rule, "rule");
-        let environment = environment(rule, shape);
+        let environment = all.of(rule);
         let path = format!("{place}.rule");
-        let program = match Program::compile(source, &environment) {
+        let program = match Program::compile(source, environment) {
             Ok(program) if *program.result_type() == Type::Bool => program,
             Ok(_) => {
                 let detail = "cel expression must evaluate to a bool";
@@ -89,10 +114,10 @@ impl RuleChecker {
                 return self.note(path, FaultReason::Invalid, Some(shown(rule)), detail);
             }
         };
-        let times = part.times_max.unwrap_or_else(|| shape.cardinality_max());
+        let times = part.times_max.unwrap_or_else(|| all.shape.cardinality_max());
         let cost = program.cost_estimate().max.saturating_mul(times);
         self.charge(path.clone(), "estimated rule cost", cost);
-        self.message(rule, place, &environment);
+        self.message(rule, place, environment);
         if program.uses("oldSelf") {
             if let Some(lost_at) = &part.lost_at {
                 let detail = format!(

@@ -1,6 +1,6 @@
 //! Shapes from OpenAPI schemas, those of custom resources among them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde_json::{Map, Value as Json};
@@ -125,7 +125,9 @@ fn object(schema: &Json, name: &str, is_resource: bool) -> Option<Shape> {
         });
     }
     let required = schema.get("required").and_then(Json::as_array);
-    let is_required = |field: &str| required.is_some_and(|all| all.iter().any(|one| one == field));
+    let required: BTreeSet<&str> =
+        required.into_iter().flatten().filter_map(Json::as_str).collect();
+    let is_required = |field: &str| required.contains(field);
     let mut bytes_min = 2;
     let mut fields = BTreeMap::new();
     for (json_name, field) in properties(schema, is_resource) {

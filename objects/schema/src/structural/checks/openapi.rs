@@ -218,22 +218,22 @@ fn list_keys(at: &SchemaPath<'_>, map: &Map<String, Value>, faults: &mut Vec<Fau
         return;
     }
     let of_items = all.field("properties");
-    for (index, key) in keys.iter().enumerate() {
+    // These errors show all keys. One for each key, as in kube-apiserver, takes quadratic memory.
+    let (mut seen, mut reported) = (HashSet::new(), HashSet::new());
+    let mut once =
+        |message| reported.insert(message).then(|| Fault::invalid(&place, keys, message));
+    for key in keys {
         let name = key.as_str().unwrap_or_default();
-        let shown = || map.get("x-kubernetes-list-map-keys").cloned().unwrap_or_default();
         match properties(items).get(name).map(|schema| text(members(schema), "type")) {
-            None => {
-                let words = "entries must all be names of item properties";
-                faults.push(Fault::invalid(&place, shown(), words));
-            }
+            None => faults.extend(once("entries must all be names of item properties")),
             Some("array" | "object") => {
                 let words = "must be a scalar type if parent array's x-kubernetes-list-type is map";
                 faults.push(Fault::invalid(&of_items.key(name).field("type"), kind, words));
             }
             Some(_) => {}
         }
-        if keys[..index].contains(key) {
-            faults.push(Fault::invalid(&place, shown(), "must not contain duplicate entries"));
+        if !seen.insert(key) {
+            faults.extend(once("must not contain duplicate entries"));
         }
     }
 }

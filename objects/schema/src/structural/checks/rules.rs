@@ -1,6 +1,8 @@
 //! Checks the form of `x-kubernetes-validations`. The expressions are compiled later, if the schema
 //! is valid.
 
+use std::cell::LazyCell;
+
 use serde_json::Map;
 
 use super::{list, members, text};
@@ -12,15 +14,17 @@ const REASONS: [&str; 4] =
 
 pub(super) fn check(at: &SchemaPath<'_>, map: &Map<String, Value>, faults: &mut Vec<Fault>) {
     let all = at.field("x-kubernetes-validations");
+    let schema = LazyCell::new(|| StructuralSchema::read(&Value::Object(map.clone())).ok());
+    let lacks = |path: &str| (*schema).as_ref().is_some_and(|it| it.at_path(path, true).is_err());
     for (index, rule) in list(map, "x-kubernetes-validations").iter().enumerate() {
-        one(&all.index(index), members(rule), map, faults);
+        one(&all.index(index), members(rule), &lacks, faults);
     }
 }
 
 fn one(
     at: &SchemaPath<'_>,
     rule: &Map<String, Value>,
-    node: &Map<String, Value>,
+    schema_lacks: &dyn Fn(&str) -> bool,
     faults: &mut Vec<Fault>,
 ) {
     let has_lines = |text: &str| text.contains(['\n', '\r']);
@@ -55,8 +59,7 @@ fn one(
     if has_lines(path) {
         faults.push(Fault::invalid(&place, path, "must not contain line breaks"));
     }
-    let schema = StructuralSchema::read(&Value::Object(node.clone()));
-    if schema.is_ok_and(|schema| schema.at_path(path, true).is_err()) {
+    if schema_lacks(path) {
         faults.push(Fault::invalid(&place, path, "must be a valid path"));
     }
 }
