@@ -28,6 +28,8 @@ struct PendingDeletion<'a> {
     target: &'a Target,
     options: DeleteOptions,
     writing: PendingWrite<'a>,
+    /// The object as this request has marked it, if its removal is to follow at once.
+    own_mark: Option<Arc<Current>>,
 }
 
 impl Registry {
@@ -58,7 +60,8 @@ impl Registry {
         self.check_plugins(Admission { context, target, new: None, old: None }).await?;
         let writing =
             self.writing(&target.resource, "delete", &target.namespace, &target.name).await?;
-        let mut deleting = PendingDeletion { context, target, options: options.clone(), writing };
+        let options = options.clone();
+        let mut deleting = PendingDeletion { context, target, options, writing, own_mark: None };
         loop {
             match self.attempt_deletion(&mut deleting).await {
                 Ok(Some(answer)) => return Ok(answer),
@@ -84,8 +87,13 @@ impl Registry {
         &self,
         deleting: &mut PendingDeletion<'_>,
     ) -> Result<Option<VerbAnswer>, Status> {
-        let PendingDeletion { context, target, options, writing } = deleting;
+        let PendingDeletion { context, target, options, writing, own_mark } = deleting;
         let row = &*target.resource;
+        // A kubelet that sees the mark may remove the pod first, and a new pod may take its name.
+        let uid = writing.current.as_ref().map(|current| object::text(&current.value, "uid"));
+        if let Some(mark) = own_mark.take_if(|it| uid != Some(object::text(&it.value, "uid"))) {
+            return self.deleted(row, mark.value.clone(), mark.revision, true, options).map(Some);
+        }
         let Some(current) = writing.current.clone() else {
             return Err(Status::not_found(row.group(), row.plural(), &target.name));
         };
@@ -118,6 +126,7 @@ impl Registry {
                 let done = writing.write(&marked, false, row.rule.ttl).await?;
                 if let Attempt::Done(revision) = done {
                     writing.go_on_from(*marked, revision);
+                    own_mark.clone_from(&writing.current);
                     if let Some(asked) = &mut options.preconditions.resource_version {
                         *asked = revision.to_string();
                     }

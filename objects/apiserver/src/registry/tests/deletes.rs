@@ -1,6 +1,9 @@
 //! Deletion: reports, preconditions, finalizers, propagation, grace, collections, namespaces.
 
+use futures::FutureExt as _;
+
 use super::*;
+use crate::storage::testing::Breakable;
 
 fn asked(f: impl FnOnce(&mut DeleteOptions)) -> DeleteOptions {
     let mut options = DeleteOptions::default();
@@ -137,6 +140,29 @@ async fn a_pod_on_a_node_waits_for_it_and_its_grace_only_gets_shorter() {
     let last = api.delete("pods p", asked(|o| o.grace_period_seconds = Some(0))).await;
     assert_eq!(last.expect("it goes")["metadata"]["deletionGracePeriodSeconds"], 0);
     assert_eq!(message(api.get("pods p").await).0, 404);
+}
+
+#[tokio::test]
+async fn a_forced_deletion_succeeds_if_the_kubelet_removes_the_marked_pod_first() {
+    let force = || asked(|o| o.grace_period_seconds = Some(0));
+    for is_replaced in [false, true] {
+        let storage = Breakable::new();
+        let (api, kubelet) = (Api::on(storage.clone(), 1), Api::on(storage, 2));
+        api.create("namespaces", named("default")).await.unwrap();
+        let first = scheduled(&api, "p").await;
+        // This storage yields before each write, so the deletion stops between mark and removal.
+        let mut deletion = Box::pin(api.delete("pods p", force()));
+        while kubelet.get("pods p").await.unwrap()["metadata"]["deletionTimestamp"].is_null() {
+            assert!(deletion.as_mut().now_or_never().is_none());
+            tokio::task::yield_now().await;
+        }
+        kubelet.delete("pods p", force()).await.unwrap();
+        if is_replaced {
+            scheduled(&kubelet, "p").await;
+        }
+        assert_eq!(deletion.await.unwrap()["metadata"]["uid"], first["metadata"]["uid"]);
+        assert_eq!(kubelet.get("pods p").await.is_ok(), is_replaced);
+    }
 }
 
 #[tokio::test]
