@@ -3,7 +3,6 @@
 //!
 //! Invariants: the lanes draw different ports; a stage's output is printed in one piece at its end.
 
-use std::io::Write as _;
 use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -21,8 +20,9 @@ pub(super) fn run(root: &Path, stages: &[Stage]) -> Vec<Result<StageOutcome>> {
             let Some(stage) = stages.get(position) else { return outcomes };
             let mut shown = Vec::new();
             let outcome = counted_in_lane(root, stage, Some(lane), &mut shown);
-            let printed = std::io::stdout().write_all(&shown);
-            outcomes.push((position, printed.map_err(Into::into).and(outcome)));
+            // Unlike `stdout()`, `print!` is captured in tests, whose counts must not be added up.
+            print!("{}", String::from_utf8_lossy(&shown));
+            outcomes.push((position, outcome));
         }
     };
     let mut outcomes = std::thread::scope(|scope| {
