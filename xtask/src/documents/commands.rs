@@ -257,7 +257,9 @@ impl PageRun {
         let (etcd, kube) = (self.client_port, self.kube_port);
         let data = data.display();
         let dev = format!("--client-port {etcd} --kube-port {kube} --data-dir {data}");
-        let make = format!("make --no-print-directory -C {} run ARGS='{dev}'", self.root.display());
+        // All pages use the binary in `bin/`. A build would replace it, and could take too long.
+        let root = self.root.display();
+        let make = format!("make --no-print-directory -C {root} --old-file=build run ARGS='{dev}'");
         // A command that the page marks with this comment must fail.
         let commands = &commands.replace(" # fails", " && exit 1 || true");
         let commands = if self.is_in_sandbox {
