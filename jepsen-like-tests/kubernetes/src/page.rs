@@ -21,8 +21,8 @@ kube-apiserver and Engram. Status codes, bodies, watch streams and these headers
 {equal}.
 Only the presence of {present} is compared.
 
-An unfiltered run of the suite in the last column fails if the row matches nothing. A row that is
-marked *race* occurs in some runs only.
+Each row names the suite that checks it. Without a filter, that suite fails if the row matches
+nothing, unless the row is marked *race*: such a difference depends on timing.
 
 | request | place | accepted difference | reason | required in |
 |---|---|---|---|---|

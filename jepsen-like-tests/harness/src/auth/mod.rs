@@ -73,8 +73,8 @@ pub async fn run(
             return Ok(outcome);
         }
     }
-    let [_, ours] = &peers;
-    outcome.findings.extend(secrets::found(&folder.join("engram"), ours.tokens())?);
+    let [_, engram_peer] = &peers;
+    outcome.findings.extend(secrets::found(&folder.join("engram"), engram_peer.tokens())?);
     Ok(outcome)
 }
 
@@ -126,8 +126,8 @@ async fn compare(
         etcd.catch_up(step.member).await.with_context(at)?;
         engram.catch_up(step.member).await.with_context(at)?;
     }
-    let (theirs, ours) = tokio::join!(etcd.answer(step), engram.answer(step));
-    let (theirs, ours) = (theirs.with_context(at)?, ours.with_context(at)?);
-    let differs = !crate::diff::mask::agree(&theirs, &ours);
-    Ok(differs.then(|| format!("{}\n    etcd:   {theirs}\n    engram: {ours}", at())))
+    let (reference, actual) = tokio::join!(etcd.answer(step), engram.answer(step));
+    let (reference, actual) = (reference.with_context(at)?, actual.with_context(at)?);
+    let differs = !crate::diff::mask::agree(&reference, &actual);
+    Ok(differs.then(|| format!("{}\n    etcd:   {reference}\n    engram: {actual}", at())))
 }

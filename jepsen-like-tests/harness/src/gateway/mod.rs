@@ -41,7 +41,7 @@ impl GatewayOutcome {
     }
 }
 
-/// Two servers' URLs: the real etcd's and ours.
+/// The URLs of etcd and of Engram.
 pub type UrlPair<'a> = [&'a str; 2];
 
 /// Compares two fresh members, and two with [`GUARDED`] flags.
@@ -58,10 +58,10 @@ pub async fn run(
     for (pair, rows) in [(plain, rows::ROWS), (guarded, rows::GUARDED_ROWS)] {
         for (method, path, headers, body) in rows {
             let name = format!("{method} {path} {headers:?} {body}");
-            let (finding, [theirs, ours]) =
+            let (finding, [reference, actual]) =
                 ask_both(pair, method, path, headers, body.as_bytes(), &name).await?;
             outcome.add(finding);
-            unused.retain(|row| hidden_by(path, &theirs, &ours) != Some(row));
+            unused.retain(|row| hidden_by(path, &reference, &actual) != Some(row));
         }
     }
     let unused = unused.iter().map(|row| format!("this exception matched nothing: {row}"));
@@ -94,11 +94,11 @@ async fn converse(
             let name = format!("broken, {name}: {}", String::from_utf8_lossy(&broken));
             outcome.add(ask_both(pair, "POST", path, "", &broken, &name).await?.0);
         }
-        let (finding, [theirs, _]) =
+        let (finding, [reference, _]) =
             ask_both(pair, "POST", path, "", body.as_bytes(), &name).await?;
         outcome.add(finding);
         at.revision = revision(pair[0]).await?;
-        if let (DiffStep::Compact(compact), 200) = (&step, theirs.code) {
+        if let (DiffStep::Compact(compact), 200) = (&step, reference.code) {
             at.compacted = compact.revision;
         }
     }
@@ -127,11 +127,11 @@ async fn ask_both(
     body: &[u8],
     name: &str,
 ) -> Result<(Option<String>, [http::GatewayAnswer; 2])> {
-    let (theirs, ours) = tokio::join!(
+    let (reference, actual) = tokio::join!(
         http::ask(etcd, method, path, headers, body),
         http::ask(engram, method, path, headers, body)
     );
-    let (theirs, ours) = (theirs?, ours?);
-    let difference = compared(path, &theirs, &ours);
-    Ok((difference.map(|difference| format!("{name}\n{difference}")), [theirs, ours]))
+    let (reference, actual) = (reference?, actual?);
+    let difference = compared(path, &reference, &actual);
+    Ok((difference.map(|difference| format!("{name}\n{difference}")), [reference, actual]))
 }

@@ -30,12 +30,12 @@ pub(super) async fn run(pair: UrlPair<'_>, outcome: &mut GatewayOutcome) -> Resu
         }
         ask(url, "POST", "/v3/kv/deleterange", "", br#"{"key":"d2F0Y2hlZA=="}"#).await?;
     }
-    let (theirs, ours) = tokio::join!(lines(pair[0], from), lines(pair[1], from));
-    outcome.add(difference("a watch as lines", theirs, ours));
-    let (theirs, ours) = tokio::join!(messages(pair[0], from), messages(pair[1], from));
-    outcome.add(difference("a watch over a WebSocket", theirs, ours));
-    let (theirs, ours) = tokio::join!(renewed(pair[0]), renewed(pair[1]));
-    outcome.add(difference("keep-alives over a WebSocket", theirs, ours));
+    let (reference, actual) = tokio::join!(lines(pair[0], from), lines(pair[1], from));
+    outcome.add(difference("a watch as lines", reference, actual));
+    let (reference, actual) = tokio::join!(messages(pair[0], from), messages(pair[1], from));
+    outcome.add(difference("a watch over a WebSocket", reference, actual));
+    let (reference, actual) = tokio::join!(renewed(pair[0]), renewed(pair[1]));
+    outcome.add(difference("keep-alives over a WebSocket", reference, actual));
     Ok(())
 }
 
@@ -43,12 +43,13 @@ pub(super) async fn run(pair: UrlPair<'_>, outcome: &mut GatewayOutcome) -> Resu
 /// the other one failed in the same way.
 fn difference(
     what: &str,
-    theirs: Result<Vec<String>>,
-    ours: Result<Vec<String>>,
+    reference: Result<Vec<String>>,
+    actual: Result<Vec<String>>,
 ) -> Option<String> {
-    let [theirs, ours] = [theirs, ours].map(|lines| lines.map_err(|error| format!("{error:#}")));
-    (theirs.is_err() || theirs != ours)
-        .then(|| format!("{what}\n    etcd:   {theirs:#?}\n    engram: {ours:#?}"))
+    let [reference, actual] =
+        [reference, actual].map(|lines| lines.map_err(|error| format!("{error:#}")));
+    (reference.is_err() || reference != actual)
+        .then(|| format!("{what}\n    etcd:   {reference:#?}\n    engram: {actual:#?}"))
 }
 
 /// The answers to three events, one text for each event: how many come in one answer is open.

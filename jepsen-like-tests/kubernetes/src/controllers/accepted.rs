@@ -12,8 +12,8 @@ use serde_json::Value;
 use super::mask::SETS;
 use super::{random, scenario_files};
 
-/// What differs between two runs of Kubernetes' controllers as well: a kind and a path, or `event`
-/// and a reason; and the race that causes it.
+/// The differences that also occur between two runs of Kubernetes' controllers. Each row has a kind
+/// and a path, or `event` and a reason, and then the race that causes the difference.
 pub(super) const RACES: &[(&str, &str, &str)] = &[
     ("Endpoints", TRIGGER_TIME, "the pass that first sees a change writes it, the next removes it"),
     ("EndpointSlice", TRIGGER_TIME, "the same"),

@@ -200,13 +200,15 @@ impl AcceptedDifference {
 }
 
 impl AcceptedValues {
-    fn accept(self, theirs: Option<&Value>, ours: Option<&Value>) -> bool {
-        let texts = theirs.and_then(Value::as_str).zip(ours.and_then(Value::as_str));
+    fn accept(self, reference: Option<&Value>, actual: Option<&Value>) -> bool {
+        let texts = reference.and_then(Value::as_str).zip(actual.and_then(Value::as_str));
         match self {
             Texts(real, own) => texts.is_some_and(|(a, b)| glob(real, a) && glob(own, b)),
-            Numbers(real, own) => theirs == Some(&real.into()) && ours == Some(&own.into()),
-            Missing(real) => ours.is_none() && theirs.is_some_and(|it| glob(real, &it.to_string())),
-            Extra => theirs.is_none(),
+            Numbers(real, own) => reference == Some(&real.into()) && actual == Some(&own.into()),
+            Missing(real) => {
+                actual.is_none() && reference.is_some_and(|it| glob(real, &it.to_string()))
+            }
+            Extra => reference.is_none(),
             SameFirstLine(text) => texts.is_some_and(|(a, b)| {
                 let [a, b] = [a, b].map(|message| message.lines().next().unwrap_or_default());
                 // In a list of errors, more errors would follow the diff.
@@ -255,9 +257,9 @@ mod tests {
     use super::Occurrence;
 
     /// Compares two bodies as a conversation does.
-    fn report(asked: &str, request: &str, theirs: &Value, ours: &Value) -> DiffReport {
+    fn report(asked: &str, request: &str, reference: &Value, actual: &Value) -> DiffReport {
         let mut report = DiffReport::default();
-        for place in compare(&json!({"body": theirs}), &json!({"body": ours})) {
+        for place in compare(&json!({"body": reference}), &json!({"body": actual})) {
             report.add(Difference::new("a test", asked.to_owned(), request.to_owned(), place));
         }
         report
@@ -277,15 +279,15 @@ mod tests {
         }
     }
 
-    fn is_accepted(asked: &str, theirs: &str, ours: &str) -> bool {
-        let [theirs, ours] = [theirs, ours].map(|message| json!({"message": message}));
-        report(asked, "", &theirs, &ours).unaccepted() == 0
+    fn is_accepted(asked: &str, reference: &str, actual: &str) -> bool {
+        let [reference, actual] = [reference, actual].map(|message| json!({"message": message}));
+        report(asked, "", &reference, &actual).unaccepted() == 0
     }
 
     #[test]
     fn the_message_of_a_job_may_differ_only_in_the_quoted_go_value() {
         let real = r#"spec.template: Invalid value: {"Spec":{}}: field is immutable"#;
-        let accepts = |ours| is_accepted("PUT jobs", real, ours);
+        let accepts = |actual| is_accepted("PUT jobs", real, actual);
         assert!(accepts(r#"spec.template: Invalid value: {"spec":{}}: field is immutable"#));
         assert!(!accepts(r#"spec.selector: Invalid value: {"spec":{}}: field is immutable"#));
         assert!(!accepts(r#"spec.template: Invalid value: {"spec":{}}: must not be empty"#));
@@ -303,8 +305,8 @@ mod tests {
 
     #[test]
     fn each_place_of_a_row_is_unused_until_it_matches() {
-        let [theirs, ours] = ["gc", "rustc"].map(|compiler| json!({"compiler": compiler}));
-        let unused = report("GET version", "", &theirs, &ours).unused(Occurrence::InDiff);
+        let [reference, actual] = ["gc", "rustc"].map(|compiler| json!({"compiler": compiler}));
+        let unused = report("GET version", "", &reference, &actual).unused(Occurrence::InDiff);
         assert!(unused.contains(&"GET version: body.goVersion".to_owned()), "{unused:?}");
         assert!(!unused.contains(&"GET version: body.compiler".to_owned()), "{unused:?}");
         assert!(!unused.iter().any(|row| row.contains("configmaps")), "{unused:?}");
