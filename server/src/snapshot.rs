@@ -9,7 +9,6 @@ use std::fs::File;
 use std::io::{Read as _, Seek as _, SeekFrom};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 
 use bbolt::BboltError;
 use bbolt::etcd::{Contents, EtcdLease, EtcdMember as StoredMember, write};
@@ -33,18 +32,11 @@ use crate::write_behind::WriteBehind;
 pub(crate) struct Snapshots {
     directory: PathBuf,
     turns: Arc<Semaphore>,
-    made: AtomicU64,
 }
 
 impl Snapshots {
     pub(crate) fn new(directory: PathBuf) -> Self {
-        Self { directory, turns: Arc::new(Semaphore::new(SNAPSHOTS_MAX)), made: AtomicU64::new(0) }
-    }
-
-    /// A name that no other file of this process has.
-    fn next_path(&self) -> PathBuf {
-        let number = self.made.fetch_add(1, Ordering::Relaxed);
-        self.directory.join(format!("export-{}-{number}", std::process::id()))
+        Self { directory, turns: Arc::new(Semaphore::new(SNAPSHOTS_MAX)) }
     }
 }
 
@@ -73,14 +65,15 @@ pub(crate) async fn stream(
     let snapshots = &member.snapshots;
     let turn = Arc::clone(&snapshots.turns).acquire_owned().await;
     let turn = turn.map_err(|_| status(EtcdError::Stopped))?;
-    let path = snapshots.next_path();
+    let directory = snapshots.directory.clone();
     let members = members(member);
-    let made = member.read_blocking(move |reader| make(reader, &path, members)).await.map_err(
-        |error: SnapshotError| {
+    let made = member
+        .read_blocking(move |reader| make(reader, &directory, members))
+        .await
+        .map_err(|error: SnapshotError| {
             tracing::warn!(%error, "failed to create a snapshot");
             Status::internal(format!("cannot make a snapshot: {error}"))
-        },
-    )?;
+        })?;
     let (sender, receiver) = mpsc::channel(SNAPSHOT_CHUNKS_QUEUED_MAX);
     let clock = Arc::clone(member.clock());
     tokio::task::spawn_blocking(move || send(made, &sender, &*clock, turn));
@@ -95,12 +88,11 @@ struct SnapshotFile {
 
 fn make(
     reader: &Reader,
-    path: &Path,
+    directory: &Path,
     members: Vec<StoredMember>,
 ) -> Result<SnapshotFile, SnapshotError> {
-    let file = File::options().read(true).write(true).create_new(true).open(path)?;
-    // Nameless from here on: whatever ends this process also ends the file.
-    std::fs::remove_file(path)?;
+    // The file has no name, so it disappears however this process ends.
+    let file = tempfile::tempfile_in(directory)?;
     let (writer, bytes) = write(WriteBehind::new(file), |history| {
         let head = reader
             .export(&mut |name, value| history.row(name, value).map_err(SnapshotError::from))?;

@@ -2,11 +2,12 @@
 //!
 //! Must not know: pages, and how a state is stored.
 
+use std::fs::Permissions;
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
 use store::{Import, LogId};
 
-use super::folder::Scratch;
 use super::print::{self, Format};
 use super::restore::{Bump, fill};
 use super::{States, source, state};
@@ -27,7 +28,8 @@ pub(super) fn hash_kv(
     format: Format,
 ) -> Result<(), ToolError> {
     let database = source::any_file(path)?;
-    let scratch = Scratch::new()?;
+    let private = Permissions::from_mode(0o700);
+    let scratch = tempfile::Builder::new().prefix("engram-util-").permissions(private).tempdir()?;
     let damaged = |error: store::StorageError| ToolError::Damaged(error.to_string());
     let engine = (states.write)(scratch.path()).map_err(damaged)?;
     let nobody = LogId { term: 0, index: 1 };

@@ -127,25 +127,3 @@ pub(super) fn create(
     take(&lock, data_dir)?;
     Ok(LockedDirectory { member, wal_dir, _lock: Some(lock) })
 }
-
-/// A directory of a tool's own, removed with its value.
-pub(super) struct Scratch(PathBuf);
-
-impl Scratch {
-    pub(super) fn new() -> Result<Self, ToolError> {
-        let path = std::env::temp_dir().join(format!("engram-util-{}", std::process::id()));
-        DirBuilder::new().mode(0o700).create(&path)?;
-        Ok(Self(path))
-    }
-
-    pub(super) fn path(&self) -> &Path {
-        &self.0
-    }
-}
-
-impl Drop for Scratch {
-    fn drop(&mut self) {
-        // What stays is in the system's folder for such things.
-        let _ = fs::remove_dir_all(&self.0);
-    }
-}
