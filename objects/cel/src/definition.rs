@@ -35,12 +35,19 @@ struct RuleNode {
     kind: String,
     shape: Option<Arc<Shape>>,
     rules: Vec<CompiledRule>,
+    /// The first rule of this part that does not compile.
+    error: Option<RuleCompileError>,
     items: Option<Box<RuleNode>>,
     /// The keys by which elements of the list are the same, empty where nothing says so.
     item_keys: Vec<String>,
     values: Option<Box<RuleNode>>,
     properties: BTreeMap<String, RuleNode>,
 }
+
+/// The reason why a stored rule cannot be evaluated.
+#[derive(Debug, thiserror::Error)]
+#[error("rule compile error: {0}")]
+struct RuleCompileError(String);
 
 /// One rule.
 #[derive(Debug)]
@@ -60,8 +67,8 @@ struct CompiledRule {
 }
 
 impl SchemaRules {
-    /// Compiles the rules of an `openAPIV3Schema`, none where there are no rules. Rules that do not
-    /// compile are left out: [`check_rules`] has refused them.
+    /// Compiles the rules of an `openAPIV3Schema`, none where there are no rules. Another server may
+    /// have stored a rule that [`check_rules`] rejects. No change to its part is then valid.
     #[must_use]
     pub fn compile(schema: &Json) -> Option<SchemaRules> {
         RuleNode::compile(schema, true).map(|root| SchemaRules { root })
@@ -86,15 +93,22 @@ impl RuleNode {
         let has_rules = !rules.is_empty();
         let shape = has_rules.then(|| Shape::from_schema(schema, "self", is_resource)).flatten();
         let environments = shape.as_ref().map(RuleEnvironments::new);
-        let rules = environments.iter().flat_map(|all| {
-            rules.iter().filter_map(|rule| CompiledRule::compile(rule, schema, all.of(rule)))
+        let mut error = None;
+        let rules = rules.iter().filter_map(|rule| {
+            let compiled = match &environments {
+                Some(all) => CompiledRule::compile(rule, schema, all.of(rule)),
+                None => Err(RuleCompileError("the schema has no CEL type".to_owned())),
+            };
+            compiled.map_err(|new| _ = error.get_or_insert(new)).ok()
         });
+        let rules = rules.collect();
         let keys = schema.get("x-kubernetes-list-map-keys").and_then(Json::as_array);
         let is_map = text(schema, "x-kubernetes-list-type") == "map";
         let keys = keys.filter(|_| is_map).into_iter().flatten();
         Some(RuleNode {
             kind: text(schema, "type").to_owned(),
-            rules: rules.collect(),
+            rules,
+            error,
             items,
             item_keys: keys.filter_map(Json::as_str).map(str::to_owned).collect(),
             values,
@@ -105,10 +119,15 @@ impl RuleNode {
 }
 
 impl CompiledRule {
-    fn compile(rule: &Json, schema: &Json, environment: &Environment) -> Option<CompiledRule> {
-        let program = Program::compile(text(rule, "rule"), environment).ok()?;
+    fn compile(
+        rule: &Json,
+        schema: &Json,
+        environment: &Environment,
+    ) -> Result<CompiledRule, RuleCompileError> {
+        let program = Program::compile(text(rule, "rule"), environment)
+            .map_err(|error| RuleCompileError(format!("compilation failed: {error}")))?;
         if *program.result_type() != Type::Bool {
-            return None;
+            return Err(RuleCompileError("cel expression must evaluate to a bool".to_owned()));
         }
         let (source, message) = (text(rule, "rule").trim(), text(rule, "message").trim());
         let by_message = !text(rule, "message").is_empty();
@@ -118,7 +137,7 @@ impl CompiledRule {
         let message_program = message_expression
             .and_then(|text| Program::compile(text, environment).ok())
             .filter(|program| *program.result_type() == Type::String);
-        Some(CompiledRule {
+        Ok(CompiledRule {
             uses_old: program.uses("oldSelf"),
             program,
             name,

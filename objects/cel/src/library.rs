@@ -30,7 +30,7 @@ use crate::value::{List, Text, Value};
 pub(crate) struct Arguments<'v, 'a> {
     pub(crate) values: &'v [Value<'a>],
     /// The pattern where it is a constant.
-    pub(crate) pattern: Option<&'v ::regex::Regex>,
+    pub(crate) pattern: Option<&'v values::regex::Regex>,
     /// The overload where the checker found exactly one, else empty.
     pub(crate) overload: &'static str,
 }

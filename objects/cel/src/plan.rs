@@ -75,7 +75,7 @@ pub(crate) struct CallNode {
     /// The overload where the checker found exactly one: costs are by it.
     pub(crate) overload: &'static str,
     pub(crate) args: Vec<PlanNode>,
-    pub(crate) pattern: Option<regex::Regex>,
+    pub(crate) pattern: Option<values::regex::Regex>,
     /// Whether the first argument is the accumulator, which then grows in place.
     pub(crate) grows: bool,
 }
@@ -216,7 +216,8 @@ impl Planner<'_> {
             return Err(PlanError { message: format!("no such overload: {}", call.function) });
         };
         let pattern = library::regex::constant_pattern(name, &args);
-        let pattern = pattern.transpose().map_err(|message| PlanError { message })?;
+        let pattern =
+            pattern.transpose().map_err(|error| PlanError { message: error.to_string() })?;
         let is_conversion = library::convert::is_conversion(name);
         let node = CallNode { function, name, overload, args, pattern, grows };
         if is_conversion && let [PlanNode::Constant(value)] = node.args.as_slice() {

@@ -3,7 +3,7 @@
 //! faults as the causes of the refusal list them; some have the warnings too.
 
 use engram_cel::definition::{FaultReason, FaultValue, RuleFault, SchemaRules, check_rules};
-use serde_json::Value as Json;
+use serde_json::{Value as Json, json};
 
 const ANSWERS: &str = include_str!("definition_answers.jsonl");
 
@@ -43,9 +43,34 @@ fn definitions_and_objects_have_the_faults_that_kubernetes_finds() {
         }
         warnings.sort();
         refusing.sort();
-        assert_eq!(serde_json::json!(refusing), row["faults"], "{line}");
+        assert_eq!(json!(refusing), row["faults"], "{line}");
         if let Some(expected) = row.get("warnings") {
-            assert_eq!(serde_json::json!(warnings), *expected, "{line}");
+            assert_eq!(json!(warnings), *expected, "{line}");
         }
     }
+}
+
+#[test]
+fn a_stored_rule_that_does_not_compile_rejects_changes_to_its_part() {
+    let spec = json!({"type": "string", "x-kubernetes-validations": [{"rule": "self.unknown()"}]});
+    let schema = json!({"type": "object", "properties": {"spec": spec}});
+    let rules = SchemaRules::compile(&schema).expect("the schema has rules");
+    let old = json!({"spec": "a"});
+    for (new, old) in [(&old, None), (&json!({"spec": "b"}), Some(&old))] {
+        let faults = rules.evaluate(new, old);
+        let expected = r#"spec|Invalid value: "string": rule compile error: compilation failed"#;
+        assert!(shown(&faults[0]).starts_with(expected) && !faults[0].is_unchanged, "{faults:?}");
+    }
+    assert!(rules.evaluate(&json!({"spec": "a", "status": 1}), Some(&old)).is_empty());
+}
+
+#[test]
+fn a_rule_can_repeat_a_unicode_class() {
+    let rule = json!({"rule": r"self.matches(r'^\pL{1,255}$')"});
+    let spec = json!({"type": "string", "maxLength": 255, "x-kubernetes-validations": [rule]});
+    let schema = json!({"type": "object", "properties": {"spec": spec}});
+    assert!(check_rules(&schema, "schema").is_empty());
+    let rules = SchemaRules::compile(&schema).expect("the schema has rules");
+    assert!(rules.evaluate(&json!({"spec": "größe"}), None).is_empty());
+    assert_eq!(rules.evaluate(&json!({"spec": "1"}), None).len(), 1);
 }

@@ -15,7 +15,6 @@ mod faults;
 mod formats;
 mod lists;
 mod numbers;
-mod pattern;
 mod place;
 mod prune;
 mod read;
@@ -27,9 +26,10 @@ mod tests;
 
 use std::collections::BTreeMap;
 
+use ::values::regex::{Regex, RegexError};
+
 pub use self::faults::{Fault, FaultKind};
 pub use self::formats::is_known as is_known_format;
-use self::pattern::Pattern;
 pub use self::place::SchemaPath;
 use crate::Value;
 use crate::types::{ListType, MapType, Name};
@@ -80,7 +80,8 @@ struct Limits {
     multiple_of: Option<f64>,
     length_max: Option<i64>,
     length_min: Option<i64>,
-    pattern: Option<Pattern>,
+    /// A stored schema may have an invalid pattern, which then matches nothing.
+    pattern: Option<Result<Regex, RegexError>>,
     items_max: Option<i64>,
     items_min: Option<i64>,
     properties_max: Option<i64>,

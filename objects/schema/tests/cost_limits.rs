@@ -55,3 +55,16 @@ fn an_error_that_shows_all_list_map_keys_is_reported_once() {
     assert_eq!(faults[0].detail, "entries must all be names of item properties");
     assert_eq!(faults[1].detail, "must not contain duplicate entries");
 }
+
+#[test]
+fn the_errors_of_a_definition_take_limited_memory() {
+    for field in [json!({"id": ""}), json!({}), json!({"type": "string", "default": 1})] {
+        let fields = (0..4000).map(|at| (format!("p{at}"), field.clone())).collect();
+        let object = |fields: Value| json!({"type": "object", "properties": fields});
+        let schema =
+            (0..10).fold(object(fields), |inner, _| object(json!({"x".repeat(1000): inner})));
+        let faults = checks::check(&SchemaPath::Root("schema"), &schema, false);
+        let bytes: usize = faults.iter().map(|fault| fault.path.len()).sum();
+        assert!((1..9 << 20).contains(&bytes), "{bytes}");
+    }
+}

@@ -10,6 +10,7 @@ pub mod duration;
 pub mod formats;
 pub mod quantity;
 pub mod quote;
+pub mod regex;
 pub mod selector;
 pub mod shell;
 pub mod time;

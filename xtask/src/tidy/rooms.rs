@@ -269,7 +269,9 @@ pub(crate) const CRATES: &[(&str, CrateOwner)] = &[
         Rooms(&["schema", "controllers", "kubernetes_harness", "server", "cluster_tools"]),
     ),
     ("granit-parser", Rooms(&["schema"])),
-    ("regex", Rooms(&["schema", "cel_rules"])),
+    ("regex", Rooms(&["schema"])),
+    ("regex-automata", Rooms(&["values"])),
+    ("regex-syntax", Rooms(&["values"])),
     (
         "base64",
         Rooms(&[

@@ -5,7 +5,7 @@
 
 use super::CheckedTree;
 use super::types::Type;
-use crate::library::{regex, string_format, time};
+use crate::library::{string_format, time};
 use crate::syntax::ParsedExpression;
 use crate::syntax::source::Problem;
 use crate::syntax::tree::{CallExpr, Element, Expr, ExprKind, Literal};
@@ -81,7 +81,7 @@ impl Validation<'_> {
             ("duration", Literal::String(text)) => time::parse_duration(text).is_some(),
             ("timestamp", Literal::String(text)) => time::is_timestamp(text),
             ("timestamp", Literal::Int(seconds)) => time::is_timestamp_second(*seconds),
-            ("matches", Literal::String(text)) => regex::compiled(text).is_ok(),
+            ("matches", Literal::String(text)) => values::regex::Regex::new(text).is_ok(),
             _ => true,
         };
         if !valid {

@@ -31,8 +31,8 @@ struct Before<'j> {
     is_unchanged: bool,
 }
 
-/// The budget is spent: nothing more is evaluated.
-struct OutOfBudget;
+/// The budget is spent, or a rule does not compile: nothing more is evaluated.
+struct Stopped;
 
 struct RuleRun<'r> {
     budget: u64,
@@ -61,9 +61,14 @@ impl RuleRun<'_> {
         path: &str,
         value: &Json,
         before: Before<'_>,
-    ) -> Result<(), OutOfBudget> {
+    ) -> Result<(), Stopped> {
         if value.is_null() {
             return Ok(());
+        }
+        if let Some(error) = node.error.as_ref().filter(|_| !before.is_unchanged) {
+            self.invalid(path, node, error.to_string());
+            // The object is rejected, and the long message is not repeated for each element.
+            return Err(Stopped);
         }
         if let Some(shape) = &node.shape {
             for rule in &node.rules {
@@ -83,7 +88,7 @@ impl RuleRun<'_> {
         path: &str,
         elements: &[Json],
         before: Before<'_>,
-    ) -> Result<(), OutOfBudget> {
+    ) -> Result<(), Stopped> {
         let Some(inner) = &node.items else { return Ok(()) };
         let keys = &node.item_keys;
         let old = before.value.and_then(Json::as_array).filter(|_| !keys.is_empty());
@@ -104,7 +109,7 @@ impl RuleRun<'_> {
         path: &str,
         fields: &Map<String, Json>,
         before: Before<'_>,
-    ) -> Result<(), OutOfBudget> {
+    ) -> Result<(), Stopped> {
         let old = before.value.and_then(Json::as_object);
         for (name, value) in fields {
             let before = before.within(old.and_then(|old| old.get(name)), value);
@@ -126,7 +131,7 @@ impl RuleRun<'_> {
         path: &str,
         value: &Json,
         before: Before<'_>,
-    ) -> Result<(), OutOfBudget> {
+    ) -> Result<(), Stopped> {
         if rule.uses_old && before.value.is_none() && !rule.optional_old {
             return Ok(());
         }
@@ -190,9 +195,9 @@ impl RuleRun<'_> {
         self.report(RuleFault { path, reason, value, detail, is_unchanged: false });
     }
 
-    fn stop(&mut self, path: &str, node: &RuleNode, detail: String) -> OutOfBudget {
+    fn stop(&mut self, path: &str, node: &RuleNode, detail: String) -> Stopped {
         self.invalid(path, node, detail);
-        OutOfBudget
+        Stopped
     }
 
     fn broken(
@@ -203,7 +208,7 @@ impl RuleRun<'_> {
         value: &Json,
         before: Before<'_>,
         bindings: &Bindings<'_>,
-    ) -> Result<(), OutOfBudget> {
+    ) -> Result<(), Stopped> {
         let message = self.message(rule, bindings);
         let path = if rule.field_path.starts_with('[') {
             format!("{path}{}", rule.field_path)
@@ -224,7 +229,7 @@ impl RuleRun<'_> {
                     is_unchanged,
                 };
                 self.report(fault);
-                return Err(OutOfBudget);
+                return Err(Stopped);
             }
         };
         let shows_value = !matches!(node.kind.as_str(), "object" | "array")

@@ -1,9 +1,9 @@
 //! Shapes from OpenAPI schemas, those of custom resources among them.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
-use serde_json::{Map, Value as Json};
+use serde_json::{Value as Json, json};
 
 use super::{Fit, ListKind, ObjectShape, Shape, ShapeField, ShapeKind};
 use crate::limits::REQUEST_BYTES_MAX;
@@ -131,11 +131,12 @@ fn object(schema: &Json, name: &str, is_resource: bool) -> Option<Shape> {
     let mut bytes_min = 2;
     let mut fields = BTreeMap::new();
     for (json_name, field) in properties(schema, is_resource) {
-        let Some(inner) = shape(&field, &format!("{name}.{json_name}"), false) else { continue };
-        if is_required(&json_name) && field.get("default").is_none() {
+        let Some(inner) = shape(field, &format!("{name}.{json_name}"), false) else { continue };
+        if is_required(json_name) && field.get("default").is_none() {
             bytes_min += json_name.len() as u64 + inner.bytes_min + 4;
         }
-        if let Some(escaped) = field_name(&json_name) {
+        if let Some(escaped) = field_name(json_name) {
+            let json_name = json_name.clone();
             fields.insert(escaped, ShapeField { json_name, shape: Arc::new(inner) });
         }
     }
@@ -149,25 +150,26 @@ fn object(schema: &Json, name: &str, is_resource: bool) -> Option<Shape> {
 }
 
 /// The fields of an object; a resource always has its name and its type.
-fn properties(schema: &Json, is_resource: bool) -> Map<String, Json> {
-    let mut properties =
-        schema.get("properties").and_then(Json::as_object).cloned().unwrap_or_default();
+fn properties(schema: &Json, is_resource: bool) -> BTreeMap<&String, &Json> {
+    static OF_RESOURCES: LazyLock<Json> = LazyLock::new(|| {
+        let text = json!({"type": "string"});
+        let metadata =
+            json!({"type": "object", "properties": {"name": text, "generateName": text}});
+        json!({"kind": text, "apiVersion": text, "metadata": metadata})
+    });
+    let declared = &schema["properties"];
+    let mut properties: BTreeMap<_, _> = declared.as_object().into_iter().flatten().collect();
     let is_text =
         |field: Option<&Json>| field.is_some_and(|f| f.get("type") == Some(&"string".into()));
     let has_name = |metadata: &Json| {
         let fields = metadata.get("properties");
         ["name", "generateName"].iter().all(|name| is_text(fields.and_then(|f| f.get(*name))))
     };
-    let complete = is_text(properties.get("kind"))
-        && is_text(properties.get("apiVersion"))
-        && properties.get("metadata").is_some_and(has_name);
+    let complete = is_text(declared.get("kind"))
+        && is_text(declared.get("apiVersion"))
+        && declared.get("metadata").is_some_and(has_name);
     if is_resource && !complete {
-        let text = serde_json::json!({"type": "string"});
-        let names = serde_json::json!({"name": text, "generateName": text});
-        properties.insert("kind".into(), text.clone());
-        properties.insert("apiVersion".into(), text);
-        properties
-            .insert("metadata".into(), serde_json::json!({"type": "object", "properties": names}));
+        properties.extend(OF_RESOURCES.as_object().into_iter().flatten());
     }
     properties
 }

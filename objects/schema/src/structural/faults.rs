@@ -8,6 +8,8 @@ use crate::size::memory_bytes;
 
 /// A search of an object stops after so many faults. The object is rejected in any case.
 pub(super) const FAULTS_MAX: usize = 2000;
+/// A search also stops after faults of so many bytes: each can repeat a long path or `enum`.
+const FAULT_BYTES_MAX: usize = 4 << 20;
 
 /// The sort of a fault, as the causes of a refusal name it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -83,5 +85,37 @@ impl Fault {
         let supported: Vec<String> = supported.into_iter().map(quoted).collect();
         let detail = format!("supported values: {}", supported.join(", "));
         Self::new(at, FaultKind::Unsupported, Some(value), detail)
+    }
+}
+
+/// The faults that a search has found. Those beyond the limits are dropped.
+#[derive(Default)]
+pub(super) struct Faults {
+    list: Vec<Fault>,
+    bytes: usize,
+}
+
+impl Faults {
+    pub(super) fn is_empty(&self) -> bool {
+        self.list.is_empty()
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.list.len() >= FAULTS_MAX || self.bytes >= FAULT_BYTES_MAX
+    }
+
+    pub(super) fn push(&mut self, fault: Fault) {
+        if !self.is_full() {
+            self.bytes += fault.memory_bytes();
+            self.list.push(fault);
+        }
+    }
+
+    pub(super) fn extend(&mut self, faults: impl IntoIterator<Item = Fault>) {
+        faults.into_iter().for_each(|fault| self.push(fault));
+    }
+
+    pub(super) fn into_vec(self) -> Vec<Fault> {
+        self.list
     }
 }

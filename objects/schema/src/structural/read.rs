@@ -5,7 +5,7 @@
 
 use serde_json::Map;
 
-use super::{AdditionalProperties, Limits, Pattern, StructuralSchema, formats};
+use super::{AdditionalProperties, Limits, StructuralSchema, formats};
 use crate::Value;
 use crate::types::{ListType, MapType, Name};
 
@@ -158,7 +158,7 @@ fn limits(map: &Map<String, Value>) -> Result<Option<Box<Limits>>, String> {
         multiple_of: float("multipleOf"),
         length_max: count("maxLength"),
         length_min: count("minLength"),
-        pattern: if pattern.is_empty() { None } else { Pattern::read(pattern).ok() },
+        pattern: (!pattern.is_empty()).then(|| values::regex::Regex::new(pattern)),
         items_max: count("maxItems"),
         items_min: count("minItems"),
         properties_max: count("maxProperties"),

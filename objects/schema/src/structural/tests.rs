@@ -130,3 +130,19 @@ fn a_schema_that_is_not_structural_is_refused() {
         ["s.properties[a].default: InvalidType:  in body must be of type integer: \"string\""];
     assert_eq!(found, wanted);
 }
+
+#[test]
+fn a_repeated_unicode_class_is_matched() {
+    let pattern = json!({"pattern": r"^\pL{1,255}$"});
+    let is_valid = |schema: &Value, text: &str| {
+        read(schema.clone()).validate("", &text.into(), None).is_empty()
+    };
+    assert!(is_valid(&pattern, "größe") && !is_valid(&pattern, "1"));
+    assert!(!is_valid(&json!({"not": pattern}), "größe"));
+}
+
+#[test]
+fn a_stored_invalid_pattern_rejects_every_text() {
+    let faults = read(json!({"type": "string", "pattern": "("})).validate("", &"a".into(), None);
+    assert!(faults[0].detail.contains("invalid pattern: error parsing regexp"), "{faults:?}");
+}

@@ -8,7 +8,7 @@
 
 use std::collections::{HashMap, HashSet};
 
-use super::faults::FAULTS_MAX;
+use super::faults::Faults;
 use super::numbers::{Number, go_text, is_integral, truncated};
 use super::{
     AdditionalProperties, Fault, FaultKind, Limits, SchemaPath, StructuralSchema, formats,
@@ -16,15 +16,12 @@ use super::{
 use crate::Value;
 use crate::types::{ListType, Name};
 
-/// A search stops after faults of so many bytes: each one can repeat a long `enum` of the schema.
-const FAULT_BYTES_MAX: usize = 4 << 20;
-
 impl StructuralSchema {
     /// What is wrong with a value, which may replace an old one. Paths begin at `root`.
     #[must_use]
     pub fn validate(&self, root: &str, value: &Value, old: Option<&Value>) -> Vec<Fault> {
         let old = old.map(|value| Old { value, schema: self });
-        let mut faults = self.judge(&SchemaPath::Root(""), value, old).faults;
+        let mut faults = self.judge(&SchemaPath::Root(""), value, old).faults.into_vec();
         let mut seen = HashSet::new();
         faults.retain(|fault| seen.insert(fault.clone()));
         if !root.is_empty() {
@@ -232,7 +229,7 @@ impl StructuralSchema {
         if let Some(schema) = self.items() {
             let old = old.and_then(Old::elements);
             for (index, item) in items.iter().enumerate() {
-                if judgement.is_full() {
+                if judgement.faults.is_full() {
                     return;
                 }
                 let old = old.as_ref().and_then(|old| old.find(item));
@@ -266,7 +263,7 @@ impl StructuralSchema {
             judgement.add(Some(too_many(at, count, most)));
         }
         for (name, value) in map {
-            if judgement.is_full() {
+            if judgement.faults.is_full() {
                 return;
             }
             let place = at.field(name);
@@ -338,26 +335,18 @@ fn key_of<'a>(keys: &[Name], element: &'a Value) -> Vec<Option<&'a Value>> {
 /// Faults, and how many checks were passed on the way.
 #[derive(Default)]
 struct Judgement {
-    faults: Vec<Fault>,
-    fault_bytes: usize,
+    faults: Faults,
     passes: usize,
 }
 
 impl Judgement {
-    fn is_full(&self) -> bool {
-        self.faults.len() >= FAULTS_MAX || self.fault_bytes >= FAULT_BYTES_MAX
-    }
-
     fn add(&mut self, fault: Option<Fault>) {
-        if let Some(fault) = fault.filter(|_| !self.is_full()) {
-            self.fault_bytes += fault.memory_bytes();
-            self.faults.push(fault);
-        }
+        self.faults.extend(fault);
     }
 
     fn merge(&mut self, other: Self) {
         self.passes += other.passes;
-        other.faults.into_iter().for_each(|fault| self.add(Some(fault)));
+        self.faults.extend(other.faults.into_vec());
     }
 }
 
@@ -480,8 +469,11 @@ fn text_fault(limits: &Limits, at: &SchemaPath<'_>, text: &str) -> Option<Fault>
         let detail = format!("{} in body should be at least {least} chars long", at.text());
         return Some(Fault::invalid(at, text, detail));
     }
-    let pattern = limits.pattern.as_ref().filter(|pattern| !pattern.matches(text))?;
-    let detail = format!("{} in body should match '{}'", at.text(), pattern.text());
+    let detail = match limits.pattern.as_ref()? {
+        Ok(pattern) if pattern.is_match(text) => return None,
+        Ok(pattern) => format!("{} in body should match '{}'", at.text(), pattern.as_str()),
+        Err(error) => format!("{} in body has an invalid pattern: {error}", at.text()),
+    };
     Some(Fault::invalid(at, text, detail))
 }
 

@@ -2,16 +2,20 @@
 
 use super::{below, members, properties};
 use crate::Value;
+use crate::structural::faults::Faults;
 use crate::structural::{Fault, SchemaPath, StructuralSchema};
 
 pub(super) fn check(at: &SchemaPath<'_>, schema: &Value, read: &StructuralSchema) -> Vec<Fault> {
-    let mut faults = Vec::new();
+    let mut faults = Faults::default();
     node(at, schema, read, &mut faults);
-    faults
+    faults.into_vec()
 }
 
 /// Compat: members that are not named have no defaults that count, so that none is looked at.
-fn node(at: &SchemaPath<'_>, schema: &Value, read: &StructuralSchema, faults: &mut Vec<Fault>) {
+fn node(at: &SchemaPath<'_>, schema: &Value, read: &StructuralSchema, faults: &mut Faults) {
+    if faults.is_full() {
+        return;
+    }
     let map = members(schema);
     if let Some(default) = map.get("default").filter(|default| !default.is_null()) {
         one(&at.field("default"), default, read, faults);
@@ -27,7 +31,7 @@ fn node(at: &SchemaPath<'_>, schema: &Value, read: &StructuralSchema, faults: &m
     }
 }
 
-fn one(at: &SchemaPath<'_>, default: &Value, read: &StructuralSchema, faults: &mut Vec<Fault>) {
+fn one(at: &SchemaPath<'_>, default: &Value, read: &StructuralSchema, faults: &mut Faults) {
     let mut pruned = default.clone();
     read.prune_part(&mut pruned);
     if pruned != *default {

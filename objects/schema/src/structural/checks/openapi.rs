@@ -6,6 +6,7 @@ use serde_json::Map;
 
 use super::{below, is_true, list, members, properties, rules, text};
 use crate::Value;
+use crate::structural::faults::Faults;
 use crate::structural::{Fault, SchemaPath};
 
 const TYPES: [&str; 6] = ["array", "boolean", "integer", "number", "object", "string"];
@@ -13,10 +14,10 @@ const OF_EVERY_OBJECT: [&str; 3] = ["metadata", "kind", "apiVersion"];
 
 /// What is wrong, from the root downwards.
 pub(super) fn check(at: &SchemaPath<'_>, schema: &Value) -> Vec<Fault> {
-    let mut faults = Vec::new();
+    let mut faults = Faults::default();
     let root = SchemaContext { is_root: true, ..SchemaContext::default() };
     node(at, members(schema), &root, &mut faults);
-    faults
+    faults.into_vec()
 }
 
 /// What holds of everything below a schema.
@@ -32,8 +33,11 @@ fn node(
     at: &SchemaPath<'_>,
     map: &Map<String, Value>,
     context: &SchemaContext,
-    faults: &mut Vec<Fault>,
+    faults: &mut Faults,
 ) {
+    if faults.is_full() {
+        return;
+    }
     words_of_standard(at, map, context, faults);
     if is_true(map, "uniqueItems") {
         let words = "uniqueItems cannot be set to true since the runtime complexity becomes \
@@ -56,7 +60,7 @@ fn below_node(
     at: &SchemaPath<'_>,
     map: &Map<String, Value>,
     context: &SchemaContext,
-    faults: &mut Vec<Fault>,
+    faults: &mut Faults,
 ) {
     let inner = SchemaContext { is_root: false, ..context.clone() };
     if let Some(additional) = map.get("additionalProperties") {
@@ -115,7 +119,7 @@ fn words_of_standard(
     at: &SchemaPath<'_>,
     map: &Map<String, Value>,
     context: &SchemaContext,
-    faults: &mut Vec<Fault>,
+    faults: &mut Faults,
 ) {
     let kind = text(map, "type");
     if !kind.is_empty() && !TYPES.contains(&kind) {
@@ -145,7 +149,7 @@ fn words_of_standard(
 }
 
 /// `x-kubernetes-map-type` and `x-kubernetes-list-type`.
-fn collection_types(at: &SchemaPath<'_>, map: &Map<String, Value>, faults: &mut Vec<Fault>) {
+fn collection_types(at: &SchemaPath<'_>, map: &Map<String, Value>, faults: &mut Faults) {
     let kind = text(map, "type");
     for (name, wanted, known) in [
         ("x-kubernetes-map-type", "object", &["atomic", "granular"][..]),
@@ -187,7 +191,7 @@ fn list_type(map: &Map<String, Value>) -> &str {
 }
 
 /// `x-kubernetes-list-map-keys`
-fn list_keys(at: &SchemaPath<'_>, map: &Map<String, Value>, faults: &mut Vec<Fault>) {
+fn list_keys(at: &SchemaPath<'_>, map: &Map<String, Value>, faults: &mut Faults) {
     let keys = list(map, "x-kubernetes-list-map-keys");
     let (said, place) = (list_type(map), at.field("x-kubernetes-list-type"));
     if !keys.is_empty() && said != "map" {
@@ -239,7 +243,7 @@ fn list_keys(at: &SchemaPath<'_>, map: &Map<String, Value>, faults: &mut Vec<Fau
 }
 
 /// Checks that list elements and their keys are always present.
-fn elements(at: &SchemaPath<'_>, map: &Map<String, Value>, faults: &mut Vec<Fault>) {
+fn elements(at: &SchemaPath<'_>, map: &Map<String, Value>, faults: &mut Faults) {
     let said = list_type(map);
     let Some(items) = below(map, "items").map(members).filter(|_| ["set", "map"].contains(&said))
     else {

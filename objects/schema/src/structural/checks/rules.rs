@@ -7,12 +7,13 @@ use serde_json::Map;
 
 use super::{list, members, text};
 use crate::Value;
+use crate::structural::faults::Faults;
 use crate::structural::{Fault, SchemaPath, StructuralSchema};
 
 const REASONS: [&str; 4] =
     ["FieldValueDuplicate", "FieldValueForbidden", "FieldValueInvalid", "FieldValueRequired"];
 
-pub(super) fn check(at: &SchemaPath<'_>, map: &Map<String, Value>, faults: &mut Vec<Fault>) {
+pub(super) fn check(at: &SchemaPath<'_>, map: &Map<String, Value>, faults: &mut Faults) {
     let all = at.field("x-kubernetes-validations");
     let schema = LazyCell::new(|| StructuralSchema::read(&Value::Object(map.clone())).ok());
     let lacks = |path: &str| (*schema).as_ref().is_some_and(|it| it.at_path(path, true).is_err());
@@ -25,8 +26,11 @@ fn one(
     at: &SchemaPath<'_>,
     rule: &Map<String, Value>,
     schema_lacks: &dyn Fn(&str) -> bool,
-    faults: &mut Vec<Fault>,
+    faults: &mut Faults,
 ) {
+    if faults.is_full() {
+        return;
+    }
     let has_lines = |text: &str| text.contains(['\n', '\r']);
     let (expression, message) = (text(rule, "rule").trim(), text(rule, "message"));
     let place = at.field("message");

@@ -1,10 +1,11 @@
 //! Whether a schema is structural: every value has one type, said in one place.
 
 use serde_json::{Map, json};
+use values::regex::Regex;
 
 use super::{below, is_true, list, members, properties, text};
 use crate::Value;
-use crate::structural::pattern::Pattern;
+use crate::structural::faults::Faults;
 use crate::structural::{Fault, SchemaPath};
 
 /// Where a schema stands.
@@ -17,20 +18,19 @@ enum SchemaLevel {
 
 /// What is wrong, in the order of the paths.
 pub(super) fn check(at: &SchemaPath<'_>, schema: &Value) -> Vec<Fault> {
-    let mut faults = Vec::new();
+    let mut faults = Faults::default();
     node(at, members(schema), SchemaLevel::Root, &mut faults);
     complete(at, at, members(schema), Some(members(schema)), &mut faults);
+    let mut faults = faults.into_vec();
     faults
         .sort_by_cached_key(|fault| format!("{}: {:?}: {}", fault.path, fault.kind, fault.detail));
     faults
 }
 
-fn node(
-    at: &SchemaPath<'_>,
-    map: &Map<String, Value>,
-    level: SchemaLevel,
-    faults: &mut Vec<Fault>,
-) {
+fn node(at: &SchemaPath<'_>, map: &Map<String, Value>, level: SchemaLevel, faults: &mut Faults) {
+    if faults.is_full() {
+        return;
+    }
     let kind = text(map, "type");
     let is_resource = is_true(map, "x-kubernetes-embedded-resource");
     let keeps_unknown = is_true(map, "x-kubernetes-preserve-unknown-fields");
@@ -84,7 +84,7 @@ fn type_of_node(
     at: &SchemaPath<'_>,
     map: &Map<String, Value>,
     level: SchemaLevel,
-    faults: &mut Vec<Fault>,
+    faults: &mut Faults,
 ) {
     let (place, kind) = (at.field("type"), text(map, "type"));
     let is_untyped = is_true(map, "x-kubernetes-int-or-string")
@@ -115,7 +115,7 @@ fn metadata(
     at: &SchemaPath<'_>,
     map: &Map<String, Value>,
     level: SchemaLevel,
-    faults: &mut Vec<Fault>,
+    faults: &mut Faults,
 ) {
     let is_object = level == SchemaLevel::Root || is_true(map, "x-kubernetes-embedded-resource");
     let all = at.field("properties");
@@ -158,7 +158,7 @@ fn limits(
     skips_any_of: bool,
     skips_first: bool,
     level: SchemaLevel,
-    faults: &mut Vec<Fault>,
+    faults: &mut Faults,
 ) {
     for name in ["anyOf", "allOf", "oneOf"] {
         if name == "anyOf" && skips_any_of {
@@ -174,7 +174,9 @@ fn limits(
         nested(&at.field("not"), members(schema), false, level, faults);
     }
     let pattern = text(map, "pattern");
-    if let Err(why) = Pattern::read(pattern) {
+    if !pattern.is_empty()
+        && let Err(why) = Regex::new(pattern)
+    {
         let words = format!("must be a valid regular expression, but isn't: {why}");
         faults.push(Fault::invalid(&at.field("pattern"), pattern, words));
     }
@@ -201,8 +203,11 @@ fn nested(
     map: &Map<String, Value>,
     skips_any_of: bool,
     level: SchemaLevel,
-    faults: &mut Vec<Fault>,
+    faults: &mut Faults,
 ) {
+    if faults.is_full() {
+        return;
+    }
     limits(at, map, skips_any_of, false, level, faults);
     if let Some(schema) = below(map, "items") {
         nested(&at.field("items"), members(schema), false, level, faults);
@@ -232,9 +237,9 @@ fn complete(
     from: &SchemaPath<'_>,
     map: &Map<String, Value>,
     structure: Option<&Map<String, Value>>,
-    faults: &mut Vec<Fault>,
+    faults: &mut Faults,
 ) {
-    let below_here = |place: &SchemaPath<'_>, schema: &Value, faults: &mut Vec<Fault>| {
+    let below_here = |place: &SchemaPath<'_>, schema: &Value, faults: &mut Faults| {
         complete_nested(at, place, members(schema), structure, faults);
     };
     if let Some(schema) = below(map, "not") {
@@ -253,8 +258,11 @@ fn complete_nested(
     from: &SchemaPath<'_>,
     map: &Map<String, Value>,
     structure: Option<&Map<String, Value>>,
-    faults: &mut Vec<Fault>,
+    faults: &mut Faults,
 ) {
+    if faults.is_full() {
+        return;
+    }
     let Some(structure) = structure else {
         let words = format!("because it is defined in {}", from.text());
         faults.push(Fault::required(at, words));

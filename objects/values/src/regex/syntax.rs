@@ -1,59 +1,41 @@
-//! Patterns in Go's syntax (RE2's), matched by an engine that is as bounded as Go's: in time that
-//! grows with the text alone.
+//! Translates a pattern from Go's syntax into that of the crate `regex-syntax`.
 //!
-//! The engine's own syntax differs in little things: what `\d` is, what `{` and `[` mean where they
-//! begin nothing. So a pattern is read here, refused in Go's words, and written again. It is
-//! compiled when it is first needed: a server has thousands, and most are never asked.
+//! The two differ in details, such as the meaning of `\d`, and of `{` and `[` where they begin
+//! nothing. An invalid pattern is rejected with Go's message.
 
 use std::iter::Peekable;
 use std::str::CharIndices;
-use std::sync::{Arc, OnceLock};
 
-use regex::{Regex, RegexBuilder};
+use regex_syntax::hir::{Class, HirKind};
 
-/// Compat: Go's.
+use super::RegexError;
+
+/// The most copies that a repetition makes, together with the repetitions inside it, as in Go.
 const REPEATED_MAX: u32 = 1000;
-/// *Units*: bytes of one compiled pattern.
-const COMPILED_BYTES_MAX: usize = 10 << 20;
+/// The most groups around one part. The compiler recurses for each of them.
+const DEPTH_MAX: usize = 64;
+/// The most ranges of all Unicode classes in a pattern. `\pL` has about 700.
+const UNICODE_RANGES_MAX: usize = 250_000;
 
-/// A pattern that was read.
-#[derive(Clone, Debug)]
-pub(super) struct Pattern {
-    text: Arc<str>,
-    compiled: Arc<OnceLock<Option<Regex>>>,
+/// The letters that stand for a set of characters after a backslash.
+const SETS: [char; 8] = ['d', 'D', 's', 'S', 'w', 'W', 'p', 'P'];
+const NAMED_CLASSES: [&str; 14] = [
+    "alnum", "alpha", "ascii", "blank", "cntrl", "digit", "graph", "lower", "print", "punct",
+    "space", "upper", "word", "xdigit",
+];
+
+pub(super) fn translate(pattern: &str) -> PatternResult<String> {
+    PatternReader::new(pattern).read()
 }
 
-impl Pattern {
-    /// *Errors*: in Go's words, what is wrong with the text.
-    pub(super) fn read(text: &str) -> Result<Self, String> {
-        PatternReader::new(text).read()?;
-        Ok(Self { text: text.into(), compiled: Arc::default() })
-    }
-
-    /// The text that it was read from.
-    pub(super) fn text(&self) -> &str {
-        &self.text
-    }
-
-    /// Whether some part of a text matches. Nothing matches a pattern that is too large to be
-    /// compiled.
-    pub(super) fn matches(&self, text: &str) -> bool {
-        let compile = || {
-            let written = PatternReader::new(&self.text).read().ok()?;
-            RegexBuilder::new(&written).size_limit(COMPILED_BYTES_MAX).build().ok()
-        };
-        self.compiled.get_or_init(compile).as_ref().is_some_and(|regex| regex.is_match(text))
-    }
-}
-
-/// What stands before the place where the reader is.
+/// The part of the pattern that was read last.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Before {
-    /// Nothing that can be repeated.
+    /// It cannot be repeated.
     Nothing,
-    /// Something that can.
-    Atom,
-    /// Something that is repeated already, by the operator that begins there.
+    /// It can be repeated, and its own repetitions make so many copies.
+    Atom { copies: u32 },
+    /// It is repeated already, by the operator at this offset.
     Repeated(usize),
 }
 
@@ -62,19 +44,30 @@ struct PatternReader<'a> {
     rest: Peekable<CharIndices<'a>>,
     written: String,
     before: Before,
-    open_groups: usize,
+    /// For each open group, the most copies that a repetition in it makes.
+    open_groups: Vec<u32>,
+    unicode_ranges: usize,
+    /// The offset of the last `:]`. No named class begins after it.
+    last_name_end: usize,
 }
 
-type PatternResult<T = ()> = Result<T, String>;
+type PatternResult<T = ()> = Result<T, RegexError>;
 
-fn refused<T>(why: &str, part: &str) -> PatternResult<T> {
-    Err(format!("error parsing regexp: {why}: `{part}`"))
+fn invalid<T>(reason: &str, part: &str) -> PatternResult<T> {
+    Err(RegexError::new(reason, part))
 }
 
 impl<'a> PatternReader<'a> {
     fn new(text: &'a str) -> Self {
-        let (rest, written) = (text.char_indices().peekable(), String::with_capacity(text.len()));
-        Self { text, rest, written, before: Before::Nothing, open_groups: 0 }
+        Self {
+            text,
+            rest: text.char_indices().peekable(),
+            written: String::with_capacity(text.len()),
+            before: Before::Nothing,
+            open_groups: Vec::new(),
+            unicode_ranges: 0,
+            last_name_end: text.rfind(":]").unwrap_or(0),
+        }
     }
 
     fn read(mut self) -> PatternResult<String> {
@@ -83,14 +76,10 @@ impl<'a> PatternReader<'a> {
                 '\\' => self.escape(at, false)?,
                 '[' => self.class(at)?,
                 '(' => self.group(at)?,
-                ')' if self.open_groups == 0 => return refused("unexpected )", self.text),
-                ')' => {
-                    self.open_groups -= 1;
-                    self.atom(")");
-                }
-                '*' | '+' | '?' => self.repeat(at, &c.to_string())?,
+                ')' => self.close_group()?,
+                '*' | '+' | '?' => self.repeat(at, &c.to_string(), Some(1))?,
                 '{' => match self.counts(at)? {
-                    Some(operator) => self.repeat(at, operator)?,
+                    Some((operator, copies)) => self.repeat(at, operator, copies)?,
                     None => self.atom("\\{"),
                 },
                 '|' => {
@@ -100,15 +89,15 @@ impl<'a> PatternReader<'a> {
                 _ => self.atom(c.encode_utf8(&mut [0; 4])),
             }
         }
-        if self.open_groups > 0 {
-            return refused("missing closing )", self.text);
+        if !self.open_groups.is_empty() {
+            return invalid("missing closing )", self.text);
         }
         Ok(self.written)
     }
 
     fn atom(&mut self, written: &str) {
         self.written.push_str(written);
-        self.before = Before::Atom;
+        self.before = Before::Atom { copies: 1 };
     }
 
     /// Where the next character stands, or the end.
@@ -122,7 +111,8 @@ impl<'a> PatternReader<'a> {
         }
     }
 
-    fn repeat(&mut self, at: usize, operator: &str) -> PatternResult {
+    /// Writes a repetition that makes so many copies, or none at all.
+    fn repeat(&mut self, at: usize, operator: &str, copies: Option<u32>) -> PatternResult {
         self.written.push_str(operator);
         if self.rest.next_if(|(_, c)| *c == '?').is_some() {
             self.written.push('?');
@@ -130,82 +120,113 @@ impl<'a> PatternReader<'a> {
         let end = self.here();
         match self.before {
             Before::Nothing => {
-                refused("missing argument to repetition operator", &self.text[at..end])
+                invalid("missing argument to repetition operator", &self.text[at..end])
             }
             Before::Repeated(first) => {
-                refused("invalid nested repetition operator", &self.text[first..end])
+                invalid("invalid nested repetition operator", &self.text[first..end])
             }
-            Before::Atom => {
+            Before::Atom { copies: inner } => {
+                let copies = copies.map_or(1, |copies| copies * inner);
+                if copies > REPEATED_MAX {
+                    return invalid("invalid repeat count", &self.text[at..end]);
+                }
+                self.count_in_group(copies);
                 self.before = Before::Repeated(at);
                 Ok(())
             }
         }
     }
 
-    /// `{2}`, `{2,}` or `{2,5}`; anything else is a brace.
-    fn counts(&mut self, at: usize) -> PatternResult<Option<&'a str>> {
-        let Some(length) = self.text[at..].find('}') else { return Ok(None) };
-        let operator = &self.text[at..=at + length];
-        let inner = &operator[1..length];
+    fn count_in_group(&mut self, copies: u32) {
+        if let Some(most) = self.open_groups.last_mut() {
+            *most = copies.max(*most);
+        }
+    }
+
+    /// Reads `{2}`, `{2,}` or `{2,5}`, and returns it with its number of copies. Any other brace is
+    /// a literal.
+    fn counts(&mut self, at: usize) -> PatternResult<Option<(&'a str, Option<u32>)>> {
+        let rest = &self.text[at + 1..];
+        let length = rest.find(|c: char| !c.is_ascii_digit() && c != ',').unwrap_or(rest.len());
+        let (inner, after) = rest.split_at(length);
         let (least, most) = inner.split_once(',').unwrap_or((inner, inner));
-        let digits = |text: &str| !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit());
-        if !digits(least) || !(most.is_empty() || digits(most)) {
+        let is_number = |text: &str| {
+            text == "0" || (text.starts_with(|c| ('1'..='9').contains(&c)) && !text.contains(','))
+        };
+        if !after.starts_with('}') || !is_number(least) || !(most.is_empty() || is_number(most)) {
             return Ok(None);
         }
-        self.skip_to(at + length + 1);
+        let operator = &self.text[at..at + length + 2];
+        self.skip_to(at + operator.len());
         let count = |text: &str| text.parse().unwrap_or(u32::MAX);
         let (least, most) = (count(least), if most.is_empty() { None } else { Some(count(most)) });
         if least.max(most.unwrap_or(0)) > REPEATED_MAX || most.is_some_and(|most| most < least) {
-            return refused("invalid repeat count", operator);
+            return invalid("invalid repeat count", operator);
         }
-        Ok(Some(operator))
+        Ok(Some((operator, (most != Some(0)).then(|| most.unwrap_or(least).max(1)))))
     }
 
-    /// `(`, `(?:`, `(?i)`, `(?P<name>` and their like.
+    /// Reads `(`, `(?:`, `(?i)`, `(?P<name>` and their like. No group captures.
     fn group(&mut self, at: usize) -> PatternResult {
-        self.written.push('(');
         self.before = Before::Nothing;
-        let Some(rest) = self.text[at..].strip_prefix("(?") else {
-            self.open_groups += 1;
-            return Ok(());
-        };
-        let named = rest.strip_prefix("P<").or_else(|| rest.strip_prefix('<'));
+        let Some(rest) = self.text[at..].strip_prefix("(?") else { return self.open_group("") };
         let is_word = |name: &str| {
             !name.is_empty() && name.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'_')
         };
-        if let Some(named) = named {
+        if let Some(named) = rest.strip_prefix("P<").or_else(|| rest.strip_prefix('<')) {
             let Some(end) = named.find('>') else {
-                return refused("invalid named capture", &self.text[at..]);
+                return invalid("invalid named capture", &self.text[at..]);
             };
             let end_at = self.text.len() - named.len() + end + 1;
             if !is_word(&named[..end]) {
-                return refused("invalid named capture", &self.text[at..end_at]);
+                return invalid("invalid named capture", &self.text[at..end_at]);
             }
             self.skip_to(end_at);
-            self.open_groups += 1;
-            return Ok(());
+            return self.open_group("");
         }
-        let flags = rest.find(|c| !"imsU-".contains(c)).unwrap_or(rest.len());
-        match rest[flags..].chars().next() {
-            Some(end @ (':' | ')')) => {
-                self.written.extend(["?", &rest[..flags]]);
-                self.written.push(end);
-                self.open_groups += usize::from(end == ':');
-                self.skip_to(at + 2 + flags + 1);
+        let length = rest.find(|c| !"imsU-".contains(c)).unwrap_or(rest.len());
+        let next = rest[length..].chars().next();
+        let end = at + 2 + length + next.map_or(0, char::len_utf8);
+        self.skip_to(end);
+        match (distinct_flags(&rest[..length]), next) {
+            (Some(flags), Some(':')) => self.open_group(&flags),
+            (Some(flags), Some(')')) => {
+                if !flags.is_empty() {
+                    self.written.extend(["(?", &flags, ")"]);
+                }
                 Ok(())
             }
-            None => refused("invalid or unsupported Perl syntax", &self.text[at..]),
-            Some(other) => {
-                let end = at + 2 + flags + other.len_utf8();
-                refused("invalid or unsupported Perl syntax", &self.text[at..end])
-            }
+            _ => invalid("invalid or unsupported Perl syntax", &self.text[at..end]),
         }
+    }
+
+    fn open_group(&mut self, flags: &str) -> PatternResult {
+        if self.open_groups.len() == DEPTH_MAX {
+            return invalid("expression nests too deeply", self.text);
+        }
+        self.open_groups.push(1);
+        self.written.extend(["(?", flags, ":"]);
+        Ok(())
+    }
+
+    fn close_group(&mut self) -> PatternResult {
+        let Some(copies) = self.open_groups.pop() else {
+            return invalid("unexpected )", self.text);
+        };
+        self.written.push(')');
+        self.before = Before::Atom { copies };
+        // Go ignores the repetitions inside a group that is repeated zero times.
+        let rest = &self.text[self.here()..];
+        if !rest.starts_with("{0}") && !rest.starts_with("{0,0}") {
+            self.count_in_group(copies);
+        }
+        Ok(())
     }
 
     /// What follows a backslash, which is read.
     fn escape(&mut self, at: usize, in_class: bool) -> PatternResult {
         let Some((_, c)) = self.rest.next() else {
-            return refused("trailing backslash at end of expression", "");
+            return invalid("trailing backslash at end of expression", "");
         };
         let written = match c {
             'd' => "[0-9]",
@@ -215,7 +236,7 @@ impl<'a> PatternReader<'a> {
             'w' => "[0-9A-Za-z_]",
             'W' => "[^0-9A-Za-z_]",
             'b' if !in_class => "(?-u:\\b)",
-            'B' if !in_class => "\\B",
+            'B' if !in_class => "(?-u:\\B)",
             'A' if !in_class => "\\A",
             'z' if !in_class => "\\z",
             'C' if !in_class => "(?s:.)",
@@ -244,8 +265,8 @@ impl<'a> PatternReader<'a> {
     }
 
     fn push_literal(&mut self, c: char) {
-        self.written.push_str(&regex::escape(c.encode_utf8(&mut [0; 4])));
-        self.before = Before::Atom;
+        self.written.push_str(&regex_syntax::escape(c.encode_utf8(&mut [0; 4])));
+        self.before = Before::Atom { copies: 1 };
     }
 
     /// `\pL`, `\p{Greek}`, `\p{^Greek}`.
@@ -256,15 +277,21 @@ impl<'a> PatternReader<'a> {
             None => self.text[from..].chars().next().map(char::len_utf8),
         };
         let Some(length) = length else {
-            return refused("invalid character class range", &self.text[at..]);
+            return invalid("invalid character class range", &self.text[at..]);
         };
         self.skip_to(from + length);
         let name = self.text[from..from + length].trim_matches(['{', '}']);
         let (is_negated, name) = name.strip_prefix('^').map_or((false, name), |rest| (true, rest));
         let letter = if is_negated == (letter == 'P') { 'p' } else { 'P' };
         let written = format!("\\{letter}{{{name}}}");
-        if Regex::new(&written).is_err() {
-            return refused("invalid character class range", &self.text[at..from + length]);
+        let Ok(class) = regex_syntax::parse(&written) else {
+            return invalid("invalid character class range", &self.text[at..from + length]);
+        };
+        if let HirKind::Class(Class::Unicode(class)) = class.kind() {
+            self.unicode_ranges += class.ranges().len();
+        }
+        if self.unicode_ranges > UNICODE_RANGES_MAX {
+            return Err(RegexError::too_large(self.text));
         }
         self.atom(&written);
         Ok(())
@@ -302,7 +329,7 @@ impl<'a> PatternReader<'a> {
             _ => None,
         };
         let end = self.here();
-        found.map_or_else(|| refused("invalid escape sequence", &self.text[at..end]), Ok)
+        found.map_or_else(|| invalid("invalid escape sequence", &self.text[at..end]), Ok)
     }
 
     /// `[…]`, whose first bracket is read.
@@ -315,7 +342,7 @@ impl<'a> PatternReader<'a> {
         loop {
             let from = self.here();
             match self.rest.next() {
-                None => return refused("missing closing ]", &self.text[at..]),
+                None => return invalid("missing closing ]", &self.text[at..]),
                 Some((_, ']')) if !is_first => break,
                 Some((_, '[')) if self.text[from..].starts_with("[:") => self.named_class(from)?,
                 Some((_, '\\')) if self.text[from + 1..].starts_with(SETS) => {
@@ -331,14 +358,15 @@ impl<'a> PatternReader<'a> {
 
     /// `[:alpha:]`
     fn named_class(&mut self, from: usize) -> PatternResult {
-        let Some(length) = self.text[from..].find(":]") else {
+        let rest = Some(&self.text[from + 2..]).filter(|_| from + 2 <= self.last_name_end);
+        let Some((inner, _)) = rest.and_then(|rest| rest.split_once(":]")) else {
             self.push_literal('[');
             return Ok(());
         };
-        let end = from + length + 2;
+        let end = from + inner.len() + 4;
         let name = &self.text[from..end];
-        if Regex::new(&format!("[{name}]")).is_err() {
-            return refused("invalid character class range", name);
+        if !NAMED_CLASSES.contains(&inner.strip_prefix('^').unwrap_or(inner)) {
+            return invalid("invalid character class range", name);
         }
         self.written.push_str(name);
         self.skip_to(end);
@@ -358,11 +386,11 @@ impl<'a> PatternReader<'a> {
         let last = match self.rest.next() {
             Some((_, '\\')) => self.escaped_in_class(last_at)?,
             Some((_, c)) => c,
-            None => return refused("missing closing ]", &self.text[from..]),
+            None => return invalid("missing closing ]", &self.text[from..]),
         };
         if last < first {
             let end = self.here();
-            return refused("invalid character class range", &self.text[from..end]);
+            return invalid("invalid character class range", &self.text[from..end]);
         }
         self.written.push('-');
         self.push_literal(last);
@@ -372,58 +400,18 @@ impl<'a> PatternReader<'a> {
     fn escaped_in_class(&mut self, at: usize) -> PatternResult<char> {
         match self.rest.next() {
             Some((_, c)) => self.escaped(at, c),
-            None => refused("trailing backslash at end of expression", ""),
+            None => invalid("trailing backslash at end of expression", ""),
         }
     }
 }
 
-/// Letters that stand for many characters behind a backslash.
-const SETS: [char; 8] = ['d', 'D', 's', 'S', 'w', 'W', 'p', 'P'];
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn patterns_match_as_in_go() {
-        let table = [
-            ("^[a-z]{2,4}$", "abc", true),
-            ("^[a-z]{2,4}$", "a", false),
-            (r"^\d+$", "٣", false),
-            (r"^\w+\-[_\.]$", "a-.", true),
-            ("^a{,2}$", "a{,2}", true),
-            ("[[a&&b]", "&", true),
-            ("^[]a-]+$", "]-a", true),
-            (r"^(?i:ABC)\Q.*\E$", "abc.*", true),
-            (r"^[\d\-z]+$", "1-z", true),
-            (r"^\x41\101\p{Greek}$", "AAα", true),
-            ("^(?P<a>x|y)$", "y", true),
-            ("^[a-c-e]+$", "b-e", true),
-        ];
-        for (pattern, text, wanted) in table {
-            let read = Pattern::read(pattern).expect(pattern);
-            assert_eq!(read.matches(text), wanted, "{pattern} on {text}");
-        }
+/// Returns flags such as `is-m` with each letter at most once, or none if they are invalid.
+fn distinct_flags(flags: &str) -> Option<String> {
+    let (set, cleared) = flags.split_once('-').unwrap_or((flags, ""));
+    if flags.ends_with('-') || cleared.contains('-') {
+        return None;
     }
-
-    #[test]
-    fn what_is_no_pattern_is_refused_in_gos_words() {
-        let table = [
-            ("a(b", "missing closing ): `a(b`"),
-            ("a)b", "unexpected ): `a)b`"),
-            ("[a", "missing closing ]: `[a`"),
-            ("*a", "missing argument to repetition operator: `*`"),
-            ("a**", "invalid nested repetition operator: `**`"),
-            ("(?=a)", "invalid or unsupported Perl syntax: `(?=`"),
-            (r"\q", r"invalid escape sequence: `\q`"),
-            (r"\1", r"invalid escape sequence: `\1`"),
-            ("[z-a]", "invalid character class range: `z-a`"),
-            ("a{1001}", "invalid repeat count: `{1001}`"),
-            ("a\\", "trailing backslash at end of expression: ``"),
-        ];
-        for (pattern, wanted) in table {
-            let refusal = Pattern::read(pattern).expect_err(pattern);
-            assert_eq!(refusal, format!("error parsing regexp: {wanted}"));
-        }
-    }
+    let set = "imsU".chars().filter(|flag| set.contains(*flag) && !cleared.contains(*flag));
+    let minus = (!cleared.is_empty()).then_some('-');
+    Some(set.chain(minus).chain("imsU".chars().filter(|flag| cleared.contains(*flag))).collect())
 }
