@@ -1,5 +1,7 @@
 //! A second API server behind `engram dev`, which knows users by the headers of the first.
 
+use controllers::joining::ClusterAdmin;
+
 use crate::kubernetes::{ApiServer, Kubectl};
 use crate::support::{Process, free_ports};
 
@@ -43,6 +45,11 @@ async fn kubectl_reaches_an_extension_server_as_its_user_and_outlives_it() {
     front.until("get trees", "No resources found").await;
     let oak = front.apply("{apiVersion: garden.test/v1, kind: Tree, metadata: {name: oak}}").await;
     assert_eq!(oak.0, 0, "{oak:?}");
+    // Without its malformed selector, this request would delete all trees.
+    let admin = ClusterAdmin::open(&folder.path().join("kubeconfig")).await.expect("a kubeconfig");
+    let deletion = hyper::Request::delete("/apis/garden.test/v1/trees?labelSelector=a;b");
+    let response = admin.api.0.request_text(deletion.body(Vec::new()).expect("a request")).await;
+    assert!(response.expect_err("rejected").to_string().contains("invalid query"));
     behind.ok("get tree oak").await;
     front.ok("create clusterrolebinding ann --clusterrole=cluster-admin --user=ann").await;
     front.until("auth can-i list trees --as=ann", "yes").await;

@@ -29,6 +29,11 @@ pub(super) async fn answer(
     audit_id: &str,
     body: CallBody,
 ) -> Answer {
+    if ask.writes()
+        && let Err(status) = ask.query.check_complete()
+    {
+        return answer::refusal(&status, ask.refusal_form());
+    }
     let Ok(_waiting) = extension.server.waiting.try_acquire() else { return answer::too_many() };
     let answer = exchange(door, ask, extension, audit_id, body).await;
     answer.unwrap_or_else(|why| answer::text(StatusCode::SERVICE_UNAVAILABLE, why + "\n"))
