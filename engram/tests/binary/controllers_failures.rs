@@ -61,10 +61,15 @@ impl Proxied {
     }
 
     async fn start_controllers(&self, flags: &[&str]) -> Process {
+        self.start_controllers_until(flags, "leading").await
+    }
+
+    /// Starts the controllers, and waits until they log a text.
+    async fn start_controllers_until(&self, flags: &[&str], logged: &str) -> Process {
         let (master, port) = (format!("--master={}", self.url), self.port + 200);
         let words = ["controllers", &master, &format!("--secure-port={port}")];
         let child = command(engram(), &[&words, flags].concat()).spawn().expect("it starts");
-        Process::said(child, port, "leading").await
+        Process::said(child, port, logged).await
     }
 
     async fn create(&self, object: &Value) {
@@ -184,7 +189,7 @@ async fn a_creation_whose_response_is_lost_is_not_repeated() {
 
 #[tokio::test]
 #[ignore = "needs kubectl"]
-async fn an_unreadable_pod_is_not_replaced_and_does_not_stop_other_replica_sets() {
+async fn an_unreadable_pod_is_logged_is_not_replaced_and_does_not_stop_other_replica_sets() {
     let cluster = Proxied::start().await;
     cluster.set_rule(|_, _| Some(ProxyFault::Rewrite(r#""image":"odd""#, r#""image":12345"#)));
     let flags = ["--controllers=replicaset"];
@@ -194,7 +199,7 @@ async fn an_unreadable_pod_is_not_replaced_and_does_not_stop_other_replica_sets(
     cluster.kubectl.ok("set image pods -l app=odd c=odd").await;
     // After a restart there is no earlier version of the pod to rely on.
     controllers.end(rustix::process::Signal::TERM).await;
-    let _controllers = cluster.start_controllers(&flags).await;
+    let _controllers = cluster.start_controllers_until(&flags, "default/odd-").await;
     cluster.create(&workload("ReplicaSet", "other")).await;
     cluster.kubectl.until("get replicaset other -o jsonpath={.status.replicas}", "1").await;
     assert_eq!(cluster.count_pods("odd").await, 1);

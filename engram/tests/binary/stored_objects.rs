@@ -53,6 +53,22 @@ async fn a_label_keeps_the_spec_of_an_object_whose_definition_kube_apiserver_sto
 }
 
 #[tokio::test]
+async fn the_log_names_an_unreadable_object() {
+    let (folder, port) = (tempfile::tempdir().expect("a folder"), free_ports());
+    let store = engram_server(flags(&folder.path().join("store"), "http", port, ""), port).await;
+    store.put("/registry/namespaces/bad", "garbage").await;
+    let words = [
+        "apiserver",
+        "--bind-address=127.0.0.1",
+        &format!("--etcd-servers=http://127.0.0.1:{port}"),
+        &format!("--secure-port={}", port + 100),
+        &format!("--cert-dir={}", folder.path().join("api").display()),
+    ];
+    let child = command(engram(), &words).spawn().expect("it starts");
+    Process::said(child, port + 100, "/namespaces/bad").await;
+}
+
+#[tokio::test]
 #[ignore = "needs kubectl"]
 async fn an_unreadable_object_holds_its_namespace_until_it_is_deleted() {
     let (folder, port) = (tempfile::tempdir().expect("a folder"), free_ports());
