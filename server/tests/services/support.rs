@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::future::Future;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -237,7 +238,7 @@ async fn start_as(
     let parts = MemberParts {
         engines: Arc::clone(&ground.engines) as _,
         log_files: Arc::clone(&ground.log_files) as _,
-        snapshot_dir: std::env::temp_dir(),
+        snapshot_dir: private_directory(),
         transport: network.transport(id, std::slice::from_ref(own)),
         runtime: RuntimeChoice::Caller { sync_takes: Duration::from_millis(1).into() },
         clock: Arc::clone(&ground.clock),
@@ -248,6 +249,17 @@ async fn start_as(
     let member = Member::start(config, parts).await.expect("the member starts");
     network.attach(id, member.peer_handler());
     member
+}
+
+/// Returns a new directory that lasts until the test's runtime ends, as the member's tasks do.
+fn private_directory() -> PathBuf {
+    let directory = tempfile::tempdir().expect("a directory");
+    let path = directory.path().to_owned();
+    tokio::spawn(async move {
+        let _directory = directory;
+        std::future::pending::<()>().await;
+    });
+    path
 }
 
 async fn serve(member: Arc<Member>) -> TestMember {
