@@ -19,6 +19,7 @@ use super::memory::{Memory, object_path};
 use super::protobuf;
 use super::report::{DiffReport, Difference};
 use super::steps::{Act, Request, Scenario};
+use super::watch_cache;
 use crate::client::{ApiAnswer, Client, WatchStream};
 use crate::pause;
 use crate::webhook_server::{WebhookIdentity, WebhookServer};
@@ -149,10 +150,16 @@ impl<'a> Conversation<'a> {
     pub async fn hold(&mut self, scenario: &Scenario) -> Result<()> {
         // A scenario that failed may have left watches open.
         self.sides.iter_mut().for_each(|side| side.streams.clear());
+        let has_webhooks = scenario.acts.iter().any(|act| matches!(act, Act::Webhook(_)));
         for act in &scenario.acts {
             self.requests += 1;
             match act {
-                Act::Ask(request) => self.ask(&scenario.name, request).await?,
+                Act::Ask(request) => {
+                    if has_webhooks && request.method != "GET" {
+                        self.await_caches(&request.target).await?;
+                    }
+                    self.ask(&scenario.name, request).await?;
+                }
                 Act::Open { name, target, accept } => {
                     self.open(&scenario.name, name, target, accept).await?;
                 }
@@ -164,6 +171,13 @@ impl<'a> Conversation<'a> {
         }
         let has_open_watches = !self.sides[0].streams.is_empty();
         ensure!(!has_open_watches, "a watch was opened and never compared: `close` is missing");
+        Ok(())
+    }
+
+    async fn await_caches(&self, target: &str) -> Result<()> {
+        for side in &self.sides {
+            watch_cache::await_object(side.client, &side.memory.fill(target)).await?;
+        }
         Ok(())
     }
 

@@ -21,6 +21,7 @@ pub mod random;
 pub mod report;
 pub mod steps;
 pub mod topics;
+mod watch_cache;
 pub mod webhooks;
 pub(crate) mod widgets;
 
