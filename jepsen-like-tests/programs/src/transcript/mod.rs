@@ -2,7 +2,8 @@
 //! compared.
 //!
 //! Invariants: each side has a folder of its own, so that neither sees what the other's lines left
-//! there; a line that does not end within its patience is a difference.
+//! there; a line that does not end within its patience is a difference; a watch that prints
+//! nothing fails, unless the script expects that.
 //!
 //! Must not know: which program it is, and what is a server's own in its output.
 
@@ -103,11 +104,11 @@ impl Transcript {
                 ScriptStep::Run(line) => self.line(section, line).await?,
                 ScriptStep::Watch(line) => watches.push(self.watch(line, watches.len()).await?),
                 ScriptStep::End => {
-                    watching::settle(&watches).await;
+                    watching::settle(&mut watches).await;
                     for watch in watches.drain(..) {
                         let line = watch.line.clone();
                         let seen = watch.end().await?;
-                        self.compare(section, &line, &seen);
+                        self.compare_watch(section, &line, &seen);
                     }
                 }
             }
@@ -139,7 +140,7 @@ impl Transcript {
         let [theirs, ours] = &self.sides;
         let commands = [self.command(theirs, line), self.command(ours, line)];
         let folders = [theirs.folder.as_path(), ours.folder.as_path()];
-        let watch = WatchPair::start(line, commands, folders, number)?;
+        let mut watch = WatchPair::start(line, commands, folders, number)?;
         if self.watches_print_first {
             watch.printed().await;
         }
@@ -176,6 +177,20 @@ impl Transcript {
         let output = output.with_context(|| format!("starting {}", self.program.display()))?;
         let (stdout, stderr) = (output.stdout, output.stderr);
         Ok(WatchOutput { code: output.status.code(), stdout, stderr })
+    }
+
+    fn compare_watch(&mut self, section: &Section, line: &ScriptLine, seen: &[WatchOutput; 2]) {
+        let is_silent = seen.iter().all(|side| side.stdout.is_empty() && side.stderr.is_empty());
+        if is_silent == line.is_silent {
+            return self.compare(section, line, seen);
+        }
+        let fault = match is_silent {
+            true => "neither side printed anything; if that is expected, add `=> nothing`",
+            false => "the watch printed something, but the script expects nothing",
+        };
+        let (name, command) = (self.name, line.shown());
+        self.outcome.failed += 1;
+        self.outcome.text += &format!("[{}] {name} {command}\n   {fault}\n", section.name);
     }
 
     fn compare(&mut self, section: &Section, line: &ScriptLine, seen: &[WatchOutput; 2]) {
@@ -303,6 +318,20 @@ mod tests {
         ))
         .await;
         assert_eq!((outcome.passed, outcome.failed), (3, 0), "{}", outcome.text);
+    }
+
+    #[tokio::test]
+    async fn a_watch_is_silent_if_and_only_if_the_script_says_so() {
+        for (watch, counts) in [("true", (0, 1)), ("true => nothing", (1, 0))] {
+            let outcome = outcome(&format!("== a\n& -c {watch}\nend watches\n")).await;
+            assert_eq!((outcome.passed, outcome.failed), counts, "{watch}: {}", outcome.text);
+        }
+        let outcome = outcome(concat!(
+            "== a\n& -c \"echo same; touch done\" => nothing\n",
+            "$ -c \"until test -e done; do :; done\"\nend watches\n",
+        ))
+        .await;
+        assert!(outcome.text.contains("the script expects nothing"), "{}", outcome.text);
     }
 
     #[tokio::test]

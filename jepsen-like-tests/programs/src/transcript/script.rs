@@ -8,6 +8,7 @@
 //!                        (<NAME), and a name for the n-th word that it prints (=> NAME n)
 //!   & …                  one that goes on beside those that follow, until …
 //!   end watches          … all of them are ended
+//!   & … => nothing       a watch that must print nothing; any other watch must print something
 //!   {NAME}               what an earlier line printed
 //! ```
 //!
@@ -50,6 +51,8 @@ pub struct ScriptLine {
     pub input: Option<String>,
     /// A name, and which word of its output is kept under it, counted from one.
     pub keeps: Option<(String, usize)>,
+    /// Whether the line is a watch that must print nothing.
+    pub is_silent: bool,
 }
 
 impl Section {
@@ -118,7 +121,10 @@ pub fn parse(text: &str) -> Result<Vec<Section>> {
         } else if let Some(command) = line.strip_prefix("$ ") {
             section.steps.push(ScriptStep::Run(ScriptLine::read(command)?));
         } else if let Some(command) = line.strip_prefix("& ") {
-            section.steps.push(ScriptStep::Watch(ScriptLine::read(command)?));
+            let silent = command.strip_suffix(" => nothing");
+            let line = ScriptLine::read(silent.unwrap_or(command))?;
+            let is_silent = silent.is_some();
+            section.steps.push(ScriptStep::Watch(ScriptLine { is_silent, ..line }));
         } else if line == "end watches" {
             section.steps.push(ScriptStep::End);
         } else {

@@ -1,7 +1,7 @@
 //! Command lines that go on until they are ended: `get -w`.
 //!
-//! Invariant: both sides are ended when they have printed something, the same number of lines, and
-//! are quiet; or when patience ends.
+//! Invariant: both sides are ended when no first line is due, they have printed the same number of
+//! lines, and they are quiet; or when patience ends.
 //!
 //! Must not know: what they print.
 
@@ -16,7 +16,7 @@ use super::script::ScriptLine;
 use crate::pause;
 
 /// How long a watch may take to print something, and all of them to print the same.
-const PATIENCE: Duration = Duration::from_secs(10);
+const PATIENCE: Duration = Duration::from_secs(60);
 /// Nothing more comes from a watch that says nothing for so long.
 const QUIET: Duration = Duration::from_millis(500);
 
@@ -93,11 +93,19 @@ impl WatchPair {
     }
 
     /// Waits until both sides have printed something.
-    pub(super) async fn printed(&self) {
+    pub(super) async fn printed(&mut self) {
         let deadline = Instant::now() + PATIENCE;
-        while self.lines().contains(&0) && Instant::now() < deadline {
+        while self.is_first_line_due() && Instant::now() < deadline {
             pause::pause(pause::POLL).await;
         }
+    }
+
+    /// Returns whether a side that is expected to print is still running and has not printed yet.
+    fn is_first_line_due(&mut self) -> bool {
+        let is_due = |side: &mut RunningCommand| {
+            side.lines() == 0 && matches!(side.child.try_wait(), Ok(None))
+        };
+        !self.line.is_silent && self.sides.iter_mut().any(is_due)
     }
 
     fn lines(&self) -> [usize; 2] {
@@ -112,17 +120,20 @@ impl WatchPair {
 }
 
 /// Waits until all have printed the same number of lines on both sides and are quiet.
-pub(super) async fn settle(watches: &[WatchPair]) {
+pub(super) async fn settle(watches: &mut [WatchPair]) {
     let deadline = Instant::now() + PATIENCE;
-    let counts = || watches.iter().map(WatchPair::lines).collect::<Vec<_>>();
-    let (mut last, mut since) = (counts(), Instant::now());
+    let counts = |watches: &[WatchPair]| watches.iter().map(WatchPair::lines).collect::<Vec<_>>();
+    let (mut last, mut since) = (counts(watches), Instant::now());
     while Instant::now() < deadline {
-        let same = last.iter().all(|[theirs, ours]| theirs == ours && *theirs > 0);
+        if watches.iter_mut().any(WatchPair::is_first_line_due) {
+            since = Instant::now();
+        }
+        let same = last.iter().all(|[theirs, ours]| theirs == ours);
         if same && since.elapsed() > QUIET {
             return;
         }
         pause::pause(pause::POLL).await;
-        let now = counts();
+        let now = counts(watches);
         if now != last {
             (last, since) = (now, Instant::now());
         }
