@@ -218,7 +218,7 @@ impl StartSite {
     }
 }
 
-/// Why a server ended: the error of etcd's last line, or the line on standard error.
+/// Why a server ended: the error of etcd's fatal or else last line, or the line on standard error.
 fn reason(output: &str, kind: ServerKind) -> String {
     if kind == ServerKind::Engram {
         let lines: Vec<_> =
@@ -228,8 +228,11 @@ fn reason(output: &str, kind: ServerKind) -> String {
             _ => format!("{} lines instead of one: {output}", lines.len()),
         };
     }
-    let message = output.lines().rev().find_map(|line| {
-        let line: serde_json::Value = serde_json::from_str(line).ok()?;
+    let lines = output.lines().rev().filter_map(|line| serde_json::from_str(line).ok());
+    let lines: Vec<serde_json::Value> = lines.collect();
+    // etcd's other goroutines can still log between the fatal line and the exit.
+    let fatal = lines.iter().find(|line| line["level"] == "fatal" || line["level"] == "panic");
+    let message = fatal.into_iter().chain(&lines).find_map(|line| {
         let error = line["error"].as_str();
         Some(error.or(line["msg"].as_str())?.to_owned())
     });
@@ -280,4 +283,16 @@ fn tools(programs: &Programs, folder: &Path, words: &[&str], code: i32, text: &s
         ensure!(same && message.contains(text), "{side}: code {found:?}, {message}");
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{ServerKind, reason};
+
+    #[test]
+    fn the_reason_is_etcds_fatal_line_even_if_another_line_follows() {
+        let output = r#"{"level":"fatal","msg":"discovery failed","error":"bad key"}
+            {"level":"info","msg":"updated storage version"}"#;
+        assert_eq!(reason(output, ServerKind::Etcd), "bad key");
+    }
 }
