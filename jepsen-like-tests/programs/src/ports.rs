@@ -22,6 +22,9 @@ pub const LANE_VARIABLE: &str = "ENGRAM_TEST_LANE";
 /// Left between the halves, for the ports that are drawn together with a lower one.
 const GAP: u16 = 1_000;
 
+/// Controllers that are started without `--secure-port` take this port whenever it is free.
+const CONTROLLERS_PORT: u16 = 10_257;
+
 /// What this process has drawn, and where it looks next.
 struct Draws {
     drawn: BTreeSet<u16>,
@@ -42,7 +45,8 @@ pub fn free_ports(count: usize) -> Result<Vec<u16>> {
 /// *Errors*: no such port is free.
 pub fn free_port_with(higher: &[u16]) -> Result<u16> {
     let mut draws = DRAWS.lock().unwrap_or_else(PoisonError::into_inner);
-    let draws = draws.get_or_insert_with(|| Draws { drawn: BTreeSet::new(), next: anywhere() });
+    let draws =
+        draws.get_or_insert_with(|| Draws { drawn: [CONTROLLERS_PORT].into(), next: anywhere() });
     let (first, count) = match std::env::var(LANE_VARIABLE).as_deref() {
         Ok("0") => (FIRST, COUNT / 2 - GAP),
         Ok("1") => (FIRST + COUNT / 2, COUNT / 2),
