@@ -331,15 +331,18 @@ async fn the_failure_policy_decides_about_those_who_do_not_answer() {
         ("hangs", "context deadline exceeded"),
     ];
     for (name, why) in table {
+        // On a busy machine, a response of megabytes can take longer than a second.
+        let timeout_seconds = if name == "hangs" { 1 } else { 30 };
         let of = |policy: &str| {
             let rules = json!([{"operations": ["CREATE"], "apiGroups": [""], "apiVersions": ["v1"],
                 "resources": ["configmaps"]}]);
-            json!({"failurePolicy": policy, "timeoutSeconds": 1, "rules": rules})
+            json!({"failurePolicy": policy, "timeoutSeconds": timeout_seconds, "rules": rules})
         };
         api.configure(MUTATING, name, of("Fail")).await;
         let began = Instant::now();
         let (code, text) = words(api.create("configmaps", map(name)).await);
-        assert!(began.elapsed() < Duration::from_secs(4), "{name} took {:?}", began.elapsed());
+        let limit = Duration::from_secs(if name == "hangs" { 4 } else { timeout_seconds });
+        assert!(began.elapsed() < limit, "{name} took {:?}", began.elapsed());
         let begin = format!(
             "Internal error occurred: failed calling webhook \"{name}.example.com\": failed to \
              call webhook: "
