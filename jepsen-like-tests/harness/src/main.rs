@@ -469,7 +469,8 @@ async fn transcribe(programs: &Programs, only: Option<&str>) -> Result<()> {
 
 /// A fresh member of each kind, ready.
 async fn pair(programs: &Programs, folder: &Path) -> Result<[Member; 2]> {
-    pair_with(programs, folder, &[]).await
+    // At the default cost, hashing a password on a busy machine can outlast etcdctl's deadline.
+    pair_with(programs, folder, &["--bcrypt-cost=4"]).await
 }
 
 /// The same with more flags.
