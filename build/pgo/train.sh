@@ -69,11 +69,12 @@ train_with_tls() (
   start_members 3 https --{,peer-}client-cert-auth --{,peer-}trusted-ca-file="$work/ca.crt" \
     --{,peer-}cert-file="$work/crt" --{,peer-}key-file="$work/key"
   "$etcdctl" user add root --no-password
+  "$etcdctl" user grant-role root root
   "$etcdctl" auth enable
   "$etcdctl" watch --prefix / >/dev/null 2>&1 &
   members+=($!)
   # The exit status is a verdict on the speed, which an instrumented binary need not reach.
-  "$etcdctl" check perf --load l | tail -n 4 || true
+  "$etcdctl" check perf --load l | grep -ao 'Throughput.*' || true
 )
 
 train_without_tls 1
