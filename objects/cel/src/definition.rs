@@ -67,8 +67,8 @@ struct CompiledRule {
 }
 
 impl SchemaRules {
-    /// Compiles the rules of an `openAPIV3Schema`, none where there are no rules. Another server may
-    /// have stored a rule that [`check_rules`] rejects. No change to its part is then valid.
+    /// Compiles the rules of an `openAPIV3Schema`, if it has any. Another server may have stored a
+    /// rule that [`check_rules`] rejects. No change to that rule's part is then valid.
     #[must_use]
     pub fn compile(schema: &Json) -> Option<SchemaRules> {
         RuleNode::compile(schema, true).map(|root| SchemaRules { root })

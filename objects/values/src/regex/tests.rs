@@ -1,3 +1,5 @@
+//! Patterns match, and are rejected, as in Go.
+
 use proptest::prelude::*;
 
 use super::*;
