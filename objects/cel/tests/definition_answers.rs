@@ -65,6 +65,15 @@ fn a_stored_rule_that_does_not_compile_rejects_changes_to_its_part() {
 }
 
 #[test]
+fn a_rule_at_the_root_that_does_not_compile_allows_only_changes_of_metadata() {
+    let schema = json!({"type": "object", "x-kubernetes-validations": [{"rule": "unknown()"}]});
+    let rules = SchemaRules::compile(&schema).expect("the schema has rules");
+    let old = json!({"metadata": {"finalizers": ["a"]}, "spec": 1});
+    assert!(rules.evaluate(&json!({"metadata": {}, "spec": 1}), Some(&old)).is_empty());
+    assert_eq!(rules.evaluate(&json!({"metadata": {}}), Some(&old)).len(), 1);
+}
+
+#[test]
 fn a_rule_can_repeat_a_unicode_class() {
     let rule = json!({"rule": r"self.matches(r'^\pL{1,255}$')"});
     let spec = json!({"type": "string", "maxLength": 255, "x-kubernetes-validations": [rule]});

@@ -65,7 +65,11 @@ impl RuleRun<'_> {
         if value.is_null() {
             return Ok(());
         }
-        if let Some(error) = node.error.as_ref().filter(|_| !before.is_unchanged) {
+        // Rules see no metadata that can change, so they must not keep a finalizer in place.
+        if let Some(error) = &node.error
+            && !before.is_unchanged
+            && !(path.is_empty() && before.value.is_some_and(|old| has_same_content(old, value)))
+        {
             self.invalid(path, node, error.to_string());
             // The object is rejected, and the long message is not repeated for each element.
             return Err(Stopped);
@@ -275,6 +279,12 @@ impl<'j> Before<'j> {
         let is_unchanged = old.map_or(self.is_unchanged, |old| old == new);
         Before { value: old, is_unchanged }
     }
+}
+
+/// Returns whether two objects differ at most in their metadata.
+fn has_same_content(old: &Json, new: &Json) -> bool {
+    let mut names = [old, new].into_iter().filter_map(Json::as_object).flat_map(Map::keys);
+    names.all(|name| name == "metadata" || old.get(name) == new.get(name))
 }
 
 fn key_of<'j>(keys: &[String], element: &'j Json) -> Vec<Option<&'j Json>> {

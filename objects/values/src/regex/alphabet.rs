@@ -73,10 +73,13 @@ impl Alphabet {
             HirKind::Repetition(repetition) => {
                 Hir::repetition(repetition.with(self.rewrite(&repetition.sub)))
             }
-            HirKind::Capture(capture) => self.rewrite(&capture.sub),
             HirKind::Concat(trees) => Hir::concat(all(trees)),
             HirKind::Alternation(trees) => Hir::alternation(all(trees)),
-            HirKind::Empty | HirKind::Look(_) | HirKind::Class(Class::Bytes(_)) => tree.clone(),
+            // Captures are empty.
+            HirKind::Empty
+            | HirKind::Capture(_)
+            | HirKind::Look(_)
+            | HirKind::Class(Class::Bytes(_)) => tree.clone(),
         }
     }
 

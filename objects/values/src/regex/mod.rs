@@ -13,6 +13,7 @@ mod tests;
 use std::sync::{Arc, OnceLock};
 
 use regex_automata::meta;
+use regex_automata::nfa::thompson::WhichCaptures;
 use regex_syntax::ParserBuilder;
 use regex_syntax::hir::{Class, Hir, HirKind};
 
@@ -76,7 +77,8 @@ impl Regex {
     #[must_use]
     pub fn is_match(&self, text: &str) -> bool {
         let CompiledRegex { alphabet, engine } = self.compiled();
-        engine.is_match(&*alphabet.translate(text))
+        // The engine's `is_match` can miss a match if `\B` also matches inside a character.
+        engine.find(&*alphabet.translate(text)).is_some()
     }
 
     /// Returns the first `count` matches in a text. They do not overlap.
@@ -99,6 +101,7 @@ impl Regex {
             let (alphabet, tree) = parse(&self.pattern).expect("`new` has checked the pattern");
             let config = meta::Config::new()
                 .nfa_size_limit(None)
+                .which_captures(WhichCaptures::Implicit)
                 .onepass(false)
                 .hybrid_cache_capacity(CACHE_BYTES_MAX);
             let engine = meta::Builder::new().configure(config).build_from_hir(&tree);

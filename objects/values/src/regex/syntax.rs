@@ -6,7 +6,7 @@
 use std::iter::Peekable;
 use std::str::CharIndices;
 
-use regex_syntax::hir::{Class, HirKind};
+use regex_syntax::hir::{Class, ClassUnicodeRange, HirKind};
 
 use super::RegexError;
 
@@ -16,7 +16,12 @@ const REPEATED_MAX: u32 = 1000;
 const DEPTH_MAX: usize = 64;
 /// The most ranges of all Unicode classes in a pattern. `\pL` has about 700.
 const UNICODE_RANGES_MAX: usize = 250_000;
+/// The most characters in the ranges and Unicode classes of a pattern that ignores case. The parser
+/// looks at each of them.
+const FOLDED_MAX: usize = 20_000_000;
 
+/// A class without any character.
+const EMPTY_CLASS: &str = "[a&&b]";
 /// The letters that stand for a set of characters after a backslash.
 const SETS: [char; 8] = ['d', 'D', 's', 'S', 'w', 'W', 'p', 'P'];
 const NAMED_CLASSES: [&str; 14] = [
@@ -47,6 +52,8 @@ struct PatternReader<'a> {
     /// For each open group, the most copies that a repetition in it makes.
     open_groups: Vec<u32>,
     unicode_ranges: usize,
+    /// The characters that count for `FOLDED_MAX`, from the first flag `i` on.
+    folded: Option<usize>,
     /// The offset of the last `:]`. No named class begins after it.
     last_name_end: usize,
 }
@@ -66,6 +73,7 @@ impl<'a> PatternReader<'a> {
             before: Before::Nothing,
             open_groups: Vec::new(),
             unicode_ranges: 0,
+            folded: None,
             last_name_end: text.rfind(":]").unwrap_or(0),
         }
     }
@@ -83,7 +91,9 @@ impl<'a> PatternReader<'a> {
                     None => self.atom("\\{"),
                 },
                 '|' => {
-                    self.written.push(c);
+                    // Without the empty capture, the parser would factor out a common prefix such
+                    // as `.*`, which changes the match that is preferred.
+                    self.written.push_str("|()");
                     self.before = Before::Nothing;
                 }
                 _ => self.atom(c.encode_utf8(&mut [0; 4])),
@@ -166,7 +176,7 @@ impl<'a> PatternReader<'a> {
         Ok(Some((operator, (most != Some(0)).then(|| most.unwrap_or(least).max(1)))))
     }
 
-    /// Reads `(`, `(?:`, `(?i)`, `(?P<name>` and their like. No group captures.
+    /// Reads `(`, `(?:`, `(?i)`, `(?P<name>` and their like. None of them captures.
     fn group(&mut self, at: usize) -> PatternResult {
         self.before = Before::Nothing;
         let Some(rest) = self.text[at..].strip_prefix("(?") else { return self.open_group("") };
@@ -188,6 +198,9 @@ impl<'a> PatternReader<'a> {
         let next = rest[length..].chars().next();
         let end = at + 2 + length + next.map_or(0, char::len_utf8);
         self.skip_to(end);
+        if rest[..length].contains('i') {
+            self.folded.get_or_insert(0);
+        }
         match (distinct_flags(&rest[..length]), next) {
             (Some(flags), Some(':')) => self.open_group(&flags),
             (Some(flags), Some(')')) => {
@@ -243,8 +256,10 @@ impl<'a> PatternReader<'a> {
             'Q' if !in_class => return self.literal(),
             'p' | 'P' => return self.unicode_class(at, c),
             _ => {
-                let literal = self.escaped(at, c)?;
-                self.push_literal(literal);
+                match char::from_u32(self.escaped(at, c)?) {
+                    Some(literal) => self.push_literal(literal),
+                    None => self.atom(EMPTY_CLASS),
+                }
                 return Ok(());
             }
         };
@@ -289,6 +304,13 @@ impl<'a> PatternReader<'a> {
         };
         if let HirKind::Class(Class::Unicode(class)) = class.kind() {
             self.unicode_ranges += class.ranges().len();
+            // The parser folds a class before it negates it.
+            let size: usize = class.iter().map(ClassUnicodeRange::len).sum();
+            self.count_folded(if letter == 'p' {
+                size
+            } else {
+                0x11_0000_usize.saturating_sub(size)
+            })?;
         }
         if self.unicode_ranges > UNICODE_RANGES_MAX {
             return Err(RegexError::too_large(self.text));
@@ -297,23 +319,31 @@ impl<'a> PatternReader<'a> {
         Ok(())
     }
 
-    /// The one character that an escape stands for.
-    fn escaped(&mut self, at: usize, c: char) -> PatternResult<char> {
+    fn count_folded(&mut self, characters: usize) -> PatternResult {
+        self.folded = self.folded.map(|folded| folded + characters);
+        if self.folded > Some(FOLDED_MAX) {
+            return Err(RegexError::too_large(self.text));
+        }
+        Ok(())
+    }
+
+    /// Returns the code point that an escape stands for. It may be a surrogate.
+    fn escaped(&mut self, at: usize, c: char) -> PatternResult<u32> {
         let from = self.here();
         let is_octal = |text: &str| text.starts_with(|c: char| ('0'..='7').contains(&c));
         let number = |digits: &str, radix| u32::from_str_radix(digits, radix).ok();
         let found = match c {
-            'a' => Some('\u{7}'),
-            'f' => Some('\u{c}'),
-            'n' => Some('\n'),
-            'r' => Some('\r'),
-            't' => Some('\t'),
-            'v' => Some('\u{b}'),
+            'a' => Some(0x07),
+            'f' => Some(0x0c),
+            'n' => Some(0x0a),
+            'r' => Some(0x0d),
+            't' => Some(0x09),
+            'v' => Some(0x0b),
             '0' | '1'..='7' if c == '0' || is_octal(&self.text[from..]) => {
                 let digits = self.text[from..].bytes().take(2);
                 let digits = digits.take_while(|b| (b'0'..=b'7').contains(b)).count();
                 self.skip_to(from + digits);
-                number(&self.text[from - 1..from + digits], 8).and_then(char::from_u32)
+                number(&self.text[from - 1..from + digits], 8)
             }
             'x' => {
                 let rest = &self.text[from..];
@@ -323,9 +353,9 @@ impl<'a> PatternReader<'a> {
                 }
                 .unwrap_or(("", 0));
                 self.skip_to(from + length);
-                number(digits, 16).and_then(char::from_u32)
+                number(digits, 16).filter(|code| *code <= char::MAX.into())
             }
-            c if c.is_ascii() && !c.is_ascii_alphanumeric() => Some(c),
+            c if c.is_ascii() && !c.is_ascii_alphanumeric() => Some(c.into()),
             _ => None,
         };
         let end = self.here();
@@ -360,8 +390,7 @@ impl<'a> PatternReader<'a> {
     fn named_class(&mut self, from: usize) -> PatternResult {
         let rest = Some(&self.text[from + 2..]).filter(|_| from + 2 <= self.last_name_end);
         let Some((inner, _)) = rest.and_then(|rest| rest.split_once(":]")) else {
-            self.push_literal('[');
-            return Ok(());
+            return self.push_range('['.into(), '['.into());
         };
         let end = from + inner.len() + 4;
         let name = &self.text[from..end];
@@ -375,29 +404,40 @@ impl<'a> PatternReader<'a> {
 
     /// A character of a class, or the first of a range.
     fn range(&mut self, from: usize, c: char) -> PatternResult {
-        let first = if c == '\\' { self.escaped_in_class(from)? } else { c };
+        let first = if c == '\\' { self.escaped_in_class(from)? } else { c.into() };
         let rest = &self.text[self.here()..];
-        self.push_literal(first);
         if !rest.starts_with('-') || rest.starts_with("-]") || rest.len() < 2 {
-            return Ok(());
+            return self.push_range(first, first);
         }
         self.rest.next();
         let last_at = self.here();
         let last = match self.rest.next() {
             Some((_, '\\')) => self.escaped_in_class(last_at)?,
-            Some((_, c)) => c,
+            Some((_, c)) => c.into(),
             None => return invalid("missing closing ]", &self.text[from..]),
         };
         if last < first {
             let end = self.here();
             return invalid("invalid character class range", &self.text[from..end]);
         }
-        self.written.push('-');
-        self.push_literal(last);
-        Ok(())
+        self.push_range(first, last)
     }
 
-    fn escaped_in_class(&mut self, at: usize) -> PatternResult<char> {
+    /// Writes a range of a class, without the surrogates, which no text contains.
+    fn push_range(&mut self, first: u32, last: u32) -> PatternResult {
+        let start = char::from_u32(first).unwrap_or('\u{e000}');
+        let end = char::from_u32(last).unwrap_or('\u{d7ff}');
+        let range = format!("\\x{{{:x}}}-\\x{{{:x}}}", u32::from(start), u32::from(end));
+        match self.folded {
+            _ if start > end => self.written.push_str(EMPTY_CLASS),
+            // The parser folds a class of its own alone, and not together with a `\W` beside it.
+            Some(_) => self.written.extend(["[", &range, "]"]),
+            None => self.written.push_str(&range),
+        }
+        self.count_folded((last - first) as usize)
+    }
+
+    fn escaped_in_class(&mut self, at: usize) -> PatternResult<u32> {
         match self.rest.next() {
             Some((_, c)) => self.escaped(at, c),
             None => invalid("trailing backslash at end of expression", ""),

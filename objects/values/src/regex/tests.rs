@@ -22,6 +22,10 @@ fn patterns_match_as_in_go() {
         (r"^\pL{1,1000}$", "aéЖ中", true),
         (r"^\pL{1,1000}$", "a€", false),
         (r"^[\p{L}\p{Z}\p{N}_.:/=+\-@]{0,256}$", "größe = ٣", true),
+        (r"É|\B", "bÉa", true),
+        (r"^[^\x{D800}-\x{DFFF}]\x{D800}?$", "é", true),
+        (r"(?i)^[\Wa][^\Wb-c]$", "AD", true),
+        (r"(?i)[^\Wb-c]", "B", false),
         ("(?i)^k$", "\u{212a}", true),
         ("(?ii-s)(?)^a{01}$", "A{01}", true),
         (r"é\Ba", "éa", false),
@@ -60,6 +64,12 @@ fn an_invalid_pattern_is_rejected_with_gos_message() {
 }
 
 #[test]
+fn the_first_alternative_is_preferred_even_after_a_common_prefix() {
+    let regex = Regex::new(r".*\.tar|.*\.gz").expect("valid");
+    assert_eq!(regex.find("a.tar.gz", 9), ["a.tar", ".gz"]);
+}
+
+#[test]
 fn a_repeated_unicode_class_takes_little_memory() {
     let regex = Regex::new(r"^[\pL\pN]{1,255}$").expect("valid");
     let bytes = regex.compiled().engine.memory_usage();
@@ -73,6 +83,7 @@ fn a_pattern_at_a_limit_works_and_a_larger_one_is_rejected() {
         (nested(64), nested(65), "nests too deeply"),
         ("a?".repeat(50_000), "a?".repeat(50_001), "too large"),
         ("a{0,1000}".repeat(249), "a{0,1000}".repeat(250), "too large"),
+        (r"(?i)\p{Any}?".repeat(17), r"(?i)\p{Any}?".repeat(18), "too large"),
         (r"\pL?".repeat(300), r"\pL?".repeat(400), "too large"),
     ] {
         assert!(Regex::new(&largest).expect(reason).is_match("a"));
