@@ -122,7 +122,8 @@ impl Member {
                 let index = SimpleTokens::index_of(token).ok_or(EtcdError::InvalidAuthToken)?;
                 // Compat: etcd waits for the entry, for ever if it never comes; a token that was
                 // given is below what the leader has committed.
-                if index > self.reader().applied_index() {
+                // Order: the store's own index rises before the token is recorded, this one after.
+                if index > self.consensus().metrics().applied_index {
                     self.read_index().await?;
                 }
                 let name = self.simple_tokens().user_of(token);

@@ -9,7 +9,10 @@ use services::etcdserverpb::auth_client::AuthClient;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 
-use crate::support::{MemberDisks, SteppedClock, TestMember, cluster_with, one_on_with, one_with};
+use crate::support::{
+    MemberDisks, SteppedClock, TestMember, cluster_with, cluster_with_late_publisher, eventually,
+    one_on_with, one_with,
+};
 
 pub(crate) const FLAGS: &str = "--bcrypt-cost 4";
 
@@ -169,6 +172,22 @@ async fn every_member_knows_a_token_and_what_its_user_may() {
         assert_eq!(text(to.kv().put(user.ask(put("u"))).await), "etcdserver: permission denied");
         grant(from, &login(from, "root").await, (&name, Type::Write, "u", "")).await;
         to.kv().put(user.ask(put("u"))).await.expect("a grant elsewhere is seen here at once");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_token_is_valid_on_a_member_that_has_stored_its_entry_but_not_yet_published_it() {
+    let nodes = cluster_with_late_publisher(FLAGS).await;
+    switch_on(&nodes[0]).await;
+    for round in 0..10 {
+        let root = login(&nodes[1], "root").await;
+        let (_, index) = root.0.as_deref().and_then(|it| it.split_once('.')).expect("an index");
+        let index: u64 = index.parse().expect("a number");
+        eventually("the entry is stored", || async {
+            (nodes[2].member.reader().applied_index() >= index).then_some(())
+        })
+        .await;
+        add_user(&nodes[2], &root, &format!("user-{round}")).await;
     }
 }
 

@@ -108,12 +108,14 @@ pub(crate) struct MemberDisks {
     engines: Arc<MemoryEngines>,
     log_files: Arc<MemoryLogFiles>,
     clock: Arc<dyn Clock>,
+    publishes_late: bool,
 }
 
 impl MemberDisks {
     pub(crate) fn new(clock: Arc<dyn Clock>) -> Self {
         let (engines, log_files) = (MemoryEngines::new(), MemoryLogFiles::new());
-        MemberDisks { engines: Arc::new(engines), log_files: Arc::new(log_files), clock }
+        let (engines, log_files) = (Arc::new(engines), Arc::new(log_files));
+        MemberDisks { engines, log_files, clock, publishes_late: false }
     }
 
     /// The same disks under another clock.
@@ -164,6 +166,30 @@ pub(crate) async fn cluster_under(clock: &Arc<SteppedClock>, size: usize) -> Vec
         started.push(start_on(&network, size, at, "", &ground).await);
     }
     served(started).await
+}
+
+/// Starts three members. The last pauses between storing a batch and publishing it.
+pub(crate) async fn cluster_with_late_publisher(flags: &str) -> Vec<TestMember> {
+    let (network, mut started) = (MemoryNetwork::new(), Vec::new());
+    for at in 0..3 {
+        let disks =
+            MemberDisks { publishes_late: at == 2, ..MemberDisks::new(SystemClock::shared()) };
+        started.push(start_on(&network, 3, at, flags, &disks).await);
+    }
+    served(started).await
+}
+
+struct LatePublisher(Arc<dyn raft::Publisher>);
+
+impl raft::Publisher for LatePublisher {
+    fn publish(&self, batch: &store::AppliedBatch) {
+        tokio::task::block_in_place(|| std::thread::sleep(Duration::from_millis(50)));
+        self.0.publish(batch);
+    }
+
+    fn installed(&self, revision: store::Revision) {
+        self.0.installed(revision);
+    }
 }
 
 /// Several members on a network that more may join.
@@ -244,7 +270,9 @@ async fn start_as(
         clock: Arc::clone(&ground.clock),
         seed: at as u64 + 1,
         tuning: server::Tuning::default(),
-        publisher_wrapper: None,
+        publisher_wrapper: ground.publishes_late.then(|| -> server::PublisherWrapper {
+            Box::new(|inner| Arc::new(LatePublisher(inner)))
+        }),
     };
     let member = Member::start(config, parts).await.expect("the member starts");
     network.attach(id, member.peer_handler());
