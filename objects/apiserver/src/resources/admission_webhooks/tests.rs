@@ -341,8 +341,7 @@ async fn the_failure_policy_decides_about_those_who_do_not_answer() {
         api.configure(MUTATING, name, of("Fail")).await;
         let began = Instant::now();
         let (code, text) = words(api.create("configmaps", map(name)).await);
-        let limit = Duration::from_secs(if name == "hangs" { 4 } else { timeout_seconds });
-        assert!(began.elapsed() < limit, "{name} took {:?}", began.elapsed());
+        assert!(began.elapsed() < Duration::from_secs(4), "{name} took {:?}", began.elapsed());
         let begin = format!(
             "Internal error occurred: failed calling webhook \"{name}.example.com\": failed to \
              call webhook: "
