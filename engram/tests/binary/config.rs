@@ -18,7 +18,7 @@ fn etcd(folder: &Path) -> std::path::PathBuf {
 async fn ready(program: &Path, words: &[String], port: u16) -> Process {
     let words: Vec<&str> = words.iter().map(String::as_str).collect();
     let child = command(program, &words).spawn().expect("it starts");
-    Process::said(child, port, "ready to serve client requests").await
+    Process::once_logged(child, port, "ready to serve client requests").await
 }
 
 /// kubeadm's list for a first control plane node (cmd/kubeadm/app/phases/etcd/local.go), in the

@@ -69,7 +69,7 @@ impl Proxied {
         let (master, port) = (format!("--master={}", self.url), self.port + 200);
         let words = ["controllers", &master, &format!("--secure-port={port}")];
         let child = command(engram(), &[&words, flags].concat()).spawn().expect("it starts");
-        Process::said(child, port, logged).await
+        Process::once_logged(child, port, logged).await
     }
 
     async fn create(&self, object: &Value) {
@@ -215,7 +215,7 @@ async fn probes_need_no_token_and_metrics_need_an_authorized_one() {
     let words =
         ["controllers", &kubeconfig, "--controllers=ttl", &format!("--secure-port={}", port + 200)];
     let child = command(engram(), &words).spawn().expect("it starts");
-    let _controllers = Process::said(child, port, "leading").await;
+    let _controllers = Process::once_logged(child, port, "leading").await;
     let nobody = kubectl.as_user(port + 200, "nobody", "{username: nobody, password: x}");
     nobody.until("get --raw /healthz?verbose", "[+]ttl-controller ok\n[+]watches ok").await;
     assert_eq!(nobody.ok("get --raw /livez").await, "ok");

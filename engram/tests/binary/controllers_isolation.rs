@@ -195,7 +195,7 @@ async fn a_bootstrap_token_may_expire_on_the_last_date() {
     let kubeconfig = format!("--kubeconfig={}", api.kubeconfig.display());
     let flags = ["controllers", &kubeconfig, "--controllers=tokencleaner", "--secure-port=0"];
     let child = command(engram(), &flags).spawn();
-    let _cleaner = Process::said(child.expect("it starts"), port, "leading").await;
+    let _cleaner = Process::once_logged(child.expect("it starts"), port, "leading").await;
     kubectl.until("get secret bootstrap-token-bbbbbb -n kube-system", "NotFound").await;
     let holder = kubectl.as_user(port + 100, "holder", "{token: aaaaaa.0123456789abcdef}");
     assert!(holder.ok("auth whoami").await.contains("system:bootstrap:aaaaaa"));

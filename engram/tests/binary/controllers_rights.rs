@@ -106,7 +106,7 @@ async fn controllers(certificates: &Path, port: u16) -> Process {
     ];
     let words: Vec<&str> = flags.iter().map(String::as_str).collect();
     let child = command(engram(), &words).spawn().expect("it starts");
-    Process::said(child, port, "leading").await
+    Process::once_logged(child, port, "leading").await
 }
 
 /// Gives nearly every controller something to do, and waits until it is done.

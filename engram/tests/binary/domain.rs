@@ -102,7 +102,7 @@ async fn three_members_and_their_clients_find_each_other_by_the_records_of_a_dom
     let start = async |name: &str, port: u16| {
         let line = line(name, port) + " --discovery-srv-name one";
         let child = names.command(engram(), &line).spawn().expect("it starts");
-        Process::said(child, port, "ready to serve client requests").await
+        Process::once_logged(child, port, "ready to serve client requests").await
     };
     let (a, b, c) = tokio::join!(start("a", ports[0]), start("b", ports[1]), start("c", ports[2]));
     a.put("k", "kept").await;

@@ -33,7 +33,7 @@ impl Survivor {
     async fn start(&self, flag: &str, line: &str) -> Process {
         let flags = flags(&self.data_dir(), "http", self.port, flag);
         let child = command(engram(), &["server"]).args(flags).spawn().expect("it starts");
-        Process::said(child, self.port, line).await
+        Process::once_logged(child, self.port, line).await
     }
 
     async fn ctl(&self, line: &str) -> String {

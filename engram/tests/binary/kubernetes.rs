@@ -209,7 +209,7 @@ impl ApiServer {
         ];
         let words: Vec<&str> = flags.iter().chain(more).map(String::as_str).collect();
         let child = command(engram(), &words).spawn().expect("it starts");
-        let process = Process::said(child, port, "ready to serve").await;
+        let process = Process::once_logged(child, port, "ready to serve").await;
         ApiServer { process, kubeconfig: cert_dir.join("admin.kubeconfig") }
     }
 }

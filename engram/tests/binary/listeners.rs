@@ -78,7 +78,7 @@ async fn a_socket_without_a_path_is_a_file_where_the_program_stands_as_with_etcd
         let words: Vec<&str> = first.into_iter().chain(line.split_whitespace()).collect();
         let mut command = command(program, &words);
         let child = command.current_dir(folder.path()).spawn().expect("it starts");
-        let mut process = Process::said(child, 0, "ready to serve client requests").await;
+        let mut process = Process::once_logged(child, 0, "ready to serve client requests").await;
         let socket = |name: &str| folder.path().join(name);
         assert!(socket("localhost:1").exists() && socket("localhost:2").exists());
         let endpoint = format!("--endpoints unix://{}", socket("localhost:1").display());

@@ -34,7 +34,7 @@ impl ImpatientCluster {
             "--leader-elect=false",
         ];
         let child = command(engram(), &flags).spawn().expect("it starts");
-        let controllers = Process::said(child, port, "starting").await;
+        let controllers = Process::once_logged(child, port, "starting").await;
         ImpatientCluster { _controllers: controllers, api, _store: store }
     }
 }

@@ -43,7 +43,7 @@ pub(crate) async fn join(folder: &Path, port: u16, variables: Vec<(String, Strin
     ];
     let words: Vec<&str> = words.iter().map(String::as_str).collect();
     let child = command(engram(), &words).envs(variables).spawn().expect("it starts");
-    Process::said(child, port, "ready to serve client requests").await
+    Process::once_logged(child, port, "ready to serve client requests").await
 }
 
 /// Tries a verb again while the cluster calls itself unhealthy, as it does after each start.

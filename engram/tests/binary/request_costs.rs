@@ -63,7 +63,7 @@ impl MeasuredServer {
             &format!("--token-auth-file={}", path.join("tokens").display()),
         ];
         let child = command(Path::new("taskset"), &words).spawn().expect("taskset runs");
-        let api = Process::said(child, port, "ready to serve").await;
+        let api = Process::once_logged(child, port, "ready to serve").await;
         let mut roots = RootCertStore::empty();
         let authority = CertificateDer::from_pem_file(path.join("certs/ca.crt"));
         roots.add(authority.expect("a certificate")).expect("a root");

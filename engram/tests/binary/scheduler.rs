@@ -62,7 +62,7 @@ async fn the_scheduler_asks_extenders_preempts_and_reserves_under_its_own_accoun
         &file("scheduler-config", "config"),
     ];
     let child = command(engram(), &words).spawn().expect("it starts");
-    let _controllers = Process::said(child, port, "leading").await;
+    let _controllers = Process::once_logged(child, port, "leading").await;
     kubectl.until("get serviceaccounts", "default").await;
     apply(&kubectl, OBJECTS).await;
     // Once all three nodes fail by their size, the scheduler knows them as ready.

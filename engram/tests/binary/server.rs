@@ -156,7 +156,7 @@ async fn a_restarted_member_keeps_its_identity_and_data_whatever_the_founding_fl
         let words: Vec<&str> =
             ["server"].into_iter().chain(usual).chain(founding.to_vec()).collect();
         let child = command(engram(), &words).spawn().expect("it starts");
-        server = Process::said(child, port, "ready to serve client requests").await;
+        server = Process::once_logged(child, port, "ready to serve client requests").await;
         assert_eq!(server.ids().await, before, "{founding:?}");
         assert_eq!(server.get("a").await.as_deref(), Some("1"), "{founding:?}");
     }

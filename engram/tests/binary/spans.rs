@@ -103,7 +103,7 @@ async fn traced(
     let words: Vec<&str> = first.into_iter().chain(words.iter().map(String::as_str)).collect();
     let mut command = command(program, &words);
     let child = command.env("OTEL_BSP_SCHEDULE_DELAY", "100").spawn().expect("it starts");
-    Process::said(child, port, "ready to serve client requests").await
+    Process::once_logged(child, port, "ready to serve client requests").await
 }
 
 /// What a call's span says, without what differs from run to run.

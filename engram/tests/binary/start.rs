@@ -189,7 +189,7 @@ async fn systemd_is_told_that_the_member_serves() {
     let words: Vec<&str> = words.iter().map(String::as_str).collect();
     let mut command = command(engram(), &words);
     let child = command.env("NOTIFY_SOCKET", &path).spawn().expect("it starts");
-    let process = Process::said(child, port, "successfully notified init daemon").await;
+    let process = Process::once_logged(child, port, "successfully notified init daemon").await;
     let mut word = [0; 64];
     let length = socket.recv(&mut word).expect("told");
     assert_eq!(&word[..length], b"READY=1");

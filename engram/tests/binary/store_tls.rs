@@ -54,7 +54,7 @@ impl StoreCertificates {
         let line = self.apiserver_line(more);
         let words: Vec<&str> = line.split_whitespace().collect();
         let child = command(engram(), &words).spawn().expect("it starts");
-        Process::said(child, self.port + 300, logs).await
+        Process::once_logged(child, self.port + 300, logs).await
     }
 
     async fn assert_objects_are_stored(&self) {

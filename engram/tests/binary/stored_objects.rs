@@ -65,7 +65,7 @@ async fn the_log_names_an_unreadable_object() {
         &format!("--cert-dir={}", folder.path().join("api").display()),
     ];
     let child = command(engram(), &words).spawn().expect("it starts");
-    Process::said(child, port + 100, "/namespaces/bad").await;
+    Process::once_logged(child, port + 100, "/namespaces/bad").await;
 }
 
 #[tokio::test]
@@ -128,7 +128,7 @@ async fn an_unreadable_pod_keeps_protecting_the_claims_of_its_namespace() {
     let kubeconfig = format!("--kubeconfig={}", api.kubeconfig.display());
     let words = ["controllers", &kubeconfig, "--leader-elect=false", "--secure-port=0"];
     let child = command(engram(), &words).spawn().expect("it starts");
-    let _controllers = Process::said(child, port, "the pod bad cannot be read").await;
+    let _controllers = Process::once_logged(child, port, "the pod bad cannot be read").await;
     kubectl.ok("get pvc data").await;
     kubectl.ok("delete pod bad").await;
     kubectl.until("get pvc data", "NotFound").await;

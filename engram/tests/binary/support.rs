@@ -110,8 +110,8 @@ impl Process {
         Process { child, port }
     }
 
-    /// A process that says on standard error that it is ready.
-    pub(crate) async fn said(mut child: Child, port: u16, wanted: &str) -> Self {
+    /// Returns the process once it has written a text to its standard error.
+    pub(crate) async fn once_logged(mut child: Child, port: u16, wanted: &str) -> Self {
         let stderr = child.stderr.take().expect("piped");
         until(stderr, wanted).await;
         Process { child, port }

@@ -53,7 +53,7 @@ pub(crate) fn flags(folder: &Path, scheme: &str, port: u16, more: &str) -> Vec<S
 pub(crate) async fn started(program: &Path, words: Vec<String>, port: u16) -> Process {
     let words: Vec<&str> = words.iter().map(String::as_str).collect();
     let child = command(program, &words).spawn().expect("it starts");
-    Process::said(child, port, "ready to serve client requests").await
+    Process::once_logged(child, port, "ready to serve client requests").await
 }
 
 pub(crate) async fn engram_server(words: Vec<String>, port: u16) -> Process {

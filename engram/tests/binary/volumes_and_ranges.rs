@@ -335,5 +335,5 @@ async fn the_api_server_warns_that_it_ignores_a_second_service_range() {
     ];
     let child = command(engram(), &words).spawn().expect("it starts");
     let warning = "fd00::/108 is ignored: Services get IPv4 addresses from 10.0.0.0/24 only";
-    Process::said(child, port + 100, warning).await;
+    Process::once_logged(child, port + 100, warning).await;
 }

@@ -67,7 +67,7 @@ async fn keys_load_in_every_usual_encoding() {
             set(cas, "ca.crt")
         );
         let child = rig.command(&line).spawn().expect("it starts");
-        let _server = Process::said(child, port + 100, "ready to serve").await;
+        let _server = Process::once_logged(child, port + 100, "ready to serve").await;
 
         let cluster = json!({"server": format!("https://127.0.0.1:{}", port + 100),
             "certificate-authority": "ca.crt"});

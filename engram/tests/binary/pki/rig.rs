@@ -85,7 +85,7 @@ impl Rig {
 
     pub(super) async fn apiserver(&self, flags: &str) -> Process {
         let child = self.command(&self.apiserver_line(flags)).spawn().expect("it starts");
-        Process::said(child, self.port, "ready to serve").await
+        Process::once_logged(child, self.port, "ready to serve").await
     }
 
     /// Connects with the generated administrator's kubeconfig.

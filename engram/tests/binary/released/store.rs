@@ -109,7 +109,7 @@ async fn start(binary: &Path, folder: &Path, name: &str, more: &str) -> Process 
     );
     let words: Vec<&str> = line.split_whitespace().collect();
     let child = command(binary, &words).current_dir(folder).spawn().expect("it starts");
-    Process::said(child, port, "ready to serve client requests").await
+    Process::once_logged(child, port, "ready to serve client requests").await
 }
 
 fn peer_url(name: &str) -> String {

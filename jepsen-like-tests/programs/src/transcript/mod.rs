@@ -1,9 +1,9 @@
 //! Transcripts: the same command lines of a client program run against two servers, their output
 //! compared.
 //!
-//! Invariants: each side has a folder of its own, so that neither sees what the other's lines left
-//! there; a line that does not end within its patience is a difference; a watch that prints
-//! nothing fails, unless the script expects that.
+//! Invariants: each side has its own folder, so it cannot see the other side's files. A command
+//! that times out counts as a difference. A watch that prints nothing fails, unless the script
+//! expects that.
 //!
 //! Must not know: which program it is, and what is a server's own in its output.
 

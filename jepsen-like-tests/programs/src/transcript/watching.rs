@@ -1,7 +1,7 @@
 //! Command lines that go on until they are ended: `get -w`.
 //!
-//! Invariant: both sides are ended when no first line is due, they have printed the same number of
-//! lines, and they are quiet; or when patience ends.
+//! Invariant: the watches are stopped once every expected first line has arrived, both sides have
+//! printed the same number of lines, and the output has paused. A timeout also stops them.
 //!
 //! Must not know: what they print.
 
@@ -15,8 +15,8 @@ use tokio::process::{Child, Command};
 use super::script::ScriptLine;
 use crate::pause;
 
-/// How long a watch may take to print something, and all of them to print the same.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// The longest wait for a watch's first line, and for both sides to print equally many lines.
+const OUTPUT_TIMEOUT: Duration = Duration::from_secs(60);
 /// Nothing more comes from a watch that says nothing for so long.
 const QUIET: Duration = Duration::from_millis(500);
 
@@ -94,7 +94,7 @@ impl WatchPair {
 
     /// Waits until both sides have printed something.
     pub(super) async fn printed(&mut self) {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + OUTPUT_TIMEOUT;
         while self.is_first_line_due() && Instant::now() < deadline {
             pause::pause(pause::POLL).await;
         }
@@ -121,7 +121,7 @@ impl WatchPair {
 
 /// Waits until all have printed the same number of lines on both sides and are quiet.
 pub(super) async fn settle(watches: &mut [WatchPair]) {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + OUTPUT_TIMEOUT;
     let counts = |watches: &[WatchPair]| watches.iter().map(WatchPair::lines).collect::<Vec<_>>();
     let (mut last, mut since) = (counts(watches), Instant::now());
     while Instant::now() < deadline {

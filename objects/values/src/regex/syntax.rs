@@ -110,7 +110,7 @@ impl<'a> PatternReader<'a> {
         self.before = Before::Atom { copies: 1 };
     }
 
-    /// Where the next character stands, or the end.
+    /// Returns the offset of the next character, or the pattern's length.
     fn here(&mut self) -> usize {
         self.rest.peek().map_or(self.text.len(), |(at, _)| *at)
     }
@@ -236,7 +236,7 @@ impl<'a> PatternReader<'a> {
         Ok(())
     }
 
-    /// What follows a backslash, which is read.
+    /// Translates an escape sequence. The caller has consumed its backslash.
     fn escape(&mut self, at: usize, in_class: bool) -> PatternResult {
         let Some((_, c)) = self.rest.next() else {
             return invalid("trailing backslash at end of expression", "");
@@ -267,7 +267,7 @@ impl<'a> PatternReader<'a> {
         Ok(())
     }
 
-    /// `\Q…\E`: everything between stands for itself.
+    /// Translates the literal text between `\Q` and `\E`.
     fn literal(&mut self) -> PatternResult {
         let from = self.here();
         let length = self.text[from..].find("\\E");
@@ -284,7 +284,7 @@ impl<'a> PatternReader<'a> {
         self.before = Before::Atom { copies: 1 };
     }
 
-    /// `\pL`, `\p{Greek}`, `\p{^Greek}`.
+    /// Translates a Unicode class, such as `\pL`, `\p{Greek}` or `\p{^Greek}`.
     fn unicode_class(&mut self, at: usize, letter: char) -> PatternResult {
         let from = self.here();
         let length = match self.text[from..].strip_prefix('{') {
@@ -362,7 +362,7 @@ impl<'a> PatternReader<'a> {
         found.map_or_else(|| invalid("invalid escape sequence", &self.text[at..end]), Ok)
     }
 
-    /// `[…]`, whose first bracket is read.
+    /// Translates a class in brackets. The caller has consumed the opening bracket.
     fn class(&mut self, at: usize) -> PatternResult {
         self.written.push('[');
         if self.rest.next_if(|(_, c)| *c == '^').is_some() {
@@ -386,7 +386,7 @@ impl<'a> PatternReader<'a> {
         Ok(())
     }
 
-    /// `[:alpha:]`
+    /// Translates a named class, such as `[:alpha:]`.
     fn named_class(&mut self, from: usize) -> PatternResult {
         let rest = Some(&self.text[from + 2..]).filter(|_| from + 2 <= self.last_name_end);
         let Some((inner, _)) = rest.and_then(|rest| rest.split_once(":]")) else {
@@ -402,7 +402,7 @@ impl<'a> PatternReader<'a> {
         Ok(())
     }
 
-    /// A character of a class, or the first of a range.
+    /// Translates a character of a class, or the range that begins with it.
     fn range(&mut self, from: usize, c: char) -> PatternResult {
         let first = if c == '\\' { self.escaped_in_class(from)? } else { c.into() };
         let rest = &self.text[self.here()..];
