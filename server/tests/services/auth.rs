@@ -10,8 +10,8 @@ use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 
 use crate::support::{
-    MemberDisks, SteppedClock, TestMember, cluster_with, cluster_with_late_publisher, eventually,
-    one_on_with, one_with,
+    MemberDisks, PublishGate, SteppedClock, TestMember, cluster_with, cluster_with_gates,
+    eventually, one_on_with, one_with,
 };
 
 pub(crate) const FLAGS: &str = "--bcrypt-cost 4";
@@ -177,18 +177,29 @@ async fn every_member_knows_a_token_and_what_its_user_may() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_token_is_valid_on_a_member_that_has_stored_its_entry_but_not_yet_published_it() {
-    let nodes = cluster_with_late_publisher(FLAGS).await;
-    switch_on(&nodes[0]).await;
-    for round in 0..10 {
-        let root = login(&nodes[1], "root").await;
-        let (_, index) = root.0.as_deref().and_then(|it| it.split_once('.')).expect("an index");
-        let index: u64 = index.parse().expect("a number");
-        eventually("the entry is stored", || async {
-            (nodes[2].member.reader().applied_index() >= index).then_some(())
-        })
-        .await;
-        add_user(&nodes[2], &root, &format!("user-{round}")).await;
-    }
+    let gates: [PublishGate; 3] = Default::default();
+    let nodes = cluster_with_gates(&gates, &format!("{FLAGS} --election-timeout 1000")).await;
+    let root = switch_on(&nodes[0]).await;
+    let status = nodes[0].maintenance().status(root.ask(pb::StatusRequest {})).await;
+    let status = status.expect("a status").into_inner();
+    let at = usize::from(status.leader == status.header.expect("a header").member_id);
+    let follower = &nodes[at];
+    // After a linearizable read, the follower has published all earlier entries.
+    follower.kv().range(root.ask(range("k"))).await.expect("read");
+
+    let closed = gates[at].lock().await;
+    let root = login(&nodes[2], "root").await;
+    let (_, index) = root.0.as_deref().and_then(|it| it.split_once('.')).expect("an index");
+    let index: u64 = index.parse().expect("a number");
+    eventually("the entry is stored", || async {
+        (follower.member.reader().applied_index() >= index).then_some(())
+    })
+    .await;
+    let mut request = std::pin::pin!(add_user(follower, &root, "ann"));
+    let early = tokio::time::timeout(Duration::from_millis(200), &mut request).await;
+    assert!(early.is_err(), "the request waits for the token");
+    drop(closed);
+    request.await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -108,14 +108,14 @@ pub(crate) struct MemberDisks {
     engines: Arc<MemoryEngines>,
     log_files: Arc<MemoryLogFiles>,
     clock: Arc<dyn Clock>,
-    publishes_late: bool,
+    publish_gate: Option<PublishGate>,
 }
 
 impl MemberDisks {
     pub(crate) fn new(clock: Arc<dyn Clock>) -> Self {
         let (engines, log_files) = (MemoryEngines::new(), MemoryLogFiles::new());
         let (engines, log_files) = (Arc::new(engines), Arc::new(log_files));
-        MemberDisks { engines, log_files, clock, publishes_late: false }
+        MemberDisks { engines, log_files, clock, publish_gate: None }
     }
 
     /// The same disks under another clock.
@@ -168,22 +168,25 @@ pub(crate) async fn cluster_under(clock: &Arc<SteppedClock>, size: usize) -> Vec
     served(started).await
 }
 
-/// Starts three members. The last pauses between storing a batch and publishing it.
-pub(crate) async fn cluster_with_late_publisher(flags: &str) -> Vec<TestMember> {
+/// While this is locked, a member stores its next batch but does not publish it.
+pub(crate) type PublishGate = Arc<tokio::sync::Mutex<()>>;
+
+/// Starts one member for each gate.
+pub(crate) async fn cluster_with_gates(gates: &[PublishGate], flags: &str) -> Vec<TestMember> {
     let (network, mut started) = (MemoryNetwork::new(), Vec::new());
-    for at in 0..3 {
-        let disks =
-            MemberDisks { publishes_late: at == 2, ..MemberDisks::new(SystemClock::shared()) };
-        started.push(start_on(&network, 3, at, flags, &disks).await);
+    for (at, gate) in gates.iter().enumerate() {
+        let publish_gate = Some(Arc::clone(gate));
+        let disks = MemberDisks { publish_gate, ..MemberDisks::new(SystemClock::shared()) };
+        started.push(start_on(&network, gates.len(), at, flags, &disks).await);
     }
     served(started).await
 }
 
-struct LatePublisher(Arc<dyn raft::Publisher>);
+struct GatedPublisher(Arc<dyn raft::Publisher>, PublishGate);
 
-impl raft::Publisher for LatePublisher {
+impl raft::Publisher for GatedPublisher {
     fn publish(&self, batch: &store::AppliedBatch) {
-        tokio::task::block_in_place(|| std::thread::sleep(Duration::from_millis(50)));
+        tokio::task::block_in_place(|| drop(self.1.blocking_lock()));
         self.0.publish(batch);
     }
 
@@ -270,8 +273,8 @@ async fn start_as(
         clock: Arc::clone(&ground.clock),
         seed: at as u64 + 1,
         tuning: server::Tuning::default(),
-        publisher_wrapper: ground.publishes_late.then(|| -> server::PublisherWrapper {
-            Box::new(|inner| Arc::new(LatePublisher(inner)))
+        publisher_wrapper: ground.publish_gate.clone().map(|gate| -> server::PublisherWrapper {
+            Box::new(move |inner| Arc::new(GatedPublisher(inner, gate)))
         }),
     };
     let member = Member::start(config, parts).await.expect("the member starts");
