@@ -186,7 +186,7 @@ struct GatedPublisher(Arc<dyn raft::Publisher>, PublishGate);
 
 impl raft::Publisher for GatedPublisher {
     fn publish(&self, batch: &store::AppliedBatch) {
-        tokio::task::block_in_place(|| drop(self.1.blocking_lock()));
+        drop(self.1.blocking_lock());
         self.0.publish(batch);
     }
 
@@ -264,12 +264,17 @@ async fn start_as(
     );
     let words: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
     let config = config::read(&words, &BTreeMap::new()).expect("valid flags").config;
+    // A gate blocks the apply task, which must then not run on the test's runtime.
+    let runtime = match ground.publish_gate {
+        Some(_) => RuntimeChoice::Dedicated,
+        None => RuntimeChoice::Caller { sync_takes: Duration::from_millis(1).into() },
+    };
     let parts = MemberParts {
         engines: Arc::clone(&ground.engines) as _,
         log_files: Arc::clone(&ground.log_files) as _,
         snapshot_dir: private_directory(),
         transport: network.transport(id, std::slice::from_ref(own)),
-        runtime: RuntimeChoice::Caller { sync_takes: Duration::from_millis(1).into() },
+        runtime,
         clock: Arc::clone(&ground.clock),
         seed: at as u64 + 1,
         tuning: server::Tuning::default(),
