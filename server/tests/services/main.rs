@@ -7,6 +7,7 @@ mod coordination;
 mod corruption;
 mod doors;
 mod gateway;
+mod health;
 mod kv;
 mod lease;
 mod maintenance;
