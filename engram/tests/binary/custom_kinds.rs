@@ -1,6 +1,6 @@
 //! The controllers work on the kinds that users define.
 
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::kubernetes::Kubectl;
 use crate::support::{Process, free_ports};
@@ -31,4 +31,29 @@ async fn a_namespace_takes_along_a_kind_that_the_preferred_version_of_its_group_
     kubectl.ok("delete namespace shop --wait=false").await;
     kubectl.until("get namespace shop", "NotFound").await;
     assert_eq!(dev.get(key).await, None);
+}
+
+#[tokio::test]
+#[ignore = "needs kubectl"]
+async fn floating_point_numbers_of_a_custom_object_keep_their_last_digit() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let (_dev, _) = Process::dev(folder.path(), free_ports(), &[]).await;
+    let kubectl = Kubectl::find(&folder.path().join("kubeconfig"));
+    let schema = json!({"type": "object", "x-kubernetes-preserve-unknown-fields": true});
+    let version = json!({"name": "v1", "served": true, "storage": true,
+        "schema": {"openAPIV3Schema": schema}});
+    let definition = json!({"apiVersion": "apiextensions.k8s.io/v1",
+        "kind": "CustomResourceDefinition", "metadata": {"name": "models.shop.test"},
+        "spec": {"group": "shop.test", "scope": "Cluster", "versions": [version],
+            "names": {"plural": "models", "kind": "Model"}}});
+    kubectl.apply(&definition.to_string()).await;
+    kubectl.until("get models", "No resources found").await;
+
+    let weights: Value = (1..200).map(|n| (f64::from(n) + 0.5).ln() * 171.3).collect();
+    let model = json!({"apiVersion": "shop.test/v1", "kind": "Model",
+        "metadata": {"name": "a"}, "weights": weights});
+    kubectl.apply(&model.to_string()).await;
+    kubectl.ok("label model a changed=yes").await;
+    let stored = kubectl.ok("get --raw /apis/shop.test/v1/models/a").await;
+    assert!(stored.contains(&format!("\"weights\":{weights}")), "{stored}");
 }
