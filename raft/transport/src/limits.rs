@@ -43,6 +43,10 @@ pub(crate) const STREAM_WINDOW_BYTES: u32 = 8 << 20;
 /// HTTP/2 window of a connection, in bytes.
 pub(crate) const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
 
+/// Calls on one connection that were cancelled before the server accepted them. tokio lets a task
+/// read fewer calls than this in one turn.
+pub(crate) const PENDING_RESETS_MAX: usize = 32_768;
+
 /// Largest HTTP/2 frame, in bytes: fewer frames for large appends.
 pub(crate) const FRAME_BYTES_MAX: u32 = 256 << 10;
 

@@ -59,6 +59,11 @@ where
         .initial_stream_window_size(limits::STREAM_WINDOW_BYTES)
         .initial_connection_window_size(limits::CONNECTION_WINDOW_BYTES)
         .max_frame_size(limits::FRAME_BYTES_MAX)
+        // By default, 20 calls that are cancelled before they are accepted end the connection,
+        // which happens after a pause.
+        .http2_max_pending_accept_reset_streams(Some(limits::PENDING_RESETS_MAX))
+        // By default, 1,024 late frames of finished calls end the connection.
+        .http2_max_local_error_reset_streams(None)
         .add_service(InterceptedService::new(PeerService::server(handler), reject_web_pages))
         .serve_with_incoming(incoming.map(|accepted| accepted.map(GatheredWrites::answers)));
     tokio::select! {
