@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use crate::consensus::Consensus;
 use crate::errors::ProposeError;
 use crate::limits;
 
@@ -15,10 +16,30 @@ pub(crate) struct Admission {
     counts: Arc<Counts>,
 }
 
-#[derive(Default)]
 struct Counts {
     commands: AtomicUsize,
     bytes: AtomicUsize,
+    commands_max: AtomicUsize,
+    bytes_max: AtomicUsize,
+}
+
+impl Default for Counts {
+    fn default() -> Self {
+        Self {
+            commands: AtomicUsize::new(0),
+            bytes: AtomicUsize::new(0),
+            commands_max: AtomicUsize::new(limits::PENDING_COMMANDS_MAX),
+            bytes_max: AtomicUsize::new(limits::PENDING_BYTES_MAX),
+        }
+    }
+}
+
+impl Consensus {
+    /// Sets how many commands, and how many bytes of them, may be unfinished on this member before
+    /// a proposal fails with [`ProposeError::TooManyRequests`]. One command of any size fits.
+    pub fn set_pending_limits(&self, commands_max: usize, bytes_max: usize) {
+        self.core.admission.set_limits(commands_max, bytes_max);
+    }
 }
 
 /// Room for one command, given back when dropped.
@@ -50,6 +71,11 @@ impl Permit {
 }
 
 impl Admission {
+    fn set_limits(&self, commands_max: usize, bytes_max: usize) {
+        self.counts.commands_max.store(commands_max, Ordering::Relaxed);
+        self.counts.bytes_max.store(bytes_max, Ordering::Relaxed);
+    }
+
     /// Admits a command of `bytes`. Urgent ones (lease revokes) are admitted above the limit, so
     /// that leases end even when clients keep the queue full.
     ///
@@ -62,8 +88,9 @@ impl Admission {
         let commands_before = self.counts.commands.fetch_add(1, Ordering::Relaxed);
         let bytes_before = self.counts.bytes.fetch_add(bytes, Ordering::Relaxed);
         let permit = Permit { counts: self.counts.clone(), commands: 1, bytes };
-        let full = commands_before >= limits::PENDING_COMMANDS_MAX
-            || (bytes_before > 0 && bytes_before + bytes > limits::PENDING_BYTES_MAX);
+        let full = commands_before >= self.counts.commands_max.load(Ordering::Relaxed)
+            || (bytes_before > 0
+                && bytes_before + bytes > self.counts.bytes_max.load(Ordering::Relaxed));
         if full && !urgent {
             return Err(ProposeError::TooManyRequests);
         }
@@ -88,9 +115,9 @@ mod tests {
     #[test]
     fn commands_beyond_the_limit_are_refused_until_others_finish() {
         let admission = Admission::default();
-        let mut permits: Vec<Permit> = (0..limits::PENDING_COMMANDS_MAX)
-            .map(|_| admission.admit(1, false).expect("below the limit"))
-            .collect();
+        admission.set_limits(10, 1000);
+        let mut permits: Vec<Permit> =
+            (0..10).map(|_| admission.admit(1, false).expect("below the limit")).collect();
         assert_eq!(admission.admit(1, false).err(), Some(ProposeError::TooManyRequests));
         assert!(admission.admit(1, true).is_ok());
         drop(permits.pop());

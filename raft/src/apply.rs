@@ -34,6 +34,8 @@ pub(crate) struct ApplyCounters {
     pub(crate) commands: AtomicU64,
     /// How long rounds of applying took.
     pub(crate) latency: ApplyLatency,
+    /// When the entries that are being applied were handed to the apply task.
+    pub(crate) waiting_since: parking_lot::Mutex<Option<tokio::time::Instant>>,
 }
 
 /// The owner of the store.

@@ -56,6 +56,8 @@ struct Queue {
     urgent: VecDeque<QueuedCommand>,
     ordinary: VecDeque<QueuedCommand>,
     batches_uncommitted: usize,
+    /// The number of live [`BatcherPause`] guards.
+    pauses: usize,
 }
 
 struct QueuedCommand {
@@ -115,6 +117,12 @@ impl Batcher {
         Ok(Ring((!is_owed).then_some(&*self.shared)))
     }
 
+    /// Keeps commands in the queue until the guard is dropped.
+    pub(crate) fn pause(&self) -> BatcherPause<'_> {
+        self.shared.queue.lock().pauses += 1;
+        BatcherPause(&self.shared)
+    }
+
     /// Refuses what is queued and everything later.
     pub(crate) fn close(&self) {
         self.shared.closed.store(true, Ordering::Release);
@@ -167,6 +175,24 @@ impl Batcher {
     }
 }
 
+/// Keeps new batches out of the log while it lives.
+#[must_use]
+pub(crate) struct BatcherPause<'a>(&'a BatcherState);
+
+impl BatcherPause<'_> {
+    /// Whether every batch from before the pause is committed or has failed.
+    pub(crate) fn is_drained(&self) -> bool {
+        self.0.queue.lock().batches_uncommitted == 0
+    }
+}
+
+impl Drop for BatcherPause<'_> {
+    fn drop(&mut self) {
+        self.0.queue.lock().pauses -= 1;
+        self.0.bell.notify_one();
+    }
+}
+
 /// Rings when it is dropped, if it is the one that owes it.
 #[must_use]
 pub(crate) struct Ring<'a>(Option<&'a BatcherState>);
@@ -193,7 +219,7 @@ impl Drop for Ring<'_> {
 impl Queue {
     /// The next batch, if one may go out; it counts as uncommitted from here on.
     fn take_batch(&mut self) -> Option<Vec<QueuedCommand>> {
-        if self.batches_uncommitted >= limits::BATCHES_UNCOMMITTED_MAX {
+        if self.pauses > 0 || self.batches_uncommitted >= limits::BATCHES_UNCOMMITTED_MAX {
             return None;
         }
         let mut taken = Vec::new();

@@ -49,6 +49,11 @@ impl Default for Timing {
 }
 
 impl Timing {
+    /// The election timeout.
+    pub(crate) fn election(self) -> Duration {
+        Duration::from_millis(self.election_ms)
+    }
+
     /// The longest wait for the answer to a heartbeat, in milliseconds.
     ///
     /// Much longer than the interval between two heartbeats, so that distance and a short pause of
@@ -58,9 +63,10 @@ impl Timing {
         (self.election_ms / 2).max(self.heartbeat_ms)
     }
 
-    /// The longest wait for a vote, in milliseconds: the voter writes it to its disk first.
+    /// The longest wait for a vote, in milliseconds. The voter writes it to its disk first, so the
+    /// wait is as long as openraft allows: just below the lease.
     pub(crate) fn vote_answer_max_ms(self) -> u64 {
-        (self.election_ms * 4 / 5).max(self.heartbeat_answer_max_ms() + 1)
+        self.lease_ms() - 1
     }
 
     /// How long a quorum's acknowledgement proves leadership, in milliseconds.
@@ -68,7 +74,7 @@ impl Timing {
     /// Invariant: shorter than the election timeout, so that an isolated leader steps down before
     /// another member campaigns, even with some clock drift.
     pub(crate) fn lease_ms(self) -> u64 {
-        (self.election_ms * 9 / 10).max(self.vote_answer_max_ms() + 1)
+        (self.election_ms * 9 / 10).max(self.heartbeat_answer_max_ms() + 2)
     }
 
     /// How long a proposal or a read may take before its outcome is unknown.

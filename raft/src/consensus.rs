@@ -90,6 +90,14 @@ pub(crate) struct Core {
     pub(crate) leader_calls: OnceLock<Arc<dyn LeaderCalls>>,
     /// Whether this member's log disk hangs, so that it must not stay the leader.
     pub(crate) log_disk_hangs: AtomicBool,
+    /// See [`Consensus::set_unfit_to_lead`].
+    pub(crate) is_unfit: AtomicBool,
+    /// See [`Consensus::set_disk_low`].
+    pub(crate) is_disk_low: AtomicBool,
+    /// When this member last asked for pre-votes.
+    pub(crate) campaigned_at: parking_lot::Mutex<Option<Instant>>,
+    pub(crate) transfers: crate::transfer::Transfers,
+    pub(crate) links: Arc<crate::leader_link::LeaderLinks>,
     /// Why this member ended itself.
     pub(crate) fault: OnceLock<String>,
     pub(crate) next_id: AtomicU64,

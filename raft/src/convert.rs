@@ -109,7 +109,7 @@ pub(crate) fn append_result_to_message(
         Err(StreamAppendError::Conflict(at)) => Message::Conflict(log_id_to_message(at)),
         Err(StreamAppendError::HigherVote(vote)) => Message::HigherVote(vote_to_message(vote)),
     };
-    peer::AppendResponse { sequence, result: Some(result), applied: None }
+    peer::AppendResponse { sequence, result: Some(result), ..Default::default() }
 }
 
 pub(crate) fn append_result_from_message(

@@ -6,6 +6,7 @@
 
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::future::{BoxFuture, FutureExt as _};
@@ -24,6 +25,7 @@ use crate::convert;
 use crate::errors::{PeerError, ProposeError, ReadIndexError};
 use crate::machine::SnapshotData;
 use crate::peer::{PeerAnswer, PeerAnswers, PeerHandler};
+use crate::raft_clock::wins_tie;
 use crate::snapshot;
 use crate::types::{Runtime, TypeConfig, Vote};
 
@@ -132,7 +134,11 @@ impl Handler {
         self.check(request.header.as_ref()).await?;
         let request = convert::vote_request_from_message(&request)?;
         let response = if pre {
-            self.core.raft.pre_vote(request).await
+            let rival = (request.vote.leader_id.voted_for, request.last_log_id);
+            self.core.raft.pre_vote(request).await.map(|mut response| {
+                response.vote_granted &= !wins_tie(&self.core, response.last_log_id, rival);
+                response
+            })
         } else {
             self.core.raft.vote(request).await
         };
@@ -186,6 +192,10 @@ impl Handler {
     ) -> Result<peer::TransferLeaderResponse, PeerError> {
         self.check(request.header.as_ref()).await?;
         let request = convert::transfer_from_message(&request)?;
+        let is_target = *request.to_node_id() == self.core.identity.member_id().0;
+        if is_target && self.core.is_unfit.load(Ordering::Relaxed) {
+            return Err(PeerError::Refused("the member is unfit to lead".to_owned()));
+        }
         let response = self.core.raft.handle_transfer_leader(request).await;
         let response = response.map_err(|error| PeerError::Refused(error.to_string()))?;
         Ok(convert::transfer_response_to_message(&response))
@@ -389,6 +399,7 @@ fn respond(
     }
     let mut response = convert::append_result_to_message(sequence, result);
     response.applied = core.digests.newest();
+    core.links.report(vote.leader_id.term, &mut response);
     response
 }
 

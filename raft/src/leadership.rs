@@ -87,16 +87,24 @@ fn is_acknowledged(metrics: &CoreMetrics, lease: Duration) -> bool {
     acked.is_some_and(|at| at.elapsed() < lease)
 }
 
+/// Whether `voter` has acknowledged a message that this leader sent within `lease`.
+pub(crate) fn was_heard(metrics: &CoreMetrics, voter: u64, lease: Duration) -> bool {
+    use openraft::Instant as _;
+    let beats = metrics.heartbeat.as_ref();
+    let last = beats.and_then(|beats| beats.get(&voter).copied().flatten());
+    last.is_some_and(|at| at.into_inner().elapsed() < lease)
+}
+
 /// Keeps `changes` at the derived leadership: looks when the core reports and, because proofs
-/// expire in silence, once each `interval`. Ends with the core, and drops `changes` then.
+/// expire in silence, once each heartbeat. Ends with the core, and drops `changes` then.
 pub(crate) async fn observe(
     mut metrics: MetricsWatch,
     contact: std::sync::Arc<Contact>,
     timing: Timing,
-    interval: Duration,
     changes: watch::Sender<Leadership>,
 ) {
     use openraft::async_runtime::WatchReceiver as _;
+    let interval = Duration::from_millis(timing.heartbeat_ms);
     loop {
         let now = derive(&metrics.borrow_watched(), &contact, timing);
         if now.leader.is_some() {

@@ -17,10 +17,10 @@ pub(crate) const BATCH_COMMANDS_MAX: usize = 4096;
 /// while the next batch gathers everything that waits; more would only make batches smaller.
 pub(crate) const BATCHES_UNCOMMITTED_MAX: usize = 2;
 
-/// Commands queued, not committed or not applied before `too many requests` is answered.
-pub(crate) const PENDING_COMMANDS_MAX: usize = 16_384;
+/// The default limit on commands that are queued, not committed or not applied.
+pub(crate) const PENDING_COMMANDS_MAX: usize = 65_536;
 
-/// Bytes of commands queued, not committed or not applied before `too many requests` is answered.
+/// The default limit on the bytes of those commands.
 pub(crate) const PENDING_BYTES_MAX: usize = 256 << 20;
 
 /// Largest single command accepted for the log, in bytes (above etcd's 1.5 MiB default request plus
@@ -73,6 +73,10 @@ pub(crate) const COMPACT_ROWS_MAX: usize = 512;
 
 /// Most commands of lease revocation moved ahead of the others in one batch.
 pub(crate) const URGENT_COMMANDS_MAX: usize = 1024;
+
+/// A transfer holds writes back for an election timeout while its target catches up, but for at
+/// least this long: with short timers, one slow sync would fail the transfer.
+pub(crate) const TRANSFER_PAUSE_MIN: Duration = Duration::from_secs(1);
 
 /// How long `shutdown` waits for a peer to take the leadership over.
 pub(crate) const TRANSFER_ON_SHUTDOWN: Duration = Duration::from_millis(1000);

@@ -16,7 +16,7 @@ use openraft::{OptionalSend, RaftSnapshotBuilder, storage::RaftStateMachine};
 use parking_lot::RwLock;
 use store::engine::{CheckpointFile, CheckpointSink, Engine};
 
-use crate::apply::ToApply;
+use crate::apply::{ApplyCounters, ToApply};
 use crate::apply_task::ApplyTask;
 use crate::blocking::{BackgroundDrop, BlockingRunner};
 use crate::limits;
@@ -37,6 +37,7 @@ pub(crate) struct Machine {
     apply: ApplyTask,
     flusher: Flusher,
     copies: StateCopies,
+    counters: Arc<ApplyCounters>,
 }
 
 /// Flushes the current generation.
@@ -71,8 +72,20 @@ impl Flusher {
 }
 
 impl Machine {
-    pub(crate) fn new(apply: ApplyTask, flusher: Flusher, copies: StateCopies) -> Self {
-        Self { apply, flusher, copies }
+    pub(crate) fn new(
+        apply: ApplyTask,
+        flusher: Flusher,
+        copies: StateCopies,
+        counters: Arc<ApplyCounters>,
+    ) -> Self {
+        Self { apply, flusher, copies, counters }
+    }
+
+    async fn apply_entries(&self, entries: Vec<ToApply>) -> io::Result<()> {
+        *self.counters.waiting_since.lock() = Some(tokio::time::Instant::now());
+        let applied = self.apply.apply(entries).await;
+        *self.counters.waiting_since.lock() = None;
+        applied
     }
 }
 
@@ -113,11 +126,11 @@ impl RaftStateMachine<TypeConfig> for Machine {
             }
             taken.push((entry, responder));
             if taken.len() >= limits::APPLY_ENTRIES_MAX || bytes >= limits::APPLY_BYTES_MAX {
-                self.apply.apply(std::mem::take(&mut taken)).await?;
+                self.apply_entries(std::mem::take(&mut taken)).await?;
                 bytes = 0;
             }
         }
-        if taken.is_empty() { Ok(()) } else { self.apply.apply(taken).await }
+        if taken.is_empty() { Ok(()) } else { self.apply_entries(taken).await }
     }
 
     async fn get_snapshot_builder(&mut self) -> Self::SnapshotBuilder {

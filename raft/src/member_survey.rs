@@ -13,7 +13,7 @@ use proto::peer::{HelloRequest, HelloResponse};
 use store::MemberId;
 
 use crate::consensus::Core;
-use crate::lifecycle::was_heard;
+use crate::leadership::was_heard;
 use crate::peer::Lane;
 
 /// The answers, by member.

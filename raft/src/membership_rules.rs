@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use crate::config::MembershipRules;
 use crate::errors::MembershipError;
-use crate::lifecycle::was_heard;
+use crate::leadership::was_heard;
 use crate::member_survey::MemberSurvey;
 use crate::types::CoreMetrics;
 

@@ -31,6 +31,8 @@ pub struct MemoryNetwork {
 struct Topology {
     addresses: BTreeMap<String, u64>,
     cut: BTreeSet<(u64, u64)>,
+    /// The first member cannot call the second, but can be called by it.
+    blocked: BTreeSet<(u64, u64)>,
 }
 
 impl Default for MemoryNetwork {
@@ -84,6 +86,13 @@ impl MemoryNetwork {
         });
     }
 
+    /// Fails the calls of `from` to `to`, as a firewall does. Calls the other way still work.
+    pub fn block_calls(&self, from: MemberId, to: MemberId) {
+        self.state.send_modify(|state| {
+            state.blocked.insert((from.0, to.0));
+        });
+    }
+
     /// Restores the link from `from` to `to`.
     pub fn mend(&self, from: MemberId, to: MemberId) {
         self.state.send_modify(|state| {
@@ -101,12 +110,16 @@ impl MemoryNetwork {
 
     /// Restores every link.
     pub fn mend_all(&self) {
-        self.state.send_modify(|state| state.cut.clear());
+        self.state.send_modify(|state| {
+            state.cut.clear();
+            state.blocked.clear();
+        });
     }
 
     fn is_cut(&self, from: u64, to: u64) -> bool {
         let state = self.state.borrow();
-        state.cut.contains(&(from, to)) || state.cut.contains(&(to, from))
+        let is_cut = state.cut.contains(&(from, to)) || state.cut.contains(&(to, from));
+        is_cut || state.blocked.contains(&(from, to))
     }
 }
 

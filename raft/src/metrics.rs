@@ -4,8 +4,10 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use store::MemberId;
+use tokio::time::Instant;
 
 use crate::consensus::Consensus;
 use crate::types::to_store;
@@ -51,7 +53,23 @@ pub struct RaftMetrics {
     pub is_running: bool,
 }
 
+/// How long unfinished work has been waiting for the disk; zero if there is none.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct DiskWaits {
+    /// The age of the oldest record of the raft log that is not synced.
+    pub log_sync: Duration,
+    /// How long ago the entries that are being applied were handed to the store.
+    pub apply: Duration,
+}
+
 impl Consensus {
+    /// Returns how long unfinished work has been waiting. Does not block, even if the disk hangs.
+    pub fn disk_waits(&self) -> DiskWaits {
+        let age = |since: Option<Instant>| since.map_or(Duration::ZERO, |since| since.elapsed());
+        let apply = *self.core.counters.waiting_since.lock();
+        DiskWaits { log_sync: age(self.core.log.unsynced_since()), apply: age(apply) }
+    }
+
     /// What this member's consensus reports now.
     pub fn metrics(&self) -> RaftMetrics {
         let core = &self.core;

@@ -31,6 +31,7 @@ use crate::blocking::BlockingRunner;
 use crate::convert;
 use crate::digest::Digests;
 use crate::errors::PeerError;
+use crate::leader_link::LeaderLinks;
 use crate::local_identity::LocalIdentity;
 use crate::machine::SnapshotData;
 use crate::outages::Outages;
@@ -56,6 +57,7 @@ pub(crate) struct NetworkContext {
     pub(crate) identity: Arc<LocalIdentity>,
     pub(crate) digests: Arc<Digests>,
     pub(crate) acknowledged: Acknowledgements,
+    pub(crate) links: Arc<LeaderLinks>,
     pub(crate) log_floor: LogFloor,
     pub(crate) outages: Outages,
     pub(crate) blocking: BlockingRunner,
@@ -196,8 +198,8 @@ impl LaneClient {
         call: impl Future<Output = Result<peer::VoteResponse, PeerError>>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let response =
-            self.within(Lane::Heartbeat, answer_max(&option), RPCTypes::Vote, call).await?;
+        let deadline = option.hard_ttl().saturating_sub(Duration::from_millis(1));
+        let response = self.within(Lane::Heartbeat, deadline, RPCTypes::Vote, call).await?;
         convert::vote_response_from_message(&response).map_err(rpc_error)
     }
 
@@ -232,6 +234,7 @@ impl LaneClient {
     }
 
     pub(crate) fn hear(&self, response: &peer::AppendResponse) {
+        self.shared.links.record(self.target(), response);
         if let Some(word) = &response.applied {
             self.shared.digests.heard(MemberId(self.target), word);
         }

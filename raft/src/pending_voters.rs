@@ -18,7 +18,7 @@ use store::MemberId;
 use tokio::time::{Instant, MissedTickBehavior};
 
 use crate::consensus::{Consensus, Core};
-use crate::lifecycle::was_heard;
+use crate::leadership::was_heard;
 use crate::membership::is_pending;
 use crate::membership_change::MemberChange;
 use crate::types::{CoreMetrics, RaftLogId};

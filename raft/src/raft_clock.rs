@@ -20,7 +20,11 @@ use tokio::time::{Instant, MissedTickBehavior};
 use crate::config::{MemberConfig, Timing};
 use crate::consensus::Core;
 use crate::log::LogBacklog;
-use crate::types::TypeConfig;
+use crate::types::{RaftLogId, TypeConfig};
+
+/// In this many election timeouts, every fit voter campaigns twice. An unfit member does campaign
+/// afterwards, because it may be the only one with the newest entries.
+const UNFIT_DELAY_ELECTIONS: u32 = 4;
 
 /// Sends heartbeats while this member leads. One task runs it, until the member stops.
 ///
@@ -88,29 +92,60 @@ impl DiskWatch {
 
 /// Seeks election when no leader was heard for too long. One task runs it, until the member stops.
 pub(crate) async fn campaign(core: Arc<Core>) {
+    let own = core.identity.member_id().0;
     let mut waits = ElectionWaits::new(core.config.timing, core.config.seed);
     let mut heard = Instant::now();
-    let mut wait = waits.first();
+    let (mut wait, mut is_first_wait) = (waits.first(), true);
     loop {
         tokio::select! {
             biased;
             () = core.stopped() => return,
-            () = tokio::time::sleep_until(heard + wait) => {}
+            () = tokio::time::sleep_until(heard + wait + unfit_delay(&core)) => {}
         }
-        let state = core.raft.with_raft_state(|state| (silence(state), state.server_state));
-        let Ok((silence, role)) = state.await else { return };
-        if silence < wait {
+        let state = core.raft.with_raft_state(|state| {
+            (silence(state), state.server_state, state.vote_ref().leader_id.voted_for)
+        });
+        let Ok((silence, role, voted_for)) = state.await else { return };
+        if silence < wait + unfit_delay(&core) {
+            // The short first wait ends when a leader is heard or a candidate gets the vote.
+            if is_first_wait && voted_for != own {
+                (wait, is_first_wait) = (waits.next(), false);
+            }
             heard = Instant::now() - silence;
             continue;
         }
         // A leader never renews its own vote, so it always seems to hear nothing. Its request for
         // an election could be handled just after it has voted for a successor, and depose that
         // successor. On a member that has no vote, the request has no effect.
-        if role != ServerState::Leader && core.raft.trigger().elect(true).await.is_err() {
-            return;
+        if role != ServerState::Leader {
+            *core.campaigned_at.lock() = Some(Instant::now());
+            if core.raft.trigger().elect(true).await.is_err() {
+                return;
+            }
         }
-        (heard, wait) = (Instant::now(), waits.next());
+        (heard, wait, is_first_wait) = (Instant::now(), waits.next(), false);
     }
+}
+
+/// Whether this member rejects a rival's pre-vote in favour of its own, which is on its way.
+///
+/// Two members that grant each other's pre-votes split the vote and wait for another timeout. So if
+/// their logs are equal, only the one with the higher id goes on.
+pub(crate) fn wins_tie(
+    core: &Core,
+    own_log: Option<RaftLogId>,
+    (rival, rival_log): (u64, Option<RaftLogId>),
+) -> bool {
+    // A heartbeat interval is about one round trip.
+    let round_trip = Duration::from_millis(core.config.timing.heartbeat_ms);
+    let is_campaigning = core.campaigned_at.lock().is_some_and(|at| at.elapsed() < round_trip);
+    is_campaigning && own_log == rival_log && core.identity.member_id().0 > rival
+}
+
+/// Returns how much longer than the other voters this member waits before it campaigns.
+fn unfit_delay(core: &Core) -> Duration {
+    let is_unfit = core.is_unfit.load(Ordering::Relaxed);
+    if is_unfit { UNFIT_DELAY_ELECTIONS * core.config.timing.election() } else { Duration::ZERO }
 }
 
 /// How long ago a leader was heard, or a vote was given.

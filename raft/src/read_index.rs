@@ -150,7 +150,11 @@ impl Consensus {
     /// another leader, so there may be a newer leader, for less than an election timeout.
     pub async fn leads_by_lease(&self) -> bool {
         let core = &self.core;
-        if !core.leadership().is_leader {
+        let has_lease = || {
+            let leadership = core.leadership();
+            leadership.is_leader && !core.transfers.may_override_lease(leadership.term)
+        };
+        if !has_lease() {
             return false;
         }
         let committed = match self.sole_voter_commit() {
@@ -161,11 +165,11 @@ impl Consensus {
             },
         };
         // The wait may have been long.
-        core.wait_applied(committed).await.is_ok() && core.leadership().is_leader
+        core.wait_applied(committed).await.is_ok() && has_lease()
     }
 }
 
-/// The commit position of a leader within its lease; `None` during a leadership transfer.
+/// The commit position of a leader within its lease.
 async fn committed_by_lease(core: &Core) -> Option<LogId> {
     if core.log_disk_hangs.load(Ordering::Relaxed) {
         return None;

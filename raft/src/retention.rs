@@ -14,7 +14,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::config::Retention;
-use crate::consensus::Core;
+use crate::consensus::{Consensus, Core};
 
 /// Counts snapshots on their way to peers. Clones share the count.
 #[derive(Clone, Default)]
@@ -101,6 +101,26 @@ impl Growth {
     }
 }
 
+/// While disk space is low, the state is flushed after this many bytes of entries, and no more are
+/// kept. With none kept, a follower that lags by one entry would need a snapshot.
+const LOW_DISK_LOG_BYTES: u64 = 8 << 20;
+
+impl Consensus {
+    /// Keeps the log short while `is_low` is set. A follower that lags then needs a snapshot sooner.
+    pub fn set_disk_low(&self, is_low: bool) {
+        self.core.is_disk_low.store(is_low, Ordering::Relaxed);
+    }
+}
+
+fn current_retention(core: &Core) -> Retention {
+    let mut retention = core.config.retention;
+    if core.is_disk_low.load(Ordering::Relaxed) {
+        retention.flush_bytes = retention.flush_bytes.min(LOW_DISK_LOG_BYTES);
+        retention.keep_bytes = retention.keep_bytes.min(LOW_DISK_LOG_BYTES);
+    }
+    retention
+}
+
 /// Flushes and cuts until the member stops. One task runs it.
 pub(crate) async fn run(core: Arc<Core>) {
     let mut growth = Growth::default();
@@ -124,7 +144,7 @@ pub(crate) async fn run(core: Arc<Core>) {
         let Some(applied) = core.applied_log_id() else { continue };
         remove_stale_part(&core, applied.index).await;
         growth.note(applied.index, bytes);
-        let retention = &core.config.retention;
+        let retention = &current_retention(&core);
         cut(&core, &growth, retention).await;
         let due = bytes - flushed_bytes >= retention.flush_bytes
             || flushed_at.elapsed() >= retention.flush_interval;

@@ -7,7 +7,6 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
 
 use futures::future::join_all;
 use openraft::SnapshotPolicy;
@@ -28,6 +27,7 @@ use crate::errors::StartError;
 use crate::force_guard::ForceGuard;
 use crate::force_new::force_new_cluster;
 use crate::identity::{ClusterId, DataMark, IDENTITY_FILE, Identity};
+use crate::leader_link::{self, LeaderLinks};
 use crate::leadership::{self, Contact, Leadership};
 use crate::local_identity::{KnownPeers, LocalIdentity};
 use crate::log::{self, Drive, LogLimits, LogOwner, RaftLog, RunningLog};
@@ -44,10 +44,11 @@ use crate::removal::{self, Removal};
 use crate::retention::{self, LogFloor, SnapshotsUnderWay};
 use crate::runtime::RaftThread;
 use crate::state_copies::StateCopies;
+use crate::transfer::Transfers;
 use crate::types::Runtime;
 use crate::vote_check::check_vote;
 use crate::waiters::Waiters;
-use crate::{Raft, limits, raft_clock};
+use crate::{Raft, handover, limits, raft_clock};
 
 impl Consensus {
     /// Starts a member, from its data or again.
@@ -132,7 +133,7 @@ async fn start_on(
         check_vote(&log, identity.member_id(), applied).await?;
     }
     guard.record_start()?;
-    let addresses = Addresses::default();
+    let (addresses, links) = (Addresses::default(), Arc::default());
     let network = Network {
         addresses: addresses.clone(),
         transport: Arc::clone(&parts.transport),
@@ -140,19 +141,21 @@ async fn start_on(
             identity: Arc::clone(&identity),
             digests: Arc::clone(&state.digests),
             acknowledged: Acknowledgements::default(),
+            links: Arc::clone(&links),
             log_floor: state.log_floor.clone(),
             outages: Outages::default(),
             blocking,
         }),
     };
-    let machine = Machine::new(state.apply.clone(), state.flusher.clone(), state.copies.clone());
+    let (apply, flusher) = (state.apply.clone(), state.flusher.clone());
+    let machine = Machine::new(apply, flusher, state.copies.clone(), Arc::clone(&state.counters));
     let id = identity.member_id().0;
     let raft_config = Arc::new(core_config(&config)?);
     let raft = Raft::new(id, raft_config, network, log, machine).await;
     let raft = raft.map_err(|error| StartError::Consensus(error.to_string()))?;
     found_cluster(&config, &raft).await?;
     let reader = state.reader.clone();
-    let core = assemble(config, parts, identity, state, raft, running_log, addresses);
+    let core = assemble(config, parts, identity, state, raft, running_log, (addresses, links));
     Ok((Consensus { core }, reader))
 }
 
@@ -298,7 +301,7 @@ fn assemble(
     state: OpenState,
     raft: Raft,
     log: RunningLog,
-    addresses: Addresses,
+    (addresses, links): (Addresses, Arc<LeaderLinks>),
 ) -> Arc<Core> {
     let (admission, log) = (Admission::default(), Arc::new(log));
     let batcher = Batcher::new(
@@ -310,14 +313,8 @@ fn assemble(
     );
     let contact = Arc::new(Contact::default());
     let (leadership_sender, leadership_changes) = watch::channel(Leadership::default());
-    let observe = leadership::observe(
-        raft.metrics(),
-        Arc::clone(&contact),
-        config.timing,
-        Duration::from_millis(config.timing.heartbeat_ms),
-        leadership_sender,
-    );
-    let (stop, _) = watch::channel(false);
+    let observe =
+        leadership::observe(raft.metrics(), Arc::clone(&contact), config.timing, leadership_sender);
     let core = Arc::new(Core {
         next_id: AtomicU64::new(config.seed),
         metrics: raft.metrics(),
@@ -349,9 +346,14 @@ fn assemble(
         runtime: tokio::runtime::Handle::current(),
         leader_calls: OnceLock::new(),
         log_disk_hangs: AtomicBool::new(false),
+        is_unfit: AtomicBool::new(false),
+        is_disk_low: AtomicBool::new(false),
+        campaigned_at: parking_lot::Mutex::new(None),
+        transfers: Transfers::default(),
+        links,
         fault: OnceLock::new(),
         stopping: AtomicBool::new(false),
-        stop,
+        stop: watch::Sender::new(false),
         thread: parking_lot::Mutex::new(None),
         config,
     });
@@ -365,6 +367,8 @@ fn assemble(
 fn start_tasks(core: &Arc<Core>) {
     tokio::spawn(raft_clock::beat(Arc::clone(core)));
     tokio::spawn(raft_clock::campaign(Arc::clone(core)));
+    tokio::spawn(leader_link::run(Arc::clone(core)));
+    tokio::spawn(handover::run(Arc::clone(core)));
     tokio::spawn(core.read_index.clone().run(Arc::clone(core)));
     tokio::spawn(retention::run(Arc::clone(core)));
     tokio::spawn(removal::watch_for_removal(Arc::clone(core)));

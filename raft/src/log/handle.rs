@@ -12,6 +12,7 @@ use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
+use tokio::time::Instant;
 
 use super::backlog::LogBacklog;
 use super::entry::LogEntry;
@@ -67,6 +68,10 @@ struct SharedLog<E> {
 struct Front<E> {
     state: LogState<E>,
     queue: Vec<PendingRecord<E>>,
+    /// When the oldest record in `queue` was queued.
+    queued_since: Option<Instant>,
+    /// The same for the records that the driver has taken and not yet synced.
+    writing_since: Option<Instant>,
     /// Whether the commit position still has to be recorded.
     owes_commit: bool,
     done: Vec<SyncCallback>,
@@ -102,6 +107,8 @@ impl<E: LogEntry> Log<E> {
         let front = Front {
             state: recovered.state,
             queue: Vec::new(),
+            queued_since: None,
+            writing_since: None,
             owes_commit: false,
             done: Vec::new(),
             failed: None,
@@ -136,7 +143,7 @@ impl<E: LogEntry> Log<E> {
             }
             self.shared.backlog.add(entry.bytes());
             front.state.push(entry.clone());
-            front.queue.push(PendingRecord::Entry(entry));
+            front.enqueue(PendingRecord::Entry(entry));
         }
         front.done.push(done);
         drop(front);
@@ -195,7 +202,7 @@ impl<E: LogEntry> Log<E> {
         let mut front = self.shared.front();
         front.check()?;
         change(&mut front.state);
-        front.queue.push(record);
+        front.enqueue(record);
         front.done.extend(done);
         drop(front);
         self.shared.wake.notify();
@@ -298,6 +305,12 @@ impl<E: LogEntry> Log<E> {
         &self.shared.backlog
     }
 
+    /// Returns when the oldest record that is not synced was queued.
+    pub(crate) fn unsynced_since(&self) -> Option<Instant> {
+        let front = self.shared.front();
+        front.writing_since.or(front.queued_since)
+    }
+
     /// Ends the log: what is queued is written and synced, then the driver returns.
     pub fn close(&self) {
         self.shared.front().closing = true;
@@ -312,6 +325,11 @@ impl<E> SharedLog<E> {
 }
 
 impl<E> Front<E> {
+    fn enqueue(&mut self, record: PendingRecord<E>) {
+        self.queued_since.get_or_insert_with(Instant::now);
+        self.queue.push(record);
+    }
+
     fn check(&self) -> io::Result<()> {
         match &self.failed {
             Some(error) => Err(io::Error::other(error.clone())),
@@ -351,6 +369,7 @@ impl<E: LogEntry> Driver<E> {
         let queue = {
             let mut front = self.shared.front();
             self.in_flight = std::mem::take(&mut front.done);
+            front.writing_since = front.queued_since.take();
             let mut queue = std::mem::take(&mut front.queue);
             queue.extend(front.take_commit());
             queue
@@ -381,6 +400,7 @@ impl<E: LogEntry> Driver<E> {
         for (position, place) in placed {
             front.state.placed(position, place);
         }
+        front.writing_since = None;
         front.state.trim();
         let first_live = front.state.first_segment();
         drop(front);

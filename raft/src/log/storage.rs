@@ -87,6 +87,11 @@ impl RunningLog {
         self.log.backlog()
     }
 
+    /// Returns when the oldest record that is not synced was queued.
+    pub(crate) fn unsynced_since(&self) -> Option<tokio::time::Instant> {
+        self.log.unsynced_since()
+    }
+
     /// How long syncs took so far.
     #[must_use]
     pub fn latency(&self) -> &SyncLatency {

@@ -1,6 +1,8 @@
 //! One member alone: it leads at once, keeps what it answered, and comes back as it was.
 
-use crate::cluster::{TestCluster, eventually};
+use std::time::Duration;
+
+use crate::cluster::{TestCluster, eventually, passes};
 
 #[tokio::test(start_paused = true)]
 async fn a_sole_voter_leads_at_once_and_answers() {
@@ -78,4 +80,19 @@ async fn state_is_flushed_and_the_log_is_cut_below_it() {
     cluster.kill(0).await;
     cluster.start(0).await.expect("the member starts again");
     assert_eq!(cluster.get(0, "key199").await.as_deref(), Some("value"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_log_is_kept_short_while_disk_space_is_low() {
+    let cluster = TestCluster::started(1).await;
+    let value = "x".repeat(1 << 20);
+    for _ in 0..12 {
+        cluster.put(0, "key", &value).await.expect("the write is accepted");
+    }
+    passes(Duration::from_secs(2)).await;
+    let consensus = cluster.consensus(0);
+    assert_eq!(consensus.metrics().cut_index, 0);
+    consensus.set_disk_low(true);
+    passes(Duration::from_secs(2)).await;
+    assert!(consensus.metrics().cut_index > 0);
 }

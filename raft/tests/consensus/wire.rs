@@ -36,6 +36,7 @@ struct WireState {
     alters_at: Option<u64>,
     /// Calls that bring a snapshot or offer one, answered or not.
     snapshot_calls: u64,
+    pre_votes: u64,
     /// Who gets the log slowly, and how slowly, in bytes a second.
     narrow: Option<(MemberId, u64)>,
 }
@@ -137,6 +138,11 @@ impl TestWire {
         self.state.lock().snapshot_calls
     }
 
+    /// How many pre-votes were requested so far.
+    pub(crate) fn pre_votes(&self) -> u64 {
+        self.state.lock().pre_votes
+    }
+
     /// The transfers so far, without the offers before them.
     pub(crate) fn sent(&self) -> Vec<TransferRecord> {
         self.state.lock().sent.clone()
@@ -225,11 +231,21 @@ impl PeerHandler for WatchedPeer {
     forward! {
         heartbeat: AppendRequest => AppendResponse;
         vote: VoteRequest => VoteResponse;
-        pre_vote: VoteRequest => VoteResponse;
         transfer_leader: TransferLeaderRequest => TransferLeaderResponse;
         propose: ProposeRequest => ProposeResponse;
         read_index: ReadIndexRequest => ReadIndexResponse;
         ask_leader: AskLeaderRequest => AskLeaderResponse;
+    }
+
+    fn pre_vote(&self, request: peer::VoteRequest) -> PeerAnswer<'_, peer::VoteResponse> {
+        self.state.lock().pre_votes += 1;
+        async move {
+            travel(&self.distance).await;
+            let response = self.inner.pre_vote(request).await;
+            travel(&self.distance).await;
+            response
+        }
+        .boxed()
     }
 
     fn hello(&self, request: peer::HelloRequest) -> PeerAnswer<'_, peer::HelloResponse> {

@@ -1,0 +1,103 @@
+//! Partitions in which members can call each other in one direction only.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::cluster::{TestCluster, eventually, passes};
+
+const ELECTION: Duration = Duration::from_secs(1);
+
+/// Returns the leader and the followers.
+async fn roles(cluster: &TestCluster) -> (usize, Vec<usize>) {
+    let leader = cluster.leader().await;
+    (leader, cluster.running().filter(|member| *member != leader).collect())
+}
+
+fn block_calls(cluster: &TestCluster, callers: &[usize], to: usize) {
+    for from in callers {
+        cluster.network.block_calls(cluster.nodes[*from].id, cluster.nodes[to].id);
+    }
+}
+
+/// Asserts that `members` serve within five election timeouts, and then keep their leader.
+async fn assert_serving(cluster: &TestCluster, members: &[usize]) {
+    let began = Instant::now();
+    for member in members {
+        cluster.put(*member, "key", "value").await.expect("the write is accepted");
+        assert_eq!(cluster.get(*member, "key").await.as_deref(), Some("value"));
+    }
+    assert!(began.elapsed() <= 5 * ELECTION, "{:?}", began.elapsed());
+    let leadership = cluster.consensus(members[0]).leadership();
+    passes(20 * ELECTION).await;
+    assert_eq!(cluster.consensus(members[0]).leadership(), leadership);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_followers_serve_when_the_leaders_peer_port_is_closed() {
+    for size in [3, 5] {
+        let cluster = TestCluster::settled(size).await;
+        let (leader, followers) = roles(&cluster).await;
+        block_calls(&cluster, &followers, leader);
+        assert_serving(&cluster, &followers).await;
+        cluster.network.mend_all();
+        cluster.assert_alike().await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_majority_serves_when_the_leader_is_left_with_a_minority() {
+    let mut cluster = TestCluster::settled(5).await;
+    let (leader, followers) = roles(&cluster).await;
+    cluster.kill(followers[3]).await;
+    block_calls(&cluster, &followers[..2], leader);
+    assert_serving(&cluster, &followers[..3]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_followers_serve_when_the_leader_reaches_only_one_and_neither_reaches_it() {
+    let cluster = TestCluster::settled(3).await;
+    let (leader, followers) = roles(&cluster).await;
+    block_calls(&cluster, &followers, leader);
+    block_calls(&cluster, &[leader], followers[0]);
+    assert_serving(&cluster, &followers).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_leader_stays_when_one_follower_cannot_call_it() {
+    let mut cluster = TestCluster::settled(3).await;
+    let (leader, followers) = roles(&cluster).await;
+    let before = cluster.consensus(leader).leadership();
+    block_calls(&cluster, &followers[..1], leader);
+    assert_serving(&cluster, &[leader, followers[1]]).await;
+    // The remaining follower could not win an election.
+    cluster.kill(followers[1]).await;
+    assert_serving(&cluster, &[leader]).await;
+    assert_eq!(cluster.consensus(leader).leadership(), before);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_leader_stays_when_its_port_is_closed_for_a_moment() {
+    let cluster = TestCluster::settled(3).await;
+    let (leader, followers) = roles(&cluster).await;
+    let before = cluster.consensus(leader).leadership();
+    for _ in 0..10 {
+        block_calls(&cluster, &followers, leader);
+        passes(ELECTION).await;
+        cluster.network.mend_all();
+        passes(ELECTION).await;
+    }
+    assert_eq!(cluster.consensus(leader).leadership(), before);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_followers_serve_when_the_leader_cannot_call_them() {
+    let cluster = TestCluster::settled(3).await;
+    let (leader, followers) = roles(&cluster).await;
+    for follower in &followers {
+        block_calls(&cluster, &[leader], *follower);
+    }
+    let leads = |member: &&usize| cluster.consensus(**member).leadership().is_leader;
+    eventually("another leader", || followers.iter().find(leads)).await;
+    assert_serving(&cluster, &followers).await;
+}
