@@ -1,4 +1,5 @@
-//! Forwards each applied batch to the watch hub, the lease timer and the token cache.
+//! Forwards each applied batch to the watch hub, the lease timer and the token cache, and runs the
+//! task that reads history for the hub.
 //!
 //! Invariant: no event is lost between the start of consensus and the opening of the hub: the hub
 //! begins at the reader's revision, and publishing waits while it opens.
@@ -8,13 +9,14 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use store::{AppliedBatch, Reader, Revision};
+use store::{AppliedBatch, Reader, Revision, StorageError};
 use tokio::sync::watch as channel;
 use watch::Hub;
 
 use crate::auth::SimpleTokens;
 use crate::clock::Clock;
 use crate::lease::LeaseExpiry;
+use crate::member::Member;
 use crate::metrics::counts::AppliedCounts;
 use crate::tuning::Tuning;
 
@@ -116,5 +118,24 @@ impl raft::Publisher for MemberPublisher {
         self.tokens.forget_all();
         self.auth_changed();
         self.with_hub(|hub| hub.installed(revision));
+    }
+}
+
+/// Reads history for the watchers that are behind, off the serving threads, until the member stops.
+pub(crate) async fn scan_history(member: Arc<Member>) {
+    let mut stopped = member.stopped();
+    loop {
+        tokio::select! {
+            biased;
+            _ = stopped.wait_for(|stopped| *stopped) => return,
+            () = member.hub().wait_for_scans() => {}
+        }
+        let hub = member.hub().clone();
+        let step = member.read_blocking(move |_| Ok::<_, StorageError>(hub.scan_step()));
+        if let Err(error) = step.await {
+            tracing::warn!(%error, "failed to read history for watchers; their streams end");
+        }
+        // In a simulation the step runs in place, and other tasks must get their turn.
+        tokio::task::yield_now().await;
     }
 }

@@ -6,6 +6,7 @@
 //! into what the batch is accounted for, or a small event of a large value would outgrow every
 //! bound. What a batch holds alive is its own: events are cloned out of their revision.
 
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use proto::mvccpb::event::EventType;
@@ -29,6 +30,8 @@ pub(crate) struct EventBatch {
     pub(crate) events: usize,
     /// What queues account for it. *Units*: bytes.
     pub(crate) weight_bytes: usize,
+    /// How many queues hold it.
+    holders: AtomicUsize,
     body: Body,
 }
 
@@ -39,6 +42,19 @@ enum Body {
 }
 
 impl EventBatch {
+    /// Records that a queue holds this batch. Returns the bytes that this adds to the hub's memory:
+    /// the events count only for the first queue.
+    pub(crate) fn hold(&self) -> usize {
+        let is_first = self.holders.fetch_add(1, Ordering::AcqRel) == 0;
+        if is_first { self.weight_bytes } else { BATCH_OVERHEAD_BYTES }
+    }
+
+    /// Reverses [`EventBatch::hold`]. Returns the bytes that this frees.
+    pub(crate) fn release(&self) -> usize {
+        let is_last = self.holders.fetch_sub(1, Ordering::AcqRel) == 1;
+        if is_last { self.weight_bytes } else { BATCH_OVERHEAD_BYTES }
+    }
+
     /// Whether its size is known: previous values are read late, and may be large.
     pub(crate) fn is_encoded(&self) -> bool {
         matches!(self.body, Body::Encoded(_))
@@ -152,6 +168,7 @@ impl<'a> Encoder<'a> {
             last: self.revisions[last as usize].revision,
             events: picks.len(),
             weight_bytes: bytes + BATCH_OVERHEAD_BYTES,
+            holders: AtomicUsize::new(0),
             body,
         }
     }

@@ -1,18 +1,19 @@
-//! One round of reading history for the watchers of a stream that are behind.
+//! One round of catching up for the watchers of a stream that are behind.
 //!
-//! A round takes the watcher that waited longest and others that stand within one read of it, reads
-//! once, and gives each what it wants. Those that are within one read of the published revision are
-//! made live *before* the read, so that what is published meanwhile is queued for them and a fast
-//! writer cannot outrun them; the answers of the round go out before anything queued.
+//! A round takes the watcher that has waited longest and others that are not farther behind, and
+//! submits one scan for all of them. When the scan has finished, the round gives each watcher its
+//! events. Watchers near the published revision are made live *before* the scan, so that new events
+//! are queued for them and a fast writer cannot outrun them.
 //!
-//! Invariants: a round reads at most `catch_up_revisions_max` revisions once, and makes at most
-//! about `catch_up_bytes_max` bytes of answers; a watcher it does not finish stays behind at the
-//! first revision it has not got. No lock is held while history is read.
+//! Invariants: a stream has at most one open round. While a round whose watchers were made live is
+//! open, nothing leaves the stream's queue. A round makes about `catch_up_bytes_max` bytes of
+//! responses at most; a watcher that it does not finish stays behind at its first missing revision.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-use store::{EventLimits, ReadError, Revision, RevisionEvents};
+use store::{ReadError, Revision, RevisionEvents};
+use tokio::sync::oneshot;
 
 use crate::batch::{Encoder, EventBatch, Pick};
 use crate::index::SpanIndex;
@@ -20,6 +21,7 @@ use crate::interest::Interest;
 use crate::interval::GroupSlot;
 use crate::output::WatchOutput;
 use crate::response;
+use crate::scan::{ScanOutcome, ScanResult};
 use crate::stream::StreamState;
 use crate::watcher::{Mode, Serial};
 
@@ -48,24 +50,50 @@ struct Round {
     joined: bool,
 }
 
+/// A round that waits for its scan.
+pub(crate) struct OpenRound {
+    round: Round,
+    pub(crate) scan: oneshot::Receiver<ScanOutcome>,
+}
+
+impl OpenRound {
+    /// Returns whether the queue may hold events that must follow those of this round.
+    pub(crate) fn blocks_queue(&self) -> bool {
+        self.round.joined
+    }
+}
+
 /// Watchers of one interest that stand at one revision, by their places in the round. The first of
 /// them has the round's longest-waiting watcher.
 type Cohorts = BTreeMap<(usize, Revision), Vec<usize>>;
 
 impl WatchOutput {
-    /// Serves some of the watchers that are behind.
+    /// Opens a round for some of the watchers that are behind.
+    pub(crate) fn open_round(&mut self) {
+        let Some(round) = self.begin_round() else { return };
+        let from = round.served[0].next;
+        if from > round.target {
+            return self.end_round(&round);
+        }
+        let scan = self.shared.scanner.submit(round.cohorts().0, from, round.target);
+        self.round = Some(OpenRound { round, scan });
+    }
+
+    /// Closes the open round with the result of its scan.
     ///
     /// *Errors*: this member's storage failed.
-    pub(crate) fn catch_up(&mut self) -> Result<(), ReadError> {
-        let Some(mut round) = self.begin_round() else { return Ok(()) };
-        match self.read(&round) {
-            Ok(Some((revisions, covered))) => self.serve(&mut round, &revisions, covered)?,
-            Ok(None) => round.finish_all(),
-            // Compacted since the round began: the next one finds out who is concerned.
-            Err(ReadError::Compacted { .. }) => {}
-            Err(error) => return Err(error),
-        }
+    pub(crate) fn close_round(&mut self, scanned: &ScanResult) -> Result<(), ReadError> {
+        let Some(OpenRound { mut round, .. }) = self.round.take() else { return Ok(()) };
+        // A watcher may have been canceled meanwhile, and its id may belong to another watcher.
+        let state = self.stream.state.lock();
+        round.served.retain(|one| {
+            state.watchers.get(&one.id).is_some_and(|watcher| watcher.serial == one.serial)
+        });
+        drop(state);
+        self.serve(&mut round, &scanned.revisions, scanned.covered)?;
         self.end_round(&round);
+        self.scanned_to =
+            (!round.joined && scanned.covered >= round.target).then_some(round.target);
         Ok(())
     }
 
@@ -90,37 +118,22 @@ impl WatchOutput {
                 self.ready.push_back(response::compacted(id, compacted));
                 continue;
             }
-            let leader = served.first().map_or(next, |leader| leader.next);
-            if next < leader || next.0 - leader.0 >= span {
+            if served.first().is_some_and(|leader| next < leader.next) {
                 state.behind.push_back((id, serial));
                 continue;
             }
             served.extend(RoundWatcher::of(&state, id, next));
         }
         let leader = served.first()?.next;
-        let joined = target.0 - leader.0 < span;
+        // These watchers lack only what was written during their last round, however much it is.
+        let resumed = self.scanned_to.take().is_some_and(|scanned_to| leader > scanned_to);
+        let joined = resumed || target.0 - leader.0 < span;
         if joined {
             for one in &served {
                 registry.go_live(&stream, &mut state, one.id, Revision(target.0 + 1));
             }
         }
         Some(Round { served, target, joined })
-    }
-
-    /// The events from the round's first revision on, and the last revision that they cover.
-    /// `None` when there is nothing to read.
-    fn read(&self, round: &Round) -> Result<Option<(Vec<RevisionEvents>, Revision)>, ReadError> {
-        let from = round.served[0].next;
-        if from > round.target {
-            return Ok(None);
-        }
-        let limits = EventLimits {
-            revisions_max: self.shared.limits.catch_up_revisions_max,
-            bytes_max: self.shared.limits.catch_up_bytes_max,
-        };
-        let revisions = self.shared.history.events(from, round.target, limits)?;
-        let covered = revisions.last().map_or(round.target, |last| last.revision);
-        Ok(Some((revisions, covered)))
     }
 
     fn serve(
@@ -135,14 +148,19 @@ impl WatchOutput {
         let mut encoder = Encoder::new(revisions, shared.limits.response_bytes_max);
         let mut bytes = 0;
         for ((interest, next), places) in cohorts {
-            if bytes >= shared.limits.catch_up_bytes_max {
-                break;
-            }
             let due = revisions.partition_point(|revision| revision.revision < next) as u32;
             let skipped = picks[interest].partition_point(|pick| pick.0 < due);
-            let batches = encoder.batches(&picks[interest][skipped..], interests[interest].prev_kv);
-            let reached =
-                self.serve_cohort(round, &places, &batches, &mut bytes)?.unwrap_or(covered);
+            let picks = &picks[interest][skipped..];
+            let reached = match picks.first() {
+                // The cohort at least keeps the distance that the scan has covered for it.
+                Some(first) if bytes >= shared.limits.catch_up_bytes_max => {
+                    Revision(revisions[first.0 as usize].revision.0 - 1)
+                }
+                _ => {
+                    let batches = encoder.batches(picks, interests[interest].prev_kv);
+                    self.serve_cohort(round, &places, &batches, &mut bytes)?.unwrap_or(covered)
+                }
+            };
             for place in places {
                 let one = &mut round.served[place];
                 one.reached = one.reached.max(reached);
@@ -181,7 +199,10 @@ impl WatchOutput {
         let mut registry = self.shared.registry.lock();
         let mut state = self.stream.state.lock();
         let mut demoted = false;
-        for one in &round.served {
+        // Order: watchers that the scan did not reach lead the next round.
+        let (advanced, waiting): (Vec<_>, Vec<_>) =
+            round.served.iter().partition(|one| one.reached >= one.next);
+        for one in waiting.into_iter().chain(advanced) {
             let finished = round.joined && one.reached >= round.target;
             let Some(watcher) = state.watchers.get_mut(&one.id) else { continue };
             if watcher.serial != one.serial {
@@ -225,10 +246,6 @@ impl RoundWatcher {
 }
 
 impl Round {
-    fn finish_all(&mut self) {
-        self.served.iter_mut().for_each(|one| one.reached = self.target);
-    }
-
     fn cohorts(&self) -> (Vec<Arc<Interest>>, Cohorts) {
         let (mut interests, mut cohorts) = (Vec::new(), Cohorts::new());
         let mut places: HashMap<&Interest, usize> = HashMap::new();

@@ -16,7 +16,7 @@ pub struct Counters {
     pub slow_watchers: u64,
     /// Events in the streams' queues (shared ones count for each stream).
     pub pending_events: u64,
-    /// *Units*: bytes that the queues are accounted for (shared ones count for each stream).
+    /// *Units*: bytes that the queues are accounted for (shared events count once).
     pub pending_bytes: u64,
     /// Events handed to watchers so far.
     pub events_total: u64,

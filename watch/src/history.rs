@@ -1,7 +1,7 @@
 //! What the hub asks of the state: revisions, past events, past values.
 //!
-//! Invariant: whatever was given to [`crate::Hub::publish`] is visible here before. Reads are made
-//! by the clients' tasks and are small: [`crate::Limits`] bounds the revisions and bytes of one.
+//! Invariant: whatever was given to [`crate::Hub::publish`] is visible here before. Reads are
+//! small: [`crate::Limits`] bounds the revisions and bytes of one.
 
 use bytes::Bytes;
 use store::{EventLimits, ReadError, Reader, Revision, RevisionEvents};

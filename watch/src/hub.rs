@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use store::{Revision, RevisionEvents};
+use store::{EventLimits, Revision, RevisionEvents};
 
 use crate::batch::Encoder;
 use crate::control::WatchControl;
@@ -24,6 +24,7 @@ use crate::limits::{CLOSE_SLICE, Limits};
 use crate::output::WatchOutput;
 use crate::queue::Item;
 use crate::response;
+use crate::scan::Scanner;
 use crate::stream::{Push, Stream, StreamId, StreamState};
 use crate::watcher::{Mode, Recheck, Serial, Watcher};
 
@@ -39,6 +40,7 @@ pub(crate) struct SharedHub {
     pub(crate) limits: Limits,
     pub(crate) counters: Arc<counters::Live>,
     pub(crate) registry: Mutex<Registry>,
+    pub(crate) scanner: Scanner,
 }
 
 /// What the hub's lock guards.
@@ -71,6 +73,7 @@ impl Hub {
                 limits,
                 counters,
                 registry: Mutex::new(registry),
+                scanner: Scanner::default(),
             }),
         }
     }
@@ -126,6 +129,24 @@ impl Hub {
         self.shared.counters.streams.add(1);
         let control = WatchControl::new(Arc::clone(&self.shared), Arc::clone(&stream));
         (control, WatchOutput::new(Arc::clone(&self.shared), stream))
+    }
+
+    /// Waits until a stream needs history. One task calls this and [`Hub::scan_step`] in a loop;
+    /// without that task, watchers that are behind stay behind.
+    pub async fn wait_for_scans(&self) {
+        self.shared.scanner.wait().await;
+    }
+
+    /// Makes one bounded read of history, shared by the streams that are behind. Returns false if
+    /// no stream was waiting.
+    ///
+    /// *Blocking*: reads the disk, so do not call it on a thread that serves clients.
+    pub fn scan_step(&self) -> bool {
+        let limits = EventLimits {
+            revisions_max: self.shared.limits.catch_up_revisions_max,
+            bytes_max: self.shared.limits.catch_up_bytes_max,
+        };
+        self.shared.scanner.step(&*self.shared.history, limits)
     }
 
     /// The revision up to which events were published.

@@ -39,7 +39,7 @@ pub(crate) enum Span {
 }
 
 impl Span {
-    #[cfg(test)]
+    /// Returns whether the key is one of these keys.
     pub(crate) fn contains(&self, key: &[u8]) -> bool {
         match self {
             Span::Key(own) => own == key,

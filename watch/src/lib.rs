@@ -4,7 +4,9 @@
 //! ```text
 //!  apply task ── Hub::publish ──► groups (interval index) ──► one bounded queue per stream
 //!                                                                   │
-//!  client task ◄── WatchOutput::next ◄── queue, or History when the stream is behind
+//!  client task ◄── WatchOutput::next ◄──────────────────────────────┘
+//!                        ▲ when behind
+//!  scan task ──── Hub::scan_step: one read of History for all streams
 //! ```
 //!
 //! Invariants
@@ -12,7 +14,7 @@
 //!   events of a revision arrive together (in one answer, or in fragments of one).
 //! - Published ≤ applied: [`Hub::publish`] asserts that [`History`] already shows the revision.
 //! - Publishing waits for no client: it encodes, pushes onto bounded queues and wakes. A full queue
-//!   is emptied and its watchers read [`History`] from where they were, in their client's own task.
+//!   is emptied and its watchers get the missing events from [`History`].
 //! - A watcher is exactly one of: *live* (its group pushes to its stream's queue), *behind* (reads
 //!   history; nothing of it is queued), *future* (its start is not reached; nothing is queued).
 //! - Progress is said in the same queue as events, and only while all it speaks for are live.
@@ -37,6 +39,7 @@ mod limits;
 mod output;
 mod queue;
 mod response;
+mod scan;
 mod stream;
 mod watcher;
 

@@ -2,7 +2,7 @@
 //!
 //! Invariant: whatever clients do, a stream holds at most `queue_bytes_max` of queued events (or
 //! one batch, when that alone is larger), `control_responses_max` answers to requests, and one
-//! round's worth of answers being handed out.
+//! round's worth of history and of responses.
 
 /// What a hub and its streams may hold and do in one go.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -14,14 +14,14 @@ pub struct Limits {
     pub queue_bytes_max: usize,
     /// Queued batches of events and periodic progress per stream; beyond it as above.
     pub queue_items_max: usize,
-    /// *Units*: bytes queued over all streams (shared bytes count for each). Beyond it, a stream
+    /// *Units*: bytes queued over all streams (shared events count once). Beyond it, a stream
     /// that does not keep up falls behind although its own queue has room.
     pub hub_queue_bytes_max: usize,
     /// Answers to requests that wait for a client to read; beyond it, its requests wait.
     pub control_responses_max: usize,
-    /// Revisions read from history in one round. Source: etcd sends at most 1000 in one answer.
+    /// Revisions of one read of history, and of one round. Source: etcd sends at most 1000 at once.
     pub catch_up_revisions_max: usize,
-    /// *Units*: bytes read from history, and made into answers, in one round.
+    /// *Units*: bytes of one read of history, and of the responses of one round.
     pub catch_up_bytes_max: usize,
     /// Watchers of one stream that share a round.
     pub catch_up_watchers_max: usize,
@@ -51,7 +51,11 @@ pub(crate) const DELETES_WITH_PREVIOUS_MAX: usize = 32;
 /// turn.
 pub(crate) const CLOSE_SLICE: usize = 256;
 
-const QUEUE_BYTES_DEFAULT: usize = 2 * MIB;
+/// Reads after which a scan returns what it has found, so that the other watchers of its stream get
+/// a round.
+pub(crate) const SCAN_READS_MAX: usize = 64;
+
+const QUEUE_BYTES_DEFAULT: usize = 128 * MIB;
 const RESPONSE_BYTES_DEFAULT: usize = MIB;
 const FRAGMENT_BYTES_DEFAULT: usize = 2 * MIB;
 
@@ -74,14 +78,14 @@ impl Limits {
 impl Default for Limits {
     fn default() -> Self {
         Self {
-            watchers_per_stream_max: 100_000,
+            watchers_per_stream_max: 1_000_000,
             queue_bytes_max: QUEUE_BYTES_DEFAULT,
-            queue_items_max: 16 * 1024,
+            queue_items_max: 128 * 1024,
             hub_queue_bytes_max: 512 * MIB,
             control_responses_max: 1024,
             catch_up_revisions_max: 1000,
             catch_up_bytes_max: MIB,
-            catch_up_watchers_max: 256,
+            catch_up_watchers_max: 4096,
             response_bytes_max: RESPONSE_BYTES_DEFAULT,
             fragment_bytes_max: FRAGMENT_BYTES_DEFAULT,
         }

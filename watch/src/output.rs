@@ -13,14 +13,17 @@ use std::sync::Arc;
 use std::task::Poll;
 
 use proto::spliced::{EncodedEvents, EncodedEventsBuilder, WatchResponse};
-use store::{ReadError, Revision};
+use store::{ReadError, Revision, StorageError};
+use tokio::sync::oneshot::error::TryRecvError;
 
 use crate::batch::EventBatch;
+use crate::catch_up::OpenRound;
 use crate::fragment::fragments;
 use crate::history::History;
 use crate::hub::SharedHub;
 use crate::response;
-use crate::stream::{OutputStep, Stream};
+use crate::scan::ScanOutcome;
+use crate::stream::{OutputStep, Stream, Turn};
 
 /// What an answer may hold besides its events: header, id and flags. *Units*: bytes.
 const ENVELOPE_BYTES_MAX: usize = 64;
@@ -30,13 +33,17 @@ pub struct WatchOutput {
     pub(crate) shared: Arc<SharedHub>,
     pub(crate) stream: Arc<Stream>,
     pub(crate) ready: VecDeque<WatchResponse>,
-    history_first: bool,
-    failure: Option<ReadError>,
+    pub(crate) round: Option<OpenRound>,
+    /// The target of the last round, if its scan got there and its watchers are still behind.
+    pub(crate) scanned_to: Option<Revision>,
+    turn: Turn,
+    failure: Option<Arc<ReadError>>,
 }
 
 impl WatchOutput {
     pub(crate) fn new(shared: Arc<SharedHub>, stream: Arc<Stream>) -> Self {
-        Self { shared, stream, ready: VecDeque::new(), history_first: false, failure: None }
+        let (ready, turn) = (VecDeque::new(), Turn::QueueFirst);
+        Self { shared, stream, ready, round: None, scanned_to: None, turn, failure: None }
     }
 
     /// The next answer of those that came together with the last one.
@@ -47,7 +54,7 @@ impl WatchOutput {
     /// The next answer; waits for one. `None` when history could not be read: see
     /// [`WatchOutput::failure`].
     ///
-    /// *Blocking*: reads history in this task, at most one bounded read between two yields.
+    /// *Blocking*: reads only previous values in this task; [`crate::Hub::scan_step`] reads events.
     /// *Cancellation*: dropping the future loses nothing.
     pub async fn next(&mut self) -> Option<WatchResponse> {
         loop {
@@ -57,28 +64,61 @@ impl WatchOutput {
             if self.failure.is_some() {
                 return None;
             }
-            let step = {
-                let response_bytes_max = self.shared.limits.response_bytes_max;
-                self.stream.state.lock().step(self.history_first, response_bytes_max)
-            };
-            self.history_first = !matches!(step, OutputStep::CatchUp);
-            match step {
-                OutputStep::Answer(answer) => return Some(answer),
-                OutputStep::Deliver(targets, batches) => self.deliver(&targets, &batches),
-                OutputStep::CatchUp => {
-                    self.catch_up().unwrap_or_else(|error| self.failure = Some(error));
-                    if self.ready.is_empty() {
-                        yield_once().await;
+            match self.round.as_mut().map(|round| round.scan.try_recv()) {
+                Some(Ok(outcome)) => self.finish_scan(Some(outcome)),
+                Some(Err(TryRecvError::Closed)) => self.finish_scan(None),
+                Some(Err(TryRecvError::Empty)) | None => match self.next_step() {
+                    OutputStep::Answer(answer) => return Some(answer),
+                    OutputStep::Deliver(targets, batches) => self.deliver(&targets, &batches),
+                    OutputStep::CatchUp => {
+                        self.open_round();
+                        if self.ready.is_empty() && self.round.is_none() {
+                            yield_once().await;
+                        }
                     }
-                }
-                OutputStep::Nothing => self.stream.wake.notified().await,
+                    OutputStep::Nothing => self.wait().await,
+                },
             }
         }
     }
 
+    fn next_step(&mut self) -> OutputStep {
+        let turn = match &self.round {
+            Some(round) if round.blocks_queue() => return OutputStep::Nothing,
+            Some(_) => Turn::QueueOnly,
+            None => self.turn,
+        };
+        let step = self.stream.state.lock().step(turn, self.shared.limits.response_bytes_max);
+        self.turn = match step {
+            OutputStep::CatchUp => Turn::QueueFirst,
+            _ => Turn::HistoryFirst,
+        };
+        step
+    }
+
+    /// Waits until the queue has changed or the open round's scan has finished.
+    async fn wait(&mut self) {
+        let Some(round) = &mut self.round else { return self.stream.wake.notified().await };
+        let outcome = tokio::select! {
+            biased;
+            outcome = &mut round.scan => outcome.ok(),
+            () = self.stream.wake.notified() => return,
+        };
+        self.finish_scan(outcome);
+    }
+
+    /// Closes the open round. The outcome is missing if the step that held the scan panicked.
+    fn finish_scan(&mut self, outcome: Option<ScanOutcome>) {
+        self.failure = match outcome {
+            Some(Ok(scanned)) => self.close_round(&scanned).err().map(Arc::new),
+            Some(Err(error)) => Some(error),
+            None => Some(Arc::new(StorageError::Engine("a read did not complete".into()).into())),
+        };
+    }
+
     /// Why [`WatchOutput::next`] ended: this member's storage failed, another one may serve.
     pub fn failure(&self) -> Option<&ReadError> {
-        self.failure.as_ref()
+        self.failure.as_deref()
     }
 
     fn deliver(&mut self, targets: &[(i64, bool)], batches: &[Arc<EventBatch>]) {
@@ -91,7 +131,7 @@ impl WatchOutput {
                 let events: usize = batches.iter().map(|batch| batch.events).sum();
                 self.shared.counters.events_total.add(events * targets.len());
             }
-            Err(error) => self.failure = Some(error),
+            Err(error) => self.failure = Some(Arc::new(error)),
         }
     }
 

@@ -77,7 +77,9 @@ impl Queue {
         self.counted += weight.items;
         self.bytes += weight.bytes;
         self.counters.pending_events.add(weight.events);
-        self.counters.pending_bytes.add(weight.bytes);
+        if let Item::Events(_, batch) = &item {
+            self.counters.pending_bytes.add(batch.hold());
+        }
         self.items.push_back(item);
         self.items.len() == 1
     }
@@ -124,7 +126,9 @@ impl Queue {
         self.counted -= weight.items;
         self.bytes -= weight.bytes;
         self.counters.pending_events.sub(weight.events);
-        self.counters.pending_bytes.sub(weight.bytes);
+        if let Item::Events(_, batch) = item {
+            self.counters.pending_bytes.sub(batch.release());
+        }
         if item.answers_request() {
             self.requests.add_permits(1);
         }
@@ -147,8 +151,6 @@ impl Queue {
 
 impl Drop for Queue {
     fn drop(&mut self) {
-        self.counters.pending_bytes.sub(self.bytes);
-        let events: usize = self.items.iter().map(|item| item.weight().events).sum();
-        self.counters.pending_events.sub(events);
+        while self.pop().is_some() {}
     }
 }

@@ -10,7 +10,7 @@
 //! It must not know the hub: a caller that changes subscriptions holds the hub's lock and updates
 //! the groups.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -43,7 +43,7 @@ pub(crate) struct Stream {
 pub(crate) struct StreamState {
     pub(crate) queue: Queue,
     pub(crate) watchers: BTreeMap<i64, Watcher>,
-    pub(crate) subscriptions: BTreeMap<GroupId, Vec<i64>>,
+    pub(crate) subscriptions: BTreeMap<GroupId, BTreeSet<i64>>,
     pub(crate) behind: VecDeque<(i64, Serial)>,
     pub(crate) closed: bool,
     not_live: usize,
@@ -63,6 +63,15 @@ pub(crate) enum OutputStep {
     CatchUp,
     /// Wait.
     Nothing,
+}
+
+/// Which source of events the output prefers.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Turn {
+    HistoryFirst,
+    QueueFirst,
+    /// A round is open already.
+    QueueOnly,
 }
 
 /// The result of pushing a batch.
@@ -129,7 +138,7 @@ impl StreamState {
         watcher.mode = Mode::Live(group);
         watcher.next = next;
         self.not_live -= 1;
-        self.subscriptions.entry(group).or_default().push(id);
+        self.subscriptions.entry(group).or_default().insert(id);
     }
 
     /// Makes a watcher behind that was waiting for its start.
@@ -149,7 +158,7 @@ impl StreamState {
     /// Takes a live watcher out of its subscription. Gives the group when that was its last here.
     pub(crate) fn unsubscribe(&mut self, id: i64, group: GroupId) -> Option<GroupId> {
         let ids = self.subscriptions.get_mut(&group)?;
-        ids.retain(|own| *own != id);
+        ids.remove(&id);
         if !ids.is_empty() {
             return None;
         }
@@ -310,11 +319,10 @@ impl StreamState {
         }
     }
 
-    /// What to do next; with `history_first` those that are behind go before the queue. An answer
-    /// takes no more batches once it has so many bytes.
-    pub(crate) fn step(&mut self, history_first: bool, response_bytes_max: usize) -> OutputStep {
-        let behind = !self.behind.is_empty();
-        if behind && (history_first || self.queue.is_empty()) {
+    /// Returns what to do next. A response takes no more batches once it has `response_bytes_max`.
+    pub(crate) fn step(&mut self, turn: Turn, response_bytes_max: usize) -> OutputStep {
+        let behind = turn != Turn::QueueOnly && !self.behind.is_empty();
+        if behind && (turn == Turn::HistoryFirst || self.queue.is_empty()) {
             return OutputStep::CatchUp;
         }
         while let Some(item) = self.queue.pop() {
@@ -357,7 +365,7 @@ impl StreamState {
         let (mut bytes, is_encoded) = (batch.weight_bytes, batch.is_encoded());
         let mut batches = vec![batch];
         // A watcher that came later wants a part of them.
-        let all = self.subscriptions.get(&group).map_or(0, Vec::len);
+        let all = self.subscriptions.get(&group).map_or(0, BTreeSet::len);
         while is_encoded && all == targets.len() {
             let Some(next) = self.queue.pop_events(group, bytes_max.saturating_sub(bytes)) else {
                 break;
@@ -381,7 +389,7 @@ impl StreamState {
     /// The live watchers of a group that were live before the batch was published.
     fn targets(&mut self, group: GroupId, first: Revision) -> Vec<(i64, bool)> {
         let Self { subscriptions, watchers, .. } = self;
-        let ids = subscriptions.get(&group).map_or(&[][..], |ids| &ids[..]);
+        let Some(ids) = subscriptions.get(&group) else { return Vec::new() };
         let mut targets = Vec::with_capacity(ids.len());
         for id in ids {
             let watcher = watchers.get_mut(id).expect("a subscription lists watchers");

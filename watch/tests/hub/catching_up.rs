@@ -195,6 +195,23 @@ fn a_slow_reader_overtaken_by_compaction_is_canceled() {
 }
 
 #[test]
+fn paused_watchers_lose_nothing_to_a_compaction_and_share_their_events() {
+    let world = TestHub::default();
+    let mut clients: Vec<StreamClient> = (0..200).map(|_| world.client()).collect();
+    clients.iter().for_each(|client| client.create(all_from(0)));
+    for _ in 0..60 {
+        world.commit(&[Op::Put("a", vec![7; 100_000])]);
+    }
+    world.ledger.compact(61);
+    let counters = world.hub.counters();
+    assert_eq!(counters.slow_watchers, 0);
+    assert!(counters.pending_bytes < 10_000_000, "{counters:?}");
+    assert_eq!(revisions(&clients[199].read_all()), (2..=61).collect::<Vec<_>>());
+    clients.clear();
+    assert_eq!(world.hub.counters().pending_bytes, 0);
+}
+
+#[test]
 fn a_watcher_that_missed_nothing_survives_compaction() {
     let limits = Limits { queue_items_max: 2, ..Limits::default() };
     let world = TestHub::new(limits);

@@ -355,7 +355,7 @@ fn a_dropped_output_gives_everything_back() {
 #[test]
 fn a_dropped_control_leaves_the_watchers() {
     let world = TestHub::default();
-    let support::StreamClient { control, mut output } = world.client();
+    let support::StreamClient { control, mut output, .. } = world.client();
     now(control.create(key("a"))).expect("room");
     drop(control);
     world.put("a", "1");

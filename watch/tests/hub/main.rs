@@ -6,5 +6,6 @@ mod model;
 mod previous_and_fragments;
 mod progress;
 mod real_store;
+mod shared_scans;
 mod support;
 mod threads;

@@ -46,6 +46,10 @@ enum HubStep {
     Create(usize, WatchSpec),
     Cancel(usize, i64),
     Read(usize, usize),
+    /// Reads without running scans, so that rounds stay open during the following steps.
+    Poll(usize, usize),
+    /// Makes one read of history for the open rounds.
+    Scan,
     Progress(usize),
     Tick,
     Reopen(usize),
@@ -59,7 +63,7 @@ fn revision() -> impl Strategy<Value = Vec<(usize, bool, u8)>> {
 }
 
 fn ask() -> impl Strategy<Value = WatchSpec> {
-    let start = prop_oneof![Just(None), (-8i64..6).prop_map(Some)];
+    let start = prop_oneof![Just(None), (-16i64..6).prop_map(Some)];
     let filter = prop_oneof![4 => Just(None), 1 => Just(Some(0)), 1 => Just(Some(1))];
     (0..RANGES.len(), start, any::<bool>(), filter, any::<bool>()).prop_map(
         |(range, start, prev_kv, filter, fragment)| WatchSpec {
@@ -82,7 +86,9 @@ fn step() -> impl Strategy<Value = HubStep> {
         1 => (0i64..6).prop_map(HubStep::Compact),
         5 => (0..STREAMS, ask()).prop_map(|(stream, ask)| HubStep::Create(stream, ask)),
         1 => (0..STREAMS, 0i64..4).prop_map(|(stream, id)| HubStep::Cancel(stream, id)),
-        8 => (0..STREAMS, 1usize..6).prop_map(|(stream, count)| HubStep::Read(stream, count)),
+        4 => (0..STREAMS, 1usize..6).prop_map(|(stream, count)| HubStep::Read(stream, count)),
+        8 => (0..STREAMS, 1usize..6).prop_map(|(stream, count)| HubStep::Poll(stream, count)),
+        4 => Just(HubStep::Scan),
         2 => (0..STREAMS).prop_map(HubStep::Progress),
         1 => Just(HubStep::Tick),
         1 => (0..STREAMS).prop_map(HubStep::Reopen),
@@ -286,6 +292,16 @@ impl HubRun {
             HubStep::Read(stream, count) => (0..count).for_each(|_| {
                 self.read(stream);
             }),
+            HubStep::Poll(stream, count) => {
+                let stream = &mut self.streams[stream];
+                for _ in 0..count {
+                    let Some(response) = stream.client.poll() else { break };
+                    stream.hear(&self.world.ledger, &response);
+                }
+            }
+            HubStep::Scan => {
+                self.world.hub.scan_step();
+            }
             HubStep::Progress(stream) => self.streams[stream].client.progress(),
             HubStep::Tick => self.world.hub.tick_progress(),
             HubStep::Reopen(stream) => self.streams[stream] = ModelStream::new(&self.world),
@@ -372,7 +388,7 @@ proptest! {
     #[test]
     fn every_watcher_hears_exactly_what_it_wants(
         limits in limits(),
-        steps in prop::collection::vec(step(), 1..80),
+        steps in prop::collection::vec(step(), 1..120),
     ) {
         let mut run = HubRun::new(limits);
         steps.into_iter().for_each(|step| run.step(step));

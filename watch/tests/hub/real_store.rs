@@ -45,8 +45,7 @@ impl WatchedStore {
     }
 
     fn client(&self) -> StreamClient {
-        let (control, output) = self.hub.open_stream();
-        StreamClient { control, output }
+        StreamClient::open(&self.hub)
     }
 }
 

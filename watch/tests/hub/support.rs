@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::pin::pin;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Wake, Waker};
 
@@ -15,7 +15,9 @@ use engram_watch::{History, Hub, Limits, WatchControl, WatchOutput};
 use prost::Message;
 use proto::etcdserverpb::{WatchCreateRequest, WatchResponse};
 use proto::mvccpb::KeyValue;
-use store::{Event, EventKind, EventLimits, LeaseId, ReadError, Revision, RevisionEvents};
+use store::{
+    Event, EventKind, EventLimits, LeaseId, ReadError, Revision, RevisionEvents, StorageError,
+};
 
 #[derive(Clone, Debug)]
 pub enum Op {
@@ -36,6 +38,8 @@ struct Book {
 pub struct Ledger {
     book: Mutex<Book>,
     during_read: Mutex<Vec<DuringRead>>,
+    /// Reads of events that start at this revision fail.
+    pub broken_at: AtomicI64,
 }
 
 /// Something that happens while a client reads history.
@@ -154,6 +158,9 @@ impl History for Ledger {
         let meanwhile =
             std::mem::take(&mut *self.during_read.lock().expect("no test panics with the list"));
         meanwhile.into_iter().for_each(|happens| happens());
+        if self.broken_at.load(Ordering::SeqCst) == from.0 {
+            return Err(StorageError::Injected("a read of history").into());
+        }
         let (mut found, mut bytes) = (Vec::new(), 0);
         for events in self.all(from.0, to.0) {
             if found.len() == limits.revisions_max || bytes >= limits.bytes_max {
@@ -202,8 +209,7 @@ impl TestHub {
     }
 
     pub fn client(&self) -> StreamClient {
-        let (control, output) = self.hub.open_stream();
-        StreamClient { control, output }
+        StreamClient::open(&self.hub)
     }
 }
 
@@ -217,9 +223,15 @@ impl Default for TestHub {
 pub struct StreamClient {
     pub control: WatchControl,
     pub output: WatchOutput,
+    hub: Hub,
 }
 
 impl StreamClient {
+    pub fn open(hub: &Hub) -> Self {
+        let (control, output) = hub.open_stream();
+        Self { control, output, hub: hub.clone() }
+    }
+
     pub fn create(&self, request: WatchCreateRequest) {
         now(self.control.create(request)).expect("there is room for the answer");
     }
@@ -232,8 +244,18 @@ impl StreamClient {
         now(self.control.progress()).expect("there is room for the answer");
     }
 
-    /// The next answer, if there is one without anything else happening.
+    /// Returns the next response, and runs the hub's scans for as long as that takes.
     pub fn read(&mut self) -> Option<WatchResponse> {
+        loop {
+            let response = self.poll();
+            if response.is_some() || !self.hub.scan_step() {
+                return response;
+            }
+        }
+    }
+
+    /// Returns the next response if it needs no further read of history.
+    pub fn poll(&mut self) -> Option<WatchResponse> {
         let spliced = now(self.output.next())??;
         let bytes = spliced.encode_to_vec();
         assert_eq!(bytes.len(), spliced.encoded_len());

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use crate::support::{self, Ledger, Op, all_from, key};
 use engram_watch::{Hub, Limits, WatchOutput};
+use tokio::sync::oneshot;
 
 const REVISIONS: i64 = 4000;
 const DEADLINE: Duration = Duration::from_secs(60);
@@ -65,6 +66,19 @@ fn restless(hub: &Hub) -> thread::JoinHandle<()> {
     })
 }
 
+/// Runs the hub's scans until the sender of `stopped` is dropped.
+fn scanner(hub: &Hub, mut stopped: oneshot::Receiver<()>) -> thread::JoinHandle<()> {
+    let hub = hub.clone();
+    on_a_thread(async move {
+        loop {
+            tokio::select! {
+                _ = &mut stopped => return,
+                () = hub.wait_for_scans() => hub.scan_step(),
+            };
+        }
+    })
+}
+
 #[test]
 fn nobody_misses_anything_and_nobody_waits_for_ever() {
     let ledger = Arc::new(Ledger::default());
@@ -77,6 +91,8 @@ fn nobody_misses_anything_and_nobody_waits_for_ever() {
     let hub = Hub::new(Arc::clone(&ledger) as Arc<dyn engram_watch::History>, limits);
     let mut threads: Vec<_> = [1, 7, 100, 5000].map(|pace| follower(&hub, pace)).into();
     threads.push(restless(&hub));
+    let (stop_scanner, stopped) = oneshot::channel();
+    let scanner = scanner(&hub, stopped);
     let (stalled, stalled_output) = hub.open_stream();
     support::now(stalled.create(all_from(2))).expect("there is room");
     while ledger.current() < REVISIONS {
@@ -86,6 +102,8 @@ fn nobody_misses_anything_and_nobody_waits_for_ever() {
     for thread in threads {
         thread.join().expect("no thread panics");
     }
+    drop(stop_scanner);
+    scanner.join().expect("no thread panics");
     drop(stalled_output);
     let counters = hub.counters();
     assert_eq!((counters.streams, counters.watchers, counters.pending_bytes), (0, 0, 0));
