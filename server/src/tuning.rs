@@ -1,11 +1,16 @@
-//! Sizes and times that no flag sets. The defaults are what runs; simulation draws others, so that
-//! the rare ways through the code are taken often.
+//! Sizes and times that no flag sets. A real member uses the defaults. The simulation draws other
+//! values, so that rare paths through the code are taken often.
 //!
-//! Must not know: flags.
+//! Invariant: where a flag sets the same limit, tuning can only lower it.
 
 use std::time::Duration;
 
-use crate::limits::LEASE_CHECKPOINT_INTERVAL;
+use crate::config::ServerConfig;
+use crate::limits::{LEASE_CHECKPOINT_INTERVAL, REQUEST_OVERHEAD_BYTES};
+
+/// A queued watch response counts as at least this much of its stream's buffer. That bounds the
+/// time that it takes to empty the buffer.
+const QUEUED_RESPONSE_BYTES_MIN: usize = 1024;
 
 /// See the module's page.
 #[derive(Clone, Debug)]
@@ -21,12 +26,37 @@ pub struct Tuning {
     pub lease_checkpoint_interval: Duration,
 }
 
+impl Tuning {
+    /// Returns the limits of the watch hub for a member with this configuration.
+    pub(crate) fn watch_limits_for(&self, config: &ServerConfig) -> watch::Limits {
+        let (tuned, flags) = (&self.watch_limits, &config.limits);
+        let queue_items = flags.watch_stream_buffer_bytes.div_ceil(QUEUED_RESPONSE_BYTES_MIN);
+        // Compat: etcd splits responses at the size of the largest message that it accepts.
+        let fragment_bytes = config.max_request_bytes + REQUEST_OVERHEAD_BYTES;
+        watch::Limits {
+            watchers_per_stream_max: tuned.watchers_per_stream_max.min(flags.watches_per_stream),
+            queue_bytes_max: tuned.queue_bytes_max.min(flags.watch_stream_buffer_bytes),
+            queue_items_max: tuned.queue_items_max.min(queue_items),
+            hub_queue_bytes_max: tuned.hub_queue_bytes_max.min(flags.watch_total_buffer_bytes),
+            fragment_bytes_max: tuned.fragment_bytes_max.min(fragment_bytes),
+            ..tuned.clone()
+        }
+    }
+}
+
 impl Default for Tuning {
     fn default() -> Self {
         Self {
             retention: raft::Retention::default(),
             log_limits: raft::log::LogLimits::default(),
-            watch_limits: watch::Limits::default(),
+            watch_limits: watch::Limits {
+                watchers_per_stream_max: usize::MAX,
+                queue_bytes_max: usize::MAX,
+                queue_items_max: usize::MAX,
+                hub_queue_bytes_max: usize::MAX,
+                fragment_bytes_max: usize::MAX,
+                ..watch::Limits::default()
+            },
             lease_checkpoint_interval: LEASE_CHECKPOINT_INTERVAL,
         }
     }

@@ -300,6 +300,27 @@ pub const FLAGS: &[Flag] = &[
     works("store-access", Text, "everyone",
         "Engram only: with `owner`, only root and the user who started this member may connect to \
          its client and peer ports, from this machine and not from a pod."),
+    works("min-free-disk-bytes", Signed, "0",
+        "Engram only: free space on the data or log volume below which the NOSPACE alarm is \
+         raised, in bytes; 0 means 64 MiB, at most a third of the volume; a negative value turns \
+         the check off."),
+    works("max-watches-per-stream", Unsigned, "1000000",
+        "Engram only: maximum number of watches on one watch stream."),
+    works("watch-stream-buffer-bytes", Unsigned, "134217728",
+        "Engram only: bytes of events that are kept in memory for one slow watch stream."),
+    works("watch-total-buffer-bytes", Unsigned, "536870912",
+        "Engram only: bytes of events that are kept in memory for all slow watch streams."),
+    works("max-pending-writes", Unsigned, "65536",
+        "Engram only: maximum number of writes that are accepted and not yet applied."),
+    works("max-pending-write-bytes", Unsigned, "268435456",
+        "Engram only: maximum size of those writes together, in bytes."),
+    works("max-concurrent-lists", Unsigned, "8",
+        "Engram only: how many large lists are read at a time; medium lists have as many slots \
+         of their own."),
+    works("max-concurrent-snapshots", Unsigned, "4",
+        "Engram only: how many snapshots are sent to clients at a time."),
+    works("max-concurrent-password-checks", Unsigned, "4",
+        "Engram only: how many passwords are hashed or checked at a time."),
     long_gone("cluster-active-size"),
     long_gone("cluster-remove-delay"),
     long_gone("cluster-sync-interval"),

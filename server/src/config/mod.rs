@@ -6,12 +6,14 @@
 //! read by the binary. Must not know: sockets, files, the rooms below.
 
 mod access;
+mod characters;
 mod cluster;
 mod console;
 mod discovery;
 mod file;
 mod flags;
 mod gates;
+mod limits;
 mod listeners;
 mod logs;
 mod parse;
@@ -29,6 +31,7 @@ pub use discovery::{DiscoveryDomain, DiscoverySettings, Secret};
 pub use file::FILE_BYTES_MAX;
 pub use flags::{FLAGS, Flag, FlagKind, Treatment, flags_page};
 pub use gates::FeatureGates;
+pub use limits::StoreLimits;
 pub use parse::{FlagValues, ValueSource, parse};
 pub use resolve::{
     AutoCompaction, ClusterState, LogFormat, LogRotation, MetricsDetail, Resolution, ServerConfig,

@@ -11,8 +11,8 @@ use super::tls::TlsSettings;
 use super::values::Values;
 use super::{
     ConfigError, ConsoleReach, DiscoveryDomain, DiscoverySettings, Endpoint, FeatureGates, Flag,
-    FlagValues, InitialCluster, Machine, SpanSettings, Treatment, access, discovery, gates, logs,
-    spans,
+    FlagValues, InitialCluster, Machine, SpanSettings, StoreLimits, Treatment, access, characters,
+    discovery, gates, logs, spans,
 };
 use crate::auth::AuthTokenOptions;
 use crate::limits::{
@@ -137,6 +137,10 @@ pub struct ServerConfig {
     pub snapshot_count: u64,
     /// State size at which writes are refused, in bytes.
     pub quota_backend_bytes: u64,
+    /// `--min-free-disk-bytes` as it was given: 0 selects the default, and less turns it off.
+    pub min_free_disk_bytes: i64,
+    /// The limits that etcd does not have.
+    pub limits: StoreLimits,
     /// Largest request, in bytes.
     pub max_request_bytes: usize,
     /// Most operations of one transaction.
@@ -242,7 +246,7 @@ pub fn resolve(mut given: FlagValues, machine: &dyn Machine) -> Result<Resolutio
     let mut warnings = std::mem::take(&mut given.warnings);
     let values = Values(&given);
     let name = values.text("name").to_owned();
-    let refused = treat(&given, &mut warnings);
+    let refused = treat(&given, &mut warnings).or(characters::check(&given, &mut warnings));
     let timing = Timing::read(&values)?;
     let tls = TlsSettings::read(&values, &mut warnings)?;
     let urls = Urls::read(&values, machine, &tls, &mut warnings)?;
@@ -275,7 +279,9 @@ pub fn resolve(mut given: FlagValues, machine: &dyn Machine) -> Result<Resolutio
         heartbeat_interval: timing.heartbeat,
         election_timeout: timing.election,
         snapshot_count: values.number("snapshot-count"),
-        quota_backend_bytes: quota(values.text("quota-backend-bytes"), &mut warnings),
+        quota_backend_bytes: quota(values.signed("quota-backend-bytes"), &mut warnings),
+        min_free_disk_bytes: values.signed("min-free-disk-bytes"),
+        limits: StoreLimits::read(&values)?,
         max_request_bytes: request_bytes(values.number("max-request-bytes"), &mut warnings)?,
         max_txn_ops: usize::try_from(values.number("max-txn-ops")).unwrap_or(usize::MAX),
         max_concurrent_streams: concurrent_streams(&values)?,
@@ -493,8 +499,7 @@ fn cluster_state(text: &str) -> Result<ClusterState, ConfigError> {
     }
 }
 
-fn quota(text: &str, warnings: &mut Vec<String>) -> u64 {
-    let bytes: i64 = text.parse().expect("the form was checked by parse");
+fn quota(bytes: i64, warnings: &mut Vec<String>) -> u64 {
     match u64::try_from(bytes) {
         Ok(0) => QUOTA_BYTES_DEFAULT,
         Ok(bytes) => {

@@ -66,6 +66,14 @@ pub(super) const SHOWN: &[(&str, &[&str])] = &[
         &["watch-progress-notify-interval"],
     ),
     (
+        "services/watch::a_watch_above_the_limit_of_its_stream_is_rejected",
+        &["max-watches-per-stream"],
+    ),
+    (
+        "services/watch::a_paused_watcher_survives_a_compaction_within_its_buffer",
+        &["watch-stream-buffer-bytes", "watch-total-buffer-bytes"],
+    ),
+    (
         "services/gateway::the_gateway_and_the_profiler_are_switched_by_their_flags",
         &["enable-grpc-gateway", "enable-pprof"],
     ),

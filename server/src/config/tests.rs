@@ -191,6 +191,39 @@ fn a_flag_wins_over_its_variable_and_unknown_variables_are_warned_about() {
 }
 
 #[test]
+fn a_name_with_a_control_character_stops_only_a_new_member() {
+    let environment = [("ETCD_NAME", "a\r"), ("ETCD_DATA_DIR", "/data\r")];
+    let environment = environment.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
+    let resolved = read(&[], &environment).expect("an existing member starts");
+    let hint = "check whether the file that sets it has Windows line endings";
+    let error = format!("--name \"a\\r\" contains a control character; {hint}");
+    assert_eq!(resolved.config.founding_error.expect("a new member stops").text, error);
+    assert_eq!(resolved.warnings, [format!("--data-dir ends in a carriage return; {hint}"), error]);
+}
+
+#[test]
+fn limits_are_positive_and_may_be_huge() {
+    let error = read_line("--max-concurrent-lists=0").err();
+    assert_eq!(error.as_deref(), Some("--max-concurrent-lists must be >0 (set to 0)"));
+    let limits = config_of("--max-concurrent-lists=18446744073709551615").limits;
+    assert!(limits.concurrent_lists <= tokio::sync::Semaphore::MAX_PERMITS);
+}
+
+#[test]
+fn the_page_of_limits_has_the_defaults_of_the_flags() {
+    let page = include_str!("../../../docs/reference/store-limits.md");
+    let rows = page.lines().filter_map(|line| line.strip_prefix("| `--")?.split_once("` | "));
+    let mut checked = 0;
+    for (name, rest) in rows {
+        let default: u64 = Flag::find(name).expect("a flag").default.parse().expect("a number");
+        let shown = rest.split(" |").next().expect("a cell").replace(',', "");
+        assert!([default.to_string(), format!("{} MiB", default >> 20)].contains(&shown), "{name}");
+        checked += 1;
+    }
+    assert_eq!(checked, 8);
+}
+
+#[test]
 fn a_static_cluster_of_three_is_read() {
     let config = config_of(
         "--name n2 --initial-advertise-peer-urls http://127.0.0.1:2 --listen-peer-urls \

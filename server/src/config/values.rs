@@ -19,6 +19,10 @@ impl Values<'_> {
         self.text(name).parse().expect("the form was checked by parse")
     }
 
+    pub(super) fn signed(&self, name: &str) -> i64 {
+        self.text(name).parse().expect("the form was checked by parse")
+    }
+
     pub(super) fn duration(&self, name: &str) -> Duration {
         go_duration(self.text(name)).expect("the form was checked by parse")
     }

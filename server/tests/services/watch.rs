@@ -3,8 +3,10 @@
 use crate::support::{PATIENCE, TestMember, one, one_with};
 use pb::watch_request::RequestUnion;
 use proto::etcdserverpb as pb;
+use services::etcdserverpb::watch_client::WatchClient;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
+use tonic::transport::Channel;
 use tonic::{Code, Status, Streaming};
 
 struct TestStream {
@@ -14,8 +16,12 @@ struct TestStream {
 
 impl TestStream {
     async fn open(node: &TestMember) -> Self {
+        Self::open_on(node.watch()).await
+    }
+
+    async fn open_on(mut client: WatchClient<Channel>) -> Self {
         let (requests, receiver) = mpsc::channel(16);
-        let answers = node.watch().watch(ReceiverStream::new(receiver)).await.expect("opened");
+        let answers = client.watch(ReceiverStream::new(receiver)).await.expect("opened");
         TestStream { requests, answers: answers.into_inner() }
     }
 
@@ -131,4 +137,58 @@ async fn streams_end_as_unavailable_when_the_member_stops() {
     node.member.stop().await;
     let ended = stream.answer().await.expect_err("an error sends clients elsewhere");
     assert_eq!(ended.code(), Code::Unavailable);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_watch_above_the_limit_of_its_stream_is_rejected() {
+    let node = one_with("--max-watches-per-stream 1").await;
+    let mut stream = TestStream::open(&node).await;
+    assert!(!stream.create(prefix("a", 0)).await.canceled);
+    let rejected = stream.create(prefix("b", 0)).await;
+    assert!(rejected.canceled);
+    assert_eq!(rejected.cancel_reason, "etcdserver: too many requests");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_size_of_fragments_follows_the_request_limit() {
+    let node = one_with("--max-request-bytes 210000").await;
+    for _ in 0..4 {
+        node.put("a", &"v".repeat(200_000)).await;
+    }
+    let mut stream = TestStream::open(&node).await;
+    stream.create(pb::WatchCreateRequest { fragment: true, ..prefix("a", 2) }).await;
+    let (first, last) = (stream.next().await, stream.next().await);
+    assert_eq!((first.events.len(), first.fragment), (3, true));
+    assert_eq!((last.events.len(), last.fragment), (1, false));
+}
+
+/// Pauses a watcher during 30 large writes and a compaction. Returns how many events it then gets.
+async fn events_after_a_pause(flags: &str) -> usize {
+    let node = one_with(flags).await;
+    // On a connection of its own, the unread stream cannot use up the window of the writes.
+    let endpoint = Channel::from_shared(format!("http://{}", node.address)).expect("a valid URL");
+    let channel = endpoint.initial_stream_window_size(65_535).connect().await.expect("connected");
+    let mut stream = TestStream::open_on(WatchClient::new(channel)).await;
+    stream.create(prefix("a", 0)).await;
+    let (value, mut revision) = ("v".repeat(400_000), 0);
+    for _ in 0..30 {
+        revision = node.put("a", &value).await;
+    }
+    node.kv().compact(pb::CompactionRequest { revision, physical: false }).await.expect("accepted");
+    let mut events = 0;
+    while events < 30 {
+        let response = stream.next().await;
+        if response.compact_revision != 0 {
+            break;
+        }
+        events += response.events.len();
+    }
+    events
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_paused_watcher_survives_a_compaction_within_its_buffer() {
+    assert_eq!(events_after_a_pause("").await, 30);
+    assert!(events_after_a_pause("--watch-stream-buffer-bytes 1000000").await < 30);
+    assert!(events_after_a_pause("--watch-total-buffer-bytes 1000000").await < 30);
 }
