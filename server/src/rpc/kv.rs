@@ -15,7 +15,7 @@ use store::{Response, Revision, validate};
 use tonic::{Request, Response as Answer, Status};
 
 use super::long_answer;
-use super::range_stream::{RangeStream, check_streamable};
+use super::range_stream::{PagedRange, RangeStream, check_streamable, needs_sorting, split};
 use crate::auth::Caller;
 use crate::errors::{ServeError, status};
 use crate::member::Member;
@@ -45,11 +45,16 @@ impl Kv for KvDoor {
         let (caller, request) = (Caller::of(&request), request.into_inner());
         validate::check_range(&request).map_err(status)?;
         check_streamable(&request)?;
+        if needs_sorting(&request) {
+            let mut sorted = self.0.range(&caller, request).await?;
+            self.0.fill(&mut sorted.header);
+            return Ok(Answer::new(split(sorted, self.0.config().max_request_bytes)));
+        }
         if !request.serializable {
             self.0.read_index().await.map_err(ServeError::from)?;
         }
         let identity = self.0.authorize(&caller, Call::Range(&request)).await?;
-        Ok(Answer::new(RangeStream::open(Arc::clone(&self.0), identity, request)))
+        Ok(Answer::new(Box::pin(PagedRange::open(Arc::clone(&self.0), identity, request))))
     }
 
     async fn put(&self, request: Request<PutRequest>) -> RpcResult<spliced::PutResponse> {

@@ -2,7 +2,8 @@
 //!
 //! Invariants: merged, the pieces equal the answer of a Range; header, count and `more` are on the
 //! last piece only. Compat: etcd 3.7; the first piece has ten keys, later ones double or halve to
-//! come near the largest request size.
+//! come near the largest request size. A range with a sort target other than the key is read and
+//! sorted as a whole; etcd sorts each piece, and then skips or repeats keys.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -10,6 +11,7 @@ use std::task::{Context, Poll};
 
 use bytes::{Bytes, BytesMut};
 use futures::Stream;
+use futures::stream::BoxStream;
 use prost::Message as _;
 use proto::etcdserverpb::RangeRequest;
 use proto::etcdserverpb::range_request::{SortOrder, SortTarget};
@@ -42,8 +44,32 @@ pub(crate) fn check_streamable(request: &RangeRequest) -> Result<(), Status> {
     Ok(())
 }
 
-/// The pieces; each is read when the client has room for it, so that memory stays bounded.
-pub(crate) struct RangeStream {
+/// The pieces of a response.
+pub(crate) type RangeStream = BoxStream<'static, Result<RangeStreamResponse, Status>>;
+
+/// Returns whether the range must be read as a whole before its first piece is known.
+pub(crate) fn needs_sorting(request: &RangeRequest) -> bool {
+    request.sort_target != SortTarget::Key as i32
+}
+
+/// Splits a complete response into pieces of about `piece_bytes`.
+pub(crate) fn split(mut last: RangeResponse, piece_bytes: usize) -> RangeStream {
+    let (mut pieces, mut bytes) = (Vec::new(), 0);
+    for kv in std::mem::take(&mut last.kvs) {
+        if bytes > 0 && bytes + kv.0.len() > piece_bytes {
+            pieces.push(RangeResponse { kvs: std::mem::take(&mut last.kvs), ..Default::default() });
+            bytes = 0;
+        }
+        bytes += kv.0.len();
+        last.kvs.push(kv);
+    }
+    pieces.push(last);
+    let wrap = |piece| Ok(RangeStreamResponse { range_response: Some(piece) });
+    Box::pin(futures::stream::iter(pieces.into_iter().map(wrap)))
+}
+
+/// Pieces in key order. Each is read when the client can take it, so that memory stays bounded.
+pub(crate) struct PagedRange {
     member: Arc<Member>,
     /// What is left to be read; `None` when the last piece is out.
     rest: Option<RangeRequest>,
@@ -56,22 +82,19 @@ pub(crate) struct RangeStream {
     identity: CallerIdentity,
 }
 
-impl RangeStream {
+impl PagedRange {
     /// Begins to stream a checked request whose consistency is settled.
     pub(crate) fn open(
         member: Arc<Member>,
         identity: CallerIdentity,
         mut request: RangeRequest,
     ) -> Self {
-        // A Range is sorted by a target without an order. A stream goes on behind its last key, so
-        // the order of keys is the only one in which none is left out or comes twice.
-        request.sort_target = SortTarget::Key as i32;
         let limit = Some(request.limit).filter(|limit| *limit > 0);
         request.limit = limit.map_or(RANGE_STREAM_FIRST_CHUNK_KEYS, |limit| {
             limit.min(RANGE_STREAM_FIRST_CHUNK_KEYS)
         });
         let rest = Some(request);
-        RangeStream { member, rest, limit, sent: 0, header_revision: 0, identity }
+        PagedRange { member, rest, limit, sent: 0, header_revision: 0, identity }
     }
 
     fn next_piece(&mut self, request: RangeRequest) -> Result<RangeStreamResponse, Status> {
@@ -151,7 +174,7 @@ fn next_limit(last: i64, size_bytes: usize, target_bytes: usize) -> i64 {
     next.max(1)
 }
 
-impl Stream for RangeStream {
+impl Stream for PagedRange {
     type Item = Result<RangeStreamResponse, Status>;
 
     fn poll_next(mut self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<Option<Self::Item>> {

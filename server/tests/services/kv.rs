@@ -190,3 +190,20 @@ async fn a_range_stream_merges_to_the_range() {
     let sorted = pb::RangeRequest { sort_order: 2, ..range("k", "l") };
     assert_eq!(refusal(node.kv().range_stream(sorted).await).0, Code::Unimplemented);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_range_stream_with_a_sort_target_is_sorted_across_its_pieces() {
+    use pb::range_request::SortTarget;
+    let node = one_with("--max-request-bytes 300").await;
+    for number in (0..40).rev() {
+        node.put(&format!("k{number:02}"), &format!("{:02}", number * 7 % 40)).await;
+    }
+    for target in [SortTarget::Value, SortTarget::Mod, SortTarget::Create] {
+        let request = pb::RangeRequest { sort_target: target as i32, ..range("k", "l") };
+        let whole = node.kv().range(request.clone()).await.expect("a response").into_inner();
+        let (merged, pieces) = streamed(&node, request).await;
+        assert_eq!((&merged.kvs, merged.count), (&whole.kvs, 40), "{target:?}");
+        assert_eq!(merged.kvs.is_sorted_by_key(|kv| &kv.value), target == SortTarget::Value);
+        assert!(pieces > 1 && merged.header.is_some());
+    }
+}
