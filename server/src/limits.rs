@@ -18,8 +18,9 @@ pub const REQUEST_OVERHEAD_BYTES: usize = 512 * 1024;
 pub const LEASE_TTL_S_MAX: i64 = 9_000_000_000;
 /// How often the leader looks for expired leases. *Source*: etcd.
 pub const LEASE_SCAN_INTERVAL: Duration = Duration::from_millis(500);
-/// Most leases revoked per scan. *Source*: etcd: 1000 per second.
-pub const LEASE_REVOKES_PER_SCAN_MAX: usize = 500;
+/// Most revokes of expired leases that are proposed and not yet applied. They fill a few log
+/// entries, which is all that another write can find ahead of it.
+pub const LEASE_REVOKES_IN_FLIGHT_MAX: usize = 4096;
 /// How often the remaining time of a lease that is not renewed is written into the log, at least.
 /// *Source*: etcd.
 pub const LEASE_CHECKPOINT_INTERVAL: Duration = Duration::from_secs(300);
@@ -33,24 +34,15 @@ pub const LEASE_REVOKE_RETRY: Duration = Duration::from_secs(3);
 pub const RANGE_STREAM_FIRST_CHUNK_KEYS: i64 = 10;
 /// Streams opened with `hasleader` are ended after this many election timeouts without a leader.
 pub const NO_LEADER_TIMEOUTS_MAX: u32 = 3;
-/// Answers waiting in a keep-alive or range stream; when full, reading of requests stops.
-pub const STREAM_QUEUE_MESSAGES: usize = 16;
 /// HTTP/2 stream window: one request of full size fits without a round trip.
 pub const HTTP2_STREAM_WINDOW: u32 = 2 * 1024 * 1024;
 /// HTTP/2 connection window.
 pub const HTTP2_CONNECTION_WINDOW: u32 = 8 * 1024 * 1024;
 /// Largest HTTP/2 frame we send; large pages then need fewer writes.
 pub const HTTP2_FRAME_BYTES_MAX: u32 = 64 * 1024;
-/// Calls that a client may cancel before they were looked at; more end its connection. Guards
-/// against rapid resets; a client that gives up many calls at once is not punished.
-pub const HTTP2_PENDING_RESETS_MAX: usize = 1024;
 /// Keys that one read may find on a thread that serves all clients; larger reads have threads of
 /// their own. Twice a page of kubectl's.
 pub const PAGE_KEYS_MAX: i64 = 1000;
-/// Large reads that are done at a time; further ones wait. Each holds its whole answer.
-pub const LARGE_READS_MAX: usize = 8;
-/// Snapshots made and sent at a time; further ones wait. Each takes the room of the state on disk.
-pub const SNAPSHOTS_MAX: usize = 4;
 /// One piece of a snapshot. Four of etcd's: each costs client and server a message, and any client
 /// takes messages of this size.
 pub const SNAPSHOT_CHUNK_BYTES: u64 = 128 * 1024;
@@ -59,9 +51,6 @@ pub const SNAPSHOT_CHUNKS_QUEUED_MAX: usize = 16;
 /// A JSON value may have this many bytes for each byte of the largest request: base64 needs 4/3,
 /// and names, spaces and escapes come on top. What is larger is refused while it is read.
 pub const GATEWAY_VALUE_PER_REQUEST_BYTE: usize = 4;
-/// Passwords that are hashed or compared at a time; further ones wait. Each takes a core for some
-/// tens of milliseconds.
-pub const HASHES_MAX: usize = 4;
 /// How long a client's connection is idle before TCP probes it, and between two probes.
 /// *Source*: etcd.
 pub const CLIENT_PROBES: Duration = Duration::from_secs(30);
@@ -70,11 +59,12 @@ pub const CLIENT_PROBES: Duration = Duration::from_secs(30);
 pub const HANDSHAKE_WITHIN: Duration = Duration::from_secs(10);
 /// After that, a whole HTTP/2 preface or as much of a request must come within this time.
 pub const FIRST_REQUEST_WITHIN: Duration = Duration::from_secs(10);
-/// The headers of an HTTP/1 request must come within this time, also those of the next one.
-/// *Source*: etcd waits 5 min.
-pub const HTTP1_HEADERS_WITHIN: Duration = Duration::from_secs(60);
-/// Largest header list accepted.
-pub const HTTP2_HEADER_BYTES_MAX: u32 = 16 * 1024;
+/// The header of an HTTP/1 request must be complete this long after its first byte. *Source*: etcd.
+pub const HTTP1_HEADERS_WITHIN: Duration = Duration::from_secs(300);
+/// Most lines in the header of an HTTP/1 request. hyper needs a number; Go counts only bytes.
+pub const HTTP1_HEADER_LINES_MAX: usize = 4096;
+/// Largest header of a request. *Source*: Go's HTTP server.
+pub const HEADER_BYTES_MAX: u32 = 1024 * 1024;
 
 const _: () = assert!(HTTP2_STREAM_WINDOW as usize >= 1_572_864 + REQUEST_OVERHEAD_BYTES);
 const _: () = assert!(HTTP2_CONNECTION_WINDOW >= HTTP2_STREAM_WINDOW);

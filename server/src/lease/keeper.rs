@@ -14,7 +14,7 @@ use tokio::time::MissedTickBehavior;
 use super::LeaseExpiry;
 use super::deadlines::KnownLease;
 use crate::limits::{
-    LEASE_CHECKPOINTS_PER_COMMAND_MAX, LEASE_HAND_OVER, LEASE_REVOKES_PER_SCAN_MAX,
+    LEASE_CHECKPOINTS_PER_COMMAND_MAX, LEASE_HAND_OVER, LEASE_REVOKES_IN_FLIGHT_MAX,
     LEASE_SCAN_INTERVAL,
 };
 use crate::member::Member;
@@ -86,14 +86,32 @@ impl LeaseExpiry {
 
     async fn scan(&self, member: &Member, term: u64) {
         self.sweep(member);
-        let now = self.clock.now();
-        let expired = self.deadlines.lock().expired(now, LEASE_REVOKES_PER_SCAN_MAX);
-        let revokes: FuturesUnordered<_> =
-            expired.into_iter().map(|id| self.revoke(member, id, term)).collect();
-        let all = revokes.collect::<()>();
-        // A revoke without an answer must not stop the clock: it is tried again later.
-        drop(tokio::time::timeout(LEASE_SCAN_INTERVAL, all).await);
+        self.revoke_expired(member, term).await;
         self.write_checkpoints(member, term).await;
+    }
+
+    /// Revokes expired leases as fast as the log takes the commands. It starts no further revokes
+    /// after one scan interval, so that checkpoints and changes of leadership get their turn.
+    async fn revoke_expired(&self, member: &Member, term: u64) {
+        // Revokes count as pending writes, and must leave most of that limit to clients.
+        let window = LEASE_REVOKES_IN_FLIGHT_MAX.min(member.config().limits.pending_writes / 4);
+        let window = window.max(1);
+        let end = self.clock.now().plus(LEASE_SCAN_INTERVAL);
+        let mut revokes = FuturesUnordered::new();
+        let mut has_more = true;
+        loop {
+            if has_more && revokes.len() <= window / 2 {
+                let (now, free) = (self.clock.now(), window - revokes.len());
+                let expired = self.deadlines.lock().expired(now, free);
+                has_more = expired.len() == free && now < end;
+                revokes.extend(expired.into_iter().map(|id| self.revoke(member, id, term)));
+            }
+            // A revoke without a response must not block the task: it is tried again later.
+            let finished = tokio::time::timeout(LEASE_SCAN_INTERVAL, revokes.next()).await;
+            if !matches!(finished, Ok(Some(()))) {
+                return;
+            }
+        }
     }
 
     async fn revoke(&self, member: &Member, id: LeaseId, term: u64) {
@@ -107,8 +125,10 @@ impl LeaseExpiry {
                 }
             }
         }
+        // Order: a new grant of this id sets its deadline under the lock, after the store shows it.
+        let mut deadlines = self.deadlines.lock();
         if member.reader().lease(id).is_none() {
-            self.deadlines.lock().forget(id);
+            deadlines.forget(id);
         }
     }
 

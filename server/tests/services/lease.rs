@@ -8,6 +8,8 @@ use crate::support::{
     one_on,
 };
 use proto::etcdserverpb as pb;
+use proto::log::Command;
+use proto::log::command::Request;
 use tokio_stream::StreamExt as _;
 use tonic::Code;
 
@@ -231,4 +233,34 @@ async fn a_new_leader_of_three_goes_on_with_the_time_that_was_left() {
     move_office(&nodes).await;
     let left = time_to_live(&nodes[0], 5).await.ttl;
     assert!(left >= 1000, "a leader after the renewal gives it {left} s");
+}
+
+/// Time is simulated here, so the bounds do not depend on the machine.
+#[tokio::test]
+async fn many_leases_expire_together_without_holding_up_other_writes() {
+    const LEASES: i64 = 14_000;
+    let clock = Arc::new(SteppedClock::default());
+    let node = one_on(&MemberDisks::new(Arc::clone(&clock) as _)).await;
+    // Once a renewal succeeds, the leader keeps the deadlines of new leases.
+    grant(&node, LEASES + 1, 10).await;
+    assert_eq!(keep_alive(&node, LEASES + 1).await, 10);
+    tokio::time::pause();
+    let propose =
+        |request| node.member.consensus().propose(Command { header: None, request: Some(request) });
+    let grant = |id| propose(Request::LeaseGrant(pb::LeaseGrantRequest { id, ttl: 10 }));
+    futures::future::try_join_all((1..=LEASES).map(grant)).await.expect("granted");
+
+    clock.step(Duration::from_secs(11));
+    let start = tokio::time::Instant::now();
+    let exists = |id| node.member.reader().lease(store::LeaseId(id)).is_some();
+    let mut writes_during_expiry = 0;
+    while exists(LEASES + 1) {
+        assert!(start.elapsed() < Duration::from_secs(2), "the last lease is still there");
+        let had_begun = !exists(1);
+        let put = pb::PutRequest { key: "a".into(), ..Default::default() };
+        propose(Request::Put(put)).await.expect("written");
+        writes_during_expiry += usize::from(had_begun && exists(LEASES + 1));
+    }
+    assert!(writes_during_expiry > 0);
+    assert!(node.member.reader().leases().is_empty());
 }
