@@ -17,14 +17,17 @@ use crate::key_value;
 use crate::range::KeyRange;
 use crate::view::{View, ViewError};
 
-/// Whether all comparisons hold in the view.
-pub(crate) fn all_hold(view: &View<'_>, compares: &[Compare]) -> Result<bool, ViewError> {
-    for compare in compares {
+/// Returns the position of the first comparison that does not hold; `None` if all hold.
+pub(crate) fn first_failing(
+    view: &View<'_>,
+    compares: &[Compare],
+) -> Result<Option<usize>, ViewError> {
+    for (position, compare) in compares.iter().enumerate() {
         if !holds(view, compare)? {
-            return Ok(false);
+            return Ok(Some(position));
         }
     }
-    Ok(true)
+    Ok(None)
 }
 
 fn holds(view: &View<'_>, compare: &Compare) -> Result<bool, ViewError> {

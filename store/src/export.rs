@@ -1,8 +1,7 @@
 //! Exports the whole state as of one moment, for a copy in another store's format.
 //!
 //! Invariant: the rows of the history and the head are of one root, although the writer goes on.
-//! Rows that a compaction takes meanwhile are those that the root's own compaction would have
-//! taken.
+//! The only rows that may be missing are those that the root's own compaction removes.
 
 use std::ops::ControlFlow;
 
@@ -11,7 +10,7 @@ use proto::etcdserverpb::AlarmMember;
 use proto::log::MemberAttributes;
 
 use crate::auth::AuthState;
-use crate::engine::{Direction, Space};
+use crate::engine::{EngineSnapshot, Space};
 use crate::error::StorageError;
 use crate::layout::first_name;
 use crate::leases::LeaseInfo;
@@ -45,53 +44,48 @@ pub struct ExportedHead {
 /// Takes name and value of a change, or ends the export.
 pub type VisitChange<'a, E> = &'a mut dyn FnMut(&[u8], &[u8]) -> Result<(), E>;
 
-/// Visits every kept change in order, then returns the rest of the state.
+/// The state at one moment. It can be read several times, with the same result.
+pub struct Export<'a> {
+    root: &'a Root,
+    rows: Box<dyn EngineSnapshot + 'a>,
+}
+
+impl Export<'_> {
+    /// Visits every kept change in order, then returns the rest of the state.
+    ///
+    /// *Errors*: the visitor's, and storage errors.
+    pub fn read<E: From<StorageError>>(
+        &self,
+        visit: VisitChange<'_, E>,
+    ) -> Result<ExportedHead, E> {
+        let mut visited = Ok(());
+        let end = first_name(self.root.revision.saturating_add(1));
+        let scanned = self.rows.scan(Space::KeyValues, &end, &mut |name, row| {
+            visited = visit(name, row);
+            if visited.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        });
+        scanned.inspect_err(|error| self.root.record_damage(error))?;
+        visited.map(|()| head(self.root))
+    }
+}
+
+/// Calls `read` with the current state.
 ///
-/// *Errors*: the visitor's and storage; `Engine` when compactions followed each other so fast that
-/// no moment could be held.
-pub(crate) fn export<E: From<StorageError>>(
+/// *Errors*: those of `read`; `Engine` if compactions follow each other so fast that no consistent
+/// state is found.
+pub(crate) fn with_export<T, E: From<StorageError>>(
     published: &ArcSwap<Root>,
-    visit: VisitChange<'_, E>,
-) -> Result<ExportedHead, E> {
+    read: impl FnOnce(&Export<'_>) -> Result<T, E>,
+) -> Result<T, E> {
     for _ in 0..READ_ATTEMPTS_MAX {
         let root = published.load_full();
-        // Order: the scan holds its moment before the first row is seen, and rows go only after a
-        // root with their compacted revision is published: what is checked here stays true.
-        let stale = || published.load().compacted > root.compacted;
-        if changes(&root, &stale, visit)? {
-            return Ok(head(&root));
+        let rows = root.engine.snapshot();
+        // Order: rows are removed only after a root with their compacted revision is published.
+        if published.load().compacted <= root.compacted {
+            return read(&Export { root: &root, rows });
         }
     }
     Err(StorageError::Engine("the history is compacted too often to be copied".into()).into())
-}
-
-/// Visits the rows up to the root's revision. False, before any was visited: the root is too old.
-fn changes<E: From<StorageError>>(
-    root: &Root,
-    stale: &dyn Fn() -> bool,
-    visit: VisitChange<'_, E>,
-) -> Result<bool, E> {
-    let mut begun = false;
-    let mut failed = None;
-    let end = first_name(root.revision.saturating_add(1));
-    let mut row = |name: &[u8], row: &[u8]| {
-        if !begun && stale() {
-            return ControlFlow::Break(());
-        }
-        begun = true;
-        match visit(name, row) {
-            Ok(()) => ControlFlow::Continue(()),
-            Err(error) => {
-                failed = Some(error);
-                ControlFlow::Break(())
-            }
-        }
-    };
-    root.engine.scan(Space::KeyValues, &[], Some(&end), Direction::Ascending, &mut row)?;
-    match failed {
-        Some(error) => Err(error),
-        None => Ok(begun || !stale()),
-    }
 }
 
 fn head(root: &Root) -> ExportedHead {

@@ -47,6 +47,10 @@ impl Leases {
         self.by_id.contains_key(&id)
     }
 
+    pub(crate) fn count(&self) -> usize {
+        self.by_id.size()
+    }
+
     pub(crate) fn get(&self, id: LeaseId) -> Option<LeaseInfo> {
         self.by_id.get(&id).map(|lease| info(id, lease))
     }

@@ -24,6 +24,7 @@ use crate::records::{
     MembershipRecord, REMOVED_NAME, RemovedRecord, STATE_NAME, StateRecord,
 };
 use crate::root::{AppliedState, Root, StoredMembership};
+use crate::sizes::row_bytes;
 use crate::types::{Digest, LeaseId, LogId, MemberId, Revision, RowRevision};
 
 /// Reads everything an engine holds.
@@ -159,6 +160,7 @@ fn read_history(root: &mut Root) -> Result<(), StorageError> {
         if kv.lease != 0 && !tombstone {
             leased.push((at, Bytes::copy_from_slice(kv.key), LeaseId(kv.lease)));
         }
+        root.history_bytes += row_bytes(name, row);
         root.index.restore(kv.key, HistoryRow { at, state });
         Ok(())
     })?;

@@ -18,6 +18,8 @@ use crate::view::{View, ViewError};
 pub(crate) struct TxnPlan<'t> {
     /// Whether the comparisons held.
     pub(crate) succeeded: bool,
+    /// The comparisons that were made, including those of nested transactions.
+    pub(crate) comparisons: u64,
     /// The operations of the taken branch.
     pub(crate) operations: &'t [RequestOp],
     /// One for each nested transaction among `operations`, in order.
@@ -27,7 +29,8 @@ pub(crate) struct TxnPlan<'t> {
 impl<'t> TxnPlan<'t> {
     /// Makes all comparisons.
     pub(crate) fn of(view: &View<'_>, txn: &'t TxnRequest) -> Result<Self, ViewError> {
-        let succeeded = compare::all_hold(view, &txn.compare)?;
+        let failing = compare::first_failing(view, &txn.compare)?;
+        let succeeded = failing.is_none();
         let operations: &[RequestOp] = if succeeded { &txn.success } else { &txn.failure };
         let mut nested = Vec::new();
         for operation in operations {
@@ -35,7 +38,9 @@ impl<'t> TxnPlan<'t> {
                 nested.push(TxnPlan::of(view, txn)?);
             }
         }
-        Ok(Self { succeeded, operations, nested })
+        let own = failing.map_or(txn.compare.len(), |position| position + 1) as u64;
+        let comparisons = own + nested.iter().map(|plan| plan.comparisons).sum::<u64>();
+        Ok(Self { succeeded, comparisons, operations, nested })
     }
 
     /// Finds what would go wrong in the taken branches, in the order of their operations.

@@ -25,7 +25,7 @@ pub enum ReadError {
     /// [`crate::validate::is_read_only`].
     #[error("the transaction writes")]
     Writes,
-    /// This member's storage failed; the member stops.
+    /// This member's storage failed. [`crate::Reader::damage`] reports lasting damage.
     #[error(transparent)]
     Storage(#[from] StorageError),
 }

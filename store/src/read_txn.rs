@@ -6,6 +6,8 @@ use proto::spliced;
 use proto::spliced::response_op::Response;
 use proto::status::EtcdError;
 
+use crate::counters::OperationCounts;
+use crate::outcome::AnswerMode;
 use crate::plan::TxnPlan;
 use crate::range;
 use crate::view::{View, ViewError};
@@ -21,6 +23,8 @@ pub(crate) fn read_txn(
         _ => ViewError::Compacted,
     })?;
     let mut response = run(view, &plan)?;
+    let comparisons = OperationCounts::of_ranges(plan.comparisons);
+    view.root.counters.add(comparisons.and_branches(&plan, AnswerMode::Materialise));
     response.header = Some(range::header(view.revision));
     Ok(response)
 }

@@ -16,10 +16,11 @@ use proto::spliced;
 use proto::status::EtcdError;
 
 use crate::auth::{Asker, AuthState, Call, permit};
-use crate::engine::{Checkpoint, EngineSizes};
+use crate::counters::OperationCounts;
+use crate::engine::Checkpoint;
 use crate::error::StorageError;
 use crate::event::{EventLimits, RevisionEvents};
-use crate::export::{self, ExportedHead, VisitChange};
+use crate::export::{self, Export, ExportedHead, VisitChange};
 use crate::hash::{self, HashKv};
 use crate::history;
 use crate::leases::LeaseInfo;
@@ -29,6 +30,7 @@ use crate::range;
 use crate::read_error::ReadError;
 use crate::read_txn;
 use crate::root::{AppliedState, Root};
+use crate::sizes::Sizes;
 use crate::types::{Digest, LeaseId, LogId, Revision};
 use crate::view::{View, ViewError};
 
@@ -129,6 +131,7 @@ impl Reader {
     ///
     /// *Errors*: [`ReadError::Compacted`], [`ReadError::FutureRevision`], storage.
     pub fn range(&self, request: &RangeRequest) -> Result<spliced::RangeResponse, ReadError> {
+        self.published.load().counters.add(OperationCounts::of_ranges(1));
         self.at_one_root(|view| range::range(view, request))
     }
 
@@ -156,7 +159,7 @@ impl Reader {
         limits: EventLimits,
     ) -> Result<Vec<RevisionEvents>, ReadError> {
         self.refuse_compacted(from.0)?;
-        let events = history::events(&self.root(), from, to, limits)?;
+        let events = self.read_root(|root| history::events(root, from, to, limits))?;
         // Rows may have gone while they were read.
         self.refuse_compacted(from.0)?;
         Ok(events)
@@ -207,7 +210,8 @@ impl Reader {
         let Some(before) = root.hashes.before(revision).filter(|_| known.is_none()) else {
             return Ok(known);
         };
-        let hash = hash::hash_kv(&root, revision.0, before)?;
+        let hash = hash::hash_kv(&root, revision.0, before);
+        let hash = hash.inspect_err(|error| root.record_damage(error))?;
         // Order: no row goes before the hash is known. If it is by now, some may have gone.
         Ok(self.root().hashes.known(revision).or(Some(hash)))
     }
@@ -230,7 +234,17 @@ impl Reader {
         &self,
         visit: VisitChange<'_, E>,
     ) -> Result<ExportedHead, E> {
-        export::export(&self.published, visit)
+        self.with_export(|export| export.read(visit))
+    }
+
+    /// Calls `read` with the state of this moment, which it can [read](Export::read) repeatedly.
+    ///
+    /// *Errors*: those of `read`, and storage errors.
+    pub fn with_export<T, E: From<StorageError>>(
+        &self,
+        read: impl FnOnce(&Export<'_>) -> Result<T, E>,
+    ) -> Result<T, E> {
+        export::with_export(&self.published, read)
     }
 
     /// A lease; `None` when it does not exist.
@@ -263,9 +277,25 @@ impl Reader {
         self.published.load().members.values().cloned().collect()
     }
 
-    /// The room the engine takes.
-    pub fn sizes(&self) -> EngineSizes {
-        self.published.load().engine.sizes()
+    /// Returns the size of the state.
+    pub fn sizes(&self) -> Sizes {
+        self.published.load().sizes()
+    }
+
+    /// Returns the operations since the store was opened.
+    pub fn operation_counts(&self) -> OperationCounts {
+        self.published.load().counters.totals()
+    }
+
+    /// Returns the error of the first read that found the files damaged. It stays until a snapshot
+    /// replaces the state.
+    pub fn damage(&self) -> Option<String> {
+        self.published.load().damage.get().cloned()
+    }
+
+    /// See [`crate::engine::Engine::flush_in_progress`].
+    pub fn flush_in_progress(&self) -> Option<u64> {
+        self.published.load().engine.flush_in_progress()
     }
 
     /// The number of keys that exist now.
@@ -280,14 +310,23 @@ impl Reader {
         &self,
         dir: &Path,
     ) -> Result<(Box<dyn Checkpoint>, AppliedState), StorageError> {
-        let checkpoint = self.root().engine.checkpoint(dir)?;
+        let checkpoint = self.read_root(|root| root.engine.checkpoint(dir))?;
         let applied = open::applied_in(&*checkpoint)?;
         Ok((checkpoint, applied))
     }
 
     /// Gives the room of removed rows back to the file system (Defragment). Slow.
     pub fn reclaim(&self) -> Result<(), StorageError> {
-        self.root().engine.reclaim()
+        self.read_root(|root| root.engine.reclaim())
+    }
+
+    /// Reads from the current root, and remembers damage that the read finds.
+    fn read_root<T>(
+        &self,
+        read: impl FnOnce(&Root) -> Result<T, StorageError>,
+    ) -> Result<T, StorageError> {
+        let root = self.root();
+        read(&root).inspect_err(|error| root.record_damage(error))
     }
 
     /// Reads from one root, and again from a newer one while the history was compacted under the
@@ -303,6 +342,10 @@ impl Reader {
             // Order: rows are removed only after a root with their compacted revision is published.
             // A compaction does not affect reads at or above its revision.
             let unharmed = self.published.load().compacted <= oldest.get().max(root.compacted);
+            let failed = |error: StorageError| {
+                root.record_damage(&error);
+                ReadError::Storage(error)
+            };
             match result {
                 Ok(answer) if unharmed => return Ok(answer),
                 Err(ViewError::FutureRevision) => {
@@ -312,12 +355,11 @@ impl Reader {
                     let compact_revision = Revision(root.compacted);
                     return Err(ReadError::Compacted { compact_revision });
                 }
-                Err(ViewError::Storage(error)) => return Err(error.into()),
+                Err(ViewError::Storage(error)) => return Err(failed(error)),
                 Err(ViewError::Missing(at)) if unharmed => {
-                    return Err(StorageError::Damaged(format!(
+                    return Err(failed(StorageError::Damaged(format!(
                         "the index names change {at}, the engine does not have it"
-                    ))
-                    .into());
+                    ))));
                 }
                 Ok(_) | Err(ViewError::Missing(_)) => {}
             }

@@ -4,7 +4,7 @@
 //! engine, or among the rows of the batch being applied, unless a newer root has compacted it. A
 //! clone is cheap, and a published root never changes.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use proto::etcdserverpb::AlarmMember;
@@ -12,7 +12,9 @@ use proto::log::MemberAttributes;
 use rpds::{RedBlackTreeMapSync, RedBlackTreeSetSync};
 
 use crate::auth::AuthState;
+use crate::counters::Counters;
 use crate::engine::Engine;
+use crate::error::StorageError;
 use crate::hash::CompactionHashes;
 use crate::index::KeyIndex;
 use crate::leases::Leases;
@@ -63,6 +65,12 @@ pub(crate) struct Root {
     pub(crate) revision: i64,
     pub(crate) compacted: i64,
     pub(crate) finished: i64,
+    /// *Units*: bytes of the rows that the index names, as `sizes::row_bytes` counts them.
+    pub(crate) history_bytes: u64,
+    /// The operations of this process.
+    pub(crate) counters: Arc<Counters>,
+    /// The first damage that a read found in this engine.
+    pub(crate) damage: Arc<OnceLock<String>>,
     /// Of this process alone: no part of the state.
     pub(crate) hashes: Arc<CompactionHashes>,
     /// Of this process alone, as well.
@@ -88,10 +96,20 @@ impl Root {
             revision: FIRST_REVISION,
             compacted: NEVER_COMPACTED,
             finished: NEVER_COMPACTED,
+            history_bytes: 0,
+            counters: Arc::default(),
+            damage: Arc::default(),
             hashes: Arc::default(),
             recent_rows: Arc::default(),
             state_machine_version: FIRST_STATE_MACHINE_VERSION,
             auth: AuthState::default(),
+        }
+    }
+
+    /// Remembers the error of a read if it shows that the files are damaged.
+    pub(crate) fn record_damage(&self, error: &StorageError) {
+        if let StorageError::Damaged(_) = error {
+            self.damage.get_or_init(|| error.to_string());
         }
     }
 

@@ -12,16 +12,18 @@ use proto::log::Batch;
 
 use crate::apply::{EntryApplier, EntryEffects};
 use crate::codec;
+use crate::counters::OperationCounts;
 use crate::engine::{Engine, Space, WriteBatch};
 use crate::error::StorageError;
 use crate::hash::IncrementalHash;
-use crate::index::Compaction;
+use crate::index::{Compaction, DroppedRow};
 use crate::layout::{put_name, tombstone_name};
 use crate::open;
 use crate::outcome::{AnswerMode, AppliedBatch};
 use crate::reader::Reader;
 use crate::records::{COMPACTION_NAME, CompactionRecord};
 use crate::root::{AppliedState, Root};
+use crate::sizes::measure_rows;
 use crate::types::{LogId, MemberId, Revision};
 
 /// The options of a store; currently empty. No option may change the effect of entries.
@@ -77,7 +79,7 @@ impl Store {
     ///
     /// *Errors*: those of [`Store::open`]; then the generation before stays.
     pub fn install(&mut self, engine: Arc<dyn Engine>) -> Result<(), StorageError> {
-        let root = Arc::new(open::open(engine)?);
+        let root = Arc::new(Root { counters: self.root.counters.clone(), ..open::open(engine)? });
         self.compaction = unfinished(&root);
         self.hashing = None;
         self.publish(root);
@@ -166,13 +168,17 @@ impl Store {
         let mut root = (*self.root).clone();
         let mut batch = WriteBatch::new();
         let dropped = root.index.compact(&mut compaction, rows_max.max(1));
-        for row in &dropped {
-            match row.tombstone {
-                true => batch.delete(Space::KeyValues, tombstone_name(row.at).to_vec()),
-                false => batch.delete(Space::KeyValues, put_name(row.at).to_vec()),
-            }
-        }
+        let name = |row: &DroppedRow| match row.tombstone {
+            true => tombstone_name(row.at).to_vec(),
+            false => put_name(row.at).to_vec(),
+        };
+        let names: Vec<Vec<u8>> = dropped.iter().map(name).collect();
+        let freed_bytes = measure_rows(&*root.engine, &names)?;
+        root.history_bytes = root.history_bytes.saturating_sub(freed_bytes);
+        names.into_iter().for_each(|name| batch.delete(Space::KeyValues, name));
         let rows = dropped.len();
+        let compacted_rows = rows as u64;
+        root.counters.add(OperationCounts { compacted_rows, ..OperationCounts::default() });
         let done = compaction.is_done();
         if done {
             root.finished = target.0;

@@ -274,3 +274,43 @@ fn who_left_is_known_for_good() {
     let head = session.reader().export::<StorageError>(&mut |_, _| Ok(())).expect("memory works");
     assert_eq!(head.removed_members, ids(&[2, 3]));
 }
+
+#[test]
+fn the_size_in_use_counts_only_revisions_that_are_not_compacted() {
+    let mut session = in_memory();
+    let in_use = |session: &Session| session.reader().sizes().in_use_bytes;
+    let (empty, value) = (in_use(&session), "x".repeat(10_000));
+    for _ in 0..50 {
+        session.apply(vec![put("a", &value)]);
+    }
+    assert!((500_000..510_000).contains(&(in_use(&session) - empty)), "{}", in_use(&session));
+    session.apply(vec![compact(51)]);
+    while session.compact_step(7) != CompactProgress::Idle {}
+    let compacted = in_use(&session);
+    assert!((10_000..10_200).contains(&(compacted - empty)), "{compacted}");
+    session.reopen();
+    assert_eq!(in_use(&session), compacted, "a restart finds the same size");
+}
+
+#[test]
+fn an_export_can_be_read_again_after_a_compaction() {
+    let mut session = in_memory();
+    for value in ["1", "2", "3"] {
+        session.apply(vec![put("a", value)]);
+    }
+    let reader = session.reader();
+    let read_twice = |export: &store::Export<'_>| {
+        for revision in [5, 6] {
+            let mut rows = 0;
+            export.read(&mut |_, _| {
+                rows += 1;
+                Ok::<_, StorageError>(())
+            })?;
+            assert_eq!(rows, 3);
+            session.apply(vec![put("a", "later"), compact(revision)]);
+            while session.compact_step(7) != CompactProgress::Idle {}
+        }
+        Ok::<_, StorageError>(())
+    };
+    reader.with_export(read_twice).expect("memory works");
+}

@@ -8,19 +8,33 @@
 use std::path::{Path, PathBuf};
 
 use rocksdb::{
-    BottommostLevelCompaction, ColumnFamily, CompactOptions, DB, FlushOptions, ReadOptions,
-    ReadTier, WriteOptions, properties,
+    BottommostLevelCompaction, ColumnFamily, CompactOptions, DB, ErrorKind, FlushOptions,
+    ReadOptions, ReadTier, WriteOptions, properties,
 };
 use store::StorageError;
-use store::engine::{EngineSizes, Operation, Space, WriteBatch};
+use store::engine::{Operation, Space, WriteBatch};
 
 use crate::exit::ExitSafeDb;
 use crate::manifest;
 use crate::options::{Existence, RocksOptions, database_options, families};
 
-/// RocksDB's refusals, in its own words.
+/// Converts an error of RocksDB, and keeps its message.
 pub(crate) fn engine_error(error: rocksdb::Error) -> StorageError {
-    StorageError::Engine(error.into_string())
+    match error.kind() {
+        ErrorKind::Corruption => StorageError::Damaged(error.into_string()),
+        _ => StorageError::Engine(error.into_string()),
+    }
+}
+
+/// Converts the error of a read. A block that the disk cannot return is as lost as one with a bad
+/// checksum, but other I/O errors, such as too many open files, pass.
+pub(crate) fn read_error(error: rocksdb::Error) -> StorageError {
+    match error.kind() {
+        ErrorKind::IOError if error.as_ref().contains("Input/output error") => {
+            StorageError::Damaged(error.into_string())
+        }
+        _ => engine_error(error),
+    }
 }
 
 /// An open, writable database.
@@ -116,17 +130,13 @@ impl Database {
         }
     }
 
-    pub(crate) fn sizes(&self) -> Result<EngineSizes, StorageError> {
-        let mut sizes = EngineSizes::default();
+    pub(crate) fn file_bytes(&self) -> Result<u64, StorageError> {
+        let mut bytes = 0;
         for space in Space::ALL {
-            let memory = self.family_number(space, properties::CUR_SIZE_ACTIVE_MEM_TABLE)?;
-            sizes.total_bytes +=
-                memory + self.family_number(space, properties::LIVE_SST_FILES_SIZE)?;
-            sizes.in_use_bytes +=
-                memory + self.family_number(space, properties::ESTIMATE_LIVE_DATA_SIZE)?;
+            bytes += self.family_number(space, properties::CUR_SIZE_ACTIVE_MEM_TABLE)?;
+            bytes += self.family_number(space, properties::LIVE_SST_FILES_SIZE)?;
         }
-        sizes.in_use_bytes = sizes.in_use_bytes.min(sizes.total_bytes);
-        Ok(sizes)
+        Ok(bytes)
     }
 
     /// Whether no space has a row.

@@ -9,14 +9,14 @@ use std::sync::{Arc, Mutex};
 use std::thread::Builder;
 
 use bytes::Bytes;
-use rocksdb::{DBRawIterator, ReadOptions};
+use rocksdb::{DBRawIterator, ReadOptions, Snapshot};
 use store::StorageError;
 use store::engine::{
-    Checkpoint, Direction, Engine, EngineSizes, ReadJob, Space, Visitor, WriteBatch,
+    Checkpoint, Direction, Engine, EngineSnapshot, ReadJob, Space, Visitor, WriteBatch,
 };
 
 use crate::checkpoint::{Checksums, RocksCheckpoint};
-use crate::database::{Database, engine_error};
+use crate::database::{Database, read_error};
 use crate::files;
 use crate::options::{Existence, RocksOptions};
 use crate::read_ahead;
@@ -40,6 +40,8 @@ pub struct Rocks {
     options: RocksOptions,
     checksums: Arc<Mutex<Checksums>>,
     sizes: KnownSizes,
+    flushes_started: AtomicU64,
+    flushes_finished: AtomicU64,
     /// Set when another generation took this one's place: its directory goes with its last reader.
     retired: AtomicBool,
 }
@@ -48,7 +50,6 @@ pub struct Rocks {
 #[derive(Default)]
 struct KnownSizes {
     total_bytes: AtomicU64,
-    in_use_bytes: AtomicU64,
     written_bytes: AtomicU64,
 }
 
@@ -69,6 +70,8 @@ impl Rocks {
             options: *options,
             checksums: Arc::default(),
             sizes: KnownSizes::default(),
+            flushes_started: AtomicU64::new(0),
+            flushes_finished: AtomicU64::new(0),
             retired: AtomicBool::new(false),
         };
         rocks.measure()?;
@@ -89,9 +92,7 @@ impl Rocks {
     }
 
     fn measure(&self) -> Result<(), StorageError> {
-        let sizes = self.database().sizes()?;
-        self.sizes.total_bytes.store(sizes.total_bytes, Ordering::Relaxed);
-        self.sizes.in_use_bytes.store(sizes.in_use_bytes, Ordering::Relaxed);
+        self.sizes.total_bytes.store(self.database().file_bytes()?, Ordering::Relaxed);
         self.sizes.written_bytes.store(0, Ordering::Relaxed);
         Ok(())
     }
@@ -111,7 +112,7 @@ impl Engine for Rocks {
     fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
         let database = self.database();
         let row =
-            database.reads().get_pinned_cf(database.family(space), key).map_err(engine_error)?;
+            database.reads().get_pinned_cf(database.family(space), key).map_err(read_error)?;
         Ok(row.map(|row| Bytes::copy_from_slice(&row)))
     }
 
@@ -120,7 +121,7 @@ impl Engine for Rocks {
         let keys = keys.iter().copied();
         let rows = database.reads().batched_multi_get_cf(database.family(space), keys, false);
         rows.into_iter()
-            .map(|row| Ok(row.map_err(engine_error)?.map(|row| Bytes::copy_from_slice(&row))))
+            .map(|row| Ok(row.map_err(read_error)?.map(|row| Bytes::copy_from_slice(&row))))
             .collect()
     }
 
@@ -172,9 +173,22 @@ impl Engine for Rocks {
         visit_rows(&mut rows, direction, visit)
     }
 
+    fn snapshot(&self) -> Box<dyn EngineSnapshot + '_> {
+        let database = self.database();
+        Box::new(RocksSnapshot { database, snapshot: database.reads().snapshot() })
+    }
+
     fn flush(&self) -> Result<(), StorageError> {
-        self.database().flush()?;
+        self.flushes_started.fetch_add(1, Ordering::SeqCst);
+        let flushed = self.database().flush();
+        self.flushes_finished.fetch_add(1, Ordering::SeqCst);
+        flushed?;
         self.measure()
+    }
+
+    fn flush_in_progress(&self) -> Option<u64> {
+        let started = self.flushes_started.load(Ordering::SeqCst);
+        Some(self.flushes_finished.load(Ordering::SeqCst)).filter(|finished| *finished < started)
     }
 
     fn persisted(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
@@ -192,12 +206,28 @@ impl Engine for Rocks {
         self.measure()
     }
 
-    fn sizes(&self) -> EngineSizes {
+    fn file_bytes(&self) -> u64 {
         let written = self.sizes.written_bytes.load(Ordering::Relaxed);
-        EngineSizes {
-            total_bytes: self.sizes.total_bytes.load(Ordering::Relaxed) + written,
-            in_use_bytes: self.sizes.in_use_bytes.load(Ordering::Relaxed) + written,
-        }
+        self.sizes.total_bytes.load(Ordering::Relaxed) + written
+    }
+}
+
+struct RocksSnapshot<'a> {
+    database: &'a Database,
+    snapshot: Snapshot<'a>,
+}
+
+impl EngineSnapshot for RocksSnapshot<'_> {
+    fn scan(&self, space: Space, to: &[u8], visit: Visitor<'_>) -> Result<(), StorageError> {
+        let mut options = ReadOptions::default();
+        options.set_iterate_upper_bound(to);
+        // A full scan would push the blocks of other reads out of the cache.
+        options.fill_cache(false);
+        options.set_readahead_size(WHOLE_BYTES);
+        options.set_auto_readahead_size(false);
+        let mut rows = self.snapshot.raw_iterator_cf_opt(self.database.family(space), options);
+        rows.seek_to_first();
+        read_ahead::visit_rows(rows, visit)
     }
 }
 
@@ -222,7 +252,7 @@ fn visit_rows(
         }
     }
     // An iterator that hits a bad block just ends; only its status shows the error.
-    rows.status().map_err(engine_error)
+    rows.status().map_err(read_error)
 }
 
 impl Drop for Rocks {

@@ -13,7 +13,7 @@ use rocksdb::DBRawIterator;
 use store::StorageError;
 use store::engine::Visitor;
 
-use crate::database::engine_error;
+use crate::database::read_error;
 
 /// *Units*: bytes; rows are handed over in batches of this size.
 const BATCH_BYTES: usize = 256 << 10;
@@ -65,7 +65,7 @@ pub(crate) fn visit_rows(
     if !first.is_full() {
         // An error ends an iterator as its last row does.
         let _ = first.visit(visit);
-        return rows.status().map_err(engine_error);
+        return rows.status().map_err(read_error);
     }
     std::thread::scope(|scope| {
         let (batches, read) = sync_channel(WAITING_MAX);
@@ -76,7 +76,7 @@ pub(crate) fn visit_rows(
                 let is_last = !batch.is_full();
                 // A closed channel means that the visitor has stopped.
                 if batches.send(batch).is_err() || is_last {
-                    return rows.status().map_err(engine_error);
+                    return rows.status().map_err(read_error);
                 }
             }
         });

@@ -7,6 +7,7 @@ use proto::spliced;
 use proto::spliced::EncodedKeyValue;
 
 use super::{CommandFailure, EntryApplier};
+use crate::counters::OperationCounts;
 use crate::engine::Direction;
 use crate::index::At;
 use crate::outcome::{AnswerMode, Response};
@@ -25,6 +26,7 @@ impl EntryApplier {
         &mut self,
         delete: &DeleteRangeRequest,
     ) -> Result<Response, CommandFailure> {
+        self.root.counters.add(OperationCounts::default().and_delete(delete));
         Ok(Response::DeleteRange(self.checked_delete(delete)?))
     }
 

@@ -5,6 +5,7 @@ use proto::status::EtcdError;
 
 use super::{CommandFailure, EntryApplier};
 use crate::codec;
+use crate::counters::OperationCounts;
 use crate::engine::Space;
 use crate::layout::lease_name;
 use crate::limits::LEASE_TTL_MAX_S;
@@ -42,7 +43,10 @@ impl EntryApplier {
         if !self.root.leases.contains(id) {
             return Err(EtcdError::LeaseNotFound.into());
         }
-        for key in self.root.leases.keys(id) {
+        let keys = self.root.leases.keys(id);
+        let deletes = keys.len() as u64;
+        self.root.counters.add(OperationCounts { deletes, ..OperationCounts::default() });
+        for key in keys {
             self.write_tombstone(&key);
         }
         self.root.leases.remove(id);

@@ -28,6 +28,7 @@ use crate::limits::STATE_MACHINE_VERSION;
 use crate::outcome::{AnswerMode, ApplyError, Outcome, Response};
 use crate::records::{MEMBERSHIP_NAME, MembershipRecord, STATE_NAME};
 use crate::root::{Root, StoredMembership};
+use crate::sizes::row_bytes;
 use crate::types::{LeaseId, LogId, MemberId, Revision, RowRevision};
 use crate::view::{PendingRows, View, ViewError};
 
@@ -244,6 +245,7 @@ impl EntryApplier {
         .0;
         let name = put_name(at);
         self.digest.put(Space::KeyValues, &name, &row);
+        self.root.history_bytes += row_bytes(&name, &row);
         self.batch.put(Space::KeyValues, Bytes::copy_from_slice(&name), row.clone());
         if version > 1 || lease != LeaseId(0) {
             self.root.leases.attach(key, lease);
@@ -265,6 +267,7 @@ impl EntryApplier {
         let row = KeyValueView { key, ..KeyValueView::default() }.encode().0;
         let name = tombstone_name(at);
         self.digest.put(Space::KeyValues, &name, &row);
+        self.root.history_bytes += row_bytes(&name, &row);
         self.batch.put(Space::KeyValues, Bytes::copy_from_slice(&name), row);
         self.root.leases.attach(key, LeaseId(0));
         let kv = key_value::deleted(key, at.main.0);

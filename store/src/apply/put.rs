@@ -5,6 +5,7 @@ use proto::spliced;
 use proto::spliced::EncodedKeyValue;
 
 use super::{CommandFailure, EntryApplier};
+use crate::counters::OperationCounts;
 use crate::key_value;
 use crate::outcome::{AnswerMode, Response};
 use crate::plan;
@@ -14,6 +15,7 @@ use crate::types::LeaseId;
 impl EntryApplier {
     pub(super) fn put(&mut self, put: &PutRequest) -> Result<Response, CommandFailure> {
         plan::check_put(&self.view(), put)?;
+        self.root.counters.add(OperationCounts::default().and_put(put));
         Ok(Response::Put(self.checked_put(put)?))
     }
 

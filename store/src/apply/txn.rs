@@ -6,6 +6,7 @@ use proto::spliced;
 use proto::spliced::response_op;
 
 use super::{CommandFailure, EntryApplier};
+use crate::counters::OperationCounts;
 use crate::outcome::{AnswerMode, Response};
 use crate::plan::TxnPlan;
 use crate::range;
@@ -15,6 +16,8 @@ impl EntryApplier {
         let plan = TxnPlan::of(&self.view(), txn)?;
         plan.check(&self.view())?;
         let mut response = self.run(&plan)?;
+        self.root.counters.add(OperationCounts::of_ranges(plan.comparisons));
+        self.root.counters.add(OperationCounts::default().and_branches(&plan, self.answers));
         response.header = Some(range::header(self.visible_revision()));
         Ok(Response::Txn(response))
     }

@@ -43,7 +43,7 @@ macro_rules! engine_conformance {
             incomplete_checkpoint_is_refused, discarded_file_is_not_received,
             unfinished_sink_changes_nothing,
             install_replaces_and_old_readers_go_on, install_survives_a_crash,
-            reclaim_keeps_every_row, sizes_follow_the_rows,
+            reclaim_keeps_every_row, sizes_follow_the_rows, a_snapshot_keeps_its_rows,
         );
     };
     ($subject:expr; $($check:ident),+ $(,)?) => {
@@ -485,7 +485,7 @@ pub fn reclaim_keeps_every_row(subject: &mut dyn EngineUnderTest) {
 /// The sizes rise with rows and fall after rows are deleted and their room reclaimed.
 pub fn sizes_follow_the_rows(subject: &mut dyn EngineUnderTest) {
     let engine = open(subject);
-    let empty = engine.sizes();
+    let empty = engine.file_bytes();
     for number in 0..64_u32 {
         let mut batch = WriteBatch::new();
         // Not compressible: a multiplicative walk over bytes.
@@ -495,11 +495,36 @@ pub fn sizes_follow_the_rows(subject: &mut dyn EngineUnderTest) {
         engine.write(batch).expect("writes");
     }
     engine.flush().expect("flushes");
-    let full = engine.sizes();
-    assert!(full.total_bytes > empty.total_bytes && full.in_use_bytes <= full.total_bytes);
+    let full = engine.file_bytes();
+    assert!(full > empty);
     let mut batch = WriteBatch::new();
     batch.delete_range(Space::KeyValues, "row", "rox");
     engine.write(batch).expect("writes");
     engine.reclaim().expect("reclaims");
-    assert!(engine.sizes().total_bytes < full.total_bytes, "{full:?}, {:?}", engine.sizes());
+    assert!(engine.file_bytes() < full, "{full}, {}", engine.file_bytes());
+}
+
+/// Each scan of a snapshot sees the same rows, whatever is written or reclaimed meanwhile.
+pub fn a_snapshot_keeps_its_rows(subject: &mut dyn EngineUnderTest) {
+    let engine = open(subject);
+    let mut batch = WriteBatch::new();
+    for key in ["a", "c", "z"] {
+        batch.put(Space::KeyValues, key, "old");
+    }
+    engine.write(batch).expect("writes");
+    let snapshot = engine.snapshot();
+    for _ in 0..2 {
+        let mut rows = Vec::new();
+        let mut visit = |key: &[u8], value: &[u8]| {
+            rows.push([key, value].concat());
+            ControlFlow::Continue(())
+        };
+        snapshot.scan(Space::KeyValues, b"z", &mut visit).expect("scans");
+        assert_eq!(rows, [b"aold", b"cold"]);
+        let mut batch = WriteBatch::new();
+        batch.delete(Space::KeyValues, "a");
+        batch.put(Space::KeyValues, "b", "new");
+        engine.write(batch).expect("writes");
+        engine.reclaim().expect("reclaims");
+    }
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::{Checkpoint, Direction, Engine, EngineSizes, Space, Visitor, WriteBatch};
+use super::{Checkpoint, Direction, Engine, EngineSnapshot, Space, Visitor, WriteBatch};
 use crate::error::StorageError;
 
 /// Hooks that run before an engine is called.
@@ -62,6 +62,15 @@ impl<A: EngineHooks> Engine for HookedEngine<A> {
         self.engine.scan(space, from, to, direction, visit)
     }
 
+    fn snapshot(&self) -> Box<dyn EngineSnapshot + '_> {
+        self.hooks.before_read(Space::KeyValues);
+        self.engine.snapshot()
+    }
+
+    fn flush_in_progress(&self) -> Option<u64> {
+        self.engine.flush_in_progress()
+    }
+
     fn flush(&self) -> Result<(), StorageError> {
         self.engine.flush()
     }
@@ -78,7 +87,7 @@ impl<A: EngineHooks> Engine for HookedEngine<A> {
         self.engine.reclaim()
     }
 
-    fn sizes(&self) -> EngineSizes {
-        self.engine.sizes()
+    fn file_bytes(&self) -> u64 {
+        self.engine.file_bytes()
     }
 }

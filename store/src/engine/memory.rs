@@ -12,8 +12,8 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use rpds::RedBlackTreeMapSync;
 
 use super::{
-    Checkpoint, CheckpointFile, CheckpointSink, Direction, Engine, EngineSizes, Engines, Operation,
-    Space, Visitor, WriteBatch,
+    Checkpoint, CheckpointFile, CheckpointSink, Direction, Engine, EngineSnapshot, Engines,
+    Operation, Space, Visitor, WriteBatch,
 };
 use crate::error::StorageError;
 
@@ -167,9 +167,19 @@ impl Engine for Memory {
         Ok(())
     }
 
-    fn sizes(&self) -> EngineSizes {
-        let bytes = self.lock().current.bytes;
-        EngineSizes { total_bytes: bytes, in_use_bytes: bytes }
+    fn file_bytes(&self) -> u64 {
+        self.lock().current.bytes
+    }
+
+    fn snapshot(&self) -> Box<dyn EngineSnapshot + '_> {
+        Box::new(self.image())
+    }
+}
+
+impl EngineSnapshot for Image {
+    fn scan(&self, space: Space, to: &[u8], visit: Visitor<'_>) -> Result<(), StorageError> {
+        let _ = self.range(space, &[], Some(to)).try_for_each(|(key, value)| visit(key, value));
+        Ok(())
     }
 }
 

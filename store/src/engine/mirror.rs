@@ -1,6 +1,7 @@
 //! Two engines side by side: every write goes to both, every answer must be the same.
 //!
-//! For tests: it panics when the engines differ. Files and sizes are the first engine's.
+//! For tests: it panics when the engines differ. Files, sizes and snapshots are the first
+//! engine's.
 
 use std::ops::ControlFlow;
 use std::path::Path;
@@ -8,7 +9,7 @@ use std::sync::{Arc, RwLock};
 
 use bytes::Bytes;
 
-use super::{Checkpoint, Direction, Engine, EngineSizes, Space, Visitor, WriteBatch};
+use super::{Checkpoint, Direction, Engine, EngineSnapshot, Space, Visitor, WriteBatch};
 use crate::error::StorageError;
 
 /// See the module's page.
@@ -73,6 +74,10 @@ impl Engine for MirrorEngine {
         Ok(())
     }
 
+    fn snapshot(&self) -> Box<dyn EngineSnapshot + '_> {
+        self.first.snapshot()
+    }
+
     fn flush(&self) -> Result<(), StorageError> {
         let _order = self.order.write().expect("a difference was found before");
         self.first.flush()?;
@@ -99,7 +104,7 @@ impl Engine for MirrorEngine {
         self.second.flush()
     }
 
-    fn sizes(&self) -> EngineSizes {
-        self.first.sizes()
+    fn file_bytes(&self) -> u64 {
+        self.first.file_bytes()
     }
 }

@@ -88,18 +88,15 @@ pub enum Direction {
     Descending,
 }
 
-/// How much room an engine takes.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct EngineSizes {
-    /// *Units*: bytes of all live files (or of all entries, in memory).
-    pub total_bytes: u64,
-    /// *Units*: bytes, an estimate of what would remain after [`Engine::reclaim`].
-    pub in_use_bytes: u64,
+/// The rows of an engine as they were at one moment. Later writes do not change them.
+pub trait EngineSnapshot {
+    /// Visits the rows of a space with `key < to` in ascending order, until the visitor breaks.
+    fn scan(&self, space: Space, to: &[u8], visit: Visitor<'_>) -> Result<(), StorageError>;
 }
 
 /// A key-value engine with several ordered spaces. Shared by one writer and any number of readers.
 ///
-/// *Errors*: any [`StorageError`] stops the member; a retry never helps.
+/// *Errors*: a failed write or flush stops the member; a retry never helps.
 pub trait Engine: Send + Sync {
     /// Applies a batch atomically. *Durability*: none until [`Engine::flush`]; visible on return.
     fn write(&self, batch: WriteBatch) -> Result<(), StorageError>;
@@ -127,9 +124,19 @@ pub trait Engine: Send + Sync {
         visit: Visitor<'_>,
     ) -> Result<(), StorageError>;
 
+    /// Returns the current rows, for several scans that must all see the same ones. The engine
+    /// keeps those rows on disk until the snapshot is dropped.
+    fn snapshot(&self) -> Box<dyn EngineSnapshot + '_>;
+
     /// Makes every batch written before the call durable, all spaces together. *Durability*: on
     /// return.
     fn flush(&self) -> Result<(), StorageError>;
+
+    /// Returns the number of finished flushes while another one is running. A number that stays
+    /// the same for long means that the disk hangs.
+    fn flush_in_progress(&self) -> Option<u64> {
+        None
+    }
 
     /// The value of a key as a crash at this moment would leave it.
     fn persisted(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, StorageError>;
@@ -145,8 +152,9 @@ pub trait Engine: Send + Sync {
     /// Gives the room of deleted and overwritten rows back to the file system (Defragment). Slow.
     fn reclaim(&self) -> Result<(), StorageError>;
 
-    /// The room taken. Cheap: may be asked for on every request; a few MiB behind the truth.
-    fn sizes(&self) -> EngineSizes;
+    /// Returns the bytes of all files and of unflushed writes. The call is cheap, and the result
+    /// may be a few MiB out of date.
+    fn file_bytes(&self) -> u64;
 }
 
 /// A member's generations of engines: one is current, a received checkpoint replaces it as a whole.

@@ -1,0 +1,86 @@
+//! Counts the operations of this process, for metrics. The counts are not part of the state.
+//!
+//! Compat: etcd counts operations, not keys. Each comparison and each read of previous values is a
+//! range. A transaction is any read or write of several operations, and the comparisons of a
+//! transaction that writes are a read of their own.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use proto::etcdserverpb::request_op::Request;
+use proto::etcdserverpb::{DeleteRangeRequest, PutRequest};
+
+use crate::outcome::AnswerMode;
+use crate::plan::TxnPlan;
+
+/// Numbers of operations.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct OperationCounts {
+    /// Reads of a key or a range.
+    pub ranges: u64,
+    /// Puts.
+    pub puts: u64,
+    /// Deletions of a key or a range.
+    pub deletes: u64,
+    /// Reads or writes that consisted of several operations.
+    pub txns: u64,
+    /// *Units*: bytes of the keys and values of the puts.
+    pub put_bytes: u64,
+    /// Rows that compactions removed.
+    pub compacted_rows: u64,
+}
+
+impl OperationCounts {
+    pub(crate) fn of_ranges(ranges: u64) -> Self {
+        Self { ranges, ..Self::default() }
+    }
+
+    pub(crate) fn and_put(mut self, put: &PutRequest) -> Self {
+        self.puts += 1;
+        self.ranges += u64::from(put.prev_kv || put.ignore_value || put.ignore_lease);
+        self.put_bytes += (put.key.len() + put.value.len()) as u64;
+        self
+    }
+
+    pub(crate) fn and_delete(mut self, delete: &DeleteRangeRequest) -> Self {
+        self.deletes += 1;
+        self.ranges += u64::from(delete.prev_kv);
+        self
+    }
+
+    /// Adds the operations of the branches that a transaction takes, without its comparisons.
+    pub(crate) fn and_branches(mut self, plan: &TxnPlan<'_>, answers: AnswerMode) -> Self {
+        for operation in plan.operations {
+            match &operation.request {
+                Some(Request::RequestRange(_)) if answers == AnswerMode::Materialise => {
+                    self.ranges += 1;
+                }
+                Some(Request::RequestPut(put)) => self = self.and_put(put),
+                Some(Request::RequestDeleteRange(delete)) => self = self.and_delete(delete),
+                _ => {}
+            }
+        }
+        plan.nested.iter().fold(self, |counts, nested| counts.and_branches(nested, answers))
+    }
+}
+
+/// The totals since the store was opened.
+#[derive(Debug, Default)]
+pub(crate) struct Counters([AtomicU64; 6]);
+
+impl Counters {
+    /// Adds the operations of one read or one write.
+    pub(crate) fn add(&self, counts: OperationCounts) {
+        let OperationCounts { ranges, puts, deletes, put_bytes, compacted_rows, .. } = counts;
+        let txns = u64::from(ranges + puts + deletes > 1);
+        let counts = [ranges, puts, deletes, txns, put_bytes, compacted_rows];
+        for (total, count) in self.0.iter().zip(counts).filter(|(_, count)| *count > 0) {
+            total.fetch_add(count, Ordering::Relaxed);
+        }
+    }
+
+    pub(crate) fn totals(&self) -> OperationCounts {
+        let [ranges, puts, deletes, txns, put_bytes, compacted_rows] =
+            self.0.each_ref().map(|total| total.load(Ordering::Relaxed));
+        OperationCounts { ranges, puts, deletes, txns, put_bytes, compacted_rows }
+    }
+}

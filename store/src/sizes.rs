@@ -1,0 +1,57 @@
+//! The size of the state, as the quota and `Maintenance.Status` count it.
+//!
+//! Invariant: the size in use depends only on the rows that exist. It does not depend on
+//! compression, or on when the engine rewrites its files.
+
+use crate::engine::{Engine, Space};
+use crate::error::StorageError;
+use crate::root::Root;
+
+/// *Units*: bytes that a row costs beside its name and value. *Source*: bbolt's leaf element.
+const ROW_OVERHEAD_BYTES: u64 = 16;
+/// *Units*: bytes of one lease.
+const LEASE_BYTES: u64 = 40;
+/// *Units*: bytes that stand for the metadata, so that an empty store has a size, as in etcd.
+const METADATA_BYTES: u64 = 4096;
+/// Rows that are held in memory at a time to measure them.
+const MEASURED_ROWS_MAX: usize = 32;
+
+/// The size of the state.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Sizes {
+    /// *Units*: bytes of the engine's files, or `in_use_bytes` if that is more. Compat: etcd's
+    /// clients expect that the size in use is a part of the total.
+    pub total_bytes: u64,
+    /// *Units*: uncompressed bytes of the leases, and of the revisions that are not compacted.
+    pub in_use_bytes: u64,
+}
+
+impl Root {
+    pub(crate) fn in_use_bytes(&self) -> u64 {
+        METADATA_BYTES + self.history_bytes + LEASE_BYTES * self.leases.count() as u64
+    }
+
+    pub(crate) fn sizes(&self) -> Sizes {
+        let in_use_bytes = self.in_use_bytes();
+        Sizes { total_bytes: self.engine.file_bytes().max(in_use_bytes), in_use_bytes }
+    }
+}
+
+/// Returns the bytes that one row of the history counts for.
+pub(crate) fn row_bytes(name: &[u8], row: &[u8]) -> u64 {
+    ROW_OVERHEAD_BYTES + (name.len() + row.len()) as u64
+}
+
+/// Reads rows of the history and returns the bytes that they count for. The index has no space
+/// for their lengths.
+pub(crate) fn measure_rows(engine: &dyn Engine, names: &[Vec<u8>]) -> Result<u64, StorageError> {
+    let mut names: Vec<&[u8]> = names.iter().map(Vec::as_slice).collect();
+    names.sort_unstable();
+    let mut bytes = 0;
+    for names in names.chunks(MEASURED_ROWS_MAX) {
+        for (name, row) in names.iter().zip(engine.multi_get(Space::KeyValues, names)?) {
+            bytes += row.map_or(0, |row| row_bytes(name, &row));
+        }
+    }
+    Ok(bytes)
+}
