@@ -28,10 +28,30 @@ groups:
     labels: {severity: warning}
     annotations: {summary: "{{ $labels.instance }} needs over 100 ms to sync its log"}
   - alert: EngramQuotaNearlyFull
-    expr: etcd_mvcc_db_total_size_in_bytes{job=~"engram.*"} / (etcd_server_quota_backend_bytes > 0) > 0.8
+    expr: etcd_mvcc_db_total_size_in_use_in_bytes{job=~"engram.*"} / (etcd_server_quota_backend_bytes > 0) > 0.8
     for: 5m
     labels: {severity: critical}
     annotations: {summary: "{{ $labels.instance }} uses over 80% of its quota"}
+  - alert: EngramDiskNearlyFull
+    expr: engram_disk_available_bytes{job=~"engram.*"} < engram_disk_size_bytes / 10 or engram_disk_available_bytes{job=~"engram.*"} < engram_disk_reserve_bytes * 1.5
+    for: 5m
+    labels: {severity: critical}
+    annotations: {summary: "{{ $labels.instance }} has little free space on its {{ $labels.volume }} volume"}
+  - alert: EngramDiskHangs
+    expr: engram_storage_fault{job=~"engram.*", reason="stalled"} == 1
+    for: 1m
+    labels: {severity: critical}
+    annotations: {summary: "{{ $labels.instance }} waits for a disk that does not respond"}
+  - alert: EngramFilesDamaged
+    expr: engram_storage_fault{job=~"engram.*", reason="damaged"} == 1
+    for: 0m
+    labels: {severity: critical}
+    annotations: {summary: "{{ $labels.instance }} has damaged data files"}
+  - alert: EngramCertificateExpires
+    expr: engram_certificate_expiration_timestamp_seconds{job=~"engram.*"} - time() < 14 * 24 * 3600
+    for: 5m
+    labels: {severity: warning}
+    annotations: {summary: "The {{ $labels.usage }} certificate for the {{ $labels.listener }} port of {{ $labels.instance }} expires within 14 days"}
   - alert: EngramStateDiffers
     expr: increase(engram_raft_digest_mismatches_total{job=~"engram.*"}[15m]) > 0
     for: 0m

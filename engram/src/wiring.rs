@@ -1,18 +1,18 @@
 //! Runs one member from its configuration to its shutdown: connects storage, log, peers and doors.
 //!
 //! Order of the start: data directory and its lock → ports → consensus → peers' listener → ready →
-//! clients' listener. Order of the shutdown: clients are notified, leadership is handed over, the
+//! clients' listener. Order of the shutdown: calls in flight finish, leadership is handed over, the
 //! state is flushed. What runs beside the member starts last and stops first.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, anyhow, bail};
 use server::clock::SystemClock;
 use server::config::{Endpoint, ServerConfig, SocketOptions};
 use server::tls::{Tls, TlsSide};
-use server::{ClientThreads, Listener, Member, MemberParts, ReservedAddress};
+use server::{ClientThreads, Listener, Member, MemberParts, ReservedAddress, VolumeSpace};
 use store::StorageError;
 use store::engine::{Engine, Engines as _};
 use tokio::task::JoinSet;
@@ -48,6 +48,8 @@ const MEMBER_THREADS: usize = 2;
 /// Compat: etcd's words, which operators look for.
 const REMOVED: &str = "the member has been permanently removed from the cluster";
 const CONSENSUS_ENDED: &str = "consensus stopped unexpectedly";
+const FULL_DISK_ADVICE: &str = "enlarge the volume or free 64 MiB on it, and start the member \
+    again; do not delete files in the data directory";
 /// How long reads that are under way in the blocking pool may hold the end up.
 const LAST_READS: Duration = Duration::from_millis(100);
 
@@ -76,7 +78,7 @@ impl MemberProcess {
             .context("cannot start the member's threads")?;
         let ended = runtime.block_on(self.live(config));
         runtime.shutdown_timeout(LAST_READS);
-        ended
+        ended.map_err(with_advice)
     }
 
     async fn live(&mut self, mut config: ServerConfig) -> Result<()> {
@@ -205,7 +207,33 @@ async fn start(config: &ServerConfig, data_dir: &DataDir, tls: &Tls) -> Result<A
         tuning: server::Tuning::default(),
         publisher_wrapper: None,
     };
-    Member::start(config.clone(), parts).await.context("cannot start the member")
+    let member = Member::start(config.clone(), parts).await.context("cannot start the member")?;
+    member.monitor_certificates(tls.clone());
+    for (name, path) in [("data", Some(data_dir.state())), ("wal", config.wal_dir.clone())] {
+        if let Some(path) = path {
+            member.monitor_volume(name, move || measure_volume(&path));
+        }
+    }
+    Ok(member)
+}
+
+fn measure_volume(path: &Path) -> std::io::Result<VolumeSpace> {
+    let volume = rustix::fs::statvfs(path)?;
+    let bytes = |blocks: u64| blocks.saturating_mul(volume.f_frsize);
+    Ok(VolumeSpace { size_bytes: bytes(volume.f_blocks), available_bytes: bytes(volume.f_bavail) })
+}
+
+/// Adds the next step to an error that a full disk or damaged files caused. RocksDB and the Raft
+/// library pass the cause on as text only.
+fn with_advice(error: anyhow::Error) -> anyhow::Error {
+    let text = format!("{error:#}");
+    if ["No space left on device", "Disk quota exceeded"].iter().any(|cause| text.contains(cause)) {
+        anyhow!("{text}. Next step: {FULL_DISK_ADVICE}")
+    } else if text.contains("damaged storage") {
+        anyhow!("{text}. Next step: {}", server::DAMAGE_ADVICE)
+    } else {
+        error
+    }
 }
 
 /// The files of the Raft log.

@@ -15,13 +15,16 @@ mod auth;
 mod compatibility;
 mod coordination;
 mod discovery;
+mod disk_space;
 mod doors;
 mod errors;
 mod founding;
 mod header;
+mod health;
 mod http;
 mod large_reads;
 mod lease;
+mod log_text;
 mod member;
 mod members;
 mod metrics;
@@ -34,11 +37,11 @@ mod snapshot;
 mod spans;
 mod tasks;
 mod tuning;
-mod write_behind;
 
 pub use auth::{AuthTokenError, AuthTokenOptions};
 pub use compatibility::etcd_page;
 pub use discovery::{DiscoveryError, FindServers, discover, discover_by_domain};
+pub use disk_space::VolumeSpace;
 pub use doors::{
     ClientRuntimes, ClientService, ClientThreads, Connection, ConnectionFilter, ConnectionInfo,
     Listener, PeerCertificate, ReservedAddress, client_service, incoming_peers, reserve,
@@ -46,6 +49,7 @@ pub use doors::{
 };
 pub use errors::ServeError;
 pub use founding::check_founding;
+pub use health::DAMAGE_ADVICE;
 pub use http::{GATEWAY_PATHS, fuzz_gateway};
 pub use member::{Ids, Member, MemberParts, PublisherWrapper};
 pub use tuning::Tuning;

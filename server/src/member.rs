@@ -5,10 +5,11 @@
 //! Must not know: gRPC and HTTP, files, sockets.
 
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use futures::{Stream, StreamExt as _};
 use prost::Message as _;
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{AlarmMember, AlarmRequest, AlarmType, RangeRequest, TxnRequest};
@@ -20,15 +21,17 @@ use store::auth::Call;
 use store::{LeaseId, Reader, Response, Revision, StorageError, validate};
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::{Semaphore, watch as channel};
+use tonic::Status;
 
 use crate::auth::{Auth, Caller, CallerIdentity, SimpleTokens};
 use crate::clock::Clock;
 use crate::config::ServerConfig;
+use crate::disk_space::Volumes;
 use crate::doors::Traffic;
-use crate::errors::ServeError;
-use crate::large_reads::{is_large_range, is_large_txn};
+use crate::errors::{ServeError, status};
+use crate::health::Health;
+use crate::large_reads::ListQueues;
 use crate::lease::{LeaderDoor, LeaseExpiry, run_expiry};
-use crate::limits::LARGE_READS_MAX;
 use crate::metrics::ServerMetrics;
 use crate::metrics::calls::Calls;
 use crate::metrics::counts::AppliedCounts;
@@ -36,8 +39,8 @@ use crate::peer_meter::{MeteredHandler, MeteredTransport, PeerMeters};
 use crate::publish::MemberPublisher;
 use crate::quota::cost_bytes;
 use crate::random::Numbers;
-use crate::snapshot::Snapshots;
 use crate::spans::Spans;
+use crate::tls::Tls;
 use crate::tuning::Tuning;
 
 /// The ids in every answer's header.
@@ -87,15 +90,20 @@ pub struct Member {
     metrics: ServerMetrics,
     peers: Arc<PeerMeters>,
     traffic: Arc<Traffic>,
-    large_reads: Semaphore,
-    pub(crate) snapshots: Snapshots,
+    list_queues: ListQueues,
+    /// Limits the snapshots that are sent to clients at a time.
+    pub(crate) snapshot_slots: Arc<Semaphore>,
+    pub(crate) health: Health,
+    pub(crate) volumes: Volumes,
+    /// The certificates whose expiry is reported.
+    pub(crate) tls: OnceLock<Tls>,
     /// Whether everything runs on one thread, as in a simulation.
     in_place: bool,
     auth: Auth,
     /// None unless an operator wants them.
     spans: Option<Spans>,
     stop: channel::Sender<bool>,
-    /// What gRPC's health service says. Always true but where a feature gate wants otherwise.
+    /// The status of gRPC's health service; see `health`.
     pub(crate) serves_grpc: channel::Sender<bool>,
     /// True while there has been no leader for several election timeouts.
     pub(crate) leaderless: channel::Sender<bool>,
@@ -129,7 +137,7 @@ impl Member {
         let raft_parts = raft::ConsensusParts {
             engines: parts.engines,
             log_files: parts.log_files,
-            snapshot_dir: parts.snapshot_dir.clone(),
+            snapshot_dir: parts.snapshot_dir,
             transport: Arc::new(MeteredTransport::new(parts.transport, Arc::clone(&peers))),
             publisher: match parts.publisher_wrapper {
                 Some(wrapper) => wrapper(publisher),
@@ -139,15 +147,20 @@ impl Member {
         };
         let raft_config = raft_config(&config, &parts.tuning, parts.seed);
         let (consensus, reader) = Consensus::start(raft_config, raft_parts).await?;
-        publishing.open(&reader, parts.tuning.watch_limits);
+        publishing.open(&reader, parts.tuning.watch_limits_for(&config));
+        consensus
+            .set_pending_limits(config.limits.pending_writes, config.limits.pending_write_bytes);
         let (cluster_id, member_id) = consensus.ids();
         let member = Arc::new(Member {
             ids: Ids { cluster_id: cluster_id.0, member_id: member_id.0 },
-            metrics: ServerMetrics::new(),
+            metrics: ServerMetrics::new(reader.applied_index()),
             peers,
             traffic: Arc::default(),
-            large_reads: Semaphore::new(LARGE_READS_MAX),
-            snapshots: Snapshots::new(parts.snapshot_dir),
+            list_queues: ListQueues::new(config.limits.concurrent_lists),
+            snapshot_slots: Arc::new(Semaphore::new(config.limits.concurrent_snapshots)),
+            health: Health::default(),
+            volumes: Volumes::new(),
+            tls: OnceLock::new(),
             in_place,
             auth,
             spans,
@@ -167,6 +180,9 @@ impl Member {
         tokio::spawn(crate::tasks::watch_for_leaders(Arc::clone(&member)));
         tokio::spawn(crate::tasks::compact_by_itself(Arc::clone(&member)));
         tokio::spawn(crate::tasks::raise_corruption(Arc::clone(&member)));
+        tokio::spawn(crate::tasks::time_compactions(Arc::clone(&member)));
+        tokio::spawn(crate::health::monitor_storage(Arc::clone(&member)));
+        tokio::spawn(crate::publish::scan_history(Arc::clone(&member)));
         Ok(member)
     }
 
@@ -203,7 +219,9 @@ impl Member {
         }
     }
 
-    /// Hands leadership over and stops. *Durability*: everything acknowledged stays.
+    /// Ends the streams, finishes the calls in flight, hands leadership over and stops.
+    ///
+    /// *Durability*: everything acknowledged stays.
     pub async fn stop(&self) {
         if *self.stop.borrow() {
             return;
@@ -212,6 +230,8 @@ impl Member {
         if self.stop.send_replace(true) {
             return;
         }
+        // Order: the calls in flight need consensus.
+        self.traffic.drained().await;
         self.consensus.shutdown().await;
         if let Some(spans) = &self.spans {
             spans.close().await;
@@ -228,6 +248,24 @@ impl Member {
     /// A receiver that turns true when the member stops.
     pub(crate) fn stopped(&self) -> channel::Receiver<bool> {
         self.stop.subscribe()
+    }
+
+    /// Ends a stream with an error when the member stops, so that it does not delay the stop.
+    pub(crate) fn until_stopped<T, S>(&self, stream: S) -> impl Stream<Item = S::Item> + use<T, S>
+    where
+        S: Stream<Item = Result<T, Status>>,
+    {
+        futures::stream::unfold(Some((Box::pin(stream), self.stopped())), |open| async {
+            let (mut stream, mut stopped) = open?;
+            let item = tokio::select! {
+                biased;
+                _ = stopped.wait_for(|stopped| *stopped) => {
+                    return Some((Err(status(EtcdError::Stopped)), None));
+                }
+                item = stream.next() => item?,
+            };
+            Some((item, Some((stream, stopped))))
+        })
     }
 
     /// The member's configuration.
@@ -354,45 +392,49 @@ impl Member {
         caller: &Caller,
         request: command::Request,
     ) -> Result<CommandReply, ServeError> {
+        caller.update_record(|record| record.set_command(&request));
         let identity = match self.authorize_proposal(caller, Call::of(&request)).await {
             Err(ServeError::Etcd(refused)) => return Err(self.refusal(refused, &request).into()),
             decided => decided?,
         };
-        let cost_bytes = cost_bytes(&request);
-        if cost_bytes > 0 && self.is_full(cost_bytes) {
-            self.raise_no_space().await?;
-            return Err(EtcdError::NoSpace.into());
+        self.check_space(cost_bytes(&request)).await?;
+        let reply = self.propose_as(&identity, request, 0).await?;
+        if let (Some(record), Response::DeleteRange(response)) = (caller.record(), &reply.response)
+        {
+            record.set_response_count(response.deleted);
         }
-        self.propose_as(&identity, request, 0).await
+        Ok(reply)
     }
 
-    fn is_full(&self, cost_bytes: u64) -> bool {
-        let total_bytes = self.reader.sizes().total_bytes;
-        total_bytes.saturating_add(cost_bytes) >= self.config.quota_backend_bytes
-    }
-
-    /// Announces through the log that this member is out of space. All members refuse writes until
-    /// an operator has freed space and cleared the alarm.
-    async fn raise_no_space(&self) -> Result<(), ServeError> {
-        self.raise(self.ids.member_id, AlarmType::Nospace).await
-    }
-
-    /// Raises an alarm about a member, unless it is raised.
-    pub(crate) async fn raise(&self, member_id: u64, kind: AlarmType) -> Result<(), ServeError> {
-        let alarm = kind as i32;
-        let same = |raised: &AlarmMember| (raised.member_id, raised.alarm) == (member_id, alarm);
-        if self.reader.alarms().iter().any(same) {
+    /// Rejects a write that would exceed the quota or fill the disk, and raises the NOSPACE alarm.
+    /// All members then reject writes until an operator has freed space and cleared the alarm.
+    async fn check_space(&self, cost_bytes: u64) -> Result<(), ServeError> {
+        if cost_bytes == 0 {
             return Ok(());
         }
         let quota_bytes = self.config.quota_backend_bytes;
-        match kind {
-            AlarmType::Nospace => tracing::warn!(quota_bytes, "the quota is used up"),
-            _ => tracing::error!(
-                member_id = format!("{member_id:x}"),
-                "the data of this member is corrupt: it must be replaced (member 0 means that \
-                 two members differ and it is not known which is right)"
-            ),
+        let over_quota = self.reader.sizes().in_use_bytes.saturating_add(cost_bytes) >= quota_bytes;
+        if !over_quota && !self.would_fill_disk(cost_bytes) {
+            return Ok(());
         }
+        if !self.has_alarm(self.ids.member_id, AlarmType::Nospace) {
+            match over_quota {
+                true => tracing::warn!(quota_bytes, "the quota is used up"),
+                false => self.log_low_disk_space(),
+            }
+            self.raise(self.ids.member_id, AlarmType::Nospace).await?;
+        }
+        Err(EtcdError::NoSpace.into())
+    }
+
+    /// Whether this alarm is raised for a member.
+    pub(crate) fn has_alarm(&self, member_id: u64, kind: AlarmType) -> bool {
+        self.reader.alarms().contains(&AlarmMember { member_id, alarm: kind as i32 })
+    }
+
+    /// Raises an alarm for a member, through the log.
+    pub(crate) async fn raise(&self, member_id: u64, kind: AlarmType) -> Result<(), ServeError> {
+        let alarm = kind as i32;
         let action = AlarmAction::Activate as i32;
         let request = AlarmRequest { action, member_id, alarm };
         self.propose_fenced(command::Request::Alarm(request), 0).await.map(drop)
@@ -438,17 +480,19 @@ impl Member {
         caller: &Caller,
         request: RangeRequest,
     ) -> Result<spliced::RangeResponse, ServeError> {
+        caller.update_record(|record| record.set_keys(&request.key, &request.range_end));
         if !request.serializable {
             self.read_index().await?;
         }
         // Order: a grant or its end that was acknowledged before this read is seen by it.
         let identity = self.authorize(caller, Call::Range(&request)).await?;
-        let answer = if is_large_range(&request) {
-            let _turn = self.large_reads.acquire().await.map_err(|_| EtcdError::Stopped)?;
+        let answer = if let Some(queue) = self.list_queues.for_range(&self.reader, &request) {
+            let _slot = queue.acquire().await.map_err(|_| EtcdError::Stopped)?;
             self.read_blocking(move |reader| reader.range(&request)).await?
         } else {
             self.reader.range(&request)?
         };
+        caller.update_record(|record| record.set_response_count(answer.count));
         self.still_allowed(&identity)?;
         Ok(answer)
     }
@@ -459,12 +503,13 @@ impl Member {
         caller: &Caller,
         request: TxnRequest,
     ) -> Result<spliced::TxnResponse, ServeError> {
+        caller.update_record(|record| record.set_txn(&request));
         if !validate::is_serializable(&request) {
             self.read_index().await?;
         }
         let identity = self.authorize(caller, Call::Txn(&request)).await?;
-        let answer = if is_large_txn(&request) {
-            let _turn = self.large_reads.acquire().await.map_err(|_| EtcdError::Stopped)?;
+        let answer = if let Some(queue) = self.list_queues.for_txn(&self.reader, &request) {
+            let _slot = queue.acquire().await.map_err(|_| EtcdError::Stopped)?;
             self.read_blocking(move |reader| reader.read_txn(&request)).await?
         } else {
             self.reader.read_txn(&request)?

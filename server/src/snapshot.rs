@@ -1,13 +1,12 @@
 //! Maintenance.Snapshot: the state at one revision as a bbolt file, with etcd's buckets.
 //!
-//! The file is made first, nameless, on the disk of the state, and then sent: a slow client holds
-//! up neither writers nor compactions, and costs a few chunks of memory. Compat: chunks with what
-//! remains, then a message with the SHA-256 of all bytes before.
+//! The file never exists on the member. Its first pages and its length depend on all the rest, so
+//! it is produced twice from one view of the state: once to learn those, and once to send it. A
+//! slow client holds up neither writers nor compactions, and costs a few chunks of memory.
+//! Compat: chunks with the number of remaining bytes, then a message with the SHA-256 of the file.
 //! Must not know: how the state is stored.
 
-use std::fs::File;
-use std::io::{Read as _, Seek as _, SeekFrom};
-use std::path::{Path, PathBuf};
+use std::io::{self, Seek, SeekFrom, Write};
 use std::sync::Arc;
 
 use bbolt::BboltError;
@@ -16,91 +15,179 @@ use bytes::Bytes;
 use proto::etcdserverpb::SnapshotResponse;
 use proto::status::EtcdError;
 use sha2::{Digest as _, Sha256};
-use store::{ExportedHead, Reader, StorageError};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use store::{Export, ExportedHead, StorageError};
+use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
-use crate::clock::Clock;
 use crate::errors::status;
-use crate::limits::{SNAPSHOT_CHUNK_BYTES, SNAPSHOT_CHUNKS_QUEUED_MAX, SNAPSHOTS_MAX};
+use crate::limits::{SNAPSHOT_CHUNK_BYTES, SNAPSHOT_CHUNKS_QUEUED_MAX};
 use crate::member::Member;
 use crate::version::{CLUSTER_VERSION, STORAGE_VERSION};
-use crate::write_behind::WriteBehind;
 
-/// Where snapshots are made, and how many at a time.
-pub(crate) struct Snapshots {
-    directory: PathBuf,
-    turns: Arc<Semaphore>,
-}
+type ChunkSender = mpsc::Sender<Result<SnapshotResponse, Status>>;
 
-impl Snapshots {
-    pub(crate) fn new(directory: PathBuf) -> Self {
-        Self { directory, turns: Arc::new(Semaphore::new(SNAPSHOTS_MAX)) }
-    }
-}
-
-/// Why no snapshot was made.
+/// The reason why a snapshot was not sent.
 #[derive(Debug, thiserror::Error)]
 enum SnapshotError {
     #[error(transparent)]
     Storage(#[from] StorageError),
     #[error(transparent)]
     File(#[from] BboltError),
+    #[error(transparent)]
+    Send(#[from] io::Error),
+    #[error("the state changed while it was read")]
+    Changed,
 }
 
-impl From<std::io::Error> for SnapshotError {
-    fn from(error: std::io::Error) -> Self {
-        Self::File(error.into())
-    }
-}
-
-/// Makes the file and begins to send it.
+/// Waits for a free slot and starts to send a snapshot. A failure ends the stream with an error.
 ///
-/// *Errors*: the file could not be made; nothing of it is left then.
-/// *Cancellation*: a client that goes away ends the work at the next chunk.
+/// *Cancellation*: if the client disconnects, the work ends at the next page.
 pub(crate) async fn stream(
     member: &Arc<Member>,
 ) -> Result<ReceiverStream<Result<SnapshotResponse, Status>>, Status> {
-    let snapshots = &member.snapshots;
-    let turn = Arc::clone(&snapshots.turns).acquire_owned().await;
-    let turn = turn.map_err(|_| status(EtcdError::Stopped))?;
-    let directory = snapshots.directory.clone();
-    let members = members(member);
-    let made = member
-        .read_blocking(move |reader| make(reader, &directory, members))
-        .await
-        .map_err(|error: SnapshotError| {
-            tracing::warn!(%error, "failed to create a snapshot");
-            Status::internal(format!("cannot make a snapshot: {error}"))
-        })?;
+    let slot = Arc::clone(&member.snapshot_slots).acquire_owned().await;
+    let slot = slot.map_err(|_| status(EtcdError::Stopped))?;
     let (sender, receiver) = mpsc::channel(SNAPSHOT_CHUNKS_QUEUED_MAX);
-    let clock = Arc::clone(member.clock());
-    tokio::task::spawn_blocking(move || send(made, &sender, &*clock, turn));
+    let member = Arc::clone(member);
+    tokio::task::spawn_blocking(move || {
+        let sent = member.reader().with_export(|export| send(&member, export, &sender));
+        drop(slot);
+        if let Err(error) = sent
+            && !sender.is_closed()
+        {
+            tracing::warn!(%error, "failed to create a snapshot");
+            let error = Status::internal(format!("cannot make a snapshot: {error}"));
+            drop(sender.blocking_send(Err(error)));
+        }
+    });
     Ok(ReceiverStream::new(receiver))
 }
 
-/// A finished file without a name, and its length.
-struct SnapshotFile {
-    file: File,
-    bytes: u64,
+fn send(member: &Member, export: &Export<'_>, sender: &ChunkSender) -> Result<(), SnapshotError> {
+    let (began, members) = (member.clock().now(), members(member));
+    let pass = |output: Option<Output<'_>>| {
+        let file = StreamedFile { sender, position: 0, length: 0, head: Vec::new(), output };
+        let (mut file, total_bytes) = write(file, |history| {
+            let head = export
+                .read(&mut |name, row| history.row(name, row).map_err(SnapshotError::from))?;
+            Ok::<_, SnapshotError>(contents(head, members.clone()))
+        })?;
+        match file.output.take() {
+            Some(output) => {
+                output.finish(&file.head, total_bytes).map(|()| (file.head, total_bytes))
+            }
+            None => Ok((file.head, total_bytes)),
+        }
+    };
+    let (head, total_bytes) = pass(None)?;
+    tracing::info!(total_bytes, "sending database snapshot to client");
+    let (chunk, hash) = (Vec::new(), Sha256::new());
+    pass(Some(Output { sender, head: &head, total_bytes, sent_bytes: 0, chunk, hash }))?;
+    let took_ms = u64::try_from(began.until(member.clock().now()).as_millis()).unwrap_or(u64::MAX);
+    tracing::info!(total_bytes, took_ms, "successfully sent database snapshot to client");
+    Ok(())
 }
 
-fn make(
-    reader: &Reader,
-    directory: &Path,
-    members: Vec<StoredMember>,
-) -> Result<SnapshotFile, SnapshotError> {
-    // The file has no name, so it disappears however this process ends.
-    let file = tempfile::tempfile_in(directory)?;
-    let (writer, bytes) = write(WriteBehind::new(file), |history| {
-        let head = reader
-            .export(&mut |name, value| history.row(name, value).map_err(SnapshotError::from))?;
-        Ok::<_, SnapshotError>(contents(head, members))
-    })?;
-    let mut file = writer.into_inner()?;
-    file.seek(SeekFrom::Start(0))?;
-    Ok(SnapshotFile { file, bytes })
+/// Stands in for the file of a bbolt writer, which appends all pages and then rewrites the first.
+struct StreamedFile<'a> {
+    sender: &'a ChunkSender,
+    position: u64,
+    length: u64,
+    /// The rewritten start of the file.
+    head: Vec<u8>,
+    /// `None` in the first pass, which discards the appended bytes.
+    output: Option<Output<'a>>,
+}
+
+impl Write for StreamedFile<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if self.sender.is_closed() {
+            return Err(io::ErrorKind::BrokenPipe.into());
+        }
+        if self.position == self.length {
+            if let Some(output) = &mut self.output {
+                output.append(self.position, bytes)?;
+            }
+            self.length += bytes.len() as u64;
+        } else {
+            let start = usize::try_from(self.position).map_err(io::Error::other)?;
+            self.head.resize(start, 0);
+            self.head.extend_from_slice(bytes);
+        }
+        self.position += bytes.len() as u64;
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+impl Seek for StreamedFile<'_> {
+    fn seek(&mut self, to: SeekFrom) -> io::Result<u64> {
+        let SeekFrom::Start(position) = to else { return Err(io::ErrorKind::Unsupported.into()) };
+        self.position = position;
+        Ok(position)
+    }
+}
+
+/// Sends the bytes of the second pass in chunks.
+struct Output<'a> {
+    sender: &'a ChunkSender,
+    /// The start of the file and its length, from the first pass.
+    head: &'a [u8],
+    total_bytes: u64,
+    sent_bytes: u64,
+    chunk: Vec<u8>,
+    hash: Sha256,
+}
+
+impl Output<'_> {
+    /// Sends the bytes at `position`, with the final head in place of its placeholder.
+    fn append(&mut self, position: u64, bytes: &[u8]) -> io::Result<()> {
+        let head = usize::try_from(position).ok().and_then(|start| self.head.get(start..));
+        let head = head.map_or(&[][..], |head| &head[..head.len().min(bytes.len())]);
+        let chunk_bytes = usize::try_from(SNAPSHOT_CHUNK_BYTES).expect("a chunk is small");
+        for mut part in [head, &bytes[head.len()..]] {
+            while !part.is_empty() {
+                let free = chunk_bytes - self.chunk.len();
+                let (fitting, rest) = part.split_at(free.min(part.len()));
+                self.chunk.reserve(free);
+                self.chunk.extend_from_slice(fitting);
+                part = rest;
+                if self.chunk.len() == chunk_bytes {
+                    self.send_chunk()?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn send_chunk(&mut self) -> io::Result<()> {
+        let chunk = std::mem::take(&mut self.chunk);
+        self.hash.update(&chunk);
+        self.sent_bytes += chunk.len() as u64;
+        self.send(chunk.into())
+    }
+
+    fn send(&self, blob: Bytes) -> io::Result<()> {
+        let remaining_bytes = self.total_bytes.saturating_sub(self.sent_bytes);
+        let version = STORAGE_VERSION.to_owned();
+        let message = SnapshotResponse { header: None, remaining_bytes, blob, version };
+        self.sender.blocking_send(Ok(message)).map_err(|_| io::ErrorKind::BrokenPipe.into())
+    }
+
+    /// Sends the rest and the checksum, if the second pass came to the same head and length.
+    fn finish(mut self, head: &[u8], total_bytes: u64) -> Result<(), SnapshotError> {
+        if (head, total_bytes) != (self.head, self.total_bytes) {
+            return Err(SnapshotError::Changed);
+        }
+        if !self.chunk.is_empty() {
+            self.send_chunk()?;
+        }
+        Ok(self.send(Bytes::copy_from_slice(&self.hash.clone().finalize()))?)
+    }
 }
 
 /// All but the history, in etcd's words.
@@ -142,51 +229,4 @@ fn members(member: &Member) -> Vec<StoredMember> {
         }
     });
     stored.collect()
-}
-
-/// Sends the whole file, then its checksum.
-fn send(
-    made: SnapshotFile,
-    sender: &mpsc::Sender<Result<SnapshotResponse, Status>>,
-    clock: &dyn Clock,
-    _turn: OwnedSemaphorePermit,
-) {
-    let began = clock.now();
-    let total_bytes = made.bytes;
-    tracing::info!(total_bytes, "sending database snapshot to client");
-    let mut hash = Sha256::new();
-    let mut remaining = made.bytes;
-    while remaining > 0 {
-        let length = remaining.min(SNAPSHOT_CHUNK_BYTES);
-        let mut blob = Vec::with_capacity(usize::try_from(length).expect("a chunk is small"));
-        if let Err(error) = read_chunk(&made.file, length, &mut blob) {
-            tracing::error!(%error, "a snapshot that was just written cannot be read");
-            let _ = sender.blocking_send(Err(Status::internal(error.to_string())));
-            return;
-        }
-        hash.update(&blob);
-        remaining -= length;
-        // The client has disconnected.
-        if sender.blocking_send(Ok(message(blob.into(), remaining))).is_err() {
-            return;
-        }
-    }
-    let sum = Bytes::copy_from_slice(&hash.finalize());
-    if sender.blocking_send(Ok(message(sum, 0))).is_ok() {
-        let took = clock.now().0.saturating_sub(began.0);
-        let took_ms = u64::try_from(took.as_millis()).unwrap_or(u64::MAX);
-        tracing::info!(total_bytes, took_ms, "successfully sent database snapshot to client");
-    }
-}
-
-fn read_chunk(file: &File, length: u64, blob: &mut Vec<u8>) -> std::io::Result<()> {
-    let read = file.take(length).read_to_end(blob)?;
-    if (read as u64) < length {
-        return Err(std::io::ErrorKind::UnexpectedEof.into());
-    }
-    Ok(())
-}
-
-fn message(blob: Bytes, remaining_bytes: u64) -> SnapshotResponse {
-    SnapshotResponse { header: None, remaining_bytes, blob, version: STORAGE_VERSION.to_owned() }
 }

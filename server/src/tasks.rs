@@ -15,21 +15,25 @@ use tokio::sync::watch as channel;
 use tokio::time::MissedTickBehavior;
 
 use crate::auth::Caller;
-use crate::clock::Moment;
+use crate::clock::{Moment, since_1970};
 use crate::config::AutoCompaction;
 use crate::errors::ServeError;
 use crate::limits::NO_LEADER_TIMEOUTS_MAX;
 use crate::member::Member;
 
 /// Waits for the next tick; `false` when the member stops first.
-async fn tick(ticks: &mut tokio::time::Interval, stopped: &mut channel::Receiver<bool>) -> bool {
+pub(crate) async fn tick(
+    ticks: &mut tokio::time::Interval,
+    stopped: &mut channel::Receiver<bool>,
+) -> bool {
     tokio::select! {
         _ = stopped.wait_for(|stopped| *stopped) => false,
         _ = ticks.tick() => true,
     }
 }
 
-fn every(period: Duration) -> tokio::time::Interval {
+/// Returns a timer that does not catch up on missed ticks.
+pub(crate) fn every(period: Duration) -> tokio::time::Interval {
     let mut ticks = tokio::time::interval(period);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     ticks
@@ -68,10 +72,35 @@ pub(crate) async fn raise_corruption(member: Arc<Member>) {
             Corruption::Undecided => vec![0],
         };
         for member_id in corrupt {
+            if member.has_alarm(member_id, AlarmType::Corrupt) {
+                continue;
+            }
+            tracing::error!(
+                member_id = format!("{member_id:x}"),
+                "the data of this member is corrupt: it must be replaced (member 0 means that \
+                 two members differ and it is not known which is right)"
+            );
             if let Err(error) = member.raise(member_id, AlarmType::Corrupt).await {
                 tracing::warn!(%error, "failed to raise the alarm for a corrupt member");
             }
         }
+    }
+}
+
+/// Measures how long each compaction takes to remove its rows.
+pub(crate) async fn time_compactions(member: Arc<Member>) {
+    let (counts, mut stopped) = (member.applied_counts(), member.stopped());
+    loop {
+        tokio::select! {
+            _ = stopped.wait_for(|stopped| *stopped) => return,
+            () = counts.compaction_started.notified() => {}
+        }
+        let began = member.clock().now();
+        if member.wait_physically_compacted(member.reader().compacted_revision()).await.is_err() {
+            return;
+        }
+        counts.compaction_times_ms.observe(began.until(member.clock().now()) * 1000);
+        counts.last_compaction_s.store(since_1970().as_secs(), Ordering::Relaxed);
     }
 }
 

@@ -42,6 +42,13 @@ impl Member {
             return Ok(CallerIdentity::default());
         }
         let user = self.user(caller).await?;
+        if let (
+            Some(record),
+            User::Named(name) | User::Claimed(TokenClaims { username: name, .. }),
+        ) = (caller.record(), &user)
+        {
+            record.set_user(name);
+        }
         Ok(self.decide(user, &call)?)
     }
 

@@ -11,6 +11,7 @@ use proto::metadata;
 use tonic::Request;
 
 use super::CallerIdentity;
+use crate::metrics::call_record::CallRecord;
 
 /// Compat: etcd's gateway adds this header; its certificate does not identify the caller
 /// (CVE-2018-16886).
@@ -18,7 +19,7 @@ const GATEWAY_HEADER: &str = "grpcgateway-accept";
 
 /// The origin of a call. A clone is cheap and copies no bytes.
 #[derive(Clone)]
-pub(crate) struct Caller(CallerCredential);
+pub(crate) struct Caller(CallerCredential, Option<Arc<CallRecord>>);
 
 #[derive(Clone)]
 pub(crate) enum CallerCredential {
@@ -35,12 +36,12 @@ pub(crate) enum CallerCredential {
 impl Caller {
     /// The member's own tasks: always allowed. Never for what a client asked for.
     pub(crate) const fn member() -> Self {
-        Caller(CallerCredential::Member)
+        Caller(CallerCredential::Member, None)
     }
 
     /// A client without credentials: refused wherever authentication is required.
     pub(crate) const fn anonymous() -> Self {
-        Caller(CallerCredential::Anonymous)
+        Caller(CallerCredential::Anonymous, None)
     }
 
     /// The client behind these headers. `common_name` is that of its verified certificate, where
@@ -49,11 +50,11 @@ impl Caller {
     pub(crate) fn of_client(headers: &HeaderMap, common_name: Option<&Arc<str>>) -> Self {
         let token = headers.get(metadata::TOKEN).or_else(|| headers.get(metadata::AUTHORIZATION));
         if let Some(token) = token {
-            return Caller(CallerCredential::Token(token.clone()));
+            return Caller(CallerCredential::Token(token.clone()), None);
         }
         match common_name {
             Some(name) if !headers.contains_key(GATEWAY_HEADER) => {
-                Caller(CallerCredential::CommonName(Arc::clone(name)))
+                Caller(CallerCredential::CommonName(Arc::clone(name)), None)
             }
             _ => Caller::anonymous(),
         }
@@ -61,7 +62,21 @@ impl Caller {
 
     /// The caller that the dispatch found; anonymous when it looked for none.
     pub(crate) fn of<T>(request: &Request<T>) -> Self {
-        request.extensions().get().cloned().unwrap_or(Caller::anonymous())
+        let Caller(credential, _) =
+            request.extensions().get().cloned().unwrap_or(Self::anonymous());
+        Caller(credential, request.extensions().get().cloned())
+    }
+
+    /// Returns the record for the log; `None` for a stream and for the member's own calls.
+    pub(crate) fn record(&self) -> Option<&CallRecord> {
+        self.1.as_deref()
+    }
+
+    /// Adds facts to the record for the log, if the call has one.
+    pub(crate) fn update_record(&self, update: impl FnOnce(&CallRecord)) {
+        if let Some(record) = self.record() {
+            update(record);
+        }
     }
 
     /// The owner of this caller's watches. With authentication off no name is required, but a

@@ -11,6 +11,7 @@
 //!
 //! [`Member::authorize`]: crate::member::Member::authorize
 
+mod audit;
 mod authenticate;
 mod authorize;
 mod caller;
@@ -19,6 +20,7 @@ mod tokens;
 
 use std::sync::Arc;
 
+pub(crate) use audit::{AuthChange, log_failed_login};
 pub(crate) use caller::Caller;
 pub(crate) use tokens::SimpleTokens;
 pub use tokens::{AuthTokenError, AuthTokenOptions};
@@ -37,7 +39,10 @@ impl Auth {
     /// As the flags say. *Errors*: keys that cannot be used, in etcd's words.
     pub(crate) fn open(config: &ServerConfig) -> Result<Self, AuthTokenError> {
         let kind = TokenKind::open(&config.auth_token)?;
-        Ok(Auth { kind, passwords: Passwords::new(config.bcrypt_cost) })
+        Ok(Auth {
+            kind,
+            passwords: Passwords::new(config.bcrypt_cost, config.limits.concurrent_password_checks),
+        })
     }
 }
 

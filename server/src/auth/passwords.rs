@@ -1,7 +1,7 @@
 //! Passwords: hashed and compared with bcrypt, away from the threads that serve.
 //!
 //! Invariants: a password is in no command, no log line and no error; an unknown user costs the
-//! same time as a wrong password; at most [`HASHES_MAX`] are worked on at a time.
+//! same time as a wrong password; only a limited number is hashed at a time.
 //! Compat: the hashes are etcd's, and go over to it and back.
 
 use base64::Engine as _;
@@ -11,7 +11,6 @@ use rand::Rng as _;
 use tokio::sync::Semaphore;
 
 use crate::errors::ServeError;
-use crate::limits::HASHES_MAX;
 use crate::random::secrets;
 
 /// What bcrypt looks at. *Source*: Go's library refuses longer passwords.
@@ -30,9 +29,9 @@ pub(super) struct Passwords {
 }
 
 impl Passwords {
-    /// Hashes will have this cost.
-    pub(super) fn new(cost: u32) -> Self {
-        let turns = Semaphore::new(HASHES_MAX);
+    /// Hashes will have this cost, and `concurrency` of them are computed at a time.
+    pub(super) fn new(cost: u32, concurrency: usize) -> Self {
+        let turns = Semaphore::new(concurrency);
         Passwords { cost, turns, nobodys_hash: std::sync::OnceLock::new() }
     }
 
@@ -95,7 +94,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_password_is_found_by_its_hash_and_no_other_is() {
-        let passwords = Passwords::new(4);
+        let passwords = Passwords::new(4, 1);
         let hashed = passwords.hash("pass".to_owned()).await.expect("short enough");
         let hashed = String::from_utf8(STANDARD.decode(hashed).expect("base64")).expect("text");
         assert!(hashed.starts_with("$2a$04$"), "{hashed}");
@@ -111,7 +110,7 @@ mod tests {
     #[tokio::test]
     async fn gos_hashes_are_understood() {
         // golang.org/x/crypto/bcrypt, cost 4, of "pass".
-        let passwords = Passwords::new(4);
+        let passwords = Passwords::new(4, 1);
         let long = "x".repeat(72);
         let hashed = passwords.hash(long.clone()).await.expect("just short enough");
         let hashed = String::from_utf8(STANDARD.decode(hashed).expect("base64")).expect("text");

@@ -40,11 +40,15 @@ impl ProbeCheck {
                 let corrupt = AlarmType::Corrupt as i32;
                 match member.reader().alarms().iter().any(|alarm| alarm.alarm == corrupt) {
                     true => Err("alarm activated: CORRUPT".to_owned()),
-                    false => Ok(()),
+                    false => member.reader().damage().map_or(Ok(()), Err),
                 }
             }
             ProbeCheck::SerializableRead => read(member, true).await,
-            ProbeCheck::LinearizableRead => read(member, false).await,
+            // Compat: this is the check that fails in etcd when the disk hangs.
+            ProbeCheck::LinearizableRead => match member.disk_stall() {
+                Some(stall) => Err(stall.to_owned()),
+                None => read(member, false).await,
+            },
             ProbeCheck::NonLearner => match member.is_learner() {
                 true => Err("not supported for learner".to_owned()),
                 false => Ok(()),
@@ -104,8 +108,8 @@ pub(crate) async fn health(
     match reason {
         None => (StatusCode::OK, "{\"health\":\"true\",\"reason\":\"\"}".to_owned()),
         Some(reason) => {
-            // Texts of our own: they hold nothing that JSON would have to escape.
-            let body = format!("{{\"health\":\"false\",\"reason\":\"{reason}\"}}\n");
+            let reason = serde_json::Value::String(reason);
+            let body = format!("{{\"health\":\"false\",\"reason\":{reason}}}\n");
             (StatusCode::SERVICE_UNAVAILABLE, body)
         }
     }
@@ -117,6 +121,10 @@ async fn unhealthy(member: &Member, excluded: &[String], serializable: bool) -> 
         if !excluded.iter().any(|excluded| excluded == name) {
             return Some(format!("ALARM {name}"));
         }
+    }
+    // A serializable check is a liveness probe, and a restart does not repair a disk.
+    if !serializable && let Some(fault) = member.storage_fault() {
+        return Some(format!("STORAGE ERROR:{fault}"));
     }
     if !serializable && member.leadership().leader.is_none() {
         return Some("RAFT NO LEADER".to_owned());

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use axum::Router;
 use axum::body::Body;
 use axum::extract::{RawQuery, State};
-use axum::http::{HeaderValue, Request, StatusCode, header};
+use axum::http::{HeaderValue, Method, Request, StatusCode, header};
 use axum::middleware::from_fn_with_state;
-use axum::response::{IntoResponse, Response};
+use axum::response::{IntoResponse, Redirect, Response};
 use axum::routing::{MethodRouter, any, get};
 
 use super::access::{Access, guard, reject_foreign};
@@ -45,6 +45,7 @@ pub(crate) fn client_pages(member: Arc<Member>, grpc: GrpcDoor) -> Router {
         for path in ["/console", "/console/", "/console/{file}"] {
             router = router.route(path, only_get(get(console_page)));
         }
+        router = router.route("/", any(root_page));
     }
     let router = router.fallback(not_found).with_state(member);
     // Outermost: it looks at requests that no page would match, too.
@@ -166,6 +167,15 @@ async fn checks_page(
 
 async fn console_page(State(member): MemberState, request: Request<Body>) -> Response {
     console::serve(member.config(), &request)
+}
+
+/// Redirects a browser to the console. Compat: other clients get etcd's 404.
+async fn root_page(request: Request<Body>) -> Response {
+    let accept = request.headers().get(header::ACCEPT).and_then(|accept| accept.to_str().ok());
+    match request.method() == Method::GET && accept.is_some_and(|list| list.contains("text/html")) {
+        true => Redirect::temporary("console/").into_response(),
+        false => not_found().await,
+    }
 }
 
 async fn version() -> Response {

@@ -54,7 +54,7 @@ const ENDPOINTS: &[HttpPage] = &[
         noted("404, as any other path; `OPTIONS` is answered 200 everywhere", &[GATEWAY, PAGES])),
     page("/engram/state", "GET", false,
         better("ours: applied index, revision and digest of the state", &[STATE, "suite rounds"])),
-    page("/console/", "GET", false, better("ours: the web console",
+    page("/console/", "GET", false, better("the web console; `/` redirects browsers to it",
         &["binary/console::every_file_is_served_as_written_under_a_strict_policy"])),
     page("/raft/…, /members, /leases…, /downgrade/enabled", "any", false,
         missing("on peers' ports: members speak a protocol of their own", &[])),

@@ -4,14 +4,23 @@
 //! `grpc_server_handled_total` from `grpc_server_started_total`.
 
 use std::collections::HashMap;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
+use http_body::{Frame, SizeHint};
+use tonic::body::Body;
+
+use super::call_record::CallRecord;
 use super::histogram::{
     Bounds, CALL_BOUNDS, Histogram, LONG_BOUNDS, MILLISECOND_BOUNDS, RANGE_BOUNDS, TENTH_BOUNDS,
 };
+use super::messages::{MessageReader, MessageTotals};
 use super::page::MetricsPage;
+use crate::doors::ConnectionInfo;
 use crate::rpc::methods::{CallType, METHODS, Method, Service};
 use crate::spans::CallSpan;
 
@@ -43,6 +52,8 @@ pub(crate) struct CallCounts {
     started: AtomicU64,
     handled: [AtomicU64; CODES.len()],
     seconds: Histogram,
+    received: MessageTotals,
+    sent: MessageTotals,
     /// Times of failed and of good ones, under etcd's name for the request.
     request: Option<(&'static str, [Histogram; 2])>,
     /// A series of etcd's that is about this RPC alone.
@@ -120,6 +131,8 @@ impl CallCounts {
             started: AtomicU64::new(0),
             handled: Default::default(),
             seconds: Histogram::new(&CALL_BOUNDS),
+            received: MessageTotals::default(),
+            sent: MessageTotals::default(),
             request: request_type(method)
                 .map(|name| (name, [(); 2].map(|()| Histogram::new(&MILLISECOND_BOUNDS)))),
             own: OWN
@@ -138,7 +151,16 @@ impl CallCounts {
     ) -> CallInProgress {
         self.started.fetch_add(1, Ordering::Relaxed);
         let slow = slow.filter(|_| self.method.call_type == CallType::Unary);
-        CallInProgress { counts: Arc::clone(self), since: Instant::now(), slow, span, done: false }
+        CallInProgress {
+            counts: Arc::clone(self),
+            since: Instant::now(),
+            slow,
+            span,
+            record: None,
+            response: MessageReader::default(),
+            response_bytes: 0,
+            done: false,
+        }
     }
 
     fn finish(&self, code: usize, took: Duration) {
@@ -174,6 +196,10 @@ pub(crate) struct CallInProgress {
     since: Instant,
     slow: Option<Duration>,
     span: Option<Box<CallSpan>>,
+    /// `None` for a stream.
+    record: Option<Arc<CallRecord>>,
+    response: MessageReader,
+    response_bytes: u64,
     done: bool,
 }
 
@@ -181,6 +207,27 @@ impl CallInProgress {
     /// The shape of the call.
     pub(crate) fn call_type(&self) -> CallType {
         self.counts.method.call_type
+    }
+
+    /// Counts the messages of the request. A unary request also gets a [`CallRecord`] as an
+    /// extension.
+    pub(crate) fn attach(&mut self, request: &mut http::Request<Body>) {
+        if self.call_type() == CallType::Unary {
+            let remote = request.extensions().get::<ConnectionInfo>().and_then(|info| info.remote);
+            let record = self.record.insert(Arc::new(CallRecord::new(remote)));
+            request.extensions_mut().insert(Arc::clone(record));
+        }
+        *request.body_mut() = Body::new(CountedBody {
+            body: std::mem::take(request.body_mut()),
+            reader: MessageReader::default(),
+            counts: Arc::clone(&self.counts),
+            record: self.record.clone(),
+        });
+    }
+
+    /// Counts the next part of the response's body.
+    pub(crate) fn count_sent(&mut self, data: &[u8]) {
+        self.response_bytes += self.response.count(data, &self.counts.sent);
     }
 
     /// Records the status sent to the client, from headers or trailers.
@@ -192,6 +239,10 @@ impl CallInProgress {
 
     /// The call ended with this gRPC code.
     pub(crate) fn end(mut self, code: usize) {
+        self.finish(code);
+    }
+
+    fn finish(&mut self, code: usize) {
         self.done = true;
         if let Some(span) = self.span.take() {
             span.end(code);
@@ -199,18 +250,23 @@ impl CallInProgress {
         let took = self.since.elapsed();
         self.counts.finish(code, took);
         if self.slow.is_some_and(|slow| took > slow) {
-            self.say_slow(code, took);
+            self.log_slow(code, took);
         }
     }
 
-    /// Compat: the message that etcd gives a slow call, without what was asked: that may be a
-    /// secret.
+    /// Compat: etcd's message and keys; `user` and `code` are additions.
     #[cold]
-    fn say_slow(&self, code: usize, took: Duration) {
-        let method = self.counts.method;
+    fn log_slow(&self, code: usize, took: Duration) {
+        let (method, record) = (self.counts.method, self.record.clone().unwrap_or_default());
         tracing::warn!(
             "time spent" = ?took,
+            remote = record.remote(),
+            user = record.user(),
             "response type" = format!("/{}/{}", method.service.name(), method.name),
+            "request size" = record.request_bytes.load(Ordering::Relaxed),
+            "response count" = record.response_count(),
+            "response size" = self.response_bytes,
+            "request content" = record.content(),
             code = CODES[code.min(CODES.len() - 1)],
             "request stats"
         );
@@ -221,11 +277,44 @@ impl Drop for CallInProgress {
     fn drop(&mut self) {
         const CANCELED: usize = 1;
         if !self.done {
-            self.counts.finish(CANCELED, self.since.elapsed());
-            if let Some(span) = self.span.take() {
-                span.end(CANCELED);
+            self.finish(CANCELED);
+        }
+    }
+}
+
+/// The body of a request, which counts its messages.
+struct CountedBody {
+    body: Body,
+    reader: MessageReader,
+    counts: Arc<CallCounts>,
+    record: Option<Arc<CallRecord>>,
+}
+
+impl http_body::Body for CountedBody {
+    type Data = Bytes;
+    type Error = tonic::Status;
+
+    fn poll_frame(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
+        let this = self.get_mut();
+        let frame = std::task::ready!(Pin::new(&mut this.body).poll_frame(context));
+        if let Some(data) = frame.as_ref().and_then(|frame| frame.as_ref().ok()?.data_ref()) {
+            let bytes = this.reader.count(data, &this.counts.received);
+            if let Some(record) = &this.record {
+                record.request_bytes.fetch_add(bytes, Ordering::Relaxed);
             }
         }
+        Poll::Ready(frame)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
     }
 }
 
@@ -253,11 +342,6 @@ impl Calls {
     /// The counts of a path such as `/etcdserverpb.KV/Put`.
     pub(crate) fn find(&self, path: &str) -> Option<&Arc<CallCounts>> {
         self.by_path.get(path)
-    }
-
-    /// How many calls of a path were answered well.
-    pub(crate) fn handled(&self, path: &str) -> u64 {
-        self.find(path).map_or(0, |counts| counts.handled[0].load(Ordering::Relaxed))
     }
 }
 
@@ -292,6 +376,26 @@ pub(super) fn write(calls: &Calls, page: &mut MetricsPage) {
         }
     }
     write_own(calls, page);
+    write_messages(calls, page, "received", |call| &call.received);
+    write_messages(calls, page, "sent", |call| &call.sent);
+}
+
+/// Writes the numbers and bytes of the messages in one direction.
+fn write_messages(
+    calls: &[Arc<CallCounts>],
+    page: &mut MetricsPage,
+    direction: &str,
+    totals: fn(&CallCounts) -> &MessageTotals,
+) {
+    let name = format!("grpc_server_msg_{direction}_total");
+    let help = format!("gRPC messages {direction} by the server");
+    let mut family = page.family(&name, &help, "counter");
+    for call in calls {
+        family.sample("", &call.labels(), totals(call).messages.load(Ordering::Relaxed));
+    }
+    let bytes: u64 = calls.iter().map(|call| totals(call).bytes.load(Ordering::Relaxed)).sum();
+    let name = format!("etcd_network_client_grpc_{direction}_bytes_total");
+    page.counter(&name, &format!("Bytes of the {help}"), bytes);
 }
 
 /// Writes the series of etcd's that are about one RPC.

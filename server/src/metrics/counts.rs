@@ -5,28 +5,27 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::RwLock;
-use store::{AppliedBatch, EventKind, Response};
+use store::{AppliedBatch, Response};
+use tokio::sync::Notify;
 
-use super::histogram::{Bounds, Histogram};
+use super::histogram::{Bounds, Histogram, doubling};
 
 /// Lease times, in seconds: one doubling 23 times.
-const LEASE_TTL_BOUNDS: Bounds = Bounds(&{
-    let mut bounds = [1_000_000_u64; 24];
-    let mut at = 1;
-    while at < bounds.len() {
-        bounds[at] = bounds[at - 1] * 2;
-        at += 1;
-    }
-    bounds
-});
+const LEASE_TTL_BOUNDS: Bounds = Bounds(&doubling::<24>(1_000_000));
+/// Compaction times: 100 ms doubling 13 times. The series is in milliseconds, so each counts as a
+/// second.
+const COMPACTION_BOUNDS: Bounds = Bounds(&doubling::<14>(100_000_000));
 
 /// What was applied on this member since its start.
 #[derive(Debug)]
 pub(crate) struct AppliedCounts {
-    pub(crate) puts: AtomicU64,
-    pub(crate) deletes: AtomicU64,
-    pub(crate) txns: AtomicU64,
-    pub(crate) put_bytes: AtomicU64,
+    /// Commands that shared their log entry with an earlier command.
+    pub(crate) batched_commands: AtomicU64,
+    /// Signals that a compaction was applied, and that its rows are about to be removed.
+    pub(crate) compaction_started: Notify,
+    pub(crate) compaction_times_ms: Histogram,
+    /// *Units*: Unix time in seconds at which the last compaction finished; 0 before the first.
+    pub(crate) last_compaction_s: AtomicU64,
     pub(crate) leases_granted: AtomicU64,
     pub(crate) leases_revoked: AtomicU64,
     pub(crate) lease_ttls: Histogram,
@@ -36,33 +35,20 @@ impl AppliedCounts {
     /// All at zero.
     pub(crate) fn new() -> Self {
         AppliedCounts {
-            puts: AtomicU64::new(0),
-            deletes: AtomicU64::new(0),
-            txns: AtomicU64::new(0),
-            put_bytes: AtomicU64::new(0),
+            batched_commands: AtomicU64::new(0),
+            compaction_started: Notify::new(),
+            compaction_times_ms: Histogram::new(&COMPACTION_BOUNDS),
+            last_compaction_s: AtomicU64::new(0),
             leases_granted: AtomicU64::new(0),
             leases_revoked: AtomicU64::new(0),
             lease_ttls: Histogram::new(&LEASE_TTL_BOUNDS),
         }
     }
 
-    /// Counts one batch: a revision of several changes is a transaction, as etcd counts it.
+    /// Counts one log entry.
     pub(crate) fn applied(&self, batch: &AppliedBatch) {
-        let (mut puts, mut deletes, mut txns, mut bytes) = (0, 0, 0, 0);
-        for revision in &batch.events {
-            let changes = revision.events.len();
-            let put = revision.events.iter().filter(|event| event.kind == EventKind::Put);
-            let (count, size) =
-                put.fold((0, 0), |(count, size), event| (count + 1, size + event.kv.len() as u64));
-            puts += count;
-            deletes += changes as u64 - count;
-            txns += u64::from(changes > 1);
-            bytes += size;
-        }
-        self.puts.fetch_add(puts, Ordering::Relaxed);
-        self.deletes.fetch_add(deletes, Ordering::Relaxed);
-        self.txns.fetch_add(txns, Ordering::Relaxed);
-        self.put_bytes.fetch_add(bytes, Ordering::Relaxed);
+        let batched = batch.outcomes.len().saturating_sub(1) as u64;
+        self.batched_commands.fetch_add(batched, Ordering::Relaxed);
         for outcome in &batch.outcomes {
             match &outcome.result {
                 Ok(Response::LeaseGrant { ttl, .. }) => {
@@ -73,6 +59,7 @@ impl AppliedCounts {
                 Ok(Response::LeaseRevoke) => {
                     self.leases_revoked.fetch_add(1, Ordering::Relaxed);
                 }
+                Ok(Response::Compaction) => self.compaction_started.notify_one(),
                 _ => {}
             }
         }

@@ -25,7 +25,7 @@ pub(crate) const LONG_BOUNDS: Bounds = Bounds(&doubling::<15>(10_000));
 /// 0.1 s doubling: etcd's bounds for what takes long, and ten buckets for snapshots of peers.
 pub(crate) const TENTH_BOUNDS: Bounds = Bounds(&doubling::<13>(100_000));
 
-const fn doubling<const N: usize>(first_us: u64) -> [u64; N] {
+pub(super) const fn doubling<const N: usize>(first_us: u64) -> [u64; N] {
     let mut bounds = [first_us; N];
     let mut at = 1;
     while at < N {

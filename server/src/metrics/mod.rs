@@ -4,9 +4,11 @@
 //! keeps are read when they are asked for, not copied along the hot path.
 //! Must not know: how the numbers come about.
 
+pub(crate) mod call_record;
 pub(crate) mod calls;
 pub(crate) mod counts;
 pub(crate) mod histogram;
+mod messages;
 mod page;
 mod peer_series;
 mod process;
@@ -38,6 +40,8 @@ struct CheckCounts {
 /// The numbers that the doors keep themselves.
 #[derive(Debug)]
 pub(crate) struct ServerMetrics {
+    /// The applied index at the start.
+    start_index: u64,
     pub(crate) calls: Arc<Calls>,
     pub(crate) clients: ClientVersions,
     pub(crate) read_indexes_failed: AtomicU64,
@@ -53,9 +57,10 @@ pub(crate) struct ServerMetrics {
 }
 
 impl ServerMetrics {
-    /// All at zero.
-    pub(crate) fn new() -> Self {
+    /// Creates the metrics of a member that has applied `start_index`.
+    pub(crate) fn new(start_index: u64) -> Self {
         ServerMetrics {
+            start_index,
             calls: Calls::new(),
             clients: ClientVersions::default(),
             read_indexes_failed: AtomicU64::new(0),

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use super::histogram::HistogramSnapshot;
 use super::page::MetricsPage;
 use super::process::ProcessStats;
+use crate::disk_space::VolumeStatus;
 use crate::member::Member;
 use crate::version::{CLUSTER_VERSION, ENGRAM_VERSION, ETCD_VERSION};
 
@@ -16,6 +17,8 @@ pub(super) fn write(member: &Member, page: &mut MetricsPage) {
     raft(member, page);
     versions(member, page);
     storage(member, page);
+    disks(member, page);
+    certificates(member, page);
     applied(member, page);
     watchers(member, page);
     health(member, page);
@@ -40,10 +43,16 @@ fn raft(member: &Member, page: &mut MetricsPage) {
     page.gauge("etcd_server_is_learner", "1 when this member does not vote", is_learner);
     let changes = load(&metrics.leader_changes);
     page.counter("etcd_server_leader_changes_seen_total", "Changes of the leader seen", changes);
-    let help = "Index up to which proposals are committed";
-    page.gauge("etcd_server_proposals_committed_total", help, raft.committed_index);
-    let help = "Index up to which proposals are applied";
-    page.gauge("etcd_server_proposals_applied_total", help, raft.applied_index);
+    // Compat: etcd has one log entry for each proposal, and an entry here holds many. The count
+    // starts at 0, so that `rate` sees a restart as an ordinary reset.
+    let batched = load(&member.applied_counts().batched_commands);
+    let proposals = |index: u64| index.saturating_sub(metrics.start_index) + batched;
+    let help = "Proposals committed since the start";
+    page.gauge("etcd_server_proposals_committed_total", help, proposals(raft.committed_index));
+    let help = "Proposals applied since the start";
+    page.gauge("etcd_server_proposals_applied_total", help, proposals(raft.applied_index));
+    page.gauge("engram_raft_committed_index", "The last committed log entry", raft.committed_index);
+    page.gauge("engram_raft_applied_index", "The last applied log entry", raft.applied_index);
     page.gauge("etcd_server_proposals_pending", "Proposals under way", raft.pending_commands);
     let failed = load(&metrics.proposals_failed);
     page.counter("etcd_server_proposals_failed_total", "Proposals without an answer", failed);
@@ -105,9 +114,9 @@ fn storage(member: &Member, page: &mut MetricsPage) {
     let sizes = reader.sizes();
     let quota = member.config().quota_backend_bytes;
     page.gauge("etcd_server_quota_backend_bytes", "The quota of the state", quota);
-    let help = "Bytes of the state on disk";
+    let help = "Bytes of the state on disk, or in use if that is more";
     page.gauge("etcd_mvcc_db_total_size_in_bytes", help, sizes.total_bytes);
-    let help = "Bytes that would remain after a compaction of all files";
+    let help = "Bytes of the revisions that are not compacted, which the quota limits";
     page.gauge("etcd_mvcc_db_total_size_in_use_in_bytes", help, sizes.in_use_bytes);
     page.gauge("etcd_debugging_mvcc_keys_total", "Keys that exist", reader.key_count());
     let revision = reader.revision().0;
@@ -119,15 +128,47 @@ fn storage(member: &Member, page: &mut MetricsPage) {
     page.gauge("etcd_debugging_auth_revision", help, reader.auth_revision());
 }
 
+fn disks(member: &Member, page: &mut MetricsPage) {
+    let help = "1 while the files are damaged, or while the disk hangs";
+    let mut family = page.family("engram_storage_fault", help, "gauge");
+    family.sample("", &[("reason", "damaged")], u64::from(member.reader().damage().is_some()));
+    family.sample("", &[("reason", "stalled")], u64::from(member.disk_stall().is_some()));
+    let volumes = member.volumes.statuses();
+    let mut gauge = |name: &str, help: &str, value: fn(&VolumeStatus) -> u64| {
+        let mut family = page.family(name, help, "gauge");
+        for (volume, status) in &volumes {
+            family.sample("", &[("volume", volume)], value(status));
+        }
+    };
+    gauge("engram_disk_size_bytes", "Size of the volume", |status| status.space.size_bytes);
+    let help = "Free space of the volume";
+    gauge("engram_disk_available_bytes", help, |status| status.space.available_bytes);
+    let help = "Free space below which the NOSPACE alarm is raised";
+    gauge("engram_disk_reserve_bytes", help, |status| status.reserve_bytes);
+}
+
+fn certificates(member: &Member, page: &mut MetricsPage) {
+    let help = "Unix time at which the first certificate of a file expires";
+    let mut family = page.family("engram_certificate_expiration_timestamp_seconds", help, "gauge");
+    for (listener, expiry) in member.certificate_expiries() {
+        family.sample("", &[("listener", listener), ("usage", expiry.usage)], expiry.not_after_s);
+    }
+}
+
 fn applied(member: &Member, page: &mut MetricsPage) {
-    let (counts, calls) = (member.applied_counts(), member.calls());
-    let ranges = calls.handled("/etcdserverpb.KV/Range");
-    page.counter("etcd_mvcc_range_total", "Ranges that this member answered", ranges);
-    page.counter("etcd_mvcc_put_total", "Puts applied", load(&counts.puts));
-    page.counter("etcd_mvcc_delete_total", "Keys deleted", load(&counts.deletes));
-    page.counter("etcd_mvcc_txn_total", "Revisions of several changes", load(&counts.txns));
+    let (counts, operations) = (member.applied_counts(), member.reader().operation_counts());
+    page.counter("etcd_mvcc_range_total", "Reads of a key or a range", operations.ranges);
+    page.counter("etcd_mvcc_put_total", "Puts applied", operations.puts);
+    page.counter("etcd_mvcc_delete_total", "Deletions of a key or a range", operations.deletes);
+    page.counter("etcd_mvcc_txn_total", "Reads and writes of several operations", operations.txns);
     let help = "Bytes of the keys and values put since the start";
-    page.gauge("etcd_debugging_mvcc_total_put_size_in_bytes", help, load(&counts.put_bytes));
+    page.gauge("etcd_debugging_mvcc_total_put_size_in_bytes", help, operations.put_bytes);
+    let help = "Revisions of keys that compactions removed";
+    page.counter("etcd_debugging_mvcc_db_compaction_keys_total", help, operations.compacted_rows);
+    let help = "Unix time at which the last compaction finished";
+    page.gauge("etcd_debugging_mvcc_db_compaction_last", help, load(&counts.last_compaction_s));
+    let name = "etcd_debugging_mvcc_db_compaction_total_duration_milliseconds";
+    page.histogram(name, "Time of a whole compaction", &counts.compaction_times_ms.snapshot());
     let granted = load(&counts.leases_granted);
     page.counter("etcd_debugging_lease_granted_total", "Leases granted", granted);
     let revoked = load(&counts.leases_revoked);
@@ -175,12 +216,6 @@ fn health(member: &Member, page: &mut MetricsPage) {
 }
 
 fn clients(member: &Member, page: &mut MetricsPage) {
-    let traffic = member.traffic();
-    let sent = load(&traffic.sent_bytes);
-    page.counter("etcd_network_client_grpc_sent_bytes_total", "Bytes sent to clients", sent);
-    let received = load(&traffic.received_bytes);
-    let help = "Bytes received from clients";
-    page.counter("etcd_network_client_grpc_received_bytes_total", help, received);
     let help = "Requests by the version of the client";
     let mut family = page.family("etcd_server_client_requests_total", help, "counter");
     for (version, unary, stream) in member.metrics().clients.all() {

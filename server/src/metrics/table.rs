@@ -13,6 +13,9 @@ const EXPORTED: &[&str] = &[
     "etcd_debugging_lease_ttl_total",
     "etcd_debugging_mvcc_compact_revision",
     "etcd_debugging_mvcc_current_revision",
+    "etcd_debugging_mvcc_db_compaction_keys_total",
+    "etcd_debugging_mvcc_db_compaction_last",
+    "etcd_debugging_mvcc_db_compaction_total_duration_milliseconds",
     "etcd_debugging_mvcc_events_total",
     "etcd_debugging_mvcc_keys_total",
     "etcd_debugging_mvcc_pending_events_total",
@@ -70,6 +73,8 @@ const EXPORTED: &[&str] = &[
     "etcd_server_version",
     "grpc_server_handled_total",
     "grpc_server_handling_seconds",
+    "grpc_server_msg_received_total",
+    "grpc_server_msg_sent_total",
     "grpc_server_started_total",
     "os_fd_limit",
     "os_fd_used",
@@ -96,7 +101,7 @@ const LATER: &[(&str, &str)] = &[
 /// etcd's series that have no counterpart.
 const NOT_EXPORTED: &[(&str, &str)] = &[
     ("etcd_debugging_disk_backend_commit_*", "phases of a bbolt commit"),
-    ("etcd_debugging_mvcc_db_compaction_*", "compaction works in bounded steps of its own"),
+    ("etcd_debugging_mvcc_db_compaction_pause_*", "a compaction never blocks reads"),
     ("etcd_debugging_mvcc_index_compaction_*", "the index is not compacted in one go"),
     ("etcd_debugging_server_watch_send_loop_*", "there is no such loop"),
     ("etcd_debugging_snap_*, etcd_snap_*", "there are no v2 snapshots"),
@@ -109,7 +114,6 @@ const NOT_EXPORTED: &[(&str, &str)] = &[
     ("etcd_server_go_version, go_*", "there is no Go runtime"),
     ("etcd_server_learner_promote_*", "not counted"),
     ("etcd_server_snapshot_apply_in_progress_total", "installing does not block the member"),
-    ("grpc_server_msg_*", "messages of streams are not counted"),
 ];
 
 /// Those that etcd's published alerts and dashboards read.
@@ -158,7 +162,9 @@ pub(crate) fn tables() -> String {
          `suite gateway` checks that this table has all of etcd's. Histograms are also exported\n\
          with `--metrics basic`. Durations of ranges, hashes, snapshots and defragmentation \
          cover\n\
-         the whole call. Engram's own series start with `engram_`.\n\n\
+         the whole call. `suite metrics` compares the counters with etcd's under a known load.\n\
+         Committed and applied proposals are counted from the member's start, and compressed\n\
+         messages by their compressed size. Engram's own series start with `engram_`.\n\n\
          | series of etcd | mixin | state | note |\n\
          |---|---|---|---|\n",
     );

@@ -12,7 +12,7 @@ use services::etcdserverpb::auth_server::Auth;
 use store::auth::{AuthState, Call, ROOT};
 use tonic::{Request, Response as Answer, Status};
 
-use crate::auth::Caller;
+use crate::auth::{AuthChange, Caller, log_failed_login};
 use crate::errors::ServeError;
 use crate::member::Member;
 
@@ -21,7 +21,15 @@ pub(crate) struct AuthDoor(pub(crate) Arc<Member>);
 
 impl AuthDoor {
     async fn change(&self, caller: &Caller, command: Command) -> Result<Header, Status> {
-        self.0.propose(caller, command).await?;
+        let (member, caller) = (Arc::clone(&self.0), caller.clone());
+        // A task of its own logs the change even if the client disconnects meanwhile.
+        let proposal = tokio::spawn(async move {
+            let change = AuthChange::of(&command);
+            let result = member.propose(&caller, command).await.map(drop);
+            change.log(&caller, result.as_ref().err());
+            result
+        });
+        proposal.await.unwrap_or(Err(EtcdError::Stopped.into()))?;
         Ok(Some(self.0.header()))
     }
 
@@ -106,8 +114,10 @@ auth_service! {
         &self,
         request: Request<pb::AuthenticateRequest>,
     ) -> Result<Answer<pb::AuthenticateResponse>, Status> {
+        let caller = Caller::of(&request);
         let pb::AuthenticateRequest { name, password } = request.into_inner();
-        let token = self.0.authenticate(name, password).await?;
+        let token = self.0.authenticate(name.clone(), password).await;
+        let token = token.inspect_err(|error| log_failed_login(&caller, &name, error))?;
         Ok(Answer::new(pb::AuthenticateResponse { header: Some(self.0.header()), token }))
     }
 

@@ -1,6 +1,7 @@
 //! gRPC's own health service: the server as a whole serves, and no other name is known.
 //!
-//! Must not know: the member's state. Over gRPC, etcd too reports healthy whenever it answers.
+//! Compat: as in etcd, a member without a leader still serves. A member with a storage fault does
+//! not.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -46,16 +47,15 @@ impl Health for HealthDoor {
         if !request.get_ref().service.is_empty() {
             let unknown = HealthCheckResponse { status: ServingStatus::ServiceUnknown as i32 };
             let statuses = stream::iter([Ok(unknown)]).chain(stream::pending());
-            return Ok(Response::new(Box::pin(statuses)));
+            return Ok(Response::new(Box::pin(self.0.until_stopped(statuses))));
         }
         let mut serves = self.0.serves_grpc.subscribe();
         serves.mark_changed();
         let statuses = stream::unfold(serves, |mut serves| async move {
-            // A stopped member no longer changes, and its connections close by themselves.
             serves.changed().await.ok()?;
             let status = answer(*serves.borrow_and_update());
             Some((Ok(status), serves))
         });
-        Ok(Response::new(Box::pin(statuses.chain(stream::pending()))))
+        Ok(Response::new(Box::pin(self.0.until_stopped(statuses))))
     }
 }

@@ -101,7 +101,7 @@ impl Maintenance for MaintenanceDoor {
             let _until_the_last = &on_its_way;
             piece
         });
-        Ok(Answer::new(Box::pin(pieces)))
+        Ok(Answer::new(Box::pin(self.0.until_stopped(pieces))))
     }
 
     async fn move_leader(
@@ -144,14 +144,14 @@ impl<'a> ServesLater<'a> {
     fn begin(member: &'a Member) -> Self {
         let (status, reason) = ("NOT_SERVING", "defrag is active");
         tracing::warn!(service = "", status, reason, "grpc service status changed");
-        member.serves_grpc.send_replace(false);
+        member.count_defragmentation(true);
         Self(member)
     }
 }
 
 impl Drop for ServesLater<'_> {
     fn drop(&mut self) {
-        self.0.serves_grpc.send_replace(true);
+        self.0.count_defragmentation(false);
         tracing::info!(service = "", status = "SERVING", "grpc service status changed");
     }
 }
@@ -175,6 +175,7 @@ fn member_status(member: &Member) -> pb::StatusResponse {
         errors.push(EtcdError::NoLeader.message().to_owned());
     }
     errors.extend(member.reader().alarms().iter().map(alarm_text));
+    errors.extend(member.storage_fault().map(|fault| format!("storage: {fault}")));
     pb::StatusResponse {
         header: Some(member.header()),
         version: ETCD_VERSION.to_owned(),

@@ -75,6 +75,11 @@ fn certificates(file: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
     pem::certificates(file).map_err(|error| format!("it is not valid PEM: {error}"))
 }
 
+/// Returns the certificates of a file; none if it cannot be read.
+pub(super) fn certificates_in(path: &Path) -> Vec<CertificateDer<'static>> {
+    read(path).ok().and_then(|file| certificates(&file).ok()).unwrap_or_default()
+}
+
 /// The CAs of a file, or the system's. *Errors*: none is in it.
 pub(super) fn trusted(
     file: Option<&Path>,

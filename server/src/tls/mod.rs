@@ -8,6 +8,7 @@
 
 mod certificate;
 mod client;
+mod expiry;
 mod files;
 mod handshake;
 mod revoked;

@@ -13,6 +13,7 @@ use rustls::{
     ClientConfig, RootCertStore, ServerConfig, SupportedCipherSuite, SupportedProtocolVersion,
 };
 
+use super::expiry::Expiry;
 use super::revoked::RevocationList;
 use super::stamps::Stamps;
 use super::verify::{ClientVerifier, Rules, ServerVerifier};
@@ -47,6 +48,7 @@ struct LoadedConfigs {
 struct Configs {
     accepting: Arc<ServerConfig>,
     dialling: Arc<ClientConfig>,
+    expiries: Arc<[Expiry]>,
 }
 
 impl TlsSide {
@@ -77,6 +79,11 @@ impl TlsSide {
     /// The current configuration for outgoing connections.
     pub fn dialling(&self) -> Arc<ClientConfig> {
         self.current().dialling
+    }
+
+    /// Returns the expiries of the certificates in use.
+    pub(super) fn expiries(&self) -> Vec<Expiry> {
+        self.current().expiries.to_vec()
     }
 
     /// Whether a client's address must appear in its certificate.
@@ -172,10 +179,17 @@ fn configs(
     warn_of_expiry(&own);
     let shown = key(&files.client_cert, &files.client_key)?.map_or(Arc::clone(&own), Arc::new);
     let (roots, trusted) = roots(files, made)?;
+    let cas = files.trusted_ca.as_deref().map(files::certificates_in).unwrap_or_default();
+    let expiries = [
+        Expiry::of("server", files.cert.as_deref(), &own.cert),
+        Expiry::of("client", files.client_cert.as_deref(), &shown.cert),
+        Expiry::of("ca", files.trusted_ca.as_deref(), &cas),
+    ];
     let (allowed, revoked) = (files.allowed.clone(), Arc::clone(revoked));
     let rules = Arc::new(Rules { allowed, revoked, trusted });
     let parts = TlsParts { provider, versions, roots, rules };
     Ok(Configs {
+        expiries: expiries.into_iter().flatten().collect(),
         accepting: Arc::new(parts.accepting(own, files.wants_client_certificate())?),
         dialling: Arc::new(parts.dialling(shown, made)?),
     })

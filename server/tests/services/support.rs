@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use engram_server as server;
 use proto::etcdserverpb as pb;
-use raft::log::MemoryLogFiles;
+use raft::log::{LogFiles, MemoryLogFiles};
 use raft::{MemoryNetwork, RuntimeChoice};
 use server::clock::{Clock, Moment, SystemClock};
 use server::config::{self, Endpoint};
@@ -106,7 +106,9 @@ impl Clock for SteppedClock {
 /// What outlives a member that is stopped and started again, and its clock.
 pub(crate) struct MemberDisks {
     engines: Arc<MemoryEngines>,
-    log_files: Arc<MemoryLogFiles>,
+    log_files: Arc<dyn LogFiles>,
+    /// Whether a call of the log files may block.
+    log_blocks: bool,
     clock: Arc<dyn Clock>,
     publish_gate: Option<PublishGate>,
 }
@@ -115,7 +117,7 @@ impl MemberDisks {
     pub(crate) fn new(clock: Arc<dyn Clock>) -> Self {
         let (engines, log_files) = (MemoryEngines::new(), MemoryLogFiles::new());
         let (engines, log_files) = (Arc::new(engines), Arc::new(log_files));
-        MemberDisks { engines, log_files, clock, publish_gate: None }
+        MemberDisks { engines, log_files, log_blocks: false, clock, publish_gate: None }
     }
 
     /// The same disks under another clock.
@@ -170,6 +172,17 @@ pub(crate) async fn cluster_under(clock: &Arc<SteppedClock>, size: usize) -> Vec
 
 /// While this is locked, a member stores its next batch but does not publish it.
 pub(crate) type PublishGate = Arc<tokio::sync::Mutex<()>>;
+
+/// Starts one member on each of these logs, whose calls may block.
+pub(crate) async fn cluster_with_logs(logs: Vec<Arc<dyn LogFiles>>) -> Vec<TestMember> {
+    let (network, size, mut started) = (MemoryNetwork::new(), logs.len(), Vec::new());
+    for (at, log_files) in logs.into_iter().enumerate() {
+        let disks = MemberDisks::new(SystemClock::shared());
+        let disks = MemberDisks { log_files, log_blocks: true, ..disks };
+        started.push(start_on(&network, size, at, "", &disks).await);
+    }
+    served(started).await
+}
 
 /// Starts one member for each gate.
 pub(crate) async fn cluster_with_gates(gates: &[PublishGate], flags: &str) -> Vec<TestMember> {
@@ -264,14 +277,14 @@ async fn start_as(
     );
     let words: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
     let config = config::read(&words, &BTreeMap::new()).expect("valid flags").config;
-    // A gate blocks the apply task, which must then not run on the test's runtime.
-    let runtime = match ground.publish_gate {
-        Some(_) => RuntimeChoice::Dedicated,
-        None => RuntimeChoice::Caller { sync_takes: Duration::from_millis(1).into() },
+    // Tasks that block must not run on the test's runtime.
+    let runtime = match ground.publish_gate.is_some() || ground.log_blocks {
+        true => RuntimeChoice::Dedicated,
+        false => RuntimeChoice::Caller { sync_takes: Duration::from_millis(1).into() },
     };
     let parts = MemberParts {
         engines: Arc::clone(&ground.engines) as _,
-        log_files: Arc::clone(&ground.log_files) as _,
+        log_files: Arc::clone(&ground.log_files),
         snapshot_dir: private_directory(),
         transport: network.transport(id, std::slice::from_ref(own)),
         runtime,

@@ -1,0 +1,100 @@
+//! The client, user and key of a unary call, for the log.
+//!
+//! Invariant: a record never shows a value, a password or a token.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use proto::etcdserverpb::TxnRequest;
+use proto::etcdserverpb::request_op::Request as Operation;
+use proto::log::command::Request;
+
+use crate::log_text::escaped;
+
+/// The facts about a call, which are added as the call proceeds.
+#[derive(Debug, Default)]
+pub(crate) struct CallRecord {
+    /// `None` for a unix socket or a client in this process.
+    remote: Option<SocketAddr>,
+    pub(super) request_bytes: AtomicU64,
+    details: Mutex<Details>,
+}
+
+#[derive(Debug, Default)]
+struct Details {
+    user: Option<Arc<str>>,
+    key: Bytes,
+    range_end: Bytes,
+    response_count: i64,
+}
+
+impl CallRecord {
+    pub(super) fn new(remote: Option<SocketAddr>) -> Self {
+        Self { remote, ..Self::default() }
+    }
+
+    pub(crate) fn set_user(&self, user: &Arc<str>) {
+        self.details.lock().user = Some(Arc::clone(user));
+    }
+
+    pub(crate) fn set_keys(&self, key: &Bytes, range_end: &Bytes) {
+        let mut details = self.details.lock();
+        (details.key, details.range_end) = (key.clone(), range_end.clone());
+    }
+
+    /// Records the keys of a command that has any.
+    pub(crate) fn set_command(&self, request: &Request) {
+        match request {
+            Request::Put(put) => self.set_keys(&put.key, &Bytes::new()),
+            Request::DeleteRange(delete) => self.set_keys(&delete.key, &delete.range_end),
+            Request::Txn(txn) => self.set_txn(txn),
+            _ => {}
+        }
+    }
+
+    /// Records the first keys that a transaction names.
+    pub(crate) fn set_txn(&self, txn: &TxnRequest) {
+        if let Some(compare) = txn.compare.first() {
+            return self.set_keys(&compare.key, &compare.range_end);
+        }
+        match txn.success.first().and_then(|operation| operation.request.as_ref()) {
+            Some(Operation::RequestRange(range)) => self.set_keys(&range.key, &range.range_end),
+            Some(Operation::RequestPut(put)) => self.set_keys(&put.key, &Bytes::new()),
+            Some(Operation::RequestDeleteRange(op)) => self.set_keys(&op.key, &op.range_end),
+            Some(Operation::RequestTxn(txn)) => self.set_txn(txn),
+            None => {}
+        }
+    }
+
+    /// Records the number of keys that the call found or deleted.
+    pub(crate) fn set_response_count(&self, count: i64) {
+        self.details.lock().response_count = count;
+    }
+
+    pub(super) fn response_count(&self) -> i64 {
+        self.details.lock().response_count
+    }
+
+    /// Returns the client's address, or `local` if it has none.
+    pub(crate) fn remote(&self) -> String {
+        self.remote.map_or_else(|| "local".to_owned(), |remote| remote.to_string())
+    }
+
+    /// Returns the user's name; empty while authentication is off.
+    pub(crate) fn user(&self) -> String {
+        escaped(self.details.lock().user.as_deref().unwrap_or_default())
+    }
+
+    /// Returns the keys in the format of etcd's `request content`.
+    pub(super) fn content(&self) -> String {
+        let details = self.details.lock();
+        let fields = [("key", &details.key), ("range_end", &details.range_end)].into_iter();
+        let fields = fields.filter(|(_, key)| !key.is_empty());
+        let fields: Vec<_> =
+            fields.map(|(name, key)| format!("{name}:\"{}\"", escaped(key))).collect();
+        fields.join(" ")
+    }
+}

@@ -1,0 +1,63 @@
+//! Counts the gRPC messages in a stream of bytes.
+//!
+//! Compat: etcd counts the bytes of messages, without gRPC's and HTTP/2's framing.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+/// A message starts with a compression flag and a length of four bytes.
+const PREFIX_BYTES: usize = 5;
+
+/// The messages of one method in one direction.
+#[derive(Debug, Default)]
+pub(super) struct MessageTotals {
+    pub(super) messages: AtomicU64,
+    pub(super) bytes: AtomicU64,
+}
+
+/// The position in the messages of one call.
+#[derive(Debug, Default)]
+pub(super) struct MessageReader {
+    prefix: [u8; PREFIX_BYTES],
+    prefix_read: usize,
+    /// *Units*: bytes that are left of the current message.
+    remaining: usize,
+}
+
+impl MessageReader {
+    /// Adds the next part of the stream to `totals`, and returns its bytes without prefixes.
+    pub(super) fn count(&mut self, mut data: &[u8], totals: &MessageTotals) -> u64 {
+        let (mut messages, mut bytes) = (0, 0);
+        loop {
+            let (body, rest) = data.split_at(self.remaining.min(data.len()));
+            self.remaining -= body.len();
+            bytes += body.len() as u64;
+            let Some((byte, rest)) = rest.split_first() else { break };
+            data = rest;
+            self.prefix[self.prefix_read] = *byte;
+            self.prefix_read = (self.prefix_read + 1) % PREFIX_BYTES;
+            if self.prefix_read == 0 {
+                let [_, length @ ..] = self.prefix;
+                self.remaining = u32::from_be_bytes(length) as usize;
+                messages += 1;
+            }
+        }
+        totals.messages.fetch_add(messages, Ordering::Relaxed);
+        totals.bytes.fetch_add(bytes, Ordering::Relaxed);
+        bytes
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn messages_are_counted_however_the_stream_is_split() {
+        let stream = b"\0\0\0\0\x03abc\0\0\0\0\0\0\0\0\0\x02de";
+        for size in 1..=stream.len() {
+            let (mut reader, totals) = (MessageReader::default(), MessageTotals::default());
+            let bytes: u64 = stream.chunks(size).map(|data| reader.count(data, &totals)).sum();
+            assert_eq!((totals.messages.into_inner(), totals.bytes.into_inner(), bytes), (3, 5, 5));
+        }
+    }
+}
