@@ -16,7 +16,7 @@ use tokio::time::{Instant, timeout_at};
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::buffered_socket::BufferedSocket;
-use super::connection::{Connection, Traffic};
+use super::connection::Connection;
 use super::listen::{Listener, SocketStream};
 use super::threads::ClientRuntimes;
 use crate::limits::{CLIENT_PROBES, FIRST_REQUEST_WITHIN, HANDSHAKE_WITHIN};
@@ -40,7 +40,6 @@ pub(crate) enum ListenerRole {
 #[derive(Clone)]
 struct Acceptor {
     whom: ListenerRole,
-    traffic: Arc<Traffic>,
     /// Sets what this kind of connection wants of its socket.
     prepare: fn(&TcpStream) -> io::Result<()>,
     accepted: mpsc::Sender<io::Result<Connection>>,
@@ -54,15 +53,13 @@ pub(crate) type IncomingConnections = ReceiverStream<io::Result<Connection>>;
 /// Accepted client connections: one stream per serving runtime, filled in turns.
 pub(crate) fn clients(
     listeners: Vec<Listener>,
-    traffic: &Arc<Traffic>,
     runtimes: &ClientRuntimes,
 ) -> Vec<IncomingConnections> {
     let entrance = |_| {
         let (accepted, stream) = mpsc::channel(ACCEPTED_MAX);
-        let (traffic, prepare) = (Arc::clone(traffic), prepare_client);
+        let prepare = prepare_client;
         let writers = runtimes.writing.clone();
-        let entrance =
-            Acceptor { whom: ListenerRole::Clients, traffic, prepare, accepted, writers };
+        let entrance = Acceptor { whom: ListenerRole::Clients, prepare, accepted, writers };
         (entrance, ReceiverStream::new(stream))
     };
     let serving = &runtimes.serving;
@@ -104,8 +101,8 @@ pub fn incoming_peers(
 ) -> IncomingConnections {
     let (accepted, stream) = mpsc::channel(ACCEPTED_MAX);
     for listener in listeners {
-        let (traffic, accepted, writers) = (Arc::default(), accepted.clone(), Handle::current());
-        let entrance = Acceptor { whom: ListenerRole::Peers, traffic, prepare, accepted, writers };
+        let (accepted, writers) = (accepted.clone(), Handle::current());
+        let entrance = Acceptor { whom: ListenerRole::Peers, prepare, accepted, writers };
         tokio::spawn(entrance.open(listener));
     }
     ReceiverStream::new(stream)
@@ -193,13 +190,12 @@ impl Acceptor {
                     }
                     Err(_) => return self.reject(remote, timed_out()),
                 };
-                let (traffic, by) = (Arc::clone(&self.traffic), Instant::now());
-                let by = by + FIRST_REQUEST_WITHIN;
-                Connection::secure(stream, certificate, traffic, by, slot)
+                let by = Instant::now() + FIRST_REQUEST_WITHIN;
+                Connection::secure(stream, certificate, by, slot)
             }
             _ => {
                 let by = Instant::now() + FIRST_REQUEST_WITHIN;
-                Connection::clear(line, Arc::clone(&self.traffic), by, slot)
+                Connection::clear(line, by, slot)
             }
         };
         // If the server has stopped, the send fails and the connection is closed.

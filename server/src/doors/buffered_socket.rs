@@ -37,7 +37,7 @@ impl LongAnswers {
         OnItsWay(self.clone())
     }
 
-    fn any(&self) -> bool {
+    pub(super) fn any(&self) -> bool {
         self.0.load(Ordering::Relaxed) > 0
     }
 }

@@ -1,10 +1,9 @@
-//! An accepted connection: counts its bytes and limits the wait for its first request.
+//! An accepted connection: limits the wait for its first request, and shares its thread.
 
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll, ready};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -15,13 +14,6 @@ use tonic::transport::server::Connected;
 
 use super::buffered_socket::{BufferedSocket, LongAnswers};
 pub use crate::tls::PeerCertificate;
-
-/// Bytes that went over all client connections, HTTP/2's own included; TLS's own are not.
-#[derive(Debug, Default)]
-pub(crate) struct Traffic {
-    pub(crate) sent_bytes: AtomicU64,
-    pub(crate) received_bytes: AtomicU64,
-}
 
 /// What a request's extensions say of the connection it came over.
 #[derive(Debug, Clone, Default)]
@@ -46,12 +38,11 @@ impl ConnectionInfo {
     }
 }
 
-/// A connection that counts its bytes.
+/// A connection of a client or peer, with or without TLS.
 #[derive(Debug)]
 pub struct Connection {
     wire: ConnectionIo,
     info: ConnectionInfo,
-    traffic: Arc<Traffic>,
     /// Until the other side has shown that it speaks a protocol.
     waiting: Option<PrefaceWait>,
     /// *Units*: bytes sent since others of the thread had their turn.
@@ -83,37 +74,34 @@ impl Connection {
     /// Without TLS. It must speak until the deadline.
     pub(super) fn clear(
         line: BufferedSocket,
-        traffic: Arc<Traffic>,
         deadline: Instant,
         slot: OwnedSemaphorePermit,
     ) -> Self {
         let info = ConnectionInfo::of(&line);
-        Self::new(ConnectionIo::Clear(line), info, traffic, deadline, slot)
+        Self::new(ConnectionIo::Clear(line), info, deadline, slot)
     }
 
     /// With TLS, whose handshake is over. It must speak until the deadline.
     pub(super) fn secure(
         stream: TlsStream<BufferedSocket>,
         certificate: Option<Arc<PeerCertificate>>,
-        traffic: Arc<Traffic>,
         deadline: Instant,
         slot: OwnedSemaphorePermit,
     ) -> Self {
         let info = ConnectionInfo::of(stream.get_ref().0);
         let info = ConnectionInfo { secure: true, certificate, ..info };
-        Self::new(ConnectionIo::Secure(Box::new(stream)), info, traffic, deadline, slot)
+        Self::new(ConnectionIo::Secure(Box::new(stream)), info, deadline, slot)
     }
 
     fn new(
         wire: ConnectionIo,
         info: ConnectionInfo,
-        traffic: Arc<Traffic>,
         deadline: Instant,
         slot: OwnedSemaphorePermit,
     ) -> Self {
         let deadline = Box::pin(tokio::time::sleep_until(deadline));
         let waiting = Some(PrefaceWait { missing_bytes: FIRST_BYTES, deadline });
-        Connection { wire, info, traffic, waiting, sent_in_turn: 0, _slot: slot }
+        Connection { wire, info, waiting, sent_in_turn: 0, _slot: slot }
     }
 
     /// Whether it is others' turn. The task is woken again at once.
@@ -129,7 +117,6 @@ impl Connection {
     fn sent(&mut self, written: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
         if let Poll::Ready(Ok(bytes)) = &written {
             self.sent_in_turn += bytes;
-            self.traffic.sent_bytes.fetch_add(*bytes as u64, Ordering::Relaxed);
             // A response proves that the client has sent a request.
             self.waiting = None;
         }
@@ -137,7 +124,6 @@ impl Connection {
     }
 
     fn received(&mut self, bytes: usize) {
-        self.traffic.received_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
         if let Some(waiting) = &mut self.waiting {
             waiting.missing_bytes = waiting.missing_bytes.saturating_sub(bytes);
             if waiting.missing_bytes == 0 {

@@ -72,6 +72,24 @@ impl Dispatch {
         let access = Access::new(member.config());
         Dispatch(Arc::new(DispatchTargets { grpc, http, access, serves }))
     }
+
+    /// Serves only the pages of a metrics listener.
+    pub(crate) fn for_metrics(member: &Arc<Member>) -> Self {
+        let grpc = GrpcDoor::new(Arc::clone(member));
+        let http = crate::http::metrics_pages(Arc::clone(member));
+        let access = Access::new(member.config());
+        Dispatch(Arc::new(DispatchTargets { grpc, http, access, serves: PortServices::Http }))
+    }
+
+    /// Whether a connection's pings are limited. Compat: not where Go's HTTP server has the
+    /// connection in etcd, which includes a TLS port that gRPC and HTTP share.
+    pub(super) fn limits_pings(&self, connection: &ConnectionInfo) -> bool {
+        match self.0.serves {
+            PortServices::Both => !connection.secure,
+            PortServices::Grpc => true,
+            PortServices::Http => false,
+        }
+    }
 }
 
 /// The gRPC services of a member: the one way to them, for the port and for the JSON gateway.
@@ -117,7 +135,8 @@ impl Grpc {
             return DispatchFuture::refused(refusal, None);
         };
         let span = self.member.spans().and_then(|spans| spans.start(&request));
-        let call = counts.start(self.member.config().slow_call, span);
+        let mut call = counts.start(self.member.config().slow_call, span);
+        call.attach(&mut request);
         // Compat: etcd looks at this first, also for health.
         if self.member.is_learner() && !counts.method.is_served_by_learners() {
             return DispatchFuture::refused(status(EtcdError::NotSupportedForLearner), Some(call));
@@ -209,6 +228,14 @@ pub(crate) enum DispatchFuture {
 }
 
 impl DispatchFuture {
+    /// Returns the call's deadline. The future sets no timer: its owner polls it at that time.
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        match self {
+            DispatchFuture::Grpc { deadline, .. } => *deadline,
+            DispatchFuture::Refused(_) | DispatchFuture::Http(_) => None,
+        }
+    }
+
     fn refused(refusal: Status, call: Option<CallInProgress>) -> Self {
         let code = refusal.code() as usize;
         let response: Response<Body> = refusal.into_http();
@@ -237,8 +264,6 @@ impl Future for DispatchFuture {
             DispatchFuture::Grpc { answer, call, deadline } => {
                 let response = match answer.as_mut().poll(context) {
                     Poll::Ready(response) => response?,
-                    // Compat: tonic, which wakes us by then, would return CANCELLED; a client whose
-                    // clock is a little late would mistake that for a deliberate cancellation.
                     Poll::Pending if deadline.is_some_and(|by| by <= Instant::now()) => {
                         grpc_go::too_late().into_http()
                     }
@@ -398,6 +423,11 @@ impl http_body::Body for MeteredBody {
 
     fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<NextFrame> {
         let mut frame = std::task::ready!(self.poll_next(context));
+        if let Some(Ok(frame)) = &frame
+            && let (Some(data), Some(call)) = (frame.data_ref(), &mut self.call)
+        {
+            call.count_sent(data);
+        }
         if let Some(Ok(frame)) = &mut frame
             && let Some(trailers) = frame.trailers_mut()
             && let Some(mut call) = self.call.take()

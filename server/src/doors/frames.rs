@@ -11,8 +11,12 @@ pub(super) const HEADERS: u8 = 1;
 pub(super) const RST_STREAM: u8 = 3;
 /// A frame's type: a question whether we are there, or the answer.
 pub(super) const PING: u8 = 6;
+/// A frame's type: more of a header block.
+pub(super) const CONTINUATION: u8 = 9;
 
-const HEADER_BYTES: usize = 9;
+/// HTTP/2's preface, before the client's first frame.
+pub(super) const PREFACE_BYTES: usize = 24;
+pub(super) const HEADER_BYTES: usize = 9;
 
 /// A frame header without its length.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -23,6 +27,13 @@ pub(super) struct Frame {
 }
 
 impl Frame {
+    /// Returns the frame and the length of its payload.
+    pub(super) fn parse(header: &[u8; HEADER_BYTES]) -> (Self, usize) {
+        let [a, b, c, kind, flags, stream @ ..] = *header;
+        let frame = Frame { kind, flags, stream: u32::from_be_bytes(stream) & 0x7fff_ffff };
+        (frame, u32::from_be_bytes([0, a, b, c]) as usize)
+    }
+
     /// Of a ping: it answers one.
     pub(super) fn is_ack(self) -> bool {
         self.flags & 1 != 0
@@ -64,9 +75,9 @@ impl Frames {
             return None;
         }
         self.held_bytes = 0;
-        let [a, b, c, kind, flags, stream @ ..] = self.header;
-        self.skipped_bytes = u32::from_be_bytes([0, a, b, c]) as usize;
-        Some(Frame { kind, flags, stream: u32::from_be_bytes(stream) & 0x7fff_ffff })
+        let (frame, payload_bytes) = Frame::parse(&self.header);
+        self.skipped_bytes = payload_bytes;
+        Some(frame)
     }
 
     /// Whether the last frame is whole.

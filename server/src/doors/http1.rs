@@ -1,175 +1,118 @@
-//! HTTP/1.1 connections, taken out of those that were accepted: tonic's server cannot change the
-//! protocol of one, which a WebSocket asks for.
+//! Serves one HTTP/1 connection with hyper.
 //!
-//! Invariants: the bytes read to detect the protocol are replayed to its server; when the member
-//! stops, a connection closes after the current request.
-//! Must not know: what is asked.
+//! Invariants: a connection may be idle for any time, but a request header that has begun must be
+//! completed in time; a draining connection closes after its current request.
+//! Must not know: what a request does.
 
-use std::io;
-use std::pin::Pin;
+use std::convert::Infallible;
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
+use std::time::{Duration, Instant};
 
-use bytes::{Buf as _, Bytes, BytesMut};
-use hyper::server::conn::http1;
+use hyper::body::Incoming;
+use hyper::server::conn::http1::Builder;
 use hyper::service::service_fn;
-use hyper_util::rt::{TokioIo, TokioTimer};
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
-use tokio::sync::{mpsc, watch};
-use tokio_stream::wrappers::ReceiverStream;
-use tokio_stream::{Stream, StreamExt as _};
-use tonic::body::Body;
-use tonic::transport::server::Connected;
-use tower::Service as _;
+use hyper_util::rt::TokioIo;
+use tokio::io::{AsyncRead, AsyncWrite};
 
-use super::dispatch::Dispatch;
-use crate::limits::HTTP1_HEADERS_WITHIN;
+use super::protocol::PeekedConnection;
+use crate::limits::{HEADER_BYTES_MAX, HTTP1_HEADER_LINES_MAX, HTTP1_HEADERS_WITHIN};
 
-/// What every HTTP/2 connection begins with; nothing of HTTP/1.1 does.
-const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n";
-/// HTTP/2 connections that wait to be served; when full, accepting waits.
-const WAITING_MAX: usize = 64;
-
-/// Serves the HTTP/1.1 connections among `accepted` with `dispatch`; the others come out.
-pub(super) fn taken_out<I>(
-    mut accepted: impl Stream<Item = io::Result<I>> + Send + Unpin + 'static,
-    dispatch: Dispatch,
-    stopped: watch::Receiver<bool>,
-) -> ReceiverStream<io::Result<PeekedConnection<I>>>
-where
-    I: AsyncRead + AsyncWrite + Connected + Send + Unpin + 'static,
-{
-    let (http2, others) = mpsc::channel(WAITING_MAX);
-    tokio::spawn(async move {
-        loop {
-            let connection = tokio::select! {
-                () = http2.closed() => return,
-                connection = accepted.next() => connection,
-            };
-            let Some(Ok(connection)) = connection else { return };
-            let (http2, dispatch, stopped) = (http2.clone(), dispatch.clone(), stopped.clone());
-            tokio::spawn(async move {
-                let begun = tokio::select! {
-                    () = http2.closed() => return,
-                    begun = begin(connection) => begun,
-                };
-                match begun {
-                    Ok((connection, true)) => drop(http2.send(Ok(connection)).await),
-                    Ok((connection, false)) => serve(connection, dispatch, stopped).await,
-                    Err(error) => tracing::debug!(%error, "a connection broke at once"),
-                }
-            });
-        }
-    });
-    ReceiverStream::new(others)
-}
-
-/// Reads until the protocol is known; whether it is HTTP/2.
-async fn begin<I: AsyncRead + Unpin>(mut connection: I) -> io::Result<(PeekedConnection<I>, bool)> {
-    let mut read = BytesMut::with_capacity(1024);
-    let is_http2 = loop {
-        if connection.read_buf(&mut read).await? == 0 {
-            return Err(io::ErrorKind::UnexpectedEof.into());
-        }
-        let compared = read.len().min(PREFACE.len());
-        if read[..compared] != PREFACE[..compared] {
-            break false;
-        }
-        if compared == PREFACE.len() {
-            break true;
-        }
-    };
-    Ok((PeekedConnection { read: read.freeze(), connection }, is_http2))
-}
-
-async fn serve<I>(
+/// Serves the connection until it closes or is upgraded. Stops reading when `drain` resolves.
+pub(super) async fn serve<I, F, B>(
     connection: PeekedConnection<I>,
-    dispatch: Dispatch,
-    mut stopped: watch::Receiver<bool>,
-) where
-    I: AsyncRead + AsyncWrite + Connected + Send + Unpin + 'static,
+    handler: impl Fn(http::Request<Incoming>) -> F,
+    drain: impl Future<Output = ()>,
+) -> Result<(), hyper::Error>
+where
+    I: AsyncRead + AsyncWrite + Send + Unpin + 'static,
+    F: Future<Output = Result<http::Response<B>, Infallible>>,
+    B: http_body::Body<Error: std::error::Error + Send + Sync> + 'static,
 {
-    let info = connection.connect_info();
-    let service = service_fn(move |request: http::Request<hyper::body::Incoming>| {
-        let mut request = request.map(Body::new);
-        request.extensions_mut().insert(info.clone());
-        dispatch.clone().call(request)
-    });
-    let serving = http1::Builder::new()
-        .timer(TokioTimer::new())
+    let serving = Builder::new()
+        .timer(HeaderTimer(connection.read_flag()))
         .header_read_timeout(HTTP1_HEADERS_WITHIN)
-        .serve_connection(TokioIo::new(connection), service)
+        .max_headers(HTTP1_HEADER_LINES_MAX)
+        .max_buf_size(HEADER_BYTES_MAX as usize)
+        .serve_connection(TokioIo::new(connection), service_fn(handler))
         .with_upgrades();
-    let mut serving = std::pin::pin!(serving);
-    let stop = async { drop(stopped.wait_for(|stopped| *stopped).await) };
-    let served = tokio::select! {
-        served = serving.as_mut() => served,
-        () = stop => {
-            serving.as_mut().graceful_shutdown();
-            serving.await
+    let mut serving = pin!(serving);
+    tokio::select! {
+        biased;
+        closed = serving.as_mut() => return closed,
+        () = drain => {}
+    }
+    serving.as_mut().graceful_shutdown();
+    serving.await
+}
+
+/// hyper starts the timeout of a header when it begins to wait for a request. This timer delays it
+/// until the request's first byte, as Go's server does. The flag is set by every read.
+struct HeaderTimer(Arc<AtomicBool>);
+
+impl hyper::rt::Timer for HeaderTimer {
+    fn sleep(&self, duration: Duration) -> Pin<Box<dyn hyper::rt::Sleep>> {
+        self.0.store(false, Ordering::Relaxed);
+        Box::pin(HeaderTimeout { has_read: Arc::clone(&self.0), duration, sleep: None })
+    }
+
+    fn sleep_until(&self, deadline: Instant) -> Pin<Box<dyn hyper::rt::Sleep>> {
+        self.sleep(deadline.saturating_duration_since(self.now()))
+    }
+}
+
+struct HeaderTimeout {
+    has_read: Arc<AtomicBool>,
+    duration: Duration,
+    sleep: Option<Pin<Box<tokio::time::Sleep>>>,
+}
+
+impl Future for HeaderTimeout {
+    type Output = ();
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
+        if !self.has_read.load(Ordering::Relaxed) {
+            // hyper polls this after each read that leaves the header incomplete.
+            return Poll::Pending;
         }
-    };
-    if let Err(error) = served {
-        tracing::debug!(%error, "an HTTP connection broke");
+        let duration = self.duration;
+        let sleep = self.sleep.get_or_insert_with(|| Box::pin(tokio::time::sleep(duration)));
+        sleep.as_mut().poll(context)
     }
 }
 
-/// A connection whose first bytes were looked at.
-#[derive(Debug)]
-pub(super) struct PeekedConnection<I> {
-    read: Bytes,
-    connection: I,
-}
+impl hyper::rt::Sleep for HeaderTimeout {}
 
-impl<I: Connected> Connected for PeekedConnection<I> {
-    type ConnectInfo = I::ConnectInfo;
+#[cfg(test)]
+mod tests {
+    use std::future::{pending, ready};
 
-    fn connect_info(&self) -> Self::ConnectInfo {
-        self.connection.connect_info()
-    }
-}
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, duplex};
+    use tokio::time::{Instant, sleep};
 
-impl<I: AsyncRead + Unpin> AsyncRead for PeekedConnection<I> {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        buffer: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        if self.read.is_empty() {
-            return Pin::new(&mut self.connection).poll_read(context, buffer);
+    use super::*;
+    use crate::doors::protocol;
+
+    #[tokio::test(start_paused = true)]
+    async fn an_idle_connection_stays_open_and_an_unfinished_header_does_not() {
+        let (mut client, socket) = duplex(4096);
+        tokio::spawn(async {
+            let (connection, _) = protocol::detect(socket).await.expect("a request");
+            let handler = |_| ready(Ok(http::Response::new(String::new())));
+            drop(serve(connection, handler, pending()).await);
+        });
+        let mut response = [0; 4096];
+        for _ in 0..3 {
+            client.write_all(b"GET / HTTP/1.1\r\nHost: a\r\n\r\n").await.expect("open");
+            let bytes = client.read(&mut response).await.expect("open");
+            assert!(response[..bytes].starts_with(b"HTTP/1.1 200"));
+            sleep(10 * HTTP1_HEADERS_WITHIN).await;
         }
-        let bytes = self.read.len().min(buffer.remaining());
-        buffer.put_slice(&self.read[..bytes]);
-        self.read.advance(bytes);
-        Poll::Ready(Ok(()))
-    }
-}
-
-impl<I: AsyncWrite + Unpin> AsyncWrite for PeekedConnection<I> {
-    fn poll_write(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        bytes: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.connection).poll_write(context, bytes)
-    }
-
-    fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        bytes: &[io::IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.connection).poll_write_vectored(context, bytes)
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        self.connection.is_write_vectored()
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.connection).poll_flush(context)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.connection).poll_shutdown(context)
+        client.write_all(b"GET / HTTP/1.1\r\n").await.expect("open");
+        let began = Instant::now();
+        client.read_to_end(&mut Vec::new()).await.expect("closed");
+        assert!((HTTP1_HEADERS_WITHIN / 2..HTTP1_HEADERS_WITHIN * 2).contains(&began.elapsed()));
     }
 }

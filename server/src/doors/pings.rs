@@ -14,9 +14,8 @@ use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep};
-use tonic::transport::server::Connected;
 
-use super::frames::{DATA, Frame, Frames, HEADERS, PING, RST_STREAM};
+use super::frames::{DATA, Frame, Frames, HEADERS, PING, PREFACE_BYTES, RST_STREAM};
 
 /// Without a stream there is no reason to ping more often. *Source*: grpc-go.
 const WITHOUT_STREAM: Duration = Duration::from_secs(2 * 60 * 60);
@@ -24,8 +23,6 @@ const WITHOUT_STREAM: Duration = Duration::from_secs(2 * 60 * 60);
 const STRIKES_MAX: u32 = 2;
 /// How long a client may take to close after GOAWAY. *Source*: grpc-go.
 const LINGER: Duration = Duration::from_secs(1);
-/// HTTP/2's preface, before the client's first frame.
-const PREFACE_BYTES: usize = 24;
 const GOAWAY: u8 = 7;
 const ENHANCE_YOUR_CALM: u32 = 11;
 /// What clients look for: they ping half as often then. *Source*: gRPC's keepalive guide.
@@ -288,14 +285,6 @@ impl<I: AsyncWrite + Unpin> AsyncWrite for GuardedConnection<I> {
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.connection).poll_shutdown(context)
-    }
-}
-
-impl<I: Connected> Connected for GuardedConnection<I> {
-    type ConnectInfo = I::ConnectInfo;
-
-    fn connect_info(&self) -> Self::ConnectInfo {
-        self.connection.connect_info()
     }
 }
 

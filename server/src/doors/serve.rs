@@ -1,32 +1,28 @@
 //! Accepting and serving until the member stops.
 
 use std::io;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use services::gathered::GatheredWrites;
+use futures::FutureExt as _;
+use hyper::body::Incoming;
 use tokio::task::JoinSet;
 use tokio_stream::StreamExt as _;
-use tonic::transport::Server;
+use tonic::body::Body;
 use tonic::transport::server::Connected as _;
+use tower::Service as _;
 
 use super::accept::{self, IncomingConnections};
-use super::dispatch::{Dispatch, PortServices};
-use super::http1;
+use super::connection::Connection;
+use super::dispatch::{Dispatch, DispatchFuture, PortServices};
+use super::drain::RunningCalls;
 use super::listen::Listener;
-use super::pages::Pages;
 use super::pings::GuardedConnection;
+use super::protocol::{self, Protocol};
 use super::threads::ClientRuntimes;
-use crate::config::ServerConfig;
-use crate::http;
-use crate::limits::{
-    HTTP2_CONNECTION_WINDOW, HTTP2_FRAME_BYTES_MAX, HTTP2_HEADER_BYTES_MAX,
-    HTTP2_PENDING_RESETS_MAX, HTTP2_STREAM_WINDOW,
-};
+use super::{http1, http2};
 use crate::member::Member;
-
-/// How long open calls may take to end when the member stops; then their connections are cut.
-const DRAIN: Duration = Duration::from_millis(500);
 
 /// Serves gRPC and HTTP to clients (gRPC alone when HTTP has listeners of its own); returns when
 /// the member has stopped and open calls have ended.
@@ -59,10 +55,9 @@ async fn cut_after_stop(
     member: &Member,
     serving: impl Future<Output = io::Result<()>>,
 ) -> io::Result<()> {
-    let mut stopped = member.stopped();
     let cut = async {
-        drop(stopped.wait_for(|stopped| *stopped).await);
-        tokio::time::sleep(DRAIN).await;
+        wait_for_stop(member).await;
+        member.traffic().drained().await;
     };
     tokio::select! {
         served = serving => served,
@@ -80,88 +75,118 @@ async fn accept_clients(
     let serves = if grpc_alone { PortServices::Grpc } else { PortServices::Both };
     let dispatch = Dispatch::new(&member, serves);
     let mut serving = JoinSet::new();
-    let streams = accept::clients(listeners, member.traffic(), runtimes);
+    let streams = accept::clients(listeners, runtimes);
     for (runtime, accepted) in runtimes.serving.iter().zip(streams) {
-        let served = answer_clients(Arc::clone(&member), dispatch.clone(), accepted, grpc_alone);
+        let served = serve_connections(Arc::clone(&member), dispatch.clone(), accepted);
         serving.spawn_on(served, runtime);
     }
     while let Some(served) = serving.join_next().await {
-        served.map_err(io::Error::other)??;
+        served.map_err(io::Error::other)?;
     }
     Ok(())
 }
 
-/// Serves the connections that one runtime was given.
-async fn answer_clients(
-    member: Arc<Member>,
-    dispatch: Dispatch,
-    accepted: IncomingConnections,
-    grpc_alone: bool,
-) -> io::Result<()> {
-    let accepted = http1::taken_out(accepted, dispatch.clone(), member.stopped());
-    let min_time = member.config().keepalive_min_time;
-    // Compat: where gRPC and HTTP share a TLS port, etcd counts no pings: Go's HTTP server has it.
-    let accepted = accepted.map(move |connection| {
-        let connection = connection?;
-        let is_counted = grpc_alone || !connection.connect_info().secure;
-        let guarded = GuardedConnection::new(connection, is_counted.then_some(min_time));
-        Ok::<_, io::Error>(GatheredWrites::answers(guarded))
-    });
-    let stopped = stopped(&member);
-    server(member.config())
-        .serve_with_incoming_shutdown(dispatch, accepted, stopped)
-        .await
-        .map_err(io::Error::other)
-}
-
 async fn accept_http(member: Arc<Member>, listeners: Vec<Listener>) -> io::Result<()> {
     say_open(&listeners, "http");
-    let accepted = clients_here(listeners, &member)?;
-    let dispatch = Dispatch::new(&member, PortServices::Http);
-    let accepted = http1::taken_out(accepted, dispatch.clone(), member.stopped());
-    let stopped = stopped(&member);
-    server(member.config())
-        .serve_with_incoming_shutdown(dispatch, accepted, stopped)
-        .await
-        .map_err(io::Error::other)
+    serve_here(Dispatch::new(&member, PortServices::Http), member, listeners).await
 }
 
 async fn answer_metrics(member: Arc<Member>, listeners: Vec<Listener>) -> io::Result<()> {
     for listener in &listeners {
         tracing::info!(address = listener.url, "serving metrics");
     }
-    let accepted = clients_here(listeners, &member)?;
-    let pages = Pages(http::metrics_pages(Arc::clone(&member)));
-    let stopped = stopped(&member);
-    server(member.config())
-        .accept_http1(true)
-        .serve_with_incoming_shutdown(pages, accepted, stopped)
-        .await
-        .map_err(io::Error::other)
+    serve_here(Dispatch::for_metrics(&member), member, listeners).await
 }
 
-/// Connections that the current runtime serves.
-fn clients_here(listeners: Vec<Listener>, member: &Member) -> io::Result<IncomingConnections> {
-    let mut streams = accept::clients(listeners, member.traffic(), &ClientRuntimes::here());
-    streams.pop().ok_or_else(|| io::Error::other("no runtime serves clients"))
+/// Serves the listeners on the current runtime.
+async fn serve_here(
+    dispatch: Dispatch,
+    member: Arc<Member>,
+    listeners: Vec<Listener>,
+) -> io::Result<()> {
+    let accepted = accept::clients(listeners, &ClientRuntimes::here()).pop();
+    let accepted = accepted.ok_or_else(|| io::Error::other("no runtime serves clients"))?;
+    serve_connections(member, dispatch, accepted).await;
+    Ok(())
 }
 
-fn server(config: &ServerConfig) -> Server {
-    Server::builder()
-        .initial_stream_window_size(HTTP2_STREAM_WINDOW)
-        .initial_connection_window_size(HTTP2_CONNECTION_WINDOW)
-        .max_frame_size(HTTP2_FRAME_BYTES_MAX)
-        .http2_max_header_list_size(HTTP2_HEADER_BYTES_MAX)
-        .http2_max_pending_accept_reset_streams(Some(HTTP2_PENDING_RESETS_MAX))
-        .max_concurrent_streams(config.max_concurrent_streams)
-        .http2_keepalive_interval(config.keepalive_interval)
-        .http2_keepalive_timeout(config.keepalive_timeout)
+/// Serves the connections of one runtime; returns when the member has stopped and all have closed.
+///
+/// *Cancellation*: cuts the connections.
+async fn serve_connections(
+    member: Arc<Member>,
+    dispatch: Dispatch,
+    mut accepted: IncomingConnections,
+) {
+    let mut connections = JoinSet::new();
+    let mut stopped = pin!(wait_for_stop(&member));
+    loop {
+        tokio::select! {
+            () = &mut stopped => break,
+            Some(_) = connections.join_next() => {}
+            next = accepted.next() => {
+                let Some(Ok(connection)) = next else { break };
+                let (member, dispatch) = (Arc::clone(&member), dispatch.clone());
+                connections.spawn(serve_until_drained(member, dispatch, connection));
+            }
+        }
+    }
+    // This closes the listeners.
+    drop(accepted);
+    while connections.join_next().await.is_some() {}
 }
 
-/// Resolves when the member stops.
-fn stopped(member: &Member) -> impl Future<Output = ()> + Send + 'static {
-    let mut stopped = member.stopped();
-    async move { drop(stopped.wait_for(|stopped| *stopped).await) }
+async fn serve_until_drained(member: Arc<Member>, dispatch: Dispatch, connection: Connection) {
+    let _registered = member.traffic().register();
+    let info = connection.connect_info();
+    let (calls, long_responses) = (RunningCalls::default(), info.long_answers.clone());
+    let idle = async {
+        wait_for_stop(&member).await;
+        calls.wait_until_idle(&long_responses).await;
+    };
+    let handler = |mut request: http::Request<Body>| {
+        request.extensions_mut().insert(info.clone());
+        (dispatch.clone().call(request), calls.clone())
+    };
+    let ping_interval = dispatch.limits_pings(&info).then_some(member.config().keepalive_min_time);
+    tokio::select! {
+        biased;
+        served = serve_connection(&member, connection, ping_interval, handler) => {
+            if let Err(error) = served {
+                tracing::debug!(%error, "a connection closed with an error");
+            }
+        }
+        () = idle => {}
+    }
+}
+
+async fn serve_connection(
+    member: &Member,
+    connection: Connection,
+    ping_interval_min: Option<Duration>,
+    handler: impl Fn(http::Request<Body>) -> (DispatchFuture, RunningCalls),
+) -> io::Result<()> {
+    let (connection, protocol) = protocol::detect(connection).await?;
+    let drain = wait_for_stop(member);
+    // The futures are boxed, so that a connection pays only for its own protocol.
+    match protocol {
+        Protocol::Http1 => {
+            let handler = |request: http::Request<Incoming>| {
+                let (response, running) = handler(request.map(Body::new));
+                response.inspect(|_| drop(running))
+            };
+            Box::pin(http1::serve(connection, handler, drain)).await.map_err(io::Error::other)
+        }
+        Protocol::Http2 => {
+            let connection = GuardedConnection::new(connection, ping_interval_min);
+            let serving = http2::serve(connection, handler, member.config(), drain);
+            Box::pin(serving).await.map_err(io::Error::other)
+        }
+    }
+}
+
+async fn wait_for_stop(member: &Member) {
+    drop(member.stopped().wait_for(|stopped| *stopped).await);
 }
 
 /// Compat: etcd's lines, one for each listener and kind.

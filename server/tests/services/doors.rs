@@ -1,5 +1,7 @@
 //! What is common to all calls and pages: unknown paths, metadata, health, metrics.
 
+mod http2;
+
 use crate::support::{cluster, eventually, http, one};
 use proto::etcdserverpb as pb;
 use tonic::metadata::MetadataValue;

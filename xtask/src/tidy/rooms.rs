@@ -363,8 +363,10 @@ pub(crate) const CRATES: &[(&str, CrateOwner)] = &[
     ("hickory-resolver", Rooms(&["engram"])),
     ("tikv-jemallocator", Rooms(&["engram"])),
     ("http-body", Rooms(&["server", "apiserver", "cluster_tools", "kubernetes_harness"])),
-    // The load of `engram bench`, with no layer between it and HTTP/2.
-    ("h2", Rooms(&["cluster_tools"])),
+    // The client port and `engram bench`, with no layer between them and HTTP/2.
+    ("h2", Rooms(&["server", "cluster_tools"])),
+    ("loona-hpack", Rooms(&["server"])),
+    ("httpdate", Rooms(&["server"])),
     ("axum", Rooms(&["server"])),
     ("tonic-health", Rooms(&["server", "harness"])),
     ("indicatif", Rooms(&["cluster_tools"])),

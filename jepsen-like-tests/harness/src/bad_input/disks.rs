@@ -143,6 +143,8 @@ fn own_disk(programs: &Programs, folder: &Path) -> Result<Result<FaultyDisk, Str
     let mut sound = cluster(programs, ServerKind::Engram, folder, 1, &[])?.remove(0);
     // The root of a file system has a folder of its own in it.
     sound.add_argument(format!("--data-dir={}", mounted.join("data").display()));
+    // The write must reach the full disk, so the check of free space is off.
+    sound.add_argument("--min-free-disk-bytes=-1".to_owned());
     let ballast = mounted.join("ballast");
     let started = |script: &str| {
         run_by("unshare", shell(format!("{script} exec \"$0\" \"$@\"")), programs, &sound)

@@ -47,7 +47,7 @@ pub(super) const ROWS: &[BadInputRow] = &[
     row(
         37,
         "headers and bodies that come slowly or never",
-        "ended after 10 s; 60 s for the rest of a header",
+        "ended after 10 s; 5 minutes for the rest of a header",
         "memory: 12 KiB for each",
         &[Case("silent connections", "jepsen-like-tests/harness/src/silent.rs", "HalfHello")],
     ),
