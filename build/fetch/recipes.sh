@@ -96,14 +96,18 @@ get_node() {
 
 get_clients_go() { go_build "$cache/clients/go/clientv3" clients/go .; }
 
-get_clients_java() {
-  local home=$cache/clients/java
-  empty_folder "$home"
-  mvn -q -B -f clients/java -Dmaven.repo.local="$cache/clients/maven" dependency:copy-dependencies -DoutputDirectory="$home/jars"
-  (cd "$home/jars" && sha256sum --check --strict --quiet) <clients/java/jars.sha256
-  javac -nowarn -d "$home/classes" -cp "$home/jars/*" clients/java/src/clients/*.java
-  provides "$home/classes"
+# from_maven HOME FOLDER SOURCE...: compiles the sources against the jars of FOLDER/pom.xml.
+from_maven() {
+  empty_folder "$1"
+  mvn -q -B -f "$2" -Dmaven.repo.local="$cache/clients/maven" dependency:copy-dependencies -DoutputDirectory="$1/jars"
+  (cd "$1/jars" && sha256sum --check --strict --quiet) <"$2/jars.sha256"
+  javac -nowarn -d "$1/classes" -cp "$1/jars/*" "${@:3}"
+  provides "$1/classes"
 }
+
+get_clients_java() { from_maven "$cache/clients/java" clients/java clients/java/src/clients/*.java; }
+
+get_fabric8() { from_maven "$cache/fabric8" ecosystem/fabric8 ecosystem/fabric8/ListNamespaces.java; }
 
 get_clients_node() { from_npm "$cache/clients/node" clients/node; }
 
@@ -132,6 +136,16 @@ get_old_etcd() {
   if ! [[ $("$program" --version) =~ Version:\ 3\.4\.(1?[0-9]|2[0-4])[^0-9] ]]; then
     rm "$program"
     unavailable "this system's etcd-server is not 3.4.24 or an earlier 3.4; put etcd 3.4.23 at $program"
+  fi
+  provides "$program"
+}
+
+get_old_etcdctl() {
+  local program=$cache/old-etcdctl/usr/bin/etcdctl
+  [ -x "$program" ] || unpack_deb "$cache/old-etcdctl" etcd-client
+  if ! [[ $("$program" version) =~ version:\ 3\.4\. ]]; then
+    rm "$program"
+    unavailable "this system's etcd-client is not 3.4; put etcdctl 3.4 at $program"
   fi
   provides "$program"
 }
