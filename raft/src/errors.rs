@@ -15,8 +15,11 @@ pub enum StartError {
     Config(String),
     /// A peer already knows this member as started: its data directory was lost.
     ///
-    /// Compat: etcd, the same words.
-    #[error("member {0:x} has already been bootstrapped")]
+    /// Compat: the message begins with etcd's.
+    #[error(
+        "member {0:x} has already been bootstrapped, but its data directory is empty: check \
+         --data-dir; if the data is lost, replace the member with `engram ctl member replace`"
+    )]
     AlreadyBootstrapped(u64),
     /// The data directory holds a log but no identity, or an identity that cannot be read.
     #[error("identity of the data directory: {0}")]

@@ -159,8 +159,7 @@ impl LocalIdentity {
             return Err(PeerError::Identity(format!("a second member {from} is running")));
         }
         if !header.to_identity.is_empty() && header.to_identity[..] != self.identity.data_mark.0 {
-            let text =
-                format!("member {} lost its data: it must join as a new member", self.member_id());
+            let text = other_directory(self.member_id(), from);
             tracing::error!(peer = %from, "{text}");
             return Err(PeerError::Identity(text));
         }
@@ -172,12 +171,8 @@ impl LocalIdentity {
         match self.known_mark(from) {
             Some(seen) if seen == mark => Ok(()),
             Some(seen) => {
-                tracing::error!(
-                    peer = %from, %seen, %mark,
-                    "member has a different data directory than before: it must join as a new \
-                     member"
-                );
-                let text = format!("member {from} lost its data: remove it and add a new one");
+                let text = other_directory(from, self.member_id());
+                tracing::error!(peer = %from, %seen, %mark, "{text}");
                 Err(PeerError::Identity(text))
             }
             None => self.remember(from, mark),
@@ -208,6 +203,16 @@ impl LocalIdentity {
         *self.known.lock() = marks;
         Ok(())
     }
+}
+
+/// Explains that `witness` knows `member` with another data directory. Neither of them can
+/// tell which of the two is out of date.
+fn other_directory(member: MemberId, witness: MemberId) -> String {
+    format!(
+        "member {witness} knows member {member} with another data directory. If the cluster was \
+         restored from a snapshot, restore the member that still has its old data from the same \
+         snapshot. Otherwise member {member} lost its data: remove it and add a new member"
+    )
 }
 
 fn mark_of(member: MemberId, bytes: &[u8]) -> Result<DataMark, PeerError> {

@@ -22,7 +22,12 @@ async fn a_wiped_member_is_told_that_it_was_bootstrapped() {
     let error = cluster.start(wiped).await.expect_err("refused");
     let id = cluster.nodes[wiped].id;
     assert!(matches!(error, StartError::AlreadyBootstrapped(_)));
-    assert_eq!(error.to_string(), format!("member {id} has already been bootstrapped"));
+    let message = error.to_string();
+    assert!(
+        message.starts_with(&format!("member {id} has already been bootstrapped")),
+        "{message}"
+    );
+    assert!(message.contains("member replace"), "{message}");
 }
 
 #[tokio::test(start_paused = true)]
