@@ -36,6 +36,7 @@ mod limits;
 mod local_identity;
 pub mod log;
 mod machine;
+mod member_matcher;
 mod member_survey;
 mod membership;
 mod membership_change;

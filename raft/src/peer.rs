@@ -7,6 +7,7 @@
 //! identities of each call, so a transport need not be trusted with them.
 //! Must not know: sockets, gRPC, openraft.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
@@ -15,6 +16,7 @@ use proto::peer;
 use store::MemberId;
 
 use crate::errors::PeerError;
+use crate::peer_url::PeerUrl;
 
 /// The answer to a call, when it comes.
 pub type PeerAnswer<'a, T> = BoxFuture<'a, Result<T, PeerError>>;
@@ -49,6 +51,13 @@ pub trait Transport: Send + Sync {
     /// A handle on one lane to a peer. Connects when first used, and again whenever it must; a peer
     /// that does not run yet is normal.
     fn peer(&self, address: &PeerAddress, lane: Lane) -> Arc<dyn PeerHandler>;
+
+    /// Looks up the host name in `url`.
+    ///
+    /// *Shape*: empty if the URL has no name, the lookup fails, or the transport has no names.
+    fn resolve<'a>(&'a self, _url: &'a PeerUrl) -> BoxFuture<'a, Vec<IpAddr>> {
+        Box::pin(std::future::ready(Vec::new()))
+    }
 }
 
 /// What one member can ask another.

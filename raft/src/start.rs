@@ -32,11 +32,11 @@ use crate::leadership::{self, Contact, Leadership};
 use crate::local_identity::{KnownPeers, LocalIdentity};
 use crate::log::{self, Drive, LogLimits, LogOwner, RaftLog, RunningLog};
 use crate::machine::{Flusher, Machine};
+use crate::member_matcher::MemberMatcher;
 use crate::network::{Addresses, Network, NetworkContext};
 use crate::outages::Outages;
 use crate::parts::{ConsensusParts, RuntimeChoice};
 use crate::peer::{Lane, PeerAddress};
-use crate::peer_url::PeerUrl;
 use crate::pending_voters;
 use crate::read_index::ReadIndex;
 use crate::receiving::SnapshotReceiver;
@@ -257,8 +257,9 @@ fn core_config(config: &MemberConfig) -> Result<openraft::Config, StartError> {
         election_timeout_min: timing.vote_answer_max_ms(),
         election_timeout_max: lease,
         // A leader cut off from its quorum pauses its heartbeats until those who still hear it have
-        // campaigned.
-        quorum_loss_probe_interval: Some(2 * lease.max(timing.election_ms)),
+        // elected another. They need time for a heartbeat on its way, two election timeouts and
+        // the votes.
+        quorum_loss_probe_interval: Some(4 * lease.max(timing.election_ms)),
         // A restarted leader stands for election like everyone.
         enable_leader_restore: Some(false),
         snapshot_policy: SnapshotPolicy::Never,
@@ -445,14 +446,15 @@ async fn join(
     let (_, static_id) = config.static_ids()?;
     let mut answers = ask_peers(config, parts, ClusterId(0), static_id).await;
     answers.retain(|answer| answer.started && !answer.members.is_empty());
+    let matcher = MemberMatcher::new(config, &answers, &*parts.transport).await;
     // A lagging peer may not know this member yet: prefer the leader, then any peer that knows it.
-    answers.sort_by_key(|answer| (!answer.leads, matching(answer, config).is_err()));
+    answers.sort_by_key(|answer| (!answer.leads, matcher.own_id(answer).is_err()));
     let Some(answer) = answers.first() else {
         let text = "cannot fetch cluster info from peer urls: could not retrieve cluster \
                     information from the given URLs";
         return Err(StartError::Join(text.to_owned()));
     };
-    let member_id = matching(answer, config).map_err(|text| {
+    let member_id = matcher.own_id(answer).map_err(|text| {
         StartError::Join(format!("error validating peerURLs {}: {text}", shown(answer)))
     })?;
     let cluster_id = ClusterId(answer.cluster_id);
@@ -462,28 +464,6 @@ async fn join(
         }
     }
     Ok((cluster_id, member_id))
-}
-
-/// The id that the cluster knows this member by: every member of the cluster must be in the
-/// initial cluster, and no other.
-fn matching(answer: &peer::HelloResponse, config: &MemberConfig) -> Result<MemberId, String> {
-    if answer.members.len() != config.initial_cluster.len() {
-        return Err("member count is unequal".to_owned());
-    }
-    let addresses = |urls: &[String]| PeerUrl::read_all(urls.iter().map(String::as_str));
-    let mut own = None;
-    for known in &answer.members {
-        let at = addresses(&known.peer_urls);
-        let entry = config.initial_cluster.iter().find(|entry| addresses(&entry.peer_urls) == at);
-        let entry = entry.ok_or_else(|| {
-            let (id, urls) = (known.member_id, known.peer_urls.join(" "));
-            format!("PeerURLs: no match found for existing member ({id:x}, [{urls}])")
-        })?;
-        if entry.name == config.name {
-            own = Some(MemberId(known.member_id));
-        }
-    }
-    own.ok_or_else(|| format!("member {:?} is not among them", config.name))
 }
 
 /// The running cluster, for messages.

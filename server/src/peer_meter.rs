@@ -5,15 +5,19 @@
 //! Must not know: what a call means, names of series.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use futures::{FutureExt as _, StreamExt as _};
 use parking_lot::RwLock;
 use prost::Message;
 use proto::peer::{self, PeerHeader};
-use raft::{Lane, PeerAddress, PeerAnswer, PeerAnswers, PeerError, PeerHandler, Transport};
+use raft::{
+    Lane, PeerAddress, PeerAnswer, PeerAnswers, PeerError, PeerHandler, PeerUrl, Transport,
+};
 
 use crate::metrics::calls::Stopwatch;
 use crate::metrics::histogram::{Histogram, PEER_BOUNDS, TENTH_BOUNDS};
@@ -115,6 +119,10 @@ impl Transport for MeteredTransport {
             0 => inner,
             id => Arc::new(MeteredPeer { inner, meter: self.meters.of(id) }),
         }
+    }
+
+    fn resolve<'a>(&'a self, url: &'a PeerUrl) -> BoxFuture<'a, Vec<IpAddr>> {
+        self.inner.resolve(url)
     }
 }
 

@@ -246,3 +246,22 @@ async fn a_follower_that_moved_is_found_at_its_new_address() {
     })
     .await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_joining_member_may_list_a_peer_by_the_address_of_its_name() {
+    let mut cluster = TestCluster::settled(3).await;
+    let leader = cluster.leader().await;
+    let (joiner, peer_urls) = newcomer(&mut cluster);
+    let id = cluster.nodes[joiner].id;
+    let change = MemberChange::AddLearner { id, peer_urls };
+    cluster.consensus(leader).change_members(change).await.expect("the member is added");
+    passes(Duration::from_secs(1)).await;
+    for url in ["http://10.0.0.9:2380", "http://10.0.0.1:2381", "http://10.0.0.2:2380"] {
+        cluster.nodes[joiner].config.initial_cluster[1].peer_urls = vec![url.to_owned()];
+        let error = cluster.start(joiner).await.expect_err("it is another address");
+        assert!(error.to_string().contains("no match found"), "{url}: {error}");
+    }
+    cluster.nodes[joiner].config.initial_cluster[1].peer_urls = vec!["http://10.0.0.1:2380".into()];
+    cluster.start(joiner).await.expect("the member joins");
+    assert_eq!(cluster.consensus(joiner).ids().1, id);
+}

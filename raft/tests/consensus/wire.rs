@@ -3,13 +3,16 @@
 //!
 //! Everything else passes through. It must not know how members answer.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use engram_raft::{Lane, PeerAddress, PeerAnswer, PeerAnswers, PeerError, PeerHandler, Transport};
+use engram_raft::{
+    Lane, PeerAddress, PeerAnswer, PeerAnswers, PeerError, PeerHandler, PeerUrl, Transport,
+};
 use futures::StreamExt as _;
-use futures::future::FutureExt as _;
+use futures::future::{BoxFuture, FutureExt as _};
 use futures::stream::BoxStream;
 use parking_lot::Mutex;
 use prost::Message as _;
@@ -162,6 +165,13 @@ impl Transport for WatchedTransport {
         let (state, switches) = (Arc::clone(&self.state), Arc::clone(&self.switches));
         let distance = Arc::clone(&self.distance);
         Arc::new(WatchedPeer { to: address.member_id, inner, state, switches, distance })
+    }
+
+    /// Gives the name `mN` the address `10.0.0.N`.
+    fn resolve<'a>(&'a self, url: &'a PeerUrl) -> BoxFuture<'a, Vec<IpAddr>> {
+        let number = url.name().and_then(|(name, _)| name.strip_prefix('m')?.parse().ok());
+        let addresses = number.map(|number| IpAddr::from([10, 0, 0, number]));
+        std::future::ready(addresses.into_iter().collect()).boxed()
     }
 }
 

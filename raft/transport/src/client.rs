@@ -5,15 +5,16 @@
 //! Must not know: what a call means.
 
 use std::collections::HashMap;
+use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use futures::future::FutureExt as _;
+use futures::future::{BoxFuture, FutureExt as _};
 use futures::stream::{BoxStream, Stream, StreamExt as _};
 use parking_lot::Mutex;
 use proto::peer;
-use raft::{Lane, PeerAddress, PeerAnswer, PeerAnswers, PeerHandler, Transport};
+use raft::{Lane, PeerAddress, PeerAnswer, PeerAnswers, PeerHandler, PeerUrl, Transport};
 use services::peer::peer_client::PeerClient;
 use tonic::transport::{Channel, Endpoint};
 
@@ -51,6 +52,10 @@ impl Transport for TonicTransport {
             .entry(key)
             .or_insert_with(|| Arc::new(PeerLane::new(&address.peer_urls, lane, &self.dialing)));
         Arc::clone(peer) as Arc<dyn PeerHandler>
+    }
+
+    fn resolve<'a>(&'a self, url: &'a PeerUrl) -> BoxFuture<'a, Vec<IpAddr>> {
+        connect::resolve(url).boxed()
     }
 }
 

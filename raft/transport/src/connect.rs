@@ -5,13 +5,14 @@
 //! [`PeerTls`].
 
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use hyper_util::rt::TokioIo;
+use raft::PeerUrl;
 use rustls::pki_types::ServerName;
 use services::gathered::GatheredWrites;
 use socket2::SockRef;
@@ -97,6 +98,18 @@ async fn connect_one(address: &Address, dialing: &PeerDialer) -> io::Result<Box<
             let stream = tokio::time::timeout(limits::CONNECT_TIMEOUT, connecting).await;
             secured(stream.map_err(late)??, address, tls).await
         }
+    }
+}
+
+/// Returns the addresses of the host name in `url`; none if the lookup fails.
+pub(crate) async fn resolve(url: &PeerUrl) -> Vec<IpAddr> {
+    if url.is_localhost() {
+        return vec![Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()];
+    }
+    let Some(host) = url.name() else { return Vec::new() };
+    match tokio::time::timeout(limits::RESOLVE_TIMEOUT, tokio::net::lookup_host(host)).await {
+        Ok(Ok(found)) => found.map(|address| address.ip()).collect(),
+        Ok(Err(_)) | Err(_) => Vec::new(),
     }
 }
 
