@@ -40,6 +40,10 @@ pub(crate) enum Fault {
     DiskError,
     /// The disk of a member's log turns slow, and may fail before it is well again.
     SlowDisk,
+    /// Some or all members cannot call a member, or it cannot call them. Calls the other way work.
+    Firewall,
+    /// A member is unfit to lead for a while.
+    Unfit,
 }
 
 impl Fault {
@@ -149,7 +153,46 @@ impl Nemesis {
                 }
             }
             Fault::SlowDisk => self.slow_disk().await,
+            Fault::Firewall => self.firewall(),
+            Fault::Unfit => self.unfit(),
         }
+    }
+
+    fn firewall(&mut self) {
+        let Some(member) = self.leader_or_any() else { return };
+        let is_inbound = self.dice.chance(700);
+        let others = (0..self.cluster.size()).filter(|other| *other != member);
+        let calls: Vec<_> = others
+            .filter(|_| self.dice.chance(800))
+            .map(|other| if is_inbound { (other, member) } else { (member, other) })
+            .collect();
+        let network = self.cluster.network.clone();
+        calls.iter().for_each(|(from, to)| network.set_blocked(*from, *to, true));
+        let span = self.dice.millis(500, 8_000);
+        self.under_way.push(tokio::spawn(async move {
+            clock::pass(span).await;
+            calls.iter().for_each(|(from, to)| network.set_blocked(*from, *to, false));
+        }));
+    }
+
+    fn unfit(&mut self) {
+        let Some(process) = self.leader_or_any().and_then(|member| self.cluster.process(member))
+        else {
+            return;
+        };
+        self.cluster.world.note(format_args!("{} is unfit to lead", process.observer.process));
+        process.consensus().set_unfit_to_lead(true);
+        let span = self.dice.millis(100, 6_000);
+        self.under_way.push(tokio::spawn(async move {
+            clock::pass(span).await;
+            process.consensus().set_unfit_to_lead(false);
+        }));
+    }
+
+    /// Picks the leader half of the time, and otherwise any running member.
+    fn leader_or_any(&mut self) -> Option<usize> {
+        let leader = self.cluster.leader().filter(|_| self.dice.chance(500));
+        leader.or_else(|| self.one_running())
     }
 
     fn two(&mut self) -> (usize, usize) {
@@ -194,8 +237,7 @@ impl Nemesis {
     }
 
     async fn crash_one(&mut self) {
-        let leader = self.cluster.leader().filter(|_| self.dice.chance(500));
-        let Some(member) = leader.or_else(|| self.one_running()) else { return };
+        let Some(member) = self.leader_or_any() else { return };
         self.cluster.crash(member, &mut self.dice).await;
         self.bring_back(member);
     }

@@ -45,6 +45,7 @@ mod observer;
 mod operator;
 mod operator_client;
 mod panics;
+mod partitions;
 mod plan;
 mod prohibitions;
 mod random;

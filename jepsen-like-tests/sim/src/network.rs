@@ -29,6 +29,9 @@ use crate::trace::fnv;
 use crate::wire::Link;
 use crate::world::SimWorld;
 
+/// How long the real transport tries to connect.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+
 /// How links behave. *Units*: milliseconds, which is how fine virtual time is, and times in a
 /// thousand.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,6 +73,8 @@ struct NetworkState {
     processes: Vec<Option<ListeningProcess>>,
     /// What the first says does not reach the second.
     cut: BTreeSet<(usize, usize)>,
+    /// The first cannot call the second, but responds to its calls.
+    blocked: BTreeSet<(usize, usize)>,
     weather: LinkConditions,
     /// The least time of a message between two members; what weather adds comes on top.
     distances: BTreeMap<(usize, usize), Duration>,
@@ -103,6 +108,7 @@ impl Network {
             processes: vec![None; urls.len()],
             urls,
             cut: BTreeSet::new(),
+            blocked: BTreeSet::new(),
             weather: LinkConditions::CALM,
             distances: BTreeMap::new(),
             dice: world.dice("network"),
@@ -145,10 +151,22 @@ impl Network {
         });
     }
 
+    /// Blocks or allows new calls of `from` to `to`, as a firewall in front of a port does.
+    pub(crate) fn set_blocked(&self, from: usize, to: usize, is_blocked: bool) {
+        self.shared.world.note(format_args!("calls m{from}>m{to} blocked: {is_blocked}"));
+        self.change(|state| match is_blocked {
+            true => drop(state.blocked.insert((from, to))),
+            false => drop(state.blocked.remove(&(from, to))),
+        });
+    }
+
     /// Mends every link.
     pub(crate) fn mend_all(&self) {
         self.shared.world.note(format_args!("all links mended"));
-        self.change(|state| state.cut.clear());
+        self.change(|state| {
+            state.cut.clear();
+            state.blocked.clear();
+        });
     }
 
     /// Moves members apart, as far as this each way at most.
@@ -200,6 +218,11 @@ impl SharedNetwork {
 
     pub(crate) fn is_cut(&self, from: usize, to: usize) -> bool {
         self.state.lock().cut.contains(&(from, to))
+    }
+
+    /// Whether `from` cannot call `to`.
+    pub(crate) fn is_blocked(&self, from: usize, to: usize) -> bool {
+        self.state.lock().blocked.contains(&(from, to))
     }
 
     /// The process that runs on a member now.
@@ -326,6 +349,12 @@ impl Link {
         let number = self.shared.number();
         let there = self.shared.fate(from, to);
         clock::pass(there.latency).await;
+        if self.shared.is_blocked(from, to) {
+            self.shared.world.note(format_args!("n{number} m{from}>m{to} {name} blocked"));
+            // A firewall drops the attempt to connect, so the caller waits for its own timeout.
+            clock::pass(CONNECT_TIMEOUT).await;
+            return Err(PeerError::Unreachable(format!("cannot connect to m{to}")));
+        }
         if self.observer.is_dead() || there.is_lost || self.shared.is_cut(from, to) {
             self.shared.world.note(format_args!("n{number} m{from}>m{to} {name} lost"));
             clock::pass(there.patience).await;

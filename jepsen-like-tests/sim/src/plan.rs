@@ -11,6 +11,7 @@ use watch::Limits;
 
 use crate::faults::Fault;
 use crate::network::LinkConditions;
+use crate::partitions::Partition;
 use crate::random::Dice;
 use crate::trial::Trial;
 
@@ -58,6 +59,8 @@ pub(crate) struct SimPlan {
     pub(crate) engine_flushes_per_mille: u32,
     /// What the cluster must bear in the end, when all else is calm.
     pub(crate) trial: Trial,
+    /// The lasting partition in which the calm cluster must serve.
+    pub(crate) partition: Partition,
 }
 
 impl SimPlan {
@@ -101,6 +104,7 @@ impl SimPlan {
             between_switches_ms: None,
             engine_flushes_per_mille: 0,
             trial: Trial::Rest,
+            partition: Partition::LeaderPortClosed,
         }
         .with_changes(dice)
         .with_alarms(dice)
@@ -109,6 +113,7 @@ impl SimPlan {
         .with_authentication(dice)
         .with_disks(dice)
         .with_trial(dice)
+        .with_partitions(dice)
     }
 
     /// In every second run members come and go; some of those begin with a single one.
@@ -163,6 +168,12 @@ impl SimPlan {
             Trial::CorruptMember,
         ]);
         Self { trial, ..self }
+    }
+
+    fn with_partitions(mut self, dice: &mut Dice) -> Self {
+        let faults = [Fault::Firewall, Fault::Unfit];
+        self.faults.extend(faults.into_iter().filter(|_| dice.chance(400)));
+        Self { partition: *dice.pick(&Partition::ALL), ..self }
     }
 }
 

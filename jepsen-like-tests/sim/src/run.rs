@@ -16,6 +16,7 @@ use crate::faults::Nemesis;
 use crate::holders::Holders;
 use crate::operator;
 use crate::panics;
+use crate::partitions;
 use crate::plan::SimPlan;
 use crate::space_alarms;
 use crate::trace::Trace;
@@ -159,6 +160,7 @@ async fn phases(cluster: &Arc<SimCluster>, plan: &SimPlan, load: &Arc<SimLoad>) 
     drop(clients.await);
     verdict::settle(cluster, &watchers).await;
     trial::keeps_its_leader(cluster, plan.trial).await;
+    partitions::majority_serves(cluster, plan.partition).await;
     if !cluster.world.findings.is_any() {
         verdict::judge(cluster, &load.operations(), &load.refused());
     }

@@ -186,7 +186,8 @@ impl Link {
         let fate = self.shared.fate(from, self.to);
         clock::pass(fate.latency).await;
         let is_cut = self.shared.is_cut(from, self.to) || self.shared.is_cut(self.to, from);
-        if fate.is_lost || is_cut || self.observer.is_dead() {
+        let is_blocked = self.shared.is_blocked(from, self.to);
+        if fate.is_lost || is_cut || is_blocked || self.observer.is_dead() {
             clock::pass(fate.patience).await;
             return Err(PeerError::Unreachable(format!("m{} does not answer", self.to)));
         }
