@@ -135,15 +135,8 @@ enum Suite {
         #[arg(long, default_value_t = 300)]
         keys: u64,
     },
-    /// Add, promote, replace, remove and move members under load, drill by drill.
-    Drills {
-        /// What drills and load are drawn from.
-        #[arg(long, default_value_t = 1)]
-        seed: u64,
-        /// How many drills.
-        #[arg(long, default_value_t = 8)]
-        drills: u64,
-    },
+    #[command(flatten)]
+    Drills(DrillSuite),
     /// Open connections that say nothing, over TCP and over TLS.
     Silent {
         /// How many of each.
@@ -173,6 +166,47 @@ enum Suite {
         /// Fail unless pages are at least this many times etcd's.
         #[arg(long)]
         page_ratio_min: Option<f64>,
+    },
+}
+
+/// The suites that work on the members of one cluster under load.
+#[derive(Debug, Subcommand)]
+enum DrillSuite {
+    /// Add, promote, replace, remove and move members under load, drill by drill.
+    Drills {
+        /// What drills and load are drawn from.
+        #[arg(long, default_value_t = 1)]
+        seed: u64,
+        /// How many drills.
+        #[arg(long, default_value_t = 8)]
+        drills: u64,
+    },
+    /// Transfer the leadership again and again while members are paused.
+    Transfers {
+        /// The seed of the pauses and the load.
+        #[arg(long, default_value_t = 1)]
+        seed: u64,
+        /// How many transfers.
+        #[arg(long, default_value_t = 100)]
+        transfers: u64,
+    },
+    /// Partition three members partly or in one direction; the majority must serve.
+    Partitions {
+        /// The seed of the load.
+        #[arg(long, default_value_t = 1)]
+        seed: u64,
+        /// How many partitions; the eight kinds take turns.
+        #[arg(long, default_value_t = 8)]
+        partitions: u64,
+    },
+    /// Upgrade a cluster of an earlier release, member by member, under load.
+    Upgrade {
+        /// The seed of the load.
+        #[arg(long, default_value_t = 1)]
+        seed: u64,
+        /// The `engram` binary of the earlier release.
+        #[arg(long)]
+        from: std::path::PathBuf,
     },
 }
 
@@ -250,7 +284,7 @@ async fn run(suite: Suite) -> Result<()> {
             finish("silent", outcome.passed, outcome.findings.len() as u64, &again)
         }
         Suite::Rounds { seed, rounds } => break_cluster(&programs, seed, rounds).await,
-        Suite::Drills { seed, drills } => drill_members(&programs, seed, drills).await,
+        Suite::Drills(suite) => drill_members(&programs, suite).await,
         Suite::Bench {
             row,
             seconds,
@@ -286,16 +320,15 @@ async fn measure(
 async fn break_cluster(programs: &Programs, seed: u64, rounds: u64) -> Result<()> {
     let folder = tempfile::tempdir()?;
     let summary = rounds::run(programs, folder.path(), seed, rounds).await;
-    tell(summary, folder, ("rounds", "--rounds"), seed, rounds)
+    tell(summary, folder, ("rounds", &format!("--rounds {rounds}")), seed)
 }
 
 /// Prints what a suite under load came to; the files of one that failed are kept.
 fn tell(
     summary: Result<rounds::Summary>,
     folder: tempfile::TempDir,
-    (suite, flag): (&str, &str),
+    (suite, flags): (&str, &str),
     seed: u64,
-    count: u64,
 ) -> Result<()> {
     if summary.as_ref().map_or(true, |summary| summary.failed > 0) {
         println!("the members' files and logs are kept in {}", folder.keep().display());
@@ -306,7 +339,7 @@ fn tell(
          without an acknowledged write {} ms",
         summary.answered, summary.unknown, summary.events, summary.longest_gap_ms
     );
-    let again = format!("engram-harness {suite} --seed {seed} {flag} {count}");
+    let again = format!("engram-harness {suite} --seed {seed} {flags}");
     finish(suite, summary.passed, summary.failed, &again)
 }
 
@@ -368,10 +401,26 @@ async fn authenticate(programs: &Programs, seed: u64, requests: u64) -> Result<(
     finish("auth", conversations + compared.saturating_sub(wrong), failed + wrong, &again)
 }
 
-async fn drill_members(programs: &Programs, seed: u64, drills: u64) -> Result<()> {
+async fn drill_members(programs: &Programs, suite: DrillSuite) -> Result<()> {
     let folder = tempfile::tempdir()?;
-    let summary = drills::run(programs, folder.path(), seed, drills).await;
-    tell(summary, folder, ("drills", "--drills"), seed, drills)
+    match suite {
+        DrillSuite::Drills { seed, drills } => {
+            let summary = drills::run(programs, folder.path(), seed, drills).await;
+            tell(summary, folder, ("drills", &format!("--drills {drills}")), seed)
+        }
+        DrillSuite::Transfers { seed, transfers } => {
+            let summary = drills::transfers::run(programs, folder.path(), seed, transfers).await;
+            tell(summary, folder, ("transfers", &format!("--transfers {transfers}")), seed)
+        }
+        DrillSuite::Partitions { seed, partitions } => {
+            let summary = drills::partitions::run(programs, folder.path(), seed, partitions).await;
+            tell(summary, folder, ("partitions", &format!("--partitions {partitions}")), seed)
+        }
+        DrillSuite::Upgrade { seed, from } => {
+            let summary = drills::upgrade::run(programs, folder.path(), seed, &from).await;
+            tell(summary, folder, ("upgrade", &format!("--from {}", from.display())), seed)
+        }
+    }
 }
 
 async fn refuse(programs: &Programs, plan: &bad_input::BadInputPlan) -> Result<()> {

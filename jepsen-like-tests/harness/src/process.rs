@@ -73,6 +73,11 @@ impl Member {
         self.arguments.push(argument);
     }
 
+    /// Replaces its program from the next start on.
+    pub fn set_program(&mut self, program: PathBuf) {
+        self.program = program;
+    }
+
     /// Resident memory in bytes; 0 when it does not run.
     #[must_use]
     pub fn resident_bytes(&self) -> u64 {

@@ -21,7 +21,7 @@ pub mod known_faults;
 mod leader_track;
 mod lease_clients;
 mod own_cluster;
-mod peer_lines;
+pub(crate) mod peer_lines;
 mod report;
 mod running_cluster;
 mod scenarios;

@@ -22,25 +22,47 @@ const CHUNK_BYTES: usize = 64 * 1024;
 /// The kernel's table may lack a socket while others come and go: it is read in pieces.
 const TABLE_READS_MAX: usize = 10;
 
-/// One member, and what the others find when they call it, as it does when it calls them.
+/// A fault in the connections of one member, or between two.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Cut {
-    /// Connections stay open and bring nothing.
+pub(crate) enum Cut {
+    /// All its connections stay open and bring nothing.
     Silent(usize),
-    /// Connections are closed at once.
+    /// All its connections are closed at once.
     Refused(usize),
+    /// Connections to its peer port bring nothing. The connections that it opens work.
+    PortSilent(usize),
+    /// Connections to its peer port are closed at once. The connections that it opens work.
+    PortRefused(usize),
+    /// The connections that it opens bring nothing.
+    CannotConnect(usize),
+    /// No bytes reach it on any connection, but its own bytes arrive.
+    ReceivesNothing(usize),
+    /// The connections between two members bring nothing.
+    Apart(usize, usize),
 }
 
+/// The member that opened a connection, if it is known, and the member that accepted it.
+type ConnectionEnds = [Option<usize>; 2];
+
 impl Cut {
-    fn member(self) -> usize {
+    /// Whether bytes for `receiver` are held back on this connection.
+    fn holds_back(self, ends: ConnectionEnds, receiver: Option<usize>) -> bool {
         match self {
-            Self::Silent(member) | Self::Refused(member) => member,
+            Self::Silent(member) | Self::Refused(member) => ends.contains(&Some(member)),
+            Self::PortSilent(member) | Self::PortRefused(member) => ends[1] == Some(member),
+            Self::CannotConnect(member) => ends[0] == Some(member),
+            Self::ReceivesNothing(member) => receiver == Some(member),
+            Self::Apart(one, other) => ends.contains(&Some(one)) && ends.contains(&Some(other)),
         }
+    }
+
+    fn closes(self, ends: ConnectionEnds) -> bool {
+        matches!(self, Self::Refused(_) | Self::PortRefused(_)) && self.holds_back(ends, None)
     }
 }
 
 /// The lines of a cluster.
-pub(super) struct PeerLines {
+pub(crate) struct PeerLines {
     ends: Arc<LineEnds>,
     /// One task for each member; all end with this value.
     _listeners: JoinSet<()>,
@@ -55,7 +77,7 @@ struct LineEnds {
 
 impl PeerLines {
     /// Opens a line for each pair of ports: where the others call, and where the member listens.
-    pub(super) async fn open(ports: &[(u16, u16)]) -> io::Result<Self> {
+    pub(crate) async fn open(ports: &[(u16, u16)]) -> io::Result<Self> {
         let pids = Mutex::new(vec![None; ports.len()]);
         let (cut_off, refused) = (watch::Sender::new(None), watch::Sender::new(0));
         let ends = Arc::new(LineEnds { cut_off, refused, pids });
@@ -68,12 +90,12 @@ impl PeerLines {
     }
 
     /// Records a member's current process id.
-    pub(super) fn know(&self, member: usize, pid: Option<u32>) {
+    pub(crate) fn know(&self, member: usize, pid: Option<u32>) {
         self.ends.pids()[member] = pid;
     }
 
     /// Cuts a member off from the others; with `None`, no member is cut off.
-    pub(super) fn cut_off(&self, cut: Option<Cut>) {
+    pub(crate) fn cut_off(&self, cut: Option<Cut>) {
         self.ends.cut_off.send_replace(cut);
     }
 
@@ -115,11 +137,8 @@ async fn listen(listener: TcpListener, to_port: u16, to: usize, ends: Arc<LineEn
 }
 
 /// Returns once connections between these members are refused.
-async fn refused(mut cut_off: watch::Receiver<Option<Cut>>, members: [Option<usize>; 2]) {
-    let refuses = |cut: &Option<Cut>| match *cut {
-        Some(Cut::Refused(member)) => members.contains(&Some(member)),
-        _ => false,
-    };
+async fn refused(mut cut_off: watch::Receiver<Option<Cut>>, members: ConnectionEnds) {
+    let refuses = |cut: &Option<Cut>| cut.is_some_and(|cut| cut.closes(members));
     if cut_off.wait_for(refuses).await.is_err() {
         // The lines end with the cluster.
         std::future::pending::<()>().await;
@@ -130,17 +149,17 @@ async fn refused(mut cut_off: watch::Receiver<Option<Cut>>, members: [Option<usi
 async fn pass(
     from: TcpStream,
     to_port: u16,
-    members: [Option<usize>; 2],
+    members: ConnectionEnds,
     mut cut_off: watch::Receiver<Option<Cut>>,
 ) -> io::Result<()> {
-    wait_for_line(&mut cut_off, members).await?;
+    wait_for_line(&mut cut_off, members, members[1]).await?;
     let to = TcpStream::connect(("127.0.0.1", to_port)).await?;
     from.set_nodelay(true)?;
     to.set_nodelay(true)?;
     let ((from_read, from_write), (to_read, to_write)) = (from.into_split(), to.into_split());
     tokio::try_join!(
-        pass_one_way(from_read, to_write, members, cut_off.clone()),
-        pass_one_way(to_read, from_write, members, cut_off),
+        pass_one_way(from_read, to_write, (members, members[1]), cut_off.clone()),
+        pass_one_way(to_read, from_write, (members, members[0]), cut_off),
     )?;
     Ok(())
 }
@@ -148,13 +167,13 @@ async fn pass(
 async fn pass_one_way(
     mut from: OwnedReadHalf,
     mut to: OwnedWriteHalf,
-    members: [Option<usize>; 2],
+    (members, receiver): (ConnectionEnds, Option<usize>),
     mut cut_off: watch::Receiver<Option<Cut>>,
 ) -> io::Result<()> {
     let mut chunk = vec![0; CHUNK_BYTES];
     loop {
         let read = from.read(&mut chunk).await?;
-        wait_for_line(&mut cut_off, members).await?;
+        wait_for_line(&mut cut_off, members, receiver).await?;
         if read == 0 {
             return to.shutdown().await;
         }
@@ -164,9 +183,10 @@ async fn pass_one_way(
 
 async fn wait_for_line(
     cut_off: &mut watch::Receiver<Option<Cut>>,
-    members: [Option<usize>; 2],
+    members: ConnectionEnds,
+    receiver: Option<usize>,
 ) -> io::Result<()> {
-    let is_there = |cut: &Option<Cut>| cut.is_none_or(|cut| !members.contains(&Some(cut.member())));
+    let is_there = |cut: &Option<Cut>| cut.is_none_or(|cut| !cut.holds_back(members, receiver));
     cut_off.wait_for(is_there).await.map(drop).map_err(io::Error::other)
 }
 

@@ -14,9 +14,10 @@ use services::etcdserverpb::maintenance_client::MaintenanceClient;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
+use crate::check::peer_lines::PeerLines;
 use crate::gateway::http;
 use crate::pause;
-use crate::process::{self, Member, POLL, Programs};
+use crate::process::{self, Member, POLL};
 use crate::rounds::RECOVERY_DEADLINE;
 
 /// Log that is kept for a member that lags, in entries: few, so that a snapshot is soon needed.
@@ -48,16 +49,45 @@ pub(super) struct DrillCluster {
 }
 
 impl DrillCluster {
-    /// Three fresh members that serve.
-    pub(super) async fn start(programs: &Programs, folder: &Path) -> Result<Self> {
-        let (program, folder) = (programs.engram.clone(), folder.to_owned());
-        let mut cluster = Self { program, folder, sites: Vec::new(), made: 0 };
-        let places =
-            (0..3).map(|_| MemberSite::draw(&mut cluster.made)).collect::<Result<Vec<_>>>()?;
+    /// Starts three fresh members of `program`, and waits until they serve.
+    pub(super) async fn start(program: &Path, folder: &Path) -> Result<Self> {
+        let mut made = 0;
+        let places = (0..3).map(|_| MemberSite::draw(&mut made)).collect::<Result<_>>()?;
+        Self::start_at(program, folder, places, None).await
+    }
+
+    /// Does the same, with a proxy in front of each peer port. Its members must not be changed.
+    pub(super) async fn start_with_proxies(
+        program: &Path,
+        folder: &Path,
+    ) -> Result<(Self, PeerLines)> {
+        let mut made = 0;
+        let mut places: Vec<_> =
+            (0..3).map(|_| MemberSite::draw(&mut made)).collect::<Result<_>>()?;
+        let mut ports = Vec::new();
+        for (place, proxy) in places.iter_mut().zip(process::free_ports(3)?) {
+            place.peer_url = loopback_url(proxy);
+            ports.push((proxy, place.peer_port));
+        }
+        let lines = PeerLines::open(&ports).await?;
+        Ok((Self::start_at(program, folder, places, Some(&lines)).await?, lines))
+    }
+
+    async fn start_at(
+        program: &Path,
+        folder: &Path,
+        places: Vec<MemberSite>,
+        proxies: Option<&PeerLines>,
+    ) -> Result<Self> {
+        let (program, folder) = (program.to_owned(), folder.to_owned());
+        let mut cluster = Self { program, folder, sites: Vec::new(), made: places.len() };
         let founders = places.iter().map(MemberSite::founder).collect::<Vec<_>>().join(",");
         for place in places {
             let mut site = place.site(&cluster, &founders, "new");
             site.member.start()?;
+            if let Some(proxies) = proxies {
+                proxies.know(cluster.sites.len(), site.member.pid());
+            }
             cluster.sites.push(site);
         }
         for site in &mut cluster.sites {
@@ -172,6 +202,22 @@ impl DrillCluster {
         self.start_again(at).await
     }
 
+    /// Stops a member with SIGTERM and starts `program` on its data.
+    pub(super) async fn upgrade(&mut self, at: usize, program: &Path) -> Result<()> {
+        self.sites[at].member.set_program(program.to_owned());
+        self.restart(at).await
+    }
+
+    pub(super) fn member(&self, at: usize) -> &Member {
+        &self.sites[at].member
+    }
+
+    /// Returns the newest term that a member knows.
+    pub(super) async fn term(&self, at: usize) -> Result<u64> {
+        let mut client = MaintenanceClient::new(self.channel(at).await?);
+        Ok(client.status(pb::StatusRequest {}).await?.into_inner().raft_term)
+    }
+
     /// How many snapshots a member said that it received.
     pub(super) fn snapshots_received(&self, at: usize) -> usize {
         let said = std::fs::read_to_string(self.sites[at].member.log()).unwrap_or_default();
@@ -239,7 +285,10 @@ impl DrillCluster {
 struct MemberSite {
     name: String,
     client_url: String,
+    /// The URL that its peers call.
     peer_url: String,
+    /// The port on which it listens for them.
+    peer_port: u16,
 }
 
 impl MemberSite {
@@ -247,8 +296,8 @@ impl MemberSite {
         let ports = process::free_ports(2)?;
         let name = format!("m{made}");
         *made += 1;
-        let url = |port: u16| format!("http://127.0.0.1:{port}");
-        Ok(Self { name, client_url: url(ports[0]), peer_url: url(ports[1]) })
+        let (client_url, peer_url) = (loopback_url(ports[0]), loopback_url(ports[1]));
+        Ok(Self { name, client_url, peer_url, peer_port: ports[1] })
     }
 
     fn founder(&self) -> String {
@@ -256,14 +305,14 @@ impl MemberSite {
     }
 
     fn site(self, cluster: &DrillCluster, initial_cluster: &str, state: &str) -> Site {
-        let Self { name, client_url, peer_url } = self;
+        let Self { name, client_url, peer_url, peer_port } = self;
         let arguments = vec![
             "server".to_owned(),
             format!("--name={name}"),
             format!("--data-dir={}", cluster.folder.join(&name).display()),
             format!("--listen-client-urls={client_url}"),
             format!("--advertise-client-urls={client_url}"),
-            format!("--listen-peer-urls={peer_url}"),
+            format!("--listen-peer-urls={}", loopback_url(peer_port)),
             format!("--initial-advertise-peer-urls={peer_url}"),
             format!("--initial-cluster={initial_cluster}"),
             format!("--initial-cluster-state={state}"),
@@ -274,6 +323,10 @@ impl MemberSite {
         let member = Member::new(cluster.program.clone(), arguments, log, client_url);
         Site { name, peer_url, id: 0, member }
     }
+}
+
+fn loopback_url(port: u16) -> String {
+    format!("http://127.0.0.1:{port}")
 }
 
 /// Waits a moment when a later try may succeed.

@@ -144,18 +144,28 @@ impl Drill {
             Self::RestartFollower => cluster.restart(follower).await,
             Self::KillLeader => kill(cluster, leader, load).await,
             Self::KillFollower => kill(cluster, follower, load).await,
-            Self::FarBehind => {
-                let snapshots = cluster.snapshots_received(follower);
-                cluster.kill(follower)?;
-                writes_again(load).await?;
-                cluster.write_much(leader).await?;
-                cluster.start_again(follower).await?;
-                let received = cluster.snapshots_received(follower);
-                ensure!(received > snapshots, "the follower did not get a snapshot");
-                Ok(())
-            }
+            Self::FarBehind => fall_far_behind(cluster, leader, follower, load).await,
         }
     }
+}
+
+/// Keeps `follower` down until it needs a snapshot, and starts it again.
+pub(super) async fn fall_far_behind(
+    cluster: &mut DrillCluster,
+    leader: usize,
+    follower: usize,
+    load: &RoundLoad,
+) -> Result<()> {
+    let snapshots = cluster.snapshots_received(follower);
+    cluster.kill(follower)?;
+    writes_again(load).await?;
+    cluster.write_much(leader).await?;
+    cluster.start_again(follower).await?;
+    ensure!(
+        cluster.snapshots_received(follower) > snapshots,
+        "the follower did not get a snapshot"
+    );
+    Ok(())
 }
 
 async fn kill(cluster: &mut DrillCluster, at: usize, load: &RoundLoad) -> Result<()> {

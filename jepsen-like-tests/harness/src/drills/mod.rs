@@ -14,10 +14,13 @@
 mod cluster;
 mod drill;
 mod gap;
+pub mod partitions;
+pub mod transfers;
+pub mod upgrade;
 
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use rand::SeedableRng as _;
@@ -41,18 +44,52 @@ const WRITES_AROUND_DRILL: u64 = 60;
 
 /// Runs `drills` drills on one cluster in `folder`, drawn from `seed`.
 pub async fn run(programs: &Programs, folder: &Path, seed: u64, drills: u64) -> Result<Summary> {
-    let mut cluster = DrillCluster::start(programs, folder).await?;
+    let mut run = DrillRun::new(DrillCluster::start(&programs.engram, folder).await?, seed);
     let mut random = ChaCha8Rng::seed_from_u64(seed);
-    let mut summary = Summary::default();
     for number in 0..drills {
-        let drill = Drill::draw(&mut random, number, cluster.size());
-        let started = Instant::now();
-        let (findings, gap_ms) =
-            one_drill(&mut cluster, &mut random, seed, number, drill, &mut summary).await?;
+        let drill = Drill::draw(&mut random, number, run.cluster.size());
+        let action = async |cluster: &mut DrillCluster, load: &RoundLoad| {
+            drill.carry_out(cluster, &mut random, load).await.map(|()| Vec::new())
+        };
+        run.drill(&format!("{drill:?}"), drill.gap_max(), action).await?;
+    }
+    Ok(run.summary)
+}
+
+/// One cluster, and the results of the drills on it.
+struct DrillRun {
+    cluster: DrillCluster,
+    seed: u64,
+    /// The pause of each client between two operations.
+    client_pause: Duration,
+    summary: Summary,
+}
+
+impl DrillRun {
+    fn new(cluster: DrillCluster, seed: u64) -> Self {
+        Self { cluster, seed, client_pause: Duration::ZERO, summary: Summary::default() }
+    }
+
+    /// Runs `action` under load, checks the history, and prints the result. The action returns its
+    /// own findings. Writes may stall for `gap_max`.
+    async fn drill(
+        &mut self,
+        name: &str,
+        gap_max: Duration,
+        action: impl AsyncFnOnce(&mut DrillCluster, &RoundLoad) -> Result<Vec<String>>,
+    ) -> Result<()> {
+        let Self { cluster, seed, client_pause, summary } = self;
+        let (number, started) = (summary.passed + summary.failed, Instant::now());
+        let load = RoundLoad::new(*seed, number).with_pauses(*client_pause);
+        let (mut findings, gap) = under_load(cluster, Arc::new(load), summary, action).await?;
+        if gap > gap_max {
+            findings.push(format!("no write for {gap:?}, more than the {gap_max:?} allowed"));
+        }
         let verdict = if findings.is_empty() { "ok" } else { "FAILED" };
-        let (members, took) = (cluster.size(), started.elapsed().as_secs_f64());
+        let (members, took, gap_ms) =
+            (cluster.size(), started.elapsed().as_secs_f64(), gap.as_millis());
         println!(
-            "drill {number} {drill:?} {verdict} in {took:.1} s, {members} members, longest time \
+            "drill {number} {name} {verdict} in {took:.1} s, {members} members, longest time \
              without an acknowledged write {gap_ms} ms"
         );
         for finding in &findings {
@@ -60,28 +97,27 @@ pub async fn run(programs: &Programs, folder: &Path, seed: u64, drills: u64) -> 
         }
         summary.passed += u64::from(findings.is_empty());
         summary.failed += u64::from(!findings.is_empty());
+        summary.longest_gap_ms = summary.longest_gap_ms.max(gap_ms);
+        Ok(())
     }
-    Ok(summary)
 }
 
-async fn one_drill(
+/// Returns the findings, and the longest time without an acknowledged write.
+async fn under_load(
     cluster: &mut DrillCluster,
-    random: &mut ChaCha8Rng,
-    seed: u64,
-    number: u64,
-    drill: Drill,
+    load: Arc<RoundLoad>,
     summary: &mut Summary,
-) -> Result<(Vec<String>, u128)> {
+    action: impl AsyncFnOnce(&mut DrillCluster, &RoundLoad) -> Result<Vec<String>>,
+) -> Result<(Vec<String>, Duration)> {
     let before = cluster.urls();
     let first_revision = verdict::agreed_revision(&before).await? + 1;
     let watch = |url: &String| (url.clone(), RoundsWatcher::start(url.clone(), first_revision));
     let mut watchers: Vec<(String, RoundsWatcher)> = before.iter().map(watch).collect();
-    let load = Arc::new(RoundLoad::new(seed, number));
     let clients = client::start(&load, &ClientAccess::all_plain(&before), CLIENTS)?;
     let meter = GapMeter::start(&load);
 
     acknowledged(&load, load.acknowledged() + WRITES_AROUND_DRILL, "before the drill").await?;
-    drill.carry_out(cluster, random, &load).await?;
+    let mut findings = action(cluster, &load).await?;
     acknowledged(&load, load.acknowledged() + WRITES_AROUND_DRILL, "after the drill").await?;
 
     let gap = meter.stop().await?;
@@ -100,12 +136,7 @@ async fn one_drill(
     for (_, watcher) in watchers {
         watcher.abandon();
     }
-    let mut findings =
-        verdict::judge(&after, of_members, first_revision, operations, summary).await?;
-    if gap > drill.gap_max() {
-        findings.push(format!("no write for {gap:?}, more than the {:?} allowed", drill.gap_max()));
-    }
+    findings.extend(verdict::judge(&after, of_members, first_revision, operations, summary).await?);
     findings.extend(cluster.unlisted().await?);
-    summary.longest_gap_ms = summary.longest_gap_ms.max(gap.as_millis());
-    Ok((findings, gap.as_millis()))
+    Ok((findings, gap))
 }

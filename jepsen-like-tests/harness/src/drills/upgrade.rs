@@ -1,0 +1,63 @@
+//! A rolling upgrade from an earlier release, under load.
+//!
+//! While the releases are mixed, each member leads once, the leader is killed, and a member of each
+//! release gets a snapshot from a leader of the other. The history is checked after every step.
+//! Must not know: how a history is checked.
+
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use rand::SeedableRng as _;
+use rand_chacha::ChaCha8Rng;
+
+use super::cluster::DrillCluster;
+use super::drill::fall_far_behind;
+use super::{Drill, DrillRun};
+use crate::process::Programs;
+use crate::rounds::client::RoundLoad;
+use crate::rounds::{Summary, writes_again};
+
+/// How long writes may stall. The earlier release may need a second election for a transfer.
+const GAP_MAX: Duration = Duration::from_secs(10);
+
+/// Starts a cluster of the binary `from` in `folder`, and upgrades it to the binary under test.
+pub async fn run(programs: &Programs, folder: &Path, seed: u64, from: &Path) -> Result<Summary> {
+    ensure!(from.is_file(), "there is no binary at {}", from.display());
+    let mut run = DrillRun::new(DrillCluster::start(from, folder).await?, seed);
+    let mut random = ChaCha8Rng::seed_from_u64(seed);
+    let members = run.cluster.size();
+    for at in 0..members {
+        let upgrade = async |cluster: &mut DrillCluster, _: &RoundLoad| {
+            cluster.upgrade(at, &programs.engram).await.map(|()| Vec::new())
+        };
+        run.drill(&format!("(upgrade m{at})"), GAP_MAX, upgrade).await?;
+        let rotate = async |cluster: &mut DrillCluster, load: &RoundLoad| {
+            for target in (0..members).chain([0]) {
+                make_leader(cluster, target, load).await?;
+            }
+            Ok(Vec::new())
+        };
+        run.drill("(each member leads)", GAP_MAX, rotate).await?;
+        let kill = async |cluster: &mut DrillCluster, load: &RoundLoad| {
+            Drill::KillLeader.carry_out(cluster, &mut random, load).await.map(|()| Vec::new())
+        };
+        run.drill("(kill the leader)", GAP_MAX, kill).await?;
+        // The first member is upgraded, and the last is not.
+        let Some(&(leader, follower)) = [(0, members - 1), (members - 1, 0)].get(at) else { break };
+        let snapshot = async |cluster: &mut DrillCluster, load: &RoundLoad| {
+            make_leader(cluster, leader, load).await?;
+            fall_far_behind(cluster, leader, follower, load).await.map(|()| Vec::new())
+        };
+        run.drill(&format!("(snapshot from m{leader} to m{follower})"), GAP_MAX, snapshot).await?;
+    }
+    Ok(run.summary)
+}
+
+async fn make_leader(cluster: &DrillCluster, target: usize, load: &RoundLoad) -> Result<()> {
+    // Release 0.2.0 fails a transfer now and then, so one more attempt is allowed.
+    if cluster.move_leader(cluster.leader().await?, target).await.is_err() {
+        cluster.move_leader(cluster.leader().await?, target).await?;
+    }
+    writes_again(load).await.map(drop)
+}
