@@ -190,7 +190,7 @@ async fn a_body_cannot_multiply_into_hundreds_of_megabytes() {
     let before_mib = server.peak_memory_mib();
     for (request, reason) in [
         (Request::new("POST", CONFIG_MAPS, YAML, anchors), "excessive aliasing"),
-        (Request::new("POST", CONFIG_MAPS, JSON, wide), "more than 131072 non-empty objects"),
+        (Request::new("POST", CONFIG_MAPS, JSON, wide), "more than 131072 objects"),
         (Request::new("POST", &definitions, JSON, long_path), "unknown field"),
     ] {
         let HttpReply { code, text, .. } = server.send("ann", &request).await;

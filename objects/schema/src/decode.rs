@@ -18,7 +18,8 @@ pub struct Limits {
     /// the stack too; and what is read here must be readable again, by ourselves and by clients,
     /// in a list and in a patch. `serde_json` reads 127 levels.
     pub depth_max: usize,
-    /// Objects with at least one member. They take most of the memory of a value tree.
+    /// Objects with at least one member, which take most of the memory of a value tree, and empty
+    /// objects in lists, which defaults can fill.
     pub objects_max: usize,
     /// Values in a YAML document after its aliases are replaced by what they stand for.
     pub nodes_max: usize,
@@ -47,7 +48,7 @@ impl Default for Limits {
 
 /// The error text for a document that exceeds [`Limits::objects_max`].
 fn too_many_objects(limits: Limits) -> String {
-    format!("document has more than {} non-empty objects", limits.objects_max)
+    format!("document has more than {} objects", limits.objects_max)
 }
 
 /// The most text that is written about the unknown and duplicate fields of one document, in bytes.

@@ -97,7 +97,8 @@ pub struct Patch {
 enum PatchForm {
     Json(Vec<json::Operation>),
     Merge(Value),
-    Strategic(Value),
+    /// Merging consumes the patch, and its text is much smaller than a second tree.
+    Strategic(Box<[u8]>),
 }
 
 impl Patch {
@@ -133,9 +134,8 @@ impl Patch {
     pub fn strategic(bytes: &[u8]) -> Result<Self, PatchError> {
         let (value, warnings) = read(bytes)?;
         match value {
-            Value::Object(_) => Ok(Self { form: PatchForm::Strategic(value), warnings }),
-            Value::Null => {
-                Ok(Self { form: PatchForm::Strategic(Value::Object(Default::default())), warnings })
+            Value::Object(_) | Value::Null => {
+                Ok(Self { form: PatchForm::Strategic(bytes.into()), warnings })
             }
             other => Err(PatchError::bad_request(not_an_object(&other))),
         }
@@ -151,7 +151,7 @@ impl Patch {
         match &self.form {
             PatchForm::Json(operations) => json::apply(document, operations),
             PatchForm::Merge(patch) => Ok(merge::apply(document, patch)),
-            PatchForm::Strategic(patch) => strategic::apply(schema, kind, document, patch),
+            PatchForm::Strategic(text) => strategic::apply(schema, kind, document, read(text)?.0),
         }
     }
 }

@@ -17,6 +17,7 @@ mod write;
 
 use bytes::Bytes;
 
+use self::read::MessageDecoder;
 use crate::Value;
 use crate::typed;
 use crate::types::{Gvk, Schema, TypeId};
@@ -103,7 +104,7 @@ pub fn envelope(data: &[u8]) -> Result<Envelope<'_>, ProtobufError> {
 pub fn decode(schema: &Schema, data: &[u8]) -> Result<(Gvk, Value), ProtobufError> {
     let envelope = envelope(data)?;
     let (gvk, id) = kind_of(schema, &envelope)?;
-    let value = decode_enveloped(schema, id, &envelope)?;
+    let value = decode_enveloped(MessageDecoder::new(schema), schema, id, &envelope)?;
     Ok((gvk, value))
 }
 
@@ -112,14 +113,19 @@ pub fn decode(schema: &Schema, data: &[u8]) -> Result<(Gvk, Value), ProtobufErro
 ///
 /// *Errors*: as [`decode`], except for the kind.
 pub fn decode_as(schema: &Schema, id: TypeId, data: &[u8]) -> Result<Value, ProtobufError> {
-    decode_enveloped(schema, id, &envelope(data)?)
+    decode_enveloped(MessageDecoder::new(schema), schema, id, &envelope(data)?)
+}
+
+/// As [`decode_as`], with the lower limit that requests have on the objects in lists.
+pub fn decode_request(schema: &Schema, id: TypeId, data: &[u8]) -> Result<Value, ProtobufError> {
+    decode_enveloped(MessageDecoder::for_request(schema), schema, id, &envelope(data)?)
 }
 
 /// Reads a message without an envelope.
 ///
 /// *Errors*: as [`decode_as`].
 pub fn decode_message(schema: &Schema, id: TypeId, data: &[u8]) -> Result<Value, ProtobufError> {
-    let value = read::MessageDecoder::new(schema).message(id, data)?;
+    let value = MessageDecoder::new(schema).message(id, data)?;
     normalized(schema, id, value)
 }
 
@@ -154,11 +160,12 @@ fn kind_of(schema: &Schema, envelope: &Envelope<'_>) -> Result<(Gvk, TypeId), Pr
 }
 
 fn decode_enveloped(
+    mut decoder: MessageDecoder<'_>,
     schema: &Schema,
     id: TypeId,
     envelope: &Envelope<'_>,
 ) -> Result<Value, ProtobufError> {
-    let mut value = read::MessageDecoder::new(schema).message(id, envelope.raw)?;
+    let mut value = decoder.message(id, envelope.raw)?;
     if let Value::Object(map) = &mut value {
         for (name, text) in [("apiVersion", &envelope.api_version), ("kind", &envelope.kind)] {
             if !text.is_empty() && schema.get(id).field(name).is_some() {

@@ -2,7 +2,7 @@
 
 use crate::Value;
 
-/// The most non-empty objects in one request body. Five bytes of JSON can make an object of
+/// The most objects in one request body. Five bytes of JSON can make an object of
 /// `OBJECT_BYTES`. A stored object of etcd's default size limit would have to spend fewer than
 /// 12 bytes on each to reach this number.
 pub const OBJECTS_MAX: usize = 1 << 17;

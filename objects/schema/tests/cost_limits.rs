@@ -2,6 +2,7 @@
 
 use engram_schema::decode::{self, Limits};
 use engram_schema::patch::{PatchError, PatchErrorClass, json_patch};
+use engram_schema::protobuf;
 use engram_schema::structural::{SchemaPath, checks};
 use serde_json::{Value, json};
 
@@ -12,11 +13,31 @@ fn patched(document: &Value, operations: impl Iterator<Item = Value>) -> Result<
 #[test]
 fn objects_are_counted_in_json_and_through_yaml_aliases() {
     let limits = Limits { objects_max: 3, ..Limits::default() };
-    assert!(decode::json(br#"[{"a":{"b":1}},{"c":{}},{}]"#, limits).is_ok());
+    assert!(decode::json(br#"[{"a":{"b":1}},{"c":{}}]"#, limits).is_ok());
     assert!(decode::json(br#"[{"a":{"b":1}},{"c":{"d":1}}]"#, limits).is_err());
     assert!(decode::yaml(b"[&a {b: 1, c: {}}, *a, *a]", limits).is_ok());
     let error = decode::yaml(b"[&a {b: 1}, *a, *a, *a]", limits).expect_err("four objects");
-    assert_eq!(error.to_string(), "yaml: document has more than 3 non-empty objects");
+    assert_eq!(error.to_string(), "yaml: document has more than 3 objects");
+}
+
+#[test]
+fn empty_objects_count_in_lists_where_defaults_can_fill_them() {
+    let limits = Limits { objects_max: 3, ..Limits::default() };
+    for read in [decode::json, decode::yaml] {
+        assert!(read(b"[{}, {}, {}]", limits).is_ok());
+        assert!(read(b"[{}, {}, {}, {}]", limits).is_err());
+    }
+}
+
+#[test]
+fn a_protobuf_request_has_the_same_limit_on_list_items_but_a_stored_object_has_not() {
+    let schema = engram_schema::types::Schema::builtin();
+    let id = schema.kind("discovery.k8s.io", "v1", "EndpointSlice").expect("a kind");
+    let slice = json!({"apiVersion": "discovery.k8s.io/v1", "kind": "EndpointSlice",
+        "ports": vec![json!({}); engram_schema::size::OBJECTS_MAX + 1]});
+    let bytes = protobuf::encode(schema, id, &slice).expect("encoded");
+    assert!(protobuf::decode_as(schema, id, &bytes).is_ok());
+    assert!(protobuf::decode_request(schema, id, &bytes).is_err());
 }
 
 #[test]

@@ -84,10 +84,14 @@ impl Registry {
             empty_parts: Some(&empty_parts),
         };
         let author = Author::of(context, target, &options.field_manager, self.seams().now_text());
+        // Further attempts start from the text, which is much smaller than a second tree.
+        let text = serde_json::to_vec(&new).map_err(Status::internal)?;
+        let mut unused = Some(new);
         let changed = self
             .change_or_drop_owners(context, &change, |current| {
                 check_uid(target, &uid, current)?;
-                let mut new = new.clone();
+                let new = unused.take().map_or_else(|| serde_json::from_slice(&text), Ok);
+                let mut new = new.map_err(Status::internal)?;
                 self.track(row, &author, current.map(|current| &current.value), &mut new);
                 Ok((new, Vec::new()))
             })

@@ -164,7 +164,7 @@ fn from_protobuf(
     };
     // What the envelope does not say is what is wanted.
     check_kind(schema, wanted, &meta, &refused, unrecognized)?;
-    let mut value = protobuf::decode_as(schema, wanted.type_id, bytes)
+    let mut value = protobuf::decode_request(schema, wanted.type_id, bytes)
         .map_err(|error| refused(wanted.kind, wanted.version, &error))?;
     name_kind(&mut value, wanted);
     Ok(Input { value, ..Input::default() })
@@ -283,7 +283,7 @@ pub(crate) fn delete_options(
     })?;
     let value = match media {
         Media::Protobuf => {
-            return protobuf::decode_as(schema, id, bytes).map(Some).map_err(|error| bad(&error));
+            return protobuf::decode_request(schema, id, bytes).map(Some).map_err(|error| bad(&error));
         }
         Media::Json => decode::json(bytes, Limits::default()),
         Media::Yaml => decode::yaml(bytes, Limits::default()),

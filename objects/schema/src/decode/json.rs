@@ -102,10 +102,7 @@ impl JsonReader<'_> {
             self.at += 1;
             return Ok(Value::Object(object));
         }
-        self.objects += 1;
-        if self.objects > self.limits.objects_max {
-            return Err(DecodeError::Json(too_many_objects(self.limits)));
-        }
+        self.count_object()?;
         loop {
             if self.peek() != Some(b'"') {
                 return Err(self.unexpected("looking for beginning of object key string"));
@@ -140,6 +137,14 @@ impl JsonReader<'_> {
         }
     }
 
+    fn count_object(&mut self) -> Result<(), DecodeError> {
+        self.objects += 1;
+        if self.objects > self.limits.objects_max {
+            return Err(DecodeError::Json(too_many_objects(self.limits)));
+        }
+        Ok(())
+    }
+
     /// The value under `key`. Only containers need to know where they stand.
     fn member(&mut self, key: &str) -> Result<Value, DecodeError> {
         if !matches!(self.peek(), Some(b'{' | b'[')) {
@@ -160,9 +165,12 @@ impl JsonReader<'_> {
         let mut items = Vec::with_capacity(1);
         loop {
             self.path.push(JsonStep::Index(items.len()));
-            let item = self.value();
+            let item = self.value()?;
             self.path.pop();
-            items.push(item?);
+            if item.as_object().is_some_and(Map::is_empty) {
+                self.count_object()?;
+            }
+            items.push(item);
             self.skip_space();
             match self.peek() {
                 Some(b',') => self.at += 1,

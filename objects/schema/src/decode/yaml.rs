@@ -217,7 +217,11 @@ impl Loader<'_> {
         loop {
             match self.next()? {
                 (Event::SequenceEnd | Event::StreamEnd, _) => return Ok(Value::Array(items)),
-                (event, line) => items.push(self.node(event, line)?),
+                (event, line) => {
+                    let item = self.node(event, line)?;
+                    self.count_objects(usize::from(item.as_object().is_some_and(Map::is_empty)))?;
+                    items.push(item);
+                }
             }
         }
     }

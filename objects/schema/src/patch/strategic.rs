@@ -36,13 +36,12 @@ pub(super) fn apply(
     schema: &Schema,
     kind: TypeId,
     document: Value,
-    patch: &Value,
+    patch: Value,
 ) -> Result<Value, PatchError> {
-    let original = match document {
+    let [original, mut patch] = [document, patch].map(|value| match value {
         Value::Object(object) => object,
         _ => JsonObject::new(),
-    };
-    let mut patch = patch.as_object().cloned().unwrap_or_default();
+    });
     let merger = Merger { schema, merged_again_bytes: Cell::new(0) };
     let shape = Shape::Object(kind);
     let mut merged = Value::Object(merger.map(original, &mut patch, &shape)?);

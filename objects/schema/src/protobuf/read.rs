@@ -59,15 +59,26 @@ fn type_meta(data: &[u8], envelope: &mut Envelope<'_>) -> DecodeResult {
     Ok(())
 }
 
+fn too_large() -> ProtobufError {
+    malformed("proto: message is too deep or has too many parts")
+}
+
 pub(super) struct MessageDecoder<'schema> {
     schema: &'schema Schema,
     depth: usize,
     messages: usize,
+    /// How many more messages the lists may hold.
+    items_left: usize,
 }
 
 impl<'schema> MessageDecoder<'schema> {
     pub(super) fn new(schema: &'schema Schema) -> Self {
-        Self { schema, depth: 0, messages: 0 }
+        Self { schema, depth: 0, messages: 0, items_left: usize::MAX }
+    }
+
+    /// Returns a decoder whose lists may hold as many objects as a request in JSON.
+    pub(super) fn for_request(schema: &'schema Schema) -> Self {
+        Self { items_left: crate::size::OBJECTS_MAX, ..Self::new(schema) }
     }
 
     pub(super) fn message(&mut self, id: TypeId, data: &[u8]) -> DecodeResult<Value> {
@@ -96,7 +107,7 @@ impl<'schema> MessageDecoder<'schema> {
     ) -> DecodeResult {
         self.messages += 1;
         if self.depth == DEPTH_MAX || self.messages > MESSAGES_MAX {
-            return Err(malformed("proto: message is too deep or has too many parts"));
+            return Err(too_large());
         }
         self.depth += 1;
         let mut reader = WireReader::new(data, facts.short_name());
@@ -157,7 +168,7 @@ impl<'schema> MessageDecoder<'schema> {
         slot: &mut Value,
     ) -> DecodeResult {
         if !slot.is_array() {
-            *slot = Value::Array(Vec::new());
+            *slot = Value::Array(Vec::with_capacity(1));
         }
         let Value::Array(items) = slot else { return Ok(()) };
         let packable = matches!(element, Shape::Bool | Shape::Int32 | Shape::Int64);
@@ -167,6 +178,9 @@ impl<'schema> MessageDecoder<'schema> {
                 items.push(self.single(element, WireField::Varint(varint))?);
             }
             return Ok(());
+        }
+        if matches!(element, Shape::Object(_)) {
+            self.items_left = self.items_left.checked_sub(1).ok_or_else(too_large)?;
         }
         items.push(self.single(element, wire)?);
         Ok(())

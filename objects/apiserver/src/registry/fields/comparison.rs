@@ -45,6 +45,12 @@ impl Comparisons {
         Some(&found.1)
     }
 
+    /// Returns the changes in one version without copying them.
+    pub(super) fn into_version(mut self, api_version: &str) -> Option<Changes> {
+        self.0.retain(|(version, _)| version == api_version);
+        self.0.pop().map(|(_, changes)| Arc::unwrap_or_clone(changes))
+    }
+
     /// Whether a version is served.
     pub(super) fn knows(&self, api_version: &str) -> bool {
         self.of(api_version).is_some()

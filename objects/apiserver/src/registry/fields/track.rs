@@ -104,7 +104,7 @@ impl Registry {
         let comparisons = self.compare(row, &author.door, &owners, old, new).ok()?;
         self.settle_owners(row, &mut owners);
         let owner = author.owner(false, &row.facts.api_version());
-        update(&mut owners, owner, &author.now, &comparisons);
+        update(&mut owners, owner, &author.now, comparisons);
         Some(owners.into_value())
     }
 
@@ -138,11 +138,11 @@ fn claimed(door: &str, given: Value, known: &Value) -> Owners {
 }
 
 /// An updater takes the fields that it changes from all other owners.
-pub(super) fn update(owners: &mut Owners, owner: FieldOwner, now: &str, comparisons: &Comparisons) {
-    owners.give_up(None, comparisons);
-    let Some(changes) = comparisons.of(&owner.api_version) else { return };
-    let mut fields = changes.modified.clone();
-    fields.add(&changes.added);
+fn update(owners: &mut Owners, owner: FieldOwner, now: &str, comparisons: Comparisons) {
+    owners.give_up(None, &comparisons);
+    let Some(changes) = comparisons.into_version(&owner.api_version) else { return };
+    let mut fields = changes.added;
+    fields.add(&changes.modified);
     remove_unowned(&mut fields);
     if !fields.is_empty() {
         if let Some(had) = owners.get(&owner) {
