@@ -31,6 +31,17 @@ check_programs() {
   holds_now "a running pod was not restarted" prints '^0$' field pod/web-a '.status.containerStatuses[0].restartCount'
 }
 
+# The kubelet renews its certificate by writing a new file and moving a link to it.
+check_renewal() {
+  local ca=one/kubernetes/ca pki=one/node/pki
+  openssl req -new -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout renewed.key -subj /O=system:nodes/CN=system:node:one 2>/dev/null |
+    openssl x509 -req -CA $ca.crt -CAkey $ca.key -days 1 -extfile <(echo extendedKeyUsage=clientAuth) -out renewed.crt 2>/dev/null
+  cat renewed.crt renewed.key >$pki/renewed.pem
+  ln -sf renewed.pem $pki/kubelet-client-current.pem
+  holds "the node's kubeconfig follows a renewed certificate" cmp renewed.crt $pki/node-client.crt
+  holds_now "its key matches" kubectl --kubeconfig one/node/node.kubeconfig get node one
+}
+
 check_grace() {
   pod deaf "$deaf" "terminationGracePeriodSeconds: 5"
   soon ready deaf
@@ -60,6 +71,7 @@ load_image "$(busybox_image)"
 web web-a
 soon ready web-a
 check_input
+check_renewal
 check_programs
 check_grace
 check_full_disk

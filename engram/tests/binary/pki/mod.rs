@@ -3,6 +3,7 @@
 mod cert_dir;
 mod connections;
 mod envtest;
+mod fabric8;
 mod identities;
 mod key_encodings;
 mod rig;

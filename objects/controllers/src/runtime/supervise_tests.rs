@@ -1,10 +1,13 @@
 //! What panics and stalls do to controllers, and how they show.
 
+use std::fmt::{Debug, Write as _};
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::ConfigMap;
 use tokio::sync::mpsc::unbounded_channel;
 use tokio_util::sync::CancellationToken;
+use tracing::field::Field;
+use tracing::span;
 
 use super::*;
 use crate::runtime::health::Health;
@@ -58,6 +61,44 @@ async fn a_worker_survives_a_panic_and_tries_the_key_again() {
     assert_eq!([reconciled.recv().await, reconciled.recv().await], [Some("good"), Some("bad")]);
     assert!(health.metrics().contains(&format!("{PANICS} 2\n")), "{}", health.metrics());
     assert_eq!(fault(&health), None);
+}
+
+/// Keeps the fields of all events at level ERROR.
+#[derive(Clone, Default)]
+struct ErrorLog(Arc<parking_lot::Mutex<String>>);
+
+impl tracing::Subscriber for ErrorLog {
+    fn enabled(&self, metadata: &tracing::Metadata<'_>) -> bool {
+        *metadata.level() == tracing::Level::ERROR
+    }
+
+    fn event(&self, event: &tracing::Event<'_>) {
+        let mut log = self.0.lock();
+        event.record(&mut |field: &Field, value: &dyn Debug| {
+            write!(log, "{field}={value:?} ").unwrap();
+        });
+    }
+
+    fn new_span(&self, _: &span::Attributes<'_>) -> span::Id {
+        span::Id::from_u64(1)
+    }
+
+    fn record(&self, _: &span::Id, _: &span::Record<'_>) {}
+    fn record_follows_from(&self, _: &span::Id, _: &span::Id) {}
+    fn enter(&self, _: &span::Id) {}
+    fn exit(&self, _: &span::Id) {}
+}
+
+#[test]
+fn a_panic_is_logged_with_its_controller_and_object() {
+    let (log, task) = (ErrorLog::default(), Health::default().controller("logged"));
+    // Tracing caches for all threads whether a statement is enabled, so the subscriber is global.
+    tracing::subscriber::set_global_default(log.clone()).unwrap();
+    let wanted = r#"message=panicked controller="logged" key=shop/web error="a bug" "#;
+    tracing::callsite::rebuild_interest_cache();
+    task.guard(&"shop/web", || panic!("a bug"));
+    let log = log.0.lock().clone();
+    assert!(log.contains(wanted), "{log}");
 }
 
 #[tokio::test]
