@@ -29,7 +29,7 @@ mod extension_servers;
 mod force_once;
 mod foreign_requests;
 mod guards;
-mod http2;
+mod health;
 mod joining;
 mod kubernetes;
 mod limits_and_quotas;

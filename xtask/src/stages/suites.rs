@@ -52,6 +52,9 @@ pub(crate) const SUITES: &[Suite] = &[
         .in_release_with("rounds --rounds 100"),
     store("known faults", 3, "known-faults").needs("etcd, old-etcd").sample("known-faults --short"),
     store("member drills", 12, "drills --drills 200").sample("drills").in_release(),
+    store("leader transfers", 20, "transfers --transfers 2000").alone(),
+    store("partial partitions", 5, "partitions --partitions 24").in_release_with("partitions"),
+    store("upgrade", 5, "upgrade").needs("etcd, last-release").in_release(),
     Suite::new("fuzz", 25, Runner::TestBuild("engram-fuzz"), "--seconds 300").sample("--seconds 2"),
     // Some seeds run twice and must take the same course.
     Suite::new("simulation", 12, Runner::TestBuild("engram-sim"), "--seeds 500 --twice 50")
@@ -73,6 +76,15 @@ pub(crate) const SUITES: &[Suite] = &[
         .needs("etcd, clients-python")
         .whole_in_test(),
     store("clients, Rust", 1, "clients --only Rust").needs("etcd, clients-rust"),
+    store("clients, authority", 1, "clients --only authority")
+        .needs("etcd, clients-python, old-etcdctl")
+        .whole_in_test(),
+    store("clients, many leases", 4, "clients --only leases-50000")
+        .needs("etcd, clients-go")
+        .sample("clients --only leases-short"),
+    store("clients, rolling restart", 1, "clients --only rolling-restart")
+        .needs("etcd, clients-go")
+        .whole_in_test(),
     script("packages, unpacked", 1, "jepsen-like-tests/packages/unpacked.sh")
         .needs("root, kubectl")
         .whole_in_test()

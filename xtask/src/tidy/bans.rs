@@ -74,14 +74,11 @@ pub(crate) const BANS: &[Ban] = &[
         rule: Rule::Disk,
         rooms: &["proto", "store", "raft", "raft_transport", "watch", "server"],
         paths: &["std::fs", "tokio::fs"],
-        // The log's real files; the operating system's own accounts of this process; the nameless
-        // file that a snapshot is sent from, which no simulated client asks for; keys, certificates
-        // and sockets that the configuration names.
+        // The log's real files; the operating system's own accounts of this process; keys,
+        // certificates and sockets that the configuration names.
         seams: &[
             "raft/src/log/files.rs",
             "server/src/metrics/process.rs",
-            "server/src/snapshot.rs",
-            "server/src/write_behind.rs",
             "server/src/tls/files.rs",
             "server/src/tls/self_signed.rs",
             "server/src/doors/listen.rs",
