@@ -150,6 +150,19 @@ get_old_etcdctl() {
   provides "$program"
 }
 
+get_last_release() {
+  local commit=a2f4e30e home=$cache/last-release
+  git -C "$root" cat-file -e "$commit^{commit}" 2>/dev/null || unavailable "this checkout lacks commit $commit"
+  empty_folder "$home/source"
+  git -C "$root" archive "$commit" | tar -x -C "$home/source"
+  cd "$home/source" || exit
+  unset "${!CARGO_PKG_@}" CARGO_MANIFEST_DIR CARGO_MANIFEST_PATH
+  CARGO_TARGET_DIR=target CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false cargo build --locked --package engram --bin engram
+  mv target/debug/engram "$home"
+  cd "$home" && rm -rf source
+  provides "$home/engram"
+}
+
 get_prometheus() {
   unpack_deb "$cache/prometheus" prometheus
   provides "$cache/prometheus/usr/bin/prometheus"
