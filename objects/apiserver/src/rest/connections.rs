@@ -32,6 +32,14 @@ use crate::calls::{CallBody, TCP_KEEPALIVE};
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// How often an idle HTTP/2 peer is asked whether it is still there, and how long it may think.
 const KEEP_ALIVE: Duration = Duration::from_secs(30);
+/// Cancelled requests that may wait to be accepted; more end the connection. tokio lets a task read
+/// fewer than this over TLS in one turn, and each turn accepts them all.
+const RESETS_MAX: usize = 32_768;
+/// Streams that h2 may reject in the life of a connection, for example because of late frames. The
+/// limit bounds the memory of a client that reads no rejections.
+const STREAM_ERRORS_MAX: usize = 100_000;
+/// Lines in the header of an HTTP/1 request. A proxy sends one for each group of a user.
+const HEADER_LINES_MAX: usize = 4096;
 
 /// How often the log reports that the limit on connections is reached.
 const LIMIT_WARNING_INTERVAL: Duration = Duration::from_secs(60);
@@ -146,6 +154,8 @@ async fn serve_http(
             .timer(TokioTimer::new())
             // It runs while a connection is idle, too.
             .header_read_timeout(IDLE_TIMEOUT)
+            .max_headers(HEADER_LINES_MAX)
+            .max_buf_size(HEAD_BYTES_MAX as usize)
             .serve_connection(stream, service)
             .with_upgrades();
         let mut connection = std::pin::pin!(connection);
@@ -165,6 +175,8 @@ fn http2_builder() -> http2::Builder<TokioExecutor> {
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .max_header_list_size(HEAD_BYTES_MAX)
+        .max_pending_accept_reset_streams(RESETS_MAX)
+        .max_local_error_reset_streams(STREAM_ERRORS_MAX)
         .keep_alive_interval(KEEP_ALIVE)
         .keep_alive_timeout(KEEP_ALIVE);
     builder

@@ -1,5 +1,6 @@
 //! The door over HTTPS, as a bad client meets it: a whole server over the storage in memory.
 
+mod bursts;
 mod kinds;
 mod lifetime;
 mod lists;
