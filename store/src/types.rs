@@ -37,7 +37,7 @@ impl RowRevision {
 pub struct LeaseId(pub i64);
 
 /// A member's id. 0 means "no member".
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct MemberId(pub u64);
 
 /// A position in the Raft log: the entry's index and the term that wrote it.
@@ -76,6 +76,13 @@ impl fmt::Display for LeaseId {
 }
 
 /// Members are shown as etcd's tools show them: lower-case hexadecimal.
+/// Hexadecimal too, because logs show ids inside other values.
+impl fmt::Debug for MemberId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
+    }
+}
+
 impl fmt::Display for MemberId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:x}", self.0)

@@ -11,6 +11,7 @@ use proto::status::EtcdError;
 
 use super::{CommandFailure, EntryApplier};
 use crate::codec;
+use crate::counters::OperationCounts;
 use crate::engine::Space;
 use crate::layout::{alarm_name, member_name};
 use crate::outcome::Response;
@@ -57,6 +58,8 @@ impl EntryApplier {
         }
         let before = std::mem::replace(&mut self.root.compacted, request.revision);
         Arc::make_mut(&mut self.root.hashes).compacted(request.revision, before);
+        // Compat: etcd reads the current revision with a range, and counts that.
+        self.root.counters.add(OperationCounts::of_ranges(1));
         Ok(Response::Compaction)
     }
 
