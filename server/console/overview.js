@@ -54,7 +54,7 @@ function summary(status, members, now) {
   const pending = now("engram_raft_pending_voters");
   const voters = members.filter((member) => !member.isLearner).length - pending;
   const quorum = `quorum ${Math.floor(voters / 2) + 1} of ${voters}`;
-  const used = now("etcd_mvcc_db_total_size_in_bytes");
+  const used = now("etcd_mvcc_db_total_size_in_use_in_bytes");
   const quota = now("etcd_server_quota_backend_bytes");
   const share = `${number((100 * used) / quota)}% of the ${size(quota)} quota`;
   const compacted = now("etcd_debugging_mvcc_compact_revision");

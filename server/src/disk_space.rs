@@ -45,7 +45,8 @@ pub(crate) struct VolumeStatus {
 impl VolumeStatus {
     fn new(space: VolumeSpace, flag: i64, put_bytes: u64) -> Self {
         let reserve_bytes = match u64::try_from(flag) {
-            Ok(0) => RESERVE_BYTES_DEFAULT.min(space.size_bytes / 3),
+            // On a small volume, the segments of the log alone would reach the full reserve.
+            Ok(0) => RESERVE_BYTES_DEFAULT.min(space.size_bytes / 5),
             Ok(bytes) if space.size_bytes > 0 => bytes,
             _ => 0,
         };
@@ -55,7 +56,7 @@ impl VolumeStatus {
     }
 
     fn is_tight(&self) -> bool {
-        self.space.available_bytes / 2 < self.reserve_bytes
+        self.space.available_bytes / 3 < self.reserve_bytes
     }
 
     fn is_low(&self) -> bool {
@@ -167,8 +168,8 @@ mod tests {
         let rows = [
             (100_000, 65, 0, false),
             (100_000, 63, 0, true),
-            (60, 21, 0, false),
-            (60, 19, 0, true),
+            (60, 13, 0, false),
+            (60, 11, 0, true),
             (100_000, 500, 1 << 30, true),
             (100_000, 0, -1, false),
             (0, 0, 0, false),

@@ -14,6 +14,11 @@ use proto::log::command::Request;
 
 use crate::log_text::escaped;
 
+/// The address of the client for which the JSON gateway makes a call. The gateway passes on nothing
+/// else of the connection, so that the client's certificate does not name a user.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct GatewayClient(pub(crate) Option<SocketAddr>);
+
 /// The facts about a call, which are added as the call proceeds.
 #[derive(Debug, Default)]
 pub(crate) struct CallRecord {

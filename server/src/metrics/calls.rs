@@ -14,7 +14,7 @@ use bytes::Bytes;
 use http_body::{Frame, SizeHint};
 use tonic::body::Body;
 
-use super::call_record::CallRecord;
+use super::call_record::{CallRecord, GatewayClient};
 use super::histogram::{
     Bounds, CALL_BOUNDS, Histogram, LONG_BOUNDS, MILLISECOND_BOUNDS, RANGE_BOUNDS, TENTH_BOUNDS,
 };
@@ -213,7 +213,10 @@ impl CallInProgress {
     /// extension.
     pub(crate) fn attach(&mut self, request: &mut http::Request<Body>) {
         if self.call_type() == CallType::Unary {
-            let remote = request.extensions().get::<ConnectionInfo>().and_then(|info| info.remote);
+            let remote = match request.extensions().get::<ConnectionInfo>() {
+                Some(info) => info.remote,
+                None => request.extensions().get::<GatewayClient>().and_then(|client| client.0),
+            };
             let record = self.record.insert(Arc::new(CallRecord::new(remote)));
             request.extensions_mut().insert(Arc::clone(record));
         }

@@ -32,8 +32,9 @@ use prost_reflect::DescriptorPool;
 use tonic::Status;
 
 use super::pages::plain_error;
-use crate::doors::GrpcDoor;
+use crate::doors::{ConnectionInfo, GrpcDoor};
 use crate::limits::GATEWAY_VALUE_PER_REQUEST_BYTE;
+use crate::metrics::call_record::GatewayClient;
 use frames::{Messages, Requests, framed};
 pub use fuzz::{GATEWAY_PATHS, fuzz_gateway};
 pub(crate) use paths::PATHS;
@@ -104,7 +105,9 @@ impl Gateway {
         if parts.method != Method::POST {
             return answer::refusal(&Status::unimplemented("Method Not Allowed"));
         }
-        let call = GatewayCall { gateway: &self.0, route, headers: &parts.headers };
+        let client =
+            GatewayClient(parts.extensions.get().and_then(|info: &ConnectionInfo| info.remote));
+        let call = GatewayCall { gateway: &self.0, route, headers: &parts.headers, client };
         let deadline = match call.deadline() {
             Ok(deadline) => deadline,
             Err(refused) => return answer::refusal(&refused),
@@ -151,6 +154,7 @@ struct GatewayCall<'a> {
     gateway: &'a GatewayState,
     route: &'a Route,
     headers: &'a HeaderMap,
+    client: GatewayClient,
 }
 
 impl GatewayCall<'_> {
@@ -210,6 +214,7 @@ impl GatewayCall<'_> {
         *request.method_mut() = Method::POST;
         *request.uri_mut() = self.route.uri.clone();
         *request.version_mut() = Version::HTTP_2;
+        request.extensions_mut().insert(self.client);
         let headers = request.headers_mut();
         pass_on(self.headers, headers);
         headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
