@@ -1,10 +1,12 @@
 //! A real Prometheus scrapes three members and evaluates etcd's alerts and dashboard: every panel
 //! has values, no alert fires while all is well, and the right ones fire when members are gone.
+//! Before that, `values` compares the counters with those of the real etcd.
 //!
 //! Must not know: which series there are; that is what the expressions say.
 
 mod expressions;
 mod prometheus;
+mod values;
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -52,6 +54,8 @@ pub async fn run(
     if !program.is_file() {
         bail!("{} is missing: run `build/fetch.sh prometheus`", program.display());
     }
+    let mut outcome = MetricsOutcome::default();
+    values::compare(programs, folder, &mut outcome).await?;
     let mut members = process::cluster(programs, ServerKind::Engram, folder, 3, &[])?;
     for member in &mut members {
         member.start()?;
@@ -61,7 +65,6 @@ pub async fn run(
     }
     let urls: Vec<String> = members.iter().map(|member| member.client_url().to_owned()).collect();
     let prometheus = Prometheus::start(&program, folder, &urls).await?;
-    let mut outcome = MetricsOutcome::default();
     let streams = load(&urls).await?;
     look_at_panels(&prometheus, &urls, &mut outcome).await?;
     look_at_alerts(&prometheus, &mut outcome).await?;
