@@ -302,7 +302,7 @@ pub const FLAGS: &[Flag] = &[
          its client and peer ports, from this machine and not from a pod."),
     works("min-free-disk-bytes", Signed, "0",
         "Engram only: free space on the data or log volume below which the NOSPACE alarm is \
-         raised, in bytes; 0 means 64 MiB, at most a third of the volume; a negative value turns \
+         raised, in bytes; 0 means 64 MiB, at most a fifth of the volume; a negative value turns \
          the check off."),
     works("max-watches-per-stream", Unsigned, "1000000",
         "Engram only: maximum number of watches on one watch stream."),
