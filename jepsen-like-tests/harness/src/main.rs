@@ -204,9 +204,9 @@ enum DrillSuite {
         /// The seed of the load.
         #[arg(long, default_value_t = 1)]
         seed: u64,
-        /// The `engram` binary of the earlier release.
+        /// The `engram` binary of the earlier release; by default, where `make fetch` puts it.
         #[arg(long)]
-        from: std::path::PathBuf,
+        from: Option<std::path::PathBuf>,
     },
 }
 
@@ -417,6 +417,10 @@ async fn drill_members(programs: &Programs, suite: DrillSuite) -> Result<()> {
             tell(summary, folder, ("partitions", &format!("--partitions {partitions}")), seed)
         }
         DrillSuite::Upgrade { seed, from } => {
+            let from = match from {
+                Some(from) => from,
+                None => programs::cache()?.join("last-release/engram"),
+            };
             let summary = drills::upgrade::run(programs, folder.path(), seed, &from).await;
             tell(summary, folder, ("upgrade", &format!("--from {}", from.display())), seed)
         }
