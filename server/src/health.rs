@@ -26,7 +26,7 @@ const STATE_STALL: Duration = Duration::from_secs(60);
 
 /// The faults of a member that the store does not record itself.
 #[derive(Debug, Default)]
-pub(crate) struct Health {
+pub(crate) struct StorageHealth {
     /// The operation that hangs.
     stall: Mutex<Option<&'static str>>,
     defragmentations: AtomicUsize,

@@ -29,7 +29,7 @@ use crate::config::ServerConfig;
 use crate::disk_space::Volumes;
 use crate::doors::Traffic;
 use crate::errors::{ServeError, status};
-use crate::health::Health;
+use crate::health::StorageHealth;
 use crate::large_reads::ListQueues;
 use crate::lease::{LeaderDoor, LeaseExpiry, run_expiry};
 use crate::metrics::ServerMetrics;
@@ -93,7 +93,7 @@ pub struct Member {
     list_queues: ListQueues,
     /// Limits the snapshots that are sent to clients at a time.
     pub(crate) snapshot_slots: Arc<Semaphore>,
-    pub(crate) health: Health,
+    pub(crate) health: StorageHealth,
     pub(crate) volumes: Volumes,
     /// The certificates whose expiry is reported.
     pub(crate) tls: OnceLock<Tls>,
@@ -158,7 +158,7 @@ impl Member {
             traffic: Arc::default(),
             list_queues: ListQueues::new(config.limits.concurrent_lists),
             snapshot_slots: Arc::new(Semaphore::new(config.limits.concurrent_snapshots)),
-            health: Health::default(),
+            health: StorageHealth::default(),
             volumes: Volumes::new(),
             tls: OnceLock::new(),
             in_place,
