@@ -48,7 +48,7 @@ impl ModelClient {
     /// Sends twenty requests, of which the first has one of these authorities.
     fn send_requests(&mut self, first: &[&str]) -> Vec<ModelRequest> {
         let later = [first, &VALID[..]].concat();
-        let send = |number| {
+        let send = |number: u32| {
             let authority = if number == 0 { first } else { &later[..] }.choose(&mut self.random);
             self.send_request(2 * number + 1, authority.expect("not empty"))
         };

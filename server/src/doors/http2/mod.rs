@@ -35,7 +35,8 @@ use crate::limits::{
 /// How long a client may take to acknowledge a ping if the flag is 0. *Source*: grpc-go.
 const PING_TIMEOUT_DEFAULT: Duration = Duration::from_secs(20);
 
-/// Serves the connection until it closes. Sends GOAWAY when `drain` resolves.
+/// Serves the connection until it closes. Sends GOAWAY when `drain` resolves; the caller
+/// limits the time that the client may take from then on.
 pub(super) async fn serve<I: AsyncRead + AsyncWrite + Unpin>(
     socket: I,
     handler: impl Fn(http::Request<Body>) -> (DispatchFuture, RunningCalls),
@@ -44,9 +45,9 @@ pub(super) async fn serve<I: AsyncRead + AsyncWrite + Unpin>(
 ) -> Result<(), h2::Error> {
     let pace = Arc::new(ReadPace::new());
     let socket = GatheredWrites::answers(AuthorityAdapter::new(socket));
-    let socket = PacedConnection::new(socket, Arc::clone(&pace));
+    let mut socket = PacedConnection::new(socket, Arc::clone(&pace));
     let mut serving = pin!(async {
-        let mut connection = builder(config).handshake(socket).await?;
+        let mut connection = builder(config).handshake(&mut socket).await?;
         let mut lost = pin!(wait_until_lost(connection.ping_pong(), config, &pace));
         tokio::select! {
             closed = accept_requests(&mut connection, &handler) => return closed,
@@ -55,9 +56,13 @@ pub(super) async fn serve<I: AsyncRead + AsyncWrite + Unpin>(
         }
         connection.graceful_shutdown();
         tokio::select! {
-            closed = accept_requests(&mut connection, &handler) => closed,
-            () = lost => Ok(()),
+            closed = accept_requests(&mut connection, &handler) => closed?,
+            () = lost => return Ok(()),
         }
+        // The client closes first: input to a closed socket makes TCP drop the unsent responses.
+        drop(connection);
+        drop(tokio::io::copy(&mut socket, &mut tokio::io::sink()).await);
+        Ok(())
     });
     poll_fn(|context| {
         pace.begin_turn();
