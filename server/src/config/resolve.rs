@@ -304,8 +304,7 @@ pub fn resolve(mut given: FlagValues, machine: &dyn Machine) -> Result<Resolutio
         reject_foreign_requests: values.switch("reject-foreign-requests"),
         cors: access::origins(&values)?,
         host_whitelist: access::allowed(&values, "host-whitelist"),
-        auth_token: AuthTokenOptions::read(values.text("auth-token"), &mut warnings)
-            .map_err(|error| ConfigError::unusable(error.to_string()))?,
+        auth_token: auth_token(&values, &mut warnings)?,
         auth_token_ttl: auth_token_ttl(values.number("auth-token-ttl")),
         bcrypt_cost: bcrypt_cost(values.number("bcrypt-cost"), &mut warnings),
         name,
@@ -357,6 +356,14 @@ const AUTH_TOKEN_TTL_S_DEFAULT: u64 = 300;
 /// *Source*: etcd: bcrypt's bounds, and what it falls back to.
 const BCRYPT_COSTS: std::ops::RangeInclusive<u64> = 4..=31;
 const BCRYPT_COST_DEFAULT: u32 = 10;
+
+fn auth_token(
+    values: &Values<'_>,
+    warnings: &mut Vec<String>,
+) -> Result<AuthTokenOptions, ConfigError> {
+    AuthTokenOptions::read(values.text("auth-token"), warnings)
+        .map_err(|error| ConfigError::unusable(error.to_string()))
+}
 
 fn auth_token_ttl(seconds: u64) -> Duration {
     Duration::from_secs(if seconds == 0 { AUTH_TOKEN_TTL_S_DEFAULT } else { seconds })
