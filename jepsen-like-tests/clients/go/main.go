@@ -23,6 +23,15 @@ type step struct {
 }
 
 func main() {
+	if name := os.Args[1]; scenarios[name] != nil {
+		result, err := runScenario(name)
+		if err != nil {
+			fmt.Println("FAIL", name, strings.ReplaceAll(err.Error(), "\n", "; "))
+			os.Exit(1)
+		}
+		fmt.Println("ok", name, result)
+		return
+	}
 	client, err := clientv3.New(clientv3.Config{Endpoints: []string{endpoint}, DialTimeout: 10 * time.Second})
 	if err != nil {
 		fmt.Println("FAIL connect", err)

@@ -7,6 +7,8 @@
 //!
 //! Must not know: what a program does.
 
+mod cluster;
+
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -133,6 +135,9 @@ pub async fn run(programs: &Programs, folder: &Path, choice: &Choice) -> Result<
         let one = one?;
         outcome.passed += one.passed;
         outcome.failed.extend(one.failed);
+    }
+    for scenario in cluster::SCENARIOS.iter().filter(|scenario| choice.holds(scenario.name)) {
+        scenario.run(programs, &cache, &mut outcome).await?;
     }
     Ok(outcome)
 }
