@@ -1,7 +1,7 @@
 //! One call to a store: deadline, next endpoint, what an error means.
 //!
 //! Invariants: reads are repeated until the deadline; a write is repeated only when it certainly
-//! was not sent.
+//! was not applied.
 //!
 //! Must not know: what the messages say.
 
@@ -22,6 +22,7 @@ use tokio::time::Instant;
 use tonic::{Code, Response, Status};
 
 use super::endpoints::{Endpoints, GrpcService, PickedEndpoint};
+use super::monitor::EndpointState;
 use crate::storage::{Revision, StorageError, WriteCertainty};
 
 /// The pause before another try, once all endpoints were tried.
@@ -30,6 +31,9 @@ const PAUSE: Duration = Duration::from_millis(50);
 const WARNING_INTERVAL: Duration = Duration::from_secs(5);
 /// Values and pages may be large: etcd answers as much as it is asked for.
 const ANSWER_BYTES_MAX: usize = 1 << 30;
+
+/// The reason why a call or a watch left its endpoint.
+pub(super) const SILENT: &str = "the endpoint does not respond";
 
 /// An answer on its way.
 type PendingAnswer<T> = BoxFuture<'static, Result<Response<T>, Status>>;
@@ -113,13 +117,13 @@ impl Calls {
     async fn call<T>(
         &self,
         nature: RetryClass,
-        send: impl Fn(GrpcService) -> PendingAnswer<T> + Send,
+        send: impl Fn(GrpcService) -> PendingAnswer<T> + Send + Sync,
     ) -> Result<T, StorageError> {
         let end = Instant::now() + self.deadline;
         let mut tries = 0;
         loop {
-            let picked = self.endpoints.pick();
-            let sent = tokio::time::timeout_at(end, send(picked.service.clone())).await;
+            let mut picked = self.endpoints.pick();
+            let sent = tokio::time::timeout_at(end, self.attempt(nature, &mut picked, &send)).await;
             let status = match sent {
                 Ok(Ok(answer)) => return Ok(answer.into_inner()),
                 Ok(Err(status)) => status,
@@ -142,6 +146,33 @@ impl Calls {
             if tries % self.endpoints.len() == 0 {
                 tokio::time::sleep(PAUSE).await;
             }
+        }
+    }
+
+    /// Sends a request and waits for as long as its endpoint is alive.
+    ///
+    /// If the endpoint falls silent, a read is also sent to one other endpoint, which `picked` then
+    /// names. The first read keeps running, because it may be what keeps its endpoint busy.
+    async fn attempt<T>(
+        &self,
+        nature: RetryClass,
+        picked: &mut PickedEndpoint,
+        send: &(impl Fn(GrpcService) -> PendingAnswer<T> + Sync),
+    ) -> Result<Response<T>, Status> {
+        let first = send(picked.service.clone());
+        let fallback = async {
+            if nature == RetryClass::Write {
+                picked.falls_to(EndpointState::Dead).await;
+                return Err(Status::unavailable(SILENT));
+            }
+            picked.falls_to(EndpointState::Silent).await;
+            *picked = self.endpoints.pick();
+            send(picked.service.clone()).await
+        };
+        tokio::select! {
+            biased;
+            response = first => response,
+            response = fallback => response,
         }
     }
 }
@@ -171,6 +202,8 @@ fn error(status: &Status, nature: RetryClass) -> StorageError {
         Some(EtcdError::NoSpace) => return StorageError::NoSpace,
         Some(EtcdError::RequestTooLarge) => return StorageError::TooLarge { reason },
         Some(EtcdError::TooManyRequests) => return StorageError::Overloaded { reason },
+        // A learner rejects a request before it looks at it.
+        Some(EtcdError::NotSupportedForLearner) => return StorageError::unavailable(reason),
         _ => {}
     }
     let outcome = match nature {

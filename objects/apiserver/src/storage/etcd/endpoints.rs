@@ -6,15 +6,19 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures::FutureExt as _;
+use futures::future::BoxFuture;
 use http::{Request, Response, Uri};
 use hyper_util::rt::TokioIo;
 use services::gathered::GatheredWrites;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
 use tonic::body::Body;
 use tonic::transport::{Channel, Endpoint};
 use tower::ServiceExt as _;
 use tower::util::BoxCloneSyncService;
 
 use super::dial::{EtcdTls, StoreDialer};
+use super::monitor::{self, EndpointState, ProbedEndpoint};
 use crate::storage::StorageError;
 
 /// A gRPC service: a channel to a server, or a server's services themselves.
@@ -37,46 +41,96 @@ impl ServiceError {
 /// open calls it is not asked: etcd ends connections that ask without a reason.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(5);
-/// How much may be under way to us: per stream and per connection. One connection carries the
-/// watches of all resources.
+/// How much may be under way on one stream. This bounds the memory, as in grpc-go.
 const STREAM_WINDOW_BYTES: u32 = 2 << 20;
-const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
+/// h2 ends a connection whose small unread frames cost more than half of this window.
+const CONNECTION_WINDOW_BYTES: u32 = 1 << 30;
 
 /// The endpoints, one of which is preferred until it fails.
 pub(super) struct Endpoints {
-    all: Vec<GrpcService>,
+    all: Vec<(GrpcService, watch::Sender<EndpointState>)>,
     preferred: AtomicUsize,
+    /// Owns the task that probes the endpoints, if there are several.
+    _monitor: JoinSet<()>,
 }
 
 /// One endpoint, picked for one call.
 pub(super) struct PickedEndpoint {
     pub(super) service: GrpcService,
+    state: watch::Receiver<EndpointState>,
     index: usize,
+}
+
+impl PickedEndpoint {
+    /// Completes when the endpoint is in this state or a worse one.
+    pub(super) fn falls_to(&self, state: EndpointState) -> BoxFuture<'static, ()> {
+        let mut states = self.state.clone();
+        Box::pin(async move {
+            // A watch may outlive the storage that opened it.
+            if states.wait_for(|now| *now >= state).await.is_err() {
+                std::future::pending::<()>().await;
+            }
+        })
+    }
 }
 
 impl Endpoints {
     pub(super) fn one(service: GrpcService) -> Self {
-        Endpoints { all: vec![service], preferred: AtomicUsize::new(0) }
+        Self::monitored(vec![service], Vec::new())
     }
 
     pub(super) fn remote(endpoints: &[String], tls: &EtcdTls) -> Result<Self, StorageError> {
-        let all = endpoints
-            .iter()
-            .map(|text| connect(text.trim(), tls))
-            .collect::<Result<Vec<_>, _>>()?;
-        if all.is_empty() {
+        let (mut services, mut probes) = (Vec::new(), Vec::new());
+        for url in endpoints.iter().map(|url| url.trim()) {
+            let (dialer, uri) = StoreDialer::parse(url, tls)
+                .map_err(|why| refused(format!("the endpoint {url:?} cannot be used: {why}")))?;
+            if tls.has_files() && matches!(dialer, StoreDialer::Tcp) {
+                let endpoint = url;
+                tracing::warn!(endpoint, "the store is reached without TLS: its URL says http");
+            }
+            if endpoints.len() > 1 {
+                probes.push((url.to_owned(), connect(dialer.clone(), uri.clone())));
+            }
+            services.push(connect(dialer, uri));
+        }
+        if services.is_empty() {
             return Err(refused("no endpoint of the store was given".to_owned()));
         }
-        Ok(Endpoints { all, preferred: AtomicUsize::new(0) })
+        Ok(Self::monitored(services, probes))
+    }
+
+    /// *Shape*: `probes` is empty, or has the URL and a second connection for each service.
+    pub(super) fn monitored(
+        services: Vec<GrpcService>,
+        probes: Vec<(String, GrpcService)>,
+    ) -> Self {
+        let serving = |service| (service, watch::Sender::new(EndpointState::Serving));
+        let all: Vec<_> = services.into_iter().map(serving).collect();
+        let mut task = JoinSet::new();
+        if !probes.is_empty() {
+            let probed = probes.into_iter().zip(&all).map(|((url, service), (_, state))| {
+                ProbedEndpoint { url, service, state: state.clone() }
+            });
+            task.spawn(monitor::run(probed.collect()));
+        }
+        Endpoints { all, preferred: AtomicUsize::new(0), _monitor: task }
     }
 
     pub(super) fn len(&self) -> usize {
         self.all.len()
     }
 
+    /// Returns the preferred endpoint, or the next one that is in a better state.
     pub(super) fn pick(&self) -> PickedEndpoint {
-        let index = self.preferred.load(Ordering::Relaxed) % self.all.len();
-        PickedEndpoint { service: self.all[index].clone(), index }
+        let relaxed = Ordering::Relaxed;
+        let preferred = self.preferred.load(relaxed);
+        let in_turn = (0..self.all.len()).map(|step| (preferred + step) % self.all.len());
+        let index = in_turn.min_by_key(|index| *self.all[*index].1.borrow()).unwrap_or(preferred);
+        if index != preferred {
+            let _ = self.preferred.compare_exchange(preferred, index, relaxed, relaxed);
+        }
+        let (service, state) = &self.all[index];
+        PickedEndpoint { service: service.clone(), state: state.subscribe(), index }
     }
 
     /// Prefers the next endpoint, unless another caller has already moved on from this one.
@@ -91,12 +145,7 @@ fn refused(reason: String) -> StorageError {
     StorageError::Refused { reason }
 }
 
-fn connect(text: &str, tls: &EtcdTls) -> Result<GrpcService, StorageError> {
-    let (dialer, uri) = StoreDialer::parse(text, tls)
-        .map_err(|why| refused(format!("the endpoint {text:?} cannot be used: {why}")))?;
-    if tls.has_files() && matches!(dialer, StoreDialer::Tcp) {
-        tracing::warn!(endpoint = text, "the store is reached without TLS: its URL says http");
-    }
+fn connect(dialer: StoreDialer, uri: Uri) -> GrpcService {
     let connector = tower::service_fn(move |uri: Uri| {
         let dialling = dialer.clone().dial(uri).boxed();
         async move { dialling.await.map(GatheredWrites::requests).map(TokioIo::new) }
@@ -106,8 +155,10 @@ fn connect(text: &str, tls: &EtcdTls) -> Result<GrpcService, StorageError> {
         .keep_alive_timeout(KEEPALIVE_TIMEOUT)
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+        // Late responses to cancelled calls must not end the connection.
+        .http2_max_local_error_reset_streams(None)
         .connect_with_connector_lazy(connector);
-    Ok(BoxCloneSyncService::new(channel.map_err(ServiceError::new)))
+    BoxCloneSyncService::new(channel.map_err(ServiceError::new))
 }
 
 #[cfg(test)]

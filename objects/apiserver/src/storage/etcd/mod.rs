@@ -5,15 +5,19 @@
 //! gRPC service, so both take the same path.
 //!
 //! Invariants: a read is sent again, to the next endpoint, until its deadline; a write is sent
-//! again only when it certainly did not reach a server.
+//! again only when it certainly was not applied. With several endpoints, `monitor` finds those
+//! that calls and watches must avoid.
 //!
 //! Must not know: how the store works, Kubernetes.
 
 mod calls;
 mod dial;
 mod endpoints;
+#[cfg(test)]
+mod failover_tests;
 mod leases;
 mod messages;
+mod monitor;
 mod shared_read;
 mod watching;
 

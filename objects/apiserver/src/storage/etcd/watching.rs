@@ -1,11 +1,11 @@
 //! One watch: a stream to an endpoint, its answers as batches.
 //!
 //! Invariants: a stream carries one watch, so that a progress report is about that watch alone; the
-//! first error ends it.
+//! first error ends it, and an endpoint that falls silent is such an error.
 //!
 //! Must not know: what is done about an error; the cache opens the watch again.
 
-use futures::{Stream, StreamExt as _};
+use futures::{FutureExt as _, Stream, StreamExt as _, stream};
 use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::etcdserverpb::{
     StatusRequest, WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse,
@@ -18,15 +18,17 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::metadata::MetadataValue;
 use tonic::{Request, Status};
 
-use super::calls::{Calls, read_error};
+use super::calls::{Calls, SILENT, read_error};
 use super::endpoints::GrpcService;
 use super::messages::{KeyPrefix, range_end};
+use super::monitor::EndpointState;
 use crate::storage::{ChangeBatch, Revision, StorageError, StorageWatch, WatchFrom};
 
 /// Requests that wait to be sent: the creation, and one for progress. When it is full, a further
 /// request for progress is not needed.
 const REQUESTS_MAX: usize = 2;
 const ANSWER_BYTES_MAX: usize = 1 << 30;
+const CLOSED: &str = "the watch was closed by the store";
 
 pub(super) async fn open(
     calls: &Calls,
@@ -43,11 +45,21 @@ pub(super) async fn open(
     let (picked, deadline) = calls.pick();
     let client = WatchClient::new(picked.service.clone());
     let mut client = client.max_decoding_message_size(ANSWER_BYTES_MAX);
-    let opened =
+    let opening =
         async { tokio::join!(client.watch(request), tells_progress(picked.service.clone())) };
+    let silent = || picked.falls_to(EndpointState::Silent).map(|()| Status::unavailable(SILENT));
+    let opened = async {
+        tokio::select! {
+            opened = opening => opened,
+            status = silent() => (Err(status), false),
+        }
+    };
     let error = match tokio::time::timeout(deadline, opened).await {
         Ok((Ok(answer), tells_progress)) => {
-            let batches = batches(answer.into_inner(), keys);
+            // The final `Err` is needed because `select` outlasts the stream that ends first.
+            let closed = stream::iter([Err(Status::unavailable(CLOSED))]);
+            let responses = answer.into_inner().chain(closed);
+            let batches = batches(stream::select(responses, silent().map(Err).into_stream()), keys);
             let ask = move || drop(sender.try_send(progress()));
             let watching = StorageWatch::new(batches.boxed(), ask);
             return Ok(if tells_progress { watching } else { watching.without_progress() });
@@ -105,13 +117,13 @@ fn batches(
     answers: impl Stream<Item = Result<WatchResponse, Status>> + Send + Unpin + 'static,
     keys: KeyPrefix,
 ) -> impl Stream<Item = Result<ChangeBatch, StorageError>> + Send + 'static {
-    futures::stream::unfold(Some((answers, keys)), |open| async move {
+    stream::unfold(Some((answers, keys)), |open| async move {
         let (mut answers, keys) = open?;
         loop {
             let batch = match answers.next().await {
                 Some(Ok(answer)) => batch(answer, &keys),
                 Some(Err(status)) => Some(Err(read_error(&status))),
-                None => Some(Err(StorageError::unavailable("the watch was closed by the store"))),
+                None => Some(Err(StorageError::unavailable(CLOSED))),
             };
             match batch {
                 None => {}
