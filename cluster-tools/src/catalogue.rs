@@ -83,6 +83,15 @@ catalogue! {
     Unavailable "E-CTL-015" 2 "the member cannot serve this now",
         "The connection broke, or the member is stopping or starting.",
         "Try again, or give more endpoints; `engram ctl endpoint health --cluster` shows who serves.";
+    PlainPort "E-CTL-016" 2 "the port does not use TLS",
+        "The endpoint is https://, or a TLS flag made it so, but the server sent plain text or closed the connection during the handshake.",
+        "Write the endpoint with http://. If the server does use TLS there, its log says why it closed the connection.";
+    NotGrpc "E-CTL-017" 2 "the port does not speak plain gRPC",
+        "The port expects TLS, is the peer port of etcd, or belongs to another program.",
+        "Write the endpoint with https:// and give --cacert, or use the client port, which is 2379 by default.";
+    PeerPort "E-CTL-018" 1 "this is a peer port, not a client port",
+        "The port speaks gRPC but not etcd's API, as does the port on which members talk to each other (2380 by default).",
+        "Use one of the member's --advertise-client-urls; the client port is 2379 by default.";
     NoUser "E-CTL-020" 1 "credentials are needed",
         "Authentication is enabled and the request came without a user or with a token that is no longer valid.",
         "Give --user NAME and type the password when asked (or ETCDCTL_USER and ETCDCTL_PASSWORD).";
@@ -139,10 +148,13 @@ catalogue! {
         "Give the endpoints of all members; `engram ctl endpoint status --cluster` shows who leads.";
     QuorumAtRisk "E-CTL-044" 1 "refused: the cluster could lose its quorum",
         "After this step fewer healthy voting members could be left than a majority.",
-        "Bring the members back that the message names, or restore from a snapshot if they are lost.";
+        "Start the members that are down; `engram ctl doctor` names them, and the next steps if they are lost.";
     ReplaceStopped "E-CTL-045" 1 "the replacement is not finished",
         "The new member did not get in sync in time; nothing is broken, the learner waits.",
         "Start the new member with the command printed, then run the same `member replace` again, or undo it with --rollback.";
+    Learner "E-CTL-046" 1 "the endpoint is a learner",
+        "A learner serves only its status and serializable reads; nothing was changed.",
+        "Add the client URL of a voting member to --endpoints.";
     SessionLost "E-CTL-050" 1 "the lock's or the election's session ended",
         "The session's lease expired because it was not renewed in time, so another may hold the lock now.",
         "Fence what the lock protects by its revision (ETCD_LOCK_REV); give a longer --ttl.";
@@ -190,8 +202,16 @@ pub fn entry(id: Id) -> &'static CatalogueEntry {
 /// Which error a broken connection is, by the transport's words.
 pub(crate) fn of_connection(reason: &str) -> Id {
     let reason = reason.to_lowercase();
-    let tls = ["certificate", "tls", "handshake", "corrupt message", "alert"];
-    if tls.iter().any(|word| reason.contains(word)) { Id::Tls } else { Id::Unreachable }
+    let has = |words: &[&str]| words.iter().any(|word| reason.contains(word));
+    if has(&["invalidcontenttype", "tls handshake eof"]) {
+        Id::PlainPort
+    } else if has(&["frame with invalid size"]) {
+        Id::NotGrpc
+    } else if has(&["certificate", "tls", "handshake", "corrupt message", "alert"]) {
+        Id::Tls
+    } else {
+        Id::Unreachable
+    }
 }
 
 /// Parts of etcd's messages, and which error they are.
@@ -232,6 +252,7 @@ const MESSAGES: &[(&str, Id)] = &[
     ("member ID already exist", Id::MembersUnfit),
     ("Peer URLs already exists", Id::MembersUnfit),
     ("can only promote a learner", Id::MembersUnfit),
+    ("not supported for learner", Id::Learner),
     ("bad leader transferee", Id::NotLeader),
     ("not leader", Id::NotLeader),
 ];
@@ -246,6 +267,8 @@ pub(crate) fn of_status(code: Code, message: &str) -> Id {
         Code::DeadlineExceeded => Id::Timeout,
         Code::Unauthenticated => Id::NoUser,
         Code::PermissionDenied => Id::PermissionDenied,
+        // A client port names the method that it lacks.
+        Code::Unimplemented if message.is_empty() => Id::PeerPort,
         Code::Unimplemented => Id::Unimplemented,
         Code::InvalidArgument | Code::FailedPrecondition | Code::OutOfRange => Id::BadRequest,
         _ => Id::Server,

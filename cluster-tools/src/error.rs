@@ -57,8 +57,10 @@ impl ToolError {
             Self::Usage(_) => Id::Usage,
             Self::Connection { reason, .. } => catalogue::of_connection(reason),
             Self::Rpc(status) => match transport(status) {
-                Some(reason) if catalogue::of_connection(&reason) == Id::Tls => Id::Tls,
-                Some(_) => Id::Unavailable,
+                Some(reason) => match catalogue::of_connection(&reason) {
+                    Id::Unreachable => catalogue::of_status(tonic::Code::Unavailable, &reason),
+                    id => id,
+                },
                 None => catalogue::of_status(status.code(), status.message()),
             },
             Self::Unhealthy(_) | Self::Verdict(_) => Id::Unhealthy,
@@ -87,7 +89,10 @@ fn transport(status: &tonic::Status) -> Option<String> {
 
 /// The transport's error if the call failed there, or else the server's message.
 fn said(status: &tonic::Status) -> String {
-    transport(status).unwrap_or_else(|| status.message().to_owned())
+    transport(status).unwrap_or_else(|| match status.message() {
+        "" => status.code().description().to_owned(),
+        message => message.to_owned(),
+    })
 }
 
 #[cfg(test)]

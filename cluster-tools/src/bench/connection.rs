@@ -54,6 +54,7 @@ impl Connection {
             http2.initial_window_size(STREAM_WINDOW_BYTES);
             http2.initial_connection_window_size(CONNECTION_WINDOW_BYTES);
             http2.max_frame_size(FRAME_BYTES_MAX);
+            http2.max_local_error_reset_streams(None).data_frame_budget(usize::MAX);
             let opened = http2.handshake(GatheredWrites::requests(stream)).await;
             opened.map_err(|error| failed(error.to_string()))
         };

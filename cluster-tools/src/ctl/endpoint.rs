@@ -11,6 +11,7 @@ use services::etcdserverpb::maintenance_client::MaintenanceClient;
 use tonic::Code;
 
 use super::global::Global;
+use super::member::names::MemberNames;
 use super::show::fields::Fields;
 use super::show::figures::{bytes, go_duration};
 use super::show::table::or_dash;
@@ -119,7 +120,8 @@ pub(crate) fn alarm_name(kind: i32) -> &'static str {
 }
 
 async fn status(global: &Global, targets: &[String]) -> Result<(), ToolError> {
-    let all = join_all(targets.iter().map(|endpoint| status_of(global, endpoint))).await;
+    let all = join_all(targets.iter().map(|endpoint| status_of(global, endpoint)));
+    let (all, names) = futures::join!(all, MemberNames::for_table(global));
     let mut found = Vec::new();
     let mut failed = 0;
     for (endpoint, answer) in targets.iter().zip(all) {
@@ -137,7 +139,7 @@ async fn status(global: &Global, targets: &[String]) -> Result<(), ToolError> {
             let lines = found.iter().map(|(endpoint, answer)| status_line(endpoint, answer));
             lines.collect::<String>().into()
         },
-        || status_table(&found),
+        || status_table(&found, &names),
     )?;
     unhealthy_unless(failed == 0, failed)
 }
@@ -239,8 +241,8 @@ fn status_line(endpoint: &str, answer: &pb::StatusResponse) -> String {
         + "\n"
 }
 
-fn status_table(found: &[(&String, pb::StatusResponse)]) -> String {
-    let mut table = Table::new(&[
+fn status_table(found: &[(&String, pb::StatusResponse)], names: &MemberNames) -> String {
+    let mut table = names.table(&[
         "ENDPOINT", "MEMBER", "ROLE", "VERSION", "DB SIZE", "IN USE", "QUOTA", "TERM", "INDEX",
         "APPLIED", "ERRORS",
     ]);
@@ -258,6 +260,7 @@ fn status_table(found: &[(&String, pb::StatusResponse)]) -> String {
             answer.raft_index.to_string(),
             answer.raft_applied_index.to_string(),
             or_dash(&answer.errors.join(", ")),
+            names.cell(member),
         ]);
     }
     table.text("no endpoint answered")

@@ -26,8 +26,8 @@ const GLOBAL: &str = "Global flags";
 /// for an id.
 #[derive(Args)]
 pub(crate) struct Flags {
-    /// Client URLs, separated by commas [default: 127.0.0.1:2379]. The first that answers is used;
-    /// when it breaks off a read, the next.
+    /// Client URLs, separated by commas [default: 127.0.0.1:2379]. The first that serves is used:
+    /// learners and members that are silent or have no leader are skipped.
     #[arg(
         long,
         global = true,
@@ -247,6 +247,7 @@ impl Flags {
             endpoints: endpoints.iter().map(|endpoint| endpoint.trim().to_owned()).collect(),
             output: Output { format: self.output, hex: self.hex },
             dialing,
+            tls_files: files,
             login: login(self.user.or(context.user), self.password, self.auth_jwt_token)?,
             command_timeout: self.command_timeout,
             send_bytes_max: if self.max_request_bytes == 0 {

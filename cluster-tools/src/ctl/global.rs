@@ -9,7 +9,7 @@ use services::etcdserverpb::cluster_client::ClusterClient;
 use services::etcdserverpb::kv_client::KvClient;
 
 use super::show::Output;
-use crate::wire::{Credentials, DialOptions, Login, Wire};
+use crate::wire::{Credentials, DialOptions, Login, Wire, tls};
 use crate::{CalledAs, ToolError};
 
 /// The resolved global flags.
@@ -20,6 +20,8 @@ pub(crate) struct Global {
     pub(crate) endpoints: Vec<String>,
     pub(crate) output: Output,
     pub(crate) dialing: DialOptions,
+    /// The files that `dialing` was made from.
+    pub(crate) tls_files: tls::Files,
     pub(crate) login: Login,
     /// How long one answer may take.
     pub(crate) command_timeout: Duration,
@@ -36,19 +38,12 @@ impl Global {
         }
     }
 
-    /// A channel to the first endpoint that answers, logged in. Where it breaks off, reads go on at
-    /// the next.
+    /// Connects to the first endpoint that serves, and logs in. Learners, members without a leader
+    /// and silent endpoints are skipped if there is a better one.
     ///
-    /// *Errors*: `Connection` with the last endpoint's reason; what the server says of the user.
+    /// *Errors*: the last endpoint's failure; what the server says of the user.
     pub(crate) async fn channel(&self) -> Result<Wire, ToolError> {
-        let mut last = ToolError::Usage("no endpoint given".to_owned());
-        for (at, endpoint) in self.endpoints.iter().enumerate() {
-            match self.channel_to(endpoint).await {
-                Err(error @ ToolError::Connection { .. }) => last = error,
-                answer => return Ok(answer?.among(&self.dialing, &self.endpoints, at)),
-            }
-        }
-        Err(last)
+        Wire::connect(&self.dialing, &self.endpoints, &self.login).await
     }
 
     /// A channel to this endpoint, logged in.

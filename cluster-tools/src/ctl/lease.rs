@@ -185,7 +185,7 @@ fn pause(ttl_s: i64) -> Duration {
     Duration::from_millis(u64::try_from(ttl_s).unwrap_or(1).saturating_mul(1000) / 3)
 }
 
-/// Renewals of one lease, on a stream that is opened anew when its token has run out.
+/// Renewals of one lease, on a stream that is opened anew when its token or its endpoint fails.
 pub(crate) struct Renewal {
     wire: Wire,
     id: i64,
@@ -203,7 +203,7 @@ struct KeepAliveStream {
 impl Renewal {
     /// Opens the stream, with the first renewal.
     pub(crate) async fn start(wire: Wire, id: i64) -> Result<Self, ToolError> {
-        let stream = KeepAliveStream::open(&wire, id).await?;
+        let stream = wire.again(async || KeepAliveStream::open(&wire, id).await).await?;
         Ok(Self { wire, id, stream })
     }
 

@@ -7,6 +7,8 @@ use std::path::PathBuf;
 use std::time::Instant;
 
 use clap::{Args, Subcommand};
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::downgrade_request::DowngradeAction;
 use services::etcdserverpb::maintenance_client::MaintenanceClient;
@@ -14,9 +16,9 @@ use tokio::io::AsyncWriteExt as _;
 
 use super::endpoint::{alarm_name, status_of};
 use super::global::Global;
-use super::range::parse_member_id;
+use super::member::names::{self, MemberNames};
 use super::show::figures::{bytes, go_duration};
-use super::show::{self, Format, MapBuilder, Output, Table, notice};
+use super::show::{self, Format, MapBuilder, Output, notice};
 use crate::ToolError;
 
 /// The verbs of `alarm`.
@@ -39,9 +41,8 @@ pub(crate) struct Defrag {
 /// Options of `move-leader`.
 #[derive(Debug, Args)]
 pub(crate) struct MoveLeader {
-    /// The id of the member that shall lead, in hexadecimal.
-    #[arg(value_parser = parse_member_id)]
-    target: u64,
+    /// The name of the member that shall lead, or its id in hexadecimal.
+    target: String,
 }
 
 /// The verbs of `downgrade`.
@@ -76,7 +77,9 @@ pub(crate) async fn alarm(global: &Global, verb: Alarm) -> Result<(), ToolError>
     use pb::alarm_request::AlarmAction;
     let mut client = MaintenanceClient::new(global.channel().await?);
     let listed = client.alarm(pb::AlarmRequest::default()).await?.into_inner();
-    let Alarm::Disarm = verb else { return show_alarms(&global.output, &listed, "no alarms") };
+    let names = MemberNames::for_table(global).await;
+    let show = |alarms, none| show_alarms(&global.output, alarms, &names, none);
+    let Alarm::Disarm = verb else { return show(&listed, "no alarms") };
     // Compat: as etcd's client does it, each alarm by itself, and without a header.
     let mut cleared = pb::AlarmResponse::default();
     for alarm in listed.alarms {
@@ -88,10 +91,15 @@ pub(crate) async fn alarm(global: &Global, verb: Alarm) -> Result<(), ToolError>
         let answer = client.alarm(request).await?.into_inner();
         cleared.alarms.extend(answer.alarms);
     }
-    show_alarms(&global.output, &cleared, "no alarms to disarm")
+    show(&cleared, "no alarms to disarm")
 }
 
-fn show_alarms(output: &Output, answer: &pb::AlarmResponse, none: &str) -> Result<(), ToolError> {
+fn show_alarms(
+    output: &Output,
+    answer: &pb::AlarmResponse,
+    names: &MemberNames,
+    none: &str,
+) -> Result<(), ToolError> {
     output.show(
         answer,
         || {
@@ -101,9 +109,10 @@ fn show_alarms(output: &Output, answer: &pb::AlarmResponse, none: &str) -> Resul
             lines.collect::<String>().into()
         },
         || {
-            let mut table = Table::new(&["MEMBER", "ALARM"]);
+            let mut table = names.table(&["MEMBER", "ALARM"]);
             for alarm in &answer.alarms {
-                table.row(vec![format!("{:x}", alarm.member_id), alarm_name(alarm.alarm).into()]);
+                let (id, kind) = (alarm.member_id, alarm_name(alarm.alarm));
+                table.row(vec![format!("{id:x}"), kind.into(), names.cell(id)]);
             }
             table.text(none)
         },
@@ -144,18 +153,22 @@ pub(crate) async fn defrag(global: &Global, defrag: Defrag) -> Result<(), ToolEr
 }
 
 pub(crate) async fn move_leader(global: &Global, ask: MoveLeader) -> Result<(), ToolError> {
-    for endpoint in &global.endpoints {
-        let Ok(status) = status_of(global, endpoint).await else { continue };
+    let status = |endpoint| async move { (endpoint, status_of(global, endpoint).await) };
+    let endpoints = global.endpoints.iter().map(String::as_str);
+    let mut statuses: FuturesUnordered<_> = endpoints.map(status).collect();
+    while let Some((endpoint, status)) = statuses.next().await {
+        let Ok(status) = status else { continue };
         let member = status.header.map_or(0, |header| header.member_id);
         if member != status.leader {
             continue;
         }
-        let mut client = MaintenanceClient::new(global.channel_to(endpoint).await?);
-        let request = pb::MoveLeaderRequest { target_id: ask.target };
-        let answer = client.move_leader(request).await?.into_inner();
-        return global.output.say(&answer, || {
-            format!("Leadership transferred from {member:x} to {:x}", ask.target)
-        });
+        let wire = global.channel_to(endpoint).await?;
+        let target_id = names::resolve(&wire, &ask.target).await?;
+        let request = pb::MoveLeaderRequest { target_id };
+        let answer = MaintenanceClient::new(wire).move_leader(request).await?.into_inner();
+        return global
+            .output
+            .say(&answer, || format!("Leadership transferred from {member:x} to {target_id:x}"));
     }
     let text = format!("no leader endpoint given at [{}]", global.endpoints.join(" "));
     Err(ToolError::Usage(text))

@@ -75,15 +75,9 @@ pub(crate) fn parse_lease_id(text: &str) -> Result<i64, String> {
     i64::from_str_radix(text, 16).map_err(|_| format!("bad lease ID {text:?}, expecting ID in Hex"))
 }
 
-/// A member id, hexadecimal too.
-pub(crate) fn parse_member_id(text: &str) -> Result<u64, String> {
-    u64::from_str_radix(text, 16)
-        .map_err(|_| format!("bad member ID {text:?}, expecting ID in Hex"))
-}
-
 #[cfg(test)]
 mod tests {
-    use super::{ends, parse_lease_id, parse_member_id, prefix_end};
+    use super::{ends, parse_lease_id, prefix_end};
 
     #[test]
     fn a_range_is_named_in_one_way_only() {
@@ -105,7 +99,5 @@ mod tests {
     fn ids_are_hexadecimal() {
         assert_eq!(parse_lease_id("7f"), Ok(127));
         assert!(parse_lease_id("xyz").is_err());
-        assert_eq!(parse_member_id("a759d8e1c4eeb940"), Ok(0xa759_d8e1_c4ee_b940));
-        assert!(parse_member_id("-1").is_err());
     }
 }

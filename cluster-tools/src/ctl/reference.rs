@@ -29,7 +29,33 @@ so it works with every etcd v3 endpoint. Generated from the command tree in
   file is `~/.config/engram/contexts.json` or `ENGRAM_CONTEXTS`, with mode 0600 and never a
   password.
 - `--user NAME` asks for the password without showing it; scripts set `ETCDCTL_PASSWORD`.
+- Of several endpoints, the first that serves is used. Learners and members that are silent or
+  have no leader are skipped. A read, `watch` and the renewal of a lease move on within 2 s if their
+  endpoint falls silent. A write is never sent twice.
+- MEMBER, OLD and TARGET are a member's name, or its id in hexadecimal.
 - Errors have an id, a cause and a next step: [errors](errors.md).
+
+## What `doctor` checks
+
+Each check ends as `ok`, `warning` or `bad`, or as `skipped` if no member could be asked or has the
+metric. A skipped check does not change the [exit code](errors.md#exit-codes).
+
+| check | complains when |
+|---|---|
+| `members`, `learners` | a member does not respond at its client URL, or is a learner |
+| `quorum`, `leader` | no further voter may be lost, or the members do not name the same leader |
+| `reads` | a voter fails a linearizable read, or takes over 1 s |
+| `links` | a member cannot reach another, or this machine reaches only some peer ports |
+| `lag` | a member is 1,000 entries or over 1 s behind |
+| `storage` | a member reports damaged files or a disk that hangs |
+| `disk` | 1 in 100 syncs since the member's start took over 128 ms |
+| `space` | a volume has less than a tenth free, or less than 1.5 times `--min-free-disk-bytes` |
+| `clocks` | a member's clock is over 2 s from this machine's |
+| `quota`, `fragments` | 80 % of the quota is used, or a large database is mostly unused |
+| `versions`, `hashes`, `alarms` | versions or histories differ, or an alarm is raised |
+| `certificates` | a client, peer or CA certificate expires within `--certificate-days` |
+
+Engram's followers do not call each other, so between them `links` tests only the peer ports.
 
 ## Commands
 

@@ -16,8 +16,8 @@ use proto::mvccpb::Event;
 use proto::mvccpb::event::EventType;
 use services::etcdserverpb::watch_client::WatchClient;
 use tokio::sync::mpsc;
+use tonic::Status;
 use tonic::metadata::MetadataValue;
-use tonic::{Code, Status};
 
 use super::global::Global;
 use super::range::ends;
@@ -26,7 +26,7 @@ use super::words::{quote, words};
 use super::{kv, process};
 use crate::ToolError;
 use crate::catalogue::Id;
-use crate::wire::is_stale;
+use crate::wire::{Wire, is_broken, is_stale};
 
 /// Options of `watch`.
 #[derive(Debug, Clone, Args)]
@@ -82,10 +82,6 @@ pub(crate) async fn run(global: &Global, watch: Watch) -> Result<(), ToolError> 
     }
 }
 
-fn is_broken(status: &Status) -> bool {
-    matches!(status.code(), Code::Unavailable | Code::Unknown | Code::Internal | Code::Cancelled)
-}
-
 /// One stream to its end; `create` moves on, so that the next stream continues.
 async fn follow(
     global: &Global,
@@ -93,9 +89,18 @@ async fn follow(
     create: &mut WatchCreateRequest,
     was_open: &mut bool,
 ) -> Result<(), ToolError> {
-    let (requests, mut answers) = open(global).await?;
+    // A full queue holds the server up, as a slow reader should.
+    let (forward, mut answers) = mpsc::channel(16);
+    let wire = connect(global).await?;
+    let requests = open(global, wire.clone(), forward);
     ask(&requests, RequestUnion::CreateRequest(create.clone())).await?;
-    while let Some(answer) = answers.recv().await.transpose()? {
+    let mut silent = std::pin::pin!(wire.fail_over());
+    loop {
+        let answer = tokio::select! {
+            biased;
+            answer = answers.recv() => answer.ok_or_else(ended)??,
+            status = &mut silent => return Err(status.into()),
+        };
         let revision = answer.header.as_ref().map_or(0, |header| header.revision);
         if answer.canceled {
             return Err(canceled(&answer));
@@ -116,33 +121,27 @@ async fn follow(
             }
         }
     }
-    Err(ToolError::Rpc(ended()))
 }
 
-/// The answers of a stream, as they come in.
-type WatchAnswers = mpsc::Receiver<Result<WatchResponse, Status>>;
-
-/// Opens a stream. etcd answers the call only with the first created watch, so the call is left to
-/// a task of its own and must not hold up the requests.
-async fn open(global: &Global) -> Result<(mpsc::Sender<WatchRequest>, WatchAnswers), ToolError> {
-    // A full queue holds the server up, as a slow reader should.
-    let (forward, answers) = mpsc::channel(16);
-    Ok((open_into(global, forward).await?, answers))
+/// Connects without a timeout for requests.
+async fn connect(global: &Global) -> Result<Wire, ToolError> {
+    let mut unhurried = global.clone();
+    unhurried.dialing.request_timeout = None;
+    unhurried.channel().await
 }
 
-/// The same, with its answers, and its end as an error, to a queue that there is.
-async fn open_into(
+/// Opens a stream, whose responses and final error go to `forward`. etcd responds to the call only
+/// with the first created watch, so the call runs in a task and does not hold up the requests.
+fn open(
     global: &Global,
+    wire: Wire,
     forward: mpsc::Sender<Result<WatchResponse, Status>>,
-) -> Result<mpsc::Sender<WatchRequest>, ToolError> {
+) -> mpsc::Sender<WatchRequest> {
     let (requests, outgoing) = mpsc::channel(16);
     let mut call = tonic::Request::new(tokio_stream::wrappers::ReceiverStream::new(outgoing));
     let on = MetadataValue::from_static(REQUIRE_LEADER_ON);
     call.metadata_mut().insert(REQUIRE_LEADER, on);
-    let mut unhurried = global.clone();
-    unhurried.dialing.request_timeout = None;
-    let client = WatchClient::new(unhurried.channel().await?);
-    let mut client = client.max_decoding_message_size(global.receive_bytes_max);
+    let mut client = WatchClient::new(wire).max_decoding_message_size(global.receive_bytes_max);
     tokio::spawn(async move {
         let mut stream = match client.watch(call).await {
             Ok(stream) => stream.into_inner(),
@@ -160,7 +159,7 @@ async fn open_into(
         }
         drop(forward.send(Err(ended())).await);
     });
-    Ok(requests)
+    requests
 }
 
 fn ended() -> Status {
@@ -175,7 +174,7 @@ async fn ask(requests: &mpsc::Sender<WatchRequest>, union: RequestUnion) -> Resu
 
 async fn interactive(global: &Global, default_key: Option<String>) -> Result<(), ToolError> {
     let (forward, mut answers) = mpsc::channel(16);
-    let mut requests = open_into(global, forward.clone()).await?;
+    let mut requests = open(global, connect(global).await?, forward.clone());
     // Compat: etcd ends a stream's watches when its request side closes, so old senders are kept.
     let mut earlier = Vec::new();
     let mut lines = typed_lines();
@@ -202,7 +201,7 @@ async fn interactive(global: &Global, default_key: Option<String>) -> Result<(),
                     && let Some(union) = last.take()
                 {
                     // Opening a stream logs in again; existing watches stay on the old stream.
-                    let fresh = open_into(global, forward.clone()).await?;
+                    let fresh = open(global, connect(global).await?, forward.clone());
                     earlier.push(std::mem::replace(&mut requests, fresh));
                     ask(&requests, union).await?;
                 } else if answer.canceled {

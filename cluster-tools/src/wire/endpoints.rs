@@ -1,14 +1,19 @@
-//! The endpoints that a command was given: which one is asked, and the next when that one breaks
-//! off.
+//! The endpoints that a command was given: which one is in use, and when another takes its place.
 //!
-//! Must not know: what is asked.
+//! Invariant: an endpoint counts as silent only if it leaves a probe on a new connection without a
+//! response while another endpoint serves several. A slow request or an overloaded machine is
+//! therefore no reason to leave it.
+//!
+//! Must not know: what is requested.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tonic::transport::Channel;
 
 use super::DialOptions;
+use super::probe::{Candidate, Readiness, choose};
+use crate::ToolError;
 
 /// The pause before another endpoint is tried.
 const PAUSE: Duration = Duration::from_millis(25);
@@ -16,66 +21,140 @@ const PAUSE: Duration = Duration::from_millis(25);
 ///
 /// # Source
 /// etcd's client gives up after a hundred tries with this pause between them (`options.go`).
-const PATIENCE: Duration = Duration::from_millis(2500);
+const RETRY_TIME: Duration = Duration::from_millis(2500);
+/// The pause between two probes of one endpoint.
+const PROBE_INTERVAL: Duration = Duration::from_millis(250);
+/// How many probes another endpoint serves before the one in use counts as silent.
+const SILENT_AFTER_PROBES: usize = 3;
 
 /// The channel in use, and how to open the next. Clones share both.
 #[derive(Debug, Clone)]
 pub(crate) struct Endpoints {
     current: Arc<Mutex<Current>>,
-    others: Option<Arc<(DialOptions, Vec<String>)>>,
+    all: Option<Arc<(DialOptions, Vec<String>)>>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 struct Current {
     channel: Channel,
-    /// How many endpoints were tried since; the first is the one that `channel` began with.
-    tried: usize,
+    /// The position of the channel's endpoint in the list.
+    index: usize,
 }
 
 impl Endpoints {
     /// This endpoint and no other.
     pub(super) fn one(channel: Channel) -> Self {
-        let current = Current { channel, tried: 0 };
-        Self { current: Arc::new(Mutex::new(current)), others: None }
+        Self { current: Arc::new(Mutex::new(Current { channel, index: 0 })), all: None }
     }
 
-    /// Begins with this channel, which leads to the endpoint at `first` in the list.
-    pub(super) fn of(
-        dialing: DialOptions,
-        list: Vec<String>,
-        first: usize,
-        channel: Channel,
-    ) -> Self {
-        let current = Current { channel, tried: first };
-        let others = Some(Arc::new((dialing, list)));
-        Self { current: Arc::new(Mutex::new(current)), others }
+    /// Connects to the first endpoint of the list that serves.
+    pub(super) async fn connect(dialing: &DialOptions, list: &[String]) -> Result<Self, ToolError> {
+        let current = Arc::new(Mutex::new(connect_from(dialing, list, 0).await?));
+        Ok(Self { current, all: Some(Arc::new((dialing.clone(), list.to_vec()))) })
+    }
+
+    fn current(&self) -> MutexGuard<'_, Current> {
+        self.current.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The channel in use.
     pub(super) fn channel(&self) -> Channel {
-        self.current.lock().unwrap_or_else(PoisonError::into_inner).channel.clone()
+        self.current().channel.clone()
     }
 
-    /// How long a read may go from one endpoint to the next; zero where there is one alone.
-    pub(super) fn patience(&self) -> Duration {
-        self.others.as_ref().map_or(Duration::ZERO, |others| {
-            others.0.request_timeout.map_or(PATIENCE, |longest| longest.min(PATIENCE))
+    /// Whether there is another endpoint to turn to.
+    pub(super) fn has_several(&self) -> bool {
+        self.all.as_ref().is_some_and(|all| all.1.len() > 1)
+    }
+
+    /// How long a read may go from one endpoint to the next; zero without a list.
+    pub(super) fn retry_time(&self) -> Duration {
+        self.all.as_ref().map_or(Duration::ZERO, |all| {
+            all.0.request_timeout.map_or(RETRY_TIME, |longest| longest.min(RETRY_TIME))
         })
     }
 
-    /// Goes on to the next endpoint, after a pause. One that is not reached is skipped the next
-    /// time.
+    /// Goes on to the next endpoint that serves, after a pause.
     pub(super) async fn next(&self) {
-        let Some(others) = &self.others else { return };
-        let (dialing, list) = &**others;
+        let Some((dialing, list)) = self.all.as_deref() else { return };
         tokio::time::sleep(PAUSE).await;
-        let next = {
-            let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
-            current.tried += 1;
-            &list[current.tried % list.len()]
-        };
-        if let Ok(channel) = dialing.channel(next).await {
-            self.current.lock().unwrap_or_else(PoisonError::into_inner).channel = channel;
+        let next = self.current().index + 1;
+        if let Ok(connected) = connect_from(dialing, list, next).await {
+            *self.current() = connected;
         }
+    }
+
+    /// Completes when the endpoint in use has fallen silent and another one has taken its place.
+    pub(super) async fn fail_over(&self) {
+        let Some((dialing, list)) = self.all.as_deref().filter(|_| self.has_several()) else {
+            return std::future::pending().await;
+        };
+        let mut probed = None;
+        loop {
+            tokio::time::sleep(PROBE_INTERVAL).await;
+            let index = self.current().index;
+            let known = probed.take().filter(|known: &Candidate| known.index == index);
+            tokio::select! {
+                biased;
+                alive = until_alive(dialing, list, index, known) => probed = Some(alive),
+                other = steady_other(dialing, list, index) => {
+                    *self.current() = Current { channel: other.channel, index: other.index };
+                    return;
+                }
+            }
+        }
+    }
+}
+
+/// Connects to the best endpoint, preferring those from `first` on. A sole endpoint is not probed.
+async fn connect_from(
+    dialing: &DialOptions,
+    list: &[String],
+    first: usize,
+) -> Result<Current, ToolError> {
+    if let [only] = list {
+        return Ok(Current { channel: dialing.channel(only).await?, index: 0 });
+    }
+    let order = (0..list.len()).map(|step| (first + step) % list.len()).collect();
+    let Candidate { channel, index, .. } = choose(dialing, list, order).await?;
+    Ok(Current { channel, index })
+}
+
+/// Completes when an endpoint responds to a probe. `known` is the connection of the last probe.
+async fn until_alive(
+    dialing: &DialOptions,
+    list: &[String],
+    index: usize,
+    known: Option<Candidate>,
+) -> Candidate {
+    if let Some(known) = known
+        && known.still_serves(dialing).await
+    {
+        return known;
+    }
+    loop {
+        if let Ok(alive) = Candidate::dial(dialing, list, index).await {
+            return alive;
+        }
+        tokio::time::sleep(PROBE_INTERVAL).await;
+    }
+}
+
+/// Completes when an endpoint other than the one at `index` has served several probes in a row.
+async fn steady_other(dialing: &DialOptions, list: &[String], index: usize) -> Candidate {
+    'search: loop {
+        tokio::time::sleep(PROBE_INTERVAL).await;
+        let others = (1..list.len()).map(|step| (index + step) % list.len()).collect();
+        let Ok(other) = choose(dialing, list, others).await else { continue };
+        if other.readiness != Readiness::Serving {
+            continue;
+        }
+        for _ in 1..SILENT_AFTER_PROBES {
+            tokio::time::sleep(PROBE_INTERVAL).await;
+            if !other.still_serves(dialing).await {
+                continue 'search;
+            }
+        }
+        return other;
     }
 }

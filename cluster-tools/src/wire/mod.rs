@@ -8,6 +8,7 @@
 mod credentials;
 mod endpoints;
 mod http_get;
+mod probe;
 mod sending;
 mod stream;
 pub(crate) mod tls;
@@ -21,7 +22,7 @@ use tonic::transport::{Channel, Endpoint, Uri};
 
 pub(crate) use credentials::{Credentials, Login, is_stale};
 pub(crate) use http_get::get;
-pub(crate) use sending::Wire;
+pub(crate) use sending::{Wire, is_broken};
 pub(crate) use stream::{Address, certificates, open};
 
 use crate::ToolError;
@@ -78,7 +79,11 @@ impl DialOptions {
             .connect_timeout(self.dial_timeout)
             .tcp_nodelay(true)
             .initial_stream_window_size(1 << 20)
-            .initial_connection_window_size(8 << 20)
+            // h2 ends a connection whose small unread frames cost more than half of this window.
+            // The stream windows bound the memory, as in grpc-go.
+            .initial_connection_window_size(1 << 30)
+            // Late responses to cancelled calls must not end the connection.
+            .http2_max_local_error_reset_streams(None)
             // A long answer comes in a few pieces.
             .max_frame_size(64 << 10);
         if let Some(timeout) = self.request_timeout {

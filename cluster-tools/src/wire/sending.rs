@@ -2,12 +2,13 @@
 //! help.
 //!
 //! Invariants: a call that was refused for its token is sent again after one new login, so that
-//! commands may outlive their token. A read that an endpoint broke off, or could not serve now, is
-//! sent to the next; a write never is, as the first may have done it. Streams are sent once: who
-//! opens one asks for more by [`Wire::again`].
+//! commands may outlive their token. A read goes to another endpoint if its own breaks off, cannot
+//! serve it or falls silent; a write never does, as the first may have applied it. A stream is sent
+//! once, unless its caller uses [`Wire::again`].
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use http_body_util::{BodyExt as _, Full};
 use tokio::time::Instant;
@@ -17,9 +18,14 @@ use tonic::{Code, Status};
 use tower::{Service, ServiceExt as _};
 
 use super::DialOptions;
-use super::credentials::{Credentials, is_stale};
+use super::credentials::{Credentials, Login, is_stale};
 use super::endpoints::Endpoints;
+use super::probe::{Readiness, probe};
 use crate::ToolError;
+use crate::catalogue::{self, Id};
+
+/// How long a member may take to report whether it has a leader.
+const LEADER_PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 type SendResult = Result<http::Response<Body>, tonic::transport::Error>;
 
@@ -36,11 +42,27 @@ impl Wire {
         Self { endpoints: Endpoints::one(channel), credentials }
     }
 
-    /// The same, with other endpoints to go on to; it leads to the one at `first`.
-    pub(crate) fn among(self, dialing: &DialOptions, endpoints: &[String], first: usize) -> Self {
-        let channel = self.endpoints.channel();
-        let endpoints = Endpoints::of(dialing.clone(), endpoints.to_vec(), first, channel);
-        Self { endpoints, ..self }
+    /// Connects to the first of the endpoints that serves, and logs in.
+    pub(crate) async fn connect(
+        dialing: &DialOptions,
+        endpoints: &[String],
+        login: &Login,
+    ) -> Result<Self, ToolError> {
+        let endpoints = Endpoints::connect(dialing, endpoints).await?;
+        let credentials = Credentials::of(login, &endpoints.channel()).await?;
+        Ok(Self { endpoints, credentials })
+    }
+
+    /// Completes when the endpoint in use has fallen silent and another one has taken its place.
+    pub(crate) async fn fail_over(&self) -> Status {
+        self.endpoints.fail_over().await;
+        Status::unavailable("the endpoint does not respond")
+    }
+
+    /// Returns whether the endpoint in use reports that it has no leader.
+    pub(crate) async fn lacks_leader(&self) -> bool {
+        let readiness = probe(self.endpoints.channel(), LEADER_PROBE_TIMEOUT).await;
+        matches!(readiness, Ok(Readiness::NoLeader))
     }
 
     /// Logs in again where there is a password to do it with.
@@ -48,20 +70,35 @@ impl Wire {
         self.credentials.renew(&self.endpoints.channel()).await
     }
 
-    /// Does something with a stream, and once more with a new token when the old one is refused.
+    /// Makes a call on a stream. Repeats it once with a new token if the old one is rejected, and
+    /// once at another endpoint if this one fails, so the call must be safe to repeat.
     pub(crate) async fn again<T>(
         &self,
         mut call: impl AsyncFnMut() -> Result<T, Status>,
     ) -> Result<T, Status> {
-        match call().await {
-            Err(status) if self.credentials.can_renew() && is_stale(&status) => {
-                match self.renew().await {
-                    Ok(()) => call().await,
-                    // The server's first word says more than a login that failed as well.
-                    Err(_) => Err(status),
+        let mut may_renew = self.credentials.can_renew();
+        let mut may_move = self.endpoints.has_several();
+        loop {
+            let outcome = tokio::select! {
+                biased;
+                outcome = call() => outcome,
+                () = self.endpoints.fail_over(), if may_move => {
+                    may_move = false;
+                    continue;
                 }
+            };
+            match outcome {
+                Err(status) if may_renew && is_stale(&status) => {
+                    may_renew = false;
+                    // The first error says more than a login that failed as well.
+                    self.renew().await.map_err(|_| status)?;
+                }
+                Err(status) if may_move && is_broken(&status) => {
+                    may_move = false;
+                    self.endpoints.next().await;
+                }
+                outcome => return outcome,
             }
-            outcome => outcome,
         }
     }
 
@@ -73,30 +110,52 @@ impl Wire {
             Ok(body) => body.to_bytes(),
             Err(status) => return Ok(status.into_http()),
         };
-        let once = async || {
+        let once = || {
             let body = Body::new(Full::new(body.clone()));
             let mut request = http::Request::from_parts(head.clone(), body);
             self.credentials.put(request.headers_mut());
-            self.endpoints.channel().oneshot(request).await
+            self.endpoints.channel().oneshot(request)
         };
-        let began = Instant::now();
-        let patience =
-            if is_read(head.uri.path()) { self.endpoints.patience() } else { Default::default() };
+        let (began, is_read) = (Instant::now(), is_read(head.uri.path()));
         let mut may_renew = self.credentials.can_renew();
         loop {
-            let answer = once().await;
+            // The first read keeps running, because it may be what keeps its endpoint busy.
+            let elsewhere = async {
+                self.endpoints.fail_over().await;
+                once().await
+            };
+            let answer = tokio::select! {
+                biased;
+                answer = once() => answer,
+                answer = elsewhere, if is_read => answer,
+            };
             if may_renew && refusal(&answer).is_some_and(|why| is_stale(&why)) {
                 may_renew = false;
                 if self.renew().await.is_err() {
                     return answer;
                 }
-            } else if is_unavailable(&answer) && began.elapsed() < patience {
+            } else if !is_unavailable(&answer) {
+                return answer;
+            } else if is_read && began.elapsed() < self.endpoints.retry_time() {
                 self.endpoints.next().await;
+            } else if is_timeout(&answer) && self.lacks_leader().await {
+                return Ok(no_quorum(is_read).into_http());
             } else {
                 return answer;
             }
         }
     }
+}
+
+/// Returns whether a stream ended because of its connection or its member, not its requests.
+pub(crate) fn is_broken(status: &Status) -> bool {
+    matches!(status.code(), Code::Unavailable | Code::Unknown | Code::Internal | Code::Cancelled)
+}
+
+/// The error that stands for a timeout at a member without a leader.
+fn no_quorum(is_read: bool) -> Status {
+    let outcome = if is_read { "" } else { "; a write may still be applied later" };
+    Status::unavailable(format!("the member has no leader and cannot reach a quorum{outcome}"))
 }
 
 impl Service<http::Request<Body>> for Wire {
@@ -141,6 +200,14 @@ fn is_read(path: &str) -> bool {
 /// The error that an answer is, if the server gave it at once.
 fn refusal(answer: &SendResult) -> Option<Status> {
     answer.as_ref().ok().and_then(|answer| Status::from_header_map(answer.headers()))
+}
+
+fn is_timeout(answer: &SendResult) -> bool {
+    let message = match answer {
+        Ok(_) => refusal(answer).map(|status| status.message().to_owned()).unwrap_or_default(),
+        Err(error) => super::innermost(error),
+    };
+    catalogue::of_status(Code::Unknown, &message) == Id::Timeout
 }
 
 fn is_unavailable(answer: &SendResult) -> bool {

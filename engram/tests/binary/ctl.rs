@@ -4,7 +4,7 @@ use std::path::Path;
 use std::process::Stdio;
 
 use crate::support::{PATIENCE, Process, command, engram, free_ports, run};
-use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 
 /// A server and the endpoint flag of it.
 pub(crate) async fn server(folder: &Path) -> (Process, String) {
@@ -225,30 +225,18 @@ async fn a_context_names_the_endpoints_until_a_flag_does() {
     assert_eq!(mode & 0o777, 0o600);
 }
 
-/// Takes connections, and ends each with its first call; its address.
-async fn breaks_off() -> String {
-    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a free port");
-    let address = listener.local_addr().expect("bound").to_string();
-    tokio::spawn(async move {
-        while let Ok((mut connection, _)) = listener.accept().await {
-            let _ = connection.read_u8().await;
-        }
-    });
-    address
-}
-
 #[tokio::test]
-async fn a_read_goes_on_at_the_next_endpoint_when_one_breaks_off_and_a_write_does_not() {
+async fn a_wrong_port_or_scheme_is_explained() {
     let folder = tempfile::tempdir().expect("a folder");
-    let (_server, at) = server(folder.path()).await;
-    ctl(&at, "put k v").await;
-    let both = at.replace('=', &format!("={},", breaks_off().await));
-    assert_eq!(ctl(&both, "get k -o simple").await, "k\nv\n");
-    assert!(ctl(&both, "member list").await.contains("started"));
-    let (code, out, error) = run(&["ctl", &both, "put", "k", "w"]).await;
-    assert_eq!((code, out.as_str()), (2, ""), "{error}");
-    assert!(error.contains("E-CTL-015"), "{error}");
-    assert_eq!(ctl(&at, "get k -o simple").await, "k\nv\n");
+    let (server, _) = server(folder.path()).await;
+    let rows =
+        [("http", server.port + 1, "this is a peer port"), ("https", server.port, "not use TLS")];
+    for (scheme, port, wanted) in rows {
+        let at = format!("--endpoints={scheme}://127.0.0.1:{port}");
+        let flags = ["--insecure-skip-tls-verify", "--dial-timeout=30s", "--command-timeout=30s"];
+        let (_, _, error) = run(&[&["ctl", &at, "get", "k"], &flags[..]].concat()).await;
+        assert!(error.contains(wanted), "{at}: {error}");
+    }
 }
 
 #[tokio::test]

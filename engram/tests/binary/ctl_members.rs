@@ -3,19 +3,22 @@
 
 use std::time::Instant;
 
+use tokio::io::{AsyncBufReadExt as _, BufReader};
+
 use crate::ctl::server;
+use crate::members::join;
 use crate::quorum::quorum;
-use crate::support::{PATIENCE, Process, run};
+use crate::support::{PATIENCE, Process, command, engram, run};
 
 /// Three members of one cluster, and the flag with all their endpoints.
-async fn three(folder: &std::path::Path) -> (Vec<Process>, String) {
+pub(crate) async fn three(folder: &std::path::Path) -> (Vec<Process>, String) {
     let members = quorum(folder, 3).await;
     let urls: Vec<_> = members.iter().map(|member| format!("127.0.0.1:{}", member.port)).collect();
     (members, format!("--endpoints={}", urls.join(",")))
 }
 
 /// Runs a verb again until its output is as wanted: elections take their time.
-async fn until(endpoints: &str, line: &str, wanted: impl Fn(&str) -> bool) -> String {
+pub(crate) async fn until(endpoints: &str, line: &str, wanted: impl Fn(&str) -> bool) -> String {
     let words: Vec<&str> = ["ctl", endpoints].into_iter().chain(line.split(' ')).collect();
     let began = Instant::now();
     loop {
@@ -67,10 +70,42 @@ async fn a_replacement_without_a_quorum_is_refused() {
     let (code, out, error) = run(&words).await;
     assert_eq!((code, out.as_str()), (1, ""), "{error}");
     assert!(error.contains("E-CTL-044") && error.contains("of 3 voting members"), "{error}");
-    let (code, out, _) = run(&["ctl", &at, "--command-timeout=1s", "doctor", "-q"]).await;
-    assert_eq!(code, 2, "{out}");
-    assert!(out.contains("BAD       quorum: "), "{out}");
-    assert!(out.contains("restore from a snapshot"), "{out}");
+}
+
+#[tokio::test]
+async fn a_dead_member_is_replaced_at_its_own_address_and_a_running_one_is_not() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let (mut members, at) = three(folder.path()).await;
+    let (port, timeouts) = (members[2].port, "--command-timeout=30s --dial-timeout=30s");
+    let peer_url = format!("http://127.0.0.1:{}", port + 1);
+    let line = format!("ctl {at} {timeouts} member replace n2 --name n2 --peer-urls {peer_url}");
+    let words: Vec<_> = line.split(' ').collect();
+    let (code, _, error) = run(&words).await;
+    assert!(code != 0 && error.contains("still running"), "{error}");
+
+    members[2].kill().await;
+    until(&at, "doctor", |out| out.contains("2 of 3 voting members are well")).await;
+    let mut replace = command(engram(), &words).spawn().expect("it starts");
+    let mut notices = BufReader::new(replace.stderr.take().expect("piped")).lines();
+    let mut text = String::new();
+    let cluster = loop {
+        let line = tokio::time::timeout(PATIENCE, notices.next_line()).await.expect("in time");
+        let line = line.expect("text").unwrap_or_else(|| panic!("no start command: {text}"));
+        if let Some(cluster) = line.trim().strip_prefix("--initial-cluster ") {
+            break cluster.to_owned();
+        }
+        text.push_str(&line);
+    };
+    assert!(text.contains(&format!("--advertise-client-urls http://127.0.0.1:{port}")), "{text}");
+    let variables = [
+        ("ETCD_NAME", "n2"),
+        ("ETCD_INITIAL_CLUSTER", &cluster),
+        ("ETCD_INITIAL_ADVERTISE_PEER_URLS", &peer_url),
+        ("ETCD_INITIAL_CLUSTER_STATE", "existing"),
+    ];
+    let variables = variables.map(|(name, value)| (name.to_owned(), value.to_owned()));
+    let _new = join(folder.path(), port, variables.to_vec()).await;
+    until(&at, "doctor", |out| out.contains("3 of 3 voting members are well")).await;
 }
 
 #[tokio::test]

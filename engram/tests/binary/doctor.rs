@@ -1,1 +1,104 @@
-//! Tests of doctor.
+//! `engram ctl doctor` on real members with faults. Its unit tests have the tables of verdicts.
+
+use proto::etcdserverpb as pb;
+use rustix::process::Signal;
+use services::etcdserverpb::maintenance_client::MaintenanceClient;
+
+use crate::certificates::{Ca, CertificateSpec};
+use crate::ctl::server;
+use crate::ctl_members::{three, until};
+use crate::support::{free_ports, run};
+use crate::tls::engram_server;
+
+/// Runs `doctor` until each check has a line that starts and goes on as given, and returns all.
+async fn until_reported(at: &str, wanted: &[(&str, &str)]) -> String {
+    until(at, "doctor -o simple", |out| {
+        let has = |(start, text): &(&str, &str)| {
+            out.lines().any(|line| line.starts_with(start) && line.contains(text))
+        };
+        wanted.iter().all(has)
+    })
+    .await
+}
+
+#[tokio::test]
+async fn a_healthy_cluster_passes_and_a_closed_peer_port_is_found() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let (_members, at) = three(folder.path()).await;
+    // The disk of the machine that runs the test may really be slow or full.
+    let passes = |line: &str| {
+        line.starts_with("ok\t") || line.contains("\tdisk\t") || line.contains("\tspace\t")
+    };
+    let is_quiet = |out: &str| out.contains("\t4 links in use work") && out.lines().all(passes);
+    until(&at, "doctor -o simple", is_quiet).await;
+    let update = format!("member update n1 --peer-urls=http://127.0.0.1:{}", free_ports());
+    until(&at, &update, |out| out.contains("updated")).await;
+    until_reported(&at, &[("", "the peer port of n1 is closed")]).await;
+}
+
+#[tokio::test]
+async fn a_frozen_member_is_named_even_if_it_is_the_first_endpoint() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let (members, at) = three(folder.path()).await;
+    members[0].signal(Signal::STOP);
+    let wanted = [("warning\tmembers", "n0 does not answer"), ("warning\tquorum", "2 of 3")];
+    until_reported(&at, &wanted).await;
+}
+
+#[tokio::test]
+async fn without_a_quorum_the_survivor_is_named_and_a_put_says_why_it_fails() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let (mut members, at) = three(folder.path()).await;
+    members[0].kill().await;
+    members[1].kill().await;
+    let advice = ("bad\tquorum", "restart n2 once with --force-new-cluster");
+    until_reported(&at, &[advice, ("bad\tleader", "none")]).await;
+    let began = std::time::Instant::now();
+    loop {
+        let (_, _, error) = run(&["ctl", &at, "--command-timeout=1s", "put", "k", "v"]).await;
+        if error.contains("no leader") && error.contains("E-CTL-014") {
+            break;
+        }
+        assert!(began.elapsed() < crate::support::PATIENCE, "{error}");
+    }
+}
+
+#[tokio::test]
+async fn no_check_is_ok_if_nobody_responds() {
+    let at = format!("--endpoints=127.0.0.1:{}", free_ports());
+    let (code, out, _) = run(&["ctl", &at, "doctor"]).await;
+    assert!(code == 2 && !out.lines().any(|line| line.starts_with("OK")), "{code} {out}");
+}
+
+#[tokio::test]
+async fn a_peer_certificate_that_expires_soon_is_reported() {
+    let (folder, port) = (tempfile::tempdir().expect("a folder"), free_ports());
+    let files = Ca::new(folder.path(), "ca").sign("peer", &CertificateSpec::local("n", 1));
+    let (client, peer) =
+        (format!("http://127.0.0.1:{port}"), format!("https://127.0.0.1:{}", port + 1));
+    let line = format!(
+        "--name n --data-dir {} --listen-client-urls {client} --advertise-client-urls {client} \
+         --listen-peer-urls {peer} --initial-advertise-peer-urls {peer} --initial-cluster n={peer} \
+         --peer-cert-file {} --peer-key-file {}",
+        folder.path().join("data").display(),
+        files.cert.display(),
+        files.key.display()
+    );
+    let _member = engram_server(line.split(' ').map(str::to_owned).collect(), port).await;
+    let expires = |out: &str| out.contains("the peer certificate of n expires in ");
+    until(&format!("--endpoints={client}"), "doctor --certificate-days=40", expires).await;
+}
+
+#[tokio::test]
+async fn an_alarm_is_reported_with_the_name_of_its_member() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let (member, at) = server(folder.path()).await;
+    let request = pb::AlarmRequest {
+        action: pb::alarm_request::AlarmAction::Activate.into(),
+        member_id: member.ids().await.1,
+        alarm: pb::AlarmType::Nospace.into(),
+    };
+    MaintenanceClient::new(member.channel().await).alarm(request).await.expect("raised");
+    until_reported(&at, &[("bad\talarms\tNOSPACE", "(default)")]).await;
+    until(&at, "alarm list", |out| out.contains("NOSPACE  default")).await;
+}

@@ -1,1 +1,220 @@
-//! Tests of store_endpoints.
+//! `engram ctl` and the API server's storage skip endpoints that are learners or fall silent.
+
+use std::sync::{Arc, Mutex};
+use std::time::Instant;
+
+use apiserver::storage::{EtcdOptions, EtcdStorage, Revision, Storage as _, WatchFrom};
+use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::net::{TcpListener, TcpStream};
+
+use crate::ctl::{ctl, server};
+use crate::ctl_members::until;
+use crate::members::join;
+use crate::support::{PATIENCE, Process, command, engram, free_ports, run};
+
+/// The part of a key by which the proxies recognise a request.
+const MARK: &str = "marked";
+/// The id of the lease whose renewals the proxies recognise too, and its protobuf encoding.
+const MARKED_LEASE: (i64, [u8; 6]) = (1 << 28, [0x08, 0x80, 0x80, 0x80, 0x80, 0x01]);
+const SILENT: &str = "the endpoint does not respond";
+const LONG_TIMEOUT: &str = "--command-timeout=30s --dial-timeout=30s";
+
+/// What a proxy does after it has forwarded the first marked request.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Trap {
+    Nothing,
+    Freeze,
+    Disconnect,
+}
+
+/// Two proxies for one member. Tests do not depend on which of them a client picks.
+struct Proxies {
+    trap: Trap,
+    member_port: u16,
+    /// The proxy of each marked request.
+    marked: Mutex<Vec<usize>>,
+    /// The proxy that forwards nothing any more.
+    frozen: Mutex<Option<usize>>,
+}
+
+impl Proxies {
+    /// Returns the proxies and their addresses.
+    async fn start(member: &Process, trap: Trap) -> (Arc<Self>, Vec<String>) {
+        let (marked, frozen) = Default::default();
+        let proxies = Arc::new(Self { trap, member_port: member.port, marked, frozen });
+        let mut addresses = Vec::new();
+        for index in 0..2 {
+            let listener = TcpListener::bind(("127.0.0.1", free_ports())).await.expect("a port");
+            addresses.push(listener.local_addr().expect("bound").to_string());
+            let proxies = Arc::clone(&proxies);
+            tokio::spawn(async move {
+                while let Ok((client, _)) = listener.accept().await {
+                    tokio::spawn(Arc::clone(&proxies).forward(index, client));
+                }
+            });
+        }
+        (proxies, addresses)
+    }
+
+    async fn forward(self: Arc<Self>, index: usize, mut client: TcpStream) -> std::io::Result<()> {
+        let mut member = TcpStream::connect(("127.0.0.1", self.member_port)).await?;
+        let (mut request, mut response) = (vec![0; 1 << 16], vec![0; 1 << 16]);
+        loop {
+            let (bytes, to) = tokio::select! {
+                read = client.read(&mut request) => (&request[..read?], &mut member),
+                read = member.read(&mut response) => (&response[..read?], &mut client),
+            };
+            if *self.frozen.lock().expect("no panic") == Some(index) {
+                return std::future::pending().await;
+            }
+            let is_request = to.peer_addr()?.port() == self.member_port;
+            let has = |mark: &[u8]| bytes.windows(mark.len()).any(|window| window == mark);
+            let is_marked = is_request && (has(MARK.as_bytes()) || has(&MARKED_LEASE.1));
+            if is_marked {
+                self.marked.lock().expect("no panic").push(index);
+            }
+            to.write_all(bytes).await?;
+            match (is_marked && self.marked_requests() == 1).then_some(self.trap) {
+                Some(Trap::Freeze) => self.freeze(),
+                Some(Trap::Disconnect) => return Ok(()),
+                _ if bytes.is_empty() => return Ok(()),
+                _ => {}
+            }
+        }
+    }
+
+    fn marked_requests(&self) -> usize {
+        self.marked.lock().expect("no panic").len()
+    }
+
+    /// Freezes the proxy that forwarded the last marked request.
+    fn freeze(&self) {
+        let last = self.marked.lock().expect("no panic").last().copied();
+        *self.frozen.lock().expect("no panic") = last;
+    }
+}
+
+fn flag(addresses: &[String]) -> String {
+    format!("--endpoints={}", addresses.join(","))
+}
+
+fn storage(addresses: &[String]) -> EtcdStorage {
+    let options = EtcdOptions { deadline: PATIENCE, ..EtcdOptions::default() };
+    EtcdStorage::remote(addresses, options).expect("valid endpoints")
+}
+
+#[tokio::test]
+async fn a_read_of_ctl_moves_on_when_its_endpoint_fails_and_later_writes_skip_it() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let (member, _) = server(folder.path()).await;
+    member.put(MARK, "v").await;
+    for trap in [Trap::Disconnect, Trap::Freeze] {
+        let (proxies, addresses) = Proxies::start(&member, trap).await;
+        let at = flag(&addresses);
+        assert_eq!(ctl(&at, &format!("get {MARK} --print-value-only {LONG_TIMEOUT}")).await, "v\n");
+        assert_eq!(proxies.marked_requests(), 2);
+        ctl(&at, &format!("put other v {LONG_TIMEOUT}")).await;
+    }
+}
+
+#[tokio::test]
+async fn a_write_whose_outcome_is_unknown_is_sent_once() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let (member, _) = server(folder.path()).await;
+    let (proxies, addresses) = Proxies::start(&member, Trap::Disconnect).await;
+    let line = format!("ctl {} {LONG_TIMEOUT} put {MARK} v", flag(&addresses));
+    let (code, _, error) = run(&line.split(' ').collect::<Vec<_>>()).await;
+    assert!(code == 2 && error.contains("E-CTL-015"), "{code} {error}");
+    assert_eq!(proxies.marked_requests(), 1);
+
+    let (proxies, addresses) = Proxies::start(&member, Trap::Disconnect).await;
+    let error = storage(&addresses).create(MARK, "v".into(), None).await.expect_err("broken");
+    assert!(!error.may_retry(), "{error}");
+    assert_eq!(proxies.marked_requests(), 1);
+}
+
+#[tokio::test]
+async fn a_watch_of_ctl_leaves_a_silent_endpoint_and_misses_nothing() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let (member, _) = server(folder.path()).await;
+    let (proxies, addresses) = Proxies::start(&member, Trap::Nothing).await;
+    let line = format!("ctl {} {LONG_TIMEOUT} watch {MARK} --rev=1", flag(&addresses));
+    let words: Vec<_> = line.split(' ').collect();
+    let mut watch = command(engram(), &words).spawn().expect("it starts");
+    let mut events = BufReader::new(watch.stdout.take().expect("piped")).lines();
+    for value in ["before", "after"] {
+        member.put(MARK, value).await;
+        let event = tokio::time::timeout(PATIENCE, events.next_line()).await.expect("in time");
+        assert!(event.expect("text").expect("a line").ends_with(value));
+        proxies.freeze();
+    }
+    watch.start_kill().expect("it runs");
+    let notices = watch.wait_with_output().await.expect("it ends").stderr;
+    assert!(String::from_utf8_lossy(&notices).contains(SILENT), "{notices:?}");
+}
+
+#[tokio::test]
+async fn a_lease_is_renewed_at_another_endpoint_when_its_own_falls_silent() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let (member, _) = server(folder.path()).await;
+    let request = proto::etcdserverpb::LeaseGrantRequest { ttl: 600, id: MARKED_LEASE.0 };
+    member.lease().await.lease_grant(request).await.expect("granted");
+    let (proxies, addresses) = Proxies::start(&member, Trap::Freeze).await;
+    let line = format!("lease keep-alive --once {:x} {LONG_TIMEOUT}", request.id);
+    assert!(ctl(&flag(&addresses), &line).await.contains("keepalived"));
+    assert_eq!(proxies.marked_requests(), 2);
+}
+
+#[tokio::test]
+async fn the_api_server_moves_its_watch_and_its_calls_off_a_silent_endpoint() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let (member, _) = server(folder.path()).await;
+    let (proxies, addresses) = Proxies::start(&member, Trap::Nothing).await;
+    let (storage, prefix) = (storage(&addresses), format!("/{MARK}/"));
+    let from = WatchFrom { prefix: &prefix, revision: Revision(1) };
+    member.put(&format!("/registry{prefix}a"), "v").await;
+    let mut watch = storage.watch(from).await.expect("opened");
+    watch.next().await.expect("open").expect("the first event");
+    proxies.freeze();
+    let error = loop {
+        let batch = tokio::time::timeout(PATIENCE, watch.next()).await.expect("in time");
+        if let Err(error) = batch.expect("an error comes before the end") {
+            break error;
+        }
+    };
+    assert!(error.to_string().contains(SILENT), "{error}");
+    storage.create("/b", "v".into(), None).await.expect("written");
+    let mut watch = storage.watch(from).await.expect("opened at the other endpoint");
+    assert_eq!(watch.next().await.expect("open").expect("the event").changes.len(), 1);
+}
+
+#[tokio::test]
+async fn a_learner_is_skipped_and_members_are_changed_by_name() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let ((voter, at), port) = (server(folder.path()).await, free_ports());
+    // The name is also a valid id.
+    let peer_urls = format!("--peer-urls=http://127.0.0.1:{}", port + 1);
+    let added = ctl(&at, &format!("member add db {peer_urls} --learner {LONG_TIMEOUT}")).await;
+    let variables = added.lines().filter_map(|line| line.split_once('='));
+    let variables = variables.map(|(name, value)| (name.into(), value.trim_matches('"').into()));
+    let _learner = join(folder.path(), port, variables.collect()).await;
+    let addresses = [port, voter.port].map(|port| format!("127.0.0.1:{port}"));
+    let (_, _, error) =
+        run(&["ctl", &flag(&addresses[..1]), "--command-timeout=30s", "put", "k", "v"]).await;
+    assert!(error.contains("E-CTL-046"), "{error}");
+
+    storage(&addresses).create("/a", "v".into(), None).await.expect("written");
+    let both = flag(&addresses);
+    ctl(&both, &format!("put k v {LONG_TIMEOUT}")).await;
+    until(&both, "endpoint status", |out| out.lines().any(|line| line.ends_with(" db"))).await;
+    ctl(&both, &format!("member update db {peer_urls} {LONG_TIMEOUT}")).await;
+    let began = Instant::now();
+    while !run(&["ctl", &both, "member", "promote", "db"]).await.1.contains("promoted") {
+        // An attempt that timed out may have succeeded.
+        if run(&["ctl", &both, "member", "list"]).await.1.matches("voter").count() == 2 {
+            break;
+        }
+        assert!(began.elapsed() < PATIENCE, "db is not promoted");
+    }
+    until(&both, "move-leader db", |out| out.contains("Leadership transferred")).await;
+}

@@ -1,72 +1,121 @@
-//! Checks when certificates expire: those that the members present, and the client's own.
+//! Checks when certificates expire: those of the client and peer ports, and the client's own.
 //!
 //! Invariant: a certificate is inspected even if it would fail verification, because that is when
-//! the check matters.
+//! the check matters. Nothing is sent on such a connection.
 
-use std::sync::Arc;
+use std::collections::BTreeSet;
 
+use futures::future::join_all;
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 
 use super::super::global::Global;
 use super::super::observe::Sample;
+use super::examination::Examination;
 use super::finding::Finding;
 use crate::wire::{certificates, tls};
 
-const DAY_S: i64 = 86_400;
-
+const CHECK: &str = "certificates";
+const HOUR_S: i64 = 3600;
+const DAY_S: i64 = 24 * HOUR_S;
 /// A certificate that expires sooner than this needs an operator now.
-const URGENT_DAYS: i64 = 7;
+const URGENT_S: i64 = 7 * DAY_S;
 
-/// Looks at every TLS endpoint.
-pub(super) async fn check(global: &Global, samples: &[Sample], warn_days: u32) -> Finding {
-    let Ok(anyone) = (tls::Files { skip_verify: true, ..tls::Files::default() }).config() else {
-        return Finding::warning("certificates", "TLS cannot be set up here".to_owned());
-    };
-    let mut parts = Vec::new();
-    let mut seen = 0;
-    for sample in samples {
-        let Some(endpoint) = &sample.target.endpoint else { continue };
-        let Ok(address) = global.dialing.address(endpoint) else { continue };
-        if !address.tls() {
-            continue;
-        }
-        // With our own certificate where there is one: a server may ask for it.
-        let ours = global.dialing.tls.clone().filter(|_| sample.status.is_ok());
-        let shown = certificates(&address, ours.unwrap_or_else(|| Arc::clone(&anyone)));
-        match tokio::time::timeout(global.dialing.dial_timeout, shown).await {
-            Ok(Ok(chain)) => {
-                seen += 1;
-                parts.extend(chain.iter().map(|one| judge(&sample.name(), one, warn_days)));
-            }
-            Ok(Err(error)) => parts.push(unseen(sample, &error.to_string())),
-            Err(_) => parts.push(unseen(sample, "no handshake in time")),
-        }
+/// A certificate that is in use.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct SeenCertificate {
+    /// Such as "the peer certificate of m1".
+    pub(super) description: String,
+    /// *Units*: seconds since 1970. `None` if the certificate could not be fetched or read.
+    pub(super) expires_s: Option<i64>,
+}
+
+/// Fetches the certificates of all TLS ports, and reads the files of `--cert` and `--cacert`.
+pub(super) async fn fetch(global: &Global, samples: &[Sample]) -> Vec<SeenCertificate> {
+    let ports = samples.iter().flat_map(|sample| {
+        let peers = sample.target.member.iter().flat_map(|member| &member.peer_urls);
+        let clients = sample.target.endpoint.iter().map(|url| ("server", url));
+        let urls = clients.chain(peers.map(|url| ("peer", url)));
+        urls.map(move |(port, url)| (format!("the {port} certificate of {}", sample.name()), url))
+    });
+    let fetched = join_all(ports.map(async |(description, url)| {
+        let address = global.dialing.address(url).ok().filter(|address| address.tls())?;
+        let handshake = async {
+            let files = tls::Files { skip_verify: true, ..global.tls_files.clone() };
+            let chain = certificates(&address, files.config().ok()?).await.ok()?;
+            chain.iter().filter_map(|der| expiry_s(der)).min()
+        };
+        let expires_s = tokio::time::timeout(global.dialing.dial_timeout, handshake).await;
+        Some(SeenCertificate { description, expires_s: expires_s.ok().flatten() })
+    }));
+    let mut seen: Vec<_> = fetched.await.into_iter().flatten().collect();
+    let files = &global.tls_files;
+    for (flag, path) in [("--cert", &files.cert), ("--cacert", &files.cacert)] {
+        let Some(path) = path else { continue };
+        let all = tls::certificates(path).unwrap_or_default();
+        let ends = all.iter().filter_map(|der| expiry_s(der));
+        // A chain needs all its certificates; a file of CAs may keep old ones.
+        let expires_s = if flag == "--cert" { ends.min() } else { ends.max() };
+        seen.push(SeenCertificate { description: format!("the certificate of {flag}"), expires_s });
     }
-    let well = if seen == 0 {
-        "no member is asked over TLS".to_owned()
-    } else {
-        format!("those of {seen} members end in more than {warn_days} days")
-    };
-    Finding::worst("certificates", parts, well)
+    seen
 }
 
-fn unseen(sample: &Sample, why: &str) -> Finding {
-    Finding::warning("certificates", format!("{} could not be seen: {why}", sample.name()))
+/// Returns the certificates that a member reports, which include its CAs.
+pub(super) fn from_metrics(sample: &Sample) -> Vec<SeenCertificate> {
+    let name = "engram_certificate_expiration_timestamp_seconds";
+    let all = sample.metrics.iter().flat_map(|metrics| metrics.series(name));
+    all.filter_map(|series| {
+        let kind = match (series.label("listener")?, series.label("usage")?) {
+            (listener, "ca") => format!("{listener} CA"),
+            ("client", _) => "server certificate".to_owned(),
+            (listener, _) => format!("{listener} certificate"),
+        };
+        let description = format!("the {kind} of {}", sample.name());
+        let expires = std::time::Duration::try_from_secs_f64(series.value).ok()?;
+        Some(SeenCertificate { description, expires_s: i64::try_from(expires.as_secs()).ok() })
+    })
+    .collect()
 }
 
-fn judge(name: &str, der: &[u8], warn_days: u32) -> Finding {
-    let Ok((_, certificate)) = X509Certificate::from_der(der) else {
-        return Finding::warning("certificates", format!("{name} shows one that cannot be read"));
+fn expiry_s(der: &[u8]) -> Option<i64> {
+    Some(X509Certificate::from_der(der).ok()?.1.validity().not_after.timestamp())
+}
+
+/// Returns whether a certificate has expired.
+pub(super) fn any_expired(seen: &Examination, now_s: i64) -> bool {
+    seen.certificates.iter().any(|one| one.expires_s.is_some_and(|end_s| end_s < now_s))
+}
+
+/// Judges all certificates.
+pub(super) fn check(seen: &Examination, now_s: i64, warn_days: u32) -> Finding {
+    if seen.certificates.is_empty() && seen.responding().next().is_some() {
+        return Finding::well(CHECK, "no member uses TLS".to_owned());
+    }
+    let is_known = |description: &str| {
+        seen.certificates.iter().any(|it| it.description == description && it.expires_s.is_some())
     };
-    let end_s = certificate.validity().not_after.timestamp();
-    let left = (end_s - jiff::Timestamp::now().as_second()).div_euclid(DAY_S);
-    let subject = certificate.subject();
+    let distinct: BTreeSet<_> = seen.certificates.iter().collect();
+    let parts = distinct.into_iter().filter_map(|SeenCertificate { description, expires_s }| {
+        let Some(expires_s) = expires_s else {
+            let unseen = Finding::skipped(CHECK, format!("{description} could not be fetched"));
+            return (!is_known(description)).then_some(unseen);
+        };
+        Some(judge(description, expires_s.saturating_sub(now_s), warn_days))
+    });
+    Finding::worst(CHECK, parts.collect(), format!("none expires within {warn_days} days"))
+}
+
+fn judge(description: &str, left_s: i64, warn_days: u32) -> Finding {
     let next = "issue a new certificate; members read their files again without a restart";
-    let evidence = format!("{name}: {subject} ends in {left} days");
-    match left {
-        ..0 => Finding::bad("certificates", format!("{name}: {subject} has expired")).next(next),
-        0..URGENT_DAYS => Finding::bad("certificates", evidence).next(next),
-        _ if left < i64::from(warn_days) => Finding::warning("certificates", evidence).next(next),
-        _ => Finding::well("certificates", evidence),
+    let evidence = match left_s {
+        ..0 => format!("{description} has expired"),
+        0..HOUR_S => format!("{description} expires in {} minutes", left_s / 60),
+        _ if left_s < 2 * DAY_S => format!("{description} expires in {} hours", left_s / HOUR_S),
+        _ => format!("{description} expires in {} days", left_s / DAY_S),
+    };
+    match left_s {
+        ..URGENT_S => Finding::bad(CHECK, evidence).next(next),
+        _ if left_s < i64::from(warn_days) * DAY_S => Finding::warning(CHECK, evidence).next(next),
+        _ => Finding::well(CHECK, evidence),
     }
 }

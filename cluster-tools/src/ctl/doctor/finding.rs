@@ -5,6 +5,8 @@ use super::super::show::{Doc, MapBuilder};
 /// How bad it is; the order is that of badness.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum DoctorVerdict {
+    /// The check could not be made, which by itself is no fault of the cluster.
+    Skipped,
     Well,
     Warning,
     Bad,
@@ -13,6 +15,7 @@ pub(super) enum DoctorVerdict {
 impl DoctorVerdict {
     pub(super) fn word(self) -> &'static str {
         match self {
+            Self::Skipped => "skipped",
             Self::Well => "ok",
             Self::Warning => "warning",
             Self::Bad => "bad",
@@ -22,7 +25,7 @@ impl DoctorVerdict {
     /// The exit code of a doctor whose worst finding this is.
     pub(super) fn exit_code(self) -> u8 {
         match self {
-            Self::Well => 0,
+            Self::Skipped | Self::Well => 0,
             Self::Warning => 1,
             Self::Bad => 2,
         }
@@ -43,6 +46,15 @@ impl Finding {
         Self { check, verdict: DoctorVerdict::Well, evidence, next: None }
     }
 
+    pub(super) fn skipped(check: &'static str, evidence: String) -> Self {
+        Self { verdict: DoctorVerdict::Skipped, ..Self::well(check, evidence) }
+    }
+
+    /// The finding of a check that reached no member.
+    pub(super) fn unchecked(check: &'static str) -> Self {
+        Self::skipped(check, "no member could be checked".to_owned())
+    }
+
     pub(super) fn warning(check: &'static str, evidence: String) -> Self {
         Self { verdict: DoctorVerdict::Warning, ..Self::well(check, evidence) }
     }
@@ -57,17 +69,22 @@ impl Finding {
         self
     }
 
-    /// Of several members: the worst, with what is said of each that is not well.
+    pub(super) fn needs_attention(&self) -> bool {
+        self.verdict > DoctorVerdict::Well
+    }
+
+    /// Merges the findings for several members: the worst verdict, with the evidence of each part
+    /// that is not well. The result is well only if at least one part is; `well` is its evidence.
     pub(super) fn worst(check: &'static str, parts: Vec<Finding>, well: String) -> Self {
-        let verdict = parts.iter().map(|part| part.verdict).max().unwrap_or(DoctorVerdict::Well);
-        let bad: Vec<_> = parts.iter().filter(|part| part.verdict != DoctorVerdict::Well).collect();
-        if bad.is_empty() {
-            return Self::well(check, well);
-        }
-        let evidence: Vec<_> = bad.iter().map(|part| part.evidence.as_str()).collect();
-        let next =
-            bad.iter().filter(|part| part.verdict == verdict).find_map(|part| part.next.clone());
-        Self { check, verdict, evidence: evidence.join("; "), next }
+        let Some(verdict) = parts.iter().map(|part| part.verdict).max() else {
+            return Self::unchecked(check);
+        };
+        let others = parts.iter().filter(|part| part.verdict != DoctorVerdict::Well);
+        let summary = (verdict == DoctorVerdict::Well).then_some(well);
+        let evidence = summary.into_iter().chain(others.map(|part| part.evidence.clone()));
+        let evidence = evidence.collect::<Vec<_>>().join("; ");
+        let mut worst = parts.into_iter().filter(|part| part.verdict == verdict);
+        Self { check, verdict, evidence, next: worst.find_map(|part| part.next) }
     }
 
     pub(super) fn document(&self) -> Doc {

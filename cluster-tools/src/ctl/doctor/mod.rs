@@ -1,24 +1,28 @@
 //! `doctor`: looks for trouble and says for each finding the verdict, the evidence and the next
 //! command.
 //!
-//! Invariants: it only reads; what could not be looked at is a finding of its own, never silence.
+//! Invariants: it only reads; a check that reached no member is skipped, never ok; each verdict is
+//! a function of the examination, so that each has a test.
 //!
 //! Must not know: how to repair anything.
 
 mod certificates;
-mod checks;
+mod examination;
 mod finding;
+mod membership;
+mod replication;
+mod storage;
+#[cfg(test)]
+mod tests;
 
 use std::time::Duration;
 
 use clap::Args;
-use futures::future::join_all;
 
 use super::global::Global;
-use super::observe::{self, Sample};
-use super::show::{Doc, MapBuilder};
-use super::{endpoint, show};
+use super::show::{self, Doc, MapBuilder};
 use crate::ToolError;
+use examination::Examination;
 use finding::{DoctorVerdict, Finding};
 
 /// Options of `doctor`.
@@ -27,7 +31,7 @@ pub(crate) struct Doctor {
     /// Certificates that end within so many days are a warning.
     #[arg(long, default_value_t = 30)]
     certificate_days: u32,
-    /// Show only what is not well.
+    /// Show only warnings and faults.
     #[arg(long, short)]
     quiet: bool,
 }
@@ -36,12 +40,11 @@ pub(crate) async fn run(global: &Global, doctor: Doctor) -> Result<(), ToolError
     let mut brisk = global.clone();
     brisk.command_timeout = global.command_timeout.min(Duration::from_secs(3));
     brisk.dialing.request_timeout = Some(brisk.command_timeout);
-    let findings = examine(&brisk, &doctor).await;
-    let worst = findings.iter().map(|finding| finding.verdict).max().unwrap_or(DoctorVerdict::Well);
-    let shown: Vec<_> = findings
-        .iter()
-        .filter(|found| !doctor.quiet || found.verdict != DoctorVerdict::Well)
-        .collect();
+    let seen = Examination::of(&brisk).await;
+    let findings = judge(&seen, jiff::Timestamp::now().as_second(), doctor.certificate_days);
+    let worst = findings.iter().map(|finding| finding.verdict).fold(DoctorVerdict::Well, Ord::max);
+    let shown: Vec<_> =
+        findings.iter().filter(|found| !doctor.quiet || found.needs_attention()).collect();
     global.output.show(
         || {
             MapBuilder::new()
@@ -65,77 +68,37 @@ fn summary(findings: &[Finding], worst: DoctorVerdict) -> String {
     let count = |verdict| findings.iter().filter(|found| found.verdict == verdict).count();
     let (warnings, bad) = (count(DoctorVerdict::Warning), count(DoctorVerdict::Bad));
     let all = findings.len();
+    let skipped = match count(DoctorVerdict::Skipped) {
+        0 => String::new(),
+        skipped => format!(", {skipped} skipped"),
+    };
     match worst {
-        DoctorVerdict::Well => format!("{all} checks: all is well"),
-        _ => format!("{all} checks: {bad} need you now, {warnings} warnings"),
+        DoctorVerdict::Well => format!("{all} checks: all is well{skipped}"),
+        _ => format!("{all} checks: {bad} need you now, {warnings} warnings{skipped}"),
     }
 }
 
-/// All findings, in the order in which an operator asks.
-async fn examine(global: &Global, doctor: &Doctor) -> Vec<Finding> {
-    let (targets, unlisted) = observe::targets(global).await;
-    let samples = observe::look(global, &targets).await;
-    let mut findings = Vec::new();
-    if let Some(why) = unlisted {
-        findings.push(
-            Finding::bad("members", format!("the member list cannot be read: {why}"))
-                .next("engram ctl endpoint health"),
-        );
-    }
-    findings.extend(checks::all(&samples));
-    findings.push(alarms(global).await);
-    findings.push(hashes(global, &samples).await);
-    findings.push(certificates::check(global, &samples, doctor.certificate_days).await);
-    findings
-}
-
-async fn alarms(global: &Global) -> Finding {
-    let raised = match observe::alarms(global).await {
-        Ok(raised) => raised,
-        Err(error) => return Finding::warning("alarms", format!("could not be asked: {error}")),
-    };
-    if raised.is_empty() {
-        return Finding::well("alarms", "none is raised".to_owned());
-    }
-    let names = raised
-        .iter()
-        .map(|alarm| format!("{} of {:x}", endpoint::alarm_name(alarm.alarm), alarm.member_id));
-    let names = names.collect::<Vec<_>>().join(", ");
-    let is_corrupt = raised.iter().any(|alarm| endpoint::alarm_name(alarm.alarm) == "CORRUPT");
-    let next = if is_corrupt {
-        "engram ctl endpoint hashkv --cluster, then `member replace` the one that differs"
-    } else {
-        "engram ctl compaction REVISION, engram ctl defrag --cluster, engram ctl alarm disarm"
-    };
-    Finding::bad("alarms", names).next(next)
-}
-
-/// Equal histories up to one revision have equal hashes.
-async fn hashes(global: &Global, samples: &[Sample]) -> Finding {
-    let well: Vec<_> = samples.iter().filter(|sample| sample.is_well()).collect();
-    let endpoints: Vec<_> =
-        well.iter().filter_map(|sample| sample.target.endpoint.clone()).collect();
-    let revisions = well.iter().filter_map(|sample| {
-        let status = sample.status.as_ref().ok()?;
-        status.header.as_ref().map(|header| header.revision)
-    });
-    let Some(revision) = revisions.min().filter(|_| endpoints.len() > 1) else {
-        return Finding::well("hashes", "fewer than two members to compare".to_owned());
-    };
-    let asked =
-        join_all(endpoints.iter().map(|url| endpoint::hash_of(global, url, revision))).await;
-    let mut found = Vec::new();
-    for (sample, answer) in well.iter().zip(asked) {
-        match answer {
-            Ok(answer) => found.push((sample.name(), answer.compact_revision, answer.hash)),
-            Err(error) => {
-                let text = format!("{} could not be asked: {error}", sample.name());
-                return Finding::warning("hashes", text)
-                    .next("engram ctl endpoint hashkv --cluster");
-            }
-        }
-    }
-    checks::hashes(revision, &found)
+/// Returns all findings, in the order in which an operator asks.
+fn judge(seen: &Examination, now_s: i64, certificate_days: u32) -> Vec<Finding> {
+    vec![
+        membership::members(seen),
+        membership::quorum(seen, now_s),
+        membership::leader(seen),
+        membership::learners(seen),
+        replication::reads(seen),
+        replication::links(seen),
+        replication::lag(seen),
+        storage::faults(seen),
+        storage::syncs(seen),
+        storage::space(seen),
+        replication::clocks(seen),
+        storage::quota(seen),
+        storage::fragments(seen),
+        membership::versions(seen),
+        storage::alarms(seen),
+        storage::hashes(seen),
+        certificates::check(seen, now_s, certificate_days),
+    ]
 }
 
 impl Finding {

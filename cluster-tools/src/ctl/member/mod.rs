@@ -2,7 +2,9 @@
 //!
 //! Must not know: how the members agree.
 
+pub(crate) mod names;
 mod replace;
+mod start_command;
 
 pub(crate) use replace::quorum;
 
@@ -12,7 +14,6 @@ use services::etcdserverpb::cluster_client::ClusterClient;
 
 use super::global::Global;
 use super::kv::Consistency;
-use super::range::parse_member_id;
 use super::show::table::or_dash;
 use super::show::{self, Table};
 use crate::ToolError;
@@ -35,7 +36,8 @@ pub(crate) enum MemberVerb {
     /// Adds a learner, says how to start it, waits until it is in sync, promotes it and removes
     /// the old one. Each step is checked first and refused where it could lose the quorum. When it
     /// is interrupted, the same command goes on where it stopped; --rollback takes the learner
-    /// away again.
+    /// away again. A member that is down may be replaced at its own peer URLs: it is then removed
+    /// first.
     Replace(replace::Replace),
 }
 
@@ -60,12 +62,11 @@ pub(crate) struct Add {
     learner: bool,
 }
 
-/// A member by its id.
+/// A member by its id or name.
 #[derive(Debug, Args)]
 pub(crate) struct OfMember {
-    /// The member's id, in hexadecimal.
-    #[arg(value_parser = parse_member_id)]
-    id: u64,
+    /// The member's name, or its id in hexadecimal.
+    member: String,
 }
 
 /// Options of `member update`.
@@ -82,7 +83,8 @@ pub(crate) async fn run(global: &Global, verb: MemberVerb) -> Result<(), ToolErr
     if let MemberVerb::Replace(replace) = verb {
         return replace::run(global, replace).await;
     }
-    let mut client = ClusterClient::new(global.channel().await?);
+    let wire = global.channel().await?;
+    let mut client = ClusterClient::new(wire.clone());
     let output = &global.output;
     let said = |verb: &str, id: u64, header: Option<&pb::ResponseHeader>, word: &str| {
         let cluster = header.map_or(0, |header| header.cluster_id);
@@ -107,18 +109,21 @@ pub(crate) async fn run(global: &Global, verb: MemberVerb) -> Result<(), ToolErr
             )
         }
         MemberVerb::Add(add) => self::add(global, &mut client, add).await,
-        MemberVerb::Remove(OfMember { id }) => {
+        MemberVerb::Remove(OfMember { member }) => {
+            let id = names::resolve(&wire, &member).await?;
             let answer = client.member_remove(pb::MemberRemoveRequest { id }).await?.into_inner();
             let header = answer.header.as_ref();
             output.say(&answer, || said("removed", id, header, "from"))
         }
-        MemberVerb::Update(Update { member: OfMember { id }, peer_urls }) => {
+        MemberVerb::Update(Update { member: OfMember { member }, peer_urls }) => {
+            let id = names::resolve(&wire, &member).await?;
             let request = pb::MemberUpdateRequest { id, peer_urls };
             let answer = client.member_update(request).await?.into_inner();
             let header = answer.header.as_ref();
             output.say(&answer, || said("updated", id, header, "in"))
         }
-        MemberVerb::Promote(OfMember { id }) => {
+        MemberVerb::Promote(OfMember { member }) => {
+            let id = names::resolve(&wire, &member).await?;
             let request = pb::MemberPromoteRequest { id };
             let answer = client.member_promote(request).await?.into_inner();
             let header = answer.header.as_ref();

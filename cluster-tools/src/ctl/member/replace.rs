@@ -3,7 +3,8 @@
 //!
 //! Order: add a learner, wait, promote it, move leadership off the old member, remove that. If the
 //! server refuses to add a member while another is dead, as etcd does, the dead member is removed
-//! first: this only requires as many healthy members as before.
+//! first: this only requires as many healthy members as before. So is a dead member whose peer URL
+//! the new one takes.
 //!
 //! Invariants: the healthy voters are counted before each step, and a step that could leave fewer
 //! than a majority is refused; all progress is kept in the member list itself, so the same command
@@ -23,7 +24,9 @@ use super::super::global::Global;
 use super::super::observe;
 use super::super::show::figures::parse_duration;
 use super::super::show::{answers, notice};
-use super::{initial_cluster, table};
+use super::names::find;
+use super::start_command::StartCommand;
+use super::table;
 use crate::ToolError;
 use crate::catalogue::Id;
 
@@ -41,7 +44,8 @@ pub(crate) struct Replace {
     /// The new member's peer URLs, separated by commas.
     #[arg(long, required = true, value_delimiter = ',')]
     peer_urls: Vec<String>,
-    /// The new member's client URLs, for the command printed [default: its peer host, port 2379].
+    /// The new member's client URLs, for the command printed [default: the old member's if the
+    /// peer URLs stay, else its peer host with port 2379].
     #[arg(long, value_delimiter = ',')]
     client_urls: Vec<String>,
     /// How long to wait for the new member to be in sync.
@@ -101,6 +105,8 @@ struct Drill<'a> {
     global: Global,
     replace: &'a Replace,
     deadline: Instant,
+    /// The new member's client URLs; empty if they are not known.
+    client_urls: Vec<String>,
 }
 
 pub(super) async fn run(global: &Global, replace: Replace) -> Result<(), ToolError> {
@@ -108,10 +114,18 @@ pub(super) async fn run(global: &Global, replace: Replace) -> Result<(), ToolErr
         global: global.clone(),
         replace: &replace,
         deadline: Instant::now() + replace.timeout,
+        client_urls: replace.client_urls.clone(),
     };
     let members = drill.members().await?;
-    let old = find(&members, &replace.old)?;
-    let new = members.iter().find(|member| same_urls(&member.peer_urls, &replace.peer_urls));
+    let mut old = find(&members, &replace.old)?;
+    let mut new = members.iter().find(|member| same_urls(&member.peer_urls, &replace.peer_urls));
+    if let Some(holder) = old.filter(|old| new.is_some_and(|new| new.id == old.id)) {
+        // An interrupted run may have added it, under the old member's name and address.
+        let is_new = holder.is_learner
+            && holder.name == replace.name
+            && (replace.rollback || drill.responds(holder).await);
+        if is_new { old = None } else { new = None }
+    }
     if replace.rollback {
         return drill.roll_back(new).await;
     }
@@ -121,9 +135,11 @@ pub(super) async fn run(global: &Global, replace: Replace) -> Result<(), ToolErr
         drill.bring_in(&new).await?;
         return drill.finish().await;
     };
-    if new.is_some_and(|new| new.id == old.id) {
-        let text = "the new member has the old one's peer URLs: give it other ones";
-        return Err(ToolError::Usage(text.to_owned()));
+    if drill.takes_address_of(old) && drill.responds(old).await {
+        let old = &replace.old;
+        let text =
+            format!("{old} is still running at these peer URLs: stop it, or give other ones");
+        return Err(ToolError::Usage(text));
     }
     let old = old.clone();
     let (new, old_is_gone) = match new {
@@ -148,21 +164,6 @@ fn nobody(replace: &Replace) -> ToolError {
         peer_urls.join(",")
     );
     ToolError::of(Id::MemberNotFound, text)
-}
-
-fn find<'a>(members: &'a [pb::Member], wanted: &str) -> Result<Option<&'a pb::Member>, ToolError> {
-    let by_id = u64::from_str_radix(wanted, 16).ok();
-    let by_id = members.iter().find(|member| Some(member.id) == by_id);
-    let named: Vec<_> = members.iter().filter(|member| member.name == wanted).collect();
-    match (by_id, named.as_slice()) {
-        (Some(member), _) => Ok(Some(member)),
-        (None, []) => Ok(None),
-        (None, [member]) => Ok(Some(member)),
-        (None, many) => {
-            let text = format!("{} members are named {wanted:?}: give the id", many.len());
-            Err(ToolError::Usage(text))
-        }
-    }
 }
 
 fn same_urls(one: &[String], other: &[String]) -> bool {
@@ -209,6 +210,32 @@ impl Drill<'_> {
         (Margin { voters: voters.len(), healthy: well.len() }, well)
     }
 
+    /// Returns whether the member responds at one of its client URLs.
+    async fn responds(&self, member: &pb::Member) -> bool {
+        let urls = member.client_urls.iter();
+        let statuses = join_all(urls.map(|url| status_of(&self.global, url))).await;
+        let mut headers = statuses.into_iter().flatten().filter_map(|status| status.header);
+        headers.any(|header| header.member_id == member.id)
+    }
+
+    /// Returns whether the new member gets one of the old member's peer URLs.
+    fn takes_address_of(&self, old: &pb::Member) -> bool {
+        self.replace.peer_urls.iter().any(|url| is_of(url, &old.peer_urls))
+    }
+
+    /// Removes the old member if the new one takes its address, and returns whether it did.
+    async fn vacate_address(&mut self, old: &pb::Member) -> Result<bool, ToolError> {
+        if !self.takes_address_of(old) {
+            return Ok(false);
+        }
+        notice("the old member is down and the new one takes its address, so it is removed first");
+        self.remove(old, 0).await?;
+        if self.client_urls.is_empty() {
+            self.client_urls.clone_from(&old.client_urls);
+        }
+        Ok(true)
+    }
+
     /// Adds the learner; says too whether the old member had to go before.
     async fn add(
         &mut self,
@@ -226,7 +253,7 @@ impl Drill<'_> {
             "{healthy} of {voters} voting members answer and know a leader, quorum {}",
             quorum(voters)
         ));
-        let mut old_is_gone = false;
+        let mut old_is_gone = self.vacate_address(old).await?;
         loop {
             let request = pb::MemberAddRequest {
                 peer_urls: self.replace.peer_urls.clone(),
@@ -267,18 +294,15 @@ impl Drill<'_> {
         if members.iter().any(|member| member.id == id && !member.name.is_empty()) {
             return Ok(());
         }
-        let Replace { name, peer_urls, client_urls, .. } = self.replace;
-        let peers = peer_urls.join(",");
-        let clients =
-            if client_urls.is_empty() { client_url_of(peer_urls) } else { client_urls.join(",") };
-        notice(format!(
-            "start it on its host (or `etcd` with the same flags):\n\n  engram server --name {name} \
-             --data-dir {name}.engram \\\n    --listen-peer-urls {peers} \
-             --initial-advertise-peer-urls {peers} \\\n    --listen-client-urls {clients} \
-             --advertise-client-urls {clients} \\\n    --initial-cluster-state existing \\\n    \
-             --initial-cluster {}\n",
-            initial_cluster(&members, id, name)
-        ));
+        let command = StartCommand {
+            name: &self.replace.name,
+            peer_urls: &self.replace.peer_urls,
+            client_urls: &self.client_urls,
+            members: &members,
+            id,
+            has_client_certificate: self.global.tls_files.cert.is_some(),
+        };
+        notice(command.text());
         Ok(())
     }
 
@@ -426,17 +450,9 @@ fn is_of(endpoint: &str, urls: &[String]) -> bool {
     urls.iter().any(|url| bare(url) == bare(endpoint))
 }
 
-/// The client port of etcd at the host of the first peer URL.
-fn client_url_of(peer_urls: &[String]) -> String {
-    let first = peer_urls.first().map(String::as_str).unwrap_or_default();
-    let authority = first.rsplit_once(':').map_or(first, |(host, _)| host);
-    format!("{authority}:2379")
-}
-
 #[cfg(test)]
 mod tests {
-    use super::{Margin, client_url_of, find, is_of, quorum, same_urls};
-    use proto::etcdserverpb::Member;
+    use super::{Margin, is_of, quorum, same_urls};
 
     #[test]
     fn a_step_that_could_lose_the_quorum_is_refused() {
@@ -455,22 +471,11 @@ mod tests {
     }
 
     #[test]
-    fn the_old_member_is_found_by_id_or_name() {
-        let member = |id, name: &str| Member { id, name: name.into(), ..Default::default() };
-        let members = [member(0xa1, "one"), member(0xb2, "two"), member(0xc3, "two")];
-        assert_eq!(find(&members, "a1").expect("found").map(|found| found.id), Some(0xa1));
-        assert_eq!(find(&members, "one").expect("found").map(|found| found.id), Some(0xa1));
-        assert!(find(&members, "two").is_err(), "two of that name");
-        assert!(find(&members, "three").expect("none").is_none());
-    }
-
-    #[test]
     fn urls_are_compared_as_what_they_mean() {
         assert!(same_urls(
             &["http://a:1/".into(), "http://b:1".into()],
             &["http://b:1".into(), "http://a:1".into()]
         ));
         assert!(is_of("127.0.0.1:2379", &["http://127.0.0.1:2379".into()]));
-        assert_eq!(client_url_of(&["https://10.0.0.4:2380".into()]), "https://10.0.0.4:2379");
     }
 }

@@ -7,34 +7,61 @@ use std::collections::BTreeMap;
 /// All series of a scrape by name.
 #[derive(Debug, Default)]
 pub(crate) struct ScrapedMetrics {
-    series: BTreeMap<String, Vec<(Option<f64>, f64)>>,
+    series: BTreeMap<String, Vec<Series>>,
+}
+
+/// One value of a metric.
+#[derive(Debug)]
+pub(crate) struct Series {
+    /// The text between the braces.
+    labels: String,
+    pub(crate) value: f64,
+}
+
+impl Series {
+    /// Returns the value of a label, which must not contain a comma.
+    pub(crate) fn label(&self, name: &str) -> Option<&str> {
+        let mut pairs = self.labels.split(',').filter_map(|pair| pair.trim().split_once('='));
+        pairs.find(|(key, _)| *key == name).map(|(_, value)| value.trim_matches('"'))
+    }
 }
 
 impl ScrapedMetrics {
-    /// Reads a scrape; of labels only `le` is kept.
+    /// Reads a scrape.
     pub(crate) fn parse(text: &str) -> Self {
         let mut metrics = Self::default();
         for line in text.lines().filter(|line| !line.starts_with('#')) {
-            let Some((name, bound, value)) = sample(line) else { continue };
-            metrics.series.entry(name.to_owned()).or_default().push((bound, value));
+            let Some((name, series)) = sample(line) else { continue };
+            metrics.series.entry(name.to_owned()).or_default().push(series);
         }
         metrics
     }
 
+    /// Returns all series of a metric.
+    pub(crate) fn series(&self, name: &str) -> &[Series] {
+        self.series.get(name).map_or(&[], Vec::as_slice)
+    }
+
+    /// Returns the value of the series that has this label.
+    pub(crate) fn labelled(&self, name: &str, label: &str, value: &str) -> Option<f64> {
+        let found = self.series(name).iter().find(|series| series.label(label) == Some(value));
+        found.map(|series| series.value)
+    }
+
     /// The sum over all labels; `None` when there is no such series.
     pub(crate) fn sum(&self, name: &str) -> Option<f64> {
-        self.series.get(name).map(|all| all.iter().map(|(_, value)| value).sum())
+        self.series.get(name).map(|all| all.iter().map(|series| series.value).sum())
     }
 
     /// The bound below which this share of a histogram's observations lies; `None` without any.
     pub(crate) fn quantile(&self, name: &str, share: f64) -> Option<f64> {
         let buckets = self.series.get(&format!("{name}_bucket"))?;
         let mut counts: Vec<(f64, f64)> = Vec::new();
-        for (bound, count) in buckets {
-            let bound = (*bound)?;
+        for bucket in buckets {
+            let (bound, count) = (bucket.label("le")?.parse::<f64>().ok()?, bucket.value);
             match counts.iter_mut().find(|(other, _)| *other == bound) {
                 Some((_, sum)) => *sum += count,
-                None => counts.push((bound, *count)),
+                None => counts.push((bound, count)),
             }
         }
         counts.sort_by(|one, other| one.0.total_cmp(&other.0));
@@ -44,7 +71,7 @@ impl ScrapedMetrics {
 }
 
 /// `name{labels} value [time]`.
-fn sample(line: &str) -> Option<(&str, Option<f64>, f64)> {
+fn sample(line: &str) -> Option<(&str, Series)> {
     let (name, labels, rest) = match line.find('{') {
         Some(open) => {
             let close = line.rfind('}').filter(|close| *close > open)?;
@@ -56,12 +83,7 @@ fn sample(line: &str) -> Option<(&str, Option<f64>, f64)> {
         }
     };
     let value = rest.split_whitespace().next()?.parse().ok()?;
-    let bound = labels.split(',').find_map(|label| label.trim().strip_prefix("le=\""));
-    let bound = bound.and_then(|text| match text.trim_end_matches('"') {
-        "+Inf" => Some(f64::INFINITY),
-        number => number.parse().ok(),
-    });
-    Some((name, bound, value))
+    Some((name, Series { labels: labels.to_owned(), value }))
 }
 
 #[cfg(test)]

@@ -14,7 +14,7 @@ use proto::etcdserverpb as pb;
 use services::etcdserverpb::cluster_client::ClusterClient;
 use services::etcdserverpb::maintenance_client::MaintenanceClient;
 
-pub(crate) use metrics::ScrapedMetrics;
+pub(crate) use metrics::{ScrapedMetrics, Series};
 
 use super::global::Global;
 use crate::ToolError;
@@ -63,16 +63,17 @@ pub(crate) async fn targets(global: &Global) -> (Vec<ObservedTarget>, Option<Str
     }
 }
 
-/// What a majority knows, else what the member asked knows.
+/// Returns the members as a majority knows them, or else as one member does.
 pub(crate) async fn list(global: &Global) -> Result<Vec<pb::Member>, ToolError> {
-    let mut client = ClusterClient::new(global.channel().await?);
-    match client.member_list(pb::MemberListRequest { linearizable: true }).await {
-        Ok(answer) => Ok(answer.into_inner().members),
-        Err(_) => {
-            let request = pb::MemberListRequest { linearizable: false };
-            Ok(client.member_list(request).await?.into_inner().members)
-        }
+    let wire = global.channel().await?;
+    let mut client = ClusterClient::new(wire.clone());
+    if !wire.lacks_leader().await
+        && let Ok(answer) = client.member_list(pb::MemberListRequest { linearizable: true }).await
+    {
+        return Ok(answer.into_inner().members);
     }
+    let request = pb::MemberListRequest { linearizable: false };
+    Ok(client.member_list(request).await?.into_inner().members)
 }
 
 /// Looks at all of them at once.
@@ -80,7 +81,8 @@ pub(crate) async fn look(global: &Global, targets: &[ObservedTarget]) -> Vec<Sam
     join_all(targets.iter().map(|target| sample(global, target))).await
 }
 
-async fn sample(global: &Global, target: &ObservedTarget) -> Sample {
+/// Looks at one member.
+pub(crate) async fn sample(global: &Global, target: &ObservedTarget) -> Sample {
     let at = Instant::now();
     let Some(endpoint) = &target.endpoint else {
         return Sample {
@@ -92,13 +94,14 @@ async fn sample(global: &Global, target: &ObservedTarget) -> Sample {
             clock_ahead_s: None,
         };
     };
-    let (status, page) = futures::join!(
-        timed_status(global, endpoint),
-        wire::get(&global.dialing, endpoint, "/metrics", global.command_timeout)
-    );
-    let (status, took) = status;
-    let page = page.ok();
-    let clock_ahead_s = page.as_ref().and_then(|page| page.date.as_deref()).and_then(clock_ahead_s);
+    let scrape = async {
+        let page = wire::get(&global.dialing, endpoint, "/metrics", global.command_timeout).await;
+        let page = page.ok();
+        let ahead = page.as_ref().and_then(|page| page.date.as_deref()).and_then(clock_ahead_s);
+        (page, ahead)
+    };
+    let ((status, took), (page, clock_ahead_s)) =
+        futures::join!(timed_status(global, endpoint), scrape);
     Sample {
         target: target.clone(),
         at,
@@ -140,6 +143,27 @@ impl Sample {
         }
     }
 
+    /// The member's id, from the member list or else from its own status.
+    pub(crate) fn id(&self) -> Option<u64> {
+        let reported = || Some(self.status.as_ref().ok()?.header?.member_id);
+        self.target.member.as_ref().map(|member| member.id).or_else(reported)
+    }
+
+    /// *Units*: bytes. The size that the member compares with its quota.
+    ///
+    /// etcd and Engram 0.2.0 count the whole database. Members that watch their free disk space
+    /// count only the part in use.
+    pub(crate) fn quota_used(&self) -> u64 {
+        let Ok(status) = &self.status else { return 0 };
+        let counts_use = self.metric("engram_disk_available_bytes").is_some();
+        u64::try_from(if counts_use { status.db_size_in_use } else { status.db_size }).unwrap_or(0)
+    }
+
+    /// The sum of a metric over its labels, if the member reports it.
+    pub(crate) fn metric(&self, name: &str) -> Option<f64> {
+        self.metrics.as_ref()?.sum(name)
+    }
+
     /// Whether it has a vote; what is not known to be a learner counts as one that has.
     pub(crate) fn votes(&self) -> bool {
         match &self.target.member {
@@ -167,10 +191,29 @@ pub(crate) fn voters(samples: &[Sample]) -> (usize, usize, usize) {
     (all, well.min(all), super::member::quorum(all))
 }
 
-/// The alarms of the cluster, as the first endpoint that answers knows them.
-pub(crate) async fn alarms(global: &Global) -> Result<Vec<pb::AlarmMember>, ToolError> {
-    let mut client = MaintenanceClient::new(global.channel().await?);
-    Ok(client.alarm(pb::AlarmRequest::default()).await?.into_inner().alarms)
+/// Returns the name of the member with this id, or else the id.
+pub(crate) fn name_of(samples: &[Sample], id: u64) -> String {
+    let sample = samples.iter().find(|sample| sample.id() == Some(id));
+    sample.map_or_else(|| format!("{id:x}"), Sample::name)
+}
+
+/// Returns the kind and the member id of each alarm that a member reports, sorted.
+///
+/// The alarms come from the members' statuses, because `alarm list` needs a quorum.
+pub(crate) fn alarms(samples: &[Sample]) -> Vec<(&str, u64)> {
+    let statuses = samples.iter().filter_map(|sample| sample.status.as_ref().ok());
+    let errors = statuses.flat_map(|status| &status.errors);
+    let mut alarms: Vec<_> = errors.filter_map(|error| parse_alarm(error)).collect();
+    alarms.sort_unstable();
+    alarms.dedup();
+    alarms
+}
+
+/// Parses an error of a status, if it has the form `memberID:7 alarm:NOSPACE`.
+pub(crate) fn parse_alarm(error: &str) -> Option<(&str, u64)> {
+    let field = |name: &str| error.split_whitespace().find_map(|word| word.strip_prefix(name));
+    let kind = field("alarm:").filter(|kind| !kind.is_empty())?;
+    Some((kind, field("memberID:").and_then(|id| id.parse().ok()).unwrap_or(0)))
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 //! Must not know: terminals.
 
 use super::super::endpoint::role;
-use super::super::observe::{Sample, ScrapedMetrics, voters};
+use super::super::observe::{self, Sample, ScrapedMetrics, voters};
 use super::super::show::figures::bytes;
 use super::super::show::{Doc, MapBuilder, Table};
 
@@ -27,13 +27,16 @@ pub(super) struct MemberRow {
     pub(super) db_bytes: u64,
     pub(super) db_in_use_bytes: u64,
     pub(super) quota_bytes: u64,
+    quota_used_bytes: u64,
 }
 
 /// The whole cluster.
 #[derive(Debug)]
 pub(super) struct TopFigures {
     pub(super) rows: Vec<MemberRow>,
-    pub(super) notes: Vec<String>,
+    notes: Vec<String>,
+    /// The notes for a terminal: alarms first, one for each kind, with the members' names.
+    pub(super) warnings: Vec<String>,
     cluster: u64,
     revision: i64,
     voters: (usize, usize, usize),
@@ -45,32 +48,41 @@ impl TopFigures {
         let statuses = || now.iter().filter_map(|sample| sample.status.as_ref().ok());
         let newest = statuses().map(|status| status.raft_index).max().unwrap_or(0);
         let headers = || statuses().filter_map(|status| status.header.as_ref());
+        let warnings = warnings(now, &notes);
+        notes.extend(
+            observe::alarms(now).iter().map(|(kind, id)| format!("ALARM {kind} of {id:x}")),
+        );
         notes.extend(statuses().flat_map(|status| status.errors.clone()));
         notes.sort();
         notes.dedup();
         Self {
             rows: now.iter().map(|sample| row(before, sample, newest)).collect(),
             notes,
+            warnings,
             cluster: headers().map(|header| header.cluster_id).next().unwrap_or(0),
             revision: headers().map(|header| header.revision).max().unwrap_or(0),
             voters: voters(now),
         }
     }
 
-    /// The state of the quorum in a line.
-    pub(super) fn headline(&self) -> String {
+    /// The cluster's id and revision, and the state of its quorum.
+    pub(super) fn summary(&self) -> [String; 2] {
         let (all, well, quorum) = self.voters;
         let margin = match well.checked_sub(quorum) {
             None => "NO QUORUM".to_owned(),
             Some(margin) => format!("can lose {margin}"),
         };
+        [
+            format!("cluster {:x}  revision {}", self.cluster, self.revision),
+            format!("{well} of {all} voters answer, quorum {quorum}, {margin}"),
+        ]
+    }
+
+    /// The summary and the notes in one line.
+    pub(super) fn headline(&self) -> String {
         let notes =
             if self.notes.is_empty() { "no alarms".to_owned() } else { self.notes.join("; ") };
-        format!(
-            "cluster {:x}  revision {}  {well} of {all} voters answer, quorum {quorum}, {margin}  \
-             {notes}",
-            self.cluster, self.revision
-        )
+        format!("{}  {notes}", self.summary().join("  "))
     }
 
     /// Why members are down, one line each.
@@ -118,7 +130,7 @@ impl MemberRow {
             Some(value) => format!("{value:.1}{unit}"),
             None => "-".to_owned(),
         };
-        let quota = match (self.db_bytes * 100).checked_div(self.quota_bytes) {
+        let quota = match self.quota_used_bytes.saturating_mul(100).checked_div(self.quota_bytes) {
             Some(percent) => format!("{percent} % of {}", bytes(self.quota_bytes)),
             None => "-".to_owned(),
         };
@@ -161,10 +173,23 @@ impl MemberRow {
     }
 }
 
+fn warnings(samples: &[Sample], notes: &[String]) -> Vec<String> {
+    let alarms = observe::alarms(samples);
+    let kinds = alarms.chunk_by(|one, other| one.0 == other.0).map(|alarms| {
+        let names: Vec<_> = alarms.iter().map(|(_, id)| observe::name_of(samples, *id)).collect();
+        format!("ALARM {} of {}", alarms[0].0, names.join(", "))
+    });
+    let errors = samples.iter().flat_map(|sample| {
+        let errors = sample.status.iter().flat_map(|status| &status.errors);
+        let others = errors.filter(|error| observe::parse_alarm(error).is_none());
+        others.map(move |error| format!("{}: {error}", sample.name()))
+    });
+    kinds.chain(notes.iter().cloned()).chain(errors).collect()
+}
+
 fn row(before: Option<&[Sample]>, now: &Sample, newest: u64) -> MemberRow {
     let status = now.status.as_ref().cloned().unwrap_or_default();
-    let member = now.target.member.as_ref().map(|member| member.id);
-    let id = member.or(status.header.as_ref().map(|header| header.member_id)).unwrap_or(0);
+    let id = now.id().unwrap_or(0);
     let rate = |name: &str| rate(before, now, name);
     let size = |bytes: i64| u64::try_from(bytes).unwrap_or(0);
     MemberRow {
@@ -183,6 +208,7 @@ fn row(before: Option<&[Sample]>, now: &Sample, newest: u64) -> MemberRow {
         db_bytes: size(status.db_size),
         db_in_use_bytes: size(status.db_size_in_use),
         quota_bytes: size(status.db_size_quota),
+        quota_used_bytes: now.quota_used(),
     }
 }
 

@@ -6,6 +6,7 @@
 //! Must not know: how a member is asked.
 
 mod figures;
+mod layout;
 mod screen;
 
 use std::time::Duration;
@@ -45,6 +46,13 @@ pub(crate) async fn run(global: &Global, top: Top) -> Result<(), ToolError> {
     if wants_once { once(&brisk, interval).await } else { live(&brisk, interval).await }
 }
 
+/// Returns the number of columns, if standard output is a terminal that has a size.
+fn terminal_width() -> Option<usize> {
+    let is_terminal = std::io::IsTerminal::is_terminal(&std::io::stdout());
+    let (columns, _) = is_terminal.then(ratatui::crossterm::terminal::size)?.ok()?;
+    (columns > 0).then_some(usize::from(columns))
+}
+
 async fn once(global: &Global, interval: Duration) -> Result<(), ToolError> {
     let before = look(global).await?;
     tokio::time::sleep(interval).await;
@@ -54,6 +62,10 @@ async fn once(global: &Global, interval: Duration) -> Result<(), ToolError> {
         || picture.document(),
         || picture.table().text("").into(),
         || {
+            if let Some(width) = terminal_width() {
+                let lines = layout::lines(&picture, width, usize::MAX);
+                return lines.into_iter().map(|(text, _)| text + "\n").collect();
+            }
             let reasons: String =
                 picture.reasons().iter().map(|reason| format!("{reason}\n")).collect();
             let table = picture.table().text("no members");
@@ -62,7 +74,7 @@ async fn once(global: &Global, interval: Duration) -> Result<(), ToolError> {
     )
 }
 
-/// All samples, and the alarms in words.
+/// Returns all samples, and a note if the members could not be listed.
 async fn look(global: &Global) -> Result<(Vec<Sample>, Vec<String>), ToolError> {
     let (targets, unlisted) = observe::targets(global).await;
     let samples = observe::look(global, &targets).await;
@@ -71,15 +83,7 @@ async fn look(global: &Global) -> Result<(Vec<Sample>, Vec<String>), ToolError> 
         let reason = unlisted.or(reason).unwrap_or_default();
         return Err(ToolError::Unhealthy(format!("no member answers: {reason}")));
     }
-    let mut notes: Vec<_> =
-        unlisted.map(|why| format!("members unknown: {why}")).into_iter().collect();
-    match observe::alarms(global).await {
-        Ok(alarms) => notes.extend(alarms.iter().map(|alarm| {
-            let kind = super::endpoint::alarm_name(alarm.alarm);
-            format!("ALARM {kind} of {:x}", alarm.member_id)
-        })),
-        Err(error) => notes.push(format!("alarms unknown: {error}")),
-    }
+    let notes = unlisted.map(|why| format!("members unknown: {why}")).into_iter().collect();
     Ok((samples, notes))
 }
 

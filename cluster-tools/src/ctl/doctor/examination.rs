@@ -1,0 +1,137 @@
+//! Tests each member, and collects all that the checks judge.
+//!
+//! Order: statuses, then the tests, then statuses and metrics again. The second look shows whether
+//! a member has caught up with the first, and which links the tests found broken.
+//!
+//! Must not know: verdicts.
+
+use std::time::{Duration, Instant};
+
+use futures::future::join_all;
+use proto::etcdserverpb as pb;
+use tonic::Code;
+
+use super::super::endpoint::hash_of;
+use super::super::global::Global;
+use super::super::observe::{self, Sample};
+use super::certificates::{self, SeenCertificate};
+use crate::catalogue::Id;
+use crate::{ToolError, wire};
+
+/// All that is known of a cluster.
+#[derive(Debug, Default)]
+pub(super) struct Examination {
+    /// Why the members could not be listed. The samples are then those of the given endpoints.
+    pub(super) list_error: Option<String>,
+    pub(super) samples: Vec<Sample>,
+    /// *Shape*: one for each sample.
+    pub(super) tests: Vec<MemberTests>,
+    /// The highest committed index of the first look, and the time until the second look.
+    pub(super) earlier: (u64, Duration),
+    pub(super) certificates: Vec<SeenCertificate>,
+}
+
+/// The results of one member's tests; `None` for a test that did not run.
+#[derive(Debug, Default)]
+pub(super) struct MemberTests {
+    /// How long a linearizable read took. It needs the link to the leader, and a quorum.
+    pub(super) read: Option<Result<Duration, TestFailure>>,
+    /// Whether this machine can connect to all peer URLs of the member.
+    pub(super) peer_port: Option<Result<(), TestFailure>>,
+    /// The hash of the history up to a revision that is the same for all members.
+    pub(super) hash: Option<Result<pb::HashKvResponse, TestFailure>>,
+}
+
+/// Why a test failed.
+#[derive(Debug)]
+pub(super) struct TestFailure {
+    pub(super) id: Id,
+    pub(super) reason: String,
+}
+
+impl From<ToolError> for TestFailure {
+    fn from(error: ToolError) -> Self {
+        Self { id: error.entry().name, reason: error.to_string() }
+    }
+}
+
+impl Examination {
+    /// Examines the cluster.
+    pub(super) async fn of(global: &Global) -> Self {
+        let (targets, list_error) = observe::targets(global).await;
+        let first = observe::look(global, &targets).await;
+        let began = Instant::now();
+        let statuses = || first.iter().filter_map(|sample| sample.status.as_ref().ok());
+        let index = statuses().map(|status| status.raft_index).max().unwrap_or(0);
+        let revisions = statuses().filter_map(|status| Some(status.header?.revision));
+        let revision = revisions.min().filter(|_| statuses().count() > 1);
+        let tests = join_all(first.iter().map(|sample| test(global, sample, revision)));
+        let (tests, mut certificates) = futures::join!(tests, certificates::fetch(global, &first));
+        let earlier = (index, began.elapsed());
+        let samples = join_all(first.into_iter().map(async |sample| match sample.status {
+            Ok(_) => observe::sample(global, &sample.target).await,
+            Err(_) => sample,
+        }));
+        let samples = samples.await;
+        certificates.extend(samples.iter().flat_map(certificates::from_metrics));
+        Self { list_error, samples, tests, earlier, certificates }
+    }
+
+    /// Returns each member that responds, with its status and its tests.
+    pub(super) fn responding(
+        &self,
+    ) -> impl Iterator<Item = (&Sample, &pb::StatusResponse, &MemberTests)> {
+        let members = self.samples.iter().zip(&self.tests);
+        members.filter_map(|(sample, tests)| Some((sample, sample.status.as_ref().ok()?, tests)))
+    }
+
+    /// Returns the name of the member with this id.
+    pub(super) fn name_of(&self, id: u64) -> String {
+        observe::name_of(&self.samples, id)
+    }
+}
+
+async fn test(global: &Global, sample: &Sample, revision: Option<i64>) -> MemberTests {
+    let (Some(endpoint), Ok(status)) = (&sample.target.endpoint, &sample.status) else {
+        return MemberTests::default();
+    };
+    let calls = async {
+        // A learner serves neither call.
+        if status.is_learner {
+            return (None, None);
+        }
+        let read = match status.leader {
+            0 => Err(TestFailure { id: Id::NoLeader, reason: "it has no leader".to_owned() }),
+            _ => read(global, endpoint).await.map_err(TestFailure::from),
+        };
+        // Order: a hash keeps the member busy, so it must not run during the timed read.
+        let Some(revision) = revision else { return (Some(read), None) };
+        (Some(read), Some(hash_of(global, endpoint, revision).await.map_err(TestFailure::from)))
+    };
+    let urls = sample.target.member.iter().flat_map(|member| &member.peer_urls);
+    let ((read, hash), ports) = futures::join!(calls, join_all(urls.map(|url| dial(global, url))));
+    let peer_port = (!ports.is_empty()).then(|| ports.into_iter().collect());
+    MemberTests { read, peer_port, hash }
+}
+
+async fn read(global: &Global, endpoint: &str) -> Result<Duration, ToolError> {
+    let mut client = global.kv_on(global.channel_to(endpoint).await?);
+    let request = pb::RangeRequest { key: "health".into(), ..pb::RangeRequest::default() };
+    let began = Instant::now();
+    match client.range(request).await {
+        // A member checks permissions after it has reached its quorum.
+        Err(status) if status.code() != Code::PermissionDenied => Err(status.into()),
+        _ => Ok(began.elapsed()),
+    }
+}
+
+async fn dial(global: &Global, url: &str) -> Result<(), TestFailure> {
+    let address = global.dialing.address(url)?;
+    let opening = tokio::time::timeout(global.dialing.dial_timeout, wire::open(&address, None));
+    let reason = match opening.await {
+        Ok(Ok(_)) => return Ok(()),
+        Ok(Err(error)) => error.to_string(),
+        Err(_) => "no connection within the dial timeout".to_owned(),
+    };
+    Err(ToolError::Connection { endpoint: url.to_owned(), reason }.into())
+}

@@ -1,0 +1,197 @@
+//! Judges who is up, whether there is a quorum, and what to do about its loss.
+//!
+//! Invariant: `--force-new-cluster` and a restore are advised only if most voters do not respond,
+//! and only after the steps that lose nothing.
+
+use tonic::Code;
+
+use super::super::observe::{Sample, voters};
+use super::certificates::any_expired;
+use super::examination::{Examination, MemberTests};
+use super::finding::Finding;
+use crate::catalogue::{self, Id};
+
+const RENEW: &str = "renew the expired certificates; members read their files without a restart";
+
+/// Checks that each member responds, and as itself.
+pub(super) fn members(seen: &Examination) -> Finding {
+    let unlisted = seen.list_error.iter().map(|why| {
+        let finding = Finding::bad("members", format!("the member list cannot be read: {why}"));
+        let errors = seen.samples.iter().filter_map(|sample| sample.status.as_ref().err());
+        let advice = errors.chain([why]).find_map(|error| access_advice(error));
+        finding.next(advice.unwrap_or("check --endpoints, and start the members"))
+    });
+    let parts = unlisted.chain(seen.samples.iter().map(member)).collect();
+    Finding::worst("members", parts, format!("all {} answer", seen.samples.len()))
+}
+
+fn member(sample: &Sample) -> Finding {
+    let name = sample.name();
+    match &sample.status {
+        Ok(status) if status.header.is_some_and(|it| Some(it.member_id) != sample.id()) => {
+            Finding::bad("members", format!("another member responds at the client URL of {name}"))
+                .next("give each member its own --advertise-client-urls, and check its data")
+        }
+        Ok(_) => Finding::well("members", name),
+        Err(error) if classify(error) == Id::Learner => {
+            Finding::skipped("members", format!("{name} is a learner, which accepts no login"))
+        }
+        Err(error) => {
+            let start = format!(
+                "start {name} or read its log; only if its data is lost, run `engram ctl member \
+                 replace {name} --name NAME --peer-urls URL`"
+            );
+            Finding::warning("members", format!("{name} does not answer ({error})"))
+                .next(access_advice(error).unwrap_or(&start))
+        }
+    }
+}
+
+fn classify(error: &str) -> Id {
+    match catalogue::of_connection(error) {
+        Id::Unreachable if error == Code::Unimplemented.description() => Id::PeerPort,
+        Id::Unreachable => catalogue::of_status(Code::Unavailable, error),
+        id => id,
+    }
+}
+
+/// Returns the next step if the error shows a running server that this client cannot use.
+fn access_advice(error: &str) -> Option<&'static str> {
+    let id = classify(error);
+    let is_login = matches!(id, Id::NoUser | Id::BadPassword | Id::PermissionDenied | Id::Learner);
+    let is_port = matches!(id, Id::Tls | Id::PlainPort | Id::NotGrpc | Id::PeerPort);
+    (is_login || is_port).then(|| catalogue::entry(id).next)
+}
+
+/// Returns whether a member's read failed for lack of a leader, a quorum or a link.
+fn is_stalled(tests: &MemberTests) -> bool {
+    let stalls = [Id::Timeout, Id::NoLeader, Id::Unavailable, Id::Unreachable];
+    matches!(&tests.read, Some(Err(failure)) if stalls.contains(&failure.id))
+}
+
+/// Counts the voters that serve.
+pub(super) fn quorum(seen: &Examination, now_s: i64) -> Finding {
+    let responds = seen.responding().next().is_some();
+    if seen.list_error.is_some() && responds {
+        return Finding::skipped("quorum", "the voting members are not known".to_owned());
+    }
+    if !responds {
+        let finding = Finding::bad("quorum", "unknown: no member responds".to_owned());
+        return finding.next(recovery_steps(seen, now_s));
+    }
+    let (all, _, quorum) = voters(&seen.samples);
+    let serving = seen.responding().filter(|(it, _, tests)| it.votes() && !is_stalled(tests));
+    let well = serving.count().min(all);
+    let figures = format!("{well} of {all} voting members are well, {quorum} are needed");
+    match well.checked_sub(quorum) {
+        // A linearizable read proves a quorum, even if this machine does not reach its members.
+        None if well > 0 => Finding::bad("quorum", format!("{figures}, yet a quorum serves reads"))
+            .next("the other members run but cannot be used: see the checks `members` and `links`"),
+        None => Finding::bad("quorum", format!("{figures}: no writes are possible"))
+            .next(recovery_steps(seen, now_s)),
+        Some(0) if all > well => Finding::warning("quorum", format!("{figures}: none may be lost"))
+            .next("bring back the members that the other checks name"),
+        Some(0) if all > 1 => Finding::warning("quorum", format!("{figures}: none may be lost"))
+            .next("add a member: `engram ctl member add NAME --learner --peer-urls URL`"),
+        Some(0) => Finding::well("quorum", format!("{figures}: a single member, on its own")),
+        Some(margin) if all % 2 == 0 => Finding::warning(
+            "quorum",
+            format!("{figures}: {margin} may be lost, as with one member less"),
+        )
+        .next("an odd number of voting members is as safe and cheaper"),
+        Some(margin) => Finding::well("quorum", format!("{figures}: {margin} may be lost")),
+    }
+}
+
+/// Returns the steps that bring a quorum back, from the least to the most destructive.
+fn recovery_steps(seen: &Examination, now_s: i64) -> String {
+    let (_, _, quorum) = voters(&seen.samples);
+    let voters = || seen.samples.iter().filter(|sample| sample.votes());
+    let errors = || voters().filter_map(|sample| Some((sample, sample.status.as_ref().err()?)));
+    let down = errors().filter(|(_, error)| access_advice(error).is_none());
+    let down: Vec<_> = down.map(|(sample, _)| sample.name()).collect();
+    if voters().count() - down.len() >= quorum {
+        let access = errors().find_map(|(_, error)| access_advice(error));
+        let network = "enough members run, so keep their data: check the network between their \
+                       peer URLs, their peer certificates and their disks";
+        let step = if any_expired(seen, now_s) { RENEW } else { access.unwrap_or(network) };
+        return step.to_owned();
+    }
+    let survivors = seen.responding().filter(|(sample, ..)| sample.votes());
+    let survivor = survivors.max_by_key(|(_, status, _)| status.raft_index);
+    let survivor =
+        survivor.map_or("the member with the newest data".to_owned(), |(sample, ..)| sample.name());
+    format!(
+        "1. start {} and leave them running: a member accepts no clients until it has a quorum. \
+         2. If they run, check the network and renew expired certificates. \
+         3. If they are lost for good, restart {survivor} once with --force-new-cluster, which \
+         keeps its data. 4. Only if no member's data is left, restore from a snapshot",
+        down.join(", ")
+    )
+}
+
+/// Checks that all members name the same leader.
+pub(super) fn leader(seen: &Examination) -> Finding {
+    let views = seen.responding().map(|(_, status, _)| (status.leader, status.raft_term));
+    let mut views: Vec<_> = views.collect();
+    views.sort_unstable();
+    views.dedup();
+    match views.as_slice() {
+        [] => Finding::unchecked("leader"),
+        [.., (0, term)] => Finding::bad("leader", format!("none in term {term}"))
+            .next("follow the steps of the check `quorum`"),
+        [(leader, term)] => {
+            Finding::well("leader", format!("{leader:x}, term {term} ({})", seen.name_of(*leader)))
+        }
+        _ => {
+            let each = seen.responding().map(|(sample, status, _)| match status.leader {
+                0 => format!("{} has none", sample.name()),
+                id => {
+                    let (name, term) = (sample.name(), status.raft_term);
+                    format!("{name} names {} in term {term}", seen.name_of(id))
+                }
+            });
+            Finding::warning("leader", each.collect::<Vec<_>>().join(", "))
+                .next("run this again: an election may be going on")
+        }
+    }
+}
+
+/// Reports members that wait for their promotion.
+pub(super) fn learners(seen: &Examination) -> Finding {
+    let learners = seen.samples.iter().filter(|sample| !sample.votes()).map(Sample::name);
+    let learners: Vec<_> = learners.collect();
+    match learners.first() {
+        None if seen.list_error.is_some() => Finding::unchecked("learners"),
+        None => Finding::well("learners", "none".to_owned()),
+        Some(first) => {
+            Finding::warning("learners", format!("{} does not vote yet", learners.join(", ")))
+                .next(format!("engram ctl member promote {first}, when it is in sync"))
+        }
+    }
+}
+
+/// Checks that the members' versions are close enough.
+pub(super) fn versions(seen: &Examination) -> Finding {
+    let mut all: Vec<_> = seen.responding().map(|(_, status, _)| status.version.clone()).collect();
+    all.sort();
+    all.dedup();
+    let minor = |version: &String| {
+        let mut parts = version.split('.').map(|part| part.parse::<u64>().unwrap_or(0));
+        (parts.next().unwrap_or(0), parts.next().unwrap_or(0))
+    };
+    let mut minors: Vec<_> = all.iter().map(minor).collect();
+    minors.dedup();
+    let text = all.join(", ");
+    let next = "bring all members to the same version, one after the other";
+    match minors.as_slice() {
+        [] => Finding::unchecked("versions"),
+        [_] if all.len() == 1 => Finding::well("versions", text),
+        [(a, b), (c, d)] if a != c || d.abs_diff(*b) > 1 => {
+            Finding::bad("versions", format!("{text}: more than one minor version apart"))
+                .next(next)
+        }
+        [_] | [_, _] => Finding::warning("versions", text).next(next),
+        _ => Finding::bad("versions", text).next(next),
+    }
+}

@@ -1,0 +1,130 @@
+//! Judges whether each member serves, reaches the others and keeps up with them.
+
+use std::time::Duration;
+
+use super::super::observe::Sample;
+use super::examination::Examination;
+use super::finding::Finding;
+
+/// A read that takes longer, or a member that is further behind, is a warning.
+const SLOW: Duration = Duration::from_secs(1);
+/// *Units*: entries. etcd rejects writes at a gap of 5000.
+const LAG_WARNING: u64 = 1000;
+const LAG_BAD: u64 = 5000;
+/// The `Date` header, which shows a member's clock, has whole seconds.
+const CLOCK_WARNING_S: f64 = 2.0;
+const CLOCK_BAD_S: f64 = 60.0;
+
+/// Judges the linearizable read of each voter.
+pub(super) fn reads(seen: &Examination) -> Finding {
+    let next = "see the checks `quorum`, `links`, `lag` and `storage`, then the member's log";
+    let parts = seen.responding().filter_map(|(sample, _, tests)| {
+        let name = sample.name();
+        Some(match tests.read.as_ref()? {
+            Err(failure) => {
+                let text = format!("{name} does not serve a read ({})", failure.reason);
+                Finding::bad("reads", text).next(next)
+            }
+            Ok(took) if *took > SLOW => {
+                let text = format!("{name} took {:.1} s for a read", took.as_secs_f64());
+                Finding::warning("reads", text).next(next)
+            }
+            Ok(_) => Finding::well("reads", name),
+        })
+    });
+    let parts: Vec<_> = parts.collect();
+    let well = format!("{} members serve a linearizable read", parts.len());
+    Finding::worst("reads", parts, well)
+}
+
+/// Judges the links between the members that respond, and their peer ports.
+pub(super) fn links(seen: &Examination) -> Finding {
+    if seen.list_error.is_none() && seen.samples.len() == 1 && seen.responding().count() == 1 {
+        return Finding::well("links", "a single member has none".to_owned());
+    }
+    let next = "open the peer ports between all members, and check their peer certificates";
+    let mut parts = Vec::new();
+    for (from, status, tests) in seen.responding() {
+        for (to, ..) in seen.responding().filter(|(to, ..)| to.id() != from.id()) {
+            let works = if to.id() == Some(status.leader) {
+                // The read went over this link, but a failed read may have another cause.
+                tests
+                    .read
+                    .as_ref()
+                    .and_then(|read| read.as_ref().map_or(reports(from, to), |_| Some(true)))
+            } else {
+                // Engram's followers do not call each other, so their reports are out of date.
+                let is_engram = from.metric("engram_build_info").is_some();
+                reports(from, to).filter(|_| !is_engram || from.id() == Some(status.leader))
+            };
+            let text = format!("{} cannot reach {}", from.name(), to.name());
+            parts.extend(works.map(|works| match works {
+                true => Finding::well("links", String::new()),
+                false => Finding::bad("links", text).next(next),
+            }));
+        }
+    }
+    let ports =
+        || seen.responding().filter_map(|(it, _, tests)| Some((it, tests.peer_port.as_ref()?)));
+    let open = ports().filter(|(_, port)| port.is_ok()).count();
+    let well = format!("{} links in use work; this machine reaches {open} peer ports", parts.len());
+    // A machine that reaches no peer port is outside the members' network, which is no fault.
+    for (sample, port) in ports().filter(|_| open > 0) {
+        if let Err(failure) = port {
+            let text = format!("the peer port of {} is closed ({})", sample.name(), failure.reason);
+            parts.push(Finding::warning("links", text).next(next));
+        }
+    }
+    if parts.is_empty() {
+        return Finding::skipped("links", "no link between two members could be tested".to_owned());
+    }
+    Finding::worst("links", parts, well)
+}
+
+/// Returns whether `from` reports that it reaches `to`.
+fn reports(from: &Sample, to: &Sample) -> Option<bool> {
+    let remote = format!("{:x}", to.id()?);
+    let active = from.metrics.as_ref()?.labelled("etcd_network_active_peers", "Remote", &remote)?;
+    Some(active > 0.0)
+}
+
+/// Checks that each member has applied the entries that were committed at the first look.
+pub(super) fn lag(seen: &Examination) -> Finding {
+    let (committed, waited) = seen.earlier;
+    let behind = |applied: u64| committed.saturating_sub(applied);
+    let next = "look at its disk and network; `engram ctl top` shows whether it catches up";
+    let parts = seen.responding().map(|(sample, status, _)| {
+        let lag = behind(status.raft_applied_index);
+        let text = format!("{} is {lag} entries behind", sample.name());
+        match lag {
+            LAG_BAD.. => Finding::bad("lag", text).next(next),
+            LAG_WARNING.. => Finding::warning("lag", text).next(next),
+            // A few entries can hold many megabytes.
+            1.. if waited > SLOW => {
+                let text = format!("{text} after {:.1} s", waited.as_secs_f64());
+                Finding::warning("lag", text).next(next)
+            }
+            _ => Finding::well("lag", text),
+        }
+    });
+    let most = seen.responding().map(|(_, status, _)| behind(status.raft_applied_index)).max();
+    Finding::worst("lag", parts.collect(), format!("at most {} entries", most.unwrap_or(0)))
+}
+
+/// Compares the members' clocks with this machine's.
+pub(super) fn clocks(seen: &Examination) -> Finding {
+    let next = "let all machines keep time with NTP; certificates and tokens depend on it";
+    let parts = seen.responding().map(|(sample, ..)| {
+        let Some(ahead) = sample.clock_ahead_s else {
+            return Finding::skipped("clocks", format!("{} reports no time", sample.name()));
+        };
+        let side = if ahead < 0.0 { "behind" } else { "ahead of" };
+        let text = format!("{} is {:.1} s {side} this machine", sample.name(), ahead.abs());
+        match ahead.abs() {
+            off if off > CLOCK_BAD_S => Finding::bad("clocks", text).next(next),
+            off if off > CLOCK_WARNING_S => Finding::warning("clocks", text).next(next),
+            _ => Finding::well("clocks", text),
+        }
+    });
+    Finding::worst("clocks", parts.collect(), format!("they agree within {CLOCK_WARNING_S} s"))
+}

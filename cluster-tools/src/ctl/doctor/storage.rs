@@ -1,0 +1,208 @@
+//! Judges the members' disks and data.
+
+use std::time::Duration;
+
+use proto::status::EtcdError;
+
+use super::super::observe::{self, Sample, Series};
+use super::super::show::figures::bytes;
+use super::examination::Examination;
+use super::finding::Finding;
+use crate::catalogue::Id;
+
+/// *Source*: the first bound of the histogram above the 100 ms of the alert `EngramSlowDisk`.
+const SYNC_WARNING: Duration = Duration::from_millis(128);
+const SYNC_BAD: Duration = Duration::from_millis(1024);
+/// *Units*: percent of the quota.
+const QUOTA_WARNING: u64 = 80;
+const QUOTA_BAD: u64 = 95;
+/// A smaller database is not worth a defragmentation.
+const FRAGMENTS_BYTES_MIN: i64 = 100 << 20;
+
+/// Reports members whose disk hangs or whose files are damaged.
+pub(super) fn faults(seen: &Examination) -> Finding {
+    let parts = seen.responding().map(|(sample, status, _)| {
+        let name = sample.name();
+        let fault =
+            |reason| sample.metrics.as_ref()?.labelled("engram_storage_fault", "reason", reason);
+        let errors = status.errors.iter().map(String::as_str).filter(|error| {
+            observe::parse_alarm(error).is_none() && *error != EtcdError::NoLeader.message()
+        });
+        let errors = errors.collect::<Vec<_>>().join(", ");
+        let details = if errors.is_empty() { String::new() } else { format!(" ({errors})") };
+        match (fault("damaged"), fault("stalled")) {
+            (Some(1.0..), _) => {
+                Finding::bad("storage", format!("{name} has damaged files{details}"))
+                    .next(replace(&name))
+            }
+            (_, Some(1.0..)) => {
+                Finding::bad("storage", format!("the disk of {name} hangs{details}"))
+                    .next("check the disk; the member recovers by itself when the disk responds")
+            }
+            _ if !errors.is_empty() => Finding::bad("storage", format!("{name} reports {errors}"))
+                .next(format!("read the log of {name}")),
+            (None, None) => Finding::skipped("storage", format!("{name} has no such metric")),
+            _ => Finding::well("storage", name),
+        }
+    });
+    Finding::worst("storage", parts.collect(), "no member reports a fault".to_owned())
+}
+
+fn replace(name: &str) -> String {
+    format!("stop {name}, then run `engram ctl member replace {name} --name NAME --peer-urls URL`")
+}
+
+/// Judges how long the log's syncs have taken since each member started.
+pub(super) fn syncs(seen: &Examination) -> Finding {
+    const NAME: &str = "etcd_disk_wal_fsync_duration_seconds";
+    let parts = seen.responding().map(|(sample, ..)| {
+        // With few syncs, the 99th percentile is merely the slowest one.
+        let has_many = sample.metric(&format!("{NAME}_count")).is_some_and(|count| count >= 100.0);
+        let (share, which) = if has_many { (0.99, "1 in 100") } else { (0.5, "half of the") };
+        let bound = sample.metrics.as_ref().and_then(|metrics| metrics.quantile(NAME, share));
+        let Some(bound_s) = bound else {
+            return Finding::skipped("disk", format!("{} reports no sync times", sample.name()));
+        };
+        let text = |limit: Duration| {
+            format!("{}: {which} syncs take over {} ms", sample.name(), limit.as_millis())
+        };
+        let next = "put the log on a faster or dedicated disk with --wal-dir";
+        match Duration::try_from_secs_f64(bound_s).unwrap_or(Duration::MAX) {
+            bound if bound > SYNC_BAD => Finding::bad("disk", text(SYNC_BAD)).next(next),
+            bound if bound > SYNC_WARNING => {
+                Finding::warning("disk", text(SYNC_WARNING)).next(next)
+            }
+            _ => Finding::well("disk", sample.name()),
+        }
+    });
+    let well = format!("syncs end within {} ms", SYNC_WARNING.as_millis());
+    Finding::worst("disk", parts.collect(), well)
+}
+
+/// Judges the free space of each member's volumes.
+pub(super) fn space(seen: &Examination) -> Finding {
+    let parts = seen.responding().flat_map(|(sample, ..)| {
+        let volumes = sample.metrics.iter().flat_map(|it| it.series("engram_disk_available_bytes"));
+        let mut parts: Vec<_> = volumes.filter_map(|free| volume(sample, free)).collect();
+        if parts.is_empty() {
+            parts.push(Finding::skipped("space", format!("{} has no such metric", sample.name())));
+        }
+        parts
+    });
+    Finding::worst("space", parts.collect(), "all volumes have room".to_owned())
+}
+
+fn volume(sample: &Sample, available: &Series) -> Option<Finding> {
+    let (volume, free) = (available.label("volume")?, available.value);
+    let metric = |name| sample.metrics.as_ref()?.labelled(name, "volume", volume);
+    let (size, reserve) = (metric("engram_disk_size_bytes")?, metric("engram_disk_reserve_bytes")?);
+    let (name, megabytes) = (sample.name(), free / 1e6);
+    let text = format!("the {volume} volume of {name} has {megabytes:.0} MB free");
+    let next = "enlarge the volume or delete other files; `engram ctl compaction REVISION` and \
+                `engram ctl defrag` free the space of old revisions";
+    Some(if free < reserve {
+        Finding::bad("space", text).next(next)
+    } else if free < 1.5 * reserve || free < size / 10.0 {
+        Finding::warning("space", text).next(next)
+    } else {
+        Finding::well("space", text)
+    })
+}
+
+/// Judges how much of its quota each member uses.
+pub(super) fn quota(seen: &Examination) -> Finding {
+    let mut most = 0;
+    let parts = seen.responding().map(|(sample, status, _)| {
+        let quota = u64::try_from(status.db_size_quota).unwrap_or(0);
+        let Some(percent) = sample.quota_used().saturating_mul(100).checked_div(quota) else {
+            return Finding::skipped("quota", format!("{} reports no quota", sample.name()));
+        };
+        most = most.max(percent);
+        let text = format!("{} uses {percent} % of {}", sample.name(), bytes(quota));
+        let next = "engram ctl compaction REVISION, engram ctl defrag --cluster; or a larger \
+                    --quota-backend-bytes";
+        match percent {
+            QUOTA_BAD.. => Finding::bad("quota", text).next(next),
+            QUOTA_WARNING.. => Finding::warning("quota", text).next(next),
+            _ => Finding::well("quota", text),
+        }
+    });
+    let parts = parts.collect();
+    Finding::worst("quota", parts, format!("at most {most} % is used"))
+}
+
+/// Reports large databases that are mostly unused.
+pub(super) fn fragments(seen: &Examination) -> Finding {
+    let parts = seen.responding().map(|(sample, status, _)| {
+        let size = |size: i64| bytes(u64::try_from(size).unwrap_or(0));
+        let (used, all) = (status.db_size_in_use, status.db_size);
+        let text = format!("{} uses {} of {}", sample.name(), size(used), size(all));
+        if all <= FRAGMENTS_BYTES_MIN || used >= all / 2 {
+            return Finding::well("fragments", text);
+        }
+        let endpoint = sample.target.endpoint.as_deref().unwrap_or_default();
+        Finding::warning("fragments", text)
+            .next(format!("engram ctl defrag --endpoints {endpoint}"))
+    });
+    Finding::worst("fragments", parts.collect(), "no database is mostly empty".to_owned())
+}
+
+/// Reports the alarms that are raised.
+pub(super) fn alarms(seen: &Examination) -> Finding {
+    if seen.responding().next().is_none() {
+        return Finding::unchecked("alarms");
+    }
+    let raised = observe::alarms(&seen.samples);
+    if raised.is_empty() {
+        return Finding::well("alarms", "none is raised".to_owned());
+    }
+    let each = raised.iter().map(|(kind, id)| format!("{kind} of {id:x} ({})", seen.name_of(*id)));
+    let next = if raised.iter().any(|(kind, _)| *kind == "CORRUPT") {
+        "engram ctl endpoint hashkv --cluster, then `member replace` the one that differs"
+    } else {
+        "make room as the checks `space` and `quota` advise, then run `engram ctl alarm disarm`"
+    };
+    Finding::bad("alarms", each.collect::<Vec<_>>().join(", ")).next(next)
+}
+
+/// Compares the hashes of the members' histories.
+pub(super) fn hashes(seen: &Examination) -> Finding {
+    if seen.list_error.is_none() && seen.samples.len() == 1 && seen.responding().count() == 1 {
+        return Finding::well("hashes", "a single member has no other to differ from".to_owned());
+    }
+    let (mut found, mut parts) = (Vec::new(), Vec::new());
+    for (sample, _, tests) in seen.responding() {
+        let name = sample.name();
+        match &tests.hash {
+            None => {}
+            Some(Ok(hash)) => found.push((name, hash)),
+            Some(Err(failure)) => {
+                let text = format!("{name} could not compute its hash ({})", failure.reason);
+                // A large database takes long, and a compaction may overtake the revision.
+                let harmless = [Id::Timeout, Id::NoLeader, Id::Compacted, Id::PermissionDenied];
+                parts.push(match harmless.contains(&failure.id) {
+                    true => Finding::skipped("hashes", text),
+                    false => Finding::warning("hashes", text)
+                        .next(format!("read its log; if it is damaged, {}", replace(&name))),
+                });
+            }
+        }
+    }
+    let [(_, first), _, ..] = found.as_slice() else {
+        parts.push(Finding::skipped("hashes", "fewer than two members to compare".to_owned()));
+        return Finding::worst("hashes", parts, String::new());
+    };
+    let revision = first.hash_revision;
+    parts.push(if found.iter().any(|(_, it)| it.compact_revision != first.compact_revision) {
+        Finding::skipped("hashes", "not comparable while a compaction is going on".to_owned())
+    } else if found.iter().all(|(_, it)| it.hash == first.hash) {
+        Finding::well("hashes", String::new())
+    } else {
+        let each: Vec<_> = found.iter().map(|(name, it)| format!("{name} {}", it.hash)).collect();
+        let text = format!("members differ at revision {revision}: {}", each.join(", "));
+        Finding::bad("hashes", text).next(
+            "engram ctl snapshot save FILE from each, then `member replace` the one that differs",
+        )
+    });
+    Finding::worst("hashes", parts, format!("{} members agree at revision {revision}", found.len()))
+}

@@ -1,0 +1,275 @@
+//! The verdicts and the advice of `doctor` for tables of observations.
+
+use std::time::{Duration, Instant};
+
+use proto::etcdserverpb::{HashKvResponse, Member, ResponseHeader, StatusResponse};
+
+use super::super::observe::{ObservedTarget, Sample, ScrapedMetrics};
+use super::certificates::{self, SeenCertificate};
+use super::examination::{Examination, MemberTests, TestFailure};
+use super::finding::{DoctorVerdict, Finding};
+use crate::catalogue::Id;
+
+const NOW_S: i64 = 1_000_000_000;
+const REFUSED: &str = "cannot reach it: Connection refused (os error 111)";
+const FREE: &str = "engram_disk_available_bytes{volume=\"data\"}";
+
+/// Returns the metrics of a healthy member. `first` takes precedence over them.
+fn metrics(id: u64, first: &str) -> ScrapedMetrics {
+    // Only the leader has called the others.
+    let active = u8::from(id == 1);
+    ScrapedMetrics::parse(&format!(
+        "{first}\nengram_build_info 1\n\
+         etcd_disk_wal_fsync_duration_seconds_bucket{{le=\"0.032\"}} 100\n\
+         etcd_disk_wal_fsync_duration_seconds_count 100\n\
+         engram_storage_fault{{reason=\"damaged\"}} 0\n\
+         engram_storage_fault{{reason=\"stalled\"}} 0\n\
+         engram_disk_available_bytes{{volume=\"data\"}} 1.4e8\n\
+         engram_disk_size_bytes{{volume=\"data\"}} 1.5e8\n\
+         engram_disk_reserve_bytes{{volume=\"data\"}} 5e6\n\
+         etcd_network_active_peers{{Local=\"{id}\",Remote=\"1\"}} {active}\n\
+         etcd_network_active_peers{{Local=\"{id}\",Remote=\"2\"}} {active}\n\
+         etcd_network_active_peers{{Local=\"{id}\",Remote=\"3\"}} {active}\n"
+    ))
+}
+
+/// Returns the members m1 to m3, of which m1 leads.
+fn healthy() -> Examination {
+    let sample = |id| Sample {
+        target: ObservedTarget {
+            member: Some(Member { id, name: format!("m{id}"), ..Member::default() }),
+            endpoint: Some(format!("m{id}:1")),
+        },
+        at: Instant::now(),
+        took: Duration::ZERO,
+        status: Ok(StatusResponse {
+            header: Some(ResponseHeader { member_id: id, ..ResponseHeader::default() }),
+            leader: 1,
+            raft_index: 10_000,
+            raft_applied_index: 10_000,
+            version: "3.7.3".into(),
+            db_size_quota: 100,
+            ..StatusResponse::default()
+        }),
+        metrics: Some(metrics(id, "")),
+        clock_ahead_s: Some(0.3),
+    };
+    let tests = |_| MemberTests {
+        read: Some(Ok(Duration::from_millis(30))),
+        peer_port: Some(Ok(())),
+        hash: Some(Ok(HashKvResponse::default())),
+    };
+    Examination {
+        samples: (1..=3).map(sample).collect(),
+        tests: (1..=3).map(tests).collect(),
+        earlier: (10_000, Duration::from_millis(50)),
+        ..Examination::default()
+    }
+}
+
+fn failure<T>(id: Id) -> Option<Result<T, TestFailure>> {
+    Some(Err(TestFailure { id, reason: format!("{id:?}") }))
+}
+
+/// Changes of an examination. Members are given by id.
+impl Examination {
+    fn status(&mut self, id: usize) -> &mut StatusResponse {
+        self.samples[id - 1].status.as_mut().expect("it responds")
+    }
+
+    fn report(&mut self, id: usize, series: &str) {
+        self.samples[id - 1].metrics = Some(metrics(id as u64, series));
+    }
+
+    fn fail(&mut self, ids: &[usize], error: &str) {
+        for id in ids {
+            let sample = &mut self.samples[id - 1];
+            (sample.status, sample.metrics) = (Err(error.to_owned()), None);
+            self.tests[id - 1] = MemberTests::default();
+        }
+    }
+
+    fn lose_leader(&mut self, ids: &[usize]) {
+        for id in ids {
+            self.status(*id).leader = 0;
+            self.status(*id).errors = vec!["etcdserver: no leader".into()];
+            self.tests[id - 1].read = failure(Id::NoLeader);
+        }
+    }
+
+    fn expire_peer_certificate_in(&mut self, seconds: i64) {
+        let description = "the peer certificate of m2".to_owned();
+        self.certificates.push(SeenCertificate { description, expires_s: Some(NOW_S + seconds) });
+    }
+}
+
+type Scenario = fn(&mut Examination);
+
+fn findings(fault: Scenario) -> Vec<Finding> {
+    let mut seen = healthy();
+    fault(&mut seen);
+    super::judge(&seen, NOW_S, 30)
+}
+
+/// Asserts which checks complain, as `verdict check`, and that their lines contain `text`.
+fn assert_reports(rows: &[(Scenario, &str, &str)]) {
+    for (fault, expected, text) in rows {
+        let mut found = findings(*fault);
+        found.retain(Finding::needs_attention);
+        let lines: String = found.iter().map(Finding::line).collect();
+        let checks = found.iter().map(|it| format!("{} {}", it.verdict.word(), it.check));
+        assert_eq!(checks.collect::<Vec<_>>().join(", "), *expected, "{text}:\n{lines}");
+        assert!(lines.contains(text), "{text}:\n{lines}");
+        assert!(found.iter().all(|finding| finding.next.is_some()), "{lines}");
+    }
+}
+
+#[test]
+fn a_healthy_cluster_has_no_warning() {
+    for finding in findings(|_| {}) {
+        assert_eq!(finding.verdict, DoctorVerdict::Well, "{finding:?}");
+    }
+    assert_reports(&[
+        (|it| it.samples.iter_mut().for_each(|sample| sample.metrics = None), "", ""),
+        (|it| it.tests.iter_mut().for_each(|to| to.peer_port = failure(Id::Unreachable)), "", ""),
+        (|it| it.tests[1].hash = failure(Id::Timeout), "", ""),
+        (
+            |it| {
+                it.tests[1].hash =
+                    Some(Ok(HashKvResponse { hash: 1, compact_revision: 2, ..Default::default() }))
+            },
+            "",
+            "",
+        ),
+        (|it| it.status(2).raft_applied_index -= 3, "", ""),
+        (|it| it.status(2).db_size = 99, "", ""),
+        (|it| it.expire_peer_certificate_in(31 * 86_400), "", ""),
+    ]);
+}
+
+#[test]
+fn no_check_is_ok_if_it_reached_nobody() {
+    let nobody: Scenario = |it| {
+        it.list_error = Some(REFUSED.to_owned());
+        it.fail(&[1, 2, 3], REFUSED);
+    };
+    for finding in findings(nobody) {
+        assert_ne!(finding.verdict, DoctorVerdict::Well, "{finding:?}");
+    }
+    let without_metrics = findings(|it| it.samples.iter_mut().for_each(|it| it.metrics = None));
+    let skipped = without_metrics.iter().filter(|it| it.verdict == DoctorVerdict::Skipped);
+    assert_eq!(skipped.map(|it| it.check).collect::<Vec<_>>(), ["storage", "disk", "space"]);
+}
+
+#[test]
+fn faults_of_members_and_links_are_named() {
+    let closed_leader_port: Scenario = |it| {
+        it.tests[0].peer_port = failure(Id::Unreachable);
+        (it.tests[1].read, it.tests[2].read) = (failure(Id::Timeout), failure(Id::Timeout));
+    };
+    let slow_follower: Scenario = |it| {
+        it.status(3).raft_applied_index -= 20;
+        it.earlier.1 = Duration::from_secs(3);
+    };
+    let cut_off: Scenario = |it| {
+        it.lose_leader(&[3]);
+        it.report(1, "etcd_network_active_peers{Local=\"1\",Remote=\"3\"} 0");
+    };
+    let etcd_followers: Scenario = |it| {
+        let series = "etcd_network_active_peers{Local=\"2\",Remote=\"3\"} 0";
+        it.samples[1].metrics = Some(ScrapedMetrics::parse(series));
+    };
+    let learner: Scenario = |it| {
+        it.samples[2].target.member.as_mut().expect("listed").is_learner = true;
+        it.tests[2] = MemberTests::default();
+    };
+    assert_reports(&[
+        (closed_leader_port, "bad quorum, bad reads, bad links", "m2 cannot reach m1; m3 cannot"),
+        (|it| it.tests[1].peer_port = failure(Id::Unreachable), "warning links", "port of m2"),
+        (cut_off, "warning quorum, warning leader, bad reads, bad links", "m1 cannot reach m3"),
+        (etcd_followers, "bad links", "m2 cannot reach m3"),
+        (|it| it.fail(&[3], REFUSED), "warning members, warning quorum", "start m3"),
+        (|it| it.status(2).header = Some(ResponseHeader::default()), "bad members", "URL of m2"),
+        (learner, "warning quorum, warning learners", "member promote m3"),
+        (slow_follower, "warning lag", "m3 is 20 entries behind after 3.0 s"),
+        (|it| it.status(2).raft_applied_index = 3000, "bad lag", "m2 is 7000 entries behind"),
+        (|it| it.tests[1].read = Some(Ok(Duration::from_secs(2))), "warning reads", "m2 took 2.0"),
+        (|it| it.samples[0].clock_ahead_s = Some(-90.0), "bad clocks", "m1 is 90.0 s behind"),
+        (|it| it.status(2).version = "3.6.14".into(), "warning versions", "3.6.14, 3.7.3"),
+        (|it| it.status(2).version = "3.5.1".into(), "bad versions", "more than one minor"),
+    ]);
+}
+
+#[test]
+fn faults_of_disks_and_certificates_are_named() {
+    let expiring_ca: Scenario = |it| {
+        let series = "engram_certificate_expiration_timestamp_seconds";
+        it.report(1, &format!("{series}{{listener=\"peer\",usage=\"ca\"}} 1.001e9"));
+        it.certificates = certificates::from_metrics(&it.samples[0]);
+    };
+    let slow_syncs: Scenario =
+        |it| it.report(2, "etcd_disk_wal_fsync_duration_seconds_bucket{le=\"0.256\"} 110");
+    let other_hash: Scenario =
+        |it| it.tests[2].hash = Some(Ok(HashKvResponse { hash: 8, ..Default::default() }));
+    let alarm: Scenario = |it| it.status(1).errors = vec!["memberID:2 alarm:NOSPACE ".into()];
+    assert_reports(&[
+        (|it| it.report(1, "engram_storage_fault{reason=\"damaged\"} 1"), "bad storage", "stop m1"),
+        (|it| it.report(1, "engram_storage_fault{reason=\"stalled\"} 1"), "bad storage", "hangs"),
+        (|it| it.tests[0].hash = failure(Id::Server), "warning hashes", "m1 could not compute"),
+        (other_hash, "bad hashes", "m1 0, m2 0, m3 8"),
+        (slow_syncs, "warning disk", "m2: 1 in 100 syncs take over 128 ms"),
+        (|it| it.report(3, &format!("{FREE} 1.4e7")), "warning space", "of m3 has 14 MB free"),
+        (|it| it.report(3, &format!("{FREE} 1e6")), "bad space", "of m3 has 1 MB free"),
+        (|it| it.status(2).db_size_in_use = 85, "warning quota", "m2 uses 85 %"),
+        (|it| (it.samples[1].metrics, it.status(2).db_size) = (None, 99), "bad quota", "99 %"),
+        (alarm, "bad alarms", "NOSPACE of 2 (m2)"),
+        (|it| it.expire_peer_certificate_in(3000), "bad certificates", "m2 expires in 50 minutes"),
+        (expiring_ca, "warning certificates", "the peer CA of m1 expires in 11 days"),
+    ]);
+}
+
+fn quorum_advice(fault: Scenario) -> String {
+    let quorum = findings(fault).into_iter().find(|it| it.check == "quorum").expect("checked");
+    assert_eq!(quorum.verdict, DoctorVerdict::Bad, "{quorum:?}");
+    quorum.next.expect("advice")
+}
+
+#[test]
+fn the_steps_after_a_lost_majority_go_from_harmless_to_destructive() {
+    let advice = quorum_advice(|it| {
+        it.fail(&[1, 2], REFUSED);
+        it.lose_leader(&[3]);
+    });
+    let steps = ["start m1, m2", "renew expired", "m3 once with --force-new-cluster", "restore"];
+    assert!(steps.map(|step| advice.find(step).expect(step)).is_sorted(), "{advice}");
+}
+
+#[test]
+fn nothing_destructive_is_advised_while_a_majority_runs() {
+    let expired: Scenario = |it| {
+        it.lose_leader(&[1, 2, 3]);
+        it.expire_peer_certificate_in(-1);
+    };
+    let rows: [(Scenario, &str); 5] = [
+        (expired, "renew the expired certificates"),
+        (|it| it.lose_leader(&[1, 2, 3]), "check the network"),
+        (|it| it.fail(&[1, 2, 3], "invalid peer certificate: UnknownIssuer"), "--cacert"),
+        (|it| it.fail(&[1, 2, 3], "etcdserver: user name is empty"), "--user"),
+        (|it| it.fail(&[2, 3], REFUSED), "the other members run"),
+    ];
+    for (fault, step) in rows {
+        let advice = quorum_advice(fault);
+        assert!(advice.contains(step), "{step}: {advice}");
+        assert!(!advice.contains("force") && !advice.contains("restore"), "{advice}");
+    }
+}
+
+#[test]
+fn a_voter_that_has_no_vote_yet_is_not_needed_for_the_quorum() {
+    let pending: Scenario = |it| {
+        it.samples.truncate(2);
+        it.fail(&[2], REFUSED);
+        it.report(1, "engram_raft_pending_voters 1");
+    };
+    assert_reports(&[(pending, "warning members", "m2 does not answer")]);
+}

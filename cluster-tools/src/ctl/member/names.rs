@@ -1,0 +1,106 @@
+//! Translates between the names and the ids of members.
+//!
+//! Invariant: a word that is one member's id and another member's name means the id, as it does
+//! for etcdctl.
+
+use proto::etcdserverpb as pb;
+use services::etcdserverpb::cluster_client::ClusterClient;
+
+use super::super::global::Global;
+use super::super::show::Table;
+use super::super::show::table::or_dash;
+use crate::catalogue::Id;
+use crate::wire::Wire;
+use crate::{CalledAs, ToolError};
+
+/// The names for the last column of a table, if it gets that column.
+#[derive(Debug)]
+pub(crate) struct MemberNames(Option<Vec<pb::Member>>);
+
+impl MemberNames {
+    /// Fetches the names if the output is a table of `engram ctl`. A failure leaves them blank.
+    pub(crate) async fn for_table(global: &Global) -> Self {
+        if global.called != CalledAs::Engram || !global.output.is_table() {
+            return Self(None);
+        }
+        let members = async { list(&global.channel().await?, false).await };
+        Self(Some(members.await.unwrap_or_default()))
+    }
+
+    /// Returns a table with these columns, and NAME after them so that no column moves.
+    pub(crate) fn table(&self, headers: &[&'static str]) -> Table {
+        let name = self.0.as_ref().map(|_| "NAME");
+        Table::new(&headers.iter().copied().chain(name).collect::<Vec<_>>())
+    }
+
+    /// Returns a member's cell in the column NAME.
+    pub(crate) fn cell(&self, id: u64) -> String {
+        let member = self.0.iter().flatten().find(|member| member.id == id);
+        or_dash(member.map_or("", |member| &member.name))
+    }
+}
+
+async fn list(wire: &Wire, linearizable: bool) -> Result<Vec<pb::Member>, ToolError> {
+    let mut client = ClusterClient::new(wire.clone());
+    Ok(client.member_list(pb::MemberListRequest { linearizable }).await?.into_inner().members)
+}
+
+/// Returns the id of the member with this id or name. An unknown id is left for the server to
+/// reject.
+///
+/// *Errors*: `MemberNotFound` for an unknown name, and those of [`find`].
+pub(crate) async fn resolve(wire: &Wire, wanted: &str) -> Result<u64, ToolError> {
+    let id = u64::from_str_radix(wanted, 16).ok();
+    if let Some(id) = id {
+        let members = list(wire, false).await.unwrap_or_default();
+        if !members.iter().any(|member| member.name == wanted && member.id != id) {
+            return Ok(id);
+        }
+    }
+    // Only a current list shows which member has a name: it may have been replaced.
+    let members = list(wire, true).await?;
+    find(&members, wanted)?.map(|member| member.id).or(id).ok_or_else(|| {
+        ToolError::of(Id::MemberNotFound, format!("no member has the id or name {wanted:?}"))
+    })
+}
+
+/// Returns the member with this id or name.
+///
+/// *Errors*: `Usage` if several members have the name.
+pub(super) fn find<'a>(
+    members: &'a [pb::Member],
+    wanted: &str,
+) -> Result<Option<&'a pb::Member>, ToolError> {
+    let by_id = u64::from_str_radix(wanted, 16).ok();
+    let by_id = members.iter().find(|member| Some(member.id) == by_id);
+    // A member that has not started has an empty name, which an unset shell variable would match.
+    let named = members.iter().filter(|member| !wanted.is_empty() && member.name == wanted);
+    match (by_id, named.collect::<Vec<_>>().as_slice()) {
+        (Some(member), _) => Ok(Some(member)),
+        (None, []) => Ok(None),
+        (None, [member]) => Ok(Some(member)),
+        (None, many) => {
+            let text = format!("{} members are named {wanted:?}: give the id", many.len());
+            Err(ToolError::Usage(text))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proto::etcdserverpb::Member;
+
+    use super::find;
+
+    #[test]
+    fn a_member_is_found_by_id_or_else_by_name() {
+        let names = [(0xa1, "one"), (0xb2, "two"), (0xc3, "two"), (4, "a1"), (5, "db"), (6, "")];
+        let members = names.map(|(id, name)| Member { id, name: name.into(), ..Member::default() });
+        let found = |wanted| find(&members, wanted).map(|found| found.map(|member| member.id)).ok();
+        assert_eq!(found("a1"), Some(Some(0xa1)));
+        assert_eq!(found("one"), Some(Some(0xa1)));
+        assert_eq!(found("db"), Some(Some(5)));
+        assert_eq!(found("two"), None, "two members have that name");
+        assert_eq!([found("three"), found("")], [Some(None); 2]);
+    }
+}
