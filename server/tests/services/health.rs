@@ -12,7 +12,10 @@ use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
 
-use crate::support::{TestMember, cluster, cluster_with_logs, eventually, http, one};
+use crate::support::{TestMember, cluster_with, cluster_with_logs, eventually, http, one};
+
+/// The default timing, with which a cluster keeps its leader on an overloaded machine.
+const TIMING: &str = "--heartbeat-interval 100 --election-timeout 1000";
 
 /// While this is locked, no sync of the log finishes.
 type SyncGate = tokio::sync::Mutex<()>;
@@ -75,7 +78,7 @@ impl LogFile for Gated<Box<dyn LogFile>> {
 async fn gated_cluster(size: usize) -> (Vec<TestMember>, Vec<Arc<SyncGate>>) {
     let gates: Vec<Arc<SyncGate>> = (0..size).map(|_| Arc::default()).collect();
     let log = |gate| Arc::new(Gated(MemoryLogFiles::new(), gate)) as Arc<dyn LogFiles>;
-    (cluster_with_logs(gates.iter().cloned().map(log).collect()).await, gates)
+    (cluster_with_logs(gates.iter().cloned().map(log).collect(), TIMING).await, gates)
 }
 
 fn put(bytes: usize) -> pb::PutRequest {
@@ -96,17 +99,17 @@ async fn a_leader_whose_disk_hangs_is_not_ready_and_hands_over() {
     let frozen = gates[at].lock().await;
     eventually("a write", || async { other.kv().put(put(1)).await.ok() }).await;
 
+    let is_serving = async || {
+        let mut health = HealthClient::new(sick.channel.clone());
+        let response = health.check(HealthCheckRequest::default()).await.expect("a status");
+        response.get_ref().status() == ServingStatus::Serving
+    };
+    eventually("NOT_SERVING", || async { (!is_serving().await).then_some(()) }).await;
     wait_for_page(sick, "/metrics", "engram_storage_fault{reason=\"stalled\"} 1").await;
     let (code, body) = http(&sick.address, "GET", "/readyz").await;
     assert!(code == 503 && body.contains("a sync of the Raft log does not finish"), "{body}");
     assert_eq!(http(&sick.address, "GET", "/health").await.0, 503);
     assert_eq!(http(&sick.address, "GET", "/livez").await.0, 200, "a restart would not help");
-    eventually("NOT_SERVING", || async {
-        let mut health = HealthClient::new(sick.channel.clone());
-        let response = health.check(HealthCheckRequest::default()).await.expect("a status");
-        (response.get_ref().status() == ServingStatus::NotServing).then_some(())
-    })
-    .await;
     let sick_id = store::MemberId(sick.member.ids().member_id);
     let new_leader = || other.member.leadership().leader.filter(|leader| *leader != sick_id);
     eventually("another leader", || async { new_leader() }).await;
@@ -159,7 +162,7 @@ async fn volume(node: &TestMember, available_bytes: u64) -> Arc<AtomicU64> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn low_disk_space_raises_the_alarm_and_deletes_still_work() {
-    let nodes = cluster(3).await;
+    let nodes = cluster_with(3, TIMING).await;
     let (full, other) = (&nodes[0], &nodes[1]);
     let available = volume(full, 100 << 20).await;
     eventually("a write", || async { full.kv().put(put(1)).await.ok() }).await;

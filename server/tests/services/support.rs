@@ -174,12 +174,15 @@ pub(crate) async fn cluster_under(clock: &Arc<SteppedClock>, size: usize) -> Vec
 pub(crate) type PublishGate = Arc<tokio::sync::Mutex<()>>;
 
 /// Starts one member on each of these logs, whose calls may block.
-pub(crate) async fn cluster_with_logs(logs: Vec<Arc<dyn LogFiles>>) -> Vec<TestMember> {
+pub(crate) async fn cluster_with_logs(
+    logs: Vec<Arc<dyn LogFiles>>,
+    flags: &str,
+) -> Vec<TestMember> {
     let (network, size, mut started) = (MemoryNetwork::new(), logs.len(), Vec::new());
     for (at, log_files) in logs.into_iter().enumerate() {
         let disks = MemberDisks::new(SystemClock::shared());
         let disks = MemberDisks { log_files, log_blocks: true, ..disks };
-        started.push(start_on(&network, size, at, "", &disks).await);
+        started.push(start_on(&network, size, at, flags, &disks).await);
     }
     served(started).await
 }
