@@ -64,7 +64,7 @@ async fn a_replacement_without_a_quorum_is_refused() {
     let (mut members, at) = three(folder.path()).await;
     members[1].kill().await;
     members[2].kill().await;
-    let words = ["ctl", &at, "--command-timeout=1s", "member", "replace", "n2"];
+    let words = ["ctl", &at, "member", "replace", "n2"];
     let more = ["--name", "n3", "--peer-urls", "http://127.0.0.1:1"];
     let words: Vec<_> = words.into_iter().chain(more).collect();
     let (code, out, error) = run(&words).await;
@@ -79,32 +79,38 @@ async fn a_dead_member_is_replaced_at_its_own_address_and_a_running_one_is_not()
     let (port, timeouts) = (members[2].port, "--command-timeout=30s --dial-timeout=30s");
     let peer_url = format!("http://127.0.0.1:{}", port + 1);
     let line = format!("ctl {at} {timeouts} member replace n2 --name n2 --peer-urls {peer_url}");
+    let line = format!("{line} --timeout=60s");
     let words: Vec<_> = line.split(' ').collect();
     let (code, _, error) = run(&words).await;
     assert!(code != 0 && error.contains("still running"), "{error}");
 
     members[2].kill().await;
-    until(&at, "doctor", |out| out.contains("2 of 3 voting members are well")).await;
-    let mut replace = command(engram(), &words).spawn().expect("it starts");
-    let mut notices = BufReader::new(replace.stderr.take().expect("piped")).lines();
-    let mut text = String::new();
-    let cluster = loop {
-        let line = tokio::time::timeout(PATIENCE, notices.next_line()).await.expect("in time");
-        let line = line.expect("text").unwrap_or_else(|| panic!("no start command: {text}"));
-        if let Some(cluster) = line.trim().strip_prefix("--initial-cluster ") {
-            break cluster.to_owned();
+    let (began, mut new) = (Instant::now(), None);
+    // The command stops while there is no leader, and the next run continues its work.
+    loop {
+        let mut replace = command(engram(), &words).spawn().expect("it starts");
+        let mut notices = BufReader::new(replace.stderr.take().expect("piped")).lines();
+        let mut text = String::new();
+        while let Some(line) = notices.next_line().await.expect("text") {
+            text.push_str(&line);
+            let cluster = line.trim().strip_prefix("--initial-cluster ");
+            if let Some(cluster) = cluster.filter(|_| new.is_none()) {
+                assert!(text.contains(&format!("-client-urls http://127.0.0.1:{port}")), "{text}");
+                let variables = [
+                    ("ETCD_NAME", "n2"),
+                    ("ETCD_INITIAL_CLUSTER", cluster),
+                    ("ETCD_INITIAL_ADVERTISE_PEER_URLS", &peer_url),
+                    ("ETCD_INITIAL_CLUSTER_STATE", "existing"),
+                ];
+                let variables = variables.map(|(name, value)| (name.into(), value.into()));
+                new = Some(join(folder.path(), port, variables.to_vec()).await);
+            }
         }
-        text.push_str(&line);
-    };
-    assert!(text.contains(&format!("--advertise-client-urls http://127.0.0.1:{port}")), "{text}");
-    let variables = [
-        ("ETCD_NAME", "n2"),
-        ("ETCD_INITIAL_CLUSTER", &cluster),
-        ("ETCD_INITIAL_ADVERTISE_PEER_URLS", &peer_url),
-        ("ETCD_INITIAL_CLUSTER_STATE", "existing"),
-    ];
-    let variables = variables.map(|(name, value)| (name.to_owned(), value.to_owned()));
-    let _new = join(folder.path(), port, variables.to_vec()).await;
+        if new.is_some() && (text.contains("promoted") || text.contains("still running")) {
+            break;
+        }
+        assert!(began.elapsed() < 2 * PATIENCE, "{text}");
+    }
     until(&at, "doctor", |out| out.contains("3 of 3 voting members are well")).await;
 }
 
