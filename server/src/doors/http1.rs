@@ -90,7 +90,7 @@ mod tests {
     use std::future::{pending, ready};
 
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, duplex};
-    use tokio::time::{Instant, sleep};
+    use tokio::time::{Instant, timeout};
 
     use super::*;
     use crate::doors::protocol;
@@ -108,7 +108,8 @@ mod tests {
             client.write_all(b"GET / HTTP/1.1\r\nHost: a\r\n\r\n").await.expect("open");
             let bytes = client.read(&mut response).await.expect("open");
             assert!(response[..bytes].starts_with(b"HTTP/1.1 200"));
-            sleep(10 * HTTP1_HEADERS_WITHIN).await;
+            let closed = timeout(10 * HTTP1_HEADERS_WITHIN, client.read(&mut response)).await;
+            assert!(closed.is_err(), "the idle connection was closed");
         }
         client.write_all(b"GET / HTTP/1.1\r\n").await.expect("open");
         let began = Instant::now();
