@@ -56,8 +56,8 @@ pub(super) fn is_call_path(path: &str) -> bool {
 
 /// The timeout of a call; `None` if it has no timeout header.
 ///
-/// *Errors*: it cannot be read; the text is grpc-go's. Of several the first one counts, by which
-/// tonic wakes the call, and none may be unreadable.
+/// *Errors*: it cannot be read; the text is grpc-go's. Of several the first one counts, and none
+/// may be unreadable.
 pub(super) fn timeout(headers: &HeaderMap) -> Result<Option<Duration>, String> {
     let mut first = None;
     for value in headers.get_all(GRPC_TIMEOUT) {
