@@ -106,7 +106,7 @@ impl Growth {
 const LOW_DISK_LOG_BYTES: u64 = 8 << 20;
 
 impl Consensus {
-    /// Keeps the log short while `is_low` is set. A follower that lags then needs a snapshot sooner.
+    /// Keeps the log short while `is_low` is set. A lagging follower needs a snapshot sooner.
     pub fn set_disk_low(&self, is_low: bool) {
         self.core.is_disk_low.store(is_low, Ordering::Relaxed);
     }

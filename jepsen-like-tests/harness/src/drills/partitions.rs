@@ -60,7 +60,7 @@ pub async fn run(
     Ok(run.summary)
 }
 
-/// Keeps `cut` until all members but `excluded` serve, and returns a finding for each that does not.
+/// Keeps `cut` until all members but `excluded` serve, and reports each member that does not.
 async fn partition(
     cluster: &DrillCluster,
     proxies: &PeerLines,
