@@ -8,7 +8,10 @@ use tonic::{Code, Status};
 use crate::support::{self, TestMember, eventually, one, peer_url};
 
 /// Members of a test are changed right after their start.
-const AT_ONCE: &str = "--strict-reconfig-check=false";
+const AT_ONCE: &str = "--strict-reconfig-check=false --election-timeout 3000";
+
+/// A long election timeout, as in [`AT_ONCE`], so that a busy machine causes no elections.
+const STEADY: &str = "--election-timeout 3000";
 const BAD_URLS: &str = "etcdserver: given member URLs are invalid";
 const NOT_FOUND: &str = "etcdserver: member not found";
 const NOT_FOR_LEARNERS: &str = "etcdserver: rpc not supported for learner";
@@ -160,15 +163,23 @@ async fn a_follower_removes_itself_and_hears_of_it() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn members_that_just_started_are_an_unhealthy_cluster_but_one_alone_grows() {
-    let three = support::cluster(3).await;
-    let unhealthy = "etcdserver: unhealthy cluster";
-    let (_, followers) = by_office(&three).await;
-    for is_learner in [false, true] {
-        let refused = add(followers[0], "http://127.0.0.1:77", is_learner).await;
-        assert_refused(refused, Code::Unavailable, unhealthy);
+    // A cluster counts as healthy after five seconds, so a slower attempt proves nothing.
+    let results = loop {
+        let began = std::time::Instant::now();
+        let three = support::cluster_with(3, STEADY).await;
+        let (_, followers) = by_office(&three).await;
+        let results = [
+            add(followers[0], "http://127.0.0.1:77", false).await.map(drop),
+            add(followers[0], "http://127.0.0.1:77", true).await.map(drop),
+            remove(followers[0], followers[1].member.ids().member_id).await.map(drop),
+        ];
+        if results.iter().all(Result::is_err) || began.elapsed().as_secs() < 5 {
+            break results;
+        }
+    };
+    for result in results {
+        assert_refused(result, Code::Unavailable, "etcdserver: unhealthy cluster");
     }
-    let refused = remove(followers[0], followers[1].member.ids().member_id).await;
-    assert_refused(refused, Code::Unavailable, unhealthy);
 
     let one = one().await;
     let added = add(&one, "http://127.0.0.1:77", false).await.expect("added").member;
