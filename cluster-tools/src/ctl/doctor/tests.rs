@@ -103,16 +103,16 @@ impl Examination {
     }
 }
 
-type Scenario = fn(&mut Examination);
+type FaultSetup = fn(&mut Examination);
 
-fn findings(fault: Scenario) -> Vec<Finding> {
+fn findings(fault: FaultSetup) -> Vec<Finding> {
     let mut seen = healthy();
     fault(&mut seen);
     super::judge(&seen, NOW_S, 30)
 }
 
 /// Asserts which checks complain, as `verdict check`, and that their lines contain `text`.
-fn assert_reports(rows: &[(Scenario, &str, &str)]) {
+fn assert_reports(rows: &[(FaultSetup, &str, &str)]) {
     for (fault, expected, text) in rows {
         let mut found = findings(*fault);
         found.retain(Finding::needs_attention);
@@ -149,7 +149,7 @@ fn a_healthy_cluster_has_no_warning() {
 
 #[test]
 fn no_check_is_ok_if_it_reached_nobody() {
-    let nobody: Scenario = |it| {
+    let nobody: FaultSetup = |it| {
         it.list_error = Some(REFUSED.to_owned());
         it.fail(&[1, 2, 3], REFUSED);
     };
@@ -163,23 +163,23 @@ fn no_check_is_ok_if_it_reached_nobody() {
 
 #[test]
 fn faults_of_members_and_links_are_named() {
-    let closed_leader_port: Scenario = |it| {
+    let closed_leader_port: FaultSetup = |it| {
         it.tests[0].peer_port = failure(Id::Unreachable);
         (it.tests[1].read, it.tests[2].read) = (failure(Id::Timeout), failure(Id::Timeout));
     };
-    let slow_follower: Scenario = |it| {
+    let slow_follower: FaultSetup = |it| {
         it.status(3).raft_applied_index -= 20;
         it.earlier.1 = Duration::from_secs(3);
     };
-    let cut_off: Scenario = |it| {
+    let cut_off: FaultSetup = |it| {
         it.lose_leader(&[3]);
         it.report(1, "etcd_network_active_peers{Local=\"1\",Remote=\"3\"} 0");
     };
-    let etcd_followers: Scenario = |it| {
+    let etcd_followers: FaultSetup = |it| {
         let series = "etcd_network_active_peers{Local=\"2\",Remote=\"3\"} 0";
         it.samples[1].metrics = Some(ScrapedMetrics::parse(series));
     };
-    let learner: Scenario = |it| {
+    let learner: FaultSetup = |it| {
         it.samples[2].target.member.as_mut().expect("listed").is_learner = true;
         it.tests[2] = MemberTests::default();
     };
@@ -202,16 +202,16 @@ fn faults_of_members_and_links_are_named() {
 
 #[test]
 fn faults_of_disks_and_certificates_are_named() {
-    let expiring_ca: Scenario = |it| {
+    let expiring_ca: FaultSetup = |it| {
         let series = "engram_certificate_expiration_timestamp_seconds";
         it.report(1, &format!("{series}{{listener=\"peer\",usage=\"ca\"}} 1.001e9"));
         it.certificates = certificates::from_metrics(&it.samples[0]);
     };
-    let slow_syncs: Scenario =
+    let slow_syncs: FaultSetup =
         |it| it.report(2, "etcd_disk_wal_fsync_duration_seconds_bucket{le=\"0.256\"} 110");
-    let other_hash: Scenario =
+    let other_hash: FaultSetup =
         |it| it.tests[2].hash = Some(Ok(HashKvResponse { hash: 8, ..Default::default() }));
-    let alarm: Scenario = |it| it.status(1).errors = vec!["memberID:2 alarm:NOSPACE ".into()];
+    let alarm: FaultSetup = |it| it.status(1).errors = vec!["memberID:2 alarm:NOSPACE ".into()];
     assert_reports(&[
         (|it| it.report(1, "engram_storage_fault{reason=\"damaged\"} 1"), "bad storage", "stop m1"),
         (|it| it.report(1, "engram_storage_fault{reason=\"stalled\"} 1"), "bad storage", "hangs"),
@@ -228,7 +228,7 @@ fn faults_of_disks_and_certificates_are_named() {
     ]);
 }
 
-fn quorum_advice(fault: Scenario) -> String {
+fn quorum_advice(fault: FaultSetup) -> String {
     let quorum = findings(fault).into_iter().find(|it| it.check == "quorum").expect("checked");
     assert_eq!(quorum.verdict, DoctorVerdict::Bad, "{quorum:?}");
     quorum.next.expect("advice")
@@ -246,11 +246,11 @@ fn the_steps_after_a_lost_majority_go_from_harmless_to_destructive() {
 
 #[test]
 fn nothing_destructive_is_advised_while_a_majority_runs() {
-    let expired: Scenario = |it| {
+    let expired: FaultSetup = |it| {
         it.lose_leader(&[1, 2, 3]);
         it.expire_peer_certificate_in(-1);
     };
-    let rows: [(Scenario, &str); 5] = [
+    let rows: [(FaultSetup, &str); 5] = [
         (expired, "renew the expired certificates"),
         (|it| it.lose_leader(&[1, 2, 3]), "check the network"),
         (|it| it.fail(&[1, 2, 3], "invalid peer certificate: UnknownIssuer"), "--cacert"),
@@ -266,7 +266,7 @@ fn nothing_destructive_is_advised_while_a_majority_runs() {
 
 #[test]
 fn a_voter_that_has_no_vote_yet_is_not_needed_for_the_quorum() {
-    let pending: Scenario = |it| {
+    let pending: FaultSetup = |it| {
         it.samples.truncate(2);
         it.fail(&[2], REFUSED);
         it.report(1, "engram_raft_pending_voters 1");
