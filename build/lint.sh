@@ -41,7 +41,7 @@ fetch_linter() {
 lint_shellcheck() { "$tools/bin/shellcheck" --norc --external-sources --source-path=SCRIPTDIR "$1"; }
 
 lint_go() {
-  local difference module
+  local difference module findings
   difference=$("$(go -C jepsen-like-tests/peers/etcd env GOROOT)/bin/gofmt" -d "$1" 2>&1)
   [ -z "$difference" ] || { echo "$difference" && return 1; }
   module=$(go -C "${1%/*}" env GOMOD)
@@ -51,7 +51,9 @@ lint_go() {
     echo "$1: only build/lint.sh --all runs go vet here"
   else
     # These are the settings of build/fetch.sh, so Go's build cache has most packages already.
-    CGO_ENABLED=0 go -C "${1%/*}" vet -trimpath .
+    findings=$(CGO_ENABLED=0 go -C "${1%/*}" vet -trimpath . 2>&1) && return
+    # go vet reads the whole package. Findings in its exempt files do not count.
+    ! grep -vE "^#|(^|/)($(sed -n "s|^${1%/*}/||p" <<<"$exempt" | paste -sd'|')):[0-9]+:[0-9]+: " <<<"${findings:-go vet failed}"
   fi
 }
 
