@@ -33,10 +33,15 @@ groups:
     labels: {severity: critical}
     annotations: {summary: "{{ $labels.instance }} uses over 80% of its quota"}
   - alert: EngramDiskNearlyFull
-    expr: engram_disk_available_bytes{job=~"engram.*"} < engram_disk_size_bytes / 10 or engram_disk_available_bytes{job=~"engram.*"} < engram_disk_reserve_bytes * 1.5
+    expr: engram_disk_available_bytes{job=~"engram.*"} / engram_disk_size_bytes < 0.1
     for: 5m
+    labels: {severity: warning}
+    annotations: {summary: "{{ $labels.instance }} has less than a tenth of its {{ $labels.volume }} volume free"}
+  - alert: EngramDiskNearReserve
+    expr: engram_disk_available_bytes{job=~"engram.*"} / engram_disk_reserve_bytes < 1.5
+    for: 1m
     labels: {severity: critical}
-    annotations: {summary: "{{ $labels.instance }} has little free space on its {{ $labels.volume }} volume"}
+    annotations: {summary: "{{ $labels.instance }} will soon raise NOSPACE because its {{ $labels.volume }} volume is full"}
   - alert: EngramDiskHangs
     expr: engram_storage_fault{job=~"engram.*", reason="stalled"} == 1
     for: 1m
