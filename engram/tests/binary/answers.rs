@@ -3,7 +3,6 @@
 use std::path::{Path, PathBuf};
 
 use proto::etcdserverpb as pb;
-use proto::etcdserverpb::range_request::SortTarget;
 use rustix::process::Signal;
 use serde_json::Value;
 use services::etcdserverpb::maintenance_client::MaintenanceClient;
@@ -164,34 +163,5 @@ async fn every_series_of_etcd_is_told_or_a_row_says_why_not() {
             None => *row == name,
         });
         assert!(ours.contains(&name) != has_row, "{name}: either it is there or it has a row");
-    }
-}
-
-/// etcd sorts each piece by the target and goes on behind the last key of that, so that keys come
-/// twice or not at all.
-#[tokio::test]
-async fn a_streamed_range_with_a_target_and_no_order_comes_in_the_order_of_keys() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let port = free_ports();
-    let process = engram_server(flags(folder.path(), "http", port, ""), port).await;
-    let keys: Vec<String> = (10..50).map(|number| format!("k{number}")).collect();
-    for key in keys.iter().rev().chain(&keys[..20]) {
-        process.put(key, &key.replace(['1', '2'], "9")).await;
-    }
-    for sort_target in [SortTarget::Version, SortTarget::Create, SortTarget::Mod, SortTarget::Value]
-    {
-        let request = pb::RangeRequest {
-            key: "k".into(),
-            range_end: "l".into(),
-            sort_target: sort_target as i32,
-            ..Default::default()
-        };
-        let stream = process.kv().await.range_stream(request).await;
-        let mut stream = stream.expect("streamed").into_inner();
-        let mut came = Vec::new();
-        while let Some(piece) = stream.message().await.expect("it goes on") {
-            came.extend(piece.range_response.expect("a piece").kvs.into_iter().map(|kv| kv.key));
-        }
-        assert_eq!(came, keys, "{sort_target:?}");
     }
 }

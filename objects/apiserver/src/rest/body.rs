@@ -283,7 +283,9 @@ pub(crate) fn delete_options(
     })?;
     let value = match media {
         Media::Protobuf => {
-            return protobuf::decode_request(schema, id, bytes).map(Some).map_err(|error| bad(&error));
+            return protobuf::decode_request(schema, id, bytes)
+                .map(Some)
+                .map_err(|error| bad(&error));
         }
         Media::Json => decode::json(bytes, Limits::default()),
         Media::Yaml => decode::yaml(bytes, Limits::default()),
