@@ -117,9 +117,9 @@ const REFUSED: &str = "services/members::refusals_have_etcds_words_and_codes";
 pub(crate) const METHODS: &[Method] = &[
     unary(Service::Kv, "Range", same(&[DIFF, GATEWAY, ETCDCTL, AUTH])),
     row(Service::Kv, "RangeStream", ServerStream, better(
-        "with a sort target and no order the keys come in their order, each once; etcd sorts \
+        "with a sort target and no order the range is sorted as a whole; etcd sorts \
          each piece by the target, and then skips or repeats keys",
-        &[DIFF, AUTH, "binary/answers::a_streamed_range_with_a_target_and_no_order_comes_in_the_order_of_keys"])),
+        &[DIFF, AUTH, "services/kv::a_range_stream_with_a_sort_target_is_sorted_across_its_pieces"])),
     unary(Service::Kv, "Put", same(&[DIFF, GATEWAY, ETCDCTL, AUTH])),
     unary(Service::Kv, "DeleteRange", same(&[DIFF, GATEWAY, ETCDCTL, AUTH])),
     unary(Service::Kv, "Txn", partly(
