@@ -53,7 +53,7 @@ groups:
     labels: {severity: critical}
     annotations: {summary: "{{ $labels.instance }} has damaged data files"}
   - alert: EngramCertificateExpires
-    expr: engram_certificate_expiration_timestamp_seconds{job=~"engram.*"} - time() < 14 * 24 * 3600
+    expr: (engram_certificate_expiration_timestamp_seconds{job=~"engram.*"} - time()) / 86400 < 14
     for: 5m
     labels: {severity: warning}
     annotations: {summary: "The {{ $labels.usage }} certificate for the {{ $labels.listener }} port of {{ $labels.instance }} expires within 14 days"}

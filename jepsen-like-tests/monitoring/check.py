@@ -59,9 +59,10 @@ def check(stack: ExitStack, folder: str) -> int:
             "data-dir": f"{folder}/m{at}",
             "listen-client-urls": f"http://{clients[at]}",
             "advertise-client-urls": f"http://{clients[at]}",
-            "listen-peer-urls": f"http://{peers[at]}",
-            "initial-advertise-peer-urls": f"http://{peers[at]}",
-            "initial-cluster": ",".join(f"m{n}=http://{peer}" for n, peer in enumerate(peers)),
+            "peer-auto-tls": "true",
+            "listen-peer-urls": f"https://{peers[at]}",
+            "initial-advertise-peer-urls": f"https://{peers[at]}",
+            "initial-cluster": ",".join(f"m{n}=https://{peer}" for n, peer in enumerate(peers)),
         })
         for at in range(3)
     ]
@@ -79,7 +80,7 @@ def check(stack: ExitStack, folder: str) -> int:
     queries = [panel["targets"][0]["expr"] for panel in json.loads(DASHBOARD.read_text())["panels"]]
     queries += [rule.rsplit(" ", 2)[0] for rule in re.findall(r"expr: (.*)", ALERTS.read_text())]
     for query in queries:
-        expect_series(prometheus, query.replace("$__rate_interval", "1m"), 3)
+        expect_series(prometheus, f'count by (instance) ({query.replace("$__rate_interval", "1m")})', 3)
     expect_series(prometheus, 'ALERTS{severity="critical"}', 0)
     for member in members[1:]:
         member.kill()
