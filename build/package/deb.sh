@@ -5,7 +5,7 @@ pack_deb() {
   architecture=$(dpkg --print-architecture)
   file=$dist/engram_${version}_$architecture.deb
   deb_programs "$root"
-  deb_units "$root/lib/systemd/system"
+  deb_units "$root/usr/lib/systemd/system"
   deb_manuals "$root/usr/share"
   install -D -m 644 -t "$root/etc/engram" build/package/etc/*
   install -D -m 644 build/package/debian/sysusers "$root/usr/lib/sysusers.d/engram.conf"
@@ -48,5 +48,5 @@ deb_control() {
   sed -e "s/@VERSION@/${version/-/\~}/; s/@ARCHITECTURE@/$2/; s/@LIBRARIES@/${libraries#*=}/" \
     -e "s/@SIZE@/$(du -sk --apparent-size "$1" | cut -f1)/" build/package/debian/control >"$1/DEBIAN/control"
   (cd "$1" && find etc -type f -printf '/%p\n' | sort >DEBIAN/conffiles)
-  (cd "$1" && find lib usr -type f | sort | xargs md5sum >DEBIAN/md5sums)
+  (cd "$1" && find usr -type f | sort | xargs md5sum >DEBIAN/md5sums)
 }

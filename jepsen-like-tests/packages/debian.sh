@@ -91,6 +91,15 @@ boot
 holds_now "after a power cut all services start" all_are active
 holds_now "with their data" has_data
 
+# Like a member without a quorum, this one never reports readiness.
+mkdir rootfs/etc/systemd/system/engram.service.d
+printf '[Service]\nExecStart=\nExecStart=/bin/sleep infinity\n' >rootfs/etc/systemd/system/engram.service.d/never-ready.conf
+holds_now "an upgrade ends although a member never gets ready" \
+  prints 'not ready yet' inside timeout 300 apt-get install -y --reinstall /opt/next.deb
+holds_now "the control plane does not wait for that member" is $'active\nactive\nactive' property ActiveState "${services[@]:1}"
+inside systemctl stop engram
+rm -r rootfs/etc/systemd/system/engram.service.d
+
 holds_now "apt purges it" inside apt-get purge -y engram
 holds_now "all services have ended cleanly" all_are inactive
 holds_now "only the data is left" is /var/lib/engram inside find /etc /usr /var/lib -name 'engram*'

@@ -37,7 +37,7 @@ def make_folders(root: Path, unit: dict[str, str]) -> None:
 
 
 def start(root: Path, name: str) -> None:
-    unit = assignments(root / f"lib/systemd/system/{name}.service")
+    unit = assignments(root / f"usr/lib/systemd/system/{name}.service")
     environment = dict(word.split("=", 1) for word in unit.get("Environment", "").split())
     environment |= assignments(root / unit["EnvironmentFile"].lstrip("-/"))
     make_folders(root, unit)

@@ -41,8 +41,8 @@ kill $! && wait $!
 
 unpack_deb
 holds_now "the .deb has the licences" has_licences deb/usr/share/doc/engram
-units=(deb/lib/systemd/system/*)
-cp /lib/systemd/system/{sysinit,basic}.target deb/lib/systemd/system/
+units=(deb/usr/lib/systemd/system/*)
+cp /lib/systemd/system/{sysinit,basic}.target deb/usr/lib/systemd/system/
 holds_now "systemd-analyze has no remark on the units" is_silent systemd-analyze verify --root="$PWD/deb" --man=no "${units[@]##*/}"
 holds_now "the binary is stripped" prints 'no symbols' nm deb/usr/bin/engram
 holds_now "man pages list the flags" zgrep -q 'leader\\-elect' deb/usr/share/man/man1/engram-controllers.1.gz
