@@ -9,6 +9,8 @@ use std::fmt;
 pub enum Promise {
     /// Operations take effect in one order that fits real time.
     OneOrder,
+    /// Transactions over several keys take effect in one order that fits real time.
+    StrictlySerializable,
     /// The revision never falls.
     RevisionRises,
     /// Each answer shows the store as it was at the answer's revision.
@@ -34,12 +36,32 @@ pub enum Promise {
 }
 
 impl Promise {
+    /// All promises, in their order.
+    pub const ALL: [Self; 13] = [
+        Self::OneOrder,
+        Self::StrictlySerializable,
+        Self::RevisionRises,
+        Self::AnswersFit,
+        Self::WatchBegins,
+        Self::WatchComplete,
+        Self::WatchInOrder,
+        Self::WatchWhole,
+        Self::ProgressCovers,
+        Self::LeaseLives,
+        Self::LeaseEnds,
+        Self::MembersAgree,
+        Self::Serves,
+    ];
+
     /// The promise as a sentence without its full stop.
     #[must_use]
     pub fn says(self) -> &'static str {
         match self {
             Self::OneOrder => {
                 "Reads and writes take effect in one order, each while it is under way"
+            }
+            Self::StrictlySerializable => {
+                "Transactions over several keys are strictly serializable"
             }
             Self::RevisionRises => "The revision never falls",
             Self::AnswersFit => "An answer shows the store as it was at the answer's revision",
