@@ -94,6 +94,8 @@ get_node() {
   go_build "$cache/peers/bin/coredns" peers/node .
 }
 
+get_porcupine() { go_build "$cache/peers/bin/porcupine" peers/porcupine .; }
+
 get_clients_go() { go_build "$cache/clients/go/clientv3" clients/go .; }
 
 # from_maven HOME FOLDER SOURCE...: compiles the sources against the jars of FOLDER/pom.xml.
