@@ -17,6 +17,7 @@ pub mod diff;
 pub mod digest;
 pub mod drills;
 pub mod etcdctl;
+mod faults;
 pub mod gateway;
 pub mod metrics;
 pub mod process;

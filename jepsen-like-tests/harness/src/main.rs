@@ -199,6 +199,17 @@ enum DrillSuite {
         #[arg(long, default_value_t = 8)]
         partitions: u64,
     },
+    /// Cut the power of members on real file systems during each activity; needs root.
+    PowerLoss(drills::power_loss::PowerLossArguments),
+    /// Make disks hang or slow, flip bits and make clocks jump under load; needs root.
+    MachineFaults {
+        /// The seed of the faults and the load.
+        #[arg(long, default_value_t = 1)]
+        seed: u64,
+        /// How often each fault is repeated.
+        #[arg(long, default_value_t = 1)]
+        rounds: u64,
+    },
     /// Upgrade a cluster of an earlier release, member by member, under load.
     Upgrade {
         /// The seed of the load.
@@ -415,6 +426,14 @@ async fn drill_members(programs: &Programs, suite: DrillSuite) -> Result<()> {
         DrillSuite::Partitions { seed, partitions } => {
             let summary = drills::partitions::run(programs, folder.path(), seed, partitions).await;
             tell(summary, folder, ("partitions", &format!("--partitions {partitions}")), seed)
+        }
+        DrillSuite::PowerLoss(arguments) => {
+            let summary = drills::power_loss::run(programs, folder.path(), &arguments).await;
+            tell(summary, folder, ("power-loss", &arguments.flags()), arguments.seed)
+        }
+        DrillSuite::MachineFaults { seed, rounds } => {
+            let summary = drills::machine_faults::run(programs, folder.path(), seed, rounds).await;
+            tell(summary, folder, ("machine-faults", &format!("--rounds {rounds}")), seed)
         }
         DrillSuite::Upgrade { seed, from } => {
             let from = match from {

@@ -6,15 +6,16 @@
 //! Must not know: which faults a run wants.
 
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, anyhow, bail};
+use anyhow::{Context as _, Result, anyhow, bail};
 use programs::Process;
 use proto::etcdserverpb::RangeRequest;
 use rustix::process::Signal;
 use services::etcdserverpb::kv_client::KvClient;
 use tonic::transport::{Channel, Endpoint};
+
+use crate::faults::Machine;
 
 pub use programs::{Programs, free_ports};
 
@@ -40,6 +41,8 @@ pub struct Member {
     arguments: Vec<String>,
     log: PathBuf,
     client_url: String,
+    // Order: the machine is dropped first, because a process cannot die on a frozen disk.
+    pub(crate) machine: Machine,
     process: Option<Process>,
 }
 
@@ -47,7 +50,7 @@ impl Member {
     /// Describes a member; nothing is started yet.
     #[must_use]
     pub fn new(program: PathBuf, arguments: Vec<String>, log: PathBuf, client_url: String) -> Self {
-        Self { program, arguments, log, client_url, process: None }
+        Self { program, arguments, log, client_url, machine: Machine::default(), process: None }
     }
 
     /// Its client URL.
@@ -66,6 +69,13 @@ impl Member {
     #[must_use]
     pub fn arguments(&self) -> &[String] {
         &self.arguments
+    }
+
+    /// Returns the value of a flag that was given as `--flag=value`.
+    pub(crate) fn flag(&self, flag: &str) -> Result<&str> {
+        let mut arguments = self.arguments.iter().rev();
+        let value = arguments.find_map(|argument| argument.strip_prefix(flag)?.strip_prefix('='));
+        value.with_context(|| format!("the member has no {flag}"))
     }
 
     /// Adds a flag after the others; it holds from the next start.
@@ -92,10 +102,9 @@ impl Member {
 
     /// Starts the process; does not wait for it.
     pub fn start(&mut self) -> Result<()> {
-        let mut command = Command::new(&self.program);
+        let mut command = self.machine.command(&self.program);
         command
             .args(&self.arguments)
-            .env_clear()
             .env("PATH", std::env::var_os("PATH").unwrap_or_default())
             .env("HOME", std::env::var_os("HOME").unwrap_or_default());
         let name = self.program.display().to_string();

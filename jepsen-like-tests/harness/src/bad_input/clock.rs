@@ -9,11 +9,10 @@
 //!
 //! Must not know: where a server reads the time.
 
-use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::path::Path;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Result, ensure};
 use proto::etcdserverpb as pb;
 use services::etcdserverpb::kv_client::KvClient;
 use services::etcdserverpb::lease_client::LeaseClient;
@@ -43,11 +42,9 @@ pub(super) async fn run(
     outcome: &mut BadInputOutcome,
 ) -> Result<()> {
     std::fs::create_dir_all(folder)?;
-    let shim = preloaded(folder, "clock", include_str!("clock.c"))?;
     let runs = CLOCKS.iter().map(|(name, second)| {
         let folder = folder.join(second.to_string());
-        let shim = shim.clone();
-        async move { (*name, lives(programs, &folder, &shim, *second).await) }
+        async move { (*name, lives(programs, &folder, *second).await) }
     });
     for (name, held) in futures::future::join_all(runs).await {
         outcome.check(58, name, held);
@@ -55,31 +52,17 @@ pub(super) async fn run(
     Ok(())
 }
 
-/// Builds what is preloaded from its source.
-pub(super) fn preloaded(folder: &Path, name: &str, text: &str) -> Result<PathBuf> {
-    let (source, library) = (folder.join(format!("{name}.c")), folder.join(format!("{name}.so")));
-    std::fs::write(&source, text)?;
-    let mut compiler = Command::new("cc");
-    compiler.args(["-shared", "-fPIC", "-O1", "-o"]).arg(&library).arg(&source);
-    let output = compiler.arg("-ldl").output().context("no C compiler")?;
-    ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    Ok(library)
-}
-
-async fn lives(programs: &Programs, folder: &Path, shim: &Path, second: u64) -> Result<()> {
+async fn lives(programs: &Programs, folder: &Path, second: u64) -> Result<()> {
     std::fs::create_dir_all(folder)?;
     let now = SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs();
     let shift = i64::try_from(second)? - i64::try_from(now)?;
     let flags = ["--auto-compaction-retention=1h", "--log-level=debug"];
     let mut sound = cluster(programs, ServerKind::Engram, folder, 1, &flags)?.remove(0);
-    let mut arguments = vec![
-        format!("LD_PRELOAD={}", shim.display()),
-        format!("CLOCK_SHIFT_SECONDS={shift}"),
-        programs.engram.display().to_string(),
-    ];
-    arguments.extend(sound.arguments().iter().cloned());
+    let arguments = sound.arguments().to_vec();
     let url = sound.client_url().to_owned();
-    let mut member = Member::new("env".into(), arguments, folder.join("log"), url);
+    let mut member = Member::new(programs.engram.clone(), arguments, folder.join("log"), url);
+    member.attach_clock()?;
+    member.shift_clock(shift)?;
     member.start()?;
     member.ready().await?;
     let log = std::fs::read_to_string(member.log())?;

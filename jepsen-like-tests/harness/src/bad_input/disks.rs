@@ -20,7 +20,8 @@ use rand::{RngCore as _, SeedableRng as _};
 use services::etcdserverpb::kv_client::KvClient;
 use services::etcdserverpb::maintenance_client::MaintenanceClient;
 
-use super::{BadInputOutcome, clock, guard};
+use super::{BadInputOutcome, guard};
+use crate::faults::build_library;
 use crate::process::{Member, POLL, Programs, ServerKind, cluster, dial};
 
 /// Before the disk fails.
@@ -66,7 +67,7 @@ pub(super) async fn run(
 ) -> Result<()> {
     std::fs::create_dir_all(folder)?;
     let folder = &folder.canonicalize()?;
-    let shim = &clock::preloaded(folder, "room", include_str!("room.c"))?;
+    let shim = &build_library(folder, "room", include_str!("room.c"))?;
     let runs = CASES.iter().map(|(name, says, cause)| async move {
         let disk = preloaded(programs, &folder.join(says), shim, says)?;
         anyhow::Ok((*name, fails(disk, cause).await))

@@ -17,7 +17,7 @@ use tonic::{Code, Status};
 use crate::check::peer_lines::PeerLines;
 use crate::gateway::http;
 use crate::pause;
-use crate::process::{self, Member, POLL};
+use crate::process::{self, Member, POLL, ServerKind};
 use crate::rounds::RECOVERY_DEADLINE;
 
 /// Log that is kept for a member that lags, in entries: few, so that a snapshot is soon needed.
@@ -40,9 +40,27 @@ struct Site {
     member: Member,
 }
 
+/// Changes a member before its first start.
+type PrepareMember = Box<dyn Fn(&mut Member) -> Result<()>>;
+
+/// How the members of a cluster are started.
+pub(super) struct ClusterSetup {
+    pub(super) program: PathBuf,
+    pub(super) kind: ServerKind,
+    pub(super) prepare: PrepareMember,
+}
+
+impl ClusterSetup {
+    /// Returns the setup of unchanged members of this Engram binary.
+    pub(super) fn of(program: &Path) -> Self {
+        let prepare = Box::new(|_: &mut Member| Ok(()));
+        Self { program: program.to_owned(), kind: ServerKind::Engram, prepare }
+    }
+}
+
 /// The members there are.
 pub(super) struct DrillCluster {
-    program: PathBuf,
+    setup: ClusterSetup,
     folder: PathBuf,
     sites: Vec<Site>,
     made: usize,
@@ -51,9 +69,14 @@ pub(super) struct DrillCluster {
 impl DrillCluster {
     /// Starts three fresh members of `program`, and waits until they serve.
     pub(super) async fn start(program: &Path, folder: &Path) -> Result<Self> {
+        Self::start_with(ClusterSetup::of(program), folder).await
+    }
+
+    /// Does the same for any server, with members that `setup` prepares.
+    pub(super) async fn start_with(setup: ClusterSetup, folder: &Path) -> Result<Self> {
         let mut made = 0;
         let places = (0..3).map(|_| MemberSite::draw(&mut made)).collect::<Result<_>>()?;
-        Self::start_at(program, folder, places, None).await
+        Self::start_at(setup, folder, places, None).await
     }
 
     /// Does the same, with a proxy in front of each peer port. Its members must not be changed.
@@ -70,31 +93,45 @@ impl DrillCluster {
             ports.push((proxy, place.peer_port));
         }
         let lines = PeerLines::open(&ports).await?;
-        Ok((Self::start_at(program, folder, places, Some(&lines)).await?, lines))
+        Ok((Self::start_at(ClusterSetup::of(program), folder, places, Some(&lines)).await?, lines))
     }
 
     async fn start_at(
-        program: &Path,
+        setup: ClusterSetup,
         folder: &Path,
         places: Vec<MemberSite>,
         proxies: Option<&PeerLines>,
     ) -> Result<Self> {
-        let (program, folder) = (program.to_owned(), folder.to_owned());
-        let mut cluster = Self { program, folder, sites: Vec::new(), made: places.len() };
+        let folder = folder.to_owned();
+        let mut cluster = Self { setup, folder, sites: Vec::new(), made: places.len() };
         let founders = places.iter().map(MemberSite::founder).collect::<Vec<_>>().join(",");
         for place in places {
-            let mut site = place.site(&cluster, &founders, "new");
+            let mut site = place.site(&cluster, &founders, "new")?;
             site.member.start()?;
             if let Some(proxies) = proxies {
                 proxies.know(cluster.sites.len(), site.member.pid());
             }
             cluster.sites.push(site);
         }
-        for site in &mut cluster.sites {
+        cluster.read_ids().await?;
+        Ok(cluster)
+    }
+
+    /// Waits until each member serves, and reads its id.
+    pub(super) async fn read_ids(&mut self) -> Result<()> {
+        for site in &mut self.sites {
             site.member.ready().await?;
             site.id = status(site.member.client_url()).await?.1;
         }
-        Ok(cluster)
+        Ok(())
+    }
+
+    pub(super) fn kind(&self) -> ServerKind {
+        self.setup.kind
+    }
+
+    pub(super) fn members_mut(&mut self) -> Vec<&mut Member> {
+        self.sites.iter_mut().map(|site| &mut site.member).collect()
     }
 
     pub(super) fn size(&self) -> usize {
@@ -145,7 +182,7 @@ impl DrillCluster {
         let sites = self.sites.iter().map(|site| format!("{}={}", site.name, site.peer_url));
         let mut all: Vec<String> = sites.collect();
         all.push(place.founder());
-        let mut site = place.site(self, &all.join(","), "existing");
+        let mut site = place.site(self, &all.join(","), "existing")?;
         site.id = id;
         site.member.start()?;
         if is_learner {
@@ -161,7 +198,7 @@ impl DrillCluster {
 
     /// Removes a running member, which must end by itself and say why.
     pub(super) async fn remove(&mut self, asked: usize, at: usize) -> Result<()> {
-        self.ask_to_remove(asked, at).await?;
+        self.remove_id(asked, self.sites[at].id).await?;
         let mut site = self.sites.remove(at);
         site.member.ended().await?;
         let said = site.member.tail();
@@ -171,13 +208,14 @@ impl DrillCluster {
 
     /// Removes a member that does not run.
     pub(super) async fn remove_dead(&mut self, asked: usize, at: usize) -> Result<()> {
-        self.ask_to_remove(asked, at).await?;
+        self.remove_id(asked, self.sites[at].id).await?;
         self.sites.remove(at);
         Ok(())
     }
 
-    async fn ask_to_remove(&self, asked: usize, at: usize) -> Result<()> {
-        let request = pb::MemberRemoveRequest { id: self.sites[at].id };
+    /// Removes a member from the cluster's list, and leaves its process alone.
+    pub(super) async fn remove_id(&self, asked: usize, id: u64) -> Result<()> {
+        let request = pb::MemberRemoveRequest { id };
         let mut client = ClusterClient::new(self.channel(asked).await?);
         let deadline = Instant::now() + RECOVERY_DEADLINE;
         while let Err(status) = client.member_remove(request).await {
@@ -220,13 +258,19 @@ impl DrillCluster {
 
     /// How many snapshots a member said that it received.
     pub(super) fn snapshots_received(&self, at: usize) -> usize {
-        let said = std::fs::read_to_string(self.sites[at].member.log()).unwrap_or_default();
-        said.matches(SNAPSHOT_SAID).count()
+        self.times_logged(at, SNAPSHOT_SAID)
+    }
+
+    /// Returns how often a member has logged this text.
+    pub(super) fn times_logged(&self, at: usize, text: &str) -> usize {
+        let log = std::fs::read(self.sites[at].member.log()).unwrap_or_default();
+        String::from_utf8_lossy(&log).matches(text).count()
     }
 
     /// Writes until the log does not reach back to now.
     pub(super) async fn write_much(&self, asked: usize) -> Result<()> {
-        let now = self.gauge(asked, "engram_raft_last_log_index").await?;
+        let url = self.sites[asked].member.client_url();
+        let now = gauge(url, "engram_raft_last_log_index").await?;
         let mut kv = KvClient::new(self.channel(asked).await?);
         let value = Bytes::from(vec![b'x'; MUCH_BYTES]);
         let mut revision = 0;
@@ -238,21 +282,12 @@ impl DrillCluster {
         }
         ensure!(revision > 0, "nothing was written");
         pause::until("the log is cut", CUT_DEADLINE, async || {
-            match self.gauge(asked, "engram_raft_cut_index").await {
+            match gauge(url, "engram_raft_cut_index").await {
                 Ok(cut) if cut > now => Ok(()),
                 other => Err(format!("{other:?}, and {now} was the last entry")),
             }
         })
         .await
-    }
-
-    /// A figure of a member's `/metrics`.
-    async fn gauge(&self, asked: usize, name: &str) -> Result<u64> {
-        let url = self.sites[asked].member.client_url();
-        let page = http::ask(url, "GET", "/metrics", "", &[]).await?.body;
-        let mut lines = page.lines().filter_map(|line| line.split_once(' '));
-        let found = lines.find(|(named, _)| *named == name).context("a figure that is told")?;
-        Ok(found.1.parse()?)
     }
 
     /// What the member list says that is not so: on every member, the same, as it should be.
@@ -276,7 +311,7 @@ impl DrillCluster {
         Ok(findings)
     }
 
-    async fn channel(&self, at: usize) -> Result<Channel> {
+    pub(super) async fn channel(&self, at: usize) -> Result<Channel> {
         process::dial(self.sites[at].member.client_url()).await
     }
 }
@@ -304,10 +339,9 @@ impl MemberSite {
         format!("{}={}", self.name, self.peer_url)
     }
 
-    fn site(self, cluster: &DrillCluster, initial_cluster: &str, state: &str) -> Site {
+    fn site(self, cluster: &DrillCluster, initial_cluster: &str, state: &str) -> Result<Site> {
         let Self { name, client_url, peer_url, peer_port } = self;
-        let arguments = vec![
-            "server".to_owned(),
+        let mut arguments = vec![
             format!("--name={name}"),
             format!("--data-dir={}", cluster.folder.join(&name).display()),
             format!("--listen-client-urls={client_url}"),
@@ -319,10 +353,21 @@ impl MemberSite {
             "--initial-cluster-token=drills".to_owned(),
             format!("--snapshot-count={KEPT_ENTRIES}"),
         ];
+        if cluster.setup.kind == ServerKind::Engram {
+            arguments.insert(0, "server".to_owned());
+        }
         let log = cluster.folder.join(format!("{name}.log"));
-        let member = Member::new(cluster.program.clone(), arguments, log, client_url);
-        Site { name, peer_url, id: 0, member }
+        let mut member = Member::new(cluster.setup.program.clone(), arguments, log, client_url);
+        (cluster.setup.prepare)(&mut member)?;
+        Ok(Site { name, peer_url, id: 0, member })
     }
+}
+
+/// Returns a value from the `/metrics` of the member at `url`.
+pub(super) async fn gauge(url: &str, name: &str) -> Result<u64> {
+    let page = http::ask(url, "GET", "/metrics", "", &[]).await?.body;
+    let value = page.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
+    Ok(value.with_context(|| format!("{url} has no metric {name}"))?.parse()?)
 }
 
 fn loopback_url(port: u16) -> String {

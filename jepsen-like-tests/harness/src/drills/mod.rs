@@ -14,7 +14,9 @@
 mod cluster;
 mod drill;
 mod gap;
+pub mod machine_faults;
 pub mod partitions;
+pub mod power_loss;
 pub mod transfers;
 pub mod upgrade;
 
@@ -22,7 +24,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
 use rand::SeedableRng as _;
 use rand_chacha::ChaCha8Rng;
 
@@ -81,7 +83,11 @@ impl DrillRun {
         let Self { cluster, seed, client_pause, summary } = self;
         let (number, started) = (summary.passed + summary.failed, Instant::now());
         let load = RoundLoad::new(*seed, number).with_pauses(*client_pause);
-        let (mut findings, gap) = under_load(cluster, Arc::new(load), summary, action).await?;
+        let outcome = under_load(cluster, Arc::new(load), summary, action).await;
+        if !outcome.as_ref().is_ok_and(|(findings, _)| findings.is_empty()) {
+            cluster.members_mut().iter().for_each(|member| member.save_data());
+        }
+        let (mut findings, gap) = outcome.with_context(|| format!("drill {number} {name}"))?;
         if gap > gap_max {
             findings.push(format!("no write for {gap:?}, more than the {gap_max:?} allowed"));
         }
@@ -117,7 +123,14 @@ async fn under_load(
     let meter = GapMeter::start(&load);
 
     acknowledged(&load, load.acknowledged() + WRITES_AROUND_DRILL, "before the drill").await?;
-    let mut findings = action(cluster, &load).await?;
+    let mut findings = match action(cluster, &load).await {
+        Ok(findings) => findings,
+        Err(error) => {
+            load.stop();
+            watchers.into_iter().for_each(|(_, watcher)| watcher.abandon());
+            return Err(error);
+        }
+    };
     acknowledged(&load, load.acknowledged() + WRITES_AROUND_DRILL, "after the drill").await?;
 
     let gap = meter.stop().await?;
@@ -136,7 +149,9 @@ async fn under_load(
     for (_, watcher) in watchers {
         watcher.abandon();
     }
-    findings.extend(verdict::judge(&after, of_members, first_revision, operations, summary).await?);
+    let kind = cluster.kind();
+    let verdict = verdict::judge(kind, &after, of_members, first_revision, operations, summary);
+    findings.extend(verdict.await?);
     findings.extend(cluster.unlisted().await?);
     Ok((findings, gap))
 }

@@ -136,6 +136,11 @@ pub(crate) fn start(
         .collect()
 }
 
+/// Returns random ASCII text, which a server cannot compress much.
+pub(crate) fn random_text(random: &mut ChaCha8Rng, bytes: usize) -> bytes::Bytes {
+    random.sample_iter(rand::distr::Alphanumeric).take(bytes).collect()
+}
+
 struct RoundClient {
     load: Arc<RoundLoad>,
     number: usize,

@@ -110,7 +110,7 @@ async fn one_round(
         operations.extend(client.await?);
     }
     summary.longest_gap_ms = summary.longest_gap_ms.max(gap.as_millis());
-    verdict::judge(&urls, watchers, first_revision, operations, summary).await
+    verdict::judge(ServerKind::Engram, &urls, watchers, first_revision, operations, summary).await
 }
 
 /// Waits until the load has this many acknowledged writes.

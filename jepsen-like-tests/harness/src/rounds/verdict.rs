@@ -12,7 +12,7 @@ use services::etcdserverpb::maintenance_client::MaintenanceClient;
 
 use super::watcher::RoundsWatcher;
 use super::{RECOVERY_DEADLINE, Summary};
-use crate::process::{self, POLL};
+use crate::process::{self, POLL, ServerKind};
 use checkers::finding::{Finding, Promise};
 use checkers::history::{ClientAction, Operation};
 use checkers::linear::{self, HistoryRefusal};
@@ -53,6 +53,7 @@ async fn hashes(urls: &[String], revision: i64) -> Result<Vec<u32>> {
 
 /// Every finding of a round, in words; empty is a pass.
 pub(crate) async fn judge(
+    kind: ServerKind,
     urls: &[String],
     watchers: Vec<RoundsWatcher>,
     first_revision: i64,
@@ -65,7 +66,9 @@ pub(crate) async fn judge(
     if hashes.iter().any(|hash| *hash != hashes[0]) {
         findings.push(format!("HashKV at revision {last} differs: {hashes:?}"));
     }
-    findings.extend(crate::digest::disagreement(urls, RECOVERY_DEADLINE).await?);
+    if kind == ServerKind::Engram {
+        findings.extend(crate::digest::disagreement(urls, RECOVERY_DEADLINE).await?);
+    }
     let order = RoundsWatcher::start(urls[0].clone(), first_revision)
         .finish(last, RECOVERY_DEADLINE)
         .await?;

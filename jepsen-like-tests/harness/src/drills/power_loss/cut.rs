@@ -1,0 +1,135 @@
+//! One power cut: it starts an activity, cuts the power during or after it, and restarts members.
+//!
+//! Invariant: a cut counts as a hit only on evidence that is taken after the members have stopped.
+//!
+//! Must not know: how a history is checked.
+
+use std::fmt;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result, ensure};
+
+use super::activity::{Activity, Preparation, RunningActivity};
+use super::evidence;
+use crate::drills::cluster::DrillCluster;
+use crate::faults;
+use crate::pause::pause;
+use crate::rounds::RECOVERY_DEADLINE;
+use crate::rounds::client::RoundLoad;
+
+/// The time between two looks for the start of an activity.
+const LOOK_INTERVAL: Duration = Duration::from_millis(1);
+
+/// The members that lose power. In a snapshot, the leader sends and the follower receives.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Victim {
+    Leader,
+    Follower,
+    All,
+}
+
+/// When a cut happened, relative to the moment that it was aimed at.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Aim {
+    Early,
+    Hit,
+    Late,
+}
+
+/// The context of the error when a member exits or does not serve after a cut.
+#[derive(Debug)]
+pub(super) struct NotRecovered;
+
+/// The plan of one cut.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct PowerCut {
+    pub(super) activity: Activity,
+    pub(super) victim: Victim,
+    /// The time from the start of the activity to the cut; `None` cuts right after its end.
+    pub(super) delay: Option<Duration>,
+}
+
+impl PowerCut {
+    /// Cuts the power, prints the evidence, and returns the findings once all members serve again.
+    pub(super) async fn carry_out(
+        self,
+        cluster: &mut DrillCluster,
+        preparation: Preparation,
+        load: &RoundLoad,
+    ) -> Result<(Aim, Vec<String>)> {
+        let leader = cluster.leader().await?;
+        let follower = (leader + 1) % cluster.size();
+        let (victims, observed) = match self.victim {
+            Victim::Leader => (leader..leader + 1, leader),
+            Victim::Follower => (follower..follower + 1, follower),
+            Victim::All => (0..cluster.size(), leader),
+        };
+        let observed = if self.activity.is_snapshot() { follower } else { observed };
+        let mut running = self.activity.start(cluster, (leader, observed), preparation).await?;
+        let acknowledged_before = load.acknowledged();
+        self.wait_for_moment(cluster, observed, &mut running).await?;
+
+        faults::cut_power(&mut cluster.members_mut()[victims.clone()])?;
+        let files = evidence::in_files(self.activity, cluster.kind(), cluster.member(observed));
+        let writes = load.acknowledged() - acknowledged_before;
+        faults::restore_power(&mut cluster.members_mut()[victims])?;
+        for member in cluster.members_mut() {
+            member.ready().await.context(NotRecovered)?;
+        }
+
+        let mut findings = Vec::new();
+        let (aim, evidence) = running.conclude(cluster, files, writes, &mut findings).await?;
+        match (self.delay, aim) {
+            (None, _) => {}
+            (Some(_), Aim::Hit) => println!("the cut fell into {}: {evidence}", self.activity),
+            (Some(_), _) => println!("the cut missed {}: {evidence}", self.activity),
+        }
+        Ok((aim, findings))
+    }
+
+    async fn wait_for_moment(
+        self,
+        cluster: &DrillCluster,
+        observed: usize,
+        running: &mut RunningActivity,
+    ) -> Result<()> {
+        let deadline = Instant::now() + 2 * RECOVERY_DEADLINE;
+        while !running.has_ended().await? {
+            if let Some(delay) = self.delay
+                && running.has_begun(cluster, observed).await
+            {
+                pause(delay).await;
+                break;
+            }
+            ensure!(Instant::now() < deadline, "{} did not end", self.activity);
+            pause(LOOK_INTERVAL).await;
+        }
+        Ok(())
+    }
+}
+
+impl fmt::Display for PowerCut {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { activity, victim, delay } = self;
+        match delay.map(|delay| delay.as_millis()) {
+            Some(ms) => write!(formatter, "power cut of {victim}, {ms} ms into {activity}"),
+            None => write!(formatter, "power cut of {victim} right after {activity}"),
+        }
+    }
+}
+
+impl fmt::Display for Victim {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(match self {
+            Self::Leader => "the leader",
+            Self::Follower => "a follower",
+            Self::All => "all members",
+        })
+    }
+}
+
+impl fmt::Display for NotRecovered {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("a member did not recover from the power cut")
+    }
+}

@@ -1,0 +1,190 @@
+//! Flips bits in a data file of a member, reads known values from it, and then replaces it.
+//!
+//! Invariant checked: the damaged member exits, returns errors or returns the right values.
+//!
+//! Must not know: what a server's files mean.
+
+use std::fs::File;
+use std::os::unix::fs::FileExt as _;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result, bail};
+use bytes::Bytes;
+use proto::etcdserverpb as pb;
+use rand::Rng as _;
+use rand::seq::SliceRandom as _;
+use rand_chacha::ChaCha8Rng;
+use services::etcdserverpb::cluster_client::ClusterClient;
+use services::etcdserverpb::kv_client::KvClient;
+use services::etcdserverpb::maintenance_client::MaintenanceClient;
+
+use super::list_files;
+use crate::pause::{self, pause};
+use crate::process::{self, Member, POLL};
+use crate::rounds::client::{RoundLoad, random_text};
+use crate::rounds::{RECOVERY_DEADLINE, writes_again};
+
+/// The known values are most of the data, so that a flipped bit is likely to be in one of them.
+const VALUES: usize = 256;
+const VALUE_BYTES: usize = 4096;
+/// Smaller files hold no values.
+const FILE_BYTES_MIN: u64 = 64 << 10;
+const FLIPS: usize = 3;
+/// The random places of a file at which data is looked for.
+const PROBES_MAX: usize = 20_000;
+/// A damaged member has this long to start serving, and again to return the known values.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
+/// The flag with which a member joins a running cluster.
+const JOIN_FLAG: &str = "--initial-cluster-state=existing";
+
+/// Damages and replaces `members[at]`, and returns a description.
+pub(super) async fn inject(
+    members: &mut [&mut Member],
+    at: usize,
+    random: &mut ChaCha8Rng,
+    load: &RoundLoad,
+    findings: &mut Vec<String>,
+) -> Result<String> {
+    let healthy_url = members[(at + 1) % members.len()].client_url().to_owned();
+    let member = &mut *members[at];
+    let name = member.flag("--name")?.to_owned();
+    let values = write_values(member.client_url(), random).await?;
+    let state = match random.random_range(0..3) {
+        0 => "running",
+        1 => member.kill().map(|()| "killed")?,
+        _ => member.terminate().await.map(|_| "stopped")?,
+    };
+    let file = flip_bits(&member.data_path()?, random)?;
+    if member.pid().is_none() {
+        member.start()?;
+    }
+    let reaction = match wait_until_serving(member).await? {
+        Some(reaction) => reaction,
+        None => read_values(member, &values, findings).await?,
+    };
+    writes_again(load).await?;
+    replace(member, &healthy_url).await?;
+    Ok(format!("flipped {FLIPS} bits in {file} of the {state} {name}, which {reaction}"))
+}
+
+fn key(number: usize) -> Bytes {
+    format!("bit-flip/{number}").into()
+}
+
+/// Writes the known values, and makes the member at `url` move them from memory to its files.
+async fn write_values(url: &str, random: &mut ChaCha8Rng) -> Result<Vec<Bytes>> {
+    let channel = process::dial(url).await?;
+    let mut kv = KvClient::new(channel.clone());
+    let values: Vec<_> = (0..VALUES).map(|_| random_text(random, VALUE_BYTES)).collect();
+    for (number, value) in values.iter().enumerate() {
+        let put = pb::PutRequest { key: key(number), value: value.clone(), ..Default::default() };
+        pause::until("a put", RECOVERY_DEADLINE, async || {
+            kv.put(put.clone()).await.map_err(|status| status.to_string())
+        })
+        .await?;
+    }
+    MaintenanceClient::new(channel).defragment(pb::DefragmentRequest {}).await?;
+    Ok(values)
+}
+
+/// Flips bits in one file, and returns its name. Zero bytes are skipped: most are unused space.
+fn flip_bits(directory: &Path, random: &mut ChaCha8Rng) -> Result<String> {
+    let mut files = list_files(directory);
+    files.retain(|(_, length)| *length >= FILE_BYTES_MIN);
+    files.shuffle(random);
+    for (path, length) in files {
+        // A running member may have removed the file.
+        let Ok(file) = File::options().read(true).write(true).open(&path) else { continue };
+        let read_data = |offset| {
+            let mut byte = [0];
+            (file.read_exact_at(&mut byte, offset).is_ok() && byte != [0]).then_some((offset, byte))
+        };
+        let offsets = (0..PROBES_MAX).map(|_| random.random_range(0..length));
+        let places: Vec<_> = offsets.filter_map(read_data).take(FLIPS).collect();
+        if places.len() == FLIPS {
+            for (offset, [byte]) in places {
+                file.write_all_at(&[byte ^ (1 << random.random_range(0..8))], offset)?;
+            }
+            return Ok(path.strip_prefix(directory)?.display().to_string());
+        }
+    }
+    bail!("{} has no file with data", directory.display())
+}
+
+/// Returns `None` once the member serves, or else what it did instead.
+async fn wait_until_serving(member: &mut Member) -> Result<Option<String>> {
+    let deadline = Instant::now() + RESPONSE_TIMEOUT;
+    while !process::answers(member.client_url()).await {
+        if let Some(status) = member.status()? {
+            return Ok(Some(format!("exited ({status})")));
+        } else if Instant::now() > deadline {
+            return Ok(Some("did not serve".to_owned()));
+        }
+        pause(POLL).await;
+    }
+    Ok(None)
+}
+
+/// Compares the member's values with the known ones, and returns a description of the responses.
+async fn read_values(
+    member: &Member,
+    values: &[Bytes],
+    findings: &mut Vec<String>,
+) -> Result<String> {
+    let endpoint = tonic::transport::Endpoint::from_shared(member.client_url().to_owned())?;
+    let mut kv = KvClient::new(endpoint.connect_lazy());
+    let deadline = tokio::time::Instant::now() + RESPONSE_TIMEOUT;
+    let (mut right, mut errors) = (0, 0);
+    for (number, value) in values.iter().enumerate() {
+        let range = kv.range(pb::RangeRequest { key: key(number), ..Default::default() });
+        match tokio::time::timeout_at(deadline, range).await {
+            Ok(Ok(found)) if found.get_ref().kvs.iter().map(|kv| &kv.value).eq([value]) => {
+                right += 1;
+            }
+            Ok(Ok(_)) => findings.push(format!(
+                "After bits were flipped in its files, {} returned a wrong value for {:?}.",
+                member.flag("--name")?,
+                key(number)
+            )),
+            Ok(Err(_)) | Err(_) => errors += 1,
+        }
+    }
+    Ok(format!("returned {right} of {VALUES} values and {errors} errors"))
+}
+
+/// Replaces a member with an empty one that has the same name and URLs.
+async fn replace(member: &mut Member, healthy_url: &str) -> Result<()> {
+    member.kill()?;
+    let peer_urls = vec![member.flag("--initial-advertise-peer-urls")?.to_owned()];
+    let mut cluster = ClusterClient::new(process::dial(healthy_url).await?);
+    // A call that fails may have taken effect, so each attempt starts from the list.
+    let mut advance = async || {
+        let list = cluster.member_list(pb::MemberListRequest { linearizable: true }).await?;
+        match list.get_ref().members.iter().find(|listed| listed.peer_urls == peer_urls) {
+            Some(listed) if listed.name.is_empty() => return Ok(true),
+            Some(old) => drop(cluster.member_remove(pb::MemberRemoveRequest { id: old.id }).await?),
+            None => {
+                let add = pb::MemberAddRequest { peer_urls: peer_urls.clone(), is_learner: false };
+                cluster.member_add(add).await?;
+            }
+        }
+        Ok::<_, tonic::Status>(false)
+    };
+    pause::until("replacing a member", RECOVERY_DEADLINE, async || match advance().await {
+        Ok(true) => Ok(()),
+        other => Err(format!("{other:?}")),
+    })
+    .await?;
+    for entry in std::fs::read_dir(member.data_path()?)? {
+        let path = entry?.path();
+        let removed = if path.is_dir() {
+            std::fs::remove_dir_all(&path)
+        } else {
+            std::fs::remove_file(&path)
+        };
+        removed.with_context(|| format!("removing {}", path.display()))?;
+    }
+    member.add_argument(JOIN_FLAG.to_owned());
+    member.start()
+}

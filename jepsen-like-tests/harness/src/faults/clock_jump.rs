@@ -1,0 +1,68 @@
+//! Makes a member's wall clock jump forward and back.
+//!
+//! Invariant checked: a jump forward does not end a lease, and a jump back does not prolong one.
+//!
+//! Must not know: where a server reads the time.
+
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use proto::etcdserverpb as pb;
+use services::etcdserverpb::lease_client::LeaseClient;
+use tonic::transport::Channel;
+
+use crate::pause::{self, pause};
+use crate::process::{self, Member};
+
+const YEAR_SECONDS: i64 = 365 * 24 * 3600;
+/// The clock takes these shifts in turn. The last one is behind the true time.
+const SHIFTS_SECONDS: [i64; 4] = [3600, -3600, 20 * YEAR_SECONDS, -YEAR_SECONDS];
+/// Each shift lasts longer than an election timeout.
+const SHIFT_LASTS: Duration = Duration::from_millis(1500);
+/// This lease outlasts the fault, but not the smallest jump.
+const LONG_TTL_SECONDS: i64 = 900;
+/// This lease ends during the fault.
+const SHORT_TTL_SECONDS: i64 = 6;
+/// The time in which the short lease must end after the last jump, with room for elections.
+const EXPIRY_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Shifts the clock several times, sets it right again, and returns a description.
+pub(super) async fn inject(member: &Member, findings: &mut Vec<String>) -> Result<String> {
+    let name = member.flag("--name")?;
+    ensure!(super::can_shift_clock(member), "{name} does not read its clock through libc");
+    let mut leases = LeaseClient::new(process::dial(member.client_url()).await?);
+    let grant = |ttl| pb::LeaseGrantRequest { ttl, id: 0 };
+    let long = leases.lease_grant(grant(LONG_TTL_SECONDS)).await?.into_inner().id;
+    let short = leases.lease_grant(grant(SHORT_TTL_SECONDS)).await?.into_inner().id;
+    for shift in SHIFTS_SECONDS {
+        member.shift_clock(shift)?;
+        pause(SHIFT_LASTS).await;
+        let ttl = time_to_live(&mut leases, long).await?;
+        // A new leader adds an election timeout to each lease.
+        if !(LONG_TTL_SECONDS / 2..=LONG_TTL_SECONDS + 60).contains(&ttl) {
+            findings.push(format!(
+                "With the clock of {name} shifted by {shift} s, a new lease of {LONG_TTL_SECONDS} \
+                 s has {ttl} s left."
+            ));
+        }
+    }
+    let what = format!("A lease of {SHORT_TTL_SECONDS} s ends while the clock of {name} is behind");
+    let expired = pause::until(&what, EXPIRY_TIMEOUT, async || {
+        match time_to_live(&mut leases, short).await {
+            Ok(-1) => Ok(()),
+            other => Err(format!("{other:?}")),
+        }
+    });
+    findings.extend(expired.await.err().map(|error| error.to_string()));
+    member.shift_clock(0)?;
+    Ok(format!("made the clock of {name} jump by hours and years"))
+}
+
+/// Returns the seconds that a lease has left, or -1 if it has ended.
+async fn time_to_live(leases: &mut LeaseClient<Channel>, id: i64) -> Result<i64> {
+    pause::until("reading a lease", EXPIRY_TIMEOUT, async || {
+        let response = leases.lease_time_to_live(pb::LeaseTimeToLiveRequest { id, keys: false });
+        response.await.map(|it| it.into_inner().ttl).map_err(|status| status.to_string())
+    })
+    .await
+}

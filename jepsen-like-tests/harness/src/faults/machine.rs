@@ -1,0 +1,136 @@
+//! The parts of a member's machine that a fault can replace: its disk, its clock, its C library.
+//!
+//! Invariant: a replacement affects the process of one member only.
+//!
+//! Must not know: when a fault is injected.
+
+use std::fs::File;
+use std::os::unix::fs::FileExt as _;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context as _, Result};
+
+use super::disk::{self, Disk};
+use crate::process::Member;
+
+/// A member's machine. By default it is the machine of the harness.
+#[derive(Debug, Default)]
+pub(crate) struct Machine {
+    disk: Option<Disk>,
+    /// The file that the harness shares with `clock.c`.
+    clock: Option<File>,
+    libraries: Vec<String>,
+    variables: Vec<(&'static str, String)>,
+}
+
+impl Machine {
+    /// Returns a command that runs `program` on this machine, with an otherwise empty environment.
+    pub(crate) fn command(&self, program: &Path) -> Command {
+        let on_disk = self.disk.as_ref().map(|disk| disk.command(program));
+        let mut command = on_disk.unwrap_or_else(|| Command::new(program));
+        command.env_clear().envs(self.variables.iter().cloned());
+        if !self.libraries.is_empty() {
+            command.env("LD_PRELOAD", self.libraries.join(":"));
+        }
+        command
+    }
+}
+
+impl Member {
+    /// Puts the data directory on a disk of its own. Call it before the first start.
+    pub(crate) fn attach_disk(&mut self) -> Result<()> {
+        if self.machine.disk.is_none() {
+            let needs = "a disk fault needs root, loop devices, mkfs.ext4 and util-linux";
+            self.machine.disk = Some(Disk::create(&self.data_path()?).context(needs)?);
+        }
+        Ok(())
+    }
+
+    /// Returns the disk of [`Member::attach_disk`].
+    pub(crate) fn disk(&mut self) -> Result<&mut Disk> {
+        self.machine.disk.as_mut().context("the member has no disk of its own")
+    }
+
+    /// Returns the path at which the harness sees the data directory.
+    pub(crate) fn data_path(&self) -> Result<PathBuf> {
+        match &self.machine.disk {
+            Some(disk) => Ok(disk.path()),
+            None => Ok(self.flag("--data-dir")?.into()),
+        }
+    }
+
+    /// Keeps the files of the member's own disk, if it has one, after the harness has ended.
+    pub(crate) fn save_data(&self) {
+        if let Some(Err(error)) = self.machine.disk.as_ref().map(Disk::save) {
+            println!("not all files of a member were kept: {error:#}");
+        }
+    }
+
+    /// Gives the member a wall clock that can be shifted, from its next start on.
+    pub(crate) fn attach_clock(&mut self) -> Result<()> {
+        if self.machine.clock.is_none() {
+            self.preload("clock", include_str!("clock.c"))?;
+            let path = self.log().with_extension("clock");
+            std::fs::write(&path, [0; 16])?;
+            self.machine.clock = Some(File::options().read(true).write(true).open(&path)?);
+            self.machine.variables.push(("CLOCK_SHIFT_FILE", path.display().to_string()));
+        }
+        Ok(())
+    }
+
+    /// Sets how far the member's wall clock is ahead of the true time.
+    pub(crate) fn shift_clock(&self, seconds: i64) -> Result<()> {
+        Ok(self.clock()?.write_all_at(&seconds.to_ne_bytes(), 0)?)
+    }
+
+    /// Returns how often the member has read the clock of [`Member::attach_clock`].
+    pub(super) fn clock_reads(&self) -> Result<u64> {
+        let mut count = [0; 8];
+        self.clock()?.read_exact_at(&mut count, 8)?;
+        Ok(u64::from_ne_bytes(count))
+    }
+
+    /// Plants a missing sync. `skip_sync.c` describes the variables.
+    pub(crate) fn skip_syncs(&mut self, variable: &'static str, path_part: &str) -> Result<()> {
+        self.machine.variables.push((variable, path_part.to_owned()));
+        self.preload("skip_sync", include_str!("skip_sync.c"))
+    }
+
+    fn clock(&self) -> Result<&File> {
+        self.machine.clock.as_ref().context("the member has no clock of its own")
+    }
+
+    fn preload(&mut self, name: &str, source: &str) -> Result<()> {
+        let folder = self.log().parent().context("the log has no folder")?;
+        let library = build_library(folder, name, source)?;
+        self.machine.libraries.push(library.display().to_string());
+        Ok(())
+    }
+}
+
+/// Compiles a library for `LD_PRELOAD` into `folder`, unless it is already there.
+pub(crate) fn build_library(folder: &Path, name: &str, text: &str) -> Result<PathBuf> {
+    let (source, library) = (folder.join(format!("{name}.c")), folder.join(format!("{name}.so")));
+    if !library.exists() {
+        std::fs::write(&source, text)?;
+        let mut compiler = Command::new("cc");
+        compiler.args(["-shared", "-fPIC", "-O1", "-o"]).arg(&library).arg(&source);
+        disk::run(compiler.arg("-ldl"))?;
+    }
+    Ok(library)
+}
+
+/// Returns the files below a directory with their lengths. A file that vanishes is left out.
+pub(crate) fn list_files(directory: &Path) -> Vec<(PathBuf, u64)> {
+    let mut files = Vec::new();
+    for entry in std::fs::read_dir(directory).into_iter().flatten().flatten() {
+        match entry.metadata() {
+            Ok(metadata) if metadata.is_dir() => files.extend(list_files(&entry.path())),
+            Ok(metadata) => files.push((entry.path(), metadata.len())),
+            Err(_) => {}
+        }
+    }
+    files.sort();
+    files
+}
