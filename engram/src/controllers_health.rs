@@ -154,7 +154,7 @@ impl HealthSettings {
                 (vec![made.cert.der().clone()], made.signing_key.into())
             }
         };
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
         let config = ServerConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()?
             .with_no_client_auth()

@@ -45,7 +45,7 @@ impl Files {
     ///
     /// *Errors*: `TlsFiles` with the file's name.
     pub(crate) fn config(&self) -> Result<Arc<ClientConfig>, ToolError> {
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
         let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
             .with_safe_default_protocol_versions()
             .map_err(|error| ToolError::of(Id::Tls, error.to_string()))?;

@@ -67,7 +67,7 @@ impl MeasuredServer {
         let mut roots = RootCertStore::empty();
         let authority = CertificateDer::from_pem_file(path.join("certs/ca.crt"));
         roots.add(authority.expect("a certificate")).expect("a root");
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
         let config = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .expect("versions")

@@ -148,7 +148,7 @@ pub(crate) async fn dial(
     let mut roots = rustls::RootCertStore::empty();
     let pem = CertificateDer::from_pem_file(ca.file()).expect("a certificate");
     roots.add(pem).expect("a CA");
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let builder = rustls::ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .expect("versions")
@@ -506,7 +506,7 @@ async fn dial_with(
     version: &'static rustls::SupportedProtocolVersion,
     suite: rustls::SupportedCipherSuite,
 ) -> Result<(), String> {
-    let mut provider = rustls::crypto::ring::default_provider();
+    let mut provider = rustls::crypto::aws_lc_rs::default_provider();
     provider.cipher_suites = vec![suite];
     let mut roots = rustls::RootCertStore::empty();
     roots.add(CertificateDer::from_pem_file(ca.file()).expect("a certificate")).expect("a CA");
@@ -524,7 +524,7 @@ async fn dial_with(
 #[tokio::test]
 #[ignore = "needs etcd"]
 async fn only_the_versions_and_suites_that_were_asked_for_are_spoken() {
-    use rustls::crypto::ring::cipher_suite as suites;
+    use rustls::crypto::aws_lc_rs::cipher_suite as suites;
     use rustls::version::{TLS12, TLS13};
     let peers = programs::peers_with(&["etcd"]);
     let folder = tempfile::tempdir().expect("a folder");

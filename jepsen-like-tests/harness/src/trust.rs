@@ -34,7 +34,7 @@ pub(crate) struct Trust {
 impl Trust {
     /// Reads the files.
     pub(crate) fn client_config(&self) -> Result<Arc<ClientConfig>> {
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
         let trust = match self.skip_verify {
             true => ServerTrust::anyone(Arc::clone(&provider)),
             false => self.of_cas(Arc::clone(&provider))?,

@@ -205,7 +205,7 @@ impl Client {
 }
 
 fn trust_any_server() -> Result<ConfigBuilder<ClientConfig, WantsClientCert>> {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     Ok(ClientConfig::builder_with_provider(provider.clone())
         .with_safe_default_protocol_versions()?
         .dangerous()

@@ -92,7 +92,7 @@ impl WebhookServer {
     /// *Errors*: no port is free.
     pub async fn start(identity: &WebhookIdentity) -> Result<Self> {
         let key = PrivateKeyDer::try_from(identity.key.clone()).map_err(anyhow::Error::msg)?;
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
         let tls = ServerConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()?
             .with_no_client_auth()

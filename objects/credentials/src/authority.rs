@@ -352,7 +352,10 @@ mod tests {
             })
         });
         let (content, signature) = parts.expect("a certificate");
-        assert!(authority.key.public().verifies(&content, &signature));
+        let public = authority.key.public();
+        let (kind, bits) = crate::key::parts(&public.to_der()).expect("a key");
+        let verifier = crate::key::verifier(&kind, &public.kind().of_signatures()).expect("known");
+        assert!(verifier.verify_signature(&bits, &content, &signature).is_ok());
     }
 
     #[test]

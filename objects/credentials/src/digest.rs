@@ -1,8 +1,8 @@
 //! Digests in the names of objects, and signatures by a shared secret.
 
+use aws_lc_rs::hmac;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use ring::hmac;
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
 

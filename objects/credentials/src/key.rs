@@ -1,14 +1,14 @@
-//! Keys: RSA, and the elliptic curves P-256 and P-384.
+//! Keys: RSA, and the elliptic curves P-256, P-384 and P-521.
 //!
 //! Invariant: an error never reveals a key's content. Compat: reads the keys that kube-apiserver
-//! reads, except for P-521, which the cryptographic library does not have.
+//! reads.
 
 use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use rustls::SignatureScheme;
-use rustls::crypto::ring;
+use rustls::crypto::aws_lc_rs;
 use rustls::pki_types::{
     AlgorithmIdentifier, PrivateKeyDer, SignatureVerificationAlgorithm, alg_id,
 };
@@ -17,6 +17,7 @@ use sha2::{Digest as _, Sha256};
 
 use crate::certificate::Certificate;
 use crate::pem::{self, Block, PemError};
+use crate::token_keys::{Method, Signer, Verifier};
 
 /// A text that holds no usable key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -38,17 +39,19 @@ pub(crate) enum Algorithm {
     Rsa,
     P256,
     P384,
+    P521,
 }
 
 impl Algorithm {
-    const ALL: [Self; 3] = [Self::Rsa, Self::P256, Self::P384];
+    const ALL: [Self; 4] = [Self::Rsa, Self::P256, Self::P384, Self::P521];
 
-    /// As tokens name it.
-    pub(crate) fn name(self) -> &'static str {
+    /// How it signs tokens.
+    fn method(self) -> Method {
         match self {
-            Self::Rsa => "RS256",
-            Self::P256 => "ES256",
-            Self::P384 => "ES384",
+            Self::Rsa => Method::RS256,
+            Self::P256 => Method::ES256,
+            Self::P384 => Method::ES384,
+            Self::P521 => Method::ES512,
         }
     }
 
@@ -58,6 +61,7 @@ impl Algorithm {
             Self::Rsa => alg_id::RSA_ENCRYPTION,
             Self::P256 => alg_id::ECDSA_P256,
             Self::P384 => alg_id::ECDSA_P384,
+            Self::P521 => alg_id::ECDSA_P521,
         }
     }
 
@@ -67,6 +71,7 @@ impl Algorithm {
             Self::Rsa => alg_id::RSA_PKCS1_SHA256,
             Self::P256 => alg_id::ECDSA_SHA256,
             Self::P384 => alg_id::ECDSA_SHA384,
+            Self::P521 => alg_id::ECDSA_SHA512,
         }
     }
 
@@ -75,16 +80,17 @@ impl Algorithm {
             Self::Rsa => SignatureScheme::RSA_PKCS1_SHA256,
             Self::P256 => SignatureScheme::ECDSA_NISTP256_SHA256,
             Self::P384 => SignatureScheme::ECDSA_NISTP384_SHA384,
+            Self::P521 => SignatureScheme::ECDSA_NISTP521_SHA512,
         }
     }
 
-    /// The length of each of the two numbers that a signature is, in bytes. None for RSA, whose
-    /// signatures are one number.
-    pub(crate) fn half_bytes(self) -> Option<usize> {
+    /// The name of the curve, and the length of a coordinate in bytes. None for RSA.
+    fn curve(self) -> Option<(&'static str, usize)> {
         match self {
             Self::Rsa => None,
-            Self::P256 => Some(32),
-            Self::P384 => Some(48),
+            Self::P256 => Some(("P-256", 32)),
+            Self::P384 => Some(("P-384", 48)),
+            Self::P521 => Some(("P-521", 66)),
         }
     }
 }
@@ -95,7 +101,7 @@ pub(crate) fn verifier(
     key: &[u8],
     signature: &[u8],
 ) -> Option<&'static dyn SignatureVerificationAlgorithm> {
-    let all = ring::default_provider().signature_verification_algorithms.all;
+    let all = aws_lc_rs::default_provider().signature_verification_algorithms.all;
     let fits = |one: &&dyn SignatureVerificationAlgorithm| {
         *one.public_key_alg_id() == *key && *one.signature_alg_id() == *signature
     };
@@ -120,7 +126,7 @@ pub struct PublicKey {
     algorithm: Algorithm,
     bits: Vec<u8>,
     id: String,
-    verifier: &'static dyn SignatureVerificationAlgorithm,
+    token_verifier: Verifier,
 }
 
 impl PublicKey {
@@ -128,9 +134,9 @@ impl PublicKey {
     fn from_info(info: &[u8]) -> Option<Self> {
         let (kind, bits) = parts(info)?;
         let algorithm = Algorithm::ALL.into_iter().find(|one| *one.of_keys() == *kind)?;
-        let verifier = verifier(&kind, &algorithm.of_signatures())?;
+        let token_verifier = Verifier::from_info(algorithm.method(), info)?;
         let id = URL_SAFE_NO_PAD.encode(Sha256::digest(info));
-        Some(PublicKey { algorithm, bits, id, verifier })
+        Some(PublicKey { algorithm, bits, id, token_verifier })
     }
 
     /// Reads every key of a PEM text: public keys, those of certificates, and those that private
@@ -176,7 +182,7 @@ impl PublicKey {
     /// The name of its algorithm, as `RS256`.
     #[must_use]
     pub fn algorithm(&self) -> &'static str {
-        self.algorithm.name()
+        self.algorithm.method().name()
     }
 
     pub(crate) fn kind(&self) -> Algorithm {
@@ -188,9 +194,8 @@ impl PublicKey {
         self.bits == bits
     }
 
-    /// Whether a signature, in the form of certificates, is by this key.
-    pub(crate) fn verifies(&self, message: &[u8], signature: &[u8]) -> bool {
-        self.verifier.verify_signature(&self.bits, message, signature).is_ok()
+    pub(crate) fn token_verifier(&self) -> &Verifier {
+        &self.token_verifier
     }
 
     /// The key as a JSON Web Key.
@@ -198,7 +203,7 @@ impl PublicKey {
     pub fn to_jwk(&self) -> Value {
         let encode = |bytes: &[u8]| URL_SAFE_NO_PAD.encode(bytes);
         let (algorithm, id) = (self.algorithm(), &self.id);
-        let Some(half) = self.algorithm.half_bytes() else {
+        let Some((curve, half)) = self.algorithm.curve() else {
             let (modulus, exponent) = rsa_numbers(&self.bits).unwrap_or_default();
             return json!({"use": "sig", "kty": "RSA", "kid": id, "alg": algorithm,
                 "n": encode(&modulus), "e": encode(&exponent)});
@@ -206,7 +211,6 @@ impl PublicKey {
         // The first byte says that both coordinates follow.
         let (x, y) =
             self.bits.get(1..).unwrap_or_default().split_at_checked(half).unwrap_or_default();
-        let curve = if self.algorithm == Algorithm::P256 { "P-256" } else { "P-384" };
         json!({"use": "sig", "kty": "EC", "kid": id, "crv": curve, "alg": algorithm,
             "x": encode(x), "y": encode(y)})
     }
@@ -239,6 +243,7 @@ pub(crate) fn rsa_numbers(key: &[u8]) -> Option<(Vec<u8>, Vec<u8>)> {
 #[derive(Debug, Clone)]
 pub struct SigningKey {
     signer: Arc<dyn rustls::sign::SigningKey>,
+    token_signer: Arc<Signer>,
     public: PublicKey,
 }
 
@@ -255,9 +260,14 @@ impl SigningKey {
     }
 
     fn from_der(der: &PrivateKeyDer<'_>) -> Option<Self> {
-        let signer = ring::sign::any_supported_type(der).ok()?;
+        let signer = aws_lc_rs::sign::any_supported_type(der).ok()?;
         let public = PublicKey::from_info(signer.public_key()?.as_ref())?;
-        Some(SigningKey { signer, public })
+        let token_signer = Arc::new(Signer::from_key(public.algorithm.method(), der)?);
+        Some(SigningKey { signer, token_signer, public })
+    }
+
+    pub(crate) fn token_signer(&self) -> &Signer {
+        &self.token_signer
     }
 
     /// What verifies its signatures.

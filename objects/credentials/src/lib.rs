@@ -16,6 +16,7 @@ pub mod possession;
 pub mod request;
 pub mod server_trust;
 pub mod token;
+pub mod token_keys;
 
 pub use authority::{Authority, Terms};
 pub use certificate::Certificate;

@@ -1,12 +1,13 @@
 //! Proofs that a client has the private key for which it requests a certificate: a signature over a
 //! text that both sides know.
 //!
-//! Compat: what kube-apiserver takes as a proof, except for keys of the curve P-521, which the
-//! cryptographic library does not have. *Source*: `ValidatePodCertificateRequestCreate`.
+//! Compat: what kube-apiserver takes as a proof.
+//! *Source*: `ValidatePodCertificateRequestCreate`.
 
-use num_bigint::BigUint;
+use aws_lc_rs::signature::{
+    RSA_PSS_2048_8192_SHA256, RsaParameters, RsaPssSaltLength, UnparsedPublicKey,
+};
 use rustls::pki_types::alg_id;
-use sha2::{Digest as _, Sha256};
 
 use crate::key::{parts, rsa_numbers, verifier};
 
@@ -14,8 +15,6 @@ use crate::key::{parts, rsa_numbers, verifier};
 const MODULUS_BITS: [usize; 2] = [3072, 4096];
 /// The longest public exponent that Go reads. *Units*: bytes.
 const EXPONENT_BYTES_MAX: usize = 4;
-/// The length of a digest. *Units*: bytes.
-const DIGEST: usize = 32;
 
 /// A key that no certificate is given for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -56,7 +55,7 @@ impl RequestedKey {
             if !MODULUS_BITS.contains(&length) {
                 return Err(RequestedKeyError::Modulus(length));
             }
-        } else if ![alg_id::ECDSA_P256, alg_id::ECDSA_P384, alg_id::ED25519]
+        } else if ![alg_id::ECDSA_P256, alg_id::ECDSA_P384, alg_id::ECDSA_P521, alg_id::ED25519]
             .iter()
             .any(|known| **known == *kind)
         {
@@ -85,54 +84,22 @@ fn fault_of_kind(kind: &[u8]) -> RequestedKeyError {
     /// id-ecPublicKey, with its tag and length.
     const ECDSA: &[u8] = &[0x06, 0x07, 0x2a, 0x86, 0x48, 0xce, 0x3d, 0x02, 0x01];
     /// The last numbers of 1.3.132.0.x.
-    const CURVES: [(u8, &str); 2] = [(33, "P-224"), (35, "P-521")];
+    const CURVES: [(u8, &str); 1] = [(33, "P-224")];
     let Some(curve) = kind.strip_prefix(ECDSA) else { return RequestedKeyError::Kind };
     let named = |last: u8| curve == [0x06, 0x05, 0x2b, 0x81, 0x04, 0x00, last];
     let known = CURVES.into_iter().find(|(last, _)| named(*last));
     known.map_or(RequestedKeyError::Malformed, |(_, name)| RequestedKeyError::Curve(name))
 }
 
-/// Whether an RSA key signed a message in the form of PSS, with SHA-256 and a salt of any length.
+/// Whether an RSA key signed a message in the form of PSS, with SHA-256.
 ///
-/// The cryptographic library takes only salts as long as the digest; Go's are as long as they can
-/// be. *Source*: RFC 8017, section 9.1.2.
+/// Compat: the two lengths of salt that Go has names for. Its default is the longest possible.
 fn is_signed_by_rsa(key: &[u8], message: &[u8], signature: &[u8]) -> bool {
-    let Some((modulus, exponent)) = rsa_numbers(key) else { return false };
-    let (modulus_bytes, modulus) = (modulus.len(), BigUint::from_bytes_be(&modulus));
-    let signature_number = BigUint::from_bytes_be(signature);
-    if signature.len() != modulus_bytes || signature_number >= modulus {
-        return false;
-    }
-    let opened = signature_number.modpow(&BigUint::from_bytes_be(&exponent), &modulus);
-    let bits = usize::try_from(modulus.bits()).unwrap_or(usize::MAX) - 1;
-    let mut encoded = opened.to_bytes_be();
-    let length = bits.div_ceil(8);
-    if encoded.len() > length || length < DIGEST + 2 {
-        return false;
-    }
-    encoded.splice(0..0, std::iter::repeat_n(0, length - encoded.len()));
-    let (block, digest) = encoded.split_at(length - DIGEST - 1);
-    let Some((&0xbc, digest)) = digest.split_last() else { return false };
-    let first_byte = 0xff >> (length * 8 - bits);
-    if block[0] & !first_byte != 0 {
-        return false;
-    }
-    let mut block: Vec<u8> = block.iter().zip(mask(digest)).map(|(byte, by)| byte ^ by).collect();
-    block[0] &= first_byte;
-    let Some(one) = block.iter().position(|byte| *byte != 0) else { return false };
-    let salted = Sha256::new()
-        .chain_update([0; 8])
-        .chain_update(Sha256::digest(message))
-        .chain_update(&block[one + 1..])
-        .finalize();
-    block[one] == 1 && *salted == *digest
-}
-
-/// The mask that a seed generates; the caller takes as many bytes as it needs.
-fn mask(seed: &[u8]) -> impl Iterator<Item = u8> {
-    (0u32..).flat_map(move |count| {
-        Sha256::new().chain_update(seed).chain_update(count.to_be_bytes()).finalize()
-    })
+    static LONGEST_SALT: RsaParameters =
+        RSA_PSS_2048_8192_SHA256.copy_with_pss_salt_length(RsaPssSaltLength::Max);
+    [&LONGEST_SALT, &RSA_PSS_2048_8192_SHA256]
+        .into_iter()
+        .any(|form| UnparsedPublicKey::new(form, key).verify(message, signature).is_ok())
 }
 
 #[cfg(test)]
@@ -186,13 +153,14 @@ mod tests {
     fn keys_that_are_weak_or_unknown_are_named() {
         let weak = include_str!("../tests/possession/weak.pub");
         let parts: Vec<&str> = weak.split_inclusive("-----END PUBLIC KEY-----\n").collect();
-        let faults: Vec<_> = parts.into_iter().map(|key| read(key).expect_err("weak")).collect();
+        let faults: Vec<_> = parts.into_iter().map(|key| read(key).err()).collect();
         let wanted = [
-            RequestedKeyError::Modulus(2048),
-            RequestedKeyError::Curve("P-224"),
-            RequestedKeyError::Curve("P-521"),
-            RequestedKeyError::Malformed,
-            RequestedKeyError::Kind,
+            Some(RequestedKeyError::Modulus(2048)),
+            Some(RequestedKeyError::Curve("P-224")),
+            // P-521 is accepted.
+            None,
+            Some(RequestedKeyError::Malformed),
+            Some(RequestedKeyError::Kind),
         ];
         assert_eq!(faults, wanted);
         assert_eq!(RequestedKey::from_info(b"x"), Err(RequestedKeyError::Malformed));

@@ -168,7 +168,7 @@ mod tests {
         let mut cas = RootCertStore::empty();
         cas.add_parsable_certificates(files.iter().map(|file| (*file).clone()));
         let trusted = TrustedCertificates::new(files.iter().map(|file| (*file).clone()).collect());
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
         ServerTrust::of_cas(provider, cas, trusted).expect("sound CAs")
     }
 
@@ -191,7 +191,7 @@ mod tests {
         assert!(!believes(&trust(&[&named]), &named), "for another name");
         let other_name = ServerName::try_from("another.example").expect("a name");
         assert!(believes(&trust(&[&named]).valid_for(Some(other_name)), &named));
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
         assert!(believes(&ServerTrust::anyone(provider), &old));
     }
 }

@@ -8,6 +8,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde_json::{Value, json};
 
 use crate::key::{PublicKey, SigningKey};
+use crate::token_keys::{Signer, Verifier};
 
 /// A token that is refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -24,16 +25,22 @@ pub enum TokenError {
 ///
 /// *Errors*: the machine has no randomness.
 pub fn sign(key: &SigningKey, claims: &Value) -> Result<String, rustls::Error> {
-    let encode = |bytes: &[u8]| URL_SAFE_NO_PAD.encode(bytes);
-    let public = key.public();
-    let header = json!({"alg": public.algorithm(), "kid": public.id()}).to_string();
-    let message =
-        format!("{}.{}", encode(header.as_bytes()), encode(claims.to_string().as_bytes()));
-    let mut signature = key.sign(message.as_bytes())?;
-    if let Some(half) = public.kind().half_bytes() {
-        signature = two_numbers(&signature, half).unwrap_or_default();
-    }
-    Ok(format!("{message}.{}", encode(&signature)))
+    let header = json!({"alg": key.public().algorithm(), "kid": key.public().id()});
+    encode(key.token_signer(), &header, claims)
+}
+
+/// Signs claims with a key that has no id.
+///
+/// *Errors*: the machine has no randomness.
+pub fn sign_with(key: &Signer, claims: &Value) -> Result<String, rustls::Error> {
+    encode(key, &json!({"alg": key.verifier().method().name(), "typ": "JWT"}), claims)
+}
+
+fn encode(key: &Signer, header: &Value, claims: &Value) -> Result<String, rustls::Error> {
+    let [header, claims] = [header, claims].map(|part| URL_SAFE_NO_PAD.encode(part.to_string()));
+    let message = format!("{header}.{claims}");
+    let signed = key.sign(message.as_bytes()).map_err(|_| rustls::Error::FailedToGetRandomBytes)?;
+    Ok(format!("{message}.{}", URL_SAFE_NO_PAD.encode(signed)))
 }
 
 /// A token that was read and not checked.
@@ -76,55 +83,17 @@ impl<'a> Token<'a> {
         if keys.peek().is_none() {
             return Err(TokenError::UnknownKey);
         }
-        if keys.any(|key| self.is_signed_by(key)) {
-            Ok(&self.claims)
-        } else {
-            Err(TokenError::WrongSignature)
-        }
+        keys.find_map(|key| self.verified_by(key.token_verifier()))
+            .ok_or(TokenError::WrongSignature)
     }
 
-    fn is_signed_by(&self, key: &PublicKey) -> bool {
-        if self.algorithm != key.algorithm() {
-            return false;
-        }
-        match key.kind().half_bytes() {
-            None => key.verifies(self.message.as_bytes(), &self.signature),
-            Some(half) if self.signature.len() == 2 * half => {
-                key.verifies(self.message.as_bytes(), &one_value(&self.signature, half))
-            }
-            Some(_) => false,
-        }
+    /// Returns the claims if this key signed them, whichever key the header names.
+    #[must_use]
+    pub fn verified_by(&self, key: &Verifier) -> Option<&Value> {
+        let is_signed = self.algorithm == key.method().name()
+            && key.verifies(self.message.as_bytes(), &self.signature);
+        is_signed.then_some(&self.claims)
     }
-}
-
-/// A signature of an elliptic curve from the form of certificates into that of tokens: two numbers
-/// of a fixed length.
-fn two_numbers(signature: &[u8], half: usize) -> Option<Vec<u8>> {
-    let numbers = yasna::parse_der(signature, |reader| {
-        reader.read_sequence(|reader| {
-            let (r, _) = reader.next().read_bigint_bytes()?;
-            let (s, _) = reader.next().read_bigint_bytes()?;
-            Ok([r, s])
-        })
-    });
-    let mut fixed = Vec::with_capacity(2 * half);
-    for number in numbers.ok()? {
-        let digits: Vec<u8> = number.into_iter().skip_while(|byte| *byte == 0).collect();
-        fixed.resize(fixed.len() + half.checked_sub(digits.len())?, 0);
-        fixed.extend(digits);
-    }
-    Some(fixed)
-}
-
-/// The other way.
-fn one_value(signature: &[u8], half: usize) -> Vec<u8> {
-    yasna::construct_der(|writer| {
-        writer.write_sequence(|writer| {
-            for number in signature.chunks(half) {
-                writer.next().write_bigint_bytes(number, true);
-            }
-        });
-    })
 }
 
 #[cfg(test)]
@@ -132,7 +101,8 @@ mod tests {
     use super::*;
 
     fn keys() -> [SigningKey; 2] {
-        let curve = rcgen::KeyPair::generate().expect("made").serialize_pem();
+        let curve = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P521_SHA512);
+        let curve = curve.expect("made").serialize_pem();
         let rsa = include_str!("../tests/rsa.pem");
         [&*curve, rsa].map(|pem| SigningKey::from_pem(pem).expect("a key"))
     }
@@ -145,8 +115,8 @@ mod tests {
     fn what_a_key_signs_it_verifies_and_no_other_does() {
         let claims = json!({"iss": "me", "sub": "you"});
         let [one, other] = keys();
-        // Numbers with leading zeros are one in 128 signatures.
-        for _ in 0..300 {
+        // Numbers with leading zeros are common on P-521.
+        for _ in 0..30 {
             let text = sign(&one, &claims).expect("signed");
             let token = Token::read(&text).expect("a token");
             assert_eq!(token.claimed_issuer(), "me");
@@ -179,7 +149,7 @@ mod tests {
                 TokenError::WrongSignature,
             ),
             (
-                format!("{}.{body}.{signature}", part(&json!({"alg": "ES256", "kid": "x"}))),
+                format!("{}.{body}.{signature}", part(&json!({"alg": "ES512", "kid": "x"}))),
                 TokenError::UnknownKey,
             ),
         ];

@@ -19,7 +19,7 @@ pub(crate) fn client_config(
     certificate: Option<(&Path, &Path)>,
     skip_verify: bool,
 ) -> Result<ClientConfig, TlsError> {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let unusable = |error: rustls::Error| TlsError(format!("TLS: {error}"));
     let trust = trust(trusted_ca, skip_verify, Arc::clone(&provider))?;
     let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))

@@ -139,7 +139,7 @@ fn watched(files: &TlsFiles) -> Vec<PathBuf> {
 }
 
 fn provider(chosen: &[String]) -> CryptoProvider {
-    let mut provider = rustls::crypto::ring::default_provider();
+    let mut provider = rustls::crypto::aws_lc_rs::default_provider();
     let is_chosen = |suite: &SupportedCipherSuite| match suite {
         SupportedCipherSuite::Tls13(_) => true,
         SupportedCipherSuite::Tls12(_) => {

@@ -375,8 +375,9 @@ pub(crate) const CRATES: &[(&str, CrateOwner)] = &[
     ("clap_mangen", Rooms(&["cluster_tools"])),
     // Users, tokens, the JSON gateway, reflection.
     ("bcrypt", Rooms(&["server"])),
-    ("jsonwebtoken", Rooms(&["server"])),
-    ("ring", Rooms(&["server", "credentials", "apiserver"])),
+    ("aws-lc-rs", Rooms(&["credentials", "apiserver"])),
+    ("hyper-rustls", Rooms(&["controllers"])),
+    ("secrecy", Rooms(&["controllers"])),
     // Requests and answers by their descriptors: the gateway, and the conversations held with it.
     ("prost-reflect", Rooms(&["server", "harness"])),
     ("tonic-reflection", Rooms(&["server"])),

@@ -96,7 +96,7 @@ impl Rig {
 
 /// Opens a TLS connection. Without `ca`, any server is accepted.
 pub(super) async fn dial(port: u16, ca: Option<&str>, user: Option<&Pair>) -> TlsStream<TcpStream> {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let trust = match ca.map(|ca| pem::certificates(ca.as_bytes()).expect("PEM")) {
         None => ServerTrust::anyone(Arc::clone(&provider)),
         Some(cas) => {

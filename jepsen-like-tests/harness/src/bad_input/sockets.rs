@@ -67,7 +67,7 @@ fn certificate(folder: &Path) -> Result<(Vec<String>, Arc<rustls::ClientConfig>)
     std::fs::write(&key_file, key.serialize_pem())?;
     let mut roots = rustls::RootCertStore::empty();
     roots.add(certificate.der().clone())?;
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let mut rules = rustls::ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()?
         .with_root_certificates(roots)

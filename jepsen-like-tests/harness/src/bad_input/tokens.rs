@@ -193,7 +193,7 @@ impl Guest {
     fn signed(&self, claims: &str, secret: &str) -> Result<String> {
         let head = base64url(b"{\"alg\":\"HS256\",\"typ\":\"JWT\"}");
         let text = format!("{head}.{}", base64url(self.filled(claims)?.as_bytes()));
-        let provider = rustls::crypto::ring::default_provider();
+        let provider = rustls::crypto::aws_lc_rs::default_provider();
         let suite = provider.cipher_suites.iter().find_map(|suite| match suite {
             SupportedCipherSuite::Tls13(suite) if suite.common.hash_provider.output_len() == 32 => {
                 Some(*suite)

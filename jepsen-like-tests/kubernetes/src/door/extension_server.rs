@@ -42,7 +42,7 @@ pub(super) struct SampleServer {
 impl SampleServer {
     /// Only a server that `is_new` has aggregated discovery and OpenAPI.
     pub(super) async fn start(certificates: &Certificates, is_new: bool) -> Result<Self> {
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
         let mut roots = RootCertStore::empty();
         roots.add(certificates.ca.der().clone())?;
         let clients = WebPkiClientVerifier::builder_with_provider(roots.into(), provider.clone());

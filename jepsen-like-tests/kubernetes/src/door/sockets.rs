@@ -81,7 +81,7 @@ impl Certificates {
 }
 
 async fn connect(client: &Client, identity: Option<KeyedChain>) -> Result<TlsSocket> {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let tls = ClientConfig::builder_with_provider(Arc::clone(&provider))
         .with_safe_default_protocol_versions()?
         .dangerous()

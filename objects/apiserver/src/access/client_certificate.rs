@@ -13,7 +13,7 @@ use credentials::names::Subject;
 use credentials::server_trust::validity;
 use parking_lot::Mutex;
 use rustls::client::danger::HandshakeSignatureValid;
-use rustls::crypto::{CryptoProvider, ring, verify_tls12_signature, verify_tls13_signature};
+use rustls::crypto::{CryptoProvider, aws_lc_rs, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
@@ -31,7 +31,7 @@ impl ClientCas {
     ///
     /// *Errors*: a certificate cannot be read.
     pub(crate) fn new(cas: Vec<CertificateDer<'static>>) -> Result<Self, Error> {
-        let provider = Arc::new(ring::default_provider());
+        let provider = Arc::new(aws_lc_rs::default_provider());
         let mut verifiers = Vec::new();
         for ca in cas {
             let validity = validity(&ca).ok_or(rustls::CertificateError::BadEncoding)?;
@@ -136,7 +136,7 @@ impl AnyCertificate {
     pub(super) fn new(cas: [&ClientCas; 2]) -> Self {
         let verifiers = cas.into_iter().flat_map(|cas| &cas.0);
         let ca_names = verifiers.flat_map(|(_, it)| it.root_hint_subjects()).cloned().collect();
-        AnyCertificate { provider: ring::default_provider(), ca_names }
+        AnyCertificate { provider: aws_lc_rs::default_provider(), ca_names }
     }
 }
 

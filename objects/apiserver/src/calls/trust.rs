@@ -3,7 +3,7 @@
 use std::sync::{Arc, OnceLock};
 
 use credentials::{ServerTrust, TrustedCertificates};
-use rustls::crypto::ring;
+use rustls::crypto::aws_lc_rs;
 use rustls::pki_types::CertificateDer;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, RootCertStore};
@@ -23,7 +23,7 @@ pub(crate) fn config(
     ca_bundle: Option<&[u8]>,
     identity: Option<Arc<CertifiedKey>>,
 ) -> Result<Arc<ClientConfig>, CallError> {
-    let provider = Arc::new(ring::default_provider());
+    let provider = Arc::new(aws_lc_rs::default_provider());
     let trust = match ca_bundle {
         None => ServerTrust::anyone(Arc::clone(&provider)),
         Some(pem) => {

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use rustls::crypto::ring;
+use rustls::crypto::aws_lc_rs;
 use rustls::sign::CertifiedKey;
 
 use super::ServeError;
@@ -55,7 +55,7 @@ impl FrontProxyOptions {
         if let Some(PemPair { certificate, key }) = &self.client {
             let chain = pki::certificates(certificate, "--proxy-client-cert-file")?;
             let key = pki::private_key(key, "--proxy-client-key-file")?;
-            identity = Some(CertifiedKey::from_der(chain, key, &ring::default_provider())?);
+            identity = Some(CertifiedKey::from_der(chain, key, &aws_lc_rs::default_provider())?);
         }
         Ok(Arc::new(Aggregator::new(identity.map(Arc::new), self.forwards_redirects)))
     }

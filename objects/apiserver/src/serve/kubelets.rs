@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rustls::crypto::ring;
+use rustls::crypto::aws_lc_rs;
 use rustls::sign::CertifiedKey;
 
 use super::ServeError;
@@ -65,7 +65,7 @@ impl KubeletOptions {
             let chain = pki::certificates(certificate, "--kubelet-client-certificate")?;
             let key = pki::private_key(key, "--kubelet-client-key")?;
             identity =
-                Some(Arc::new(CertifiedKey::from_der(chain, key, &ring::default_provider())?));
+                Some(Arc::new(CertifiedKey::from_der(chain, key, &aws_lc_rs::default_provider())?));
         }
         NodeCaller::new(
             ca.as_deref().map(str::as_bytes),

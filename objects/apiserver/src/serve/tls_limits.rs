@@ -2,7 +2,7 @@
 //!
 //! Invariant: a limit only takes away of what rustls offers; a name that is unknown is refused.
 
-use rustls::crypto::{CryptoProvider, ring};
+use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::{SupportedCipherSuite, SupportedProtocolVersion, version};
 
 /// The limits. By default a connection may use every version and suite that rustls supports.
@@ -45,7 +45,7 @@ impl TlsLimits {
             "VersionTLS13" => true,
             other => return Err(format!("unknown tls version {other:?}")),
         };
-        let offered: Vec<String> = ring::DEFAULT_CIPHER_SUITES.iter().map(name_of).collect();
+        let offered: Vec<String> = aws_lc_rs::DEFAULT_CIPHER_SUITES.iter().map(name_of).collect();
         let mut chosen = Vec::new();
         for name in suites {
             let whole = match name.as_str() {
@@ -64,7 +64,7 @@ impl TlsLimits {
 
     /// The provider without the suites that were not chosen. Compat: those of TLS 1.3 always stay.
     pub(super) fn provider(&self) -> CryptoProvider {
-        let mut provider = ring::default_provider();
+        let mut provider = aws_lc_rs::default_provider();
         provider.cipher_suites.retain(|suite| {
             matches!(suite, SupportedCipherSuite::Tls13(_))
                 || self.suites.is_empty()
@@ -104,7 +104,7 @@ mod tests {
         assert_eq!(of_12, [chosen]);
         assert_eq!(names.len(), 4, "{names:?}");
         let all = read("VersionTLS12", &[]).expect("valid").provider().cipher_suites;
-        assert_eq!(all.len(), ring::DEFAULT_CIPHER_SUITES.len());
+        assert_eq!(all.len(), aws_lc_rs::DEFAULT_CIPHER_SUITES.len());
     }
 
     #[test]

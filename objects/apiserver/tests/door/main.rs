@@ -86,7 +86,7 @@ impl TestServer {
         let mut roots = RootCertStore::empty();
         let ca = CertificateDer::from_pem_slice(self.server.ca_certificate().as_bytes());
         roots.add(ca.expect("a certificate")).expect("a root");
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
         let mut config = ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(versions)
             .expect("versions")

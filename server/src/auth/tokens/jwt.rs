@@ -8,9 +8,10 @@
 use std::path::Path;
 use std::time::Duration;
 
-use jsonwebtoken::{Header, Validation, decode, encode};
+use credentials::token::{self, Token};
 use proto::status::EtcdError;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
+use serde_json::json;
 
 use super::keys::JwtKeys;
 use super::{AuthTokenError, JwtOptions, TokenClaims};
@@ -21,24 +22,17 @@ use crate::tls::read_file;
 /// Compat: etcd cannot sign when it was given a public key alone.
 const VERIFY_ONLY: &str = "auth: token signing attempted with verify-only key";
 
-#[derive(Serialize)]
-struct IssuedClaims<'a> {
-    exp: u64,
-    revision: u64,
-    username: &'a str,
-}
-
+/// Compat: Go reads every JSON number as a float. A missing time is not checked.
 #[derive(Deserialize)]
 struct ReceivedClaims {
-    /// Compat: Go reads every JSON number as a float.
+    exp: Option<f64>,
+    nbf: Option<f64>,
     revision: f64,
     username: String,
 }
 
 /// Makes and checks JWTs.
 pub(crate) struct JwtTokens {
-    header: Header,
-    validation: Validation,
     keys: JwtKeys,
     ttl: Duration,
 }
@@ -54,29 +48,27 @@ impl JwtTokens {
         let public = read(&options.public_key).map_err(|_| AuthTokenError::Options)?;
         let private = read(&options.private_key).map_err(|_| AuthTokenError::Options)?;
         let keys = JwtKeys::read(options.method, public.as_deref(), private.as_deref())?;
-        let mut validation = Validation::new(options.method);
-        validation.leeway = 0;
-        // Compat: missing claims are not checked, not even the expiry.
-        validation.required_spec_claims.clear();
-        validation.validate_nbf = true;
-        validation.validate_aud = false;
-        Ok(JwtTokens { header: Header::new(options.method), validation, keys, ttl: options.ttl })
+        Ok(JwtTokens { keys, ttl: options.ttl })
     }
 
     /// A token for a user at an auth revision.
     pub(crate) fn sign(&self, username: &str, revision: u64) -> Result<String, ServeError> {
         let key = self.keys.signing.as_ref().ok_or(ServeError::Unknown(VERIFY_ONLY))?;
         let exp = since_1970().saturating_add(self.ttl).as_secs();
-        let claims = IssuedClaims { exp, revision, username };
-        encode(&self.header, &claims, key)
-            .map_err(|_| ServeError::Unknown("the token is not signed"))
+        let claims = json!({"exp": exp, "revision": revision, "username": username});
+        token::sign_with(key, &claims).map_err(|_| ServeError::Unknown("the token is not signed"))
     }
 
     /// The claims of a token, if it is valid and has not expired.
     pub(crate) fn read(&self, token: &str) -> Result<TokenClaims, EtcdError> {
-        let given = decode::<ReceivedClaims>(token, &self.keys.verifying, &self.validation)
-            .map_err(|_| EtcdError::InvalidAuthToken)?
-            .claims;
+        let now = since_1970().as_secs_f64().floor();
+        let is_current = |claims: &ReceivedClaims| {
+            claims.exp.is_none_or(|exp| now <= exp) && claims.nbf.is_none_or(|nbf| nbf <= now)
+        };
+        let given = Token::read(token)
+            .and_then(|it| ReceivedClaims::deserialize(it.verified_by(&self.keys.verifying)?).ok())
+            .filter(is_current)
+            .ok_or(EtcdError::InvalidAuthToken)?;
         // Rounds as Go's conversion does, towards zero.
         // Compat: 0 means "no user". No revision is negative, so a negative one counts as old.
         let auth_revision = if given.revision < 0.0 { 1 } else { given.revision as u64 };
@@ -86,7 +78,7 @@ impl JwtTokens {
 
 #[cfg(test)]
 mod tests {
-    use jsonwebtoken::Algorithm;
+    use credentials::token_keys::{Method, Signer};
 
     use super::*;
 
@@ -98,11 +90,12 @@ mod tests {
     const EC: &str = include_str!("keys_for_tests/ec_sec1.pem");
     const EC_PUBLIC: &str = include_str!("keys_for_tests/ec.pub.pem");
     const EC_384: &str = include_str!("keys_for_tests/ec384_sec1.pem");
+    const EC_521: &str = include_str!("keys_for_tests/ec521_sec1.pem");
     const ED: &str = include_str!("keys_for_tests/ed.pem");
     const ED_PUBLIC: &str = include_str!("keys_for_tests/ed.pub.pem");
 
     fn open(
-        method: Algorithm,
+        method: Method,
         public: Option<&str>,
         private: Option<&str>,
     ) -> Result<JwtTokens, String> {
@@ -125,7 +118,7 @@ mod tests {
 
     #[test]
     fn every_method_signs_and_verifies_and_no_other_is_accepted() {
-        use Algorithm::*;
+        use Method::*;
         let rows = [
             (HS256, "secret", None),
             (HS384, "secret", None),
@@ -138,6 +131,7 @@ mod tests {
             (PS512, RSA_PKCS1, None),
             (ES256, EC, Some(EC_PUBLIC)),
             (ES384, EC_384, None),
+            (ES512, EC_521, None),
             (EdDSA, ED, Some(ED_PUBLIC)),
         ];
         let signers = rows.map(|(method, private, public)| {
@@ -158,8 +152,8 @@ mod tests {
 
     #[test]
     fn a_public_key_alone_verifies_and_does_not_sign() {
-        let signer = open(Algorithm::RS256, None, Some(RSA)).expect("a key");
-        let verifier = open(Algorithm::RS256, Some(RSA_PUBLIC), None).expect("a key");
+        let signer = open(Method::RS256, None, Some(RSA)).expect("a key");
+        let verifier = open(Method::RS256, Some(RSA_PUBLIC), None).expect("a key");
         let token = signer.sign("ann", 7).expect("signed");
         assert!(verifier.read(&token).is_ok());
         assert_eq!(verifier.sign("ann", 7).map_err(|e| e.to_string()), Err(VERIFY_ONLY.to_owned()));
@@ -168,16 +162,16 @@ mod tests {
     #[test]
     fn wrong_keys_are_refused_in_etcds_words() {
         let error = |method, public, private| open(method, public, private).err();
-        let rs = Algorithm::RS256;
+        let rs = Method::RS256;
         let missing = Some("auth: missing key data".to_owned());
         assert_eq!(error(rs, None, None), missing);
-        assert_eq!(error(Algorithm::HS256, Some("x"), None), missing);
+        assert_eq!(error(Method::HS256, Some("x"), None), missing);
         let mismatch = Some("auth: public and private keys don't match".to_owned());
         assert_eq!(error(rs, Some(OTHER_PUBLIC), Some(RSA)), mismatch);
         let no_rsa = "invalid key: Key must be a PEM encoded PKCS1 or PKCS8 key";
         assert_eq!(error(rs, None, Some("no key")), Some(no_rsa.to_owned()));
         let no_ec = "key is not a valid ECDSA private key";
-        assert_eq!(error(Algorithm::ES256, None, Some(RSA)), Some(no_ec.to_owned()));
+        assert_eq!(error(Method::ES256, None, Some(RSA)), Some(no_ec.to_owned()));
         let options = JwtOptions {
             method: rs,
             public_key: None,
@@ -190,12 +184,12 @@ mod tests {
 
     #[test]
     fn ended_forged_and_unsigned_tokens_are_none() {
-        let tokens = open(Algorithm::HS256, None, Some("secret")).expect("a key");
-        let make = |claims: serde_json::Value, header: Header, secret: &str| {
-            let key = jsonwebtoken::EncodingKey::from_secret(secret.as_bytes());
-            encode(&header, &claims, &key).expect("encodes")
+        let tokens = open(Method::HS256, None, Some("secret")).expect("a key");
+        let make = |claims: serde_json::Value, method: Method, secret: &str| {
+            let key = Signer::from_secret(method, secret.as_bytes()).expect("a method for secrets");
+            token::sign_with(&key, &claims).expect("encodes")
         };
-        let plain = || Header::new(Algorithm::HS256);
+        let plain = || Method::HS256;
         let good = serde_json::json!({"username": "ann", "revision": 7, "exp": 9_999_999_999_u64});
         assert!(tokens.read(&make(good.clone(), plain(), "secret")).is_ok());
         let ended = serde_json::json!({"username": "ann", "revision": 7, "exp": 1});
@@ -204,10 +198,12 @@ mod tests {
         let unsigned = "eyJhbGciOiJub25lIn0.eyJ1c2VybmFtZSI6InJvb3QiLCJyZXZpc2lvbiI6N30.";
         for wrong in [
             make(ended, plain(), "secret"),
+            make(json!({"username": "ann", "revision": 7, "exp": "never"}), plain(), "secret"),
+            make(json!({"username": "ann", "revision": 7, "nbf": 1e10}), plain(), "secret"),
             make(nobody, plain(), "secret"),
             make(no_revision, plain(), "secret"),
             make(good.clone(), plain(), "guess"),
-            make(good, Header::new(Algorithm::HS512), "secret"),
+            make(good, Method::HS512, "secret"),
             unsigned.to_owned(),
             String::new(),
             "a.b.c".to_owned(),

@@ -3,10 +3,9 @@
 //! Compat: etcd's words for what it refuses.
 
 use std::path::PathBuf;
-use std::str::FromStr as _;
 use std::time::Duration;
 
-use jsonwebtoken::Algorithm;
+use credentials::token_keys::Method;
 
 use crate::config::go_duration;
 
@@ -48,7 +47,7 @@ pub enum AuthTokenOptions {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JwtOptions {
     /// What tokens are signed with; no other method is accepted from a client.
-    pub(crate) method: Algorithm,
+    pub(crate) method: Method,
     /// The file of the public key.
     pub(crate) public_key: Option<PathBuf>,
     /// The file of the private key; the secret itself for `HS…`.
@@ -98,11 +97,9 @@ impl JwtOptions {
         }
         let method = method.ok_or(AuthTokenError::Options)?;
         let method = match method {
-            // Known to Go's library; the first means unsigned, the second needs a curve that we
-            // lack.
+            // Go's library knows it; it means unsigned.
             "none" => return Err(AuthTokenError::Method("*jwt.signingMethodNone".to_owned())),
-            "ES512" => return Err(AuthTokenError::Method("ES512".to_owned())),
-            name => Algorithm::from_str(name).map_err(|_| AuthTokenError::Options)?,
+            name => Method::from_name(name).ok_or(AuthTokenError::Options)?,
         };
         Ok(JwtOptions { method, public_key, private_key, ttl })
     }
@@ -129,7 +126,7 @@ mod tests {
         assert_eq!(
             read(jwt),
             Ok(AuthTokenOptions::Jwt(JwtOptions {
-                method: Algorithm::RS512,
+                method: Method::RS512,
                 public_key: Some("app.rsa.pub".into()),
                 private_key: Some("app.rsa".into()),
                 ttl: Duration::from_secs(600),

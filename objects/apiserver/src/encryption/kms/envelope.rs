@@ -11,8 +11,8 @@
 
 use std::collections::BTreeMap;
 
+use aws_lc_rs::hkdf;
 use prost::Message;
-use ring::hkdf;
 use values::formats;
 
 use super::client::WrappedSecret;

@@ -12,7 +12,7 @@ use std::time::Duration;
 use http::Uri;
 use hyper_util::client::legacy::connect::HttpConnector;
 use rustls::ClientConfig;
-use rustls::crypto::ring;
+use rustls::crypto::aws_lc_rs;
 use rustls::pki_types::ServerName;
 use rustls::sign::CertifiedKey;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -66,9 +66,15 @@ fn identity(chain_file: &Path, key_file: &Path) -> Result<Arc<CertifiedKey>, Str
         }
         error => format!("{}: {error}", key_file.display()),
     })?;
-    CertifiedKey::from_der(chain, key, &ring::default_provider()).map(Arc::new).map_err(|error| {
-        format!("cannot use {} as the key of {}: {error}", key_file.display(), chain_file.display())
-    })
+    CertifiedKey::from_der(chain, key, &aws_lc_rs::default_provider()).map(Arc::new).map_err(
+        |error| {
+            format!(
+                "cannot use {} as the key of {}: {error}",
+                key_file.display(),
+                chain_file.display()
+            )
+        },
+    )
 }
 
 /// An empty file is an error: it must not stand for the CAs of the machine.
