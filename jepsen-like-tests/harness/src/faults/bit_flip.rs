@@ -9,17 +9,16 @@ use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Result, bail};
 use bytes::Bytes;
 use proto::etcdserverpb as pb;
 use rand::Rng as _;
 use rand::seq::SliceRandom as _;
 use rand_chacha::ChaCha8Rng;
-use services::etcdserverpb::cluster_client::ClusterClient;
 use services::etcdserverpb::kv_client::KvClient;
 use services::etcdserverpb::maintenance_client::MaintenanceClient;
 
-use super::list_files;
+use super::{list_files, replace_member};
 use crate::pause::{self, pause};
 use crate::process::{self, Member, POLL};
 use crate::rounds::client::{RoundLoad, random_text};
@@ -35,8 +34,6 @@ const FLIPS: usize = 3;
 const PROBES_MAX: usize = 20_000;
 /// A damaged member has this long to start serving, and again to return the known values.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
-/// The flag with which a member joins a running cluster.
-const JOIN_FLAG: &str = "--initial-cluster-state=existing";
 
 /// Damages and replaces `members[at]`, and returns a description.
 pub(super) async fn inject(
@@ -64,7 +61,7 @@ pub(super) async fn inject(
         None => read_values(member, &values, findings).await?,
     };
     writes_again(load).await?;
-    replace(member, &healthy_url).await?;
+    replace_member(member, &healthy_url).await?;
     Ok(format!("flipped {FLIPS} bits in {file} of the {state} {name}, which {reaction}"))
 }
 
@@ -151,40 +148,4 @@ async fn read_values(
         }
     }
     Ok(format!("returned {right} of {VALUES} values and {errors} errors"))
-}
-
-/// Replaces a member with an empty one that has the same name and URLs.
-async fn replace(member: &mut Member, healthy_url: &str) -> Result<()> {
-    member.kill()?;
-    let peer_urls = vec![member.flag("--initial-advertise-peer-urls")?.to_owned()];
-    let mut cluster = ClusterClient::new(process::dial(healthy_url).await?);
-    // A call that fails may have taken effect, so each attempt starts from the list.
-    let mut advance = async || {
-        let list = cluster.member_list(pb::MemberListRequest { linearizable: true }).await?;
-        match list.get_ref().members.iter().find(|listed| listed.peer_urls == peer_urls) {
-            Some(listed) if listed.name.is_empty() => return Ok(true),
-            Some(old) => drop(cluster.member_remove(pb::MemberRemoveRequest { id: old.id }).await?),
-            None => {
-                let add = pb::MemberAddRequest { peer_urls: peer_urls.clone(), is_learner: false };
-                cluster.member_add(add).await?;
-            }
-        }
-        Ok::<_, tonic::Status>(false)
-    };
-    pause::until("replacing a member", RECOVERY_DEADLINE, async || match advance().await {
-        Ok(true) => Ok(()),
-        other => Err(format!("{other:?}")),
-    })
-    .await?;
-    for entry in std::fs::read_dir(member.data_path()?)? {
-        let path = entry?.path();
-        let removed = if path.is_dir() {
-            std::fs::remove_dir_all(&path)
-        } else {
-            std::fs::remove_file(&path)
-        };
-        removed.with_context(|| format!("removing {}", path.display()))?;
-    }
-    member.add_argument(JOIN_FLAG.to_owned());
-    member.start()
 }

@@ -1,4 +1,4 @@
-//! A member's own disk, which can hang or lose power: ext4 on a loop device over an image in memory.
+//! A disk that can hang or lose power: ext4 on a loop device over an image in memory.
 //!
 //! Data that is not synced stays in the page cache of that ext4, and is not in the image. A power
 //! cut seals the image, so that the kernel rejects every later write to it. The member then starts
@@ -34,12 +34,14 @@ pub(crate) struct Disk {
 
 impl Disk {
     /// Mounts an empty file system on `directory`, for the programs that [`Disk::command`] runs.
-    pub(super) fn create(directory: &Path) -> Result<Self> {
+    pub(crate) fn create(directory: &Path) -> Result<Self> {
         std::fs::create_dir_all(directory)?;
         let image = empty_image()?;
         let mut mkfs = Command::new("mkfs.ext4");
         mkfs.args(["-q", "-F", "-J", "size=32", "-E"]);
-        run(mkfs.arg("lazy_itable_init=1,lazy_journal_init=1,nodiscard").arg(path_of(&image)))?;
+        run_command(
+            mkfs.arg("lazy_itable_init=1,lazy_journal_init=1,nodiscard").arg(path_of(&image)),
+        )?;
         Self::mount(image, directory.canonicalize()?)
     }
 
@@ -56,7 +58,7 @@ impl Disk {
     }
 
     /// Returns a command that runs `program` in the disk's namespace, and dies with this thread.
-    pub(super) fn command(&self, program: &Path) -> Command {
+    pub(crate) fn command(&self, program: &Path) -> Command {
         let mut command = programs::with_this_thread(Path::new("nsenter"));
         command.arg(format!("--mount=/proc/{}/ns/mnt", self.holder.id()));
         command.args(["--wd=.", "--"]).arg(program);
@@ -64,7 +66,7 @@ impl Disk {
     }
 
     /// Returns the path at which the harness sees the disk's files.
-    pub(super) fn path(&self) -> PathBuf {
+    pub(crate) fn path(&self) -> PathBuf {
         format!("/proc/{}/root{}", self.holder.id(), self.directory.display()).into()
     }
 
@@ -79,19 +81,19 @@ impl Disk {
     }
 
     /// Stops all writes to the image at one instant.
-    pub(super) fn cut_power(&self) -> Result<()> {
+    pub(crate) fn cut_power(&self) -> Result<()> {
         rustix::fs::fcntl_add_seals(&self.image, SealFlags::FUTURE_WRITE).context("sealing a disk")
     }
 
     /// Mounts the blocks that were written before [`Disk::cut_power`]; ext4 replays its journal.
-    pub(super) fn restore_power(&mut self) -> Result<()> {
+    pub(crate) fn restore_power(&mut self) -> Result<()> {
         *self = Self::mount(copy_image(&self.image)?, self.directory.clone())?;
         Ok(())
     }
 
     /// Copies the files into the directory below the mount, where they outlive the disk.
     pub(super) fn save(&self) -> Result<()> {
-        run(Command::new("cp").arg("-a").arg(self.path().join(".")).arg(&self.directory))
+        run_command(Command::new("cp").arg("-a").arg(self.path().join(".")).arg(&self.directory))
     }
 
     fn fsfreeze(&mut self, option: &str) -> Result<()> {
@@ -144,7 +146,7 @@ fn path_of(file: &File) -> String {
 }
 
 /// Runs a command to its end, and returns its error output if it fails.
-pub(super) fn run(command: &mut Command) -> Result<()> {
+pub(crate) fn run_command(command: &mut Command) -> Result<()> {
     let program = command.get_program().display().to_string();
     let output = command.output().with_context(|| format!("running {program}"))?;
     ensure!(output.status.success(), "{program}: {}", String::from_utf8_lossy(&output.stderr));

@@ -11,7 +11,7 @@ use std::process::Command;
 
 use anyhow::{Context as _, Result};
 
-use super::disk::{self, Disk};
+use super::disk::{Disk, run_command};
 use crate::process::Member;
 
 /// A member's machine. By default it is the machine of the harness.
@@ -116,7 +116,7 @@ pub(crate) fn build_library(folder: &Path, name: &str, text: &str) -> Result<Pat
         std::fs::write(&source, text)?;
         let mut compiler = Command::new("cc");
         compiler.args(["-shared", "-fPIC", "-O1", "-o"]).arg(&library).arg(&source);
-        disk::run(compiler.arg("-ldl"))?;
+        run_command(compiler.arg("-ldl"))?;
     }
     Ok(library)
 }

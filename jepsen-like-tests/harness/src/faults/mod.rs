@@ -10,6 +10,7 @@ mod bit_flip;
 mod clock_jump;
 mod disk;
 mod machine;
+mod replace;
 
 use std::time::{Duration, Instant};
 
@@ -17,7 +18,9 @@ use anyhow::Result;
 use rand::Rng as _;
 use rand_chacha::ChaCha8Rng;
 
+pub(crate) use disk::{Disk, run_command};
 pub(crate) use machine::{Machine, build_library, list_files};
+pub(crate) use replace::replace_member;
 
 use crate::pause::pause;
 use crate::process::Member;

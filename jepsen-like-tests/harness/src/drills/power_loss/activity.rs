@@ -23,6 +23,7 @@ use tonic::transport::Channel;
 use super::cut::{Aim, Victim};
 use super::evidence;
 use crate::drills::cluster::{DrillCluster, gauge};
+use crate::faults::replace_member;
 use crate::pause::pause;
 use crate::process::{self, POLL, ServerKind};
 use crate::rounds::client::random_text;
@@ -56,6 +57,10 @@ pub enum Activity {
     SnapshotInstall,
     /// A voter or learner is added or removed.
     MembershipChange,
+    /// A new member starts for the first time, and catches up.
+    Join,
+    /// A member that was killed recovers from its files.
+    Restart,
 }
 
 /// The inputs of an activity. They are made before the load starts.
@@ -88,7 +93,9 @@ impl Activity {
                 &[Victim::Leader, Victim::Follower, Victim::All]
             }
             Self::Compaction | Self::MembershipChange => &[Victim::Leader, Victim::All],
-            Self::Defragmentation | Self::SnapshotInstall => &[Victim::Follower, Victim::All],
+            Self::Defragmentation | Self::SnapshotInstall | Self::Join | Self::Restart => {
+                &[Victim::Follower, Victim::All]
+            }
         }
     }
 
@@ -96,13 +103,15 @@ impl Activity {
     pub(super) fn typical_duration(self) -> Duration {
         Duration::from_millis(match self {
             Self::Writes => 500,
+            Self::Join | Self::Restart => 150,
             Self::Flush | Self::Compaction | Self::Defragmentation | Self::SnapshotTransfer => 30,
-            Self::SnapshotInstall | Self::MembershipChange => 6,
+            Self::SnapshotInstall | Self::MembershipChange => 12,
         })
     }
 
-    pub(super) fn is_snapshot(self) -> bool {
-        matches!(self, Self::SnapshotTransfer | Self::SnapshotInstall)
+    /// Returns whether the activity is observed on a follower, whichever members lose power.
+    pub(super) fn needs_follower(self) -> bool {
+        matches!(self, Self::SnapshotTransfer | Self::SnapshotInstall | Self::Join | Self::Restart)
     }
 
     /// Writes the data that the activity works on.
@@ -132,7 +141,7 @@ impl Activity {
                 let added = members.member_add(preparation.extra_member.clone()).await?;
                 preparation.extra_id = Some(added.into_inner().member.context("no member")?.id);
             }
-            Self::Writes | Self::Flush | Self::MembershipChange => {}
+            Self::Writes | Self::Flush | Self::MembershipChange | Self::Join | Self::Restart => {}
         }
         Ok(preparation)
     }
@@ -155,6 +164,15 @@ impl Activity {
             Self::SnapshotTransfer | Self::SnapshotInstall => {
                 cluster.kill(observed)?;
                 fill_log(urls[leader].clone(), kind, vec![b'x'; VALUE_BYTES].into()).await?;
+                cluster.members_mut()[observed].start()?;
+                wait_until_serving(url).map(Ok).boxed()
+            }
+            Self::Join => {
+                replace_member(cluster.members_mut()[observed], &urls[leader]).await?;
+                wait_until_serving(url).map(Ok).boxed()
+            }
+            Self::Restart => {
+                cluster.kill(observed)?;
                 cluster.members_mut()[observed].start()?;
                 wait_until_serving(url).map(Ok).boxed()
             }
@@ -280,6 +298,8 @@ impl fmt::Display for Activity {
             Self::SnapshotTransfer => "the transfer of a snapshot",
             Self::SnapshotInstall => "the installation of a snapshot",
             Self::MembershipChange => "a membership change",
+            Self::Join => "the first start of a new member",
+            Self::Restart => "a restart",
         })
     }
 }

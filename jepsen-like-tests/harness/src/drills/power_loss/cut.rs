@@ -64,18 +64,18 @@ impl PowerCut {
             Victim::Follower => (follower..follower + 1, follower),
             Victim::All => (0..cluster.size(), leader),
         };
-        let observed = if self.activity.is_snapshot() { follower } else { observed };
+        let observed = if self.activity.needs_follower() { follower } else { observed };
         let mut running = self.activity.start(cluster, (leader, observed), preparation).await?;
         let acknowledged_before = load.acknowledged();
         self.wait_for_moment(cluster, observed, &mut running).await?;
 
+        let has_ended = running.has_ended().await?;
         faults::cut_power(&mut cluster.members_mut()[victims.clone()])?;
         let files = evidence::in_files(self.activity, cluster.kind(), cluster.member(observed));
+        let files = files.filter(|_| !has_ended);
         let writes = load.acknowledged() - acknowledged_before;
         faults::restore_power(&mut cluster.members_mut()[victims])?;
-        for member in cluster.members_mut() {
-            member.ready().await.context(NotRecovered)?;
-        }
+        cluster.read_ids().await.context(NotRecovered)?;
 
         let mut findings = Vec::new();
         let (aim, evidence) = running.conclude(cluster, files, writes, &mut findings).await?;
@@ -98,7 +98,10 @@ impl PowerCut {
             if let Some(delay) = self.delay
                 && running.has_begun(cluster, observed).await
             {
-                pause(delay).await;
+                // Even the shortest pause would miss an activity as brief as one sync.
+                if delay >= LOOK_INTERVAL {
+                    pause(delay).await;
+                }
                 break;
             }
             ensure!(Instant::now() < deadline, "{} did not end", self.activity);

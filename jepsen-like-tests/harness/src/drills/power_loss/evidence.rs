@@ -21,6 +21,13 @@ pub(super) fn in_files(activity: Activity, kind: ServerKind, member: &Member) ->
         (Activity::Flush | Activity::Defragmentation, ServerKind::Engram) => {
             open_for_writing(&process, ".sst")
         }
+        (Activity::Join | Activity::Restart, _) => {
+            let is_open = |link: PathBuf| {
+                link.read_link().is_ok_and(|path| path.iter().any(|name| name == "member"))
+            };
+            let files = entries(&process.join("fd")).map(is_open).filter(|is| *is).count();
+            (files > 0).then(|| format!("had opened {files} data files, and had served no read"))
+        }
         (Activity::Flush, ServerKind::Etcd) => in_system_call(&process, "snap/db"),
         (Activity::Defragmentation, ServerKind::Etcd) => open_for_writing(&process, "db.tmp"),
         (Activity::SnapshotTransfer, ServerKind::Engram) => received(&data, "state/receiving/"),

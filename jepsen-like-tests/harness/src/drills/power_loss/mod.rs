@@ -6,6 +6,7 @@
 //! Must not know: how a disk loses data.
 
 mod activity;
+mod commands;
 mod cut;
 mod evidence;
 
@@ -13,7 +14,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
 use rand::{Rng as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 
@@ -51,7 +52,11 @@ impl PowerLossArguments {
     /// Returns the flags that repeat the run, without the seed.
     #[must_use]
     pub fn flags(&self) -> String {
-        format!("--rounds {}{}", self.rounds, if self.etcd { " --etcd" } else { "" })
+        let only = self.only.iter().filter_map(clap::ValueEnum::to_possible_value);
+        let mut flags = vec![format!("--rounds {}", self.rounds)];
+        flags.extend(only.map(|activity| format!("--only {}", activity.get_name())));
+        flags.extend(self.etcd.then(|| "--etcd".to_owned()));
+        flags.join(" ")
     }
 
     fn selects(&self, activity: Activity) -> bool {
@@ -97,126 +102,149 @@ const MISSING_SYNCS: [MissingSync; 4] = [
     },
 ];
 
-/// Runs the suite. Each activity gets a fresh cluster below `folder`, which bounds the memory.
+/// Runs the suite, with its files below `folder`.
 pub async fn run(
     programs: &Programs,
     folder: &Path,
     arguments: &PowerLossArguments,
 ) -> Result<Summary> {
     let kind = if arguments.etcd { ServerKind::Etcd } else { ServerKind::Engram };
-    let mut random = ChaCha8Rng::seed_from_u64(arguments.seed);
-    let mut summary = Summary::default();
+    let (seed, random) = (arguments.seed, ChaCha8Rng::seed_from_u64(arguments.seed));
+    let mut clusters = ClusterSource { programs, folder, kind, started: 0 };
+    let drills = DrillRun::new(clusters.start(|_| Ok(())).await?, seed);
+    let mut run = PowerLossRun { clusters, drills, random };
+    run.drills.client_pause = CLIENT_PAUSE;
     let activities = <Activity as clap::ValueEnum>::value_variants();
-    for round in 0..arguments.rounds {
-        for &activity in activities.iter().filter(|activity| arguments.selects(**activity)) {
-            let folder = folder.join(format!("{activity:?}-{round}"));
-            let cluster = start_cluster(programs, kind, &folder, |_| Ok(())).await?;
-            let mut run = DrillRun::new(cluster, arguments.seed);
-            (run.summary, run.client_pause) = (summary, CLIENT_PAUSE);
+    for &activity in (0..arguments.rounds).flat_map(|_| activities) {
+        if arguments.selects(activity) {
             for &victim in activity.victims() {
-                cut_during(&mut run, activity, victim, &mut random).await?;
+                run.cut_during(activity, victim).await?;
             }
-            let after = PowerCut { activity, victim: Victim::All, delay: None };
-            drill(&mut run, after, &mut random).await?;
-            summary = run.summary;
+            run.drill(PowerCut { activity, victim: Victim::All, delay: None }).await?;
+            // A fresh cluster for each activity bounds the memory that the disks take.
+            run.drills.cluster = run.clusters.start(|_| Ok(())).await?;
         }
     }
-    for missing in MISSING_SYNCS.iter().filter(|it| it.kind == kind) {
-        if arguments.selects(missing.activity) {
-            let folder = folder.join(format!("{:?}-planted", missing.activity));
-            let cluster = start_cluster(programs, kind, &folder, missing.plant).await?;
-            let finding = expose(cluster, missing.activity, arguments.seed, &mut random).await?;
-            let count = if finding.is_some() { &mut summary.passed } else { &mut summary.failed };
-            *count += 1;
-            match finding {
-                Some(finding) => println!("planted ({}) ok, caught: {finding}", missing.name),
-                None => println!("planted ({}) FAILED, not caught", missing.name),
-            }
+    for missing in &MISSING_SYNCS {
+        if missing.kind == kind && arguments.selects(missing.activity) {
+            let finding = run.expose(missing).await?.context("no check noticed it");
+            run.record(&format!("planted: {}", missing.name), finding);
         }
     }
-    Ok(summary)
+    if kind == ServerKind::Engram && arguments.selects(Activity::Writes) {
+        for (name, result) in commands::run(programs, &folder.join("commands")).await? {
+            run.record(&name, result.map(|()| "nothing was lost".to_owned()));
+        }
+    }
+    Ok(run.drills.summary)
 }
 
-async fn start_cluster(
-    programs: &Programs,
+/// Starts clusters whose members have disks of their own.
+struct ClusterSource<'a> {
+    programs: &'a Programs,
+    folder: &'a Path,
     kind: ServerKind,
-    folder: &Path,
-    plant: fn(&mut Member) -> Result<()>,
-) -> Result<DrillCluster> {
-    let prepare = move |member: &mut Member| {
-        // The cluster must accept a voter that never starts, also right after a restart.
-        member.add_argument("--strict-reconfig-check=false".to_owned());
-        if kind == ServerKind::Etcd {
-            member.add_argument("--snapshot-catchup-entries=50".to_owned());
-        }
-        member.attach_disk()?;
-        plant(member)
-    };
-    let program = match kind {
-        ServerKind::Etcd => programs.peer("etcd"),
-        ServerKind::Engram => programs.engram.clone(),
-    };
-    std::fs::create_dir_all(folder)?;
-    let setup = ClusterSetup { program, kind, prepare: Box::new(prepare) };
-    DrillCluster::start_with(setup, folder).await
+    started: u32,
 }
 
-/// Cuts the power until a cut falls into the activity.
-async fn cut_during(
-    run: &mut DrillRun,
-    activity: Activity,
-    victim: Victim,
-    random: &mut ChaCha8Rng,
-) -> Result<()> {
-    let mut delay = activity.typical_duration().mul_f64(random.random());
-    for _ in 0..ATTEMPTS_MAX {
-        delay = match drill(run, PowerCut { activity, victim, delay: Some(delay) }, random).await? {
-            Aim::Hit => return Ok(()),
-            Aim::Early => delay * 2 + Duration::from_millis(1),
-            Aim::Late => delay / 3,
+impl ClusterSource<'_> {
+    async fn start(&mut self, plant: fn(&mut Member) -> Result<()>) -> Result<DrillCluster> {
+        let kind = self.kind;
+        let prepare = move |member: &mut Member| {
+            // The cluster must accept a voter that never starts, also right after a restart.
+            member.add_argument("--strict-reconfig-check=false".to_owned());
+            if kind == ServerKind::Etcd {
+                member.add_argument("--snapshot-catchup-entries=50".to_owned());
+            }
+            member.attach_disk()?;
+            plant(member)
         };
+        let program = match kind {
+            ServerKind::Etcd => self.programs.peer("etcd"),
+            ServerKind::Engram => self.programs.engram.clone(),
+        };
+        self.started += 1;
+        let folder = self.folder.join(format!("cluster-{}", self.started));
+        let setup = ClusterSetup { program, kind, prepare: Box::new(prepare) };
+        DrillCluster::start_with(setup, &folder).await
     }
-    println!("NOT RUN: power cut of {victim} during {activity}: {ATTEMPTS_MAX} cuts missed it");
-    Ok(())
 }
 
-/// Runs one cut as a drill.
-async fn drill(run: &mut DrillRun, cut: PowerCut, random: &mut ChaCha8Rng) -> Result<Aim> {
-    let preparation = cut.activity.prepare(&run.cluster, random).await?;
-    let mut aim = Aim::Late;
-    let action = async |cluster: &mut DrillCluster, load: &RoundLoad| {
-        let findings;
-        (aim, findings) = cut.carry_out(cluster, preparation, load).await?;
-        Ok(findings)
-    };
-    run.drill(&format!("({cut})"), RECOVERY_DEADLINE, action).await?;
-    Ok(aim)
+/// The state of the suite.
+struct PowerLossRun<'a> {
+    clusters: ClusterSource<'a>,
+    drills: DrillRun,
+    random: ChaCha8Rng,
 }
 
-/// Cuts the power of all members right after the activity, and returns the first finding.
-async fn expose(
-    mut cluster: DrillCluster,
-    activity: Activity,
-    seed: u64,
-    random: &mut ChaCha8Rng,
-) -> Result<Option<String>> {
-    let cut = PowerCut { activity, victim: Victim::All, delay: None };
-    let preparation = activity.prepare(&cluster, random).await?;
-    // A freeze syncs everything, so the members lose only what they write during the drill.
-    for member in cluster.members_mut() {
-        member.disk()?.freeze()?;
-        member.disk()?.thaw()?;
-    }
-    let load = Arc::new(RoundLoad::new(seed, 0).with_pauses(CLIENT_PAUSE));
-    let action = async |cluster: &mut DrillCluster, load: &RoundLoad| {
-        Ok(cut.carry_out(cluster, preparation, load).await?.1)
-    };
-    match under_load(&mut cluster, load, &mut Summary::default(), action).await {
-        Ok((findings, _)) => Ok(findings.into_iter().next()),
-        Err(error) if error.is::<NotRecovered>() => {
-            let cause = error.root_cause().to_string();
-            Ok(Some(format!("{error}: {}", cause.lines().last().unwrap_or_default())))
+impl PowerLossRun<'_> {
+    /// Cuts the power until a cut falls into the activity.
+    async fn cut_during(&mut self, activity: Activity, victim: Victim) -> Result<()> {
+        let mut delay = activity.typical_duration().mul_f64(self.random.random());
+        if (activity, self.clusters.kind) == (Activity::Flush, ServerKind::Etcd) {
+            // etcd commits its database every 100 ms, and takes about a millisecond for it.
+            delay = Duration::ZERO;
         }
-        Err(error) => Err(error),
+        for _ in 0..ATTEMPTS_MAX {
+            delay = match self.drill(PowerCut { activity, victim, delay: Some(delay) }).await? {
+                Aim::Hit => return Ok(()),
+                Aim::Early => delay * 2 + Duration::from_millis(1),
+                Aim::Late => delay / 3,
+            };
+        }
+        println!("NOT RUN: power cut of {victim} during {activity}: every cut missed it");
+        Ok(())
+    }
+
+    /// Runs one cut as a drill.
+    async fn drill(&mut self, cut: PowerCut) -> Result<Aim> {
+        if self.clusters.kind == ServerKind::Etcd && cut.activity.needs_follower() {
+            // After it has sent a snapshot, etcd keeps its whole log for 30 s, and sends no other.
+            self.drills.cluster = self.clusters.start(|_| Ok(())).await?;
+        }
+        let preparation = cut.activity.prepare(&self.drills.cluster, &mut self.random).await?;
+        let mut aim = Aim::Late;
+        let action = async |cluster: &mut DrillCluster, load: &RoundLoad| {
+            let findings;
+            (aim, findings) = cut.carry_out(cluster, preparation, load).await?;
+            Ok(findings)
+        };
+        self.drills.drill(&format!("({cut})"), RECOVERY_DEADLINE, action).await?;
+        Ok(aim)
+    }
+
+    /// Plants a missing sync, cuts all power right after its activity, and returns a finding.
+    async fn expose(&mut self, missing: &MissingSync) -> Result<Option<String>> {
+        let mut cluster = self.clusters.start(missing.plant).await?;
+        let cut = PowerCut { activity: missing.activity, victim: Victim::All, delay: None };
+        let preparation = cut.activity.prepare(&cluster, &mut self.random).await?;
+        // A freeze syncs everything, so the members lose only what they write during the drill.
+        for member in cluster.members_mut() {
+            member.disk()?.freeze()?;
+            member.disk()?.thaw()?;
+        }
+        let load = Arc::new(RoundLoad::new(self.drills.seed, 0).with_pauses(CLIENT_PAUSE));
+        let action = async |cluster: &mut DrillCluster, load: &RoundLoad| {
+            Ok(cut.carry_out(cluster, preparation, load).await?.1)
+        };
+        match under_load(&mut cluster, load, &mut Summary::default(), action).await {
+            // The checks of the clients' operations come last, and name a lost write most directly.
+            Ok((mut findings, _)) => Ok(findings.pop()),
+            Err(error) if error.is::<NotRecovered>() => {
+                let cause = error.root_cause().to_string();
+                Ok(Some(format!("{error}: {}", cause.lines().last().unwrap_or_default())))
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Prints and counts the result of a case that is not a drill.
+    fn record(&mut self, name: &str, result: Result<String>) {
+        self.drills.summary.passed += u64::from(result.is_ok());
+        self.drills.summary.failed += u64::from(result.is_err());
+        match result {
+            Ok(detail) => println!("case ({name}) ok: {detail}"),
+            Err(error) => println!("case ({name}) FAILED: {error:#}"),
+        }
     }
 }
