@@ -30,6 +30,11 @@ pub(crate) const FEATURES: &[Feature] = &[
         missing: "the loopback interface has no IPv6 address",
     },
     Feature {
+        name: "loop-mounts",
+        is_present: allows_loop_mounts,
+        missing: "this user cannot make an ext4 image, mount it on a loop device and freeze it",
+    },
+    Feature {
         name: "mount-namespaces",
         is_present: allows_mount_namespaces,
         missing: "`unshare --mount` fails for this user",
@@ -67,6 +72,19 @@ fn has_ipv6_loopback() -> bool {
 
 fn allows_mount_namespaces() -> bool {
     succeeds(Command::new("unshare").args(["--mount", "--propagation", "private", "true"]))
+}
+
+/// Tries it in a private namespace, whose end releases the loop device.
+fn allows_loop_mounts() -> bool {
+    let script = r#"
+        folder=$(mktemp -d) && cd "$folder" || exit
+        mkdir disk && truncate -s 16M image && mkfs.ext4 -q image && mount -o loop image disk &&
+            fsfreeze --freeze disk && fsfreeze --unfreeze disk && umount disk
+        status=$?
+        rm -rf "$folder"
+        exit $status"#;
+    let mut unshare = Command::new("unshare");
+    succeeds(unshare.args(["--mount", "--propagation", "private", "sh", "-c", script]))
 }
 
 fn allows_network_namespaces() -> bool {

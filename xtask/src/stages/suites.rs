@@ -51,9 +51,16 @@ pub(crate) const SUITES: &[Suite] = &[
         .sample("rounds --rounds 20")
         .in_release_with("rounds --rounds 100"),
     store("known faults", 3, "known-faults").needs("etcd, old-etcd").sample("known-faults --short"),
+    store("history checkers", 5, "histories --rounds 12")
+        .needs("etcd, porcupine")
+        .sample("histories --rounds 1"),
     store("member drills", 12, "drills --drills 200").sample("drills").in_release(),
     store("leader transfers", 20, "transfers --transfers 2000").alone(),
     store("partial partitions", 5, "partitions --partitions 24").in_release_with("partitions"),
+    store("power loss", 20, "power-loss --rounds 3").needs("loop-mounts, etcd"),
+    // etcd passes the same drill, which shows that the drill demands nothing unfair.
+    store("power loss, etcd", 8, "power-loss --etcd").needs("loop-mounts, etcd"),
+    store("disk and clock faults", 10, "machine-faults --rounds 3").needs("loop-mounts, etcd"),
     store("upgrade", 5, "upgrade").needs("etcd, last-release").in_release(),
     Suite::new("fuzz", 25, Runner::TestBuild("engram-fuzz"), "--seconds 300").sample("--seconds 2"),
     // Some seeds run twice and must take the same course.
