@@ -11,6 +11,7 @@
 pub mod bench;
 pub mod catalogue;
 pub mod ctl;
+mod durable;
 mod endpoints;
 mod error;
 pub mod manual;

@@ -129,7 +129,8 @@ fn compress(path: &Path) -> io::Result<()> {
     let (part, whole) = (named(".part"), named(COMPRESSED));
     let mut packed = GzEncoder::new(File::create(&part)?, Compression::default());
     io::copy(&mut File::open(path)?, &mut packed)?;
-    packed.finish()?;
+    // Order: the copy is on the disk before the original is removed.
+    packed.finish()?.sync_all()?;
     fs::rename(part, whole)?;
     fs::remove_file(path)
 }

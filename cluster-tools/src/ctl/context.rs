@@ -108,7 +108,7 @@ impl Contexts {
             .open(&beside)?;
         file.write_all(format!("{text}\n").as_bytes())?;
         file.sync_all()?;
-        fs::rename(&beside, path)?;
+        crate::durable::rename(&beside, path)?;
         Ok(())
     }
 

@@ -204,7 +204,7 @@ pub(crate) async fn snapshot(global: &Global, verb: SnapshotVerb) -> Result<(), 
             return Err(error);
         }
     };
-    tokio::fs::rename(&beside, &file).await?;
+    crate::durable::rename(&beside, &file)?;
     let place = file.display().to_string();
     match global.output.format {
         Format::Table => show::line(format!("Snapshot saved at {place}, {}", bytes(size))),

@@ -140,5 +140,6 @@ pub(super) fn write_private(path: &str, text: &str) -> Result<()> {
     let file = File::options().create(true).truncate(true).write(true).mode(0o600).open(&beside);
     file.and_then(|mut file| file.write_all(text.as_bytes()).and_then(|()| file.sync_all()))
         .and_then(|()| fs::rename(&beside, path))
+        .and_then(|()| File::open(beside.with_file_name("."))?.sync_all())
         .with_context(|| format!("cannot write {path}"))
 }

@@ -1,0 +1,18 @@
+//! Gives a finished file its final name, so that the name survives a power cut.
+
+use std::fs::File;
+use std::io::{self, ErrorKind};
+use std::path::Path;
+
+/// Renames a synced file within its directory. *Durability*: on return.
+pub(crate) fn rename(from: &Path, to: &Path) -> io::Result<()> {
+    std::fs::rename(from, to)?;
+    let synced = File::open(to.with_file_name(".")).and_then(|directory| directory.sync_all());
+    match synced.as_ref().map_err(io::Error::kind) {
+        // A backup directory may be write-only, or on a file system that cannot sync directories.
+        Err(ErrorKind::PermissionDenied | ErrorKind::InvalidInput | ErrorKind::Unsupported) => {
+            Ok(())
+        }
+        _ => synced,
+    }
+}
