@@ -5,9 +5,6 @@
 use super::ListTransaction;
 use crate::finding::{Finding, Promise, Seconds};
 
-/// How many steps of a transaction are shown before those on other keys are left out.
-const SHOWN_STEPS_MAX: usize = 6;
-
 /// A way in which a history is not strictly serializable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum AnomalyKind {
@@ -66,7 +63,7 @@ pub struct Anomaly {
 }
 
 impl Anomaly {
-    /// Describes an anomaly. Of a long transaction, only the steps on `keys` are shown.
+    /// Describes an anomaly. Only the steps on `keys` are shown.
     pub(super) fn new(
         kind: AnomalyKind,
         explanation: &str,
@@ -75,11 +72,10 @@ impl Anomaly {
     ) -> Self {
         let describe = |(number, transaction): (usize, &&ListTransaction)| {
             let ListTransaction { client, invoked_ns, outcome, steps } = transaction;
-            let is_short = steps.len() <= SHOWN_STEPS_MAX;
-            let shown = steps.iter().filter(|step| is_short || keys.contains(&step.key()));
+            let shown = steps.iter().filter(|step| keys.contains(&step.key()));
             let mut shown: Vec<String> = shown.map(ToString::to_string).collect();
             if shown.len() < steps.len() {
-                shown.push(format!("{} more steps", steps.len() - shown.len()));
+                shown.push("…".to_owned());
             }
             let (sent, shown) = (Seconds(*invoked_ns), shown.join(", "));
             format!("T{number}: {sent} client {client}: {shown}; {outcome}")
