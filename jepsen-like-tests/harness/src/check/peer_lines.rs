@@ -9,7 +9,7 @@
 //! Must not know: what the bytes mean.
 
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
@@ -72,13 +72,13 @@ struct LineEnds {
     cut_off: watch::Sender<Option<Cut>>,
     /// Calls that were refused.
     refused: watch::Sender<u64>,
-    pids: Mutex<Vec<Option<u32>>>,
+    pids: watch::Sender<Vec<Option<u32>>>,
 }
 
 impl PeerLines {
     /// Opens a line for each pair of ports: where the others call, and where the member listens.
     pub(crate) async fn open(ports: &[(u16, u16)]) -> io::Result<Self> {
-        let pids = Mutex::new(vec![None; ports.len()]);
+        let pids = watch::Sender::new(vec![None; ports.len()]);
         let (cut_off, refused) = (watch::Sender::new(None), watch::Sender::new(0));
         let ends = Arc::new(LineEnds { cut_off, refused, pids });
         let mut listeners = JoinSet::new();
@@ -91,7 +91,7 @@ impl PeerLines {
 
     /// Records a member's current process id.
     pub(crate) fn know(&self, member: usize, pid: Option<u32>) {
-        self.ends.pids()[member] = pid;
+        self.ends.pids.send_modify(|pids| pids[member] = pid);
     }
 
     /// Cuts a member off from the others; with `None`, no member is cut off.
@@ -109,12 +109,6 @@ impl PeerLines {
     }
 }
 
-impl LineEnds {
-    fn pids(&self) -> std::sync::MutexGuard<'_, Vec<Option<u32>>> {
-        self.pids.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
 async fn listen(listener: TcpListener, to_port: u16, to: usize, ends: Arc<LineEnds>) {
     let mut connections = JoinSet::new();
     while let Ok((stream, caller)) = listener.accept().await {
@@ -122,13 +116,18 @@ async fn listen(listener: TcpListener, to_port: u16, to: usize, ends: Arc<LineEn
             ends.refused.send_modify(|calls| *calls += 1);
             continue;
         }
-        let members = [member_with(caller.port(), &ends.pids()), Some(to)];
+        let mut pids = ends.pids.subscribe();
+        let Ok(called) = stream.local_addr() else { continue };
+        let from = member_with((caller.port(), called.port()), &pids.borrow_and_update());
+        let members = [from, Some(to)];
         let cut_off = ends.cut_off.subscribe();
         // A broken connection is the members' business: they open another.
         connections.spawn(async move {
             tokio::select! {
                 biased;
                 () = refused(cut_off.clone(), members) => {}
+                // A cut would miss the connection of an unknown process, which must connect again.
+                Ok(()) = pids.changed(), if members[0].is_none() => {}
                 result = pass(stream, to_port, members, cut_off) => drop(result),
             }
         });
@@ -190,21 +189,24 @@ async fn wait_for_line(
     cut_off.wait_for(is_there).await.map(drop).map_err(io::Error::other)
 }
 
-/// The member whose process has the socket with this local port.
-fn member_with(port: u16, pids: &[Option<u32>]) -> Option<usize> {
-    let inode = (0..TABLE_READS_MAX).find_map(|_| socket_with(port))?;
+/// The member whose process has the socket with these local and remote ports.
+fn member_with(ports: (u16, u16), pids: &[Option<u32>]) -> Option<usize> {
+    let inode = (0..TABLE_READS_MAX).find_map(|_| {
+        let table = std::fs::read_to_string("/proc/net/tcp").ok()?;
+        find_inode(&table, ports).map(str::to_owned)
+    })?;
     let socket = format!("socket:[{inode}]");
     pids.iter().position(|pid| pid.is_some_and(|pid| has_file(pid, &socket)))
 }
 
-/// The kernel's number of that socket.
-fn socket_with(port: u16) -> Option<String> {
-    let sockets = std::fs::read_to_string("/proc/net/tcp").ok()?;
-    let local = format!("0100007F:{port:04X}");
-    sockets.lines().find_map(|line| {
+/// Finds a socket in the kernel's table. Connections to different ports can share a local port.
+fn find_inode(table: &str, (local, remote): (u16, u16)) -> Option<&str> {
+    let [local, remote] = [local, remote].map(|port| format!("0100007F:{port:04X}"));
+    table.lines().find_map(|line| {
         let mut fields = line.split_whitespace().skip(1);
-        // The addresses, the state, the queues, the timer, the retries, the user, the timeout.
-        (fields.next()? == local).then(|| fields.nth(7))?.map(str::to_owned)
+        let is_wanted = fields.next()? == local && fields.next()? == remote;
+        // The state, the queues, the timer, the retries, the user and the timeout come first.
+        is_wanted.then(|| fields.nth(6))?
     })
 }
 
@@ -218,6 +220,14 @@ fn has_file(pid: u32, name: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn connections_with_the_same_local_port_are_told_apart() {
+        let table = "0: 0100007F:A000 0100007F:0001 06 0:0 03:0 0 0 0 0 3\n\
+                     1: 0100007F:A000 0100007F:0002 01 0:0 00:0 0 0 0 4711 1";
+        assert_eq!(find_inode(table, (0xA000, 2)), Some("4711"));
+        assert_eq!(find_inode(table, (0xA000, 3)), None);
+    }
 
     #[tokio::test]
     async fn a_line_is_silent_while_one_of_its_ends_is_cut_off() {
