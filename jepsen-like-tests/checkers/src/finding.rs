@@ -29,6 +29,10 @@ pub enum Promise {
     LeaseLives,
     /// A lease that has ended cannot be renewed.
     LeaseEnds,
+    /// A jump of a member's wall clock neither ends nor prolongs a lease.
+    LeaseIgnoresClock,
+    /// A member whose files are damaged fails, or returns the right values.
+    DamageDetected,
     /// Members that applied the same revisions hold the same data.
     MembersAgree,
     /// A cluster accepts writes while most of its members run.
@@ -37,7 +41,7 @@ pub enum Promise {
 
 impl Promise {
     /// All promises, in their order.
-    pub const ALL: [Self; 13] = [
+    pub const ALL: [Self; 15] = [
         Self::OneOrder,
         Self::StrictlySerializable,
         Self::RevisionRises,
@@ -49,6 +53,8 @@ impl Promise {
         Self::ProgressCovers,
         Self::LeaseLives,
         Self::LeaseEnds,
+        Self::LeaseIgnoresClock,
+        Self::DamageDetected,
         Self::MembersAgree,
         Self::Serves,
     ];
@@ -72,6 +78,8 @@ impl Promise {
             Self::ProgressCovers => "A progress notification comes after what it covers",
             Self::LeaseLives => "A lease lives on while it is renewed in time",
             Self::LeaseEnds => "A lease that has ended cannot be renewed",
+            Self::LeaseIgnoresClock => "A jump of the wall clock neither ends nor prolongs a lease",
+            Self::DamageDetected => "A member with damaged files returns no wrong value",
             Self::MembersAgree => "All members hold the same data",
             Self::Serves => "A cluster accepts writes while most of its members run",
         }

@@ -102,6 +102,15 @@ enum Suite {
         #[arg(long)]
         short: bool,
     },
+    /// Test the history checkers on etcd and Engram, against Porcupine and with faulty clients.
+    Histories {
+        /// The seed of the faults, the load and the mutations.
+        #[arg(long, default_value_t = 1)]
+        seed: u64,
+        /// How many rounds with a fault are recorded on each server.
+        #[arg(long, default_value_t = 2)]
+        rounds: u64,
+    },
     /// Run unmodified client libraries against both.
     Clients {
         /// Only the libraries whose name contains this.
@@ -273,6 +282,7 @@ async fn run(suite: Suite) -> Result<()> {
             carry(&programs, snapshots::SnapshotsPlan { keys, seed }).await
         }
         Suite::KnownFaults { short } => know_faults(&programs, short).await,
+        Suite::Histories { seed, rounds } => check::histories::run(&programs, seed, rounds).await,
         Suite::Ctl => compare_ctl(&programs).await,
         Suite::Gateway { seed, requests } => over_http(&programs, seed, requests).await,
         Suite::Metrics { prometheus } => {
@@ -350,6 +360,9 @@ fn tell(
          without an acknowledged write {} ms",
         summary.answered, summary.unknown, summary.events, summary.longest_gap_ms
     );
+    if summary.transactions > 0 {
+        println!("{suite} seed {seed}: {} transactions checked", summary.transactions);
+    }
     let again = format!("engram-harness {suite} --seed {seed} {flags}");
     finish(suite, summary.passed, summary.failed, &again)
 }

@@ -16,6 +16,10 @@ fn what_cannot_be_checked_is_told_with_status_2() {
     let rows = [
         (&["--binary", "/nonexistent/etcd"][..], "there is no such program"),
         (&["--binary", "/bin/true", "--members", "0"], "1 to 7 fit on one machine"),
+        (
+            &["--binary", "/bin/true", "--members", "2", "--faults", "bit-flip"],
+            "at least 3 members",
+        ),
         (&["--endpoints", closed], "cannot be reached: Connection refused"),
         (&["--endpoints", "ftp://a"], "ftp is neither http nor https"),
         (&["--endpoints", closed, "--prefix", ""], "all keys would be below it"),

@@ -27,7 +27,7 @@ pub struct CheckArguments {
     /// Check a running cluster through these endpoints
     #[arg(long, value_name = "URL", value_delimiter = ',')]
     pub(super) endpoints: Vec<String>,
-    /// Write a page with pictures there, to be opened in a browser
+    /// Write the verdicts, a timeline and the counterexamples to this page
     #[arg(long, value_name = "FILE.html")]
     pub(super) report: Option<PathBuf>,
     /// What faults and load are drawn from
@@ -40,7 +40,7 @@ pub struct CheckArguments {
     /// Faults, one after the other [default: each kind once]
     #[arg(long, conflicts_with = "endpoints", help_heading = "With --binary")]
     pub(super) rounds: Option<u64>,
-    /// Only these kinds of faults [default: all]
+    /// Only these kinds of faults [default: those from kill to compact]
     #[arg(
         long,
         value_delimiter = ',',

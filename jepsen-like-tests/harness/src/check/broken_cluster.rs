@@ -6,9 +6,10 @@
 //! Must not know: how a checker decides.
 
 use std::path::Path;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use checkers::finding::{Finding, Promise};
 use clap::ValueEnum as _;
 use rand::{Rng as _, SeedableRng as _};
@@ -19,7 +20,7 @@ use super::judge;
 use super::leader_track::LeaderTrack;
 use super::own_cluster::{ClusterPlan, OwnCluster};
 use super::report::{CheckReport, RoundReport};
-use super::traffic::{Traffic, TrafficPlan};
+use super::traffic::{Evidence, Traffic, TrafficPlan};
 use crate::pause;
 use crate::process::POLL;
 use crate::rounds::acknowledged;
@@ -37,16 +38,29 @@ pub(super) struct BreakingPlan {
     pub(super) cluster: ClusterPlan,
     pub(super) seed: u64,
     pub(super) rounds: Option<u64>,
-    /// None of them is all.
+    /// An empty list means the default faults.
     pub(super) faults: Vec<ClusterFault>,
 }
 
 impl BreakingPlan {
     /// The faults that come one after the other, in this order first.
     fn in_turn(&self) -> Vec<ClusterFault> {
-        let chosen = |fault: &&ClusterFault| self.faults.is_empty() || self.faults.contains(fault);
+        let chosen = |fault: &&ClusterFault| match self.faults.is_empty() {
+            true => fault.of_machine().is_none(),
+            false => self.faults.contains(fault),
+        };
         let all = ClusterFault::value_variants().iter().filter(chosen).copied();
         all.filter(|fault| !fault.lasts() && fault.fits(self.cluster.size)).collect()
+    }
+
+    /// Starts members that have the disks and clocks that the faults need.
+    async fn start_cluster(&self, folder: &Path) -> Result<OwnCluster> {
+        let size = self.cluster.size;
+        for fault in self.faults.iter().filter(|fault| fault.of_machine().is_some()) {
+            ensure!(fault.fits(size), "the fault `{}` needs at least 3 members", fault.name());
+        }
+        let faults = Vec::from_iter(self.faults.iter().filter_map(|fault| fault.of_machine()));
+        OwnCluster::start_for(&self.cluster, folder, &faults).await
     }
 
     fn compacts(&self) -> bool {
@@ -54,15 +68,16 @@ impl BreakingPlan {
     }
 }
 
-/// Breaks a fresh cluster in `folder`, round by round.
+/// Breaks a fresh cluster in `folder`, round by round. `observe` gets each round's evidence.
 ///
 /// *Errors*: the cluster did not come up.
 pub(super) async fn run(
     plan: &BreakingPlan,
     folder: &Path,
     report: &mut CheckReport,
+    observe: &mut dyn FnMut(&Evidence),
 ) -> Result<()> {
-    let mut cluster = OwnCluster::start(&plan.cluster, folder).await?;
+    let mut cluster = plan.start_cluster(folder).await?;
     let size = cluster.size();
     let program = plan.cluster.program.display();
     let members = if size == 1 { "1 member".to_owned() } else { format!("{size} members") };
@@ -91,16 +106,17 @@ pub(super) async fn run(
             compacts: plan.compacts(),
         };
         let name = format!("round {}", number + 1);
-        let began = clock.elapsed();
+        let began_ns = u64::try_from(clock.elapsed().as_nanos())?;
         let mut round = RoundReport { name, ..RoundReport::default() };
         let outcome =
-            one_round(&mut cluster, fault, &mut random, traffic, (&mut round, report)).await;
+            one_round(&mut cluster, fault, &mut random, traffic, (&mut round, report), observe)
+                .await;
+        round.span_ns = (began_ns, u64::try_from(clock.elapsed().as_nanos())?);
         let (findings, goes_on) = match outcome {
             Ok(findings) => (findings, true),
             Err(error) => {
-                let began_ns = u64::try_from(began.as_nanos())?;
                 round.what = format!("{} did not end well", fault.name());
-                round.fault_ns = (began_ns, u64::try_from(clock.elapsed().as_nanos())?);
+                round.fault_ns = (round.fault_ns.0.max(began_ns), round.span_ns.1);
                 (vec![does_not_serve(fault, &error)], false)
             }
         };
@@ -111,6 +127,9 @@ pub(super) async fn run(
             break;
         }
     }
+    if !report.findings.is_empty() {
+        cluster.save_data();
+    }
     Ok(())
 }
 
@@ -120,23 +139,42 @@ async fn one_round(
     random: &mut ChaCha8Rng,
     traffic: TrafficPlan,
     (round, report): (&mut RoundReport, &mut CheckReport),
+    observe: &mut dyn FnMut(&Evidence),
 ) -> Result<Vec<Finding>> {
     let began = Instant::now();
-    let traffic = Traffic::start(traffic).await?;
-    let load = &traffic.load;
-    acknowledged(load, load.acknowledged() + WRITES_AROUND_FAULT, "before the fault").await?;
-    let struck_ns = load.now_ns();
-    round.what = fault.strike(cluster, random, load).await?;
-    round.fault_ns = (struck_ns, load.now_ns());
-    acknowledged(load, load.acknowledged() + WRITES_AROUND_FAULT, "after the fault").await?;
+    let mut traffic = Traffic::start(traffic).await?;
+    let load = Arc::clone(&traffic.load);
+    let injected = async {
+        acknowledged(&load, load.acknowledged() + WRITES_AROUND_FAULT, "before the fault").await?;
+        round.fault_ns.0 = load.now_ns();
+        let findings;
+        (round.what, findings) = fault.strike(cluster, random, &load).await?;
+        round.fault_ns.1 = load.now_ns();
+        acknowledged(&load, load.acknowledged() + WRITES_AROUND_FAULT, "after the fault").await?;
+        Ok(findings)
+    };
+    let mut findings = match injected.await {
+        Ok(findings) => findings,
+        Err(error) => {
+            // The timeline shows when the cluster stopped serving.
+            report.plot_responses(&traffic.stop().await?);
+            report.plot_errors(&load);
+            return Err(error);
+        }
+    };
     while began.elapsed() < ROUND_MIN {
         pause::pause(POLL).await;
     }
-    let evidence = traffic.finish().await?;
+    let evidence = traffic.finish().await;
+    report.plot_errors(&load);
+    let evidence = evidence?;
+    observe(&evidence);
     round.gap_ns = report.count(&evidence);
     let differ = judge::disagreement(cluster.sites(), evidence.last_revision).await?;
-    let mut findings = judge::findings(evidence);
+    findings.extend(judge::findings(evidence));
     findings.extend(differ);
+    report.checked.extend(judge::checked_promises().chain(fault.own_promise()));
+    report.checked.extend([Promise::MembersAgree, Promise::Serves]);
     Ok(findings)
 }
 
@@ -162,8 +200,9 @@ mod tests {
 
     #[test]
     fn each_chosen_fault_that_fits_has_its_turn() {
-        use ClusterFault::{Compact, Cut, Kill, Pause, Restart};
-        assert_eq!(plan(3, &[]).in_turn().len(), ClusterFault::value_variants().len() - 1);
+        use ClusterFault::{Compact, Cut, Kill, MoveLeader, Pause, PowerLoss, Restart, Snapshot};
+        assert_eq!(plan(3, &[]).in_turn(), [Kill, Pause, Restart, Cut, MoveLeader, Snapshot]);
+        assert_eq!(plan(1, &[PowerLoss, Kill]).in_turn(), [Kill, PowerLoss]);
         assert_eq!(plan(1, &[]).in_turn(), [Kill, Pause, Restart]);
         let chosen = plan(3, &[Compact, Cut]);
         assert_eq!(chosen.in_turn(), [Cut]);

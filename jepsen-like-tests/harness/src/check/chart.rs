@@ -1,44 +1,53 @@
-//! The picture of a check: faults, leaders, answers and their latency over one line of time.
+//! The timeline of a check as one SVG element: faults, violations, leaders, responses, errors and
+//! latency.
 //!
-//! Invariant: it is one SVG element that needs nothing from elsewhere.
+//! Invariant: the size of the picture does not grow with the length of the run.
 //!
-//! Must not know: what was found.
+//! Must not know: how a violation was found.
 
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
-use super::html::escaped;
-use super::report::{CheckReport, seconds};
+use super::html::clipped;
+use super::report::{CheckReport, RoundReport, seconds};
+use super::timeline::TimeSlice;
 
-/// Units of the picture from left to right, and where the time begins.
 const WIDTH: f64 = 1000.0;
-const LEFT: f64 = 90.0;
-/// Where the parts are, from their upper to their lower edge.
+const HEIGHT: f64 = 384.0;
+/// Where the time axis begins and ends.
+const LEFT: f64 = 120.0;
+const RIGHT: f64 = 980.0;
+/// The upper and lower edge of each row.
 const FAULTS: (f64, f64) = (4.0, 24.0);
-const LEADERS: (f64, f64) = (32.0, 52.0);
-const ANSWERS: (f64, f64) = (66.0, 136.0);
-const LATENCY: (f64, f64) = (150.0, 270.0);
-const HEIGHT: f64 = 296.0;
-/// Slices of time that answers are counted in.
-const SLICES: usize = 180;
-/// Latencies with a line of their own, in nanoseconds, and the ends of the scale.
+const VIOLATIONS: (f64, f64) = (30.0, 50.0);
+const LEADERS: (f64, f64) = (56.0, 76.0);
+const RESPONSES: (f64, f64) = (90.0, 160.0);
+const ERRORS: (f64, f64) = (174.0, 224.0);
+const LATENCY: (f64, f64) = (238.0, 358.0);
+/// A row has at most one box that begins in each of this many columns.
+const COLUMNS: u64 = 300;
+/// The width of a character in a box.
+const CHARACTER_WIDTH: f64 = 6.5;
+const TITLE_CHARS_MAX: usize = 100;
+/// The latencies with a grid line, and the ends of the scale, in nanoseconds.
 const LATENCY_LINES: [(f64, &str); 4] =
     [(1e6, "1 ms"), (1e7, "10 ms"), (1e8, "100 ms"), (1e9, "1 s")];
 const LATENCY_ENDS: (f64, f64) = (2e5, 5e9);
+const SECOND_NS: u64 = 1_000_000_000;
 
-/// The picture; nothing where no client was answered.
+/// Returns the picture, or nothing if the check recorded no request.
 pub(super) fn chart(report: &CheckReport) -> String {
-    let last = report.answers.iter().map(|(at, _)| *at);
-    let last = last.chain(report.rounds.iter().map(|round| round.fault_ns.1)).max();
-    let Some(end_ns) = last.filter(|_| !report.answers.is_empty()) else { return String::new() };
-    let chart = Chart { report, end_ns };
-    let mut svg = format!(
-        "<svg viewBox=\"0 0 {WIDTH} {HEIGHT}\" role=\"img\" aria-label=\"Faults, leaders, answers \
-         and latency over time\">\n"
-    );
-    for part in [chart.faults(), chart.leaders(), chart.answers(), chart.latency(), chart.axis()] {
-        svg += &part;
+    if report.timeline.slices.is_empty() {
+        return String::new();
     }
-    svg + "</svg>\n"
+    let ends = report.rounds.iter().map(|round| round.fault_ns.1);
+    let chart = Chart { report, end_ns: ends.fold(report.timeline.end_ns(), u64::max) };
+    let rows = [chart.axis(), chart.rounds(), chart.leaders(), chart.counts(), chart.latency()];
+    format!(
+        "<svg viewBox=\"0 0 {WIDTH} {HEIGHT}\" role=\"img\" aria-label=\"Faults, violations, \
+         leaders, responses, errors and latency over time\">\n{}</svg>\n",
+        rows.concat()
+    )
 }
 
 struct Chart<'a> {
@@ -46,100 +55,135 @@ struct Chart<'a> {
     end_ns: u64,
 }
 
+/// A period of time in a row of the chart.
+struct ChartPeriod {
+    class: String,
+    span_ns: (u64, u64),
+    /// The tooltip.
+    title: String,
+    /// The texts for the box; the first that fits is shown.
+    captions: Vec<String>,
+}
+
 impl Chart<'_> {
     fn x(&self, at_ns: u64) -> f64 {
-        LEFT + (WIDTH - LEFT) * at_ns.min(self.end_ns) as f64 / self.end_ns.max(1) as f64
+        LEFT + (RIGHT - LEFT) * at_ns.min(self.end_ns) as f64 / self.end_ns as f64
     }
 
-    /// A box from one time to another, with what a pointer over it says.
-    fn span(&self, class: &str, (from, to): (u64, u64), row: (f64, f64), text: &str) -> String {
+    fn rectangle(&self, class: &str, (from, to): (u64, u64), row: (f64, f64), tip: &str) -> String {
         let (x, width) = (self.x(from), (self.x(to) - self.x(from)).max(2.0));
         let (y, height) = (row.0, row.1 - row.0);
         format!(
-            "<rect class=\"{class}\" x=\"{x:.1}\" y=\"{y}\" width=\"{width:.1}\" \
-             height=\"{height}\"><title>{}</title></rect>\n",
-            escaped(text)
+            "<rect class=\"{class}\" x=\"{x:.1}\" y=\"{y:.1}\" width=\"{width:.1}\" \
+             height=\"{height:.1}\"><title>{}</title></rect>\n",
+            clipped(tip, TITLE_CHARS_MAX)
         )
     }
 
-    fn faults(&self) -> String {
-        let mut part = label("faults", FAULTS);
-        for round in &self.report.rounds {
-            let (from, to) = round.fault_ns;
-            let text =
-                format!("{}: {}, {} to {}", round.name, round.what, seconds(from), seconds(to));
-            part += &self.span("fault", round.fault_ns, FAULTS, &text);
-        }
-        part
-    }
-
-    fn leaders(&self) -> String {
-        let mut part = label("leader", LEADERS);
-        let mut names: Vec<&str> = Vec::new();
-        for (number, (from, leader)) in self.report.leaders.iter().enumerate() {
-            let to = self.report.leaders.get(number + 1).map_or(self.end_ns, |next| next.0);
-            let Some(name) = leader else { continue };
-            let known = names.iter().position(|known| known == name).unwrap_or_else(|| {
-                names.push(name);
-                names.len() - 1
-            });
-            part += &self.span(&format!("leader l{}", known % 5), (*from, to), LEADERS, name);
-            if self.x(to) - self.x(*from) > 30.0 {
-                let (x, y) = (self.x(*from) + 5.0, LEADERS.1 - 6.0);
-                let _ = writeln!(part, "<text x=\"{x:.1}\" y=\"{y}\">{}</text>", escaped(name));
+    /// Draws periods that are sorted by time. Of those that begin in one column, the last is drawn,
+    /// since only the last can reach far beyond that column.
+    fn periods(&self, name: &str, row: (f64, f64), periods: &[ChartPeriod]) -> String {
+        let mut part = label(name, row);
+        let column = |period: &ChartPeriod| period.span_ns.0 / self.end_ns.div_ceil(COLUMNS);
+        for group in periods.chunk_by(|one, next| column(one) == column(next)) {
+            let ChartPeriod { class, span_ns: (from, to), title, captions } =
+                &group[group.len() - 1];
+            let title = format!("{} to {}: {title}", seconds(*from), seconds(*to));
+            part += &self.rectangle(class, (*from, *to), row, &title);
+            let space = self.x(*to) - self.x(*from) - 6.0;
+            let fits = |text: &&String| text.chars().count() as f64 * CHARACTER_WIDTH < space;
+            if let Some(caption) = captions.iter().find(fits) {
+                let (x, y) = (self.x(*from) + 4.0, row.1 - 6.0);
+                let caption = clipped(caption, TITLE_CHARS_MAX);
+                let _ = writeln!(part, "<text x=\"{x:.1}\" y=\"{y}\">{caption}</text>");
             }
         }
         part
     }
 
-    /// The latencies of each slice of time, sorted.
-    fn slices(&self) -> Vec<Vec<u64>> {
-        let mut slices = vec![Vec::new(); SLICES];
-        for (at, took) in &self.report.answers {
-            let slice = u128::from(*at) * SLICES as u128 / (u128::from(self.end_ns) + 1);
-            slices[usize::try_from(slice).unwrap_or(SLICES - 1)].push(*took);
+    fn rounds(&self) -> String {
+        let rounds = || self.report.rounds.iter();
+        let number = |round: &RoundReport| round.name.replace(|c: char| !c.is_ascii_digit(), "");
+        let fault = |round: &RoundReport| ChartPeriod {
+            class: "box fault".to_owned(),
+            span_ns: round.fault_ns,
+            title: format!("{}, {}", round.name, round.what),
+            captions: vec![round.what.clone(), round.name.clone(), number(round)],
+        };
+        let violation = |round: &RoundReport| ChartPeriod {
+            class: "violation".to_owned(),
+            span_ns: round.span_ns,
+            title: format!("{}, violations: {}", round.name, round.findings),
+            captions: vec![format!("in {}", round.name)],
+        };
+        let faults: Vec<_> = rounds().filter(|it| it.fault_ns.1 > 0).map(fault).collect();
+        let violations: Vec<_> = rounds().filter(|it| it.findings > 0).map(violation).collect();
+        self.periods("faults", FAULTS, &faults)
+            + &self.periods("violations", VIOLATIONS, &violations)
+    }
+
+    fn leaders(&self) -> String {
+        let changes = &self.report.leaders;
+        let names: BTreeSet<&String> = changes.iter().filter_map(|it| it.1.as_ref()).collect();
+        let ends = changes.iter().skip(1).map(|(at_ns, _)| *at_ns).chain([self.end_ns]);
+        let periods = changes.iter().zip(ends).filter_map(|((from, leader), to)| {
+            let name = leader.as_ref()?;
+            let color = names.iter().position(|known| *known == name)? % 5;
+            let (class, captions) = (format!("box l{color}"), vec![name.clone()]);
+            Some(ChartPeriod { class, span_ns: (*from, to), title: name.clone(), captions })
+        });
+        self.periods("leader", LEADERS, &Vec::from_iter(periods))
+    }
+
+    /// Returns each slice with its beginning and its end.
+    fn slices(&self) -> impl Iterator<Item = ((u64, u64), &TimeSlice)> {
+        let (slices, slice_ns) = (&self.report.timeline.slices, self.report.timeline.slice_ns);
+        (0..).map(move |number| (number * slice_ns, (number + 1) * slice_ns)).zip(slices)
+    }
+
+    fn counts(&self) -> String {
+        let errors = |slice: &TimeSlice| vec![("unknown", slice.unknown), ("failed", slice.failed)];
+        self.bars("responses", RESPONSES, |slice| vec![("responses", slice.responses())])
+            + &self.bars("errors", ERRORS, errors)
+    }
+
+    /// Draws a stack of bars for each slice; `stack` returns their classes and counts.
+    fn bars(
+        &self,
+        name: &str,
+        row: (f64, f64),
+        stack: impl Fn(&TimeSlice) -> Vec<(&'static str, u64)>,
+    ) -> String {
+        let total = |(_, slice)| stack(slice).iter().map(|(_, count)| count).sum::<u64>();
+        let most = self.slices().map(total).max().unwrap_or(0);
+        let mut part = label(name, row) + &grid_line(row.1, "0");
+        if most > 0 {
+            let per_second = most as f64 * SECOND_NS as f64 / self.report.timeline.slice_ns as f64;
+            let digits = if per_second < 10.0 { 2 } else { 0 };
+            part += &grid_line(row.0, &format!("{per_second:.digits$}/s"));
         }
-        slices.iter_mut().for_each(|slice| slice.sort_unstable());
-        slices
-    }
-
-    fn slice_from(&self, slice: usize) -> u64 {
-        self.end_ns / SLICES as u64 * slice as u64
-    }
-
-    fn answers(&self) -> String {
-        let slices = self.slices();
-        let most = slices.iter().map(Vec::len).max().unwrap_or(0).max(1);
-        let mut part = label("answers", ANSWERS);
-        let per_second =
-            |count: usize| count as u64 * 1_000_000_000 * SLICES as u64 / self.end_ns.max(1);
-        for (number, slice) in slices.iter().enumerate().filter(|(_, slice)| !slice.is_empty()) {
-            let height = (ANSWERS.1 - ANSWERS.0) * slice.len() as f64 / most as f64;
-            let (from, to) = (self.slice_from(number), self.slice_from(number + 1));
-            let text = format!("{}: {} answers a second", seconds(from), per_second(slice.len()));
-            part += &self.span("answers", (from, to), (ANSWERS.1 - height, ANSWERS.1), &text);
+        for (span_ns, slice) in self.slices() {
+            let mut bottom = row.1;
+            for (class, count) in stack(slice).into_iter().filter(|(_, count)| *count > 0) {
+                // A single error stays visible beside thousands.
+                let top = bottom - ((row.1 - row.0) * count as f64 / most as f64).max(3.0);
+                let title = format!("{}: {count} {class}", seconds(span_ns.0));
+                part += &self.rectangle(class, span_ns, (top, bottom), &title);
+                bottom = top;
+            }
         }
         part
     }
 
     fn latency(&self) -> String {
         let mut part = label("latency", LATENCY);
-        for (at, name) in LATENCY_LINES {
-            let y = latency_y(at);
-            let _ = writeln!(
-                part,
-                "<line class=\"grid\" x1=\"{LEFT}\" x2=\"{WIDTH}\" y1=\"{y:.1}\" y2=\"{y:.1}\"/>\
-                 <text class=\"small\" x=\"{}\" y=\"{:.1}\">{name}</text>",
-                LEFT - 4.0,
-                y + 3.0
-            );
+        for (latency_ns, name) in LATENCY_LINES {
+            part += &grid_line(latency_y(latency_ns), name);
         }
-        let slices = self.slices();
-        for (class, share) in [("slowest", 1.0), ("median", 0.5)] {
-            for (number, slice) in slices.iter().enumerate() {
-                let at = (slice.len() as f64 * share) as usize;
-                let Some(took) = slice.get(at.min(slice.len().saturating_sub(1))) else { continue };
-                let (x, y) = (self.x(self.slice_from(number)) + 2.0, latency_y(*took as f64));
+        for ((from, to), slice) in self.slices() {
+            let Some((median, slowest)) = slice.latencies_ns() else { continue };
+            for (class, latency_ns) in [("slowest", slowest), ("median", median)] {
+                let (x, y) = (self.x(from.midpoint(to)), latency_y(latency_ns as f64));
                 let _ = writeln!(
                     part,
                     "<circle class=\"{class}\" cx=\"{x:.1}\" cy=\"{y:.1}\" r=\"2\"/>"
@@ -150,52 +194,81 @@ impl Chart<'_> {
     }
 
     fn axis(&self) -> String {
-        let whole = self.end_ns / 1_000_000_000;
-        let step = (whole / 10).max(1);
+        let whole = self.end_ns / SECOND_NS;
+        let steps = (0..12).flat_map(|power| [1, 2, 5].map(|digit| digit * 10_u64.pow(power)));
+        let step = steps.into_iter().find(|step| whole / step <= 12).unwrap_or(u64::MAX);
         let mut part = String::new();
-        for second in (0..=whole).step_by(usize::try_from(step).unwrap_or(1)) {
-            let x = self.x(second * 1_000_000_000);
-            let y = HEIGHT - 8.0;
-            let _ = writeln!(part, "<text class=\"tick\" x=\"{x:.1}\" y=\"{y}\">{second} s</text>");
+        for second in (0..=whole / step).map(|number| number * step) {
+            let (x, bottom, y) = (self.x(second * SECOND_NS), LATENCY.1, HEIGHT - 8.0);
+            let _ = writeln!(
+                part,
+                "<line class=\"grid\" x1=\"{x:.1}\" x2=\"{x:.1}\" y1=\"0\" y2=\"{bottom}\"/>\
+                 <text class=\"tick\" x=\"{x:.1}\" y=\"{y}\">{second} s</text>"
+            );
         }
         part
     }
 }
 
 fn label(text: &str, row: (f64, f64)) -> String {
-    format!("<text class=\"label\" x=\"0\" y=\"{}\">{text}</text>\n", row.0 + 14.0)
+    let y = row.0.midpoint(row.1) + 4.0;
+    format!("<text class=\"label\" x=\"0\" y=\"{y}\">{text}</text>\n")
 }
 
-/// Where a latency is on its logarithmic scale.
-fn latency_y(took_ns: f64) -> f64 {
+fn grid_line(y: f64, text: &str) -> String {
+    format!(
+        "<line class=\"grid\" x1=\"{LEFT}\" x2=\"{RIGHT}\" y1=\"{y:.1}\" y2=\"{y:.1}\"/>\
+         <text class=\"small\" x=\"{}\" y=\"{:.1}\">{text}</text>\n",
+        LEFT - 4.0,
+        y + 3.0
+    )
+}
+
+/// Returns the place of a latency on the logarithmic scale.
+fn latency_y(latency_ns: f64) -> f64 {
     let (low, high) = LATENCY_ENDS;
-    let share = (took_ns.clamp(low, high) / low).ln() / (high / low).ln();
+    let share = (latency_ns.clamp(low, high) / low).ln() / (high / low).ln();
     LATENCY.1 - (LATENCY.1 - LATENCY.0) * share
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::check::report::RoundReport;
+    use crate::rounds::client::RequestError;
 
     #[test]
-    fn a_picture_has_what_was_done_and_who_led() {
+    fn the_chart_shows_faults_violations_leaders_and_outcomes() {
         let round = RoundReport {
             name: "round 1".into(),
             what: "killed <m1>".into(),
-            fault_ns: (1_000_000_000, 2_000_000_000),
+            fault_ns: (SECOND_NS, 2 * SECOND_NS),
+            span_ns: (0, 3 * SECOND_NS),
+            findings: 2,
             ..RoundReport::default()
         };
-        let report = CheckReport {
+        let mut report = CheckReport {
             rounds: vec![round],
             leaders: vec![(0, Some("m1".into())), (1_500_000_000, None)],
-            answers: vec![(500_000_000, 1_000_000), (3_000_000_000, 2_000_000)],
             ..CheckReport::default()
         };
+        assert_eq!(chart(&report), "");
+        report.timeline.add_response(0, 500_000_000);
+        report.timeline.add_response(2 * SECOND_NS, 3 * SECOND_NS);
+        for is_outcome_unknown in [true, false, false] {
+            let error = RequestError { at_ns: SECOND_NS, is_outcome_unknown, message: "x".into() };
+            report.timeline.add_error(&error);
+        }
         let svg = chart(&report);
-        assert!(svg.contains("killed &lt;m1&gt;, 1.000 s to 2.000 s"), "{svg}");
-        assert!(svg.contains(">m1</text>") && svg.contains("3 s</text>"), "{svg}");
-        assert_eq!(svg.matches("class=\"answers\"").count(), 2);
-        assert_eq!(chart(&CheckReport::default()), "");
+        for text in [
+            "1.000 s to 2.000 s: round 1, killed &lt;m1&gt;",
+            "0.000 s to 3.000 s: round 1, violations: 2",
+            "0.000 s to 1.500 s: m1",
+            "1.000 s: 1 unknown",
+            "1.000 s: 2 failed",
+            ">3 s</text>",
+        ] {
+            assert!(svg.contains(text), "{text} is not in {svg}");
+        }
+        assert_eq!(svg.matches("class=\"responses\"").count(), 2);
     }
 }

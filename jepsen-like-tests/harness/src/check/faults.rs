@@ -7,7 +7,8 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
+use checkers::finding::{Finding, Promise};
 use clap::ValueEnum;
 use futures::StreamExt as _;
 use proto::etcdserverpb::PutRequest;
@@ -18,6 +19,7 @@ use services::etcdserverpb::kv_client::KvClient;
 use super::own_cluster::OwnCluster;
 use super::peer_lines::Cut;
 use super::site::Site;
+use crate::faults::MachineFault;
 use crate::pause;
 use crate::process::POLL;
 use crate::rounds::client::RoundLoad;
@@ -55,6 +57,18 @@ pub(crate) enum ClusterFault {
     Snapshot,
     /// Compactions all the time, also at the newest delete
     Compact,
+    /// One member dies and loses the data that it has not synced (needs root)
+    PowerLoss,
+    /// All members lose power at once (needs root)
+    PowerLossAll,
+    /// One member's writes block for several seconds (needs root)
+    HungDisk,
+    /// One member's writes take hundreds of milliseconds (needs root)
+    SlowDisk,
+    /// Bits change in a file of one member, which is then replaced
+    BitFlip,
+    /// One member's wall clock jumps (needs cc and a dynamically linked server)
+    ClockJump,
 }
 
 impl ClusterFault {
@@ -70,22 +84,48 @@ impl ClusterFault {
 
     /// Whether a cluster of this size can have it.
     pub(super) fn fits(self, size: usize) -> bool {
-        size >= 3 || !matches!(self, Self::Cut | Self::MoveLeader | Self::Snapshot)
+        match self.of_machine() {
+            Some(fault) => fault.fits(size),
+            None => size >= 3 || !matches!(self, Self::Cut | Self::MoveLeader | Self::Snapshot),
+        }
+    }
+
+    /// Returns the fault of a disk or a clock that this is. These are injected only on request.
+    pub(super) fn of_machine(self) -> Option<MachineFault> {
+        match self {
+            Self::PowerLoss => Some(MachineFault::PowerLoss),
+            Self::PowerLossAll => Some(MachineFault::PowerLossAll),
+            Self::HungDisk => Some(MachineFault::HungDisk),
+            Self::SlowDisk => Some(MachineFault::SlowDisk),
+            Self::BitFlip => Some(MachineFault::BitFlip),
+            Self::ClockJump => Some(MachineFault::ClockJump),
+            _ => None,
+        }
+    }
+
+    /// Returns the promise that the fault checks with requests of its own.
+    pub(super) fn own_promise(self) -> Option<Promise> {
+        match self {
+            Self::BitFlip => Some(Promise::DamageDetected),
+            Self::ClockJump => Some(Promise::LeaseIgnoresClock),
+            _ => None,
+        }
     }
 
     /// Installs it on a member drawn from `random`, waits for writes in spite of it, and ends it;
-    /// says what was done.
+    /// says what was done, and what the fault's own requests found.
     pub(super) async fn strike(
         self,
         cluster: &mut OwnCluster,
         random: &mut ChaCha8Rng,
         load: &RoundLoad,
-    ) -> Result<String> {
+    ) -> Result<(String, Vec<Finding>)> {
         let leader = cluster.leader().await?;
         let follower = (leader + random.random_range(1..cluster.size().max(2))) % cluster.size();
         let at = if random.random_bool(0.6) { leader } else { follower };
         let name = cluster.sites()[at].name.clone();
         let whom = if at == leader { format!("{name}, the leader") } else { name };
+        let mut findings = Vec::new();
         let done = match self {
             Self::Kill if random.random_bool(0.3) => {
                 (0..cluster.size()).try_for_each(|at| cluster.kill(at))?;
@@ -131,10 +171,18 @@ impl ClusterFault {
                 }
             }
             Self::Compact => "compacted all the time".to_owned(),
+            _ => {
+                let fault = self.of_machine().context("the fault is not implemented")?;
+                let outcome = cluster.inject(fault, at, random, load).await?;
+                let promise = self.own_promise().unwrap_or(Promise::AnswersFit);
+                let finding = |text| Finding { promise, text, shown_by: Vec::new() };
+                findings.extend(outcome.findings.into_iter().map(finding));
+                outcome.description
+            }
         };
         cluster.all_ready().await?;
         writes_again(load).await?;
-        Ok(done)
+        Ok((done, findings))
     }
 }
 

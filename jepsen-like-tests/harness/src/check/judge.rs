@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use checkers::finding::{Finding, Promise};
-use checkers::{lease, revision, watch_record};
+use checkers::{lease, list_append, revision, watch_record};
 use proto::etcdserverpb::HashKvRequest;
 use services::etcdserverpb::maintenance_client::MaintenanceClient;
 
@@ -19,10 +19,18 @@ use crate::rounds::verdict;
 /// How long members may need to reach the same data after writes have stopped.
 const AGREEMENT_PATIENCE: Duration = Duration::from_secs(20);
 
+/// Returns the promises that [`findings`] checks.
+pub(super) fn checked_promises() -> impl Iterator<Item = Promise> {
+    use Promise::{DamageDetected, LeaseIgnoresClock, MembersAgree, Serves};
+    let others = [DamageDetected, LeaseIgnoresClock, MembersAgree, Serves];
+    Promise::ALL.into_iter().filter(move |promise| !others.contains(promise))
+}
+
 /// Everything that is wrong, each promise's findings in the order of their discovery.
 pub(super) fn findings(evidence: Evidence) -> Vec<Finding> {
-    let Evidence { operations, watches, leases, order, last_revision, .. } = evidence;
-    let mut findings = Vec::new();
+    let Evidence { operations, transactions, watches, leases, order, last_revision, .. } = evidence;
+    let anomalies = list_append::check(&transactions);
+    let mut findings = Vec::from_iter(anomalies.into_iter().map(|anomaly| anomaly.finding));
     let changes = order.changes();
     if order.is_whole() && order.complete_to() < last_revision {
         let lost = order.complete_to() + 1;

@@ -120,7 +120,7 @@ async fn break_cluster(program: &Path, folder: &Path, short: bool) -> Result<Che
     let cluster = ClusterPlan { program: program.to_owned(), flags: Vec::new(), size: 3 };
     let plan = BreakingPlan { cluster, seed: 1, rounds: Some(rounds), faults };
     let mut report = CheckReport::default();
-    broken_cluster::run(&plan, folder, &mut report).await?;
+    broken_cluster::run(&plan, folder, &mut report, &mut |_| ()).await?;
     Ok(report)
 }
 

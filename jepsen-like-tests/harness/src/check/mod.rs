@@ -3,8 +3,9 @@
 //!
 //! The files, in the order of a round: `own_cluster` starts the members, `peer_lines` the
 //! connections between them, and `traffic` the clients (`watches`, `lease_clients`); `faults`
-//! breaks something; `judge` runs the checkers; `report`, `chart` and `html` show results.
-//! `scenarios` repeat what led to known faults; `known_faults` shows that they still find them.
+//! breaks something; `judge` runs the checkers; `report`, `timeline`, `chart` and `html` show
+//! the results. `scenarios` repeat what led to known faults. Two suites test the checkers:
+//! `known_faults` plays the scenarios, and `histories` compares with `porcupine`.
 //!
 //! Invariants: the exit status says whether something was found (1) or could not be looked for (2);
 //! a finding is a checker's, never this room's own opinion.
@@ -15,6 +16,7 @@ mod arguments;
 mod broken_cluster;
 mod chart;
 mod faults;
+pub mod histories;
 mod html;
 mod judge;
 pub mod known_faults;
@@ -22,11 +24,13 @@ mod leader_track;
 mod lease_clients;
 mod own_cluster;
 pub(crate) mod peer_lines;
+mod porcupine;
 mod report;
 mod running_cluster;
 mod scenarios;
 mod site;
 mod store_order;
+mod timeline;
 mod traffic;
 mod watch_stream;
 mod watches;
@@ -59,6 +63,7 @@ pub async fn run(arguments: &CheckArguments) -> ExitCode {
         Some(binary) => with_binary(arguments, binary, &mut report).await,
         None => running_cluster::run(arguments, &mut report).await,
     };
+    report.error = outcome.as_ref().err().map(|error| format!("{error:#}"));
     if !report.rounds.is_empty() {
         print!("{}", report.summary());
     }
@@ -99,7 +104,7 @@ async fn with_binary(
         }
         let (seed, rounds) = (arguments.seed, arguments.rounds);
         let plan = BreakingPlan { cluster, seed, rounds, faults: arguments.faults.clone() };
-        broken_cluster::run(&plan, folder.path(), report).await
+        broken_cluster::run(&plan, folder.path(), report, &mut |_| ()).await
     };
     // The members end with the work.
     let outcome = tokio::select! {
@@ -128,6 +133,7 @@ async fn play(
         }
         let (what, count) = (scenario.says(), findings.len());
         let round = RoundReport { name, what, findings: count, ..RoundReport::default() };
+        report.checked.insert(scenario.breaks());
         report.add(round, findings);
     }
     Ok(())

@@ -10,14 +10,17 @@ use std::time::Instant;
 
 use anyhow::{Context as _, Result, ensure};
 use proto::etcdserverpb::MoveLeaderRequest;
+use rand_chacha::ChaCha8Rng;
 use services::etcdserverpb::maintenance_client::MaintenanceClient;
 
 use super::peer_lines::{Cut, PeerLines};
 use super::site::Site;
 use crate::access::ClientAccess;
+use crate::faults::{FaultOutcome, MachineFault, can_shift_clock};
 use crate::gateway::http;
 use crate::process::{Member, POLL, free_ports};
 use crate::rounds::RECOVERY_DEADLINE;
+use crate::rounds::client::RoundLoad;
 
 /// Log entries after which a member takes a snapshot of its own: few, so that one that lags needs
 /// it.
@@ -49,6 +52,15 @@ pub(super) struct OwnCluster {
 impl OwnCluster {
     /// Starts the members in `folder` and waits until all serve.
     pub(super) async fn start(plan: &ClusterPlan, folder: &Path) -> Result<Self> {
+        Self::start_for(plan, folder, &[]).await
+    }
+
+    /// Starts members on which these faults can be injected.
+    pub(super) async fn start_for(
+        plan: &ClusterPlan,
+        folder: &Path,
+        faults: &[MachineFault],
+    ) -> Result<Self> {
         std::fs::create_dir_all(folder)?;
         let program = folder.join("etcd");
         std::os::unix::fs::symlink(std::path::absolute(&plan.program)?, &program)?;
@@ -85,16 +97,51 @@ impl OwnCluster {
             arguments.extend(plan.flags.iter().cloned());
             let log = folder.join(format!("{name}.log"));
             cluster.sites.push(Site { name, access: ClientAccess::plain(&client_url) });
-            cluster.members.push(Member::new(program.clone(), arguments, log, client_url));
+            let mut member = Member::new(program.clone(), arguments, log, client_url);
+            faults.iter().try_for_each(|fault| fault.prepare(&mut member))?;
+            cluster.members.push(member);
             cluster.start_member(number)?;
         }
         cluster.all_ready().await?;
-        for site in &cluster.sites {
-            let status = site.status().await?;
-            cluster.ids.push(status.id);
-            cluster.version = status.version;
-        }
+        ensure!(
+            !faults.contains(&MachineFault::ClockJump) || can_shift_clock(&cluster.members[0]),
+            "the fault `clock-jump` needs a server that reads its clock through a shared libc"
+        );
+        cluster.read_statuses().await?;
         Ok(cluster)
+    }
+
+    async fn read_statuses(&mut self) -> Result<()> {
+        self.ids.clear();
+        for site in &self.sites {
+            let status = site.status().await?;
+            self.ids.push(status.id);
+            self.version = status.version;
+        }
+        Ok(())
+    }
+
+    /// Injects a fault of [`Self::start_for`] on a member, and ends it.
+    pub(super) async fn inject(
+        &mut self,
+        fault: MachineFault,
+        at: usize,
+        random: &mut ChaCha8Rng,
+        load: &RoundLoad,
+    ) -> Result<FaultOutcome> {
+        let outcome =
+            fault.inject(&mut Vec::from_iter(&mut self.members), at, random, load).await?;
+        // The fault may have restarted or replaced members.
+        for (at, member) in self.members.iter().enumerate() {
+            self.lines.know(at, member.pid());
+        }
+        self.read_statuses().await?;
+        Ok(outcome)
+    }
+
+    /// Copies the members' data from the disks of [`Self::start_for`] to the cluster's folder.
+    pub(super) fn save_data(&self) {
+        self.members.iter().for_each(Member::save_data);
     }
 
     pub(super) fn size(&self) -> usize {

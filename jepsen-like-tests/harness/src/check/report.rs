@@ -5,14 +5,17 @@
 //!
 //! Must not know: how anything was found.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
 use checkers::finding::{Finding, Promise, Seconds};
 use checkers::history::Operation;
+use checkers::list_append::ListOutcome;
 use checkers::watch_record::{ResponseKind, WatchRecord};
 
+use super::timeline::Timeline;
 use super::traffic::Evidence;
+use crate::rounds::client::RoundLoad;
 
 /// Lines that show a finding on a terminal.
 const SHOWN_LINES_MAX: usize = 8;
@@ -27,8 +30,11 @@ pub(super) struct CheckReport {
     pub(super) rounds: Vec<RoundReport>,
     /// Each leader with the time from which it led; `None` means no leader.
     pub(super) leaders: Vec<(u64, Option<String>)>,
-    /// Each answer: when it came, and how long it had taken, in nanoseconds.
-    pub(super) answers: Vec<(u64, u64)>,
+    pub(super) timeline: Timeline,
+    /// The promises that were checked at least once.
+    pub(super) checked: BTreeSet<Promise>,
+    /// Why the check ended early.
+    pub(super) error: Option<String>,
     pub(super) counts: CheckCounts,
     /// With the number of the round, or the name of the scenario.
     pub(super) findings: Vec<(String, Finding)>,
@@ -42,6 +48,8 @@ pub(super) struct RoundReport {
     pub(super) what: String,
     /// From when to when that took, in nanoseconds.
     pub(super) fault_ns: (u64, u64),
+    /// The beginning and the end of the whole round, in nanoseconds.
+    pub(super) span_ns: (u64, u64),
     /// The longest time without an acknowledged write.
     pub(super) gap_ns: u64,
     pub(super) findings: usize,
@@ -57,17 +65,31 @@ pub(super) struct CheckCounts {
     pub(super) progress: usize,
     pub(super) compactions: u64,
     pub(super) leases: usize,
+    /// Transactions over several keys, by their outcome.
+    pub(super) committed: usize,
+    pub(super) aborted: usize,
+    pub(super) unknown: usize,
 }
 
 impl CheckReport {
     /// Adds what the clients of a round did; gives the longest time without an acknowledged write.
     pub(super) fn count(&mut self, evidence: &Evidence) -> u64 {
-        let answered = evidence.operations.iter().filter_map(answer);
-        let before = self.answers.len();
-        self.answers.extend(answered);
+        self.plot_responses(&evidence.operations);
         let counts = &mut self.counts;
-        counts.answered += self.answers.len() - before;
-        counts.unanswered += evidence.operations.len() + before - self.answers.len();
+        let answered = evidence.operations.iter().filter(|it| it.returned_ns.is_some()).count();
+        counts.answered += answered;
+        counts.unanswered += evidence.operations.len() - answered;
+        for transaction in &evidence.transactions {
+            let (count, returned_ns) = match transaction.outcome {
+                ListOutcome::Committed(at_ns) => (&mut counts.committed, Some(at_ns)),
+                ListOutcome::Aborted(at_ns) => (&mut counts.aborted, Some(at_ns)),
+                ListOutcome::Unknown => (&mut counts.unknown, None),
+            };
+            *count += 1;
+            if let Some(returned_ns) = returned_ns {
+                self.timeline.add_response(transaction.invoked_ns, returned_ns);
+            }
+        }
         counts.watches += evidence.watches.len();
         counts.compactions += evidence.compactions;
         counts.leases += evidence.leases.len();
@@ -79,6 +101,20 @@ impl CheckReport {
             }
         }
         longest_gap(&evidence.operations)
+    }
+
+    /// Adds the operations that got a response to the timeline.
+    pub(super) fn plot_responses(&mut self, operations: &[Operation]) {
+        for operation in operations {
+            if let Some(returned_ns) = operation.returned_ns {
+                self.timeline.add_response(operation.invoked_ns, returned_ns);
+            }
+        }
+    }
+
+    /// Moves the errors of a load to the timeline.
+    pub(super) fn plot_errors(&mut self, load: &RoundLoad) {
+        load.take_errors().iter().for_each(|error| self.timeline.add_error(error));
     }
 
     /// Adds a round and says how it went.
@@ -112,6 +148,7 @@ impl CheckReport {
         // Scenarios do a few things, one after the other.
         if self.counts != CheckCounts::default() {
             let _ = writeln!(text, "Checked: {}.", self.counts.says());
+            let _ = writeln!(text, "Transactions: {}.", self.counts.describe_transactions());
         }
         let by_promise = self.by_promise();
         if by_promise.is_empty() {
@@ -138,17 +175,20 @@ impl CheckReport {
 impl CheckCounts {
     /// In words, without a full stop.
     pub(super) fn says(&self) -> String {
-        let Self { answered, unanswered, watches, events, progress, compactions, leases } = self;
+        let Self { answered, unanswered, watches, events, progress, compactions, leases, .. } =
+            self;
         format!(
             "{answered} answers ({unanswered} requests without one), {events} events and \
              {progress} progress notifications on {watches} watches, {leases} leases, \
              {compactions} compactions"
         )
     }
-}
 
-fn answer(operation: &Operation) -> Option<(u64, u64)> {
-    operation.returned_ns.map(|at| (at, at.saturating_sub(operation.invoked_ns)))
+    /// Describes the transactions over several keys, without a full stop.
+    pub(super) fn describe_transactions(&self) -> String {
+        let Self { committed, aborted, unknown, .. } = self;
+        format!("{committed} committed, {aborted} aborted, {unknown} with unknown outcome")
+    }
 }
 
 fn kinds(watch: &WatchRecord) -> impl Iterator<Item = &ResponseKind> {

@@ -5,6 +5,7 @@
 //!
 //! Must not know: how a checker decides.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
@@ -115,15 +116,20 @@ async fn use_for(
             compacts: false,
         })
         .await?;
+        let load = Arc::clone(&traffic.load);
+        let began_ns = load.now_ns();
         let time = Duration::from_secs(seconds) / u32::try_from(rounds)?;
         // Either way the round ends as it should.
         let _ = tokio::time::timeout(time, interrupted.wait_for(|interrupted| *interrupted)).await;
         let evidence = traffic.finish().await?;
         let gap_ns = report.count(&evidence);
+        report.plot_errors(&load);
+        report.checked.extend(judge::checked_promises());
         let findings = judge::findings(evidence);
         let round = RoundReport {
             name: format!("part {}", number + 1),
             what: "clients at work".to_owned(),
+            span_ns: (began_ns, load.now_ns()),
             gap_ns,
             findings: findings.len(),
             ..RoundReport::default()

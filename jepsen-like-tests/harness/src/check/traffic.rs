@@ -1,5 +1,5 @@
-//! What clients do in a round: reads, writes, watches, leases and compactions at once, and the
-//! responses that they have received by its end.
+//! What clients do in a round: reads, writes, transactions, watches, leases and compactions at
+//! once, and the responses that they have received by its end.
 //!
 //! Invariants: each record is complete when [`Traffic::finish`] returns; a compaction never goes
 //! beyond what the watches have received.
@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result};
 use checkers::history::Operation;
 use checkers::lease::LeaseRecord;
+use checkers::list_append::ListTransaction;
 use checkers::watch_record::{KeyRange, WatchRecord};
 use proto::etcdserverpb::CompactionRequest;
 use rand::{Rng as _, SeedableRng as _};
@@ -27,6 +28,7 @@ use super::watch_stream::below;
 use super::watches::{self, WatchEnd, WatchPlan};
 use crate::pause;
 use crate::rounds::client::{self, RoundLoad};
+use crate::rounds::lists::{ListClients, ListIsolation};
 
 /// Time between two compactions.
 const BETWEEN_COMPACTIONS: Duration = Duration::from_millis(150);
@@ -56,6 +58,7 @@ pub(super) struct TrafficPlan {
 /// The responses that the clients of a round received.
 pub(super) struct Evidence {
     pub(super) operations: Vec<Operation>,
+    pub(super) transactions: Vec<ListTransaction>,
     pub(super) watches: Vec<WatchRecord>,
     pub(super) leases: Vec<LeaseRecord>,
     pub(super) order: Arc<StoreOrder>,
@@ -80,6 +83,7 @@ pub(super) struct Traffic {
     sites: Vec<Site>,
     order: Arc<StoreOrder>,
     clients: Vec<JoinHandle<Vec<Operation>>>,
+    list_clients: ListClients,
     observers: Vec<JoinHandle<Vec<WatchRecord>>>,
     opener: JoinHandle<Vec<JoinHandle<Vec<WatchRecord>>>>,
     leases: Vec<JoinHandle<Option<LeaseRecord>>>,
@@ -121,6 +125,7 @@ impl Traffic {
         let endpoints: Vec<_> = sites.iter().map(|site| site.access.clone()).collect();
         Ok(Self {
             clients: client::start(&load, &endpoints, count)?,
+            list_clients: ListClients::start(&load, &endpoints, ListIsolation::Strict)?,
             observers,
             opener: tokio::spawn(opener),
             leases: lease_clients::start(&sites, &load),
@@ -133,13 +138,20 @@ impl Traffic {
         })
     }
 
-    /// Stops the clients and waits until the watches have received everything, or are overdue.
-    pub(super) async fn finish(self) -> Result<Evidence> {
+    /// Stops all clients, and returns the operations on single keys. It needs no working cluster.
+    pub(super) async fn stop(&mut self) -> Result<Vec<Operation>> {
         self.load.stop();
         let mut operations = Vec::new();
-        for client in self.clients {
+        for client in self.clients.drain(..) {
             operations.extend(client.await?);
         }
+        Ok(operations)
+    }
+
+    /// Stops the clients and waits until the watches have received everything, or are overdue.
+    pub(super) async fn finish(mut self) -> Result<Evidence> {
+        let operations = self.stop().await?;
+        let transactions = self.list_clients.finish(&self.sites[0].access).await?;
         let mut leases = Vec::new();
         for lease in self.leases {
             leases.extend(lease.await?);
@@ -163,7 +175,15 @@ impl Traffic {
             watches.extend(task.await?);
         }
         let order = self.order;
-        Ok(Evidence { operations, watches, leases, order, last_revision, compactions })
+        Ok(Evidence {
+            operations,
+            transactions,
+            watches,
+            leases,
+            order,
+            last_revision,
+            compactions,
+        })
     }
 }
 

@@ -46,6 +46,16 @@ pub(crate) struct RoundLoad {
     /// Raised by a fault; operations carry the epoch they were sent in.
     epoch: AtomicU64,
     acknowledged_of_epoch: Mutex<(u64, u64)>,
+    errors: Mutex<Vec<RequestError>>,
+}
+
+/// A request that ended with an error.
+#[derive(Debug)]
+pub(crate) struct RequestError {
+    pub(crate) at_ns: u64,
+    /// Whether the request was a write that may have taken effect.
+    pub(crate) is_outcome_unknown: bool,
+    pub(crate) message: String,
 }
 
 impl RoundLoad {
@@ -65,12 +75,38 @@ impl RoundLoad {
             acknowledged: AtomicU64::new(0),
             epoch: AtomicU64::new(0),
             acknowledged_of_epoch: Mutex::new((0, 0)),
+            errors: Mutex::default(),
         }
     }
 
     /// The same with clients that wait between two operations.
     pub(crate) fn with_pauses(self, between: Duration) -> Self {
         Self { between, ..self }
+    }
+
+    /// Returns how long a client waits between two operations.
+    pub(crate) fn pause(&self) -> Duration {
+        self.between
+    }
+
+    /// Returns the generator of one client.
+    pub(crate) fn random(&self, stream: usize) -> ChaCha8Rng {
+        ChaCha8Rng::seed_from_u64(self.seed ^ (self.round << 16) ^ ((stream as u64) << 48))
+    }
+
+    /// Records the error of a request that has just ended.
+    pub(crate) fn record_error(&self, status: &Status, is_write: bool) {
+        let error = RequestError {
+            at_ns: self.now_ns(),
+            is_outcome_unknown: is_write && !was_refused(status),
+            message: format!("{:?}: {}", status.code(), status.message()),
+        };
+        self.errors.lock().unwrap_or_else(std::sync::PoisonError::into_inner).push(error);
+    }
+
+    /// Removes and returns the recorded errors.
+    pub(crate) fn take_errors(&self) -> Vec<RequestError> {
+        std::mem::take(&mut self.errors.lock().unwrap_or_else(std::sync::PoisonError::into_inner))
     }
 
     pub(crate) fn stop(&self) {
@@ -154,8 +190,7 @@ pub(crate) type RoundAnswer = (i64, ClientAction);
 
 impl RoundClient {
     fn new(load: Arc<RoundLoad>, number: usize) -> Self {
-        let seed = load.seed ^ (load.round << 16) ^ ((number as u64) << 48);
-        let random = ChaCha8Rng::seed_from_u64(seed);
+        let random = load.random(number);
         Self { load, number, random, written: 0, operations: Vec::new() }
     }
 
@@ -215,8 +250,9 @@ impl RoundClient {
     /// Reads, then swaps what was read: two operations.
     async fn swap(&mut self, kv: &mut KvClient<ClientLine>, key: String) -> bool {
         let invoked_ns = self.load.now_ns();
-        let Ok((revision, ClientAction::Read { found })) = read(kv, &key).await else {
-            return false;
+        let reply = read(kv, &key).await;
+        let Ok((revision, ClientAction::Read { found })) = reply else {
+            return self.note(key, invoked_ns, u64::MAX, None, reply);
         };
         let action = ClientAction::Read { found: found.clone() };
         self.note(key.clone(), invoked_ns, u64::MAX, None, Ok((revision, action)));
@@ -242,6 +278,9 @@ impl RoundClient {
         reply: Result<RoundAnswer, Status>,
     ) -> bool {
         let client = self.number;
+        if let Err(status) = &reply {
+            self.load.record_error(status, unknown.is_some());
+        }
         match (reply, unknown) {
             (Ok((revision, action)), _) => {
                 if action.writes() {
@@ -293,7 +332,7 @@ fn was_refused(status: &Status) -> bool {
     false
 }
 
-fn timed<T>(message: T) -> Request<T> {
+pub(super) fn timed<T>(message: T) -> Request<T> {
     let mut request = Request::new(message);
     request.set_timeout(ANSWER_DEADLINE);
     request

@@ -2,8 +2,8 @@
 //!
 //! A round: load on fresh keys, a fault, its end, more load; then quiet, and the members must
 //! agree: each acknowledged write is there, each watcher saw the store's order without gap, repeat
-//! or swap, HashKV and the state digest are equal on all members, and each key's history is
-//! linearizable.
+//! or swap, HashKV and the state digest are equal on all members, each key's history is
+//! linearizable, and transactions over several keys are strictly serializable.
 //!
 //! Invariants: a fault happens between acknowledged writes (the load's counter is waited for, no
 //! pause); a round whose fault could not be installed is a failure.
@@ -12,6 +12,7 @@
 
 pub(crate) mod client;
 mod fault;
+pub(crate) mod lists;
 pub(crate) mod verdict;
 pub(crate) mod watcher;
 
@@ -27,6 +28,7 @@ pub(crate) use fault::writes_again;
 use crate::access::ClientAccess;
 use crate::process::{self, Member, POLL, Programs, ServerKind};
 use client::RoundLoad;
+use lists::{ListClients, ListIsolation};
 use watcher::RoundsWatcher;
 
 /// Clients that load the cluster, spread over its members.
@@ -49,6 +51,8 @@ pub struct Summary {
     pub answered: u64,
     /// Operations whose outcome stayed unknown.
     pub unknown: u64,
+    /// Transactions over several keys that were checked.
+    pub transactions: u64,
     /// Events compared on watches.
     pub events: u64,
     /// The longest time without an acknowledged write after a fault, in milliseconds.
@@ -98,7 +102,9 @@ async fn one_round(
     let watchers: Vec<RoundsWatcher> =
         urls.iter().map(|url| RoundsWatcher::start(url.clone(), first_revision)).collect();
     let load = Arc::new(RoundLoad::new(seed, round));
-    let clients = client::start(&load, &ClientAccess::all_plain(&urls), CLIENTS)?;
+    let endpoints = ClientAccess::all_plain(&urls);
+    let clients = client::start(&load, &endpoints, CLIENTS)?;
+    let list_clients = ListClients::start(&load, &endpoints, ListIsolation::Strict)?;
 
     acknowledged(&load, load.acknowledged() + WRITES_AROUND_FAULT, "before the fault").await?;
     let gap = fault.strike(members, &load).await?;
@@ -109,8 +115,15 @@ async fn one_round(
     for client in clients {
         operations.extend(client.await?);
     }
+    let transactions = list_clients.finish(&endpoints[0]).await?;
+    summary.transactions += transactions.len() as u64;
     summary.longest_gap_ms = summary.longest_gap_ms.max(gap.as_millis());
-    verdict::judge(ServerKind::Engram, &urls, watchers, first_revision, operations, summary).await
+    let mut findings =
+        verdict::judge(ServerKind::Engram, &urls, watchers, first_revision, operations, summary)
+            .await?;
+    let anomalies = checkers::list_append::check(&transactions);
+    findings.extend(anomalies.iter().map(|anomaly| anomaly.finding.to_string()));
+    Ok(findings)
 }
 
 /// Waits until the load has this many acknowledged writes.

@@ -113,8 +113,11 @@ fn leave_out_what_did_not_happen(
     });
 }
 
-/// The keys whose histories no order explains.
-pub(crate) fn unlinearizable(order: &revision::Order, operations: Vec<Operation>) -> Vec<Finding> {
+/// Returns each key's history, as the linearizability checker gets it.
+pub(crate) fn split_by_key(
+    order: &revision::Order,
+    operations: Vec<Operation>,
+) -> BTreeMap<String, Vec<Operation>> {
     let mut by_key: BTreeMap<String, Vec<Operation>> = BTreeMap::new();
     for operation in operations {
         by_key.entry(operation.key.clone()).or_default().push(operation);
@@ -123,8 +126,13 @@ pub(crate) fn unlinearizable(order: &revision::Order, operations: Vec<Operation>
         leave_out_what_did_not_happen(order, key, operations);
         operations.sort_by_key(|operation| operation.invoked_ns);
     }
-    let finding = |text, shown_by| Finding { promise: Promise::OneOrder, text, shown_by };
     by_key
+}
+
+/// The keys whose histories no order explains.
+pub(crate) fn unlinearizable(order: &revision::Order, operations: Vec<Operation>) -> Vec<Finding> {
+    let finding = |text, shown_by| Finding { promise: Promise::OneOrder, text, shown_by };
+    split_by_key(order, operations)
         .iter()
         .filter_map(|(key, operations)| match linear::check(operations) {
             Ok(()) => None,
