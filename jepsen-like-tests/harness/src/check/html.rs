@@ -119,8 +119,8 @@ fn counterexamples(report: &CheckReport) -> String {
 }
 
 fn rounds(report: &CheckReport) -> String {
-    let mut part = "<h2>Rounds</h2>\n<table>\n<tr><th></th><th>Start</th><th>Action</th>\
-                    <th>Longest time without a write</th><th>Violations</th></tr>\n"
+    let mut part = "<h2>Rounds</h2>\n<table class=\"rounds\">\n<tr><th></th><th>Start</th>\
+                    <th>Action</th><th>Longest time without a write</th><th>Violations</th></tr>\n"
         .to_owned();
     let (mut passed, mut failed, mut omitted) = (0, 0, 0);
     for RoundReport { name, what, span_ns, gap_ns, findings, .. } in &report.rounds {
