@@ -60,7 +60,9 @@ impl PowerLossArguments {
     }
 
     fn selects(&self, activity: Activity) -> bool {
-        self.only.is_empty() || self.only.contains(&activity)
+        // etcd 3.7.3 can panic with "member unknown" after a cut during its first start.
+        let is_default = !(self.etcd && activity == Activity::Join);
+        self.only.contains(&activity) || (self.only.is_empty() && is_default)
     }
 }
 
