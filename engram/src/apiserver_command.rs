@@ -13,6 +13,7 @@ use anyhow::{Context as _, Result};
 use apiserver::encryption::EncryptionConfiguration;
 use apiserver::serve::{self, AbacPolicies, Options, RuntimeConfig, TlsLimits};
 use apiserver::storage::{EtcdOptions, EtcdStorage, EtcdTls, Storage};
+use credentials::reload::PairFiles;
 use server::config::go_duration;
 
 use crate::apiserver_flags::TABLES;
@@ -151,6 +152,7 @@ impl ApiServerSetup {
         }
         options.names = given.last("external-hostname").map(str::to_owned).into_iter().collect();
         let store = store_options(&given)?;
+        options.store_tls = store.tls.clone();
         let encryption = Encryption::read(&given)?;
         let component = Component::read("apiserver", given)?;
         Ok(ApiServerSetup { options, endpoints, store, encryption, component })
@@ -189,8 +191,9 @@ fn store_options(given: &GivenFlags) -> Result<EtcdOptions, String> {
     if certificate.is_some() != key.is_some() {
         return Err("--etcd-certfile and --etcd-keyfile belong together".to_owned());
     }
-    let tls = EtcdTls { ca: file("etcd-cafile"), client: certificate.zip(key) };
-    tls.check()?;
+    let client = certificate.zip(key).map(|(certificate, key)| PairFiles { certificate, key });
+    let tls =
+        EtcdTls::from_files(file("etcd-cafile"), client).map_err(|error| error.to_string())?;
     let mut store = EtcdOptions { tls, ..EtcdOptions::default() };
     if let Some(prefix) = given.last("etcd-prefix") {
         store.prefix = prefix.to_owned();

@@ -5,6 +5,7 @@
 //! value is used for.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 
 use server::config::nearest;
 
@@ -137,6 +138,13 @@ impl GivenFlags {
     /// The last value of a flag.
     pub(crate) fn last(&self, name: &str) -> Option<&str> {
         self.values.get(name).and_then(|values| values.last()).map(String::as_str)
+    }
+
+    /// Returns the file that a flag names, without reading it. *Errors*: it does not exist.
+    pub(crate) fn existing_file(&self, name: &str) -> Result<Option<PathBuf>, String> {
+        let Some(path) = self.last(name).filter(|path| !path.is_empty()) else { return Ok(None) };
+        std::fs::metadata(path).map_err(|error| format!("--{name}={path}: {error}"))?;
+        Ok(Some(path.into()))
     }
 
     /// Every value of a flag, as it was given.

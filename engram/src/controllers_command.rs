@@ -2,7 +2,7 @@
 //! Kubernetes API server, configured by kube-controller-manager's flags.
 
 use std::ffi::OsString;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -104,7 +104,8 @@ pub(crate) enum CalledAs {
 #[derive(Debug)]
 struct ControllersSetup {
     options: Options,
-    kubeconfig: Option<String>,
+    /// The path and the text.
+    kubeconfig: Option<(PathBuf, String)>,
     master: Option<String>,
     own_accounts: bool,
     serving: HealthSettings,
@@ -139,10 +140,7 @@ fn live(setup: ControllersSetup) -> Result<()> {
     component.live(async {
         let master = master.as_deref();
         let (client, anonymous) = match &kubeconfig {
-            Some(text) => {
-                let anonymous = connect::connect_anonymously(text, master).await?;
-                (connect::connect(text, master).await?, anonymous)
-            }
+            Some((path, text)) => connect::connect_following(path, text, master).await?,
             None => {
                 let client = connect::connect_plainly(master.unwrap_or_default())?;
                 (client.clone(), AnonymousClient(client))
@@ -201,7 +199,8 @@ impl ControllersSetup {
             options.scheduler = SchedulerConfig::parse(&read(path)?)
                 .map_err(|error| format!("--scheduler-config: {path}: {error}"))?;
         }
-        let kubeconfig = given.last("kubeconfig").map(read).transpose()?;
+        let kubeconfig = given.last("kubeconfig");
+        let kubeconfig = kubeconfig.map(|it| read(it).map(|text| (it.into(), text))).transpose()?;
         let master = given.last("master").map(str::to_owned);
         if kubeconfig.is_none() && master.is_none() {
             return Err("--kubeconfig or --master must be specified".to_owned());

@@ -13,7 +13,8 @@ use anyhow::{Context as _, Error, Result, bail};
 use apiserver::rest::HealthCheck;
 use controllers::runtime::reviews::authorize_path;
 use controllers::{Client, Health};
-use credentials::pem;
+use credentials::handshake::certified_key;
+use credentials::reload::{PairFiles, Reloading};
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue};
 use hyper::http::request::Parts;
 use hyper::server::conn::http1;
@@ -21,6 +22,8 @@ use hyper::service::service_fn;
 use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use rustls::ServerConfig;
+use rustls::server::ResolvesServerCert;
+use rustls::sign::SingleCertAndKey;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use tokio_rustls::TlsAcceptor;
@@ -139,27 +142,24 @@ impl HealthSettings {
     }
 
     fn acceptor(&self) -> Result<TlsAcceptor> {
-        let (chain, key) = match &self.certificate {
-            Some((chain, key)) => {
-                let read =
-                    |path| std::fs::read(path).with_context(|| format!("cannot read {path}"));
-                (
-                    pem::certificates(&read(chain)?).context("--tls-cert-file")?,
-                    pem::private_key(&read(key)?).context("--tls-private-key-file")?,
-                )
+        let certificate: Arc<dyn ResolvesServerCert> = match self.certificate.clone() {
+            Some((certificate, key)) => {
+                let files = PairFiles { certificate: certificate.into(), key: key.into() };
+                Reloading::new(move |reader| reader.read_pair(&files))
+                    .context("cannot use --tls-cert-file with --tls-private-key-file")?
             }
             None => {
                 let names = ["localhost", "127.0.0.1"].map(str::to_owned);
                 let made = rcgen::generate_simple_self_signed(names)?;
-                (vec![made.cert.der().clone()], made.signing_key.into())
+                let pair = certified_key(vec![made.cert.der().clone()], &made.signing_key.into())?;
+                Arc::new(SingleCertAndKey::from(pair))
             }
         };
         let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
         let config = ServerConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()?
             .with_no_client_auth()
-            .with_single_cert(chain, key)
-            .context("cannot use --tls-cert-file with --tls-private-key-file")?;
+            .with_cert_resolver(certificate);
         Ok(Arc::new(config).into())
     }
 }

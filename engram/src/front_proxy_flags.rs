@@ -1,26 +1,20 @@
 //! The flags of `engram apiserver` about extension servers and authenticating proxies.
 
-use apiserver::serve::pki::PemPair;
 use apiserver::serve::{FrontProxyOptions, RequestHeaders};
+use credentials::reload::PairFiles;
 
 use crate::component_flags::{Flag, GivenFlags, works};
 
 /// The flags.
 pub(crate) const FRONT_PROXY_FLAGS: &[Flag] = &[
-    works(
-        "proxy-client-cert-file",
-        "the certificate shown to extension servers; read at the start",
-    ),
+    works("proxy-client-cert-file", "the certificate shown to extension servers"),
     works("proxy-client-key-file", "its key"),
     works(
         "aggregator-reject-forwarding-redirect",
         "whether a redirect of an extension server is answered with 502 (true)",
     )
     .switch(),
-    works(
-        "requestheader-client-ca-file",
-        "the CA of proxies that may name users in headers; read at the start",
-    ),
+    works("requestheader-client-ca-file", "the CA of proxies that may name users in headers"),
     works("requestheader-allowed-names", "the common names of such proxies; any if none is given"),
     works("requestheader-username-headers", "headers with the user's name, as X-Remote-User"),
     works("requestheader-uid-headers", "headers with the uid; X-Remote-Uid must be among them"),
@@ -36,13 +30,11 @@ pub(crate) const FRONT_PROXY_FLAGS: &[Flag] = &[
 
 /// *Errors*: a message for the user.
 pub(crate) fn read(given: &GivenFlags) -> Result<FrontProxyOptions, String> {
-    let file = |flag: &str| {
-        let read =
-            |path| std::fs::read_to_string(path).map_err(|e| format!("--{flag}={path}: {e}"));
-        given.last(flag).filter(|path| !path.is_empty()).map(read).transpose()
-    };
-    let client = match (file("proxy-client-cert-file")?, file("proxy-client-key-file")?) {
-        (Some(certificate), Some(key)) => Some(PemPair { certificate, key }),
+    let client = match (
+        given.existing_file("proxy-client-cert-file")?,
+        given.existing_file("proxy-client-key-file")?,
+    ) {
+        (Some(certificate), Some(key)) => Some(PairFiles { certificate, key }),
         (None, None) => None,
         _ => {
             return Err(
@@ -54,7 +46,7 @@ pub(crate) fn read(given: &GivenFlags) -> Result<FrontProxyOptions, String> {
     if !uid.is_empty() && !uid.iter().any(|name| name.eq_ignore_ascii_case("X-Remote-Uid")) {
         return Err("--requestheader-uid-headers must contain X-Remote-Uid".to_owned());
     }
-    let headers = file("requestheader-client-ca-file")?.map(|ca| RequestHeaders {
+    let headers = given.existing_file("requestheader-client-ca-file")?.map(|ca| RequestHeaders {
         ca,
         allowed_names: given.list("requestheader-allowed-names"),
         user: given.list("requestheader-username-headers"),

@@ -1,14 +1,14 @@
 //! The flags of `engram apiserver` about reaching kubelets.
 
 use apiserver::serve::KubeletOptions;
-use apiserver::serve::pki::PemPair;
+use credentials::reload::PairFiles;
 use server::config::go_duration;
 
 use crate::component_flags::{Flag, GivenFlags, works};
 
 /// The flags.
 pub(crate) const KUBELET_FLAGS: &[Flag] = &[
-    works("kubelet-client-certificate", "the certificate shown to kubelets; read at the start"),
+    works("kubelet-client-certificate", "the certificate shown to kubelets"),
     works("kubelet-client-key", "its key"),
     works(
         "kubelet-certificate-authority",
@@ -28,13 +28,11 @@ pub(crate) const KUBELET_FLAGS: &[Flag] = &[
 
 /// *Errors*: a message for the user.
 pub(crate) fn read(given: &GivenFlags) -> Result<KubeletOptions, String> {
-    let file = |flag: &str| {
-        let read =
-            |path| std::fs::read_to_string(path).map_err(|e| format!("--{flag}={path}: {e}"));
-        given.last(flag).filter(|path| !path.is_empty()).map(read).transpose()
-    };
-    let client = match (file("kubelet-client-certificate")?, file("kubelet-client-key")?) {
-        (Some(certificate), Some(key)) => Some(PemPair { certificate, key }),
+    let client = match (
+        given.existing_file("kubelet-client-certificate")?,
+        given.existing_file("kubelet-client-key")?,
+    ) {
+        (Some(certificate), Some(key)) => Some(PairFiles { certificate, key }),
         (None, None) => None,
         _ => {
             return Err(
@@ -42,7 +40,7 @@ pub(crate) fn read(given: &GivenFlags) -> Result<KubeletOptions, String> {
             );
         }
     };
-    let ca = file("kubelet-certificate-authority")?;
+    let ca = given.existing_file("kubelet-certificate-authority")?;
     let mut options = KubeletOptions { client, ca, ..KubeletOptions::default() };
     if given.is_on("generate-kubelet-certs", false) {
         if options.client.is_some() || options.ca.is_some() {

@@ -14,7 +14,7 @@ pub(crate) const TOKEN_FLAGS: &[Flag] = &[
     ),
     works(
         "service-account-signing-key-file",
-        "the key that signs these tokens: RSA, P-256 or P-384 (sa.key in --cert-dir, created \
+        "the key that signs these tokens: RSA or ECDSA (sa.key in --cert-dir, created \
          if missing; all servers need the same key)",
     ),
     works(

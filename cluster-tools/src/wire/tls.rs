@@ -8,10 +8,12 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use credentials::handshake::certified_key;
 use credentials::{ServerTrust, TrustedCertificates};
+use rustls::ClientConfig;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, ServerName};
-use rustls::{ClientConfig, RootCertStore};
+use rustls::sign::SingleCertAndKey;
 
 use crate::ToolError;
 use crate::catalogue::Id;
@@ -60,7 +62,8 @@ impl Files {
                 let file = std::fs::read(key).map_err(|error| bad(key, error))?;
                 let secret =
                     credentials::pem::private_key(&file).map_err(|error| bad(key, error))?;
-                builder.with_client_auth_cert(chain, secret).map_err(|error| bad(cert, error))?
+                let pair = certified_key(chain, &secret).map_err(|error| bad(cert, error))?;
+                builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(pair)))
             }
             _ => {
                 let text = "--cert and --key are given together or not at all";
@@ -75,19 +78,14 @@ impl Files {
         if self.skip_verify {
             return Ok(ServerTrust::anyone(provider));
         }
-        let mut roots = RootCertStore::empty();
-        let mut trusted = Vec::new();
-        if let Some(path) = &self.cacert {
-            trusted = certificates(path)?;
-            for certificate in &trusted {
-                roots.add(certificate.clone()).map_err(|error| bad(path, error))?;
-            }
-        } else if let Some(path) = system_cas() {
-            // The system's file may hold what rustls does not take; the rest is still good.
-            roots.add_parsable_certificates(certificates(&path)?);
+        let Some(path) = self.cacert.clone().or_else(system_cas) else {
+            return Ok(ServerTrust::of_cas(provider, TrustedCertificates::default()));
+        };
+        let cas = TrustedCertificates::new(&certificates(&path)?);
+        if cas.is_empty() {
+            return Err(bad(&path, "it holds no valid certificate"));
         }
-        ServerTrust::of_cas(provider, roots, TrustedCertificates::new(trusted))
-            .map_err(|error| ToolError::of(Id::Tls, error.to_string()))
+        Ok(ServerTrust::of_cas(provider, cas))
     }
 }
 

@@ -7,11 +7,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::{Context as _, Result, ensure};
+use credentials::handshake::certified_key;
 use credentials::{ServerTrust, TrustedCertificates};
+use rustls::ClientConfig;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
-use rustls::{ClientConfig, RootCertStore};
+use rustls::sign::SingleCertAndKey;
 
 /// Where Linux distributions keep the CAs that they trust.
 const SYSTEM_CAS: &[&str] = &[
@@ -48,7 +50,8 @@ impl Trust {
             Some((cert, key)) => {
                 let secret = PrivateKeyDer::from_pem_file(key);
                 let secret = secret.with_context(|| key.display().to_string())?;
-                builder.with_client_auth_cert(certificates(cert)?, secret)?
+                let pair = certified_key(certificates(cert)?, &secret)?;
+                builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(pair)))
             }
         };
         config.alpn_protocols = vec![b"h2".to_vec()];
@@ -59,12 +62,9 @@ impl Trust {
         let system = || SYSTEM_CAS.iter().map(PathBuf::from).find(|path| path.is_file());
         let path = self.cacert.clone().or_else(system);
         let path = path.context("this machine has no file of trusted CAs: give --cacert")?;
-        let trusted = certificates(&path)?;
-        let mut roots = RootCertStore::empty();
-        // The system's file may hold what rustls does not take.
-        let (added, _) = roots.add_parsable_certificates(trusted.iter().cloned());
-        ensure!(added > 0, "{}: none of its certificates can be used", path.display());
-        Ok(ServerTrust::of_cas(provider, roots, TrustedCertificates::new(trusted))?)
+        let cas = TrustedCertificates::new(&certificates(&path)?);
+        ensure!(!cas.is_empty(), "{}: none of its certificates can be used", path.display());
+        Ok(ServerTrust::of_cas(provider, cas))
     }
 }
 

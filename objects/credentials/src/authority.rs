@@ -73,7 +73,8 @@ impl Authority {
         if !certificate.has_key(key.public()) {
             return Err(AuthorityError::OtherKey);
         }
-        let Certificate { raw_subject: name, key_id, validity, .. } = certificate;
+        let Certificate { raw_subject: name, extensions, validity, .. } = certificate;
+        let key_id = extensions.key_id;
         Ok(Authority { key, name, key_id, end_seconds: validity.end - 1 })
     }
 

@@ -1,17 +1,20 @@
 //! Reads an X.509 certificate. Reading does not verify it.
+//!
+//! Invariant: a certificate that Go's `x509.ParseCertificate` rejects is not read.
 
 use std::ops::Range;
 
-use x509_parser::extensions::ParsedExtension;
-use x509_parser::prelude::{FromDer as _, X509Certificate};
-
 use crate::der::{self, Element};
-use crate::key::{PublicKey, parts};
+use crate::extensions::Extensions;
+use crate::key::{PublicKey, is_well_formed, parts, verifier};
 use crate::names::{AlternativeName, Subject, alternative_names};
-use crate::request::check_signature;
 
 /// The constructed tag `[3]`, which holds the extensions.
 const EXTENSIONS: u8 = 0xa3;
+/// The tags of the unique identifiers of the issuer and of the subject.
+const UNIQUE_IDS: [u8; 2] = [0x81, 0x82];
+const UTC_TIME: u8 = 0x17;
+const GENERALIZED_TIME: u8 = 0x18;
 
 /// The content of a certificate.
 #[derive(Debug, Clone)]
@@ -24,43 +27,41 @@ pub struct Certificate {
     pub names: Vec<AlternativeName>,
     /// When it is valid. *Units*: seconds of Unix time.
     pub validity: Range<i64>,
-    /// Whether it may sign other certificates.
+    /// Whether its basic constraints name it a CA.
     pub is_ca: bool,
     /// The serial number, without leading zeros.
     pub serial: Vec<u8>,
     /// The SubjectPublicKeyInfo.
     pub key: Vec<u8>,
-    pub(crate) key_id: Option<Vec<u8>>,
+    /// 1, 2 or 3.
+    pub(crate) version: usize,
+    pub(crate) extensions: Extensions,
     pub(crate) raw_subject: Vec<u8>,
-    der: Vec<u8>,
+    pub(crate) raw_issuer: Vec<u8>,
+    pub(crate) der: Vec<u8>,
 }
 
 impl Certificate {
-    /// Reads a certificate. Returns `None` if it or one of its names is malformed.
+    /// Reads a certificate. Returns `None` if any part of it is malformed.
     #[must_use]
     pub fn from_der(der: &[u8]) -> Option<Self> {
-        let [content, _algorithm, _signature] = Element::read(der)?.fields()?;
-        let extensions = match content.children(der::SEQUENCE)?.last()?.expect(EXTENSIONS) {
-            Some(list) => Element::read(list)?.children(der::SEQUENCE)?,
-            None => Vec::new(),
-        };
-        let (_, parsed) = X509Certificate::from_der(der).ok()?;
-        let key_id = parsed.extensions().iter().find_map(|it| match it.parsed_extension() {
-            ParsedExtension::SubjectKeyIdentifier(id) => Some(id.0.to_vec()),
-            _ => None,
-        });
-        let times = parsed.validity();
+        let fields = Fields::split(der)?;
+        let extensions = fields.extension_list()?;
+        let names = alternative_names(&extensions)?;
+        let extensions = Extensions::read(&extensions, &names)?;
+        is_well_formed(fields.key.raw).then_some(())?;
         Some(Certificate {
-            subject: Subject::read(parsed.subject().as_raw())?,
-            issuer: Subject::read(parsed.issuer().as_raw())?,
-            names: alternative_names(&extensions)?,
-            // X.509's last second is a valid one.
-            validity: times.not_before.timestamp()..times.not_after.timestamp().saturating_add(1),
-            is_ca: parsed.is_ca(),
-            serial: parsed.serial.to_bytes_be(),
-            key: parsed.public_key().raw.to_vec(),
-            key_id,
-            raw_subject: parsed.subject().as_raw().to_vec(),
+            subject: Subject::read(fields.subject.raw)?,
+            issuer: Subject::read(fields.issuer.raw)?,
+            names,
+            validity: fields.validity()?,
+            is_ca: extensions.is_ca == Some(true),
+            serial: der::unsigned(fields.serial.expect(der::INTEGER)?)?.to_vec(),
+            key: fields.key.raw.to_vec(),
+            version: fields.version,
+            extensions,
+            raw_subject: fields.subject.raw.to_vec(),
+            raw_issuer: fields.issuer.raw.to_vec(),
             der: der.to_vec(),
         })
     }
@@ -74,7 +75,13 @@ impl Certificate {
     /// Whether the certificate names this CA as its issuer and carries its signature.
     #[must_use]
     pub fn is_signed_by(&self, ca: &Certificate) -> bool {
-        self.issuer == ca.subject && check_signature(&self.der, &ca.key).is_ok()
+        self.issuer == ca.subject && self.check_signature(&ca.key).is_some()
+    }
+
+    fn check_signature(&self, key: &[u8]) -> Option<()> {
+        let (fields, (kind, bits)) = (Fields::split(&self.der)?, parts(key)?);
+        let verifier = verifier(&kind, fields.algorithm.content)?;
+        verifier.verify_signature(&bits, fields.signed, fields.signature).ok()
     }
 
     /// Whether the certificate is for this key.
@@ -82,4 +89,96 @@ impl Certificate {
     pub fn has_key(&self, key: &PublicKey) -> bool {
         parts(&self.key).is_some_and(|(_, bits)| key.is(&bits))
     }
+}
+
+/// Returns when a certificate is valid, in seconds of Unix time, without reading its other fields.
+#[must_use]
+pub fn validity(der: &[u8]) -> Option<Range<i64>> {
+    Fields::split(der)?.validity()
+}
+
+/// Returns the SubjectPublicKeyInfo of a certificate, without reading its other fields.
+pub(crate) fn key_in(der: &[u8]) -> Option<&[u8]> {
+    Some(Fields::split(der)?.key.raw)
+}
+
+/// A certificate that is split into its fields.
+struct Fields<'a> {
+    version: usize,
+    serial: Element<'a>,
+    algorithm: Element<'a>,
+    issuer: Element<'a>,
+    times: Element<'a>,
+    subject: Element<'a>,
+    key: Element<'a>,
+    optional: Vec<Element<'a>>,
+    /// The bytes that the signature covers.
+    signed: &'a [u8],
+    signature: &'a [u8],
+}
+
+impl<'a> Fields<'a> {
+    fn split(der: &'a [u8]) -> Option<Self> {
+        let [content, outer_algorithm, signature] = Element::read(der)?.fields()?;
+        let all = content.children(der::SEQUENCE)?;
+        let (version, rest) = match all.first()?.expect(der::CONTEXT_0) {
+            Some(number) => (Element::read(number)?.count()?.checked_add(1)?, &all[1..]),
+            None => (1, &all[..]),
+        };
+        let &[serial, algorithm, issuer, times, subject, key, ref optional @ ..] = rest else {
+            return None;
+        };
+        algorithm.algorithm()?;
+        (version <= 3 && algorithm.raw == outer_algorithm.raw).then_some(Fields {
+            version,
+            serial,
+            algorithm,
+            issuer,
+            times,
+            subject,
+            key,
+            optional: optional.to_vec(),
+            signed: content.raw,
+            signature: signature.whole_bytes()?,
+        })
+    }
+
+    fn validity(&self) -> Option<Range<i64>> {
+        let [first, last] = self.times.fields()?;
+        // X.509's last second is a valid one.
+        Some(read_time(first)?..read_time(last)? + 1)
+    }
+
+    fn extension_list(&self) -> Option<Vec<Element<'a>>> {
+        let mut rest = &self.optional[..];
+        for tag in UNIQUE_IDS {
+            if rest.first().is_some_and(|field| field.tag == tag) {
+                rest = &rest[1..];
+            }
+        }
+        match rest {
+            [] => Some(Vec::new()),
+            [list] if self.version == 3 => {
+                Element::read(list.expect(EXTENSIONS)?)?.children(der::SEQUENCE)
+            }
+            _ => None,
+        }
+    }
+}
+
+/// Reads the two forms that RFC 5280 allows: with seconds, and in UTC.
+fn read_time(time: Element<'_>) -> Option<i64> {
+    let digits = time.content.strip_suffix(b"Z").filter(|it| it.iter().all(u8::is_ascii_digit))?;
+    let digits = str::from_utf8(digits).ok()?;
+    let digits = match (time.tag, digits.len()) {
+        (UTC_TIME, 12) => format!("{}{digits}", if digits < "50" { 20 } else { 19 }),
+        (GENERALIZED_TIME, 14) => digits.to_owned(),
+        _ => return None,
+    };
+    let pair = |at: usize| digits[at..at + 2].parse().ok();
+    let date = jiff::civil::Date::new(digits[..4].parse().ok()?, pair(4)?, pair(6)?).ok()?;
+    let time = jiff::civil::Time::new(pair(8)?, pair(10)?, pair(12)?, 0).ok()?;
+    // A `Timestamp` cannot hold the end of the year 9999, which stands for "no expiry".
+    let epoch = jiff::civil::datetime(1970, 1, 1, 0, 0, 0, 0);
+    Some(date.to_datetime(time).duration_since(epoch).as_secs())
 }

@@ -7,6 +7,7 @@ pub(crate) const BOOLEAN: u8 = 0x01;
 pub(crate) const INTEGER: u8 = 0x02;
 pub(crate) const BIT_STRING: u8 = 0x03;
 pub(crate) const OCTET_STRING: u8 = 0x04;
+pub(crate) const NULL: u8 = 0x05;
 pub(crate) const OID: u8 = 0x06;
 pub(crate) const SEQUENCE: u8 = 0x30;
 pub(crate) const SET: u8 = 0x31;
@@ -36,7 +37,12 @@ impl<'a> Element<'a> {
 
     /// Returns the nested values if the value has this tag.
     pub(crate) fn children(self, tag: u8) -> Option<Vec<Self>> {
-        let (mut rest, mut children) = (self.expect(tag)?, Vec::new());
+        Self::read_all(self.expect(tag)?)
+    }
+
+    /// Reads input that is any number of values.
+    pub(crate) fn read_all(mut rest: &'a [u8]) -> Option<Vec<Self>> {
+        let mut children = Vec::new();
         while !rest.is_empty() {
             let (child, next) = split(rest)?;
             children.push(child);
@@ -51,11 +57,58 @@ impl<'a> Element<'a> {
     }
 
     /// Returns the content of an object identifier. Only the shortest encoding is valid, so
-    /// identifiers can be compared as bytes.
+    /// identifiers can be compared as bytes. Compat: Go limits each number to 31 bits.
     pub(crate) fn oid(self) -> Option<&'a [u8]> {
+        let is_small = |number: &[u8]| number.len() < 5 || (number.len() == 5 && number[0] < 0x88);
+        self.long_oid().filter(|bytes| bytes.split_inclusive(|byte| *byte < 0x80).all(is_small))
+    }
+
+    /// Returns the content of an object identifier whose numbers have any size.
+    pub(crate) fn long_oid(self) -> Option<&'a [u8]> {
         let bytes = self.expect(OID)?;
         let mut numbers = bytes.split_inclusive(|byte| *byte < 0x80);
         (*bytes.last()? < 0x80 && numbers.all(|number| number[0] != 0x80)).then_some(bytes)
+    }
+
+    /// Returns the identifier of an algorithm, which at most one parameter follows.
+    pub(crate) fn algorithm(self) -> Option<&'a [u8]> {
+        let ([kind] | [kind, _]) = self.children(SEQUENCE)?[..] else { return None };
+        kind.oid()
+    }
+
+    pub(crate) fn boolean(self) -> Option<bool> {
+        match self.expect(BOOLEAN)? {
+            [0] => Some(false),
+            [0xff] => Some(true),
+            _ => None,
+        }
+    }
+
+    /// Returns an integer that is not negative and fits into four bytes.
+    pub(crate) fn count(self) -> Option<usize> {
+        let digits = unsigned(self.expect(INTEGER)?).filter(|digits| digits.len() <= 4)?;
+        Some(digits.iter().fold(0, |number, digit| number << 8 | usize::from(*digit)))
+    }
+
+    /// Returns the bytes of a bit string, whose unused bits must be zero.
+    pub(crate) fn bits(self) -> Option<&'a [u8]> {
+        let (unused, bytes) = self.expect(BIT_STRING)?.split_first()?;
+        let zeros = bytes.last().map_or(0, |last| last.trailing_zeros().min(7));
+        (u32::from(*unused) <= zeros).then_some(bytes)
+    }
+
+    /// Returns the bytes of a bit string that has no unused bits.
+    pub(crate) fn whole_bytes(self) -> Option<&'a [u8]> {
+        self.expect(BIT_STRING)?.strip_prefix(&[0])
+    }
+}
+
+/// Returns the digits of an integer that is not negative and has its shortest encoding.
+pub(crate) fn unsigned(content: &[u8]) -> Option<&[u8]> {
+    match content {
+        [] | [0x80..=0xff, ..] | [0, 0..=0x7f, ..] => None,
+        [0, _, ..] => Some(&content[1..]),
+        _ => Some(content),
     }
 }
 

@@ -1,18 +1,22 @@
 //! Keys, tokens and certificates: read, signed and checked.
 //!
 //! The API server and the controllers share it: both sign tokens of service accounts, and what one
-//! signs the other checks. So do all clients of TLS: they trust the same servers.
+//! signs the other checks. So do all ports and clients of TLS: they verify chains alike.
 //!
-//! Must not know: clocks, files, and who may have what.
+//! Must not know: who may have what. Only `reload` reads files and a clock.
 
 pub mod authority;
 pub mod certificate;
+pub mod chain;
 mod der;
 pub mod digest;
+mod extensions;
+pub mod handshake;
 pub mod key;
 pub mod names;
 pub mod pem;
 pub mod possession;
+pub mod reload;
 pub mod request;
 pub mod server_trust;
 pub mod token;
@@ -20,8 +24,9 @@ pub mod token_keys;
 
 pub use authority::{Authority, Terms};
 pub use certificate::Certificate;
+pub use chain::{Purpose, TrustedCertificates};
 pub use key::{KeyError, PublicKey, SigningKey};
 pub use possession::{RequestedKey, RequestedKeyError};
 pub use request::{CertificateRequest, RequestError};
-pub use server_trust::{ServerTrust, TrustedCertificates};
+pub use server_trust::ServerTrust;
 pub use token::{Token, TokenError};

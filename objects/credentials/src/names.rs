@@ -4,6 +4,7 @@
 //! cannot be read makes the whole input invalid. Compat: Go's `crypto/x509`.
 
 use std::collections::HashSet;
+use std::net::{IpAddr, Ipv6Addr};
 
 use crate::der::{self, Element};
 
@@ -118,11 +119,58 @@ impl AlternativeName {
     #[must_use]
     pub fn for_host(host: &str) -> Self {
         match host.parse() {
-            Ok(std::net::IpAddr::V4(ip)) => Self::Ip(ip.octets().into()),
-            Ok(std::net::IpAddr::V6(ip)) => Self::Ip(ip.octets().into()),
+            Ok(IpAddr::V4(ip)) => Self::Ip(ip.octets().into()),
+            Ok(IpAddr::V6(ip)) => Self::Ip(ip.octets().into()),
             Err(_) => Self::Dns(host.to_owned()),
         }
     }
+
+    /// Returns the address, if the name is one.
+    #[must_use]
+    pub fn ip(&self) -> Option<IpAddr> {
+        let Self::Ip(bytes) = self else { return None };
+        let v4 = <[u8; 4]>::try_from(&bytes[..]).map(IpAddr::from);
+        v4.or_else(|_| <[u8; 16]>::try_from(&bytes[..]).map(IpAddr::from)).ok()
+    }
+
+    /// Whether a certificate may hold the name.
+    pub(crate) fn is_well_formed(&self) -> bool {
+        let Self::Uri(uri) = self else { return true };
+        uri_host(uri).is_some_and(is_domain)
+    }
+}
+
+/// Whether a text is empty, or consists of labels of visible characters.
+pub(crate) fn is_domain(text: &str) -> bool {
+    let is_label = |it: &str| !it.is_empty() && it.bytes().all(|byte| byte.is_ascii_graphic());
+    text.is_empty() || text.split('.').all(is_label)
+}
+
+/// Returns the host of a URI, which is empty if it has none, or `None` if the URI is malformed.
+pub(crate) fn uri_host(uri: &str) -> Option<&str> {
+    let has_only = |text: &str, more: &str| {
+        text.chars().all(|it| it.is_ascii_alphanumeric() || more.contains(it))
+    };
+    let is_escape = |it: &str| it.bytes().take(2).filter(u8::is_ascii_hexdigit).count() == 2;
+    if uri.chars().any(|it| it.is_ascii_control()) || !uri.split('%').skip(1).all(is_escape) {
+        return None;
+    }
+    let mut rest = uri;
+    if let Some((scheme, _)) = uri.split(['/', '?', '#']).next()?.split_once(':') {
+        let is_scheme = scheme.starts_with(char::is_alphabetic) && has_only(scheme, "+-.");
+        rest = is_scheme.then(|| &uri[scheme.len() + 1..])?;
+    }
+    let Some(rest) = rest.strip_prefix("//") else { return Some("") };
+    let authority = rest.split(['/', '?', '#']).next()?;
+    let (user, address) = authority.rsplit_once('@').unwrap_or(("", authority));
+    let with_port = address.rsplit_once(':').filter(|_| !address.ends_with(']'));
+    let (host, port) = with_port.unwrap_or((address, ""));
+    let is_host = match host.strip_prefix('[').and_then(|it| it.strip_suffix(']')) {
+        Some(ip) => ip.parse::<Ipv6Addr>().is_ok(),
+        None => has_only(host, "-._~!$&'()*+,;="),
+    };
+    let is_port = port.bytes().all(|byte| byte.is_ascii_digit());
+    (is_host && is_port && has_only(user, "-._~!$&'()*+,;=:%@")).then_some(host)
 }
 
 /// Reads the alternative names from a list of extensions, in which no extension may occur twice.

@@ -113,8 +113,8 @@ fn parse(der: &[u8]) -> Option<CertificateRequest> {
     })
 }
 
-/// Checks that a key signed a request or a certificate.
-pub(crate) fn check_signature(signed: &[u8], key: &[u8]) -> Result<(), RequestError> {
+/// Checks that a key signed a request.
+fn check_signature(signed: &[u8], key: &[u8]) -> Result<(), RequestError> {
     let parsed = yasna::parse_der(signed, |reader| {
         reader.read_sequence(|reader| {
             let message = reader.next().read_der()?;

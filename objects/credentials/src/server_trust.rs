@@ -1,57 +1,22 @@
 //! Decides which server certificates a TLS client trusts.
-//!
-//! Compat: as Go's clients do: those that a CA signed for the name that was dialled, and a
-//! certificate that itself stands in the CA file, which webpki refuses. `openssl req -x509` and
-//! etcd's `--auto-tls` make such ones.
 
-use std::ops::Range;
 use std::sync::Arc;
 
-use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::verify_server_name;
-use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature};
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::server::{ParsedCertificate, VerifierBuilderError};
-use rustls::{CertificateError, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
-use x509_parser::prelude::{FromDer as _, X509Certificate};
+use rustls::{CertificateError, DigitallySignedStruct, Error, SignatureScheme};
 
-/// The certificates of a CA file.
-#[derive(Debug, Clone, Default)]
-pub struct TrustedCertificates(Vec<CertificateDer<'static>>);
-
-impl TrustedCertificates {
-    /// Those of a file.
-    pub fn new(certificates: Vec<CertificateDer<'static>>) -> Self {
-        TrustedCertificates(certificates)
-    }
-
-    /// Whether a certificate is one of them, and in its time.
-    pub fn contains(&self, shown: &CertificateDer<'_>, now: UnixTime) -> bool {
-        let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
-        let in_time = || validity(shown).is_some_and(|validity| validity.contains(&now));
-        self.0.iter().any(|trusted| trusted == shown) && in_time()
-    }
-}
-
-/// From when and until when a certificate is valid, in seconds since 1970; none for bytes that are
-/// no certificate.
-pub fn validity(der: &[u8]) -> Option<Range<i64>> {
-    let (_, certificate) = X509Certificate::from_der(der).ok()?;
-    let validity = certificate.validity();
-    // X.509's last second is a valid one.
-    Some(validity.not_before.timestamp()..validity.not_after.timestamp().saturating_add(1))
-}
+use crate::handshake::{verify_tls12_signature, verify_tls13_signature};
+use crate::names::AlternativeName;
+use crate::{Purpose, TrustedCertificates};
 
 /// The servers that a client trusts.
 #[derive(Debug)]
 enum TrustedServers {
     Anyone,
-    OfCas {
-        /// Those that a CA signed; `None` when there is no CA.
-        signed: Option<Arc<WebPkiServerVerifier>>,
-        trusted: TrustedCertificates,
-    },
+    OfSystem,
+    OfCas(TrustedCertificates),
 }
 
 /// Verifies servers for a client.
@@ -69,24 +34,14 @@ impl ServerTrust {
         ServerTrust { provider, believed: TrustedServers::Anyone, valid_for: None }
     }
 
-    /// Trusts only certificates that a CA signed, and those in the CA file itself.
-    ///
-    /// *Errors*: the library cannot use the CAs.
-    pub fn of_cas(
-        provider: Arc<CryptoProvider>,
-        cas: impl Into<Arc<RootCertStore>>,
-        trusted: TrustedCertificates,
-    ) -> Result<Self, VerifierBuilderError> {
-        let cas = cas.into();
-        let signed = match cas.is_empty() {
-            true => None,
-            false => {
-                let (cas, provider) = (Arc::clone(&cas), Arc::clone(&provider));
-                Some(WebPkiServerVerifier::builder_with_provider(cas, provider).build()?)
-            }
-        };
-        let believed = TrustedServers::OfCas { signed, trusted };
-        Ok(ServerTrust { provider, believed, valid_for: None })
+    /// Trusts only certificates that one of the CAs signed, and those in the CA file itself.
+    pub fn of_cas(provider: Arc<CryptoProvider>, cas: TrustedCertificates) -> Self {
+        ServerTrust { provider, believed: TrustedServers::OfCas(cas), valid_for: None }
+    }
+
+    /// Trusts the CAs of the operating system, which are not read before a server is verified.
+    pub fn of_system(provider: Arc<CryptoProvider>) -> Self {
+        ServerTrust { provider, believed: TrustedServers::OfSystem, valid_for: None }
     }
 
     /// Every certificate must name this host, in the place of the one that was dialled.
@@ -102,24 +57,25 @@ impl ServerCertVerifier for ServerTrust {
         leaf: &CertificateDer<'_>,
         chain: &[CertificateDer<'_>],
         name: &ServerName<'_>,
-        ocsp: &[u8],
+        _: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let TrustedServers::OfCas { signed, trusted } = &self.believed else {
+        let cas = match &self.believed {
+            TrustedServers::Anyone => return Ok(ServerCertVerified::assertion()),
+            TrustedServers::OfSystem => &TrustedCertificates::of_system(),
+            TrustedServers::OfCas(cas) => cas,
+        };
+        let leaf = cas.verify(leaf, chain, Purpose::Server, now)?;
+        let expected = self.valid_for.as_ref().unwrap_or(name);
+        if leaf.is_valid_for(&expected.to_str()) {
             return Ok(ServerCertVerified::assertion());
-        };
-        let name = self.valid_for.as_ref().unwrap_or(name);
-        let by_a_ca = match signed {
-            Some(signed) => signed.verify_server_cert(leaf, chain, name, ocsp, now),
-            None => Err(CertificateError::UnknownIssuer.into()),
-        };
-        match by_a_ca {
-            Err(_) if trusted.contains(leaf, now) => {
-                verify_server_name(&ParsedCertificate::try_from(leaf)?, name)?;
-                Ok(ServerCertVerified::assertion())
-            }
-            verified => verified,
         }
+        let hosts = leaf.names.iter().filter_map(|name| match name {
+            AlternativeName::Dns(name) => Some(name.escape_debug().to_string()),
+            other => other.ip().map(|ip| ip.to_string()),
+        });
+        let (expected, presented) = (expected.to_owned(), hosts.collect());
+        Err(CertificateError::NotValidForNameContext { expected, presented }.into())
     }
 
     fn verify_tls12_signature(
@@ -128,8 +84,7 @@ impl ServerCertVerifier for ServerTrust {
         leaf: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        let algorithms = &self.provider.signature_verification_algorithms;
-        verify_tls12_signature(message, leaf, signed, algorithms)
+        verify_tls12_signature(message, leaf, signed, &self.provider)
     }
 
     fn verify_tls13_signature(
@@ -138,8 +93,7 @@ impl ServerCertVerifier for ServerTrust {
         leaf: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        let algorithms = &self.provider.signature_verification_algorithms;
-        verify_tls13_signature(message, leaf, signed, algorithms)
+        verify_tls13_signature(message, leaf, signed, &self.provider)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
@@ -165,11 +119,9 @@ mod tests {
     }
 
     fn trust(files: &[&CertificateDer<'static>]) -> ServerTrust {
-        let mut cas = RootCertStore::empty();
-        cas.add_parsable_certificates(files.iter().map(|file| (*file).clone()));
-        let trusted = TrustedCertificates::new(files.iter().map(|file| (*file).clone()).collect());
+        let files: Vec<_> = files.iter().map(|file| (*file).clone()).collect();
         let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-        ServerTrust::of_cas(provider, cas, trusted).expect("sound CAs")
+        ServerTrust::of_cas(provider, TrustedCertificates::new(&files))
     }
 
     fn believes(trust: &ServerTrust, shown: &CertificateDer<'_>) -> bool {

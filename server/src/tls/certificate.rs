@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use credentials::Certificate;
 use credentials::names::AlternativeName;
-use rustls::pki_types::{CertificateDer, ServerName};
+use rustls::pki_types::CertificateDer;
 
 /// The certificate that the other side of a connection has shown and that was verified.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -35,8 +35,7 @@ impl PeerCertificate {
         for name in certificate.names {
             match name {
                 AlternativeName::Dns(name) => read.dns_names.push(name),
-                AlternativeName::Ip(bytes) => read.ip_addresses.extend(ip(&bytes)),
-                _ => {}
+                other => read.ip_addresses.extend(other.ip()),
             }
         }
         Some(read)
@@ -56,16 +55,7 @@ pub(super) fn hex(bytes: &[u8]) -> String {
     })
 }
 
-fn ip(bytes: &[u8]) -> Option<IpAddr> {
-    match bytes.len() {
-        4 => <[u8; 4]>::try_from(bytes).ok().map(IpAddr::from),
-        _ => <[u8; 16]>::try_from(bytes).ok().map(IpAddr::from),
-    }
-}
-
 /// Whether a certificate is valid for a name or an address, as Go's `VerifyHostname` decides.
 pub(super) fn is_valid_for(der: &CertificateDer<'_>, host: &str) -> bool {
-    let Ok(name) = ServerName::try_from(host) else { return false };
-    let Ok(parsed) = rustls::server::ParsedCertificate::try_from(der) else { return false };
-    rustls::client::verify_server_name(&parsed, &name).is_ok()
+    Certificate::from_der(der).is_some_and(|certificate| certificate.is_valid_for(host))
 }

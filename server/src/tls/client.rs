@@ -4,9 +4,9 @@ use std::path::Path;
 use std::sync::Arc;
 
 use credentials::{ServerTrust, TrustedCertificates};
+use rustls::ClientConfig;
 use rustls::crypto::CryptoProvider;
 use rustls::sign::SingleCertAndKey;
-use rustls::{ClientConfig, RootCertStore};
 
 use super::{TlsError, files};
 
@@ -30,7 +30,7 @@ pub(crate) fn client_config(
     let mut config = match certificate {
         None => builder.with_no_client_auth(),
         Some((cert, key)) => {
-            let own = files::certified_key(cert, key, &provider)?;
+            let own = files::certified_key(cert, key)?;
             builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own)))
         }
     };
@@ -46,13 +46,10 @@ fn trust(
     if skip_verify {
         return Ok(ServerTrust::anyone(provider));
     }
-    let (roots, trusted) = match files::trusted(trusted_ca) {
-        Ok(found) => found,
+    let cas = match files::trusted(trusted_ca) {
         // The system's CAs are not needed until a server presents a certificate.
-        Err(_) if trusted_ca.is_none() => {
-            (RootCertStore::empty().into(), TrustedCertificates::default())
-        }
-        Err(error) => return Err(error),
+        Err(_) if trusted_ca.is_none() => TrustedCertificates::default(),
+        found => found?,
     };
-    ServerTrust::of_cas(provider, roots, trusted).map_err(|error| TlsError(format!("TLS: {error}")))
+    Ok(ServerTrust::of_cas(provider, cas))
 }

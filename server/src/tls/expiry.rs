@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use credentials::server_trust::validity;
+use credentials::certificate::validity;
 use rustls::pki_types::CertificateDer;
 
 use super::Tls;
@@ -12,10 +12,7 @@ use crate::clock::since_1970;
 use crate::member::Member;
 use crate::tasks::{every, tick};
 
-/// *Units*: seconds before the expiry from which the log warns; the same as in `alerts.yml`.
-const WARNING_PERIOD_S: i64 = 14 * 24 * 3600;
 const WARNING_INTERVAL: Duration = Duration::from_secs(3600);
-const ADVICE: &str = "write the renewed certificate to this file; no restart is needed";
 
 /// The earliest expiry among the certificates of one file.
 #[derive(Debug, Clone)]
@@ -41,13 +38,7 @@ impl Expiry {
 
     fn log_if_near(&self) {
         let now_s = i64::try_from(since_1970().as_secs()).unwrap_or(i64::MAX);
-        let (remaining_s, path) = (self.not_after_s.saturating_sub(now_s), self.path.display());
-        if remaining_s < 0 {
-            tracing::error!(%path, advice = ADVICE, "a certificate has expired");
-        } else if remaining_s < WARNING_PERIOD_S {
-            let remaining_hours = remaining_s / 3600;
-            tracing::warn!(%path, remaining_hours, advice = ADVICE, "a certificate expires soon");
-        }
+        credentials::reload::log_if_expiring(&self.path, self.not_after_s.saturating_sub(now_s));
     }
 }
 

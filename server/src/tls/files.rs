@@ -5,12 +5,9 @@ use std::collections::HashSet;
 use std::io;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use credentials::TrustedCertificates;
 use credentials::pem::{self, PemError};
-use rustls::RootCertStore;
-use rustls::crypto::CryptoProvider;
 use rustls::pki_types::CertificateDer;
 use rustls::sign::CertifiedKey;
 use x509_parser::prelude::{CertificateRevocationList, FromDer as _};
@@ -45,11 +42,7 @@ pub(super) fn metadata(path: &Path) -> Option<std::fs::Metadata> {
 }
 
 /// A certificate with its chain and its key.
-pub(super) fn certified_key(
-    cert: &Path,
-    key: &Path,
-    provider: &CryptoProvider,
-) -> Result<CertifiedKey, TlsError> {
+pub(super) fn certified_key(cert: &Path, key: &Path) -> Result<CertifiedKey, TlsError> {
     let chain =
         certificates(&read(cert)?).map_err(|why| TlsError(format!("{}: {why}", cert.display())))?;
     if chain.is_empty() {
@@ -61,12 +54,13 @@ pub(super) fn certified_key(
         PemError::Encrypted => TlsError(format!("{shown}: {error}")),
         _ => TlsError(format!("{shown}: tls: failed to find any PEM data in key input")),
     })?;
-    CertifiedKey::from_der(chain, key, provider).map_err(|error| match error {
+    credentials::handshake::certified_key(chain, &key).map_err(|error| match error {
         rustls::Error::InconsistentKeys(_) => {
             TlsError(format!("{shown}: tls: private key does not match public key"))
         }
         error => TlsError(format!(
-            "{shown}: {error}; keys are RSA from 2048 bits, ECDSA on P-256 or P-384, or Ed25519"
+            "{shown}: {error}; keys are RSA from 2048 bits, ECDSA on P-256, P-384 or P-521, or \
+             Ed25519"
         )),
     })
 }
@@ -81,19 +75,16 @@ pub(super) fn certificates_in(path: &Path) -> Vec<CertificateDer<'static>> {
 }
 
 /// The CAs of a file, or the system's. *Errors*: none is in it.
-pub(super) fn trusted(
-    file: Option<&Path>,
-) -> Result<(Arc<RootCertStore>, TrustedCertificates), TlsError> {
+pub(super) fn trusted(file: Option<&Path>) -> Result<TrustedCertificates, TlsError> {
     let path = file.map(Path::to_owned).unwrap_or_else(system_cas);
     let found = certificates(&read(&path)?)
         .map_err(|why| TlsError(format!("{}: {why}", path.display())))?;
-    let mut roots = RootCertStore::empty();
     // Compat: what cannot be used is left out; Go does that with the system's too.
-    roots.add_parsable_certificates(found.iter().cloned());
+    let roots = TrustedCertificates::new(&found);
     if roots.is_empty() {
         return Err(TlsError(format!("{}: there is no CA certificate in it", path.display())));
     }
-    Ok((Arc::new(roots), TrustedCertificates::new(found)))
+    Ok(roots)
 }
 
 fn system_cas() -> PathBuf {

@@ -3,15 +3,13 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use credentials::server_trust::validity;
+use credentials::certificate::validity;
 use credentials::{ServerTrust, TrustedCertificates};
 use parking_lot::Mutex;
 use rustls::crypto::CryptoProvider;
-use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
+use rustls::server::NoServerSessionStorage;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
-use rustls::{
-    ClientConfig, RootCertStore, ServerConfig, SupportedCipherSuite, SupportedProtocolVersion,
-};
+use rustls::{ClientConfig, ServerConfig, SupportedCipherSuite, SupportedProtocolVersion};
 
 use super::expiry::Expiry;
 use super::revoked::RevocationList;
@@ -170,7 +168,7 @@ fn configs(
     revoked: &Arc<RevocationList>,
 ) -> Result<Configs, TlsError> {
     let key = |cert: &Option<PathBuf>, key: &Option<PathBuf>| match (cert, key) {
-        (Some(cert), Some(key)) => files::certified_key(cert, key, provider).map(Some),
+        (Some(cert), Some(key)) => files::certified_key(cert, key).map(Some),
         _ => Ok(None),
     };
     let own = key(&files.cert, &files.key)?
@@ -178,7 +176,7 @@ fn configs(
     let own = Arc::new(own);
     warn_of_expiry(&own);
     let shown = key(&files.client_cert, &files.client_key)?.map_or(Arc::clone(&own), Arc::new);
-    let (roots, trusted) = roots(files, made)?;
+    let roots = roots(files, made)?;
     let cas = files.trusted_ca.as_deref().map(files::certificates_in).unwrap_or_default();
     let expiries = [
         Expiry::of("server", files.cert.as_deref(), &own.cert),
@@ -186,7 +184,7 @@ fn configs(
         Expiry::of("ca", files.trusted_ca.as_deref(), &cas),
     ];
     let (allowed, revoked) = (files.allowed.clone(), Arc::clone(revoked));
-    let rules = Arc::new(Rules { allowed, revoked, trusted });
+    let rules = Arc::new(Rules { allowed, revoked });
     let parts = TlsParts { provider, versions, roots, rules };
     Ok(Configs {
         expiries: expiries.into_iter().flatten().collect(),
@@ -195,21 +193,17 @@ fn configs(
     })
 }
 
-/// The CAs, and the certificates of their file.
+/// Returns the trusted CAs.
 ///
-/// *Shape*: `None` if no certificate has to be verified, or if only a peer's would be verified,
+/// *Shape*: empty if no certificate has to be verified, or if only a peer's would be verified,
 /// against the system's CAs, and the system has no CAs.
-fn roots(
-    files: &TlsFiles,
-    made: bool,
-) -> Result<(Option<Arc<RootCertStore>>, TrustedCertificates), TlsError> {
+fn roots(files: &TlsFiles, made: bool) -> Result<TrustedCertificates, TlsError> {
     if !files.wants_client_certificate() && made {
-        return Ok((None, TrustedCertificates::default()));
+        return Ok(TrustedCertificates::default());
     }
     match files::trusted(files.trusted_ca.as_deref()) {
-        Ok((roots, trusted)) => Ok((Some(roots), trusted)),
-        Err(_) if !files.wants_client_certificate() => Ok((None, TrustedCertificates::default())),
-        Err(error) => Err(error),
+        Err(_) if !files.wants_client_certificate() => Ok(TrustedCertificates::default()),
+        found => found,
     }
 }
 
@@ -217,7 +211,7 @@ fn roots(
 struct TlsParts<'a> {
     provider: &'a Arc<CryptoProvider>,
     versions: &'a [&'static SupportedProtocolVersion],
-    roots: Option<Arc<RootCertStore>>,
+    roots: TrustedCertificates,
     rules: Arc<Rules>,
 }
 
@@ -230,15 +224,15 @@ impl TlsParts<'_> {
         let builder = ServerConfig::builder_with_provider(Arc::clone(self.provider))
             .with_protocol_versions(self.versions)
             .map_err(unusable)?;
-        let builder = match &self.roots {
-            Some(roots) if wants => {
-                let (roots, provider) = (Arc::clone(roots), Arc::clone(self.provider));
-                let inner = WebPkiClientVerifier::builder_with_provider(roots, provider);
-                let inner = inner.build().map_err(unusable)?;
-                let rules = Arc::clone(&self.rules);
-                builder.with_client_cert_verifier(Arc::new(ClientVerifier { inner, rules }))
-            }
-            _ => builder.with_no_client_auth(),
+        let builder = if wants {
+            builder.with_client_cert_verifier(Arc::new(ClientVerifier {
+                provider: Arc::clone(self.provider),
+                ca_names: self.roots.subjects().collect(),
+                cas: self.roots.clone(),
+                rules: Arc::clone(&self.rules),
+            }))
+        } else {
+            builder.with_no_client_auth()
         };
         let mut config = builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(own)));
         config.alpn_protocols = PROTOCOLS.map(<[u8]>::to_vec).to_vec();
@@ -252,10 +246,7 @@ impl TlsParts<'_> {
         let (rules, provider) = (Arc::clone(&self.rules), Arc::clone(self.provider));
         let trust = match made {
             true => ServerTrust::anyone(provider),
-            false => {
-                let roots = self.roots.clone().unwrap_or_else(|| RootCertStore::empty().into());
-                ServerTrust::of_cas(provider, roots, rules.trusted.clone()).map_err(unusable)?
-            }
+            false => ServerTrust::of_cas(provider, self.roots.clone()),
         };
         let mut config = ClientConfig::builder_with_provider(Arc::clone(self.provider))
             .with_protocol_versions(self.versions)

@@ -1,12 +1,13 @@
 //! Verifies certificates: the CA's signature, then the revocation list, then the allowed names.
 //!
-//! Compat: etcd's checks and Go's alerts. As in Go, a certificate that is itself in the CA file is
-//! trusted, even a CA's own.
+//! Compat: etcd's checks and Go's alerts.
 
 use std::sync::Arc;
 
-use credentials::{ServerTrust, TrustedCertificates};
+use credentials::handshake::{verify_tls12_signature, verify_tls13_signature};
+use credentials::{Purpose, ServerTrust, TrustedCertificates};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
@@ -20,8 +21,6 @@ use crate::config::AllowedNames;
 pub(super) struct Rules {
     pub(super) allowed: AllowedNames,
     pub(super) revoked: Arc<RevocationList>,
-    /// The certificates of the CA file.
-    pub(super) trusted: TrustedCertificates,
 }
 
 impl Rules {
@@ -43,13 +42,15 @@ impl Rules {
 /// Verifies incoming connections.
 #[derive(Debug)]
 pub(super) struct ClientVerifier {
-    pub(super) inner: Arc<dyn ClientCertVerifier>,
+    pub(super) provider: Arc<CryptoProvider>,
+    pub(super) cas: TrustedCertificates,
+    pub(super) ca_names: Vec<DistinguishedName>,
     pub(super) rules: Arc<Rules>,
 }
 
 impl ClientCertVerifier for ClientVerifier {
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        self.inner.root_hint_subjects()
+        &self.ca_names
     }
 
     fn verify_client_cert(
@@ -58,10 +59,7 @@ impl ClientCertVerifier for ClientVerifier {
         chain: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        match self.inner.verify_client_cert(leaf, chain, now) {
-            Err(error) if !self.rules.trusted.contains(leaf, now) => return Err(error),
-            _ => {}
-        }
+        self.cas.verify(leaf, chain, Purpose::Client, now)?;
         self.rules.revoked.check_dialling(leaf, chain)?;
         self.rules.check_names(leaf)?;
         Ok(ClientCertVerified::assertion())
@@ -73,7 +71,7 @@ impl ClientCertVerifier for ClientVerifier {
         leaf: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.inner.verify_tls12_signature(message, leaf, signed)
+        verify_tls12_signature(message, leaf, signed, &self.provider)
     }
 
     fn verify_tls13_signature(
@@ -82,11 +80,11 @@ impl ClientCertVerifier for ClientVerifier {
         leaf: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.inner.verify_tls13_signature(message, leaf, signed)
+        verify_tls13_signature(message, leaf, signed, &self.provider)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.inner.supported_verify_schemes()
+        self.provider.signature_verification_algorithms.supported_schemes()
     }
 }
 

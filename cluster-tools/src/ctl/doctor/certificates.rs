@@ -6,7 +6,6 @@
 use std::collections::BTreeSet;
 
 use futures::future::join_all;
-use x509_parser::prelude::{FromDer as _, X509Certificate};
 
 use super::super::global::Global;
 use super::super::observe::Sample;
@@ -78,7 +77,7 @@ pub(super) fn from_metrics(sample: &Sample) -> Vec<SeenCertificate> {
 }
 
 fn expiry_s(der: &[u8]) -> Option<i64> {
-    Some(X509Certificate::from_der(der).ok()?.1.validity().not_after.timestamp())
+    Some(credentials::certificate::validity(der)?.end - 1)
 }
 
 /// Returns whether a certificate has expired.

@@ -9,8 +9,8 @@ use credentials::{ServerTrust, TrustedCertificates, pem};
 use http_body_util::BodyExt as _;
 use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper_util::rt::TokioIo;
+use rustls::ClientConfig;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
-use rustls::{ClientConfig, RootCertStore};
 use serde_json::{Value, json};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
@@ -99,12 +99,7 @@ pub(super) async fn dial(port: u16, ca: Option<&str>, user: Option<&Pair>) -> Tl
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let trust = match ca.map(|ca| pem::certificates(ca.as_bytes()).expect("PEM")) {
         None => ServerTrust::anyone(Arc::clone(&provider)),
-        Some(cas) => {
-            let mut roots = RootCertStore::empty();
-            roots.add_parsable_certificates(cas.clone());
-            let pinned = TrustedCertificates::new(cas);
-            ServerTrust::of_cas(Arc::clone(&provider), roots, pinned).expect("CAs")
-        }
+        Some(cas) => ServerTrust::of_cas(Arc::clone(&provider), TrustedCertificates::new(&cas)),
     };
     let builder =
         ClientConfig::builder().dangerous().with_custom_certificate_verifier(Arc::new(trust));

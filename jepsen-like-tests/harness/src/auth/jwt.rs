@@ -22,7 +22,7 @@ use crate::diff::mask::{header, text};
 use crate::process::{self, Member, Programs, ServerKind};
 
 /// The methods, and what OpenSSL makes their keys with; none is a secret.
-const METHODS: [(&str, &[&str]); 12] = [
+const METHODS: [(&str, &[&str]); 13] = [
     ("HS256", &[]),
     ("HS384", &[]),
     ("HS512", &[]),
@@ -34,6 +34,7 @@ const METHODS: [(&str, &[&str]); 12] = [
     ("PS512", RSA),
     ("ES256", &["-algorithm", "EC", "-pkeyopt", "ec_paramgen_curve:P-256"]),
     ("ES384", &["-algorithm", "EC", "-pkeyopt", "ec_paramgen_curve:P-384"]),
+    ("ES512", &["-algorithm", "EC", "-pkeyopt", "ec_paramgen_curve:P-521"]),
     ("EdDSA", &["-algorithm", "ED25519"]),
 ];
 const RSA: &[&str] = &["-algorithm", "RSA", "-pkeyopt", "rsa_keygen_bits:2048"];

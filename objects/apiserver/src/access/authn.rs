@@ -10,9 +10,8 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use http::HeaderMap;
 use rustls::pki_types::UnixTime;
-use rustls::server::danger::ClientCertVerifier;
 
-use super::client_certificate::{AnyCertificate, ClientCas, ClientCertificates};
+use super::client_certificate::{ClientCaFiles, ClientCertificates};
 use super::front_proxy::RequestHeaders;
 use super::headers;
 use super::tokens::Tokens;
@@ -47,28 +46,21 @@ pub(crate) struct Authenticator {
     audiences: Vec<String>,
     /// Whether requests without a credential are accepted as anonymous.
     anonymous: bool,
-    client_cas: ClientCas,
-    proxy_cas: ClientCas,
+    client_cas: ClientCaFiles,
     request_headers: Option<RequestHeaders>,
 }
 
 impl Authenticator {
     /// Accepts these tokens, and the certificates that these CAs signed.
-    pub(crate) fn new(tokens: Tokens, client_cas: ClientCas, anonymous: bool) -> Self {
-        Authenticator {
-            tokens,
-            checks: Vec::new(),
-            audiences: Vec::new(),
-            anonymous,
-            client_cas,
-            proxy_cas: ClientCas::default(),
-            request_headers: None,
-        }
-    }
-
-    /// Also trusts the headers of proxies whose certificates these CAs signed.
-    pub(crate) fn with_front_proxy(self, headers: RequestHeaders, proxy_cas: ClientCas) -> Self {
-        Authenticator { request_headers: Some(headers), proxy_cas, ..self }
+    /// With `request_headers`, proxies may name users.
+    pub(crate) fn new(
+        tokens: Tokens,
+        client_cas: ClientCaFiles,
+        request_headers: Option<RequestHeaders>,
+        anonymous: bool,
+    ) -> Self {
+        let (checks, audiences) = (Vec::new(), Vec::new());
+        Authenticator { tokens, checks, audiences, anonymous, client_cas, request_headers }
     }
 
     /// The headers in which proxies name users.
@@ -85,11 +77,6 @@ impl Authenticator {
         Authenticator { checks, audiences, ..self }
     }
 
-    /// For the handshake: takes any certificate whose key the client has.
-    pub(crate) fn handshake_verifier(&self) -> Arc<dyn ClientCertVerifier> {
-        Arc::new(AnyCertificate::new([&self.proxy_cas, &self.client_cas]))
-    }
-
     /// Authenticates a request. *Errors*: all its credentials are invalid, or a required one is
     /// missing.
     pub(crate) async fn user(
@@ -97,7 +84,7 @@ impl Authenticator {
         certificates: &ClientCertificates,
         headers: &HeaderMap,
     ) -> Result<User, BadCredential> {
-        let verdict = certificates.verify(&self.client_cas, &self.proxy_cas, UnixTime::now());
+        let verdict = certificates.verify(self.client_cas.current(), UnixTime::now());
         let mut is_invalid = verdict.user.is_err();
         if let (Some(proxy), Some(names)) = (&verdict.proxy_name, &self.request_headers) {
             if !names.allowed_names.is_empty() && !names.allowed_names.contains(proxy) {

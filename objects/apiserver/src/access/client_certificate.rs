@@ -1,58 +1,52 @@
 //! Authenticates the certificate that a client presented in the TLS handshake.
 //!
 //! Invariants: an untrusted certificate does not fail the handshake, but does not authenticate; a
-//! result is reused only until a certificate that it depends on begins or expires.
+//! result is reused only until the CAs are reloaded, or a certificate begins or expires.
 //! Compat: kube-apiserver's x509 authenticator, which verifies the chain for every request.
 
 use std::ops::Range;
 use std::sync::Arc;
 
-use credentials::Certificate;
+use credentials::certificate::validity;
 use credentials::digest::sha256_hex;
+use credentials::handshake::{verify_tls12_signature, verify_tls13_signature};
 use credentials::names::Subject;
-use credentials::server_trust::validity;
+use credentials::reload::Reloading;
+use credentials::{Purpose, TrustedCertificates};
 use parking_lot::Mutex;
 use rustls::client::danger::HandshakeSignatureValid;
-use rustls::crypto::{CryptoProvider, aws_lc_rs, verify_tls12_signature, verify_tls13_signature};
+use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::pki_types::{CertificateDer, UnixTime};
-use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
-use rustls::{DigitallySignedStruct, DistinguishedName, Error, RootCertStore, SignatureScheme};
+use rustls::{DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 
 use super::authn::BadCredential;
 use super::user::{CREDENTIAL_ID, User};
 
-/// The CAs that sign certificates of users or of proxies. There may be none.
-#[derive(Debug, Default)]
-pub(crate) struct ClientCas(Vec<(Range<i64>, Arc<dyn ClientCertVerifier>)>);
+/// The files of the CAs that sign certificates of users and of proxies. There may be none.
+#[derive(Debug, Clone)]
+pub(crate) struct ClientCaFiles {
+    pub(crate) users: Arc<Reloading<TrustedCertificates>>,
+    pub(crate) proxies: Arc<Reloading<TrustedCertificates>>,
+}
+
+impl ClientCaFiles {
+    pub(crate) fn current(&self) -> ClientCas {
+        ClientCas { users: self.users.current(), proxies: self.proxies.current() }
+    }
+}
+
+/// The content of those files at one time.
+#[derive(Debug)]
+pub(crate) struct ClientCas {
+    users: Arc<TrustedCertificates>,
+    proxies: Arc<TrustedCertificates>,
+}
 
 impl ClientCas {
-    /// Each CA has its own verifier, because webpki ignores the validity of a CA and Go does not.
-    ///
-    /// *Errors*: a certificate cannot be read.
-    pub(crate) fn new(cas: Vec<CertificateDer<'static>>) -> Result<Self, Error> {
-        let provider = Arc::new(aws_lc_rs::default_provider());
-        let mut verifiers = Vec::new();
-        for ca in cas {
-            let validity = validity(&ca).ok_or(rustls::CertificateError::BadEncoding)?;
-            let mut roots = RootCertStore::empty();
-            roots.add(ca)?;
-            let builder =
-                WebPkiClientVerifier::builder_with_provider(roots.into(), Arc::clone(&provider));
-            let verifier = builder.build().map_err(|error| Error::General(error.to_string()))?;
-            verifiers.push((validity, verifier));
-        }
-        Ok(ClientCas(verifiers))
-    }
-
-    /// Returns the subject of a chain that is valid now and that one of the CAs signed.
-    fn verify(&self, chain: &[CertificateDer<'_>], now: UnixTime) -> Option<Subject> {
-        let (leaf, intermediates) = chain.split_first()?;
-        let is_trusted = self.0.iter().any(|(validity, verifier)| {
-            validity.contains(&seconds(now))
-                && verifier.verify_client_cert(leaf, intermediates, now).is_ok()
-        });
-        is_trusted.then(|| Certificate::from_der(leaf)).flatten().map(|it| it.subject)
+    /// Whether no file was reloaded between the two.
+    pub(crate) fn is_same(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.users, &other.users) && Arc::ptr_eq(&self.proxies, &other.proxies)
     }
 }
 
@@ -64,6 +58,7 @@ pub(crate) struct CertificateVerdict {
     /// The common name, if the CA of the front proxies signed the certificate.
     pub(super) proxy_name: Option<String>,
     valid_during: Range<i64>,
+    cas: ClientCas,
 }
 
 /// The certificates of one connection.
@@ -79,29 +74,34 @@ impl ClientCertificates {
     }
 
     /// Verifies the chain, unless the last result still holds.
-    pub(super) fn verify(
-        &self,
-        users: &ClientCas,
-        proxies: &ClientCas,
-        now: UnixTime,
-    ) -> Arc<CertificateVerdict> {
+    pub(super) fn verify(&self, cas: ClientCas, now: UnixTime) -> Arc<CertificateVerdict> {
         let (mut cached, second) = (self.verdict.lock(), seconds(now));
-        if let Some(verdict) = cached.as_ref().filter(|it| it.valid_during.contains(&second)) {
+        if let Some(verdict) = cached.as_ref()
+            && verdict.valid_during.contains(&second)
+            && verdict.cas.is_same(&cas)
+        {
             return Arc::clone(verdict);
         }
-        let of_cas = users.0.iter().chain(&proxies.0).map(|(validity, _)| validity.clone());
+        let of_cas = cas.users.validities().chain(cas.proxies.validities());
         let periods = self.chain.iter().filter_map(|der| validity(der)).chain(of_cas);
         let changes = periods.flat_map(|period| [period.start, period.end]);
         let next_change = changes.filter(|change| *change > second).min().unwrap_or(i64::MAX);
-        let user = match (self.chain.first(), users.verify(&self.chain, now)) {
+        let user = match (self.chain.first(), self.subject_by(&cas.users, now)) {
             (Some(leaf), Some(subject)) => user_of(&subject, leaf),
-            (Some(_), None) if !users.0.is_empty() => Err(BadCredential),
+            (Some(_), None) if !cas.users.is_empty() => Err(BadCredential),
             // Compat: without a client CA, certificates are not a way to authenticate.
             _ => Ok(None),
         };
-        let proxy_name = proxies.verify(&self.chain, now).map(|it| it.common_name().to_owned());
-        let verdict = CertificateVerdict { user, proxy_name, valid_during: second..next_change };
+        let proxy_name = self.subject_by(&cas.proxies, now).map(|it| it.common_name().to_owned());
+        let verdict =
+            CertificateVerdict { user, proxy_name, valid_during: second..next_change, cas };
         Arc::clone(cached.insert(Arc::new(verdict)))
+    }
+
+    /// Returns the subject, if the chain is valid now and one of the CAs signed it.
+    fn subject_by(&self, cas: &TrustedCertificates, now: UnixTime) -> Option<Subject> {
+        let (leaf, intermediates) = self.chain.split_first().filter(|_| !cas.is_empty())?;
+        Some(cas.verify(leaf, intermediates, Purpose::Client, now).ok()?.subject)
     }
 }
 
@@ -126,16 +126,15 @@ fn user_of(subject: &Subject, leaf: &[u8]) -> Result<Option<User>, BadCredential
 /// Accepts any certificate whose key the client holds. The chain is verified with the requests,
 /// which can be answered with 401.
 #[derive(Debug)]
-pub(super) struct AnyCertificate {
+pub(crate) struct AnyCertificate {
     provider: CryptoProvider,
     /// Go's clients present a certificate only to a server that names its CA.
     ca_names: Vec<DistinguishedName>,
 }
 
 impl AnyCertificate {
-    pub(super) fn new(cas: [&ClientCas; 2]) -> Self {
-        let verifiers = cas.into_iter().flat_map(|cas| &cas.0);
-        let ca_names = verifiers.flat_map(|(_, it)| it.root_hint_subjects()).cloned().collect();
+    pub(crate) fn new(cas: &ClientCas) -> Self {
+        let ca_names = cas.proxies.subjects().chain(cas.users.subjects()).collect();
         AnyCertificate { provider: aws_lc_rs::default_provider(), ca_names }
     }
 }
@@ -164,8 +163,7 @@ impl ClientCertVerifier for AnyCertificate {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        let algorithms = &self.provider.signature_verification_algorithms;
-        verify_tls12_signature(message, certificate, signed, algorithms)
+        verify_tls12_signature(message, certificate, signed, &self.provider)
     }
 
     fn verify_tls13_signature(
@@ -174,8 +172,7 @@ impl ClientCertVerifier for AnyCertificate {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        let algorithms = &self.provider.signature_verification_algorithms;
-        verify_tls13_signature(message, certificate, signed, algorithms)
+        verify_tls13_signature(message, certificate, signed, &self.provider)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {

@@ -3,6 +3,8 @@
 //!
 //! Invariant: headers count only on a connection whose certificate the proxies' CA signed.
 
+use std::path::PathBuf;
+
 use http::{HeaderMap, HeaderName, HeaderValue};
 
 use super::headers::{self, UnreadableHeader};
@@ -16,8 +18,8 @@ const EXTRA: &str = "X-Remote-Extra-";
 /// Which proxies may name users, and in which headers: the flags `--requestheader-*`.
 #[derive(Debug, Clone, Default)]
 pub struct RequestHeaders {
-    /// The CA that signs the certificates of proxies, as PEM.
-    pub ca: String,
+    /// The file of the CAs that sign the certificates of proxies.
+    pub ca: PathBuf,
     /// The common names of those certificates; an empty list allows any name.
     pub allowed_names: Vec<String>,
     /// Headers with the user's name; the first that has a value counts.

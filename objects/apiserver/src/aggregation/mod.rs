@@ -17,6 +17,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
+use credentials::reload::Reloading;
 use rustls::sign::CertifiedKey;
 use schema::Value;
 
@@ -50,13 +51,16 @@ pub(crate) type Extensions = BTreeMap<String, Extension>;
 pub(crate) struct Aggregator {
     extensions: ArcSwap<Extensions>,
     /// The client certificate by which extension servers know this one.
-    pub(crate) identity: Option<Arc<CertifiedKey>>,
+    pub(crate) identity: Option<Arc<Reloading<CertifiedKey>>>,
     /// Whether their redirects reach clients.
     pub(crate) forwards_redirects: bool,
 }
 
 impl Aggregator {
-    pub(crate) fn new(identity: Option<Arc<CertifiedKey>>, forwards_redirects: bool) -> Self {
+    pub(crate) fn new(
+        identity: Option<Arc<Reloading<CertifiedKey>>>,
+        forwards_redirects: bool,
+    ) -> Self {
         Self { extensions: ArcSwap::default(), identity, forwards_redirects }
     }
 

@@ -5,8 +5,11 @@
 
 use std::sync::Arc;
 
+use credentials::TrustedCertificates;
+use credentials::reload::Reloading;
 use http::{Request, Response};
 use hyper::body::Incoming;
+use parking_lot::Mutex;
 use rustls::sign::CertifiedKey;
 
 use super::caller::{HttpsClient, https_client};
@@ -16,7 +19,16 @@ use super::{CallBody, CallError, FindEndpoint, ServicePort, host_and_port, trust
 #[derive(Debug)]
 pub(crate) struct Relay {
     service: ServicePort,
-    client: Result<HttpsClient, CallError>,
+    cas: Result<Option<TrustedCertificates>, CallError>,
+    identity: Option<Arc<Reloading<CertifiedKey>>>,
+    pool: Mutex<Option<RelayPool>>,
+}
+
+/// Connections, and the certificate with which they were opened.
+#[derive(Debug)]
+struct RelayPool {
+    identity: Option<Arc<CertifiedKey>>,
+    client: HttpsClient,
 }
 
 impl Relay {
@@ -24,11 +36,23 @@ impl Relay {
     pub(crate) fn new(
         service: ServicePort,
         ca_bundle: Option<&[u8]>,
-        identity: Option<Arc<CertifiedKey>>,
+        identity: Option<Arc<Reloading<CertifiedKey>>>,
     ) -> Self {
-        let name = format!("{}.{}.svc", service.name, service.namespace);
-        let client = trust::config(ca_bundle, identity).and_then(|tls| https_client(tls, &name));
-        Self { service, client }
+        let cas = ca_bundle.map(trust::read_bundle).transpose();
+        Self { service, cas, identity, pool: Mutex::default() }
+    }
+
+    /// A new certificate gets a new pool, because a busy connection would outlive the old one.
+    fn client(&self) -> Result<HttpsClient, CallError> {
+        let identity = self.identity.as_ref().map(|files| files.current());
+        let address = |identity: &Option<Arc<CertifiedKey>>| identity.as_ref().map(Arc::as_ptr);
+        let mut pool = self.pool.lock();
+        if let Some(pool) = pool.as_ref().filter(|it| address(&it.identity) == address(&identity)) {
+            return Ok(pool.client.clone());
+        }
+        let name = format!("{}.{}.svc", self.service.name, self.service.namespace);
+        let client = https_client(trust::config(self.cas.clone()?, identity.clone()), &name)?;
+        Ok(pool.insert(RelayPool { identity, client }).client.clone())
     }
 
     pub(crate) fn service(&self) -> &ServicePort {
@@ -47,7 +71,7 @@ impl Relay {
         address: &str,
         mut request: Request<CallBody>,
     ) -> Result<Response<Incoming>, CallError> {
-        let client = self.client.as_ref().map_err(Clone::clone)?;
+        let client = self.client()?;
         let path = request.uri().path_and_query().map_or("/", |it| it.as_str());
         let uri = http::Uri::try_from(format!("https://{address}{path}"));
         *request.uri_mut() = uri.map_err(|error| CallError::Setup(error.to_string()))?;

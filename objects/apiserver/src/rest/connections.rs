@@ -44,10 +44,13 @@ const HEADER_LINES_MAX: usize = 4096;
 /// How often the log reports that the limit on connections is reached.
 const LIMIT_WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
+/// Returns the TLS configuration for a new connection.
+type CurrentTls = Arc<dyn Fn() -> Arc<rustls::ServerConfig> + Send + Sync>;
+
 /// Serves until the shutdown; returns when the connections have ended.
 pub(crate) async fn serve(
     listener: TcpListener,
-    acceptor: TlsAcceptor,
+    tls: CurrentTls,
     door: Arc<ApiState>,
     connections_max: usize,
 ) {
@@ -73,8 +76,8 @@ pub(crate) async fn serve(
             Some(_) = connections.join_next(), if !connections.is_empty() => {}
             accepted = accept => match accepted {
                 Ok(stream) => {
-                    let (acceptor, door) = (acceptor.clone(), Arc::clone(&door));
-                    connections.spawn(connection(stream, acceptor, door));
+                    let (tls, door) = (Arc::clone(&tls), Arc::clone(&door));
+                    connections.spawn(connection(stream, tls, door));
                 }
                 Err(error) => {
                     tracing::warn!(%error, "a connection could not be accepted");
@@ -94,11 +97,11 @@ pub(crate) async fn serve(
     }
 }
 
-async fn connection(stream: CountedSocket, acceptor: TlsAcceptor, door: Arc<ApiState>) {
+async fn connection(stream: CountedSocket, tls: CurrentTls, door: Arc<ApiState>) {
     let handshake = async {
         stream.socket.set_nodelay(true)?;
         socket2::SockRef::from(&stream.socket).set_tcp_keepalive(&TCP_KEEPALIVE)?;
-        acceptor.accept(stream).await
+        TlsAcceptor::from(tls()).accept(stream).await
     };
     let stream = tokio::select! {
         () = door.shutdown.cancelled() => return,

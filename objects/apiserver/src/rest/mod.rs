@@ -11,6 +11,7 @@
 mod access_reviews;
 pub(crate) mod answer;
 mod body;
+mod certificate_expiry;
 mod completion;
 mod connection_limits;
 mod connections;
@@ -42,6 +43,7 @@ mod watches;
 pub(crate) mod websocket;
 mod yaml;
 
+pub(crate) use certificate_expiry::CertificateExpiries;
 pub(crate) use completion::RunningWrites;
 pub(crate) use connections::{listen, serve};
 pub(crate) use documents::Documents;

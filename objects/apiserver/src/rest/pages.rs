@@ -44,6 +44,7 @@ pub(crate) async fn answer(
             let mut page = door.metrics.page();
             page += &door.health.metrics();
             page += &door.aggregator.metrics();
+            page += &door.certificates.metrics();
             page.extend(door.seats.fairness().map(|fairness| fairness.metrics()));
             page.extend(door.audit.iter().map(|log| log.metrics()));
             page += &door.registry.plugin_metrics();

@@ -8,6 +8,7 @@ use std::path::Path;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use credentials::reload::PairFiles;
 use schema::decode::{self, Limits};
 use serde_json::{Value, json};
 
@@ -47,6 +48,15 @@ impl Kubeconfig {
             "contexts": [{"name": NAME, "context": {"cluster": NAME, "user": user}}],
             "current-context": NAME,
         })))
+    }
+
+    /// Names the files of the user's pair in place of their content, so that a client follows them.
+    pub(super) fn with_files(mut self, files: &PairFiles) -> Self {
+        if let (Some(certificate), Some(key)) = (files.certificate.to_str(), files.key.to_str()) {
+            self.0["users"][0]["user"] =
+                json!({"client-certificate": certificate, "client-key": key});
+        }
+        self
     }
 
     /// The file's text: JSON, which is YAML too.

@@ -1,17 +1,16 @@
 //! The server as a client of kubelets: for logs, exec, attach, port forwarding and node proxies.
 
-use std::path::Path;
-use std::sync::Arc;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use rustls::crypto::aws_lc_rs;
-use rustls::sign::CertifiedKey;
+use credentials::reload::{FileError, PairFiles};
 
-use super::ServeError;
-use super::pki::{self, PemPair, Pki};
+use super::pki::{self, Pki, PkiError};
 use crate::access::user::{MASTERS, User};
 use crate::calls::NodeCaller;
 
+/// Compat: the name of kubeadm's files.
+const CLIENT: &str = "apiserver-kubelet-client";
 /// Compat: kube-apiserver's order.
 const ADDRESS_TYPES: [&str; 5] =
     ["Hostname", "InternalDNS", "InternalIP", "ExternalDNS", "ExternalIP"];
@@ -20,11 +19,11 @@ const ADDRESS_TYPES: [&str; 5] =
 #[derive(Debug, Clone)]
 pub struct KubeletOptions {
     /// The certificate that is shown to kubelets.
-    pub client: Option<PemPair>,
+    pub client: Option<PairFiles>,
     /// Whether an administrator's certificate from the server's own CA takes the place of `client`.
     pub generates_client: bool,
-    /// The CA of kubelets' serving certificates, as PEM. Without one, any certificate is accepted.
-    pub ca: Option<String>,
+    /// The file of the CAs of kubelets' certificates. Without one, any certificate is accepted.
+    pub ca: Option<PathBuf>,
     /// Whether the server's own CA takes the place of `ca`.
     pub trusts_own_ca: bool,
     /// The types of a node's addresses, the preferred one first.
@@ -48,31 +47,15 @@ impl Default for KubeletOptions {
 
 impl KubeletOptions {
     /// *Errors*: a certificate or the key is invalid, or they do not belong together.
-    pub(super) fn caller(self, cert_dir: &Path) -> Result<NodeCaller, ServeError> {
-        let Self { mut client, mut ca, .. } = self;
-        if self.generates_client {
-            let user = User::named("kube-apiserver-kubelet-client", MASTERS);
-            client = Some(Pki::open(cert_dir, "ca")?.client("apiserver-kubelet-client", &user)?);
-        }
-        if self.trusts_own_ca {
-            ca = Some(Pki::open(cert_dir, "ca")?.ca().certificate);
-        }
-        if let Some(ca) = &ca {
-            pki::certificates(ca, "--kubelet-certificate-authority")?;
-        }
-        let mut identity = None;
-        if let Some(PemPair { certificate, key }) = &client {
-            let chain = pki::certificates(certificate, "--kubelet-client-certificate")?;
-            let key = pki::private_key(key, "--kubelet-client-key")?;
-            identity =
-                Some(Arc::new(CertifiedKey::from_der(chain, key, &aws_lc_rs::default_provider())?));
-        }
-        NodeCaller::new(
-            ca.as_deref().map(str::as_bytes),
-            identity,
-            self.address_types,
-            self.timeout,
-        )
-        .map_err(|error| ServeError::Option(format!("--kubelet-certificate-authority: {error}")))
+    pub(super) fn caller(&self, cert_dir: &Path) -> Result<NodeCaller, FileError> {
+        let client = self.generates_client.then(|| pki::pair_files(cert_dir, CLIENT));
+        let ca = self.trusts_own_ca.then(|| cert_dir.join("ca.crt"));
+        let (ca, client) = (ca.or(self.ca.clone()), client.or(self.client.clone()));
+        NodeCaller::new(ca, client, self.address_types.clone(), self.timeout)
     }
+}
+
+/// Issues the certificate that is shown to kubelets.
+pub(super) fn issue(pki: &Pki) -> Result<(), PkiError> {
+    pki.client(CLIENT, &User::named("kube-apiserver-kubelet-client", MASTERS)).map(drop)
 }

@@ -1,8 +1,8 @@
 //! Configures, starts and stops an API server.
 //!
-//! `identity` collects the credentials, `pki` keeps the certificate folder, `authorization` builds
-//! the authorizers, `bootstrap` creates the objects that clients expect, and `kubeconfig` gives
-//! users the settings to connect.
+//! `identity` collects the credentials, `pki` keeps the certificate folder, `issuance` fills and
+//! renews it, `authorization` builds the authorizers, `bootstrap` creates the objects that clients
+//! expect, and `kubeconfig` gives users the settings to connect.
 //!
 //! Order of the start: certificates → port → registry and caches → listening → system objects →
 //! ready. Must not know: flags, environment, how the store works.
@@ -12,12 +12,14 @@ pub(crate) mod bootstrap;
 mod encryption;
 mod front_proxy;
 mod identity;
+mod issuance;
 pub mod kubeconfig;
 mod kubelets;
 mod local_store;
 pub mod pki;
 mod private_file;
 mod server;
+mod tls;
 mod tls_limits;
 
 pub use crate::access::abac::AbacPolicies;

@@ -11,12 +11,14 @@
 //! Invariants: the only files that are ever replaced are certificates that Engram issued, and their
 //! keys; a CA is never replaced; a start that is interrupted leaves a folder that the next can use.
 
+use std::cell::Cell;
 use std::io;
 use std::path::{Path, PathBuf};
 
 use credentials::authority::AuthorityError;
 use credentials::names::AlternativeName;
 use credentials::pem::{self, PemError};
+use credentials::reload::PairFiles;
 use credentials::{Authority, Certificate, CertificateRequest, SigningKey, Terms};
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, KeyPair, KeyUsagePurpose};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -28,8 +30,8 @@ use crate::access::user::User;
 const DAY_SECONDS: i64 = 24 * 3600;
 const CA_SECONDS: i64 = 3652 * DAY_SECONDS;
 const LEAF_SECONDS: i64 = 365 * DAY_SECONDS;
-/// A certificate is renewed this long before it expires.
-const RENEW_BEFORE_SECONDS: i64 = 30 * DAY_SECONDS;
+/// Opening the folder warns of a certificate this long before it expires.
+const WARN_BEFORE_SECONDS: i64 = 30 * DAY_SECONDS;
 
 /// A certificate chain and its key, as PEM.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -83,6 +85,7 @@ pub(super) struct Pki {
     ca_certificate: String,
     /// `None` if the operator keeps the key elsewhere.
     ca_key: Option<String>,
+    renew_at_s: Cell<Option<i64>>,
 }
 
 impl Pki {
@@ -99,7 +102,14 @@ impl Pki {
             .ok_or_else(|| PkiError::Content { path: show(&path), what: "valid certificate" })?;
         warn_of_expiry(&ca, &path);
         let ca_key = private_file::read_if_present(&key_path).map_err(at(&key_path))?;
-        Ok(Pki { folder: folder.to_owned(), name, ca, ca_certificate, ca_key })
+        Ok(Pki {
+            folder: folder.to_owned(),
+            name,
+            ca,
+            ca_certificate,
+            ca_key,
+            renew_at_s: Cell::new(None),
+        })
     }
 
     /// Returns the CA's certificate and its key, which is empty if the folder lacks it.
@@ -116,6 +126,11 @@ impl Pki {
     /// Whether this CA signed the first certificate of a chain.
     pub(super) fn has_signed(&self, chain: &str) -> bool {
         Certificate::from_pem(chain).is_some_and(|leaf| leaf.is_signed_by(&self.ca))
+    }
+
+    /// Returns when the first certificate that was handed out is due for renewal, in Unix time.
+    pub(super) fn renew_at_s(&self) -> Option<i64> {
+        self.renew_at_s.get()
     }
 
     /// Returns the serving certificate, valid for these names and addresses.
@@ -140,6 +155,18 @@ impl Pki {
         if let Some(pair) = foreign_pair(&self.folder, file)? {
             return Ok(pair);
         }
+        let pair = self.keep_or_issue(file, request, usage)?;
+        let due = Certificate::from_pem(&pair.certificate).and_then(|leaf| self.due_at_s(&leaf));
+        self.renew_at_s.set(self.renew_at_s.get().into_iter().chain(due).min());
+        Ok(pair)
+    }
+
+    fn keep_or_issue(
+        &self,
+        file: &str,
+        request: CertificateRequest,
+        usage: &str,
+    ) -> Result<PemPair, PkiError> {
         let (path, key_path) = pair_paths(&self.folder, file);
         let old = private_file::read_if_present(&path).map_err(at(&path))?;
         let old_key = private_file::read_if_present(&key_path).map_err(at(&key_path))?;
@@ -166,12 +193,21 @@ impl Pki {
         }
         let write = if old.is_some() { private_file::replace } else { private_file::create };
         write(&path, &certificate).map_err(at(&path))?;
+        if old.is_some() {
+            tracing::info!(path = show(&path), "renewed a certificate");
+        }
         Ok(PemPair { certificate, key })
     }
 
+    /// A certificate is due after two thirds of its life. None outlives its CA, so renewing one
+    /// that ends with the CA gains nothing.
+    fn due_at_s(&self, leaf: &Certificate) -> Option<i64> {
+        let std::ops::Range { start, end } = leaf.validity;
+        (end < self.ca.validity.end).then_some(end - (end - start) / 3)
+    }
+
     fn is_current(&self, leaf: &Certificate, request: &CertificateRequest) -> bool {
-        // No certificate outlives its CA, so renewing it in the CA's last days gains nothing.
-        leaf.validity.end >= (now() + RENEW_BEFORE_SECONDS).min(self.ca.validity.end)
+        self.due_at_s(leaf).is_none_or(|due| now() < due)
             && request.names.iter().all(|name| leaf.names.contains(name))
             && leaf.is_signed_by(&self.ca)
     }
@@ -228,6 +264,12 @@ pub(super) fn foreign_pair(folder: &Path, file: &str) -> Result<Option<PemPair>,
     Ok(Some(PemPair { certificate, key }))
 }
 
+/// Returns the files of a pair in the folder. An operator may keep the key with the certificate.
+pub(super) fn pair_files(folder: &Path, file: &str) -> PairFiles {
+    let (certificate, key) = pair_paths(folder, file);
+    PairFiles { key: if key.exists() { key } else { certificate.clone() }, certificate }
+}
+
 /// Whether a file is exactly one certificate that an API server issued for its folder. An operator
 /// may have signed others with the same CA.
 pub(super) fn is_issued_by_engram(file: &str) -> bool {
@@ -258,10 +300,7 @@ pub(super) fn token_key(folder: &Path) -> Result<String, PkiError> {
 }
 
 /// Reads a chain from PEM. *Errors*: the text is damaged, or has no certificate.
-pub(super) fn certificates(
-    text: &str,
-    path: &str,
-) -> Result<Vec<CertificateDer<'static>>, PkiError> {
+fn certificates(text: &str, path: &str) -> Result<Vec<CertificateDer<'static>>, PkiError> {
     match pem::certificates(text.as_bytes()) {
         Ok(chain) if !chain.is_empty() => Ok(chain),
         Ok(_) => Err(PkiError::Content { path: path.to_owned(), what: "PEM certificate" }),
@@ -339,7 +378,7 @@ fn self_signed_ca(file: &str, key: &str, key_path: &Path) -> Result<String, PkiE
 
 fn warn_of_expiry(certificate: &Certificate, path: &Path) {
     let seconds_left = certificate.validity.end - now();
-    if seconds_left < RENEW_BEFORE_SECONDS {
+    if seconds_left < WARN_BEFORE_SECONDS {
         let (path, days_left) = (show(path), seconds_left.div_euclid(DAY_SECONDS));
         tracing::warn!(path, days_left, "a certificate is expiring, and Engram cannot renew it");
     }

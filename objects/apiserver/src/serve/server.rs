@@ -6,18 +6,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
-use futures::future::{join, join4};
+use futures::future::{join, join5};
 use tokio::task::JoinHandle;
-use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 
 use super::authorization::{self, AuthorizationMode};
 use super::bootstrap::{self, ClusterAssumptions};
 use super::front_proxy::FrontProxyOptions;
 use super::identity::ServerIdentity;
+use super::issuance::Issuance;
 use super::kubeconfig::Kubeconfig;
 use super::kubelets::KubeletOptions;
 use super::pki::{PemPair, PkiError};
+use super::tls::ServingTls;
 use super::tls_limits::TlsLimits;
 use crate::access::abac::AbacPolicies;
 use crate::access::authn::TokenCheck;
@@ -35,7 +36,7 @@ use crate::rest::{
     self, ApiMetrics, ApiState, Documents, Health, HealthCheck, InflightLimits, Ping,
     RunningWrites, RuntimeConfig, StartupStep, WatchTurns,
 };
-use crate::storage::{Compactor, Storage};
+use crate::storage::{Compactor, EtcdTls, Storage};
 
 /// How often the store is asked whether it is there, and how long it may take.
 const ASK_STORE: Duration = Duration::from_secs(2);
@@ -55,6 +56,8 @@ pub struct Options {
     pub front_proxy: FrontProxyOptions,
     /// How kubelets are reached.
     pub kubelets: KubeletOptions,
+    /// The files with which the store is reached, whose expiry the server reports.
+    pub store_tls: EtcdTls,
     /// Bearer tokens.
     pub token_file: Option<PathBuf>,
     /// Tokens of service accounts.
@@ -121,6 +124,7 @@ impl Options {
             client_ca: None,
             front_proxy: FrontProxyOptions::default(),
             kubelets: KubeletOptions::default(),
+            store_tls: EtcdTls::default(),
             token_file: None,
             tokens: TokenOptions::default(),
             audit: None,
@@ -155,6 +159,9 @@ pub enum ServeError {
     /// The certificates.
     #[error(transparent)]
     Pki(#[from] PkiError),
+    /// A file of certificates or keys.
+    #[error(transparent)]
+    File(#[from] credentials::reload::FileError),
     /// The token file.
     #[error(transparent)]
     Tokens(#[from] TokensError),
@@ -250,19 +257,14 @@ pub async fn serve(options: Options, storage: Arc<dyn Storage>) -> Result<Server
     let listener = rest::listen(options.address)
         .map_err(|source| ServeError::Listen { address: options.address, source })?;
     let address = listener.local_addr().unwrap_or(options.address);
-    let identity = ServerIdentity::load(&options, cidr, address)?;
+    let issuance = Issuance::new(&options, cidr, address);
+    let identity = ServerIdentity::load(&options, &issuance)?;
     let authenticator = identity.authenticator(&options)?;
-    let tls = identity.tls(&authenticator, &options.tls)?;
-    let mut plugins = authorization::plugins(&options);
-    plugins.extend(admission::plugins(&options.plugins_off, &options.admission));
-    let issuer = Arc::new(Issuer::open(options.tokens, &identity.token_key)?);
-    let rows = RegistryOptions {
-        service_cidr: cidr.to_string(),
-        plugins,
-        issuer: Some(Arc::clone(&issuer)),
-        plugins_off: options.plugins_off,
-        ..RegistryOptions::default()
-    };
+    let tls = ServingTls::new(Arc::clone(&identity.serving), &options.tls)?;
+    let nodes = options.kubelets.caller(&options.cert_dir)?;
+    let certificates = identity.expiries(&options, &nodes);
+    let issuer = Arc::new(Issuer::open(options.tokens.clone(), &identity.token_key)?);
+    let rows = registry_options(&options, cidr, Arc::clone(&issuer));
     let registry = Registry::new(KINDS, Arc::clone(&storage), rows).map_err(ServeError::Option)?;
     if options.simulated_metrics {
         crate::resources::metrics::serve(&registry);
@@ -275,7 +277,7 @@ pub async fn serve(options: Options, storage: Arc<dyn Storage>) -> Result<Server
     let steps = Steps::new(&options.authorization);
     let health = steps.health(options.kms_check).with(options.more_checks);
     let shutdown = CancellationToken::new();
-    let aggregator = identity.front_proxy.aggregator()?;
+    let aggregator = identity.aggregator();
     let door = Arc::new(ApiState {
         watch_turns: WatchTurns::start(),
         documents: Documents::new(&registry, Arc::clone(&aggregator), Arc::clone(&options.apis)),
@@ -283,7 +285,8 @@ pub async fn serve(options: Options, storage: Arc<dyn Storage>) -> Result<Server
         writes: RunningWrites::default(),
         large: rest::LargeRequests::default(),
         aggregator,
-        nodes: options.kubelets.caller(&options.cert_dir)?,
+        nodes,
+        certificates,
         streams: crate::resources::streams::route,
         authenticator,
         authorizers,
@@ -298,11 +301,26 @@ pub async fn serve(options: Options, storage: Arc<dyn Storage>) -> Result<Server
     let assumed = assumptions(&identity, cidr, options.advertise, address);
     let keeping = bootstrap::keep(registry, assumed, Arc::clone(&steps.objects), shutdown.clone());
     let background = background(Arc::clone(&door), steps.clone());
-    let serving = rest::serve(listener, TlsAcceptor::from(tls), door, options.connections_max);
+    let cas = identity.client_cas.clone();
+    let tls = move || tls.config(cas.current());
+    let serving = rest::serve(listener, Arc::new(tls), door, options.connections_max);
+    let renewing = issuance.keep_renewed(Arc::clone(&identity.serving), identity.folder.renew_at_s);
     let store = ask_store(storage, Arc::clone(&steps.store));
-    let beside = Box::pin(join4(background, following, store, forgetting));
+    let beside = Box::pin(join5(background, following, store, forgetting, renewing));
     let serving = tokio::spawn(run_beside(join(serving, keeping), beside));
     Ok(Server { address, identity, health, steps, shutdown, serving })
+}
+
+fn registry_options(options: &Options, cidr: Cidr, issuer: Arc<Issuer>) -> RegistryOptions {
+    let mut plugins = authorization::plugins(options);
+    plugins.extend(admission::plugins(&options.plugins_off, &options.admission));
+    RegistryOptions {
+        service_cidr: cidr.to_string(),
+        plugins,
+        issuer: Some(issuer),
+        plugins_off: options.plugins_off.clone(),
+        ..RegistryOptions::default()
+    }
 }
 
 /// Runs `main` to its end. Open requests need the work in `beside` until then.
@@ -382,7 +400,7 @@ async fn background(door: Arc<ApiState>, steps: Steps) {
         let leaks = crate::resources::free_leaked_addresses(Arc::clone(&registry));
         tokio::join!(fairness, leaks, apiregistration::local::keep(Arc::clone(&registry)));
     };
-    tokio::join!(definitions, roles, extensions, after_start);
+    tokio::join!(definitions, roles, extensions, after_start, door.certificates.warn_regularly());
 }
 
 /// Asks the store now and then whether it is there.
@@ -411,12 +429,12 @@ impl Server {
 
     /// The certificates with which clients verify the server, as PEM.
     pub fn ca_certificate(&self) -> &str {
-        &self.identity.server_cas
+        &self.identity.folder.server_cas
     }
 
     /// The CA of the certificate folder and its key; empty if they are not in use.
     pub fn ca(&self) -> &PemPair {
-        &self.identity.ca
+        &self.identity.folder.ca
     }
 
     /// The server's own key for tokens of service accounts, as PEM; empty if a flag names one.
@@ -426,7 +444,7 @@ impl Server {
 
     /// The kubeconfig of `system:kube-controller-manager`, if the server has its certificate.
     pub fn controllers(&self) -> Option<&Kubeconfig> {
-        self.identity.controllers.as_ref()
+        self.identity.folder.controllers.as_ref()
     }
 
     /// Waits until it is ready.
@@ -477,7 +495,7 @@ fn assumptions(
         service_ip: cidr.first().to_string(),
         port: address.port(),
         published: published(advertise, address),
-        client_ca: identity.client_cas.clone(),
+        client_cas: identity.client_cas.clone(),
         request_headers: identity.front_proxy.headers.clone(),
     }
 }

@@ -10,20 +10,25 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use credentials::reload::{FileReader, Reloading};
 use http::{Request, Response, Uri};
 use http_body_util::combinators::BoxBody;
 use http_body_util::{BodyExt as _, Either, Limited};
 use hyper::body::Bytes;
+use hyper_rustls::{FixedServerNameResolver, HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy::Client as HttpClient;
 use hyper_util::client::legacy::connect::{Connect, HttpConnector};
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use kube::client::{Body, ConfigExt as _};
 use kube::{Client, Config};
+use rustls::pki_types::ServerName;
 use tower::retry::RetryLayer;
 use tower::{BoxError, ServiceBuilder, service_fn};
 
+use super::ConnectError;
 use super::field_owners::FieldOwnersFilter;
 use super::retry::RetryAfter;
+use super::tls::TlsSource;
 use super::updates::Updates;
 
 /// How long a call may take, answer and all. A kube-apiserver gives up on one after a minute.
@@ -43,8 +48,12 @@ const _: () = assert!(IDLE_MAX.as_secs() < CALL_MAX.as_secs());
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct AnswerBytesMax(pub(crate) usize);
 
-/// A client by a configuration. Nothing is connected yet.
-pub(super) fn client(config: &Config) -> Result<Client, kube::Error> {
+/// Returns a pool of connections with the certificates that the files hold now.
+fn pool(
+    config: &Config,
+    source: &TlsSource,
+    reader: &mut FileReader,
+) -> Result<HttpClient<HttpsConnector<HttpConnector>, Body>, ConnectError> {
     let mut tcp = HttpConnector::new();
     tcp.set_nodelay(true);
     tcp.enforce_http(false);
@@ -53,20 +62,33 @@ pub(super) fn client(config: &Config) -> Result<Client, kube::Error> {
     tcp.set_keepalive_interval(Some(PEER_ASKED_EVERY));
     #[cfg(target_os = "linux")]
     tcp.set_tcp_user_timeout(Some(PEER_SILENT_MAX));
-    let https = config.rustls_https_connector_with_connector(tcp)?;
-    let http = HttpClient::builder(TokioExecutor::new())
+    let tls = source.read(config, reader)?;
+    let mut https = HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http();
+    if let Some(name) = config.tls_server_name.clone() {
+        let name = ServerName::try_from(name);
+        let name = name.map_err(|error| ConnectError::Field("tls-server-name", error.into()))?;
+        https = https.with_server_name_resolver(FixedServerNameResolver::new(name));
+    }
+    Ok(HttpClient::builder(TokioExecutor::new())
         .pool_timer(TokioTimer::new())
         .pool_idle_timeout(IDLE_MAX)
-        .build(https);
+        .build(https.enable_http1().wrap_connector(tcp)))
+}
+
+/// A client by a configuration. Nothing is connected yet.
+pub(super) fn client(config: &Config, source: TlsSource) -> Result<Client, ConnectError> {
+    // New certificates get a new pool, because a busy connection would outlive the old ones.
+    let settings = config.clone();
+    let pools = Reloading::new(move |reader| pool(&settings, &source, reader))?;
     let retries = config.default_retry.then(|| RetryLayer::new(RetryAfter::default()));
     let updates = Arc::new(Updates::default());
     let service = ServiceBuilder::new()
         .layer(config.base_uri_layer())
         .option_layer(retries)
-        .option_layer(config.auth_layer()?)
-        .layer(config.extra_headers_layer()?)
+        .option_layer(config.auth_layer().map_err(Box::new)?)
+        .layer(config.extra_headers_layer().map_err(Box::new)?)
         .service(service_fn(move |request| {
-            let (http, updates) = (http.clone(), Arc::clone(&updates));
+            let (http, updates) = (HttpClient::clone(&pools.current()), Arc::clone(&updates));
             async move { updates.send(request, move |it| answer(http.clone(), it)).await }
         }));
     Ok(Client::new(service, config.default_namespace.clone()))

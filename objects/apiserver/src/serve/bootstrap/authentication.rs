@@ -3,8 +3,8 @@
 //! Invariant: a server adds what it needs and removes nothing but expired certificates, so that
 //! servers with different CAs can share a cluster while a CA is replaced.
 
+use credentials::certificate::validity;
 use credentials::pem;
-use credentials::server_trust::validity;
 use schema::Value;
 use serde_json::json;
 
@@ -26,9 +26,10 @@ pub(super) async fn publish(
     let empty = || json!({"metadata": {"name": NAME, "namespace": NAMESPACE}});
     let mut new = old.clone().unwrap_or_else(empty);
     let data = &mut new["data"];
-    add_certificates(&mut data["client-ca-file"], &assumed.client_ca);
+    add_certificates(&mut data["client-ca-file"], &assumed.client_cas.users.current().to_pem());
     if let Some(headers) = &assumed.request_headers {
-        add_certificates(&mut data["requestheader-client-ca-file"], &headers.ca);
+        let cas = assumed.client_cas.proxies.current().to_pem();
+        add_certificates(&mut data["requestheader-client-ca-file"], &cas);
         add_names(&mut data["requestheader-allowed-names"], &headers.allowed_names);
         add_names(&mut data["requestheader-username-headers"], &headers.user);
         add_names(&mut data["requestheader-group-headers"], &headers.group);

@@ -16,6 +16,7 @@ use schema::{Value, typed};
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
 
+use crate::access::client_certificate::ClientCaFiles;
 use crate::access::front_proxy::RequestHeaders;
 use crate::access::user::{MASTERS, User};
 use crate::registry::{CreateOptions, GetOptions, Input, Registry, RequestContext, Target};
@@ -40,8 +41,7 @@ pub(crate) struct ClusterAssumptions {
     pub(crate) port: u16,
     /// The address at which other machines reach this server; `None` if they cannot.
     pub(crate) published: Option<Ipv4Addr>,
-    /// The CAs that sign clients' certificates, as PEM.
-    pub(crate) client_ca: String,
+    pub(crate) client_cas: ClientCaFiles,
     pub(crate) request_headers: Option<RequestHeaders>,
 }
 

@@ -1,18 +1,19 @@
 //! A connection to a store: TCP, TLS on TCP, or a unix socket.
 //!
-//! Invariant: the TLS files are read for each connection, so new certificates need no restart.
+//! Invariant: each connection uses the current TLS files, so new certificates need no restart.
 //!
 //! Must not know: what is sent.
 
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use credentials::TrustedCertificates;
+use credentials::reload::{FileError, PairFiles, Reloading};
 use http::Uri;
 use hyper_util::client::legacy::connect::HttpConnector;
 use rustls::ClientConfig;
-use rustls::crypto::aws_lc_rs;
 use rustls::pki_types::ServerName;
 use rustls::sign::CertifiedKey;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -25,72 +26,45 @@ use crate::calls::trust;
 /// How long connecting, and then the handshake, may take before the next endpoint is tried.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The PEM files for TLS towards a store.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+/// The TLS towards a store. By default the CAs of the machine are trusted.
+#[derive(Debug, Clone, Default)]
 pub struct EtcdTls {
-    /// The CAs of the store's certificate; without it, those of the machine.
-    pub ca: Option<PathBuf>,
-    /// The client certificate and its key.
-    pub client: Option<(PathBuf, PathBuf)>,
+    /// `None` if no file is named.
+    pub(crate) config: Option<Arc<Reloading<ClientConfig>>>,
 }
 
 impl EtcdTls {
+    /// Reads the CAs of the store's certificate, and the client certificate.
+    ///
+    /// *Errors*: a file is missing or invalid. An empty file never stands for the machine's CAs.
+    pub fn from_files(ca: Option<PathBuf>, client: Option<PairFiles>) -> Result<Self, FileError> {
+        if ca.is_none() && client.is_none() {
+            return Ok(Self::default());
+        }
+        let config = Reloading::new(move |reader| {
+            let cas = ca.is_some().then(|| reader.read_cas(ca.as_slice())).transpose()?;
+            let identity = client.as_ref().map(|files| reader.read_pair(files)).transpose()?;
+            Ok::<_, FileError>(client_config(cas, identity))
+        })?;
+        Ok(EtcdTls { config: Some(config) })
+    }
+
     /// Whether any file is named.
     pub(super) fn has_files(&self) -> bool {
-        self.ca.is_some() || self.client.is_some()
+        self.config.is_some()
     }
 
-    /// Reads the files once.
-    ///
-    /// *Errors*: a file is missing or invalid; the text names it.
-    pub fn check(&self) -> Result<(), String> {
-        if self.has_files() { self.config().map(drop) } else { Ok(()) }
-    }
-
-    fn config(&self) -> Result<Arc<ClientConfig>, String> {
-        let cas = self.ca.as_deref().map(read_certificates).transpose()?.unwrap_or_default();
-        let identity = self.client.as_ref().map(|(chain, key)| identity(chain, key)).transpose()?;
-        let config = trust::config(Some(&cas), identity).map_err(|error| error.to_string())?;
-        let mut config = Arc::unwrap_or_clone(config);
-        config.alpn_protocols = vec![b"h2".to_vec()];
-        Ok(Arc::new(config))
+    fn current(&self) -> Arc<ClientConfig> {
+        self.config.as_ref().map_or_else(|| client_config(None, None).into(), |it| it.current())
     }
 }
 
-fn identity(chain_file: &Path, key_file: &Path) -> Result<Arc<CertifiedKey>, String> {
-    let pem = read_certificates(chain_file)?;
-    let chain = credentials::pem::certificates(&pem).unwrap_or_default();
-    let key = credentials::pem::private_key(&read(key_file)?).map_err(|error| match error {
-        credentials::pem::PemError::NoKey => {
-            format!("{} holds no PEM private key", key_file.display())
-        }
-        error => format!("{}: {error}", key_file.display()),
-    })?;
-    CertifiedKey::from_der(chain, key, &aws_lc_rs::default_provider()).map(Arc::new).map_err(
-        |error| {
-            format!(
-                "cannot use {} as the key of {}: {error}",
-                key_file.display(),
-                chain_file.display()
-            )
-        },
-    )
-}
-
-/// An empty file is an error: it must not stand for the CAs of the machine.
-fn read_certificates(path: &Path) -> Result<Vec<u8>, String> {
-    let pem = read(path)?;
-    match credentials::pem::certificates(&pem) {
-        Ok(found) if found.is_empty() => {
-            Err(format!("{} holds no PEM certificate", path.display()))
-        }
-        Ok(_) => Ok(pem),
-        Err(error) => Err(format!("{}: {error}", path.display())),
-    }
-}
-
-fn read(path: &Path) -> Result<Vec<u8>, String> {
-    std::fs::read(path).map_err(|error| format!("cannot read {}: {error}", path.display()))
+fn client_config(cas: Option<TrustedCertificates>, identity: Option<CertifiedKey>) -> ClientConfig {
+    let cas = cas.unwrap_or_else(TrustedCertificates::of_system);
+    let mut config = Arc::unwrap_or_clone(trust::config(Some(cas), identity.map(Arc::new)));
+    config.alpn_protocols = vec![b"h2".to_vec()];
+    config.resumption = rustls::client::Resumption::disabled();
+    config
 }
 
 /// One type for all connections, so that the HTTP/2 client is compiled once.
@@ -138,8 +112,8 @@ impl StoreDialer {
             Self::Unix(path) => Box::new(UnixStream::connect(path).await?),
             Self::Tls(name, files) => {
                 let tcp = tcp(uri).await?;
-                let config = tokio::task::spawn_blocking(move || files.config()).await?;
-                let connector = TlsConnector::from(config.map_err(io::Error::other)?);
+                let config = tokio::task::spawn_blocking(move || files.current()).await?;
+                let connector = TlsConnector::from(config);
                 let handshake = connector.connect(name, tcp);
                 Box::new(tokio::time::timeout(CONNECT_TIMEOUT, handshake).await??)
             }

@@ -1,0 +1,61 @@
+//! Reports when the certificates that the API server uses expire: as a metric, and in the log.
+
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+use std::sync::Arc;
+use std::time::Duration;
+
+use credentials::reload::{Expiry, Reloading};
+
+/// The store has the same series, so one alert serves both.
+const METRIC: &str = "engram_certificate_expiration_timestamp_seconds";
+const WARNING_INTERVAL: Duration = Duration::from_secs(3600);
+
+type Source = Box<dyn Fn() -> Vec<Expiry> + Send + Sync>;
+
+/// The certificate files in use, each with its labels `listener` and `usage`.
+#[derive(Default)]
+pub(crate) struct CertificateExpiries(Vec<(&'static str, &'static str, Source)>);
+
+impl CertificateExpiries {
+    /// Adds the files of a value. `usage` is that of its certificates that are not CAs.
+    pub(crate) fn add<T: Send + Sync + 'static>(
+        &mut self,
+        listener: &'static str,
+        usage: &'static str,
+        files: &Arc<Reloading<T>>,
+    ) {
+        let files = Arc::clone(files);
+        self.0.push((listener, usage, Box::new(move || files.expiries())));
+    }
+
+    /// Returns its part of `/metrics`.
+    pub(crate) fn metrics(&self) -> String {
+        let mut earliest = BTreeMap::new();
+        for (listener, usage, source) in &self.0 {
+            for Expiry { is_ca, not_after_s, .. } in source() {
+                let labels = (listener, if is_ca { "ca" } else { *usage });
+                let time = earliest.entry(labels).or_insert(not_after_s);
+                *time = not_after_s.min(*time);
+            }
+        }
+        let help = "Unix time at which the first certificate of a file expires";
+        let mut page = format!("# HELP {METRIC} {help}\n# TYPE {METRIC} gauge\n");
+        for ((listener, usage), time) in earliest {
+            writeln!(page, "{METRIC}{{listener=\"{listener}\",usage=\"{usage}\"}} {time}")
+                .expect("writing to a string cannot fail");
+        }
+        page
+    }
+
+    /// Logs the certificates that expire soon, until the future is dropped.
+    pub(crate) async fn warn_regularly(&self) {
+        loop {
+            let now_s = jiff::Timestamp::now().as_second();
+            for expiry in self.0.iter().flat_map(|(_, _, source)| source()) {
+                credentials::reload::log_if_expiring(&expiry.path, expiry.not_after_s - now_s);
+            }
+            tokio::time::sleep(WARNING_INTERVAL).await;
+        }
+    }
+}

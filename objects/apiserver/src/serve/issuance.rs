@@ -1,0 +1,204 @@
+//! Issues the certificates and kubeconfigs of the certificate folder: at the start, and again in
+//! the background when a certificate is due.
+//!
+//! Invariants: nothing is generated that the operator has provided; only a start creates a CA. The
+//! server learns of a renewed certificate from its file, as it does of the operator's.
+
+use std::net::SocketAddr;
+use std::path::Path;
+use std::sync::Arc;
+
+use credentials::reload::{CHECK_INTERVAL, Reloading};
+use rustls::sign::CertifiedKey;
+
+use super::kubeconfig::Kubeconfig;
+use super::pki::{self, PemPair, Pki, PkiError};
+use super::server::{Options, ServeError, url_of};
+use super::{front_proxy, kubelets};
+use crate::access::user::{MASTERS, User};
+use crate::registry::Cidr;
+
+/// *Units*: seconds until a renewal that failed, or was not possible, is tried again.
+const RETRY_SECONDS: i64 = 3600;
+
+/// What the folder has to hold.
+#[derive(Debug)]
+pub(super) struct Issuance {
+    options: Options,
+    address: SocketAddr,
+    hosts: Vec<String>,
+}
+
+/// What the folder holds after a pass. Parts that are not in use are empty.
+#[derive(Debug, Default)]
+pub(super) struct FolderContent {
+    /// The CA of the folder.
+    pub(super) ca: PemPair,
+    /// Whether that CA signs the certificates of users.
+    pub(super) is_client_ca: bool,
+    /// The certificates with which clients verify the server, as PEM.
+    pub(super) server_cas: String,
+    pub(super) controllers: Option<Kubeconfig>,
+    /// When the first certificate is due. *Units*: Unix time in seconds.
+    pub(super) renew_at_s: Option<i64>,
+}
+
+impl Issuance {
+    pub(super) fn new(options: &Options, cidr: Cidr, address: SocketAddr) -> Self {
+        Issuance { options: options.clone(), address, hosts: host_names(options, cidr, address) }
+    }
+
+    /// Issues what is missing or due. `serving` is the pair of `--tls-cert-file`, if that is given.
+    pub(super) fn run(&self, serving: Option<&CertifiedKey>) -> Result<FolderContent, ServeError> {
+        let Options { front_proxy, cert_dir, .. } = &self.options;
+        // In parallel with the other certificates, because each new file waits for the disk.
+        std::thread::scope(|scope| {
+            let proxy = front_proxy.generates.then(|| scope.spawn(|| front_proxy::issue(cert_dir)));
+            let mut content = self.issue_by_main_ca(serving)?;
+            if let Some(proxy) = proxy {
+                let due = proxy.join().expect("making certificates does not panic")?;
+                content.renew_at_s = content.renew_at_s.into_iter().chain(due).min();
+            }
+            Ok(content)
+        })
+    }
+
+    fn issue_by_main_ca(
+        &self,
+        serving: Option<&CertifiedKey>,
+    ) -> Result<FolderContent, ServeError> {
+        let Options { cert_dir, kubelets, .. } = &self.options;
+        let provided = self.provided_chain(serving)?;
+        if !self.needs_ca(provided.is_some()) {
+            let server_cas = provided.unwrap_or_default();
+            return Ok(FolderContent { server_cas, ..FolderContent::default() });
+        }
+        let pki = Pki::open(cert_dir, "ca")?;
+        let chain =
+            provided.map_or_else(|| pki.server(&self.hosts).map(|it| it.certificate), Ok)?;
+        let mut content = FolderContent { ca: pki.ca(), ..FolderContent::default() };
+        content.server_cas.clone_from(&content.ca.certificate);
+        if !pki.has_signed(&chain) {
+            content.server_cas += &chain;
+        }
+        content.is_client_ca = pki.is_own();
+        if content.is_client_ca {
+            content.controllers = self.write_kubeconfigs(&pki, &content.server_cas)?;
+        }
+        if kubelets.generates_client {
+            kubelets::issue(&pki)?;
+        }
+        Ok(FolderContent { renew_at_s: pki.renew_at_s(), ..content })
+    }
+
+    /// Returns the serving chain as PEM, if it is the operator's.
+    fn provided_chain(&self, serving: Option<&CertifiedKey>) -> Result<Option<String>, PkiError> {
+        if let Some(pair) = serving.filter(|_| self.options.serving.is_some()) {
+            let blocks = pair.cert.iter().map(|der| credentials::pem::encode("CERTIFICATE", der));
+            return Ok(Some(blocks.collect()));
+        }
+        let path = self.options.cert_dir.join("apiserver.crt").display().to_string();
+        let pair = pki::foreign_pair(&self.options.cert_dir, "apiserver")?;
+        pair.map(|pair| pki::plain_certificates(&pair.certificate, &path)).transpose()
+    }
+
+    fn needs_ca(&self, has_serving_pair: bool) -> bool {
+        let Options { client_ca, kubelets, .. } = &self.options;
+        !has_serving_pair || client_ca.is_none() || kubelets.generates_client
+    }
+
+    /// Returns the kubeconfig of the controllers in this process.
+    fn write_kubeconfigs(&self, pki: &Pki, cas: &str) -> Result<Option<Kubeconfig>, ServeError> {
+        let kubeconfig = |name: &str, file: &str, user: User| match pki.client(file, &user) {
+            Ok(client) => Kubeconfig::new(name, url_of(self.address), cas, &client).map(Some),
+            Err(error @ PkiError::Missing(..)) => {
+                tracing::warn!(%error, "a kubeconfig is not written");
+                Ok(None)
+            }
+            Err(error) => Err(error),
+        };
+        let folder = &self.options.cert_dir;
+        let admin = kubeconfig("admin", "admin", User::named("engram-admin", MASTERS))?;
+        let user = User { name: "system:kube-controller-manager".to_owned(), ..User::default() };
+        let controllers = kubeconfig("controllers", "controller-manager", user)?;
+        if let Some(path) = &self.options.kubeconfig {
+            write(admin.as_ref(), path)?;
+            write(controllers.as_ref(), &folder.join("controllers.kubeconfig"))?;
+        }
+        Ok(controllers.map(|it| it.with_files(&pki::pair_files(folder, "controller-manager"))))
+    }
+
+    /// Renews the certificates when they are due, until the future is dropped. A new serving
+    /// certificate also starts a pass, because the kubeconfigs may hold the old one.
+    pub(super) async fn keep_renewed(
+        self,
+        serving: Arc<Reloading<CertifiedKey>>,
+        mut renew_at_s: Option<i64>,
+    ) {
+        let (issuance, mut known) = (Arc::new(self), serving.current());
+        loop {
+            // The date is compared each time, because a timer stops while the machine sleeps.
+            tokio::time::sleep(CHECK_INTERVAL).await;
+            let (current, now_s) = (serving.current(), jiff::Timestamp::now().as_second());
+            if Arc::ptr_eq(&current, &known) && renew_at_s.is_none_or(|due| now_s < due) {
+                continue;
+            }
+            known = Arc::clone(&current);
+            let issuance = Arc::clone(&issuance);
+            let pass = tokio::task::spawn_blocking(move || issuance.renew(&current)).await;
+            let retry_at_s = now_s + RETRY_SECONDS;
+            renew_at_s = match pass {
+                Ok(Ok(next)) => next.map(|due| if due > now_s { due } else { retry_at_s }),
+                Ok(Err(error)) => {
+                    tracing::warn!(%error, "failed to renew certificates; trying again in an hour");
+                    Some(retry_at_s)
+                }
+                // The panic has been logged.
+                Err(_) => Some(retry_at_s),
+            };
+        }
+    }
+
+    /// Returns when the next pass is due.
+    fn renew(&self, serving: &CertifiedKey) -> Result<Option<i64>, ServeError> {
+        let folder = &self.options.cert_dir;
+        // Servers that share the folder are due in the same second. Not every file system locks.
+        let _lock = std::fs::File::open(folder).and_then(|file| file.lock().map(|()| file));
+        let has_serving_pair = self.provided_chain(Some(serving))?.is_some();
+        if self.needs_ca(has_serving_pair) {
+            pki::read(&folder.join("ca.crt"))?;
+        }
+        if self.options.front_proxy.generates {
+            pki::read(&front_proxy::ca_file(folder))?;
+        }
+        Ok(self.run(Some(serving))?.renew_at_s)
+    }
+}
+
+fn write(kubeconfig: Option<&Kubeconfig>, path: &Path) -> Result<(), ServeError> {
+    let written = kubeconfig.map_or(Ok(()), |kubeconfig| kubeconfig.write(path));
+    written.map_err(|source| ServeError::Kubeconfig { path: path.display().to_string(), source })
+}
+
+fn host_names(options: &Options, cidr: Cidr, address: SocketAddr) -> Vec<String> {
+    let mut names: Vec<String> = [
+        "localhost",
+        "kubernetes",
+        "kubernetes.default",
+        "kubernetes.default.svc",
+        "kubernetes.default.svc.cluster.local",
+        "127.0.0.1",
+        "::1",
+    ]
+    .map(str::to_owned)
+    .to_vec();
+    names.push(cidr.first().to_string());
+    if !address.ip().is_unspecified() {
+        names.push(address.ip().to_string());
+    }
+    names.extend(options.advertise.map(|ip| ip.to_string()));
+    names.extend(options.names.iter().cloned());
+    names.sort();
+    names.dedup();
+    names
+}

@@ -1,0 +1,46 @@
+//! The TLS configuration of the API server's port, which follows its files.
+
+use std::sync::Arc;
+
+use credentials::reload::Reloading;
+use parking_lot::Mutex;
+use rustls::sign::CertifiedKey;
+use rustls::{ConfigBuilder, ServerConfig, WantsVerifier};
+
+use super::tls_limits::TlsLimits;
+use crate::access::client_certificate::{AnyCertificate, ClientCas};
+
+/// Provides the configuration for each new connection.
+#[derive(Debug)]
+pub(super) struct ServingTls {
+    builder: ConfigBuilder<ServerConfig, WantsVerifier>,
+    certificate: Arc<Reloading<CertifiedKey>>,
+    /// The last configuration, and the CAs that it names to clients.
+    built: Mutex<Option<(ClientCas, Arc<ServerConfig>)>>,
+}
+
+impl ServingTls {
+    /// *Errors*: the limits leave no cipher suite.
+    pub(super) fn new(
+        certificate: Arc<Reloading<CertifiedKey>>,
+        limits: &TlsLimits,
+    ) -> Result<Self, rustls::Error> {
+        let builder = ServerConfig::builder_with_provider(Arc::new(limits.provider()))
+            .with_protocol_versions(&limits.versions())?;
+        Ok(ServingTls { builder, certificate, built: Mutex::default() })
+    }
+
+    /// Returns a configuration that asks clients for a certificate of these CAs.
+    pub(super) fn config(&self, cas: ClientCas) -> Arc<ServerConfig> {
+        let mut built = self.built.lock();
+        if let Some((_, config)) = built.as_ref().filter(|(named, _)| named.is_same(&cas)) {
+            return Arc::clone(config);
+        }
+        let builder = self.builder.clone();
+        let mut config = builder
+            .with_client_cert_verifier(Arc::new(AnyCertificate::new(&cas)))
+            .with_cert_resolver(self.certificate.clone());
+        config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+        Arc::clone(&built.insert((cas, Arc::new(config))).1)
+    }
+}

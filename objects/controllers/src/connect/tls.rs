@@ -1,0 +1,139 @@
+//! Builds the TLS configuration of a kubeconfig, with the readers and the verifier that all of
+//! Engram uses.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use credentials::handshake::certified_key;
+use credentials::reload::FileReader;
+use credentials::{ServerTrust, TrustedCertificates, pem};
+use k8s_openapi::ByteString;
+use kube::Config;
+use kube::client::ConfigExt as _;
+use kube::config::{AuthInfo, Kubeconfig};
+use rustls::ClientConfig;
+use rustls::client::ResolvesClientCert;
+use rustls::sign::SingleCertAndKey;
+use serde_json::{Value, json};
+
+use super::ConnectError;
+
+/// Where the certificates of a client come from.
+#[derive(Clone, Default)]
+pub(super) struct TlsSource {
+    /// The kubeconfig at the start.
+    pub(super) kubeconfig: Kubeconfig,
+    /// The file from which the kubeconfig is read again.
+    pub(super) file: Option<PathBuf>,
+    /// Whether the user's certificate is left out.
+    pub(super) is_anonymous: bool,
+}
+
+impl TlsSource {
+    /// Reads the certificates. The server's address, and whether it is verified, are those of
+    /// `config`, which does not change.
+    pub(super) fn read(
+        &self,
+        config: &Config,
+        reader: &mut FileReader,
+    ) -> Result<ClientConfig, ConnectError> {
+        let (cluster, user) = self.entries(reader)?;
+        let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+        let trust = match read_field(&cluster, "certificate-authority", reader)? {
+            _ if config.accept_invalid_certs => ServerTrust::anyone(Arc::clone(&provider)),
+            Some(file) => ServerTrust::of_cas(Arc::clone(&provider), read_cas(&file)?),
+            None => ServerTrust::of_system(Arc::clone(&provider)),
+        };
+        let builder = ClientConfig::builder_with_provider(provider)
+            .with_safe_default_protocol_versions()
+            .expect("the default provider has the default versions")
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::new(trust));
+        let identity = match plugin_identity(config)? {
+            None if !self.is_anonymous => read_identity(&user, reader)?,
+            identity => identity,
+        };
+        Ok(match identity {
+            Some(identity) => builder.with_client_cert_resolver(identity),
+            None => builder.with_no_client_auth(),
+        })
+    }
+
+    /// Returns the fields of the cluster and of the user of the context that was chosen at the
+    /// start. A missing entry has no fields.
+    fn entries(&self, reader: &mut FileReader) -> Result<(Value, Value), ConnectError> {
+        let Kubeconfig { contexts, current_context, .. } = &self.kubeconfig;
+        let context = contexts.iter().find(|it| Some(&it.name) == current_context.as_ref());
+        let Some(context) = context.and_then(|it| it.context.as_ref()) else {
+            return Ok((Value::Null, Value::Null));
+        };
+        let find = |file: &Kubeconfig| {
+            let cluster = file.clusters.iter().find(|it| it.name == context.cluster);
+            let user = file.auth_infos.iter().find(|it| Some(&it.name) == context.user.as_ref());
+            (json!(cluster.map(|it| &it.cluster)), json!(user.map(|it| &it.auth_info)))
+        };
+        let at_start = find(&self.kubeconfig);
+        let Some(path) = &self.file else { return Ok(at_start) };
+        let current = find(&Kubeconfig::from_yaml(&String::from_utf8_lossy(&reader.read(path)?))?);
+        // YAML that is cut off is often still valid. Without its CA, the system's would be trusted.
+        let is_lost =
+            |old: &Value, new: &Value, name| has_field(old, name) && !has_field(new, name);
+        if is_lost(&at_start.0, &current.0, "certificate-authority")
+            || is_lost(&at_start.1, &current.1, "client-certificate")
+        {
+            return Err(ConnectError::Incomplete);
+        }
+        Ok(current)
+    }
+}
+
+fn text_of<'a>(fields: &'a Value, name: &str) -> Option<&'a str> {
+    fields[name].as_str().filter(|text| !text.is_empty())
+}
+
+fn has_field(fields: &Value, name: &str) -> bool {
+    text_of(fields, name).or(text_of(fields, &format!("{name}-data"))).is_some()
+}
+
+/// Returns the content of a field that is either embedded or names a file.
+fn read_field(
+    fields: &Value,
+    name: &'static str,
+    reader: &mut FileReader,
+) -> Result<Option<Vec<u8>>, ConnectError> {
+    if let Some(data) = text_of(fields, &format!("{name}-data")) {
+        let data = serde_json::from_value::<ByteString>(json!(data));
+        return Ok(Some(data.map_err(|error| ConnectError::Field(name, error.into()))?.0));
+    }
+    Ok(text_of(fields, name).map(|path| reader.read(Path::new(path))).transpose()?)
+}
+
+fn read_cas(file: &[u8]) -> Result<TrustedCertificates, ConnectError> {
+    let invalid = |error| ConnectError::Field("certificate-authority", error);
+    let cas = TrustedCertificates::new(&pem::certificates(file).map_err(|it| invalid(it.into()))?);
+    if cas.is_empty() { Err(invalid("it holds no valid certificate".into())) } else { Ok(cas) }
+}
+
+fn read_identity(
+    user: &Value,
+    reader: &mut FileReader,
+) -> Result<Option<Arc<dyn ResolvesClientCert>>, ConnectError> {
+    let Some(file) = read_field(user, "client-certificate", reader)? else { return Ok(None) };
+    let key = read_field(user, "client-key", reader)?;
+    let invalid = |error| ConnectError::Field("client-certificate", error);
+    let chain = pem::certificates(&file).map_err(|it| invalid(it.into()))?;
+    // The key may be in the certificate's file.
+    let key = pem::private_key(key.as_ref().unwrap_or(&file)).map_err(|it| invalid(it.into()))?;
+    let pair = certified_key(chain, &key).map_err(|it| invalid(it.into()))?;
+    Ok(Some(Arc::new(SingleCertAndKey::from(pair))))
+}
+
+/// Returns the certificate that a credential plugin provides, which only kube can ask for.
+fn plugin_identity(config: &Config) -> Result<Option<Arc<dyn ResolvesClientCert>>, ConnectError> {
+    let exec @ Some(_) = config.auth_info.exec.clone() else { return Ok(None) };
+    let auth_info = AuthInfo { exec, ..AuthInfo::default() };
+    let mut plugin = Config::new(config.cluster_url.clone());
+    (plugin.auth_info, plugin.root_cert) = (auth_info, Some(Vec::new()));
+    let resolver = plugin.rustls_client_config().map_err(Box::new)?.client_auth_cert_resolver;
+    Ok(resolver.has_certs().then_some(resolver))
+}

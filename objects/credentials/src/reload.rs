@@ -1,0 +1,226 @@
+//! Values that are built from certificate and key files, and rebuilt when those files change.
+//!
+//! Invariants: a change takes effect within [`CHECK_INTERVAL`]; files that cannot be used, such as
+//! half of a new pair, leave the last good value in place and are reported once. Contents are
+//! compared, not metadata, so a replaced link counts as a change too (ADR 12).
+
+use std::fmt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use parking_lot::{Mutex, RwLock};
+use rustls::pki_types::CertificateDer;
+use rustls::server::{ClientHello, ResolvesServerCert};
+use rustls::sign::CertifiedKey;
+
+use crate::TrustedCertificates;
+use crate::certificate::validity;
+use crate::handshake::certified_key;
+use crate::pem::{self, PemError};
+
+/// How long a value is used before its files are read again.
+pub const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Why a file cannot be used. No message shows the content of a key.
+#[derive(Debug, thiserror::Error)]
+pub enum FileError {
+    /// The system's error.
+    #[error("cannot read {}: {}", .0.display(), .1)]
+    Read(PathBuf, std::io::Error),
+    /// The file lacks the named content.
+    #[error("{} holds no {}", .0.display(), .1)]
+    Content(PathBuf, &'static str),
+    /// The file is damaged or encrypted.
+    #[error("{}: {}", .0.display(), .1)]
+    Pem(PathBuf, PemError),
+    /// The key is of an unknown type, or belongs to another certificate.
+    #[error("cannot use {} as the key of {}: {}", .0.key.display(), .0.certificate.display(), .1)]
+    Pair(PairFiles, Box<rustls::Error>),
+}
+
+/// The files of a certificate chain and of its key, which may be the same file.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PairFiles {
+    /// The chain, leaf first.
+    pub certificate: PathBuf,
+    /// The private key.
+    pub key: PathBuf,
+}
+
+/// When the first certificate of a file expires.
+#[derive(Debug, Clone)]
+pub struct Expiry {
+    /// The file.
+    pub path: PathBuf,
+    /// Whether it is a file of trusted CAs.
+    pub is_ca: bool,
+    /// *Units*: Unix time in seconds.
+    pub not_after_s: i64,
+}
+
+/// Logs a certificate that has expired or expires soon. *Units*: seconds until its expiry.
+pub fn log_if_expiring(path: &Path, remaining_s: i64) {
+    /// The same period as in `alerts.yml`.
+    const WARNING_PERIOD_S: i64 = 14 * 24 * 3600;
+    const ADVICE: &str = "write the renewed certificate to this file; no restart is needed";
+    let path = path.display();
+    if remaining_s < 0 {
+        tracing::error!(%path, advice = ADVICE, "a certificate has expired");
+    } else if remaining_s < WARNING_PERIOD_S {
+        let remaining_hours = remaining_s / 3600;
+        tracing::warn!(%path, remaining_hours, advice = ADVICE, "a certificate expires soon");
+    }
+}
+
+/// A file as it was last read.
+#[derive(Clone)]
+struct FileCopy {
+    path: PathBuf,
+    /// `None` if it could not be read.
+    content: Option<Vec<u8>>,
+    /// A pipe can be read only once.
+    is_pipe: bool,
+}
+
+/// Reads files for a [`Reloading`] value, and remembers which.
+#[derive(Default)]
+pub struct FileReader {
+    copies: Vec<FileCopy>,
+    expiries: Vec<Expiry>,
+}
+
+impl FileReader {
+    /// Returns the content of a file.
+    ///
+    /// *Errors*: it cannot be read.
+    pub fn read(&mut self, path: &Path) -> Result<Vec<u8>, FileError> {
+        let earlier = self.copies.iter().find(|copy| copy.path == path);
+        if let Some(content) = earlier.and_then(|copy| copy.content.clone()) {
+            return Ok(content);
+        }
+        let is_pipe = path.metadata().is_ok_and(|it| !it.is_file() && !it.is_dir());
+        let read = std::fs::read(path);
+        let content = read.as_ref().ok().cloned();
+        self.copies.push(FileCopy { path: path.to_owned(), content, is_pipe });
+        read.map_err(|error| FileError::Read(path.to_owned(), error))
+    }
+
+    /// Reads a chain and its key.
+    ///
+    /// *Errors*: a file is missing or invalid, or the two are not a pair.
+    pub fn read_pair(&mut self, files: &PairFiles) -> Result<CertifiedKey, FileError> {
+        let chain = self.read_certificates(&files.certificate, false)?;
+        let key = pem::private_key(&self.read(&files.key)?).map_err(|error| match error {
+            PemError::NoKey => FileError::Content(files.key.clone(), "PEM private key"),
+            error => FileError::Pem(files.key.clone(), error),
+        })?;
+        certified_key(chain, &key).map_err(|error| FileError::Pair(files.clone(), error.into()))
+    }
+
+    /// Reads files of CAs.
+    ///
+    /// *Errors*: a file is missing or damaged, or has no usable certificate.
+    pub fn read_cas(&mut self, paths: &[PathBuf]) -> Result<TrustedCertificates, FileError> {
+        let mut all = Vec::new();
+        for path in paths {
+            let certificates = self.read_certificates(path, true)?;
+            if TrustedCertificates::new(&certificates).is_empty() {
+                return Err(FileError::Content(path.clone(), "valid certificate"));
+            }
+            all.extend(certificates);
+        }
+        Ok(TrustedCertificates::new(&all))
+    }
+
+    fn read_certificates(
+        &mut self,
+        path: &Path,
+        is_ca: bool,
+    ) -> Result<Vec<CertificateDer<'static>>, FileError> {
+        let found = pem::certificates(&self.read(path)?);
+        let (found, path) = (found.map_err(|it| FileError::Pem(path.into(), it))?, path.to_owned());
+        if found.is_empty() {
+            return Err(FileError::Content(path, "PEM certificate"));
+        }
+        let end = found.iter().filter_map(|der| Some(validity(der)?.end)).min();
+        self.expiries.extend(end.map(|end| Expiry { path, is_ca, not_after_s: end - 1 }));
+        Ok(found)
+    }
+}
+
+type Loader<T> = dyn Fn(&mut FileReader) -> Result<T, Box<dyn std::error::Error>> + Send + Sync;
+
+/// A value that follows the files from which it is built.
+pub struct Reloading<T> {
+    load: Box<Loader<T>>,
+    value: RwLock<(Arc<T>, Vec<Expiry>)>,
+    /// When the files were last read, and what they held.
+    checked: Mutex<(Instant, Vec<FileCopy>)>,
+}
+
+impl<T> Reloading<T> {
+    /// Builds the value. `load` must read its files through the reader that it gets.
+    ///
+    /// *Errors*: those of `load`.
+    pub fn new<E: std::error::Error + 'static>(
+        load: impl Fn(&mut FileReader) -> Result<T, E> + Send + Sync + 'static,
+    ) -> Result<Arc<Self>, E> {
+        let mut reader = FileReader::default();
+        let value = Arc::new(load(&mut reader)?);
+        Ok(Arc::new(Reloading {
+            load: Box::new(move |reader| Ok(load(reader)?)),
+            value: RwLock::new((value, reader.expiries)),
+            checked: Mutex::new((Instant::now(), reader.copies)),
+        }))
+    }
+
+    /// Returns the value. It is the same `Arc` until a file changes.
+    pub fn current(&self) -> Arc<T> {
+        // While one thread reads the files, the others use the value that they find.
+        if let Some(mut checked) = self.checked.try_lock()
+            && checked.0.elapsed() >= CHECK_INTERVAL
+        {
+            self.reload_if_changed(&mut checked.1);
+            checked.0 = Instant::now();
+        }
+        Arc::clone(&self.value.read().0)
+    }
+
+    /// Returns the expiries of the certificates from which the current value was built.
+    pub fn expiries(&self) -> Vec<Expiry> {
+        self.current();
+        self.value.read().1.clone()
+    }
+
+    fn reload_if_changed(&self, copies: &mut Vec<FileCopy>) {
+        let has_changed =
+            |it: &&FileCopy| !it.is_pipe && std::fs::read(&it.path).ok() != it.content;
+        let Some(changed) = copies.iter().find(has_changed) else { return };
+        let path = changed.path.display().to_string();
+        copies.retain(|copy| copy.is_pipe);
+        let mut reader = FileReader { copies: std::mem::take(copies), expiries: Vec::new() };
+        match (self.load)(&mut reader) {
+            Ok(value) => {
+                *self.value.write() = (Arc::new(value), reader.expiries);
+                tracing::info!(path, "reloaded certificates");
+            }
+            Err(error) => {
+                tracing::warn!(path, %error, "failed to reload certificates; keeping the old ones");
+            }
+        }
+        *copies = reader.copies;
+    }
+}
+
+impl<T> fmt::Debug for Reloading<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Reloading").finish_non_exhaustive()
+    }
+}
+
+impl ResolvesServerCert for Reloading<CertifiedKey> {
+    fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        Some(self.current())
+    }
+}
