@@ -42,7 +42,7 @@ const HONOURED: &[Flag] = &[
     works("scheduler-config", "a KubeSchedulerConfiguration: profiles, plugins and extenders"),
     works("controllers", "which ones run: *, name, -name (separated by commas)"),
     works("sim-nodes", "how many simulated nodes there are (3)"),
-    works("leader-elect", "whether only the holder of a lease works").switch(),
+    works("leader-elect", "whether only the holder of a lease works (true)").switch(),
     works("leader-elect-lease-duration", "how long a silent holder keeps it (15s; at least 3s)"),
     works(
         "leader-elect-resource-name",

@@ -164,6 +164,9 @@ async fn dev_stays_ready_without_its_lease_and_works_again_when_it_has_it_back()
     assert_eq!(kubectl.ok("get replicasets -o name").await, "");
     kubectl.ok(&format!("patch {LEASE} -p {}", give_to(""))).await;
     kubectl.until("get deployment web", "1/1").await;
+    let host = std::fs::read_to_string("/proc/sys/kernel/hostname").expect("a host name");
+    let holder = kubectl.ok(&format!("get {LEASE} -o jsonpath={{.spec.holderIdentity}}")).await;
+    assert!(holder.starts_with(&format!("{}_", host.trim())), "{holder} names its machine");
 }
 
 #[tokio::test]

@@ -65,6 +65,12 @@ pub struct Options {
     pub health: Health,
 }
 
+/// Returns a name for the holder of the lease. As in Kubernetes, it starts with the host name.
+fn new_identity() -> String {
+    let host = std::fs::read_to_string("/proc/sys/kernel/hostname");
+    format!("{}_{:016x}", host.as_deref().unwrap_or("engram").trim(), rand::random::<u64>())
+}
+
 impl Default for Options {
     fn default() -> Self {
         Self {
@@ -73,7 +79,7 @@ impl Default for Options {
             sim_nodes: 3,
             workers: 5,
             leader_elect: false,
-            identity: format!("engram_{:016x}", rand::random::<u64>()),
+            identity: new_identity(),
             lease_duration: Duration::from_secs(15),
             lease_name: leader::LEASE_NAME.to_owned(),
             accounts_by: None,
