@@ -88,11 +88,15 @@ fn start(resolved: Resolution, has_parent: bool) -> ExitCode {
     for warning in warnings {
         tracing::warn!("{warning}");
     }
+    let logs_to_terminal = io::stderr().is_terminal()
+        && config.log_outputs.iter().all(|output| output == "default" || output == "stderr");
     let life = wiring::MemberProcess { has_parent, beside: None };
     match life.run(config) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            tracing::error!(error = format!("{error:#}"), "the member stopped");
+            if !logs_to_terminal {
+                tracing::error!(error = format!("{error:#}"), "the member stopped");
+            }
             help::complain(&format!("{error:#}"));
             ExitCode::FAILURE
         }
