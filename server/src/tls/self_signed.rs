@@ -3,7 +3,7 @@
 //! Invariant: a certificate that is there is used as it is, so that a restart shows the same one.
 //! *Source*: etcd `SelfCert`: the folder, the file names, the owner's organisation, the hosts.
 
-use std::fs::{DirBuilder, OpenOptions};
+use std::fs::{DirBuilder, File, OpenOptions};
 use std::io::Write as _;
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::Path;
@@ -63,9 +63,13 @@ fn generate(hosts: Vec<String>, years: u64) -> Result<(String, String), rcgen::E
     Ok((cert.pem(), key.serialize_pem()))
 }
 
+/// *Durability*: on return. A crash never leaves a part of the text under the final name.
 fn write(path: &Path, text: &str, mode: u32) -> std::io::Result<()> {
+    let staged = path.with_extension("new");
     let mut file =
-        OpenOptions::new().write(true).create(true).truncate(true).mode(mode).open(path)?;
+        OpenOptions::new().write(true).create(true).truncate(true).mode(mode).open(&staged)?;
     file.write_all(text.as_bytes())?;
-    file.sync_all()
+    file.sync_all()?;
+    std::fs::rename(&staged, path)?;
+    File::open(path.with_file_name("."))?.sync_all()
 }

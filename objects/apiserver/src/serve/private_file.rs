@@ -1,6 +1,7 @@
 //! Files that their owner alone may read.
 //!
-//! Invariant: a file appears complete, with its final name and its final mode.
+//! Invariant: a file appears complete, with its final name and its final mode, and survives a
+//! power cut once it has been written.
 
 use std::fs::{DirBuilder, File};
 use std::io::{self, Write as _};
@@ -43,5 +44,7 @@ fn publish(path: &Path, text: &str, name: impl FnOnce(&Path) -> io::Result<()>) 
     let published = written.and_then(|()| name(&staged));
     // After a rename the staged file is gone already.
     drop(std::fs::remove_file(&staged));
-    published
+    published?;
+    // A folder that may be written but not read cannot be synced.
+    File::open(path.with_file_name(".")).map_or(Ok(()), |folder| folder.sync_all())
 }
