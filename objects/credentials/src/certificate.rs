@@ -45,7 +45,7 @@ impl Certificate {
     /// Reads a certificate. Returns `None` if any part of it is malformed.
     #[must_use]
     pub fn from_der(der: &[u8]) -> Option<Self> {
-        let fields = Fields::split(der)?;
+        let fields = CertificateFields::split(der)?;
         let extensions = fields.extension_list()?;
         let names = alternative_names(&extensions)?;
         let extensions = Extensions::read(&extensions, &names)?;
@@ -79,7 +79,7 @@ impl Certificate {
     }
 
     fn check_signature(&self, key: &[u8]) -> Option<()> {
-        let (fields, (kind, bits)) = (Fields::split(&self.der)?, parts(key)?);
+        let (fields, (kind, bits)) = (CertificateFields::split(&self.der)?, parts(key)?);
         let verifier = verifier(&kind, fields.algorithm.content)?;
         verifier.verify_signature(&bits, fields.signed, fields.signature).ok()
     }
@@ -94,16 +94,16 @@ impl Certificate {
 /// Returns when a certificate is valid, in seconds of Unix time, without reading its other fields.
 #[must_use]
 pub fn validity(der: &[u8]) -> Option<Range<i64>> {
-    Fields::split(der)?.validity()
+    CertificateFields::split(der)?.validity()
 }
 
 /// Returns the SubjectPublicKeyInfo of a certificate, without reading its other fields.
 pub(crate) fn key_in(der: &[u8]) -> Option<&[u8]> {
-    Some(Fields::split(der)?.key.raw)
+    Some(CertificateFields::split(der)?.key.raw)
 }
 
 /// A certificate that is split into its fields.
-struct Fields<'a> {
+struct CertificateFields<'a> {
     version: usize,
     serial: Element<'a>,
     algorithm: Element<'a>,
@@ -117,7 +117,7 @@ struct Fields<'a> {
     signature: &'a [u8],
 }
 
-impl<'a> Fields<'a> {
+impl<'a> CertificateFields<'a> {
     fn split(der: &'a [u8]) -> Option<Self> {
         let [content, outer_algorithm, signature] = Element::read(der)?.fields()?;
         let all = content.children(der::SEQUENCE)?;
@@ -129,7 +129,7 @@ impl<'a> Fields<'a> {
             return None;
         };
         algorithm.algorithm()?;
-        (version <= 3 && algorithm.raw == outer_algorithm.raw).then_some(Fields {
+        (version <= 3 && algorithm.raw == outer_algorithm.raw).then_some(CertificateFields {
             version,
             serial,
             algorithm,

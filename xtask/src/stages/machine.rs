@@ -19,6 +19,7 @@ pub(crate) struct Feature {
 /// All features that a test may name.
 pub(crate) const FEATURES: &[Feature] = &[
     Feature { name: "root", is_present: is_root, missing: "the tests are not running as root" },
+    Feature { name: "go", is_present: has_go, missing: "Go 1.26 or newer is not installed" },
     Feature {
         name: "io-counters",
         is_present: counts_written_bytes,
@@ -64,6 +65,12 @@ fn counts_written_bytes() -> bool {
     // A leftover file does not change the result.
     let _ = std::fs::remove_file(path);
     written.is_ok() && after > before
+}
+
+/// Go rejects a module that needs a newer version.
+fn has_go() -> bool {
+    let module = crate::workspace_root().join("objects/credentials/tests/chains");
+    succeeds(Command::new("go").current_dir(module).args(["list", "-m"]).stdout(Stdio::null()))
 }
 
 fn has_ipv6_loopback() -> bool {

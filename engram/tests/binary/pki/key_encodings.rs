@@ -1,15 +1,19 @@
-//! Every flag that names a key file accepts the usual encodings.
+//! Every flag that names a key file accepts the usual encodings, curves and certificates.
 
 use credentials::{SigningKey, pem};
 use rcgen::KeyPair;
 use serde_json::json;
 
-use super::rig::{Client, Rig, eventually};
+use super::rig::{Client, Rig, dial, eventually};
 use super::x509::{DAY, Issuer, cn, der, now, org};
 use crate::support::{Process, free_ports};
 use crate::tls::{engram_server, flags};
 
 const RSA: &str = include_str!("../../../../objects/credentials/tests/rsa.pem");
+
+fn p521_key() -> KeyPair {
+    KeyPair::generate_for(&rcgen::PKCS_ECDSA_P521_SHA512).expect("a key")
+}
 
 /// Returns files that hold a key and its certificate, each with the signing method of its JWTs.
 fn encodings(ca: &Issuer) -> Vec<(&'static str, String)> {
@@ -25,7 +29,9 @@ fn encodings(ca: &Issuer) -> Vec<(&'static str, String)> {
     let sec1 = pem::encode_private_key(&pem::private_key(pkcs8.as_bytes()).expect("a key"));
     let parameters = pem::encode("EC PARAMETERS", b"\x06\x08\x2a\x86\x48\xce\x3d\x03\x01\x07");
     let (of_rsa, of_ec) = (certify(RSA), certify(&pkcs8));
+    let p521 = p521_key().serialize_pem();
     vec![
+        ("ES512", format!("{}{p521}", certify(&p521))),
         ("RS256", format!("{of_rsa}{RSA}")),
         ("RS256", format!("\u{feff}{rsa_pkcs8}\u{feff}{of_rsa}").replace('\n', "\r\n")),
         ("ES256", format!("{parameters}{sec1}{of_ec}")),
@@ -127,4 +133,69 @@ async fn an_encrypted_key_is_reported_as_encrypted() {
             assert!(!succeeded && text.contains("the private key is encrypted"), "{line}: {text}");
         }
     }
+}
+
+#[tokio::test]
+async fn certificates_of_version_1_work_for_every_client_but_sign_no_others() {
+    let (rig, ca) = (Rig::start().await, Issuer::version_1("ca", p521_key()));
+    let (folder, port) = (rig.folder.path().display(), free_ports());
+    let user = Issuer::version_1("joe", p521_key());
+    let user_key = KeyPair::from_pem(&user.pair.key).expect("a key");
+    let joe = ca.issue_version_1(&[cn("joe")], &user_key);
+    rig.write("ca.crt", &ca.pair.certificate);
+    rig.write_pair("server", &ca.issue(&[cn("server")]));
+    rig.write_pair("joe", &joe);
+    // The store speaks TLS 1.2 here, and the API server TLS 1.3.
+    let tls = format!(
+        "--cert-file {folder}/server.crt --key-file {folder}/server.key --client-cert-auth \
+         --trusted-ca-file {folder}/ca.crt --tls-max-version TLS1.2"
+    );
+    let _store = engram_server(flags(&rig.path("secure"), "https", port, &tls), port).await;
+    let url = format!("https://127.0.0.1:{port}");
+    let put = format!("ctl --endpoints {url} --cacert ca.crt --cert joe.crt --key joe.key put a b");
+    assert_eq!(rig.run(&put).await, (true, String::new()));
+
+    let line = format!(
+        "apiserver --etcd-servers={url} --bind-address=127.0.0.1 --secure-port={} \
+         --etcd-cafile=ca.crt --etcd-certfile=joe.crt --etcd-keyfile=joe.key --cert-dir=pki \
+         --client-ca-file=ca.crt --tls-cert-file=server.crt --tls-private-key-file=server.key",
+        rig.port
+    );
+    let child = rig.command(&line).spawn().expect("it starts");
+    let _server = Process::once_logged(child, rig.port, "ready to serve").await;
+    let mut forged = user.issue(&[org("system:masters"), cn("root")]);
+    forged.certificate += &joe.certificate;
+    for (pair, wanted) in [(&forged, "401"), (&joe, "joe")] {
+        let mut client = Client::connect(rig.port, Some(&ca.pair.certificate), Some(pair)).await;
+        assert_eq!(client.whoami(&[]).await, wanted);
+    }
+
+    let files = json!({"client-certificate": "joe.crt", "client-key": "joe.key"});
+    let cluster = json!({"server": format!("https://127.0.0.1:{}", rig.port),
+        "certificate-authority": "ca.crt"});
+    let kubeconfig = json!({
+        "clusters": [{"name": "c", "cluster": cluster}],
+        "users": [{"name": "u", "user": files}],
+        "contexts": [{"name": "x", "context": {"cluster": "c", "user": "u"}}],
+        "current-context": "x",
+    });
+    rig.write("kubeconfig", &kubeconfig.to_string());
+    let line = "controllers --kubeconfig=kubeconfig --leader-elect=false --secure-port=0";
+    let _controllers =
+        rig.command(line).stderr(std::process::Stdio::null()).spawn().expect("it starts");
+    let mut client = Client::connect(rig.port, None, Some(&joe)).await;
+    eventually("the controllers work", async || {
+        let (code, _) = client.get("/api/v1/namespaces/default/serviceaccounts/default").await;
+        (code == 200).then_some(())
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn the_key_exchange_is_post_quantum() {
+    let rig = Rig::start().await;
+    let _server = rig.apiserver("").await;
+    let stream = dial(rig.port, None, None).await;
+    let group = stream.get_ref().1.negotiated_key_exchange_group().expect("a handshake");
+    assert_eq!(group.name(), rustls::NamedGroup::X25519MLKEM768);
 }

@@ -7,4 +7,5 @@ mod fabric8;
 mod identities;
 mod key_encodings;
 mod rig;
+mod rotation;
 mod x509;

@@ -7,7 +7,6 @@ use rcgen::{KeyPair, PublicKeyData as _, SigningKey as _};
 
 pub(super) const DAY: i64 = 24 * 3600;
 pub(super) const UTF8: u8 = 0x0c;
-const ECDSA_SHA256: &[u8] = b"\x30\x0a\x06\x08\x2a\x86\x48\xce\x3d\x04\x03\x02";
 
 pub(super) fn now() -> i64 {
     jiff::Timestamp::now().as_second()
@@ -52,9 +51,14 @@ pub(super) fn alternative_names(names: &[&[u8]]) -> Vec<u8> {
     der(0x30, &[b"\x06\x03\x55\x1d\x11", &der(4, &[&der(0x30, names)])])
 }
 
+fn algorithm(key: &KeyPair) -> Vec<u8> {
+    let digest = if key.algorithm() == &rcgen::PKCS_ECDSA_P521_SHA512 { 4 } else { 2 };
+    der(0x30, &[&der(6, &[b"\x2a\x86\x48\xce\x3d\x04\x03", &[digest]])])
+}
+
 fn sign(content: &[u8], key: &KeyPair) -> Vec<u8> {
     let signature = key.sign(content).expect("signed");
-    der(0x30, &[content, ECDSA_SHA256, &der(3, &[&[0], &signature])])
+    der(0x30, &[content, &algorithm(key), &der(3, &[&[0], &signature])])
 }
 
 /// Returns a signing request as PEM.
@@ -95,6 +99,21 @@ impl Issuer {
         ca
     }
 
+    /// Returns a CA whose own certificate has version 1.
+    pub(super) fn version_1(common_name: &str, key: KeyPair) -> Self {
+        let pair = Pair { certificate: String::new(), key: key.serialize_pem() };
+        let mut ca = Issuer { name: name(&[cn(common_name)]), key, pair };
+        ca.pair = ca.issue_version_1(&[cn(common_name)], &ca.key);
+        ca
+    }
+
+    /// Issues what `openssl x509 -req` does without `-extfile`.
+    pub(super) fn issue_version_1(&self, subject: &[Vec<u8>], key: &KeyPair) -> Pair {
+        let (public, validity) = (key.subject_public_key_info(), now() - DAY..now() + DAY);
+        let certificate = self.certify(&name(subject), &public, validity, &[]);
+        Pair { certificate, key: key.serialize_pem() }
+    }
+
     /// Issues a certificate for 127.0.0.1 that is valid now.
     pub(super) fn issue(&self, subject: &[Vec<u8>]) -> Pair {
         // Never at midnight, like the certificates of the first releases.
@@ -116,6 +135,7 @@ impl Issuer {
         self.certify(&name(subject), key, validity, &alternative_names(&[b"\x87\x04\x7f\0\0\x01"]))
     }
 
+    /// Without an extension, the certificate has version 1.
     fn certify(
         &self,
         subject: &[u8],
@@ -128,10 +148,13 @@ impl Issuer {
             der(0x18, &[time.strftime("%Y%m%d%H%M%SZ").to_string().as_bytes()])
         };
         let validity = der(0x30, &[&time(validity.start), &time(validity.end)]);
-        let extensions = der(0xa3, &[&der(0x30, &[extension])]);
-        let version_and_serial = b"\xa0\x03\x02\x01\x02\x02\x01\x07";
-        let fields: [&[u8]; 7] =
-            [version_and_serial, ECDSA_SHA256, &self.name, &validity, subject, key, &extensions];
+        let (version, extensions) = match extension {
+            [] => (Vec::new(), Vec::new()),
+            _ => (der(0xa0, &[b"\x02\x01\x02"]), der(0xa3, &[&der(0x30, &[extension])])),
+        };
+        let (serial, algorithm) = (b"\x02\x01\x07", algorithm(&self.key));
+        let fields: [&[u8]; 8] =
+            [&version, serial, &algorithm, &self.name, &validity, subject, key, &extensions];
         pem::encode("CERTIFICATE", &sign(&der(0x30, &fields), &self.key))
     }
 }

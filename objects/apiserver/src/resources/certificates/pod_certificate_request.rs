@@ -125,8 +125,6 @@ fn bytes(at: &At, errors: &mut FieldErrors) -> Option<Vec<u8>> {
 }
 
 /// What is wrong with a key; `malformed` are the words of the field that has it.
-///
-/// Compat: the real one takes P-521 as well, which our cryptographic library does not have.
 fn fault(error: RequestedKeyError, malformed: &'static str) -> &'static str {
     match error {
         RequestedKeyError::Malformed => malformed,
@@ -150,7 +148,14 @@ fn signed_request(at: &At, errors: &mut FieldErrors) {
             RequestedKeyError::Curve(_) | RequestedKeyError::Modulus(_) => error.to_string().into(),
             _ => BadValue::Omitted,
         };
-        at.invalid_as(errors, shown, fault(error, malformed));
+        // Compat: kube-apiserver's message names P521 only for this field.
+        let message = match error {
+            RequestedKeyError::Curve(_) => {
+                "elliptic public keys must use curve P256, P384, or P521"
+            }
+            _ => fault(error, malformed),
+        };
+        at.invalid_as(errors, shown, message);
     } else if CertificateRequest::from_der(&request).is_err() {
         at.invalid_as(errors, BadValue::Omitted, "invalid signature");
     }

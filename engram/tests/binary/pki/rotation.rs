@@ -1,0 +1,216 @@
+//! Certificates that are replaced or renewed while the API server and the controllers run.
+
+use credentials::digest::sha256_hex;
+use credentials::{Authority, Certificate, CertificateRequest, SigningKey, Terms, pem};
+use http_body_util::BodyExt as _;
+use hyper_util::rt::TokioIo;
+use serde_json::json;
+
+use super::rig::{Client, Rig, dial, eventually, read_kubeconfig};
+use super::x509::{DAY, Issuer, Pair, cn, now, org, to_base64};
+
+async fn served_certificate(port: u16) -> String {
+    let stream = dial(port, None, None).await;
+    pem::encode("CERTIFICATE", &stream.get_ref().1.peer_certificates().expect("a chain")[0])
+}
+
+/// Returns the lines of `/metrics` about certificates.
+async fn expiries(port: u16, user: &Pair) -> Vec<String> {
+    let stream = TokioIo::new(dial(port, None, Some(user)).await);
+    let (mut sender, connection) =
+        hyper::client::conn::http1::handshake(stream).await.expect("HTTP");
+    tokio::spawn(connection);
+    let request = hyper::Request::get("/metrics").header("host", "127.0.0.1").body(String::new());
+    let response = sender.send_request(request.expect("a request")).await.expect("a response");
+    let page = response.collect().await.expect("a whole body").to_bytes();
+    let page = String::from_utf8_lossy(&page);
+    let name = "engram_certificate_expiration_timestamp_seconds";
+    page.lines().filter_map(|line| line.strip_prefix(name)).map(str::to_owned).collect()
+}
+
+#[tokio::test]
+async fn a_new_serving_pair_is_served_and_half_of_one_is_not() {
+    let (rig, ca, later_ca) = (Rig::start().await, Issuer::new("first"), Issuer::new("later"));
+    let (old, new) = (ca.issue(&[cn("old")]), later_ca.issue(&[cn("new")]));
+    rig.write_pair("server", &old);
+    let flags = "--tls-cert-file=server.crt --tls-private-key-file=server.key";
+    let _server = rig.apiserver(flags).await;
+
+    rig.write("server.crt", &new.certificate);
+    // The server reads its files every second, so it has seen the half by the end.
+    let until = now() + 3;
+    eventually("the old pair stays", async || {
+        assert_eq!(served_certificate(rig.port).await, old.certificate);
+        (now() >= until).then_some(())
+    })
+    .await;
+
+    rig.write("server.key", &new.key);
+    eventually("the new pair is served, and the kubeconfig trusts it", async || {
+        let (cas, _) = read_kubeconfig(&rig.path("pki/admin.kubeconfig"));
+        let is_served = served_certificate(rig.port).await == new.certificate;
+        (is_served && cas.contains(&new.certificate)).then_some(())
+    })
+    .await;
+    assert_eq!(rig.admin().await.whoami(&[]).await, "engram-admin system:masters");
+}
+
+#[tokio::test]
+async fn a_removed_ca_is_not_trusted_even_on_an_open_connection() {
+    let rig = Rig::start().await;
+    let [users, proxies, new_users, new_proxies] = ["a", "b", "c", "d"].map(Issuer::new);
+    rig.write("users.crt", &users.pair.certificate);
+    rig.write("proxies.crt", &proxies.pair.certificate);
+    let flags = "--client-ca-file=users.crt --requestheader-client-ca-file=proxies.crt \
+                 --requestheader-username-headers=X-User";
+    let _server = rig.apiserver(flags).await;
+    let connect =
+        async |ca: &Issuer| Client::connect(rig.port, None, Some(&ca.issue(&[cn("ann")]))).await;
+    let (mut user, mut proxy) = (connect(&users).await, connect(&proxies).await);
+    let header: &[(&str, &[u8])] = &[("X-User", b"bob")];
+    assert_eq!(user.whoami(&[]).await, "ann");
+    assert_eq!(proxy.whoami(header).await, "bob");
+
+    // A half-written file keeps its CAs, and does not hold up the other file.
+    rig.write("users.crt", &new_users.pair.certificate[..100]);
+    rig.write("proxies.crt", &new_proxies.pair.certificate);
+    eventually("the old proxy is rejected", async || {
+        (proxy.whoami(header).await == "401").then_some(())
+    })
+    .await;
+    assert_eq!(connect(&new_proxies).await.whoami(header).await, "bob");
+    assert_eq!(user.whoami(&[]).await, "ann");
+
+    rig.write("users.crt", &new_users.pair.certificate);
+    eventually("the old user is rejected", async || {
+        (user.whoami(&[]).await == "401").then_some(())
+    })
+    .await;
+    assert_eq!(connect(&new_users).await.whoami(&[]).await, "ann");
+}
+
+#[tokio::test]
+async fn every_file_is_reloaded_and_reports_the_expiry_of_what_is_in_use() {
+    let rig = Rig::start().await;
+    let write = |end: i64| {
+        let ca = Issuer::valid_during("ca", now() - DAY..end);
+        rig.write("ca.crt", &ca.pair.certificate);
+        let pair = ca.issue_during(&[cn("ann")], now() - DAY..end - 1);
+        rig.write_pair("own", &pair);
+        pair
+    };
+    let (first_end, second_end) = (now() + 2 * DAY, now() + 200 * DAY);
+    let user = write(first_end);
+    let flags = "--tls-cert-file=own.crt --tls-private-key-file=own.key --client-ca-file=ca.crt \
+                 --proxy-client-cert-file=own.crt --proxy-client-key-file=own.key \
+                 --requestheader-client-ca-file=ca.crt --kubelet-certificate-authority=ca.crt \
+                 --kubelet-client-certificate=own.crt --kubelet-client-key=own.key \
+                 --etcd-cafile=ca.crt --etcd-certfile=own.crt --etcd-keyfile=own.key";
+    let child = rig.command(&rig.apiserver_line(flags)).spawn().expect("it starts");
+    let warning = "a certificate expires soon";
+    let _server = crate::support::Process::once_logged(child, rig.port, warning).await;
+    let wanted = |end: i64| {
+        let own = [
+            ("client", "server"),
+            ("etcd", "client"),
+            ("front-proxy", "client"),
+            ("kubelet", "client"),
+        ];
+        let lines = own.into_iter().flat_map(|(listener, usage)| {
+            [("ca", end), (usage, end - 1)]
+                .map(|(usage, end)| format!("{{listener=\"{listener}\",usage=\"{usage}\"}} {end}"))
+        });
+        lines.collect::<Vec<_>>()
+    };
+    let has =
+        async |user: &Pair, end| (expiries(rig.port, user).await == wanted(end)).then_some(());
+    eventually("the first files are reported", async || has(&user, first_end).await).await;
+    let user = write(second_end);
+    eventually("the second files are reported", async || has(&user, second_end).await).await;
+}
+
+#[tokio::test]
+async fn the_controllers_follow_the_certificates_in_their_kubeconfig() {
+    let (rig, old, new) = (Rig::start().await, Issuer::new("old"), Issuer::new("new"));
+    let switch_to = |ca: &Issuer| {
+        let user = ca.issue(&[org("system:masters"), cn("controllers")]);
+        let cluster = json!({"server": format!("https://127.0.0.1:{}", rig.port),
+            "certificate-authority-data": to_base64(&ca.pair.certificate)});
+        let credentials = json!({"client-certificate-data": to_base64(&user.certificate),
+            "client-key-data": to_base64(&user.key)});
+        let kubeconfig = json!({
+            "clusters": [{"name": "c", "cluster": cluster}],
+            "users": [{"name": "u", "user": credentials}],
+            "contexts": [{"name": "x", "context": {"cluster": "c", "user": "u"}}],
+            "current-context": "x",
+        });
+        rig.write("kubeconfig", &kubeconfig.to_string());
+        rig.write("ca.crt", &ca.pair.certificate);
+        rig.write_pair("server", &ca.issue(&[cn("api")]));
+        user
+    };
+    let old_user = switch_to(&old);
+    let flags =
+        "--tls-cert-file=server.crt --tls-private-key-file=server.key --client-ca-file=ca.crt";
+    let _server = rig.apiserver(flags).await;
+    let line = "controllers --kubeconfig=kubeconfig --leader-elect=false --secure-port=0";
+    let _controllers =
+        rig.command(line).stderr(std::process::Stdio::null()).spawn().expect("it starts");
+    let wait_for_account = async |client: &mut Client, namespace: &str| {
+        let path = format!("/api/v1/namespaces/{namespace}/serviceaccounts/default");
+        eventually("the controllers work", async || {
+            (client.get(&path).await.0 == 200).then_some(())
+        })
+        .await;
+    };
+    let mut client = Client::connect(rig.port, None, Some(&old_user)).await;
+    wait_for_account(&mut client, "default").await;
+
+    let new_user = switch_to(&new);
+    eventually("the old CA is gone", async || (client.whoami(&[]).await == "401").then_some(()))
+        .await;
+    let mut client = Client::connect(rig.port, None, Some(&new_user)).await;
+    let namespace = json!({"metadata": {"name": "later"}});
+    assert_eq!(client.send("POST /api/v1/namespaces", &[], &namespace).await.0, 201);
+    wait_for_account(&mut client, "later").await;
+}
+
+/// Returns a certificate of 300 days, as the API server issues it, that is due at this time.
+fn own_certificate(ca: &Issuer, name: &str, due_at: i64) -> Pair {
+    let key = ca.issue(&[]).key;
+    let public = SigningKey::from_pem(&key).expect("a key").public().clone();
+    let digest = sha256_hex(&[b"engram cert-dir", &public.to_der()[..]].concat());
+    let serial = std::array::from_fn(|at| match at {
+        0 => 1,
+        _ => u8::from_str_radix(&digest[2 * at - 2..2 * at], 16).expect("hex digits"),
+    });
+    // The signer starts the certificate five minutes early.
+    let now_seconds = due_at - 200 * DAY + 300;
+    let terms = Terms { usages: &[], now_seconds, seconds: 300 * DAY, serial };
+    let request = CertificateRequest::new(name, Vec::new(), Vec::new()).with_key(&public);
+    let signer = Authority::from_pem(&ca.pair.certificate, &ca.pair.key).expect("a CA");
+    Pair { certificate: signer.sign(&request, &terms).expect("signed"), key }
+}
+
+#[tokio::test]
+async fn only_own_certificates_that_are_due_are_renewed_while_the_server_runs() {
+    let (rig, ca) = (Rig::start().await, Issuer::new("engram-ca"));
+    rig.write_pair("pki/ca", &ca.pair);
+    let operators = ca.issue_during(&[cn("api")], (now() - 300 * DAY) | 1..now() + DAY);
+    rig.write_pair("pki/apiserver", &operators);
+    rig.write_pair("pki/controller-manager", &own_certificate(&ca, "not-due", now() + DAY));
+    rig.write_pair("pki/admin", &own_certificate(&ca, "due", now() + 4));
+    let before = rig.cert_dir();
+    let _server = rig.apiserver("").await;
+    eventually("the kubeconfig has a new certificate", async || {
+        let (_, admin) = read_kubeconfig(&rig.path("pki/admin.kubeconfig"));
+        let end = Certificate::from_pem(&admin.certificate).expect("valid").validity.end;
+        (end > now() + 360 * DAY).then_some(())
+    })
+    .await;
+    assert_eq!(rig.admin().await.whoami(&[]).await, "engram-admin system:masters");
+    for (name, text) in before {
+        let is_kept = std::fs::read_to_string(rig.path("pki").join(&name)).expect("a file") == text;
+        assert_eq!(is_kept, !name.starts_with("admin."), "{name}");
+    }
+}

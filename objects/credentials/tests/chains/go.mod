@@ -1,0 +1,3 @@
+module engram.example/chains
+
+go 1.26.0
