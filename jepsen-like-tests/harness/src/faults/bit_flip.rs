@@ -32,7 +32,7 @@ const FILE_BYTES_MIN: u64 = 64 << 10;
 const FLIPS: usize = 3;
 /// The random places of a file at which data is looked for.
 const PROBES_MAX: usize = 20_000;
-/// A damaged member has this long to start serving, and again to return the known values.
+/// A damaged member has this long to start serving, and again for each read.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Damages and replaces `members[at]`, and returns a description.
@@ -88,7 +88,11 @@ async fn write_values(url: &str, random: &mut ChaCha8Rng) -> Result<Vec<Bytes>> 
 /// Flips bits in one file, and returns its name. Zero bytes are skipped: most are unused space.
 fn flip_bits(directory: &Path, random: &mut ChaCha8Rng) -> Result<String> {
     let mut files = list_files(directory);
-    files.retain(|(_, length)| *length >= FILE_BYTES_MIN);
+    // RocksDB never reads its diagnostic logs, `LOG` and `LOG.old.*`.
+    let is_diagnostic = |path: &Path| {
+        path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"LOG"))
+    };
+    files.retain(|(path, length)| *length >= FILE_BYTES_MIN && !is_diagnostic(path));
     files.shuffle(random);
     for (path, length) in files {
         // A running member may have removed the file.
@@ -131,11 +135,11 @@ async fn read_values(
 ) -> Result<String> {
     let endpoint = tonic::transport::Endpoint::from_shared(member.client_url().to_owned())?;
     let mut kv = KvClient::new(endpoint.connect_lazy());
-    let deadline = tokio::time::Instant::now() + RESPONSE_TIMEOUT;
+    let deadline = Instant::now() + RECOVERY_DEADLINE;
     let (mut right, mut errors) = (0, 0);
-    for (number, value) in values.iter().enumerate() {
+    for (number, value) in values.iter().enumerate().take_while(|_| Instant::now() < deadline) {
         let range = kv.range(pb::RangeRequest { key: key(number), ..Default::default() });
-        match tokio::time::timeout_at(deadline, range).await {
+        match tokio::time::timeout(RESPONSE_TIMEOUT, range).await {
             Ok(Ok(found)) if found.get_ref().kvs.iter().map(|kv| &kv.value).eq([value]) => {
                 right += 1;
             }
@@ -144,7 +148,8 @@ async fn read_values(
                 member.flag("--name")?,
                 key(number)
             )),
-            Ok(Err(_)) | Err(_) => errors += 1,
+            Ok(Err(_)) => errors += 1,
+            Err(_) => return Ok(format!("returned {right} values and then stopped responding")),
         }
     }
     Ok(format!("returned {right} of {VALUES} values and {errors} errors"))
