@@ -111,6 +111,23 @@ async fn a_client_that_goes_away_leaves_no_place_in_the_queue() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stop_deletes_a_waiting_callers_key_and_then_fails_its_call_as_unavailable() {
+    let node = one().await;
+    let (first, second) = (lease(&node, 1).await, lease(&node, 2).await);
+    node.lock().lock(lock_of("job", first)).await.expect("free");
+    let mut client = node.lock();
+    let waiting = tokio::spawn(async move { client.lock(lock_of("job", second)).await });
+    queued(&node, "job/", 2).await;
+    let call = async {
+        let error = refused(waiting.await.expect("no panic"));
+        (error, node.member.reader().lease_keys(store::LeaseId(second)))
+    };
+    let ((error, keys), ()) = tokio::join!(call, node.member.stop());
+    assert_eq!(error, (Code::Unavailable, "etcdserver: server stopped".to_owned()));
+    assert!(keys.is_empty(), "{keys:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn refusals_have_etcds_words_and_no_code() {
     let node = one().await;
     let unknown_lease = refused(node.lock().lock(lock_of("job", 12345)).await);
