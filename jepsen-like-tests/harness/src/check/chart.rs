@@ -195,8 +195,8 @@ impl Chart<'_> {
 
     fn axis(&self) -> String {
         let whole = self.end_ns / SECOND_NS;
-        let steps = (0..12).flat_map(|power| [1, 2, 5].map(|digit| digit * 10_u64.pow(power)));
-        let step = steps.into_iter().find(|step| whole / step <= 12).unwrap_or(u64::MAX);
+        let mut steps = (0..12).flat_map(|power| [1, 2, 5].map(|digit| digit * 10_u64.pow(power)));
+        let step = steps.find(|step| whole / step <= 12).unwrap_or(u64::MAX);
         let mut part = String::new();
         for second in (0..=whole / step).map(|number| number * step) {
             let (x, bottom, y) = (self.x(second * SECOND_NS), LATENCY.1, HEIGHT - 8.0);
