@@ -115,6 +115,14 @@ fn family_options(options: &RocksOptions, space: Space, cache: &Cache) -> Option
             family.set_write_buffer_size(options.write_buffer_bytes);
             // A compaction deletes most rows of a range: read over them once, not at every scan.
             family.add_compact_on_deletion_collector_factory(8192, 4096, 0.5);
+            // A rewrite frees its input only when it ends, so it must fit into the disk reserve,
+            // or no defragmentation can clear NOSPACE. With a small first level, the deletions of
+            // one flush are split up before they meet the files that hold their rows.
+            let file_bytes = options.write_buffer_bytes as u64 * 2 / 5;
+            family.set_target_file_size_base(file_bytes);
+            family.set_max_bytes_for_level_base(file_bytes);
+            // Above the size of a flush, whose file then moves down the levels without a rewrite.
+            family.set_max_compaction_bytes(3 * file_bytes);
         }
         _ => {
             table.set_bloom_filter(10.0, false);

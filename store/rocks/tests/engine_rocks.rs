@@ -357,6 +357,49 @@ fn a_defragmentation_works_once_a_full_disk_has_room_again() {
     assert_eq!(engine.get(Space::Meta, b"a").expect("reads").as_deref(), Some(&b"1"[..]));
 }
 
+/// Deletes a third of 12 MB of rows, and returns the most that a defragmentation adds to the files.
+fn bytes_added_by_a_defragmentation() -> u64 {
+    let directory = TempDir::new().expect("a temporary directory");
+    let path = directory.path().join("db");
+    let engine = Rocks::open(&path, &small()).expect("opens");
+    let name = |number: u32| number.to_be_bytes().to_vec();
+    // Values that do not compress.
+    let mut sum = 0;
+    let mut next_word = || {
+        sum = crc32c::crc32c_append(sum, b"x");
+        sum.to_be_bytes()
+    };
+    for number in 0..1200 {
+        let mut batch = WriteBatch::new();
+        let value: Vec<u8> = (0..2500).flat_map(|_| next_word()).collect();
+        batch.put(Space::KeyValues, name(number), value);
+        engine.write(batch).expect("writes");
+    }
+    engine.reclaim().expect("reclaims");
+    let mut batch = WriteBatch::new();
+    (0..1200).step_by(3).for_each(|number| batch.delete(Space::KeyValues, name(number)));
+    engine.write(batch).expect("writes");
+    let file_bytes = || -> u64 {
+        let files = fs::read_dir(&path).expect("lists");
+        files.filter_map(|file| Some(file.ok()?.metadata().ok()?.len())).sum()
+    };
+    let before = file_bytes();
+    std::thread::scope(|scope| {
+        let rewrite = scope.spawn(|| engine.reclaim().expect("reclaims"));
+        let mut most = before;
+        while !rewrite.is_finished() {
+            most = most.max(file_bytes());
+        }
+        most - before
+    })
+}
+
+#[test]
+fn a_defragmentation_needs_no_room_for_a_second_copy() {
+    // A busy machine may delete the replaced files late, so one attempt of several must fit.
+    assert!((0..5).any(|_| bytes_added_by_a_defragmentation() < 4_000_000));
+}
+
 #[test]
 fn a_long_scan_shows_every_row_in_order_and_ends_where_its_visitor_does() {
     let directory = TempDir::new().expect("a temporary directory");
