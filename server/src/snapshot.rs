@@ -3,11 +3,13 @@
 //! The file never exists on the member. Its first pages and its length depend on all the rest, so
 //! it is produced twice from one view of the state: once to learn those, and once to send it. A
 //! slow client holds up neither writers nor compactions, and costs a few chunks of memory.
+//! Invariant: the view keeps deleted rows on disk, so a client that stops reading loses its stream.
 //! Compat: chunks with the number of remaining bytes, then a message with the SHA-256 of the file.
 //! Must not know: how the state is stored.
 
 use std::io::{self, Seek, SeekFrom, Write};
 use std::sync::Arc;
+use std::time::Duration;
 
 use bbolt::BboltError;
 use bbolt::etcd::{Contents, EtcdLease, EtcdMember as StoredMember, write};
@@ -48,7 +50,10 @@ pub(crate) async fn stream(
 ) -> Result<ReceiverStream<Result<SnapshotResponse, Status>>, Status> {
     let slot = Arc::clone(&member.snapshot_slots).acquire_owned().await;
     let slot = slot.map_err(|_| status(EtcdError::Stopped))?;
-    let (sender, receiver) = mpsc::channel(SNAPSHOT_CHUNKS_QUEUED_MAX);
+    let (sender, chunks) = mpsc::channel(SNAPSHOT_CHUNKS_QUEUED_MAX);
+    let (client, receiver) = mpsc::channel(SNAPSHOT_CHUNKS_QUEUED_MAX);
+    let idle_max = Duration::from_secs(member.config().limits.snapshot_idle_seconds as u64);
+    tokio::spawn(forward(chunks, client, idle_max));
     let member = Arc::clone(member);
     tokio::task::spawn_blocking(move || {
         let sent = member.reader().with_export(|export| send(&member, export, &sender));
@@ -62,6 +67,31 @@ pub(crate) async fn stream(
         }
     });
     Ok(ReceiverStream::new(receiver))
+}
+
+/// Passes the chunks on until the client disconnects or reads none for `idle_max`.
+async fn forward(
+    mut chunks: mpsc::Receiver<Result<SnapshotResponse, Status>>,
+    client: ChunkSender,
+    idle_max: Duration,
+) {
+    loop {
+        let chunk = tokio::select! {
+            biased;
+            () = client.closed() => return,
+            chunk = chunks.recv() => chunk,
+        };
+        let Some(chunk) = chunk else { return };
+        if tokio::time::timeout(idle_max, client.send(chunk)).await.is_err() {
+            break;
+        }
+    }
+    // Order: this frees the view and the slot, while the error may wait for the client for ever.
+    drop(chunks);
+    let seconds = idle_max.as_secs();
+    tracing::warn!(seconds, "cancelled a snapshot that its client does not read");
+    let text = format!("the client did not read the snapshot for {seconds} s");
+    drop(client.send(Err(Status::deadline_exceeded(text))).await);
 }
 
 fn send(member: &Member, export: &Export<'_>, sender: &ChunkSender) -> Result<(), SnapshotError> {

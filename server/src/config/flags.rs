@@ -319,6 +319,8 @@ pub const FLAGS: &[Flag] = &[
          of their own."),
     works("max-concurrent-snapshots", Unsigned, "4",
         "Engram only: how many snapshots are sent to clients at a time."),
+    works("max-snapshot-idle-seconds", Unsigned, "300",
+        "Engram only: how long a client may stop reading a snapshot before its call fails."),
     works("max-concurrent-password-checks", Unsigned, "4",
         "Engram only: how many passwords are hashed or checked at a time."),
     long_gone("cluster-active-size"),

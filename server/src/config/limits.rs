@@ -25,6 +25,8 @@ pub struct StoreLimits {
     pub concurrent_lists: usize,
     /// `--max-concurrent-snapshots`.
     pub concurrent_snapshots: usize,
+    /// `--max-snapshot-idle-seconds`.
+    pub snapshot_idle_seconds: usize,
     /// `--max-concurrent-password-checks`.
     pub concurrent_password_checks: usize,
 }
@@ -39,6 +41,7 @@ impl StoreLimits {
             pending_write_bytes: limit(values, "max-pending-write-bytes")?,
             concurrent_lists: limit(values, "max-concurrent-lists")?,
             concurrent_snapshots: limit(values, "max-concurrent-snapshots")?,
+            snapshot_idle_seconds: limit(values, "max-snapshot-idle-seconds")?,
             concurrent_password_checks: limit(values, "max-concurrent-password-checks")?,
         })
     }

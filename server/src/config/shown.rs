@@ -66,6 +66,10 @@ pub(super) const SHOWN: &[(&str, &[&str])] = &[
         &["watch-progress-notify-interval"],
     ),
     (
+        "services/snapshot::a_client_that_stops_reading_frees_its_slot_and_gets_an_error",
+        &["max-snapshot-idle-seconds"],
+    ),
+    (
         "services/watch::a_watch_above_the_limit_of_its_stream_is_rejected",
         &["max-watches-per-stream"],
     ),

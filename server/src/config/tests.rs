@@ -220,7 +220,7 @@ fn the_page_of_limits_has_the_defaults_of_the_flags() {
         assert!([default.to_string(), format!("{} MiB", default >> 20)].contains(&shown), "{name}");
         checked += 1;
     }
-    assert_eq!(checked, 8);
+    assert_eq!(checked, 9);
 }
 
 #[test]

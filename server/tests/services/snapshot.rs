@@ -4,7 +4,7 @@ use bbolt::etcd::{contents, each_change};
 use bbolt::{BboltError, Database, check_trailer};
 use proto::etcdserverpb as pb;
 
-use crate::support::{TestMember, cluster, eventually, one};
+use crate::support::{TestMember, cluster, eventually, one, one_with};
 
 /// The whole file as a client puts it together, and the pieces' sizes.
 async fn saved(node: &TestMember) -> (Vec<u8>, Vec<usize>) {
@@ -67,6 +67,27 @@ async fn a_client_that_goes_away_frees_its_turn() {
         stream.message().await.expect("a piece").expect("there are more");
     }
     saved(&node).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_client_that_stops_reading_frees_its_slot_and_gets_an_error() {
+    let node = one_with("--max-concurrent-snapshots 1 --max-snapshot-idle-seconds 1").await;
+    // The snapshot must be larger than all queues and windows between the member and the client.
+    for _ in 0..12 {
+        node.put("a", &"x".repeat(1_000_000)).await;
+    }
+    let begin = async || node.maintenance().snapshot(pb::SnapshotRequest {}).await.expect("begun");
+    let mut stalled = begin().await.into_inner();
+    // The call returns once it has the only slot.
+    let second = tokio::time::timeout(std::time::Duration::from_secs(100), begin()).await;
+    drop(second.expect("the slot is freed"));
+    let error = loop {
+        match stalled.message().await {
+            Ok(chunk) => assert!(chunk.is_some(), "a truncated snapshot ended without an error"),
+            Err(error) => break error,
+        }
+    };
+    assert_eq!(error.code(), tonic::Code::DeadlineExceeded, "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
