@@ -14,15 +14,14 @@ use std::time::Duration;
 use clap::{ArgAction, Args};
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::request_op::Request;
-use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::mvccpb::event::EventType;
 use services::etcdserverpb::kv_client::KvClient;
-use services::etcdserverpb::watch_client::WatchClient;
 
 use super::flags::login;
 use super::global::Global;
 use super::range::prefix_end;
 use super::show::notice;
+use super::watch_stream::ResumingWatch;
 use crate::ToolError;
 use crate::catalogue::Id;
 use crate::wire::{Wire, tls};
@@ -199,13 +198,13 @@ impl MirrorOptions {
             start_revision: from,
             ..pb::WatchCreateRequest::default()
         };
-        let request = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
-        let requests =
-            futures::StreamExt::chain(tokio_stream::once(request), futures::stream::pending());
-        let client = WatchClient::new(source.channel().await?);
-        let mut client = client.max_decoding_message_size(usize::MAX);
-        let mut answers = client.watch(requests).await?.into_inner();
-        while let Some(answer) = answers.message().await? {
+        let source = Global { receive_bytes_max: usize::MAX, ..source.clone() };
+        let mut answers = match self.rev {
+            1.. => ResumingWatch::new(&source, create),
+            _ => ResumingWatch::after_read(&source, create),
+        };
+        loop {
+            let answer = answers.next().await?;
             if answer.canceled {
                 let reason = if answer.compact_revision > 0 {
                     "etcdserver: mvcc: required revision has been compacted"
@@ -235,7 +234,6 @@ impl MirrorOptions {
             }
             commit(destination, pending, copied).await?;
         }
-        Err(tonic::Status::unavailable("the watch stream ended").into())
     }
 }
 

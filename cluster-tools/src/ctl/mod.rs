@@ -31,6 +31,7 @@ mod show;
 mod top;
 mod txn;
 mod watch;
+mod watch_stream;
 mod words;
 
 use std::collections::BTreeSet;

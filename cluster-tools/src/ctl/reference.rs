@@ -30,8 +30,8 @@ so it works with every etcd v3 endpoint. Generated from the command tree in
   password.
 - `--user NAME` asks for the password without showing it; scripts set `ETCDCTL_PASSWORD`.
 - Of several endpoints, the first that serves is used. Learners and members that are silent or
-  have no leader are skipped. A read, `watch` and the renewal of a lease move on within 2 s if their
-  endpoint falls silent. A write is never sent twice.
+  have no leader are skipped. A read, the renewal of a lease, `watch`, `lock`, `elect` and
+  `make-mirror` move on within 2 s if their endpoint falls silent. A write is never sent twice.
 - MEMBER, OLD and TARGET are a member's name, or its id in hexadecimal.
 - Errors have an id, a cause and a next step: [errors](errors.md).
 

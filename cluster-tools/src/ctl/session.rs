@@ -11,10 +11,8 @@ use proto::etcdserverpb as pb;
 use proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::response_op::Response;
-use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::mvccpb::event::EventType;
 use services::etcdserverpb::lease_client::LeaseClient;
-use services::etcdserverpb::watch_client::WatchClient;
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::global::Global;
@@ -22,6 +20,7 @@ use super::kv;
 use super::lease::Renewal;
 use super::process;
 use super::range::prefix_end;
+use super::watch_stream::ResumingWatch;
 use crate::ToolError;
 use crate::catalogue::Id;
 
@@ -114,6 +113,12 @@ async fn in_session(
         _ = interrupt.recv() => Ok(()),
         _ = terminate.recv() => Ok(()),
     };
+    // The endpoint may have fallen silent since the last renewal, and a write is sent only once.
+    if global.endpoints.len() > 1
+        && let Ok(serving) = global.channel().await
+    {
+        leases = LeaseClient::new(serving);
+    }
     // The key goes with its lease, so this unlocks or resigns too.
     let revoked = leases.lease_revoke(pb::LeaseRevokeRequest { id: lease }).await;
     match (outcome, revoked) {
@@ -193,8 +198,9 @@ impl Session<'_> {
             start_revision: from,
             ..pb::WatchCreateRequest::default()
         };
-        let mut events = watch(self.global, create).await?;
-        while let Some(answer) = events.message().await? {
+        let mut events = ResumingWatch::after_read(self.global, create);
+        loop {
+            let answer = events.next().await?;
             if answer.canceled {
                 let text = format!("watch was canceled ({})", answer.cancel_reason);
                 return Err(ToolError::of(Id::WatchCanceled, text));
@@ -203,7 +209,6 @@ impl Session<'_> {
                 return Ok(());
             }
         }
-        Err(tonic::Status::unavailable("the watch stream ended").into())
     }
 
     /// Prints the key that holds the lock or leads.
@@ -224,20 +229,6 @@ fn show_pair(global: &Global, answer: &pb::RangeResponse) -> Result<(), ToolErro
         || kv::range_lines(output, answer),
         || kv::range_table(output, answer, false, false),
     )
-}
-
-/// A stream of its own with one watch; it waits as long as nothing happens.
-async fn watch(
-    global: &Global,
-    create: pb::WatchCreateRequest,
-) -> Result<tonic::Streaming<pb::WatchResponse>, ToolError> {
-    let mut unhurried = global.clone();
-    unhurried.dialing.request_timeout = None;
-    let request = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
-    let requests =
-        futures::StreamExt::chain(tokio_stream::once(request), futures::stream::pending());
-    let mut client = WatchClient::new(unhurried.channel().await?);
-    Ok(client.watch(requests).await?.into_inner())
 }
 
 /// Prints the leader now, and each time that it changes.
@@ -271,11 +262,9 @@ async fn observe(global: &Global, name: &str) -> Result<(), ToolError> {
                 start_revision: revision + 1,
                 ..pb::WatchCreateRequest::default()
             };
-            let mut events = watch(global, create).await?;
+            let mut events = ResumingWatch::after_read(global, create);
             loop {
-                let Some(answer) = events.message().await? else {
-                    return Err(ToolError::of(Id::SessionLost, "elect: observer lost"));
-                };
+                let answer = events.next().await?;
                 if answer.canceled {
                     return Err(ToolError::of(Id::WatchCanceled, "elect: observer lost"));
                 }

@@ -1,8 +1,6 @@
 //! `watch`: prints events until it is interrupted or the server cancels.
 //!
-//! Invariants: a broken connection is made again, also to another endpoint, from the revision
-//! after the last event printed, so that none is lost or printed twice; a canceled watch ends the
-//! command.
+//! Invariant: a broken connection does not end the command, but a canceled watch does.
 //!
 //! Must not know: how events are made.
 
@@ -10,23 +8,21 @@ use std::io::BufRead as _;
 
 use clap::{Args, Parser};
 use proto::etcdserverpb::watch_request::RequestUnion;
-use proto::etcdserverpb::{WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse};
-use proto::metadata::{REQUIRE_LEADER, REQUIRE_LEADER_ON};
+use proto::etcdserverpb::{WatchCreateRequest, WatchProgressRequest, WatchResponse};
 use proto::mvccpb::Event;
 use proto::mvccpb::event::EventType;
-use services::etcdserverpb::watch_client::WatchClient;
 use tokio::sync::mpsc;
 use tonic::Status;
-use tonic::metadata::MetadataValue;
 
 use super::global::Global;
 use super::range::ends;
 use super::show::{self, Output, notice};
+use super::watch_stream::{ResumingWatch, ask, connect, ended, open};
 use super::words::{quote, words};
 use super::{kv, process};
 use crate::ToolError;
 use crate::catalogue::Id;
-use crate::wire::{Wire, is_broken, is_stale};
+use crate::wire::is_stale;
 
 /// Options of `watch`.
 #[derive(Debug, Clone, Args)]
@@ -69,107 +65,20 @@ pub(crate) async fn run(global: &Global, watch: Watch) -> Result<(), ToolError> 
     if watch.interactive {
         return interactive(global, watch.key).await;
     }
-    let mut create = watch.request()?;
-    let mut was_open = false;
+    let mut responses = ResumingWatch::new(global, watch.request()?);
     loop {
-        let broken = match follow(global, &watch, &mut create, &mut was_open).await {
-            Err(ToolError::Rpc(status)) if was_open && is_broken(&status) => status.to_string(),
-            Err(error @ ToolError::Connection { .. }) if was_open => error.to_string(),
-            ended => return ended,
-        };
-        notice(format!("connection lost ({broken}); watching again"));
-        tokio::time::sleep(global.dialing.dial_timeout / 4).await;
-    }
-}
-
-/// One stream to its end; `create` moves on, so that the next stream continues.
-async fn follow(
-    global: &Global,
-    watch: &Watch,
-    create: &mut WatchCreateRequest,
-    was_open: &mut bool,
-) -> Result<(), ToolError> {
-    // A full queue holds the server up, as a slow reader should.
-    let (forward, mut answers) = mpsc::channel(16);
-    let wire = connect(global).await?;
-    let requests = open(global, wire.clone(), forward);
-    ask(&requests, RequestUnion::CreateRequest(create.clone())).await?;
-    let mut silent = std::pin::pin!(wire.fail_over());
-    loop {
-        let answer = tokio::select! {
-            biased;
-            answer = answers.recv() => answer.ok_or_else(ended)??,
-            status = &mut silent => return Err(status.into()),
-        };
-        let revision = answer.header.as_ref().map_or(0, |header| header.revision);
+        let answer = responses.next().await?;
         if answer.canceled {
             return Err(canceled(&answer));
         }
-        *was_open = true;
-        // A batch of the past carries the current revision in its header, not that of its events.
-        let seen = answer.events.last().and_then(|event| event.kv.as_ref());
-        let seen = match seen {
-            Some(kv) => kv.mod_revision,
-            None if answer.created && create.start_revision > 0 => 0,
-            None => revision,
-        };
-        create.start_revision = create.start_revision.max(seen + 1);
         print(&global.output, &answer)?;
+        let revision = answer.header.as_ref().map_or(0, |header| header.revision);
         for event in &answer.events {
             if !watch.exec.is_empty() {
                 process::run(&watch.exec, &variables(revision, event)).await?;
             }
         }
     }
-}
-
-/// Connects without a timeout for requests.
-async fn connect(global: &Global) -> Result<Wire, ToolError> {
-    let mut unhurried = global.clone();
-    unhurried.dialing.request_timeout = None;
-    unhurried.channel().await
-}
-
-/// Opens a stream, whose responses and final error go to `forward`. etcd responds to the call only
-/// with the first created watch, so the call runs in a task and does not hold up the requests.
-fn open(
-    global: &Global,
-    wire: Wire,
-    forward: mpsc::Sender<Result<WatchResponse, Status>>,
-) -> mpsc::Sender<WatchRequest> {
-    let (requests, outgoing) = mpsc::channel(16);
-    let mut call = tonic::Request::new(tokio_stream::wrappers::ReceiverStream::new(outgoing));
-    let on = MetadataValue::from_static(REQUIRE_LEADER_ON);
-    call.metadata_mut().insert(REQUIRE_LEADER, on);
-    let mut client = WatchClient::new(wire).max_decoding_message_size(global.receive_bytes_max);
-    tokio::spawn(async move {
-        let mut stream = match client.watch(call).await {
-            Ok(stream) => stream.into_inner(),
-            Err(status) => {
-                // This fails only if the receiver is gone.
-                drop(forward.send(Err(status)).await);
-                return;
-            }
-        };
-        while let Some(answer) = stream.message().await.transpose() {
-            let is_last = answer.is_err();
-            if forward.send(answer).await.is_err() || is_last {
-                return;
-            }
-        }
-        drop(forward.send(Err(ended())).await);
-    });
-    requests
-}
-
-fn ended() -> Status {
-    Status::unavailable("the watch stream ended")
-}
-
-async fn ask(requests: &mpsc::Sender<WatchRequest>, union: RequestUnion) -> Result<(), ToolError> {
-    let request = WatchRequest { request_union: Some(union) };
-    let closed = |_| ToolError::Rpc(ended());
-    requests.send(request).await.map_err(closed)
 }
 
 async fn interactive(global: &Global, default_key: Option<String>) -> Result<(), ToolError> {

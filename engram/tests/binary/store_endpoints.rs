@@ -1,7 +1,7 @@
 //! `engram ctl` and the API server's storage skip endpoints that are learners or fall silent.
 
 use std::sync::{Arc, Mutex};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use apiserver::storage::{EtcdOptions, EtcdStorage, Revision, Storage as _, WatchFrom};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
@@ -25,6 +25,8 @@ enum Trap {
     Nothing,
     Freeze,
     Disconnect,
+    /// Freezes at the first marked request that creates a watch.
+    FreezeWatch,
 }
 
 /// Two proxies for one member. Tests do not depend on which of them a client picks.
@@ -73,7 +75,11 @@ impl Proxies {
             if is_marked {
                 self.marked.lock().expect("no panic").push(index);
             }
+            let creates_watch = is_marked && creates_watch(bytes);
             to.write_all(bytes).await?;
+            if creates_watch && self.trap == Trap::FreezeWatch {
+                self.frozen.lock().expect("no panic").get_or_insert(index);
+            }
             match (is_marked && self.marked_requests() == 1).then_some(self.trap) {
                 Some(Trap::Freeze) => self.freeze(),
                 Some(Trap::Disconnect) => return Ok(()),
@@ -92,6 +98,14 @@ impl Proxies {
         let last = self.marked.lock().expect("no panic").last().copied();
         *self.frozen.lock().expect("no panic") = last;
     }
+}
+
+/// Returns whether the bytes have a gRPC message whose first field is a message with a marked key.
+fn creates_watch(bytes: &[u8]) -> bool {
+    bytes.windows(9 + MARK.len()).any(|window| match window {
+        [0, 0, 0, 0, _, 0x0a, _, 0x0a, _, key @ ..] => key == MARK.as_bytes(),
+        _ => false,
+    })
 }
 
 fn flag(addresses: &[String]) -> String {
@@ -151,6 +165,49 @@ async fn a_watch_of_ctl_leaves_a_silent_endpoint_and_misses_nothing() {
     watch.start_kill().expect("it runs");
     let notices = watch.wait_with_output().await.expect("it ends").stderr;
     assert!(String::from_utf8_lossy(&notices).contains(SILENT), "{notices:?}");
+}
+
+/// Starts a command of `ctl`, and returns once a proxy has frozen on its watch of the marked key.
+async fn frozen_in_watch(member: &Process, line: &str) -> tokio::process::Child {
+    let (proxies, addresses) = Proxies::start(member, Trap::FreezeWatch).await;
+    // Without pings, only the probes can show that the endpoint is silent.
+    let line = format!("ctl {} {LONG_TIMEOUT} --keepalive-time=1h {line}", flag(&addresses));
+    let child = command(engram(), &line.split(' ').collect::<Vec<_>>()).spawn().expect("it starts");
+    let (began, mut pause) = (Instant::now(), tokio::time::interval(Duration::from_millis(20)));
+    while proxies.frozen.lock().expect("no panic").is_none() {
+        assert!(began.elapsed() < PATIENCE, "{line} does not watch");
+        pause.tick().await;
+    }
+    child
+}
+
+async fn wait_for_line(child: &mut tokio::process::Child, text: &str) {
+    let mut lines = BufReader::new(child.stdout.as_mut().expect("piped")).lines();
+    let found =
+        async { while !lines.next_line().await.expect("text").expect("it runs").contains(text) {} };
+    tokio::time::timeout(PATIENCE, found).await.expect("in time");
+}
+
+#[tokio::test]
+async fn lock_and_elect_keep_waiting_at_another_endpoint_when_their_own_falls_silent() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let (member, at) = server(folder.path()).await;
+    member.put(&format!("{MARK}/holder"), "first").await;
+    let mut waiter = frozen_in_watch(&member, &format!("elect {MARK} second -o simple")).await;
+    let mut listener = frozen_in_watch(&member, &format!("elect -l {MARK} -o simple")).await;
+    ctl(&at, &format!("del {MARK}/holder {LONG_TIMEOUT}")).await;
+    wait_for_line(&mut waiter, "second").await;
+    wait_for_line(&mut listener, "second").await;
+}
+
+#[tokio::test]
+async fn a_mirror_leaves_a_silent_endpoint_and_misses_nothing() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let (member, at) = server(folder.path()).await;
+    let line = format!("make-mirror --prefix={MARK} --dest-prefix=copy 127.0.0.1:{}", member.port);
+    let _mirror = frozen_in_watch(&member, &line).await;
+    member.put(MARK, "later").await;
+    until(&at, "get copy --print-value-only", |out| out == "later\n").await;
 }
 
 #[tokio::test]
