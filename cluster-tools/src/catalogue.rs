@@ -123,7 +123,7 @@ catalogue! {
         "The value, or the transaction with all its parts, is over the server's --max-request-bytes or --max-txn-ops.",
         "Split it, or raise the limit at every member.";
     NoSpace "E-CTL-035" 1 "the database is at its quota",
-        "The size reached --quota-backend-bytes; until the alarm is cleared only reads and deletes are served.",
+        "A member reached --quota-backend-bytes or --min-free-disk-bytes; until the alarm is cleared only reads and deletes are served.",
         "Compact, defragment, then `engram ctl alarm disarm`; `engram ctl doctor` shows the sizes.";
     Overloaded "E-CTL-036" 1 "the member has too many requests",
         "More requests are waiting than the member admits.",

@@ -32,7 +32,7 @@ pub(crate) struct EndpointOptions {
 enum EndpointVerb {
     /// Member, version, size, leader, term and index of each endpoint.
     Status,
-    /// Whether each endpoint commits a read and has no alarm.
+    /// Whether each endpoint commits a read, and has no alarm and no storage fault.
     Health,
     /// The hash of each endpoint's history of keys.
     Hashkv {
@@ -97,8 +97,14 @@ async fn probe(global: &Global, endpoint: &str, took: &mut Duration) -> Result<(
         Err(status) if status.code() != Code::PermissionDenied => return Err(status.into()),
         _ => {}
     }
-    let request = pb::AlarmRequest::default();
-    let answer = MaintenanceClient::new(wire).alarm(request).await;
+    let mut maintenance = MaintenanceClient::new(wire);
+    // The read touches no file. A user may lack the permission for the status.
+    if let Ok(status) = maintenance.status(pb::StatusRequest {}).await
+        && let Some(fault) = status.get_ref().errors.iter().find(|it| it.starts_with("storage: "))
+    {
+        return Err(ToolError::Unhealthy(fault.clone()));
+    }
+    let answer = maintenance.alarm(pb::AlarmRequest::default()).await;
     let fetched = |_| ToolError::Unhealthy("Unable to fetch the alarm list".to_owned());
     let alarms = answer.map_err(fetched)?.into_inner().alarms;
     if alarms.is_empty() {

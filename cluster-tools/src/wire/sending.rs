@@ -102,6 +102,12 @@ impl Wire {
         }
     }
 
+    /// Returns whether a read failed in its member, as on damaged files, and there is another.
+    fn may_read_elsewhere(&self, is_read: bool, response: &SendResult) -> bool {
+        let is_internal = || refusal(response).is_some_and(|why| why.code() == Code::Internal);
+        is_read && self.endpoints.has_several() && is_internal()
+    }
+
     /// Sends a call of one request.
     async fn send(self, request: http::Request<Body>) -> SendResult {
         let (head, body) = request.into_parts();
@@ -134,7 +140,7 @@ impl Wire {
                 if self.renew().await.is_err() {
                     return answer;
                 }
-            } else if !is_unavailable(&answer) {
+            } else if !(is_unavailable(&answer) || self.may_read_elsewhere(is_read, &answer)) {
                 return answer;
             } else if is_read && began.elapsed() < self.endpoints.retry_time() {
                 self.endpoints.next().await;

@@ -1,5 +1,7 @@
 //! `engram ctl doctor` on real members with faults. Its unit tests have the tables of verdicts.
 
+use std::os::unix::fs::FileExt as _;
+
 use proto::etcdserverpb as pb;
 use rustix::process::Signal;
 use services::etcdserverpb::maintenance_client::MaintenanceClient;
@@ -7,8 +9,9 @@ use services::etcdserverpb::maintenance_client::MaintenanceClient;
 use crate::certificates::{Ca, CertificateSpec};
 use crate::ctl::server;
 use crate::ctl_members::{three, until};
+use crate::health::{largest_table, put_random};
 use crate::support::{free_ports, run};
-use crate::tls::engram_server;
+use crate::tls::{engram_server, flags};
 
 /// Runs `doctor` until each check has a line that starts and goes on as given, and returns all.
 async fn until_reported(at: &str, wanted: &[(&str, &str)]) -> String {
@@ -101,4 +104,49 @@ async fn an_alarm_is_reported_with_the_name_of_its_member() {
     MaintenanceClient::new(member.channel().await).alarm(request).await.expect("raised");
     until_reported(&at, &[("bad\talarms\tNOSPACE", "(default)")]).await;
     until(&at, "alarm list", |out| out.contains("NOSPACE  default")).await;
+}
+
+#[tokio::test]
+async fn a_member_behind_a_port_mapping_is_examined_at_the_given_endpoint() {
+    let (folder, port) = (tempfile::tempdir().expect("a folder"), free_ports());
+    let advertised = format!("--advertise-client-urls http://127.0.0.1:{}", free_ports());
+    let mut words = flags(&folder.path().join("data"), "http", port, "");
+    let at = words.iter().position(|word| word == "--advertise-client-urls").expect("the flag");
+    words.splice(at..at + 2, advertised.split(' ').map(str::to_owned));
+    let _member = engram_server(words, port).await;
+    let wanted = [("ok\tmembers", "not at its client URL"), ("ok\tquorum", ""), ("ok\treads", "")];
+    until_reported(&format!("--endpoints=127.0.0.1:{port}"), &wanted).await;
+}
+
+#[tokio::test]
+async fn a_damaged_member_is_unhealthy_and_reads_go_to_another_endpoint() {
+    let (folder, port) = (tempfile::tempdir().expect("a folder"), free_ports());
+    let (data_dir, at) = (folder.path().join("damaged"), format!("--endpoints=127.0.0.1:{port}"));
+    let start = || engram_server(flags(&data_dir, "http", port, ""), port);
+    let defragment = || until(&at, "defrag", |out| out.contains("Finished"));
+    let mut member = start().await;
+    for number in 0..10 {
+        put_random(&member, format!("key{number}")).await;
+    }
+    defragment().await;
+    // A restart and a new table leave no value in a cache.
+    member.kill().await;
+    let _member = start().await;
+    defragment().await;
+    let table = std::fs::File::options().write(true).open(largest_table(&data_dir)).expect("open");
+    table.write_all_at(b"damaged by the disk", 450_000).expect("written");
+
+    let read = "get key --prefix --print-value-only";
+    let began = std::time::Instant::now();
+    let words: Vec<_> = ["ctl", &at].into_iter().chain(read.split(' ')).collect();
+    while !run(&words).await.2.contains("damaged storage") {
+        assert!(began.elapsed() < crate::support::PATIENCE, "no read meets the damage");
+    }
+    until(&at, "endpoint health", |out| out.contains("storage: damaged")).await;
+    until_reported(&at, &[("bad\tstorage", "keep n running")]).await;
+
+    let (other, _) = server(folder.path()).await;
+    other.put("key", "intact").await;
+    let both = format!("{at},127.0.0.1:{}", other.port);
+    until(&both, read, |out| out == "intact\n").await;
 }

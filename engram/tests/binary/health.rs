@@ -51,7 +51,7 @@ async fn logged(folder: &Path, texts: &[&str]) -> String {
 }
 
 /// Puts 100,000 bytes that do not compress, and returns the revision.
-async fn put_random(member: &Process, key: String) -> i64 {
+pub(crate) async fn put_random(member: &Process, key: String) -> i64 {
     let mut value = vec![0; 100_000];
     rand::fill(&mut value[..]);
     let request = pb::PutRequest { key: key.into(), value: value.into(), ..Default::default() };
@@ -59,7 +59,7 @@ async fn put_random(member: &Process, key: String) -> i64 {
     response.into_inner().header.expect("a header").revision
 }
 
-fn largest_table(data_dir: &Path) -> PathBuf {
+pub(crate) fn largest_table(data_dir: &Path) -> PathBuf {
     let files = std::fs::read_dir(data_dir.join("member/state/1")).expect("the state");
     let paths = files.map(|file| file.expect("a file").path());
     let tables = paths.filter(|path| path.extension().is_some_and(|extension| extension == "sst"));

@@ -13,7 +13,7 @@ use tonic::Code;
 
 use super::super::endpoint::hash_of;
 use super::super::global::Global;
-use super::super::observe::{self, Sample};
+use super::super::observe::{self, ObservedTarget, Sample};
 use super::certificates::{self, SeenCertificate};
 use crate::catalogue::Id;
 use crate::{ToolError, wire};
@@ -23,6 +23,8 @@ use crate::{ToolError, wire};
 pub(super) struct Examination {
     /// Why the members could not be listed. The samples are then those of the given endpoints.
     pub(super) list_error: Option<String>,
+    /// Whether a linearizable request succeeded although members do not respond to this machine.
+    pub(super) is_quorum_proven: bool,
     pub(super) samples: Vec<Sample>,
     /// *Shape*: one for each sample.
     pub(super) tests: Vec<MemberTests>,
@@ -59,7 +61,9 @@ impl Examination {
     /// Examines the cluster.
     pub(super) async fn of(global: &Global) -> Self {
         let (targets, list_error) = observe::targets(global).await;
-        let first = observe::look(global, &targets).await;
+        let first = join_all(targets.iter().map(|target| reach(global, target, &targets))).await;
+        let (_, well, quorum) = observe::voters(&first);
+        let is_quorum_proven = well < quorum && list_error.is_none() && has_quorum(global).await;
         let began = Instant::now();
         let statuses = || first.iter().filter_map(|sample| sample.status.as_ref().ok());
         let index = statuses().map(|status| status.raft_index).max().unwrap_or(0);
@@ -74,7 +78,7 @@ impl Examination {
         }));
         let samples = samples.await;
         certificates.extend(samples.iter().flat_map(certificates::from_metrics));
-        Self { list_error, samples, tests, earlier, certificates }
+        Self { list_error, is_quorum_proven, samples, tests, earlier, certificates }
     }
 
     /// Returns each member that responds, with its status and its tests.
@@ -89,6 +93,30 @@ impl Examination {
     pub(super) fn name_of(&self, id: u64) -> String {
         observe::name_of(&self.samples, id)
     }
+}
+
+/// Looks at a member. If its first client URL fails, tries its other ones and the given endpoints
+/// that are no member's, because a tunnel or a port mapping may be the only way to it.
+async fn reach(global: &Global, target: &ObservedTarget, all: &[ObservedTarget]) -> Sample {
+    let sample = observe::sample(global, target).await;
+    let (Err(_), Some(member)) = (&sample.status, &target.member) else { return sample };
+    let address = |url: &String| global.dialing.address(url).ok();
+    let tried: Vec<_> = all.iter().filter_map(|it| it.endpoint.as_ref()).map(address).collect();
+    let urls = member.client_urls.iter().chain(&global.endpoints);
+    let others = urls.filter(|url| !tried.contains(&address(url)));
+    let others = others.map(|url| ObservedTarget { endpoint: Some(url.clone()), ..target.clone() });
+    let is_member = |other: &Sample| {
+        let header = other.status.as_ref().ok().and_then(|status| status.header);
+        header.is_some_and(|header| header.member_id == member.id)
+    };
+    let others = observe::look(global, &others.collect::<Vec<_>>()).await;
+    others.into_iter().find(is_member).unwrap_or(sample)
+}
+
+async fn has_quorum(global: &Global) -> bool {
+    let Ok(wire) = global.channel().await else { return false };
+    // Compat: etcd 3.4 lists its members without a quorum, so this is a read of a key.
+    !wire.lacks_leader().await && timed_read(global, wire).await.is_ok()
 }
 
 async fn test(global: &Global, sample: &Sample, revision: Option<i64>) -> MemberTests {
@@ -115,7 +143,11 @@ async fn test(global: &Global, sample: &Sample, revision: Option<i64>) -> Member
 }
 
 async fn read(global: &Global, endpoint: &str) -> Result<Duration, ToolError> {
-    let mut client = global.kv_on(global.channel_to(endpoint).await?);
+    timed_read(global, global.channel_to(endpoint).await?).await
+}
+
+async fn timed_read(global: &Global, wire: wire::Wire) -> Result<Duration, ToolError> {
+    let mut client = global.kv_on(wire);
     let request = pb::RangeRequest { key: "health".into(), ..pb::RangeRequest::default() };
     let began = Instant::now();
     match client.range(request).await {

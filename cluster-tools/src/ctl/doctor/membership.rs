@@ -1,7 +1,7 @@
 //! Judges who is up, whether there is a quorum, and what to do about its loss.
 //!
-//! Invariant: `--force-new-cluster` and a restore are advised only if most voters do not respond,
-//! and only after the steps that lose nothing.
+//! Invariant: `--force-new-cluster` and a restore are advised only if nothing shows that most
+//! voters run, and only after the steps that lose nothing.
 
 use tonic::Code;
 
@@ -9,9 +9,13 @@ use super::super::observe::{Sample, voters};
 use super::certificates::any_expired;
 use super::examination::{Examination, MemberTests};
 use super::finding::Finding;
+use super::storage::is_damaged;
 use crate::catalogue::{self, Id};
 
 const RENEW: &str = "renew the expired certificates; members read their files without a restart";
+const SEE_QUORUM: &str = "see the check `quorum`, then the log of each member that runs";
+const UNUSABLE: &str =
+    "the other members run but cannot be used: see the checks `members` and `links`";
 
 /// Checks that each member responds, and as itself.
 pub(super) fn members(seen: &Examination) -> Finding {
@@ -19,9 +23,15 @@ pub(super) fn members(seen: &Examination) -> Finding {
         let finding = Finding::bad("members", format!("the member list cannot be read: {why}"));
         let errors = seen.samples.iter().filter_map(|sample| sample.status.as_ref().err());
         let advice = errors.chain([why]).find_map(|error| access_advice(error));
-        finding.next(advice.unwrap_or("check --endpoints, and start the members"))
+        let otherwise = match seen.samples.iter().any(runs) {
+            true => SEE_QUORUM,
+            false => "check --endpoints, and start the members",
+        };
+        finding.next(advice.unwrap_or(otherwise))
     });
-    let parts = unlisted.chain(seen.samples.iter().map(member)).collect();
+    let parts = unlisted.chain(seen.samples.iter().map(member));
+    let responding = seen.responding().map(|_| Finding::well("members", String::new()));
+    let parts = responding.chain(parts).collect();
     Finding::worst("members", parts, format!("all {} answer", seen.samples.len()))
 }
 
@@ -32,9 +42,19 @@ fn member(sample: &Sample) -> Finding {
             Finding::bad("members", format!("another member responds at the client URL of {name}"))
                 .next("give each member its own --advertise-client-urls, and check its data")
         }
-        Ok(_) => Finding::well("members", name),
+        Ok(_) => match (sample.target.member.as_ref(), &sample.target.endpoint) {
+            (Some(member), Some(used)) if !member.client_urls.contains(used) => {
+                let text = format!("this machine reaches {name} at {used}, not at its client URL");
+                Finding::skipped("members", text)
+            }
+            _ => Finding::well("members", name),
+        },
         Err(error) if classify(error) == Id::Learner => {
             Finding::skipped("members", format!("{name} is a learner, which accepts no login"))
+        }
+        Err(error) if sample.reports_leader().is_some() => {
+            Finding::warning("members", format!("{name} runs but does not answer ({error})"))
+                .next(access_advice(error).unwrap_or(SEE_QUORUM))
         }
         Err(error) => {
             let start = format!(
@@ -63,6 +83,12 @@ fn access_advice(error: &str) -> Option<&'static str> {
     (is_login || is_port).then(|| catalogue::entry(id).next)
 }
 
+/// Returns whether anything shows that the member's process runs.
+fn runs(sample: &Sample) -> bool {
+    let error = sample.status.as_ref().err();
+    error.is_none_or(|error| access_advice(error).is_some() || sample.reports_leader().is_some())
+}
+
 /// Returns whether a member's read failed for lack of a leader, a quorum or a link.
 fn is_stalled(tests: &MemberTests) -> bool {
     let stalls = [Id::Timeout, Id::NoLeader, Id::Unavailable, Id::Unreachable];
@@ -75,7 +101,7 @@ pub(super) fn quorum(seen: &Examination, now_s: i64) -> Finding {
     if seen.list_error.is_some() && responds {
         return Finding::skipped("quorum", "the voting members are not known".to_owned());
     }
-    if !responds {
+    if !responds && !seen.is_quorum_proven {
         let finding = Finding::bad("quorum", "unknown: no member responds".to_owned());
         return finding.next(recovery_steps(seen, now_s));
     }
@@ -85,8 +111,9 @@ pub(super) fn quorum(seen: &Examination, now_s: i64) -> Finding {
     let figures = format!("{well} of {all} voting members are well, {quorum} are needed");
     match well.checked_sub(quorum) {
         // A linearizable read proves a quorum, even if this machine does not reach its members.
-        None if well > 0 => Finding::bad("quorum", format!("{figures}, yet a quorum serves reads"))
-            .next("the other members run but cannot be used: see the checks `members` and `links`"),
+        None if well > 0 || seen.is_quorum_proven => {
+            Finding::bad("quorum", format!("{figures}, yet a quorum serves reads")).next(UNUSABLE)
+        }
         None => Finding::bad("quorum", format!("{figures}: no writes are possible"))
             .next(recovery_steps(seen, now_s)),
         Some(0) if all > well => Finding::warning("quorum", format!("{figures}: none may be lost"))
@@ -108,26 +135,37 @@ fn recovery_steps(seen: &Examination, now_s: i64) -> String {
     let (_, _, quorum) = voters(&seen.samples);
     let voters = || seen.samples.iter().filter(|sample| sample.votes());
     let errors = || voters().filter_map(|sample| Some((sample, sample.status.as_ref().err()?)));
-    let down = errors().filter(|(_, error)| access_advice(error).is_none());
-    let down: Vec<_> = down.map(|(sample, _)| sample.name()).collect();
-    if voters().count() - down.len() >= quorum {
-        let access = errors().find_map(|(_, error)| access_advice(error));
+    let down: Vec<_> = voters().filter(|sample| !runs(sample)).map(Sample::name).collect();
+    let access = errors().find_map(|(_, error)| access_advice(error));
+    let has_leader = voters().any(|sample| sample.reports_leader() == Some(true));
+    // Without the member list, the given endpoints may be a minority.
+    let knows_voters = seen.list_error.is_none() || access.is_some();
+    if has_leader || (knows_voters && voters().count() - down.len() >= quorum) {
         let network = "enough members run, so keep their data: check the network between their \
                        peer URLs, their peer certificates and their disks";
         let step = if any_expired(seen, now_s) { RENEW } else { access.unwrap_or(network) };
         return step.to_owned();
     }
-    let survivors = seen.responding().filter(|(sample, ..)| sample.votes());
-    let survivor = survivors.max_by_key(|(_, status, _)| status.raft_index);
+    // A member with damaged files does not start again.
+    let survivors = voters().filter(|sample| !is_damaged(sample));
+    let survivors = survivors.filter_map(|sample| Some((sample, committed_index(sample)?)));
+    let survivor = survivors.max_by_key(|(_, index)| *index);
     let survivor =
-        survivor.map_or("the member with the newest data".to_owned(), |(sample, ..)| sample.name());
+        survivor.map_or("the member with the newest data".to_owned(), |(sample, _)| sample.name());
+    let down = if down.is_empty() { "the other members".to_owned() } else { down.join(", ") };
     format!(
-        "1. start {} and leave them running: a member accepts no clients until it has a quorum. \
+        "1. start {down} and leave them running: a member accepts no clients until it has a quorum. \
          2. If they run, check the network and renew expired certificates. \
          3. If they are lost for good, restart {survivor} once with --force-new-cluster, which \
-         keeps its data. 4. Only if no member's data is left, restore from a snapshot",
-        down.join(", ")
+         keeps its data. 4. Only if no member's data is left, restore from a snapshot"
     )
+}
+
+fn committed_index(sample: &Sample) -> Option<u64> {
+    match &sample.status {
+        Ok(status) => Some(status.raft_index),
+        Err(_) => sample.metric("etcd_server_proposals_committed_total").map(|index| index as u64),
+    }
 }
 
 /// Checks that all members name the same leader.

@@ -33,7 +33,7 @@ pub(super) fn faults(seen: &Examination) -> Finding {
         match (fault("damaged"), fault("stalled")) {
             (Some(1.0..), _) => {
                 Finding::bad("storage", format!("{name} has damaged files{details}"))
-                    .next(replace(&name))
+                    .next(replace(seen, sample))
             }
             (_, Some(1.0..)) => {
                 Finding::bad("storage", format!("the disk of {name} hangs{details}"))
@@ -48,8 +48,30 @@ pub(super) fn faults(seen: &Examination) -> Finding {
     Finding::worst("storage", parts.collect(), "no member reports a fault".to_owned())
 }
 
-fn replace(name: &str) -> String {
-    format!("stop {name}, then run `engram ctl member replace {name} --name NAME --peer-urls URL`")
+/// Returns whether the member reports damaged files.
+pub(super) fn is_damaged(sample: &Sample) -> bool {
+    let fault = || sample.metrics.as_ref()?.labelled("engram_storage_fault", "reason", "damaged");
+    fault().is_some_and(|fault| fault > 0.0)
+}
+
+/// Returns how to get rid of a damaged member. It votes while it runs, and does not start again.
+fn replace(seen: &Examination, damaged: &Sample) -> String {
+    let name = damaged.name();
+    let command = format!("`engram ctl member replace {name} --name NAME --peer-urls URL`");
+    let (all, well, quorum) = observe::voters(&seen.samples);
+    if !damaged.votes() || (seen.list_error.is_none() && well > quorum) {
+        format!("stop {name}, then run {command}")
+    } else if all == 1 && seen.list_error.is_none() {
+        format!(
+            "keep {name} running, because it may not start again: copy the keys that it can still \
+             read, then restore a snapshot"
+        )
+    } else {
+        format!(
+            "keep {name} running, because the quorum needs its vote: bring back the members that \
+             are down, then run {command} with another address"
+        )
+    }
 }
 
 /// Judges how long the log's syncs have taken since each member started.
@@ -183,7 +205,7 @@ pub(super) fn hashes(seen: &Examination) -> Finding {
                 parts.push(match harmless.contains(&failure.id) {
                     true => Finding::skipped("hashes", text),
                     false => Finding::warning("hashes", text)
-                        .next(format!("read its log; if it is damaged, {}", replace(&name))),
+                        .next(format!("read its log; if it is damaged, {}", replace(seen, sample))),
                 });
             }
         }

@@ -250,7 +250,17 @@ fn nothing_destructive_is_advised_while_a_majority_runs() {
         it.lose_leader(&[1, 2, 3]);
         it.expire_peer_certificate_in(-1);
     };
-    let rows: [(FaultSetup, &str); 5] = [
+    let slow_logins: FaultSetup = |it| {
+        it.fail(&[1, 2, 3], "Timeout expired");
+        it.report(1, "etcd_server_has_leader 1");
+    };
+    let out_of_reach: FaultSetup = |it| {
+        it.fail(&[1, 2, 3], REFUSED);
+        it.is_quorum_proven = true;
+    };
+    let rows: [(FaultSetup, &str); 7] = [
+        (slow_logins, "enough members run"),
+        (out_of_reach, "the other members run"),
         (expired, "renew the expired certificates"),
         (|it| it.lose_leader(&[1, 2, 3]), "check the network"),
         (|it| it.fail(&[1, 2, 3], "invalid peer certificate: UnknownIssuer"), "--cacert"),
@@ -272,4 +282,32 @@ fn a_voter_that_has_no_vote_yet_is_not_needed_for_the_quorum() {
         it.report(1, "engram_raft_pending_voters 1");
     };
     assert_reports(&[(pending, "warning members", "m2 does not answer")]);
+}
+
+#[test]
+fn a_survivor_that_accepts_no_login_without_a_quorum_is_named_and_not_called_down() {
+    let advice = quorum_advice(|it| {
+        it.list_error = Some("Timeout expired".to_owned());
+        it.fail(&[1, 2], REFUSED);
+        it.fail(&[3], "Timeout expired");
+        it.report(3, "etcd_server_has_leader 0\netcd_server_proposals_committed_total 9");
+    });
+    assert!(advice.contains("start m1, m2 and") && advice.contains("restart m3 once"), "{advice}");
+}
+
+#[test]
+fn a_damaged_member_is_kept_running_while_the_cluster_needs_it() {
+    const DAMAGED: &str = "engram_storage_fault{reason=\"damaged\"} 1";
+    let one_is_down: FaultSetup = |it| {
+        it.report(1, DAMAGED);
+        it.fail(&[3], REFUSED);
+    };
+    let checks = "warning members, warning quorum, bad storage";
+    assert_reports(&[(one_is_down, checks, "keep m1 running, because the quorum needs")]);
+    let advice = quorum_advice(|it| {
+        it.report(1, DAMAGED);
+        it.fail(&[2, 3], REFUSED);
+        it.lose_leader(&[1]);
+    });
+    assert!(!advice.contains("restart m1"), "{advice}");
 }

@@ -164,6 +164,12 @@ impl Sample {
         self.metrics.as_ref()?.sum(name)
     }
 
+    /// Whether the member's metrics show a leader, or `None` if it serves no metrics. They need no
+    /// login, so they are available without a quorum too.
+    pub(crate) fn reports_leader(&self) -> Option<bool> {
+        self.metric("etcd_server_has_leader").map(|has_leader| has_leader > 0.0)
+    }
+
     /// Whether it has a vote; what is not known to be a learner counts as one that has.
     pub(crate) fn votes(&self) -> bool {
         match &self.target.member {
