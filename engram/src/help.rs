@@ -20,6 +20,10 @@ const WORDS: [&str; 11] = [
     "version",
 ];
 
+/// Commands of `engram ctl` that people type without `ctl`.
+const CTL_WORDS: [&str; 10] =
+    ["get", "put", "del", "ls", "txn", "watch", "lease", "member", "doctor", "top"];
+
 const HELP: &str = "\
 Engram: a replicated, watchable key-value store that any etcd v3 client can use unchanged, and a
 Kubernetes API over it.
@@ -74,9 +78,11 @@ pub(crate) fn print_etcd_version() -> ExitCode {
 
 /// Refuses a command that does not exist.
 pub(crate) fn unknown(word: &str) -> ExitCode {
-    let hint = nearest(word, WORDS.into_iter())
-        .map(|near| format!("; did you mean `engram {near}`?"))
-        .unwrap_or_default();
+    let meant = match CTL_WORDS.contains(&word) {
+        true => Some(format!("ctl {word}")),
+        false => nearest(word, WORDS.into_iter()).map(str::to_owned),
+    };
+    let hint = meant.map(|meant| format!("; did you mean `engram {meant}`?")).unwrap_or_default();
     complain(&format!("`{word}` is not a command{hint}\n`engram help` lists them"));
     ExitCode::from(2)
 }

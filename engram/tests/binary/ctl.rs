@@ -259,3 +259,9 @@ async fn completions_and_man_pages_are_made_of_all_commands() {
         assert!(text.expect(page).contains(".TH "), "{page}");
     }
 }
+
+#[tokio::test]
+async fn a_command_of_ctl_without_ctl_is_pointed_to_it() {
+    let (code, _, error) = run(&["get", "key"]).await;
+    assert!(code == 2 && error.contains("did you mean `engram ctl get`?"), "{error}");
+}
