@@ -28,6 +28,9 @@ use crate::types::CoreMetrics;
 /// A link is broken once this many probes in a row have failed, over as many election timeouts.
 const FAILURES_MIN: u32 = 2;
 
+/// The lanes that carry a follower's reads and writes. Each is a connection of its own.
+const LANES: [Lane; 2] = [Lane::Heartbeat, Lane::Requests];
+
 /// The state of a follower's connections to its leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum LinkState {
@@ -38,20 +41,26 @@ enum LinkState {
 /// This member's link to its leader and, on the leader, the followers' reports.
 #[derive(Default)]
 pub(crate) struct LeaderLinks {
-    /// The term of the leader that was probed last, and the result.
-    own: Mutex<Option<(u64, LinkState)>>,
+    /// For each of [`LANES`], the term of the leader that was probed last, and the result.
+    own: Mutex<[Option<(u64, LinkState)>; LANES.len()]>,
     reports: Mutex<BTreeMap<u64, (Instant, LinkState)>>,
 }
 
 impl LeaderLinks {
     /// Adds this member's report to a response for the leader of `term`.
     pub(crate) fn report(&self, term: u64, response: &mut peer::AppendResponse) {
-        if let Some((probed, LinkState::Broken { reaches_quorum })) = *self.own.lock()
-            && probed == term
-        {
+        if let LinkState::Broken { reaches_quorum } = self.own_state(term) {
             response.cannot_reach_leader = true;
             response.reaches_quorum = reaches_quorum;
         }
+    }
+
+    /// Returns the state of the link to the leader of `term`, which is broken if any lane is.
+    fn own_state(&self, term: u64) -> LinkState {
+        let lanes = *self.own.lock();
+        let mut probes = lanes.into_iter().flatten();
+        let broken = probes.find(|(probed, state)| *probed == term && *state != LinkState::Working);
+        broken.map_or(LinkState::Working, |(_, state)| state)
     }
 
     /// Records the report in a follower's response.
@@ -86,15 +95,20 @@ impl LeaderLinks {
 
 /// Probes the leader while this member follows one. Runs until the member stops.
 pub(crate) async fn run(core: Arc<Core>) {
+    let probes = (0..LANES.len()).map(|position| probe_leaders(&core, position));
     tokio::select! {
         biased;
         () = core.stopped() => {}
-        () = probe_leaders(&core) => {}
+        _ = futures::future::join_all(probes) => {}
     }
 }
 
-async fn probe_leaders(core: &Core) {
-    let election = core.config.timing.election();
+/// Probes each leader on the lane at `position` of [`LANES`].
+async fn probe_leaders(core: &Core, position: usize) {
+    let (lane, election) = (LANES[position], core.config.timing.election());
+    // A probe waits behind forwarded writes. A lane on which those arrive in time is only busy.
+    let timeout =
+        if lane == Lane::Requests { core.config.timing.request_timeout() } else { election };
     let mut probed = Leadership::default();
     let (mut failures, mut last_success) = (0, Instant::now());
     let mut next_probe = Instant::now();
@@ -104,10 +118,10 @@ async fn probe_leaders(core: &Core) {
         let leadership = core.leadership();
         if std::mem::replace(&mut probed, leadership) != leadership {
             (failures, last_success) = (0, Instant::now());
-            *core.links.own.lock() = None;
+            core.links.own.lock()[position] = None;
         }
         let Some(leader) = leadership.leader.filter(|_| !leadership.is_leader) else { continue };
-        if can_call(core, leader).await {
+        if can_call(core, leader, lane, timeout).await {
             (failures, last_success) = (0, Instant::now());
         } else {
             failures = FAILURES_MIN.min(failures + 1);
@@ -118,8 +132,10 @@ async fn probe_leaders(core: &Core) {
         } else {
             LinkState::Working
         };
-        let before = core.links.own.lock().replace((leadership.term, state));
-        match (matches!(before, Some((_, LinkState::Broken { .. }))), is_broken) {
+        let is_link_broken = || core.links.own_state(leadership.term) != LinkState::Working;
+        let was_broken = is_link_broken();
+        core.links.own.lock()[position] = Some((leadership.term, state));
+        match (was_broken, is_link_broken()) {
             (false, true) => tracing::warn!(
                 peer = %leader,
                 "cannot connect to the leader, although its heartbeats arrive; check its peer URLs \
@@ -131,15 +147,18 @@ async fn probe_leaders(core: &Core) {
     }
 }
 
-/// Whether `member` responds on the lanes that carry a follower's reads and writes.
-async fn can_call(core: &Core, member: MemberId) -> bool {
-    let call = async |lane| {
-        let request = peer::HelloRequest { header: Some(core.identity.header_to(member)) };
-        let response = core.peer(member, lane)?.hello(request).await.ok()?;
-        (response.member_id == member.0).then_some(())
-    };
-    let calls = futures::future::join(call(Lane::Heartbeat), call(Lane::Requests));
-    tokio::time::timeout(core.config.timing.election(), calls).await == Ok((Some(()), Some(())))
+/// Whether `member` responds on `lane` within `timeout`.
+async fn can_call(core: &Core, member: MemberId, lane: Lane, timeout: Duration) -> bool {
+    let Some(peer) = core.peer(member, lane) else { return false };
+    let request = peer::HelloRequest { header: Some(core.identity.header_to(member)) };
+    let response = tokio::time::timeout(timeout, peer.hello(request)).await;
+    matches!(response, Ok(Ok(response)) if response.member_id == member.0)
+}
+
+/// Whether `member` responds on all [`LANES`] within an election timeout.
+async fn can_reach(core: &Core, member: MemberId) -> bool {
+    let calls = LANES.map(|lane| can_call(core, member, lane, core.config.timing.election()));
+    !futures::future::join_all(calls).await.contains(&false)
 }
 
 /// Whether this member is a voter, and a majority without `leader` responds to it.
@@ -151,7 +170,7 @@ async fn reaches_quorum_without(core: &Core, leader: MemberId) -> bool {
         return false;
     }
     let others = voters.iter().filter(|voter| ![own, leader].contains(voter));
-    let mut probes: FuturesUnordered<_> = others.map(|voter| can_call(core, *voter)).collect();
+    let mut probes: FuturesUnordered<_> = others.map(|voter| can_reach(core, *voter)).collect();
     let mut reached = 1;
     while let Some(has_responded) = probes.next().await {
         reached += usize::from(has_responded);

@@ -101,3 +101,25 @@ async fn the_followers_serve_when_the_leader_cannot_call_them() {
     eventually("another leader", || followers.iter().find(leads)).await;
     assert_serving(&cluster, &followers).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_leader_stays_when_forwarded_writes_are_slow_but_succeed() {
+    let cluster = TestCluster::settled(3).await;
+    let (leader, followers) = roles(&cluster).await;
+    let before = cluster.consensus(leader).leadership();
+    cluster.wire.delay_requests(cluster.nodes[leader].id, 4 * ELECTION);
+    for follower in followers.repeat(4) {
+        cluster.put(follower, "key", "value").await.expect("the write is accepted");
+    }
+    assert_eq!(cluster.consensus(leader).leadership(), before);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_followers_serve_again_when_only_their_forwarded_writes_get_lost() {
+    let cluster = TestCluster::settled(3).await;
+    let (leader, followers) = roles(&cluster).await;
+    cluster.wire.delay_requests(cluster.nodes[leader].id, 1000 * ELECTION);
+    // Two probes wait for the request timeout.
+    passes(15 * ELECTION).await;
+    assert_serving(&cluster, &followers).await;
+}

@@ -42,6 +42,8 @@ struct WireState {
     pre_votes: u64,
     /// Who gets the log slowly, and how slowly, in bytes a second.
     narrow: Option<(MemberId, u64)>,
+    /// The member whose lane for requests is slow, and how long a call waits on it.
+    request_delay: Option<(MemberId, Duration)>,
 }
 
 /// See the module's page.
@@ -126,6 +128,11 @@ impl TestWire {
         self.state.lock().narrow = Some((member, bytes_per_s));
     }
 
+    /// From now on each call to `member` on the lane for requests is late by `delay`.
+    pub(crate) fn delay_requests(&self, member: MemberId, delay: Duration) {
+        self.state.lock().request_delay = Some((member, delay));
+    }
+
     /// The next transfer's connection breaks after so many pieces.
     pub(crate) fn break_after_pieces(&self, pieces: u64) {
         self.state.lock().breaks_after = Some(pieces);
@@ -164,7 +171,7 @@ impl Transport for WatchedTransport {
         let inner = self.inner.peer(address, lane);
         let (state, switches) = (Arc::clone(&self.state), Arc::clone(&self.switches));
         let distance = Arc::clone(&self.distance);
-        Arc::new(WatchedPeer { to: address.member_id, inner, state, switches, distance })
+        Arc::new(WatchedPeer { to: address.member_id, lane, inner, state, switches, distance })
     }
 
     /// Gives the name `mN` the address `10.0.0.N`.
@@ -177,10 +184,20 @@ impl Transport for WatchedTransport {
 
 struct WatchedPeer {
     to: MemberId,
+    lane: Lane,
     inner: Arc<dyn PeerHandler>,
     state: Arc<Mutex<WireState>>,
     switches: Arc<Switches>,
     distance: Arc<Mutex<Distance>>,
+}
+
+impl WatchedPeer {
+    async fn wait_in_lane(&self) {
+        let slow = self.state.lock().request_delay.filter(|_| self.lane == Lane::Requests);
+        if let Some((_, delay)) = slow.filter(|(member, _)| *member == self.to) {
+            tokio::time::sleep(delay).await;
+        }
+    }
 }
 
 impl WireState {
@@ -227,6 +244,7 @@ macro_rules! forward {
     ($($name:ident: $request:ident => $response:ident;)*) => {$(
         fn $name(&self, request: peer::$request) -> PeerAnswer<'_, peer::$response> {
             async move {
+                self.wait_in_lane().await;
                 travel(&self.distance).await;
                 let answer = self.inner.$name(request).await;
                 travel(&self.distance).await;
@@ -261,6 +279,7 @@ impl PeerHandler for WatchedPeer {
     fn hello(&self, request: peer::HelloRequest) -> PeerAnswer<'_, peer::HelloResponse> {
         let first_release = self.switches.first_release.load(Ordering::Relaxed);
         async move {
+            self.wait_in_lane().await;
             travel(&self.distance).await;
             let mut answer = self.inner.hello(request).await?;
             travel(&self.distance).await;
