@@ -13,6 +13,7 @@ use tokio_rustls::server::TlsStream;
 use tonic::transport::server::Connected;
 
 use super::buffered_socket::{BufferedSocket, LongAnswers};
+use super::drain::OutputBacklog;
 pub use crate::tls::PeerCertificate;
 
 /// What a request's extensions say of the connection it came over.
@@ -47,6 +48,7 @@ pub struct Connection {
     waiting: Option<PrefaceWait>,
     /// *Units*: bytes sent since others of the thread had their turn.
     sent_in_turn: usize,
+    output: OutputBacklog,
     /// Given back when the connection ends.
     _slot: OwnedSemaphorePermit,
 }
@@ -101,7 +103,19 @@ impl Connection {
     ) -> Self {
         let deadline = Box::pin(tokio::time::sleep_until(deadline));
         let waiting = Some(PrefaceWait { missing_bytes: FIRST_BYTES, deadline });
-        Connection { wire, info, waiting, sent_in_turn: 0, _slot: slot }
+        Connection {
+            wire,
+            info,
+            waiting,
+            sent_in_turn: 0,
+            output: OutputBacklog::new(),
+            _slot: slot,
+        }
+    }
+
+    /// Returns the estimate of the output that the client has not received yet.
+    pub(super) fn output_backlog(&self) -> OutputBacklog {
+        self.output.clone()
     }
 
     /// Whether it is others' turn. The task is woken again at once.
@@ -117,6 +131,7 @@ impl Connection {
     fn sent(&mut self, written: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
         if let Poll::Ready(Ok(bytes)) = &written {
             self.sent_in_turn += bytes;
+            self.output.add(*bytes);
             // A response proves that the client has sent a request.
             self.waiting = None;
         }

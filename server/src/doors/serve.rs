@@ -140,9 +140,10 @@ async fn serve_until_drained(member: Arc<Member>, dispatch: Dispatch, connection
     let _registered = member.traffic().register();
     let info = connection.connect_info();
     let (calls, long_responses) = (RunningCalls::default(), info.long_answers.clone());
+    let output = connection.output_backlog();
     let idle = async {
         wait_for_stop(&member).await;
-        calls.wait_until_idle(&long_responses).await;
+        calls.wait_until_idle(&long_responses, &output).await;
     };
     let handler = |mut request: http::Request<Body>| {
         request.extensions_mut().insert(info.clone());

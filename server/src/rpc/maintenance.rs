@@ -101,7 +101,7 @@ impl Maintenance for MaintenanceDoor {
             let _until_the_last = &on_its_way;
             piece
         });
-        Ok(Answer::new(Box::pin(self.0.until_stopped(pieces))))
+        Ok(Answer::new(Box::pin(pieces)))
     }
 
     async fn move_leader(

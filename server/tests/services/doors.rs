@@ -4,6 +4,7 @@ mod http2;
 
 use crate::support::{cluster, eventually, http, one};
 use proto::etcdserverpb as pb;
+use services::etcdserverpb::maintenance_client::MaintenanceClient;
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Request, Status};
 
@@ -263,4 +264,18 @@ async fn calls_that_ask_for_a_leader_are_refused_without_one_and_streams_end() {
     last.kv().range(range).await.expect("without the wish it is answered");
     let ended = stream.into_inner().message().await.expect_err("the stream ends");
     assert_eq!((ended.code(), ended.message()), no_leader);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stop_does_not_end_a_snapshot_in_flight() {
+    let node = one().await;
+    // A call without a connection has no time limit when the member stops.
+    let mut client = MaintenanceClient::new(engram_server::client_service(&node.member));
+    let mut stream = client.snapshot(pb::SnapshotRequest {}).await.expect("begun").into_inner();
+    node.member.stop().await;
+    let mut file = Vec::new();
+    while let Some(piece) = stream.message().await.expect("the stream goes on") {
+        file.extend_from_slice(&piece.blob);
+    }
+    bbolt::check_trailer(&file.as_slice()).expect("the file is complete");
 }
