@@ -154,8 +154,8 @@ fn recovery_steps(seen: &Examination, now_s: i64) -> String {
         survivor.map_or("the member with the newest data".to_owned(), |(sample, _)| sample.name());
     let down = if down.is_empty() { "the other members".to_owned() } else { down.join(", ") };
     format!(
-        "1. start {down} and leave them running: a member accepts no clients until it has a quorum. \
-         2. If they run, check the network and renew expired certificates. \
+        "1. start {down} and leave them running: a member accepts no clients until it has a \
+         quorum. 2. If they run, check the network and renew expired certificates. \
          3. If they are lost for good, restart {survivor} once with --force-new-cluster, which \
          keeps its data. 4. Only if no member's data is left, restore from a snapshot"
     )
