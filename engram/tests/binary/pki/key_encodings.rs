@@ -9,6 +9,8 @@ use super::x509::{DAY, Issuer, cn, der, now, org};
 use crate::support::{Process, free_ports};
 use crate::tls::{engram_server, flags};
 
+/// The default timeouts are too short for a busy machine.
+const CTL: &str = "ctl --dial-timeout=30s --command-timeout=30s";
 const RSA: &str = include_str!("../../../../objects/credentials/tests/rsa.pem");
 
 fn p521_key() -> KeyPair {
@@ -55,7 +57,7 @@ async fn keys_load_in_every_usual_encoding() {
         let data = rig.path(&format!("store{index}"));
         let _store = engram_server(flags(&data, "https", port, &tls), port).await;
         let url = format!("https://127.0.0.1:{port}");
-        let put = format!("ctl --endpoints {url} --cacert ca.crt --cert both --key both put a b");
+        let put = format!("{CTL} --endpoints {url} --cacert ca.crt --cert both --key both put a b");
         assert_eq!(rig.run(&put).await, (true, String::new()), "{index}");
 
         let both = "etcd-certfile etcd-keyfile tls-cert-file tls-private-key-file \
@@ -152,7 +154,8 @@ async fn certificates_of_version_1_work_for_every_client_but_sign_no_others() {
     );
     let _store = engram_server(flags(&rig.path("secure"), "https", port, &tls), port).await;
     let url = format!("https://127.0.0.1:{port}");
-    let put = format!("ctl --endpoints {url} --cacert ca.crt --cert joe.crt --key joe.key put a b");
+    let put =
+        format!("{CTL} --endpoints {url} --cacert ca.crt --cert joe.crt --key joe.key put a b");
     assert_eq!(rig.run(&put).await, (true, String::new()));
 
     let line = format!(
