@@ -201,7 +201,8 @@ async fn the_store_takes_the_last_common_name_as_its_user() {
     let ctl = async |subject: &[Vec<u8>], line: &str| {
         rig.write_pair("user", &ca.issue(subject));
         let tls = "--cacert ca.crt --cert user.crt --key user.key";
-        rig.run(&format!("ctl --endpoints https://127.0.0.1:{port} {tls} {line}")).await
+        let ctl = "ctl --dial-timeout=30s --command-timeout=30s";
+        rig.run(&format!("{ctl} --endpoints https://127.0.0.1:{port} {tls} {line}")).await
     };
     for line in
         ["user add root --no-password", "role add root", "user grant-role root root", "auth enable"]
