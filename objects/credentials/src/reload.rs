@@ -2,14 +2,15 @@
 //!
 //! Invariants: a change takes effect within [`CHECK_INTERVAL`]; files that cannot be used, such as
 //! half of a new pair, leave the last good value in place and are reported once. Contents are
-//! compared, not metadata, so a replaced link counts as a change too (ADR 12).
+//! compared, not metadata, so a replaced link counts as a change too (ADR 12). Each value
+//! has a thread that reads its files, so that a file system that hangs delays no request.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
 
-use parking_lot::{Mutex, RwLock};
+use parking_lot::RwLock;
 use rustls::pki_types::CertificateDer;
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
@@ -79,8 +80,8 @@ struct FileCopy {
     path: PathBuf,
     /// `None` if it could not be read.
     content: Option<Vec<u8>>,
-    /// A pipe can be read only once.
-    is_pipe: bool,
+    /// Whether it is never read again, as is the case for a pipe.
+    is_fixed: bool,
 }
 
 /// Reads files for a [`Reloading`] value, and remembers which.
@@ -99,11 +100,20 @@ impl FileReader {
         if let Some(content) = earlier.and_then(|copy| copy.content.clone()) {
             return Ok(content);
         }
-        let is_pipe = path.metadata().is_ok_and(|it| !it.is_file() && !it.is_dir());
+        let is_fixed = path.metadata().is_ok_and(|it| !it.is_file() && !it.is_dir());
         let read = std::fs::read(path);
         let content = read.as_ref().ok().cloned();
-        self.copies.push(FileCopy { path: path.to_owned(), content, is_pipe });
+        self.copies.push(FileCopy { path: path.to_owned(), content, is_fixed });
         read.map_err(|error| FileError::Read(path.to_owned(), error))
+    }
+
+    /// Makes every later read of a file return the content that it had at the start.
+    ///
+    /// *Errors*: it cannot be read.
+    pub fn fix_content(&mut self, path: &Path) -> Result<(), FileError> {
+        self.read(path)?;
+        self.copies.iter_mut().filter(|copy| copy.path == path).for_each(|it| it.is_fixed = true);
+        Ok(())
     }
 
     /// Reads a chain and its key.
@@ -125,7 +135,7 @@ impl FileReader {
         let mut all = Vec::new();
         for path in paths {
             let certificates = self.read_certificates(path, true)?;
-            if TrustedCertificates::new(&certificates).is_empty() {
+            if TrustedCertificates::of_file(path, &certificates).is_empty() {
                 return Err(FileError::Content(path.clone(), "valid certificate"));
             }
             all.extend(certificates);
@@ -155,11 +165,9 @@ type Loader<T> = dyn Fn(&mut FileReader) -> Result<T, Box<dyn std::error::Error>
 pub struct Reloading<T> {
     load: Box<Loader<T>>,
     value: RwLock<(Arc<T>, Vec<Expiry>)>,
-    /// When the files were last read, and what they held.
-    checked: Mutex<(Instant, Vec<FileCopy>)>,
 }
 
-impl<T> Reloading<T> {
+impl<T: Send + Sync + 'static> Reloading<T> {
     /// Builds the value. `load` must read its files through the reader that it gets.
     ///
     /// *Errors*: those of `load`.
@@ -168,37 +176,47 @@ impl<T> Reloading<T> {
     ) -> Result<Arc<Self>, E> {
         let mut reader = FileReader::default();
         let value = Arc::new(load(&mut reader)?);
-        Ok(Arc::new(Reloading {
+        let reloading = Arc::new(Reloading {
             load: Box::new(move |reader| Ok(load(reader)?)),
             value: RwLock::new((value, reader.expiries)),
-            checked: Mutex::new((Instant::now(), reader.copies)),
-        }))
+        });
+        if reader.copies.iter().any(|copy| !copy.is_fixed) {
+            let (weak, thread) = (Arc::downgrade(&reloading), std::thread::Builder::new());
+            let follow = move || Self::follow(&weak, reader.copies);
+            if let Err(error) = thread.name("certificates".to_owned()).spawn(follow) {
+                tracing::warn!(%error, "cannot start a thread; certificates will not be reloaded");
+            }
+        }
+        Ok(reloading)
     }
 
+    /// Reads the files again and again, until the value is dropped.
+    fn follow(weak: &Weak<Self>, mut copies: Vec<FileCopy>) {
+        loop {
+            std::thread::sleep(CHECK_INTERVAL);
+            let Some(reloading) = weak.upgrade() else { return };
+            reloading.reload_if_changed(&mut copies);
+        }
+    }
+}
+
+impl<T> Reloading<T> {
     /// Returns the value. It is the same `Arc` until a file changes.
     pub fn current(&self) -> Arc<T> {
-        // While one thread reads the files, the others use the value that they find.
-        if let Some(mut checked) = self.checked.try_lock()
-            && checked.0.elapsed() >= CHECK_INTERVAL
-        {
-            self.reload_if_changed(&mut checked.1);
-            checked.0 = Instant::now();
-        }
         Arc::clone(&self.value.read().0)
     }
 
     /// Returns the expiries of the certificates from which the current value was built.
     pub fn expiries(&self) -> Vec<Expiry> {
-        self.current();
         self.value.read().1.clone()
     }
 
     fn reload_if_changed(&self, copies: &mut Vec<FileCopy>) {
         let has_changed =
-            |it: &&FileCopy| !it.is_pipe && std::fs::read(&it.path).ok() != it.content;
+            |it: &&FileCopy| !it.is_fixed && std::fs::read(&it.path).ok() != it.content;
         let Some(changed) = copies.iter().find(has_changed) else { return };
         let path = changed.path.display().to_string();
-        copies.retain(|copy| copy.is_pipe);
+        copies.retain(|copy| copy.is_fixed);
         let mut reader = FileReader { copies: std::mem::take(copies), expiries: Vec::new() };
         match (self.load)(&mut reader) {
             Ok(value) => {

@@ -80,7 +80,10 @@ pub(super) fn trusted(file: Option<&Path>) -> Result<TrustedCertificates, TlsErr
     let found = certificates(&read(&path)?)
         .map_err(|why| TlsError(format!("{}: {why}", path.display())))?;
     // Compat: what cannot be used is left out; Go does that with the system's too.
-    let roots = TrustedCertificates::new(&found);
+    let roots = match file {
+        Some(path) => TrustedCertificates::of_file(path, &found),
+        None => TrustedCertificates::new(&found),
+    };
     if roots.is_empty() {
         return Err(TlsError(format!("{}: there is no CA certificate in it", path.display())));
     }

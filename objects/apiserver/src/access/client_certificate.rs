@@ -18,7 +18,7 @@ use rustls::client::danger::HandshakeSignatureValid;
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
-use rustls::{DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
+use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 
 use super::authn::BadCredential;
 use super::user::{CREDENTIAL_ID, User};
@@ -86,22 +86,30 @@ impl ClientCertificates {
         let periods = self.chain.iter().filter_map(|der| validity(der)).chain(of_cas);
         let changes = periods.flat_map(|period| [period.start, period.end]);
         let next_change = changes.filter(|change| *change > second).min().unwrap_or(i64::MAX);
-        let user = match (self.chain.first(), self.subject_by(&cas.users, now)) {
-            (Some(leaf), Some(subject)) => user_of(&subject, leaf),
-            (Some(_), None) if !cas.users.is_empty() => Err(BadCredential),
+        let [as_user, as_proxy] = [&cas.users, &cas.proxies].map(|it| self.subject_by(it, now));
+        if let (Some(Err(error)), None | Some(Err(_))) = (&as_user, &as_proxy) {
+            tracing::warn!(%error, "rejected a client certificate");
+        }
+        let user = match (self.chain.first(), as_user) {
+            (Some(leaf), Some(Ok(subject))) => user_of(&subject, leaf),
+            (_, Some(Err(_))) => Err(BadCredential),
             // Compat: without a client CA, certificates are not a way to authenticate.
             _ => Ok(None),
         };
-        let proxy_name = self.subject_by(&cas.proxies, now).map(|it| it.common_name().to_owned());
+        let proxy_name = as_proxy.and_then(Result::ok).map(|it| it.common_name().to_owned());
         let verdict =
             CertificateVerdict { user, proxy_name, valid_during: second..next_change, cas };
         Arc::clone(cached.insert(Arc::new(verdict)))
     }
 
-    /// Returns the subject, if the chain is valid now and one of the CAs signed it.
-    fn subject_by(&self, cas: &TrustedCertificates, now: UnixTime) -> Option<Subject> {
+    /// Verifies the chain and returns its subject; `None` if there is no chain or no CA.
+    fn subject_by(
+        &self,
+        cas: &TrustedCertificates,
+        now: UnixTime,
+    ) -> Option<Result<Subject, CertificateError>> {
         let (leaf, intermediates) = self.chain.split_first().filter(|_| !cas.is_empty())?;
-        Some(cas.verify(leaf, intermediates, Purpose::Client, now).ok()?.subject)
+        Some(cas.verify(leaf, intermediates, Purpose::Client, now).map(|it| it.subject))
     }
 }
 

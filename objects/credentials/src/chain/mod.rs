@@ -10,6 +10,7 @@ mod hosts;
 pub(crate) mod policies;
 
 use std::ops::Range;
+use std::path::Path;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
@@ -47,6 +48,8 @@ impl Purpose {
 /// The reasons for a rejection that rustls has no name for.
 #[derive(Debug, thiserror::Error)]
 enum ChainError {
+    #[error("certificate signed by unknown authority: its issuer lacks CA:TRUE or keyCertSign")]
+    IssuerIsNoCa,
     #[error("too many intermediates for path length constraint")]
     PathLength,
     #[error("a root or intermediate certificate is not authorized to sign for this name")]
@@ -72,6 +75,17 @@ impl TrustedCertificates {
     #[must_use]
     pub fn new(certificates: &[CertificateDer<'_>]) -> Self {
         Self(certificates.iter().filter_map(|der| Certificate::from_der(der)).collect())
+    }
+
+    /// Trusts those certificates of an operator's file that can be read, and warns of the others.
+    #[must_use]
+    pub fn of_file(path: &Path, certificates: &[CertificateDer<'_>]) -> Self {
+        let trusted = Self::new(certificates);
+        let (path, count) = (path.display(), certificates.len() - trusted.0.len());
+        if count > 0 {
+            tracing::warn!(%path, count, "ignoring CA certificates that cannot be read");
+        }
+        trusted
     }
 
     /// Returns the CAs of the operating system, which are read once.
@@ -165,9 +179,12 @@ impl<'a> PathSearch<'a> {
             };
             self.issuers_left = left;
             if path.iter().any(|earlier| is_same_owner(earlier, issuer))
-                || !may_sign(issuer, is_root)
                 || !child.is_signed_by(issuer)
             {
+                continue;
+            }
+            if !may_sign(issuer, is_root) {
+                self.first_error.get_or_insert(ChainError::IssuerIsNoCa.into());
                 continue;
             }
             path.push(issuer);
