@@ -214,3 +214,93 @@ async fn only_own_certificates_that_are_due_are_renewed_while_the_server_runs() 
         assert_eq!(is_kept, !name.starts_with("admin."), "{name}");
     }
 }
+
+#[tokio::test]
+async fn a_ca_that_is_put_into_the_folder_of_a_running_server_grants_nothing() {
+    let (rig, company) = (Rig::start().await, Issuer::new("company"));
+    let [old, new] = ["old", "new"].map(Issuer::new);
+    rig.write("users.crt", &old.pair.certificate);
+    let _server = rig.apiserver("--client-ca-file=users.crt").await;
+    let mut admin = rig.admin().await;
+    let whoami = async |ca: &Issuer| {
+        Client::connect(rig.port, None, Some(&ca.issue(&[cn("ann")]))).await.whoami(&[]).await
+    };
+
+    std::fs::remove_file(rig.path("pki/ca.key")).expect("removed");
+    rig.write("pki/ca.crt", &company.pair.certificate);
+    rig.write("users.crt", &new.pair.certificate);
+    eventually("the CAs are reloaded", async || (whoami(&new).await == "ann").then_some(())).await;
+    assert_eq!(whoami(&company).await, "401");
+    assert_eq!(admin.whoami(&[]).await, "engram-admin system:masters");
+}
+
+#[tokio::test]
+async fn a_certificate_file_that_hangs_delays_no_request() {
+    let (rig, ca) = (Rig::start().await, Issuer::new("cluster"));
+    rig.write_pair("server", &ca.issue(&[cn("api")]));
+    let flags = "--tls-cert-file=server.crt --tls-private-key-file=server.key";
+    let _server = rig.apiserver(flags).await;
+    let made = std::process::Command::new("mkfifo").arg(rig.path("pipe")).status();
+    assert!(made.expect("mkfifo runs").success());
+    std::fs::rename(rig.path("pipe"), rig.path("server.crt")).expect("renamed");
+    // A pipe opens for writing once the server reads it, and that read lasts while it stays open.
+    let _pipe = eventually("the server reads the pipe", async || {
+        tokio::net::unix::pipe::OpenOptions::new().open_sender(rig.path("server.crt")).ok()
+    })
+    .await;
+    let user = async { rig.admin().await.whoami(&[]).await };
+    let user = tokio::time::timeout(crate::support::PATIENCE, user).await;
+    assert_eq!(user.expect("a response in time"), "engram-admin system:masters");
+}
+
+#[tokio::test]
+async fn a_rejected_client_certificate_is_logged_with_the_reason() {
+    let (rig, ca) = (Rig::start().await, Issuer::new("cluster"));
+    rig.write("users.crt", &ca.pair.certificate);
+    let mut server = rig.command(&rig.apiserver_line("--client-ca-file=users.crt"));
+    let log = std::fs::File::create(rig.path("log")).expect("created");
+    let _server = server.stderr(log).spawn().expect("it starts");
+    let logged = async |text: &str| {
+        let log = || std::fs::read_to_string(rig.path("log")).expect("a file");
+        eventually(text, async || log().contains(text).then_some(())).await;
+    };
+    logged("ready to serve").await;
+    let expired = ca.issue_during(&[cn("ann")], now() - 2 * DAY..now() - DAY);
+    assert_eq!(Client::connect(rig.port, None, Some(&expired)).await.whoami(&[]).await, "401");
+    logged("rejected a client certificate").await;
+    logged("certificate expired").await;
+}
+
+#[tokio::test]
+async fn dev_keeps_working_when_the_operator_renews_its_serving_certificate() {
+    let (rig, ca) = (Rig::start().await, Issuer::new("company"));
+    rig.write_pair("dev/kubernetes/apiserver", &ca.issue(&[cn("old")]));
+    let ports = crate::support::free_ports();
+    let _dev = crate::support::Process::dev(&rig.path("dev"), ports, &["--sim-nodes", "1"]).await;
+    let (_, admin) = read_kubeconfig(&rig.path("dev/kubeconfig"));
+    let mut client = Client::connect(ports + 300, None, Some(&admin)).await;
+    eventually("the folder's CA is published", async || {
+        let (_, list) = client.get("/apis/certificates.k8s.io/v1/clustertrustbundles").await;
+        (list["items"].as_array()?.len() == 1).then_some(())
+    })
+    .await;
+
+    let new = ca.issue(&[cn("new")]);
+    rig.write_pair("dev/kubernetes/apiserver", &new);
+    eventually("the new certificate is served", async || {
+        (served_certificate(ports + 300).await == new.certificate).then_some(())
+    })
+    .await;
+    // So many pods need new connections.
+    let labels = json!({"app": "web"});
+    let pod = json!({"metadata": {"labels": labels},
+        "spec": {"containers": [{"name": "c", "image": "i"}]}});
+    let set = json!({"metadata": {"name": "web"},
+        "spec": {"replicas": 30, "selector": {"matchLabels": labels}, "template": pod}});
+    let path = "/apis/apps/v1/namespaces/default/replicasets";
+    assert_eq!(client.send(&format!("POST {path}"), &[], &set).await.0, 201);
+    eventually("the pods are ready", async || {
+        (client.get(&format!("{path}/web")).await.1["status"]["readyReplicas"] == 30).then_some(())
+    })
+    .await;
+}

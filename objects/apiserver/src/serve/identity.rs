@@ -46,7 +46,7 @@ impl ServerIdentity {
         let front_proxy = options.front_proxy.completed(cert_dir);
         let own_ca = folder.is_client_ca.then(|| cert_dir.join("ca.crt"));
         let client_cas = ClientCaFiles {
-            users: follow_cas(own_ca.into_iter().chain(options.client_ca.clone()).collect())?,
+            users: follow_user_cas(own_ca, options.client_ca.clone())?,
             proxies: follow_cas(front_proxy.headers.iter().map(|it| it.ca.clone()).collect())?,
         };
         let token_key = options.tokens.signing_key.is_none().then(|| pki::token_key(cert_dir));
@@ -89,6 +89,19 @@ impl ServerIdentity {
 
 fn follow_pair(files: PairFiles) -> Result<Arc<Reloading<CertifiedKey>>, FileError> {
     Reloading::new(move |reader| reader.read_pair(&files))
+}
+
+/// The folder's CA is read once: only a start decides whether it may sign for users.
+fn follow_user_cas(
+    own: Option<PathBuf>,
+    provided: Option<PathBuf>,
+) -> Result<Arc<Reloading<TrustedCertificates>>, FileError> {
+    let own = own.filter(|path| Some(path) != provided.as_ref());
+    let paths: Vec<PathBuf> = own.iter().cloned().chain(provided).collect();
+    Reloading::new(move |reader| {
+        own.iter().try_for_each(|path| reader.fix_content(path))?;
+        reader.read_cas(&paths)
+    })
 }
 
 fn follow_cas(paths: Vec<PathBuf>) -> Result<Arc<Reloading<TrustedCertificates>>, FileError> {

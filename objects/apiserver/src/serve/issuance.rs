@@ -78,12 +78,19 @@ impl Issuance {
             provided.map_or_else(|| pki.server(&self.hosts).map(|it| it.certificate), Ok)?;
         let mut content = FolderContent { ca: pki.ca(), ..FolderContent::default() };
         content.server_cas.clone_from(&content.ca.certificate);
-        if !pki.has_signed(&chain) {
+        let is_foreign = !pki.has_signed(&chain);
+        if is_foreign {
             content.server_cas += &chain;
         }
         content.is_client_ca = pki.is_own();
         if content.is_client_ca {
             content.controllers = self.write_kubeconfigs(&pki, &content.server_cas)?;
+        }
+        if is_foreign {
+            // The controllers in this process trust whatever certificate the server has at a time.
+            let flag = self.options.serving.as_ref().map(|(certificate, _)| certificate.clone());
+            let path = flag.unwrap_or_else(|| cert_dir.join("apiserver.crt"));
+            content.controllers = content.controllers.map(|it| it.with_ca_file(&path));
         }
         if kubelets.generates_client {
             kubelets::issue(&pki)?;
@@ -134,6 +141,7 @@ impl Issuance {
         self,
         serving: Arc<Reloading<CertifiedKey>>,
         mut renew_at_s: Option<i64>,
+        ca: String,
     ) {
         let (issuance, mut known) = (Arc::new(self), serving.current());
         loop {
@@ -144,8 +152,8 @@ impl Issuance {
                 continue;
             }
             known = Arc::clone(&current);
-            let issuance = Arc::clone(&issuance);
-            let pass = tokio::task::spawn_blocking(move || issuance.renew(&current)).await;
+            let (issuance, ca) = (Arc::clone(&issuance), ca.clone());
+            let pass = tokio::task::spawn_blocking(move || issuance.renew(&current, &ca)).await;
             let retry_at_s = now_s + RETRY_SECONDS;
             renew_at_s = match pass {
                 Ok(Ok(next)) => next.map(|due| if due > now_s { due } else { retry_at_s }),
@@ -159,14 +167,18 @@ impl Issuance {
         }
     }
 
-    /// Returns when the next pass is due.
-    fn renew(&self, serving: &CertifiedKey) -> Result<Option<i64>, ServeError> {
+    /// Returns when the next pass is due. `ca` is the folder's CA at the start.
+    fn renew(&self, serving: &CertifiedKey, ca: &str) -> Result<Option<i64>, ServeError> {
         let folder = &self.options.cert_dir;
         // Servers that share the folder are due in the same second. Not every file system locks.
         let _lock = std::fs::File::open(folder).and_then(|file| file.lock().map(|()| file));
         let has_serving_pair = self.provided_chain(Some(serving))?.is_some();
         if self.needs_ca(has_serving_pair) {
-            pki::read(&folder.join("ca.crt"))?;
+            let path = folder.join("ca.crt");
+            let shown = path.display().to_string();
+            if pki::plain_certificates(&pki::read(&path)?, &shown)? != ca {
+                return Err(PkiError::CaChanged(shown).into());
+            }
         }
         if self.options.front_proxy.generates {
             pki::read(&front_proxy::ca_file(folder))?;

@@ -59,6 +59,15 @@ impl Kubeconfig {
         self
     }
 
+    /// Names a regular file of trusted certificates in place of the embedded ones.
+    pub(super) fn with_ca_file(mut self, path: &Path) -> Self {
+        if let Some(path) = path.to_str().filter(|_| path.is_file()) {
+            let cluster = &mut self.0["clusters"][0]["cluster"];
+            *cluster = json!({"server": cluster["server"], "certificate-authority": path});
+        }
+        self
+    }
+
     /// The file's text: JSON, which is YAML too.
     pub fn text(&self) -> String {
         format!("{:#}\n", self.0)

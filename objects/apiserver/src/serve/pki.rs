@@ -30,6 +30,8 @@ use crate::access::user::User;
 const DAY_SECONDS: i64 = 24 * 3600;
 const CA_SECONDS: i64 = 3652 * DAY_SECONDS;
 const LEAF_SECONDS: i64 = 365 * DAY_SECONDS;
+/// How many names a new serving certificate keeps from the old one.
+const KEPT_NAMES_MAX: usize = 100;
 /// Opening the folder warns of a certificate this long before it expires.
 const WARN_BEFORE_SECONDS: i64 = 30 * DAY_SECONDS;
 
@@ -70,6 +72,9 @@ pub enum PkiError {
     /// The CA cannot sign.
     #[error("cannot issue {0} with the CA {1}: {2}; Engram never replaces a CA")]
     Issue(String, String, AuthorityError),
+    /// The CA is not the one with which the server started.
+    #[error("{0} has changed; restart the server to use the new CA")]
+    CaChanged(String),
     /// A key or a CA could not be generated.
     #[error("cannot make a certificate: {0}")]
     Make(#[from] rcgen::Error),
@@ -164,38 +169,72 @@ impl Pki {
     fn keep_or_issue(
         &self,
         file: &str,
-        request: CertificateRequest,
+        mut request: CertificateRequest,
         usage: &str,
     ) -> Result<PemPair, PkiError> {
         let (path, key_path) = pair_paths(&self.folder, file);
         let old = private_file::read_if_present(&path).map_err(at(&path))?;
         let old_key = private_file::read_if_present(&key_path).map_err(at(&key_path))?;
-        if let (Some(certificate), Some(key)) = (old.clone(), old_key.clone())
-            && let Some(leaf) = Certificate::from_pem(&certificate)
-            && (self.is_current(&leaf, &request) || self.ca_key.is_none())
-            && is_pair(&leaf, &key)
-        {
-            warn_of_expiry(&leaf, &path);
-            return Ok(PemPair { certificate, key });
-        }
-        // A key that does not belong to a certificate of Engram's may be the operator's.
-        let is_own = |key: &String| {
-            old.as_deref().and_then(Certificate::from_pem).is_some_and(|it| is_pair(&it, key))
+        let old_leaf = old.as_deref().and_then(Certificate::from_pem);
+        let pair = old.zip(old_key.clone()).map(|(certificate, key)| PemPair { certificate, key });
+        let Some((leaf, pair)) =
+            old_leaf.as_ref().zip(pair).filter(|(it, of)| is_pair(it, &of.key))
+        else {
+            return self.complete_pair(file, request, usage, old_key);
         };
-        let kept_key = old_key.clone().filter(|key| !is_own(key));
-        let key = kept_key.clone().map_or_else(new_key, Ok)?;
+        let is_suitable =
+            request.names.iter().all(|it| leaf.names.contains(it)) && leaf.is_signed_by(&self.ca);
+        let is_due = self.due_at_s(leaf).is_some_and(|due| due <= now());
+        if (is_suitable && !is_due) || self.ca_key.is_none() {
+            warn_of_expiry(leaf, &path);
+            return Ok(pair);
+        }
+        // Other servers that share the folder need their names, and would put them back.
+        let others = leaf.names.iter().filter(|name| !request.names.contains(name));
+        let others: Vec<_> = others.take(KEPT_NAMES_MAX).cloned().collect();
+        request.names.extend(others);
+        match self.renew(file, request, usage) {
+            Err(error) if is_suitable && leaf.validity.contains(&now()) => {
+                tracing::warn!(%error, "failed to renew a certificate; keeping the old one");
+                Ok(pair)
+            }
+            renewed => renewed,
+        }
+    }
+
+    /// Replaces a certificate of Engram's and its key.
+    fn renew(
+        &self,
+        file: &str,
+        request: CertificateRequest,
+        usage: &str,
+    ) -> Result<PemPair, PkiError> {
+        let ((path, key_path), key) = (pair_paths(&self.folder, file), new_key()?);
         let certificate = self.issue(file, request, usage, &key)?;
         // Order: the key first. The next start issues a certificate for a key that has none.
-        match (old_key, kept_key) {
-            (None, _) => private_file::create(&key_path, &key).map_err(at(&key_path))?,
-            (Some(_), None) => private_file::replace(&key_path, &key).map_err(at(&key_path))?,
-            (Some(_), Some(_)) => {}
+        private_file::replace_pair((&path, &certificate), (&key_path, &key)).map_err(at(&path))?;
+        tracing::info!(path = show(&path), "renewed a certificate");
+        Ok(PemPair { certificate, key })
+    }
+
+    /// Issues a certificate where there is no pair. A key without one may be the operator's.
+    fn complete_pair(
+        &self,
+        file: &str,
+        request: CertificateRequest,
+        usage: &str,
+        old_key: Option<String>,
+    ) -> Result<PemPair, PkiError> {
+        let (path, key_path) = pair_paths(&self.folder, file);
+        let key = old_key.clone().map_or_else(new_key, Ok)?;
+        let certificate = self.issue(file, request, usage, &key)?;
+        if old_key.is_none() {
+            private_file::create(&key_path, &key).map_err(at(&key_path))?;
         }
-        let write = if old.is_some() { private_file::replace } else { private_file::create };
+        let old = private_file::read_if_present(&path).map_err(at(&path))?;
+        let is_own = old.is_some_and(|old| is_issued_by_engram(&old));
+        let write = if is_own { private_file::replace } else { private_file::create };
         write(&path, &certificate).map_err(at(&path))?;
-        if old.is_some() {
-            tracing::info!(path = show(&path), "renewed a certificate");
-        }
         Ok(PemPair { certificate, key })
     }
 
@@ -204,12 +243,6 @@ impl Pki {
     fn due_at_s(&self, leaf: &Certificate) -> Option<i64> {
         let std::ops::Range { start, end } = leaf.validity;
         (end < self.ca.validity.end).then_some(end - (end - start) / 3)
-    }
-
-    fn is_current(&self, leaf: &Certificate, request: &CertificateRequest) -> bool {
-        self.due_at_s(leaf).is_none_or(|due| now() < due)
-            && request.names.iter().all(|name| leaf.names.contains(name))
-            && leaf.is_signed_by(&self.ca)
     }
 
     fn issue(
@@ -414,6 +447,37 @@ mod tests {
         assert_eq!(pki.server(&names("127.0.0.1")).expect("read"), first);
         let second = pki.server(&names("10.0.0.1")).expect("renewed");
         assert!(second.certificate != first.certificate && second.key != first.key);
+    }
+
+    #[test]
+    fn servers_with_different_names_settle_on_one_certificate() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let pki = Pki::open(folder.path(), "ca").expect("made");
+        let issue = |name: &str| pki.server(&[name.to_owned()]).expect("issued");
+        issue("a.example");
+        let shared = issue("b.example");
+        assert_eq!([issue("a.example"), issue("b.example")], [shared.clone(), shared]);
+    }
+
+    #[test]
+    fn a_valid_pair_is_kept_when_its_renewal_fails() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let mut pki = Pki::open(folder.path(), "ca").expect("made");
+        let key = new_key().expect("a key");
+        let public = SigningKey::from_pem(&key).expect("valid").public().clone();
+        let (now_seconds, serial) = (now() - 300 * DAY_SECONDS, serial_for(&public.to_der()));
+        let terms = Terms { usages: &[], now_seconds, seconds: LEAF_SECONDS, serial };
+        let request = CertificateRequest::new("due", Vec::new(), Vec::new()).with_key(&public);
+        let authority = Authority::from_pem(&pki.ca_certificate, &pki.ca().key).expect("a CA");
+        let due = PemPair { certificate: authority.sign(&request, &terms).expect("signed"), key };
+        std::fs::write(folder.path().join("apiserver.crt"), &due.certificate).expect("written");
+        std::fs::write(folder.path().join("apiserver.key"), &due.key).expect("written");
+
+        let ca_key = pki.ca_key.replace("damaged".to_owned());
+        assert_eq!(pki.server(&[]).expect("kept"), due);
+        assert!(pki.server(&["new.example".to_owned()]).is_err(), "the old pair lacks the name");
+        pki.ca_key = ca_key;
+        assert_ne!(pki.server(&[]).expect("renewed"), due);
     }
 
     #[test]

@@ -36,6 +36,14 @@ pub(super) fn replace(path: &Path, text: &str) -> io::Result<()> {
     publish(path, text, |staged| std::fs::rename(staged, path))
 }
 
+/// Replaces a key and then its certificate. A full disk leaves both as they were.
+pub(super) fn replace_pair(certificate: (&Path, &str), key: (&Path, &str)) -> io::Result<()> {
+    publish(certificate.0, certificate.1, |staged| {
+        replace(key.0, key.1)?;
+        std::fs::rename(staged, certificate.0)
+    })
+}
+
 fn publish(path: &Path, text: &str, name: impl FnOnce(&Path) -> io::Result<()>) -> io::Result<()> {
     let file_name = path.file_name().unwrap_or_default().to_string_lossy();
     let staged = path.with_file_name(format!(".{file_name}.{:x}", rand::random::<u64>()));

@@ -304,7 +304,8 @@ pub async fn serve(options: Options, storage: Arc<dyn Storage>) -> Result<Server
     let cas = identity.client_cas.clone();
     let tls = move || tls.config(cas.current());
     let serving = rest::serve(listener, Arc::new(tls), door, options.connections_max);
-    let renewing = issuance.keep_renewed(Arc::clone(&identity.serving), identity.folder.renew_at_s);
+    let (renew_at_s, ca) = (identity.folder.renew_at_s, identity.folder.ca.certificate.clone());
+    let renewing = issuance.keep_renewed(Arc::clone(&identity.serving), renew_at_s, ca);
     let store = ask_store(storage, Arc::clone(&steps.store));
     let beside = Box::pin(join5(background, following, store, forgetting, renewing));
     let serving = tokio::spawn(run_beside(join(serving, keeping), beside));

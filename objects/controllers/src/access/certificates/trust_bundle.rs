@@ -5,6 +5,7 @@
 use std::sync::Arc;
 
 use credentials::digest::sha256_hex;
+use credentials::{Certificate, pem};
 use futures::FutureExt;
 use k8s_openapi::api::certificates::v1::{ClusterTrustBundle, ClusterTrustBundleSpec};
 use kube::{Client, ResourceExt};
@@ -17,7 +18,7 @@ const SIGNER: &str = "kubernetes.io/kube-apiserver-serving";
 
 /// Runs until shutdown.
 pub async fn run(context: Context) {
-    let Some(pem) = context.options.root_ca_pem.clone() else { return };
+    let Some(pem) = context.options.root_ca_pem.as_deref().and_then(only_cas) else { return };
     let name = format!("{}:{:.24}", SIGNER.replace('/', ":"), sha256_hex(pem.as_bytes()));
     let it = Arc::new(TrustBundlePublisher {
         client: context.client.clone(),
@@ -35,6 +36,16 @@ pub async fn run(context: Context) {
         it.reconcile(key).boxed()
     })
     .await;
+}
+
+/// A bundle may hold only CAs, but clients may also be told to trust a serving certificate.
+fn only_cas(text: &str) -> Option<String> {
+    let all = pem::certificates(text.as_bytes()).unwrap_or_default();
+    let blocks = all.iter().map(|der| pem::encode("CERTIFICATE", der));
+    let is_leaf = |block: &String| Certificate::from_pem(block).is_some_and(|it| !it.is_ca);
+    let (leaves, cas): (Vec<_>, Vec<_>) = blocks.partition(is_leaf);
+    // The text is kept if possible, because the bundle is named after its digest.
+    Some(if leaves.is_empty() { text.to_owned() } else { cas.concat() }).filter(|it| !it.is_empty())
 }
 
 struct TrustBundlePublisher {
