@@ -141,6 +141,10 @@ async fn controllers_that_lose_their_lease_exit_without_finishing_their_requests
     });
     cluster.create(&workload("ReplicaSet", "web")).await;
     attempts.recv().await;
+    let host = std::fs::read_to_string("/proc/sys/kernel/hostname").expect("a host name");
+    let line = "get lease/engram-controllers -n kube-system -o jsonpath={.spec.holderIdentity}";
+    let holder = cluster.kubectl.ok(line).await;
+    assert!(holder.starts_with(&format!("{}_", host.trim())), "{holder} names its machine");
     let taken = json!({"spec": {"holderIdentity": "other", "leaseDurationSeconds": 600}});
     cluster.kubectl.ok(&format!("patch lease/engram-controllers -n kube-system -p {taken}")).await;
     let ended = tokio::time::timeout(PATIENCE, controllers.child.wait()).await;
@@ -164,9 +168,6 @@ async fn dev_stays_ready_without_its_lease_and_works_again_when_it_has_it_back()
     assert_eq!(kubectl.ok("get replicasets -o name").await, "");
     kubectl.ok(&format!("patch {LEASE} -p {}", give_to(""))).await;
     kubectl.until("get deployment web", "1/1").await;
-    let host = std::fs::read_to_string("/proc/sys/kernel/hostname").expect("a host name");
-    let holder = kubectl.ok(&format!("get {LEASE} -o jsonpath={{.spec.holderIdentity}}")).await;
-    assert!(holder.starts_with(&format!("{}_", host.trim())), "{holder} names its machine");
 }
 
 #[tokio::test]

@@ -29,8 +29,8 @@ pub(crate) async fn etcdctl(peers: &Path, line: &str) -> (i32, String) {
 /// Retries until a refusal includes its reason: at its deadline etcdctl may not know the reason.
 pub(crate) async fn etcdctl_why(peers: &Path, line: String) -> (i32, String) {
     let mut answer = etcdctl(peers, &line).await;
-    for _ in 0..5 {
-        if answer.0 == 0 || answer.1.contains("tls: ") {
+    for _ in 0..15 {
+        if answer.0 == 0 || reason(&answer.1).contains("tls: ") {
             break;
         }
         answer = etcdctl(peers, &line).await;
@@ -123,15 +123,20 @@ async fn who_is_let_in_and_what_the_others_hear_is_as_with_etcd() {
             let ask = |port: u16| {
                 format!("--endpoints https://127.0.0.1:{port} {line} --command-timeout 3s put a b")
             };
-            let (ours, etcds) =
-                tokio::join!(etcdctl_why(peers, ask(own)), etcdctl_why(peers, ask(theirs)));
+            let of_etcd = async {
+                match what {
+                    "revoked" => etcdctl(peers, &ask(theirs)).await,
+                    _ => etcdctl_why(peers, ask(theirs)).await,
+                }
+            };
+            let (ours, etcds) = tokio::join!(etcdctl_why(peers, ask(own)), of_etcd);
             assert_eq!((ours.0, etcds.0), (code, code), "{what}: {ours:?} {etcds:?}");
             // Revoked: etcd hangs up after the handshake, and its client reads an end without a
             // reason; we say why.
             if what == "revoked" {
                 assert!(ours.1.contains("revoked certificate"), "{ours:?}");
             } else {
-                assert_eq!(reason(&ours.1), reason(&etcds.1), "{what}");
+                assert_eq!(reason(&ours.1), reason(&etcds.1), "{what}: {ours:?} {etcds:?}");
             }
         }
     });
