@@ -45,7 +45,7 @@ has_licences() {
   local text
   [ -s "$1/LICENSE" ] && grep -q 'The Kubernetes Authors' "$1/NOTICE" || return 1
   for text in '^tokio [0-9]' '^--- openraft .*Apache-2.0' 'The LevelDB Authors' 'LZ4 Library' 'jemalloc/COPYING' \
-    'LICENSE-BoringSSL' 'tz code and data' '^The standard library of Rust'; do
+    '^AWS-LC is a fork' 'tz code and data' '^The standard library of Rust'; do
     grep -q -e "$text" "$1/THIRD-PARTY-LICENSES" || { echo "missing: $text" && return 1; }
   done
 }
