@@ -178,6 +178,12 @@ impl Handler {
             blocking: self.core.blocking,
         };
         let received = receiver.receive(&turn, begin, chunks).await?;
+        // A late append may have brought the snapshot's entries, and more. openraft would then take
+        // its log to end at the snapshot. Once it knows that they are committed, it keeps the log.
+        let (vote, last) = (received.vote, received.meta.last_log_id);
+        let probe =
+            AppendEntriesRequest { vote, prev_log_id: last, entries: vec![], leader_commit: last };
+        self.core.raft.append_entries(probe).await.map_err(stopped)?;
         let snapshot = SnapshotData::Received(received.sink, received.files);
         let snapshot = openraft::Snapshot { meta: received.meta, snapshot };
         let installed = self.core.raft.install_full_snapshot(received.vote, snapshot).await;
