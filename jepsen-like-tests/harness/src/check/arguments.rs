@@ -39,6 +39,7 @@ pub struct CheckArguments {
     pub(super) members: Option<usize>,
     /// Faults, one after the other [default: each kind once]
     #[arg(long, conflicts_with = "endpoints", help_heading = "With --binary")]
+    #[arg(value_parser = clap::value_parser!(u64).range(1..))]
     pub(super) rounds: Option<u64>,
     /// Only these kinds of faults [default: those from kill to compact]
     #[arg(

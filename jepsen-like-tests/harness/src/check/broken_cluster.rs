@@ -56,7 +56,7 @@ impl BreakingPlan {
     /// Starts members that have the disks and clocks that the faults need.
     async fn start_cluster(&self, folder: &Path) -> Result<OwnCluster> {
         let size = self.cluster.size;
-        for fault in self.faults.iter().filter(|fault| fault.of_machine().is_some()) {
+        for fault in &self.faults {
             ensure!(fault.fits(size), "the fault `{}` needs at least 3 members", fault.name());
         }
         let faults = Vec::from_iter(self.faults.iter().filter_map(|fault| fault.of_machine()));
@@ -174,7 +174,8 @@ async fn one_round(
     findings.extend(judge::findings(evidence));
     findings.extend(differ);
     report.checked.extend(judge::checked_promises().chain(fault.own_promise()));
-    report.checked.extend([Promise::MembersAgree, Promise::Serves]);
+    report.checked.insert(Promise::Serves);
+    report.checked.extend((cluster.size() > 1).then_some(Promise::MembersAgree));
     Ok(findings)
 }
 

@@ -95,6 +95,17 @@ async fn with_binary(
     if !(1..=MEMBERS_MAX).contains(&size) {
         bail!("--members is {size}: 1 to {MEMBERS_MAX} fit on one machine");
     }
+    for flag in arguments.flags.iter().filter(|flag| flag.starts_with('-')) {
+        let name = flag.trim_start_matches('-').split('=').next().unwrap_or_default();
+        if ["data-dir", "wal-dir", "config-file"].contains(&name) {
+            bail!("{flag}: the check damages its members' files, so it chooses where they are");
+        }
+    }
+    if let Some(path) = &arguments.report
+        && !std::path::absolute(path)?.parent().is_some_and(Path::is_dir)
+    {
+        bail!("--report {}: there is no such folder", path.display());
+    }
     let program = found(binary)?;
     let cluster = ClusterPlan { program, flags: arguments.flags.clone(), size };
     let folder = tempfile::Builder::new().prefix("engram-check-").tempdir()?;
@@ -123,9 +134,10 @@ async fn play(
     folder: &Path,
     report: &mut CheckReport,
 ) -> Result<()> {
-    for scenario in &arguments.scenario {
+    for (number, scenario) in arguments.scenario.iter().enumerate() {
         let name = scenario.name();
-        let (version, findings) = scenario.play(cluster, &folder.join(&name)).await?;
+        let folder = folder.join(format!("{number}-{name}"));
+        let (version, findings) = scenario.play(cluster, &folder).await?;
         let subject = format!("{}, version {version}", cluster.program.display());
         if report.subject != subject {
             println!("{subject}");

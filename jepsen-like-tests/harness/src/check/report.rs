@@ -151,7 +151,7 @@ impl CheckReport {
             let _ = writeln!(text, "Transactions: {}.", self.counts.describe_transactions());
         }
         let by_promise = self.by_promise();
-        if by_promise.is_empty() {
+        if by_promise.is_empty() && self.error.is_none() {
             text += "Nothing is wrong.\n";
         }
         for (number, (promise, findings)) in by_promise.iter().enumerate() {

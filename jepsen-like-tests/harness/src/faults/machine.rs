@@ -103,6 +103,12 @@ impl Member {
 
     fn preload(&mut self, name: &str, source: &str) -> Result<()> {
         let folder = self.log().parent().context("the log has no folder")?;
+        let is_plain = !folder.to_string_lossy().contains([' ', ':']);
+        anyhow::ensure!(
+            is_plain,
+            "LD_PRELOAD cannot name a file in {}; set TMPDIR",
+            folder.display()
+        );
         let library = build_library(folder, name, source)?;
         self.machine.libraries.push(library.display().to_string());
         Ok(())

@@ -74,7 +74,16 @@ impl PowerCut {
         let files = evidence::in_files(self.activity, cluster.kind(), cluster.member(observed));
         let files = files.filter(|_| !has_ended);
         let writes = load.acknowledged() - acknowledged_before;
-        faults::restore_power(&mut cluster.members_mut()[victims])?;
+        let mut members = cluster.members_mut();
+        if matches!((self.activity, self.victim), (Activity::Join, Victim::All)) {
+            // As in etcd, a new member exits if it cannot ask another for the cluster's members.
+            let joining = members.remove(observed);
+            faults::restore_power(&mut members)?;
+            members[0].ready().await.context(NotRecovered)?;
+            faults::restore_power(&mut [joining])?;
+        } else {
+            faults::restore_power(&mut members[victims])?;
+        }
         cluster.read_ids().await.context(NotRecovered)?;
 
         let mut findings = Vec::new();
