@@ -146,3 +146,22 @@ async fn kubeconfigs_label_their_keys_as_ec_and_trust_the_serving_certificate() 
     }
     assert_eq!(rig.admin().await.whoami(&[]).await, ADMIN);
 }
+
+#[tokio::test]
+async fn servers_that_start_together_share_a_certificate_with_all_their_names() {
+    let rig = Rig::start().await;
+    let start = |number: u16| {
+        let line = rig.apiserver_line(&format!("--external-hostname=api{number}.example"));
+        let port = rig.port + number;
+        let line = line.replace(&format!("port={}", rig.port), &format!("port={port}"));
+        let child = rig.command(&line).spawn().expect("it starts");
+        crate::support::Process::once_logged(child, port, "ready to serve")
+    };
+    let _servers = tokio::join!(start(0), start(1), start(2));
+    let pem = std::fs::read_to_string(rig.path("pki/apiserver.crt")).expect("a file");
+    let names = Certificate::from_pem(&pem).expect("a certificate").names;
+    for number in 0..3 {
+        let name = credentials::names::AlternativeName::Dns(format!("api{number}.example"));
+        assert!(names.contains(&name), "{name:?} is not in {names:?}");
+    }
+}

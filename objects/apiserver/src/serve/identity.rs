@@ -12,8 +12,8 @@ use rustls::sign::CertifiedKey;
 
 use super::front_proxy::FrontProxyOptions;
 use super::issuance::{FolderContent, Issuance};
-use super::pki;
 use super::server::{Options, ServeError};
+use super::{pki, private_file};
 use crate::access::authn::Authenticator;
 use crate::access::client_certificate::ClientCaFiles;
 use crate::access::tokens::Tokens;
@@ -41,6 +41,12 @@ impl ServerIdentity {
         let flags =
             options.serving.clone().map(|(certificate, key)| PairFiles { certificate, key });
         let provided = flags.map(follow_pair).transpose()?;
+        if provided.is_none() {
+            // A failure is reported when the first file is written.
+            drop(private_file::make_folder(cert_dir));
+        }
+        // Servers that share the folder may start together. Not every file system locks.
+        let _lock = std::fs::File::open(cert_dir).and_then(|file| file.lock().map(|()| file));
         let folder = issuance.run(provided.as_ref().map(|it| it.current()).as_deref())?;
         let generated = || follow_pair(pki::pair_files(cert_dir, "apiserver"));
         let front_proxy = options.front_proxy.completed(cert_dir);
