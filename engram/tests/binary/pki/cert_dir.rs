@@ -157,10 +157,10 @@ async fn servers_that_start_together_share_a_certificate_with_all_their_names() 
         let child = rig.command(&line).spawn().expect("it starts");
         crate::support::Process::once_logged(child, port, "ready to serve")
     };
-    let _servers = tokio::join!(start(0), start(1), start(2));
+    let _servers = tokio::join!(start(0), start(1), start(100));
     let pem = std::fs::read_to_string(rig.path("pki/apiserver.crt")).expect("a file");
     let names = Certificate::from_pem(&pem).expect("a certificate").names;
-    for number in 0..3 {
+    for number in [0, 1, 100] {
         let name = credentials::names::AlternativeName::Dns(format!("api{number}.example"));
         assert!(names.contains(&name), "{name:?} is not in {names:?}");
     }
