@@ -7,7 +7,7 @@ use proto::v3electionpb::{
 use proto::v3lockpb::{LockRequest, UnlockRequest};
 use tonic::{Code, Status};
 
-use crate::support::{TestMember, eventually, one};
+use crate::support::{TestMember, cluster_with_gates, eventually, one};
 
 async fn lease(node: &TestMember, id: i64) -> i64 {
     let request = pb::LeaseGrantRequest { id, ttl: 600 };
@@ -108,6 +108,27 @@ async fn a_client_that_goes_away_leaves_no_place_in_the_queue() {
     queued(&node, "job/", 2).await;
     waiting.abort();
     queued(&node, "job/", 1).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_client_that_goes_away_while_its_key_is_written_leaves_no_place_in_the_queue() {
+    let gates = [std::sync::Arc::default()];
+    let node = &cluster_with_gates(&gates, "").await[0];
+    let (first, second) = (lease(node, 1).await, lease(node, 2).await);
+    node.lock().lock(lock_of("job", first)).await.expect("free");
+    let closed = gates[0].lock().await;
+    let mut client = node.lock();
+    let waiting = tokio::spawn(async move { client.lock(lock_of("job", second)).await });
+    let is_stored = || async { node.member.reader().lease_keys(store::LeaseId(second)).pop() };
+    eventually("the key is stored", is_stored).await;
+    waiting.abort();
+    // These round trips let the cancellation arrive before the write returns.
+    for _ in 0..20 {
+        let read = pb::RangeRequest { key: "k".into(), serializable: true, ..Default::default() };
+        node.kv().range(read).await.expect("read");
+    }
+    drop(closed);
+    queued(node, "job/", 1).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
