@@ -10,4 +10,4 @@ mod own_client;
 mod place;
 
 pub(crate) use own_client::{OwnClient, OwnWatch};
-pub(crate) use place::{QueuePlace, prefix_of};
+pub(crate) use place::{EnqueueOutcome, QueuePlace, prefix_of};

@@ -54,6 +54,13 @@ pub(crate) struct EnqueueOutcome {
     pub(crate) first: Option<i64>,
 }
 
+impl EnqueueOutcome {
+    /// Whether the caller has its turn at once.
+    pub(crate) fn is_first(&self) -> bool {
+        self.first.is_none_or(|first| first == self.place.made_at)
+    }
+}
+
 impl QueuePlace {
     /// Takes the place of `lease` under `prefix`, or finds it taken by the same lease.
     pub(crate) async fn take(

@@ -13,7 +13,7 @@ use proto::v3electionpb::{
 use services::v3electionpb::election_server::Election;
 use tonic::{Request, Response as Answer, Status};
 
-use super::waiting::{WaitingCalls, untyped};
+use super::waiting::{WaitingCalls, take_place, untyped};
 use crate::coordination::{OwnClient, OwnWatch, QueuePlace, prefix_of};
 use crate::doors::StreamEnd;
 use crate::member::Member;
@@ -74,7 +74,7 @@ async fn campaign(
     let (client, request) = OwnClient::of(member, request);
     let lease = client.session(request.lease).await?;
     let prefix = prefix_of(&request.name);
-    let taken = QueuePlace::take(&client, &prefix, lease, request.value.clone()).await?;
+    let taken = take_place(&client, &prefix, lease, request.value.clone()).await?;
     let waiting = WaitingCalls::new(client, taken.place);
     if taken.before.is_some_and(|before| before.value != request.value) {
         let said = waiting.place.write(&waiting.client, lease, request.value).await?;

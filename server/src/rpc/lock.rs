@@ -10,8 +10,8 @@ use proto::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse};
 use services::v3lockpb::lock_server::Lock;
 use tonic::{Request, Response as Answer, Status};
 
-use super::waiting::{WaitingCalls, untyped};
-use crate::coordination::{OwnClient, QueuePlace, prefix_of};
+use super::waiting::{WaitingCalls, take_place, untyped};
+use crate::coordination::{OwnClient, prefix_of};
 use crate::member::Member;
 
 /// The Lock service of one member.
@@ -37,9 +37,9 @@ async fn lock(member: &Arc<Member>, request: Request<LockRequest>) -> Result<Loc
     let (client, request) = OwnClient::of(member, request);
     let lease = client.session(request.lease).await?;
     let prefix = prefix_of(&request.name);
-    let taken = QueuePlace::take(&client, &prefix, lease, Bytes::new()).await?;
+    let taken = take_place(&client, &prefix, lease, Bytes::new()).await?;
     let key = taken.place.key.clone();
-    if taken.first.is_none_or(|first| first == taken.place.made_at) {
+    if taken.is_first() {
         return Ok(LockResponse { header: Some(taken.header), key });
     }
     let waiting = WaitingCalls::new(client, taken.place);

@@ -5,10 +5,11 @@
 use std::future::Future;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use bytes::Bytes;
 use proto::status::EtcdError;
 use tonic::Status;
 
-use crate::coordination::{OwnClient, QueuePlace};
+use crate::coordination::{EnqueueOutcome, OwnClient, QueuePlace};
 
 /// Compat: etcd's locks and elections lose the code of what went wrong inside; the text stays.
 /// A stop keeps its code: etcd closes the connection then, which clients see as `Unavailable` too.
@@ -18,6 +19,28 @@ pub(crate) fn untyped(error: Status) -> Status {
 
 fn is_stop(error: &Status) -> bool {
     error.message() == EtcdError::Stopped.message()
+}
+
+/// Takes a place in a queue.
+///
+/// *Cancellation*: the write goes on, and a place behind others is then given up.
+pub(crate) async fn take_place(
+    client: &OwnClient,
+    prefix: &[u8],
+    lease: i64,
+    value: Bytes,
+) -> Result<EnqueueOutcome, Status> {
+    let (client, prefix) = (client.clone(), prefix.to_vec());
+    let taking = tokio::spawn(async move {
+        let taken = QueuePlace::take(&client, &prefix, lease, value).await?;
+        let guard = (!taken.is_first()).then(|| WaitingCalls::new(client, taken.place.clone()));
+        Ok::<_, Status>((taken, guard))
+    });
+    let (taken, guard) = taking.await.map_err(|error| Status::internal(error.to_string()))??;
+    if let Some(guard) = guard {
+        guard.done();
+    }
+    Ok(taken)
 }
 
 /// See the module's page.
@@ -52,7 +75,7 @@ impl WaitingCalls {
         result
     }
 
-    /// The turn has come: the key stays.
+    /// Keeps the key, because the turn has come or the caller takes over.
     pub(crate) fn done(self) {
         self.leaves.store(false, Ordering::Relaxed);
     }
