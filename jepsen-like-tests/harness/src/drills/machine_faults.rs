@@ -28,7 +28,7 @@ const FAULTS: [MachineFault; 6] = [
     MachineFault::BitFlip,
     MachineFault::BitFlip,
 ];
-/// A hung disk is detected after 5 s. The rest is room for an election on a busy machine.
+/// A member detects a hung disk after 5 s. The remaining time covers an election under load.
 const GAP_MAX: Duration = Duration::from_secs(20);
 const HANG_MESSAGE: &str = "the disk hangs";
 const PANIC_MESSAGE: &str = "panicked";

@@ -23,7 +23,7 @@ const SHIFT_LASTS: Duration = Duration::from_millis(1500);
 const LONG_TTL_SECONDS: i64 = 900;
 /// This lease ends during the fault.
 const SHORT_TTL_SECONDS: i64 = 6;
-/// The time in which the short lease must end after the last jump, with room for elections.
+/// The short lease must end within this time after the last jump, even if an election occurs.
 const EXPIRY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Shifts the clock several times, sets it right again, and returns a description.

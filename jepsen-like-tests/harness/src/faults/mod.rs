@@ -56,7 +56,7 @@ pub(crate) enum MachineFault {
 /// The result of a fault.
 #[derive(Debug)]
 pub(crate) struct FaultOutcome {
-    /// What was done, in the past tense.
+    /// A description of the injected fault, in the past tense.
     pub(crate) description: String,
     /// Wrong responses to the requests that the fault sent itself.
     pub(crate) findings: Vec<String>,

@@ -21,7 +21,7 @@ use crate::registry::Cidr;
 /// *Units*: seconds until a renewal that failed, or was not possible, is tried again.
 const RETRY_SECONDS: i64 = 3600;
 
-/// What the folder has to hold.
+/// The settings that decide which certificates the folder needs.
 #[derive(Debug)]
 pub(super) struct Issuance {
     options: Options,
@@ -29,7 +29,7 @@ pub(super) struct Issuance {
     hosts: Vec<String>,
 }
 
-/// What the folder holds after a pass. Parts that are not in use are empty.
+/// The content of the folder after a pass. Parts that are not in use are empty.
 #[derive(Debug, Default)]
 pub(super) struct FolderContent {
     /// The CA of the folder.

@@ -11,7 +11,7 @@ use crate::der::{self, Element};
 /// 2.5.29.32.0
 const ANY_POLICY: &[u8] = &[0x55, 0x1d, 0x20, 0x00];
 
-/// What one certificate says about policies. The numbers count the certificates that follow it.
+/// The policy extensions of one certificate. The numbers count the certificates that follow it.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Policies {
     pub(crate) listed: BTreeSet<Vec<u8>>,
