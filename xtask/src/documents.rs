@@ -12,7 +12,7 @@ use std::path::{Component, Path, PathBuf};
 
 use anyhow::{Context, Result};
 
-use crate::tidy::{Findings, Rule, arrows, sources};
+use crate::tidy::{Findings, Rule, dependencies, sources};
 
 const BEGIN: &str = "<!-- generated: ";
 const END: &str = "<!-- end generated -->";
@@ -64,8 +64,8 @@ fn with_generated(path: &str, text: &str, pages: &[(String, String)]) -> Result<
             .context("a `generated` mark is not closed with ` -->` at its line's end")?;
         let end = after.find(END).with_context(|| format!("no `{END}` after `{name}`"))?;
         let part = match name {
-            "rooms" => arrows::table(),
-            "owners" => arrows::owners(),
+            "crates" => dependencies::table(),
+            "owners" => dependencies::owners(),
             "adr" => decisions(path, pages),
             _ => anyhow::bail!("nothing generates `{name}`"),
         };

@@ -1,4 +1,4 @@
-//! Writes the fact files of the schema room again, by their generator.
+//! Writes the fact files of the schema crate again, by their generator.
 //!
 //! The generator is a Go program that reads Kubernetes' published modules: this command is the
 //! only one of the workshop's own that needs Go.

@@ -16,7 +16,7 @@ use std::process::ExitCode;
 const USAGE: &str = "\
 cargo xtask <command>
 
-  tidy            arrows, owners, limits, forbidden calls, documents
+  tidy            dependencies, owners, limits, forbidden calls, documents
   check           formatting, tidy, clippy, and the tests that need only the build
   test            that, all other Rust tests, and a sample of the suites
   long [--fresh] [PART...]

@@ -95,11 +95,11 @@ fn first_finding(output: &str) -> Option<(u64, &str)> {
     found.into_iter().min()
 }
 
-/// The unit tests of the rooms that the bug is in must not find it.
+/// The unit tests of the crates that the bug is in must not find it.
 fn by_tests(copy: &SourceCopy, bug: &PlantedBug) -> Result<BugVerdict> {
     let mut found = Vec::new();
-    for (room, tests) in UNIT_TESTS {
-        if !bug.files().any(|file| file.starts_with(room)) {
+    for (folder, tests) in UNIT_TESTS {
+        if !bug.files().any(|file| file.starts_with(folder)) {
             continue;
         }
         let mut command = copy.cargo(&["test", "--no-fail-fast"]);
@@ -110,7 +110,7 @@ fn by_tests(copy: &SourceCopy, bug: &PlantedBug) -> Result<BugVerdict> {
         found.extend(failed.filter_map(|line| Some(line.strip_prefix("test ")?.to_owned())));
         ensure!(
             output.status.success() || !found.is_empty(),
-            "the tests of {room} did not run: {}",
+            "the tests of {folder} did not run: {}",
             String::from_utf8_lossy(&errors)
         );
     }
@@ -135,9 +135,9 @@ mod tests {
         let bugs = PlantedBug::all(root()).expect("the files can be read");
         bug::planted_files(root(), &bugs).expect("each text occurs once");
         for bug in &bugs {
-            let is_in_a_room =
-                |file: &str| UNIT_TESTS.iter().any(|(room, _)| file.starts_with(room));
-            assert!(bug.files().all(is_in_a_room), "{} lies where no unit test is", bug.name);
+            let has_unit_tests =
+                |file: &str| UNIT_TESTS.iter().any(|(folder, _)| file.starts_with(folder));
+            assert!(bug.files().all(has_unit_tests), "{} lies where no unit test is", bug.name);
         }
     }
 

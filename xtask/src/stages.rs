@@ -197,7 +197,7 @@ pub(crate) fn fix(root: &Path) -> Result<bool> {
     Ok(generate(root)? && wrap(root, &[])? && linted && formatted)
 }
 
-/// Pages that are made of a room's tables: the page, the package, and its example that prints it.
+/// Pages that are made of a crate's tables: the page, the package, and its example that prints it.
 const PRINTED: [(&str, &str, &str); 3] = [
     ("docs/compatibility/etcd.md", "engram-server", "etcd_page"),
     ("docs/compatibility/flags.md", "engram-server", "flags_page"),

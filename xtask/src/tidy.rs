@@ -4,11 +4,11 @@
 //! and it knows the repository only through the folder it is given, so that the tests can hand it
 //! trees of their own.
 
-pub(crate) mod arrows;
 mod bans;
 mod code;
+pub(crate) mod crates;
+pub(crate) mod dependencies;
 mod kinds;
-pub(crate) mod rooms;
 mod skips;
 mod text;
 mod type_names;
@@ -26,9 +26,9 @@ use walkdir::WalkDir;
 /// What a violation is of.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Rule {
-    /// A room depends on a room it may not use, or a package is no room.
-    Arrow,
-    /// A crate is named by a room that does not own it.
+    /// A crate depends on a workspace crate that it may not use, or is missing from the table.
+    Dependency,
+    /// A crate uses a third-party crate that it does not own.
     Owner,
     /// The workspace declares a dependency that no crate uses.
     UnusedDependency,
@@ -54,11 +54,11 @@ pub(crate) enum Rule {
     Environment,
     /// The disk is reached outside its seams.
     Disk,
-    /// A pure room names a runtime, threads or the network.
+    /// A pure crate names a runtime, threads or the network.
     Purity,
     /// The store uses a default-hashed collection.
     DefaultHash,
-    /// A room ends the process.
+    /// A crate ends the process.
     Exit,
     /// bincode is named outside a `codec` module.
     Codec,
@@ -139,7 +139,7 @@ pub(crate) fn run(root: &Path) -> Result<bool> {
 /// When the tree cannot be read, or cargo cannot describe it.
 pub(crate) fn check(root: &Path) -> Result<Findings> {
     let mut findings = check_files(root)?;
-    arrows::check(root, &mut findings)?;
+    dependencies::check(root, &mut findings)?;
     crate::documents::check(root, &mut findings)?;
     findings.violations.sort();
     Ok(findings)

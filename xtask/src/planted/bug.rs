@@ -105,9 +105,9 @@ pub(crate) fn planted_files(root: &Path, bugs: &[PlantedBug]) -> Result<BTreeMap
             *text = place.plant(text, &switch).with_context(|| bug.name.clone())?;
         }
     }
-    let rooms: Vec<String> = files.keys().filter_map(|file| room_of(file)).collect();
-    for room in rooms {
-        let text = text_of(root, &mut files, &room)?;
+    let crate_roots: Vec<String> = files.keys().filter_map(|file| crate_root_of(file)).collect();
+    for crate_root in crate_roots {
+        let text = text_of(root, &mut files, &crate_root)?;
         if !text.ends_with(SWITCH) {
             text.push_str(SWITCH);
         }
@@ -116,8 +116,8 @@ pub(crate) fn planted_files(root: &Path, bugs: &[PlantedBug]) -> Result<BTreeMap
 }
 
 /// The file of the crate that a file belongs to.
-fn room_of(file: &str) -> Option<String> {
-    file.split_once("/src/").map(|(room, _)| format!("{room}/src/lib.rs"))
+fn crate_root_of(file: &str) -> Option<String> {
+    file.split_once("/src/").map(|(folder, _)| format!("{folder}/src/lib.rs"))
 }
 
 fn text_of<'f>(
@@ -151,14 +151,14 @@ mod planted {
 mod tests {
     use super::*;
 
-    const BUG: &str = "It counts too far.\netcd: #1, mended in 3.6.9\n\n--- room/src/a.rs\n\
+    const BUG: &str = "It counts too far.\netcd: #1, mended in 3.6.9\n\n--- store/src/a.rs\n\
                        \x20   count(1);\n+++\n    count(1 + u64::from(PLANTED));\n";
 
     #[test]
     fn a_bug_takes_the_place_of_whole_lines_that_occur_once() {
         let bug = PlantedBug::read("far", BUG).expect("it is one");
         assert_eq!(bug.of_etcd.as_deref(), Some("#1, mended in 3.6.9"));
-        assert_eq!(bug.files().collect::<Vec<_>>(), ["room/src/a.rs"]);
+        assert_eq!(bug.files().collect::<Vec<_>>(), ["store/src/a.rs"]);
         let plant = |text| bug.places[0].plant(text, "on()");
         let planted = plant("{\n    count(1);\n}\n").expect("one place");
         assert_eq!(planted, "{\n    count(1 + u64::from(on()));\n}\n");

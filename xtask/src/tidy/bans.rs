@@ -1,4 +1,4 @@
-//! Calls that a room must not make, and the few files that are the seams through which they are
+//! Calls that a crate must not make, and the few files that are the seams through which they are
 //! made.
 //!
 //! The four seams are clock, randomness, engine and log files, transport: nothing else may read
@@ -7,31 +7,31 @@
 
 use super::Rule;
 
-/// A family of paths that rooms must not name.
+/// A family of paths that crates must not name.
 #[derive(Debug)]
 pub(crate) struct Ban {
     /// The rule it is reported under.
     pub(crate) rule: Rule,
-    /// The rooms it holds in.
-    pub(crate) rooms: &'static [&'static str],
+    /// The crates it holds in.
+    pub(crate) crates: &'static [&'static str],
     /// The paths: each bans itself and everything below it.
     pub(crate) paths: &'static [&'static str],
-    /// Files of those rooms where it does not hold: the seams.
+    /// Files of those crates where it does not hold: the seams.
     pub(crate) seams: &'static [&'static str],
-    /// Whether tests of those rooms are free of it.
+    /// Whether tests of those crates are free of it.
     pub(crate) tests_are_free: bool,
     /// Why, and what to do instead.
     pub(crate) why: &'static str,
 }
 
-/// Rooms whose code runs inside a simulated member.
+/// Crates whose code runs inside a simulated member.
 const SIMULATED: &[&str] = &["proto", "store", "raft", "watch", "server", "sim"];
 
 /// Every ban.
 pub(crate) const BANS: &[Ban] = &[
     Ban {
         rule: Rule::Clock,
-        rooms: SIMULATED,
+        crates: SIMULATED,
         // tokio's own time is the simulation's: its runtime there is paused and steps by itself.
         paths: &["std::time::Instant::now", "std::time::SystemTime", "std::time::UNIX_EPOCH"],
         // The last three measure how long something took, for metrics, and decide nothing by it.
@@ -46,7 +46,7 @@ pub(crate) const BANS: &[Ban] = &[
     },
     Ban {
         rule: Rule::Randomness,
-        rooms: SIMULATED,
+        crates: SIMULATED,
         paths: &[
             "rand::rng",
             "rand::random",
@@ -64,7 +64,7 @@ pub(crate) const BANS: &[Ban] = &[
     },
     Ban {
         rule: Rule::Environment,
-        rooms: &["proto", "store", "store_rocks", "raft", "raft_transport", "watch", "server"],
+        crates: &["proto", "store", "store_rocks", "raft", "raft_transport", "watch", "server"],
         paths: &["std::env"],
         seams: &[],
         tests_are_free: true,
@@ -72,7 +72,7 @@ pub(crate) const BANS: &[Ban] = &[
     },
     Ban {
         rule: Rule::Disk,
-        rooms: &["proto", "store", "raft", "raft_transport", "watch", "server"],
+        crates: &["proto", "store", "raft", "raft_transport", "watch", "server"],
         paths: &["std::fs", "tokio::fs"],
         // The log's real files; the operating system's own accounts of this process; keys,
         // certificates and sockets that the configuration names.
@@ -88,7 +88,7 @@ pub(crate) const BANS: &[Ban] = &[
     },
     Ban {
         rule: Rule::Purity,
-        rooms: &["proto", "store"],
+        crates: &["proto", "store"],
         paths: &["tokio", "std::thread", "std::net", "std::process", "futures", "rand"],
         seams: &[],
         tests_are_free: true,
@@ -96,7 +96,7 @@ pub(crate) const BANS: &[Ban] = &[
     },
     Ban {
         rule: Rule::DefaultHash,
-        rooms: &["store"],
+        crates: &["store"],
         paths: &["std::collections::HashMap", "std::collections::HashSet"],
         seams: &[],
         tests_are_free: true,
@@ -104,7 +104,7 @@ pub(crate) const BANS: &[Ban] = &[
     },
     Ban {
         rule: Rule::Exit,
-        rooms: &[
+        crates: &[
             "proto",
             "store",
             "store_rocks",

@@ -11,16 +11,16 @@ use syn::spanned::Spanned;
 use syn::visit::{self, Visit};
 
 use super::bans::BANS;
-use super::rooms::room_of;
+use super::crates::crate_of;
 use super::skips::{self, KnownNeeds};
 use super::type_names::TypeNames;
 use super::{Findings, Rule, kinds};
 
 /// Lines of a function, from `fn` to its last brace.
 const FUNCTION_LINES_MAX: usize = 70;
-/// Rooms that are tests as a whole.
-const TEST_ROOMS: &[&str] = &["checkers", "sim", "harness", "kubernetes_harness"];
-/// The files that may wait: each for all the others of its room, between two looks at a condition.
+/// Crates that are tests as a whole.
+const TEST_CRATES: &[&str] = &["checkers", "sim", "harness", "kubernetes_harness"];
+/// The files that may wait: each for all the others of its crate, between two looks at a condition.
 const WAITING: &[&str] = &[
     "jepsen-like-tests/programs/src/pause.rs",
     // These two wait in virtual time, which costs none.
@@ -52,10 +52,10 @@ pub(super) fn check(
         }
     };
     type_names.add(path, &file);
-    let room = room_of(path).map_or("", |room| room.name);
+    let crate_name = crate_of(path).map_or("", |krate| krate.name);
     let in_tests = is_test_file(path) || file.attrs.iter().any(is_test_attribute);
     skips::check(path, &file, in_tests, needs, findings);
-    let mut look = FileVisitor { path, room, names: BTreeMap::new(), in_tests, findings };
+    let mut look = FileVisitor { path, crate_name, names: BTreeMap::new(), in_tests, findings };
     let mut names = Names::default();
     names.visit_file(&file);
     look.names = names.0;
@@ -114,7 +114,7 @@ fn leaves(
 
 struct FileVisitor<'a> {
     path: &'a str,
-    room: &'static str,
+    crate_name: &'static str,
     names: BTreeMap<String, Vec<String>>,
     in_tests: bool,
     findings: &'a mut Findings,
@@ -146,8 +146,8 @@ impl FileVisitor<'_> {
         let below = |ban: &str| {
             full.strip_prefix(ban).is_some_and(|rest| rest.is_empty() || rest.starts_with("::"))
         };
-        let room = self.room;
-        for ban in BANS.iter().filter(|ban| ban.rooms.contains(&room)) {
+        let crate_name = self.crate_name;
+        for ban in BANS.iter().filter(|ban| ban.crates.contains(&crate_name)) {
             let free = ban.seams.contains(&self.path) || (self.in_tests && ban.tests_are_free);
             if !free && ban.paths.iter().any(|path| below(path)) {
                 self.add(ban.rule, line, format!("`{full}`: {}", ban.why));
@@ -157,10 +157,10 @@ impl FileVisitor<'_> {
             self.add(Rule::KindName, line, "the kinds are given to the registry, not asked for");
         }
         if below("bincode") && !is_codec(self.path) {
-            self.add(Rule::Codec, line, "bincode is named in the room's `codec` module alone");
+            self.add(Rule::Codec, line, "bincode is named in the crate's `codec` module alone");
         }
         let sleeps = ["std::thread::sleep", "tokio::time::sleep", "tokio::time::sleep_until"];
-        let in_tests = self.in_tests || TEST_ROOMS.contains(&self.room);
+        let in_tests = self.in_tests || TEST_CRATES.contains(&self.crate_name);
         if in_tests && sleeps.contains(&full) && !WAITING.contains(&self.path) {
             self.add(Rule::Sleep, line, "a test waits for its condition, with a deadline");
         }

@@ -7,10 +7,10 @@
 use std::collections::HashSet;
 use std::sync::LazyLock;
 
-const ROOM: &str = "objects/apiserver/src/";
+const CRATE: &str = "objects/apiserver/src/";
 const FACTS: &str = include_str!("../../../objects/schema/facts/kubernetes-1.37");
 
-/// Files and folders of the room that may name kinds.
+/// Files and folders of the crate that may name kinds.
 const MAY_NAME: &[&str] = &[
     // The right to act as an account or a node is one to that kind.
     "access/impersonation.rs",
@@ -28,7 +28,7 @@ const MAY_NAME: &[&str] = &[
     "validation/metadata.rs",
 ];
 
-/// Folders of the room that may use the folder of the kinds: the second gives them to the registry.
+/// Folders that may use the folder of the kinds. The second passes the kinds to the registry.
 const MAY_USE: &[&str] = &["resources/", "serve/"];
 
 static WORDS: LazyLock<HashSet<&str>> = LazyLock::new(|| {
@@ -42,7 +42,7 @@ static WORDS: LazyLock<HashSet<&str>> = LazyLock::new(|| {
 });
 
 fn is_outside(path: &str, folders: &[&str]) -> bool {
-    let file = path.strip_prefix(ROOM);
+    let file = path.strip_prefix(CRATE);
     file.is_some_and(|file| !folders.iter().any(|folder| file.starts_with(folder)))
 }
 

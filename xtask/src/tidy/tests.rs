@@ -17,7 +17,7 @@ fn seed(rule: Rule, path: &'static str, text: impl Into<String>) -> Seed {
     Seed { rule, path, text: text.into() }
 }
 
-/// A manifest of a room, with lines for its dependencies.
+/// A manifest of a crate, with lines for its dependencies.
 fn manifest(package: &str, dependencies: &str) -> String {
     format!(
         "[package]\nname = \"{package}\"\nversion = \"0.1.0\"\nedition = \"2024\"\n\n\
@@ -47,7 +47,7 @@ fn write(root: &Path, path: &str, text: &str) {
 /// A page whose rows name what shows them.
 const PROVEN: &str = "docs/compatibility/proven.md";
 
-/// A small tree that breaks no rule: the rooms proto, store and raft.
+/// A small tree that breaks no rule: the crates proto, store and raft.
 fn clean_tree() -> TempDir {
     let tree = TempDir::new().expect("a temp folder");
     let root = tree.path();
@@ -57,8 +57,8 @@ fn clean_tree() -> TempDir {
     let proto = "[dependencies]\nengram-proto = { path = \"../proto/messages\" }";
     write(root, "store/Cargo.toml", &manifest("engram-store", proto));
     write(root, "raft/Cargo.toml", &manifest("engram-raft", proto));
-    for room in ["proto/messages", "store", "raft"] {
-        write(root, &format!("{room}/src/lib.rs"), &file("fn nothing() {}\nstruct Thrice;"));
+    for folder in ["proto/messages", "store", "raft"] {
+        write(root, &format!("{folder}/src/lib.rs"), &file("fn nothing() {}\nstruct Thrice;"));
     }
     let summary = "# Summary\n\n[A page](page.md)\n[Proven](compatibility/proven.md)\n";
     write(root, "docs/SUMMARY.md", summary);
@@ -89,8 +89,8 @@ fn manifest_seeds() -> Vec<Seed> {
     let unknown = "[dependencies]\nleft-pad = \"1\"";
     let unlinted = manifest("engram-store", "").replace("[lints]\nworkspace = true\n", "");
     vec![
-        seed(Rule::Arrow, "store/Cargo.toml", manifest("engram-store", upward)),
-        seed(Rule::Arrow, "store/Cargo.toml", manifest("engram-cupboard", "")),
+        seed(Rule::Dependency, "store/Cargo.toml", manifest("engram-store", upward)),
+        seed(Rule::Dependency, "store/Cargo.toml", manifest("engram-cupboard", "")),
         seed(Rule::Owner, "store/Cargo.toml", manifest("engram-store", registry)),
         seed(Rule::Owner, "store/Cargo.toml", manifest("engram-store", unknown)),
         seed(Rule::UnusedDependency, "Cargo.toml", workspace("left-pad = \"1\"")),
@@ -110,7 +110,7 @@ fn text_seeds() -> Vec<Seed> {
         seed(
             Rule::Generated,
             "docs/page.md",
-            "<!-- generated: rooms -->\n<!-- end generated -->\n",
+            "<!-- generated: crates -->\n<!-- end generated -->\n",
         ),
         seed(Rule::Document, "docs/page.md", "[nowhere](nowhere.md)\n"),
         seed(Rule::Proof, PROVEN, "| a row | `suite none` |\n"),

@@ -1,6 +1,6 @@
-//! Rules on `cargo metadata`: which room uses which, and which room names which crate of others.
+//! Checks the dependencies in `cargo metadata` against the tables in [`super::crates`].
 //!
-//! Only direct, declared dependencies are looked at: an arrow is a line in a room's `Cargo.toml`.
+//! Only direct dependencies are checked.
 
 use std::path::Path;
 use std::process::Command;
@@ -8,7 +8,7 @@ use std::process::Command;
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
-use super::rooms::{CRATES, CrateOwner, ROOMS, Room, room_named};
+use super::crates::{CRATES, Crate, CrateOwner, THIRD_PARTY, crate_named};
 use super::{Findings, Rule};
 
 /// How a dependency is declared.
@@ -28,14 +28,15 @@ pub(crate) fn check(root: &Path, findings: &mut Findings) -> Result<()> {
         let manifest = package["manifest_path"].as_str().unwrap_or_default();
         let place = Path::new(manifest).strip_prefix(root).unwrap_or(Path::new(manifest));
         let place = place.display().to_string();
-        let Some(room) = room_named(name) else {
-            let message = format!("`{name}` is no room: add it to xtask/src/tidy/rooms.rs");
-            findings.add(Rule::Arrow, &place, 0, message);
+        let Some(krate) = crate_named(name) else {
+            let message =
+                format!("`{name}` is not a known crate: add it to xtask/src/tidy/crates.rs");
+            findings.add(Rule::Dependency, &place, 0, message);
             continue;
         };
-        if Path::new(&place).parent() != Some(Path::new(room.folder)) {
-            let message = format!("the room {} lives in {}", room.name, room.folder);
-            findings.add(Rule::Arrow, &place, 0, message);
+        if Path::new(&place).parent() != Some(Path::new(krate.folder)) {
+            let message = format!("the crate {} lives in {}", krate.name, krate.folder);
+            findings.add(Rule::Dependency, &place, 0, message);
         }
         lints(manifest, &place, findings)?;
         for dependency in package["dependencies"].as_array().into_iter().flatten() {
@@ -45,7 +46,7 @@ pub(crate) fn check(root: &Path, findings: &mut Findings) -> Result<()> {
                 _ => DependencyKind::Normal,
             };
             let uses = dependency["name"].as_str().unwrap_or_default();
-            check_dependency(room, uses, kind, &place, findings);
+            check_dependency(krate, uses, kind, &place, findings);
         }
     }
     check_workspace_dependencies(root, packages, findings)
@@ -86,40 +87,41 @@ fn metadata(root: &Path) -> Result<Value> {
 }
 
 fn check_dependency(
-    room: &Room,
+    krate: &Crate,
     uses: &str,
     kind: DependencyKind,
     place: &str,
     findings: &mut Findings,
 ) {
-    if let Some(other) = room_named(uses) {
-        let in_tests = kind == DependencyKind::Test && room.tests_use.contains(&other.name);
-        if other.name != room.name && !room.uses.contains(&other.name) && !in_tests {
-            let message = format!("{} may not use {}", room.name, other.name);
-            findings.add(Rule::Arrow, place, 0, message);
+    if let Some(other) = crate_named(uses) {
+        let in_tests = kind == DependencyKind::Test && krate.tests_use.contains(&other.name);
+        if other.name != krate.name && !krate.uses.contains(&other.name) && !in_tests {
+            let message = format!("{} may not use {}", krate.name, other.name);
+            findings.add(Rule::Dependency, place, 0, message);
         }
         return;
     }
-    let Some((_, owner)) = CRATES.iter().find(|(name, _)| *name == uses) else {
-        let message = format!("`{uses}` has no owner room: name it in xtask/src/tidy/rooms.rs");
+    let Some((_, owner)) = THIRD_PARTY.iter().find(|(name, _)| *name == uses) else {
+        let message = format!("`{uses}` has no owner: add it to xtask/src/tidy/crates.rs");
         findings.add(Rule::Owner, place, 0, message);
         return;
     };
     let allowed = match owner {
         CrateOwner::Anyone => true,
-        CrateOwner::Rooms(rooms) => rooms.contains(&room.name),
-        CrateOwner::Tests(rooms) => kind == DependencyKind::Test && rooms.contains(&room.name),
-        CrateOwner::RoomsAndTests(rooms, tests) => {
-            rooms.contains(&room.name) || kind == DependencyKind::Test && tests.contains(&room.name)
+        CrateOwner::Only(crates) => crates.contains(&krate.name),
+        CrateOwner::Tests(crates) => kind == DependencyKind::Test && crates.contains(&krate.name),
+        CrateOwner::OnlyAndTests(crates, tests) => {
+            crates.contains(&krate.name)
+                || kind == DependencyKind::Test && tests.contains(&krate.name)
         }
     };
     if !allowed {
-        let message = format!("{} may not name `{uses}`; its rooms: {owner:?}", room.name);
+        let message = format!("{} may not use `{uses}`; its owners: {owner:?}", krate.name);
         findings.add(Rule::Owner, place, 0, message);
     }
 }
 
-/// Reports a room that leaves out `[lints] workspace = true`: the shared lints would not check it.
+/// Reports a crate that leaves out `[lints] workspace = true`: the shared lints would not check it.
 fn lints(manifest: &str, place: &str, findings: &mut Findings) -> Result<()> {
     let text = std::fs::read_to_string(manifest).with_context(|| place.to_owned())?;
     let mut lines = text.lines().map(str::trim).skip_while(|line| *line != "[lints]").skip(1);
@@ -129,29 +131,29 @@ fn lints(manifest: &str, place: &str, findings: &mut Findings) -> Result<()> {
     Ok(())
 }
 
-/// The table of rooms and arrows, as `docs/ARCHITECTURE.md` shows it.
+/// Renders the crates and their dependencies, as `docs/ARCHITECTURE.md` shows it.
 pub(crate) fn table() -> String {
-    let mut table = String::from("| room | folder | what it is | may use |\n|---|---|---|---|\n");
-    for room in ROOMS {
-        let uses = if room.uses.is_empty() { "–".to_owned() } else { room.uses.join(", ") };
-        table += &format!("| {} | `{}/` | {} | {uses} |\n", room.name, room.folder, room.is);
+    let mut table = String::from("| crate | folder | what it is | may use |\n|---|---|---|---|\n");
+    for krate in CRATES {
+        let uses = if krate.uses.is_empty() { "–".to_owned() } else { krate.uses.join(", ") };
+        table += &format!("| {} | `{}/` | {} | {uses} |\n", krate.name, krate.folder, krate.is);
     }
     table
 }
 
-/// The table of crates that have one owner, as `docs/ARCHITECTURE.md` shows it.
+/// Renders the owners of third-party crates, as `docs/ARCHITECTURE.md` shows it.
 pub(crate) fn owners() -> String {
-    let mut table = String::from("| crate | rooms that may name it |\n|---|---|\n");
-    for (name, owner) in CRATES {
-        let (rooms, tests) = match owner {
+    let mut table = String::from("| third-party crate | may be used by |\n|---|---|\n");
+    for (name, owner) in THIRD_PARTY {
+        let (crates, tests) = match owner {
             CrateOwner::Anyone => continue,
-            CrateOwner::Rooms(rooms) => (*rooms, &[][..]),
+            CrateOwner::Only(crates) => (*crates, &[][..]),
             CrateOwner::Tests(tests) => (&[][..], *tests),
-            CrateOwner::RoomsAndTests(rooms, tests) => (*rooms, *tests),
+            CrateOwner::OnlyAndTests(crates, tests) => (*crates, *tests),
         };
-        let tests = tests.iter().map(|room| format!("{room} (tests)"));
-        let rooms: Vec<String> = rooms.iter().map(|&room| room.to_owned()).chain(tests).collect();
-        table += &format!("| `{name}` | {} |\n", rooms.join(", "));
+        let tests = tests.iter().map(|name| format!("{name} (tests)"));
+        let crates: Vec<String> = crates.iter().map(|&name| name.to_owned()).chain(tests).collect();
+        table += &format!("| `{name}` | {} |\n", crates.join(", "));
     }
     table
 }
