@@ -157,11 +157,12 @@ get_last_release() {
   git -C "$root" cat-file -e "$commit^{commit}" 2>/dev/null || unavailable "this checkout lacks commit $commit"
   empty_folder "$home/source"
   git -C "$root" archive "$commit" | tar -x -C "$home/source"
-  cd "$home/source" || exit
   unset "${!CARGO_PKG_@}" CARGO_MANIFEST_DIR CARGO_MANIFEST_PATH
-  CARGO_TARGET_DIR=target CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false cargo build --locked --package engram --bin engram
-  mv target/debug/engram "$home"
-  cd "$home" && rm -rf source
+  # The release's own script finds the RocksDB archive in the cache, so that the build does not compile RocksDB again.
+  CARGO_TARGET_DIR=target CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false \
+    "$home/source/build/ready.sh" cargo build --locked --package engram --bin engram
+  mv "$home/source/target/debug/engram" "$home"
+  rm -rf "$home/source"
   provides "$home/engram"
 }
 
