@@ -9,8 +9,8 @@ use std::process::ExitCode;
 use clap::{Arg, ArgAction, Command, CommandFactory as _};
 use cluster_tools::{ToolError, manual};
 
-use crate::component_flags::{Flag as ComponentFlag, Treatment as ComponentTreatment};
-use crate::{apiserver_flags, controllers_command, dev, help, node};
+use crate::component::flags::{Flag as ComponentFlag, Treatment as ComponentTreatment};
+use crate::{apiserver, controllers, dev, help, node};
 
 /// Prints the completion script of the shell named.
 pub(crate) fn completions(mut words: impl Iterator<Item = OsString>) -> ExitCode {
@@ -66,7 +66,7 @@ fn failed(error: &ToolError) -> ExitCode {
 fn tree() -> Command {
     let named = |name: &'static str, command: Command| command.name(name).display_name(name);
     let shell = Arg::new("SHELL").required(true).value_parser(manual::SHELLS);
-    let controller_flags = controllers_command::TABLES.into_iter().flatten();
+    let controller_flags = controllers::TABLES.into_iter().flatten();
     Command::new("engram")
         .about("A replicated, watchable key-value store that any etcd v3 client can use, and a Kubernetes API over it")
         .subcommand(named("dev", dev::Options::command()))
@@ -74,7 +74,7 @@ fn tree() -> Command {
         .subcommand(
             Command::new("apiserver")
                 .about("Serve the Kubernetes API over any etcd v3; takes kube-apiserver's flags")
-                .args(apiserver_flags::TABLES.iter().copied().flatten().filter_map(of_component)),
+                .args(apiserver::flags::TABLES.iter().copied().flatten().filter_map(of_component)),
         )
         .subcommand(
             Command::new("controllers")

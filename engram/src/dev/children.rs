@@ -18,10 +18,11 @@ use tokio::process::{Child, ChildStdin, Command};
 use super::kubernetes::Kubernetes;
 use super::options::{Node, Options};
 use super::ready_text;
-use crate::server_command::PARENT_VARIABLE;
-use crate::signals::EndSignals;
-use crate::store_access::reserve_port;
-use crate::{help, logging, notify};
+use crate::server::PARENT_VARIABLE;
+use crate::server::store_access::reserve_port;
+use crate::system::notify;
+use crate::system::signals::EndSignals;
+use crate::{help, logging};
 
 /// How long the members may take until all are healthy.
 const READY_WITHIN: Duration = Duration::from_secs(30);

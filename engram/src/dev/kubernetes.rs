@@ -23,7 +23,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::containers::create_storage_class;
 use super::options::Options;
-use crate::controllers_health::ControllersCheck;
+use crate::controllers::health::ControllersCheck;
 use crate::help;
 use crate::node::{Enrolment, NodeHost, NodeTask};
 

@@ -23,8 +23,9 @@ use clap::Parser as _;
 use server::Member;
 use server::config::LogFormat;
 
-use crate::store_access::OwnerFilter;
-use crate::{help, logging, wiring};
+use crate::server::store_access::OwnerFilter;
+use crate::server::wiring;
+use crate::{help, logging};
 use kubernetes::Kubernetes;
 pub(crate) use options::Options;
 

@@ -10,6 +10,7 @@ use anyhow::{Context as _, Result, anyhow, bail, ensure};
 
 use super::flags::{self, HostFlags};
 use super::programs;
+use crate::system::machine;
 
 /// What lasts only as long as the containers do.
 pub(crate) const RUN_FOLDER: &str = "/run/engram";
@@ -76,7 +77,7 @@ fn lock() -> Result<File> {
 }
 
 fn address(wanted: Option<Ipv4Addr>) -> Result<Ipv4Addr> {
-    let Some(IpAddr::V4(address)) = wanted.map(IpAddr::V4).or_else(crate::machine::address) else {
+    let Some(IpAddr::V4(address)) = wanted.map(IpAddr::V4).or_else(machine::address) else {
         bail!("this machine has no default route for IPv4: name its address with --node-ip");
     };
     let is_usable = !address.is_loopback() && !address.is_unspecified();

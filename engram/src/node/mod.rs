@@ -30,8 +30,9 @@ use controllers::joining::{ClusterAdmin, JoinToken};
 use server::config::LogFormat;
 use server::version::ENGRAM_VERSION;
 
-use crate::signals::EndSignals;
-use crate::{help, logging, notify};
+use crate::system::notify;
+use crate::system::signals::EndSignals;
+use crate::{help, logging};
 pub(crate) use enrolment::Enrolment;
 use flags::NodeAction;
 pub(crate) use flags::{HostFlags, NodeCommand};

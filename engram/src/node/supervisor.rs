@@ -18,8 +18,8 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use super::host::NodeHost;
-use crate::log_file::LogFile;
-use crate::notify;
+use crate::logging::file::LogFile;
+use crate::system::notify;
 
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(30);

@@ -232,8 +232,11 @@ pub(super) const ROWS: &[BadInputRow] = &[
             Suite("a disk without room for the log"),
             Suite("a disk that fails a sync"),
             Suite("a full file system"),
-            Test("engram/src/data_dir.rs", "a_data_directory_is_private_and_has_one_owner"),
-            Test("engram/src/data_dir.rs", "a_directory_of_etcd_is_refused_and_left_as_it_is"),
+            Test("engram/src/server/data_dir.rs", "a_data_directory_is_private_and_has_one_owner"),
+            Test(
+                "engram/src/server/data_dir.rs",
+                "a_directory_of_etcd_is_refused_and_left_as_it_is",
+            ),
             Test(DAMAGE, "another_members_log_is_refused_by_name"),
             Test(DAMAGE, "a_later_format_is_refused_and_named"),
         ],

@@ -5,7 +5,7 @@ use controllers::access::certificates::{CLIENT, KUBELET_CLIENT, KUBELET_SERVING,
 use credentials::{Authority, SigningKey};
 use server::config::go_duration;
 
-use crate::component_flags::{Flag, GivenFlags, works};
+use crate::component::flags::{Flag, GivenFlags, works};
 
 /// The flags.
 pub(crate) const SIGNING_FLAGS: &[Flag] = &[

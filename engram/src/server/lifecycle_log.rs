@@ -4,8 +4,8 @@
 use server::Member;
 use server::config::{Endpoint, ServerConfig};
 
-use crate::data_dir::DataDir;
-use crate::start_line;
+use super::config_log;
+use super::data_dir::DataDir;
 
 fn texts(urls: &[Endpoint]) -> Vec<&str> {
     urls.iter().map(|url| url.text.as_str()).collect()
@@ -28,7 +28,7 @@ pub(crate) fn starting(config: &ServerConfig, data_dir: &DataDir) {
         "listen-client-urls" = ?texts(&config.listen_client_urls),
         "configuring client listeners"
     );
-    start_line::say(config, data_dir.is_initialized());
+    config_log::say(config, data_dir.is_initialized());
     if is_open_to_web_pages(config) {
         tracing::warn!(
             cors = ?config.cors,

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use apiserver::serve::{AdmissionConfiguration, Options};
 
-use crate::component_flags::{Flag, GivenFlags, works};
+use crate::component::flags::{Flag, GivenFlags, works};
 
 /// The flags.
 pub(crate) const ADMISSION_FLAGS: &[Flag] = &[

@@ -6,8 +6,8 @@
 use anyhow::{Context as _, Result};
 use server::config::{InitialCluster, ServerConfig};
 
-use crate::data_dir::{self, DataDir};
-use crate::dns;
+use super::data_dir::{self, DataDir};
+use crate::system::dns;
 
 /// Refuses flags with which no cluster can be founded or joined, where no member lives yet. Nothing
 /// has been made then. Members that a domain names stand in `config` afterwards.

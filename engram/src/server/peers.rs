@@ -9,7 +9,7 @@ use server::{Member, ReservedAddress};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
-use crate::file_limit;
+use crate::system::file_limit;
 
 /// The listener for peers, until it is stopped or dropped.
 pub(crate) struct Peers {

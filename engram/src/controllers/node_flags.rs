@@ -5,7 +5,7 @@ use std::time::Duration;
 use controllers::node::lifecycle::NodeLifecycleSettings;
 use server::config::go_duration;
 
-use crate::component_flags::{Flag, GivenFlags, works};
+use crate::component::flags::{Flag, GivenFlags, works};
 
 /// Every one of them.
 pub(crate) const NODE_FLAGS: &[Flag] = &[

@@ -3,12 +3,14 @@
 //!
 //! Must not know: what a component does.
 
+pub(crate) mod flags;
+
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use server::config::LogFormat;
 
-use crate::component_flags::GivenFlags;
+use self::flags::GivenFlags;
 use crate::logging;
 
 /// One worker for each processor; on a single one, a long task must not hold up all others.
@@ -48,7 +50,7 @@ impl Component {
         for warning in &self.warnings {
             tracing::warn!("{warning}");
         }
-        crate::file_limit::raise();
+        crate::system::file_limit::raise();
         let processors = std::thread::available_parallelism().map_or(1, usize::from);
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(processors.max(WORKERS_MIN))

@@ -3,6 +3,8 @@
 //! Compat: keys, their order, times, and the sampling of etcd's logger: of one message, the first
 //! hundred of a second are written and then each hundredth.
 
+pub(crate) mod file;
+
 use std::collections::HashMap;
 use std::fmt;
 use std::io;
@@ -22,7 +24,7 @@ use tracing_subscriber::fmt::writer::{BoxMakeWriter, MakeWriterExt as _};
 use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
 use tracing_subscriber::registry::LookupSpan;
 
-use crate::log_file::LogFile;
+use self::file::LogFile;
 
 /// Starts the log of this process; called once.
 ///

@@ -4,8 +4,8 @@ use controllers::Options;
 use controllers::network::ip_range::IpRange;
 use controllers::node::ranges::NodeRangeSettings;
 
-use crate::component_flags::{Flag, GivenFlags, works};
-use crate::node_flags::duration;
+use super::node_flags::duration;
+use crate::component::flags::{Flag, GivenFlags, works};
 
 const TOKEN_PERIOD: &str = "legacy-service-account-token-clean-up-period";
 

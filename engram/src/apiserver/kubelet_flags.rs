@@ -4,7 +4,7 @@ use apiserver::serve::KubeletOptions;
 use credentials::reload::PairFiles;
 use server::config::go_duration;
 
-use crate::component_flags::{Flag, GivenFlags, works};
+use crate::component::flags::{Flag, GivenFlags, works};
 
 /// The flags.
 pub(crate) const KUBELET_FLAGS: &[Flag] = &[

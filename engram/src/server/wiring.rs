@@ -17,11 +17,12 @@ use store::StorageError;
 use store::engine::{Engine, Engines as _};
 use tokio::task::JoinSet;
 
-use crate::data_dir::DataDir;
-use crate::peers::Peers;
-use crate::signals::EndSignals;
-use crate::store_access::OwnerFilter;
-use crate::{file_limit, founding, notify, start_lines, take_over};
+use super::data_dir::DataDir;
+use super::peers::Peers;
+use super::store_access::OwnerFilter;
+use super::{founding, lifecycle_log, take_over};
+use crate::system::signals::EndSignals;
+use crate::system::{file_limit, notify};
 
 /// What runs beside a member, from when its clients are served until before it stops.
 #[async_trait::async_trait]
@@ -88,7 +89,7 @@ impl MemberProcess {
         let data_dir = DataDir::open(&config.data_dir)?;
         let tls = load_tls(&config)?;
         let mut ports = Ports::reserve(&config, tls)?;
-        start_lines::starting(&config, &data_dir);
+        lifecycle_log::starting(&config, &data_dir);
         let settled = signals.or_end(founding::settle(&mut config, &data_dir)).await?;
         let Some(()) = settled else { return Ok(()) };
         let member = start(&config, &data_dir, &ports.tls).await?;
@@ -100,7 +101,7 @@ impl MemberProcess {
         match &ended {
             Ok(reason) => {
                 tracing::info!(signal = reason, "received signal; shutting down");
-                start_lines::closing(member.config());
+                lifecycle_log::closing(member.config());
             }
             Err(error) => tracing::error!(error = format!("{error:#}"), "stopping"),
         }
@@ -116,7 +117,7 @@ impl MemberProcess {
         }
         while doors.join_next().await.is_some() {}
         peers.stop().await;
-        start_lines::closed(member.config());
+        lifecycle_log::closed(member.config());
         ended.map(drop)
     }
 
@@ -154,7 +155,7 @@ impl MemberProcess {
         if !http.is_empty() {
             doors.spawn(server::serve_client_http(Arc::clone(member), http));
         }
-        start_lines::serving(member);
+        lifecycle_log::serving(member);
         let took = began.elapsed();
         let took_ms = u64::try_from(took.as_millis()).unwrap_or(u64::MAX);
         let address = joined(&member.config().listen_client_urls);

@@ -3,7 +3,7 @@
 use apiserver::serve::{FrontProxyOptions, RequestHeaders};
 use credentials::reload::PairFiles;
 
-use crate::component_flags::{Flag, GivenFlags, works};
+use crate::component::flags::{Flag, GivenFlags, works};
 
 /// The flags.
 pub(crate) const FRONT_PROXY_FLAGS: &[Flag] = &[

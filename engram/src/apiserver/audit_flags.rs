@@ -7,8 +7,8 @@ use std::sync::Arc;
 use apiserver::audit::{AuditLog, AuditMode, AuditPolicy};
 use server::config::LogRotation;
 
-use crate::component_flags::{Flag, GivenFlags, works};
-use crate::log_file::LogFile;
+use crate::component::flags::{Flag, GivenFlags, works};
+use crate::logging::file::LogFile;
 
 /// The flags.
 pub(crate) const AUDIT_FLAGS: &[Flag] = &[

@@ -2,8 +2,8 @@
 
 use controllers::autoscaling::AutoscalerSettings;
 
-use crate::component_flags::{Flag, GivenFlags, works};
-use crate::node_flags::duration;
+use super::node_flags::duration;
+use crate::component::flags::{Flag, GivenFlags, works};
 
 const PERIOD: &str = "horizontal-pod-autoscaler-sync-period";
 const WORKERS: &str = "concurrent-horizontal-pod-autoscaler-syncs";

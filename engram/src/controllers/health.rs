@@ -28,8 +28,8 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use tokio_rustls::TlsAcceptor;
 
-use crate::component_flags::{Flag, GivenFlags, works};
-use crate::controllers_command::CalledAs;
+use super::CalledAs;
+use crate::component::flags::{Flag, GivenFlags, works};
 
 /// Compat: kube-controller-manager's port, which kubeadm probes.
 const DEFAULT_PORT: u16 = 10257;

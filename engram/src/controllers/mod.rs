@@ -1,6 +1,12 @@
 //! `engram controllers`: the controllers, the scheduler and simulated nodes, as clients of any
 //! Kubernetes API server, configured by kube-controller-manager's flags.
 
+mod autoscaler_flags;
+mod cluster_flags;
+pub(crate) mod health;
+mod node_flags;
+mod signing_flags;
+
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -11,15 +17,15 @@ use controllers::scheduler::SchedulerConfig;
 use controllers::{AnonymousClient, Client, Options, connect};
 use tokio_util::sync::CancellationToken;
 
-use crate::autoscaler_flags::{AUTOSCALER_FLAGS, autoscaler};
-use crate::cluster_flags::{self, CLUSTER_FLAGS};
+use self::autoscaler_flags::{AUTOSCALER_FLAGS, autoscaler};
+use self::cluster_flags::CLUSTER_FLAGS;
+use self::health::{HEALTH_FLAGS, HealthSettings};
+use self::node_flags::{NODE_FLAGS, node_lifecycle};
+use self::signing_flags::SIGNING_FLAGS;
 use crate::component::Component;
-use crate::component_flags::{self, Flag, GivenFlags, ignored, works};
-use crate::controllers_health::{HEALTH_FLAGS, HealthSettings};
+use crate::component::flags::{self, Flag, GivenFlags, ignored, works};
 use crate::help;
-use crate::node_flags::{NODE_FLAGS, node_lifecycle};
-use crate::signals::EndSignals;
-use crate::signing_flags::{self, SIGNING_FLAGS};
+use crate::system::signals::EndSignals;
 
 const WRONG_FLAG: u8 = 1;
 /// How long work under way may hold the end up.
@@ -116,7 +122,7 @@ struct ControllersSetup {
 pub(crate) fn run(words: impl Iterator<Item = OsString>, called: CalledAs) -> ExitCode {
     let words: Vec<String> = words.map(|word| word.to_string_lossy().into_owned()).collect();
     if words.iter().any(|word| word == "--help" || word == "-h") {
-        return help::say(&component_flags::help(USAGE, &TABLES));
+        return help::say(&flags::help(USAGE, &TABLES));
     }
     let setup = match ControllersSetup::read(&words, called) {
         Ok(setup) => setup,
@@ -174,7 +180,7 @@ impl ControllersSetup {
         options.autoscaler = autoscaler(&given)?;
         options.sim_nodes = given.parsed("sim-nodes")?.unwrap_or(options.sim_nodes);
         options.leader_elect = given.is_on("leader-elect", true);
-        let lease = crate::node_flags::duration(&given, "leader-elect-lease-duration")?;
+        let lease = node_flags::duration(&given, "leader-elect-lease-duration")?;
         options.lease_duration = lease.map_or(options.lease_duration, |it| it.max(LEASE_MIN));
         let own_accounts = given.is_on("use-service-account-credentials", false);
         match given.last("leader-elect-resource-name") {
@@ -236,7 +242,7 @@ async fn notify_when_connected(client: Client) {
     loop {
         pulse.tick().await;
         match client.apiserver_version().await {
-            Ok(_) => return crate::notify::ready(),
+            Ok(_) => return crate::system::notify::ready(),
             Err(error) => tracing::warn!(%error, "waiting for the API server"),
         }
     }

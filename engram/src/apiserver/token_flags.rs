@@ -3,7 +3,7 @@
 use apiserver::serve::{Options, TokenOptions};
 use server::config::go_duration;
 
-use crate::component_flags::{Flag, GivenFlags, works};
+use crate::component::flags::{Flag, GivenFlags, works};
 
 /// The flags.
 pub(crate) const TOKEN_FLAGS: &[Flag] = &[

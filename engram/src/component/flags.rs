@@ -230,8 +230,8 @@ mod tests {
     #[test]
     fn the_page_of_components_flags_is_generated_from_the_tables() {
         let page = page(&[
-            ("apiserver", "kube-apiserver 1.37", &crate::apiserver_flags::TABLES),
-            ("controllers", "kube-controller-manager 1.37", &crate::controllers_command::TABLES),
+            ("apiserver", "kube-apiserver 1.37", &crate::apiserver::flags::TABLES),
+            ("controllers", "kube-controller-manager 1.37", &crate::controllers::TABLES),
         ]);
         let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/component-flags.md");
         let written = std::fs::read_to_string(path).unwrap_or_default();

@@ -1,6 +1,14 @@
 //! `engram apiserver`: the Kubernetes API over any etcd v3, configured by kube-apiserver's
 //! flags.
 
+mod admission_flags;
+mod audit_flags;
+mod authorization_modes;
+pub(crate) mod flags;
+mod front_proxy_flags;
+mod kubelet_flags;
+mod token_flags;
+
 use std::ffi::OsString;
 use std::net::{IpAddr, SocketAddr};
 use std::num::NonZeroUsize;
@@ -16,15 +24,12 @@ use apiserver::storage::{EtcdOptions, EtcdStorage, EtcdTls, Storage};
 use credentials::reload::PairFiles;
 use server::config::go_duration;
 
-use crate::apiserver_flags::TABLES;
-use crate::authorization_modes;
-use crate::component::Component;
-use crate::component_flags::{self, GivenFlags};
-use crate::signals::EndSignals;
-use crate::{
-    admission_flags, audit_flags, file_limit, front_proxy_flags, help, kubelet_flags, machine,
-    notify, token_flags,
-};
+use self::flags::TABLES;
+use crate::component::flags::GivenFlags;
+use crate::component::{self, Component};
+use crate::help;
+use crate::system::signals::EndSignals;
+use crate::system::{file_limit, machine, notify};
 
 /// The exit code of a wrong flag, as in kube-apiserver.
 const WRONG_FLAG: u8 = 1;
@@ -70,7 +75,7 @@ pub(crate) fn run(words: impl Iterator<Item = OsString>) -> ExitCode {
     let words: Vec<String> = words.map(|word| word.to_string_lossy().into_owned()).collect();
     for word in &words {
         match word.as_str() {
-            "--help" | "-h" => return help::say(&component_flags::help(USAGE, &TABLES)),
+            "--help" | "-h" => return help::say(&component::flags::help(USAGE, &TABLES)),
             "--version" | "--version=true" => {
                 return help::say(&format!("Kubernetes {}\n", apiserver::rest::KUBERNETES_VERSION));
             }

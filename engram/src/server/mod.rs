@@ -1,5 +1,14 @@
 //! `engram server`: one member, configured by etcd's flags.
 
+mod config_log;
+mod data_dir;
+mod founding;
+mod lifecycle_log;
+mod peers;
+pub(crate) mod store_access;
+mod take_over;
+pub(crate) mod wiring;
+
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::io::{self, IsTerminal as _};
@@ -7,8 +16,9 @@ use std::process::ExitCode;
 
 use server::config::{self, ConfigError, Resolution, Treatment};
 
-use crate::machine::ThisMachine;
-use crate::{file_limit, help, logging, wiring};
+use crate::system::file_limit;
+use crate::system::machine::ThisMachine;
+use crate::{help, logging};
 
 /// By which name the program was called.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,11 +1,11 @@
 //! The table of kube-apiserver's flags and what is done with them.
 
-use crate::admission_flags::ADMISSION_FLAGS;
-use crate::audit_flags::AUDIT_FLAGS;
-use crate::component_flags::{Flag, ignored, not_enforced, refused, works};
-use crate::front_proxy_flags::FRONT_PROXY_FLAGS;
-use crate::kubelet_flags::KUBELET_FLAGS;
-use crate::token_flags::TOKEN_FLAGS;
+use super::admission_flags::ADMISSION_FLAGS;
+use super::audit_flags::AUDIT_FLAGS;
+use super::front_proxy_flags::FRONT_PROXY_FLAGS;
+use super::kubelet_flags::KUBELET_FLAGS;
+use super::token_flags::TOKEN_FLAGS;
+use crate::component::flags::{Flag, ignored, not_enforced, refused, works};
 
 const LATER_AUTH: &str = "this authentication method is not supported";
 const AUDIT_ROOM: &str = "events that wait are bounded by their size";

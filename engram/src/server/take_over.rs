@@ -15,8 +15,8 @@ use anyhow::{Context as _, Result, ensure};
 use cluster_tools::util::{TakeOver, take_over};
 use server::config::ServerConfig;
 
-use crate::data_dir;
-use crate::wiring::STATES;
+use super::data_dir;
+use super::wiring::STATES;
 
 /// Makes the data directory a member's of ours, if it is etcd's and that is allowed; or ends what
 /// an earlier start began.

@@ -1,0 +1,7 @@
+//! The operating system's services that several subcommands use.
+
+pub(crate) mod dns;
+pub(crate) mod file_limit;
+pub(crate) mod machine;
+pub(crate) mod notify;
+pub(crate) mod signals;
