@@ -2,12 +2,14 @@
 //!
 //! Invariant: a controller that is not asked for costs nothing: its kinds are not even watched.
 
+use std::sync::Arc;
+
 use kube::Client;
 use tokio_util::sync::CancellationToken;
 
 use crate::options::Options;
 use crate::runtime::accounts::AnonymousClient;
-use crate::runtime::context::Context;
+use crate::runtime::context::{Context, ContextOptions};
 use crate::runtime::leader::{self, Election, Term};
 use crate::table::{CONTROLLERS, Controller};
 
@@ -45,22 +47,26 @@ pub async fn run_campaigning(client: Client, options: Options, shutdown: Cancell
 async fn run_now(client: Client, options: Options, shutdown: CancellationToken) {
     crate::names::warn_of_missing(&options.controllers);
     options.health.set_leading(true);
-    let context = Context::new(client, options, shutdown);
-    for controller in
-        CONTROLLERS.iter().filter(|row| context.options.controllers.contains(row.name))
-    {
-        let health = context.options.health.controller(controller.name);
-        context.tasks.spawn(health.supervise(start(controller, context.clone())));
+    let shared = ContextOptions {
+        workers: options.workers,
+        identity: options.identity.clone(),
+        accounts_by: options.accounts_by.clone(),
+        health: options.health.clone(),
+    };
+    let (context, options) = (Context::new(client, shared, shutdown), Arc::new(options));
+    for controller in CONTROLLERS.iter().filter(|row| options.controllers.contains(row.name)) {
+        let health = context.health.controller(controller.name);
+        context.tasks.spawn(health.supervise(start(controller, context.clone(), options.clone())));
     }
     context.shutdown.cancelled().await;
     context.tasks.close();
     context.tasks.wait().await;
 }
 
-async fn start(controller: &Controller, context: Context) {
+async fn start(controller: &Controller, context: Context, options: Arc<Options>) {
     let mut context = context.with_own_events();
     if let Some(account) = controller.account {
         context = context.by_account(account);
     }
-    (controller.run)(context).await;
+    (controller.run)(context, &options).await;
 }

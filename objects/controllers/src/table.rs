@@ -2,6 +2,7 @@
 
 use futures::future::BoxFuture;
 
+use crate::options::Options;
 use crate::runtime::context::Context;
 
 /// A row of [`CONTROLLERS`].
@@ -13,7 +14,7 @@ pub struct Controller {
     /// of kube-controller-manager's own user.
     pub(crate) account: Option<&'static str>,
     /// Works until the context's shutdown.
-    pub(crate) run: fn(Context) -> BoxFuture<'static, ()>,
+    pub(crate) run: fn(Context, &Options) -> BoxFuture<'static, ()>,
 }
 
 impl Controller {
@@ -35,20 +36,24 @@ impl Controller {
     }
 }
 
-/// A controller whose account has its name.
+/// Builds the row of a controller whose account has its name. The names in parentheses are the
+/// fields of [`Options`] that the controller receives after its context.
 macro_rules! row {
-    ($name:literal, $($run:ident)::+) => {
+    ($name:literal, $($run:ident)::+ $(($($field:ident),+))?) => {
         Controller {
             name: $name,
             account: Some($name),
-            run: |context| Box::pin(crate::$($run)::+(context)),
+            run: |context, _options| {
+                Box::pin(crate::$($run)::+(context $($(, Clone::clone(&_options.$field))+)?))
+            },
         }
     };
 }
 
 /// All controllers, in the order of their folders.
 pub static CONTROLLERS: &[Controller] = &[
-    row!("serviceaccount-token-controller", access::account_tokens::run).without_account(),
+    row!("serviceaccount-token-controller", access::account_tokens::run(token_key, root_ca_pem))
+        .without_account(),
     row!("bootstrap-signer-controller", access::bootstrap_tokens::run_signer)
         .account("bootstrap-signer"),
     row!("token-cleaner-controller", access::bootstrap_tokens::run_cleaner)
@@ -59,18 +64,27 @@ pub static CONTROLLERS: &[Controller] = &[
         .account("certificate-controller"),
     row!("podcertificaterequest-cleaner-controller", access::certificates::pod_requests::run)
         .account("podcertificaterequestcleaner"),
-    row!("certificatesigningrequest-signing-controller", access::certificates::signing::run)
-        .account("certificate-controller"),
+    row!(
+        "certificatesigningrequest-signing-controller",
+        access::certificates::signing::run(signers)
+    )
+    .account("certificate-controller"),
     row!(
         "kube-apiserver-serving-clustertrustbundle-publisher-controller",
-        access::certificates::trust_bundle::run
+        access::certificates::trust_bundle::run(root_ca_pem)
     )
     .account("kube-apiserver-serving-clustertrustbundle-publisher"),
     row!("clusterrole-aggregation-controller", access::cluster_roles::run),
-    row!("legacy-serviceaccount-token-cleaner-controller", access::legacy_tokens::run)
-        .account("legacy-service-account-token-cleaner"),
-    row!("root-ca-certificate-publisher-controller", access::service_accounts::run_root_ca)
-        .account("root-ca-cert-publisher"),
+    row!(
+        "legacy-serviceaccount-token-cleaner-controller",
+        access::legacy_tokens::run(legacy_token_period)
+    )
+    .account("legacy-service-account-token-cleaner"),
+    row!(
+        "root-ca-certificate-publisher-controller",
+        access::service_accounts::run_root_ca(root_ca_pem)
+    )
+    .account("root-ca-cert-publisher"),
     row!("serviceaccount-controller", access::service_accounts::run)
         .account("service-account-controller"),
     row!("validatingadmissionpolicy-status-controller", admission::run),
@@ -80,37 +94,40 @@ pub static CONTROLLERS: &[Controller] = &[
     row!("replicationcontroller-controller", apps::replicaset::run_replication_controllers)
         .account("replication-controller"),
     row!("statefulset-controller", apps::statefulset::run),
-    row!("horizontal-pod-autoscaler-controller", autoscaling::run)
+    row!("horizontal-pod-autoscaler-controller", autoscaling::run(autoscaler))
         .account("horizontal-pod-autoscaler"),
     row!("cronjob-controller", batch::cronjob::run),
     row!("job-controller", batch::job::run),
     row!("ttl-after-finished-controller", batch::ttl_after_finished::run),
     row!("garbage-collector-controller", core::garbage::run).account("generic-garbage-collector"),
     row!("namespace-controller", core::namespace::run),
-    row!("pod-garbage-collector-controller", core::pod_collector::run)
+    row!("pod-garbage-collector-controller", core::pod_collector::run(finished_pods_max))
         .account("pod-garbage-collector"),
     row!("resourcequota-controller", core::quota::run),
     row!("storage-version-migrator-controller", migration::run),
-    row!("endpointslice-controller", network::endpoints::run),
-    row!("endpoints-controller", network::endpoints::run_legacy).account("endpoint-controller"),
-    row!("service-lb-controller", network::load_balancers::run).account("service-controller"),
+    row!("endpointslice-controller", network::endpoints::run(controllers, slice_endpoints_max)),
+    row!("endpoints-controller", network::endpoints::run_legacy(controllers))
+        .account("endpoint-controller"),
+    row!("service-lb-controller", network::load_balancers::run(load_balancer_ranges))
+        .account("service-controller"),
     row!("endpointslice-mirroring-controller", network::mirroring::run)
         .account("endpointslicemirroring-controller"),
     row!("service-cidr-controller", network::service_ranges::run)
         .account("service-cidrs-controller"),
-    row!("node-lifecycle-controller", node::lifecycle::run).account("node-controller"),
-    row!("node-ipam-controller", node::ranges::run).account("node-controller"),
+    row!("node-lifecycle-controller", node::lifecycle::run(node_lifecycle))
+        .account("node-controller"),
+    row!("node-ipam-controller", node::ranges::run(node_ranges)).account("node-controller"),
     row!("taint-eviction-controller", node::taint_eviction::run).account("node-controller"),
     row!("ttl-controller", node::ttl::run),
     row!("disruption-controller", policy::disruption::run),
     row!("resourceclaim-controller", resource::claim_controller::run)
         .account("resource-claim-controller"),
     row!("device-taint-eviction-controller", resource::taint_eviction::run),
-    row!("scheduler", scheduler::run).account("engram-scheduler"),
-    row!("simulated-nodes", simulated_nodes::run).account("engram-simulated-nodes"),
-    row!("persistentvolume-attach-detach-controller", storage::attachment::run)
+    row!("scheduler", scheduler::run(scheduler)).account("engram-scheduler"),
+    row!("simulated-nodes", simulated_nodes::run(sim_nodes)).account("engram-simulated-nodes"),
+    row!("persistentvolume-attach-detach-controller", storage::attachment::run(volumes))
         .account("attachdetach-controller"),
-    row!("persistentvolume-binder-controller", storage::binder::run)
+    row!("persistentvolume-binder-controller", storage::binder::run(volumes))
         .account("persistent-volume-binder"),
     row!("ephemeral-volume-controller", storage::ephemeral::run),
     row!("persistentvolume-expander-controller", storage::expander::run)

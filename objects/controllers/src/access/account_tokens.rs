@@ -20,23 +20,18 @@ use crate::runtime::error::{Error, ReconcileResult, ignore_not_found, is_conflic
 use crate::runtime::informer::{Change, Informer};
 use crate::runtime::key::ObjectKey;
 use crate::runtime::queue::Queue;
+use crate::runtime::secrets::is_token;
 use crate::runtime::worker::work;
 
-const TYPE: &str = "kubernetes.io/service-account-token";
 const ACCOUNT_NAME: &str = "kubernetes.io/service-account.name";
 const ACCOUNT_UID: &str = "kubernetes.io/service-account.uid";
 
-/// Whether a Secret is one of these.
-pub(crate) fn is_token(secret: &Secret) -> bool {
-    secret.type_.as_deref() == Some(TYPE)
-}
-
 /// Runs until shutdown; does nothing without a key to sign with.
-pub async fn run(context: Context) {
-    let Some(key) = context.options.token_key.clone() else { return };
+pub async fn run(context: Context, key: Option<SigningKey>, root_ca: Option<String>) {
+    let Some(key) = key else { return };
     let filler = Arc::new(Filler {
         client: context.client.clone(),
-        root_ca: context.options.root_ca_pem.clone(),
+        root_ca,
         key,
         secrets: context.informer(),
         accounts: context.informer(),
@@ -60,7 +55,7 @@ pub async fn run(context: Context) {
         left.for_each(|secret| to.add(ObjectKey::of(&**secret)));
     });
     let (queue, shutdown) = (filler.queue.clone(), context.shutdown.clone());
-    work("serviceaccount-token", context.options.workers, queue, shutdown, move |key| {
+    work("serviceaccount-token", context.workers, queue, shutdown, move |key| {
         let filler = filler.clone();
         async move { filler.reconcile(&key).await }
     })

@@ -13,6 +13,7 @@ use crate::runtime::api::Api;
 use crate::runtime::expiry::delete_expired;
 use crate::runtime::lookup::Lookup;
 use crate::runtime::requests::update;
+use crate::runtime::secrets::is_bootstrap_token;
 use crate::runtime::wiring::{on_change, queue_changes, reconcile_keys};
 use crate::{Context, ObjectKey, Queue, ReconcileResult};
 
@@ -73,11 +74,6 @@ impl ClusterInfoSigner {
         }
         Ok(None)
     }
-}
-
-pub(crate) fn is_bootstrap_token(secret: &Secret) -> bool {
-    secret.type_.as_deref() == Some("bootstrap.kubernetes.io/token")
-        && secret.metadata.namespace.as_deref() == Some("kube-system")
 }
 
 /// The token's entry in `cluster-info`, if it is valid and may sign.

@@ -33,7 +33,7 @@ pub async fn run(context: Context) {
     // Any role may be one that others gather, before and after the change: all look again.
     gatherer.roles.subscribe(move |_| to.wake_all());
     let (queue, shutdown) = (gatherer.queue.clone(), context.shutdown.clone());
-    work("clusterrole-aggregation", context.options.workers, queue, shutdown, move |role| {
+    work("clusterrole-aggregation", context.workers, queue, shutdown, move |role| {
         let gatherer = gatherer.clone();
         async move { gatherer.reconcile(&role).await }
     })

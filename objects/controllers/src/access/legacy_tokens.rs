@@ -14,10 +14,10 @@ use k8s_openapi::api::core::v1::{ConfigMap, Pod, Secret, ServiceAccount};
 use kube::{Client, ResourceExt};
 use serde_json::{Value, json};
 
-use super::account_tokens::is_token;
 use crate::runtime::api::Api;
 use crate::runtime::ownership::is_being_deleted;
 use crate::runtime::requests::{delete, patch};
+use crate::runtime::secrets::is_token;
 use crate::runtime::wiring::{all_synced, queue_changes, reconcile_keys};
 use crate::{Change, Context, Informer, ObjectKey, Queue, ReconcileResult};
 
@@ -27,10 +27,10 @@ const INVALID_SINCE: &str = "kubernetes.io/legacy-token-invalid-since";
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
 /// Runs until shutdown. Each token is checked once a day.
-pub async fn run(context: Context) {
+pub async fn run(context: Context, period: Duration) {
     let it = Arc::new(LegacyTokenCleaner {
         client: context.client.clone(),
-        period: context.options.legacy_token_period,
+        period,
         secrets: context.informer(),
         accounts: context.informer(),
         pods: context.informer(),

@@ -51,7 +51,7 @@ pub async fn pods_can_be_made(client: &Client) -> Result<(), kube::Error> {
 pub async fn run(context: Context) {
     let it = NamespaceDefault::<ServiceAccount>::new(&context, ACCOUNT);
     if all_synced!(context, it.namespaces, it.objects) {
-        let workers = context.options.workers;
+        let workers = context.workers;
         reconcile_keys(&context, "serviceaccount", workers, &it.queue, &it, |it, key| {
             it.ensure(key).boxed()
         })
@@ -60,11 +60,11 @@ pub async fn run(context: Context) {
 }
 
 /// Publishes the certificate authority until shutdown.
-pub async fn run_root_ca(context: Context) {
-    let Some(pem) = context.options.root_ca_pem.clone() else { return };
+pub async fn run_root_ca(context: Context, root_ca_pem: Option<String>) {
+    let Some(pem) = root_ca_pem else { return };
     let it = NamespaceDefault::<ConfigMap>::new(&context, ROOT_CA);
     if all_synced!(context, it.namespaces, it.objects) {
-        let (workers, state) = (context.options.workers, Arc::new((it.clone(), pem)));
+        let (workers, state) = (context.workers, Arc::new((it.clone(), pem)));
         reconcile_keys(
             &context,
             "root-ca-publisher",

@@ -47,12 +47,12 @@ use sources::MetricSources;
 const CONFLICTS_MAX: usize = 5;
 
 /// Runs until shutdown.
-pub async fn run(context: Context) {
-    let controller = Arc::new(Autoscalers::new(&context));
+pub async fn run(context: Context, settings: AutoscalerSettings) {
+    let controller = Arc::new(Autoscalers::new(&context, settings));
     if !all_synced!(context, controller.autoscalers, controller.pods) {
         return;
     }
-    let (queue, settings) = (Queue::new(), controller.settings);
+    let queue = Queue::new();
     queue_changes(
         &controller.autoscalers,
         &queue,
@@ -83,11 +83,11 @@ struct Autoscalers {
 }
 
 impl Autoscalers {
-    fn new(context: &Context) -> Self {
+    fn new(context: &Context, settings: AutoscalerSettings) -> Self {
         Self {
             client: context.client.clone(),
             recorder: context.recorder("horizontal-pod-autoscaler"),
-            settings: context.options.autoscaler,
+            settings,
             autoscalers: context.informer(),
             pods: context.informer(),
             pods_by_label: OnceLock::new(),

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 
 use super::*;
-use crate::Options;
+use crate::runtime::context::ContextOptions;
 
 /// The Deployment `web` has two ready pods. Each uses 300m of the 200m of CPU that it requests.
 fn answer(uri: &str, replicas: i32) -> Option<Value> {
@@ -78,10 +78,14 @@ async fn evaluate(replicas: i32, metrics: Value, status: &Value) -> (Option<i64>
             )
         }
     });
-    let mut options = Options::default();
-    options.autoscaler.downscale_stabilization = std::time::Duration::ZERO;
-    let context = Context::new(Client::new(server, "shop"), options, CancellationToken::new());
-    let controller = Autoscalers::new(&context);
+    let downscale_stabilization = std::time::Duration::ZERO;
+    let settings = AutoscalerSettings { downscale_stabilization, ..AutoscalerSettings::default() };
+    let context = Context::new(
+        Client::new(server, "shop"),
+        ContextOptions::default(),
+        CancellationToken::new(),
+    );
+    let controller = Autoscalers::new(&context, settings);
     controller.pods.synced().await;
     let spec = json!({"scaleTargetRef": web(), "minReplicas": 0, "maxReplicas": 9,
         "metrics": metrics});

@@ -24,7 +24,7 @@ use crate::runtime::wiring::{queue_changes, reconcile_keys};
 pub async fn run(context: Context) {
     let controller =
         Arc::new(JobExpiry { client: context.client.clone(), jobs: context.informer() });
-    let (queue, workers) = (Queue::new(), context.options.workers);
+    let (queue, workers) = (Queue::new(), context.workers);
     queue_changes(&controller.jobs, &queue, |change| expiry(change.object()).is_some());
     reconcile_keys(&context, "ttl-after-finished", workers, &queue, &controller, |it, key| {
         Box::pin(it.reconcile(key))

@@ -41,10 +41,10 @@ const LEAVING: &str = "being deleted";
 const FINISHED: &str = "finished";
 
 /// Runs until shutdown.
-pub async fn run(context: Context) {
+pub async fn run(context: Context, finished_max: usize) {
     let controller = Arc::new(PodCollector {
         client: context.client.clone(),
-        finished_max: context.options.finished_pods_max,
+        finished_max,
         nodes: context.informer(),
         pods: context.informer(),
         ending: Lookup::new(&context.informer::<Pod>(), |pod| {

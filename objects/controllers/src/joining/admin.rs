@@ -17,9 +17,10 @@ use super::discovery::{CLUSTER_INFO, takes_no_nodes, verified_ca};
 use super::join_approver::{self, OwnNode, TOKEN_GROUP};
 use super::serving_approver;
 use super::token::JoinToken;
+use crate::Context;
 use crate::connect::{ConnectError, connect_directly};
 use crate::network::ip_range::IpRange;
-use crate::{Context, Options};
+use crate::runtime::context::ContextOptions;
 
 const SIGNED_WITHIN: Duration = Duration::from_secs(20);
 const ASK_AGAIN: Duration = Duration::from_millis(100);
@@ -136,7 +137,7 @@ impl ClusterAdmin {
         let token_user = format!("system:bootstrap:{}", own_token.id);
         let own = OwnNode { name: own_node.clone(), token_user };
         let names = serving_approver::ServerNames { own_node, own_address, host, ranges };
-        let context = Context::new(self.api.0.clone(), Options::default(), shutdown);
+        let context = Context::new(self.api.0.clone(), ContextOptions::default(), shutdown);
         tokio::spawn(join_approver::run(context.clone(), own));
         tokio::spawn(serving_approver::run(context, names));
         Ok(())

@@ -9,9 +9,10 @@ use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
 use super::api::ClusterApi;
+use crate::Context;
 use crate::network::ip_range::IpRange;
+use crate::runtime::context::ContextOptions;
 use crate::runtime::recorder::Severity;
-use crate::{Context, Options};
 
 /// The source of events.
 pub(super) const COMPONENT: &str = "engram-node";
@@ -65,7 +66,8 @@ pub struct NodeWatch {
 impl NodeWatch {
     /// Starts to watch.
     pub fn start(api: &ClusterApi) -> Self {
-        let context = Context::new(api.0.clone(), Options::default(), CancellationToken::new());
+        let context =
+            Context::new(api.0.clone(), ContextOptions::default(), CancellationToken::new());
         let changes = Arc::new(Notify::new());
         let sender = Arc::clone(&changes);
         context.informer::<Node>().subscribe(move |_| sender.notify_one());

@@ -44,7 +44,7 @@ pub async fn run(context: Context) {
     let queue = Queue::<String>::new();
     let changes = queue.clone();
     migrations.subscribe(move |change| changes.add(resource_of(change.object())));
-    let (workers, shutdown) = (context.options.workers, context.shutdown.clone());
+    let (workers, shutdown) = (context.workers, context.shutdown.clone());
     let migrator = Migrator { context, migrations };
     work(NAME, workers, queue, shutdown, move |resource| migrator.clone().reconcile(resource))
         .await;

@@ -19,14 +19,14 @@ use crate::runtime::wiring::{on_change, reconcile_keys};
 use crate::{Change, Context, Informer, ObjectKey, Queue, ReconcileResult, Recorder};
 
 /// Runs until shutdown.
-pub async fn run(context: Context) {
-    if context.options.load_balancer_ranges.is_empty() {
+pub async fn run(context: Context, ranges: Vec<IpRange>) {
+    if ranges.is_empty() {
         return;
     }
     let it = Arc::new(LoadBalancers {
         client: context.client.clone(),
         recorder: context.recorder("service-controller"),
-        ranges: context.options.load_balancer_ranges.clone(),
+        ranges,
         services: context.informer(),
         reservations: Mutex::default(),
         queue: Queue::new(),

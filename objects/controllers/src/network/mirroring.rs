@@ -37,7 +37,7 @@ pub async fn run(context: Context) {
     }
     queue_changes(&mirror.services, &queue, |_| true);
     queue_changes(&mirror.endpoints, &queue, |_| true);
-    let (name, workers) = ("endpointslice-mirroring", context.options.workers);
+    let (name, workers) = ("endpointslice-mirroring", context.workers);
     reconcile_keys(&context, name, workers, &queue, &mirror, |it, key| it.reconcile(key).boxed())
         .await;
 }

@@ -61,7 +61,7 @@ pub async fn run(context: Context) {
         to.wake_users(&key);
         to.claim_queue.add(key);
     });
-    let (workers, to) = (context.options.workers, it.clone());
+    let (workers, to) = (context.workers, it.clone());
     let of_pods = work(NAME, workers, it.pod_queue.clone(), context.shutdown.clone(), move |key| {
         let to = to.clone();
         async move { to.provide(&key).await }

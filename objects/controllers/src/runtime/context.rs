@@ -1,4 +1,4 @@
-//! What every controller is handed: the client, the shared informers, the event sink, the options.
+//! What every controller is handed: the client, the shared informers, the event sink.
 
 use std::sync::Arc;
 
@@ -7,12 +7,31 @@ use kube::Client;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::options::Options;
-use crate::runtime::accounts::Accounts;
+use crate::runtime::accounts::{Accounts, AnonymousClient};
 use crate::runtime::cache::ObjectCache;
+use crate::runtime::health::Health;
 use crate::runtime::informer::{Informer, InformerKind, Informers};
 use crate::runtime::recorder::{EventSink, Recorder};
 use crate::runtime::supervise;
+
+/// The settings that apply to all controllers of a process.
+#[derive(Debug, Clone)]
+pub struct ContextOptions {
+    /// The number of keys of one queue and one namespace that are reconciled at the same time.
+    pub workers: usize,
+    /// The name of this process in events.
+    pub identity: String,
+    /// A client without credentials. If it is set, each controller uses its own ServiceAccount.
+    pub accounts_by: Option<AnonymousClient>,
+    /// The registry in which controllers report their health.
+    pub health: Health,
+}
+
+impl Default for ContextOptions {
+    fn default() -> Self {
+        Self { workers: 5, identity: String::new(), accounts_by: None, health: Health::default() }
+    }
+}
 
 /// What every controller is handed. Cheap to clone.
 #[derive(Clone)]
@@ -21,11 +40,15 @@ pub struct Context {
     pub client: Client,
     /// One watch per kind.
     pub informers: Informers,
-    /// What runs, and how.
-    pub options: Arc<Options>,
+    /// The number of keys of one queue and one namespace that are reconciled at the same time.
+    pub workers: usize,
+    /// The name of this process in events.
+    pub identity: Arc<str>,
+    /// The registry in which controllers report their health.
+    pub health: Health,
     /// Cancelled when the controllers are to stop.
     pub shutdown: CancellationToken,
-    /// Tasks that are to end before [`crate::run()`] does: spawn on it what must not be cut off.
+    /// Tasks that are to end before the process exits: spawn on it what must not be cut off.
     pub tasks: TaskTracker,
     events: EventSink,
     /// None when the process' own user does everything.
@@ -34,14 +57,15 @@ pub struct Context {
 
 impl Context {
     /// Everything a set of controllers shares. No watch starts until a controller asks for it.
-    pub fn new(client: Client, options: Options, shutdown: CancellationToken) -> Self {
+    pub fn new(client: Client, options: ContextOptions, shutdown: CancellationToken) -> Self {
         let tasks = TaskTracker::new();
-        let health = options.health.clone();
-        let informers = Informers::new(client.clone(), shutdown.clone(), tasks.clone(), health);
+        let ContextOptions { workers, identity, accounts_by, health } = options;
+        let informers =
+            Informers::new(client.clone(), shutdown.clone(), tasks.clone(), health.clone());
         let events = EventSink::start(client.clone(), shutdown.clone(), &tasks);
-        let anonymous = options.accounts_by.clone();
-        let accounts = anonymous.map(|way| Accounts::new(client.clone(), way));
-        Self { client, informers, options: Arc::new(options), shutdown, tasks, events, accounts }
+        let accounts = accounts_by.map(|way| Accounts::new(client.clone(), way));
+        let identity = identity.into();
+        Self { client, informers, workers, identity, health, shutdown, tasks, events, accounts }
     }
 
     /// The same with a queue of events of its own, so that a busy controller does not delay or

@@ -25,9 +25,8 @@ use k8s_openapi::api::storage::v1::{
     CSIDriver, CSINode, CSIStorageCapacity, StorageClass, VolumeAttachment, VolumeAttributesClass,
 };
 
-use crate::access::account_tokens::is_token;
-use crate::access::bootstrap_tokens::is_bootstrap_token;
 use crate::runtime::informer::InformerKind;
+use crate::runtime::secrets::{is_bootstrap_token, is_token};
 use crate::runtime::selector::Labels;
 
 impl InformerKind for Pod {

@@ -31,6 +31,7 @@ pub mod recorder;
 pub mod reflector;
 pub(crate) mod requests;
 pub mod reviews;
+pub(crate) mod secrets;
 pub mod selector;
 pub(crate) mod supervise;
 pub(crate) mod times;

@@ -10,11 +10,12 @@ use tracing::field::Field;
 use tracing::span;
 
 use super::*;
+use crate::runtime::context::ContextOptions;
 use crate::runtime::health::Health;
 use crate::runtime::reflector::Update;
 use crate::runtime::wiring::every;
 use crate::runtime::worker::work;
-use crate::{Context, Informer, ObjectKey, Options, Queue};
+use crate::{Context, Informer, ObjectKey, Queue};
 
 const PANICS: &str = "engram_controllers_panics_total{controller=\"test\"}";
 
@@ -41,7 +42,7 @@ fn context(health: &Health, code: u16) -> Context {
     let respond = tower::service_fn(move |_: http::Request<kube::client::Body>| async move {
         http::Response::builder().status(code).body(kube::client::Body::empty())
     });
-    let options = Options { health: health.clone(), ..Options::default() };
+    let options = ContextOptions { health: health.clone(), ..ContextOptions::default() };
     Context::new(kube::Client::new(respond, "default"), options, CancellationToken::new())
 }
 

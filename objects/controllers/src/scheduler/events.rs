@@ -141,7 +141,7 @@ impl PodEvent {
             "regarding": self.regarding,
             "related": self.related,
             "reportingController": self.profile,
-            "reportingInstance": format!("{}-{}", self.profile, context.options.identity),
+            "reportingInstance": format!("{}-{}", self.profile, context.identity),
         });
         let namespace = self.regarding.namespace.as_deref().unwrap_or_default();
         let events = ResourcePath::new("events.k8s.io/v1", namespace, "events");

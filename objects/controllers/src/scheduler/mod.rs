@@ -47,8 +47,8 @@ use watches::SchedulerInput;
 use writer::SchedulerWriter;
 
 /// Schedules until shutdown.
-pub async fn run(context: Context) {
-    for field in &context.options.scheduler.ignored_fields {
+pub async fn run(context: Context, config: SchedulerConfig) {
+    for field in &config.ignored_fields {
         tracing::warn!(field, "this field of the scheduler's configuration has no effect");
     }
     let (runtime, stop) = (tokio::runtime::Handle::current(), context.shutdown.child_token());
@@ -60,7 +60,7 @@ pub async fn run(context: Context) {
             tokio::select! {
                 biased;
                 () = stop.cancelled() => {}
-                () = Scheduler::new(context).work() => {}
+                () = Scheduler::new(context, config).work() => {}
             }
         }));
     });
@@ -83,12 +83,12 @@ struct Scheduler {
 }
 
 impl Scheduler {
-    fn new(context: Context) -> Self {
+    fn new(context: Context, config: SchedulerConfig) -> Self {
         let (sender, inbox) = unbounded_channel();
-        let config = context.options.scheduler.clone();
+
         Self {
             inbox,
-            writer: Arc::new(SchedulerWriter::new(context, sender)),
+            writer: Arc::new(SchedulerWriter::new(context, config.extenders.clone(), sender)),
             queue: PodQueue::new(config.backoff_first, config.backoff_max),
             snapshot: Snapshot::default(),
             volumes: VolumeReservations::default(),

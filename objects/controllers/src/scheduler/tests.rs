@@ -7,7 +7,6 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::options::Options;
 use crate::runtime::informer::Change;
 
 const HEAD: &str = "apiVersion: kubescheduler.config.k8s.io/v1\nkind: KubeSchedulerConfiguration\n";
@@ -25,8 +24,8 @@ fn cluster(config: &str, nodes: &[&str]) -> Scheduler {
     let silence = |_| std::future::pending::<Result<http::Response<Body>, tower::BoxError>>();
     let client = kube::Client::new(tower::service_fn(silence), "default");
     let scheduler = SchedulerConfig::parse(&format!("{HEAD}{config}")).unwrap();
-    let options = Options { scheduler, ..Options::default() };
-    let mut it = Scheduler::new(Context::new(client, options, Default::default()));
+    let context = Context::new(client, Default::default(), Default::default());
+    let mut it = Scheduler::new(context, scheduler);
     nodes.iter().for_each(|name| it.add_node(name));
     it
 }

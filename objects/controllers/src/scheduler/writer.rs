@@ -14,6 +14,7 @@ use serde_json::{Value, json};
 use tokio::sync::{Semaphore, watch};
 
 use super::events::PodEvents;
+use super::extender::Extender;
 use super::snapshot::{PodInfo, nominated_node};
 use super::watches::{ClusterObjects, SchedulerInbox, SchedulerInput};
 use crate::runtime::api::Api;
@@ -33,6 +34,7 @@ type PatchMaker<'a, K> = &'a (dyn Fn(&K) -> Result<Option<Value>, String> + Sync
 
 pub(super) struct SchedulerWriter {
     pub(super) context: Context,
+    pub(super) extenders: Arc<[Extender]>,
     pub(super) objects: ClusterObjects,
     pub(super) events: PodEvents,
     pub(super) calls: Semaphore,
@@ -41,13 +43,14 @@ pub(super) struct SchedulerWriter {
 }
 
 impl SchedulerWriter {
-    pub(super) fn new(context: Context, inbox: SchedulerInbox) -> Self {
+    pub(super) fn new(context: Context, extenders: Arc<[Extender]>, inbox: SchedulerInbox) -> Self {
         Self {
             objects: ClusterObjects::watch(&context, &inbox),
             events: PodEvents::start(&context),
             calls: Semaphore::new(CALLS_MAX),
             changes: watch::Sender::new(()),
             context,
+            extenders,
             inbox,
         }
     }

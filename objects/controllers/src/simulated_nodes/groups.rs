@@ -45,6 +45,8 @@ const PASS: Duration = Duration::from_secs(1);
 
 struct NodeGroups {
     context: Context,
+    /// The value of `--sim-nodes`.
+    node_count: usize,
     nodes: Informer<Node>,
     pods: Informer<Pod>,
     recorder: Recorder,
@@ -61,9 +63,10 @@ struct GroupMemory {
 }
 
 /// Works until shutdown.
-pub(super) async fn run(context: &Context) {
+pub(super) async fn run(context: &Context, node_count: usize) {
     let groups = Arc::new(NodeGroups {
         context: context.clone(),
+        node_count,
         nodes: context.informer(),
         pods: context.informer(),
         recorder: context.recorder("cluster-autoscaler"),
@@ -92,7 +95,7 @@ impl NodeGroups {
         let (model, mut memory) = {
             let mut memories = self.memories.lock();
             let is_model = |it: &Arc<Node>| {
-                node::is_ours(&self.context, it) && it.annotations().contains_key(COPIES_MAX)
+                node::is_ours(self.node_count, it) && it.annotations().contains_key(COPIES_MAX)
             };
             let Some(model) = self.nodes.get(&key).filter(is_model) else {
                 memories.remove(&key);

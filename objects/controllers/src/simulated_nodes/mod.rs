@@ -29,10 +29,14 @@ use crate::runtime::context::Context;
 /// How many pods or nodes are worked on at the same time: one process stands for many kubelets.
 const WORKERS: usize = 32;
 
-/// Keeps the simulated nodes until shutdown.
-pub async fn run(context: Context) {
+/// Runs `node-1` to `node-{count}`, and the simulated nodes that users add, until shutdown.
+pub async fn run(context: Context, count: usize) {
     let (nodes, pods) = (context.informer::<Node>(), context.informer::<Pod>());
     if context.synced(&nodes).await && context.synced(&pods).await {
-        tokio::join!(node::run(&context), pods::run(&context), groups::run(&context));
+        tokio::join!(
+            node::run(&context, count),
+            pods::run(&context, count),
+            groups::run(&context, count)
+        );
     }
 }

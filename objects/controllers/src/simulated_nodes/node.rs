@@ -54,18 +54,20 @@ pub(super) fn address_of(node: &Node) -> Option<&str> {
 }
 
 /// Whether the node is simulated, and not left over from a start with more `--sim-nodes`.
-pub(super) fn is_ours(context: &Context, node: &Node) -> bool {
-    let is_counted = number_of(node).is_none_or(|it| it as usize <= context.options.sim_nodes);
+pub(super) fn is_ours(node_count: usize, node: &Node) -> bool {
+    let is_counted = number_of(node).is_none_or(|it| it as usize <= node_count);
     node.annotations().get(MARK).is_some_and(|mark| is_counted || mark != "true")
 }
 
 /// Whether it is ours, and no user has stopped it.
-pub(super) fn is_alive(context: &Context, node: &Node) -> bool {
-    is_ours(context, node) && node.annotations().get(KUBELET).is_none_or(|it| it != "stopped")
+pub(super) fn is_alive(node_count: usize, node: &Node) -> bool {
+    is_ours(node_count, node) && node.annotations().get(KUBELET).is_none_or(|it| it != "stopped")
 }
 
 struct Kubelets {
     context: Context,
+    /// The value of `--sim-nodes`.
+    node_count: usize,
     nodes: Informer<Node>,
     queue: Queue<ObjectKey>,
     /// The nodes of `--sim-nodes` that this process has neither registered nor found yet.
@@ -75,13 +77,13 @@ struct Kubelets {
 }
 
 /// Registers the numbered nodes, and keeps all simulated ones alive until shutdown.
-pub(super) async fn run(context: &Context) {
-    let numbered =
-        (1..=context.options.sim_nodes).map(|it| ObjectKey::new("", format!("node-{it}")));
+pub(super) async fn run(context: &Context, node_count: usize) {
+    let numbered = (1..=node_count).map(|it| ObjectKey::new("", format!("node-{it}")));
     let queue = Queue::new();
     numbered.clone().for_each(|key| queue.add(key));
     let kubelets = Arc::new(Kubelets {
         context: context.clone(),
+        node_count,
         nodes: context.informer(),
         queue: queue.clone(),
         unregistered: Mutex::new(numbered.collect()),
@@ -101,14 +103,14 @@ impl Kubelets {
     fn node_changed(&self, change: &Change<Node>) {
         let node = change.object();
         let (key, uid) = (ObjectKey::of(&**node), node.uid().unwrap_or_default());
-        if self.unregistered.lock().remove(&key) && !is_ours(&self.context, node) {
+        if self.unregistered.lock().remove(&key) && !is_ours(self.node_count, node) {
             tracing::warn!(node = %key, "is a real node, not simulated");
         }
         if let Some(address) = address_of(node).and_then(|it| it.parse().ok()) {
             self.addresses.lock().keep(&uid, address);
         }
         match change {
-            Change::Updated { old, .. } if is_alive(&self.context, old) => return,
+            Change::Updated { old, .. } if is_alive(self.node_count, old) => return,
             Change::Deleted(_) => self.addresses.lock().release(&uid),
             _ => {}
         }
@@ -131,7 +133,7 @@ impl Kubelets {
                 _ => Ok(None),
             };
         }
-        let Some(node) = self.nodes.get(&key).filter(|it| is_alive(&self.context, it)) else {
+        let Some(node) = self.nodes.get(&key).filter(|it| is_alive(self.node_count, it)) else {
             return Ok(None);
         };
         if is_due(&node, now) || address_of(&node).is_none() {

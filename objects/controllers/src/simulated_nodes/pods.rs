@@ -29,6 +29,8 @@ use crate::runtime::worker;
 
 struct PodRunner {
     context: Context,
+    /// The value of `--sim-nodes`.
+    node_count: usize,
     nodes: Informer<Node>,
     pods: Informer<Pod>,
     queue: Queue<ObjectKey>,
@@ -41,9 +43,10 @@ struct PodRunner {
 }
 
 /// Works until shutdown.
-pub(super) async fn run(context: &Context) {
+pub(super) async fn run(context: &Context, node_count: usize) {
     let runner = Arc::new(PodRunner {
         context: context.clone(),
+        node_count,
         nodes: context.informer(),
         pods: context.informer(),
         queue: Queue::new(),
@@ -65,7 +68,7 @@ pub(super) async fn run(context: &Context) {
 
 impl PodRunner {
     fn runs_pods(&self, node: &Node) -> bool {
-        node::is_alive(&self.context, node) && node::address_of(node).is_some()
+        node::is_alive(self.node_count, node) && node::address_of(node).is_some()
     }
 
     fn node_changed(&self, change: &Change<Node>) {

@@ -34,7 +34,7 @@ pub async fn run(context: Context) {
     if !all_synced!(context, controller.pods, controller.claims) {
         return;
     }
-    let (queue, workers) = (&controller.queue, context.options.workers);
+    let (queue, workers) = (&controller.queue, context.workers);
     queue_changes(&controller.pods, queue, |change| has_any(change.object()));
     on_change(&controller.claims, &controller, |it, change| {
         if let Change::Deleted(claim) = change {

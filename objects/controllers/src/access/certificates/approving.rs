@@ -21,7 +21,7 @@ use crate::runtime::worker::work;
 /// Runs until shutdown.
 pub async fn run(context: Context) {
     let Some((requests, queue)) = queued(&context, is_undecided).await else { return };
-    let (client, workers) = (context.client.clone(), context.options.workers);
+    let (client, workers) = (context.client.clone(), context.workers);
     work("csrapproving", workers, queue, context.shutdown.clone(), move |name| {
         let (client, requests) = (client.clone(), requests.clone());
         async move {

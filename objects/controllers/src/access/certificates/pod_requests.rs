@@ -39,7 +39,7 @@ mod tests {
             async { Ok::<_, Infallible>(http::Response::new(Body::from(Vec::new()))) }
         });
         let client = kube::Client::new(server, "default");
-        let context = Context::new(client, crate::Options::default(), CancellationToken::new());
+        let context = Context::new(client, Default::default(), CancellationToken::new());
         for (name, minutes) in [("old", 16), ("young", 14)] {
             let created = values::time::text(Timestamp::now() - SignedDuration::from_mins(minutes));
             let metadata = json!({"namespace": "n", "name": name, "creationTimestamp": created});

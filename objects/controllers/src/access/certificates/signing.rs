@@ -24,22 +24,22 @@ use crate::runtime::worker::work;
 const SECONDS_MIN: i64 = 600;
 
 /// Runs until shutdown; does nothing without a signer.
-pub async fn run(context: Context) {
-    if context.options.signers.authorities.is_empty() {
+pub async fn run(context: Context, signers: super::Signers) {
+    if signers.authorities.is_empty() {
         return;
     }
     let Some((requests, queue)) = queued(&context, is_waiting).await else { return };
     let api = Api::<CertificateSigningRequest>::all(context.client.clone());
-    let options = Arc::clone(&context.options);
-    let (workers, shutdown) = (options.workers, context.shutdown.clone());
+    let signers = Arc::new(signers);
+    let (workers, shutdown) = (context.workers, context.shutdown.clone());
     work("csrsigning", workers, queue, shutdown, move |name| {
-        let (api, requests, options) = (api.clone(), requests.clone(), Arc::clone(&options));
+        let (api, requests, signers) = (api.clone(), requests.clone(), Arc::clone(&signers));
         async move {
             let request = requests.get(&ObjectKey::new("", &*name));
             let Some(request) = request.filter(|request| is_waiting(request)) else {
                 return Ok(None);
             };
-            let Some(status) = status(&request, &options.signers)? else { return Ok(None) };
+            let Some(status) = status(&request, &signers)? else { return Ok(None) };
             write(&api, &request, status).await
         }
     })

@@ -17,8 +17,8 @@ use crate::{Context, Informer, ObjectKey, Queue, ReconcileResult};
 const SIGNER: &str = "kubernetes.io/kube-apiserver-serving";
 
 /// Runs until shutdown.
-pub async fn run(context: Context) {
-    let Some(pem) = context.options.root_ca_pem.as_deref().and_then(only_cas) else { return };
+pub async fn run(context: Context, root_ca_pem: Option<String>) {
+    let Some(pem) = root_ca_pem.as_deref().and_then(only_cas) else { return };
     let name = format!("{}:{:.24}", SIGNER.replace('/', ":"), sha256_hex(pem.as_bytes()));
     let it = Arc::new(TrustBundlePublisher {
         client: context.client.clone(),

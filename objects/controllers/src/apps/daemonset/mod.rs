@@ -57,7 +57,7 @@ pub async fn run(context: Context) {
         return;
     }
     on_change(nodes, &controller, DaemonSets::node_changed);
-    let workers = context.options.workers;
+    let workers = context.workers;
     reconcile_keys(&context, "daemonset", workers, &queue, &controller, |it, key| {
         Box::pin(it.reconcile(key))
     })

@@ -47,7 +47,7 @@ async fn run_for<K: ReplicaKind>(context: Context, name: &'static str, component
     let controller =
         Arc::new(ReplicaSets::<K> { sets: context.informer(), pods: context.informer(), own });
     if all_synced!(context, controller.sets, controller.pods) {
-        let (workers, queue) = (context.options.workers, &controller.own.queue);
+        let (workers, queue) = (context.workers, &controller.own.queue);
         reconcile_keys(&context, name, workers, queue, &controller, |it, key| {
             Box::pin(it.reconcile(key))
         })

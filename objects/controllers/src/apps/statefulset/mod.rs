@@ -53,7 +53,7 @@ pub async fn run(context: Context) {
         return;
     }
     on_change(claims, &controller, StatefulSets::claim_changed);
-    let workers = context.options.workers;
+    let workers = context.workers;
     reconcile_keys(&context, "statefulset", workers, &queue, &controller, |it, key| {
         Box::pin(it.reconcile(key))
     })

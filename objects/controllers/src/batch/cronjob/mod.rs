@@ -58,7 +58,7 @@ pub async fn run(context: Context) {
     let to = controller.clone();
     controller.jobs.subscribe(move |change| to.job_changed(change));
     let (queue, shutdown) = (controller.queue.clone(), context.shutdown.clone());
-    work("cronjob", context.options.workers, queue, shutdown, move |key| {
+    work("cronjob", context.workers, queue, shutdown, move |key| {
         let controller = controller.clone();
         async move { controller.reconcile(&key).await }
     })

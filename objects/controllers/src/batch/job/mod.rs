@@ -82,7 +82,7 @@ pub async fn run(context: Context) {
     let to = controller.clone();
     controller.pods.subscribe(move |change| to.own.changed(&*to, change));
     let (queue, shutdown) = (controller.own.queue.clone(), context.shutdown.clone());
-    let jobs = work("job", context.options.workers, queue, shutdown, move |key| {
+    let jobs = work("job", context.workers, queue, shutdown, move |key| {
         let controller = controller.clone();
         async move { controller.reconcile(&key).await }
     });

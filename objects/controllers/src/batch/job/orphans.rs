@@ -49,7 +49,7 @@ impl Orphans {
         let to = self.clone();
         self.pods.subscribe(move |change| to.pod_changed(change));
         let (queue, shutdown) = (self.queue.clone(), context.shutdown.clone());
-        work("job-orphans", context.options.workers, queue, shutdown, move |key| {
+        work("job-orphans", context.workers, queue, shutdown, move |key| {
             let orphans = self.clone();
             async move { orphans.reconcile(&key).await }
         })

@@ -53,7 +53,7 @@ pub async fn run(context: Context) {
     let discover = rediscover(monitors, context.shutdown.clone());
     let (queue, shutdown) = (collector.queue.clone(), context.shutdown.clone());
     // As many as kube-controller-manager: most of the time is spent waiting for the server.
-    let workers = context.options.workers * 4;
+    let workers = context.workers * 4;
     let work = work("garbage-collector", workers, queue, shutdown, move |key: ObjectKey| {
         let collector = collector.clone();
         async move { collector.examine(&key.name).await }

@@ -51,7 +51,7 @@ pub async fn run(context: Context) {
     let to = controller.clone();
     controller.pods.subscribe(move |change| to.pod_changed(change));
     let (queue, shutdown) = (controller.queue.clone(), context.shutdown.clone());
-    work("namespace", context.options.workers, queue, shutdown, move |key| {
+    work("namespace", context.workers, queue, shutdown, move |key| {
         let controller = controller.clone();
         async move { controller.reconcile(&key).await }
     })

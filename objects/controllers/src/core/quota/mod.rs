@@ -74,7 +74,7 @@ pub async fn run(context: Context) {
     wake.follow(&controller.device_claims, |_, _| false);
     let to = wake.clone();
     controller.device_classes.subscribe(move |_| to.all());
-    let (workers, shutdown) = (context.options.workers, context.shutdown.clone());
+    let (workers, shutdown) = (context.workers, context.shutdown.clone());
     let recount = every(&context, RECOUNT, || wake.all());
     let quotas = work("resourcequota", workers, wake.queue.clone(), shutdown, move |key| {
         let controller = controller.clone();

@@ -39,7 +39,7 @@ pub(super) async fn run(context: Context, members: Arc<ServiceMembers>) {
     if !all_synced!(context, it.members.services, it.members.pods, it.endpoints) {
         return;
     }
-    let (queue, workers) = (Queue::paced(PACE), context.options.workers);
+    let (queue, workers) = (Queue::paced(PACE), context.workers);
     it.members.feed(&queue);
     queue_changes(&it.endpoints, &queue, |change| both_states(change).any(is_managed));
     // A Service may have been deleted while no controller ran.

@@ -10,6 +10,7 @@ mod membership;
 mod publisher;
 mod resolve;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,19 +21,19 @@ use membership::ServiceMembers;
 const PACE: Duration = Duration::from_millis(100);
 
 /// Writes EndpointSlices until shutdown, and Endpoints if that controller is selected too.
-pub async fn run(context: Context) {
+pub async fn run(context: Context, selected: BTreeSet<&'static str>, slice_endpoints_max: usize) {
     let members = Arc::new(ServiceMembers::new(&context));
-    if context.options.controllers.contains("endpoints-controller") {
+    if selected.contains("endpoints-controller") {
         let own = context.clone().by_account("endpoint-controller");
-        let health = context.options.health.controller("endpoints-controller");
+        let health = context.health.controller("endpoints-controller");
         context.tasks.spawn(health.supervise(legacy::run(own, members.clone())));
     }
-    publisher::run(context, members).await;
+    publisher::run(context, members, slice_endpoints_max).await;
 }
 
 /// Writes Endpoints until shutdown, unless [`run`] does.
-pub async fn run_legacy(context: Context) {
-    if !context.options.controllers.contains("endpointslice-controller") {
+pub async fn run_legacy(context: Context, selected: BTreeSet<&'static str>) {
+    if !selected.contains("endpointslice-controller") {
         let members = Arc::new(ServiceMembers::new(&context));
         legacy::run(context, members).await;
     }

@@ -21,12 +21,12 @@ use crate::{Change, Context, Informer, ObjectKey, Queue, ReconcileResult, Record
 
 const MANAGER: &str = "endpointslice-controller.k8s.io";
 
-pub(super) async fn run(context: Context, members: Arc<ServiceMembers>) {
+pub(super) async fn run(context: Context, members: Arc<ServiceMembers>, endpoints_max: usize) {
     let queue = Queue::paced(PACE);
     let it = Arc::new(SlicePublisher {
         recorder: context.recorder("endpoint-slice-controller"),
         nodes: context.informer(),
-        slices: SliceWriter::new(&context, MANAGER, context.options.slice_endpoints_max, &queue),
+        slices: SliceWriter::new(&context, MANAGER, endpoints_max, &queue),
         balanced_services: Lookup::new(&members.services, |service| {
             Vec::from_iter(hints::wants_balance(service).then(String::new))
         }),
@@ -42,7 +42,7 @@ pub(super) async fn run(context: Context, members: Arc<ServiceMembers>) {
     }
     it.members.feed(&it.queue);
     on_change(&it.nodes, &it, SlicePublisher::node_changed);
-    let workers = context.options.workers;
+    let workers = context.workers;
     reconcile_keys(&context, "endpointslice", workers, &it.queue, &it, |it, key| {
         it.reconcile(key).boxed()
     })

@@ -49,8 +49,8 @@ const OF_KUBELET: [&str; 4] = ["Ready", "MemoryPressure", "DiskPressure", "PIDPr
 const PERIODS_WITHOUT_ANSWER: u32 = 3;
 
 /// Watches over nodes until shutdown.
-pub async fn run(context: Context) {
-    let keeper = Arc::new(NodeKeeper::new(&context));
+pub async fn run(context: Context, settings: NodeLifecycleSettings) {
+    let keeper = Arc::new(NodeKeeper::new(&context, settings));
     Arc::clone(&keeper).subscribe();
     let synced = context.synced(&keeper.nodes).await
         && context.synced(&keeper.leases).await
@@ -58,7 +58,7 @@ pub async fn run(context: Context) {
     if !synced {
         return;
     }
-    let (workers, shutdown) = (context.options.workers, context.shutdown.clone());
+    let (workers, shutdown) = (context.workers, context.shutdown.clone());
     let (queue, to) = (keeper.queue.clone(), Arc::clone(&keeper));
     let working = worker::work("node-lifecycle-controller", workers, queue, shutdown, move |key| {
         let keeper = Arc::clone(&to);
@@ -83,8 +83,7 @@ struct NodeKeeper {
 }
 
 impl NodeKeeper {
-    fn new(context: &Context) -> Self {
-        let settings = context.options.node_lifecycle.clone();
+    fn new(context: &Context, settings: NodeLifecycleSettings) -> Self {
         let gap_max = settings.monitor_period * PERIODS_WITHOUT_ANSWER;
         Self {
             context: context.clone(),

@@ -30,15 +30,15 @@ pub struct NodeRangeSettings {
 }
 
 /// Runs until shutdown.
-pub async fn run(context: Context) {
-    if context.options.node_ranges.cluster.is_empty() {
+pub async fn run(context: Context, settings: NodeRangeSettings) {
+    if settings.cluster.is_empty() {
         return;
     }
     let it = Arc::new(NodeRanges {
         client: context.client.clone(),
         recorder: context.recorder("cidrAllocator"),
         nodes: context.informer(),
-        pool: Mutex::new(RangePool::new(&context.options.node_ranges)),
+        pool: Mutex::new(RangePool::new(&settings)),
         queue: Queue::new(),
     });
     if !context.synced(&it.nodes).await {

@@ -57,7 +57,7 @@ pub async fn run(context: Context) {
     }
     let queue = controller.queue.clone();
     controller.budgets.subscribe(move |change| queue.add(ObjectKey::of(&**change.object())));
-    let (workers, shutdown) = (context.options.workers, context.shutdown.clone());
+    let (workers, shutdown) = (context.workers, context.shutdown.clone());
     let stale_conditions = stale_conditions::run(context, controller.pods.clone());
     let budgets = work("disruption", workers, controller.queue.clone(), shutdown, move |key| {
         let controller = controller.clone();

@@ -61,7 +61,7 @@ pub async fn run(context: Context) {
         return;
     }
     it.listen();
-    work(NAME, context.options.workers, it.queue.clone(), context.shutdown, move |key| {
+    work(NAME, context.workers, it.queue.clone(), context.shutdown, move |key| {
         let it = it.clone();
         async move {
             if key.namespace.is_empty() { it.report(&key).await } else { it.reconcile(&key).await }

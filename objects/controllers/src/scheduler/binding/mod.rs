@@ -96,7 +96,7 @@ impl Placement {
     }
 
     async fn bind(&self, writer: &SchedulerWriter) -> Result<(), String> {
-        let mut extenders = writer.context.options.scheduler.extenders.iter();
+        let mut extenders = writer.extenders.iter();
         if let Some(extender) = extenders.find(|it| it.binds() && it.is_interested_in(&self.pod)) {
             match extender.bind(&self.pod, &self.node).await {
                 Ok(()) => return Ok(()),

@@ -23,6 +23,7 @@ use parking_lot::Mutex;
 use serde_json::json;
 use tokio::time::Instant;
 
+use super::VolumeSettings;
 use super::fields::{ClaimFields, VolumeFields};
 use super::pod_claims::{claim_key, claim_names, has_stopped, volumes_of};
 use crate::runtime::api::Api;
@@ -37,12 +38,12 @@ use disk::{AttachableDisk, DiskId};
 const MANAGED: &str = "volumes.kubernetes.io/controller-managed-attach-detach";
 
 /// Runs until shutdown.
-pub async fn run(context: Context) {
+pub async fn run(context: Context, settings: VolumeSettings) {
     let pods = context.informer();
     let it = Arc::new(DiskAttacher {
         client: context.client.clone(),
         recorder: context.recorder("attachdetach-controller"),
-        forces_detach: context.options.volumes.forces_detach,
+        forces_detach: settings.forces_detach,
         pods_by_claim: Lookup::new(&pods, claim_names),
         pods,
         nodes: context.informer(),
@@ -59,7 +60,7 @@ pub async fn run(context: Context) {
     }
     it.recover();
     it.subscribe();
-    let (name, workers) = ("persistentvolume-attach-detach", context.options.workers);
+    let (name, workers) = ("persistentvolume-attach-detach", context.workers);
     reconcile_keys(&context, name, workers, &it.queue, &it, |it, key| it.reconcile(key).boxed())
         .await;
 }

@@ -21,7 +21,7 @@ use k8s_openapi::api::storage::v1::StorageClass;
 use kube::{Client, ResourceExt};
 
 use super::fields::{ClaimFields, VolumeFields};
-use super::pod_claims;
+use super::{VolumeSettings, pod_claims};
 use crate::runtime::lookup::{Lookup, both_states};
 use crate::runtime::wiring::{all_synced, every, on_change, queue_all, reconcile_keys};
 use crate::{Change, Context, Informer, ObjectKey, Queue, Recorder};
@@ -32,8 +32,8 @@ const BIND_COMPLETED: &str = "pv.kubernetes.io/bind-completed";
 const BOUND_BY_CONTROLLER: &str = "pv.kubernetes.io/bound-by-controller";
 
 /// Runs until shutdown.
-pub async fn run(context: Context) {
-    let binder = Arc::new(VolumeBinder::new(&context));
+pub async fn run(context: Context, settings: VolumeSettings) {
+    let binder = Arc::new(VolumeBinder::new(&context, settings.provisions));
     if !all_synced!(context, binder.claims, binder.volumes, binder.classes, binder.pods) {
         return;
     }
@@ -41,7 +41,7 @@ pub async fn run(context: Context) {
     on_change(&binder.claims, &binder, VolumeBinder::claim_changed);
     on_change(&binder.classes, &binder, VolumeBinder::class_changed);
     on_change(&binder.pods, &binder, VolumeBinder::recycler_changed);
-    let (name, workers) = ("persistentvolume-binder", context.options.workers);
+    let (name, workers) = ("persistentvolume-binder", context.workers);
     // Several workers for claims would all choose the same volume.
     let claims = reconcile_keys(&context, name, 1, &binder.claim_queue, &binder, |it, key| {
         it.reconcile_claim(key).boxed()
@@ -50,7 +50,7 @@ pub async fn run(context: Context) {
         reconcile_keys(&context, name, workers, &binder.volume_queue, &binder, |it, key| {
             it.reconcile_volume(key).boxed()
         });
-    let retries = every(&context, context.options.volumes.retry_period, || {
+    let retries = every(&context, settings.retry_period, || {
         queue_all(&binder.claim_queue, binder.pending_claims.all());
         queue_all(&binder.volume_queue, binder.released_volumes.get("Recycle"));
     });
@@ -79,14 +79,14 @@ struct VolumeBinder {
 }
 
 impl VolumeBinder {
-    fn new(context: &Context) -> Self {
+    fn new(context: &Context, provisions: bool) -> Self {
         let claims = context.informer::<PersistentVolumeClaim>();
         let volumes = context.informer::<PersistentVolume>();
         let pods = context.informer();
         Self {
             client: context.client.clone(),
             recorder: context.recorder("persistentvolume-controller"),
-            provisions: context.options.volumes.provisions,
+            provisions,
             pending_claims: Lookup::new(&claims, |claim| {
                 let class = || claim.class().unwrap_or_default().to_owned();
                 Vec::from_iter((claim.phase() == "Pending").then(class))

@@ -66,7 +66,7 @@ pub async fn run(context: Context) {
     });
     let (queue, shutdown) = (controller.queue.clone(), context.shutdown.clone());
     let name = "persistentvolumeclaim-protection";
-    work(name, context.options.workers, queue, shutdown, move |namespace| {
+    work(name, context.workers, queue, shutdown, move |namespace| {
         let controller = controller.clone();
         async move { controller.reconcile(&namespace).await }
     })

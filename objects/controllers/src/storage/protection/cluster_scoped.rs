@@ -43,7 +43,7 @@ where
             }
         });
         let api = Api::<K>::all(context.client.clone());
-        let (name, workers, queue) = (self.controller, context.options.workers, self.queue.clone());
+        let (name, workers, queue) = (self.controller, context.workers, self.queue.clone());
         let this = Arc::new(self);
         work(name, workers, queue, context.shutdown.clone(), move |name| {
             let (this, api, is_used) = (this.clone(), api.clone(), is_used.clone());
