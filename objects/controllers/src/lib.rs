@@ -3,7 +3,7 @@
 //!
 //! Invariants: no controller reads a store, keeps state that a restart would miss, or polls. Each
 //! listens to shared informers ([`Informer`]), puts keys on a de-duplicating queue ([`Queue`]), and
-//! compares what is with what is declared, one key at a time ([`runtime::worker`]).
+//! compares what is with what is declared, one key at a time (`reconcile_keys`).
 //! Any API server will do: ours, or the real kube-apiserver.
 //!
 //! Must not know: the store, the wire of the API server, or which process it runs in.

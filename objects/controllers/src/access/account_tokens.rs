@@ -8,6 +8,7 @@
 use std::sync::Arc;
 
 use credentials::SigningKey;
+use futures::FutureExt as _;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::{Secret, ServiceAccount};
 use kube::api::{DeleteParams, Patch, PatchParams, Preconditions};
@@ -21,7 +22,7 @@ use crate::runtime::informer::{Change, Informer};
 use crate::runtime::key::ObjectKey;
 use crate::runtime::queue::Queue;
 use crate::runtime::secrets::is_token;
-use crate::runtime::worker::work;
+use crate::runtime::wiring::{all_synced, on_change, queue_changes, reconcile_keys};
 
 const ACCOUNT_NAME: &str = "kubernetes.io/service-account.name";
 const ACCOUNT_UID: &str = "kubernetes.io/service-account.uid";
@@ -37,28 +38,25 @@ pub async fn run(context: Context, key: Option<SigningKey>, root_ca: Option<Stri
         accounts: context.informer(),
         queue: Queue::new(),
     });
-    if !context.synced(&filler.secrets).await || !context.synced(&filler.accounts).await {
+    if !all_synced!(context, filler.secrets, filler.accounts) {
         return;
     }
-    let to = filler.queue.clone();
-    filler.secrets.subscribe(move |change| {
-        if is_token(change.object()) {
-            to.add(ObjectKey::of(&**change.object()));
-        }
-    });
-    let (to, secrets) = (filler.queue.clone(), filler.secrets.clone());
-    filler.accounts.subscribe(move |change| {
+    queue_changes(&filler.secrets, &filler.queue, |change| is_token(change.object()));
+    on_change(&filler.accounts, &filler, |it, change| {
         let Change::Deleted(account) = change else { return };
         let namespace = account.namespace().unwrap_or_default();
-        let all = secrets.in_namespace(&namespace);
+        let all = it.secrets.in_namespace(&namespace);
         let left = all.iter().filter(|secret| names_account(secret, &account.name_any()));
-        left.for_each(|secret| to.add(ObjectKey::of(&**secret)));
+        left.for_each(|secret| it.queue.add(ObjectKey::of(&**secret)));
     });
-    let (queue, shutdown) = (filler.queue.clone(), context.shutdown.clone());
-    work("serviceaccount-token", context.workers, queue, shutdown, move |key| {
-        let filler = filler.clone();
-        async move { filler.reconcile(&key).await }
-    })
+    reconcile_keys(
+        &context,
+        "serviceaccount-token",
+        context.workers,
+        &filler.queue,
+        &filler,
+        |it, key| it.reconcile(key).boxed(),
+    )
     .await;
 }
 

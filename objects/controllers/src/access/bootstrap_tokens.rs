@@ -14,7 +14,7 @@ use crate::runtime::expiry::delete_expired;
 use crate::runtime::lookup::Lookup;
 use crate::runtime::requests::update;
 use crate::runtime::secrets::is_bootstrap_token;
-use crate::runtime::wiring::{on_change, queue_changes, reconcile_keys};
+use crate::runtime::wiring::{all_synced, on_change, queue_changes, reconcile_keys};
 use crate::{Context, ObjectKey, Queue, ReconcileResult};
 
 const SIGNATURE_PREFIX: &str = "jws-kubeconfig-";
@@ -34,7 +34,7 @@ pub async fn run_signer(context: Context) {
         }),
         queue: Queue::new(),
     });
-    if !context.synced(&secrets).await {
+    if !all_synced!(context, secrets) {
         return;
     }
     queue_changes(&config_maps, &it.queue, |change| {

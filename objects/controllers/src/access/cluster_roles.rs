@@ -5,6 +5,7 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
+use futures::FutureExt as _;
 use k8s_openapi::api::rbac::v1::{ClusterRole, PolicyRule};
 use kube::api::{Patch, PatchParams};
 use kube::{Client, ResourceExt};
@@ -17,7 +18,7 @@ use crate::runtime::informer::Informer;
 use crate::runtime::key::ObjectKey;
 use crate::runtime::queue::Queue;
 use crate::runtime::selector::selects;
-use crate::runtime::worker::work;
+use crate::runtime::wiring::{all_synced, on_change, reconcile_keys};
 
 /// Runs until shutdown.
 pub async fn run(context: Context) {
@@ -26,17 +27,20 @@ pub async fn run(context: Context) {
         roles: context.informer(),
         queue: Queue::new(),
     });
-    if !context.synced(&gatherer.roles).await {
+    if !all_synced!(context, gatherer.roles) {
         return;
     }
-    let to = gatherer.clone();
+
     // Any role may be one that others gather, before and after the change: all look again.
-    gatherer.roles.subscribe(move |_| to.wake_all());
-    let (queue, shutdown) = (gatherer.queue.clone(), context.shutdown.clone());
-    work("clusterrole-aggregation", context.workers, queue, shutdown, move |role| {
-        let gatherer = gatherer.clone();
-        async move { gatherer.reconcile(&role).await }
-    })
+    on_change(&gatherer.roles, &gatherer, |it, _| it.wake_all());
+    reconcile_keys(
+        &context,
+        "clusterrole-aggregation",
+        context.workers,
+        &gatherer.queue,
+        &gatherer,
+        |it, role| it.reconcile(role).boxed(),
+    )
     .await;
 }
 

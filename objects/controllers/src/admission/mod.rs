@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use cel_rules::Shape;
 use cel_rules::admission::{AdmissionCompiler, ExpressionFault, Purpose};
+use futures::FutureExt as _;
 use k8s_openapi::api::admissionregistration::v1::{
     ValidatingAdmissionPolicy, ValidatingAdmissionPolicySpec,
 };
@@ -23,9 +24,8 @@ use crate::runtime::api::Api;
 use crate::runtime::context::Context;
 use crate::runtime::error::{Error, ReconcileResult, ignore_not_found};
 use crate::runtime::informer::InformerKind;
-use crate::runtime::key::ObjectKey;
 use crate::runtime::queue::Queue;
-use crate::runtime::worker::work;
+use crate::runtime::wiring::{all_synced, queue_changes, reconcile_keys};
 
 const NAME: &str = "validatingadmissionpolicy-status";
 /// Compat: no more kinds are checked after one rule has named this many.
@@ -38,14 +38,14 @@ impl InformerKind for ValidatingAdmissionPolicy {}
 /// Runs the controller until the shutdown.
 pub async fn run(context: Context) {
     let policies = context.informer::<ValidatingAdmissionPolicy>();
-    if !context.synced(&policies).await {
+    if !all_synced!(context, policies) {
         return;
     }
-    let (queue, client) = (Queue::<String>::new(), context.client.clone());
-    let changes = queue.clone();
-    policies.subscribe(move |change| changes.add(change.object().name_any()));
-    work(NAME, 1, queue, context.shutdown.clone(), move |name| {
-        reconcile(client.clone(), policies.get(&ObjectKey::new("", name)))
+    let queue = Queue::new();
+    queue_changes(&policies, &queue, |_| true);
+    let it = Arc::new((context.client.clone(), policies));
+    reconcile_keys(&context, NAME, 1, &queue, &it, |(client, policies), key| {
+        reconcile(client.clone(), policies.get(key)).boxed()
     })
     .await;
 }

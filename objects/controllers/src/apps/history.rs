@@ -29,6 +29,7 @@ use crate::runtime::own_writes::OwnWrites;
 use crate::runtime::ownership::{controller_of, controller_reference};
 use crate::runtime::queue::Queue;
 use crate::runtime::requests;
+use crate::runtime::wiring::on_change;
 
 /// The label that names the revision of a pod.
 pub(super) const REVISION_LABEL: &str = "controller-revision-hash";
@@ -63,11 +64,11 @@ impl TemplateHistory {
     ) -> Self {
         let (owners, revisions) =
             (context.informer::<K>(), context.informer::<ControllerRevision>());
-        revisions.subscribe(move |change| {
+        on_change(&revisions, &Arc::new((owners, queue)), |(owners, queue), change| {
             for ControllerRevision { metadata, .. } in both_states(change) {
                 let keys = match controller_of(metadata) {
-                    Some(_) => Vec::from_iter(owner_key(&owners, metadata)),
-                    None => adopter_keys(&owners, metadata),
+                    Some(_) => Vec::from_iter(owner_key(owners, metadata)),
+                    None => adopter_keys(owners, metadata),
                 };
                 keys.into_iter().for_each(|key| queue.add(key));
             }

@@ -19,6 +19,7 @@ use crate::runtime::owned_pods::{OwnedPods, PodOwners};
 use crate::runtime::ownership::controller_of;
 use crate::runtime::pods;
 use crate::runtime::selector::{is_empty, selects};
+use crate::runtime::wiring::on_change;
 
 /// An owner that waits for its own writes checks again after this long, in case a broken watch
 /// skipped them.
@@ -89,17 +90,16 @@ pub(super) fn adopter_keys<K: Workload>(
 /// the events.
 pub(super) fn follow<K: Workload>(context: &Context, component: &'static str) -> Arc<OwnedPods> {
     let own = Arc::new(OwnedPods::new(context.client.clone(), context.recorder(component)));
-    let (owners, target) = (context.informer::<K>(), own.clone());
-    owners.subscribe(move |change| {
+    let owners = context.informer::<K>();
+    on_change(&owners, &own, |own, change| {
         let key = ObjectKey::of(&**change.object());
         // A new owner of the same name must not wait for the pods of the old one.
         if !matches!(change, Change::Updated { old, new } if old.meta().uid == new.meta().uid) {
-            target.expectations.forget(&key);
+            own.expectations.forget(&key);
         }
-        target.queue.add(key);
+        own.queue.add(key);
     });
-    let target = own.clone();
-    context.informer::<Pod>().subscribe(move |change| target.changed(&owners, change));
+    on_change(&context.informer::<Pod>(), &own, move |own, change| own.changed(&owners, change));
     own
 }
 

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use futures::{StreamExt, stream};
+use futures::{FutureExt as _, StreamExt, stream};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -28,7 +28,7 @@ use crate::runtime::lookup::Lookup;
 use crate::runtime::ownership::is_being_deleted;
 use crate::runtime::pods;
 use crate::runtime::queue::{Queue, QueueKey};
-use crate::runtime::worker::work;
+use crate::runtime::wiring::{all_synced, on_change, reconcile_keys};
 
 /// For so long a node is waited for. Compat: as in kube-controller-manager.
 const QUARANTINE: Duration = Duration::from_secs(40);
@@ -56,23 +56,22 @@ pub async fn run(context: Context, finished_max: usize) {
         queue: Queue::new(),
         sweep_is_due: AtomicBool::new(false),
     });
-    if !context.synced(&controller.nodes).await || !context.synced(&controller.pods).await {
+    if !all_synced!(context, controller.nodes, controller.pods) {
         return;
     }
-    let to = controller.clone();
-    controller.nodes.subscribe(move |change| to.node_changed(change));
-    let to = controller.clone();
-    controller.pods.subscribe(move |change| to.pod_changed(change));
-    let (queue, shutdown) = (controller.queue.clone(), context.shutdown.clone());
-    work("pod-garbage-collector", 1, queue, shutdown, move |duty| {
-        let controller = controller.clone();
-        async move {
-            match duty {
-                CollectorDuty::LostNode(node) => controller.collect_orphans(&node).await,
-                CollectorDuty::Sweep => controller.sweep().await,
-            }
-        }
-    })
+    on_change(&controller.nodes, &controller, PodCollector::node_changed);
+    on_change(&controller.pods, &controller, PodCollector::pod_changed);
+    reconcile_keys(
+        &context,
+        "pod-garbage-collector",
+        1,
+        &controller.queue,
+        &controller,
+        |it, duty| match duty {
+            CollectorDuty::LostNode(node) => it.collect_orphans(node).boxed(),
+            CollectorDuty::Sweep => it.sweep().boxed(),
+        },
+    )
     .await;
 }
 

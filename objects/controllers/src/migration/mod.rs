@@ -10,8 +10,10 @@
 mod definition;
 mod objects;
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt as _;
 use jiff::Timestamp;
 use k8s_openapi::api::storagemigration::v1::StorageVersionMigration;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
@@ -26,7 +28,7 @@ use crate::runtime::error::{Error, ReconcileResult, ignore_not_found, message_of
 use crate::runtime::informer::{Informer, InformerKind};
 use crate::runtime::key::ObjectKey;
 use crate::runtime::queue::Queue;
-use crate::runtime::worker::work;
+use crate::runtime::wiring::{all_synced, on_change, reconcile_keys};
 
 const NAME: &str = "storage-version-migrator-controller";
 /// How long a resource may be missing, as its definition may be new. Compat: Kubernetes'.
@@ -38,19 +40,20 @@ impl InformerKind for StorageVersionMigration {}
 /// Runs the controller until the shutdown.
 pub async fn run(context: Context) {
     let migrations = context.informer::<StorageVersionMigration>();
-    if !context.synced(&migrations).await {
+    if !all_synced!(context, migrations) {
         return;
     }
     let queue = Queue::<String>::new();
-    let changes = queue.clone();
-    migrations.subscribe(move |change| changes.add(resource_of(change.object())));
-    let (workers, shutdown) = (context.workers, context.shutdown.clone());
-    let migrator = Migrator { context, migrations };
-    work(NAME, workers, queue, shutdown, move |resource| migrator.clone().reconcile(resource))
-        .await;
+    on_change(&migrations, &Arc::new(queue.clone()), |queue, change| {
+        queue.add(resource_of(change.object()))
+    });
+    let migrator = Arc::new(Migrator { context: context.clone(), migrations });
+    reconcile_keys(&context, NAME, context.workers, &queue, &migrator, |it, resource| {
+        it.reconcile(resource).boxed()
+    })
+    .await;
 }
 
-#[derive(Clone)]
 struct Migrator {
     context: Context,
     migrations: Informer<StorageVersionMigration>,
@@ -58,7 +61,7 @@ struct Migrator {
 
 impl Migrator {
     /// Takes the next step of the migration whose turn it is.
-    async fn reconcile(self, resource: String) -> ReconcileResult {
+    async fn reconcile(&self, resource: &str) -> ReconcileResult {
         let open = self.migrations.list().into_iter().filter(|migration| {
             resource_of(migration) == resource
                 && (is(migration, "Running") || !has_ended(migration))
@@ -67,7 +70,7 @@ impl Migrator {
             open.min_by_key(|it| (!is(it, "Running"), it.creation_timestamp(), it.name_any()));
         let Some(before) = next else { return Ok(None) };
         let mut migration = (*before).clone();
-        let result = self.step(&resource, &mut migration).await;
+        let result = self.step(resource, &mut migration).await;
         if migration.status != before.status {
             let api = Api::<StorageVersionMigration>::all(self.context.client.clone());
             let (name, options) = (migration.name_any(), PostParams::default());

@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 
 use super::ip_range::IpRange;
 use crate::runtime::requests::update_status;
-use crate::runtime::wiring::{on_change, reconcile_keys};
+use crate::runtime::wiring::{all_synced, on_change, reconcile_keys};
 use crate::{Change, Context, Informer, ObjectKey, Queue, ReconcileResult, Recorder};
 
 /// Runs until shutdown.
@@ -31,7 +31,7 @@ pub async fn run(context: Context, ranges: Vec<IpRange>) {
         reservations: Mutex::default(),
         queue: Queue::new(),
     });
-    if !context.synced(&it.services).await {
+    if !all_synced!(context, it.services) {
         return;
     }
     on_change(&it.services, &it, LoadBalancers::service_changed);

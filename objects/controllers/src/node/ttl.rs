@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use serde_json::json;
 
 use crate::runtime::requests::patch;
-use crate::runtime::wiring::{queue_changes, reconcile_keys};
+use crate::runtime::wiring::{all_synced, queue_changes, reconcile_keys};
 use crate::{Context, Informer, ObjectKey, Queue, ReconcileResult};
 
 const TTL: &str = "node.alpha.kubernetes.io/ttl";
@@ -20,7 +20,7 @@ const STEPS: [(usize, u32); 4] = [(2000, 300), (1000, 60), (500, 30), (100, 15)]
 pub async fn run(context: Context) {
     let (client, nodes) = (context.client.clone(), context.informer());
     let it = Arc::new(TtlAnnotator { client, nodes, seconds: Mutex::new(0) });
-    if !context.synced(&it.nodes).await {
+    if !all_synced!(context, it.nodes) {
         return;
     }
     let queue = Queue::new();

@@ -8,6 +8,7 @@
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
+use futures::FutureExt as _;
 use k8s_openapi::api::core::v1::{Pod, PodResourceClaim};
 use k8s_openapi::api::resource::v1::{ResourceClaim, ResourceClaimTemplate};
 use kube::api::{DeleteParams, Patch, PatchParams, PostParams, Preconditions};
@@ -25,7 +26,7 @@ use crate::runtime::ownership::{controller_of, is_being_deleted, is_controlled_b
 use crate::runtime::pods;
 use crate::runtime::queue::Queue;
 use crate::runtime::recorder::Recorder;
-use crate::runtime::worker::work;
+use crate::runtime::wiring::{all_synced, on_change, reconcile_keys};
 
 const NAME: &str = "resourceclaim-controller";
 /// Says for which entry of its pod a claim was created.
@@ -45,31 +46,23 @@ pub async fn run(context: Context) {
         created: Mutex::default(),
         recorder: context.recorder("resource_claim"),
     });
-    if !(context.synced(&it.pods).await
-        && context.synced(&it.claims).await
-        && context.synced(&it.templates).await)
-    {
+    if !all_synced!(context, it.pods, it.claims, it.templates) {
         return;
     }
-    let to = it.clone();
-    it.pods.subscribe(move |change| to.pod_changed(change));
-    let to = it.clone();
-    it.templates.subscribe(move |change| to.wake_users(&ObjectKey::of(&**change.object())));
-    let to = it.clone();
-    it.claims.subscribe(move |change| {
+    on_change(&it.pods, &it, ResourceClaimController::pod_changed);
+    on_change(&it.templates, &it, |it, change| it.wake_users(&ObjectKey::of(&**change.object())));
+    on_change(&it.claims, &it, |it, change| {
         let key = ObjectKey::of(&**change.object());
-        to.wake_users(&key);
-        to.claim_queue.add(key);
+        it.wake_users(&key);
+        it.claim_queue.add(key);
     });
-    let (workers, to) = (context.workers, it.clone());
-    let of_pods = work(NAME, workers, it.pod_queue.clone(), context.shutdown.clone(), move |key| {
-        let to = to.clone();
-        async move { to.provide(&key).await }
+    let of_pods = reconcile_keys(&context, NAME, context.workers, &it.pod_queue, &it, |it, key| {
+        it.provide(key).boxed()
     });
-    let of_claims = work(NAME, workers, it.claim_queue.clone(), context.shutdown, move |key| {
-        let to = it.clone();
-        async move { to.release(&key).await }
-    });
+    let of_claims =
+        reconcile_keys(&context, NAME, context.workers, &it.claim_queue, &it, |it, key| {
+            it.release(key).boxed()
+        });
     tokio::join!(of_pods, of_claims);
 }
 

@@ -7,8 +7,8 @@ use jiff::Timestamp;
 
 use crate::runtime::ownership::is_being_deleted;
 use crate::runtime::requests::delete;
-use crate::runtime::wiring::reconcile_keys;
-use crate::{Context, InformerKind, ObjectKey, Queue};
+use crate::runtime::wiring::{queue_changes, reconcile_keys};
+use crate::{Context, InformerKind, Queue};
 
 /// The wall clock may be set while a key waits.
 const WAIT_MAX: Duration = Duration::from_secs(3600);
@@ -20,12 +20,7 @@ pub(crate) async fn delete_expired<K: InformerKind>(
     expiry: fn(&K) -> Option<Timestamp>,
 ) {
     let (objects, queue) = (context.informer::<K>(), Queue::new());
-    let target = queue.clone();
-    objects.subscribe(move |change| {
-        if expiry(change.object()).is_some() {
-            target.add(ObjectKey::of(&**change.object()));
-        }
-    });
+    queue_changes(&objects, &queue, move |change| expiry(change.object()).is_some());
     let state = Arc::new((context.client.clone(), objects, expiry));
     reconcile_keys(&context, name, 1, &queue, &state, |(client, objects, expiry), key| {
         Box::pin(async move {

@@ -37,4 +37,4 @@ pub(crate) mod supervise;
 pub(crate) mod times;
 pub mod tolerations;
 pub(crate) mod wiring;
-pub mod worker;
+mod worker;

@@ -13,8 +13,7 @@ use super::*;
 use crate::runtime::context::ContextOptions;
 use crate::runtime::health::Health;
 use crate::runtime::reflector::Update;
-use crate::runtime::wiring::every;
-use crate::runtime::worker::work;
+use crate::runtime::wiring::{every, reconcile_keys};
 use crate::{Context, Informer, ObjectKey, Queue};
 
 const PANICS: &str = "engram_controllers_panics_total{controller=\"test\"}";
@@ -50,11 +49,11 @@ fn context(health: &Health, code: u16) -> Context {
 async fn a_worker_survives_a_panic_and_tries_the_key_again() {
     let ((health, task), queue) = (leading(), Queue::new());
     let (done, mut reconciled) = unbounded_channel();
-    let failures = queue.clone();
-    let workers = work("test", 1, queue.clone(), CancellationToken::new(), move |key| {
-        assert!(key == "good" || failures.failures(&key) == 2, "a bug");
-        done.send(key).unwrap();
-        async { Ok(None) }
+    let (context, it) = (context(&health, 200), Arc::new((queue.clone(), done)));
+    let workers = reconcile_keys(&context, "test", 1, &queue, &it, |(queue, done), key| {
+        assert!(*key == "good" || queue.failures(key) == 2, "a bug");
+        done.send(*key).unwrap();
+        Box::pin(async { Ok(None) })
     });
     tokio::spawn(task.supervise(workers));
     queue.add("bad");
@@ -137,11 +136,11 @@ async fn a_controller_whose_task_has_ended_is_unhealthy() {
 async fn one_namespace_leaves_a_worker_free_and_only_a_full_stall_is_unhealthy() {
     let ((health, task), queue) = (leading(), Queue::new());
     let (begun, mut reconciled) = unbounded_channel();
-    let workers =
-        work("test", 2, queue.clone(), CancellationToken::new(), move |key: ObjectKey| {
-            begun.send(key.namespace).unwrap();
-            std::future::pending()
-        });
+    let (context, begun) = (context(&health, 200), Arc::new(begun));
+    let workers = reconcile_keys(&context, "test", 2, &queue, &begun, |begun, key: &ObjectKey| {
+        begun.send(key.namespace.clone()).unwrap();
+        Box::pin(std::future::pending())
+    });
     tokio::spawn(task.supervise(workers));
     (0..10).for_each(|number| queue.add(ObjectKey::new("greedy", number.to_string())));
     advance_seconds(400).await;

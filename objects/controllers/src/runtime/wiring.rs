@@ -1,17 +1,23 @@
-//! Connects informers, a queue of object keys and a controller's reconciling function.
+//! The skeleton that every controller is built from.
+//!
+//! A controller keeps its state in an `Arc`, and its `run` function has three steps:
+//!
+//! 1. [`all_synced!`] waits until its informers have their first list.
+//! 2. [`queue_changes`] and [`on_change`] turn the changes of objects into keys on a [`Queue`].
+//! 3. [`reconcile_keys`] calls its reconcile function for each key, until shutdown.
+//!
+//! Periodic work runs beside the third step in [`every`].
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::BoxFuture;
-
 use crate::runtime::context::Context;
-use crate::runtime::error::ReconcileResult;
 use crate::runtime::informer::{Change, Informer, InformerKind};
 use crate::runtime::key::ObjectKey;
 use crate::runtime::queue::Queue;
 use crate::runtime::supervise;
-use crate::runtime::worker::work;
+
+pub(crate) use super::worker::reconcile_keys;
 
 /// Waits for the first state of several informers; false if shutdown came first.
 macro_rules! all_synced {
@@ -23,7 +29,7 @@ pub(crate) use all_synced;
 pub(crate) fn on_change<K: InformerKind, C: Send + Sync + 'static>(
     informer: &Informer<K>,
     controller: &Arc<C>,
-    handler: fn(&C, &Change<K>),
+    handler: impl Fn(&C, &Change<K>) + Send + Sync + 'static,
 ) {
     let controller = controller.clone();
     informer.subscribe(move |change| handler(&controller, change));
@@ -33,7 +39,7 @@ pub(crate) fn on_change<K: InformerKind, C: Send + Sync + 'static>(
 pub(crate) fn queue_changes<K: InformerKind>(
     informer: &Informer<K>,
     queue: &Queue<ObjectKey>,
-    matters: fn(&Change<K>) -> bool,
+    matters: impl Fn(&Change<K>) -> bool + Send + Sync + 'static,
 ) {
     let queue = queue.clone();
     informer.subscribe(move |change| {
@@ -55,19 +61,3 @@ pub(crate) async fn every(context: &Context, period: Duration, tick: impl Fn()) 
     }
 }
 
-/// Reconciles the keys of `queue` until shutdown. `name` is the controller's name in the log.
-pub(crate) async fn reconcile_keys<C: Send + Sync + 'static>(
-    context: &Context,
-    name: &'static str,
-    workers: usize,
-    queue: &Queue<ObjectKey>,
-    controller: &Arc<C>,
-    reconcile: for<'a> fn(&'a C, &'a ObjectKey) -> BoxFuture<'a, ReconcileResult>,
-) {
-    let controller = controller.clone();
-    work(name, workers, queue.clone(), context.shutdown.clone(), move |key: ObjectKey| {
-        let controller = controller.clone();
-        async move { reconcile(&controller, &key).await }
-    })
-    .await;
-}

@@ -5,7 +5,6 @@
 //! its key.
 
 use std::fmt::Display;
-use std::future::Future;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -13,34 +12,39 @@ use futures::future::BoxFuture;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use crate::runtime::context::Context;
 use crate::runtime::error::{Error, ReconcileResult};
 use crate::runtime::queue::{Queue, QueueKey};
 use crate::runtime::supervise;
 
-/// Reconciles the keys of `queue` until `shutdown`, and returns when all workers are done.
+/// Reconciles the keys of `queue` until shutdown, and returns when all workers are done.
 /// One namespace gets at most `workers` workers, and one more is kept for the others. With a single
 /// worker there is no spare, so that the keys are reconciled one at a time.
 /// `name` is the controller's name in the log.
-pub fn work<T, F, R>(
+pub(crate) fn reconcile_keys<C, T>(
+    context: &Context,
     name: &'static str,
     workers: usize,
-    queue: Queue<T>,
-    shutdown: CancellationToken,
-    reconcile: F,
+    queue: &Queue<T>,
+    controller: &Arc<C>,
+    reconcile: for<'a> fn(&'a C, &'a T) -> BoxFuture<'a, ReconcileResult>,
 ) -> BoxFuture<'static, ()>
 where
+    C: Send + Sync + 'static,
     T: QueueKey + Display + Send + Sync + 'static,
-    F: Fn(T) -> R + Send + Sync + 'static,
-    R: Future<Output = ReconcileResult> + Send + 'static,
 {
-    let boxed: BoxedReconciler<T> = Arc::new(move |key| Box::pin(reconcile(key)));
-    Box::pin(work_boxed(name, workers, queue, shutdown, boxed))
+    let controller = controller.clone();
+    let boxed: BoxedReconciler<T> = Arc::new(move |key| {
+        let controller = controller.clone();
+        Box::pin(async move { reconcile(&controller, &key).await })
+    });
+    Box::pin(run_workers(name, workers, queue.clone(), context.shutdown.clone(), boxed))
 }
 
 type BoxedReconciler<T> = Arc<dyn Fn(T) -> BoxFuture<'static, ReconcileResult> + Send + Sync>;
 
 /// Generic only in the key, so that the controllers share this code.
-async fn work_boxed<T>(
+async fn run_workers<T>(
     name: &'static str,
     workers: usize,
     queue: Queue<T>,

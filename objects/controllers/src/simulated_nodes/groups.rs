@@ -8,6 +8,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt as _;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, NodeSelectorTerm, NodeSpec, NodeStatus, Pod, Taint};
 use kube::ResourceExt as _;
@@ -28,7 +29,7 @@ use crate::runtime::pods::{condition, is_active, is_finished};
 use crate::runtime::queue::Queue;
 use crate::runtime::recorder::Recorder;
 use crate::runtime::tolerations::tolerates;
-use crate::runtime::worker;
+use crate::runtime::wiring::{on_change, reconcile_keys};
 
 /// The annotation that starts a group: the most copies of this node.
 const COPIES_MAX: &str = "engram.dev/max-copies";
@@ -73,19 +74,18 @@ pub(super) async fn run(context: &Context, node_count: usize) {
         memories: Mutex::default(),
     });
     let queue = Queue::new();
-    let (known, to) = (Arc::clone(&groups), queue.clone());
-    groups.nodes.subscribe(move |change| {
+    let to = queue.clone();
+    on_change(&groups.nodes, &groups, move |groups, change| {
         if change.object().annotations().contains_key(COPIES_MAX) {
             let key = ObjectKey::of(&**change.object());
-            known.memories.lock().entry(key.clone()).or_insert_with(|| {
+            groups.memories.lock().entry(key.clone()).or_insert_with(|| {
                 to.add(key);
                 GroupMemory::default()
             });
         }
     });
-    worker::work("node-groups", 1, queue, context.shutdown.clone(), move |key| {
-        let groups = Arc::clone(&groups);
-        async move { groups.reconcile(key).await }
+    reconcile_keys(context, "node-groups", 1, &queue, &groups, |it, key| {
+        it.reconcile(key.clone()).boxed()
     })
     .await;
 }

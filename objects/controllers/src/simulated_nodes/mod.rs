@@ -25,6 +25,7 @@ mod tests;
 use k8s_openapi::api::core::v1::{Node, Pod};
 
 use crate::runtime::context::Context;
+use crate::runtime::wiring::all_synced;
 
 /// How many pods or nodes are worked on at the same time: one process stands for many kubelets.
 const WORKERS: usize = 32;
@@ -32,7 +33,7 @@ const WORKERS: usize = 32;
 /// Runs `node-1` to `node-{count}`, and the simulated nodes that users add, until shutdown.
 pub async fn run(context: Context, count: usize) {
     let (nodes, pods) = (context.informer::<Node>(), context.informer::<Pod>());
-    if context.synced(&nodes).await && context.synced(&pods).await {
+    if all_synced!(context, nodes, pods) {
         tokio::join!(
             node::run(&context, count),
             pods::run(&context, count),

@@ -10,6 +10,7 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures::FutureExt as _;
 use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
 use k8s_openapi::api::core::v1::Node;
@@ -28,7 +29,7 @@ use crate::runtime::error::{self, Error, ReconcileResult};
 use crate::runtime::informer::{Change, Informer};
 use crate::runtime::key::ObjectKey;
 use crate::runtime::queue::Queue;
-use crate::runtime::worker;
+use crate::runtime::wiring::{on_change, reconcile_keys};
 
 pub(super) const HOSTNAME: &str = "kubernetes.io/hostname";
 /// Marks a node as simulated: `true` on those of `--sim-nodes`, `added` on others.
@@ -90,11 +91,9 @@ pub(super) async fn run(context: &Context, node_count: usize) {
         last_beats: Mutex::default(),
         addresses: Mutex::default(),
     });
-    let listener = Arc::clone(&kubelets);
-    kubelets.nodes.subscribe(move |change| listener.node_changed(change));
-    worker::work("simulated-nodes", WORKERS, queue, context.shutdown.clone(), move |key| {
-        let kubelets = Arc::clone(&kubelets);
-        async move { kubelets.beat(key).await }
+    on_change(&kubelets.nodes, &kubelets, Kubelets::node_changed);
+    reconcile_keys(context, "simulated-nodes", WORKERS, &queue, &kubelets, |it, key| {
+        it.beat(key.clone()).boxed()
     })
     .await;
 }

@@ -6,6 +6,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use futures::FutureExt as _;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, ObjectReference, Pod};
 use kube::ResourceExt as _;
@@ -25,7 +26,7 @@ use crate::runtime::paths::field_equals;
 use crate::runtime::pods::node_name;
 use crate::runtime::queue::Queue;
 use crate::runtime::recorder::{Recorder, reference_to};
-use crate::runtime::worker;
+use crate::runtime::wiring::{on_change, reconcile_keys};
 
 struct PodRunner {
     context: Context,
@@ -55,13 +56,10 @@ pub(super) async fn run(context: &Context, node_count: usize) {
         annotated: Mutex::default(),
         resizes: tokio::sync::Semaphore::new(1),
     });
-    let (of_nodes, of_pods) = (Arc::clone(&runner), Arc::clone(&runner));
-    runner.nodes.subscribe(move |change| of_nodes.node_changed(change));
-    runner.pods.subscribe(move |change| of_pods.pod_changed(change));
-    let (queue, shutdown) = (runner.queue.clone(), context.shutdown.clone());
-    worker::work("simulated-pods", WORKERS, queue, shutdown, move |key| {
-        let runner = Arc::clone(&runner);
-        async move { runner.reconcile(&key).await }
+    on_change(&runner.nodes, &runner, PodRunner::node_changed);
+    on_change(&runner.pods, &runner, PodRunner::pod_changed);
+    reconcile_keys(context, "simulated-pods", WORKERS, &runner.queue, &runner, |it, key| {
+        it.reconcile(key).boxed()
     })
     .await;
 }

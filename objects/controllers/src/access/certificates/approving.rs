@@ -2,6 +2,8 @@
 //!
 //! Invariant: the API server is asked whether they may; a refusal leaves the request to a person.
 
+use std::sync::Arc;
+
 use credentials::CertificateRequest;
 use k8s_openapi::api::authorization::v1::{
     ResourceAttributes, SubjectAccessReview, SubjectAccessReviewSpec,
@@ -15,22 +17,27 @@ use super::{KUBELET_CLIENT, conditions, has, is_issued, kubelet, queued};
 use crate::runtime::api::Api;
 use crate::runtime::context::Context;
 use crate::runtime::error::{Error, ReconcileResult, ignore_not_found, is_conflict};
-use crate::runtime::key::ObjectKey;
-use crate::runtime::worker::work;
+use crate::runtime::wiring::reconcile_keys;
 
 /// Runs until shutdown.
 pub async fn run(context: Context) {
     let Some((requests, queue)) = queued(&context, is_undecided).await else { return };
-    let (client, workers) = (context.client.clone(), context.workers);
-    work("csrapproving", workers, queue, context.shutdown.clone(), move |name| {
-        let (client, requests) = (client.clone(), requests.clone());
-        async move {
-            match requests.get(&ObjectKey::new("", &*name)) {
-                Some(request) if is_undecided(&request) => decide(&client, &request).await,
-                _ => Ok(None),
-            }
-        }
-    })
+    let it = Arc::new((context.client.clone(), requests));
+    reconcile_keys(
+        &context,
+        "csrapproving",
+        context.workers,
+        &queue,
+        &it,
+        |(client, requests), key| {
+            Box::pin(async move {
+                match requests.get(key) {
+                    Some(request) if is_undecided(&request) => decide(client, &request).await,
+                    _ => Ok(None),
+                }
+            })
+        },
+    )
     .await;
 }
 

@@ -12,6 +12,7 @@ use super::{conditions, is_issued};
 use crate::runtime::api::Api;
 use crate::runtime::context::Context;
 use crate::runtime::error::ignore_not_found;
+use crate::runtime::wiring::all_synced;
 
 /// How often they are looked at.
 const PULSE: Duration = Duration::from_secs(3600);
@@ -23,7 +24,7 @@ const WAITING: SignedDuration = SignedDuration::from_hours(24);
 /// Runs until shutdown.
 pub async fn run(context: Context) {
     let requests = context.informer::<CertificateSigningRequest>();
-    if !context.synced(&requests).await {
+    if !all_synced!(context, requests) {
         return;
     }
     let api = Api::<CertificateSigningRequest>::all(context.client.clone());

@@ -15,11 +15,12 @@ use credentials::Authority;
 use k8s_openapi::api::certificates::v1::{
     CertificateSigningRequest, CertificateSigningRequestCondition,
 };
-use kube::ResourceExt as _;
 
 use crate::runtime::context::Context;
 use crate::runtime::informer::Informer;
+use crate::runtime::key::ObjectKey;
 use crate::runtime::queue::Queue;
+use crate::runtime::wiring::{all_synced, queue_changes};
 
 /// The signer of certificates with which clients show who they are.
 pub const CLIENT: &str = "kubernetes.io/kube-apiserver-client";
@@ -60,18 +61,13 @@ impl Signers {
 async fn queued(
     context: &Context,
     is_wanted: fn(&CertificateSigningRequest) -> bool,
-) -> Option<(Informer<CertificateSigningRequest>, Queue<String>)> {
+) -> Option<(Informer<CertificateSigningRequest>, Queue<ObjectKey>)> {
     let requests = context.informer::<CertificateSigningRequest>();
-    if !context.synced(&requests).await {
+    if !all_synced!(context, requests) {
         return None;
     }
     let queue = Queue::new();
-    let to = queue.clone();
-    requests.subscribe(move |change| {
-        if is_wanted(change.object()) {
-            to.add(change.object().name_any());
-        }
-    });
+    queue_changes(&requests, &queue, move |change| is_wanted(change.object()));
     Some((requests, queue))
 }
 

@@ -13,36 +13,41 @@ use kube::ResourceExt;
 use kube::api::{Patch, PatchParams};
 use serde_json::{Value, json};
 
-use super::{CLIENT, KUBELET_CLIENT, KUBELET_SERVING, conditions, has, is_issued, kubelet, queued};
+use super::{
+    CLIENT, KUBELET_CLIENT, KUBELET_SERVING, Signers, conditions, has, is_issued, kubelet, queued,
+};
 use crate::runtime::api::Api;
 use crate::runtime::context::Context;
 use crate::runtime::error::{Error, ReconcileResult, ignore_not_found, is_conflict};
-use crate::runtime::key::ObjectKey;
-use crate::runtime::worker::work;
+use crate::runtime::wiring::reconcile_keys;
 
 /// Nothing is signed for less, in seconds.
 const SECONDS_MIN: i64 = 600;
 
 /// Runs until shutdown; does nothing without a signer.
-pub async fn run(context: Context, signers: super::Signers) {
+pub async fn run(context: Context, signers: Signers) {
     if signers.authorities.is_empty() {
         return;
     }
     let Some((requests, queue)) = queued(&context, is_waiting).await else { return };
     let api = Api::<CertificateSigningRequest>::all(context.client.clone());
-    let signers = Arc::new(signers);
-    let (workers, shutdown) = (context.workers, context.shutdown.clone());
-    work("csrsigning", workers, queue, shutdown, move |name| {
-        let (api, requests, signers) = (api.clone(), requests.clone(), Arc::clone(&signers));
-        async move {
-            let request = requests.get(&ObjectKey::new("", &*name));
-            let Some(request) = request.filter(|request| is_waiting(request)) else {
-                return Ok(None);
-            };
-            let Some(status) = status(&request, &signers)? else { return Ok(None) };
-            write(&api, &request, status).await
-        }
-    })
+    let it = Arc::new((api, requests, signers));
+    reconcile_keys(
+        &context,
+        "csrsigning",
+        context.workers,
+        &queue,
+        &it,
+        |(api, requests, signers), key| {
+            Box::pin(async move {
+                let Some(request) = requests.get(key).filter(|request| is_waiting(request)) else {
+                    return Ok(None);
+                };
+                let Some(status) = status(&request, signers)? else { return Ok(None) };
+                write(api, &request, status).await
+            })
+        },
+    )
     .await;
 }
 
@@ -55,10 +60,7 @@ fn is_waiting(request: &CertificateSigningRequest) -> bool {
 
 /// The new status of an approved request: a certificate, or the reason for the refusal. `None` if
 /// the request names a signer that this controller does not have.
-fn status(
-    request: &CertificateSigningRequest,
-    signers: &super::Signers,
-) -> Result<Option<Value>, Error> {
+fn status(request: &CertificateSigningRequest, signers: &Signers) -> Result<Option<Value>, Error> {
     let spec = &request.spec;
     let Some(authority) = signers.authorities.get(spec.signer_name.as_str()) else {
         return Ok(None);

@@ -11,7 +11,7 @@ use k8s_openapi::api::certificates::v1::{ClusterTrustBundle, ClusterTrustBundleS
 use kube::{Client, ResourceExt};
 
 use crate::runtime::requests::{create, delete, update};
-use crate::runtime::wiring::reconcile_keys;
+use crate::runtime::wiring::{all_synced, on_change, reconcile_keys};
 use crate::{Context, Informer, ObjectKey, Queue, ReconcileResult};
 
 const SIGNER: &str = "kubernetes.io/kube-apiserver-serving";
@@ -25,13 +25,14 @@ pub async fn run(context: Context, root_ca_pem: Option<String>) {
         bundles: context.informer(),
         spec: ClusterTrustBundleSpec { signer_name: Some(SIGNER.to_owned()), trust_bundle: pem },
     });
-    if !context.synced(&it.bundles).await {
+    if !all_synced!(context, it.bundles) {
         return;
     }
     let (queue, key) = (Queue::new(), ObjectKey::new("", name));
     queue.add(key.clone());
-    let target = queue.clone();
-    it.bundles.subscribe(move |_| target.add(key.clone()));
+    on_change(&it.bundles, &Arc::new((queue.clone(), key)), |(queue, key), _| {
+        queue.add(key.clone())
+    });
     reconcile_keys(&context, "clustertrustbundle-publisher", 1, &queue, &it, |it, key| {
         it.reconcile(key).boxed()
     })

@@ -13,6 +13,7 @@ mod status;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt as _;
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{Deployment, DeploymentStatus, ReplicaSet};
 use k8s_openapi::api::core::v1::Pod;
@@ -30,7 +31,7 @@ use crate::runtime::queue::Queue;
 use crate::runtime::recorder::Recorder;
 use crate::runtime::requests;
 use crate::runtime::selector::{is_empty, selects};
-use crate::runtime::worker::work;
+use crate::runtime::wiring::{all_synced, on_change, queue_changes, reconcile_keys};
 
 /// A Deployment is looked at again at most this often while its sets change.
 const PACE: Duration = Duration::from_millis(20);
@@ -47,23 +48,20 @@ pub async fn run(context: Context) {
         written: OwnWrites::default(),
         queue: Queue::paced(PACE),
     });
-    let synced = context.synced(&controller.deployments).await
-        && context.synced(&controller.sets).await
-        && context.synced(&controller.pods).await;
-    if !synced {
+    if !all_synced!(context, controller.deployments, controller.sets, controller.pods) {
         return;
     }
-    let to = controller.clone();
-    controller.deployments.subscribe(move |change| to.queue.add(ObjectKey::of(&**change.object())));
-    let to = controller.clone();
-    controller.sets.subscribe(move |change| to.set_changed(change));
-    let to = controller.clone();
-    controller.pods.subscribe(move |change| to.pod_changed(change));
-    let (queue, shutdown) = (controller.queue.clone(), context.shutdown.clone());
-    work("deployment", context.workers, queue, shutdown, move |key| {
-        let controller = controller.clone();
-        async move { controller.reconcile(&key).await }
-    })
+    queue_changes(&controller.deployments, &controller.queue, |_| true);
+    on_change(&controller.sets, &controller, Deployments::set_changed);
+    on_change(&controller.pods, &controller, Deployments::pod_changed);
+    reconcile_keys(
+        &context,
+        "deployment",
+        context.workers,
+        &controller.queue,
+        &controller,
+        |it, key| it.reconcile(key).boxed(),
+    )
     .await;
 }
 

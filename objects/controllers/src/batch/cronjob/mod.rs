@@ -8,6 +8,7 @@ mod due;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt as _;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use k8s_openapi::api::batch::v1::{CronJob, CronJobStatus, Job};
@@ -32,8 +33,7 @@ use crate::runtime::ownership::{
 };
 use crate::runtime::queue::Queue;
 use crate::runtime::recorder::{Recorder, reference_to};
-use crate::runtime::worker::work;
-
+use crate::runtime::wiring::{all_synced, on_change, queue_changes, reconcile_keys};
 use due::Due;
 
 /// A key is looked at again this much after its time, so that the time has surely come.
@@ -50,18 +50,19 @@ pub async fn run(context: Context) {
         written: OwnWrites::default(),
         queue: Queue::new(),
     });
-    if !context.synced(&controller.cron_jobs).await || !context.synced(&controller.jobs).await {
+    if !all_synced!(context, controller.cron_jobs, controller.jobs) {
         return;
     }
-    let to = controller.clone();
-    controller.cron_jobs.subscribe(move |change| to.queue.add(ObjectKey::of(&**change.object())));
-    let to = controller.clone();
-    controller.jobs.subscribe(move |change| to.job_changed(change));
-    let (queue, shutdown) = (controller.queue.clone(), context.shutdown.clone());
-    work("cronjob", context.workers, queue, shutdown, move |key| {
-        let controller = controller.clone();
-        async move { controller.reconcile(&key).await }
-    })
+    queue_changes(&controller.cron_jobs, &controller.queue, |_| true);
+    on_change(&controller.jobs, &controller, CronJobs::job_changed);
+    reconcile_keys(
+        &context,
+        "cronjob",
+        context.workers,
+        &controller.queue,
+        &controller,
+        |it, key| it.reconcile(key).boxed(),
+    )
     .await;
 }
 

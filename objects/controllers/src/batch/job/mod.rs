@@ -29,6 +29,7 @@ mod view;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt as _;
 use futures::stream::{self, StreamExt};
 use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::{Job, JobStatus};
@@ -48,15 +49,15 @@ use crate::runtime::owned_pods::{CreationRate, OwnedPods, PodOwners};
 use crate::runtime::ownership::{controller_of, is_being_deleted};
 use crate::runtime::pods;
 use crate::runtime::selector::selects;
-use crate::runtime::worker::work;
-
+use crate::runtime::wiring::{all_synced, on_change, queue_changes, reconcile_keys};
 use calls::{Precondition, add_finalizer, remove_finalizer};
 use memory::JobMemory;
 use orphans::Orphans;
 use plan::PodChanges;
-pub(super) use status::end_of;
 use status::{JobProgress, has_ended};
 use view::{JobView, has_finalizer};
+
+pub(super) use status::end_of;
 
 /// After this long a Job is looked at again whose created or deleted pods are still unseen.
 const UNSEEN: Duration = Duration::from_secs(60);
@@ -72,20 +73,21 @@ pub async fn run(context: Context) {
         own: OwnedPods::new(context.client.clone(), recorder),
         memory: JobMemory::default(),
     });
-    if !context.synced(&controller.jobs).await || !context.synced(&controller.pods).await {
+    if !all_synced!(context, controller.jobs, controller.pods) {
         return;
     }
     let (jobs, pods) = (controller.jobs.clone(), controller.pods.clone());
     let orphans = Orphans::new(context.client.clone(), jobs, pods);
-    let to = controller.clone();
-    controller.jobs.subscribe(move |change| to.own.queue.add(ObjectKey::of(&**change.object())));
-    let to = controller.clone();
-    controller.pods.subscribe(move |change| to.own.changed(&*to, change));
-    let (queue, shutdown) = (controller.own.queue.clone(), context.shutdown.clone());
-    let jobs = work("job", context.workers, queue, shutdown, move |key| {
-        let controller = controller.clone();
-        async move { controller.reconcile(&key).await }
-    });
+    queue_changes(&controller.jobs, &controller.own.queue, |_| true);
+    on_change(&controller.pods, &controller, |it, change| it.own.changed(it, change));
+    let jobs = reconcile_keys(
+        &context,
+        "job",
+        context.workers,
+        &controller.own.queue,
+        &controller,
+        |it, key| it.reconcile(key).boxed(),
+    );
     tokio::join!(jobs, orphans.run(&context));
 }
 

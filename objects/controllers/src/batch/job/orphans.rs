@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use futures::FutureExt as _;
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
@@ -18,7 +19,7 @@ use crate::runtime::informer::{Change, Informer};
 use crate::runtime::key::ObjectKey;
 use crate::runtime::ownership::{controller_of, is_being_deleted};
 use crate::runtime::queue::Queue;
-use crate::runtime::worker::work;
+use crate::runtime::wiring::{on_change, reconcile_keys};
 
 /// The pods that may be orphans.
 pub(super) struct Orphans {
@@ -35,23 +36,19 @@ impl Orphans {
 
     /// Runs until shutdown, once the informers are there.
     pub(super) async fn run(self: Arc<Self>, context: &Context) {
-        let to = self.clone();
-        self.jobs.subscribe(move |change| match change {
-            Change::Deleted(job) => to.look_at_pods_of(job),
+        on_change(&self.jobs, &self, |it, change| match change {
+            Change::Deleted(job) => it.look_at_pods_of(job),
             // Another Job of the same name came so soon after that its predecessor's end was
             // missed.
             Change::Updated { old, new } if old.metadata.uid != new.metadata.uid => {
-                to.look_at_pods_of(old);
+                it.look_at_pods_of(old);
             }
-            change if has_ended(change.object()) => to.look_at_pods_of(change.object()),
+            change if has_ended(change.object()) => it.look_at_pods_of(change.object()),
             _ => {}
         });
-        let to = self.clone();
-        self.pods.subscribe(move |change| to.pod_changed(change));
-        let (queue, shutdown) = (self.queue.clone(), context.shutdown.clone());
-        work("job-orphans", context.workers, queue, shutdown, move |key| {
-            let orphans = self.clone();
-            async move { orphans.reconcile(&key).await }
+        on_change(&self.pods, &self, Self::pod_changed);
+        reconcile_keys(context, "job-orphans", context.workers, &self.queue, &self, |it, key| {
+            it.reconcile(key).boxed()
         })
         .await;
     }

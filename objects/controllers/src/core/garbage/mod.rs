@@ -17,6 +17,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt as _;
 use kube::Client;
 use parking_lot::{Mutex, RwLock};
 use tokio_util::sync::CancellationToken;
@@ -27,8 +28,7 @@ use crate::runtime::key::ObjectKey;
 use crate::runtime::queue::Queue;
 use crate::runtime::recorder::Recorder;
 use crate::runtime::supervise;
-use crate::runtime::worker::work;
-
+use crate::runtime::wiring::reconcile_keys;
 use graph::{Graph, ObservedObject};
 
 /// How often it is looked for new resources. Compat: as kube-controller-manager does.
@@ -51,13 +51,17 @@ pub async fn run(context: Context) {
         () = monitors.start(PATIENCE) => {}
     }
     let discover = rediscover(monitors, context.shutdown.clone());
-    let (queue, shutdown) = (collector.queue.clone(), context.shutdown.clone());
+
     // As many as kube-controller-manager: most of the time is spent waiting for the server.
     let workers = context.workers * 4;
-    let work = work("garbage-collector", workers, queue, shutdown, move |key: ObjectKey| {
-        let collector = collector.clone();
-        async move { collector.examine(&key.name).await }
-    });
+    let work = reconcile_keys(
+        &context,
+        "garbage-collector",
+        workers,
+        &collector.queue,
+        &collector,
+        |it, key| it.examine(&key.name).boxed(),
+    );
     tokio::join!(discover, work);
 }
 

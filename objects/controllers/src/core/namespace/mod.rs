@@ -11,6 +11,7 @@ mod contents;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt as _;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Namespace, Pod};
 use kube::api::{Patch, PatchParams, PostParams};
@@ -24,7 +25,7 @@ use crate::runtime::informer::{Change, Informer};
 use crate::runtime::key::ObjectKey;
 use crate::runtime::ownership::is_being_deleted;
 use crate::runtime::queue::Queue;
-use crate::runtime::worker::work;
+use crate::runtime::wiring::{all_synced, on_change, queue_changes, reconcile_keys};
 
 /// The finalizer that stands for the contents.
 const FINALIZER: &str = "kubernetes";
@@ -39,22 +40,21 @@ pub async fn run(context: Context) {
         pods: context.informer(),
         queue: Queue::new(),
     });
-    if !context.synced(&controller.namespaces).await || !context.synced(&controller.pods).await {
+    if !all_synced!(context, controller.namespaces, controller.pods) {
         return;
     }
-    let to = controller.clone();
-    controller.namespaces.subscribe(move |change| {
-        if is_being_deleted(change.object().meta()) {
-            to.queue.add(ObjectKey::of(&**change.object()));
-        }
+    queue_changes(&controller.namespaces, &controller.queue, |change| {
+        is_being_deleted(change.object().meta())
     });
-    let to = controller.clone();
-    controller.pods.subscribe(move |change| to.pod_changed(change));
-    let (queue, shutdown) = (controller.queue.clone(), context.shutdown.clone());
-    work("namespace", context.workers, queue, shutdown, move |key| {
-        let controller = controller.clone();
-        async move { controller.reconcile(&key).await }
-    })
+    on_change(&controller.pods, &controller, Namespaces::pod_changed);
+    reconcile_keys(
+        &context,
+        "namespace",
+        context.workers,
+        &controller.queue,
+        &controller,
+        |it, key| it.reconcile(key).boxed(),
+    )
     .await;
 }
 

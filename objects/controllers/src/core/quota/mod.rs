@@ -15,6 +15,7 @@ mod numbers;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt as _;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, ResourceQuota, Service};
 use k8s_openapi::api::resource::v1::{DeviceClass, ResourceClaim};
@@ -31,9 +32,7 @@ use crate::runtime::error::{Error, ReconcileResult, ignore_not_found};
 use crate::runtime::informer::{Change, Informer, InformerKind};
 use crate::runtime::key::ObjectKey;
 use crate::runtime::queue::Queue;
-use crate::runtime::wiring::every;
-use crate::runtime::worker::work;
-
+use crate::runtime::wiring::{all_synced, every, on_change, reconcile_keys};
 use charges::{RecentCharges, UNTIL_SEEN};
 use ledger::UsageLedger;
 use numbers::ObjectNumbers;
@@ -57,29 +56,33 @@ pub async fn run(context: Context) {
         numbers: ObjectNumbers::new(context.clone(), wake.clone()),
         recent: RecentCharges::default(),
     });
-    let synced = context.synced(&wake.quotas).await
-        && context.synced(&controller.pods.objects).await
-        && context.synced(&controller.services.objects).await
-        && context.synced(&controller.claims.objects).await;
-    if !synced {
+    if !all_synced!(
+        context,
+        wake.quotas,
+        controller.pods.objects,
+        controller.services.objects,
+        controller.claims.objects
+    ) {
         return;
     }
-    let to = controller.clone();
-    wake.quotas.subscribe(move |change| to.quota_changed(change));
+    on_change(&wake.quotas, &controller, QuotaCounter::quota_changed);
     wake.follow(&controller.pods.objects, pod_uses_less);
     wake.follow(&controller.services.objects, |old, new| old.spec != new.spec);
     wake.follow(&controller.claims.objects, |old, new| {
         old.spec != new.spec || old.status != new.status
     });
     wake.follow(&controller.device_claims, |_, _| false);
-    let to = wake.clone();
-    controller.device_classes.subscribe(move |_| to.all());
-    let (workers, shutdown) = (context.workers, context.shutdown.clone());
+    on_change(&controller.device_classes, &controller, |it, _| it.wake.all());
+
     let recount = every(&context, RECOUNT, || wake.all());
-    let quotas = work("resourcequota", workers, wake.queue.clone(), shutdown, move |key| {
-        let controller = controller.clone();
-        async move { controller.reconcile(&key).await }
-    });
+    let quotas = reconcile_keys(
+        &context,
+        "resourcequota",
+        context.workers,
+        &wake.queue,
+        &controller,
+        |it, key| it.reconcile(key).boxed(),
+    );
     tokio::join!(quotas, recount);
 }
 
@@ -106,8 +109,7 @@ impl QuotaWaker {
         objects: &Informer<K>,
         uses_less: impl Fn(&K, &K) -> bool + Send + Sync + 'static,
     ) {
-        let wake = self.clone();
-        objects.subscribe(move |change| {
+        on_change(objects, &Arc::new(self.clone()), move |wake, change| {
             let namespace = change.object().meta().namespace.as_deref().unwrap_or_default();
             if !wake.quotas.has_any_in(namespace) {
                 return;

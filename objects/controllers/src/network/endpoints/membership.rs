@@ -12,7 +12,7 @@ use super::resolve;
 use crate::runtime::lookup::{Lookup, both_states};
 use crate::runtime::pods;
 use crate::runtime::selector::Labels;
-use crate::runtime::wiring::{queue_all, queue_changes};
+use crate::runtime::wiring::{on_change, queue_all, queue_changes};
 use crate::{Change, Context, Informer, ObjectKey, Queue};
 
 pub(super) struct ServiceMembers {
@@ -30,8 +30,8 @@ impl ServiceMembers {
     /// Queues a Service whenever it or one of its pods changes.
     pub(super) fn feed(self: &Arc<Self>, queue: &Queue<ObjectKey>) {
         queue_changes(&self.services, queue, |_| true);
-        let (members, queue) = (self.clone(), queue.clone());
-        self.pods.subscribe(move |change| {
+        let queue = queue.clone();
+        on_change(&self.pods, self, move |members, change| {
             if !matches!(change, Change::Updated { old, new } if resolve::serves_alike(old, new)) {
                 both_states(change).for_each(|pod| queue_all(&queue, members.services_of(pod)));
             }

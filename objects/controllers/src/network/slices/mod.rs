@@ -17,9 +17,11 @@ use crate::runtime::own_writes::OwnWrites;
 use crate::runtime::ownership::is_being_deleted;
 use crate::runtime::requests::{create, delete, update};
 use crate::runtime::selector::Labels;
+use crate::runtime::wiring::on_change;
 use crate::{Context, Error, ObjectKey, Queue};
-pub(super) use packing::EndpointGroup;
 use packing::SlicePlan;
+
+pub(super) use packing::EndpointGroup;
 
 const SERVICE_NAME: &str = "kubernetes.io/service-name";
 const MANAGED_BY: &str = "endpointslice.kubernetes.io/managed-by";
@@ -62,8 +64,8 @@ impl SliceWriter {
         let client = context.client.clone();
         let writer =
             Arc::new(Self { client, manager, size_max, by_service, written: OwnWrites::default() });
-        let (it, queue) = (writer.clone(), queue.clone());
-        slices.subscribe(move |change| {
+        let queue = queue.clone();
+        on_change(&slices, &writer, move |it, change| {
             for service in
                 both_states(change).filter(|slice| it.manages(slice)).filter_map(service_of)
             {

@@ -20,6 +20,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use futures::FutureExt as _;
 use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{Node, Pod};
@@ -35,8 +36,7 @@ use crate::runtime::informer::{Change, Informer};
 use crate::runtime::key::ObjectKey;
 use crate::runtime::queue::Queue;
 use crate::runtime::recorder::Recorder;
-use crate::runtime::worker;
-
+use crate::runtime::wiring::{all_synced, on_change, queue_changes, reconcile_keys};
 use heartbeats::{Heartbeats, LifeSigns};
 use taints::EvictionTaint;
 
@@ -51,19 +51,16 @@ const PERIODS_WITHOUT_ANSWER: u32 = 3;
 /// Watches over nodes until shutdown.
 pub async fn run(context: Context, settings: NodeLifecycleSettings) {
     let keeper = Arc::new(NodeKeeper::new(&context, settings));
-    Arc::clone(&keeper).subscribe();
-    let synced = context.synced(&keeper.nodes).await
-        && context.synced(&keeper.leases).await
-        && context.synced(&keeper.pods).await;
-    if !synced {
+    queue_changes(&keeper.nodes, &keeper.queue, |_| true);
+    on_change(&keeper.pods, &keeper, NodeKeeper::pod_changed);
+    if !all_synced!(context, keeper.nodes, keeper.leases, keeper.pods) {
         return;
     }
-    let (workers, shutdown) = (context.workers, context.shutdown.clone());
-    let (queue, to) = (keeper.queue.clone(), Arc::clone(&keeper));
-    let working = worker::work("node-lifecycle-controller", workers, queue, shutdown, move |key| {
-        let keeper = Arc::clone(&to);
-        async move { keeper.look_after(&key).await }
-    });
+    let name = "node-lifecycle-controller";
+    let working =
+        reconcile_keys(&context, name, context.workers, &keeper.queue, &keeper, |it, key| {
+            it.look_after(key).boxed()
+        });
     tokio::join!(working, monitor::run(&keeper));
 }
 
@@ -97,13 +94,6 @@ impl NodeKeeper {
             recorder: context.recorder("node-controller"),
             settings,
         }
-    }
-
-    fn subscribe(self: Arc<Self>) {
-        let to = Arc::clone(&self);
-        self.nodes.subscribe(move |change| to.queue.add(ObjectKey::of(&**change.object())));
-        let to = Arc::clone(&self);
-        self.pods.subscribe(move |change| to.pod_changed(change));
     }
 
     /// A pod that is new to a lost node may claim to be ready, and no kubelet corrects that.

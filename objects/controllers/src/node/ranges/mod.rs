@@ -16,7 +16,7 @@ use serde_json::json;
 use crate::network::ip_range::IpRange;
 use crate::runtime::ownership::is_being_deleted;
 use crate::runtime::requests::patch;
-use crate::runtime::wiring::{on_change, reconcile_keys};
+use crate::runtime::wiring::{all_synced, on_change, reconcile_keys};
 use crate::{Change, Context, Error, Informer, ObjectKey, Queue, ReconcileResult, Recorder};
 use pool::RangePool;
 
@@ -41,7 +41,7 @@ pub async fn run(context: Context, settings: NodeRangeSettings) {
         pool: Mutex::new(RangePool::new(&settings)),
         queue: Queue::new(),
     });
-    if !context.synced(&it.nodes).await {
+    if !all_synced!(context, it.nodes) {
         return;
     }
     on_change(&it.nodes, &it, NodeRanges::node_changed);

@@ -13,6 +13,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt as _;
 use k8s_openapi::api::core::v1::{Node, Pod, Taint};
 use kube::{Client, ResourceExt};
 use parking_lot::Mutex;
@@ -29,8 +30,7 @@ use crate::runtime::ownership::is_being_deleted;
 use crate::runtime::pods;
 use crate::runtime::queue::Queue;
 use crate::runtime::recorder::Recorder;
-use crate::runtime::worker::work;
-
+use crate::runtime::wiring::{all_synced, on_change, reconcile_keys};
 use countdown::Countdown;
 
 /// When the node is looked at again whose taint the watch shows and the server does not.
@@ -47,18 +47,19 @@ pub async fn run(context: Context) {
         tainted: Mutex::default(),
         recorder: context.recorder("taint-eviction-controller"),
     });
-    if !context.synced(&controller.nodes).await || !context.synced(&controller.pods).await {
+    if !all_synced!(context, controller.nodes, controller.pods) {
         return;
     }
-    let to = controller.clone();
-    controller.nodes.subscribe(move |change| to.node_changed(change));
-    let to = controller.clone();
-    controller.pods.subscribe(move |change| to.pod_changed(change));
-    let (queue, shutdown) = (controller.queue.clone(), context.shutdown.clone());
-    work("taint-eviction-controller", context.workers, queue, shutdown, move |key| {
-        let controller = controller.clone();
-        async move { controller.reconcile(&key).await }
-    })
+    on_change(&controller.nodes, &controller, TaintEviction::node_changed);
+    on_change(&controller.pods, &controller, TaintEviction::pod_changed);
+    reconcile_keys(
+        &context,
+        "taint-eviction-controller",
+        context.workers,
+        &controller.queue,
+        &controller,
+        |it, key| it.reconcile(key).boxed(),
+    )
     .await;
 }
 

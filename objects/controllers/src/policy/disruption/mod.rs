@@ -13,6 +13,7 @@ mod stale_conditions;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use futures::FutureExt as _;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::policy::v1::{PodDisruptionBudget, PodDisruptionBudgetStatus};
@@ -29,8 +30,7 @@ use crate::runtime::pods_by_label::PodsByLabel;
 use crate::runtime::queue::Queue;
 use crate::runtime::recorder::Recorder;
 use crate::runtime::selector::{Labels, as_go_prints, selects};
-use crate::runtime::worker::work;
-
+use crate::runtime::wiring::{all_synced, on_change, queue_changes, reconcile_keys};
 use budget::{DisruptedPods, PodNumbers};
 use scale::PodOwners;
 
@@ -49,20 +49,23 @@ pub async fn run(context: Context) {
         owners: PodOwners::new(&context),
         queue: Queue::paced(PACE),
     });
-    let synced = context.synced(&controller.budgets).await
-        && context.synced(&controller.pods).await
-        && controller.owners.synced(&context).await;
-    if !synced {
+    if !all_synced!(context, controller.budgets, controller.pods)
+        || !controller.owners.synced(&context).await
+    {
         return;
     }
-    let queue = controller.queue.clone();
-    controller.budgets.subscribe(move |change| queue.add(ObjectKey::of(&**change.object())));
-    let (workers, shutdown) = (context.workers, context.shutdown.clone());
-    let stale_conditions = stale_conditions::run(context, controller.pods.clone());
-    let budgets = work("disruption", workers, controller.queue.clone(), shutdown, move |key| {
-        let controller = controller.clone();
-        async move { controller.reconcile(&key).await }
-    });
+    queue_changes(&controller.budgets, &controller.queue, |_| true);
+    let stale_conditions = stale_conditions::run(&context, controller.pods.clone());
+    // `reconcile` needs the `Arc` itself, to subscribe to pods when the first budget appears.
+    let shared = Arc::new(controller.clone());
+    let budgets = reconcile_keys(
+        &context,
+        "disruption",
+        context.workers,
+        &controller.queue,
+        &shared,
+        |it, key| it.reconcile(key).boxed(),
+    );
     tokio::join!(budgets, stale_conditions);
 }
 
@@ -110,8 +113,8 @@ impl Disruption {
     fn pods_of(self: &Arc<Self>, budget: &PodDisruptionBudget) -> Vec<Arc<Pod>> {
         let index = self.pods_by_label.get_or_init(|| {
             // Order: the index must show a change before the budget is queued for it.
-            let (index, to) = (PodsByLabel::new(&self.pods), self.clone());
-            self.pods.subscribe(move |change| to.pod_changed(change));
+            let index = PodsByLabel::new(&self.pods);
+            on_change(&self.pods, self, Self::pod_changed);
             index
         });
         let parse = |it| values::selector::LabelSelector::from_object(&serde_json::json!(it)).ok();

@@ -12,8 +12,7 @@ use std::time::Duration;
 use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet, StatefulSet};
 use k8s_openapi::api::autoscaling::v1::Scale;
 use k8s_openapi::api::core::v1::{Pod, ReplicationController};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::APIResourceList;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{APIResourceList, OwnerReference};
 use kube::Client;
 use kube::core::{ApiResource, DynamicObject, GroupVersionKind};
 use parking_lot::Mutex;
@@ -26,6 +25,7 @@ use crate::runtime::informer::{Informer, InformerKind};
 use crate::runtime::key::ObjectKey;
 use crate::runtime::ownership::controller_of;
 use crate::runtime::paths::version_path;
+use crate::runtime::wiring::all_synced;
 
 /// What is known of a kind is asked for again after this long: definitions change.
 const KIND_KNOWN_FOR: Duration = Duration::from_secs(30);
@@ -71,10 +71,13 @@ impl PodOwners {
 
     /// Whether the informers are filled; `false` if shutdown came first.
     pub(super) async fn synced(&self, context: &Context) -> bool {
-        context.synced(&self.deployments).await
-            && context.synced(&self.replica_sets).await
-            && context.synced(&self.stateful_sets).await
-            && context.synced(&self.replication_controllers).await
+        all_synced!(
+            context,
+            self.deployments,
+            self.replica_sets,
+            self.stateful_sets,
+            self.replication_controllers
+        )
     }
 
     /// Adds up the scales of all owners of these pods, which are of one namespace.

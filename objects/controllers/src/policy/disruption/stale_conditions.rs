@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt as _;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -22,7 +23,7 @@ use crate::runtime::ownership::is_being_deleted;
 use crate::runtime::pods;
 use crate::runtime::queue::Queue;
 use crate::runtime::times::saturating_add;
-use crate::runtime::worker::work;
+use crate::runtime::wiring::{on_change, reconcile_keys};
 
 const CONDITION: &str = "DisruptionTarget";
 /// The reason that nodes give: they may take as long as they like.
@@ -30,19 +31,17 @@ const BY_NODE: &str = "TerminationByKubelet";
 const STALE_AFTER: SignedDuration = SignedDuration::from_mins(2);
 
 /// Runs until shutdown.
-pub(super) async fn run(context: Context, pods: Informer<Pod>) {
-    let queue = Queue::new();
-    let to = queue.clone();
-    pods.subscribe(move |change| {
+pub(super) async fn run(context: &Context, pods: Informer<Pod>) {
+    let client = context.client.clone();
+    let it = Arc::new(StaleConditions { client, pods, queue: Queue::new() });
+    on_change(&it.pods, &it, |it, change| {
         let pod = change.object();
         if let Some(wait) = stale_after(pod, Timestamp::now()) {
-            to.revisit(ObjectKey::of(&**pod), wait);
+            it.queue.revisit(ObjectKey::of(&**pod), wait);
         }
     });
-    let conditions = Arc::new(StaleConditions { client: context.client.clone(), pods });
-    work("stale-pod-disruption", 1, queue, context.shutdown.clone(), move |key| {
-        let conditions = conditions.clone();
-        async move { conditions.reconcile(&key).await }
+    reconcile_keys(context, "stale-pod-disruption", 1, &it.queue, &it, |it, key| {
+        it.reconcile(key).boxed()
     })
     .await;
 }
@@ -64,6 +63,7 @@ fn stale_after(pod: &Pod, now: Timestamp) -> Option<Duration> {
 struct StaleConditions {
     client: Client,
     pods: Informer<Pod>,
+    queue: Queue<ObjectKey>,
 }
 
 impl StaleConditions {

@@ -9,6 +9,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt as _;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::resource::v1::{
@@ -30,7 +31,7 @@ use crate::runtime::ownership::is_being_deleted;
 use crate::runtime::pods;
 use crate::runtime::queue::Queue;
 use crate::runtime::recorder::Recorder;
-use crate::runtime::worker::work;
+use crate::runtime::wiring::{all_synced, on_change, queue_changes, reconcile_keys};
 
 const NAME: &str = "device-taint-eviction-controller";
 const EVENT: &str = "DeviceTaintManagerEviction";
@@ -53,19 +54,12 @@ pub async fn run(context: Context) {
         evictions: Mutex::default(),
         recorder: context.recorder(NAME),
     });
-    if !(context.synced(&it.pods).await
-        && context.synced(&it.claims).await
-        && context.synced(&it.slices).await
-        && context.synced(&it.rules).await)
-    {
+    if !all_synced!(context, it.pods, it.claims, it.slices, it.rules) {
         return;
     }
     it.listen();
-    work(NAME, context.workers, it.queue.clone(), context.shutdown, move |key| {
-        let it = it.clone();
-        async move {
-            if key.namespace.is_empty() { it.report(&key).await } else { it.reconcile(&key).await }
-        }
+    reconcile_keys(&context, NAME, context.workers, &it.queue, &it, |it, key| {
+        if key.namespace.is_empty() { it.report(key).boxed() } else { it.reconcile(key).boxed() }
     })
     .await;
 }
@@ -87,31 +81,25 @@ struct DeviceEviction {
 
 impl DeviceEviction {
     fn listen(self: &Arc<Self>) {
-        let to = self.clone();
-        self.pods.subscribe(move |change| {
-            if !claims::entries(change.object()).is_empty() {
-                to.queue.add(ObjectKey::of(&**change.object()));
-            }
+        queue_changes(&self.pods, &self.queue, |change| {
+            !claims::entries(change.object()).is_empty()
         });
-        let to = self.clone();
-        self.claims.subscribe(move |change| to.check_users(change.object()));
-        let to = self.clone();
-        self.slices.subscribe(move |change| {
+        on_change(&self.claims, self, |it, change| it.check_users(change.object()));
+        on_change(&self.slices, self, |it, change| {
             let had_taints = matches!(change, Change::Updated { old, .. } if has_taints(old));
             if had_taints || has_taints(change.object()) {
-                to.claims.list().iter().for_each(|claim| to.check_users(claim));
+                it.claims.list().iter().for_each(|claim| it.check_users(claim));
             }
         });
-        let to = self.clone();
-        self.rules.subscribe(move |change| {
+        on_change(&self.rules, self, |it, change| {
             match change {
                 Change::Updated { old, new } if old.spec == new.spec && old.uid() == new.uid() => {
                     return;
                 }
-                Change::Deleted(rule) => drop(to.evictions.lock().remove(&rule.uid())),
-                _ => to.queue.add(ObjectKey::of(&**change.object())),
+                Change::Deleted(rule) => drop(it.evictions.lock().remove(&rule.uid())),
+                _ => it.queue.add(ObjectKey::of(&**change.object())),
             }
-            to.claims.list().iter().for_each(|claim| to.check_users(claim));
+            it.claims.list().iter().for_each(|claim| it.check_users(claim));
         });
     }
 

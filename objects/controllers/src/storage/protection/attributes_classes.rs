@@ -14,6 +14,7 @@ use crate::runtime::context::Context;
 use crate::runtime::informer::{Change, Informer, InformerKind};
 use crate::runtime::lookup::Lookup;
 use crate::runtime::queue::Queue;
+use crate::runtime::wiring::{all_synced, on_change};
 
 const FINALIZER: &str = "kubernetes.io/vac-protection";
 
@@ -27,10 +28,7 @@ pub async fn run(context: Context) {
     };
     let claims = context.informer::<PersistentVolumeClaim>();
     let volumes = context.informer::<PersistentVolume>();
-    let synced = context.synced(&protection.objects).await
-        && context.synced(&claims).await
-        && context.synced(&volumes).await;
-    if !synced {
+    if !all_synced!(context, protection.objects, claims, volumes) {
         return;
     }
     let users = Arc::new((by_class(&claims), by_class(&volumes)));
@@ -74,8 +72,7 @@ fn by_class<K: NamesClasses>(informer: &Informer<K>) -> Lookup<K> {
 
 /// Asks for a look at classes that an object no longer names.
 fn wake_left_classes<K: NamesClasses>(informer: &Informer<K>, queue: &Queue<String>) {
-    let queue = queue.clone();
-    informer.subscribe(move |change| {
+    on_change(informer, &Arc::new(queue.clone()), |queue, change| {
         let left = match change {
             Change::Added(_) => return,
             Change::Deleted(object) => object.classes(),

@@ -11,6 +11,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt as _;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, PersistentVolumeClaimCondition, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -24,13 +25,11 @@ use crate::runtime::api::Api;
 use crate::runtime::context::Context;
 use crate::runtime::error::{Error, ReconcileResult, ignore_not_found};
 use crate::runtime::informer::{Change, Informer};
-use crate::runtime::ownership::is_being_deleted;
-use crate::runtime::queue::Queue;
-use crate::runtime::worker::work;
-
 use crate::runtime::key::ObjectKey;
 use crate::runtime::lookup::{Lookup, both_states};
-use crate::runtime::wiring::on_change;
+use crate::runtime::ownership::is_being_deleted;
+use crate::runtime::queue::Queue;
+use crate::runtime::wiring::{all_synced, on_change, reconcile_keys};
 use crate::storage::pod_claims::{claim_key, claim_names, volumes_of};
 use usage::ClaimUsage;
 
@@ -50,7 +49,7 @@ pub async fn run(context: Context) {
         changed: Mutex::default(),
         queue: Queue::paced(PACE),
     });
-    if !context.synced(&controller.claims).await || !context.synced(&controller.pods).await {
+    if !all_synced!(context, controller.claims, controller.pods) {
         return;
     }
     on_change(&controller.claims, &controller, |it, change| {
@@ -64,12 +63,15 @@ pub async fn run(context: Context) {
             claims.for_each(|claim| it.queue_claim(claim));
         }
     });
-    let (queue, shutdown) = (controller.queue.clone(), context.shutdown.clone());
     let name = "persistentvolumeclaim-protection";
-    work(name, context.workers, queue, shutdown, move |namespace| {
-        let controller = controller.clone();
-        async move { controller.reconcile(&namespace).await }
-    })
+    reconcile_keys(
+        &context,
+        name,
+        context.workers,
+        &controller.queue,
+        &controller,
+        |it, namespace| it.reconcile(namespace).boxed(),
+    )
     .await;
 }
 

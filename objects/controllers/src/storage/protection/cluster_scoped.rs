@@ -4,6 +4,7 @@
 
 use std::sync::Arc;
 
+use futures::FutureExt as _;
 use kube::ResourceExt;
 use kube::core::ClusterResourceScope;
 
@@ -13,7 +14,7 @@ use crate::runtime::error::ReconcileResult;
 use crate::runtime::informer::{Informer, InformerKind};
 use crate::runtime::key::ObjectKey;
 use crate::runtime::queue::Queue;
-use crate::runtime::worker::work;
+use crate::runtime::wiring::{on_change, reconcile_keys};
 
 /// The protection of one kind.
 pub(super) struct Protection<K> {
@@ -35,20 +36,22 @@ where
         context: Context,
         is_used: impl Fn(&K) -> bool + Clone + Send + Sync + 'static,
     ) {
-        let (queue, finalizer) = (self.queue.clone(), self.finalizer);
-        self.objects.subscribe(move |change| {
+        let (name, queue) = (self.controller, self.queue.clone());
+        let it = Arc::new((self, Api::<K>::all(context.client.clone()), is_used));
+        on_change(&it.0.objects, &it, |(this, ..), change| {
             let meta = change.object().meta();
-            if super::is_held_by(finalizer, meta) || super::lacks(finalizer, meta) {
-                queue.add(change.object().name_any());
+            if super::is_held_by(this.finalizer, meta) || super::lacks(this.finalizer, meta) {
+                this.queue.add(change.object().name_any());
             }
         });
-        let api = Api::<K>::all(context.client.clone());
-        let (name, workers, queue) = (self.controller, context.workers, self.queue.clone());
-        let this = Arc::new(self);
-        work(name, workers, queue, context.shutdown.clone(), move |name| {
-            let (this, api, is_used) = (this.clone(), api.clone(), is_used.clone());
-            async move { this.look_after(&api, &name, is_used).await }
-        })
+        reconcile_keys(
+            &context,
+            name,
+            context.workers,
+            &queue,
+            &it,
+            |(this, api, is_used), name| this.look_after(api, name, is_used.clone()).boxed(),
+        )
         .await;
     }
 

@@ -5,6 +5,7 @@ use k8s_openapi::api::core::v1::PersistentVolume;
 use super::cluster_scoped::Protection;
 use crate::runtime::context::Context;
 use crate::runtime::queue::Queue;
+use crate::runtime::wiring::all_synced;
 
 const FINALIZER: &str = "kubernetes.io/pv-protection";
 
@@ -16,7 +17,7 @@ pub async fn run(context: Context) {
         objects: context.informer::<PersistentVolume>(),
         queue: Queue::new(),
     };
-    if context.synced(&protection.objects).await {
+    if all_synced!(context, protection.objects) {
         protection.run(context, is_bound).await;
     }
 }
