@@ -11,8 +11,9 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Error, Result, bail};
 use apiserver::rest::HealthCheck;
-use controllers::runtime::reviews::authorize_path;
-use controllers::{Client, Health};
+use controller_runtime::Client;
+use controller_runtime::api::reviews::authorize_path;
+use controller_runtime::health::Health;
 use credentials::handshake::certified_key;
 use credentials::reload::{PairFiles, Reloading};
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue};

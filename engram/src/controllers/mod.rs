@@ -13,8 +13,10 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
-use controllers::scheduler::SchedulerConfig;
-use controllers::{AnonymousClient, Client, Options, connect};
+use controller_runtime::Client;
+use controller_runtime::connect::{self, AnonymousClient};
+use controllers::Options;
+use scheduler::SchedulerConfig;
 use tokio_util::sync::CancellationToken;
 
 use self::autoscaler_flags::{AUTOSCALER_FLAGS, autoscaler};

@@ -12,9 +12,9 @@ use anyhow::{Context as _, Result};
 use apiserver::rest::Health;
 use apiserver::serve::{self, Server};
 use apiserver::storage::Storage;
+use controller_runtime::connect;
 use controllers::access::certificates::Signers;
 use controllers::access::service_accounts::pods_can_be_made;
-use controllers::connect;
 use controllers::network::ip_range::IpRange;
 use credentials::{Authority, SigningKey};
 use tokio::runtime::Runtime;
@@ -131,7 +131,7 @@ async fn start(
     storage: impl FnOnce() -> Result<Arc<dyn Storage>>,
 ) -> Result<(Server, CancellationToken, JoinHandle<()>)> {
     let began = Instant::now();
-    let health = controllers::Health::default();
+    let health = controller_runtime::health::Health::default();
     let more_checks = Health::new(vec![Arc::new(ControllersCheck(health.clone()))]);
     let server =
         serve::serve(serve::Options { more_checks, ..options.apiserver() }, storage()?).await?;

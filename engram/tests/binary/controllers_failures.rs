@@ -84,7 +84,7 @@ impl Proxied {
 
 async fn start_proxy(kubeconfig: &Path, rule: Arc<Mutex<FaultRule>>) -> String {
     let kubeconfig = std::fs::read_to_string(kubeconfig).expect("a kubeconfig");
-    let client = controllers::connect::connect(&kubeconfig, None).await.expect("a client");
+    let client = controller_runtime::connect::connect(&kubeconfig, None).await.expect("a client");
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let url = format!("http://{}", listener.local_addr().expect("an address"));
     let service = service_fn(move |request: Request<Incoming>| {

@@ -250,7 +250,7 @@ async fn a_claim_gets_a_folder_on_its_node_which_is_reclaimed_by_the_policy() {
     let _controllers = it.controllers();
     let root = it.folder.path().join("volumes");
     let kubeconfig = std::fs::read_to_string(&it.servers.0.kubeconfig).expect("a kubeconfig");
-    let client = controllers::connect::connect(&kubeconfig, None).await.expect("a client");
+    let client = controller_runtime::connect::connect(&kubeconfig, None).await.expect("a client");
     tokio::spawn(serve_node(client, "a".to_owned(), root.clone(), CancellationToken::new()));
     it.apply(&["Node, metadata: {name: a, labels: {kubernetes.io/hostname: a}}"]).await;
     it.kubectl.until("get node a -o yaml", "folders-root").await;

@@ -7,6 +7,14 @@
 
 use std::sync::Arc;
 
+use controller_runtime::api::Api;
+use controller_runtime::context::Context;
+use controller_runtime::controller::{all_synced, on_change, queue_changes, reconcile_keys};
+use controller_runtime::error::{Error, ReconcileResult, ignore_not_found, is_conflict};
+use controller_runtime::informer::{Change, Informer};
+use controller_runtime::key::ObjectKey;
+use controller_runtime::objects::secrets::is_token;
+use controller_runtime::queue::Queue;
 use credentials::SigningKey;
 use futures::FutureExt as _;
 use k8s_openapi::ByteString;
@@ -14,15 +22,6 @@ use k8s_openapi::api::core::v1::{Secret, ServiceAccount};
 use kube::api::{DeleteParams, Patch, PatchParams, Preconditions};
 use kube::{Client, ResourceExt};
 use serde_json::{Value, json};
-
-use crate::runtime::api::Api;
-use crate::runtime::context::Context;
-use crate::runtime::error::{Error, ReconcileResult, ignore_not_found, is_conflict};
-use crate::runtime::informer::{Change, Informer};
-use crate::runtime::key::ObjectKey;
-use crate::runtime::queue::Queue;
-use crate::runtime::secrets::is_token;
-use crate::runtime::wiring::{all_synced, on_change, queue_changes, reconcile_keys};
 
 const ACCOUNT_NAME: &str = "kubernetes.io/service-account.name";
 const ACCOUNT_UID: &str = "kubernetes.io/service-account.uid";

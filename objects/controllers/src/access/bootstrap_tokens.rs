@@ -3,19 +3,22 @@
 
 use std::sync::Arc;
 
+use controller_runtime::api::Api;
+use controller_runtime::api::requests::update;
+use controller_runtime::context::Context;
+use controller_runtime::controller::{all_synced, on_change, queue_changes, reconcile_keys};
+use controller_runtime::error::ReconcileResult;
+use controller_runtime::informer::lookup::Lookup;
+use controller_runtime::key::ObjectKey;
+use controller_runtime::objects::secrets::is_bootstrap_token;
+use controller_runtime::queue::Queue;
 use credentials::digest::detached_signature;
 use futures::FutureExt;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{ConfigMap, Secret};
 use kube::{Client, ResourceExt};
 
-use crate::runtime::api::Api;
-use crate::runtime::expiry::delete_expired;
-use crate::runtime::lookup::Lookup;
-use crate::runtime::requests::update;
-use crate::runtime::secrets::is_bootstrap_token;
-use crate::runtime::wiring::{all_synced, on_change, queue_changes, reconcile_keys};
-use crate::{Context, ObjectKey, Queue, ReconcileResult};
+use crate::access::expiry::delete_expired;
 
 const SIGNATURE_PREFIX: &str = "jws-kubeconfig-";
 

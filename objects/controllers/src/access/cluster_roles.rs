@@ -5,20 +5,19 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
+use controller_runtime::api::{Api, body};
+use controller_runtime::context::Context;
+use controller_runtime::controller::{all_synced, on_change, reconcile_keys};
+use controller_runtime::error::ReconcileResult;
+use controller_runtime::informer::Informer;
+use controller_runtime::key::ObjectKey;
+use controller_runtime::objects::selector::selects;
+use controller_runtime::queue::Queue;
 use futures::FutureExt as _;
 use k8s_openapi::api::rbac::v1::{ClusterRole, PolicyRule};
 use kube::api::{Patch, PatchParams};
 use kube::{Client, ResourceExt};
 use serde_json::json;
-
-use crate::runtime::api::{Api, body};
-use crate::runtime::context::Context;
-use crate::runtime::error::ReconcileResult;
-use crate::runtime::informer::Informer;
-use crate::runtime::key::ObjectKey;
-use crate::runtime::queue::Queue;
-use crate::runtime::selector::selects;
-use crate::runtime::wiring::{all_synced, on_change, reconcile_keys};
 
 /// Runs until shutdown.
 pub async fn run(context: Context) {

@@ -6,6 +6,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use controller_runtime::api::Api;
+use controller_runtime::api::requests::{delete, patch};
+use controller_runtime::context::Context;
+use controller_runtime::controller::{all_synced, queue_changes, reconcile_keys};
+use controller_runtime::error::ReconcileResult;
+use controller_runtime::informer::{Change, Informer};
+use controller_runtime::key::ObjectKey;
+use controller_runtime::objects::ownership::is_being_deleted;
+use controller_runtime::objects::secrets::is_token;
+use controller_runtime::queue::Queue;
 use futures::FutureExt;
 use jiff::Timestamp;
 use jiff::civil::Date;
@@ -13,13 +23,6 @@ use jiff::tz::Offset;
 use k8s_openapi::api::core::v1::{ConfigMap, Pod, Secret, ServiceAccount};
 use kube::{Client, ResourceExt};
 use serde_json::{Value, json};
-
-use crate::runtime::api::Api;
-use crate::runtime::ownership::is_being_deleted;
-use crate::runtime::requests::{delete, patch};
-use crate::runtime::secrets::is_token;
-use crate::runtime::wiring::{all_synced, queue_changes, reconcile_keys};
-use crate::{Change, Context, Informer, ObjectKey, Queue, ReconcileResult};
 
 const TRACKING: &str = "kube-apiserver-legacy-service-account-token-tracking";
 const LAST_USED: &str = "kubernetes.io/legacy-token-last-used";

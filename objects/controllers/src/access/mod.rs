@@ -4,5 +4,6 @@ pub mod account_tokens;
 pub mod bootstrap_tokens;
 pub mod certificates;
 pub mod cluster_roles;
+mod expiry;
 pub mod legacy_tokens;
 pub mod service_accounts;

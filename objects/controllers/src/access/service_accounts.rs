@@ -6,24 +6,23 @@
 
 use std::sync::Arc;
 
+use controller_runtime::api::Api;
+use controller_runtime::api::requests::{create, update};
+use controller_runtime::context::Context;
+use controller_runtime::controller::{all_synced, on_change, reconcile_keys};
+use controller_runtime::error::{
+    ReconcileResult, ignore_not_found, is_already_exists, is_namespace_terminating,
+};
+use controller_runtime::informer::reflector::{split_event, watch};
+use controller_runtime::informer::{Informer, InformerKind};
+use controller_runtime::key::ObjectKey;
+use controller_runtime::objects::ownership::is_being_deleted;
+use controller_runtime::queue::Queue;
 use futures::{FutureExt as _, StreamExt as _};
 use k8s_openapi::api::core::v1::{ConfigMap, Namespace, ServiceAccount};
 use kube::api::WatchParams;
 use kube::{Client, ResourceExt};
 use serde::Serialize;
-
-use crate::runtime::api::Api;
-use crate::runtime::context::Context;
-use crate::runtime::error::{
-    ReconcileResult, ignore_not_found, is_already_exists, is_namespace_terminating,
-};
-use crate::runtime::informer::{Informer, InformerKind};
-use crate::runtime::key::ObjectKey;
-use crate::runtime::ownership::is_being_deleted;
-use crate::runtime::queue::Queue;
-use crate::runtime::reflector::{split_event, watch};
-use crate::runtime::requests::{create, update};
-use crate::runtime::wiring::{all_synced, on_change, reconcile_keys};
 
 const ACCOUNT: &str = "default";
 /// The ConfigMap with the certificate authority.

@@ -11,6 +11,11 @@ use std::sync::Arc;
 
 use cel_rules::Shape;
 use cel_rules::admission::{AdmissionCompiler, ExpressionFault, Purpose};
+use controller_runtime::api::Api;
+use controller_runtime::context::Context;
+use controller_runtime::controller::{all_synced, queue_changes, reconcile_keys};
+use controller_runtime::error::{Error, ReconcileResult, ignore_not_found};
+use controller_runtime::queue::Queue;
 use futures::FutureExt as _;
 use k8s_openapi::api::admissionregistration::v1::{
     ValidatingAdmissionPolicy, ValidatingAdmissionPolicySpec,
@@ -20,20 +25,12 @@ use kube::{Client, ResourceExt};
 use serde_json::{Value, json};
 
 use self::shapes::{KindName, KindShapes};
-use crate::runtime::api::Api;
-use crate::runtime::context::Context;
-use crate::runtime::error::{Error, ReconcileResult, ignore_not_found};
-use crate::runtime::informer::InformerKind;
-use crate::runtime::queue::Queue;
-use crate::runtime::wiring::{all_synced, queue_changes, reconcile_keys};
 
 const NAME: &str = "validatingadmissionpolicy-status";
 /// Compat: no more kinds are checked after one rule has named this many.
 const KINDS_MAX: usize = 10;
 /// A rule names the product of its groups, versions and resources.
 const LOOKUPS_MAX: usize = 10_000;
-
-impl InformerKind for ValidatingAdmissionPolicy {}
 
 /// Runs the controller until the shutdown.
 pub async fn run(context: Context) {

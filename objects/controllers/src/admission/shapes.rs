@@ -5,11 +5,10 @@ use std::fmt;
 use std::sync::Arc;
 
 use cel_rules::Shape;
+use controller_runtime::api::paths::version_path;
+use controller_runtime::error::{Error, ignore_not_found};
 use kube::Client;
 use serde_json::{Value, json};
-
-use crate::runtime::error::{Error, ignore_not_found};
-use crate::runtime::paths::version_path;
 
 /// A kind in one version.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]

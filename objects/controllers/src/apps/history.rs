@@ -8,6 +8,15 @@
 
 use std::sync::Arc;
 
+use controller_runtime::api::{Api, requests};
+use controller_runtime::context::Context;
+use controller_runtime::controller::on_change;
+use controller_runtime::error::{Error, is_already_exists};
+use controller_runtime::informer::Informer;
+use controller_runtime::informer::lookup::both_states;
+use controller_runtime::key::ObjectKey;
+use controller_runtime::objects::ownership::{controller_of, controller_reference};
+use controller_runtime::queue::Queue;
 use k8s_openapi::api::apps::v1::ControllerRevision;
 use k8s_openapi::api::core::v1::PodTemplateSpec;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
@@ -18,18 +27,8 @@ use serde_json::{Value, json};
 use values::quote::html_safe;
 
 use super::workload::{Workload, adopter_keys, owner_key};
-use crate::runtime::api::Api;
-use crate::runtime::claim::claim_all;
-use crate::runtime::context::Context;
-use crate::runtime::error::{Error, is_already_exists};
-use crate::runtime::informer::Informer;
-use crate::runtime::key::ObjectKey;
-use crate::runtime::lookup::both_states;
-use crate::runtime::own_writes::OwnWrites;
-use crate::runtime::ownership::{controller_of, controller_reference};
-use crate::runtime::queue::Queue;
-use crate::runtime::requests;
-use crate::runtime::wiring::on_change;
+use crate::own_writes::OwnWrites;
+use crate::pod_control::claim::claim_all;
 
 /// The label that names the revision of a pod.
 pub(super) const REVISION_LABEL: &str = "controller-revision-hash";
@@ -204,7 +203,7 @@ mod tests {
         let template = PodTemplateSpec { metadata: Some(ObjectMeta::default()), spec: None };
         let data = RawExtension(json!({"spec": {"template": template}, "other": [{"a": 1}]}));
         let mut revision = ControllerRevision { data, ..Default::default() };
-        crate::runtime::informer::InformerKind::trim(&mut revision);
+        controller_runtime::informer::InformerKind::trim(&mut revision);
         assert_eq!(revision.data.0, json!({"spec": {"template": r#"{"metadata":{}}"#}}));
         assert!(has_template(&revision, &template));
     }

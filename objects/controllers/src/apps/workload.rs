@@ -4,6 +4,13 @@ use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 
+use controller_runtime::context::Context;
+use controller_runtime::controller::on_change;
+use controller_runtime::informer::{Change, Informer, InformerKind};
+use controller_runtime::key::ObjectKey;
+use controller_runtime::objects::ownership::controller_of;
+use controller_runtime::objects::pods;
+use controller_runtime::objects::selector::{is_empty, selects};
 use jiff::Timestamp;
 use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::api::apps::v1::{DaemonSet, ReplicaSet, StatefulSet};
@@ -12,14 +19,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta};
 use kube::Resource;
 use serde::Serialize;
 
-use crate::runtime::context::Context;
-use crate::runtime::informer::{Change, Informer, InformerKind};
-use crate::runtime::key::ObjectKey;
-use crate::runtime::owned_pods::{OwnedPods, PodOwners};
-use crate::runtime::ownership::controller_of;
-use crate::runtime::pods;
-use crate::runtime::selector::{is_empty, selects};
-use crate::runtime::wiring::on_change;
+use crate::pod_control::{OwnedPods, PodOwners};
 
 /// An owner that waits for its own writes checks again after this long, in case a broken watch
 /// skipped them.

@@ -3,6 +3,8 @@
 
 use std::sync::Arc;
 
+use controller_runtime::error::{is_conflict, message_of};
+use controller_runtime::key::ObjectKey;
 use jiff::Timestamp;
 use k8s_openapi::api::autoscaling::v1::Scale;
 use k8s_openapi::api::autoscaling::v2::{
@@ -18,8 +20,6 @@ use super::behavior::ScalingHistory;
 use super::estimate::Estimator;
 use super::proposal::{MetricProposal, ScaleTarget};
 use super::{Autoscalers, CONFLICTS_MAX};
-use crate::runtime::error::{is_conflict, message_of};
-use crate::runtime::key::ObjectKey;
 
 const ABLE: &str = "AbleToScale";
 const ACTIVE: &str = "ScalingActive";

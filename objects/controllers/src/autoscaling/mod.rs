@@ -20,28 +20,27 @@ mod tests;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, OnceLock};
 
+use controller_runtime::api::{Api, requests};
+use controller_runtime::context::Context;
+use controller_runtime::controller::{all_synced, every, queue_all, queue_changes, reconcile_keys};
+use controller_runtime::error::{ReconcileResult, is_conflict, is_not_found, message_of};
+use controller_runtime::informer::{Change, Informer};
+use controller_runtime::key::ObjectKey;
+use controller_runtime::queue::Queue;
+use controller_runtime::recorder::Recorder;
 use k8s_openapi::api::autoscaling::v2::{HorizontalPodAutoscaler, HorizontalPodAutoscalerStatus};
 use k8s_openapi::api::core::v1::Pod;
 use kube::{Client, ResourceExt};
 use parking_lot::Mutex;
 use values::selector::LabelSelector;
 
-use crate::runtime::api::Api;
-use crate::runtime::context::Context;
-use crate::runtime::error::{ReconcileResult, is_conflict, is_not_found, message_of};
-use crate::runtime::informer::{Change, Informer};
-use crate::runtime::key::ObjectKey;
-use crate::runtime::own_writes::OwnWrites;
-use crate::runtime::pods_by_label::PodsByLabel;
-use crate::runtime::queue::Queue;
-use crate::runtime::recorder::Recorder;
-use crate::runtime::requests;
-use crate::runtime::wiring::{all_synced, every, queue_all, queue_changes, reconcile_keys};
-
+use crate::own_writes::OwnWrites;
+use crate::pods_by_label::PodsByLabel;
 use behavior::ScalingHistory;
 use evaluation::AutoscalerEvaluation;
-pub use settings::AutoscalerSettings;
 use sources::MetricSources;
+
+pub use settings::AutoscalerSettings;
 
 /// How often a write is retried because another client changed the object first.
 const CONFLICTS_MAX: usize = 5;
@@ -107,7 +106,7 @@ impl Autoscalers {
             return Ok(None);
         };
         if is_behind {
-            return Err(crate::Error::Behind(key.to_string()));
+            return Err(controller_runtime::error::Error::Behind(key.to_string()));
         }
         let status = AutoscalerEvaluation::new(self, &autoscaler).run().await;
         if autoscaler.status.as_ref() != Some(&status)

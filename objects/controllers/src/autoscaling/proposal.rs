@@ -3,6 +3,8 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use controller_runtime::objects::pods;
+use controller_runtime::objects::selector::as_go_prints;
 use jiff::Timestamp;
 use k8s_openapi::api::autoscaling::v2::{
     ContainerResourceMetricStatus, ExternalMetricSource, ExternalMetricStatus, MetricIdentifier,
@@ -16,8 +18,6 @@ use super::AutoscalerSettings;
 use super::estimate::{Estimator, PodLoad, PodTarget};
 use super::samples::{self, PodSample, quantity, thousandths};
 use super::sources::MetricSources;
-use crate::runtime::pods;
-use crate::runtime::selector::as_go_prints;
 
 const NO_PODS: &str = "no pods returned by selector while calculating replica count";
 const NO_SAMPLES: &str = "did not receive metrics for targeted pods (pods might be unready)";

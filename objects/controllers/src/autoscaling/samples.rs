@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use controller_runtime::objects::ownership::is_being_deleted;
+use controller_runtime::objects::pods;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, ResourceRequirements};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
@@ -12,8 +14,6 @@ use values::usage::{ResourceSide, asked_of_spec};
 
 use super::AutoscalerSettings;
 use super::estimate::PodLoad;
-use crate::runtime::ownership::is_being_deleted;
-use crate::runtime::pods;
 
 /// The value of a metric for one pod.
 #[derive(Debug, Clone, Copy)]

@@ -7,6 +7,9 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use controller_runtime::api::paths::{escape, segment};
+use controller_runtime::api::{body, parse};
+use controller_runtime::error::{ignore_not_found, message_of, reason_of, status_of};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::autoscaling::v1::Scale;
 use k8s_openapi::api::autoscaling::v2::{CrossVersionObjectReference, MetricIdentifier};
@@ -19,9 +22,6 @@ use values::quantity::Amount;
 use values::selector::LabelSelector;
 
 use super::samples::{PodSample, saturate};
-use crate::runtime::api::{body, parse};
-use crate::runtime::error::{ignore_not_found, message_of, reason_of, status_of};
-use crate::runtime::paths::{escape, segment};
 
 const CUSTOM_GROUP: &str = "custom.metrics.k8s.io";
 /// A discovery document is read again after this long: kinds and adapters come and go.

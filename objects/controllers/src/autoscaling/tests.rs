@@ -2,12 +2,12 @@
 
 use std::convert::Infallible;
 
+use controller_runtime::context::ContextOptions;
 use kube::client::Body;
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 
 use super::*;
-use crate::runtime::context::ContextOptions;
 
 /// The Deployment `web` has two ready pods. Each uses 300m of the 200m of CPU that it requests.
 fn answer(uri: &str, replicas: i32) -> Option<Value> {

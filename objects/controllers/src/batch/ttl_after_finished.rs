@@ -5,20 +5,20 @@
 
 use std::sync::Arc;
 
+use controller_runtime::api::Api;
+use controller_runtime::context::Context;
+use controller_runtime::controller::{queue_changes, reconcile_keys};
+use controller_runtime::error::{ReconcileResult, ignore_not_found};
+use controller_runtime::informer::Informer;
+use controller_runtime::key::ObjectKey;
+use controller_runtime::objects::ownership::is_being_deleted;
+use controller_runtime::queue::Queue;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::batch::v1::Job;
 use kube::api::{DeleteParams, Preconditions};
 use kube::{Client, ResourceExt};
 
 use super::job::end_of;
-use crate::runtime::api::Api;
-use crate::runtime::context::Context;
-use crate::runtime::error::{ReconcileResult, ignore_not_found};
-use crate::runtime::informer::Informer;
-use crate::runtime::key::ObjectKey;
-use crate::runtime::ownership::is_being_deleted;
-use crate::runtime::queue::Queue;
-use crate::runtime::wiring::{queue_changes, reconcile_keys};
 
 /// Runs until shutdown.
 pub async fn run(context: Context) {

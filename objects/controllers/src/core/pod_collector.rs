@@ -11,6 +11,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use controller_runtime::api::Api;
+use controller_runtime::context::Context;
+use controller_runtime::controller::{all_synced, on_change, reconcile_keys};
+use controller_runtime::error::{Error, ReconcileResult, ignore_not_found};
+use controller_runtime::informer::lookup::Lookup;
+use controller_runtime::informer::{Change, Informer};
+use controller_runtime::key::ObjectKey;
+use controller_runtime::objects::ownership::is_being_deleted;
+use controller_runtime::objects::pods;
+use controller_runtime::queue::{Queue, QueueKey};
 use futures::{FutureExt as _, StreamExt, stream};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, Pod};
@@ -18,17 +28,6 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::api::{DeleteParams, Patch, PatchParams, Preconditions};
 use kube::{Client, ResourceExt};
 use serde_json::json;
-
-use crate::runtime::api::Api;
-use crate::runtime::context::Context;
-use crate::runtime::error::{Error, ReconcileResult, ignore_not_found};
-use crate::runtime::informer::{Change, Informer};
-use crate::runtime::key::ObjectKey;
-use crate::runtime::lookup::Lookup;
-use crate::runtime::ownership::is_being_deleted;
-use crate::runtime::pods;
-use crate::runtime::queue::{Queue, QueueKey};
-use crate::runtime::wiring::{all_synced, on_change, reconcile_keys};
 
 /// For so long a node is waited for. Compat: as in kube-controller-manager.
 const QUARANTINE: Duration = Duration::from_secs(40);

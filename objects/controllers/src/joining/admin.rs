@@ -4,6 +4,8 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 use std::time::Duration;
 
+use controller_runtime::connect::{ConnectError, connect_directly};
+use controller_runtime::context::{Context, ContextOptions};
 use credentials::digest::sha256_hex;
 use jiff::Timestamp;
 use k8s_openapi::ByteString;
@@ -17,10 +19,7 @@ use super::discovery::{CLUSTER_INFO, takes_no_nodes, verified_ca};
 use super::join_approver::{self, OwnNode, TOKEN_GROUP};
 use super::serving_approver;
 use super::token::JoinToken;
-use crate::Context;
-use crate::connect::{ConnectError, connect_directly};
 use crate::network::ip_range::IpRange;
-use crate::runtime::context::ContextOptions;
 
 const SIGNED_WITHIN: Duration = Duration::from_secs(20);
 const ASK_AGAIN: Duration = Duration::from_millis(100);

@@ -3,6 +3,7 @@
 use std::error::Error;
 use std::time::Duration;
 
+use controller_runtime::connect::{AnswerBytesMax, ConnectError, connect_directly};
 use http::{Method, Request, header};
 use jiff::Timestamp;
 use jiff::fmt::rfc2822::DateTimeParser;
@@ -13,7 +14,6 @@ use kube::config::Kubeconfig;
 use serde_json::{Value, json};
 
 use super::node_watch::{COMPONENT, NodeSummary};
-use crate::connect::{AnswerBytesMax, ConnectError, connect_directly};
 use crate::network::ip_range::IpRange;
 
 /// More than any object has. During discovery, the server is not verified yet.

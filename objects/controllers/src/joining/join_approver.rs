@@ -8,6 +8,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use controller_runtime::context::Context;
+use controller_runtime::controller::{queue_changes, reconcile_keys};
+use controller_runtime::error::{Error, ReconcileResult};
+use controller_runtime::key::ObjectKey;
+use controller_runtime::queue::Queue;
+use controller_runtime::recorder::Severity;
 use credentials::CertificateRequest;
 use futures::FutureExt as _;
 use k8s_openapi::api::certificates::v1::CertificateSigningRequest;
@@ -16,9 +22,6 @@ use super::api::{ClusterApi, JoinError};
 use super::node_watch::{COMPONENT, node_reference};
 use crate::access::certificates::approving::approve;
 use crate::access::certificates::{KUBELET_CLIENT, kubelet};
-use crate::runtime::recorder::Severity;
-use crate::runtime::wiring::{queue_changes, reconcile_keys};
-use crate::{Context, Error, ObjectKey, Queue, ReconcileResult};
 
 /// The group of all join tokens.
 pub(super) const TOKEN_GROUP: &str = "system:bootstrappers:engram";

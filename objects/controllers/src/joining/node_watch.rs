@@ -3,16 +3,15 @@
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
+use controller_runtime::context::{Context, ContextOptions};
+use controller_runtime::recorder::Severity;
 use k8s_openapi::api::core::v1::{Node, ObjectReference};
 use kube::ResourceExt as _;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
 use super::api::ClusterApi;
-use crate::Context;
 use crate::network::ip_range::IpRange;
-use crate::runtime::context::ContextOptions;
-use crate::runtime::recorder::Severity;
 
 /// The source of events.
 pub(super) const COMPONENT: &str = "engram-node";

@@ -8,6 +8,12 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use controller_runtime::context::Context;
+use controller_runtime::controller::{queue_changes, reconcile_keys};
+use controller_runtime::error::ReconcileResult;
+use controller_runtime::key::ObjectKey;
+use controller_runtime::queue::Queue;
+use controller_runtime::recorder::Severity;
 use credentials::CertificateRequest;
 use credentials::request::AlternativeName;
 use futures::FutureExt as _;
@@ -18,9 +24,6 @@ use super::node_watch::{COMPONENT, NodeSummary, node_reference};
 use crate::access::certificates::KUBELET_SERVING;
 use crate::access::certificates::approving::approve;
 use crate::network::ip_range::IpRange;
-use crate::runtime::recorder::Severity;
-use crate::runtime::wiring::{queue_changes, reconcile_keys};
-use crate::{Context, ObjectKey, Queue, ReconcileResult};
 
 /// A kubelet may ask a moment before its Node is seen.
 const AWAIT_NODE: Duration = Duration::from_millis(250);

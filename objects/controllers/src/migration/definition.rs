@@ -1,5 +1,6 @@
 //! What a migration writes to the CustomResourceDefinition of its resource.
 
+use controller_runtime::api::Api;
 use jiff::Timestamp;
 use k8s_openapi::ByteString;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -7,8 +8,6 @@ use kube::api::{ApiResource, DynamicObject, GroupVersionKind, Patch, PatchParams
 use kube::{Client, ResourceExt};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
-
-use crate::runtime::api::Api;
 
 const CONDITION: &str = "StorageMigrating";
 /// Compat: the field manager of Kubernetes' controller, so that each can go on after the other.

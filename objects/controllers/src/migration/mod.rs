@@ -13,6 +13,13 @@ mod objects;
 use std::sync::Arc;
 use std::time::Duration;
 
+use controller_runtime::api::Api;
+use controller_runtime::context::Context;
+use controller_runtime::controller::{all_synced, on_change, reconcile_keys};
+use controller_runtime::error::{Error, ReconcileResult, ignore_not_found, message_of, status_of};
+use controller_runtime::informer::Informer;
+use controller_runtime::key::ObjectKey;
+use controller_runtime::queue::Queue;
 use futures::FutureExt as _;
 use jiff::Timestamp;
 use k8s_openapi::api::storagemigration::v1::StorageVersionMigration;
@@ -22,20 +29,11 @@ use kube::api::PostParams;
 
 use self::definition::MigratedDefinition;
 use self::objects::{MigratedResource, RewriteProgress};
-use crate::runtime::api::Api;
-use crate::runtime::context::Context;
-use crate::runtime::error::{Error, ReconcileResult, ignore_not_found, message_of, status_of};
-use crate::runtime::informer::{Informer, InformerKind};
-use crate::runtime::key::ObjectKey;
-use crate::runtime::queue::Queue;
-use crate::runtime::wiring::{all_synced, on_change, reconcile_keys};
 
 const NAME: &str = "storage-version-migrator-controller";
 /// How long a resource may be missing, as its definition may be new. Compat: Kubernetes'.
 const DISCOVERY_SECONDS_MAX: i64 = 60;
 const DISCOVERY_INTERVAL: Duration = Duration::from_secs(1);
-
-impl InformerKind for StorageVersionMigration {}
 
 /// Runs the controller until the shutdown.
 pub async fn run(context: Context) {

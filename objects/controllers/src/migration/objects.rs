@@ -1,15 +1,14 @@
 //! Finds the objects of a resource, and has the API server write each of them again.
 
+use controller_runtime::api::Api;
+use controller_runtime::api::discovery::Metadata;
+use controller_runtime::error::{is_conflict, status_of};
+use controller_runtime::key::ObjectKey;
 use futures::future::join_all;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::APIResource;
 use kube::api::{ApiResource, GroupVersionKind, ListParams, Patch, PatchParams};
 use kube::{Client, ResourceExt};
 use serde_json::json;
-
-use crate::runtime::api::Api;
-use crate::runtime::discovery::Metadata;
-use crate::runtime::error::{is_conflict, status_of};
-use crate::runtime::key::ObjectKey;
 
 const VERBS: [&str; 3] = ["update", "patch", "list"];
 const PAGE_OBJECTS: u32 = 500;

@@ -8,15 +8,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use controller_runtime::api::requests::update_status;
+use controller_runtime::context::Context;
+use controller_runtime::controller::{all_synced, on_change, reconcile_keys};
+use controller_runtime::error::ReconcileResult;
+use controller_runtime::informer::{Change, Informer};
+use controller_runtime::key::ObjectKey;
+use controller_runtime::queue::Queue;
+use controller_runtime::recorder::Recorder;
 use futures::FutureExt;
 use k8s_openapi::api::core::v1::{LoadBalancerIngress, Service, ServiceSpec};
 use kube::Client;
 use parking_lot::Mutex;
 
 use super::ip_range::IpRange;
-use crate::runtime::requests::update_status;
-use crate::runtime::wiring::{all_synced, on_change, reconcile_keys};
-use crate::{Change, Context, Informer, ObjectKey, Queue, ReconcileResult, Recorder};
 
 /// Runs until shutdown.
 pub async fn run(context: Context, ranges: Vec<IpRange>) {

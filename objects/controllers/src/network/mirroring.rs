@@ -4,6 +4,14 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use controller_runtime::context::Context;
+use controller_runtime::controller::{all_synced, queue_changes, reconcile_keys};
+use controller_runtime::error::ReconcileResult;
+use controller_runtime::informer::Informer;
+use controller_runtime::key::ObjectKey;
+use controller_runtime::objects::ownership::{controller_reference, is_being_deleted};
+use controller_runtime::queue::Queue;
+use controller_runtime::recorder::Recorder;
 use futures::FutureExt;
 use k8s_openapi::api::core::v1::{EndpointAddress, EndpointSubset, Endpoints, Service};
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointConditions, EndpointPort, EndpointSlice};
@@ -11,9 +19,6 @@ use kube::ResourceExt;
 
 use super::slices::{EndpointGroup, SliceTemplate, SliceWriter, TRIGGER_TIME};
 use super::subsets;
-use crate::runtime::ownership::{controller_reference, is_being_deleted};
-use crate::runtime::wiring::{all_synced, queue_changes, reconcile_keys};
-use crate::{Context, Informer, ObjectKey, Queue, ReconcileResult, Recorder};
 
 const MANAGER: &str = "endpointslicemirroring-controller.k8s.io";
 const SKIP: &str = "endpointslice.kubernetes.io/skip-mirror";

@@ -5,6 +5,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use controller_runtime::api::requests::{update, update_status};
+use controller_runtime::context::Context;
+use controller_runtime::controller::{all_synced, on_change, queue_all, reconcile_keys};
+use controller_runtime::error::ReconcileResult;
+use controller_runtime::informer::Informer;
+use controller_runtime::key::ObjectKey;
+use controller_runtime::objects::ownership::is_being_deleted;
+use controller_runtime::queue::Queue;
 use futures::FutureExt;
 use jiff::Timestamp;
 use k8s_openapi::api::networking::v1::{IPAddress, ServiceCIDR};
@@ -12,10 +20,6 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use kube::{Client, ResourceExt};
 
 use super::ip_range::IpRange;
-use crate::runtime::ownership::is_being_deleted;
-use crate::runtime::requests::{update, update_status};
-use crate::runtime::wiring::{all_synced, on_change, queue_all, reconcile_keys};
-use crate::{Context, Informer, ObjectKey, Queue, ReconcileResult};
 
 const FINALIZER: &str = "networking.k8s.io/service-cidr-finalizer";
 const MANAGED_BY: &str = "ipaddress.kubernetes.io/managed-by";

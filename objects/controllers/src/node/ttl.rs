@@ -2,15 +2,18 @@
 
 use std::sync::Arc;
 
+use controller_runtime::api::requests::patch;
+use controller_runtime::context::Context;
+use controller_runtime::controller::{all_synced, queue_changes, reconcile_keys};
+use controller_runtime::error::ReconcileResult;
+use controller_runtime::informer::Informer;
+use controller_runtime::key::ObjectKey;
+use controller_runtime::queue::Queue;
 use futures::FutureExt;
 use k8s_openapi::api::core::v1::Node;
 use kube::{Client, ResourceExt};
 use parking_lot::Mutex;
 use serde_json::json;
-
-use crate::runtime::requests::patch;
-use crate::runtime::wiring::{all_synced, queue_changes, reconcile_keys};
-use crate::{Context, Informer, ObjectKey, Queue, ReconcileResult};
 
 const TTL: &str = "node.alpha.kubernetes.io/ttl";
 /// Above so many nodes, so many seconds. *Source*: kube-controller-manager 1.37.

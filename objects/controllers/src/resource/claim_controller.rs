@@ -8,6 +8,17 @@
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
+use controller_runtime::api::Api;
+use controller_runtime::context::Context;
+use controller_runtime::controller::{all_synced, on_change, reconcile_keys};
+use controller_runtime::error::{Error, ReconcileResult, ignore_not_found, message_of};
+use controller_runtime::informer::{Change, Informer};
+use controller_runtime::key::ObjectKey;
+use controller_runtime::objects::claims::{self, ResolvedEntry};
+use controller_runtime::objects::ownership::{controller_of, is_being_deleted, is_controlled_by};
+use controller_runtime::objects::pods;
+use controller_runtime::queue::Queue;
+use controller_runtime::recorder::Recorder;
 use futures::FutureExt as _;
 use k8s_openapi::api::core::v1::{Pod, PodResourceClaim};
 use k8s_openapi::api::resource::v1::{ResourceClaim, ResourceClaimTemplate};
@@ -15,18 +26,6 @@ use kube::api::{DeleteParams, Patch, PatchParams, PostParams, Preconditions};
 use kube::{Client, ResourceExt};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
-
-use super::claims::{self, ResolvedEntry};
-use crate::runtime::api::Api;
-use crate::runtime::context::Context;
-use crate::runtime::error::{Error, ReconcileResult, ignore_not_found, message_of};
-use crate::runtime::informer::{Change, Informer};
-use crate::runtime::key::ObjectKey;
-use crate::runtime::ownership::{controller_of, is_being_deleted, is_controlled_by};
-use crate::runtime::pods;
-use crate::runtime::queue::Queue;
-use crate::runtime::recorder::Recorder;
-use crate::runtime::wiring::{all_synced, on_change, reconcile_keys};
 
 const NAME: &str = "resourceclaim-controller";
 /// Says for which entry of its pod a claim was created.

@@ -4,18 +4,26 @@
 
 use std::sync::Arc;
 
+use controller_runtime::api::requests::create;
+use controller_runtime::context::Context;
+use controller_runtime::controller::{
+    all_synced, on_change, queue_all, queue_changes, reconcile_keys,
+};
+use controller_runtime::error::{Error, ReconcileResult, is_already_exists, message_of};
+use controller_runtime::informer::lookup::Lookup;
+use controller_runtime::informer::{Change, Informer};
+use controller_runtime::key::ObjectKey;
+use controller_runtime::objects::ownership::{
+    controller_reference, is_being_deleted, is_controlled_by,
+};
+use controller_runtime::queue::Queue;
+use controller_runtime::recorder::Recorder;
 use futures::FutureExt;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, Volume};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::Client;
 
 use super::pod_claims::{claim_key, claim_names, volumes_of};
-use crate::runtime::error::{is_already_exists, message_of};
-use crate::runtime::lookup::Lookup;
-use crate::runtime::ownership::{controller_reference, is_being_deleted, is_controlled_by};
-use crate::runtime::requests::create;
-use crate::runtime::wiring::{all_synced, on_change, queue_all, queue_changes, reconcile_keys};
-use crate::{Change, Context, Error, Informer, ObjectKey, Queue, ReconcileResult, Recorder};
 
 /// Runs until shutdown.
 pub async fn run(context: Context) {

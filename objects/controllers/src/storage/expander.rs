@@ -4,15 +4,20 @@
 
 use std::sync::Arc;
 
+use controller_runtime::api::requests::update_status;
+use controller_runtime::context::Context;
+use controller_runtime::controller::{all_synced, queue_changes, reconcile_keys};
+use controller_runtime::error::{Error, ReconcileResult};
+use controller_runtime::informer::{Change, Informer};
+use controller_runtime::key::ObjectKey;
+use controller_runtime::queue::Queue;
+use controller_runtime::recorder::Recorder;
 use futures::FutureExt;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use kube::{Client, ResourceExt};
 
 use super::fields::{ClaimFields, SIZE_BEFORE_RESIZE, VolumeFields};
 use super::migration::MigratedVolume;
-use crate::runtime::requests::update_status;
-use crate::runtime::wiring::{all_synced, queue_changes, reconcile_keys};
-use crate::{Change, Context, Error, Informer, ObjectKey, Queue, ReconcileResult, Recorder};
 
 const RESIZER: &str = "volume.kubernetes.io/storage-resizer";
 

@@ -2,12 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use controller_runtime::key::ObjectKey;
 use k8s_openapi::api::core::v1::{ObjectReference, PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::apimachinery::pkg::api::resource;
 use kube::ResourceExt;
 use values::quantity::Quantity;
-
-use crate::runtime::key::ObjectKey;
 
 /// On a volume whose file system is still to be expanded: the size of that file system.
 pub(super) const SIZE_BEFORE_RESIZE: &str = "volume.alpha.kubernetes.io/pre-resize-capacity";

@@ -1,11 +1,10 @@
 //! Which claims a pod names, and whether it still needs them.
 
+use controller_runtime::key::ObjectKey;
+use controller_runtime::objects::ownership::is_being_deleted;
+use controller_runtime::objects::pods;
 use k8s_openapi::api::core::v1::{ContainerStatus, Pod, Volume};
 use kube::ResourceExt;
-
-use crate::runtime::key::ObjectKey;
-use crate::runtime::ownership::is_being_deleted;
-use crate::runtime::pods;
 
 pub(super) fn volumes_of(pod: &Pod) -> &[Volume] {
     pod.spec.as_ref().and_then(|spec| spec.volumes.as_deref()).unwrap_or_default()

@@ -1,6 +1,6 @@
 //! Controllers that end without warning, and begin again with nothing but the objects.
 
-use engram_controllers::runtime::pods::is_active;
+use controller_runtime::objects::pods::is_active;
 use engram_controllers::{Options, run};
 use kube::Client;
 use serde_json::json;

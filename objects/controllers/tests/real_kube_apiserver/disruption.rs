@@ -1,6 +1,6 @@
 //! PodDisruptionBudgets, and the evictions that go by them.
 
-use engram_controllers::runtime::pods::is_active;
+use controller_runtime::objects::pods::is_active;
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::policy::v1::{PodDisruptionBudget, PodDisruptionBudgetStatus};

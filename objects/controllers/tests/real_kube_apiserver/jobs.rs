@@ -42,7 +42,7 @@ pub(crate) async fn a_job_runs_to_its_number_of_completions(world: World) {
     world.create_object::<Job>(job("five", "exit 0", spec)).await;
     let watch = world.watch_pods(|pods| {
         let active =
-            pods.iter().filter(|p| engram_controllers::runtime::pods::is_active(p)).count();
+            pods.iter().filter(|p| controller_runtime::objects::pods::is_active(p)).count();
         (active > 2).then(|| format!("{active} run at a time"))
     });
     assert_eq!(ended(&world, "five", "Complete").await, "CompletionsReached");
@@ -73,11 +73,11 @@ pub(crate) async fn finished_pods_that_are_deleted_are_not_run_again(world: Worl
         world
             .until("a pod that succeeded", || async {
                 let pods = world.list::<Pod>().await;
-                pods.iter().any(|pod| engram_controllers::runtime::pods::phase(pod) == "Succeeded")
+                pods.iter().any(|pod| controller_runtime::objects::pods::phase(pod) == "Succeeded")
             })
             .await;
         for pod in world.list::<Pod>().await {
-            if engram_controllers::runtime::pods::phase(&pod) == "Succeeded" {
+            if controller_runtime::objects::pods::phase(&pod) == "Succeeded" {
                 api.delete(&pod.name_any(), &DeleteParams::default()).await.expect("it is there");
                 let name = pod.name_any();
                 world

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use engram_controllers::runtime::leader::{Election, LEASE_NAME, lead};
+use controller_runtime::leader::{Election, LEASE_NAME, lead};
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::Api;
 use tokio_util::sync::CancellationToken;

@@ -1,6 +1,6 @@
 //! The scheduler and the simulated nodes.
 
-use engram_controllers::runtime::pods::is_ready;
+use controller_runtime::objects::pods::is_ready;
 use k8s_openapi::api::core::v1::{Node, Pod};
 use kube::Api;
 use kube::api::{DeleteParams, Patch, PatchParams};

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use engram_controllers::runtime::ownership::controller_of;
-use engram_controllers::runtime::pods::is_active;
+use controller_runtime::objects::ownership::controller_of;
+use controller_runtime::objects::pods::is_active;
 use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet};
 use k8s_openapi::api::core::v1::{Event, Pod};
 use kube::ResourceExt;

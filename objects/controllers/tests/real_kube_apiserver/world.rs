@@ -4,8 +4,8 @@ use std::fmt::Debug;
 use std::sync::Arc;
 use std::time::Duration;
 
-use engram_controllers::runtime::pods::{is_active, is_ready};
-use engram_controllers::runtime::reflector::{Update, follow};
+use controller_runtime::informer::reflector::{Update, follow};
+use controller_runtime::objects::pods::{is_active, is_ready};
 use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet};
 use k8s_openapi::api::core::v1::{Namespace, Pod};
@@ -162,10 +162,8 @@ impl World {
         let stop = CancellationToken::new();
         let complaints = Arc::new(Mutex::new(Vec::new()));
         let to = complaints.clone();
-        let api = engram_controllers::runtime::api::Api::<Pod>::namespaced(
-            self.client.clone(),
-            &self.namespace,
-        );
+        let api =
+            controller_runtime::api::Api::<Pod>::namespaced(self.client.clone(), &self.namespace);
         let mut pods: Vec<Pod> = Vec::new();
         let following = follow(api, WatchParams::default(), stop.clone(), move |update| {
             match update {

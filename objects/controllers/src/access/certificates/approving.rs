@@ -4,6 +4,10 @@
 
 use std::sync::Arc;
 
+use controller_runtime::api::Api;
+use controller_runtime::context::Context;
+use controller_runtime::controller::reconcile_keys;
+use controller_runtime::error::{Error, ReconcileResult, ignore_not_found, is_conflict};
 use credentials::CertificateRequest;
 use k8s_openapi::api::authorization::v1::{
     ResourceAttributes, SubjectAccessReview, SubjectAccessReviewSpec,
@@ -14,10 +18,6 @@ use kube::{Client, ResourceExt};
 use serde_json::json;
 
 use super::{KUBELET_CLIENT, conditions, has, is_issued, kubelet, queued};
-use crate::runtime::api::Api;
-use crate::runtime::context::Context;
-use crate::runtime::error::{Error, ReconcileResult, ignore_not_found, is_conflict};
-use crate::runtime::wiring::reconcile_keys;
 
 /// Runs until shutdown.
 pub async fn run(context: Context) {

@@ -2,6 +2,10 @@
 
 use std::time::Duration;
 
+use controller_runtime::api::Api;
+use controller_runtime::context::Context;
+use controller_runtime::controller::all_synced;
+use controller_runtime::error::ignore_not_found;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::certificates::v1::CertificateSigningRequest;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -9,10 +13,6 @@ use kube::ResourceExt;
 use kube::api::DeleteParams;
 
 use super::{conditions, is_issued};
-use crate::runtime::api::Api;
-use crate::runtime::context::Context;
-use crate::runtime::error::ignore_not_found;
-use crate::runtime::wiring::all_synced;
 
 /// How often they are looked at.
 const PULSE: Duration = Duration::from_secs(3600);

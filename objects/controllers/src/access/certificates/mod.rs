@@ -11,16 +11,15 @@ pub mod trust_bundle;
 
 use std::collections::BTreeMap;
 
+use controller_runtime::context::Context;
+use controller_runtime::controller::{all_synced, queue_changes};
+use controller_runtime::informer::Informer;
+use controller_runtime::key::ObjectKey;
+use controller_runtime::queue::Queue;
 use credentials::Authority;
 use k8s_openapi::api::certificates::v1::{
     CertificateSigningRequest, CertificateSigningRequestCondition,
 };
-
-use crate::runtime::context::Context;
-use crate::runtime::informer::Informer;
-use crate::runtime::key::ObjectKey;
-use crate::runtime::queue::Queue;
-use crate::runtime::wiring::{all_synced, queue_changes};
 
 /// The signer of certificates with which clients show who they are.
 pub const CLIENT: &str = "kubernetes.io/kube-apiserver-client";

@@ -1,11 +1,11 @@
 //! Deletes PodCertificateRequests after a while, answered or not: a kubelet asks again if it must.
 
+use controller_runtime::context::Context;
 use jiff::SignedDuration;
 use k8s_openapi::api::certificates::v1::PodCertificateRequest;
 use kube::ResourceExt;
 
-use crate::Context;
-use crate::runtime::expiry::delete_expired;
+use crate::access::expiry::delete_expired;
 
 /// *Source*: kube-controller-manager 1.37.
 const LIFETIME: SignedDuration = SignedDuration::from_mins(15);
@@ -27,7 +27,7 @@ mod tests {
     use tokio_util::sync::CancellationToken;
 
     use super::*;
-    use crate::runtime::reflector::Update;
+    use controller_runtime::informer::reflector::Update;
 
     #[tokio::test(start_paused = true)]
     async fn only_a_request_older_than_fifteen_minutes_is_deleted() {

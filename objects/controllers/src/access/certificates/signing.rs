@@ -5,6 +5,10 @@
 
 use std::sync::Arc;
 
+use controller_runtime::api::Api;
+use controller_runtime::context::Context;
+use controller_runtime::controller::reconcile_keys;
+use controller_runtime::error::{Error, ReconcileResult, ignore_not_found, is_conflict};
 use credentials::{CertificateRequest, Terms};
 use jiff::Timestamp;
 use k8s_openapi::ByteString;
@@ -16,10 +20,6 @@ use serde_json::{Value, json};
 use super::{
     CLIENT, KUBELET_CLIENT, KUBELET_SERVING, Signers, conditions, has, is_issued, kubelet, queued,
 };
-use crate::runtime::api::Api;
-use crate::runtime::context::Context;
-use crate::runtime::error::{Error, ReconcileResult, ignore_not_found, is_conflict};
-use crate::runtime::wiring::reconcile_keys;
 
 /// Nothing is signed for less, in seconds.
 const SECONDS_MIN: i64 = 600;

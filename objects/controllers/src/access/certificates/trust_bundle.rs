@@ -4,15 +4,18 @@
 
 use std::sync::Arc;
 
+use controller_runtime::api::requests::{create, delete, update};
+use controller_runtime::context::Context;
+use controller_runtime::controller::{all_synced, on_change, reconcile_keys};
+use controller_runtime::error::ReconcileResult;
+use controller_runtime::informer::Informer;
+use controller_runtime::key::ObjectKey;
+use controller_runtime::queue::Queue;
 use credentials::digest::sha256_hex;
 use credentials::{Certificate, pem};
 use futures::FutureExt;
 use k8s_openapi::api::certificates::v1::{ClusterTrustBundle, ClusterTrustBundleSpec};
 use kube::{Client, ResourceExt};
-
-use crate::runtime::requests::{create, delete, update};
-use crate::runtime::wiring::{all_synced, on_change, reconcile_keys};
-use crate::{Context, Informer, ObjectKey, Queue, ReconcileResult};
 
 const SIGNER: &str = "kubernetes.io/kube-apiserver-serving";
 

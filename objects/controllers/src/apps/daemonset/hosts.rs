@@ -6,13 +6,13 @@
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
+use controller_runtime::informer::Informer;
+use controller_runtime::key::ObjectKey;
 use k8s_openapi::api::core::v1::{Node, Pod};
 use kube::ResourceExt;
 use parking_lot::Mutex;
 
 use super::template::{DaemonTemplate, NodeFit, target_node};
-use crate::runtime::informer::Informer;
-use crate::runtime::key::ObjectKey;
 
 /// The uid and the generation of a set.
 type SetVersion = (Option<String>, Option<i64>);

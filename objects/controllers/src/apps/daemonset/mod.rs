@@ -13,6 +13,14 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use controller_runtime::api::requests;
+use controller_runtime::context::Context;
+use controller_runtime::controller::{all_synced, on_change, reconcile_keys};
+use controller_runtime::error::{Error, ReconcileResult, ignore_not_found};
+use controller_runtime::informer::{Change, Informer};
+use controller_runtime::key::ObjectKey;
+use controller_runtime::objects::ownership::is_being_deleted;
+use controller_runtime::objects::pods;
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{ControllerRevision, DaemonSet, DaemonSetStatus};
 use k8s_openapi::api::core::v1::{Node, Pod};
@@ -21,16 +29,8 @@ use tokio::time::Instant;
 
 use super::history::{OwnerRevisions, REVISION_LABEL, TemplateHistory};
 use super::workload::{self, Availability, RECHECK, label, unless_zero};
-use crate::runtime::claim::claim_all;
-use crate::runtime::context::Context;
-use crate::runtime::error::{Error, ReconcileResult, ignore_not_found};
-use crate::runtime::informer::{Change, Informer};
-use crate::runtime::key::ObjectKey;
-use crate::runtime::owned_pods::OwnedPods;
-use crate::runtime::ownership::is_being_deleted;
-use crate::runtime::wiring::{all_synced, on_change, reconcile_keys};
-use crate::runtime::{pods, requests};
-
+use crate::pod_control::OwnedPods;
+use crate::pod_control::claim::claim_all;
 use hosts::DaemonHosts;
 use plan::DaemonLayout;
 use restarts::RestartDelays;

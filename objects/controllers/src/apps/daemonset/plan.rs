@@ -9,14 +9,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use controller_runtime::objects::ownership::is_being_deleted;
+use controller_runtime::objects::pods;
 use k8s_openapi::api::apps::v1::{DaemonSetStatus, RollingUpdateDaemonSet};
 use k8s_openapi::api::core::v1::{Node, Pod};
 
 use super::template::{DaemonTemplate, NodeFit, target_node};
 use crate::apps::deployment::arithmetic::resolve;
 use crate::apps::workload::{Availability, count, unless_zero};
-use crate::runtime::ownership::is_being_deleted;
-use crate::runtime::pods;
 
 #[derive(Debug, Default)]
 pub(super) struct DaemonPlan<'a> {

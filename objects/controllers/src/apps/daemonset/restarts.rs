@@ -4,11 +4,10 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
+use controller_runtime::key::ObjectKey;
 use k8s_openapi::api::apps::v1::DaemonSet;
 use parking_lot::Mutex;
 use tokio::time::Instant;
-
-use crate::runtime::key::ObjectKey;
 
 const DELAY_FIRST: Duration = Duration::from_secs(1);
 const DELAY_MAX: Duration = Duration::from_secs(15 * 60);

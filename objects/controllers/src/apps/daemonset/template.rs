@@ -1,5 +1,9 @@
 //! The pods that a DaemonSet makes, and the nodes that they fit.
 
+use controller_runtime::objects::node_selector::selects_node;
+use controller_runtime::objects::ownership::controller_reference;
+use controller_runtime::objects::pods;
+use controller_runtime::objects::tolerations::tolerates;
 use k8s_openapi::api::apps::v1::DaemonSet;
 use k8s_openapi::api::core::v1::{
     Node, NodeSelector, NodeSelectorRequirement, NodeSelectorTerm, Pod, PodSpec, Taint, Toleration,
@@ -8,10 +12,6 @@ use kube::ResourceExt;
 
 use crate::apps::history::REVISION_LABEL;
 use crate::apps::workload::label;
-use crate::runtime::node_selector::selects_node;
-use crate::runtime::ownership::controller_reference;
-use crate::runtime::pods;
-use crate::runtime::tolerations::tolerates;
 
 /// The API server counts the changes of the template in this annotation.
 const GENERATION_ANNOTATION: &str = "deprecated.daemonset.template.generation";

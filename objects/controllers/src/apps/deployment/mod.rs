@@ -13,6 +13,16 @@ mod status;
 use std::sync::Arc;
 use std::time::Duration;
 
+use controller_runtime::api::requests;
+use controller_runtime::context::Context;
+use controller_runtime::controller::{all_synced, on_change, queue_changes, reconcile_keys};
+use controller_runtime::error::{Error, ReconcileResult, ignore_not_found};
+use controller_runtime::informer::{Change, Informer};
+use controller_runtime::key::ObjectKey;
+use controller_runtime::objects::ownership::{controller_of, is_being_deleted};
+use controller_runtime::objects::selector::{is_empty, selects};
+use controller_runtime::queue::Queue;
+use controller_runtime::recorder::Recorder;
 use futures::FutureExt as _;
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{Deployment, DeploymentStatus, ReplicaSet};
@@ -20,18 +30,8 @@ use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::{Client, Resource, ResourceExt};
 
-use crate::runtime::claim::claim_all;
-use crate::runtime::context::Context;
-use crate::runtime::error::{Error, ReconcileResult, ignore_not_found};
-use crate::runtime::informer::{Change, Informer};
-use crate::runtime::key::ObjectKey;
-use crate::runtime::own_writes::OwnWrites;
-use crate::runtime::ownership::{controller_of, is_being_deleted};
-use crate::runtime::queue::Queue;
-use crate::runtime::recorder::Recorder;
-use crate::runtime::requests;
-use crate::runtime::selector::{is_empty, selects};
-use crate::runtime::wiring::{all_synced, on_change, queue_changes, reconcile_keys};
+use crate::own_writes::OwnWrites;
+use crate::pod_control::claim::claim_all;
 
 /// A Deployment is looked at again at most this often while its sets change.
 const PACE: Duration = Duration::from_millis(20);
@@ -171,7 +171,9 @@ impl Deployments {
     fn pod_changed(&self, change: &Change<Pod>) {
         let pod = match change {
             Change::Deleted(pod) => pod,
-            Change::Updated { new, .. } if crate::runtime::pods::is_finished(new) => new,
+            Change::Updated { new, .. } if controller_runtime::objects::pods::is_finished(new) => {
+                new
+            }
             _ => return,
         };
         let Some(of) = controller_of(&pod.metadata).filter(|of| of.kind == "ReplicaSet") else {

@@ -3,6 +3,14 @@
 
 use std::sync::Arc;
 
+use controller_runtime::api::Api;
+use controller_runtime::error::{
+    Error, ignore_not_found, is_already_exists, is_namespace_terminating, message_of,
+};
+use controller_runtime::objects::ownership::{
+    controller_reference, is_being_deleted, is_controlled_by,
+};
+use controller_runtime::objects::selector::Labels;
 use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet, ReplicaSetSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::ResourceExt;
@@ -10,14 +18,8 @@ use kube::api::{DeleteParams, Patch, PatchParams, PostParams, Preconditions};
 use serde_json::{Value, json};
 
 use super::rollout::size;
-use super::status::NewSetOutcome;
-use super::{Deployments, View, arithmetic, revision, status, wanted};
-use crate::runtime::api::Api;
-use crate::runtime::error::{
-    Error, ignore_not_found, is_already_exists, is_namespace_terminating, message_of,
-};
-use crate::runtime::ownership::{controller_reference, is_being_deleted, is_controlled_by};
-use crate::runtime::selector::Labels;
+use super::status::{self, NewSetOutcome};
+use super::{Deployments, View, arithmetic, revision, wanted};
 
 /// Names are at most this long.
 const NAME_MAX: usize = 253;

@@ -6,11 +6,10 @@
 use std::cmp::Ordering;
 use std::sync::Arc;
 
+use controller_runtime::objects::selector::Labels;
 use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet};
 use k8s_openapi::api::core::v1::PodTemplateSpec;
 use serde_json::Value;
-
-use crate::runtime::selector::Labels;
 
 pub(super) const HASH_LABEL: &str = "pod-template-hash";
 pub(super) const REVISION: &str = "deployment.kubernetes.io/revision";

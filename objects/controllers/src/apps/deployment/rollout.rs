@@ -6,13 +6,13 @@
 
 use std::sync::Arc;
 
+use controller_runtime::error::{Error, ReconcileResult};
+use controller_runtime::objects::ownership::is_being_deleted;
+use controller_runtime::objects::pods;
 use k8s_openapi::api::apps::v1::ReplicaSet;
 
 use super::arithmetic::{self, Size};
 use super::{Deployments, View, revision, status, wanted};
-use crate::runtime::error::{Error, ReconcileResult};
-use crate::runtime::ownership::is_being_deleted;
-use crate::runtime::pods;
 
 pub(super) fn size(set: &ReplicaSet) -> Size {
     let status = set.status.as_ref();

@@ -5,6 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use controller_runtime::times::saturating_add;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::apps::v1::{
     Deployment, DeploymentCondition, DeploymentStatus, ReplicaSet, ReplicaSetStatus,
@@ -12,7 +13,6 @@ use k8s_openapi::api::apps::v1::{
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use super::arithmetic::{Budget, total};
-use crate::runtime::times::saturating_add;
 
 const PROGRESSING: &str = "Progressing";
 const REPLICA_FAILURE: &str = "ReplicaFailure";

@@ -11,22 +11,24 @@ mod status;
 
 use std::sync::Arc;
 
+use controller_runtime::api::requests;
+use controller_runtime::context::Context;
+use controller_runtime::controller::{all_synced, reconcile_keys};
+use controller_runtime::error::{Error, ReconcileResult, ignore_not_found};
+use controller_runtime::informer::Informer;
+use controller_runtime::key::ObjectKey;
+use controller_runtime::objects::ownership::{
+    controller_of, controller_reference, is_being_deleted,
+};
+use controller_runtime::objects::pods;
+use controller_runtime::objects::selector::is_empty;
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{ReplicaSet, ReplicaSetStatus};
 use k8s_openapi::api::core::v1::{Pod, ReplicationController};
 
 use super::workload::{self, Availability, RECHECK};
-use crate::runtime::claim::claim_all;
-use crate::runtime::context::Context;
-use crate::runtime::error::{Error, ReconcileResult, ignore_not_found};
-use crate::runtime::informer::Informer;
-use crate::runtime::key::ObjectKey;
-use crate::runtime::owned_pods::{CreationRate, OwnedPods};
-use crate::runtime::ownership::{controller_of, controller_reference, is_being_deleted};
-use crate::runtime::selector::is_empty;
-use crate::runtime::wiring::{all_synced, reconcile_keys};
-use crate::runtime::{pods, requests};
-
+use crate::pod_control::claim::claim_all;
+use crate::pod_control::{CreationRate, OwnedPods};
 use kinds::ReplicaKind;
 
 /// The most pods created or deleted for one ReplicaSet in one go.

@@ -9,10 +9,9 @@ use std::cmp::{Ordering, Reverse};
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use controller_runtime::objects::pods;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
-
-use crate::runtime::pods;
 
 const DELETION_COST: &str = "controller.kubernetes.io/pod-deletion-cost";
 

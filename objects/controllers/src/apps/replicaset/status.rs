@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
+use controller_runtime::objects::pods;
+use controller_runtime::objects::selector::Labels;
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{ReplicaSet, ReplicaSetCondition, ReplicaSetStatus};
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use crate::apps::workload::Availability;
-use crate::runtime::pods;
-use crate::runtime::selector::Labels;
 
 const REPLICA_FAILURE: &str = "ReplicaFailure";
 

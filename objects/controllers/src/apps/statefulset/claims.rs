@@ -5,6 +5,10 @@
 
 use std::sync::Arc;
 
+use controller_runtime::api::{Api, requests};
+use controller_runtime::error::{Error, ignore_not_found, is_already_exists, message_of};
+use controller_runtime::key::ObjectKey;
+use controller_runtime::objects::ownership::{controller_reference, is_being_deleted};
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
@@ -12,11 +16,6 @@ use kube::ResourceExt;
 
 use super::StatefulSets;
 use super::identity::{claim_name, claim_templates, ordinal, ordinals};
-use crate::runtime::api::Api;
-use crate::runtime::error::{Error, ignore_not_found, is_already_exists, message_of};
-use crate::runtime::key::ObjectKey;
-use crate::runtime::ownership::{controller_reference, is_being_deleted};
-use crate::runtime::requests;
 
 impl StatefulSets {
     /// Whether an earlier pod of this name owns one of the claims, which is thus about to go.

@@ -3,6 +3,8 @@
 use std::collections::{HashMap, HashSet};
 use std::ops::Range;
 
+use controller_runtime::objects::ownership::controller_reference;
+use controller_runtime::objects::pods;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{
     PersistentVolumeClaim, PersistentVolumeClaimVolumeSource, Pod, PodTemplateSpec, Volume,
@@ -12,8 +14,6 @@ use serde_json::{Value, json};
 
 use crate::apps::history::REVISION_LABEL;
 use crate::apps::workload::label;
-use crate::runtime::ownership::controller_reference;
-use crate::runtime::pods;
 
 const NAME_LABEL: &str = "statefulset.kubernetes.io/pod-name";
 const INDEX_LABEL: &str = "apps.kubernetes.io/pod-index";

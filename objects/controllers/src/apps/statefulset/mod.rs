@@ -12,6 +12,13 @@ mod writes;
 use std::collections::HashSet;
 use std::sync::Arc;
 
+use controller_runtime::api::requests;
+use controller_runtime::context::Context;
+use controller_runtime::controller::{all_synced, on_change, reconcile_keys};
+use controller_runtime::error::{Error, ReconcileResult, ignore_not_found};
+use controller_runtime::informer::{Change, Informer};
+use controller_runtime::key::ObjectKey;
+use controller_runtime::objects::ownership::is_being_deleted;
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{ControllerRevision, StatefulSet, StatefulSetStatus};
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
@@ -19,17 +26,9 @@ use kube::ResourceExt;
 
 use super::history::{OwnerRevisions, REVISION_LABEL, TemplateHistory, template_of};
 use super::workload::{self, Availability, RECHECK, label};
-use crate::runtime::claim::claim_eligible;
-use crate::runtime::context::Context;
-use crate::runtime::error::{Error, ReconcileResult, ignore_not_found};
-use crate::runtime::informer::{Change, Informer};
-use crate::runtime::key::ObjectKey;
-use crate::runtime::own_writes::OwnWrites;
-use crate::runtime::owned_pods::{CreationRate, OwnedPods, creations_max, slow_start};
-use crate::runtime::ownership::is_being_deleted;
-use crate::runtime::requests;
-use crate::runtime::wiring::{all_synced, on_change, reconcile_keys};
-
+use crate::own_writes::OwnWrites;
+use crate::pod_control::claim::claim_eligible;
+use crate::pod_control::{CreationRate, OwnedPods, creations_max, slow_start};
 use plan::{NumberedPods, StatefulPlan};
 
 /// Runs until shutdown.

@@ -9,6 +9,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use controller_runtime::objects::ownership::is_being_deleted;
+use controller_runtime::objects::pods;
 use k8s_openapi::api::apps::v1::{
     RollingUpdateStatefulSetStrategy, StatefulSet, StatefulSetStatus,
 };
@@ -18,8 +20,6 @@ use super::identity::{ordinal, ordinals};
 use crate::apps::deployment::arithmetic::resolve;
 use crate::apps::history::REVISION_LABEL;
 use crate::apps::workload::{Availability, count, label, unless_zero};
-use crate::runtime::ownership::is_being_deleted;
-use crate::runtime::pods;
 
 /// The most pods that one plan creates.
 const CREATIONS_MAX: usize = 500;

@@ -2,19 +2,18 @@
 
 use std::sync::Arc;
 
+use controller_runtime::api::{Api, requests};
+use controller_runtime::error::{
+    Error, is_already_exists, is_conflict, is_namespace_terminating, is_not_found,
+};
+use controller_runtime::key::ObjectKey;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
 use kube::api::{DeleteParams, Preconditions};
 
 use super::{StatefulSets, identity};
-use crate::runtime::api::Api;
-use crate::runtime::error::{
-    Error, is_already_exists, is_conflict, is_namespace_terminating, is_not_found,
-};
-use crate::runtime::key::ObjectKey;
-use crate::runtime::owned_pods::{CALLS_MAX, slow_start};
-use crate::runtime::requests;
+use crate::pod_control::{CALLS_MAX, slow_start};
 
 impl StatefulSets {
     pub(super) async fn create_pod(&self, set: &StatefulSet, pod: Pod) -> Result<(), Error> {

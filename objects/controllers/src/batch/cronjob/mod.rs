@@ -8,6 +8,20 @@ mod due;
 use std::sync::Arc;
 use std::time::Duration;
 
+use controller_runtime::api::Api;
+use controller_runtime::context::Context;
+use controller_runtime::controller::{all_synced, on_change, queue_changes, reconcile_keys};
+use controller_runtime::error::{
+    Error, ReconcileResult, ignore_not_found, is_already_exists, is_namespace_terminating,
+    message_of,
+};
+use controller_runtime::informer::{Change, Informer};
+use controller_runtime::key::ObjectKey;
+use controller_runtime::objects::ownership::{
+    controller_of, controller_reference, is_being_deleted, is_controlled_by,
+};
+use controller_runtime::queue::Queue;
+use controller_runtime::recorder::{Recorder, reference_to};
 use futures::FutureExt as _;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
@@ -19,21 +33,7 @@ use kube::{Client, Resource, ResourceExt};
 use serde_json::json;
 use values::cron::Schedule;
 
-use crate::runtime::api::Api;
-use crate::runtime::context::Context;
-use crate::runtime::error::{
-    Error, ReconcileResult, ignore_not_found, is_already_exists, is_namespace_terminating,
-    message_of,
-};
-use crate::runtime::informer::{Change, Informer};
-use crate::runtime::key::ObjectKey;
-use crate::runtime::own_writes::OwnWrites;
-use crate::runtime::ownership::{
-    controller_of, controller_reference, is_being_deleted, is_controlled_by,
-};
-use crate::runtime::queue::Queue;
-use crate::runtime::recorder::{Recorder, reference_to};
-use crate::runtime::wiring::{all_synced, on_change, queue_changes, reconcile_keys};
+use crate::own_writes::OwnWrites;
 use due::Due;
 
 /// A key is looked at again this much after its time, so that the time has surely come.

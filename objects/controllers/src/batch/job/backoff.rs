@@ -6,10 +6,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use controller_runtime::objects::pods;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{ContainerStatus, Pod};
-
-use crate::runtime::pods;
 
 const WAIT_MIN: Duration = Duration::from_secs(10);
 const WAIT_MAX: Duration = Duration::from_secs(600);

@@ -1,13 +1,13 @@
 //! The Job controller's API calls about finalizers.
 
+use controller_runtime::api::Api;
+use controller_runtime::error::status_of;
 use k8s_openapi::api::core::v1::Pod;
 use kube::api::{Patch, PatchParams};
 use kube::{Client, ResourceExt};
 use serde_json::json;
 
 use super::view::FINALIZER;
-use crate::runtime::api::Api;
-use crate::runtime::error::status_of;
 
 /// What must still hold of a pod when it loses its finalizer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

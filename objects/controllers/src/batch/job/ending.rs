@@ -3,6 +3,7 @@
 //! Compat: the order of the questions and the words are those of Kubernetes: what was decided
 //! before stands; then what makes the Job fail; then what makes it succeed early.
 
+use controller_runtime::objects::pods;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::batch::v1::SuccessPolicyRule;
 use k8s_openapi::api::core::v1::Pod;
@@ -11,7 +12,6 @@ use super::failure_policy::PodFailure;
 use super::indexes::IndexSet;
 use super::status;
 use super::view::JobView;
-use crate::runtime::pods;
 
 /// How and why a Job ends.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -7,13 +7,13 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
+use controller_runtime::key::ObjectKey;
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::Pod;
 use parking_lot::Mutex;
 
 use super::backoff::FailureStreak;
 use super::view::has_finalizer;
-use crate::runtime::key::ObjectKey;
 
 /// What is known of all Jobs.
 #[derive(Debug, Default)]

@@ -3,6 +3,13 @@
 
 use std::sync::Arc;
 
+use controller_runtime::context::Context;
+use controller_runtime::controller::{on_change, reconcile_keys};
+use controller_runtime::error::ReconcileResult;
+use controller_runtime::informer::{Change, Informer};
+use controller_runtime::key::ObjectKey;
+use controller_runtime::objects::ownership::{controller_of, is_being_deleted};
+use controller_runtime::queue::Queue;
 use futures::FutureExt as _;
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::Pod;
@@ -13,13 +20,6 @@ use super::calls::{Precondition, remove_finalizer};
 use super::is_managed_elsewhere;
 use super::status::has_ended;
 use super::view::has_finalizer;
-use crate::runtime::context::Context;
-use crate::runtime::error::ReconcileResult;
-use crate::runtime::informer::{Change, Informer};
-use crate::runtime::key::ObjectKey;
-use crate::runtime::ownership::{controller_of, is_being_deleted};
-use crate::runtime::queue::Queue;
-use crate::runtime::wiring::{on_change, reconcile_keys};
 
 /// The pods that may be orphans.
 pub(super) struct Orphans {

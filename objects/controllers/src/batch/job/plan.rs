@@ -10,6 +10,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use controller_runtime::objects::ownership::is_being_deleted;
+use controller_runtime::objects::pods;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 
@@ -17,8 +19,6 @@ use super::backoff::{FailureStreak, ended_at};
 use super::ending::{self, JobEnd};
 use super::indexes::IndexSet;
 use super::view::{FAILURES, IGNORED_FAILURES, IndexProgress, JobView, count_of, index_of, number};
-use crate::runtime::ownership::is_being_deleted;
-use crate::runtime::pods;
 
 /// At most so many pods are created or deleted at once, so that others get their turn.
 const BATCH_MAX: usize = 500;

@@ -10,6 +10,8 @@
 
 use std::sync::Arc;
 
+use controller_runtime::objects::ownership::is_being_deleted;
+use controller_runtime::objects::pods;
 use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::{Job, JobCondition, JobStatus, UncountedTerminatedPods};
 use k8s_openapi::api::core::v1::Pod;
@@ -19,8 +21,6 @@ use serde_json::{Value, json};
 use super::ending::JobEnd;
 use super::failure_policy::PodFailure;
 use super::view::{JobView, index_of, number};
-use crate::runtime::ownership::is_being_deleted;
-use crate::runtime::pods;
 
 /// At most so many pods are listed by their uid, as they are part of each version of the Job.
 const UNCOUNTED_MAX: usize = 500;

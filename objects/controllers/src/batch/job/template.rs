@@ -1,5 +1,7 @@
 //! The pods that a Job creates.
 
+use controller_runtime::objects::ownership::controller_reference;
+use controller_runtime::objects::pods;
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::{Container, EnvVar, EnvVarSource, ObjectFieldSelector, Pod};
 use kube::ResourceExt;
@@ -7,8 +9,6 @@ use kube::ResourceExt;
 use super::failure_policy::{PodFailure, judge};
 use super::plan::NewPod;
 use super::view::{FAILURES, FINALIZER, IGNORED_FAILURES, INDEX, count_of, has_finalizer};
-use crate::runtime::ownership::controller_reference;
-use crate::runtime::pods;
 
 /// The environment variable that holds a container's completion index.
 const VARIABLE: &str = "JOB_COMPLETION_INDEX";

@@ -11,6 +11,8 @@
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
+use controller_runtime::objects::ownership::is_being_deleted;
+use controller_runtime::objects::pods;
 use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::{Job, JobSpec, JobStatus};
 use k8s_openapi::api::core::v1::Pod;
@@ -20,8 +22,6 @@ use super::backoff::{FailureStreak, ended_at};
 use super::failure_policy::{PodFailure, judge};
 use super::indexes::IndexSet;
 use super::status;
-use crate::runtime::ownership::is_being_deleted;
-use crate::runtime::pods;
 
 /// Held by every pod of a Job until the pod's end is in the Job's status.
 pub(super) const FINALIZER: &str = "batch.kubernetes.io/job-tracking";

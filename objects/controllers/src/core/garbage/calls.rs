@@ -3,6 +3,8 @@
 use std::collections::HashSet;
 use std::time::Duration;
 
+use controller_runtime::error::{Error, ReconcileResult, ignore_not_found, is_conflict};
+use controller_runtime::recorder::Severity;
 use futures::stream::{self, StreamExt as _};
 use k8s_openapi::api::core::v1::ObjectReference;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
@@ -12,9 +14,7 @@ use serde_json::{Value, json};
 use super::Collector;
 use super::graph::{FOREGROUND, ORPHAN, ObservedObject};
 use super::verdict::{GarbageVerdict, OwnerState, judge};
-use crate::runtime::error::{Error, ReconcileResult, ignore_not_found, is_conflict};
-use crate::runtime::owned_pods::CALLS_MAX;
-use crate::runtime::recorder::Severity;
+use crate::pod_control::CALLS_MAX;
 
 /// An owner that is there and was not seen is looked for again after this long: its end might be
 /// missed as well.
@@ -70,7 +70,7 @@ impl Collector {
         let namespace = if resource.namespaced { object.namespace.as_str() } else { "" };
         let seen = self.graph.lock().get(&reference.uid);
         if let Some(owner) = &seen {
-            let group_kind = |r: &crate::runtime::discovery::ResourceType| {
+            let group_kind = |r: &controller_runtime::api::discovery::ResourceType| {
                 (r.api.group.clone(), r.api.kind.clone())
             };
             let same = owner.namespace == namespace && owner.name == reference.name;

@@ -9,9 +9,8 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
+use controller_runtime::api::discovery::ResourceType;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
-
-use crate::runtime::discovery::ResourceType;
 
 /// The finalizer of an object whose deletion waits for its dependents.
 pub(super) const FOREGROUND: &str = "foregroundDeletion";
@@ -181,8 +180,10 @@ mod tests {
     use super::*;
 
     fn observed(meta: Value) -> ObservedObject {
-        let resource =
-            Arc::new(crate::runtime::discovery::ResourceType::for_tests("v1", "ConfigMap"));
+        let resource = Arc::new(controller_runtime::api::discovery::ResourceType::for_tests(
+            "v1",
+            "ConfigMap",
+        ));
         let mut meta: ObjectMeta = serde_json::from_value(meta).expect("metadata");
         meta.name = meta.name.or(meta.uid.clone());
         ObservedObject::new(&resource, &meta).expect("a uid")

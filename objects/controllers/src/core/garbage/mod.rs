@@ -17,18 +17,18 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use controller_runtime::api::discovery::ResourceType;
+use controller_runtime::context::Context;
+use controller_runtime::controller::reconcile_keys;
+use controller_runtime::health::supervise;
+use controller_runtime::key::ObjectKey;
+use controller_runtime::queue::Queue;
+use controller_runtime::recorder::Recorder;
 use futures::FutureExt as _;
 use kube::Client;
 use parking_lot::{Mutex, RwLock};
 use tokio_util::sync::CancellationToken;
 
-use crate::runtime::context::Context;
-use crate::runtime::discovery::ResourceType;
-use crate::runtime::key::ObjectKey;
-use crate::runtime::queue::Queue;
-use crate::runtime::recorder::Recorder;
-use crate::runtime::supervise;
-use crate::runtime::wiring::reconcile_keys;
 use graph::{Graph, ObservedObject};
 
 /// How often it is looked for new resources. Compat: as kube-controller-manager does.

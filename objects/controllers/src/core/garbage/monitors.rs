@@ -4,6 +4,11 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use controller_runtime::api::discovery::{Metadata, ResourceType, discover};
+use controller_runtime::context::Context;
+use controller_runtime::informer::Change;
+use controller_runtime::informer::cache::ObjectCache;
+use controller_runtime::informer::reflector::{self, Update};
 use kube::api::WatchParams;
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -11,11 +16,6 @@ use tokio_util::sync::CancellationToken;
 
 use super::Collector;
 use super::graph::ObservedObject;
-use crate::runtime::cache::ObjectCache;
-use crate::runtime::context::Context;
-use crate::runtime::discovery::{Metadata, ResourceType, discover};
-use crate::runtime::informer::Change;
-use crate::runtime::reflector::{self, Update};
 
 /// The verbs without which a resource cannot be collected.
 const NEEDED: [&str; 3] = ["list", "watch", "delete"];

@@ -70,7 +70,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::runtime::discovery::ResourceType;
+    use controller_runtime::api::discovery::ResourceType;
 
     fn object(finalizers: &[&str]) -> ObservedObject {
         let meta = json!({"uid": "d", "finalizers": finalizers, "ownerReferences": [

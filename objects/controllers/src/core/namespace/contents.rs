@@ -3,11 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use controller_runtime::api::discovery::{ResourceType, discover, stale_versions};
+use controller_runtime::error::{ignore_not_found, is_not_found, message_of, status_of};
 use kube::api::{DeleteParams, ListParams};
 use kube::{Client, ResourceExt};
-
-use crate::runtime::discovery::{ResourceType, discover, stale_versions};
-use crate::runtime::error::{ignore_not_found, is_not_found, message_of, status_of};
 
 /// What a round of deleting left behind.
 #[derive(Debug, Default)]

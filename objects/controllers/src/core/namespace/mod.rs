@@ -11,21 +11,20 @@ mod contents;
 use std::sync::Arc;
 use std::time::Duration;
 
+use controller_runtime::api::{Api, body};
+use controller_runtime::context::Context;
+use controller_runtime::controller::{all_synced, on_change, queue_changes, reconcile_keys};
+use controller_runtime::error::{Error, ReconcileResult, ignore_not_found};
+use controller_runtime::informer::{Change, Informer};
+use controller_runtime::key::ObjectKey;
+use controller_runtime::objects::ownership::is_being_deleted;
+use controller_runtime::queue::Queue;
 use futures::FutureExt as _;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Namespace, Pod};
 use kube::api::{Patch, PatchParams, PostParams};
 use kube::{Client, Resource, ResourceExt};
 use serde_json::json;
-
-use crate::runtime::api::{Api, body};
-use crate::runtime::context::Context;
-use crate::runtime::error::{Error, ReconcileResult, ignore_not_found};
-use crate::runtime::informer::{Change, Informer};
-use crate::runtime::key::ObjectKey;
-use crate::runtime::ownership::is_being_deleted;
-use crate::runtime::queue::Queue;
-use crate::runtime::wiring::{all_synced, on_change, queue_changes, reconcile_keys};
 
 /// The finalizer that stands for the contents.
 const FINALIZER: &str = "kubernetes";

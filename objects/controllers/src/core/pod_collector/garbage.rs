@@ -5,10 +5,9 @@
 use std::cmp::Reverse;
 use std::sync::Arc;
 
+use controller_runtime::objects::ownership::is_being_deleted;
+use controller_runtime::objects::pods;
 use k8s_openapi::api::core::v1::{Node, Pod};
-
-use crate::runtime::ownership::is_being_deleted;
-use crate::runtime::pods;
 
 const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 

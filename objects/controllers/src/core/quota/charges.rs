@@ -4,11 +4,10 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
+use controller_runtime::key::ObjectKey;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use values::usage::Amounts;
-
-use crate::runtime::key::ObjectKey;
 
 /// How long it may take until an object is seen after its quota was charged.
 pub(super) const UNTIL_SEEN: Duration = Duration::from_secs(1);

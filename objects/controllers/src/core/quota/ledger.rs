@@ -6,15 +6,14 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
+use controller_runtime::informer::{Informer, InformerKind};
+use controller_runtime::key::ObjectKey;
+use controller_runtime::objects::ownership::is_being_deleted;
 use kube::ResourceExt;
 use parking_lot::Mutex;
 use serde_json::Value;
 use values::quantity::Quantity;
 use values::usage::Amounts;
-
-use crate::runtime::informer::{Informer, InformerKind};
-use crate::runtime::key::ObjectKey;
-use crate::runtime::ownership::is_being_deleted;
 
 /// By namespace and quota, the names of the objects to measure again.
 type StaleNames = HashMap<String, HashMap<String, HashSet<String>>>;
@@ -117,7 +116,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::runtime::reflector::Update;
+    use controller_runtime::informer::reflector::Update;
 
     #[test]
     fn after_the_first_sum_only_changed_objects_are_measured() {

@@ -15,6 +15,13 @@ mod numbers;
 use std::sync::Arc;
 use std::time::Duration;
 
+use controller_runtime::api::{Api, parse};
+use controller_runtime::context::Context;
+use controller_runtime::controller::{all_synced, every, on_change, reconcile_keys};
+use controller_runtime::error::{Error, ReconcileResult, ignore_not_found};
+use controller_runtime::informer::{Change, Informer, InformerKind};
+use controller_runtime::key::ObjectKey;
+use controller_runtime::queue::Queue;
 use futures::FutureExt as _;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, ResourceQuota, Service};
@@ -26,13 +33,6 @@ use serde_json::{Value, json};
 use values::quantity::Quantity;
 use values::usage::{Amounts, QuotaMeasure, paid_by_pod, pod_of_claim};
 
-use crate::runtime::api::{Api, parse};
-use crate::runtime::context::Context;
-use crate::runtime::error::{Error, ReconcileResult, ignore_not_found};
-use crate::runtime::informer::{Change, Informer, InformerKind};
-use crate::runtime::key::ObjectKey;
-use crate::runtime::queue::Queue;
-use crate::runtime::wiring::{all_synced, every, on_change, reconcile_keys};
 use charges::{RecentCharges, UNTIL_SEEN};
 use ledger::UsageLedger;
 use numbers::ObjectNumbers;

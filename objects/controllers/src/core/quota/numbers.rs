@@ -6,16 +6,16 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use controller_runtime::api::discovery::{Metadata, ResourceType, discover};
+use controller_runtime::context::Context;
+use controller_runtime::error::Error;
+use controller_runtime::informer::reflector::{self, Update};
+use controller_runtime::key::ObjectKey;
 use kube::api::WatchParams;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::QuotaWaker;
-use crate::runtime::context::Context;
-use crate::runtime::discovery::{Metadata, ResourceType, discover};
-use crate::runtime::error::Error;
-use crate::runtime::key::ObjectKey;
-use crate::runtime::reflector::{self, Update};
 
 /// For so long a resource that the server does not have is not looked for again.
 const REDISCOVERY: Duration = Duration::from_secs(30);

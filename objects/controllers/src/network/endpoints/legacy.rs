@@ -2,6 +2,19 @@
 
 use std::sync::Arc;
 
+use controller_runtime::api::requests::{create, delete, update};
+use controller_runtime::context::Context;
+use controller_runtime::controller::{all_synced, queue_all, queue_changes, reconcile_keys};
+use controller_runtime::error::{
+    Error, ReconcileResult, is_namespace_terminating, message_of, status_of,
+};
+use controller_runtime::informer::Informer;
+use controller_runtime::informer::lookup::both_states;
+use controller_runtime::key::ObjectKey;
+use controller_runtime::objects::ownership::is_being_deleted;
+use controller_runtime::objects::pods;
+use controller_runtime::queue::Queue;
+use controller_runtime::recorder::Recorder;
 use futures::FutureExt;
 use k8s_openapi::api::core::v1::{
     EndpointAddress, EndpointPort, EndpointSubset, Endpoints, Pod, Service,
@@ -12,13 +25,6 @@ use super::membership::{ServiceMembers, TriggerTimes};
 use super::{PACE, resolve};
 use crate::network::slices::{TRIGGER_TIME, annotate};
 use crate::network::subsets;
-use crate::runtime::error::{is_namespace_terminating, message_of, status_of};
-use crate::runtime::lookup::both_states;
-use crate::runtime::ownership::is_being_deleted;
-use crate::runtime::pods;
-use crate::runtime::requests::{create, delete, update};
-use crate::runtime::wiring::{all_synced, queue_all, queue_changes, reconcile_keys};
-use crate::{Context, Error, Informer, ObjectKey, Queue, ReconcileResult, Recorder};
 
 const MANAGED_BY: &str = "endpoints.kubernetes.io/managed-by";
 const MANAGER: &str = "endpoint-controller";

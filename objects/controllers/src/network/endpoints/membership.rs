@@ -3,17 +3,20 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use controller_runtime::context::Context;
+use controller_runtime::controller::{on_change, queue_all, queue_changes};
+use controller_runtime::informer::lookup::{Lookup, both_states};
+use controller_runtime::informer::{Change, Informer};
+use controller_runtime::key::ObjectKey;
+use controller_runtime::objects::pods;
+use controller_runtime::objects::selector::Labels;
+use controller_runtime::queue::Queue;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, Service};
 use kube::ResourceExt;
 use parking_lot::Mutex;
 
 use super::resolve;
-use crate::runtime::lookup::{Lookup, both_states};
-use crate::runtime::pods;
-use crate::runtime::selector::Labels;
-use crate::runtime::wiring::{on_change, queue_all, queue_changes};
-use crate::{Change, Context, Informer, ObjectKey, Queue};
 
 pub(super) struct ServiceMembers {
     pub(super) services: Informer<Service>,

@@ -14,7 +14,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::Context;
+use controller_runtime::context::Context;
+
 use membership::ServiceMembers;
 
 /// A Service is looked at again at most this often while its pods change.

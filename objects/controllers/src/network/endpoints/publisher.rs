@@ -3,6 +3,16 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
+use controller_runtime::context::Context;
+use controller_runtime::controller::{all_synced, on_change, queue_all, reconcile_keys};
+use controller_runtime::error::ReconcileResult;
+use controller_runtime::informer::lookup::Lookup;
+use controller_runtime::informer::{Change, Informer};
+use controller_runtime::key::ObjectKey;
+use controller_runtime::objects::ownership::{controller_reference, is_being_deleted};
+use controller_runtime::objects::pods::node_name;
+use controller_runtime::queue::Queue;
+use controller_runtime::recorder::Recorder;
 use futures::FutureExt;
 use k8s_openapi::api::core::v1::{Node, Pod, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
@@ -13,11 +23,6 @@ use super::hints::{self, ZoneCapacities};
 use super::membership::{ServiceMembers, TriggerTimes};
 use super::{PACE, resolve};
 use crate::network::slices::{EndpointGroup, SliceTemplate, SliceWriter};
-use crate::runtime::lookup::Lookup;
-use crate::runtime::ownership::{controller_reference, is_being_deleted};
-use crate::runtime::pods::node_name;
-use crate::runtime::wiring::{all_synced, on_change, queue_all, reconcile_keys};
-use crate::{Change, Context, Informer, ObjectKey, Queue, ReconcileResult, Recorder};
 
 const MANAGER: &str = "endpointslice-controller.k8s.io";
 

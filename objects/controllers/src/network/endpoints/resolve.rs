@@ -6,15 +6,15 @@ use std::cell::LazyCell;
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use controller_runtime::objects::ownership::is_being_deleted;
+use controller_runtime::objects::pods;
+use controller_runtime::objects::selector::Labels;
 use k8s_openapi::api::core::v1::{ObjectReference, Pod, Service};
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointConditions, EndpointPort};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use kube::ResourceExt;
 
 use crate::network::slices::EndpointGroup;
-use crate::runtime::ownership::is_being_deleted;
-use crate::runtime::pods;
-use crate::runtime::selector::Labels;
 
 const HEADLESS: &str = "service.kubernetes.io/headless";
 

@@ -7,18 +7,20 @@ mod packing;
 
 use std::sync::Arc;
 
+use controller_runtime::api::requests::{create, delete, update};
+use controller_runtime::context::Context;
+use controller_runtime::controller::on_change;
+use controller_runtime::error::{Error, is_namespace_terminating, is_not_found};
+use controller_runtime::informer::lookup::{Lookup, both_states};
+use controller_runtime::key::ObjectKey;
+use controller_runtime::objects::ownership::is_being_deleted;
+use controller_runtime::objects::selector::Labels;
+use controller_runtime::queue::Queue;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use kube::{Client, ResourceExt};
 
-use crate::runtime::error::{is_namespace_terminating, is_not_found};
-use crate::runtime::lookup::{Lookup, both_states};
-use crate::runtime::own_writes::OwnWrites;
-use crate::runtime::ownership::is_being_deleted;
-use crate::runtime::requests::{create, delete, update};
-use crate::runtime::selector::Labels;
-use crate::runtime::wiring::on_change;
-use crate::{Context, Error, ObjectKey, Queue};
+use crate::own_writes::OwnWrites;
 use packing::SlicePlan;
 
 pub(super) use packing::EndpointGroup;

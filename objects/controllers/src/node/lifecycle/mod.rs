@@ -20,6 +20,14 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use controller_runtime::api::Api;
+use controller_runtime::context::Context;
+use controller_runtime::controller::{all_synced, on_change, queue_changes, reconcile_keys};
+use controller_runtime::error::{self, Error, ReconcileResult};
+use controller_runtime::informer::{Change, Informer};
+use controller_runtime::key::ObjectKey;
+use controller_runtime::queue::Queue;
+use controller_runtime::recorder::Recorder;
 use futures::FutureExt as _;
 use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::Lease;
@@ -29,14 +37,6 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use crate::runtime::api::Api;
-use crate::runtime::context::Context;
-use crate::runtime::error::{self, Error, ReconcileResult};
-use crate::runtime::informer::{Change, Informer};
-use crate::runtime::key::ObjectKey;
-use crate::runtime::queue::Queue;
-use crate::runtime::recorder::Recorder;
-use crate::runtime::wiring::{all_synced, on_change, queue_changes, reconcile_keys};
 use heartbeats::{Heartbeats, LifeSigns};
 use taints::EvictionTaint;
 
@@ -98,10 +98,12 @@ impl NodeKeeper {
 
     /// A pod that is new to a lost node may claim to be ready, and no kubelet corrects that.
     fn pod_changed(&self, change: &Change<Pod>) {
-        let node = crate::runtime::pods::node_name(change.object());
+        let node = controller_runtime::objects::pods::node_name(change.object());
         let was_there = match change {
             Change::Added(_) => false,
-            Change::Updated { old, .. } => crate::runtime::pods::node_name(old) == node,
+            Change::Updated { old, .. } => {
+                controller_runtime::objects::pods::node_name(old) == node
+            }
             Change::Deleted(_) => true,
         };
         if let Some(node) = node.filter(|_| !was_there) {

@@ -4,12 +4,12 @@
 
 use std::sync::atomic::Ordering;
 
+use controller_runtime::health::supervise;
+use controller_runtime::key::ObjectKey;
 use tokio::time::{Instant, MissedTickBehavior};
 
 use super::zones::{ClusterChange, Zones};
 use super::{EvictionTaint, NodeKeeper, taints};
-use crate::runtime::key::ObjectKey;
-use crate::runtime::supervise;
 
 /// Looks at the nodes until shutdown.
 pub(super) async fn run(keeper: &NodeKeeper) {

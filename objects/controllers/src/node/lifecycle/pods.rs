@@ -6,16 +6,15 @@
 
 use std::sync::Arc;
 
+use controller_runtime::api::Api;
+use controller_runtime::error::{Error, ignore_not_found};
+use controller_runtime::objects::pods;
+use controller_runtime::recorder::Recorder;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use kube::api::{Patch, PatchParams};
 use kube::{Client, ResourceExt};
 use serde_json::json;
-
-use crate::runtime::api::Api;
-use crate::runtime::error::{Error, ignore_not_found};
-use crate::runtime::pods;
-use crate::runtime::recorder::Recorder;
 
 /// What the event says. Compat: the condition gets no reason.
 const REASON: &str = "NodeNotReady";

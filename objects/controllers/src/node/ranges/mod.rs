@@ -7,6 +7,15 @@ mod pool;
 
 use std::sync::Arc;
 
+use controller_runtime::api::requests::patch;
+use controller_runtime::context::Context;
+use controller_runtime::controller::{all_synced, on_change, reconcile_keys};
+use controller_runtime::error::{Error, ReconcileResult};
+use controller_runtime::informer::{Change, Informer};
+use controller_runtime::key::ObjectKey;
+use controller_runtime::objects::ownership::is_being_deleted;
+use controller_runtime::queue::Queue;
+use controller_runtime::recorder::Recorder;
 use futures::FutureExt;
 use k8s_openapi::api::core::v1::Node;
 use kube::{Client, ResourceExt};
@@ -14,10 +23,6 @@ use parking_lot::Mutex;
 use serde_json::json;
 
 use crate::network::ip_range::IpRange;
-use crate::runtime::ownership::is_being_deleted;
-use crate::runtime::requests::patch;
-use crate::runtime::wiring::{all_synced, on_change, reconcile_keys};
-use crate::{Change, Context, Error, Informer, ObjectKey, Queue, ReconcileResult, Recorder};
 use pool::RangePool;
 
 /// Where the ranges of nodes come from.

@@ -9,10 +9,9 @@
 use std::collections::{BTreeMap, HashSet};
 use std::time::Duration;
 
+use controller_runtime::objects::tolerations::tolerates;
 use k8s_openapi::api::core::v1::{Taint, Toleration};
 use tokio::time::Instant;
-
-use crate::runtime::tolerations::tolerates;
 
 /// A node has one of them at a time, and both mean that it is lost.
 const LOST: [&str; 2] = ["node.kubernetes.io/not-ready", "node.kubernetes.io/unreachable"];

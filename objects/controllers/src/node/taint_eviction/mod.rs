@@ -13,6 +13,17 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use controller_runtime::api::Api;
+use controller_runtime::api::disrupt::delete_with_condition;
+use controller_runtime::context::Context;
+use controller_runtime::controller::{all_synced, on_change, reconcile_keys};
+use controller_runtime::error::{Error, ReconcileResult};
+use controller_runtime::informer::{Change, Informer};
+use controller_runtime::key::ObjectKey;
+use controller_runtime::objects::ownership::is_being_deleted;
+use controller_runtime::objects::pods;
+use controller_runtime::queue::Queue;
+use controller_runtime::recorder::Recorder;
 use futures::FutureExt as _;
 use k8s_openapi::api::core::v1::{Node, Pod, Taint};
 use kube::{Client, ResourceExt};
@@ -20,17 +31,6 @@ use parking_lot::Mutex;
 use serde_json::json;
 use tokio::time::Instant;
 
-use crate::runtime::api::Api;
-use crate::runtime::context::Context;
-use crate::runtime::disrupt::delete_with_condition;
-use crate::runtime::error::{Error, ReconcileResult};
-use crate::runtime::informer::{Change, Informer};
-use crate::runtime::key::ObjectKey;
-use crate::runtime::ownership::is_being_deleted;
-use crate::runtime::pods;
-use crate::runtime::queue::Queue;
-use crate::runtime::recorder::Recorder;
-use crate::runtime::wiring::{all_synced, on_change, reconcile_keys};
 use countdown::Countdown;
 
 /// When the node is looked at again whose taint the watch shows and the server does not.

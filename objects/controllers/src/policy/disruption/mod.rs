@@ -13,6 +13,15 @@ mod stale_conditions;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use controller_runtime::api::Api;
+use controller_runtime::context::Context;
+use controller_runtime::controller::{all_synced, on_change, queue_changes, reconcile_keys};
+use controller_runtime::error::{Error, ReconcileResult, ignore_not_found};
+use controller_runtime::informer::{Change, Informer};
+use controller_runtime::key::ObjectKey;
+use controller_runtime::objects::selector::{Labels, as_go_prints, selects};
+use controller_runtime::queue::Queue;
+use controller_runtime::recorder::Recorder;
 use futures::FutureExt as _;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
@@ -21,16 +30,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use kube::api::PostParams;
 use kube::{Client, ResourceExt};
 
-use crate::runtime::api::Api;
-use crate::runtime::context::Context;
-use crate::runtime::error::{Error, ReconcileResult, ignore_not_found};
-use crate::runtime::informer::{Change, Informer};
-use crate::runtime::key::ObjectKey;
-use crate::runtime::pods_by_label::PodsByLabel;
-use crate::runtime::queue::Queue;
-use crate::runtime::recorder::Recorder;
-use crate::runtime::selector::{Labels, as_go_prints, selects};
-use crate::runtime::wiring::{all_synced, on_change, queue_changes, reconcile_keys};
+use crate::pods_by_label::PodsByLabel;
 use budget::{DisruptedPods, PodNumbers};
 use scale::PodOwners;
 

@@ -9,6 +9,14 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use controller_runtime::api::Api;
+use controller_runtime::api::paths::version_path;
+use controller_runtime::context::Context;
+use controller_runtime::controller::all_synced;
+use controller_runtime::error::{Error, ignore_not_found, is_not_found};
+use controller_runtime::informer::{Informer, InformerKind};
+use controller_runtime::key::ObjectKey;
+use controller_runtime::objects::ownership::controller_of;
 use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet, StatefulSet};
 use k8s_openapi::api::autoscaling::v1::Scale;
 use k8s_openapi::api::core::v1::{Pod, ReplicationController};
@@ -17,15 +25,6 @@ use kube::Client;
 use kube::core::{ApiResource, DynamicObject, GroupVersionKind};
 use parking_lot::Mutex;
 use tokio::time::Instant;
-
-use crate::runtime::api::Api;
-use crate::runtime::context::Context;
-use crate::runtime::error::{Error, ignore_not_found, is_not_found};
-use crate::runtime::informer::{Informer, InformerKind};
-use crate::runtime::key::ObjectKey;
-use crate::runtime::ownership::controller_of;
-use crate::runtime::paths::version_path;
-use crate::runtime::wiring::all_synced;
 
 /// What is known of a kind is asked for again after this long: definitions change.
 const KIND_KNOWN_FOR: Duration = Duration::from_secs(30);

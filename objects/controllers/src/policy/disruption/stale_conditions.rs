@@ -6,6 +6,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use controller_runtime::api::Api;
+use controller_runtime::context::Context;
+use controller_runtime::controller::{on_change, reconcile_keys};
+use controller_runtime::error::{ReconcileResult, ignore_not_found};
+use controller_runtime::informer::Informer;
+use controller_runtime::key::ObjectKey;
+use controller_runtime::objects::ownership::is_being_deleted;
+use controller_runtime::objects::pods;
+use controller_runtime::queue::Queue;
+use controller_runtime::times::saturating_add;
 use futures::FutureExt as _;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Pod;
@@ -13,17 +23,6 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::Client;
 use kube::api::{Patch, PatchParams};
 use serde_json::json;
-
-use crate::runtime::api::Api;
-use crate::runtime::context::Context;
-use crate::runtime::error::{ReconcileResult, ignore_not_found};
-use crate::runtime::informer::Informer;
-use crate::runtime::key::ObjectKey;
-use crate::runtime::ownership::is_being_deleted;
-use crate::runtime::pods;
-use crate::runtime::queue::Queue;
-use crate::runtime::times::saturating_add;
-use crate::runtime::wiring::{on_change, reconcile_keys};
 
 const CONDITION: &str = "DisruptionTarget";
 /// The reason that nodes give: they may take as long as they like.

@@ -9,6 +9,17 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use controller_runtime::api::disrupt::delete_with_condition;
+use controller_runtime::context::Context;
+use controller_runtime::controller::{all_synced, on_change, queue_changes, reconcile_keys};
+use controller_runtime::error::ReconcileResult;
+use controller_runtime::informer::{Change, Informer};
+use controller_runtime::key::ObjectKey;
+use controller_runtime::objects::device_taints::{DeviceId, rule_selects, tolerates};
+use controller_runtime::objects::ownership::is_being_deleted;
+use controller_runtime::objects::{claims, pods};
+use controller_runtime::queue::Queue;
+use controller_runtime::recorder::Recorder;
 use futures::FutureExt as _;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
@@ -18,20 +29,6 @@ use k8s_openapi::api::resource::v1::{
 use kube::{Client, ResourceExt};
 use parking_lot::Mutex;
 use serde_json::json;
-
-use super::claims;
-use super::pool::DeviceId;
-use super::taints::{rule_selects, tolerates};
-use crate::runtime::context::Context;
-use crate::runtime::disrupt::delete_with_condition;
-use crate::runtime::error::ReconcileResult;
-use crate::runtime::informer::{Change, Informer};
-use crate::runtime::key::ObjectKey;
-use crate::runtime::ownership::is_being_deleted;
-use crate::runtime::pods;
-use crate::runtime::queue::Queue;
-use crate::runtime::recorder::Recorder;
-use crate::runtime::wiring::{all_synced, on_change, queue_changes, reconcile_keys};
 
 const NAME: &str = "device-taint-eviction-controller";
 const EVENT: &str = "DeviceTaintManagerEviction";

@@ -2,6 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use controller_runtime::api::Api;
+use controller_runtime::error::{ReconcileResult, ignore_not_found};
+use controller_runtime::key::ObjectKey;
+use controller_runtime::objects::claims;
+use controller_runtime::objects::device_taints::{DeviceId, rule_selects};
+use controller_runtime::objects::ownership::is_being_deleted;
 use jiff::Timestamp;
 use k8s_openapi::api::resource::v1::DeviceTaintRule;
 use kube::ResourceExt;
@@ -9,13 +15,6 @@ use kube::api::{Patch, PatchParams};
 use serde_json::json;
 
 use super::{DeviceEviction, NO_EXECUTE, deadline_by_rule};
-use crate::resource::claims;
-use crate::resource::pool::DeviceId;
-use crate::resource::taints::rule_selects;
-use crate::runtime::api::Api;
-use crate::runtime::error::{ReconcileResult, ignore_not_found};
-use crate::runtime::key::ObjectKey;
-use crate::runtime::ownership::is_being_deleted;
 
 const CONDITION: &str = "EvictionInProgress";
 const PENDING: &str = "PodsPendingEviction";

@@ -2,16 +2,16 @@
 
 use std::time::Duration;
 
+use controller_runtime::api::requests::create;
+use controller_runtime::error::{Error, is_already_exists, message_of};
+use controller_runtime::key::ObjectKey;
+use controller_runtime::objects::ownership::is_being_deleted;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::storage::v1::VolumeAttachment;
 use kube::ResourceExt;
 use tokio::time::Instant;
 
 use super::{DiskAttacher, DiskDemand, DiskStage, DiskState, NodeDisks};
-use crate::runtime::error::{is_already_exists, message_of};
-use crate::runtime::ownership::is_being_deleted;
-use crate::runtime::requests::create;
-use crate::{Error, ObjectKey};
 
 /// How long a driver may be silent before the pods get a warning.
 const DRIVER_TIMEOUT: Duration = Duration::from_secs(120);

@@ -3,16 +3,16 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use controller_runtime::api::Api;
+use controller_runtime::error::{Error, ignore_not_found};
+use controller_runtime::key::ObjectKey;
+use controller_runtime::objects::ownership::is_being_deleted;
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::api::storage::v1::VolumeAttachment;
 use kube::api::DeleteParams;
 use tokio::time::Instant;
 
 use super::{DiskAttacher, DiskDemand, DiskId, DiskStage, NodeDisks};
-use crate::runtime::api::Api;
-use crate::runtime::error::ignore_not_found;
-use crate::runtime::ownership::is_being_deleted;
-use crate::{Error, ObjectKey};
 
 /// How long a node that is not ready has for unmounting. *Source*: kube-controller-manager 1.37.
 const UNMOUNT_TIMEOUT: Duration = Duration::from_secs(6 * 60);

@@ -14,6 +14,17 @@ mod disk;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
+use controller_runtime::api::Api;
+use controller_runtime::context::Context;
+use controller_runtime::controller::{all_synced, on_change, queue_changes, reconcile_keys};
+use controller_runtime::error::{Error, ReconcileResult};
+use controller_runtime::informer::Informer;
+use controller_runtime::informer::lookup::{Lookup, both_states};
+use controller_runtime::key::ObjectKey;
+use controller_runtime::objects::ownership::is_controlled_by;
+use controller_runtime::objects::pods::node_name;
+use controller_runtime::queue::Queue;
+use controller_runtime::recorder::Recorder;
 use futures::FutureExt;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod, Volume};
 use k8s_openapi::api::storage::v1::{CSIDriver, VolumeAttachment};
@@ -26,12 +37,6 @@ use tokio::time::Instant;
 use super::VolumeSettings;
 use super::fields::{ClaimFields, VolumeFields};
 use super::pod_claims::{claim_key, claim_names, has_stopped, volumes_of};
-use crate::runtime::api::Api;
-use crate::runtime::lookup::{Lookup, both_states};
-use crate::runtime::ownership::is_controlled_by;
-use crate::runtime::pods::node_name;
-use crate::runtime::wiring::{all_synced, on_change, queue_changes, reconcile_keys};
-use crate::{Context, Error, Informer, ObjectKey, Queue, ReconcileResult, Recorder};
 use disk::{AttachableDisk, DiskId};
 
 /// On nodes whose kubelet leaves attaching to this controller.

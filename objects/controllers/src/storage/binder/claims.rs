@@ -2,17 +2,18 @@
 
 use std::sync::Arc;
 
+use controller_runtime::api::Api;
+use controller_runtime::api::requests::{update, update_status};
+use controller_runtime::error::{Error, ReconcileResult};
+use controller_runtime::key::ObjectKey;
+use controller_runtime::recorder::reference_to;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::apimachinery::pkg::api::resource;
 use kube::ResourceExt;
 use values::quantity::Quantity;
 
 use super::{BIND_COMPLETED, BOUND_BY_CONTROLLER, VolumeBinder, matching, provisioning};
-use crate::runtime::api::Api;
-use crate::runtime::recorder::reference_to;
-use crate::runtime::requests::{update, update_status};
 use crate::storage::fields::{ClaimFields, SIZE_BEFORE_RESIZE, VolumeFields};
-use crate::{Error, ObjectKey, ReconcileResult};
 
 impl VolumeBinder {
     pub(super) async fn reconcile_claim(&self, key: &ObjectKey) -> ReconcileResult {

@@ -4,11 +4,11 @@
 
 use std::sync::Arc;
 
+use controller_runtime::objects::ownership::is_being_deleted;
+use controller_runtime::objects::selector::selects;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use kube::ResourceExt;
 
-use crate::runtime::ownership::is_being_deleted;
-use crate::runtime::selector::selects;
 use crate::storage::fields::{ClaimFields, VolumeFields};
 
 /// The best of `volumes` for a claim: the one with the fewest access modes, so that versatile

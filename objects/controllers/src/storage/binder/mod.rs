@@ -15,6 +15,13 @@ mod volumes;
 
 use std::sync::Arc;
 
+use controller_runtime::context::Context;
+use controller_runtime::controller::{all_synced, every, on_change, queue_all, reconcile_keys};
+use controller_runtime::informer::lookup::{Lookup, both_states};
+use controller_runtime::informer::{Change, Informer};
+use controller_runtime::key::ObjectKey;
+use controller_runtime::queue::Queue;
+use controller_runtime::recorder::Recorder;
 use futures::FutureExt;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
 use k8s_openapi::api::storage::v1::StorageClass;
@@ -22,9 +29,6 @@ use kube::{Client, ResourceExt};
 
 use super::fields::{ClaimFields, VolumeFields};
 use super::{VolumeSettings, pod_claims};
-use crate::runtime::lookup::{Lookup, both_states};
-use crate::runtime::wiring::{all_synced, every, on_change, queue_all, reconcile_keys};
-use crate::{Change, Context, Informer, ObjectKey, Queue, Recorder};
 
 /// On a claim that was bound once.
 const BIND_COMPLETED: &str = "pv.kubernetes.io/bind-completed";

@@ -2,17 +2,18 @@
 
 use std::cmp::Reverse;
 
+use controller_runtime::api::requests::update;
+use controller_runtime::error::Error;
+use controller_runtime::key::ObjectKey;
+use controller_runtime::objects::ownership::is_being_deleted;
+use controller_runtime::objects::pods::node_name;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::api::storage::v1::StorageClass;
 use kube::ResourceExt;
 
 use super::VolumeBinder;
-use crate::runtime::ownership::is_being_deleted;
-use crate::runtime::pods::node_name;
-use crate::runtime::requests::update;
 use crate::storage::fields::{ClaimFields, VolumeFields};
 use crate::storage::migration::driver_for;
-use crate::{Error, ObjectKey};
 
 pub(super) const PROVISIONED_BY: &str = "pv.kubernetes.io/provisioned-by";
 pub(super) const MIGRATED_TO: &str = "pv.kubernetes.io/migrated-to";

@@ -3,17 +3,18 @@
 //! Invariants: the pod is created only after the server confirmed that the volume is still
 //! released; only the success of a pod that was made for this release frees the volume.
 
+use controller_runtime::api::Api;
+use controller_runtime::api::requests::{create, delete};
+use controller_runtime::error::{Error, message_of};
+use controller_runtime::informer::Change;
+use controller_runtime::key::ObjectKey;
+use controller_runtime::objects::pods;
 use k8s_openapi::api::core::v1::{PersistentVolume, Pod};
 use kube::ResourceExt;
 use serde_json::json;
 
 use super::VolumeBinder;
-use crate::runtime::api::Api;
-use crate::runtime::error::message_of;
-use crate::runtime::pods;
-use crate::runtime::requests::{create, delete};
 use crate::storage::fields::VolumeFields;
-use crate::{Change, Error, ObjectKey};
 
 const POD_PREFIX: &str = "recycler-for-";
 const FAILED: &str = "VolumeFailedRecycle";

@@ -4,16 +4,17 @@
 
 use std::sync::Arc;
 
+use controller_runtime::api::Api;
+use controller_runtime::api::requests::{delete, update, update_status};
+use controller_runtime::error::{Error, ReconcileResult};
+use controller_runtime::key::ObjectKey;
+use controller_runtime::objects::ownership::is_being_deleted;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use kube::ResourceExt;
 
 use super::provisioning::{self, BINDER_FINALIZER, BUILT_IN, MIGRATED_TO, PROVISIONED_BY};
 use super::{BOUND_BY_CONTROLLER, VolumeBinder, matching};
-use crate::runtime::api::Api;
-use crate::runtime::ownership::is_being_deleted;
-use crate::runtime::requests::{delete, update, update_status};
 use crate::storage::fields::{ClaimFields, VolumeFields};
-use crate::{Error, ObjectKey, ReconcileResult};
 
 impl VolumeBinder {
     pub(super) async fn reconcile_volume(&self, key: &ObjectKey) -> ReconcileResult {

@@ -1,5 +1,10 @@
 //! Writes the volume for a claim whose pod has a node.
 
+use controller_runtime::api::requests::{create, update};
+use controller_runtime::error::{ReconcileResult, is_already_exists};
+use controller_runtime::key::ObjectKey;
+use controller_runtime::objects::ownership::is_being_deleted;
+use controller_runtime::recorder::reference_to;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::api::storage::v1::StorageClass;
 use kube::ResourceExt;
@@ -7,12 +12,7 @@ use serde_json::json;
 
 use super::volumes::RETRY_PERIOD;
 use super::{FINALIZER, FolderProvisioner, NODE, PENDING, PROVISIONER, ROOT};
-use crate::runtime::error::is_already_exists;
-use crate::runtime::ownership::is_being_deleted;
-use crate::runtime::recorder::reference_to;
-use crate::runtime::requests::{create, update};
 use crate::storage::fields::ClaimFields;
-use crate::{ObjectKey, ReconcileResult};
 
 const SELECTED_NODE: &str = "volume.kubernetes.io/selected-node";
 const HOSTNAME: &str = "kubernetes.io/hostname";

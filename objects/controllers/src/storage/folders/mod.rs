@@ -12,13 +12,17 @@ mod volumes;
 
 use std::sync::Arc;
 
+use controller_runtime::context::Context;
+use controller_runtime::controller::{all_synced, on_change, queue_changes, reconcile_keys};
+use controller_runtime::informer::{Change, Informer};
+use controller_runtime::key::ObjectKey;
+use controller_runtime::queue::Queue;
+use controller_runtime::recorder::Recorder;
 use futures::FutureExt;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::api::storage::v1::StorageClass;
 use kube::{Client, ResourceExt};
 
-use crate::runtime::wiring::{all_synced, on_change, queue_changes, reconcile_keys};
-use crate::{Change, Context, Informer, ObjectKey, Queue, Recorder};
 pub use on_node::serve_node;
 
 /// What a StorageClass names.

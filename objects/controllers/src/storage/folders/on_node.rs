@@ -5,6 +5,10 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
+use controller_runtime::api::Api;
+use controller_runtime::api::paths::field_equals;
+use controller_runtime::api::requests::patch;
+use controller_runtime::informer::reflector::{Update, follow};
 use k8s_openapi::api::core::v1::Node;
 use kube::api::WatchParams;
 use kube::{Client, ResourceExt};
@@ -13,10 +17,6 @@ use tokio_util::sync::CancellationToken;
 
 use super::volumes::RETRY_PERIOD;
 use super::{CREATE, DELETE, DONE, ROOT, TASK_PREFIX, tasks};
-use crate::runtime::api::Api;
-use crate::runtime::paths::field_equals;
-use crate::runtime::reflector::{Update, follow};
-use crate::runtime::requests::patch;
 
 /// Keeps the volumes of one node in `root`, an absolute path, until `shutdown`. The client needs
 /// the rights of that node's kubelet.

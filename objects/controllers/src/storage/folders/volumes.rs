@@ -5,6 +5,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use controller_runtime::api::requests::{delete, patch, update};
+use controller_runtime::error::{Error, ReconcileResult};
+use controller_runtime::key::ObjectKey;
+use controller_runtime::objects::ownership::is_being_deleted;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume};
 use kube::ResourceExt;
 use serde_json::json;
@@ -12,10 +16,7 @@ use serde_json::json;
 use super::{
     CREATE, DELETE, DONE, FINALIZER, FolderProvisioner, NODE, PENDING, TASK_PREFIX, tasks,
 };
-use crate::runtime::ownership::is_being_deleted;
-use crate::runtime::requests::{delete, patch, update};
 use crate::storage::fields::VolumeFields;
-use crate::{Error, ObjectKey, ReconcileResult};
 
 /// The pause after a failure that only a person can mend.
 pub(super) const RETRY_PERIOD: Duration = Duration::from_secs(15);

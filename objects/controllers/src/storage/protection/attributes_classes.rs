@@ -6,15 +6,15 @@
 
 use std::sync::Arc;
 
+use controller_runtime::context::Context;
+use controller_runtime::controller::{all_synced, on_change};
+use controller_runtime::informer::lookup::Lookup;
+use controller_runtime::informer::{Change, Informer, InformerKind};
+use controller_runtime::queue::Queue;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::api::storage::v1::VolumeAttributesClass;
 
 use super::cluster_scoped::Protection;
-use crate::runtime::context::Context;
-use crate::runtime::informer::{Change, Informer, InformerKind};
-use crate::runtime::lookup::Lookup;
-use crate::runtime::queue::Queue;
-use crate::runtime::wiring::{all_synced, on_change};
 
 const FINALIZER: &str = "kubernetes.io/vac-protection";
 

@@ -11,6 +11,15 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
+use controller_runtime::api::Api;
+use controller_runtime::context::Context;
+use controller_runtime::controller::{all_synced, on_change, reconcile_keys};
+use controller_runtime::error::{Error, ReconcileResult, ignore_not_found};
+use controller_runtime::informer::lookup::{Lookup, both_states};
+use controller_runtime::informer::{Change, Informer};
+use controller_runtime::key::ObjectKey;
+use controller_runtime::objects::ownership::is_being_deleted;
+use controller_runtime::queue::Queue;
 use futures::FutureExt as _;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, PersistentVolumeClaimCondition, Pod};
@@ -21,15 +30,6 @@ use kube::{Client, ResourceExt};
 use parking_lot::Mutex;
 use serde_json::json;
 
-use crate::runtime::api::Api;
-use crate::runtime::context::Context;
-use crate::runtime::error::{Error, ReconcileResult, ignore_not_found};
-use crate::runtime::informer::{Change, Informer};
-use crate::runtime::key::ObjectKey;
-use crate::runtime::lookup::{Lookup, both_states};
-use crate::runtime::ownership::is_being_deleted;
-use crate::runtime::queue::Queue;
-use crate::runtime::wiring::{all_synced, on_change, reconcile_keys};
 use crate::storage::pod_claims::{claim_key, claim_names, volumes_of};
 use usage::ClaimUsage;
 

@@ -4,17 +4,16 @@
 
 use std::sync::Arc;
 
+use controller_runtime::api::Api;
+use controller_runtime::context::Context;
+use controller_runtime::controller::{on_change, reconcile_keys};
+use controller_runtime::error::ReconcileResult;
+use controller_runtime::informer::{Informer, InformerKind};
+use controller_runtime::key::ObjectKey;
+use controller_runtime::queue::Queue;
 use futures::FutureExt as _;
 use kube::ResourceExt;
 use kube::core::ClusterResourceScope;
-
-use crate::runtime::api::Api;
-use crate::runtime::context::Context;
-use crate::runtime::error::ReconcileResult;
-use crate::runtime::informer::{Informer, InformerKind};
-use crate::runtime::key::ObjectKey;
-use crate::runtime::queue::Queue;
-use crate::runtime::wiring::{on_change, reconcile_keys};
 
 /// The protection of one kind.
 pub(super) struct Protection<K> {

@@ -12,14 +12,13 @@ pub mod claims;
 mod cluster_scoped;
 pub mod volumes;
 
+use controller_runtime::api::Api;
+use controller_runtime::error::{Error, ignore_not_found};
+use controller_runtime::informer::InformerKind;
+use controller_runtime::objects::ownership::is_being_deleted;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::api::{Patch, PatchParams};
 use serde_json::json;
-
-use crate::runtime::api::Api;
-use crate::runtime::error::{Error, ignore_not_found};
-use crate::runtime::informer::InformerKind;
-use crate::runtime::ownership::is_being_deleted;
 
 /// Whether the object is being deleted and the finalizer holds it.
 fn is_held_by(finalizer: &str, meta: &ObjectMeta) -> bool {

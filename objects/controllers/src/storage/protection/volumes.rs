@@ -1,11 +1,11 @@
 //! Volumes: one that a claim is bound to stays until it is released.
 
+use controller_runtime::context::Context;
+use controller_runtime::controller::all_synced;
+use controller_runtime::queue::Queue;
 use k8s_openapi::api::core::v1::PersistentVolume;
 
 use super::cluster_scoped::Protection;
-use crate::runtime::context::Context;
-use crate::runtime::queue::Queue;
-use crate::runtime::wiring::all_synced;
 
 const FINALIZER: &str = "kubernetes.io/pv-protection";
 

@@ -8,10 +8,10 @@
 
 use std::collections::HashSet;
 
+use controller_runtime::objects::ownership::{controller_of, is_being_deleted};
+use controller_runtime::objects::pods;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 
-use crate::runtime::ownership::{controller_of, is_being_deleted};
-use crate::runtime::pods;
 use crate::storage::pod_claims::has_stopped;
 
 /// The claims that some pods of one namespace use.

@@ -1,0 +1,198 @@
+//! Accounts of the controllers: each works as a ServiceAccount of its own in `kube-system`, and
+//! may do no more than that account's role allows.
+//!
+//! Invariants: the process' own user makes an account and asks for its token when the account's
+//! controller sends its first request, and for another token before that one ends. Informers,
+//! events and the lease stay with the process' own user.
+//!
+//! Compat: as with kube-controller-manager's `--use-service-account-credentials`, the accounts have
+//! the names to which Kubernetes' first roles are bound.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use http::header::AUTHORIZATION;
+use http::{HeaderValue, Request, Response, StatusCode};
+use k8s_openapi::api::authentication::v1::{TokenRequest, TokenRequestSpec};
+use k8s_openapi::api::core::v1::ServiceAccount;
+use kube::Client;
+use kube::api::PostParams;
+use kube::client::Body;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+use tower::{BoxError, service_fn};
+
+use crate::api::{Api, body};
+use crate::connect::{AnonymousClient, Sender};
+use crate::error::{is_already_exists, is_not_found};
+
+const NAMESPACE: &str = "kube-system";
+/// *Source*: kube-controller-manager asks for an hour.
+const TOKEN_SECONDS: u32 = 3600;
+
+/// The accounts of a process.
+#[derive(Clone)]
+pub(crate) struct Accounts {
+    /// As the process' own user.
+    owner: Client,
+    anonymous: AnonymousClient,
+}
+
+impl Accounts {
+    pub(crate) fn new(owner: Client, anonymous: AnonymousClient) -> Self {
+        Self { owner, anonymous }
+    }
+
+    /// A client that shows the token of this account.
+    pub(crate) fn client(&self, name: &'static str) -> Client {
+        let accounts = Api::namespaced(self.owner.clone(), NAMESPACE);
+        let account = Arc::new(Account { name, accounts, token: Mutex::default() });
+        let anonymous = self.anonymous.0.clone();
+        let send = service_fn(move |request| {
+            let (account, anonymous) = (Arc::clone(&account), anonymous.clone());
+            async move { account.send(&anonymous, request).await.map_err(BoxError::from) }
+        });
+        Client::new(send, self.owner.default_namespace())
+    }
+}
+
+struct AccountToken {
+    header: HeaderValue,
+    renewed_at: Instant,
+}
+
+struct Account {
+    name: &'static str,
+    accounts: Api<ServiceAccount>,
+    token: Mutex<Option<AccountToken>>,
+}
+
+impl Account {
+    async fn send(
+        &self,
+        anonymous: &Client,
+        mut request: Request<Body>,
+    ) -> Result<Response<Body>, kube::Error> {
+        request.headers_mut().insert(AUTHORIZATION, self.header().await?);
+        request.extensions_mut().insert(Sender(self.name));
+        let response = anonymous.send(request).await?;
+        if response.status() == StatusCode::UNAUTHORIZED {
+            // The account was deleted, or the server signs with another key now.
+            *self.token.lock() = None;
+        }
+        Ok(response)
+    }
+
+    async fn header(&self) -> Result<HeaderValue, kube::Error> {
+        let now = Instant::now();
+        if let Some(token) = self.token.lock().as_ref().filter(|token| now < token.renewed_at) {
+            return Ok(token.header.clone());
+        }
+        // Several requests may ask at once. Each gets a token that is good.
+        let asked = match self.ask().await {
+            Err(error) if is_not_found(&error) => {
+                self.make().await?;
+                self.ask().await
+            }
+            other => other,
+        }?;
+        let token = asked.status.and_then(|status| status.token).unwrap_or_default();
+        let mut header = HeaderValue::try_from(format!("Bearer {token}"))
+            .map_err(|error| kube::Error::Service(error.into()))?;
+        header.set_sensitive(true);
+        let seconds = asked.spec.and_then(|spec| spec.expiration_seconds);
+        let seconds = seconds.and_then(|seconds| u32::try_from(seconds).ok());
+        let lifetime = Duration::from_secs(seconds.unwrap_or(TOKEN_SECONDS).into());
+        let token = AccountToken { header: header.clone(), renewed_at: now + lifetime * 3 / 4 };
+        *self.token.lock() = Some(token);
+        Ok(header)
+    }
+
+    async fn ask(&self) -> Result<TokenRequest, kube::Error> {
+        let spec = TokenRequestSpec {
+            expiration_seconds: Some(TOKEN_SECONDS.into()),
+            ..TokenRequestSpec::default()
+        };
+        let request = TokenRequest { spec: Some(spec), ..TokenRequest::default() };
+        let (params, request) = (PostParams::default(), body(&request));
+        let call =
+            self.accounts.call(|to| to.create_subresource("token", self.name, &params, request));
+        call.returning().await
+    }
+
+    async fn make(&self) -> Result<(), kube::Error> {
+        let mut account = ServiceAccount::default();
+        account.metadata.name = Some(self.name.to_owned());
+        match self.accounts.create(&PostParams::default(), &account).await {
+            Err(error) if is_already_exists(&error) => Ok(()),
+            other => other.map(drop),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    /// A client of a server that notes each request with its credential and answers by `answer`.
+    fn server(
+        seen: &Arc<Mutex<Vec<String>>>,
+        answer: impl Fn(usize, &str) -> (u16, Value) + Clone + Send + 'static,
+    ) -> Client {
+        let seen = Arc::clone(seen);
+        let send = service_fn(move |request: Request<Body>| {
+            let shown = request.headers().get(AUTHORIZATION).map(|it| it.to_str().expect("text"));
+            let line = format!("{} {}", request.method(), request.uri().path());
+            let mut seen = seen.lock();
+            let (code, body) = answer(seen.len(), &line);
+            seen.push(format!("{line} {}", shown.unwrap_or("-")));
+            let response =
+                Response::builder().status(code).body(Body::from(body.to_string().into_bytes()));
+            async move { Ok::<_, BoxError>(response.expect("a response")) }
+        });
+        Client::new(send, "default")
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_account_is_made_once_and_its_token_is_renewed() {
+        let (by_owner, by_account) = (Arc::default(), Arc::default());
+        let owner = server(&by_owner, |count, line| match (count, line) {
+            (0, _) => (
+                404,
+                json!({"kind": "Status", "apiVersion": "v1", "metadata": {}, "code": 404,
+                "status": "Failure", "reason": "NotFound", "message": "not found"}),
+            ),
+            (_, line) if line.ends_with("/token") => (
+                201,
+                json!({
+                    "spec": {"audiences": [], "expirationSeconds": 1000},
+                    "status": {
+                        "token": format!("t{count}"),
+                        "expirationTimestamp": "2030-01-01T00:00:00Z",
+                    },
+                }),
+            ),
+            _ => (201, json!({"metadata": {"name": "job-controller"}})),
+        });
+        let refusals = |count: usize, _: &str| (if count == 2 { 401 } else { 200 }, json!({}));
+        let anonymous = AnonymousClient(server(&by_account, refusals));
+        let client = Accounts::new(owner, anonymous).client("job-controller");
+        let ask = async || {
+            let request = Request::get("/version").body(Body::empty()).expect("a request");
+            client.send(request).await.expect("answered");
+        };
+        ask().await;
+        tokio::time::advance(Duration::from_secs(749)).await;
+        ask().await;
+        tokio::time::advance(Duration::from_secs(1)).await;
+        ask().await;
+        ask().await;
+        let token = "POST /api/v1/namespaces/kube-system/serviceaccounts/job-controller/token -";
+        let made = "POST /api/v1/namespaces/kube-system/serviceaccounts -";
+        assert_eq!(*by_owner.lock(), [token, made, token, token, token]);
+        let shown = ["t2", "t2", "t3", "t4"].map(|it| format!("GET /version Bearer {it}"));
+        assert_eq!(*by_account.lock(), shown, "a token that was refused is not shown again");
+    }
+}

@@ -1,0 +1,31 @@
+//! Deletes a pod in a way that shows its owner that the pod did not fail by itself.
+
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Pod;
+use kube::api::{DeleteParams, Patch, PatchParams, Preconditions};
+use kube::{Client, ResourceExt};
+use serde_json::{Value, json};
+
+use crate::api::Api;
+use crate::error::ignore_not_found;
+use crate::key::ObjectKey;
+
+/// Sets the condition `DisruptionTarget` with the reason and message in `cause`, then deletes the
+/// pod. Returns false if it was gone already. Another pod of the same name is left alone.
+pub async fn delete_with_condition(
+    client: &Client,
+    pod: &Pod,
+    mut cause: Value,
+) -> Result<bool, kube::Error> {
+    let key = ObjectKey::of(pod);
+    let api = Api::<Pod>::namespaced(client.clone(), &key.namespace);
+    cause["type"] = json!("DisruptionTarget");
+    cause["status"] = json!("True");
+    cause["lastTransitionTime"] = json!(values::time::text(Timestamp::now()));
+    let patch = json!({ "metadata": { "uid": pod.uid() }, "status": { "conditions": [cause] } });
+    let patch = Patch::Strategic(patch);
+    ignore_not_found(api.patch_status(&key.name, &PatchParams::default(), &patch).await)?;
+    let uid = Preconditions { uid: pod.uid(), resource_version: None };
+    let params = DeleteParams::default().preconditions(uid);
+    Ok(ignore_not_found(api.delete(&key.name, &params).await)?.is_some())
+}

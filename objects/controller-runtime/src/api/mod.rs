@@ -1,0 +1,188 @@
+//! Calls to the API server for one kind, with the verbs and parameters of `kube::Api`.
+//!
+//! `kube::Api` compiles each call and three JSON readers for every kind, which costs megabytes.
+//! Here all kinds share one way to send. Invariant: a kind is read only from text (`parse`) and
+//! written only to a `Value`, so the binary has one reader and one writer for it.
+
+pub(crate) mod accounts;
+pub mod discovery;
+pub mod disrupt;
+pub(crate) mod json;
+pub mod paths;
+pub mod requests;
+pub mod reviews;
+
+use std::marker::PhantomData;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use futures::future::BoxFuture;
+use json::restore_times;
+use kube::api::{DeleteParams, ListMeta, ListParams, Patch, PatchParams, PostParams};
+use kube::{Client, Error, Resource, Result};
+use paths::{HttpRequest, ResourcePath};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+pub use json::{body, parse};
+
+/// The objects of a kind, in one namespace or in all.
+#[derive(Clone)]
+pub struct Api<K> {
+    /// The client and the path of these objects.
+    pub endpoint: ResourceEndpoint,
+    kind: PhantomData<fn() -> K>,
+}
+
+/// An [`Api`] without its type.
+#[derive(Clone)]
+pub struct ResourceEndpoint {
+    /// Sends the requests.
+    pub client: Client,
+    /// Builds the requests.
+    pub path: ResourcePath,
+}
+
+/// A call that is sent when it is awaited.
+#[must_use]
+pub struct ApiCall<T> {
+    response: BoxFuture<'static, Result<String>>,
+    read: fn(Result<String>) -> Result<T>,
+}
+
+/// One page of a list.
+#[derive(Deserialize)]
+pub struct ListPage<K> {
+    /// Contains the token for the next page.
+    #[serde(default)]
+    pub metadata: ListMeta,
+    items: Option<Vec<K>>,
+}
+
+impl<K: Resource<DynamicType = ()>> Api<K> {
+    /// The objects of the whole cluster.
+    pub fn all(client: Client) -> Self {
+        Self::all_with(client, &())
+    }
+
+    /// The objects of one namespace.
+    pub fn namespaced(client: Client, namespace: &str) -> Self {
+        Self::namespaced_with(client, namespace, &())
+    }
+}
+
+impl<K: Resource> Api<K> {
+    /// Addresses the objects of a dynamic kind in the whole cluster.
+    pub fn all_with(client: Client, kind: &K::DynamicType) -> Self {
+        Self::namespaced_with(client, "", kind)
+    }
+
+    /// An empty namespace stands for the whole cluster.
+    pub fn namespaced_with(client: Client, namespace: &str, kind: &K::DynamicType) -> Self {
+        let path = ResourcePath::new(&K::api_version(kind), namespace, &K::plural(kind));
+        let endpoint =
+            ResourceEndpoint { client, path: path.with_metadata_only(K::metadata_api()) };
+        Self { endpoint, kind: PhantomData }
+    }
+}
+
+impl<K: DeserializeOwned> Api<K> {
+    /// Reads an object.
+    pub fn get(&self, name: &str) -> ApiCall<K> {
+        self.call(|to| to.get(name)).returning()
+    }
+
+    /// `None` if the object does not exist.
+    pub fn get_opt(&self, name: &str) -> ApiCall<Option<K>> {
+        let read = |response: Result<String>| match response {
+            Err(Error::Api(status)) if status.is_not_found() => Ok(None),
+            other => parse(&other?).map(Some),
+        };
+        ApiCall { response: self.call(|to| to.get(name)).response, read }
+    }
+
+    /// Lists one page of objects.
+    pub fn list(&self, params: &ListParams) -> ApiCall<ListPage<K>> {
+        self.call(|to| to.list(params)).returning()
+    }
+
+    /// Patches an object.
+    pub fn patch(&self, name: &str, params: &PatchParams, patch: &Patch<Value>) -> ApiCall<K> {
+        self.call(|to| to.patch(name, params, patch)).returning()
+    }
+
+    /// Patches the status of an object.
+    pub fn patch_status(
+        &self,
+        name: &str,
+        params: &PatchParams,
+        patch: &Patch<Value>,
+    ) -> ApiCall<K> {
+        self.call(|to| to.patch_subresource("status", name, params, patch)).returning()
+    }
+
+    /// Deletes an object.
+    pub fn delete(&self, name: &str, params: &DeleteParams) -> ApiCall<()> {
+        self.call(|to| to.delete(name, params))
+    }
+
+    /// Any other call. Its response is read only after [`ApiCall::returning`].
+    pub fn call(&self, request: impl FnOnce(&ResourcePath) -> HttpRequest) -> ApiCall<()> {
+        self.endpoint.send(request(&self.endpoint.path))
+    }
+}
+
+impl<K: DeserializeOwned + Serialize> Api<K> {
+    /// Creates an object.
+    pub fn create(&self, params: &PostParams, object: &K) -> ApiCall<K> {
+        self.call(|to| to.create(params, body(object))).returning()
+    }
+
+    /// Updates an object.
+    pub fn replace(&self, name: &str, params: &PostParams, object: &K) -> ApiCall<K> {
+        self.call(|to| to.replace(name, params, body(object))).returning()
+    }
+
+    /// Updates the status of an object.
+    pub fn replace_status(&self, name: &str, params: &PostParams, object: &K) -> ApiCall<K> {
+        self.call(|to| to.replace_subresource("status", name, params, body(object))).returning()
+    }
+}
+
+impl ResourceEndpoint {
+    pub(crate) fn send(&self, request: HttpRequest) -> ApiCall<()> {
+        let (client, request) = (self.client.clone(), request.map(|it| it.map(restore_times)));
+        let response =
+            async move { client.request_text(request.map_err(Error::BuildRequest)?).await };
+        ApiCall { response: Box::pin(response), read: |response| response.map(drop) }
+    }
+}
+
+impl<T> ApiCall<T> {
+    /// The same call, with its response as text.
+    pub(crate) fn returning_text(self) -> ApiCall<String> {
+        ApiCall { response: self.response, read: |response| response }
+    }
+
+    /// The same call, with its response read as another type.
+    pub fn returning<R: DeserializeOwned>(self) -> ApiCall<R> {
+        ApiCall { response: self.response, read: |response| parse(&response?) }
+    }
+}
+
+impl<T> Future for ApiCall<T> {
+    type Output = Result<T>;
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Result<T>> {
+        let read = self.read;
+        self.response.as_mut().poll(context).map(read)
+    }
+}
+
+impl<K> ListPage<K> {
+    /// Returns the objects of this page.
+    pub fn items(&self) -> &[K] {
+        self.items.as_deref().unwrap_or_default()
+    }
+}

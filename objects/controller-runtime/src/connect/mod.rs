@@ -1,0 +1,161 @@
+//! Builds a client for an API server from a kubeconfig.
+//!
+//! Invariant: a client follows the certificate files that its kubeconfig names.
+
+mod field_owners;
+mod retry;
+mod tls;
+mod transport;
+mod updates;
+
+use std::fmt;
+use std::net::IpAddr;
+use std::path::Path;
+
+use http::Uri;
+use kube::config::{AuthInfo, KubeConfigOptions, Kubeconfig};
+use kube::{Client, Config};
+
+use self::tls::TlsSource;
+
+pub use transport::AnswerBytesMax;
+pub(crate) use updates::{OfSubresource, Sender};
+
+/// A way to the API server without credentials.
+#[derive(Clone)]
+pub struct AnonymousClient(pub Client);
+
+impl fmt::Debug for AnonymousClient {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("AnonymousClient")
+    }
+}
+
+/// A kubeconfig that leads nowhere.
+#[derive(Debug, thiserror::Error)]
+pub enum ConnectError {
+    /// It cannot be read, or its parts do not fit.
+    #[error("the kubeconfig cannot be used: {0}")]
+    Kubeconfig(#[from] kube::config::KubeconfigError),
+    /// A file cannot be read.
+    #[error("the kubeconfig cannot be used: {0}")]
+    File(#[from] credentials::reload::FileError),
+    /// A certificate, a key or a name is invalid.
+    #[error("the {0} of the kubeconfig cannot be used: {1}")]
+    Field(&'static str, tower::BoxError),
+    /// The file has changed, and may be half written.
+    #[error("the kubeconfig has lost its CA or its client certificate")]
+    Incomplete,
+    /// The address is invalid.
+    #[error("{0:?} is no address of an API server")]
+    Address(String),
+    /// Proxies are not supported.
+    #[error("the API server cannot be reached through the proxy {0}")]
+    Proxy(String),
+    /// The client cannot be built from the configuration.
+    #[error("the client cannot be made: {0}")]
+    Client(#[from] Box<kube::Error>),
+}
+
+/// A client by the text of a kubeconfig; `server` replaces the address in it. Nothing is connected
+/// yet. Must be called on a runtime.
+pub async fn connect(kubeconfig: &str, server: Option<&str>) -> Result<Client, ConnectError> {
+    let (config, source) = configuration(kubeconfig, server).await?;
+    client(&config, source)
+}
+
+/// The same way without the kubeconfig's user, for users with tokens of their own.
+pub async fn connect_anonymously(
+    kubeconfig: &str,
+    server: Option<&str>,
+) -> Result<AnonymousClient, ConnectError> {
+    let (config, source) = configuration(kubeconfig, server).await?;
+    anonymous_client(config, source)
+}
+
+/// Returns both clients for a kubeconfig that was read from `path`. They also follow the
+/// certificates that are embedded in that file.
+pub async fn connect_following(
+    path: &Path,
+    kubeconfig: &str,
+    server: Option<&str>,
+) -> Result<(Client, AnonymousClient), ConnectError> {
+    let (config, source) = configuration(kubeconfig, server).await?;
+    // A pipe cannot be read again.
+    let source = TlsSource { file: path.is_file().then(|| path.to_owned()), ..source };
+    Ok((client(&config, source.clone())?, anonymous_client(config, source)?))
+}
+
+fn anonymous_client(
+    mut config: Config,
+    source: TlsSource,
+) -> Result<AnonymousClient, ConnectError> {
+    config.auth_info = AuthInfo::default();
+    client(&config, TlsSource { is_anonymous: true, ..source }).map(AnonymousClient)
+}
+
+/// A client that ignores the proxies of the environment, and repeats no request.
+pub async fn connect_directly(kubeconfig: Kubeconfig) -> Result<Client, ConnectError> {
+    let options = KubeConfigOptions::default();
+    let mut config = Config::from_custom_kubeconfig(kubeconfig.clone(), &options).await?;
+    (config.proxy_url, config.default_retry) = (None, false);
+    client(&config, TlsSource { kubeconfig, ..TlsSource::default() })
+}
+
+async fn configuration(
+    kubeconfig: &str,
+    server: Option<&str>,
+) -> Result<(Config, TlsSource), ConnectError> {
+    let mut kubeconfig = Kubeconfig::from_yaml(kubeconfig)?;
+    if let Some(server) = server {
+        for cluster in kubeconfig.clusters.iter_mut().filter_map(|named| named.cluster.as_mut()) {
+            cluster.server = Some(server.to_owned());
+        }
+    }
+    let options = KubeConfigOptions::default();
+    let config = Config::from_custom_kubeconfig(kubeconfig.clone(), &options).await?;
+    Ok((config, TlsSource { kubeconfig, ..TlsSource::default() }))
+}
+
+/// A client without credentials, for a server that asks for none.
+pub fn connect_plainly(server: &str) -> Result<Client, ConnectError> {
+    let address = server.parse().map_err(|_| ConnectError::Address(server.to_owned()))?;
+    client(&Config::new(address), TlsSource::default())
+}
+
+fn client(config: &Config, source: TlsSource) -> Result<Client, ConnectError> {
+    // Compat: what runs on this machine is never reached through a proxy, as in Go.
+    if let Some(proxy) = config.proxy_url.as_ref().filter(|_| !is_here(&config.cluster_url)) {
+        // The whole address may have a password in it.
+        return Err(ConnectError::Proxy(proxy.host().unwrap_or_default().to_owned()));
+    }
+    transport::client(config, source)
+}
+
+fn is_here(address: &Uri) -> bool {
+    let host = address.host().unwrap_or_default().trim_matches(['[', ']']);
+    host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_proxy_is_refused_but_for_a_server_on_this_machine() {
+        let table = [
+            ("https://127.0.0.1:6443", true),
+            ("https://[::1]:6443", true),
+            ("http://localhost:8080", true),
+            ("https://10.0.0.1:6443", false),
+            ("https://kubernetes.example.com", false),
+        ];
+        for (address, works) in table {
+            let mut config = Config::new(address.parse().expect("an address"));
+            config.proxy_url = Some("http://proxy.example.com:3128".parse().expect("an address"));
+            let refused =
+                matches!(client(&config, TlsSource::default()), Err(ConnectError::Proxy(_)));
+            assert_eq!(refused, !works, "{address}");
+        }
+    }
+}

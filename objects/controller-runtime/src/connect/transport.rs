@@ -1,0 +1,132 @@
+//! The connections to an API server, and how a dead one is noticed.
+//!
+//! Invariants: a call gets its whole response within [`CALL_MAX`] or fails. The kernel probes the
+//! peer of a silent connection and gives up on a dead one within [`PEER_SILENT_MAX`], both for a
+//! watch without events and for an idle connection.
+//!
+//! Must not know: what is asked of the server, except whether it is a watch.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use credentials::reload::{FileReader, Reloading};
+use http::{Request, Response, Uri};
+use http_body_util::combinators::BoxBody;
+use http_body_util::{BodyExt as _, Either, Limited};
+use hyper::body::Bytes;
+use hyper_rustls::{FixedServerNameResolver, HttpsConnector, HttpsConnectorBuilder};
+use hyper_util::client::legacy::Client as HttpClient;
+use hyper_util::client::legacy::connect::{Connect, HttpConnector};
+use hyper_util::rt::{TokioExecutor, TokioTimer};
+use kube::client::{Body, ConfigExt as _};
+use kube::{Client, Config};
+use rustls::pki_types::ServerName;
+use tower::retry::RetryLayer;
+use tower::{BoxError, ServiceBuilder, service_fn};
+
+use super::ConnectError;
+use super::field_owners::FieldOwnersFilter;
+use super::retry::RetryAfter;
+use super::tls::TlsSource;
+use super::updates::Updates;
+
+/// How long a call may take, answer and all. A kube-apiserver gives up on one after a minute.
+const CALL_MAX: Duration = Duration::from_secs(50);
+/// How long the other side of a connection may leave bytes or questions unanswered.
+const PEER_SILENT_MAX: Duration = Duration::from_secs(45);
+/// When a silent connection is asked for the first time, and how often from then on.
+const PEER_ASKED_AFTER: Duration = Duration::from_secs(15);
+const PEER_ASKED_EVERY: Duration = Duration::from_secs(10);
+/// A connection that no call needed for so long is closed. Shorter than [`CALL_MAX`]: when a call
+/// fails because its connection is dead, the next does not find another that is as old.
+const IDLE_MAX: Duration = Duration::from_secs(30);
+
+const _: () = assert!(IDLE_MAX.as_secs() < CALL_MAX.as_secs());
+
+/// An extension of a request: a longer answer is an error.
+#[derive(Debug, Clone, Copy)]
+pub struct AnswerBytesMax(pub usize);
+
+/// Returns a pool of connections with the certificates that the files hold now.
+fn pool(
+    config: &Config,
+    source: &TlsSource,
+    reader: &mut FileReader,
+) -> Result<HttpClient<HttpsConnector<HttpConnector>, Body>, ConnectError> {
+    let mut tcp = HttpConnector::new();
+    tcp.set_nodelay(true);
+    tcp.enforce_http(false);
+    tcp.set_connect_timeout(config.connect_timeout);
+    tcp.set_keepalive(Some(PEER_ASKED_AFTER));
+    tcp.set_keepalive_interval(Some(PEER_ASKED_EVERY));
+    #[cfg(target_os = "linux")]
+    tcp.set_tcp_user_timeout(Some(PEER_SILENT_MAX));
+    let tls = source.read(config, reader)?;
+    let mut https = HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http();
+    if let Some(name) = config.tls_server_name.clone() {
+        let name = ServerName::try_from(name);
+        let name = name.map_err(|error| ConnectError::Field("tls-server-name", error.into()))?;
+        https = https.with_server_name_resolver(FixedServerNameResolver::new(name));
+    }
+    Ok(HttpClient::builder(TokioExecutor::new())
+        .pool_timer(TokioTimer::new())
+        .pool_idle_timeout(IDLE_MAX)
+        .build(https.enable_http1().wrap_connector(tcp)))
+}
+
+/// A client by a configuration. Nothing is connected yet.
+pub(super) fn client(config: &Config, source: TlsSource) -> Result<Client, ConnectError> {
+    // New certificates get a new pool, because a busy connection would outlive the old ones.
+    let settings = config.clone();
+    let pools = Reloading::new(move |reader| pool(&settings, &source, reader))?;
+    let retries = config.default_retry.then(|| RetryLayer::new(RetryAfter::default()));
+    let updates = Arc::new(Updates::default());
+    let service = ServiceBuilder::new()
+        .layer(config.base_uri_layer())
+        .option_layer(retries)
+        .option_layer(config.auth_layer().map_err(Box::new)?)
+        .layer(config.extra_headers_layer().map_err(Box::new)?)
+        .service(service_fn(move |request| {
+            let (http, updates) = (HttpClient::clone(&pools.current()), Arc::clone(&updates));
+            async move { updates.send(request, move |it| answer(http.clone(), it)).await }
+        }));
+    Ok(Client::new(service, config.default_namespace.clone()))
+}
+
+/// An answer: of a watch as it comes, else whole.
+pub(super) type TransportResponse = Response<Either<BoxBody<Bytes, hyper::Error>, Body>>;
+
+/// The answer to a request: whole, or, of a watch, as it comes.
+async fn answer<C>(
+    http: HttpClient<C, Body>,
+    request: Request<Body>,
+) -> Result<TransportResponse, BoxError>
+where
+    C: Connect + Clone + Send + Sync + 'static,
+{
+    let is_watch = is_watch(request.uri());
+    let bytes_max = request.extensions().get::<AnswerBytesMax>().map_or(usize::MAX, |it| it.0);
+    let answered = async {
+        let response = http.request(request).await?;
+        if is_watch && response.status().is_success() {
+            let (head, body) = response.into_parts();
+            let mut filter = FieldOwnersFilter::default();
+            let body =
+                body.map_frame(move |it| it.map_data(|data| Bytes::from(filter.pass(&data))));
+            return Ok(Response::from_parts(head, Either::Left(body.boxed())));
+        }
+        let (head, body) = response.into_parts();
+        let body = Limited::new(body, bytes_max).collect().await?.to_bytes();
+        Ok(Response::from_parts(head, Either::Right(Body::from(body))))
+    };
+    let late = |_| {
+        let text = format!("the API server did not answer within {} s", CALL_MAX.as_secs());
+        BoxError::from(io::Error::new(io::ErrorKind::TimedOut, text))
+    };
+    tokio::time::timeout(CALL_MAX, answered).await.map_err(late)?
+}
+
+fn is_watch(uri: &Uri) -> bool {
+    uri.query().is_some_and(|query| query.split('&').any(|part| part == "watch=true"))
+}

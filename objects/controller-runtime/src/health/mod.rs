@@ -1,0 +1,194 @@
+//! Whether the controllers work, for health checks and metrics.
+//!
+//! Invariants: a process that waits for the leader lease is healthy. A reconcile that fails or
+//! panics is not a fault, because a restart would not help its object.
+//!
+//! Must not know: how checks and metrics are served.
+
+pub mod supervise;
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+/// Workers are stuck if all of them are busy, and none has taken new work for this long.
+const STUCK_AFTER: Duration = Duration::from_secs(300);
+/// A watch is a fault after it has failed for this long. Its retries are at most a minute apart.
+const WATCH_FAILS_AFTER: Duration = Duration::from_secs(120);
+
+/// The state of the controllers of one process. Cheap to clone; all clones are the same.
+#[derive(Debug, Clone, Default)]
+pub struct Health(Arc<ProcessHealth>);
+
+#[derive(Debug, Default)]
+struct ProcessHealth {
+    is_leading: AtomicBool,
+    controllers: Mutex<TaskTable>,
+    /// The shared informers, by their resources.
+    watches: Mutex<TaskTable>,
+}
+
+type TaskTable = BTreeMap<String, Arc<TaskHealth>>;
+
+/// The state of one controller or one shared informer.
+#[derive(Debug, Default)]
+pub struct TaskHealth {
+    pub(crate) name: String,
+    pub(crate) panics: AtomicU64,
+    pub(crate) reconciles: AtomicU64,
+    pub(crate) failures: AtomicU64,
+    pub(crate) unreadable_objects: AtomicU64,
+    pub(crate) has_stopped: AtomicBool,
+    pub(crate) watch_failing_since: Mutex<Option<Instant>>,
+    pools: Mutex<Vec<Weak<WorkerPool>>>,
+}
+
+/// For each worker of one queue, since when it is busy.
+#[derive(Debug)]
+pub struct WorkerPool(Mutex<Vec<Option<Instant>>>);
+
+/// Marks a worker as busy until it is dropped.
+pub struct BusyWorker<'a>(&'a WorkerPool, usize);
+
+impl Health {
+    /// Returns the name of each controller that was started, and its fault if it has one.
+    pub fn controller_faults(&self) -> Vec<(String, Option<&'static str>)> {
+        self.faults_in(&self.0.controllers, TaskHealth::fault)
+    }
+
+    /// Returns each resource that is watched, and the fault of its watch if it has one.
+    pub fn watch_faults(&self) -> Vec<(String, Option<&'static str>)> {
+        self.faults_in(&self.0.watches, |task| task.fault().or(task.watch_fault()))
+    }
+
+    fn faults_in(
+        &self,
+        table: &Mutex<TaskTable>,
+        fault: fn(&TaskHealth) -> Option<&'static str>,
+    ) -> Vec<(String, Option<&'static str>)> {
+        let is_leading = self.0.is_leading.load(Relaxed);
+        let table = table.lock();
+        table
+            .iter()
+            .map(|(name, task)| (name.clone(), fault(task).filter(|_| is_leading)))
+            .collect()
+    }
+
+    /// Returns the metrics in Prometheus' text format.
+    pub fn metrics(&self) -> String {
+        let (controllers, watches) = (&self.0.controllers, &self.0.watches);
+        let up = |faults: Vec<(String, Option<&str>)>| {
+            Vec::from_iter(faults.into_iter().map(|(name, it)| (name, u64::from(it.is_none()))))
+        };
+        let count = |table: &Mutex<TaskTable>, counter: fn(&TaskHealth) -> &AtomicU64| {
+            let table = table.lock();
+            Vec::from_iter(table.iter().map(|(name, it)| (name.clone(), counter(it).load(Relaxed))))
+        };
+        let leading = vec![(String::new(), self.0.is_leading.load(Relaxed).into())];
+        let families = [
+            ("leading", "1 while this process runs the controllers.", leading),
+            ("up", "0 if the controller has stopped or is stuck.", up(self.controller_faults())),
+            ("reconciles_total", "Reconciles.", count(controllers, |it| &it.reconciles)),
+            ("failures_total", "Reconciles that failed.", count(controllers, |it| &it.failures)),
+            ("panics_total", "Panics that were caught.", count(controllers, |it| &it.panics)),
+            ("watch_up", "0 if the watch has stopped or keeps failing.", up(self.watch_faults())),
+            ("watch_panics_total", "Panics that were caught.", count(watches, |it| &it.panics)),
+            (
+                "watch_unreadable_objects_total",
+                "Versions of objects that could not be read.",
+                count(watches, |it| &it.unreadable_objects),
+            ),
+        ];
+        families
+            .into_iter()
+            .map(|(name, help, samples)| format_family(name, help, samples))
+            .collect()
+    }
+
+    /// Starts or ends a period of work. Faults of an earlier period no longer count.
+    pub fn set_leading(&self, is_leading: bool) {
+        for table in [&self.0.controllers, &self.0.watches] {
+            for task in table.lock().values() {
+                task.has_stopped.store(false, Relaxed);
+                task.watch_failing_since.lock().take();
+                task.pools.lock().clear();
+            }
+        }
+        self.0.is_leading.store(is_leading, Relaxed);
+    }
+
+    /// Returns the health record of a controller.
+    pub fn controller(&self, name: &str) -> Arc<TaskHealth> {
+        entry(&self.0.controllers, name)
+    }
+
+    pub(crate) fn watch(&self, resource: &str) -> Arc<TaskHealth> {
+        entry(&self.0.watches, resource)
+    }
+}
+
+fn entry(table: &Mutex<TaskTable>, name: &str) -> Arc<TaskHealth> {
+    let new = || Arc::new(TaskHealth { name: name.to_owned(), ..TaskHealth::default() });
+    table.lock().entry(name.to_owned()).or_insert_with(new).clone()
+}
+
+/// A sample with an empty name has no label.
+fn format_family(name: &str, help: &str, samples: Vec<(String, u64)>) -> String {
+    let label = if name.starts_with("watch_") { "resource" } else { "controller" };
+    let kind = if name.ends_with("_total") { "counter" } else { "gauge" };
+    let name = format!("engram_controllers_{name}");
+    let mut text = format!("# HELP {name} {help}\n# TYPE {name} {kind}\n");
+    for (subject, value) in samples {
+        text += &match subject.as_str() {
+            "" => format!("{name} {value}\n"),
+            _ => format!("{name}{{{label}=\"{subject}\"}} {value}\n"),
+        };
+    }
+    text
+}
+
+impl TaskHealth {
+    /// Registers workers that share a queue, for as long as the result lives.
+    pub fn add_pool(&self, workers: usize) -> Arc<WorkerPool> {
+        let pool = Arc::new(WorkerPool(Mutex::new(vec![None; workers])));
+        let mut pools = self.pools.lock();
+        pools.retain(|other| other.strong_count() > 0);
+        pools.push(Arc::downgrade(&pool));
+        pool
+    }
+
+    fn fault(&self) -> Option<&'static str> {
+        if self.has_stopped.load(Relaxed) {
+            return Some("it has stopped after a panic");
+        }
+        let is_stuck = self.pools.lock().iter().filter_map(Weak::upgrade).any(|it| it.is_stuck());
+        is_stuck.then_some("all its workers are stuck")
+    }
+
+    fn watch_fault(&self) -> Option<&'static str> {
+        let since = (*self.watch_failing_since.lock())?;
+        (since.elapsed() >= WATCH_FAILS_AFTER).then_some("its watch keeps failing")
+    }
+}
+
+impl WorkerPool {
+    /// Marks a worker as busy until the result is dropped.
+    pub fn mark_busy(&self, worker: usize) -> BusyWorker<'_> {
+        self.0.lock()[worker] = Some(Instant::now());
+        BusyWorker(self, worker)
+    }
+
+    fn is_stuck(&self) -> bool {
+        self.0.lock().iter().all(|since| since.is_some_and(|it| it.elapsed() >= STUCK_AFTER))
+    }
+}
+
+impl Drop for BusyWorker<'_> {
+    fn drop(&mut self) {
+        self.0.0.lock()[self.1] = None;
+    }
+}

@@ -1,0 +1,391 @@
+//! Follows one kind's changes: a streaming list, then the watch that follows it, in an endless
+//! loop.
+//!
+//! Invariants: the first state is at least as new as the moment of asking (a consistent read, so a
+//! controller that starts after another never acts on what was true before it); after a break the
+//! watch goes on from the last revision seen; only when the server has forgotten that revision the
+//! whole state is listed again. After a failure, before a new list, and after a watch that ended at
+//! once there is a pause, longer each time, so that a server in trouble is not asked without end.
+//!
+//! An object that cannot be read is logged, and only its metadata is passed on: it neither stops
+//! the watch nor looks deleted.
+//!
+//! Must not know: what is done with the objects.
+
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use futures::stream::BoxStream;
+use futures::{AsyncBufReadExt, StreamExt};
+use kube::Resource;
+use kube::api::{ListMeta, ListParams, ObjectMeta, WatchParams};
+use kube::core::watch::Bookmark;
+use serde::de::{DeserializeOwned, Error as _, IgnoredAny};
+use serde_json::json;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use crate::api::json::{elements, member, parse, parse_identity};
+use crate::api::{Api, ResourceEndpoint};
+use crate::error::status_of;
+use crate::health::{TaskHealth, WorkerPool, supervise};
+use crate::informer::pauses::{PAUSE_MAX, Pauses};
+
+/// The longest pause while the server is not reached: a retry costs it nothing, and the caller
+/// sees no changes until it is back.
+const ABSENT_PAUSE_MAX: Duration = Duration::from_secs(2);
+/// A watch that ends earlier did not work.
+const WATCH_MIN: Duration = Duration::from_secs(1);
+
+/// How long the server is asked to keep a watch open; the client gives up a little later.
+const WATCH_SECONDS: u32 = 290;
+const WATCH_IDLE: Duration = Duration::from_secs(WATCH_SECONDS as u64 + 5);
+/// The same from a server that sends bookmarks. *Source*: kube-apiserver 1.37 and ours send one
+/// every minute, up to two seconds late.
+const BOOKMARK_IDLE: Duration = Duration::from_secs(70);
+
+/// An update for a follower.
+#[derive(Debug)]
+pub enum Update<K> {
+    /// The whole state; what is not in it is gone.
+    Restarted(Vec<K>),
+    /// Created or changed.
+    Applied(K),
+    /// Deleted; the object as it was at the end.
+    Deleted(K),
+}
+
+/// Why one watch ended.
+enum WatchEnd {
+    /// The server closed it, as it does after a while.
+    Closed,
+    /// The revision is too old: list again.
+    Expired,
+    /// Anything else: try again a little later.
+    Failed(kube::Error),
+}
+
+/// Follows all objects that `api` selects and calls `tell` with each change in order, until
+/// `shutdown`. `selector` narrows the request (fields and labels).
+pub async fn follow<K>(
+    api: Api<K>,
+    selector: WatchParams,
+    shutdown: CancellationToken,
+    tell: impl FnMut(Update<K>) + Send + 'static,
+) where
+    K: Resource + DeserializeOwned + Send + 'static,
+{
+    let reader = ObjectReader { parse: parse::<K>, stand_in: of_metadata, metadata: K::meta };
+    follow_with(reader, api.endpoint, selector, shutdown, Box::new(tell)).await;
+}
+
+fn of_metadata<K: DeserializeOwned>(metadata: ObjectMeta) -> Option<K> {
+    parse(&json!({"metadata": metadata}).to_string()).ok()
+}
+
+/// Turns JSON into what a follower keeps. All informers keep one type, and so share this code.
+pub(crate) struct ObjectReader<K> {
+    pub parse: fn(&str) -> kube::Result<K>,
+    /// Makes what is passed on in place of an object that cannot be parsed.
+    pub stand_in: fn(ObjectMeta) -> Option<K>,
+    pub(crate) metadata: fn(&K) -> &ObjectMeta,
+}
+
+type UpdateHandler<K> = Box<dyn FnMut(Update<K>) + Send>;
+type EventLines = BoxStream<'static, io::Result<String>>;
+
+/// As [`follow`].
+pub(crate) async fn follow_with<K>(
+    reader: ObjectReader<K>,
+    endpoint: ResourceEndpoint,
+    selector: WatchParams,
+    shutdown: CancellationToken,
+    tell: UpdateHandler<K>,
+) {
+    let mut reflector = Reflector::new(reader, endpoint, selector, tell);
+    let health = supervise::current();
+    let mut pauses = Pauses::default();
+    loop {
+        let had_state = reflector.revision.is_some();
+        let began = Instant::now();
+        let end = tokio::select! {
+            () = shutdown.cancelled() => return,
+            end = health.guard_async(&"the watch", reflector.once()) => end,
+        };
+        // After a panic it is unknown which changes were passed on, so everything is listed again.
+        let end = end.unwrap_or(Ok(WatchEnd::Expired)).unwrap_or_else(WatchEnd::Failed);
+        match &end {
+            WatchEnd::Closed if began.elapsed() >= WATCH_MIN && reflector.revision.is_some() => {}
+            // The server does not serve this kind, and a restart would not change that.
+            WatchEnd::Failed(error) if status_of(error) == Some(404) => reflector.note_success(),
+            _ => {
+                health.watch_failing_since.lock().get_or_insert_with(Instant::now);
+            }
+        }
+        let pause_max = match end {
+            WatchEnd::Closed if began.elapsed() >= WATCH_MIN && reflector.revision.is_some() => {
+                continue;
+            }
+            WatchEnd::Closed => PAUSE_MAX,
+            WatchEnd::Expired => {
+                reflector.revision = None;
+                PAUSE_MAX
+            }
+            WatchEnd::Failed(error) => {
+                if !had_state && reflector.streaming && refuses_streaming(&error) {
+                    reflector.streaming = false;
+                    continue;
+                }
+                let url = reflector.endpoint.path.as_str();
+                if matches!(error, kube::Error::SerdeError(_)) {
+                    tracing::warn!(url, %error, "cannot read an event of a watch");
+                } else {
+                    tracing::debug!(url, %error, "watch broke off");
+                }
+                if status_of(&error).is_some() { PAUSE_MAX } else { ABSENT_PAUSE_MAX }
+            }
+        };
+        tokio::select! {
+            () = shutdown.cancelled() => return,
+            () = tokio::time::sleep(pauses.next(pause_max)) => {}
+        }
+    }
+}
+
+/// Whether the server does not know streaming lists (older, or switched off).
+fn refuses_streaming(error: &kube::Error) -> bool {
+    matches!(status_of(error), Some(400 | 422))
+}
+
+struct Reflector<K> {
+    reader: ObjectReader<K>,
+    tell: UpdateHandler<K>,
+    endpoint: ResourceEndpoint,
+    selector: WatchParams,
+    /// The last revision seen; none before the first whole state.
+    revision: Option<String>,
+    streaming: bool,
+    /// Whether the server sends bookmarks of its own accord, so that its silence says something.
+    has_bookmarks: bool,
+    health: Arc<TaskHealth>,
+    /// Shows a handler that never returns.
+    handling: Arc<WorkerPool>,
+}
+
+impl<K> Reflector<K> {
+    fn new(
+        reader: ObjectReader<K>,
+        endpoint: ResourceEndpoint,
+        selector: WatchParams,
+        tell: UpdateHandler<K>,
+    ) -> Self {
+        let health = supervise::current();
+        Self {
+            reader,
+            tell,
+            endpoint,
+            selector,
+            revision: None,
+            streaming: true,
+            has_bookmarks: false,
+            handling: health.add_pool(1),
+            health,
+        }
+    }
+
+    fn note_success(&self) {
+        self.health.watch_failing_since.lock().take();
+    }
+
+    fn pass_on(&mut self, update: Update<K>) {
+        let _busy = self.handling.mark_busy(0);
+        (self.tell)(update);
+    }
+
+    /// *Errors*: the text is not an object, as when a connection broke in the middle of it.
+    fn read_object(&self, text: &str) -> kube::Result<K> {
+        (self.reader.parse)(text).or_else(|error| {
+            let is_whole = serde_json::from_str::<IgnoredAny>(text).is_ok();
+            let identity = parse_identity(text).filter(|_| is_whole);
+            let Some(stand_in) = identity.and_then(self.reader.stand_in) else {
+                return Err(error);
+            };
+            self.health.unreadable_objects.fetch_add(1, Relaxed);
+            tracing::warn!(url = self.endpoint.path.as_str(), %error, "cannot read an object");
+            Ok(stand_in)
+        })
+    }
+
+    async fn once(&mut self) -> Result<WatchEnd, kube::Error> {
+        if self.revision.is_none() && !self.streaming {
+            self.list().await?;
+        }
+        let mut params = self.selector.clone();
+        params.timeout = Some(WATCH_SECONDS);
+        params.bookmarks = true;
+        params.send_initial_events = self.revision.is_none();
+        // An empty revision beside sendInitialEvents asks for a consistent read.
+        let from = self.revision.clone().unwrap_or_default();
+        let end = match watch(&self.endpoint, &params, &from).await {
+            Ok(lines) => self.drain(lines).await,
+            Err(error) => Err(error),
+        };
+        match end {
+            Err(error) if status_of(&error) == Some(410) => Ok(WatchEnd::Expired),
+            other => other.map(|()| WatchEnd::Closed),
+        }
+    }
+
+    async fn list(&mut self) -> Result<(), kube::Error> {
+        let params = ListParams {
+            label_selector: self.selector.label_selector.clone(),
+            field_selector: self.selector.field_selector.clone(),
+            ..ListParams::default()
+        };
+        let list = self.endpoint.send(self.endpoint.path.list(&params)).returning_text().await?;
+        let metadata: ListMeta = parse(member(&list, "metadata").unwrap_or_default())?;
+        let items = member(&list, "items").ok_or_else(|| malformed("a list has no items"))?;
+        let state = elements(items).map(|item| self.read_object(item)).collect::<Result<_, _>>()?;
+        self.pass_on(Update::Restarted(state));
+        self.revision = metadata.resource_version;
+        Ok(())
+    }
+
+    /// Reads events until the watch is closed, cut off or silent.
+    async fn drain(&mut self, lines: EventLines) -> kube::Result<()> {
+        let mut initial: Option<Vec<K>> = self.revision.is_none().then(Vec::new);
+        let mut lines = lines.peekable();
+        // A resumed watch works if it stays open, also when nothing changes.
+        let first = Pin::new(&mut lines).peek();
+        if initial.is_none() && tokio::time::timeout(WATCH_MIN, first).await.is_err() {
+            self.note_success();
+        }
+        loop {
+            let idle_max = if self.has_bookmarks { BOOKMARK_IDLE } else { WATCH_IDLE };
+            let Ok(Some(Ok(line))) = tokio::time::timeout(idle_max, lines.next()).await else {
+                return Ok(());
+            };
+            if !line.is_empty()
+                && let Some(update) = self.read_event(&line, &mut initial)?
+            {
+                self.pass_on(update);
+            }
+            if initial.is_none() {
+                self.note_success();
+            }
+        }
+    }
+
+    /// `initial` collects the first state until its bookmark.
+    fn read_event(
+        &mut self,
+        line: &str,
+        initial: &mut Option<Vec<K>>,
+    ) -> kube::Result<Option<Update<K>>> {
+        let (kind, object) = split_event(line)?;
+        if kind == "BOOKMARK" {
+            let bookmark = parse::<Bookmark>(object)?.metadata;
+            let ends = bookmark.annotations.contains_key(INITIAL_EVENTS_END);
+            self.has_bookmarks |= !ends;
+            let state = initial.take_if(|_| ends);
+            if initial.is_none() {
+                self.revision = Some(bookmark.resource_version);
+            }
+            return Ok(state.map(Update::Restarted));
+        }
+        let (object, metadata) = (self.read_object(object)?, self.reader.metadata);
+        let is_gone = kind == "DELETED";
+        let Some(state) = initial else {
+            self.revision = metadata(&object).resource_version.clone().or(self.revision.take());
+            return Ok(Some(if is_gone {
+                Update::Deleted(object)
+            } else {
+                Update::Applied(object)
+            }));
+        };
+        if is_gone {
+            state.retain(|other| metadata(other).uid != metadata(&object).uid);
+        } else {
+            state.push(object);
+        }
+        Ok(None)
+    }
+}
+
+/// Opens one watch.
+pub async fn watch(
+    endpoint: &ResourceEndpoint,
+    params: &WatchParams,
+    from: &str,
+) -> kube::Result<EventLines> {
+    let request = endpoint.path.watch(params, from).map_err(kube::Error::BuildRequest)?;
+    let body = Box::pin(endpoint.client.request_stream(request).await?);
+    let lines = futures::stream::try_unfold(body, |mut body| async {
+        let mut line = Vec::new();
+        body.read_until(b'\n', &mut line).await?;
+        // Compat: kube-apiserver does not check that the raw JSON within objects is UTF-8.
+        let text = String::from_utf8_lossy(&line).trim_end().to_owned();
+        Ok((!line.is_empty()).then_some((text, body)))
+    });
+    Ok(lines.boxed())
+}
+
+/// The type of an event and the JSON of its object. An event of the type `ERROR` is an error.
+pub fn split_event(line: &str) -> kube::Result<(&str, &str)> {
+    // API servers write this layout, in which the object is found without parsing it twice.
+    let inner = line.strip_prefix(r#"{"type":""#).and_then(|rest| rest.strip_suffix('}'));
+    let usual = inner.and_then(|inner| inner.split_once(r#"","object":"#));
+    let (kind, object) = usual.unwrap_or_else(|| {
+        let kind = member(line, "type").map_or("ERROR", |kind| kind.trim_matches('"'));
+        (kind, member(line, "object").unwrap_or(line))
+    });
+    if kind == "ERROR" { Err(kube::Error::Api(parse(object)?)) } else { Ok((kind, object)) }
+}
+
+fn malformed(message: &str) -> kube::Error {
+    kube::Error::SerdeError(serde_json::Error::custom(message))
+}
+
+/// The annotation on the bookmark after which a streaming list is whole.
+const INITIAL_EVENTS_END: &str = "k8s.io/initial-events-end";
+
+#[cfg(test)]
+mod tests {
+    use futures::stream::{iter, pending};
+    use k8s_openapi::api::core::v1::ConfigMap;
+
+    use super::*;
+
+    /// How long a watch is listened to that says nothing after these bookmarks.
+    async fn listens(bookmarks: &[&str]) -> Duration {
+        let client = crate::connect::connect_plainly("http://127.0.0.1:1").expect("a client");
+        let reader = ObjectReader {
+            parse: parse::<ConfigMap>,
+            stand_in: of_metadata,
+            metadata: ConfigMap::meta,
+        };
+        let endpoint = Api::<ConfigMap>::all(client).endpoint;
+        let mut reflector =
+            Reflector::new(reader, endpoint, WatchParams::default(), Box::new(drop));
+        let events = bookmarks.iter().map(|annotation| {
+            let metadata =
+                json!({ "resourceVersion": "7", "annotations": { *annotation: "true" } });
+            let object = json!({ "apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata });
+            let event = json!({ "type": "BOOKMARK", "object": object });
+            io::Result::Ok(event.to_string())
+        });
+        let (stream, began) = (iter(Vec::from_iter(events)).chain(pending()), Instant::now());
+        let end = reflector.drain(Box::pin(stream)).await;
+        assert!(end.is_ok());
+        began.elapsed()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn silence_ends_a_watch_soon_only_where_the_server_sends_bookmarks() {
+        assert_eq!(listens(&[INITIAL_EVENTS_END]).await, WATCH_IDLE);
+        assert_eq!(listens(&[INITIAL_EVENTS_END, "other"]).await, BOOKMARK_IDLE);
+    }
+}

@@ -1,0 +1,240 @@
+//! Leader election by a Lease: of several processes one works, the others stand by.
+//!
+//! Invariants: clocks of different processes are never compared: a Lease has expired when this
+//! process saw no change in it for its duration. A leader that cannot renew stops writing before
+//! others may begin. Every step is a compare-and-set on the Lease's resourceVersion.
+//!
+//! Must not know: what the leader does.
+
+use std::future::{Future, poll_fn};
+use std::pin::pin;
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
+
+use jiff::Timestamp;
+use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, ObjectMeta};
+use kube::api::PostParams;
+use kube::client::Body;
+use kube::{Client, Resource};
+use parking_lot::Mutex;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+use tower::{BoxError, service_fn};
+
+use crate::api::Api;
+use crate::error::is_not_found;
+
+/// The Lease's usual name in `kube-system`.
+pub const LEASE_NAME: &str = "engram-controllers";
+const LEASE_NAMESPACE: &str = "kube-system";
+
+/// What the elected agree on.
+#[derive(Debug, Clone)]
+pub struct Election {
+    /// The name of the Lease.
+    pub lease: String,
+    /// Who this process is.
+    pub identity: String,
+    /// For how long a holder that does not renew keeps the Lease. At least 3 seconds.
+    pub duration: Duration,
+}
+
+impl Election {
+    /// Until when a holder must have renewed, or stop: two thirds, as Kubernetes has it.
+    fn renew_deadline(&self) -> Duration {
+        self.duration * 2 / 3
+    }
+
+    /// How often the Lease is looked at.
+    fn period(&self) -> Duration {
+        self.duration * 2 / 15
+    }
+}
+
+/// One period of leadership. Cheap to clone.
+#[derive(Debug, Clone)]
+pub struct Term {
+    /// Cancelled when the Lease is lost, and at shutdown.
+    pub stop: CancellationToken,
+    lost: CancellationToken,
+    /// Until when no other process can lead, less a margin for requests under way.
+    deadline: Arc<Mutex<Instant>>,
+}
+
+impl Term {
+    /// Returns a client whose requests fail once the Lease is lost, also those that have begun.
+    pub fn fence(&self, client: &Client) -> Client {
+        let (term, inner) = (self.clone(), client.clone());
+        let send = service_fn(move |request: http::Request<Body>| {
+            let (term, inner) = (term.clone(), inner.clone());
+            async move {
+                tokio::select! {
+                    biased;
+                    () = term.wait_until_lost() => Err(BoxError::from("the leader lease was lost")),
+                    response = inner.send(request) => response.map_err(BoxError::from),
+                }
+            }
+        });
+        Client::new(send, client.default_namespace())
+    }
+
+    /// Reads the clock at every poll: after a pause of the process, a worker may run before the
+    /// task that renews the Lease does.
+    async fn wait_until_lost(&self) {
+        let mut lost = pin!(self.lost.cancelled());
+        poll_fn(|context| match Instant::now() < *self.deadline.lock() {
+            true => lost.as_mut().poll(context),
+            false => Poll::Ready(()),
+        })
+        .await;
+    }
+}
+
+/// Waits for the Lease and runs `work`. At `shutdown` it waits for `work` to return, and then gives
+/// the Lease back. If the Lease is lost, it drops `work` and returns at once.
+pub async fn lead<F, W>(client: Client, election: Election, shutdown: CancellationToken, work: F)
+where
+    F: FnOnce(Term) -> W,
+    W: Future<Output = ()>,
+{
+    let api = Api::<Lease>::namespaced(client, LEASE_NAMESPACE);
+    let mut candidate = Candidate { api, election, seen: None };
+    let Some(deadline) = shutdown.run_until_cancelled(candidate.acquire()).await else { return };
+    tracing::info!(identity = candidate.election.identity, "leading");
+    let term = Term {
+        stop: shutdown.child_token(),
+        lost: CancellationToken::new(),
+        deadline: Arc::new(Mutex::new(deadline)),
+    };
+    let has_finished = tokio::select! {
+        biased;
+        () = candidate.keep(&term) => false,
+        () = work(term.clone()) => true,
+    };
+    // Order: no request of this term is sent after another process can get the Lease.
+    term.lost.cancel();
+    term.stop.cancel();
+    if has_finished {
+        candidate.release().await;
+    }
+}
+
+struct Candidate {
+    api: Api<Lease>,
+    election: Election,
+    /// The Lease's resourceVersion and when it was first seen here.
+    seen: Option<(String, Instant)>,
+}
+
+impl Candidate {
+    /// Waits until it holds the Lease, and returns the deadline for the first renewal.
+    async fn acquire(&mut self) -> Instant {
+        loop {
+            // Others count from the write, which may be long before its response.
+            let deadline = Instant::now() + self.election.renew_deadline();
+            match tokio::time::timeout_at(deadline, self.try_hold()).await {
+                Ok(Ok(true)) => return deadline,
+                Ok(Err(error)) => tracing::warn!(%error, "the lease was not acquired"),
+                Ok(Ok(false)) | Err(_) => {}
+            }
+            tokio::time::sleep(self.election.period()).await;
+        }
+    }
+
+    /// Renews the Lease, and returns when it is lost.
+    async fn keep(&mut self, term: &Term) {
+        loop {
+            let deadline = *term.deadline.lock();
+            let renewal = async {
+                tokio::time::sleep(self.election.period()).await;
+                (Instant::now(), self.try_hold().await)
+            };
+            let outcome = tokio::time::timeout_at(deadline, renewal).await.ok();
+            match outcome.filter(|_| Instant::now() < deadline) {
+                Some((began, Ok(true))) => {
+                    *term.deadline.lock() = began + self.election.renew_deadline();
+                }
+                Some((_, Ok(false))) => {
+                    return tracing::warn!("another instance took the leader lease");
+                }
+                Some((_, Err(error))) => tracing::warn!(%error, "the lease was not renewed"),
+                None => return tracing::warn!("the lease could not be renewed in time"),
+            }
+        }
+    }
+
+    /// Takes or renews the Lease if that is allowed; whether it is held now.
+    async fn try_hold(&mut self) -> Result<bool, kube::Error> {
+        let lease = match self.api.get(&self.election.lease).await {
+            Ok(lease) => lease,
+            Err(error) if is_not_found(&error) => return self.create().await,
+            Err(error) => return Err(error),
+        };
+        let spec = lease.spec.clone().unwrap_or_default();
+        let holder = spec.holder_identity.clone().unwrap_or_default();
+        let mine = holder == self.election.identity;
+        if !mine && !holder.is_empty() && !self.ran_out(&lease, &spec) {
+            return Ok(false);
+        }
+        let mut wanted = lease;
+        wanted.spec = Some(self.held(&spec, mine));
+        // A conflict is an error like any other: an earlier renewal may have arrived late.
+        self.api.replace(&self.election.lease, &PostParams::default(), &wanted).await.map(|_| true)
+    }
+
+    fn ran_out(&mut self, lease: &Lease, spec: &LeaseSpec) -> bool {
+        let version = lease.meta().resource_version.clone().unwrap_or_default();
+        let since = match &self.seen {
+            Some((seen, since)) if *seen == version => *since,
+            _ => {
+                self.seen = Some((version, Instant::now()));
+                Instant::now()
+            }
+        };
+        let seconds = spec.lease_duration_seconds.unwrap_or_default();
+        since.elapsed() >= Duration::from_secs(u64::try_from(seconds).unwrap_or_default())
+    }
+
+    async fn create(&self) -> Result<bool, kube::Error> {
+        let lease = Lease {
+            metadata: ObjectMeta {
+                name: Some(self.election.lease.clone()),
+                ..ObjectMeta::default()
+            },
+            spec: Some(self.held(&LeaseSpec::default(), false)),
+        };
+        match self.api.create(&PostParams::default(), &lease).await {
+            Ok(_) => Ok(true),
+            Err(error) if crate::error::is_already_exists(&error) => Ok(false),
+            Err(error) => Err(error),
+        }
+    }
+
+    fn held(&self, before: &LeaseSpec, mine: bool) -> LeaseSpec {
+        let now = MicroTime(Timestamp::now());
+        let transitions = before.lease_transitions.unwrap_or_default();
+        let first = before.holder_identity.is_none();
+        LeaseSpec {
+            holder_identity: Some(self.election.identity.clone()),
+            lease_duration_seconds: i32::try_from(self.election.duration.as_secs()).ok(),
+            acquire_time: if mine { before.acquire_time.clone() } else { Some(now.clone()) },
+            renew_time: Some(now),
+            lease_transitions: Some(transitions.saturating_add((!mine && !first).into())),
+            ..before.clone()
+        }
+    }
+
+    /// Lets the next one begin at once. A failure only makes it wait.
+    async fn release(&self) {
+        let Ok(mut lease) = self.api.get(&self.election.lease).await else { return };
+        let spec = lease.spec.get_or_insert_default();
+        if spec.holder_identity.as_deref() != Some(self.election.identity.as_str()) {
+            return;
+        }
+        spec.holder_identity = Some(String::new());
+        spec.lease_duration_seconds = Some(1);
+        let _ = self.api.replace(&self.election.lease, &PostParams::default(), &lease).await;
+    }
+}

@@ -1,0 +1,154 @@
+//! Which requests the controllers send to a failing API server, and how long they wait for a silent
+//! one. The tests use small servers on the loopback interface that answer wrongly on purpose.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use engram_controller_runtime::connect::connect_plainly;
+use engram_controller_runtime::informer::reflector::{Update, follow};
+use k8s_openapi::api::core::v1::ConfigMap;
+use kube::api::{Api, Patch, PatchParams, WatchParams};
+use kube::{Client, ResourceExt};
+use serde_json::json;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+/// The state that a streaming list begins with, and the bookmark that ends it.
+const STATE: &str = concat!(
+    r#"{"type":"ADDED","object":{"apiVersion":"v1","kind":"ConfigMap","metadata":"#,
+    r#"{"name":"one","namespace":"n","uid":"u","resourceVersion":"5"}}}"#,
+    "\n",
+    r#"{"type":"BOOKMARK","object":{"apiVersion":"v1","kind":"ConfigMap","metadata":"#,
+    r#"{"resourceVersion":"7","annotations":{"k8s.io/initial-events-end":"true"}}}}"#,
+    "\n",
+);
+const EXPIRED: &str = concat!(
+    r#"{"type":"ERROR","object":{"kind":"Status","apiVersion":"v1","status":"Failure","#,
+    r#""reason":"Expired","message":"too old resource version","code":410}}"#,
+    "\n",
+);
+
+/// Reads a request's head and gives its first line.
+async fn head(stream: &mut TcpStream) -> Option<String> {
+    let mut head = Vec::new();
+    while !head.ends_with(b"\r\n\r\n") {
+        head.push(stream.read_u8().await.ok()?);
+    }
+    Some(String::from_utf8_lossy(&head).lines().next()?.to_owned())
+}
+
+/// Answers every request by what `answer` says to its first line, and closes the connection; a
+/// client, and the number of requests so far.
+async fn server(answer: fn(&str) -> String) -> (Client, Arc<AtomicUsize>) {
+    let listener = TcpListener::bind(("127.0.0.1", 0)).await.expect("a free port");
+    let address = format!("http://{}", listener.local_addr().expect("an address"));
+    let count = Arc::new(AtomicUsize::new(0));
+    let counter = Arc::clone(&count);
+    tokio::spawn(async move {
+        while let Ok((mut stream, _)) = listener.accept().await {
+            let Some(line) = head(&mut stream).await else { continue };
+            counter.fetch_add(1, Ordering::Relaxed);
+            let body = answer(&line);
+            let text = format!(
+                "HTTP/1.1 200 OK\r\ncontent-type: application/json\r\nconnection: close\r\n\
+                 content-length: {}\r\n\r\n{body}",
+                body.len()
+            );
+            stream.write_all(text.as_bytes()).await.expect("the client reads");
+        }
+    });
+    (connect_plainly(&address).expect("a client"), count)
+}
+
+/// Follows ConfigMaps for a while; returns the numbers of requests sent and of full states
+/// received.
+async fn followed(answer: fn(&str) -> String, seconds: u64) -> (usize, usize) {
+    let (client, count) = server(answer).await;
+    let (stop, states) = (CancellationToken::new(), Arc::new(AtomicUsize::new(0)));
+    let restarts = Arc::clone(&states);
+    let following = follow(
+        engram_controller_runtime::api::Api::<ConfigMap>::all(client),
+        WatchParams::default(),
+        stop.clone(),
+        move |update| {
+            if let Update::Restarted(state) = update {
+                assert_eq!(state.first().map(ResourceExt::name_any).as_deref(), Some("one"));
+                restarts.fetch_add(1, Ordering::Relaxed);
+            }
+        },
+    );
+    drop(tokio::time::timeout(Duration::from_secs(seconds), following).await);
+    (count.load(Ordering::Relaxed), states.load(Ordering::Relaxed))
+}
+
+/// With pauses of at least 0.8, 1.6 and 3.2 seconds, there is no fifth request within these.
+const SECONDS: u64 = 5;
+
+#[tokio::test]
+async fn a_server_that_closes_watches_at_once_is_asked_less_and_less() {
+    let state_once = |line: &str| match line.contains("sendInitialEvents=true") {
+        true => STATE.to_owned(),
+        false => String::new(),
+    };
+    let (requests, states) = followed(state_once, SECONDS).await;
+    assert!((2..=4).contains(&requests), "{requests} requests");
+    assert_eq!(states, 1, "the watch goes on from where it was");
+}
+
+#[tokio::test]
+async fn a_server_that_forgets_every_version_is_asked_less_and_less_for_all_objects() {
+    let (requests, states) = followed(|_| format!("{STATE}{EXPIRED}"), SECONDS).await;
+    assert!((2..=4).contains(&requests), "{requests} requests");
+    assert_eq!(requests, states, "each began anew");
+}
+
+/// A client, and whether a request has come in that is never answered.
+async fn silent_server() -> (Client, tokio::sync::oneshot::Receiver<TcpStream>) {
+    let listener = TcpListener::bind(("127.0.0.1", 0)).await.expect("a free port");
+    let address = format!("http://{}", listener.local_addr().expect("an address"));
+    let (asked, was_asked) = tokio::sync::oneshot::channel();
+    tokio::spawn(async move {
+        let (mut stream, _) = listener.accept().await.expect("a client");
+        head(&mut stream).await.expect("a request");
+        asked.send(stream).expect("the test waits");
+    });
+    (connect_plainly(&address).expect("a client"), was_asked)
+}
+
+/// How long a call waits for a server that keeps its connection and says nothing.
+async fn waits<T>(
+    call: impl Future<Output = Result<T, kube::Error>>,
+    asked: impl Future,
+) -> Duration {
+    let mut call = std::pin::pin!(call);
+    let _connection = tokio::select! {
+        _ = &mut call => panic!("it ended before the server was asked"),
+        connection = asked => connection,
+    };
+    // Nothing moves any more but the clock.
+    tokio::time::pause();
+    let began = Instant::now();
+    assert!(call.await.is_err(), "nobody answered");
+    began.elapsed()
+}
+
+#[tokio::test]
+async fn a_call_to_a_server_that_says_nothing_fails_within_a_minute() {
+    let minute = Duration::from_secs(60);
+    let (client, asked) = silent_server().await;
+    let maps = Api::<ConfigMap>::namespaced(client, "n");
+    assert!(waits(maps.get("one"), asked).await < minute, "a read");
+    tokio::time::resume();
+    let (client, asked) = silent_server().await;
+    let maps = Api::<ConfigMap>::namespaced(client, "n");
+    let (params, patch) = (PatchParams::default(), Patch::Merge(json!({ "data": {} })));
+    assert!(waits(maps.patch("one", &params, &patch), asked).await < minute, "a write");
+    tokio::time::resume();
+    let (client, asked) = silent_server().await;
+    let maps = Api::<ConfigMap>::namespaced(client, "n");
+    let params = WatchParams::default();
+    assert!(waits(maps.watch(&params, "0"), asked).await < minute, "the opening of a watch");
+}

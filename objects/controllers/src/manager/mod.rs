@@ -1,0 +1,77 @@
+//! Starts what the options ask for and waits until it has stopped.
+//!
+//! Invariant: a controller that is not asked for costs nothing: its kinds are not even watched.
+
+mod names;
+mod options;
+mod table;
+
+use std::sync::Arc;
+
+use controller_runtime::connect::AnonymousClient;
+use controller_runtime::context::{Context, ContextOptions};
+use controller_runtime::leader::{self, Election, Term};
+use kube::Client;
+use tokio_util::sync::CancellationToken;
+
+use table::{CONTROLLERS, Controller};
+
+pub use options::Options;
+
+/// Runs the controllers until `shutdown`, and returns when their work has stopped. With leader
+/// election it also returns, at once, when the leadership is lost; nothing is written after that.
+///
+/// The API server may start later than this: everything waits for it.
+pub async fn run(client: Client, mut options: Options, shutdown: CancellationToken) {
+    let health = options.health.clone();
+    if options.leader_elect {
+        let election = Election {
+            lease: options.lease_name.clone(),
+            identity: options.identity.clone(),
+            duration: options.lease_duration,
+        };
+        let work = |term: Term| {
+            options.accounts_by = options.accounts_by.map(|it| AnonymousClient(term.fence(&it.0)));
+            run_now(term.fence(&client), options, term.stop)
+        };
+        leader::lead(client.clone(), election, shutdown, work).await;
+    } else {
+        run_now(client, options, shutdown).await;
+    }
+    health.set_leading(false);
+}
+
+/// As [`run`], for a process that must not exit: after it has lost the leadership it campaigns
+/// again, and then starts the controllers with empty caches.
+pub async fn run_campaigning(client: Client, options: Options, shutdown: CancellationToken) {
+    while !shutdown.is_cancelled() {
+        run(client.clone(), options.clone(), shutdown.clone()).await;
+    }
+}
+
+async fn run_now(client: Client, options: Options, shutdown: CancellationToken) {
+    names::warn_of_missing(&options.controllers);
+    options.health.set_leading(true);
+    let shared = ContextOptions {
+        workers: options.workers,
+        identity: options.identity.clone(),
+        accounts_by: options.accounts_by.clone(),
+        health: options.health.clone(),
+    };
+    let (context, options) = (Context::new(client, shared, shutdown), Arc::new(options));
+    for controller in CONTROLLERS.iter().filter(|row| options.controllers.contains(row.name)) {
+        let health = context.health.controller(controller.name);
+        context.tasks.spawn(health.supervise(start(controller, context.clone(), options.clone())));
+    }
+    context.shutdown.cancelled().await;
+    context.tasks.close();
+    context.tasks.wait().await;
+}
+
+async fn start(controller: &Controller, context: Context, options: Arc<Options>) {
+    let mut context = context.with_own_events();
+    if let Some(account) = controller.account {
+        context = context.by_account(account);
+    }
+    (controller.run)(context, &options).await;
+}

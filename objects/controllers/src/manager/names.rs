@@ -1,0 +1,120 @@
+//! The words of `--controllers`: kube-controller-manager's names and their older aliases.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::manager::table::{CONTROLLERS, Controller};
+
+/// Older names, and the present ones without `-controller`.
+const ALIASES: &[(&str, &str)] = &[
+    ("attachdetach", "persistentvolume-attach-detach"),
+    ("bootstrapsigner", "bootstrap-signer"),
+    ("csrapproving", "certificatesigningrequest-approving"),
+    ("csrcleaner", "certificatesigningrequest-cleaner"),
+    ("csrsigning", "certificatesigningrequest-signing"),
+    ("endpoint", "endpoints"),
+    ("endpointslicemirroring", "endpointslice-mirroring"),
+    ("garbagecollector", "garbage-collector"),
+    ("horizontalpodautoscaling", "horizontal-pod-autoscaler"),
+    ("legacy-service-account-token-cleaner", "legacy-serviceaccount-token-cleaner"),
+    ("nodeipam", "node-ipam"),
+    ("nodelifecycle", "node-lifecycle"),
+    ("podgc", "pod-garbage-collector"),
+    ("pv-protection", "persistentvolume-protection"),
+    ("pvc-protection", "persistentvolumeclaim-protection"),
+    ("resource-claim-controller", "resourceclaim"),
+    ("root-ca-cert-publisher", "root-ca-certificate-publisher"),
+    ("storage-version-gc", "storageversion-garbage-collector"),
+    ("svm", "storage-version-migrator"),
+    ("tokencleaner", "token-cleaner"),
+];
+
+/// `*` does not include these.
+const OFF_BY_DEFAULT: [&str; 2] = ["bootstrap-signer-controller", "token-cleaner-controller"];
+
+/// Controllers of kube-controller-manager that have no row. It does not run them by default either.
+const WITHOUT_ROW: &[&str] = &[
+    "podgroup-protection-controller",
+    "resourcepoolstatusrequest-controller",
+    "selinux-warning-controller",
+    "storageversion-garbage-collector-controller",
+];
+
+/// Compat: in earlier releases the first name stood for both controllers. It still switches the
+/// second, unless that is named itself.
+const COMPANIONS: [(&str, &str); 3] = [
+    ("endpointslice-controller", "endpoints-controller"),
+    ("job-controller", "ttl-after-finished-controller"),
+    ("serviceaccount-controller", "root-ca-certificate-publisher-controller"),
+];
+
+/// The controllers that these words switch on. *Errors*: a name that is not known.
+pub(crate) fn select(words: &[&str]) -> Result<BTreeSet<&'static str>, String> {
+    let mut switches = BTreeMap::new();
+    let mut implied = BTreeMap::new();
+    for word in words.iter().filter(|word| **word != "*") {
+        let (name, is_on) = word.strip_prefix('-').map_or((*word, true), |name| (name, false));
+        switches.insert(full_name(name)?, is_on);
+        implied.extend(COMPANIONS.iter().filter(|pair| pair.0 == name).map(|pair| (pair.1, is_on)));
+    }
+    let all = defaults().filter(|_| words.contains(&"*")).map(|name| (name, true));
+    let all: BTreeMap<_, _> = all.chain(implied).chain(switches).collect();
+    Ok(all.into_iter().filter_map(|(name, is_on)| is_on.then_some(name)).collect())
+}
+
+pub(crate) fn defaults() -> impl Iterator<Item = &'static str> {
+    CONTROLLERS.iter().map(|row| row.name).filter(|name| !OFF_BY_DEFAULT.contains(name))
+}
+
+/// Logs a warning for each selected controller that Engram does not have.
+pub(crate) fn warn_of_missing(selected: &BTreeSet<&'static str>) {
+    for controller in selected.iter().filter(|name| Controller::named(name).is_err()) {
+        tracing::warn!(controller, "this controller is not implemented and does not run");
+    }
+}
+
+fn full_name(word: &str) -> Result<&'static str, String> {
+    let short = ALIASES.iter().find(|(alias, _)| *alias == word).map_or(word, |(_, name)| name);
+    let mut known = CONTROLLERS.iter().map(|row| row.name).chain(WITHOUT_ROW.iter().copied());
+    let found = known.find(|name| *name == word || name.strip_suffix("-controller") == Some(short));
+    found.ok_or_else(|| format!("{word:?} is not a known controller"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn selected(line: &str) -> Vec<&'static str> {
+        select(&line.split(',').collect::<Vec<_>>()).unwrap().into_iter().collect()
+    }
+
+    #[test]
+    fn the_reference_lists_every_controller_and_alias() {
+        let page = include_str!("../../../../docs/reference/controllers.md");
+        let names = CONTROLLERS.iter().map(|row| row.name).chain(WITHOUT_ROW.iter().copied());
+        for name in names.map(|name| name.trim_end_matches("-controller")) {
+            assert!(page.contains(&format!("`{name}`")), "{name}");
+        }
+        for (alias, name) in ALIASES {
+            assert!(page.contains(&format!("`{alias}`")), "{alias} of {name}");
+        }
+    }
+
+    #[test]
+    fn the_line_of_kubeadm_adds_the_controllers_that_are_off_by_default() {
+        assert_eq!(selected("*").len(), CONTROLLERS.len() - 2);
+        assert_eq!(selected("*,bootstrapsigner,tokencleaner").len(), CONTROLLERS.len());
+        assert!(!selected("-nodeipam,*").contains(&"node-ipam-controller"));
+        assert!(select(&["-nonsense"]).is_err());
+    }
+
+    #[test]
+    fn a_released_name_still_switches_all_that_it_did() {
+        assert_eq!(
+            selected("endpointslice-controller"),
+            ["endpoints-controller", "endpointslice-controller"]
+        );
+        assert_eq!(selected("-endpoint,endpointslice-controller"), ["endpointslice-controller"]);
+        assert_eq!(selected("endpointslice"), ["endpointslice-controller"]);
+        assert!(!selected("*,-endpointslice-controller").contains(&"endpoints-controller"));
+    }
+}

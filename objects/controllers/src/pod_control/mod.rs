@@ -1,0 +1,364 @@
+//! Controllers that manage pods: which of their keys a pod's change wakes, and creating and
+//! deleting pods in numbers.
+//!
+//! Invariants: every change of a pod meets the expectations of its owner before the owner is woken.
+//! Creations start with one and double with success, so that a template that the server refuses
+//! costs one call and not hundreds; what was expected and not done is taken back.
+
+pub(crate) mod claim;
+pub(crate) mod expectations;
+
+use std::future::Future;
+use std::sync::Arc;
+use std::time::Duration;
+
+use controller_runtime::api::{Api, ApiCall, body};
+use controller_runtime::error::{Error, is_namespace_terminating, is_not_found, message_of};
+use controller_runtime::informer::Change;
+use controller_runtime::key::ObjectKey;
+use controller_runtime::objects::ownership::{controller_of, is_being_deleted};
+use controller_runtime::queue::Queue;
+use controller_runtime::recorder::{Recorder, Severity, reference_to};
+use expectations::Expectations;
+use futures::stream::{self, StreamExt};
+use k8s_openapi::api::core::v1::{ObjectReference, Pod, PodTemplateSpec};
+use kube::api::{DeleteParams, PostParams, Preconditions};
+use kube::{Client, Resource};
+use serde::Deserialize;
+
+/// So many calls are under way at the same time: each takes a connection of its own.
+pub(crate) const CALLS_MAX: usize = 32;
+
+/// The templates of the pods that one owner has under way add up to at most this many bytes of
+/// JSON, or are a single one. A pod in memory is tens of times larger than its JSON.
+const TEMPLATE_BYTES_MAX: usize = 512 * 1024;
+
+/// An owner of many pods is looked at again at most this often while they change.
+const PACE: Duration = Duration::from_millis(20);
+
+/// Limits how fast an owner gets pods if it wants so many that they could fill the memory within
+/// minutes. Other owners have no limit.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct CreationRate {
+    is_limited: bool,
+}
+
+impl CreationRate {
+    const UNLIMITED_PODS_MAX: i32 = 20_000;
+    /// *Source*: the default of kube-controller-manager's `--kube-api-qps`.
+    const PODS_PER_SECOND: usize = 20;
+
+    /// Returns the rate of an owner that wants so many pods at a time.
+    pub(crate) fn of(wanted: i32) -> Self {
+        Self { is_limited: wanted > Self::UNLIMITED_PODS_MAX }
+    }
+
+    /// Returns how many of the missing pods one reconcile may create.
+    pub(crate) fn limit(self, missing: usize) -> usize {
+        if self.is_limited { missing.min(Self::PODS_PER_SECOND) } else { missing }
+    }
+
+    /// Waits for the time that so many creations take at this rate: a second at most.
+    pub(crate) async fn pause(self, created: usize) {
+        if self.is_limited {
+            let share = self.limit(created) as f64 / Self::PODS_PER_SECOND as f64;
+            tokio::time::sleep(Duration::from_secs_f64(share)).await;
+        }
+    }
+}
+
+/// How a controller finds its keys from a pod.
+pub(crate) trait PodOwners {
+    /// The key of the owner that manages the pod, if it is of this controller's kind.
+    fn owner_of(&self, pod: &Pod) -> Option<ObjectKey>;
+
+    /// The keys that would adopt a pod that has no controller.
+    fn adopters_of(&self, pod: &Pod) -> Vec<ObjectKey>;
+}
+
+/// The pods of one controller.
+pub(crate) struct OwnedPods {
+    /// For the calls.
+    pub(crate) client: Client,
+    /// Records an event for each pod.
+    pub(crate) recorder: Recorder,
+    /// Creations and deletions that the informer has not shown yet.
+    pub(crate) expectations: Expectations,
+    /// The owners to reconcile.
+    pub(crate) queue: Queue<ObjectKey>,
+}
+
+/// Only the name is read from the response to a creation.
+#[derive(Deserialize)]
+struct NewPod {
+    metadata: NewPodName,
+}
+
+#[derive(Deserialize)]
+struct NewPodName {
+    name: String,
+}
+
+impl OwnedPods {
+    /// Nothing expected, nothing to be looked at.
+    pub(crate) fn new(client: Client, recorder: Recorder) -> Self {
+        Self { client, recorder, expectations: Expectations::default(), queue: Queue::paced(PACE) }
+    }
+
+    /// Wakes whom a pod's change concerns.
+    pub(crate) fn changed(&self, owners: &impl PodOwners, change: &Change<Pod>) {
+        match change {
+            Change::Added(pod) if is_being_deleted(&pod.metadata) => self.gone(owners, pod),
+            Change::Added(pod) => match owners.owner_of(pod) {
+                Some(owner) => {
+                    self.expectations.creation_seen(&owner);
+                    self.queue.add(owner);
+                }
+                None => self.wake_adopters(owners, pod),
+            },
+            Change::Updated { old, new } if old.metadata.uid != new.metadata.uid => {
+                self.changed(owners, &Change::Deleted(old.clone()));
+                self.changed(owners, &Change::Added(new.clone()));
+            }
+            Change::Updated { old, new } => self.updated(owners, old, new),
+            Change::Deleted(pod) => self.gone(owners, pod),
+        }
+    }
+
+    fn updated(&self, owners: &impl PodOwners, old: &Pod, new: &Pod) {
+        if is_being_deleted(&new.metadata) && !is_being_deleted(&old.metadata) {
+            return self.gone(owners, new);
+        }
+        let (before, after) = (owners.owner_of(old), owners.owner_of(new));
+        if before != after {
+            before.into_iter().for_each(|owner| self.queue.add(owner));
+        }
+        match after {
+            Some(owner) => self.queue.add(owner),
+            None => {
+                let was_owned = controller_of(&old.metadata).is_some();
+                if was_owned || old.metadata.labels != new.metadata.labels {
+                    self.wake_adopters(owners, new);
+                }
+            }
+        }
+    }
+
+    fn gone(&self, owners: &impl PodOwners, pod: &Pod) {
+        if let Some(owner) = owners.owner_of(pod) {
+            let uid = pod.metadata.uid.as_deref().unwrap_or_default();
+            self.expectations.deletion_seen(&owner, uid);
+            self.queue.add(owner);
+        }
+    }
+
+    fn wake_adopters(&self, owners: &impl PodOwners, pod: &Pod) {
+        if controller_of(&pod.metadata).is_none() {
+            owners.adopters_of(pod).into_iter().for_each(|owner| self.queue.add(owner));
+        }
+    }
+
+    /// Creates `count` pods from a template. `make` builds each by its position, just before it is
+    /// sent.
+    ///
+    /// # Errors
+    /// The first refusal; pods that were created stay. A terminating namespace is not an error,
+    /// because the owner is deleted with it.
+    pub(crate) async fn create<K>(
+        &self,
+        key: &ObjectKey,
+        owner: &K,
+        template: &PodTemplateSpec,
+        count: usize,
+        make: &(dyn Fn(usize) -> Pod + Sync),
+    ) -> Result<(), Error>
+    where
+        K: Resource<DynamicType = ()>,
+    {
+        self.create_for(key, &reference_to(owner), template, count, make).await
+    }
+
+    async fn create_for(
+        &self,
+        key: &ObjectKey,
+        owner: &ObjectReference,
+        template: &PodTemplateSpec,
+        count: usize,
+        make: &(dyn Fn(usize) -> Pod + Sync),
+    ) -> Result<(), Error> {
+        if count == 0 {
+            return Ok(());
+        }
+        let api = Api::<Pod>::namespaced(self.client.clone(), &key.namespace);
+        self.expectations.expect_creations(key, count);
+        let send =
+            |position| self.create_one(owner, api.create(&PostParams::default(), &make(position)));
+        let (created, result) = slow_start(0..count, creations_max(template), send).await;
+        self.expectations.creations_lapsed(key, count - created);
+        match result {
+            Err(error) if is_namespace_terminating(&error) => Ok(()),
+            other => other.map_err(Into::into),
+        }
+    }
+
+    async fn create_one(
+        &self,
+        owner: &ObjectReference,
+        call: ApiCall<Pod>,
+    ) -> Result<(), kube::Error> {
+        match call.returning::<NewPod>().await {
+            Ok(created) => {
+                let name = created.metadata.name;
+                self.recorder.record(
+                    owner.clone(),
+                    Severity::Normal,
+                    "SuccessfulCreate",
+                    format!("Created pod: {name}"),
+                );
+                Ok(())
+            }
+            Err(error) => {
+                if !is_namespace_terminating(&error) {
+                    let message = format!("Error creating: {}", message_of(&error));
+                    self.recorder.record(owner.clone(), Severity::Warning, "FailedCreate", message);
+                }
+                Err(error)
+            }
+        }
+    }
+
+    /// Deletes pods of an owner, all at once.
+    ///
+    /// # Errors
+    /// Some were not deleted. One that is gone already counts as deleted.
+    pub(crate) async fn delete<K>(
+        &self,
+        key: &ObjectKey,
+        owner: &K,
+        pods: &[Arc<Pod>],
+    ) -> Result<(), Error>
+    where
+        K: Resource<DynamicType = ()>,
+    {
+        self.delete_for(key, &reference_to(owner), pods).await
+    }
+
+    async fn delete_for(
+        &self,
+        key: &ObjectKey,
+        owner: &ObjectReference,
+        pods: &[Arc<Pod>],
+    ) -> Result<(), Error> {
+        let uids = pods.iter().filter_map(|pod| pod.metadata.uid.clone());
+        self.expectations.expect_deletions(key, uids);
+        let api = Api::<Pod>::namespaced(self.client.clone(), &key.namespace);
+        // Collected first: the compiler does not see through a stream of borrowing closures.
+        let calls: Vec<_> = pods.iter().map(|pod| self.delete_one(key, owner, &api, pod)).collect();
+        let results: Vec<_> = stream::iter(calls).buffer_unordered(CALLS_MAX).collect().await;
+        let tried = results.len();
+        let mut failures = results.into_iter().filter_map(Result::err);
+        match failures.next() {
+            None => Ok(()),
+            Some(first) => {
+                let first = message_of(&first);
+                Err(Error::Partly { failed: 1 + failures.count(), tried, first })
+            }
+        }
+    }
+
+    async fn delete_one(
+        &self,
+        key: &ObjectKey,
+        owner: &ObjectReference,
+        api: &Api<Pod>,
+        pod: &Pod,
+    ) -> Result<(), kube::Error> {
+        let name = pod.metadata.name.as_deref().unwrap_or_default();
+        let uid = pod.metadata.uid.clone();
+        // The uid keeps a new pod of the same name safe.
+        let params = DeleteParams::default()
+            .preconditions(Preconditions { uid: uid.clone(), resource_version: None });
+        match api.delete(name, &params).await {
+            Ok(_) => {
+                self.recorder.record(
+                    owner.clone(),
+                    Severity::Normal,
+                    "SuccessfulDelete",
+                    format!("Deleted pod: {name}"),
+                );
+                Ok(())
+            }
+            Err(error) => {
+                self.expectations.deletion_seen(key, uid.as_deref().unwrap_or_default());
+                if is_not_found(&error) {
+                    return Ok(());
+                }
+                let message = format!("Error deleting: {}", message_of(&error));
+                self.recorder.record(owner.clone(), Severity::Warning, "FailedDelete", message);
+                Err(error)
+            }
+        }
+    }
+}
+
+/// Returns how many pods of this template may be under way at the same time.
+pub(crate) fn creations_max(template: &PodTemplateSpec) -> usize {
+    (TEMPLATE_BYTES_MAX / body(template).len().max(1)).clamp(1, CALLS_MAX)
+}
+
+/// Calls `one` for the items in batches of 1, 2, 4 … until all are done or a batch had a failure;
+/// how many succeeded, and the first failure. At most `calls_max` calls exist at a time.
+pub(crate) async fn slow_start<T, F, R, E>(
+    mut items: impl ExactSizeIterator<Item = T>,
+    calls_max: usize,
+    one: F,
+) -> (usize, Result<(), E>)
+where
+    F: Fn(T) -> R,
+    R: Future<Output = Result<(), E>>,
+{
+    let (mut done, mut batch) = (0, 1);
+    while items.len() > 0 {
+        let calls = stream::iter(items.by_ref().take(batch).map(&one));
+        let (mut calls, mut failure) = (calls.buffer_unordered(calls_max), None);
+        // Only the first error is kept, because an error may quote the whole pod.
+        while let Some(result) = calls.next().await {
+            done += usize::from(result.is_ok());
+            failure = failure.or(result.err());
+        }
+        if let Some(error) = failure {
+            return (done, Err(error));
+        }
+        batch *= 2;
+    }
+    (done, Ok(()))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_refused_template_costs_one_call() {
+        let calls = Cell::new(0);
+        let refuse = |_| {
+            calls.set(calls.get() + 1);
+            async { Err("no") }
+        };
+        assert_eq!(slow_start(0..500, CALLS_MAX, refuse).await, (0, Err("no")));
+        assert_eq!(calls.get(), 1);
+    }
+
+    #[tokio::test]
+    async fn batches_double_up_to_the_count() {
+        let calls = Cell::new(0);
+        let accept = |_| {
+            calls.set(calls.get() + 1);
+            async { Ok::<_, ()>(()) }
+        };
+        assert_eq!(slow_start(0..10, CALLS_MAX, accept).await, (10, Ok(())));
+        assert_eq!(calls.get(), 10);
+    }
+}

@@ -1,0 +1,140 @@
+//! Writes allocations and reservations into a pod's ResourceClaims, and takes them back.
+//!
+//! Order: a claim gets its finalizer before its allocation, so it cannot vanish while allocated.
+
+use controller_runtime::error::{ignore_not_found, message_of};
+use controller_runtime::key::ObjectKey;
+use controller_runtime::objects::claims;
+use controller_runtime::objects::ownership::is_being_deleted;
+use jiff::Timestamp;
+use k8s_openapi::api::resource::v1::{AllocationResult, ResourceClaim};
+use kube::ResourceExt;
+use kube::api::{DeleteParams, Patch, PatchParams, PostParams};
+use serde_json::{Value, json};
+
+use crate::devices::extended;
+use crate::events::PodEvent;
+use crate::framework::placement::Placement;
+use crate::snapshot::PodInfo;
+use crate::writer::{SchedulerWriter, version};
+
+/// Returns when the cache shows the claims as reserved and their drivers report the devices ready.
+pub(super) async fn reserve(writer: &SchedulerWriter, placement: &Placement) -> Result<(), String> {
+    let (pod, timeout) = (&*placement.pod, placement.profile.args.devices.binding_timeout.0);
+    let mut written = Vec::new();
+    for (claim, allocation) in &placement.devices.claims {
+        let mut claim = Box::new(match claim.metadata.uid {
+            Some(_) => (**claim).clone(),
+            None => create(writer, placement, claim).await?,
+        });
+        if allocation.is_some() && !claims::has_finalizer(&claim) {
+            let patch = json!({ "metadata": { "finalizers": [claims::FINALIZER] } });
+            claim = writer.edit(writer.api(pod), &*claim, &|_| Ok(Some(patch.clone()))).await?;
+        }
+        let make = |now: &ResourceClaim| reservation(&claim, now, allocation.as_ref(), pod);
+        written.push(writer.edit(writer.api(pod), &*claim, &make).await?);
+    }
+    if written.iter().any(|claim| claims::devices_are_ready(claim, timeout) == Ok(false)) {
+        let note = format!("waiting for binding conditions for device on node {}", placement.node);
+        writer.events.record(PodEvent::new(pod, "BindingConditionsPending", "Scheduling", note));
+    }
+    let all_ready = || {
+        written.iter().try_fold(true, |all, claim| {
+            let key = ObjectKey::of(&**claim);
+            let cached = writer.objects.resource_claims.get(&key);
+            match cached.filter(|cached| version(&**cached) >= version(&**claim)) {
+                Some(cached) if claims::allocation(&cached).is_none() => {
+                    Err(format!("claim {key} got deallocated elsewhere in the meantime"))
+                }
+                Some(cached) => Ok(claims::devices_are_ready(&cached, timeout)? && all),
+                None => Ok(false),
+            }
+        })
+    };
+    placement.unless_aborted(writer.wait_until(timeout, &all_ready)).await
+}
+
+/// Creates the claim for the pod's extended resources and names it in the pod's status.
+async fn create(
+    writer: &SchedulerWriter,
+    placement: &Placement,
+    claim: &ResourceClaim,
+) -> Result<ResourceClaim, String> {
+    let pod = &*placement.pod;
+    let place = writer.calls.acquire().await;
+    let created = writer.api(pod).create(&PostParams::default(), claim).await;
+    drop(place);
+    let created = created.map_err(|error| message_of(&error))?;
+    let patch = json!({ "status": { "extendedResourceClaimStatus": {
+        "resourceClaimName": claim.metadata.name,
+        "requestMappings": placement.devices.mappings,
+    } } });
+    writer.edit(writer.api(pod), &*pod.object, &|_| Ok(Some(patch.clone()))).await?;
+    Ok(created)
+}
+
+fn reservation(
+    before: &ResourceClaim,
+    claim: &ResourceClaim,
+    new: Option<&AllocationResult>,
+    pod: &PodInfo,
+) -> Result<Option<Value>, String> {
+    let changed = |how| Err(format!("claim {} got {how} in the meantime", ObjectKey::of(claim)));
+    let mut patch = json!({ "status": { "reservedFor": [claims::consumer(&pod.object)] } });
+    match (new, claims::allocation(claim)) {
+        _ if is_being_deleted(&claim.metadata) => return changed("deleted"),
+        (Some(_), Some(_)) => return changed("allocated elsewhere"),
+        (None, now) if now != claims::allocation(before) => {
+            return changed("deallocated elsewhere");
+        }
+        (None, _) => {}
+        (Some(_), None) if !claims::has_finalizer(claim) => {
+            return changed("deallocated elsewhere");
+        }
+        (Some(new), None) => {
+            let allocation = &mut patch["status"]["allocation"];
+            *allocation = json!(new);
+            allocation["allocationTimestamp"] = json!(values::time::text(Timestamp::now()));
+        }
+    }
+    Ok(Some(patch))
+}
+
+/// If this fails, the reservations serve the pod's next attempt or end with the pod.
+pub(super) async fn unreserve(writer: &SchedulerWriter, placement: &Placement) {
+    // After a deletion the claim controller ends the reservation, and frees the devices with it.
+    if placement.abort.is_cancelled() {
+        return;
+    }
+    let _place = writer.calls.acquire().await;
+    let api = writer.api::<ResourceClaim>(&placement.pod);
+    let entry = json!({ "$patch": "delete", "uid": placement.pod.uid });
+    let patch = Patch::Strategic(json!({ "status": { "reservedFor": [entry] } }));
+    for (claim, _) in &placement.devices.claims {
+        let name = claim.name_any();
+        if let Err(error) = api.patch_status(&name, &PatchParams::default(), &patch).await {
+            tracing::debug!(claim = name, %error, "cannot end a reservation");
+        }
+    }
+}
+
+/// Deallocates a claim unless another pod uses it, and deletes it if the scheduler created it.
+pub(crate) async fn free_claim(
+    writer: &SchedulerWriter,
+    pod: &PodInfo,
+    claim: &ResourceClaim,
+) -> Result<(), String> {
+    let make = |claim: &ResourceClaim| {
+        let is_unused = claims::consumers(claim).iter().all(|consumer| consumer.uid == pod.uid);
+        let status = json!({ "allocation": null, "reservedFor": null, "devices": null });
+        Ok(is_unused.then(|| json!({ "status": status })))
+    };
+    writer.edit(writer.api(pod), claim, &make).await?;
+    if claim.annotations().contains_key(extended::ANNOTATION) {
+        let _place = writer.calls.acquire().await;
+        let api = writer.api::<ResourceClaim>(pod);
+        let deleted = api.delete(&claim.name_any(), &DeleteParams::default()).await;
+        ignore_not_found(deleted).map_err(|error| message_of(&error))?;
+    }
+    Ok(())
+}

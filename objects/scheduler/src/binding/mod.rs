@@ -1,0 +1,77 @@
+//! Writes a decision: first the pod's volumes and devices, then its binding (`DefaultBinder`).
+//!
+//! Invariant: a pod is bound only after the caches show its volumes and devices as taken, so the
+//! scheduler can drop its reservations then.
+
+mod devices;
+mod volumes;
+
+use controller_runtime::api::body;
+use controller_runtime::error::message_of;
+use controller_runtime::key::ObjectKey;
+use k8s_openapi::api::core::v1::Pod;
+use kube::api::PostParams;
+use serde_json::json;
+
+use crate::events::PodEvent;
+use crate::framework::placement::Placement;
+use crate::writer::SchedulerWriter;
+
+pub(super) use devices::free_claim;
+
+impl Placement {
+    pub(super) async fn write(&self, writer: &SchedulerWriter) -> Result<(), String> {
+        if self.is_slow() {
+            Box::pin(self.prepare(writer)).await?;
+        }
+        let place = writer.calls.acquire().await;
+        // Boxed, so that the many tasks that wait for a place stay small.
+        Box::pin(self.bind(writer)).await?;
+        drop(place);
+        let note = format!("Successfully assigned {} to {}", self.pod.key, self.node);
+        writer.events.record(PodEvent::new(&self.pod, "Scheduled", "Binding", note));
+        Ok(())
+    }
+
+    async fn prepare(&self, writer: &SchedulerWriter) -> Result<(), String> {
+        writer.write_nomination(&self.pod, Some(&self.node)).await;
+        let failed = |plugin, error| format!("running PreBind plugin {plugin:?}: {error}");
+        volumes::bind(writer, self).await.map_err(|error| failed("VolumeBinding", error))?;
+        if let Err(error) = devices::reserve(writer, self).await {
+            devices::unreserve(writer, self).await;
+            return Err(failed("DynamicResources", error));
+        }
+        Ok(())
+    }
+
+    async fn unless_aborted(
+        &self,
+        wait: impl Future<Output = Result<(), String>>,
+    ) -> Result<(), String> {
+        let outcome = self.abort.run_until_cancelled(wait).await;
+        outcome.unwrap_or_else(|| Err("preempted by DefaultPreemption".to_owned()))
+    }
+
+    async fn bind(&self, writer: &SchedulerWriter) -> Result<(), String> {
+        let mut extenders = writer.extenders.iter();
+        if let Some(extender) = extenders.find(|it| it.binds() && it.is_interested_in(&self.pod)) {
+            match extender.bind(&self.pod, &self.node).await {
+                Ok(()) => return Ok(()),
+                Err(error) => extender.fail_unless_ignorable(error)?,
+            }
+        }
+        let ObjectKey { namespace, name } = &self.pod.key;
+        let binding = json!({
+            "apiVersion": "v1",
+            "kind": "Binding",
+            // With the uid, the server refuses to bind another pod of the same name.
+            "metadata": { "name": name, "namespace": namespace, "uid": self.pod.uid },
+            "target": { "kind": "Node", "name": self.node },
+        });
+        let (pods, params) = (writer.api::<Pod>(&self.pod), PostParams::default());
+        let outcome =
+            pods.call(|to| to.create_subresource("binding", name, &params, body(&binding))).await;
+        outcome
+            .map_err(|why| format!("running Bind plugin \"DefaultBinder\": {}", message_of(&why)))
+    }
+}

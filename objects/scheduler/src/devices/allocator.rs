@@ -1,0 +1,268 @@
+//! Picks devices on one node for all requests of some claims, or reports that no set fits.
+//!
+//! The search is depth first: requests in their order, alternatives by preference, devices as their
+//! pools list them. It tries each set of devices once, whatever its order.
+//! Invariants: it changes nothing, and its depth and time are limited.
+
+use std::ptr;
+use std::time::{Duration, Instant};
+
+use controller_runtime::objects::device_taints::tolerates;
+use k8s_openapi::api::core::v1::Node;
+use k8s_openapi::api::resource::v1::AllocationResult;
+use kube::ResourceExt;
+
+use super::allocation::describe;
+use super::capacity::{CapacityShare, has_room, share_of};
+use super::inventory::DeviceInventory;
+use super::pool::{DevicePool, PoolDevice};
+use super::requests::{ClaimRequests, RequestAlternative};
+
+/// The API's limit.
+const CLAIM_DEVICES_MAX: usize = 32;
+/// Limits the depth of the recursion.
+const POD_DEVICES_MAX: usize = 512;
+
+#[derive(Debug)]
+pub(crate) enum AllocationError {
+    /// Another node may have them.
+    NoDevices(&'static str),
+    /// A claim or class is faulty, or the search took too long.
+    Failure(String),
+}
+
+impl From<String> for AllocationError {
+    fn from(error: String) -> Self {
+        Self::Failure(error)
+    }
+}
+
+/// A device that suits a request.
+pub(super) struct DeviceCandidate<'a> {
+    claim: &'a ClaimRequests,
+    pool: &'a DevicePool,
+    pub(super) request: &'a RequestAlternative,
+    pub(super) device: &'a PoolDevice,
+    pub(super) share: CapacityShare,
+}
+
+/// What a node has for one alternative of a request.
+struct DeviceOffer<'a> {
+    count: usize,
+    candidates: Vec<DeviceCandidate<'a>>,
+    /// A selector failed on the next device. That matters only if the candidates do not suffice.
+    error: Option<String>,
+}
+
+struct DeviceSearch<'a> {
+    inventory: &'a DeviceInventory,
+    node: &'a Node,
+    pools: Vec<&'a DevicePool>,
+    deadline: Option<Instant>,
+}
+
+type DevicePicks<'a> = Vec<&'a DeviceCandidate<'a>>;
+
+/// One allocation for each claim. A timeout of zero means none.
+pub(crate) fn allocate(
+    inventory: &DeviceInventory,
+    node: &Node,
+    claims: &[&ClaimRequests],
+    timeout: Duration,
+) -> Result<Vec<AllocationResult>, AllocationError> {
+    let deadline = Instant::now().checked_add(timeout).filter(|_| !timeout.is_zero());
+    let search = DeviceSearch { inventory, node, pools: inventory.pools_for(node), deadline };
+    let mut requests = Vec::new();
+    for claim in claims {
+        let mut fewest = 0_usize;
+        for alternatives in &claim.requests {
+            let offers = alternatives.iter().map(|request| search.offer(claim, request));
+            let offers = offers.collect::<Result<Vec<_>, _>>()?;
+            fewest = fewest.saturating_add(offers.iter().map(|it| it.count).min().unwrap_or(0));
+            requests.push(offers);
+        }
+        if fewest > CLAIM_DEVICES_MAX {
+            let limit = format!("exceeds the claim limit of {CLAIM_DEVICES_MAX}");
+            return Err(format!(
+                "claim {}: number of requested devices {fewest} {limit}",
+                claim.key
+            )
+            .into());
+        }
+    }
+    let is_hopeless =
+        |offer: &DeviceOffer<'_>| offer.candidates.len() < offer.count && offer.error.is_none();
+    let mut picks = Vec::new();
+    if requests.iter().any(|offers| offers.iter().all(is_hopeless))
+        || !search.serve(&requests, &mut picks)?
+    {
+        return Err(AllocationError::NoDevices(
+            if search.pools.iter().any(|pool| pool.is_invalid) {
+                "invalid resource pools were encountered"
+            } else {
+                "cannot allocate all claims"
+            },
+        ));
+    }
+    Ok(claims.iter().map(|claim| describe(claim, &of_claim(&picks, claim), node)).collect())
+}
+
+impl<'a> DeviceSearch<'a> {
+    fn offer(
+        &self,
+        claim: &'a ClaimRequests,
+        request: &'a RequestAlternative,
+    ) -> Result<DeviceOffer<'a>, String> {
+        let wants_all = request.count().is_none();
+        let mut offer = DeviceOffer {
+            count: request.count().unwrap_or(0),
+            candidates: Vec::new(),
+            error: None,
+        };
+        let devices = self.pools.iter().flat_map(|pool| pool.devices.iter().map(|it| (*pool, it)));
+        for (pool, device) in devices.filter(|(_, device)| device.is_reachable_from(self.node)) {
+            self.check_time()?;
+            let is_unusable = pool.is_incomplete || pool.is_invalid;
+            if is_unusable && wants_all {
+                let state = if pool.is_invalid { "invalid" } else { "being updated" };
+                return Err(format!(
+                    "claim {}, request {}: asks for all devices, but resource pool {}/{} is currently {state}",
+                    claim.key, request.name, device.id.driver, device.id.pool
+                ));
+            }
+            let Some(share) = share_of(device.spec(), &request.spec) else { continue };
+            let candidate = DeviceCandidate { claim, pool, request, device, share };
+            let is_free =
+                !is_unusable && self.is_tolerated(&candidate) && self.is_free(&candidate, &[]);
+            if !is_free && !wants_all {
+                continue;
+            }
+            match request.selects(device) {
+                Ok(true) => {
+                    offer.count += usize::from(wants_all);
+                    offer.candidates.extend(is_free.then_some(candidate));
+                }
+                Ok(false) => {}
+                Err(error) if wants_all => return Err(error),
+                Err(error) => return Ok(DeviceOffer { error: Some(error), ..offer }),
+            }
+        }
+        // "All" needs at least one.
+        Ok(DeviceOffer { count: offer.count.max(1), ..offer })
+    }
+
+    /// Serves the requests in turn. On `false`, `picks` is as it was.
+    fn serve(
+        &self,
+        requests: &'a [Vec<DeviceOffer<'a>>],
+        picks: &mut DevicePicks<'a>,
+    ) -> Result<bool, String> {
+        let Some((offers, later)) = requests.split_first() else { return Ok(true) };
+        for offer in offers {
+            if self.pick(offer.count, &offer.candidates, later, picks)? {
+                return Ok(true);
+            } else if let Some(error) = &offer.error {
+                return Err(error.clone());
+            }
+        }
+        Ok(false)
+    }
+
+    /// Picks `count` of the candidates so that the later requests can be served too.
+    fn pick(
+        &self,
+        count: usize,
+        mut candidates: &'a [DeviceCandidate<'a>],
+        later: &'a [Vec<DeviceOffer<'a>>],
+        picks: &mut DevicePicks<'a>,
+    ) -> Result<bool, String> {
+        if count == 0 {
+            return self.serve(later, picks);
+        }
+        if picks.len() == POD_DEVICES_MAX {
+            return Err(format!("a pod can get at most {POD_DEVICES_MAX} devices"));
+        }
+        while candidates.len() >= count
+            && let Some(candidate) = candidates.split_off_first()
+        {
+            self.check_time()?;
+            let siblings = of_claim(picks, candidate.claim);
+            if siblings.len() + count <= CLAIM_DEVICES_MAX
+                && meets_constraints(candidate, &siblings)
+                && self.is_free(candidate, picks)
+            {
+                picks.push(candidate);
+                if self.pick(count - 1, candidates, later, picks)? {
+                    return Ok(true);
+                }
+                picks.pop();
+            }
+        }
+        Ok(false)
+    }
+
+    fn is_tolerated(&self, candidate: &DeviceCandidate<'_>) -> bool {
+        self.inventory.taints(candidate.device).all(|taint| {
+            !matches!(taint.effect.as_str(), "NoSchedule" | "NoExecute")
+                || candidate
+                    .request
+                    .spec
+                    .tolerations
+                    .iter()
+                    .flatten()
+                    .any(|it| tolerates(it, taint))
+        })
+    }
+
+    /// Whether other claims and the picks so far leave enough of the device and of its counters.
+    fn is_free(&self, candidate: &DeviceCandidate<'_>, picks: &[&DeviceCandidate<'_>]) -> bool {
+        let DeviceCandidate { device, pool, .. } = *candidate;
+        let mut same = picks.iter().filter(|pick| ptr::eq(pick.device, device));
+        if candidate.request.is_admin() {
+            return device.is_shareable() || same.all(|pick| !ptr::eq(pick.claim, candidate.claim));
+        }
+        let is_used = |device: &PoolDevice| {
+            self.inventory.uses(device).next().is_some()
+                || picks.iter().any(|pick| ptr::eq(pick.device, device))
+        };
+        if is_used(device) {
+            let stored = self.inventory.uses(device).filter_map(|it| it.consumed_capacity.as_ref());
+            let shares = stored.chain(same.map(|pick| &pick.share)).chain([&candidate.share]);
+            return device.is_shareable()
+                && self.inventory.uses(device).all(|it| it.share_id.is_some())
+                && has_room(device.spec(), &shares.collect::<Vec<_>>());
+        }
+        device.consumes.iter().all(|(name, amount)| {
+            let used =
+                pool.devices.iter().filter_map(|it| it.consumes.get(name).filter(|_| is_used(it)));
+            pool.counters.get(name).is_some_and(|all| used.sum::<i128>() + amount <= *all)
+        })
+    }
+
+    fn check_time(&self) -> Result<(), String> {
+        if self.deadline.is_some_and(|deadline| Instant::now() > deadline) {
+            return Err(format!(
+                "node {}: timed out trying to allocate devices",
+                self.node.name_any()
+            ));
+        }
+        Ok(())
+    }
+}
+
+fn of_claim<'a>(picks: &DevicePicks<'a>, claim: &ClaimRequests) -> DevicePicks<'a> {
+    picks.iter().copied().filter(|pick| ptr::eq(pick.claim, claim)).collect()
+}
+
+/// `siblings` are the picks for the same claim.
+fn meets_constraints(candidate: &DeviceCandidate<'_>, siblings: &DevicePicks<'_>) -> bool {
+    let constraints = candidate.claim.spec.constraints.iter().flatten();
+    constraints.filter(|it| candidate.request.is_among(&it.requests)).all(|constraint| {
+        let must_match = constraint.match_attribute.is_some();
+        let name = constraint.match_attribute.as_ref().or(constraint.distinct_attribute.as_ref());
+        let name = name.map_or("", String::as_str);
+        let value = candidate.device.attribute(name);
+        let mut others = siblings.iter().filter(|pick| pick.request.is_among(&constraint.requests));
+        value.is_some() && others.all(|pick| (pick.device.attribute(name) == value) == must_match)
+    })
+}

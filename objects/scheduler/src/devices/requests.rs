@@ -1,0 +1,132 @@
+//! The requests of a claim, with their classes found and their selectors compiled.
+
+use std::sync::{Arc, LazyLock};
+
+use cel_rules::{Bindings, Environment, Program, device, limits};
+use controller_runtime::key::ObjectKey;
+use k8s_openapi::api::resource::v1::{
+    DeviceClaim, DeviceClass, DeviceSubRequest, ExactDeviceRequest, ResourceClaim,
+};
+
+use super::inventory::DeviceInventory;
+use super::pool::PoolDevice;
+
+static ENVIRONMENT: LazyLock<Environment> = LazyLock::new(device::environment);
+const MISSING_KEY_HINT: &str = ". consider using CEL optional chaining (.? followed by orValue()) \
+                                or guarding the check with has() for optional fields";
+
+pub(crate) struct ClaimRequests {
+    pub(crate) claim: Arc<ResourceClaim>,
+    pub(super) key: ObjectKey,
+    pub(super) spec: DeviceClaim,
+    /// For each request its alternatives, the preferred one first.
+    pub(crate) requests: Vec<Vec<RequestAlternative>>,
+}
+
+/// A request with `exactly`, or one entry of `firstAvailable`.
+pub(crate) struct RequestAlternative {
+    /// `request` or `request/entry`.
+    pub(crate) name: String,
+    pub(super) spec: ExactDeviceRequest,
+    pub(super) class: Arc<DeviceClass>,
+    /// Each with the words by which an error names it.
+    selectors: Vec<(String, Result<Program, String>)>,
+}
+
+impl ClaimRequests {
+    /// *Errors*: a class is missing.
+    pub(crate) fn new(
+        claim: Arc<ResourceClaim>,
+        inventory: &DeviceInventory,
+    ) -> Result<Self, String> {
+        let key = ObjectKey::of(&*claim);
+        let spec = claim.spec.as_ref().and_then(|spec| spec.devices.clone()).unwrap_or_default();
+        let mut requests = Vec::new();
+        for request in spec.requests.iter().flatten() {
+            let exact = request.exactly.iter().map(|it| (request.name.clone(), it.clone()));
+            let listed = request.first_available.iter().flatten();
+            let listed =
+                listed.map(|it| (format!("{}/{}", request.name, it.name), as_exact(it.clone())));
+            let compile = |(name, spec)| RequestAlternative::new(name, spec, &key, inventory);
+            requests.push(exact.chain(listed).map(compile).collect::<Result<_, _>>()?);
+        }
+        Ok(Self { claim, key, spec, requests })
+    }
+}
+
+impl RequestAlternative {
+    fn new(
+        name: String,
+        spec: ExactDeviceRequest,
+        claim: &ObjectKey,
+        inventory: &DeviceInventory,
+    ) -> Result<Self, String> {
+        let class_name = &spec.device_class_name;
+        let Some(class) = inventory.classes.get(class_name).cloned() else {
+            return Err(format!("request {name}: device class {class_name} does not exist"));
+        };
+        let of_class = class.spec.as_ref().and_then(|spec| spec.selectors.as_ref());
+        let mut selectors = Vec::new();
+        for (source, list) in [
+            (format!("class {class_name}"), of_class),
+            (format!("claim {claim}"), spec.selectors.as_ref()),
+        ] {
+            for (at, selector) in list.into_iter().flatten().enumerate() {
+                let text = selector.cel.as_ref().map_or("", |cel| &cel.expression);
+                let program = Program::compile(text, &ENVIRONMENT).map_err(|why| why.to_string());
+                selectors.push((format!("{source}: selector #{at}"), program));
+            }
+        }
+        Ok(Self { name, spec, class, selectors })
+    }
+
+    pub(super) fn is_admin(&self) -> bool {
+        self.spec.admin_access == Some(true)
+    }
+
+    /// How many devices it needs; `None` for all that it selects.
+    pub(super) fn count(&self) -> Option<usize> {
+        let count = usize::try_from(self.spec.count.unwrap_or(1)).unwrap_or_default().max(1);
+        (self.spec.allocation_mode.as_deref() != Some("All")).then_some(count)
+    }
+
+    /// Whether a constraint or configuration for these requests applies. No names mean all.
+    pub(super) fn is_among(&self, names: &Option<Vec<String>>) -> bool {
+        let (names, parent) = (names.as_deref().unwrap_or_default(), self.name.split('/').next());
+        names.is_empty() || names.iter().any(|name| *name == self.name || parent == Some(name))
+    }
+
+    pub(super) fn selects(&self, device: &PoolDevice) -> Result<bool, String> {
+        for (source, program) in &self.selectors {
+            let program =
+                program.as_ref().map_err(|why| format!("{source}: CEL compile error: {why}"))?;
+            let bindings = Bindings::new().value("device", device.cel_value());
+            let why = match program.evaluate(&bindings, limits::CALL_COST_MAX).outcome {
+                Ok(value) => match value.as_bool() {
+                    Some(true) => continue,
+                    Some(false) => return Ok(false),
+                    None => format!("CEL result {value} could not be converted to bool"),
+                },
+                Err(failure) => failure.to_string(),
+            };
+            let hint = if why.contains("no such key:") { MISSING_KEY_HINT } else { "" };
+            return Err(format!(
+                "{source} on device {}: CEL runtime error: {why}{hint}",
+                device.id
+            ));
+        }
+        Ok(true)
+    }
+}
+
+fn as_exact(entry: DeviceSubRequest) -> ExactDeviceRequest {
+    ExactDeviceRequest {
+        allocation_mode: entry.allocation_mode,
+        capacity: entry.capacity,
+        count: entry.count,
+        device_class_name: entry.device_class_name,
+        selectors: entry.selectors,
+        tolerations: entry.tolerations,
+        ..ExactDeviceRequest::default()
+    }
+}

@@ -1,0 +1,140 @@
+//! kube-scheduler's configuration file, `KubeSchedulerConfiguration`.
+//!
+//! Invariant: an unknown field or plugin is an error; a field without effect here is logged.
+
+pub(crate) mod args;
+mod profile;
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::Deserialize;
+use serde_json::Value;
+
+use super::extender::Extender;
+use crate::snapshot::DEFAULT_NAME;
+use profile::ProfileEntry;
+
+pub(crate) use profile::SchedulerProfile;
+
+const API_VERSION: &str = "kubescheduler.config.k8s.io/v1";
+const KIND: &str = "KubeSchedulerConfiguration";
+/// Fields about kube-scheduler's process. Here the flags of the controllers decide these things.
+const PROCESS_FIELDS: [&str; 6] = [
+    "clientConnection",
+    "delayCacheUntilActive",
+    "enableContentionProfiling",
+    "enableProfiling",
+    "leaderElection",
+    "parallelism",
+];
+
+/// The scheduler's profiles and extenders. The default is kube-scheduler's.
+#[derive(Debug, Clone)]
+pub struct SchedulerConfig {
+    pub(crate) profiles: BTreeMap<String, Arc<SchedulerProfile>>,
+    pub(crate) extenders: Arc<[Extender]>,
+    pub(crate) backoff_first: Duration,
+    pub(crate) backoff_max: Duration,
+    pub(crate) ignored_fields: Vec<&'static str>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "camelCase")]
+struct SchedulerFile {
+    percentage_of_nodes_to_score: u32,
+    pod_initial_backoff_seconds: Option<u32>,
+    pod_max_backoff_seconds: Option<u32>,
+    profiles: Vec<ProfileEntry>,
+    extenders: Vec<Extender>,
+}
+
+impl Default for SchedulerConfig {
+    fn default() -> Self {
+        SchedulerFile::default().resolve().expect("the defaults are valid")
+    }
+}
+
+impl SchedulerConfig {
+    /// Reads a `KubeSchedulerConfiguration` in YAML or JSON.
+    ///
+    /// # Errors
+    /// The first field that is unknown or invalid.
+    pub fn parse(text: &str) -> Result<Self, String> {
+        let mut tree: Value = serde_saphyr::from_str(text).map_err(|error| error.to_string())?;
+        remove_nulls(&mut tree);
+        let mut take = |field: &str| tree.as_object_mut()?.remove(field);
+        for (field, wanted) in [("apiVersion", API_VERSION), ("kind", KIND)] {
+            let is_right = take(field).is_some_and(|given| given == wanted);
+            require(is_right, &format!("{field}: must be {wanted}"))?;
+        }
+        let ignored_fields = PROCESS_FIELDS.into_iter().filter(|it| take(it).is_some()).collect();
+        let file: SchedulerFile =
+            serde_json::from_value(tree).map_err(|error| error.to_string())?;
+        Ok(Self { ignored_fields, ..file.resolve()? })
+    }
+}
+
+impl SchedulerFile {
+    fn resolve(mut self) -> Result<SchedulerConfig, String> {
+        within("percentageOfNodesToScore", self.percentage_of_nodes_to_score, 0..=100)?;
+        let first = self.pod_initial_backoff_seconds.unwrap_or(1);
+        let max = self.pod_max_backoff_seconds.unwrap_or(10);
+        require(first > 0, "podInitialBackoffSeconds: must be greater than 0")?;
+        require(max >= first, "podMaxBackoffSeconds: must be at least podInitialBackoffSeconds")?;
+        for (at, extender) in self.extenders.iter().enumerate() {
+            extender.validate().map_err(|why| format!("extenders[{at}].{why}"))?;
+        }
+        let binders = self.extenders.iter().filter(|extender| extender.binds()).count();
+        require(binders <= 1, "extenders: only one extender can implement bind")?;
+        if self.profiles.is_empty() {
+            self.profiles.push(ProfileEntry::default());
+        }
+        if let [only] = &mut self.profiles[..] {
+            only.scheduler_name.get_or_insert_with(|| DEFAULT_NAME.to_owned());
+        }
+        let mut profiles = BTreeMap::new();
+        for (at, entry) in self.profiles.into_iter().enumerate() {
+            let name = entry.scheduler_name.clone().unwrap_or_default();
+            let field = format!("profiles[{at}].schedulerName");
+            require(!name.is_empty(), &format!("{field}: Required value"))?;
+            require(!profiles.contains_key(&name), &format!("{field}: Duplicate value: {name:?}"))?;
+            let profile = entry.resolve(self.percentage_of_nodes_to_score);
+            let mut profile = profile.map_err(|why| format!("profiles[{at}].{why}"))?;
+            let ignored = self.extenders.iter().flat_map(Extender::ignored_resources);
+            profile.args.fit.ignored_resources.extend(ignored);
+            profiles.insert(name, Arc::new(profile));
+        }
+        Ok(SchedulerConfig {
+            profiles,
+            extenders: self.extenders.into(),
+            backoff_first: Duration::from_secs(first.into()),
+            backoff_max: Duration::from_secs(max.into()),
+            ignored_fields: Vec::new(),
+        })
+    }
+}
+
+/// Compat: a field without a value is a missing field. The YAML parser limits the depth.
+fn remove_nulls(tree: &mut Value) {
+    match tree {
+        Value::Object(fields) => {
+            fields.retain(|_, value| !value.is_null());
+            fields.values_mut().for_each(remove_nulls);
+        }
+        Value::Array(items) => items.iter_mut().for_each(remove_nulls),
+        _ => {}
+    }
+}
+
+pub(crate) fn require(holds: bool, error: &str) -> Result<(), String> {
+    if holds { Ok(()) } else { Err(error.to_owned()) }
+}
+
+fn within(field: &str, value: u32, range: RangeInclusive<u32>) -> Result<(), String> {
+    let (low, high) = (range.start(), range.end());
+    let error = format!("{field}: Invalid value: {value}: not in valid range [{low}, {high}]");
+    require(range.contains(&value), &error)
+}

@@ -1,0 +1,229 @@
+//! One decision: filter the nodes, score those that remain, or look for pods to preempt.
+//!
+//! Invariant: a decision changes nothing. Its only calls are those to extenders.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use k8s_openapi::api::resource::v1::ResourceClaim;
+
+use super::config::SchedulerProfile;
+use super::extender::Extender;
+use super::objects::ClusterObjects;
+use super::plugins::default_preemption::{self, Preemption};
+use super::plugins::volume_binding::VolumeReservations;
+use super::plugins::{NodeFilter, SchedulerPlugin, dynamic_resources, node_affinity};
+use super::rejection::{Rejection, RejectionKind, summary};
+use crate::devices::inventory::DeviceInventory;
+use crate::queue::Trigger;
+use crate::snapshot::{NodeInfo, NodeView, PodInfo, Snapshot};
+
+/// The search goes on until so many nodes fit, whatever the percentage to score is.
+const FEASIBLE_MIN: usize = 100;
+
+/// Everything that plugins may read during one decision.
+pub(crate) struct Cycle<'a> {
+    pub(crate) pod: &'a PodInfo,
+    pub(crate) profile: &'a SchedulerProfile,
+    pub(crate) snapshot: &'a Snapshot,
+    pub(crate) objects: &'a ClusterObjects,
+    pub(crate) volumes: &'a VolumeReservations,
+    pub(crate) devices: &'a DeviceInventory,
+    /// Those that are interested in the pod.
+    pub(crate) extenders: Vec<&'a Extender>,
+}
+
+/// Why a pod got no node, and what is to be done about it.
+#[derive(Debug, Default)]
+pub(crate) struct SchedulingFailure {
+    pub(crate) message: String,
+    /// What may help. Empty after an error.
+    pub(crate) triggers: Vec<Trigger>,
+    pub(crate) preemption: Option<Preemption>,
+    /// A claim whose allocation keeps the pod from nodes.
+    pub(crate) claim_to_free: Option<Arc<ResourceClaim>>,
+}
+
+impl From<String> for SchedulingFailure {
+    fn from(error: String) -> Self {
+        Self { message: error, ..Self::default() }
+    }
+}
+
+/// The filters that have something to check for a pod.
+pub(crate) struct FilterChain<'a> {
+    pod: &'a PodInfo,
+    filters: Vec<(&'static SchedulerPlugin, NodeFilter<'a>)>,
+}
+
+/// What the search for nodes found.
+#[derive(Default)]
+pub(crate) struct NodeSearch<'a> {
+    pub(crate) feasible: Vec<&'a NodeInfo>,
+    pub(crate) rejections: Vec<(&'a NodeInfo, Rejection)>,
+    pub(crate) triggers: BTreeSet<Trigger>,
+}
+
+impl<'a> Cycle<'a> {
+    /// The best node. `start` is where the search begins; it moves on, so all nodes get a turn.
+    pub(crate) async fn decide(
+        &'a self,
+        start: &mut usize,
+    ) -> Result<&'a NodeInfo, SchedulingFailure> {
+        let total = self.snapshot.node_count();
+        if total == 0 {
+            let message = "no nodes available to schedule pods".to_owned();
+            return Err(SchedulingFailure { triggers: vec![Trigger::Node], ..message.into() });
+        }
+        let mut chain = FilterChain { pod: self.pod, filters: Vec::new() };
+        for plugin in &self.profile.filters {
+            match plugin.filter.map_or(Ok(None), |prepare| prepare(self)) {
+                Ok(filter) => chain.filters.extend(filter.map(|filter| (*plugin, filter))),
+                Err(why) => return Err(self.early_failure(plugin, &why, &chain).await),
+            }
+        }
+        if let Some(node) = self.snapshot.nomination(&self.pod.uid)
+            && !self.search(&chain, vec![node]).await?.feasible.is_empty()
+        {
+            return Ok(node);
+        }
+        let names = node_affinity::named_nodes(self.pod);
+        let (nodes, otherwise) = match names.filter(|_| self.profile.filters_by("NodeAffinity")) {
+            Some(names) => (
+                names.iter().filter_map(|name| self.snapshot.node(name)).collect(),
+                "node(s) didn't satisfy plugin(s) [NodeAffinity]",
+            ),
+            None => (self.snapshot.nodes_from(*start).collect(), ""),
+        };
+        let search = self.search(&chain, nodes).await?;
+        *start = (*start + search.feasible.len() + search.rejections.len()) % total;
+        if let Some(best) = self.best(&search.feasible).await {
+            return Ok(best);
+        }
+        let message = summary(total, search.rejections.iter().map(|(_, why)| why), otherwise);
+        Err(self.failure(message, &chain, search).await)
+    }
+
+    async fn search(
+        &self,
+        chain: &FilterChain<'_>,
+        nodes: Vec<&'a NodeInfo>,
+    ) -> Result<NodeSearch<'a>, String> {
+        let percentage = match self.profile.percentage_to_score {
+            0 => 50_usize.saturating_sub(nodes.len() / 125).max(5),
+            given => given,
+        };
+        let enough = (nodes.len() * percentage / 100).max(FEASIBLE_MIN);
+        let mut search = NodeSearch::default();
+        for node in nodes {
+            match chain.check(node, &[]) {
+                Ok(()) => search.feasible.push(node),
+                Err((plugin, why)) if why.kind == RejectionKind::Error => {
+                    return Err(format!("running {:?} filter plugin: {}", plugin.name, why.text()));
+                }
+                Err((plugin, why)) => {
+                    search.triggers.extend(plugin.triggers);
+                    search.rejections.push((node, why));
+                }
+            }
+            if search.feasible.len() == enough {
+                break;
+            }
+        }
+        for extender in &self.extenders {
+            extender.filter(self.pod, &mut search).await?;
+        }
+        Ok(search)
+    }
+
+    /// The node with the highest score; among equals the one with the fewest pods.
+    async fn best(&self, nodes: &[&'a NodeInfo]) -> Option<&'a NodeInfo> {
+        if nodes.len() <= 1 {
+            return nodes.first().copied();
+        }
+        let mut totals = vec![0_i64; nodes.len()];
+        let mut add = |scores: Option<Vec<i64>>, weight: i64| {
+            for (total, score) in totals.iter_mut().zip(scores.unwrap_or_default()) {
+                *total = total.saturating_add(score.saturating_mul(weight));
+            }
+        };
+        for (plugin, weight) in &self.profile.scores {
+            add(plugin.score.and_then(|score| score(self, nodes)), *weight);
+        }
+        for extender in &self.extenders {
+            add(extender.score(self.pod, nodes).await, extender.weight.into());
+        }
+        let ranked = nodes.iter().copied().zip(totals);
+        let best =
+            ranked.min_by_key(|(node, total)| (Reverse(*total), node.pods.len(), &node.name));
+        best.map(|(node, _)| node)
+    }
+
+    /// A plugin rejected all nodes at once.
+    async fn early_failure(
+        &self,
+        plugin: &SchedulerPlugin,
+        why: &Rejection,
+        chain: &FilterChain<'_>,
+    ) -> SchedulingFailure {
+        let total = self.snapshot.node_count();
+        let message = format!("0/{total} nodes are available: {}.", why.text());
+        let mut search = NodeSearch::default();
+        search.triggers.extend(plugin.triggers);
+        let mut failure = self.failure(message.clone(), chain, search).await;
+        let mut later = self.profile.filters.iter().skip_while(|it| it.name != plugin.name).skip(1);
+        if self.profile.frees_claims && later.any(|it| it.name == "DynamicResources") {
+            // Compat: in kube-scheduler that plugin then misses its own state, and says so.
+            failure.message = format!("{message} not found");
+        }
+        failure
+    }
+
+    async fn failure(
+        &self,
+        mut message: String,
+        chain: &FilterChain<'_>,
+        mut search: NodeSearch<'_>,
+    ) -> SchedulingFailure {
+        search.triggers.insert(Trigger::Node);
+        let (mut notes, mut preemption, mut claim_to_free) = (Vec::new(), None, None);
+        if self.profile.frees_claims
+            && let Some((claim, note)) = dynamic_resources::claim_to_free(self, &search)
+        {
+            notes.push(note.to_owned());
+            claim_to_free = Some(claim);
+        }
+        if self.profile.preempts {
+            let (found, note) = default_preemption::attempt(self, chain, &search).await;
+            notes.push(format!("preemption: {note}"));
+            preemption = found;
+        }
+        if !notes.is_empty() {
+            message = format!("{message} {}", notes.join(", "));
+        }
+        let triggers = search.triggers.into_iter().collect();
+        SchedulingFailure { message, triggers, preemption, claim_to_free }
+    }
+}
+
+impl FilterChain<'_> {
+    /// Whether the pod fits the node without the pods in `removed`. It must fit both with the
+    /// nominees that it may not displace and without them, as they may never come.
+    pub(crate) fn check(
+        &self,
+        node: &NodeInfo,
+        removed: &[&Arc<PodInfo>],
+    ) -> Result<(), (&'static SchedulerPlugin, Rejection)> {
+        let run = |added: &[&Arc<PodInfo>]| {
+            let view = NodeView { node, added, removed };
+            let mut filters = self.filters.iter();
+            filters.try_for_each(|(plugin, filter)| filter(&view).map_err(|why| (*plugin, why)))
+        };
+        if !node.nominees.is_empty() {
+            let others = node.nominees.iter().filter(|other| other.uid != self.pod.uid);
+            run(&others.filter(|other| other.priority >= self.pod.priority).collect::<Vec<_>>())?;
+        }
+        run(&[])
+    }
+}

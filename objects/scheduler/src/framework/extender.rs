@@ -1,0 +1,281 @@
+//! Extenders: HTTP servers that filter and score nodes, review preemptions, or bind pods.
+//!
+//! Invariants: every call ends within the extender's timeout. An extender only narrows the nodes
+//! that the plugins have passed.
+
+use std::collections::{HashMap, HashSet};
+use std::time::Duration;
+
+use http::{Request, StatusCode, Uri};
+use kube::Client;
+use serde::Deserialize;
+use serde_json::{Map, Value, json};
+use tokio::sync::OnceCell;
+
+use super::config::args::ConfigDuration;
+use super::config::require;
+use super::cycle::{Cycle, NodeSearch};
+use super::plugins::default_preemption::Preemption;
+use super::rejection::Rejection;
+use crate::queue::Trigger;
+use crate::snapshot::{NodeInfo, PodInfo};
+
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// An entry of `extenders` in the configuration. An empty verb is not called.
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "camelCase")]
+pub(crate) struct Extender {
+    url_prefix: String,
+    filter_verb: String,
+    prioritize_verb: String,
+    preempt_verb: String,
+    bind_verb: String,
+    pub(crate) weight: u32,
+    #[serde(rename = "enableHTTPS")]
+    enable_https: bool,
+    tls_config: ExtenderTls,
+    http_timeout: ConfigDuration,
+    node_cache_capable: bool,
+    managed_resources: Vec<ManagedResource>,
+    ignorable: bool,
+    #[serde(skip)]
+    client: OnceCell<Client>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "camelCase")]
+struct ExtenderTls {
+    insecure: bool,
+    server_name: Option<String>,
+    ca_file: Option<String>,
+    ca_data: Option<String>,
+    cert_file: Option<String>,
+    cert_data: Option<String>,
+    key_file: Option<String>,
+    key_data: Option<String>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "camelCase")]
+struct ManagedResource {
+    name: String,
+    ignored_by_scheduler: bool,
+}
+
+/// Leaves the key out.
+impl std::fmt::Debug for Extender {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("Extender").field(&self.url_prefix).finish()
+    }
+}
+
+impl Extender {
+    pub(crate) fn validate(&self) -> Result<(), String> {
+        let url = self.url_prefix.parse::<Uri>().unwrap_or_default();
+        let is_http = matches!(url.scheme_str(), Some("http" | "https"));
+        require(is_http, "urlPrefix: must be an http or https URL")?;
+        let has_weight = self.prioritize_verb.is_empty() || self.weight > 0;
+        require(has_weight, "weight: must have a positive weight applied to it")?;
+        let valid = self.managed_resources.iter().all(|it| values::usage::is_extended(&it.name));
+        require(valid, "managedResources: must be names of extended resources")
+    }
+
+    pub(crate) fn binds(&self) -> bool {
+        !self.bind_verb.is_empty()
+    }
+
+    pub(crate) fn ignored_resources(&self) -> impl Iterator<Item = String> {
+        self.managed_resources.iter().filter(|it| it.ignored_by_scheduler).map(|it| it.name.clone())
+    }
+
+    pub(crate) fn is_interested_in(&self, pod: &PodInfo) -> bool {
+        let resources = pod.containers().filter_map(|container| container.resources.as_ref());
+        let mut lists = resources.flat_map(|it| [&it.requests, &it.limits]).flatten();
+        self.managed_resources.is_empty()
+            || lists.any(|list| self.managed_resources.iter().any(|it| list.contains_key(&it.name)))
+    }
+
+    pub(crate) async fn filter(
+        &self,
+        pod: &PodInfo,
+        search: &mut NodeSearch<'_>,
+    ) -> Result<(), String> {
+        if self.filter_verb.is_empty() || search.feasible.is_empty() {
+            return Ok(());
+        }
+        let answer = match self.call(&self.filter_verb, self.question(pod, &search.feasible)).await
+        {
+            Ok(answer) => answer,
+            Err(error) => return self.fail_unless_ignorable(error),
+        };
+        let passed: HashSet<_> = match field(&answer, "NodeNames").as_array() {
+            Some(names) if self.node_cache_capable => {
+                names.iter().filter_map(Value::as_str).collect()
+            }
+            _ => items(field(field(&answer, "Nodes"), "items"))
+                .filter_map(|node| node["metadata"]["name"].as_str())
+                .collect(),
+        };
+        for node in search.feasible.extract_if(.., |node| !passed.contains(node.name.as_str())) {
+            let reason = |list| field(&answer, list)[&node.name].as_str().map(str::to_owned);
+            let rejection = match (reason("FailedAndUnresolvableNodes"), reason("FailedNodes")) {
+                (None, Some(reason)) => Rejection::occupied(reason),
+                (reason, _) => Rejection::unsuitable(reason.unwrap_or_default()),
+            };
+            search.rejections.push((node, rejection));
+            // The scheduler cannot know what the extender waits for.
+            search.triggers.extend([
+                Trigger::Room,
+                Trigger::Topology,
+                Trigger::Storage,
+                Trigger::Devices,
+            ]);
+        }
+        Ok(())
+    }
+
+    /// Scores on the scale of the plugins; an extender's own is 0 to 10. A failure gives none.
+    pub(crate) async fn score(&self, pod: &PodInfo, nodes: &[&NodeInfo]) -> Option<Vec<i64>> {
+        if self.prioritize_verb.is_empty() {
+            return None;
+        }
+        let answer = self.call(&self.prioritize_verb, self.question(pod, nodes)).await;
+        let answer =
+            answer.inspect_err(|error| tracing::warn!(error, "no scores from an extender")).ok()?;
+        let scores: HashMap<_, _> = items(&answer)
+            .filter_map(|it| field(it, "Host").as_str().zip(field(it, "Score").as_i64()))
+            .collect();
+        Some(
+            nodes.iter().map(|it| scores.get(&*it.name).unwrap_or(&0).saturating_mul(10)).collect(),
+        )
+    }
+
+    /// Lets the extender drop candidates and change their victims.
+    pub(crate) async fn review_preemption(
+        &self,
+        cycle: &Cycle<'_>,
+        candidates: &mut Vec<Preemption>,
+    ) -> Result<(), String> {
+        if self.preempt_verb.is_empty() || candidates.is_empty() {
+            return Ok(());
+        }
+        let describe = |pod: &PodInfo| {
+            if self.node_cache_capable { json!({ "UID": pod.uid }) } else { json!(*pod.object) }
+        };
+        let mut by_node = Map::new();
+        for Preemption { node, victims, budget_violations } in candidates.iter() {
+            let pods: Vec<_> = victims.iter().map(|pod| describe(pod)).collect();
+            let entry = json!({ "Pods": pods, "NumPDBViolations": budget_violations });
+            by_node.insert(node.clone(), entry);
+        }
+        let name =
+            if self.node_cache_capable { "NodeNameToMetaVictims" } else { "NodeNameToVictims" };
+        let question = json!({ "Pod": *cycle.pod.object, name: by_node });
+        let answer = match self.call(&self.preempt_verb, question).await {
+            Ok(answer) => answer,
+            Err(error) => return self.fail_unless_ignorable(error),
+        };
+        candidates.retain_mut(|candidate| {
+            let entry = &field(&answer, "NodeNameToMetaVictims")[&candidate.node];
+            let victims = items(field(entry, "Pods")).map(|victim| {
+                let pods = &cycle.snapshot.node(&candidate.node)?.pods;
+                pods.iter().find(|pod| *field(victim, "UID") == pod.uid).cloned()
+            });
+            candidate.victims = victims.collect::<Option<_>>().unwrap_or_default();
+            candidate.budget_violations = field(entry, "NumPDBViolations").as_u64().unwrap_or(0);
+            !candidate.victims.is_empty()
+        });
+        Ok(())
+    }
+
+    pub(crate) async fn bind(&self, pod: &PodInfo, node: &str) -> Result<(), String> {
+        let question = json!({
+            "PodName": pod.key.name,
+            "PodNamespace": pod.key.namespace,
+            "PodUID": pod.uid,
+            "Node": node,
+        });
+        self.call(&self.bind_verb, question).await.map(drop)
+    }
+
+    pub(crate) fn fail_unless_ignorable(&self, error: String) -> Result<(), String> {
+        require(self.ignorable, &error)?;
+        tracing::warn!(error, "an ignorable extender failed");
+        Ok(())
+    }
+
+    fn question(&self, pod: &PodInfo, nodes: &[&NodeInfo]) -> Value {
+        let mut question = json!({ "Pod": *pod.object, "Nodes": null, "NodeNames": null });
+        if self.node_cache_capable {
+            question["NodeNames"] = nodes.iter().map(|node| node.name.as_str()).collect();
+        } else {
+            let nodes: Vec<_> = nodes.iter().map(|node| &*node.object).collect();
+            question["Nodes"] = json!({ "metadata": {}, "items": nodes });
+        }
+        question
+    }
+
+    async fn call(&self, verb: &str, question: Value) -> Result<Value, String> {
+        let url = format!("{}/{verb}", self.url_prefix.trim_end_matches('/'));
+        let exchange = async {
+            let client = self.client.get_or_try_init(|| self.connect()).await?;
+            let request =
+                Request::post(format!("/{verb}")).header("content-type", "application/json");
+            let response =
+                client.send(request.body(serde_json::to_vec(&question)?.into())?).await?;
+            Ok::<_, tower::BoxError>((
+                response.status(),
+                response.into_body().collect_bytes().await?,
+            ))
+        };
+        let timeout =
+            Some(self.http_timeout.0).filter(|it| !it.is_zero()).unwrap_or(DEFAULT_TIMEOUT);
+        let (status, body) = tokio::time::timeout(timeout, exchange)
+            .await
+            .unwrap_or_else(|_| Err("context deadline exceeded".into()))
+            .map_err(|error| format!("Post {url:?}: {error}"))?;
+        if status != StatusCode::OK {
+            let code = status.as_u16();
+            return Err(format!("failed {verb} with extender at URL {url}, code {code}"));
+        }
+        let answer = serde_json::from_slice(&body).map_err(|why| format!("Post {url:?}: {why}"))?;
+        let error = field(&answer, "Error").as_str().unwrap_or_default();
+        require(error.is_empty(), error)?;
+        Ok(answer)
+    }
+
+    async fn connect(&self) -> Result<Client, controller_runtime::connect::ConnectError> {
+        let tls = &self.tls_config;
+        // Compat: `enableHTTPS` without a CA does not verify the server.
+        let lacks_ca = self.enable_https && tls.ca_file.is_none() && tls.ca_data.is_none();
+        let kubeconfig = json!({
+            "current-context": "extender",
+            "contexts": [{ "name": "extender", "context": { "cluster": "it", "user": "we" } }],
+            "clusters": [{ "name": "it", "cluster": {
+                "server": self.url_prefix,
+                "insecure-skip-tls-verify": tls.insecure || lacks_ca,
+                "tls-server-name": tls.server_name,
+                "certificate-authority": tls.ca_file,
+                "certificate-authority-data": tls.ca_data,
+            } }],
+            "users": [{ "name": "we", "user": {
+                "client-certificate": tls.cert_file,
+                "client-certificate-data": tls.cert_data,
+                "client-key": tls.key_file,
+                "client-key-data": tls.key_data,
+            } }],
+        });
+        controller_runtime::connect::connect(&kubeconfig.to_string(), None).await
+    }
+}
+
+/// Compat: Go reads field names in any case, and extenders rely on that.
+fn field<'a>(object: &'a Value, name: &str) -> &'a Value {
+    let mut fields = object.as_object().into_iter().flatten();
+    fields.find(|(key, _)| key.eq_ignore_ascii_case(name)).map_or(&Value::Null, |(_, value)| value)
+}
+
+fn items(list: &Value) -> impl Iterator<Item = &Value> {
+    list.as_array().into_iter().flatten()
+}

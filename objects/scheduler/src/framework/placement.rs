@@ -1,0 +1,49 @@
+//! The result of a successful decision.
+
+use std::sync::Arc;
+
+use tokio_util::sync::CancellationToken;
+
+use super::config::SchedulerProfile;
+use super::cycle::Cycle;
+use super::plugins::dynamic_resources::{DeviceNeeds, DevicePlan};
+use super::plugins::volume_binding::{VolumeChoice, VolumeNeeds};
+use super::rejection::Rejection;
+use crate::snapshot::{NodeInfo, PodInfo};
+
+/// A pod, its node, and what it gets there.
+#[derive(Debug)]
+pub(crate) struct Placement {
+    pub(crate) pod: Arc<PodInfo>,
+    pub(crate) node: String,
+    pub(crate) volumes: Vec<VolumeChoice>,
+    pub(crate) devices: DevicePlan,
+    /// Ends the wait for volumes and devices, when the pod is deleted or preempted.
+    pub(crate) abort: CancellationToken,
+    pub(crate) profile: Arc<SchedulerProfile>,
+}
+
+impl Placement {
+    /// Fails only if a claim or volume changed after the filters ran.
+    pub(crate) fn new(
+        cycle: &Cycle<'_>,
+        pod: Arc<PodInfo>,
+        profile: Arc<SchedulerProfile>,
+        node: &NodeInfo,
+    ) -> Result<Self, Rejection> {
+        let (mut volumes, mut devices) = (Vec::new(), DevicePlan::default());
+        if profile.filters_by("VolumeBinding") {
+            volumes = VolumeNeeds::of(cycle)?.choose(node)?;
+        }
+        if profile.filters_by("DynamicResources") {
+            devices = DeviceNeeds::of(cycle)?.choose(cycle, node)?;
+        }
+        let abort = CancellationToken::new();
+        Ok(Self { pod, node: node.name.clone(), volumes, devices, abort, profile })
+    }
+
+    /// Whether there is more to write than the binding.
+    pub(crate) fn is_slow(&self) -> bool {
+        !self.volumes.is_empty() || !self.devices.claims.is_empty()
+    }
+}

@@ -1,0 +1,177 @@
+//! `DynamicResources`: the node must reach the devices of the pod's allocated ResourceClaims, and
+//! have free devices for the others.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use controller_runtime::key::ObjectKey;
+use controller_runtime::objects::claims;
+use controller_runtime::objects::node_selector::selects_node;
+use controller_runtime::objects::ownership::{is_being_deleted, is_controlled_by};
+use k8s_openapi::api::core::v1::ContainerExtendedResourceRequest;
+use k8s_openapi::api::resource::v1::{AllocationResult, ResourceClaim};
+use kube::ResourceExt;
+
+use super::{Cycle, NodeInfo, PreFilter, Rejection, per_node, scale, unsuitable_if};
+use crate::devices::allocator::{AllocationError, allocate};
+use crate::devices::extended;
+use crate::devices::requests::ClaimRequests;
+use crate::framework::cycle::NodeSearch;
+
+const UNAVAILABLE: &str = "resourceclaim not available on the node";
+/// The most entries that the API allows in `firstAvailable`.
+const ALTERNATIVES_MAX: i64 = 8;
+
+/// What a pod's claims get on a node.
+#[derive(Debug, Default)]
+pub(crate) struct DevicePlan {
+    /// Each claim, with its allocation if that is new. A claim without a uid is to be created.
+    pub(crate) claims: Vec<(Arc<ResourceClaim>, Option<AllocationResult>)>,
+    /// Which container uses which request of the claim that is to be created.
+    pub(crate) mappings: Vec<ContainerExtendedResourceRequest>,
+}
+
+/// The claims of a pod, and its extended resources that a DeviceClass can provide.
+#[derive(Default)]
+pub(crate) struct DeviceNeeds<'a> {
+    allocated: Vec<Arc<ResourceClaim>>,
+    unallocated: Vec<ClaimRequests>,
+    /// Names of resources, with their classes.
+    extended: Vec<(&'a str, &'a str)>,
+}
+
+/// The pod's claims; `None` while one of them is missing, which keeps the pod in the queue.
+pub(crate) fn claims_of(cycle: &Cycle<'_>) -> Option<Vec<Arc<ResourceClaim>>> {
+    let (pod, mut found) = (&*cycle.pod.object, Vec::<Arc<ResourceClaim>>::new());
+    let mut names = HashSet::new();
+    for resolved in claims::resolve(pod).into_iter().filter(|it| !it.is_unneeded) {
+        let claim = cycle.objects.resource_claims.get(&resolved.key?)?;
+        let is_foreign =
+            resolved.entry.resource_claim_name.is_none() && !is_controlled_by(&claim.metadata, pod);
+        if is_foreign || is_being_deleted(&claim.metadata) || !cycle.devices.is_complete {
+            return None;
+        }
+        if names.insert(claim.name_any()) {
+            found.push(claim);
+        }
+    }
+    Some(found)
+}
+
+pub(super) fn filter<'a>(cycle: &'a Cycle<'a>) -> PreFilter<'a> {
+    let needs = DeviceNeeds::of(cycle)?;
+    if needs.allocated.is_empty() && needs.unallocated.is_empty() && needs.extended.is_empty() {
+        return Ok(None);
+    }
+    let has_leftover = leftover_claim(cycle).is_some();
+    per_node(move |view| {
+        unsuitable_if(has_leftover, "cannot schedule extended resource claim")?;
+        needs.choose(cycle, view.node).map(drop)
+    })
+}
+
+/// Prefers nodes on which requests get their earlier alternatives.
+pub(super) fn score(cycle: &Cycle<'_>, nodes: &[&NodeInfo]) -> Option<Vec<i64>> {
+    let needs = DeviceNeeds::of(cycle).ok()?;
+    needs.unallocated.iter().flat_map(|claim| &claim.requests).find(|it| it.len() > 1)?;
+    let points = nodes.iter().map(|node| {
+        let (plan, mut points) = (needs.choose(cycle, node).unwrap_or_default(), 0);
+        for (claim, (_, allocation)) in needs.unallocated.iter().zip(&plan.claims) {
+            let results = claims::results(allocation.as_ref());
+            for alternatives in claim.requests.iter().filter(|it| it.len() > 1) {
+                let mut names = alternatives.iter().map(|it| &it.name);
+                let at = names.position(|name| results.iter().any(|it| it.request == *name));
+                points += at.map_or(0, |at| ALTERNATIVES_MAX - at as i64);
+            }
+        }
+        points
+    });
+    scale(points.collect())
+}
+
+/// A claim that no other pod uses and whose allocation is in the way, with words for the condition.
+pub(crate) fn claim_to_free(
+    cycle: &Cycle<'_>,
+    search: &NodeSearch<'_>,
+) -> Option<(Arc<ResourceClaim>, &'static str)> {
+    if let Some(claim) = leftover_claim(cycle) {
+        return Some((claim, "deletion of ResourceClaim completed"));
+    }
+    let claim = claims_of(cycle)?.into_iter().find(|claim| {
+        let mut blocked = search.rejections.iter().filter(|(_, why)| why.reasons == [UNAVAILABLE]);
+        claims::consumers(claim).iter().all(|consumer| consumer.uid == cycle.pod.uid)
+            && blocked.any(|(node, _)| !is_available(cycle, claim, node))
+    })?;
+    Some((claim, "deallocation of ResourceClaim completed"))
+}
+
+/// The claim for extended resources of an earlier attempt that failed.
+fn leftover_claim(cycle: &Cycle<'_>) -> Option<Arc<ResourceClaim>> {
+    let owned = cycle.objects.resource_claims.controlled_by(&cycle.pod.uid);
+    owned.into_iter().find(|claim| claim.annotations().contains_key(extended::ANNOTATION))
+}
+
+impl<'a> DeviceNeeds<'a> {
+    pub(crate) fn of(cycle: &Cycle<'a>) -> Result<Self, Rejection> {
+        let mut needs = Self::default();
+        for claim in claims_of(cycle).ok_or_else(|| Rejection::unsuitable(UNAVAILABLE))? {
+            let key = ObjectKey::of(&*claim);
+            if claims::allocation(&claim).is_some() {
+                let is_full = claims::consumers(&claim).len() >= claims::CONSUMERS_MAX;
+                let is_consumer = claims::is_reserved_for(&claim, &cycle.pod.object);
+                unsuitable_if(is_full && !is_consumer, "resourceclaim in use")?;
+                needs.allocated.push(claim);
+            } else if cycle.devices.is_pending(&key) {
+                let reason = format!("resource claim {key} is in the process of being allocated");
+                return Err(Rejection::unsuitable(reason));
+            } else {
+                let requests = ClaimRequests::new(claim, cycle.devices);
+                needs.unallocated.push(requests.map_err(Rejection::unsuitable)?);
+            }
+        }
+        for (name, _) in cycle.pod.requests.iter() {
+            needs.extended.extend(cycle.devices.class_for(name).map(|class| (name, class)));
+        }
+        needs.extended.sort_unstable();
+        Ok(needs)
+    }
+
+    pub(crate) fn choose(
+        &self,
+        cycle: &Cycle<'_>,
+        node: &NodeInfo,
+    ) -> Result<DevicePlan, Rejection> {
+        let (mut plan, mut generated) = (DevicePlan::default(), None);
+        let mut resources = self.extended.clone();
+        // A node that has the resource itself provides it by a device plugin.
+        resources.retain(|(name, _)| node.allocatable.get(name) == 0);
+        if !resources.is_empty() {
+            let (claim, mappings) = extended::claim_for(&cycle.pod.object, &resources);
+            let requests = ClaimRequests::new(Arc::new(claim), cycle.devices);
+            generated = Some(requests.map_err(Rejection::unsuitable)?);
+            plan.mappings = mappings;
+        }
+        let open: Vec<_> = self.unallocated.iter().chain(&generated).collect();
+        if !open.is_empty() {
+            let timeout = cycle.profile.args.devices.filter_timeout.0;
+            let found = allocate(cycle.devices, &node.object, &open, timeout);
+            let found = found.map_err(|error| match error {
+                AllocationError::NoDevices(reason) => Rejection::unsuitable(reason),
+                AllocationError::Failure(error) => Rejection::error(error),
+            })?;
+            plan.claims
+                .extend(open.iter().zip(found).map(|(it, new)| (it.claim.clone(), Some(new))));
+        }
+        for claim in &self.allocated {
+            unsuitable_if(!is_available(cycle, claim, node), UNAVAILABLE)?;
+            plan.claims.push((claim.clone(), None));
+        }
+        Ok(plan)
+    }
+}
+
+fn is_available(cycle: &Cycle<'_>, claim: &ResourceClaim, node: &NodeInfo) -> bool {
+    let selector = claims::allocation(claim).and_then(|it| it.node_selector.as_ref());
+    selector.is_none_or(|selector| selects_node(selector, &node.object))
+        && claims::devices_are_ready(claim, cycle.profile.args.devices.binding_timeout.0).is_ok()
+}

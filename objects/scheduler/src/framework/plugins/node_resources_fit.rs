@@ -1,0 +1,82 @@
+//! `NodeResourcesFit`: the requests must fit; the profile says whether empty or full nodes win.
+
+use values::usage::is_extended;
+
+use super::{Cycle, NodeInfo, PreFilter, Rejection, per_node};
+use crate::framework::config::args::{ResourceWeight, ScoringKind, score_on_curve};
+use crate::framework::rejection::RejectionKind;
+
+pub(super) fn filter<'a>(cycle: &'a Cycle<'a>) -> PreFilter<'a> {
+    let args = &cycle.profile.args.fit;
+    let is_ignored = |name: &str| {
+        let group = name.split('/').next().unwrap_or_default();
+        is_extended(name)
+            && (args.ignored_resources.iter().any(|ignored| ignored == name)
+                || args.ignored_resource_groups.iter().any(|ignored| ignored == group))
+    };
+    let wanted: Vec<_> = cycle.pod.requests.iter().filter(|(name, _)| !is_ignored(name)).collect();
+    per_node(move |view| {
+        let mut rejection = Rejection { kind: RejectionKind::Occupied, reasons: Vec::new() };
+        if view.pod_count() as i128 >= view.node.allocatable.get("pods") {
+            rejection.reasons.push("Too many pods".into());
+        }
+        for (name, amount) in &wanted {
+            let allocatable = view.node.allocatable.get(name);
+            let comes_from_devices = allocatable == 0 && cycle.devices.class_for(name).is_some();
+            if !comes_from_devices && *amount > allocatable - view.requests(name) {
+                rejection.reasons.push(format!("Insufficient {name}").into());
+                if *amount > allocatable {
+                    rejection.kind = RejectionKind::Unsuitable;
+                }
+            }
+        }
+        if rejection.reasons.is_empty() { Ok(()) } else { Err(rejection) }
+    })
+}
+
+pub(super) fn score(cycle: &Cycle<'_>, nodes: &[&NodeInfo]) -> Option<Vec<i64>> {
+    let strategy = &cycle.profile.args.fit.scoring_strategy;
+    let resources = scored_resources(cycle, &strategy.resources);
+    let is_curve = strategy.kind == ScoringKind::RequestedToCapacityRatio;
+    let scores = nodes.iter().map(|node| {
+        let (mut sum, mut weights) = (0, 0);
+        for (name, weight) in &resources {
+            let all = node.allocatable.get(name);
+            if all <= 0 {
+                continue;
+            }
+            let used =
+                (node.score_requests.get(name) + cycle.pod.score_requests.get(name)).min(all);
+            let percent = |part: i128| (part * 100 / all) as i64;
+            let score = match strategy.kind {
+                ScoringKind::LeastAllocated => percent(all - used),
+                ScoringKind::MostAllocated => percent(used),
+                ScoringKind::RequestedToCapacityRatio => {
+                    score_on_curve(&strategy.requested_to_capacity_ratio.shape, percent(used))
+                }
+            };
+            // Compat: the mean of a curve leaves zeros out, and is rounded to the nearest.
+            if !is_curve || score > 0 {
+                sum += score * weight;
+                weights += weight;
+            }
+        }
+        (sum + if is_curve { weights / 2 } else { 0 }) / weights.max(1)
+    });
+    Some(scores.collect())
+}
+
+/// Names and weights. An extended resource counts only for pods that request it.
+pub(super) fn scored_resources<'a>(
+    cycle: &Cycle<'_>,
+    configured: &'a [ResourceWeight],
+) -> Vec<(&'a str, i64)> {
+    if configured.is_empty() {
+        return vec![("cpu", 1), ("memory", 1)];
+    }
+    let all = configured.iter().map(|it| (it.name.as_str(), i64::from(it.weight.max(1))));
+    all.filter(|(name, _)| {
+        matches!(*name, "cpu" | "memory" | "ephemeral-storage") || cycle.pod.requests.get(name) > 0
+    })
+    .collect()
+}

@@ -1,0 +1,172 @@
+//! Applies changes of the cluster to the snapshot and the queue, and wakes the pods they may help.
+
+use std::sync::Arc;
+
+use controller_runtime::health::supervise;
+use controller_runtime::informer::Change;
+use controller_runtime::key::ObjectKey;
+use controller_runtime::objects::{claims, pods};
+use k8s_openapi::api::core::v1::{Node, Pod};
+use kube::ResourceExt;
+
+use crate::Scheduler;
+use crate::queue::Trigger;
+use crate::snapshot::{PodInfo, nominated_node};
+use crate::watches::SchedulerInput;
+
+impl Scheduler {
+    /// Applies what has come so far. Lists have no order, so pods are queued by their age.
+    pub(super) fn apply_first_lists(&mut self) {
+        let mut inputs: Vec<_> = std::iter::from_fn(|| self.inbox.try_recv().ok()).collect();
+        inputs.sort_by_key(|input| match input {
+            SchedulerInput::Pod(Change::Added(pod)) => (false, pod.creation_timestamp()),
+            _ => (true, None),
+        });
+        for input in inputs {
+            self.apply_guarded(input);
+        }
+    }
+
+    /// Applies an input, and skips it if that panics.
+    pub(super) fn apply_guarded(&mut self, input: SchedulerInput) {
+        let subject = match &input {
+            SchedulerInput::Pod(change) => ObjectKey::of(&**change.object()),
+            SchedulerInput::Node(change) => ObjectKey::of(&**change.object()),
+            _ => ObjectKey::default(),
+        };
+        supervise::current().guard(&subject, || self.apply(input));
+    }
+
+    pub(super) fn apply(&mut self, input: SchedulerInput) {
+        let trigger = match input {
+            SchedulerInput::Pod(change) => return self.apply_pod(change),
+            SchedulerInput::Node(change) => return self.apply_node(&change),
+            SchedulerInput::BindingEnd(placement, outcome) => {
+                return self.end_binding(&placement, outcome);
+            }
+            SchedulerInput::Park(uid, triggers) => return self.queue.park(&uid, &triggers),
+            SchedulerInput::Wake(trigger) => trigger,
+            SchedulerInput::Slice(change) => {
+                self.devices.apply_slice(&change);
+                Trigger::Devices
+            }
+            SchedulerInput::TaintRule(change) => {
+                self.devices.apply_rule(&change);
+                Trigger::Devices
+            }
+            SchedulerInput::ResourceClaim(key) => {
+                let claim = self.writer.objects.resource_claims.get(&key);
+                self.devices.set_allocation(key, claim.as_deref().and_then(claims::allocation));
+                Trigger::Devices
+            }
+            // These two may also provide an extended resource that no node has.
+            SchedulerInput::DeviceClass(change) => {
+                self.devices.apply_class(&change);
+                self.queue.wake(Trigger::Room);
+                Trigger::Devices
+            }
+            SchedulerInput::DevicesComplete => {
+                self.devices.is_complete = true;
+                self.queue.wake(Trigger::Room);
+                Trigger::Devices
+            }
+        };
+        self.queue.wake(trigger);
+        self.writer.announce_change();
+    }
+
+    fn apply_node(&mut self, change: &Change<Node>) {
+        let (node, is_gone) = (change.object(), matches!(change, Change::Deleted(_)));
+        self.snapshot.set_node(&node.name_any(), (!is_gone).then(|| node.clone()));
+        match change {
+            Change::Deleted(_) => {
+                self.queue.wake(Trigger::Topology);
+                self.writer.announce_change();
+            }
+            Change::Updated { old, new } if node_offer(old) == node_offer(new) => {}
+            _ => self.queue.wake(Trigger::Node),
+        }
+    }
+
+    fn apply_pod(&mut self, change: Change<Pod>) {
+        match change {
+            Change::Added(pod) => self.update_pod(None, PodInfo::new(pod)),
+            Change::Deleted(pod) => self.forget(&PodInfo::new(pod)),
+            Change::Updated { old, new } if old.metadata.uid == new.metadata.uid => {
+                self.update_pod(Some(&old), PodInfo::new(new));
+            }
+            Change::Updated { old, new } => {
+                self.forget(&PodInfo::new(old));
+                self.update_pod(None, PodInfo::new(new));
+            }
+        }
+    }
+
+    fn update_pod(&mut self, old: Option<&Pod>, pod: Arc<PodInfo>) {
+        let node = pods::node_name(&pod.object);
+        if pods::is_finished(&pod.object) || (node.is_none() && pod.is_terminating()) {
+            return self.forget(&pod);
+        }
+        if let Some(node) = node {
+            self.queue.remove(&pod.uid);
+            return self.place(pod.clone(), node);
+        }
+        let Some(profile) = self.config.profiles.get(pod.scheduler_name()) else { return };
+        let has_gates = pod.spec().scheduling_gates.as_ref().is_some_and(|it| !it.is_empty());
+        if has_gates && profile.waits_for_gates {
+            return;
+        }
+        let nominated = nominated_node(&pod.object);
+        if nominated != old.and_then(nominated_node) && !self.snapshot.is_placed(&pod.uid) {
+            self.nominate(&pod, nominated);
+        }
+        let may_fit_now = old.is_none_or(|old| pod_needs(old) != pod_needs(&pod.object));
+        self.queue.put(pod, may_fit_now);
+    }
+
+    fn forget(&mut self, pod: &Arc<PodInfo>) {
+        self.queue.remove(&pod.uid);
+        self.nominate(pod, None);
+        if let Some(binding) = self.slow_bindings.get(&pod.uid) {
+            binding.abort.cancel();
+        }
+        if self.snapshot.remove(&pod.uid).is_some() {
+            self.queue.wake(Trigger::Room);
+        }
+    }
+
+    pub(super) fn place(&mut self, pod: Arc<PodInfo>, node: &str) {
+        self.nominate(&pod, None);
+        let was_placed = self.snapshot.is_placed(&pod.uid);
+        let old = self.snapshot.place(pod.clone(), node);
+        if was_placed && old.as_ref().is_none_or(|old| old.requests != pod.requests) {
+            self.queue.wake(Trigger::Room);
+        }
+        if old.is_none_or(|old| {
+            old.labels() != pod.labels() || old.is_terminating() != pod.is_terminating()
+        }) {
+            self.queue.wake(Trigger::Topology);
+        }
+    }
+
+    pub(super) fn nominate(&mut self, pod: &Arc<PodInfo>, node: Option<&str>) {
+        if self.snapshot.nominate(pod, node) {
+            self.queue.wake(Trigger::Room);
+        }
+    }
+}
+
+/// What filters read of a node. A heartbeat changes none of it.
+fn node_offer(node: &Node) -> impl PartialEq {
+    let status = node.status.as_ref().map(|it| (&it.allocatable, &it.declared_features));
+    (&node.spec, node.labels(), status)
+}
+
+/// What filters read of a pod. The scheduler's own writes change none of it.
+fn pod_needs(pod: &Pod) -> impl PartialEq {
+    (
+        &pod.spec,
+        pod.labels(),
+        pod.status.as_ref().and_then(|it| it.resource_claim_statuses.as_ref()),
+    )
+}

@@ -1,0 +1,227 @@
+//! The scheduler: gives every pod that has no node the node that suits it best.
+//!
+//! One loop owns the `queue` and the `snapshot`. It applies what the `watches` have sent
+//! (`inputs`), pops a pod and decides (`framework`). Tasks write the outcome (`binding`,
+//! `failure`) while the loop goes on, and report back to it.
+//!
+//! Invariants: each decision sees all earlier ones, written or not. At most one task works on a
+//! pod's attempt, and the next attempt begins after it has reported.
+//!
+//! Must not know: who made the pod, or what its node will do with it.
+
+mod binding;
+mod devices;
+mod events;
+mod failure;
+mod framework;
+mod inputs;
+mod quantity;
+mod queue;
+mod snapshot;
+#[cfg(test)]
+mod tests;
+mod watches;
+mod writer;
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use controller_runtime::context::Context;
+use controller_runtime::health::supervise;
+use controller_runtime::key::ObjectKey;
+use framework::cycle::{Cycle, SchedulingFailure};
+use framework::placement::Placement;
+use framework::plugins::dynamic_resources;
+use framework::plugins::volume_binding::VolumeReservations;
+use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
+
+use crate::devices::inventory::DeviceInventory;
+use failure::FailureReport;
+use queue::{PodQueue, Trigger};
+use snapshot::{PodInfo, Snapshot};
+use watches::SchedulerInput;
+use writer::SchedulerWriter;
+
+pub use framework::config::SchedulerConfig;
+
+/// Schedules until shutdown.
+pub async fn run(context: Context, config: SchedulerConfig) {
+    for field in &config.ignored_fields {
+        tracing::warn!(field, "this field of the scheduler's configuration has no effect");
+    }
+    let (runtime, stop) = (tokio::runtime::Handle::current(), context.shutdown.child_token());
+    let _stops_when_dropped = stop.clone().drop_guard();
+    // Decisions are computation, for devices up to seconds of it: they get a thread of their own.
+    let health = supervise::current();
+    let thread = tokio::task::spawn_blocking(move || {
+        runtime.block_on(health.supervise(async {
+            tokio::select! {
+                biased;
+                () = stop.cancelled() => {}
+                () = Scheduler::new(context, config).work() => {}
+            }
+        }));
+    });
+    if let Err(error) = thread.await {
+        tracing::error!(%error, "the scheduler has stopped");
+    }
+}
+
+struct Scheduler {
+    config: SchedulerConfig,
+    inbox: UnboundedReceiver<SchedulerInput>,
+    writer: Arc<SchedulerWriter>,
+    queue: PodQueue,
+    snapshot: Snapshot,
+    volumes: VolumeReservations,
+    devices: DeviceInventory,
+    /// Bindings under way that wait for volumes or devices, by the uid of the pod.
+    slow_bindings: HashMap<String, Arc<Placement>>,
+    search_start: usize,
+}
+
+impl Scheduler {
+    fn new(context: Context, config: SchedulerConfig) -> Self {
+        let (sender, inbox) = unbounded_channel();
+
+        Self {
+            inbox,
+            writer: Arc::new(SchedulerWriter::new(context, config.extenders.clone(), sender)),
+            queue: PodQueue::new(config.backoff_first, config.backoff_max),
+            snapshot: Snapshot::default(),
+            volumes: VolumeReservations::default(),
+            devices: DeviceInventory::default(),
+            slow_bindings: HashMap::new(),
+            search_start: 0,
+            config,
+        }
+    }
+
+    async fn work(mut self) {
+        self.writer.objects.synced().await;
+        let pool = supervise::current().add_pool(1);
+        self.apply_first_lists();
+        loop {
+            let busy = pool.mark_busy(0);
+            while let Ok(input) = self.inbox.try_recv() {
+                self.apply_guarded(input);
+            }
+            if let Some(pod) = self.queue.pop() {
+                self.schedule_guarded(pod).await;
+                // Lets `run` notice a shutdown.
+                tokio::task::yield_now().await;
+                continue;
+            }
+            drop(busy);
+            let input = match self.queue.next_timer() {
+                Some(due) => tokio::time::timeout_at(due, self.inbox.recv()).await.ok().flatten(),
+                None => self.inbox.recv().await,
+            };
+            if let Some(input) = input {
+                self.apply_guarded(input);
+            }
+        }
+    }
+
+    /// A pod whose decision panics is tried again after its backoff.
+    async fn schedule_guarded(&mut self, pod: Arc<PodInfo>) {
+        if supervise::current().guard_async(&pod.key, self.schedule(pod.clone())).await.is_none() {
+            self.queue.park(&pod.uid, &[]);
+        }
+    }
+
+    async fn schedule(&mut self, pod: Arc<PodInfo>) {
+        match self.decide(&pod).await {
+            Ok(Some(placement)) => self.start_binding(Arc::new(placement)),
+            Ok(None) => self.queue.park(&pod.uid, &[Trigger::Devices]),
+            Err(failure) => self.fail(pod, failure),
+        }
+    }
+
+    /// `None` if the pod's ResourceClaims do not exist yet.
+    async fn decide(&mut self, pod: &Arc<PodInfo>) -> Result<Option<Placement>, SchedulingFailure> {
+        let profile = self.config.profiles.get(pod.scheduler_name());
+        let profile = profile.expect("only pods with a profile enter the queue");
+        let cycle = Cycle {
+            pod,
+            profile,
+            snapshot: &self.snapshot,
+            objects: &self.writer.objects,
+            volumes: &self.volumes,
+            devices: &self.devices,
+            extenders: self.config.extenders.iter().filter(|it| it.is_interested_in(pod)).collect(),
+        };
+        if profile.waits_for_claims && dynamic_resources::claims_of(&cycle).is_none() {
+            return Ok(None);
+        }
+        let node = cycle.decide(&mut self.search_start).await?;
+        let placement = Placement::new(&cycle, pod.clone(), profile.clone(), node);
+        Ok(Some(placement.map_err(|rejection| rejection.text())?))
+    }
+
+    fn start_binding(&mut self, placement: Arc<Placement>) {
+        self.place(placement.pod.clone(), &placement.node);
+        for choice in &placement.volumes {
+            self.volumes.reserve(choice, &placement.node);
+        }
+        for (claim, allocation) in &placement.devices.claims {
+            if allocation.is_some() {
+                self.devices.set_pending(ObjectKey::of(&**claim), allocation.as_ref());
+            }
+        }
+        if placement.is_slow() {
+            self.slow_bindings.insert(placement.pod.uid.clone(), placement.clone());
+        }
+        let health = supervise::current();
+        self.writer.spawn(|writer| async move {
+            let outcome = health.guard_async(&placement.pod.key, placement.write(&writer)).await;
+            let outcome = outcome.unwrap_or_else(|| Err("the binding panicked".to_owned()));
+            writer.tell(SchedulerInput::BindingEnd(placement, outcome));
+        });
+    }
+
+    fn end_binding(&mut self, placement: &Placement, outcome: Result<(), String>) {
+        let uid = &placement.pod.uid;
+        self.slow_bindings.remove(uid);
+        for choice in &placement.volumes {
+            self.volumes.release(choice);
+            self.queue.wake(Trigger::Storage);
+        }
+        for (claim, _) in placement.devices.claims.iter().filter(|(_, new)| new.is_some()) {
+            self.devices.set_pending(ObjectKey::of(&**claim), None);
+            self.apply(SchedulerInput::ResourceClaim(ObjectKey::of(&**claim)));
+        }
+        if placement.abort.is_cancelled() {
+            // If the abort came too late, the preemptor has to choose its victims again.
+            self.queue.wake(Trigger::Room);
+        }
+        // A pod that has left the queue is gone, or bound after all.
+        if let (Err(error), Some(entry)) = (outcome, self.queue.entry(uid)) {
+            let pod = entry.pod.clone();
+            self.snapshot.remove(uid);
+            self.queue.wake(Trigger::Room);
+            self.fail(pod, error.into());
+        }
+    }
+
+    fn fail(&mut self, pod: Arc<PodInfo>, mut failure: SchedulingFailure) {
+        let mut displaced = Vec::new();
+        if let Some(preemption) = failure.preemption.as_mut().filter(|it| !it.victims.is_empty()) {
+            let nominees =
+                self.snapshot.node(&preemption.node).into_iter().flat_map(|it| &it.nominees);
+            displaced.extend(nominees.filter(|other| other.priority < pod.priority).cloned());
+            // A victim that is not bound yet goes back to the queue and need not be deleted.
+            preemption.victims.retain(|victim| {
+                self.slow_bindings.get(&victim.uid).inspect(|it| it.abort.cancel()).is_none()
+            });
+        }
+        for other in &displaced {
+            self.nominate(other, None);
+        }
+        self.nominate(&pod, failure.preemption.as_ref().map(|it| it.node.as_str()));
+        let Some(entry) = self.queue.entry(&pod.uid) else { return };
+        let event_count = entry.series.count(&failure.message);
+        let report = FailureReport { pod, failure, displaced, event_count };
+        self.writer.spawn(|writer| report.write(writer, supervise::current()));
+    }
+}

@@ -1,0 +1,183 @@
+//! The pods that wait for a node: higher priority first, then in the order of arrival
+//! (kube-scheduler's `PrioritySort`).
+//!
+//! Invariants: a pod that was popped is not returned again before it is parked. A change between
+//! the pop and the parking wakes the pod as a later change would. A woken pod whose back-off has
+//! not ended comes after all others; after an error it waits for the whole back-off.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::events::FailureSeries;
+use crate::snapshot::PodInfo;
+
+/// How long a pod stays parked if nothing changes.
+const PARKED_MAX: Duration = Duration::from_secs(300);
+
+/// A kind of change that may let a rejected pod fit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Trigger {
+    /// A node was added or changed.
+    Node,
+    /// A pod left its node, became smaller, or lost its nomination.
+    Room,
+    /// Labels appeared in a topology domain or left it.
+    Topology,
+    Storage,
+    Devices,
+}
+
+/// Whether the pod is backing off, its priority, and its turn.
+type QueueRank = (bool, Reverse<i32>, u64);
+
+#[derive(Debug)]
+pub(super) struct PodQueue {
+    backoff_first: Duration,
+    backoff_max: Duration,
+    /// By uid, which is also what the collections below hold.
+    pods: HashMap<String, QueueEntry>,
+    ready: BTreeMap<QueueRank, String>,
+    timers: BTreeSet<(Instant, String)>,
+    parked: BTreeMap<Trigger, BTreeSet<String>>,
+    /// Counts arrivals, pops and triggers, to order them.
+    clock: u64,
+    last_triggered: BTreeMap<Trigger, u64>,
+}
+
+#[derive(Debug)]
+pub(super) struct QueueEntry {
+    pub(super) pod: Arc<PodInfo>,
+    pub(super) series: FailureSeries,
+    /// The clock at its arrival or last pop.
+    turn: u64,
+    failures: u32,
+    backoff_end: Instant,
+    /// Both are `None` between a pop and the parking.
+    rank: Option<QueueRank>,
+    timer: Option<Instant>,
+    changed_since_pop: bool,
+}
+
+impl PodQueue {
+    pub(super) fn new(backoff_first: Duration, backoff_max: Duration) -> Self {
+        Self {
+            backoff_first,
+            backoff_max,
+            pods: HashMap::new(),
+            ready: BTreeMap::new(),
+            timers: BTreeSet::new(),
+            parked: BTreeMap::new(),
+            clock: 0,
+            last_triggered: BTreeMap::new(),
+        }
+    }
+
+    /// Adds or updates a pod; `may_fit_now` also wakes it.
+    pub(super) fn put(&mut self, pod: Arc<PodInfo>, may_fit_now: bool) {
+        let uid = pod.uid.clone();
+        if let Some(entry) = self.pods.get_mut(&uid) {
+            entry.pod = pod;
+            entry.changed_since_pop |= may_fit_now;
+            if may_fit_now && entry.timer.is_some() {
+                self.make_ready(&uid);
+            }
+            return;
+        }
+        self.clock += 1;
+        let entry = QueueEntry {
+            pod,
+            series: FailureSeries::default(),
+            turn: self.clock,
+            failures: 0,
+            backoff_end: Instant::now(),
+            rank: None,
+            timer: None,
+            changed_since_pop: false,
+        };
+        self.pods.insert(uid.clone(), entry);
+        self.make_ready(&uid);
+    }
+
+    pub(super) fn entry(&mut self, uid: &str) -> Option<&mut QueueEntry> {
+        self.pods.get_mut(uid)
+    }
+
+    pub(super) fn remove(&mut self, uid: &str) {
+        self.unlink(uid);
+        self.pods.remove(uid);
+    }
+
+    pub(super) fn pop(&mut self) -> Option<Arc<PodInfo>> {
+        while self.next_timer().is_some_and(|due| due <= Instant::now()) {
+            let (_, uid) = self.timers.pop_first()?;
+            self.make_ready(&uid);
+        }
+        let (_, uid) = self.ready.pop_first()?;
+        self.unlink(&uid);
+        self.clock += 1;
+        let entry = self.pods.get_mut(&uid)?;
+        (entry.turn, entry.changed_since_pop) = (self.clock, false);
+        Some(entry.pod.clone())
+    }
+
+    pub(super) fn next_timer(&self) -> Option<Instant> {
+        self.timers.first().map(|(due, _)| *due)
+    }
+
+    /// Takes a popped pod back until one of `triggers`; without any, until its back-off ends.
+    pub(super) fn park(&mut self, uid: &str, triggers: &[Trigger]) {
+        self.unlink(uid);
+        let Some(entry) = self.pods.get_mut(uid) else { return };
+        let backoff = self.backoff_first.saturating_mul(2_u32.saturating_pow(entry.failures));
+        entry.failures = entry.failures.saturating_add(1);
+        entry.backoff_end = Instant::now() + backoff.min(self.backoff_max);
+        let came = |trigger| self.last_triggered.get(trigger).is_some_and(|at| *at > entry.turn);
+        if entry.changed_since_pop || triggers.iter().any(came) {
+            return self.make_ready(uid);
+        }
+        let due = if triggers.is_empty() { entry.backoff_end } else { Instant::now() + PARKED_MAX };
+        entry.timer = Some(due);
+        self.timers.insert((due, uid.to_owned()));
+        for trigger in triggers {
+            self.parked.entry(*trigger).or_default().insert(uid.to_owned());
+        }
+    }
+
+    pub(super) fn wake(&mut self, trigger: Trigger) {
+        self.clock += 1;
+        self.last_triggered.insert(trigger, self.clock);
+        for uid in self.parked.remove(&trigger).unwrap_or_default() {
+            self.make_ready(&uid);
+        }
+    }
+
+    fn make_ready(&mut self, uid: &str) {
+        self.unlink(uid);
+        let Some(entry) = self.pods.get_mut(uid) else { return };
+        let is_backing_off = entry.backoff_end > Instant::now();
+        let rank = (is_backing_off, Reverse(entry.pod.priority), entry.turn);
+        entry.rank = Some(rank);
+        self.ready.insert(rank, uid.to_owned());
+        if is_backing_off {
+            entry.timer = Some(entry.backoff_end);
+            self.timers.insert((entry.backoff_end, uid.to_owned()));
+        }
+    }
+
+    fn unlink(&mut self, uid: &str) {
+        let Some(entry) = self.pods.get_mut(uid) else { return };
+        if let Some(rank) = entry.rank.take() {
+            self.ready.remove(&rank);
+        }
+        if let Some(due) = entry.timer.take() {
+            self.timers.remove(&(due, uid.to_owned()));
+        }
+        for pods in self.parked.values_mut() {
+            pods.remove(uid);
+        }
+    }
+}

@@ -1,0 +1,157 @@
+//! The nodes and the pods on them, updated one change at a time.
+//!
+//! Invariants: a pod counts from the decision on, before the watch shows its binding. It counts
+//! once, on one node. A slot is reused only when no pod and no nominee refers to it.
+
+mod index;
+mod node;
+mod pod;
+mod resources;
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+
+use k8s_openapi::api::core::v1::Node;
+
+pub(super) use index::{NodeCounts, PodIndex};
+pub(super) use node::{NodeInfo, NodeView};
+pub(super) use pod::{AffinityEffect, AffinityRule, PodInfo, nominated_node};
+pub(super) use resources::{Resources, is_sidecar};
+
+pub(crate) const DEFAULT_NAME: &str = "default-scheduler";
+
+#[derive(Debug, Default)]
+pub(crate) struct Snapshot {
+    slots: Vec<NodeInfo>,
+    free_slots: Vec<usize>,
+    slot_by_name: HashMap<String, usize>,
+    /// The slots of existing nodes. The order is random, so that any stretch has all zones.
+    order: Vec<usize>,
+    slot_by_pod: HashMap<String, usize>,
+    slot_by_nominee: HashMap<String, usize>,
+    pub(crate) index: PodIndex,
+    /// Sizes in bytes, by image name and slot.
+    pub(crate) images: HashMap<String, BTreeMap<usize, i64>>,
+}
+
+impl Snapshot {
+    pub(crate) fn node_count(&self) -> usize {
+        self.order.len()
+    }
+
+    /// All nodes, starting at a position and wrapping around.
+    pub(crate) fn nodes_from(&self, start: usize) -> impl Iterator<Item = &NodeInfo> {
+        let (head, tail) = self.order.split_at(start % self.order.len().max(1));
+        tail.iter().chain(head).map(|slot| &self.slots[*slot])
+    }
+
+    pub(crate) fn slots(&self) -> &[NodeInfo] {
+        &self.slots
+    }
+
+    pub(crate) fn node(&self, name: &str) -> Option<&NodeInfo> {
+        Some(&self.slots[*self.slot_by_name.get(name)?]).filter(|node| node.exists)
+    }
+
+    pub(crate) fn nomination(&self, uid: &str) -> Option<&NodeInfo> {
+        Some(&self.slots[*self.slot_by_nominee.get(uid)?]).filter(|node| node.exists)
+    }
+
+    pub(crate) fn is_placed(&self, uid: &str) -> bool {
+        self.slot_by_pod.contains_key(uid)
+    }
+
+    /// Adds, updates or (with `None`) removes a node. Its pods stay until they are removed.
+    pub(crate) fn set_node(&mut self, name: &str, object: Option<Arc<Node>>) {
+        let slot = self.slot_for(name);
+        let node = &mut self.slots[slot];
+        match (node.exists, object.is_some()) {
+            (false, true) => self.order.insert(rand::random_range(0..=self.order.len()), slot),
+            (true, false) => self.order.retain(|other| *other != slot),
+            _ => {}
+        }
+        node.exists = object.is_some();
+        let old = std::mem::replace(&mut node.object, object.unwrap_or_default());
+        let status = node.object.status.as_ref();
+        node.allocatable = Resources::parse(status.and_then(|it| it.allocatable.as_ref()));
+        for (image, _) in images_of(&old) {
+            let sizes = self.images.get_mut(image);
+            if sizes.is_some_and(|sizes| sizes.remove(&slot).is_some() && sizes.is_empty()) {
+                self.images.remove(image);
+            }
+        }
+        for (image, size) in images_of(&node.object) {
+            self.images.entry(image.clone()).or_default().insert(slot, size);
+        }
+        self.free_if_unused(slot);
+    }
+
+    /// Puts a pod on a node. Returns its earlier state if it was on that node already.
+    pub(crate) fn place(&mut self, pod: Arc<PodInfo>, node: &str) -> Option<Arc<PodInfo>> {
+        let stays = self.slot_by_pod.get(&pod.uid) == self.slot_by_name.get(node);
+        let old = self.remove(&pod.uid);
+        let slot = self.slot_for(node);
+        self.count(&pod, slot, 1);
+        self.slot_by_pod.insert(pod.uid.clone(), slot);
+        self.slots[slot].pods.push(pod);
+        old.filter(|_| stays)
+    }
+
+    pub(crate) fn remove(&mut self, uid: &str) -> Option<Arc<PodInfo>> {
+        let slot = self.slot_by_pod.remove(uid)?;
+        let pods = &mut self.slots[slot].pods;
+        let pod = pods.swap_remove(pods.iter().rposition(|pod| pod.uid == uid)?);
+        self.count(&pod, slot, -1);
+        self.free_if_unused(slot);
+        Some(pod)
+    }
+
+    /// Keeps room for a pod on a node, or on none. Returns whether that frees room elsewhere.
+    pub(crate) fn nominate(&mut self, pod: &Arc<PodInfo>, node: Option<&str>) -> bool {
+        let mut frees_room = false;
+        if let Some(slot) = self.slot_by_nominee.remove(&pod.uid) {
+            frees_room = node != Some(&self.slots[slot].name);
+            self.slots[slot].nominees.retain(|other| other.uid != pod.uid);
+            self.free_if_unused(slot);
+        }
+        if let Some(node) = node {
+            let slot = self.slot_for(node);
+            self.slot_by_nominee.insert(pod.uid.clone(), slot);
+            self.slots[slot].nominees.push(pod.clone());
+        }
+        frees_room
+    }
+
+    fn count(&mut self, pod: &PodInfo, slot: usize, step: i64) {
+        self.slots[slot].requests.add(&pod.requests, step);
+        self.slots[slot].score_requests.add(&pod.score_requests, step);
+        self.index.count(pod, slot, step);
+    }
+
+    fn slot_for(&mut self, name: &str) -> usize {
+        if let Some(slot) = self.slot_by_name.get(name) {
+            return *slot;
+        }
+        let slot = self.free_slots.pop().unwrap_or_else(|| {
+            self.slots.push(NodeInfo::default());
+            self.slots.len() - 1
+        });
+        self.slots[slot] = NodeInfo { name: name.to_owned(), slot, ..NodeInfo::default() };
+        self.slot_by_name.insert(name.to_owned(), slot);
+        slot
+    }
+
+    fn free_if_unused(&mut self, slot: usize) {
+        let node = &self.slots[slot];
+        if !node.exists && node.pods.is_empty() && node.nominees.is_empty() {
+            self.slot_by_name.remove(&node.name);
+            self.free_slots.push(slot);
+        }
+    }
+}
+
+fn images_of(node: &Node) -> impl Iterator<Item = (&String, i64)> {
+    node.status.iter().flat_map(|status| status.images.iter().flatten()).flat_map(|image| {
+        image.names.iter().flatten().map(|name| (name, image.size_bytes.unwrap_or_default()))
+    })
+}

@@ -1,0 +1,144 @@
+//! Amounts of resources as numbers, and how much of them a pod requests.
+
+use std::collections::BTreeMap;
+
+use controller_runtime::objects::pods;
+use k8s_openapi::api::core::v1::{Container, ContainerStatus, Pod, PodSpec, ResourceRequirements};
+use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
+
+use crate::quantity::{thousandths, units};
+
+type Quantities = BTreeMap<String, Quantity>;
+
+/// What scores assume of a container without a request, so that such pods are spread too.
+const ASSUMED_REQUESTS: [(&str, i128); 2] = [("cpu", 100), ("memory", 200 << 20)];
+
+/// Amounts by resource name. *Units*: thousandths for `cpu`, whole units for all others.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub(crate) struct Resources {
+    cpu: i128,
+    memory: i128,
+    others: BTreeMap<String, i128>,
+}
+
+impl Resources {
+    pub(crate) fn parse(quantities: Option<&Quantities>) -> Self {
+        let mut parsed = Self::default();
+        for (name, quantity) in quantities.into_iter().flatten() {
+            *parsed.entry(name) =
+                if name == "cpu" { thousandths(quantity) } else { units(quantity) };
+        }
+        parsed
+    }
+
+    pub(crate) fn get(&self, name: &str) -> i128 {
+        match name {
+            "cpu" => self.cpu,
+            "memory" => self.memory,
+            _ => self.others.get(name).copied().unwrap_or(0),
+        }
+    }
+
+    /// The amounts that are not zero.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&str, i128)> {
+        let others = self.others.iter().map(|(name, amount)| (name.as_str(), *amount));
+        let all = [("cpu", self.cpu), ("memory", self.memory)].into_iter().chain(others);
+        all.filter(|(_, amount)| *amount != 0)
+    }
+
+    /// Adds `more` so many times; -1 subtracts it.
+    pub(crate) fn add(&mut self, more: &Self, times: i64) {
+        for (name, amount) in more.iter() {
+            *self.entry(name) += amount * i128::from(times);
+        }
+    }
+
+    fn raise_to(&mut self, least: &Self) {
+        for (name, amount) in least.iter() {
+            *self.entry(name) = amount.max(self.get(name));
+        }
+    }
+
+    fn entry(&mut self, name: &str) -> &mut i128 {
+        match name {
+            "cpu" => &mut self.cpu,
+            "memory" => &mut self.memory,
+            _ => self.others.entry(name.to_owned()).or_default(),
+        }
+    }
+}
+
+/// What a pod takes of its node. During a resize that is the largest of what the spec asks for,
+/// what the node has granted, and what is in effect.
+pub(super) fn requests(pod: &Pod, spec: &PodSpec, for_scores: bool) -> Resources {
+    let resize = pods::condition(pod, "PodResizePending");
+    let is_infeasible = resize.is_some_and(|it| it.reason.as_deref() == Some("Infeasible"));
+    let (mut total, statuses) = (Resources::default(), pods::container_statuses(pod));
+    for stage in usize::from(is_infeasible)..3 {
+        total.raise_to(&peak(spec, &|container| {
+            let stages = resize_stages(container, statuses.get(container.name.as_str()).copied());
+            let quantities = stages[..=stage].iter().rev().find_map(|stage| *stage);
+            let mut amounts = Resources::parse(quantities);
+            for (name, assumed) in ASSUMED_REQUESTS {
+                if for_scores && !quantities.is_some_and(|given| given.contains_key(name)) {
+                    *amounts.entry(name) = assumed;
+                }
+            }
+            amounts
+        }));
+    }
+    if let Some(of_pod) = requests_in(&spec.resources) {
+        let status = pod.status.as_ref().filter(|status| status.resources.is_some());
+        let mut largest = Resources::parse((!is_infeasible || status.is_none()).then_some(of_pod));
+        if let Some(status) = status {
+            largest.raise_to(&Resources::parse(status.allocated_resources.as_ref()));
+            largest.raise_to(&Resources::parse(requests_in(&status.resources)));
+        }
+        for name in of_pod.keys() {
+            *total.entry(name) = largest.get(name);
+        }
+    }
+    total.add(&Resources::parse(spec.overhead.as_ref()), 1);
+    total
+}
+
+/// The requests of a container as its spec has them, as granted, and as in effect.
+fn resize_stages<'a>(
+    container: &'a Container,
+    status: Option<&'a ContainerStatus>,
+) -> [Option<&'a Quantities>; 3] {
+    [
+        requests_in(&container.resources),
+        status.and_then(|status| status.allocated_resources.as_ref()),
+        status.and_then(|status| requests_in(&status.resources)),
+    ]
+}
+
+/// The most that containers which run at the same time need together.
+fn peak(spec: &PodSpec, need: &dyn Fn(&Container) -> Resources) -> Resources {
+    let (mut running, mut peak) = (Resources::default(), Resources::default());
+    for container in spec.init_containers.iter().flatten() {
+        let amounts = need(container);
+        running.add(&amounts, 1);
+        if !is_sidecar(container) {
+            // Other resources reach their peaks when the main containers run.
+            for (name, _) in amounts.iter() {
+                *peak.entry(name) = running.get(name).max(peak.get(name));
+            }
+            running.add(&amounts, -1);
+        }
+    }
+    for container in &spec.containers {
+        running.add(&need(container), 1);
+    }
+    peak.raise_to(&running);
+    peak
+}
+
+fn requests_in(resources: &Option<ResourceRequirements>) -> Option<&Quantities> {
+    resources.as_ref()?.requests.as_ref()
+}
+
+pub(crate) fn is_sidecar(init_container: &Container) -> bool {
+    init_container.restart_policy.as_deref() == Some("Always")
+}

@@ -1,0 +1,262 @@
+//! The loop's decisions on a cluster in memory, with an API server that never answers.
+
+use std::time::Duration;
+
+use controller_runtime::informer::Change;
+use kube::client::Body;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+
+use super::*;
+
+const HEAD: &str = "apiVersion: kubescheduler.config.k8s.io/v1\nkind: KubeSchedulerConfiguration\n";
+
+fn object<K: DeserializeOwned>(name: &str, fields: &str) -> Arc<K> {
+    let mut tree: Value = serde_saphyr::from_str(&format!("{{{fields}}}")).unwrap();
+    for (field, value) in [("name", name), ("uid", name), ("namespace", "default")] {
+        tree["metadata"][field] = json!(value);
+    }
+    Arc::new(serde_json::from_value(tree).unwrap())
+}
+
+/// Nodes have 4 CPUs, and the first letter of their name as their zone.
+fn cluster(config: &str, nodes: &[&str]) -> Scheduler {
+    let silence = |_| std::future::pending::<Result<http::Response<Body>, tower::BoxError>>();
+    let client = kube::Client::new(tower::service_fn(silence), "default");
+    let scheduler = SchedulerConfig::parse(&format!("{HEAD}{config}")).unwrap();
+    let context = Context::new(client, Default::default(), Default::default());
+    let mut it = Scheduler::new(context, scheduler);
+    nodes.iter().for_each(|name| it.add_node(name));
+    it
+}
+
+fn web(cpus: u32, spec: &str) -> String {
+    let container = format!("{{name: c, resources: {{requests: {{cpu: '{cpus}'}}}}}}");
+    format!("metadata: {{labels: {{app: web}}}}, spec: {{containers: [{container}], {spec}}}")
+}
+
+fn rule(kind: &str) -> String {
+    let term = "{topologyKey: zone, labelSelector: {matchLabels: {app: web}}}";
+    format!("affinity: {{{kind}: {{requiredDuringSchedulingIgnoredDuringExecution: [{term}]}}}}")
+}
+
+impl Scheduler {
+    fn add_node(&mut self, name: &str) {
+        let status = "status: {allocatable: {cpu: '4', memory: 8Gi, pods: '110'}}";
+        let fields = format!("metadata: {{labels: {{zone: {}}}}}, {status}", &name[..1]);
+        self.apply(SchedulerInput::Node(Change::Added(object(name, &fields))));
+    }
+
+    fn add_pod(&mut self, name: &str, fields: &str) {
+        self.apply(SchedulerInput::Pod(Change::Added(object(name, fields))));
+    }
+
+    fn delete_pod(&mut self, name: &str) {
+        self.apply(SchedulerInput::Pod(Change::Deleted(object(name, ""))));
+    }
+
+    fn next_name(&mut self) -> String {
+        self.queue.pop().map(|pod| pod.uid.clone()).unwrap_or_default()
+    }
+
+    /// Returns the pod's node, or the message and the names of the victims.
+    async fn try_pod(&mut self, name: &str, fields: &str) -> String {
+        self.add_pod(name, fields);
+        let pod = self.queue.pop().unwrap();
+        let outcome = match self.decide(&pod).await {
+            Ok(placement) => placement.unwrap().node,
+            Err(failure) => {
+                let victims = failure.preemption.iter().flat_map(|it| &it.victims);
+                format!("{} {:?}", failure.message, Vec::from_iter(victims.map(|it| &it.uid)))
+            }
+        };
+        self.schedule(pod).await;
+        outcome
+    }
+}
+
+#[tokio::test]
+async fn higher_priority_goes_first_then_the_earlier_pod() {
+    let mut it = cluster("", &[]);
+    for (name, spec) in [("b", ""), ("a", ""), ("c", "priority: 1"), ("d", "schedulerName: x")] {
+        it.add_pod(name, &web(0, spec));
+    }
+    assert_eq!([(); 4].map(|()| it.next_name()), ["c", "b", "a", ""]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_comes_while_a_failure_is_written_wakes_the_pod() {
+    let mut it = cluster("", &[]);
+    assert!(it.try_pod("p", &web(0, "")).await.starts_with("no nodes available"));
+    it.add_node("a");
+    assert_eq!(it.next_name(), "", "one attempt at a time");
+    it.queue.park("p", &[Trigger::Node]);
+    assert_eq!(it.next_name(), "p");
+    it.queue.park("p", &[Trigger::Node]);
+    it.queue.wake(Trigger::Storage);
+    assert_eq!(it.next_name(), "");
+    tokio::time::advance(Duration::from_secs(300)).await;
+    assert_eq!(it.next_name(), "p");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_pause_after_an_error_doubles_up_to_its_limit() {
+    let mut it = cluster("", &[]);
+    it.add_pod("p", &web(0, ""));
+    for seconds in [1, 2, 4, 8, 10, 10] {
+        assert_eq!(it.next_name(), "p");
+        it.queue.park("p", &[]);
+        tokio::time::advance(Duration::from_millis(seconds * 1000 - 1)).await;
+        assert_eq!(it.next_name(), "");
+        tokio::time::advance(Duration::from_millis(1)).await;
+    }
+}
+
+#[tokio::test]
+async fn a_decision_holds_its_room_until_the_binding_fails() {
+    let mut it = cluster("", &["a"]);
+    it.add_pod("p", &web(3, ""));
+    let pod = it.queue.pop().unwrap();
+    let placement = Arc::new(it.decide(&pod).await.unwrap().unwrap());
+    it.start_binding(placement.clone());
+    assert!(it.try_pod("q", &web(3, "")).await.contains("1 Insufficient cpu."));
+    it.end_binding(&placement, Err("refused".to_owned()));
+    assert_eq!(it.try_pod("r", &web(3, "")).await, "a");
+}
+
+#[test]
+fn requests_follow_sidecars_the_pod_level_and_a_resize() {
+    let cpu = |count| format!("resources: {{requests: {{cpu: '{count}'}}}}");
+    let inits = format!("{{name: s, restartPolicy: Always, {}}}, {{name: i, {}}}", cpu(2), cpu(4));
+    let granted = format!("containerStatuses: [{{name: c, {}}}]", cpu(3));
+    for (fields, cpus) in [
+        (web(1, &format!("initContainers: [{inits}]")), 6),
+        (web(1, &format!("{}, overhead: {{cpu: '1'}}", cpu(7))), 8),
+        (format!("{}, status: {{{granted}}}", web(1, "")), 3),
+    ] {
+        assert_eq!(PodInfo::new(object("p", &fields)).requests.get("cpu"), cpus * 1000, "{fields}");
+    }
+}
+
+#[tokio::test]
+async fn anti_affinity_holds_in_both_directions_until_the_pod_is_gone() {
+    let (mut it, apart) = (cluster("", &["a1", "a2", "b1"]), web(0, &rule("podAntiAffinity")));
+    assert_eq!([it.try_pod("p", &apart).await, it.try_pod("q", &apart).await], ["a1", "b1"]);
+    assert!(it.try_pod("r", &apart).await.contains("3 node(s) didn't match pod anti-affinity"));
+    assert!(it.try_pod("s", &web(0, "")).await.contains("3 node(s) didn't satisfy existing pods"));
+    it.delete_pod("q");
+    assert_eq!(it.try_pod("t", &apart).await, "b1");
+}
+
+#[tokio::test]
+async fn the_first_of_a_group_goes_anywhere_and_the_others_follow() {
+    let (mut it, near) = (cluster("", &["a", "b"]), web(2, &rule("podAffinity")));
+    assert_eq!([it.try_pod("p", &near).await, it.try_pod("q", &near).await], ["a", "a"]);
+    assert!(it.try_pod("r", &near).await.contains("1 node(s) didn't match pod affinity rules"));
+}
+
+#[tokio::test]
+async fn zones_of_unequal_size_get_equal_numbers() {
+    let mut it = cluster("", &["a1", "a2", "a3", "b1"]);
+    let spread = "topologySpreadConstraints: [{maxSkew: 1, topologyKey: zone, \
+                  whenUnsatisfiable: DoNotSchedule, labelSelector: {matchLabels: {app: web}}}]";
+    for number in 0..12 {
+        it.try_pod(&format!("p{number}"), &web(0, spread)).await;
+    }
+    assert_eq!(it.snapshot.node("b1").unwrap().pods.len(), 6);
+}
+
+#[tokio::test]
+async fn preemption_takes_the_least_important_pod_and_keeps_its_room() {
+    let mut it = cluster("", &["a", "b"]);
+    it.add_pod("middle", &web(4, "nodeName: a, priority: 2"));
+    it.add_pod("low", &web(2, "nodeName: b, priority: 1"));
+    it.add_pod("high", &web(2, "nodeName: b, priority: 3"));
+    assert!(it.try_pod("p", &web(2, "priority: 9")).await.ends_with("[\"low\"]"));
+    it.delete_pod("low");
+    assert!(it.try_pod("q", &web(2, "")).await.contains("2 Insufficient cpu"));
+    it.delete_pod("p");
+    assert_eq!(it.try_pod("r", &web(2, "")).await, "b");
+}
+
+#[tokio::test]
+async fn each_profile_has_its_plugins_and_arguments() {
+    let config = "profiles:
+    - schedulerName: default-scheduler
+    - schedulerName: packer
+      pluginConfig: [{name: NodeResourcesFit, args: {scoringStrategy: {type: MostAllocated}}}]
+    - {schedulerName: careless, plugins: {filter: {disabled: [{name: '*'}]}}}";
+    let mut it = cluster(config, &["a", "b"]);
+    it.add_pod("first", &web(1, "nodeName: b"));
+    assert_eq!(it.try_pod("p", &web(1, "schedulerName: packer")).await, "b");
+    assert_eq!(it.try_pod("q", &web(1, "")).await, "a");
+    assert_eq!(it.try_pod("r", &web(99, "schedulerName: careless")).await.len(), 1);
+}
+
+#[test]
+fn an_invalid_configuration_names_its_fault() {
+    for (config, error) in [
+        ("profile: []", "unknown field `profile`"),
+        ("percentageOfNodesToScore: 101", "not in valid range"),
+        ("podInitialBackoffSeconds: 11", "podMaxBackoffSeconds"),
+        ("profiles: [{schedulerName: a}, {}]", "profiles[1].schedulerName: Required"),
+        ("profiles: [{plugins: {score: {enabled: [{name: Luck}]}}}]", "\"Luck\" does not exist"),
+        ("profiles: [{plugins: {score: {enabled: [{name: NodePorts}]}}}]", "does not extend"),
+        ("profiles: [{plugins: {bind: {disabled: [{name: '*'}]}}}]", "one plugin is required"),
+        ("profiles: [{pluginConfig: [{name: VolumeBinding, args: {a: 1}}]}]", "unknown field `a`"),
+        ("extenders: [{urlPrefix: nowhere}]", "extenders[0].urlPrefix"),
+    ] {
+        let found = SchedulerConfig::parse(&format!("{HEAD}{config}")).unwrap_err();
+        assert!(found.contains(error), "{config}: {found}");
+    }
+}
+
+#[tokio::test]
+async fn a_pod_whose_decision_panics_waits_and_the_next_pod_is_placed() {
+    let mut it = cluster("", &["a"]);
+    // Breaks the invariant that every pod in the queue has a profile.
+    it.queue.put(PodInfo::new(object("odd", "spec: {schedulerName: none}")), true);
+    it.add_pod("web", &web(1, ""));
+    while let Some(pod) = it.queue.pop() {
+        it.schedule_guarded(pod).await;
+    }
+    assert!(it.snapshot.is_placed("web") && it.queue.next_timer().is_some());
+}
+
+/// Returns the processor time for placing one large pod and deciding on another beside it.
+#[cfg(target_os = "linux")]
+async fn measure_large_pods(size: i32) -> u64 {
+    let read_clock = || -> u64 {
+        let text = std::fs::read_to_string("/proc/thread-self/stat").unwrap();
+        let fields = text.rsplit(')').next().unwrap().split_whitespace();
+        fields.skip(11).take(2).map(|ticks| ticks.parse::<u64>().unwrap()).sum()
+    };
+    let large_pod = |name: &str, node: Option<&str>, first: i32| {
+        let numbers = || first..first + size;
+        let labels: Value = numbers().map(|at| (format!("k{at}"), format!("v{at}"))).collect();
+        let containers = numbers().map(|at| {
+            let resources = json!({"requests": {format!("example.com/r{at}"): "1"}});
+            json!({"name": at.to_string(), "ports": [{"hostPort": at}], "resources": resources})
+        });
+        let statuses: Value = numbers().map(|at| json!({"name": at.to_string()})).collect();
+        let pod = json!({
+            "metadata": {"name": name, "uid": name, "labels": labels},
+            "spec": {"nodeName": node, "initContainers": containers.collect::<Value>()},
+            "status": {"initContainerStatuses": statuses},
+        });
+        SchedulerInput::Pod(Change::Added(Arc::new(serde_json::from_value(pod).unwrap())))
+    };
+    let (mut it, start) = (cluster("", &["a"]), read_clock());
+    it.apply(large_pod("placed", Some("a"), 1));
+    it.apply(large_pod("waiting", None, size + 1));
+    let pod = it.queue.pop().unwrap();
+    assert!(it.decide(&pod).await.is_err());
+    read_clock() - start
+}
+
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn the_cost_of_a_pod_grows_linearly_with_its_size() {
+    let (small, large) = (measure_large_pods(1000).await, measure_large_pods(10_000).await);
+    assert!(large < 30 * (small + 2), "{small} and {large} clock ticks");
+}

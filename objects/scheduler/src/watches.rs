@@ -1,0 +1,83 @@
+//! The kinds that the scheduler reads, and the messages by which its loop learns of changes.
+
+use std::sync::Arc;
+
+use controller_runtime::context::Context;
+use controller_runtime::informer::{Change, Informer, InformerKind};
+use controller_runtime::key::ObjectKey;
+use k8s_openapi::api::core::v1::{Node, Pod};
+use k8s_openapi::api::resource::v1::{DeviceClass, DeviceTaintRule, ResourceClaim, ResourceSlice};
+use tokio::sync::mpsc::UnboundedSender;
+
+use crate::framework::objects::ClusterObjects;
+use crate::framework::placement::Placement;
+use crate::queue::Trigger;
+
+/// Unbounded, as informers must not wait. The loop empties it before each decision.
+pub(super) type SchedulerInbox = UnboundedSender<SchedulerInput>;
+
+pub(super) enum SchedulerInput {
+    Pod(Change<Pod>),
+    Node(Change<Node>),
+    Slice(Change<ResourceSlice>),
+    DeviceClass(Change<DeviceClass>),
+    TaintRule(Change<DeviceTaintRule>),
+    ResourceClaim(ObjectKey),
+    /// The first lists of the four kinds above have been sent.
+    DevicesComplete,
+    /// An object changed that plugins read from its informer.
+    Wake(Trigger),
+    BindingEnd(Arc<Placement>, Result<(), String>),
+    /// The failure of the pod with this uid is written.
+    Park(String, Vec<Trigger>),
+}
+
+impl ClusterObjects {
+    pub(super) fn watch(context: &Context, inbox: &SchedulerInbox) -> Self {
+        use SchedulerInput::Wake;
+        Self {
+            pods: forward(context, inbox, SchedulerInput::Pod),
+            nodes: forward(context, inbox, SchedulerInput::Node),
+            namespaces: forward(context, inbox, |_| Wake(Trigger::Topology)),
+            services: context.informer(),
+            replica_sets: context.informer(),
+            stateful_sets: context.informer(),
+            replication_controllers: context.informer(),
+            budgets: context.informer(),
+            claims: forward(context, inbox, |_| Wake(Trigger::Storage)),
+            volumes: forward(context, inbox, |_| Wake(Trigger::Storage)),
+            storage_classes: forward(context, inbox, |_| Wake(Trigger::Storage)),
+            csi_nodes: forward(context, inbox, |_| Wake(Trigger::Storage)),
+            csi_drivers: forward(context, inbox, |_| Wake(Trigger::Storage)),
+            capacities: forward(context, inbox, |_| Wake(Trigger::Storage)),
+            attachments: forward(context, inbox, |_| Wake(Trigger::Storage)),
+            resource_claims: watch_devices(context, inbox),
+        }
+    }
+}
+
+fn watch_devices(context: &Context, inbox: &SchedulerInbox) -> Informer<ResourceClaim> {
+    let slices = forward(context, inbox, SchedulerInput::Slice);
+    let classes = forward(context, inbox, SchedulerInput::DeviceClass);
+    let rules = forward(context, inbox, SchedulerInput::TaintRule);
+    let claims = forward::<ResourceClaim>(context, inbox, |change| {
+        SchedulerInput::ResourceClaim(ObjectKey::of(&**change.object()))
+    });
+    let inbox = inbox.clone();
+    context.tasks.spawn(context.shutdown.clone().run_until_cancelled_owned(async move {
+        tokio::join!(slices.synced(), classes.synced(), rules.synced(), claims.synced());
+        let _ = inbox.send(SchedulerInput::DevicesComplete);
+    }));
+    context.informer()
+}
+
+fn forward<K: InformerKind>(
+    context: &Context,
+    inbox: &SchedulerInbox,
+    input: fn(Change<K>) -> SchedulerInput,
+) -> Informer<K> {
+    let (informer, inbox) = (context.informer(), inbox.clone());
+    // Sending fails only after shutdown.
+    informer.subscribe(move |change| drop(inbox.send(input(change.clone()))));
+    informer
+}

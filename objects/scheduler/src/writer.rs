@@ -1,0 +1,152 @@
+//! State shared by the tasks that write the scheduler's decisions to the API server.
+//!
+//! Invariant: at most [`CALLS_MAX`] calls are under way, besides those for events. A task that
+//! waits for another controller holds no place among them.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use controller_runtime::api::Api;
+use controller_runtime::context::Context;
+use controller_runtime::error::{is_conflict, message_of};
+use controller_runtime::informer::InformerKind;
+use controller_runtime::objects::pods;
+use k8s_openapi::NamespaceResourceScope;
+use k8s_openapi::api::core::v1::Pod;
+use kube::api::{Patch, PatchParams};
+use kube::{Resource, ResourceExt};
+use serde_json::{Value, json};
+use tokio::sync::{Semaphore, watch};
+
+use crate::events::PodEvents;
+use crate::framework::extender::Extender;
+use crate::framework::objects::ClusterObjects;
+use crate::snapshot::{PodInfo, nominated_node};
+use crate::watches::{SchedulerInbox, SchedulerInput};
+
+/// Enough for the store to commit many bindings with each sync.
+const CALLS_MAX: usize = 64;
+const CONFLICTS_MAX: usize = 16;
+/// A waiting task looks at the caches at most this often, however fast they change.
+const RECHECK_PAUSE: Duration = Duration::from_millis(20);
+
+/// Returns the strategic merge patch for an object, or `None` if the object is as it should be.
+type PatchMaker<'a, K> = &'a (dyn Fn(&K) -> Result<Option<Value>, String> + Sync);
+
+pub(super) struct SchedulerWriter {
+    pub(super) context: Context,
+    pub(super) extenders: Arc<[Extender]>,
+    pub(super) objects: ClusterObjects,
+    pub(super) events: PodEvents,
+    pub(super) calls: Semaphore,
+    inbox: SchedulerInbox,
+    changes: watch::Sender<()>,
+}
+
+impl SchedulerWriter {
+    pub(super) fn new(context: Context, extenders: Arc<[Extender]>, inbox: SchedulerInbox) -> Self {
+        Self {
+            objects: ClusterObjects::watch(&context, &inbox),
+            events: PodEvents::start(&context),
+            calls: Semaphore::new(CALLS_MAX),
+            changes: watch::Sender::new(()),
+            context,
+            extenders,
+            inbox,
+        }
+    }
+
+    /// Starts a task. It ends at shutdown: another process may be the leader by then.
+    pub(super) fn spawn<F>(self: &Arc<Self>, task: impl FnOnce(Arc<Self>) -> F)
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        let shutdown = self.context.shutdown.clone();
+        self.context.tasks.spawn(shutdown.run_until_cancelled_owned(Box::pin(task(self.clone()))));
+    }
+
+    pub(super) fn tell(&self, input: SchedulerInput) {
+        // Sending fails only after shutdown.
+        let _ = self.inbox.send(input);
+    }
+
+    pub(super) fn api<K>(&self, pod: &PodInfo) -> Api<K>
+    where
+        K: Resource<DynamicType = (), Scope = NamespaceResourceScope>,
+    {
+        Api::namespaced(self.context.client.clone(), &pod.key.namespace)
+    }
+
+    /// Patches an object, or its status if the patch has one, unless another client wrote first.
+    /// After a conflict it reads the object and makes the patch again.
+    pub(super) async fn edit<K: InformerKind>(
+        &self,
+        api: Api<K>,
+        cached: &K,
+        make: PatchMaker<'_, K>,
+    ) -> Result<Box<K>, String> {
+        let _place = self.calls.acquire().await;
+        // Boxed, so that the many tasks that wait for a place stay small.
+        Box::pin(async {
+            let (name, params) = (cached.name_any(), PatchParams::default());
+            let mut object = cached.clone();
+            for _ in 0..CONFLICTS_MAX {
+                let Some(mut patch) = make(&object)? else { return Ok(Box::new(object)) };
+                patch["metadata"]["resourceVersion"] = json!(object.resource_version());
+                let outcome = match patch.get("status") {
+                    Some(_) => api.patch_status(&name, &params, &Patch::Strategic(patch)).await,
+                    None => api.patch(&name, &params, &Patch::Strategic(patch)).await,
+                };
+                if !outcome.as_ref().is_err_and(is_conflict) {
+                    return outcome.map(Box::new).map_err(|error| message_of(&error));
+                }
+                object = api.get(&name).await.map_err(|error| message_of(&error))?;
+                if object.meta().uid != cached.meta().uid {
+                    break;
+                }
+            }
+            Err(format!("{} {name:?} has been modified in the meantime", K::kind(&())))
+        })
+        .await
+    }
+
+    /// Sets or clears `status.nominatedNodeName`. It only informs others, so a failure is logged.
+    pub(super) async fn write_nomination(&self, pod: &PodInfo, node: Option<&str>) {
+        let make = |pod: &Pod| {
+            let differs = pods::node_name(pod).is_none() && nominated_node(pod) != node;
+            Ok(differs.then(|| json!({ "status": { "nominatedNodeName": node } })))
+        };
+        let newest = self.objects.pods.get(&pod.key).filter(|it| it.uid() == pod.object.uid());
+        if let Some(newest) = newest
+            && let Err(error) = self.edit(self.api(pod), &*newest, &make).await
+        {
+            tracing::debug!(key = %pod.key, error, "cannot write the nominated node");
+        }
+    }
+
+    /// Makes the tasks in [`Self::wait_until`] look again.
+    pub(super) fn announce_change(&self) {
+        self.changes.send_replace(());
+    }
+
+    pub(super) async fn wait_until(
+        &self,
+        timeout: Duration,
+        is_done: &(dyn Fn() -> Result<bool, String> + Sync),
+    ) -> Result<(), String> {
+        let mut changes = self.changes.subscribe();
+        let wait = async {
+            while !is_done()? {
+                let _ = tokio::join!(changes.changed(), tokio::time::sleep(RECHECK_PAUSE));
+            }
+            Ok(())
+        };
+        let outcome = tokio::time::timeout(timeout, wait).await;
+        outcome.unwrap_or_else(|_| Err("context deadline exceeded".to_owned()))
+    }
+}
+
+/// The resource version as a number, to check whether a cache shows a write yet.
+pub(super) fn version(object: &impl Resource) -> u64 {
+    object.meta().resource_version.as_ref().and_then(|it| it.parse().ok()).unwrap_or_default()
+}

@@ -1,0 +1,271 @@
+//! Node groups: a simulated node is copied while pods wait that would fit on a copy, and a copy is
+//! deleted when it has been idle for a while.
+//!
+//! Invariants: a copy has the lowest free number in its name, so a stale cache or a restart doubles
+//! none. A copy is tainted one pass before it is deleted, so that the scheduler no longer uses it.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use controller_runtime::api::Api;
+use controller_runtime::context::Context;
+use controller_runtime::controller::{on_change, reconcile_keys};
+use controller_runtime::error::{self, Error, ReconcileResult};
+use controller_runtime::informer::Informer;
+use controller_runtime::key::ObjectKey;
+use controller_runtime::objects::ownership::{controller_of, controller_reference};
+use controller_runtime::objects::pods::{condition, is_active, is_finished};
+use controller_runtime::objects::tolerations::tolerates;
+use controller_runtime::queue::Queue;
+use controller_runtime::recorder::Recorder;
+use futures::FutureExt as _;
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::{Node, NodeSelectorTerm, NodeSpec, NodeStatus, Pod, Taint};
+use kube::ResourceExt as _;
+use kube::api::{DeleteParams, PostParams};
+use parking_lot::Mutex;
+use values::selector::Operator;
+
+use crate::capacity::NodeRoom;
+use crate::node::{self, HOSTNAME, MARK};
+use crate::program::after;
+
+/// The annotation that starts a group: the most copies of this node.
+const COPIES_MAX: &str = "engram.dev/max-copies";
+/// The annotation that says after how many idle seconds a copy goes.
+const IDLE: &str = "engram.dev/idle-seconds";
+const IDLE_SECONDS: u16 = 60;
+/// Compat: the taint of the cluster autoscaler.
+const LEAVING: &str = "ToBeDeletedByClusterAutoscaler";
+/// For so long the scheduler may still fill a new copy: it tries a pod again within ten seconds.
+const FRESH_SECONDS: i64 = 15;
+/// For so long a pod that did not go to an empty copy gets no other.
+const UNHELPED_SECONDS: i64 = 600;
+const PASS: Duration = Duration::from_secs(1);
+
+struct NodeGroups {
+    context: Context,
+    /// The value of `--sim-nodes`.
+    node_count: usize,
+    nodes: Informer<Node>,
+    pods: Informer<Pod>,
+    recorder: Recorder,
+    memories: Mutex<HashMap<ObjectKey, GroupMemory>>,
+}
+
+/// What one pass over a group leaves to the next. Losing it only delays a deletion.
+#[derive(Default)]
+struct GroupMemory {
+    /// Since when each idle copy has been so, by name.
+    idle: HashMap<String, Timestamp>,
+    /// Until when a pod gets no copy, by uid.
+    unhelped: HashMap<Option<String>, Timestamp>,
+}
+
+/// Works until shutdown.
+pub(super) async fn run(context: &Context, node_count: usize) {
+    let groups = Arc::new(NodeGroups {
+        context: context.clone(),
+        node_count,
+        nodes: context.informer(),
+        pods: context.informer(),
+        recorder: context.recorder("cluster-autoscaler"),
+        memories: Mutex::default(),
+    });
+    let queue = Queue::new();
+    let to = queue.clone();
+    on_change(&groups.nodes, &groups, move |groups, change| {
+        if change.object().annotations().contains_key(COPIES_MAX) {
+            let key = ObjectKey::of(&**change.object());
+            groups.memories.lock().entry(key.clone()).or_insert_with(|| {
+                to.add(key);
+                GroupMemory::default()
+            });
+        }
+    });
+    reconcile_keys(context, "node-groups", 1, &queue, &groups, |it, key| {
+        it.reconcile(key.clone()).boxed()
+    })
+    .await;
+}
+
+impl NodeGroups {
+    async fn reconcile(&self, key: ObjectKey) -> ReconcileResult {
+        let (model, mut memory) = {
+            let mut memories = self.memories.lock();
+            let is_model = |it: &Arc<Node>| {
+                node::is_ours(self.node_count, it) && it.annotations().contains_key(COPIES_MAX)
+            };
+            let Some(model) = self.nodes.get(&key).filter(is_model) else {
+                memories.remove(&key);
+                return Ok(None);
+            };
+            (model, std::mem::take(memories.entry(key.clone()).or_default()))
+        };
+        let passed = self.pass(&model, &mut memory).await;
+        self.memories.lock().insert(key, memory);
+        if let Err(error) = passed
+            && !error.is_conflict()
+        {
+            self.recorder.warning(&*model, "FailedToScaleGroup", error.to_string());
+        }
+        Ok(Some(PASS))
+    }
+
+    async fn pass(&self, model: &Node, memory: &mut GroupMemory) -> Result<(), Error> {
+        let number = |key: &str, usual: u16| {
+            let parsed = model.annotations().get(key).map_or(Ok(usual), |text| text.parse());
+            parsed.map_err(|_| Error::Object(format!("{key} must be a number from 0 to 65535")))
+        };
+        let (most, idle_seconds) = (number(COPIES_MAX, 0)?, number(IDLE, IDLE_SECONDS)?);
+        let (now, blank) = (Timestamp::now(), copy_of(model, 0));
+        memory.unhelped.retain(|_, until| now < *until);
+        let mut waiting = self.pods.indexed("");
+        waiting.retain(|pod| {
+            !memory.unhelped.contains_key(&pod.metadata.uid) && would_take(&blank, pod)
+        });
+
+        let copies = self.nodes.controlled_by(&model.uid().unwrap_or_default());
+        let idle_before = std::mem::take(&mut memory.idle);
+        let mut rooms = Vec::new();
+        for copy in &copies {
+            let pods = self.pods.indexed(&copy.name_any());
+            let is_idle = pods.iter().all(|pod| is_finished(pod) || is_daemon(pod));
+            let is_fresh =
+                copy.creation_timestamp().is_some_and(|it| now < after(it.0, FRESH_SECONDS));
+            if !waiting.is_empty() && (is_idle || is_fresh) {
+                rooms.push(NodeRoom::free(copy, pods.iter().map(Arc::as_ref)));
+            }
+            let since = idle_before.get(&copy.name_any()).copied().unwrap_or(now);
+            memory.idle.extend(is_idle.then(|| (copy.name_any(), since)));
+            let is_due = is_idle
+                && after(since, idle_seconds.into()) <= now
+                && (waiting.is_empty() || !is_fresh);
+            if is_due && !taints(copy).iter().any(|it| it.key == LEAVING) {
+                let until = after(now, UNHELPED_SECONDS);
+                let old = waiting
+                    .iter()
+                    .filter(|pod| pod.creation_timestamp().is_some_and(|it| it.0 < since));
+                memory.unhelped.extend(old.map(|pod| (pod.uid(), until)));
+            }
+            self.retire(copy, is_due).await?;
+        }
+        self.grow(model, copies.len(), most.into(), &waiting, rooms).await
+    }
+
+    /// Adds copies for the waiting pods that fit into none of the rooms.
+    async fn grow(
+        &self,
+        model: &Node,
+        mut count: usize,
+        most: usize,
+        waiting: &[Arc<Pod>],
+        mut rooms: Vec<NodeRoom>,
+    ) -> Result<(), Error> {
+        let api = Api::<Node>::all(self.context.client.clone());
+        let mut unused = (1..=most)
+            .map(|number| copy_of(model, number))
+            .filter(|it| self.nodes.get(&ObjectKey::of(it)).is_none());
+        // Chosen before the first write, after which the cache may show more than was counted.
+        let mut new = Vec::new();
+        for pod in waiting {
+            let asked = NodeRoom::asked(pod.spec.as_ref());
+            if count + new.len() < most && !rooms.iter().any(|room| room.holds(&asked)) {
+                new.extend(unused.next().map(|copy| (pod, copy)));
+                rooms.push(NodeRoom::free(model, []));
+            }
+            if let Some(room) = rooms.iter_mut().find(|room| room.holds(&asked)) {
+                room.take(&asked);
+            }
+        }
+        for (pod, copy) in new {
+            match api.create(&PostParams::default(), &copy).await {
+                Err(error) if error::is_already_exists(&error) => break,
+                created => created?,
+            };
+            let change = format!("{} {count}->{} (max: {most})", model.name_any(), count + 1);
+            self.recorder.normal(
+                &**pod,
+                "TriggeredScaleUp",
+                format!("pod triggered scale-up: [{{{change}}}]"),
+            );
+            count += 1;
+        }
+        Ok(())
+    }
+
+    /// Takes a copy one step towards its deletion, or back.
+    async fn retire(&self, copy: &Node, is_due: bool) -> Result<(), Error> {
+        let is_leaving = taints(copy).iter().any(|it| it.key == LEAVING);
+        // A kubelet may not delete a node.
+        let api = || Api::<Node>::all(self.context.client_of("node-controller"));
+        if is_due && is_leaving {
+            error::ignore_not_found(
+                api().delete(&copy.name_any(), &DeleteParams::default()).await,
+            )?;
+            self.recorder.normal(copy, "ScaleDown", "removed the idle node");
+        } else if is_due != is_leaving {
+            let mut changed = copy.clone();
+            let taints = changed.spec.get_or_insert_default().taints.get_or_insert_default();
+            taints.retain(|it| it.key != LEAVING);
+            let (key, effect) = (LEAVING.to_owned(), "NoSchedule".to_owned());
+            taints.extend(is_due.then(|| Taint { key, effect, ..Taint::default() }));
+            api().replace(&copy.name_any(), &PostParams::default(), &changed).await?;
+        }
+        Ok(())
+    }
+}
+
+/// A node with the labels, the size and the users' taints of the model.
+fn copy_of(model: &Node, number: usize) -> Node {
+    let name = format!("{}-{number}", model.name_any());
+    let own = taints(model).iter().filter(|it| !it.key.starts_with("node.kubernetes.io/"));
+    let NodeStatus { capacity, allocatable, .. } = model.status.clone().unwrap_or_default();
+    let mut copy = Node {
+        spec: Some(NodeSpec { taints: Some(own.cloned().collect()), ..NodeSpec::default() }),
+        status: Some(NodeStatus { capacity, allocatable, ..NodeStatus::default() }),
+        ..Node::default()
+    };
+    copy.labels_mut().clone_from(model.labels());
+    copy.labels_mut().insert(HOSTNAME.to_owned(), name.clone());
+    copy.annotations_mut().insert(MARK.to_owned(), "added".to_owned());
+    copy.owner_references_mut().push(controller_reference(model));
+    copy.metadata.name = Some(name);
+    copy
+}
+
+fn taints(node: &Node) -> &[Taint] {
+    node.spec.as_ref().and_then(|spec| spec.taints.as_deref()).unwrap_or_default()
+}
+
+fn is_daemon(pod: &Pod) -> bool {
+    controller_of(&pod.metadata).is_some_and(|owner| owner.kind == "DaemonSet")
+}
+
+/// Whether the scheduler has found no node for the pod, and this one would do if it were empty.
+fn would_take(node: &Node, pod: &Pod) -> bool {
+    let Some(spec) = &pod.spec else { return false };
+    let reason = condition(pod, "PodScheduled").and_then(|it| it.reason.as_deref());
+    let label = |key: &str| node.labels().get(key).map(String::as_str);
+    let matches = |term: &NodeSelectorTerm| {
+        term.match_fields.is_none()
+            && term.match_expressions.iter().flatten().all(|it| {
+                let values = it.values.as_deref().unwrap_or_default();
+                Operator::of_nodes(&it.operator).is_some_and(|op| op.holds(label(&it.key), values))
+            })
+    };
+    let affinity = spec.affinity.as_ref().and_then(|it| it.node_affinity.as_ref());
+    let required =
+        affinity.and_then(|it| it.required_during_scheduling_ignored_during_execution.as_ref());
+    let is_tolerated = |taint: &Taint| {
+        taint.effect == "PreferNoSchedule"
+            || spec.tolerations.iter().flatten().any(|it| tolerates(it, taint))
+    };
+    reason == Some("Unschedulable")
+        && is_active(pod)
+        && spec.node_selector.iter().flatten().all(|(key, value)| label(key) == Some(value))
+        && required.is_none_or(|it| it.node_selector_terms.iter().any(matches))
+        && taints(node).iter().all(is_tolerated)
+        && NodeRoom::free(node, []).holds(&NodeRoom::asked(Some(spec)))
+}

@@ -1,0 +1,114 @@
+//! New resources for a running pod: granted at once if the node has room, else deferred.
+
+use controller_runtime::objects::pods::{container_statuses, is_active};
+use controller_runtime::recorder::Severity;
+use k8s_openapi::api::core::v1::{
+    Container, ContainerStatus, Node, Pod, PodStatus, ResourceRequirements,
+};
+use serde_json::json;
+
+use super::status::set_condition;
+use super::{Effects, PodSurroundings};
+use crate::capacity::NodeRoom;
+use crate::program::after;
+
+const PENDING: &str = "PodResizePending";
+/// After so many seconds a deferred resize is tried again.
+const RETRY_SECONDS: i64 = 5;
+
+/// Why a resize has to wait.
+#[derive(Debug)]
+pub(crate) struct ResizeRefusal {
+    resource: &'static str,
+    message: String,
+}
+
+/// Whether the spec asks for other resources than the pod has.
+pub(crate) fn is_wanted(pod: &Pod) -> bool {
+    let (Some(spec), Some(status)) = (&pod.spec, &pod.status) else { return false };
+    let differs = |granted: &Option<ResourceRequirements>, asked: &Option<_>| {
+        granted.as_ref().zip(asked.as_ref()).is_some_and(|(granted, asked)| granted != asked)
+    };
+    let statuses = container_statuses(pod);
+    let of_container = spec.init_containers.iter().flatten().chain(&spec.containers).any(|it| {
+        statuses.get(it.name.as_str()).is_some_and(|status| {
+            let has_ended = status.state.as_ref().is_some_and(|it| it.terminated.is_some());
+            !has_ended && differs(&status.resources, &it.resources)
+        })
+    });
+    is_active(pod) && (of_container || differs(&status.resources, &spec.resources))
+}
+
+/// Why the node, with these pods on it, cannot give the pod what it asks for.
+pub(crate) fn refusal(pod: &Pod, node: &Node, pods: &[Pod]) -> Option<ResizeRefusal> {
+    let others = pods.iter().filter(|it| it.metadata.uid != pod.metadata.uid);
+    let rooms = [
+        NodeRoom::asked(pod.spec.as_ref()),
+        NodeRoom::granted(pod),
+        NodeRoom::free(node, others),
+        NodeRoom::free(node, []),
+    ];
+    [("cpu", 1), ("memory", 1000)].into_iter().find_map(|(resource, unit)| {
+        let [asked, granted, free, capacity] = rooms.each_ref().map(|it| it.get(resource) / unit);
+        let used = capacity.saturating_sub(free);
+        let message = format!(
+            "Node didn't have enough resource: {resource}, requested: {asked}, used: {used}, \
+             capacity: {capacity}"
+        );
+        (asked > free.max(granted)).then_some(ResizeRefusal { resource, message })
+    })
+}
+
+/// Whether a resource changes for which the container's policy asks for a restart.
+pub(crate) fn needs_restart(container: &Container, status: &ContainerStatus) -> bool {
+    let (Some(asked), Some(granted)) = (&container.resources, &status.resources) else {
+        return false;
+    };
+    container.resize_policy.iter().flatten().any(|policy| {
+        let [asked, granted] = [asked, granted].map(|resources| {
+            [&resources.requests, &resources.limits]
+                .map(|it| it.as_ref()?.get(&policy.resource_name))
+        });
+        policy.restart_policy == "RestartContainer" && asked != granted
+    })
+}
+
+/// Adds what the pod as a whole says about its resources, and the events of a resize.
+pub(crate) fn report(
+    pod: &Pod,
+    around: &PodSurroundings,
+    status: &mut PodStatus,
+    effects: &Effects,
+) {
+    let Some(spec) = &pod.spec else { return };
+    let summary = || {
+        let containers =
+            spec.containers.iter().map(|it| json!({"name": it.name, "resources": it.resources}));
+        json!({"containers": containers.collect::<Vec<_>>(), "generation": pod.metadata.generation})
+    };
+    if let Some(ResizeRefusal { resource, message }) = &around.resize_refusal {
+        effects.has_come(after(around.now, RETRY_SECONDS), around.now);
+        if set_condition(status, PENDING, true, Some(("Deferred", message.clone())), around.now) {
+            let mut summary = summary();
+            summary["error"] = json!(message);
+            let message = format!("Pod resize OutOf{resource}: {summary}");
+            effects.record(None, Severity::Warning, "ResizeDeferred", message);
+        }
+        return;
+    }
+    status.conditions.get_or_insert_default().retain(|it| it.type_ != PENDING);
+    if let Some(resources) = &spec.resources {
+        status.allocated_resources.clone_from(&resources.requests);
+        status.resources = Some(resources.clone());
+    }
+    if is_wanted(pod) {
+        for (reason, verb) in [("ResizeStarted", "started"), ("ResizeCompleted", "completed")] {
+            effects.record(
+                None,
+                Severity::Normal,
+                reason,
+                format!("Pod resize {verb}: {}", summary()),
+            );
+        }
+    }
+}

@@ -1,0 +1,117 @@
+//! A pod's status and conditions, from those of its containers.
+//!
+//! Invariants: what others wrote into the status stays; a condition's time is when it last changed.
+
+use std::collections::HashMap;
+
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::{HostIP, Pod, PodCondition, PodIP, PodStatus};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+
+use super::PodSurroundings;
+use super::container::ContainerRole::{self, Ephemeral, Init, Main, Sidecar};
+use super::container::SimulatedContainer;
+
+/// The reason and the message of a condition.
+pub(super) type Explanation = (&'static str, String);
+
+/// The whole status.
+pub(super) fn of(
+    pod: &Pod,
+    around: &PodSurroundings,
+    containers: &[SimulatedContainer<'_>],
+    phase: &str,
+) -> PodStatus {
+    let statuses = |roles: &[ContainerRole]| {
+        let with_role = containers.iter().filter(|it| roles.contains(&it.role));
+        Some(with_role.map(|it| it.status.clone()).collect::<Vec<_>>()).filter(|it| !it.is_empty())
+    };
+    let mut status = PodStatus {
+        phase: Some(phase.to_owned()),
+        observed_generation: pod.metadata.generation,
+        host_ip: Some(around.host_ip.clone()),
+        host_ips: Some(vec![HostIP { ip: around.host_ip.clone() }]),
+        init_container_statuses: statuses(&[Init, Sidecar]),
+        container_statuses: statuses(&[Main]),
+        ephemeral_container_statuses: statuses(&[Ephemeral]),
+        ..pod.status.clone().unwrap_or_default()
+    };
+    status.start_time.get_or_insert(Time(around.now));
+    status.pod_ip.get_or_insert_with(|| around.pod_ip.clone());
+    status.pod_ips.get_or_insert_with(|| vec![PodIP { ip: around.pod_ip.clone() }]);
+
+    let listing = |reason, what: &str, is_listed: fn(&&SimulatedContainer<'_>) -> bool| {
+        let names: Vec<_> =
+            containers.iter().filter(is_listed).map(|it| it.spec.name.as_str()).collect();
+        (!names.is_empty())
+            .then(|| (reason, format!("containers with {what} status: [{}]", names.join(" "))))
+    };
+    let completed = (phase == "Succeeded").then(|| ("PodCompleted", String::new()));
+    let over = completed.clone().or((phase == "Failed").then(|| ("PodFailed", String::new())));
+    let incomplete =
+        listing("ContainersNotInitialized", "incomplete", |it| !it.lets_others_start())
+            .filter(|_| !containers.iter().any(|it| it.role == Main && it.has_run()));
+    let unready = over.clone().or_else(|| {
+        listing("ContainersNotReady", "unready", |it| {
+            matches!(it.role, Main | Sidecar) && !it.status.ready
+        })
+    });
+    let gated = unready.clone().or_else(|| closed_gates(pod));
+    let no_sandbox = over.map(|_| ("PodSandboxNotReady", "pod sandbox is not ready".to_owned()));
+    for (name, holds, why) in [
+        ("PodScheduled", true, None),
+        ("ContainersReady", unready.is_none(), unready),
+        ("Ready", gated.is_none(), gated),
+        ("Initialized", incomplete.is_none(), incomplete.or(completed)),
+        ("PodReadyToStartContainers", no_sandbox.is_none(), no_sandbox),
+    ] {
+        set_condition(&mut status, name, holds, why, around.now);
+    }
+    status
+}
+
+/// Sets a condition; a new one goes in front of the others. Returns whether that is a change.
+pub(super) fn set_condition(
+    status: &mut PodStatus,
+    name: &str,
+    holds: bool,
+    why: Option<Explanation>,
+    now: Timestamp,
+) -> bool {
+    let (reason, message) = why.unzip();
+    let mut new = PodCondition {
+        type_: name.to_owned(),
+        status: if holds { "True" } else { "False" }.to_owned(),
+        reason: reason.map(str::to_owned),
+        message: message.filter(|it| !it.is_empty()),
+        observed_generation: status.observed_generation,
+        last_transition_time: Some(Time(now)),
+        last_probe_time: None,
+    };
+    let conditions = status.conditions.get_or_insert_default();
+    let Some(old) = conditions.iter_mut().find(|it| it.type_ == name) else {
+        conditions.insert(0, new);
+        return true;
+    };
+    if old.status == new.status {
+        new.last_transition_time.clone_from(&old.last_transition_time);
+    }
+    std::mem::replace(old, new) != *old
+}
+
+fn closed_gates(pod: &Pod) -> Option<Explanation> {
+    let gates = pod.spec.as_ref()?.readiness_gates.as_ref()?.iter().map(|it| &it.condition_type);
+    let conditions = pod.status.iter().flat_map(|it| it.conditions.iter().flatten()).rev();
+    let states: HashMap<_, _> = conditions.map(|it| (&it.type_, it.status.as_str())).collect();
+    let closed = gates.filter_map(|gate| match states.get(gate).copied() {
+        Some("True") => None,
+        Some(other) => {
+            Some(format!("the status of pod readiness gate {gate:?} is not \"True\", but {other}"))
+        }
+        None => {
+            Some(format!("corresponding condition of pod readiness gate {gate:?} does not exist."))
+        }
+    });
+    let message = closed.collect::<Vec<_>>().join(", ");
+    (!message.is_empty()).then_some(("ReadinessGatesNotReady", message))
+}

@@ -1,0 +1,322 @@
+//! What simulated nodes say of themselves, and their heartbeats.
+//!
+//! Invariants: the Lease is renewed every ten seconds while the node is there, the status every
+//! five minutes; what a user set on the node (labels, taints, size) is left alone. A node that a
+//! user stopped (`kubectl annotate node node-1 engram.dev/kubelet=stopped`) says nothing, as one
+//! that lost its power.
+
+use std::collections::{HashMap, HashSet};
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use controller_runtime::api::{Api, body};
+use controller_runtime::context::Context;
+use controller_runtime::controller::{on_change, reconcile_keys};
+use controller_runtime::error::{self, Error, ReconcileResult};
+use controller_runtime::informer::{Change, Informer};
+use controller_runtime::key::ObjectKey;
+use controller_runtime::queue::Queue;
+use futures::FutureExt as _;
+use jiff::Timestamp;
+use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
+use k8s_openapi::api::core::v1::Node;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, ObjectMeta, OwnerReference};
+use kube::ResourceExt as _;
+use kube::api::{Patch, PatchParams, PostParams};
+use parking_lot::Mutex;
+use serde_json::{Value, json};
+use values::time::text as time_text;
+
+use crate::WORKERS;
+use crate::addresses::{ADDED_NODES, Addresses, NUMBERED_NODES};
+
+pub(super) const HOSTNAME: &str = "kubernetes.io/hostname";
+/// Marks a node as simulated: `true` on those of `--sim-nodes`, `added` on others.
+pub(super) const MARK: &str = "engram.dev/simulated";
+/// Stops a simulated node when it is `stopped`.
+const KUBELET: &str = "engram.dev/kubelet";
+/// *Source*: kubelet: a lease of 40 s, renewed every quarter of it.
+const LEASE_S: i32 = 40;
+const BEAT: Duration = Duration::from_secs(10);
+/// *Source*: kubelet: a status that did not change is sent again after five minutes.
+const STATUS_AGAIN: Duration = Duration::from_secs(300);
+const LEASES: &str = "kube-node-lease";
+
+/// The N of `node-N`.
+fn number_of(node: &Node) -> Option<u32> {
+    node.metadata.name.as_ref()?.strip_prefix("node-")?.parse().ok()
+}
+
+/// The address that a node says it has.
+pub(super) fn address_of(node: &Node) -> Option<&str> {
+    let addresses = node.status.as_ref()?.addresses.as_ref()?;
+    addresses.iter().find(|it| it.type_ == "InternalIP").map(|it| it.address.as_str())
+}
+
+/// Whether the node is simulated, and not left over from a start with more `--sim-nodes`.
+pub(super) fn is_ours(node_count: usize, node: &Node) -> bool {
+    let is_counted = number_of(node).is_none_or(|it| it as usize <= node_count);
+    node.annotations().get(MARK).is_some_and(|mark| is_counted || mark != "true")
+}
+
+/// Whether it is ours, and no user has stopped it.
+pub(super) fn is_alive(node_count: usize, node: &Node) -> bool {
+    is_ours(node_count, node) && node.annotations().get(KUBELET).is_none_or(|it| it != "stopped")
+}
+
+struct Kubelets {
+    context: Context,
+    /// The value of `--sim-nodes`.
+    node_count: usize,
+    nodes: Informer<Node>,
+    queue: Queue<ObjectKey>,
+    /// The nodes of `--sim-nodes` that this process has neither registered nor found yet.
+    unregistered: Mutex<HashSet<ObjectKey>>,
+    last_beats: Mutex<HashMap<ObjectKey, Instant>>,
+    addresses: Mutex<Addresses>,
+}
+
+/// Registers the numbered nodes, and keeps all simulated ones alive until shutdown.
+pub(super) async fn run(context: &Context, node_count: usize) {
+    let numbered = (1..=node_count).map(|it| ObjectKey::new("", format!("node-{it}")));
+    let queue = Queue::new();
+    numbered.clone().for_each(|key| queue.add(key));
+    let kubelets = Arc::new(Kubelets {
+        context: context.clone(),
+        node_count,
+        nodes: context.informer(),
+        queue: queue.clone(),
+        unregistered: Mutex::new(numbered.collect()),
+        last_beats: Mutex::default(),
+        addresses: Mutex::default(),
+    });
+    on_change(&kubelets.nodes, &kubelets, Kubelets::node_changed);
+    reconcile_keys(context, "simulated-nodes", WORKERS, &queue, &kubelets, |it, key| {
+        it.beat(key.clone()).boxed()
+    })
+    .await;
+}
+
+impl Kubelets {
+    fn node_changed(&self, change: &Change<Node>) {
+        let node = change.object();
+        let (key, uid) = (ObjectKey::of(&**node), node.uid().unwrap_or_default());
+        if self.unregistered.lock().remove(&key) && !is_ours(self.node_count, node) {
+            tracing::warn!(node = %key, "is a real node, not simulated");
+        }
+        if let Some(address) = address_of(node).and_then(|it| it.parse().ok()) {
+            self.addresses.lock().keep(&uid, address);
+        }
+        match change {
+            Change::Updated { old, .. } if is_alive(self.node_count, old) => return,
+            Change::Deleted(_) => self.addresses.lock().release(&uid),
+            _ => {}
+        }
+        self.last_beats.lock().remove(&key);
+        self.queue.add(key);
+    }
+
+    async fn beat(&self, key: ObjectKey) -> ReconcileResult {
+        let api: Api<Node> = Api::all(self.context.client.clone());
+        let now = Timestamp::now();
+        if self.unregistered.lock().contains(&key) {
+            let mut node = Node::default();
+            node.metadata.name = Some(key.name.to_string());
+            let mut report = self.report(&node, now);
+            report["metadata"]["annotations"][MARK] = "true".into();
+            (report["apiVersion"], report["kind"]) = ("v1".into(), "Node".into());
+            // The watch brings it back for its first beat.
+            return match api.call(|to| to.create(&PostParams::default(), body(&report))).await {
+                Err(error) if !error::is_already_exists(&error) => Err(error.into()),
+                _ => Ok(None),
+            };
+        }
+        let Some(node) = self.nodes.get(&key).filter(|it| is_alive(self.node_count, it)) else {
+            return Ok(None);
+        };
+        if is_due(&node, now) || address_of(&node).is_none() {
+            let patch = Patch::Strategic(self.report(&node, now));
+            error::ignore_not_found(
+                api.patch_status(&key.name, &PatchParams::default(), &patch).await,
+            )?;
+        } else if self.last_beats.lock().get(&key).is_some_and(|last| last.elapsed() < BEAT) {
+            // A timer from before the node was stopped or replaced; the last beat has its own.
+            return Ok(None);
+        }
+        renew(&Api::namespaced(self.context.client.clone(), LEASES), &key.name, &node, now).await?;
+        self.last_beats.lock().insert(key, Instant::now());
+        Ok(Some(BEAT))
+    }
+
+    /// The node's status, and those of a kubelet's labels that it lacks.
+    fn report(&self, node: &Node, now: Timestamp) -> Value {
+        let name = node.name_any();
+        let address = match (address_of(node), number_of(node)) {
+            (Some(known), _) => known.to_owned(),
+            (_, Some(number)) => {
+                Ipv4Addr::from(NUMBERED_NODES.to_bits() + number % 65_535).to_string()
+            }
+            _ => self.addresses.lock().of(&node.uid().unwrap_or_default(), ADDED_NODES).to_string(),
+        };
+        let labels = [
+            (HOSTNAME, name.as_str()),
+            ("kubernetes.io/os", "linux"),
+            ("kubernetes.io/arch", "amd64"),
+        ];
+        let labels: Value = labels
+            .into_iter()
+            .filter(|(key, value)| !node.labels().contains_key(*key) && value.len() < 64)
+            .flat_map(|(key, value)| {
+                let beta = (key != HOSTNAME).then(|| (format!("beta.{key}"), value));
+                beta.into_iter().chain([(key.to_owned(), value)])
+            })
+            .collect();
+        json!({"metadata": {"name": name, "labels": labels}, "status": status(node, &address, now)})
+    }
+}
+
+fn is_due(node: &Node, now: Timestamp) -> bool {
+    let conditions = node.status.as_ref().and_then(|status| status.conditions.as_ref());
+    let ready = conditions.into_iter().flatten().find(|it| it.type_ == "Ready");
+    let Some(ready) = ready.filter(|it| it.status == "True") else { return true };
+    let last = ready.last_heartbeat_time.as_ref().map(|time| time.0);
+    last.is_none_or(|last| now.duration_since(last).unsigned_abs() >= STATUS_AGAIN)
+}
+
+fn status(node: &Node, address: &str, now: Timestamp) -> Value {
+    let name = &node.name_any();
+    let mut allocatable = json!({
+        "cpu": "32", "memory": "256Gi", "pods": "110", "ephemeral-storage": "1Ti",
+        "hugepages-1Gi": "0", "hugepages-2Mi": "0",
+    });
+    let given = node.status.clone().unwrap_or_default();
+    for (resource, amount) in given.capacity.iter().chain(&given.allocatable).flatten() {
+        allocatable[resource] = json!(amount);
+    }
+    let mut capacity = allocatable.clone();
+    for (resource, amount) in given.capacity.iter().flatten() {
+        capacity[resource] = json!(amount);
+    }
+    // Pods are resized on it in every way that Kubernetes knows.
+    let features =
+        ["InPlacePodLevelResourcesVerticalScaling", "InPlacePodVerticalScalingInitContainers"];
+    json!({
+        "capacity": capacity,
+        "allocatable": allocatable,
+        "addresses": [
+            { "type": "InternalIP", "address": address },
+            { "type": "Hostname", "address": name },
+        ],
+        "conditions": conditions(node, now),
+        "nodeInfo": node_info(name),
+        "declaredFeatures": given.declared_features.unwrap_or(features.map(str::to_owned).into()),
+        "phase": "Running",
+    })
+}
+
+fn conditions(node: &Node, now: Timestamp) -> Vec<Value> {
+    let known = node.status.as_ref().and_then(|status| status.conditions.as_ref());
+    let since = |name: &str, state: &str| {
+        let same = known.into_iter().flatten().find(|it| it.type_ == name && it.status == state);
+        let since = same.and_then(|it| it.last_transition_time.as_ref()).map(|time| time.0);
+        time_text(since.unwrap_or(now))
+    };
+    let rows = [
+        ("MemoryPressure", "False", "KubeletHasSufficientMemory", "sufficient memory available"),
+        ("DiskPressure", "False", "KubeletHasNoDiskPressure", "no disk pressure"),
+        ("PIDPressure", "False", "KubeletHasSufficientPID", "sufficient PID available"),
+    ];
+    let pressures = rows
+        .map(|(name, state, reason, what)| (name, state, reason, format!("kubelet has {what}")));
+    let ready = ("Ready", "True", "KubeletReady", "kubelet is posting ready status".to_owned());
+    pressures
+        .into_iter()
+        .chain([ready])
+        .map(|(name, state, reason, message)| {
+            json!({
+                "type": name, "status": state, "reason": reason, "message": message,
+                "lastHeartbeatTime": time_text(now), "lastTransitionTime": since(name, state),
+            })
+        })
+        .collect()
+}
+
+fn node_info(name: &str) -> Value {
+    json!({
+        "machineID": name, "systemUUID": name, "bootID": name,
+        "kernelVersion": "simulated", "osImage": "Engram simulated node",
+        "containerRuntimeVersion": "simulated://1",
+        "kubeletVersion": "v1.37.0", "kubeProxyVersion": "",
+        "operatingSystem": "linux", "architecture": "amd64",
+    })
+}
+
+async fn renew(leases: &Api<Lease>, name: &str, node: &Node, now: Timestamp) -> Result<(), Error> {
+    let spec = LeaseSpec {
+        holder_identity: Some(name.to_owned()),
+        lease_duration_seconds: Some(LEASE_S),
+        renew_time: Some(MicroTime(now)),
+        ..LeaseSpec::default()
+    };
+    let patch = Patch::Merge(json!({ "spec": spec }));
+    let renewed = leases.patch(name, &PatchParams::default(), &patch).await;
+    if error::ignore_not_found(renewed)?.is_some() {
+        return Ok(());
+    }
+    let owner = OwnerReference {
+        api_version: "v1".to_owned(),
+        kind: "Node".to_owned(),
+        name: name.to_owned(),
+        uid: node.metadata.uid.clone().unwrap_or_default(),
+        ..OwnerReference::default()
+    };
+    let metadata = ObjectMeta {
+        name: Some(name.to_owned()),
+        owner_references: Some(vec![owner]),
+        ..ObjectMeta::default()
+    };
+    let lease = Lease { metadata, spec: Some(spec) };
+    match leases.create(&PostParams::default(), &lease).await {
+        Err(error) if error::is_already_exists(&error) => Ok(()),
+        other => Ok(other.map(drop)?),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn ready_since(seconds: i64) -> Node {
+        let now = Timestamp::from_second(1_000_000).expect("a time");
+        let heard = Timestamp::from_second(1_000_000 - seconds).expect("a time");
+        let mut node: Node =
+            serde_json::from_value(json!({ "metadata": { "name": "node-1" } })).expect("a node");
+        let mut status = status(&node, "10.128.0.1", now);
+        for condition in status["conditions"].as_array_mut().expect("a list") {
+            condition["lastHeartbeatTime"] = json!(time_text(heard));
+        }
+        node.status = serde_json::from_value(status).expect("a status");
+        node
+    }
+
+    #[test]
+    fn a_status_is_sent_again_only_after_five_minutes() {
+        let now = Timestamp::from_second(1_000_000).expect("a time");
+        assert!(!is_due(&ready_since(299), now));
+        assert!(is_due(&ready_since(300), now));
+        let mut unknown = ready_since(10);
+        let conditions = unknown.status.as_mut().and_then(|it| it.conditions.as_mut());
+        conditions.expect("conditions")[3].status = "Unknown".to_owned();
+        assert!(is_due(&unknown, now), "somebody doubts the node: it answers at once");
+    }
+
+    #[test]
+    fn a_condition_keeps_the_time_since_when_it_holds() {
+        let node = ready_since(100);
+        let later = Timestamp::from_second(2_000_000).expect("a time");
+        let ready = &conditions(&node, later)[3];
+        assert_eq!(ready["lastTransitionTime"], json!("1970-01-12T13:46:40Z"));
+        assert_eq!(ready["lastHeartbeatTime"], json!(time_text(later)));
+    }
+}

@@ -1,0 +1,179 @@
+//! Runs the pods of all simulated nodes: asks what comes next for each, and writes it.
+//!
+//! Invariants: a status is written only onto the version of the pod that it was made from. A pod
+//! that starts without a delay costs one write.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use controller_runtime::api::Api;
+use controller_runtime::api::paths::field_equals;
+use controller_runtime::context::Context;
+use controller_runtime::controller::{on_change, reconcile_keys};
+use controller_runtime::error::{self, ReconcileResult};
+use controller_runtime::informer::{Change, Informer};
+use controller_runtime::key::ObjectKey;
+use controller_runtime::objects::pods::node_name;
+use controller_runtime::queue::Queue;
+use controller_runtime::recorder::{Recorder, reference_to};
+use futures::FutureExt as _;
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::{Node, ObjectReference, Pod};
+use kube::ResourceExt as _;
+use kube::api::{DeleteParams, ListParams, Patch, PatchParams, Preconditions};
+use parking_lot::Mutex;
+use serde_json::json;
+
+use crate::addresses::{self, Addresses};
+use crate::lifecycle::{self, Effects, KubeletEvent, PodAction, PodSurroundings, probes, resize};
+use crate::{WORKERS, node};
+
+struct PodRunner {
+    context: Context,
+    /// The value of `--sim-nodes`.
+    node_count: usize,
+    nodes: Informer<Node>,
+    pods: Informer<Pod>,
+    queue: Queue<ObjectKey>,
+    recorder: Recorder,
+    addresses: Mutex<Addresses>,
+    /// By uid, when the annotation about failing probes was first seen as it is.
+    annotated: Mutex<HashMap<String, Timestamp>>,
+    /// One resize at a time, so that two are not given the same room.
+    resizes: tokio::sync::Semaphore,
+}
+
+/// Works until shutdown.
+pub(super) async fn run(context: &Context, node_count: usize) {
+    let runner = Arc::new(PodRunner {
+        context: context.clone(),
+        node_count,
+        nodes: context.informer(),
+        pods: context.informer(),
+        queue: Queue::new(),
+        recorder: context.recorder("kubelet"),
+        addresses: Mutex::default(),
+        annotated: Mutex::default(),
+        resizes: tokio::sync::Semaphore::new(1),
+    });
+    on_change(&runner.nodes, &runner, PodRunner::node_changed);
+    on_change(&runner.pods, &runner, PodRunner::pod_changed);
+    reconcile_keys(context, "simulated-pods", WORKERS, &runner.queue, &runner, |it, key| {
+        it.reconcile(key).boxed()
+    })
+    .await;
+}
+
+impl PodRunner {
+    fn runs_pods(&self, node: &Node) -> bool {
+        node::is_alive(self.node_count, node) && node::address_of(node).is_some()
+    }
+
+    fn node_changed(&self, change: &Change<Node>) {
+        let ran = matches!(change, Change::Updated { old, .. } if self.runs_pods(old));
+        if !ran && self.runs_pods(change.object()) {
+            for pod in self.pods.indexed(&change.object().name_any()) {
+                self.queue.add(ObjectKey::of(&*pod));
+            }
+        }
+    }
+
+    fn pod_changed(&self, change: &Change<Pod>) {
+        let pod = change.object();
+        let Some(uid) = pod.metadata.uid.as_deref().filter(|_| node_name(pod).is_some()) else {
+            return;
+        };
+        match change {
+            Change::Deleted(_) => {
+                self.annotated.lock().remove(uid);
+                return self.addresses.lock().release(uid);
+            }
+            Change::Updated { old, .. }
+                if old.annotations().get(probes::FAILING)
+                    != pod.annotations().get(probes::FAILING) =>
+            {
+                self.annotated.lock().remove(uid);
+            }
+            _ => {}
+        }
+        if let Some(address) = pod.status.as_ref().and_then(|it| it.pod_ip.as_ref()?.parse().ok()) {
+            self.addresses.lock().keep(uid, address);
+        }
+        self.queue.add(ObjectKey::of(&**pod));
+    }
+
+    async fn reconcile(&self, key: &ObjectKey) -> ReconcileResult {
+        let Some(pod) = self.pods.get(key) else { return Ok(None) };
+        let node = node_name(&pod).and_then(|name| self.nodes.get(&ObjectKey::new("", name)));
+        let Some(node) = node.filter(|it| self.runs_pods(it)) else { return Ok(None) };
+        let mut around = self.circumstances(&pod, &node);
+        let _turn;
+        if resize::is_wanted(&pod) {
+            _turn = self.resizes.acquire().await;
+            // The informer may not show the resize before this one yet.
+            let on_node =
+                ListParams::default().fields(&field_equals("spec.nodeName", &node.name_any()));
+            let pods = Api::<Pod>::all(self.context.client.clone()).list(&on_node).await?;
+            around.resize_refusal = resize::refusal(&pod, &node, pods.items());
+        }
+        let effects = Effects::default();
+        let action = lifecycle::next(&pod, &around, &effects);
+        if self.write(key, &pod, action).await? {
+            for KubeletEvent { field_path, severity, reason, message } in effects.events.take() {
+                let about = ObjectReference { field_path, ..reference_to(&*pod) };
+                self.recorder.record(about, severity, reason, message);
+            }
+        }
+        let left = effects.alarm.get().map(|at| at.duration_since(Timestamp::now()));
+        Ok(left.map(|left| left.try_into().unwrap_or_default()))
+    }
+
+    fn circumstances(&self, pod: &Pod, node: &Node) -> PodSurroundings {
+        let now = Timestamp::from_second(Timestamp::now().as_second()).unwrap_or_default();
+        let uid = pod.metadata.uid.as_deref().unwrap_or_default();
+        let host_ip = node::address_of(node).unwrap_or_default().to_owned();
+        let pod_ip = if pod.spec.as_ref().and_then(|spec| spec.host_network) == Some(true) {
+            host_ip.clone()
+        } else {
+            self.addresses.lock().of(uid, addresses::range_of(node, &host_ip)).to_string()
+        };
+        let mut probes_annotated = now;
+        if pod.annotations().contains_key(probes::FAILING) {
+            probes_annotated = *self.annotated.lock().entry(uid.to_owned()).or_insert(now);
+        }
+        PodSurroundings { now, host_ip, pod_ip, probes_annotated, resize_refusal: None }
+    }
+
+    /// Returns whether something was written.
+    async fn write(
+        &self,
+        key: &ObjectKey,
+        pod: &Pod,
+        action: PodAction,
+    ) -> Result<bool, kube::Error> {
+        let pods = Api::<Pod>::namespaced(self.context.client.clone(), &key.namespace);
+        let call = match action {
+            PodAction::Nothing => return Ok(false),
+            PodAction::Report(status) => {
+                let metadata = json!({"resourceVersion": pod.metadata.resource_version});
+                let patch = Patch::Merge(json!({"metadata": metadata, "status": status}));
+                pods.call(|to| {
+                    to.patch_subresource("status", &key.name, &PatchParams::default(), &patch)
+                })
+            }
+            PodAction::Remove => {
+                // Another pod of the same name is another pod.
+                let this_one = Preconditions { uid: pod.uid(), resource_version: None };
+                pods.delete(
+                    &key.name,
+                    &DeleteParams::default().grace_period(0).preconditions(this_one),
+                )
+            }
+        };
+        match call.await {
+            // The watch brings the change that came first.
+            Err(error) if error::is_not_found(&error) || error::is_conflict(&error) => Ok(false),
+            result => result.map(|()| true),
+        }
+    }
+}

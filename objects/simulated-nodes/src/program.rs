@@ -1,0 +1,106 @@
+//! What a container would do, by its fields: whether its image exists, how long it runs, how it
+//! ends, and how long it takes to stop.
+
+use std::time::Duration;
+
+use controller_runtime::times::saturating_add;
+use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::api::core::v1::{Container, EnvVar, Pod};
+use kube::ResourceExt as _;
+use values::shell::{self, ScriptEnd, ScriptRun};
+
+/// A pod's script for those of its containers whose command is unknown.
+const SCRIPT: &str = "engram.dev/script";
+/// Each container follows the script by itself, so its length times their number has this limit.
+const SCRIPT_BYTES_MAX: usize = 64 * 1024;
+/// Any number of variables may refer to one large annotation. The shell substitutes no value of
+/// this length, so a longer one is cut.
+const VALUE_BYTES_MAX: usize = 512;
+/// No registry has an image with one of these in its name.
+const MISSING_WORDS: [&str; 4] = ["missing", "nonexistent", "does-not-exist", "doesnotexist"];
+
+/// Follows a command line in the container's environment.
+pub(super) fn follow<'a>(
+    pod: &Pod,
+    container: &Container,
+    words: impl IntoIterator<Item = &'a String>,
+) -> ScriptRun {
+    let words: Vec<&str> = words.into_iter().map(String::as_str).collect();
+    shell::follow(&words, &environment(pod, container))
+}
+
+/// What the container's own command does.
+pub(super) fn of(pod: &Pod, container: &Container) -> ScriptRun {
+    let mut run = follow(pod, container, container.command.iter().chain(&container.args).flatten());
+    let image = container.image.as_deref().unwrap_or_default();
+    if run.end == ScriptEnd::Unknown && repository(image) == "pause" {
+        run.end = ScriptEnd::Never;
+    }
+    run
+}
+
+/// What the pod's annotation says in place of an unknown command.
+pub(super) fn stand_in(pod: &Pod, container: &Container) -> Option<ScriptRun> {
+    let script = pod.annotations().get(SCRIPT)?;
+    if script.len().saturating_mul(pod.spec.as_ref()?.containers.len()) > SCRIPT_BYTES_MAX {
+        return None;
+    }
+    Some(shell::follow(&["sh", "-c", script], &environment(pod, container)))
+}
+
+/// How many seconds the container's `preStop` hook takes.
+pub(super) fn stop_seconds(pod: &Pod, container: &Container) -> i64 {
+    let Some(hook) = container.lifecycle.as_ref().and_then(|it| it.pre_stop.as_ref()) else {
+        return 0;
+    };
+    let run = follow(pod, container, hook.exec.iter().flat_map(|it| &it.command).flatten());
+    match &hook.sleep {
+        Some(sleep) => sleep.seconds,
+        None if run.end == ScriptEnd::Never => i64::MAX,
+        None => whole_seconds(run.takes),
+    }
+}
+
+/// Whether no registry has this image.
+pub(super) fn is_missing(image: &str) -> bool {
+    MISSING_WORDS.iter().any(|word| image.contains(word))
+}
+
+/// The last part of an image's name, without tag and digest.
+fn repository(image: &str) -> &str {
+    image.rsplit('/').next().and_then(|last| last.split([':', '@']).next()).unwrap_or_default()
+}
+
+/// Rounded up: a status has no smaller times.
+pub(super) fn whole_seconds(time: Duration) -> i64 {
+    i64::try_from(time.as_millis().div_ceil(1000)).unwrap_or(i64::MAX)
+}
+
+/// So many seconds later, or the end of time.
+pub(super) fn after(time: Timestamp, seconds: i64) -> Timestamp {
+    saturating_add(time, SignedDuration::from_secs(seconds))
+}
+
+fn environment<'a>(pod: &'a Pod, container: &'a Container) -> Vec<(&'a str, &'a str)> {
+    let hostname = pod.spec.as_ref().and_then(|spec| spec.hostname.as_deref());
+    let hostname = hostname.or(pod.metadata.name.as_deref()).unwrap_or_default();
+    let own = container.env.iter().flatten();
+    let cut = |value: &'a str| &value[..value.floor_char_boundary(VALUE_BYTES_MAX)];
+    let own = own.filter_map(|it| Some((it.name.as_str(), cut(value_of(pod, it)?))));
+    [("HOSTNAME", hostname)].into_iter().chain(own).collect()
+}
+
+fn value_of<'a>(pod: &'a Pod, variable: &'a EnvVar) -> Option<&'a str> {
+    let Some(source) = &variable.value_from else {
+        return Some(variable.value.as_deref().unwrap_or_default());
+    };
+    let path = source.field_ref.as_ref()?.field_path.trim_end_matches("']");
+    match path.split_once("['").unwrap_or((path, "")) {
+        ("metadata.labels", key) => pod.labels().get(key).map(String::as_str),
+        ("metadata.annotations", key) => pod.annotations().get(key).map(String::as_str),
+        ("metadata.name", _) => pod.metadata.name.as_deref(),
+        ("metadata.namespace", _) => pod.metadata.namespace.as_deref(),
+        ("spec.nodeName", _) => pod.spec.as_ref()?.node_name.as_deref(),
+        _ => None,
+    }
+}
