@@ -132,19 +132,16 @@ async fn work(kubectl: &Kubectl) {
     kubectl.ok("delete namespace team --timeout=25s").await;
 }
 
-/// Who was refused what, except for patches in whose place an update was made.
+/// Returns the verb, user and resource of every request that the authorizer rejected.
 fn refused(events: &[Value]) -> BTreeSet<String> {
     let what = |event: &Value| {
         let object = &event["objectRef"];
         format!("{} {} {}", event["user"]["username"], object["resource"], object["subresource"])
     };
-    let is_updated =
-        |event: &&Value| event["verb"] == "update" && event["responseStatus"]["code"] == 200;
-    let updated: BTreeSet<_> = events.iter().filter(is_updated).map(what).collect();
+
     events
         .iter()
         .filter(|event| event["annotations"]["authorization.k8s.io/decision"] == "forbid")
-        .filter(|event| event["verb"] != "patch" || !updated.contains(&what(event)))
         .map(|event| format!("{} {}", event["verb"], what(event)))
         .collect()
 }

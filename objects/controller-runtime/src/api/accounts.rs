@@ -23,7 +23,7 @@ use tokio::time::Instant;
 use tower::{BoxError, service_fn};
 
 use crate::api::{Api, body};
-use crate::connect::{AnonymousClient, Sender};
+use crate::connect::AnonymousClient;
 use crate::error::{is_already_exists, is_not_found};
 
 const NAMESPACE: &str = "kube-system";
@@ -74,7 +74,7 @@ impl Account {
         mut request: Request<Body>,
     ) -> Result<Response<Body>, kube::Error> {
         request.headers_mut().insert(AUTHORIZATION, self.header().await?);
-        request.extensions_mut().insert(Sender(self.name));
+
         let response = anonymous.send(request).await?;
         if response.status() == StatusCode::UNAUTHORIZED {
             // The account was deleted, or the server signs with another key now.

@@ -11,6 +11,7 @@ pub(crate) mod json;
 pub mod paths;
 pub mod requests;
 pub mod reviews;
+mod update;
 
 use std::marker::PhantomData;
 use std::pin::Pin;

@@ -8,8 +8,6 @@ use kube::core::Request;
 use kube::core::request::Error;
 use serde_json::Value;
 
-use crate::connect::OfSubresource;
-
 /// A request, or the reason why it cannot be built.
 pub type HttpRequest = Result<http::Request<Vec<u8>>, Error>;
 
@@ -149,10 +147,7 @@ impl ResourcePath {
         params: &PatchParams,
         patch: &Patch<Value>,
     ) -> HttpRequest {
-        let mut request =
-            self.collection()?.patch_subresource(subresource, &object(name)?, params, patch)?;
-        request.extensions_mut().insert(OfSubresource);
-        Ok(request)
+        self.collection()?.patch_subresource(subresource, &object(name)?, params, patch)
     }
 }
 

@@ -6,7 +6,6 @@ mod field_owners;
 mod retry;
 mod tls;
 mod transport;
-mod updates;
 
 use std::fmt;
 use std::net::IpAddr;
@@ -19,7 +18,6 @@ use kube::{Client, Config};
 use self::tls::TlsSource;
 
 pub use transport::AnswerBytesMax;
-pub(crate) use updates::{OfSubresource, Sender};
 
 /// A way to the API server without credentials.
 #[derive(Clone)]

@@ -7,7 +7,6 @@
 //! Must not know: what is asked of the server, except whether it is a watch.
 
 use std::io;
-use std::sync::Arc;
 use std::time::Duration;
 
 use credentials::reload::{FileReader, Reloading};
@@ -29,7 +28,6 @@ use super::ConnectError;
 use super::field_owners::FieldOwnersFilter;
 use super::retry::RetryAfter;
 use super::tls::TlsSource;
-use super::updates::Updates;
 
 /// How long a call may take, answer and all. A kube-apiserver gives up on one after a minute.
 const CALL_MAX: Duration = Duration::from_secs(50);
@@ -81,21 +79,18 @@ pub(super) fn client(config: &Config, source: TlsSource) -> Result<Client, Conne
     let settings = config.clone();
     let pools = Reloading::new(move |reader| pool(&settings, &source, reader))?;
     let retries = config.default_retry.then(|| RetryLayer::new(RetryAfter::default()));
-    let updates = Arc::new(Updates::default());
+
     let service = ServiceBuilder::new()
         .layer(config.base_uri_layer())
         .option_layer(retries)
         .option_layer(config.auth_layer().map_err(Box::new)?)
         .layer(config.extra_headers_layer().map_err(Box::new)?)
-        .service(service_fn(move |request| {
-            let (http, updates) = (HttpClient::clone(&pools.current()), Arc::clone(&updates));
-            async move { updates.send(request, move |it| answer(http.clone(), it)).await }
-        }));
+        .service(service_fn(move |request| answer(HttpClient::clone(&pools.current()), request)));
     Ok(Client::new(service, config.default_namespace.clone()))
 }
 
 /// An answer: of a watch as it comes, else whole.
-pub(super) type TransportResponse = Response<Either<BoxBody<Bytes, hyper::Error>, Body>>;
+type TransportResponse = Response<Either<BoxBody<Bytes, hyper::Error>, Body>>;
 
 /// The answer to a request: whole, or, of a watch, as it comes.
 async fn answer<C>(

@@ -19,7 +19,7 @@ use credentials::SigningKey;
 use futures::FutureExt as _;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::{Secret, ServiceAccount};
-use kube::api::{DeleteParams, Patch, PatchParams, Preconditions};
+use kube::api::{DeleteParams, Preconditions};
 use kube::{Client, ResourceExt};
 use serde_json::{Value, json};
 
@@ -96,15 +96,15 @@ impl Filler {
         if wanted.as_object().is_some_and(|data| data.is_empty()) {
             return Ok(None);
         }
-        let patch = Patch::Merge(json!({
+        let fields = json!({
             "metadata": {
                 "uid": secret.uid(),
                 "resourceVersion": secret.resource_version(),
                 "annotations": {ACCOUNT_NAME: account.name_any(), ACCOUNT_UID: account.uid()},
             },
             "data": wanted,
-        }));
-        match ignore_not_found(api.patch(&key.name, &PatchParams::default(), &patch).await) {
+        });
+        match ignore_not_found(api.update_fields(&key.name, None, &fields).await) {
             // The change that came first is seen, and the Secret looked at again.
             Err(error) if is_conflict(&error) => Ok(None),
             other => Ok(other.map(|_| None)?),
@@ -165,13 +165,13 @@ impl Filler {
                 continue;
             }
             let kept: Vec<_> = listed.filter(|one| !is_gone(one.name.as_deref())).collect();
-            let patch = Patch::Merge(json!({
+            let fields = json!({
                 "metadata": {"resourceVersion": account.resource_version()},
                 "secrets": kept,
-            }));
+            });
             let api = Api::<ServiceAccount>::namespaced(self.client.clone(), &key.namespace);
             let name = account.name_any();
-            ignore_not_found(api.patch(&name, &PatchParams::default(), &patch).await)?;
+            ignore_not_found(api.update_fields(&name, None, &fields).await)?;
         }
         Ok(())
     }

@@ -13,7 +13,7 @@ use k8s_openapi::api::authorization::v1::{
     ResourceAttributes, SubjectAccessReview, SubjectAccessReviewSpec,
 };
 use k8s_openapi::api::certificates::v1::CertificateSigningRequest;
-use kube::api::{Patch, PatchParams, PostParams};
+use kube::api::PostParams;
 use kube::{Client, ResourceExt};
 use serde_json::json;
 
@@ -106,14 +106,14 @@ pub(crate) async fn approve(
         "type": "Approved", "status": "True", "reason": "AutoApproved", "message": message,
     });
     all.as_array_mut().into_iter().for_each(|all| all.push(approved.clone()));
-    let patch = Patch::Merge(json!({
+    let fields = json!({
         "metadata": {"uid": request.uid(), "resourceVersion": request.resource_version()},
         "status": {"conditions": all},
-    }));
+    });
     let api = Api::<CertificateSigningRequest>::all(client.clone());
-    let (name, params) = (request.name_any(), PatchParams::default());
-    let patched = api.call(|to| to.patch_subresource("approval", &name, &params, &patch)).await;
-    match ignore_not_found(patched) {
+
+    let updated = api.update_fields(&request.name_any(), Some("approval"), &fields).await;
+    match ignore_not_found(updated) {
         Err(error) if is_conflict(&error) => Ok(None),
         other => Ok(other.map(|_| None)?),
     }

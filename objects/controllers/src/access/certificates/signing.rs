@@ -14,7 +14,6 @@ use jiff::Timestamp;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::certificates::v1::CertificateSigningRequest;
 use kube::ResourceExt;
-use kube::api::{Patch, PatchParams};
 use serde_json::{Value, json};
 
 use super::{
@@ -118,12 +117,12 @@ async fn write(
     request: &CertificateSigningRequest,
     status: Value,
 ) -> ReconcileResult {
-    let patch = Patch::Merge(json!({
+    let fields = json!({
         "metadata": {"uid": request.uid(), "resourceVersion": request.resource_version()},
         "status": status,
-    }));
-    let patched = api.patch_status(&request.name_any(), &PatchParams::default(), &patch).await;
-    match ignore_not_found(patched) {
+    });
+    let updated = api.update_fields(&request.name_any(), Some("status"), &fields).await;
+    match ignore_not_found(updated) {
         // The change that came first is seen, and the request looked at again.
         Err(error) if is_conflict(&error) => Ok(None),
         other => Ok(other.map(|_| None)?),

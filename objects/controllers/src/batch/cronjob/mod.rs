@@ -28,7 +28,7 @@ use jiff::tz::TimeZone;
 use k8s_openapi::api::batch::v1::{CronJob, CronJobStatus, Job};
 use k8s_openapi::api::core::v1::ObjectReference;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
-use kube::api::{DeleteParams, Patch, PatchParams, PostParams, Preconditions};
+use kube::api::{DeleteParams, PostParams, Preconditions};
 use kube::{Client, Resource, ResourceExt};
 use serde_json::json;
 use values::cron::Schedule;
@@ -323,7 +323,7 @@ impl CronJobs {
         cron_job: &CronJob,
         status: &CronJobStatus,
     ) -> Result<(), Error> {
-        let patch = Patch::Merge(json!({
+        let fields = json!({
             "metadata": {
                 "uid": cron_job.meta().uid,
                 "resourceVersion": cron_job.meta().resource_version,
@@ -333,9 +333,9 @@ impl CronJobs {
                 "lastScheduleTime": status.last_schedule_time,
                 "lastSuccessfulTime": status.last_successful_time,
             },
-        }));
+        });
         let api = Api::<CronJob>::namespaced(self.client.clone(), &key.namespace);
-        let written = api.patch_status(&key.name, &PatchParams::default(), &patch).await;
+        let written = api.update_fields(&key.name, Some("status"), &fields).await;
         if let Some(written) = ignore_not_found(written)? {
             self.own.wrote(key, &written);
         }

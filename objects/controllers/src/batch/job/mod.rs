@@ -44,7 +44,6 @@ use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::{Job, JobStatus};
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
-use kube::api::{Patch, PatchParams};
 use kube::{Resource, ResourceExt};
 use serde_json::json;
 
@@ -244,14 +243,13 @@ impl Jobs {
         before: &JobStatus,
         status: &JobStatus,
     ) -> Result<(), Error> {
-        let patch = Patch::Merge(json!({
+        let fields = json!({
             "metadata": {"uid": job.meta().uid, "resourceVersion": job.meta().resource_version},
             "status": status::patch(status),
-        }));
+        });
         let namespace = job.namespace().unwrap_or_default();
         let api = Api::<Job>::namespaced(self.own.client.clone(), &namespace);
-        let params = PatchParams::default();
-        let written = api.patch_status(&job.name_any(), &params, &patch).await;
+        let written = api.update_fields(&job.name_any(), Some("status"), &fields).await;
         if let Some(written) = ignore_not_found(written)? {
             self.memory.wrote(&written);
             self.tell(job, before, status);

@@ -22,7 +22,7 @@ use controller_runtime::queue::Queue;
 use futures::FutureExt as _;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Namespace, Pod};
-use kube::api::{Patch, PatchParams, PostParams};
+use kube::api::PostParams;
 use kube::{Client, Resource, ResourceExt};
 use serde_json::json;
 
@@ -114,13 +114,13 @@ impl Namespaces {
         if before == after {
             return Ok(());
         }
-        let patch = Patch::Merge(json!({
+        let fields = json!({
             "metadata": {"uid": namespace.meta().uid},
             "status": {"conditions": after},
-        }));
+        });
         let api = Api::<Namespace>::all(self.client.clone());
         let name = namespace.name_any();
-        ignore_not_found(api.patch_status(&name, &PatchParams::default(), &patch).await)?;
+        ignore_not_found(api.update_fields(&name, Some("status"), &fields).await)?;
         Ok(())
     }
 

@@ -24,7 +24,7 @@ use futures::FutureExt as _;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, PersistentVolumeClaimCondition, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use kube::api::{ListParams, Patch, PatchParams};
+use kube::api::ListParams;
 use kube::core::PartialObjectMeta;
 use kube::{Client, ResourceExt};
 use parking_lot::Mutex;
@@ -169,15 +169,16 @@ impl ClaimProtection {
                 let mut conditions = conditions.unwrap_or_default();
                 conditions.retain(|condition| condition.type_ != UNUSED);
                 conditions.push(condition(change == DueChange::ShowUnused, Timestamp::now()));
-                let patch = Patch::Merge(json!({
+                let fields = json!({
                     "metadata": {
                         "uid": claim.metadata.uid,
                         "resourceVersion": claim.metadata.resource_version,
                     },
                     "status": {"conditions": conditions},
-                }));
-                let params = PatchParams::default();
-                ignore_not_found(api.patch_status(&claim.name_any(), &params, &patch).await)?;
+                });
+                ignore_not_found(
+                    api.update_fields(&claim.name_any(), Some("status"), &fields).await,
+                )?;
                 Ok(())
             }
         }

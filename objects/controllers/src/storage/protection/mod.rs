@@ -17,7 +17,6 @@ use controller_runtime::error::{Error, ignore_not_found};
 use controller_runtime::informer::InformerKind;
 use controller_runtime::objects::ownership::is_being_deleted;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use kube::api::{Patch, PatchParams};
 use serde_json::json;
 
 /// Whether the object is being deleted and the finalizer holds it.
@@ -52,12 +51,12 @@ async fn write<K: InformerKind>(
     finalizers: &[String],
 ) -> Result<(), Error> {
     let meta = object.meta();
-    let patch = Patch::Merge(json!({"metadata": {
+    let fields = json!({"metadata": {
         "uid": meta.uid,
         "resourceVersion": meta.resource_version,
         "finalizers": finalizers,
-    }}));
+    }});
     let name = meta.name.as_deref().unwrap_or_default();
-    ignore_not_found(api.patch(name, &PatchParams::default(), &patch).await)?;
+    ignore_not_found(api.update_fields(name, None, &fields).await)?;
     Ok(())
 }
