@@ -119,7 +119,7 @@ impl PodQueue {
         let (_, uid) = self.ready.pop_first()?;
         self.unlink(&uid);
         self.clock += 1;
-        let entry = self.pods.get_mut(&uid)?;
+        let entry = self.pods.get_mut(&uid).expect("a ready pod has an entry");
         (entry.turn, entry.changed_since_pop) = (self.clock, false);
         Some(entry.pod.clone())
     }
@@ -161,7 +161,8 @@ impl PodQueue {
         let is_backing_off = entry.backoff_end > Instant::now();
         let rank = (is_backing_off, Reverse(entry.pod.priority), entry.turn);
         entry.rank = Some(rank);
-        self.ready.insert(rank, uid.to_owned());
+        let other = self.ready.insert(rank, uid.to_owned());
+        assert!(other.is_none(), "no two pods have the same turn");
         if is_backing_off {
             entry.timer = Some(entry.backoff_end);
             self.timers.insert((entry.backoff_end, uid.to_owned()));

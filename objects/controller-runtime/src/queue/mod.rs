@@ -254,8 +254,8 @@ impl<T: QueueKey> QueueState<T> {
 
     fn take(&mut self) -> Option<T> {
         let key = self.ready.take()?;
-        self.dirty.remove(&key);
-        self.working.insert(key.clone());
+        assert!(self.dirty.remove(&key), "a key waits only once");
+        assert!(self.working.insert(key.clone()), "a key has only one worker");
         Some(key)
     }
 }

@@ -44,8 +44,9 @@ impl<T: QueueKey> ReadyKeys<T> {
     /// Returns the next key, which counts against its namespace until it is released.
     pub(super) fn take(&mut self) -> Option<T> {
         let namespace = self.turns.pop_front()?;
-        let keys = self.namespaces.get_mut(&namespace)?;
-        let key = keys.waiting.pop_front()?;
+        let keys = self.namespaces.get_mut(&namespace).expect("a namespace with a turn has keys");
+        assert!(keys.has_turn, "a namespace has only one turn");
+        let key = keys.waiting.pop_front().expect("a namespace with a turn has a waiting key");
         (keys.taken, keys.has_turn) = (keys.taken + 1, false);
         self.update_turn(&namespace);
         Some(key)
@@ -53,7 +54,7 @@ impl<T: QueueKey> ReadyKeys<T> {
 
     pub(super) fn release(&mut self, key: &T) {
         if let Some(keys) = self.namespaces.get_mut(key.namespace()) {
-            keys.taken -= 1;
+            keys.taken = keys.taken.checked_sub(1).expect("only a taken key is released");
             self.update_turn(key.namespace());
         }
     }

@@ -82,7 +82,8 @@ impl Expectations {
     pub(crate) fn met(&self, owner: &ObjectKey) -> bool {
         let mut owners = self.owners.lock();
         let is_met = owners.get(owner).is_none_or(|expected| {
-            let all_seen = expected.creations <= 0 && expected.deletions.is_empty();
+            assert!(expected.creations >= 0, "a creation is counted off at most once");
+            let all_seen = expected.creations == 0 && expected.deletions.is_empty();
             all_seen || expected.since.elapsed() > LAPSE
         });
         if is_met {

@@ -92,7 +92,8 @@ impl Snapshot {
         let old = self.remove(&pod.uid);
         let slot = self.slot_for(node);
         self.count(&pod, slot, 1);
-        self.slot_by_pod.insert(pod.uid.clone(), slot);
+        let earlier = self.slot_by_pod.insert(pod.uid.clone(), slot);
+        assert!(earlier.is_none(), "a pod counts on only one node");
         self.slots[slot].pods.push(pod);
         old.filter(|_| stays)
     }
@@ -100,7 +101,8 @@ impl Snapshot {
     pub(crate) fn remove(&mut self, uid: &str) -> Option<Arc<PodInfo>> {
         let slot = self.slot_by_pod.remove(uid)?;
         let pods = &mut self.slots[slot].pods;
-        let pod = pods.swap_remove(pods.iter().rposition(|pod| pod.uid == uid)?);
+        let position = pods.iter().rposition(|pod| pod.uid == uid);
+        let pod = pods.swap_remove(position.expect("a placed pod is listed on its node"));
         self.count(&pod, slot, -1);
         self.free_if_unused(slot);
         Some(pod)
@@ -136,6 +138,8 @@ impl Snapshot {
             self.slots.push(NodeInfo::default());
             self.slots.len() - 1
         });
+        let NodeInfo { exists, pods, nominees, .. } = &self.slots[slot];
+        assert!(!exists && pods.is_empty() && nominees.is_empty(), "a free slot is unused");
         self.slots[slot] = NodeInfo { name: name.to_owned(), slot, ..NodeInfo::default() };
         self.slot_by_name.insert(name.to_owned(), slot);
         slot
