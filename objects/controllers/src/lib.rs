@@ -26,4 +26,4 @@ pub mod policy;
 pub mod resource;
 pub mod storage;
 
-pub use manager::{Options, run, run_campaigning};
+pub use manager::{Options, UnknownController, run, run_campaigning};

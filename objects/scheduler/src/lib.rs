@@ -42,7 +42,7 @@ use snapshot::{PodInfo, Snapshot};
 use watches::SchedulerInput;
 use writer::SchedulerWriter;
 
-pub use framework::config::SchedulerConfig;
+pub use framework::config::{SchedulerConfig, SchedulerConfigError};
 
 /// Schedules until shutdown.
 pub async fn run(context: Context, config: SchedulerConfig) {

@@ -207,7 +207,7 @@ fn an_invalid_configuration_names_its_fault() {
         ("extenders: [{urlPrefix: nowhere}]", "extenders[0].urlPrefix"),
     ] {
         let found = SchedulerConfig::parse(&format!("{HEAD}{config}")).unwrap_err();
-        assert!(found.contains(error), "{config}: {found}");
+        assert!(found.to_string().contains(error), "{config}: {found}");
     }
 }
 

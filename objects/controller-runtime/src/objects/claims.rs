@@ -100,10 +100,31 @@ pub fn is_reserved_for(claim: &ResourceClaim, pod: &Pod) -> bool {
     consumers(claim).iter().any(|consumer| Some(&consumer.uid) == pod.metadata.uid.as_ref())
 }
 
+/// The reason why the devices of a claim will not become ready. The texts are kube-scheduler's.
+#[derive(Debug, PartialEq, thiserror::Error)]
+pub enum DeviceBindingError {
+    /// A driver set a failure condition.
+    #[error("device binding failed: claim={claim}, reason={reason}, message={message:?}")]
+    Failed {
+        /// The name of the claim.
+        claim: String,
+        /// The reason of the condition.
+        reason: String,
+        /// The message of the condition.
+        message: String,
+    },
+    /// The drivers of the named claim did not set the binding conditions in time.
+    #[error("device binding timeout: claim={0}")]
+    Timeout(String),
+}
+
 /// Whether the drivers have set all binding conditions of the allocated devices.
 ///
 /// *Errors*: a driver reports a failure, or has taken longer than `timeout`.
-pub fn devices_are_ready(claim: &ResourceClaim, timeout: Duration) -> Result<bool, String> {
+pub fn devices_are_ready(
+    claim: &ResourceClaim,
+    timeout: Duration,
+) -> Result<bool, DeviceBindingError> {
     let mut are_ready = true;
     for result in results(allocation(claim)) {
         let status = claim.status.iter().flat_map(|it| it.devices.iter().flatten()).find(|it| {
@@ -114,17 +135,15 @@ pub fn devices_are_ready(claim: &ResourceClaim, timeout: Duration) -> Result<boo
         let find =
             |name: &String| conditions.iter().find(|it| it.type_ == *name && it.status == "True");
         if let Some(failure) = result.binding_failure_conditions.iter().flatten().find_map(find) {
-            let (name, reason, message) = (claim.name_any(), &failure.reason, &failure.message);
-            return Err(format!(
-                "device binding failed: claim={name}, reason={reason}, message={message:?}"
-            ));
+            let (reason, message) = (failure.reason.clone(), failure.message.clone());
+            return Err(DeviceBindingError::Failed { claim: claim.name_any(), reason, message });
         }
         are_ready &= result.binding_conditions.iter().flatten().all(|name| find(name).is_some());
     }
     let since = allocation(claim).and_then(|it| it.allocation_timestamp.as_ref());
     let deadline = since.and_then(|since| since.0.checked_add(timeout).ok());
     if !are_ready && deadline.is_some_and(|deadline| deadline < Timestamp::now()) {
-        return Err(format!("device binding timeout: claim={}", claim.name_any()));
+        return Err(DeviceBindingError::Timeout(claim.name_any()));
     }
     Ok(are_ready)
 }

@@ -16,6 +16,7 @@ use tokio_util::sync::CancellationToken;
 
 use table::{CONTROLLERS, Controller};
 
+pub use names::UnknownController;
 pub use options::Options;
 
 /// Runs the controllers until `shutdown`, and returns when their work has stopped. With leader

@@ -2,7 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::manager::table::{CONTROLLERS, Controller};
+use crate::manager::table::CONTROLLERS;
+
+/// A name in `--controllers` that is neither a controller nor an alias.
+#[derive(Debug, thiserror::Error)]
+#[error("{0:?} is not a known controller")]
+pub struct UnknownController(String);
 
 /// Older names, and the present ones without `-controller`.
 const ALIASES: &[(&str, &str)] = &[
@@ -48,7 +53,7 @@ const COMPANIONS: [(&str, &str); 3] = [
 ];
 
 /// The controllers that these words switch on. *Errors*: a name that is not known.
-pub(crate) fn select(words: &[&str]) -> Result<BTreeSet<&'static str>, String> {
+pub(crate) fn select(words: &[&str]) -> Result<BTreeSet<&'static str>, UnknownController> {
     let mut switches = BTreeMap::new();
     let mut implied = BTreeMap::new();
     for word in words.iter().filter(|word| **word != "*") {
@@ -67,16 +72,17 @@ pub(crate) fn defaults() -> impl Iterator<Item = &'static str> {
 
 /// Logs a warning for each selected controller that Engram does not have.
 pub(crate) fn warn_of_missing(selected: &BTreeSet<&'static str>) {
-    for controller in selected.iter().filter(|name| Controller::named(name).is_err()) {
+    for controller in selected.iter().filter(|name| CONTROLLERS.iter().all(|it| it.name != **name))
+    {
         tracing::warn!(controller, "this controller is not implemented and does not run");
     }
 }
 
-fn full_name(word: &str) -> Result<&'static str, String> {
+fn full_name(word: &str) -> Result<&'static str, UnknownController> {
     let short = ALIASES.iter().find(|(alias, _)| *alias == word).map_or(word, |(_, name)| name);
     let mut known = CONTROLLERS.iter().map(|row| row.name).chain(WITHOUT_ROW.iter().copied());
     let found = known.find(|name| *name == word || name.strip_suffix("-controller") == Some(short));
-    found.ok_or_else(|| format!("{word:?} is not a known controller"))
+    found.ok_or_else(|| UnknownController(word.to_owned()))
 }
 
 #[cfg(test)]

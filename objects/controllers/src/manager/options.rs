@@ -105,7 +105,7 @@ impl Options {
     ///
     /// # Errors
     /// A name that is not known.
-    pub fn select(&mut self, words: &[impl AsRef<str>]) -> Result<(), String> {
+    pub fn select(&mut self, words: &[impl AsRef<str>]) -> Result<(), names::UnknownController> {
         self.controllers = names::select(&words.iter().map(AsRef::as_ref).collect::<Vec<_>>())?;
         Ok(())
     }

@@ -22,15 +22,6 @@ pub(crate) struct Controller {
 }
 
 impl Controller {
-    /// The row with this name.
-    ///
-    /// # Errors
-    /// A name that is not known.
-    pub(crate) fn named(name: &str) -> Result<&'static Self, String> {
-        let found = CONTROLLERS.iter().find(|controller| controller.name == name);
-        found.ok_or_else(|| format!("{name:?} is not a known controller"))
-    }
-
     const fn account(self, account: &'static str) -> Self {
         Self { account: Some(account), ..self }
     }

@@ -46,7 +46,9 @@ pub(super) async fn reserve(writer: &SchedulerWriter, placement: &Placement) -> 
                 Some(cached) if claims::allocation(&cached).is_none() => {
                     Err(format!("claim {key} got deallocated elsewhere in the meantime"))
                 }
-                Some(cached) => Ok(claims::devices_are_ready(&cached, timeout)? && all),
+                Some(cached) => Ok(claims::devices_are_ready(&cached, timeout)
+                    .map_err(|it| it.to_string())?
+                    && all),
                 None => Ok(false),
             }
         })

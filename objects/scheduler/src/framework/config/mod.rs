@@ -31,6 +31,20 @@ const PROCESS_FIELDS: [&str; 6] = [
     "parallelism",
 ];
 
+/// The reason why a configuration file is rejected.
+#[derive(Debug, thiserror::Error)]
+pub enum SchedulerConfigError {
+    /// The text is neither YAML nor JSON.
+    #[error(transparent)]
+    Syntax(#[from] Box<serde_saphyr::Error>),
+    /// A field is unknown or has the wrong type.
+    #[error(transparent)]
+    Schema(#[from] serde_json::Error),
+    /// A value is invalid. The message starts with the path of its field.
+    #[error("{0}")]
+    Invalid(String),
+}
+
 /// The scheduler's profiles and extenders. The default is kube-scheduler's.
 #[derive(Debug, Clone)]
 pub struct SchedulerConfig {
@@ -62,18 +76,18 @@ impl SchedulerConfig {
     ///
     /// # Errors
     /// The first field that is unknown or invalid.
-    pub fn parse(text: &str) -> Result<Self, String> {
-        let mut tree: Value = serde_saphyr::from_str(text).map_err(|error| error.to_string())?;
+    pub fn parse(text: &str) -> Result<Self, SchedulerConfigError> {
+        let mut tree: Value = serde_saphyr::from_str(text).map_err(Box::new)?;
         remove_nulls(&mut tree);
         let mut take = |field: &str| tree.as_object_mut()?.remove(field);
         for (field, wanted) in [("apiVersion", API_VERSION), ("kind", KIND)] {
             let is_right = take(field).is_some_and(|given| given == wanted);
-            require(is_right, &format!("{field}: must be {wanted}"))?;
+            require(is_right, &format!("{field}: must be {wanted}"))
+                .map_err(SchedulerConfigError::Invalid)?;
         }
         let ignored_fields = PROCESS_FIELDS.into_iter().filter(|it| take(it).is_some()).collect();
-        let file: SchedulerFile =
-            serde_json::from_value(tree).map_err(|error| error.to_string())?;
-        Ok(Self { ignored_fields, ..file.resolve()? })
+        let file: SchedulerFile = serde_json::from_value(tree)?;
+        Ok(Self { ignored_fields, ..file.resolve().map_err(SchedulerConfigError::Invalid)? })
     }
 }
 
