@@ -6,7 +6,6 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use crate::consensus::Consensus;
 use crate::errors::ProposeError;
 use crate::limits;
 
@@ -31,14 +30,6 @@ impl Default for Counts {
             commands_max: AtomicUsize::new(limits::PENDING_COMMANDS_MAX),
             bytes_max: AtomicUsize::new(limits::PENDING_BYTES_MAX),
         }
-    }
-}
-
-impl Consensus {
-    /// Sets how many commands, and how many bytes of them, may be unfinished on this member before
-    /// a proposal fails with [`ProposeError::TooManyRequests`]. One command of any size fits.
-    pub fn set_pending_limits(&self, commands_max: usize, bytes_max: usize) {
-        self.core.admission.set_limits(commands_max, bytes_max);
     }
 }
 
@@ -71,7 +62,7 @@ impl Permit {
 }
 
 impl Admission {
-    fn set_limits(&self, commands_max: usize, bytes_max: usize) {
+    pub(crate) fn set_limits(&self, commands_max: usize, bytes_max: usize) {
         self.counts.commands_max.store(commands_max, Ordering::Relaxed);
         self.counts.bytes_max.store(bytes_max, Ordering::Relaxed);
     }

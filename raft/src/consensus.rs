@@ -28,11 +28,12 @@ use crate::handler::Handler;
 use crate::identity::ClusterId;
 use crate::leadership::{self, Contact, Leadership, MetricsWatch};
 use crate::local_identity::LocalIdentity;
+use crate::log_floor::LogFloor;
 use crate::machine::Flusher;
 use crate::membership::{is_learner, is_pending};
 use crate::peer::{Lane, LeaderCalls, PeerAddress, PeerHandler, Transport};
 use crate::read_index::ReadIndex;
-use crate::retention::{LogFloor, SnapshotsUnderWay};
+use crate::state_copies::SnapshotsUnderWay;
 use crate::types::to_store;
 use crate::waiters::Waiters;
 use openraft::async_runtime::WatchReceiver as _;
@@ -210,6 +211,12 @@ impl Consensus {
             Ok(answer) => answer,
             Err(_) => Err(attempt.maybe_accepted.unwrap_or(ProposeError::TimedOut)),
         }
+    }
+
+    /// Sets how many commands, and how many bytes of them, may be unfinished on this member before
+    /// a proposal fails with [`ProposeError::TooManyRequests`]. One command of any size fits.
+    pub fn set_pending_limits(&self, commands_max: usize, bytes_max: usize) {
+        self.core.admission.set_limits(commands_max, bytes_max);
     }
 
     /// Waits until a read of the local store sees everything that was committed before the call.

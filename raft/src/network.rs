@@ -10,8 +10,7 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::stream;
-use futures::{Stream, StreamExt as _};
+use futures::{Stream, StreamExt as _, stream};
 use openraft::OptionalSend;
 use openraft::base::{BoxFuture, BoxStream as RaftBoxStream};
 use openraft::errors::{
@@ -33,10 +32,10 @@ use crate::digest::Digests;
 use crate::errors::PeerError;
 use crate::leader_link::LeaderLinks;
 use crate::local_identity::LocalIdentity;
+use crate::log_floor::LogFloor;
 use crate::machine::SnapshotData;
 use crate::outages::Outages;
 use crate::peer::{Lane, PeerAddress, PeerHandler, Transport};
-use crate::retention::LogFloor;
 use crate::types::{PeerNode, TypeConfig, Vote};
 
 /// The timeout for a peer to identify itself.

@@ -8,58 +8,13 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
 use crate::config::Retention;
 use crate::consensus::{Consensus, Core};
-
-/// Counts snapshots on their way to peers. Clones share the count.
-#[derive(Clone, Default)]
-pub(crate) struct SnapshotsUnderWay {
-    count: Arc<AtomicUsize>,
-}
-
-/// One snapshot on its way; ends when dropped.
-pub(crate) struct UnderWay {
-    count: Arc<AtomicUsize>,
-}
-
-impl SnapshotsUnderWay {
-    pub(crate) fn begin(&self) -> UnderWay {
-        self.count.fetch_add(1, Ordering::Relaxed);
-        UnderWay { count: Arc::clone(&self.count) }
-    }
-
-    pub(crate) fn is_any(&self) -> bool {
-        self.count.load(Ordering::Relaxed) > 0
-    }
-}
-
-impl Drop for UnderWay {
-    fn drop(&mut self) {
-        self.count.fetch_sub(1, Ordering::Relaxed);
-    }
-}
-
-/// The index up to which the log is dropped even if it still has readers. Clones share it.
-///
-/// openraft does not cut what a stream to a follower still has to bring, so such a stream is ended.
-#[derive(Clone, Default)]
-pub(crate) struct LogFloor(Arc<AtomicU64>);
-
-impl LogFloor {
-    fn raise(&self, index: u64) {
-        self.0.fetch_max(index, Ordering::Relaxed);
-    }
-
-    /// Whether a follower that has the log up to `index` needs entries that are given up.
-    pub(crate) fn is_above(&self, index: u64) -> bool {
-        index < self.0.load(Ordering::Relaxed)
-    }
-}
 
 /// How often the counters are looked at.
 const LOOK_INTERVAL: Duration = Duration::from_millis(200);

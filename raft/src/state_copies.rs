@@ -8,7 +8,7 @@
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -19,7 +19,6 @@ use tokio::time::Instant;
 use crate::blocking::{BackgroundDrop, BlockingRunner};
 use crate::limits;
 use crate::membership::decode_membership;
-use crate::retention::{SnapshotsUnderWay, UnderWay};
 use crate::types::{RaftLogId, SnapshotMeta, StoredMembership, from_store};
 
 /// Makes the copies, and keeps the newest. Clones share it.
@@ -143,5 +142,33 @@ impl StateCopy {
     /// The time since it was last read.
     pub(crate) fn idle(&self) -> Duration {
         self.read.lock().elapsed()
+    }
+}
+
+/// Counts snapshots on their way to peers. Clones share the count.
+#[derive(Clone, Default)]
+pub(crate) struct SnapshotsUnderWay {
+    count: Arc<AtomicUsize>,
+}
+
+/// One snapshot on its way; ends when dropped.
+pub(crate) struct UnderWay {
+    count: Arc<AtomicUsize>,
+}
+
+impl SnapshotsUnderWay {
+    pub(crate) fn begin(&self) -> UnderWay {
+        self.count.fetch_add(1, Ordering::Relaxed);
+        UnderWay { count: Arc::clone(&self.count) }
+    }
+
+    pub(crate) fn is_any(&self) -> bool {
+        self.count.load(Ordering::Relaxed) > 0
+    }
+}
+
+impl Drop for UnderWay {
+    fn drop(&mut self) {
+        self.count.fetch_sub(1, Ordering::Relaxed);
     }
 }
