@@ -6,75 +6,49 @@
 //! to the [`Publisher`], and only then the proposer is answered. A follower hands its commands to
 //! the leader in one hop and answers from its own applying.
 //!
+//! Each module imports only modules that are listed below it:
+//!
+//! | module | purpose |
+//! |---|---|
+//! | `start` | opens, bootstraps or restores a member, and spawns its tasks |
+//! | `consensus` | the running member: proposals, reads, elections, membership changes |
+//! | `network` | sends votes, log entries and snapshots to peers |
+//! | `propose` | admits commands and batches them into log entries |
+//! | `apply` | applies committed entries to the store, and wakes their proposers |
+//! | `snapshot` | copies of the state, and their transfer format |
+//! | `leadership` | tracks the current leader and the contact with it |
+//! | `parts`, `config`, `identity` | the inputs of a member, and its ids |
+//! | `peer` | the transport interface and its messages |
+//! | `log` | the write-ahead log on disk |
+//! | `runtime`, `types`, `errors`, `limits` | threads and shared definitions |
+//!
 //! Invariants: openraft's types stay behind [`Consensus`]; nothing here blocks the runtime that
 //! beats hearts; every wait has a deadline and every queue a bound (`limits`).
 //! Must not know: clients, watches, what a key is.
 
-mod acknowledgements;
-mod admission;
 mod apply;
-mod apply_latency;
-mod apply_task;
-mod batcher;
-mod blocking;
-mod compaction_line;
 mod config;
 mod consensus;
-mod convert;
-mod deliveries;
-mod digest;
 mod errors;
-mod force_guard;
-mod force_new;
-mod handler;
-mod handover;
 mod identity;
-mod leader_link;
-mod leader_probe;
 mod leadership;
-mod lifecycle;
 mod limits;
-mod local_identity;
 pub mod log;
-mod log_floor;
-mod machine;
-mod member_matcher;
-mod member_survey;
-mod membership;
-mod membership_change;
-mod membership_draft;
-mod membership_rules;
-mod memory_network;
-mod metrics;
 mod network;
-mod outages;
 mod parts;
 mod peer;
-mod peer_url;
-mod pending_voters;
-mod quorum_contact;
-mod raft_clock;
-mod read_index;
-mod receiving;
-mod removal;
-mod replication;
-mod restore;
-mod retention;
+mod propose;
 mod runtime;
-mod sending;
 mod snapshot;
 mod start;
-mod state_copies;
-mod state_version;
-mod transfer;
 pub mod types;
-mod vote_check;
-mod waiters;
 
-pub use apply_latency::ApplyTimes;
+pub use apply::digest::Corruption;
+pub use apply::latency::ApplyTimes;
 pub use config::{Bootstrap, InitialMember, MemberConfig, MembershipRules, Retention, Timing};
+pub use consensus::membership::change::MemberChange;
+pub use consensus::metrics::{DiskWaits, RaftMetrics};
 pub use consensus::{ClusterMember, Consensus};
-pub use digest::Corruption;
 pub use errors::{
     MembershipError, PeerError, ProposeError, ReadIndexError, StartError, TransferError,
 };
@@ -82,13 +56,11 @@ pub use identity::{
     ClusterId, DataMark, Identity, IdentityError, added_member_id, cluster_id, static_member_id,
 };
 pub use leadership::Leadership;
-pub use membership_change::MemberChange;
-pub use memory_network::MemoryNetwork;
-pub use metrics::{DiskWaits, RaftMetrics};
 pub use parts::{ConsensusParts, Publisher, RuntimeChoice};
+pub use peer::memory_network::MemoryNetwork;
+pub use peer::url::PeerUrl;
 pub use peer::{Lane, LeaderCalls, PeerAddress, PeerAnswer, PeerAnswers, PeerHandler, Transport};
-pub use peer_url::PeerUrl;
-pub use restore::{RestorePlan, RestoredState, bind_restored, restored, taken_over};
+pub use start::restore::{RestorePlan, RestoredState, bind_restored, restored, taken_over};
 
 /// openraft over this system's types and state machine.
-pub(crate) type Raft = openraft::Raft<types::TypeConfig, machine::Machine>;
+pub(crate) type Raft = openraft::Raft<types::TypeConfig, apply::machine::Machine>;

@@ -29,7 +29,7 @@ use super::files::LogFiles;
 use super::format::LogOwner;
 use super::handle::{Log, LogLimits};
 use super::state::LogPosition;
-use crate::blocking::BlockingRunner;
+use crate::runtime::blocking::BlockingRunner;
 use crate::types::{
     Entry, Payload, RaftLogId, TypeConfig, Vote, entry_from_message, entry_to_message, from_store,
     log_id,

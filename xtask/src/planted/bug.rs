@@ -4,7 +4,7 @@
 //! What the bug is, in a sentence.
 //! etcd: the bug of etcd that it repeats, where it repeats one
 //!
-//! --- raft/src/read_index.rs
+//! --- raft/src/consensus/read_index.rs
 //!             whole lines of that file, which occur there once
 //! +++
 //!             what stands there instead; PLANTED is true while the bug is switched on

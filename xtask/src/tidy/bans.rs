@@ -38,7 +38,7 @@ pub(crate) const BANS: &[Ban] = &[
         seams: &[
             "server/src/clock.rs",
             "raft/src/log/drive.rs",
-            "raft/src/apply_task.rs",
+            "raft/src/apply/task.rs",
             "server/src/metrics/calls.rs",
         ],
         tests_are_free: true,

@@ -365,9 +365,9 @@ pub(super) const ROWS: &[BadInputRow] = &[
             Suite("a snapshot beyond its leader"),
             Suite("a snapshot of a leader that was not elected"),
             Suite("a vote for a member that was removed"),
-            Test("raft/src/convert.rs", "numbers_after_which_none_could_follow_are_refused"),
+            Test("raft/src/peer/convert.rs", "numbers_after_which_none_could_follow_are_refused"),
             Test(
-                "raft/src/local_identity.rs",
+                "raft/src/identity/local.rs",
                 "strangers_do_not_fill_the_memory_and_keep_no_known_peer_out",
             ),
         ],

@@ -1,0 +1,71 @@
+//! Makes a leader give way when another member would serve the cluster better: when this member is
+//! unfit to lead, or when most voters cannot connect to it.
+//!
+//! Invariant: a leader gives way only through a transfer, so it stays if no voter can take over.
+//! Must not know: why a member is unfit.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use openraft::async_runtime::WatchReceiver as _;
+use store::MemberId;
+
+use super::transfer::{active_voters, step_down_for};
+use crate::consensus::{Consensus, Core};
+
+/// The time between two attempts, in election timeouts: each attempt may hold writes back.
+const RETRY_ELECTIONS: u32 = 3;
+
+impl Consensus {
+    /// Marks this member as unfit to lead, or as fit again.
+    ///
+    /// An unfit leader transfers the leadership to a fit voter, if there is one. An unfit follower
+    /// rejects transfers and campaigns only after the other voters had their chance. It still votes
+    /// and stores the log.
+    pub fn set_unfit_to_lead(&self, is_unfit: bool) {
+        self.core.is_unfit.store(is_unfit, Ordering::Relaxed);
+    }
+}
+
+/// Transfers the leadership whenever there is a reason to. Runs until the member stops.
+pub(crate) async fn run(core: Arc<Core>) {
+    tokio::select! {
+        biased;
+        () = core.stopped() => {}
+        () = give_way_when_needed(&core) => {}
+    }
+}
+
+async fn give_way_when_needed(core: &Core) {
+    let timing = core.config.timing;
+    let mut logged = None;
+    loop {
+        tokio::time::sleep(Duration::from_millis(timing.heartbeat_ms)).await;
+        let Some((reason, successors)) = reason_to_give_way(core) else { continue };
+        let cause = (core.leadership().term, reason);
+        if logged.replace(cause) != Some(cause) {
+            tracing::warn!(reason, "trying to transfer the leadership");
+        }
+        if let Err(error) = step_down_for(core, successors, timing.election()).await {
+            tracing::debug!(%error, "no voter took over the leadership");
+            tokio::time::sleep(RETRY_ELECTIONS * timing.election()).await;
+        }
+    }
+}
+
+/// Returns the reason, and the voters that could take over.
+fn reason_to_give_way(core: &Core) -> Option<(&'static str, Vec<MemberId>)> {
+    // A leader whose log is stuck stays silent, and a transfer would send a heartbeat.
+    if !core.leadership().is_leader || core.log_disk_hangs.load(Ordering::Relaxed) {
+        return None;
+    }
+    let (reason, successors) = if core.is_unfit.load(Ordering::Relaxed) {
+        ("this member is unfit to lead", active_voters(core))
+    } else {
+        let lease = core.config.timing.lease();
+        let successors = core.links.successors(&core.metrics.borrow_watched(), lease);
+        ("most voters cannot connect to this member's peer URLs", successors)
+    };
+    (!successors.is_empty()).then_some((reason, successors))
+}

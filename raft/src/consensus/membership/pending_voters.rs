@@ -1,0 +1,87 @@
+//! Gives voters that were added their vote: the leader does it by itself.
+//!
+//! A voter that has not started, or lacks a part of the log, would be counted by every decision and
+//! could help with none. So it is added without a vote, and gets it in a second entry.
+//!
+//! Invariants: a member that gets its vote answers, and got all that was written while it caught up
+//! within a lease; the voters can decide afterwards. What is needed to go on after a change of the
+//! leader is in the membership.
+//! Must not know: who added a member.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use openraft::ServerState;
+use openraft::async_runtime::WatchReceiver as _;
+use store::MemberId;
+use tokio::time::{Instant, MissedTickBehavior};
+
+use super::change::MemberChange;
+use crate::consensus::{Consensus, Core};
+use crate::leadership::was_heard;
+use crate::types::membership::is_pending;
+use crate::types::{CoreMetrics, RaftLogId};
+
+/// Looks after the pending voters while this member leads. Ends with the member.
+pub(crate) async fn give_votes(core: Arc<Core>) {
+    let lease = core.config.timing.lease();
+    let mut ticks = tokio::time::interval(Duration::from_millis(core.config.timing.heartbeat_ms));
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut rounds = CatchUpRounds::default();
+    loop {
+        tokio::select! {
+            () = core.stopped() => return,
+            _ = ticks.tick() => {}
+        }
+        let ready = rounds.look(&core.metrics.borrow_watched(), lease);
+        let Some(id) = ready.map(MemberId) else { continue };
+        let consensus = Consensus { core: Arc::clone(&core) };
+        match consensus.change_members(MemberChange::GiveVote { id }).await {
+            Ok(_) => tracing::info!(member_id = %id, "the new member caught up and votes now"),
+            Err(error) => {
+                tracing::debug!(member_id = %id, %error, "the new member has no vote yet")
+            }
+        }
+    }
+}
+
+/// How the pending voters catch up, in rounds. *Source*: Ongaro's dissertation on Raft, 4.2.1.
+///
+/// A round ends when the member has what the leader had when it began. Each is shorter than the one
+/// before as long as the member is faster than the clients write.
+#[derive(Default)]
+struct CatchUpRounds(BTreeMap<u64, CatchUpRound>);
+
+struct CatchUpRound {
+    last_log_index: Option<u64>,
+    began: Instant,
+}
+
+impl CatchUpRounds {
+    /// A member whose newest round took no longer than a lease.
+    fn look(&mut self, metrics: &CoreMetrics, lease: Duration) -> Option<u64> {
+        let replication =
+            metrics.replication.as_ref().filter(|_| metrics.state == ServerState::Leader);
+        let Some(replication) = replication else {
+            self.0.clear();
+            return None;
+        };
+        let membership = metrics.membership_config.membership();
+        self.0.retain(|id, _| is_pending(membership, *id));
+        let last_log_index = metrics.last_log_index;
+        let begin = || CatchUpRound { last_log_index, began: Instant::now() };
+        for (id, _) in membership.nodes().filter(|(id, _)| is_pending(membership, **id)) {
+            let round = self.0.entry(*id).or_insert_with(begin);
+            let matched: Option<RaftLogId> = replication.get(id).copied().flatten();
+            if matched.map(|matched| matched.index) < round.last_log_index {
+                continue;
+            }
+            if round.began.elapsed() <= lease && was_heard(metrics, *id, lease) {
+                return Some(*id);
+            }
+            *round = begin();
+        }
+        None
+    }
+}

@@ -1,0 +1,199 @@
+//! Linearizable reads: one confirmation of the leadership for all that wait.
+//!
+//! A round serves the reads that wait when it starts. Later reads wait for the next round, because
+//! a result is valid only for reads that arrived before it was requested (etcd #20418).
+//!
+//! Must not know: what is read.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use openraft::errors::{LinearizableReadError, RaftError};
+use openraft::{LinearizerOption, ReadPolicy};
+use parking_lot::Mutex;
+use proto::peer;
+use store::LogId;
+use tokio::runtime::Handle;
+use tokio::sync::{Notify, oneshot};
+
+use super::{Consensus, Core};
+use crate::errors::ReadIndexError;
+use crate::leadership::Leadership;
+use crate::peer::Lane;
+use crate::runtime::deliveries::Deliveries;
+use crate::types::to_store;
+
+type Round = Result<Option<LogId>, ReadIndexError>;
+
+/// The reads that wait for the next round. Clones share them.
+#[derive(Clone, Default)]
+pub(crate) struct ReadIndex {
+    shared: Arc<ReadQueue>,
+}
+
+#[derive(Default)]
+struct ReadQueue {
+    waiting: Mutex<Vec<ReadWaiter>>,
+    bell: Notify,
+}
+
+struct ReadWaiter {
+    answer: oneshot::Sender<Round>,
+    /// Where the answer is waited for.
+    runtime: Option<Handle>,
+    /// A peer asked: it is answered by a leader, or refused, and never handed on.
+    of_peer: bool,
+}
+
+/// Rings when it is dropped.
+struct Ring<'a>(&'a Notify);
+
+impl Drop for Ring<'_> {
+    fn drop(&mut self) {
+        self.0.notify_one();
+    }
+}
+
+impl ReadIndex {
+    /// Joins the next round: how far a read that starts now must have applied.
+    pub(crate) async fn join(&self) -> Round {
+        self.wait(false).await
+    }
+
+    /// Joins the next round for a peer.
+    pub(crate) async fn join_for_peer(&self) -> Round {
+        self.wait(true).await
+    }
+
+    async fn wait(&self, of_peer: bool) -> Round {
+        let (answer, receiver) = oneshot::channel();
+        let waiting = ReadWaiter { answer, runtime: Handle::try_current().ok(), of_peer };
+        let is_first = {
+            let mut others = self.shared.waiting.lock();
+            others.push(waiting);
+            others.len() == 1
+        };
+        // The guard wakes the round even if this future is dropped.
+        let ring = is_first.then(|| Ring(&self.shared.bell));
+        if ring.is_some() {
+            // The reads of other tasks that are ready join the same round.
+            tokio::task::yield_now().await;
+        }
+        drop(ring);
+        receiver.await.unwrap_or(Err(ReadIndexError::Stopped))
+    }
+
+    /// Runs one round after another while reads are waiting. One task runs it.
+    pub(crate) async fn run(self, core: Arc<Core>) {
+        loop {
+            let waiting = std::mem::take(&mut *self.shared.waiting.lock());
+            let waiting: Vec<_> =
+                waiting.into_iter().filter(|waiting| !waiting.answer.is_closed()).collect();
+            if waiting.is_empty() {
+                tokio::select! {
+                    biased;
+                    () = core.stopped() => return,
+                    () = self.shared.bell.notified() => continue,
+                }
+            }
+            let leadership = core.leadership();
+            let (refused, waiting): (Vec<_>, Vec<_>) =
+                waiting.into_iter().partition(|it| it.of_peer && !leadership.is_leader);
+            for ReadWaiter { answer, .. } in refused {
+                let _gone = answer.send(Err(ReadIndexError::LeaderChanged));
+            }
+            if waiting.is_empty() {
+                continue;
+            }
+            let result = round(&core, leadership).await;
+            let mut deliveries = Deliveries::default();
+            for ReadWaiter { answer, runtime, .. } in waiting {
+                deliveries.add(runtime, answer, result);
+            }
+            deliveries.send();
+        }
+    }
+}
+
+async fn round(core: &Core, leadership: Leadership) -> Round {
+    if leadership.is_leader {
+        return confirm(core).await;
+    }
+    let leader = leadership.leader.ok_or(ReadIndexError::NoLeader)?;
+    let peer = core.peer(leader, Lane::Heartbeat).ok_or(ReadIndexError::NoLeader)?;
+    let request = peer::ReadIndexRequest { header: Some(core.identity.header_to(leader)) };
+    let deadline = core.config.timing.lease();
+    let answer = tokio::time::timeout(deadline, peer.read_index(request)).await;
+    let answer = answer.map_err(|_| ReadIndexError::TimedOut)?;
+    match answer.map_err(|_| ReadIndexError::TimedOut)?.result {
+        Some(peer::read_index_response::Result::Confirmed(confirmed)) => {
+            Ok(confirmed.read_log_id.map(|id| LogId { term: id.term, index: id.index }))
+        }
+        Some(peer::read_index_response::Result::Refusal(refusal)) => Err(refused(&refusal)),
+        None => Err(ReadIndexError::LeaderChanged),
+    }
+}
+
+fn refused(refusal: &peer::Refusal) -> ReadIndexError {
+    match refusal.reason() {
+        peer::refusal::Reason::NotLeader => ReadIndexError::LeaderChanged,
+        _ => ReadIndexError::TimedOut,
+    }
+}
+
+impl Consensus {
+    /// Whether this member leads according to its lease, that is, a recent acknowledgement by a
+    /// quorum; it sends no message. If so, its state shows all that it committed before the call.
+    ///
+    /// Not enough for a linearizable read: a voter that restarts forgets its promise not to elect
+    /// another leader, so there may be a newer leader, for less than an election timeout.
+    pub async fn leads_by_lease(&self) -> bool {
+        let core = &self.core;
+        let has_lease = || {
+            let leadership = core.leadership();
+            leadership.is_leader && !core.transfers.may_override_lease(leadership.term)
+        };
+        if !has_lease() {
+            return false;
+        }
+        let committed = match self.sole_voter_commit() {
+            Some(index) => index,
+            None => match committed_by_lease(core).await {
+                Some(log_id) => log_id.index,
+                None => return false,
+            },
+        };
+        // The wait may have been long.
+        core.wait_applied(committed).await.is_ok() && has_lease()
+    }
+}
+
+/// The commit position of a leader within its lease.
+async fn committed_by_lease(core: &Core) -> Option<LogId> {
+    if core.log_disk_hangs.load(Ordering::Relaxed) {
+        return None;
+    }
+    let linearizer = core.raft.get_read_linearizer(ReadPolicy::LeaseRead).await.ok()?;
+    Some(to_store(linearizer.read_log_id().log_id()))
+}
+
+/// Has a quorum confirm that this member leads, and answers its commit position of before.
+async fn confirm(core: &Core) -> Round {
+    if core.log_disk_hangs.load(Ordering::Relaxed) {
+        // The question is a heartbeat: followers that hear it elect no leader that could write.
+        return Err(ReadIndexError::TimedOut);
+    }
+    let fresh = LinearizerOption::new(Some(Duration::ZERO), true);
+    let fresh = fresh.with_wait_timeout(core.config.timing.lease());
+    match core.raft.get_read_linearizer(fresh).await {
+        Ok(linearizer) => Ok(Some(to_store(linearizer.read_log_id().log_id()))),
+        Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(_))) => {
+            Err(ReadIndexError::LeaderChanged)
+        }
+        Err(RaftError::APIError(LinearizableReadError::QuorumNotEnough(_))) => {
+            Err(ReadIndexError::TimedOut)
+        }
+        Err(RaftError::Fatal(_)) => Err(ReadIndexError::Stopped),
+    }
+}

@@ -1,0 +1,187 @@
+//! When the state is flushed and the log is cut.
+//!
+//! Invariants: the log is cut only below what is flushed; entries that a lagging follower may still
+//! want are kept, bounded by number and bytes; while a snapshot is on its way the entries after it
+//! are held, bounded by bytes, or a slow follower would need one snapshot after the other for ever;
+//! a follower that is further behind than those bytes gets a snapshot, also while it still answers.
+//! Must not know: how a flush is done.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::{Consensus, Core};
+use crate::config::Retention;
+
+/// How often the counters are looked at.
+const LOOK_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Index and bytes applied since the start, noted as they grow.
+#[derive(Default)]
+struct Growth {
+    samples: VecDeque<(u64, u64)>,
+    /// Entries from one sample to the next, at least.
+    step: u64,
+    now_bytes: u64,
+}
+
+impl Growth {
+    const SAMPLES_MAX: usize = 1024;
+
+    fn note(&mut self, index: u64, bytes: u64) {
+        self.now_bytes = bytes;
+        if self.samples.back().is_some_and(|(newest, _)| *newest + self.step >= index) {
+            return;
+        }
+        self.samples.push_back((index, bytes));
+        if self.samples.len() > Self::SAMPLES_MAX {
+            // Half the resolution, twice the reach.
+            self.step = 2 * self.step + 1;
+            let mut odd = false;
+            self.samples.retain(|_| {
+                odd = !odd;
+                odd
+            });
+        }
+    }
+
+    /// The first index such that no more than `bytes_max` were applied after it.
+    fn index_within(&self, bytes_max: u64) -> u64 {
+        let edge = self.now_bytes.saturating_sub(bytes_max);
+        let kept = self.samples.iter().find(|(_, bytes)| *bytes >= edge);
+        kept.filter(|_| edge > 0).map_or(0, |(index, _)| *index)
+    }
+}
+
+/// While disk space is low, the state is flushed after this many bytes of entries, and no more are
+/// kept. With none kept, a follower that lags by one entry would need a snapshot.
+const LOW_DISK_LOG_BYTES: u64 = 8 << 20;
+
+impl Consensus {
+    /// Keeps the log short while `is_low` is set. A lagging follower needs a snapshot sooner.
+    pub fn set_disk_low(&self, is_low: bool) {
+        self.core.is_disk_low.store(is_low, Ordering::Relaxed);
+    }
+}
+
+fn current_retention(core: &Core) -> Retention {
+    let mut retention = core.config.retention;
+    if core.is_disk_low.load(Ordering::Relaxed) {
+        retention.flush_bytes = retention.flush_bytes.min(LOW_DISK_LOG_BYTES);
+        retention.keep_bytes = retention.keep_bytes.min(LOW_DISK_LOG_BYTES);
+    }
+    retention
+}
+
+/// Flushes and cuts until the member stops. One task runs it.
+pub(crate) async fn run(core: Arc<Core>) {
+    let mut growth = Growth::default();
+    let mut flushed_bytes = 0;
+    let mut flushed_entries = 0;
+    let mut flushed_at = Instant::now();
+    loop {
+        tokio::select! {
+            biased;
+            () = core.stopped() => return,
+            () = tokio::time::sleep(LOOK_INTERVAL) => {}
+        }
+        if core.apply.compact_step().is_err() {
+            // An idle member might not notice for a long time: a flush returns the error that stops
+            // it.
+            drop(core.raft.trigger().snapshot().await);
+            return;
+        }
+        let bytes = core.counters.bytes.load(Ordering::Relaxed);
+        let entries = core.counters.entries.load(Ordering::Relaxed);
+        let Some(applied) = core.applied_log_id() else { continue };
+        remove_stale_part(&core, applied.index).await;
+        growth.note(applied.index, bytes);
+        let retention = &current_retention(&core);
+        cut(&core, &growth, retention).await;
+        let due = bytes - flushed_bytes >= retention.flush_bytes
+            || flushed_at.elapsed() >= retention.flush_interval;
+        if !due || entries == flushed_entries {
+            continue;
+        }
+        (flushed_bytes, flushed_entries, flushed_at) = (bytes, entries, Instant::now());
+        if core.raft.trigger().snapshot().await.is_err() {
+            return;
+        }
+    }
+}
+
+/// Removes the part of a snapshot whose transfer was abandoned.
+async fn remove_stale_part(core: &Core, applied_index: u64) {
+    if let Some(stale) = core.receiving.stale(applied_index) {
+        tracing::info!("discarding a partly received snapshot");
+        // An error means that the runtime shuts down: the next start removes it.
+        drop(core.blocking.run(move || drop(stale)).await);
+    }
+}
+
+async fn cut(core: &Core, growth: &Growth, retention: &Retention) {
+    let Some((flushed, cut)) = core.flushed_and_cut() else { return };
+    core.copies.release_stale(cut);
+    let upto = cut_index(flushed, growth, retention, core.snapshots_under_way.is_any());
+    if upto <= cut {
+        return;
+    }
+    // Positions outside the core count from 1.
+    if let Some(upto) = upto.checked_sub(1)
+        && let Err(error) = core.raft.trigger().purge_log(upto).await
+    {
+        tracing::debug!(%error, "the log is not cut: the core has stopped");
+    }
+    // Order: openraft must want the cut before a stream ends, or it begins the same stream again.
+    core.log_floor.raise(growth.index_within(retention.keep_bytes).min(flushed));
+}
+
+fn cut_index(flushed: u64, growth: &Growth, retention: &Retention, sending: bool) -> u64 {
+    let by_bytes = growth.index_within(retention.keep_bytes);
+    if sending {
+        return by_bytes.min(flushed);
+    }
+    let by_entries = flushed.saturating_sub(retention.keep_entries);
+    by_bytes.max(by_entries).min(flushed)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn grown(entries: u64, bytes_each: u64) -> Growth {
+        let mut growth = Growth::default();
+        for index in 1..=entries {
+            growth.note(index, index * bytes_each);
+        }
+        growth
+    }
+
+    #[test]
+    fn the_log_is_cut_only_below_what_is_flushed() {
+        let retention = Retention { keep_entries: 10, keep_bytes: 50, ..Retention::default() };
+        let growth = grown(1000, 1);
+        assert_eq!(cut_index(100, &growth, &retention, false), 100);
+        assert_eq!(cut_index(990, &growth, &retention, false), 980);
+    }
+
+    #[test]
+    fn a_snapshot_on_its_way_holds_the_log_up_to_its_bytes() {
+        let retention = Retention { keep_entries: 10, keep_bytes: 500, ..Retention::default() };
+        let growth = grown(1000, 1);
+        assert_eq!(cut_index(1000, &growth, &retention, true), 500);
+        assert_eq!(cut_index(1000, &growth, &retention, false), 990);
+        assert_eq!(cut_index(300, &grown(300, 1), &retention, true), 0);
+    }
+
+    #[test]
+    fn growth_keeps_a_bounded_memory_of_a_long_log() {
+        let growth = grown(100_000, 1);
+        assert!(growth.samples.len() <= Growth::SAMPLES_MAX);
+        let kept = growth.index_within(10_000);
+        assert!((89_000..=92_000).contains(&kept), "{kept}");
+    }
+}

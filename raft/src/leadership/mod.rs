@@ -1,0 +1,126 @@
+//! The current leader, as far as this member can prove it.
+//!
+//! The one place that answers the question: a leader counts as one only while a quorum acknowledged
+//! it within the lease, a follower names a leader only while it hears from it. openraft's isolated
+//! leader does not step down by itself, so its own state is no proof.
+//!
+//! Must not know: who asks (keep-alive, expiry, status, health, metrics, reads and proposals all
+//! do).
+
+pub(crate) mod links;
+mod quorum_contact;
+
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use store::MemberId;
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use crate::config::Timing;
+use crate::types::{CoreMetrics, TypeConfig};
+use openraft::ServerState;
+use quorum_contact::QuorumContact;
+
+/// Who leads.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Leadership {
+    /// The leader a quorum follows; `None` when there is no proof of one.
+    pub leader: Option<MemberId>,
+    /// The newest term this member knows.
+    pub term: u64,
+    /// Whether this member is that leader.
+    pub is_leader: bool,
+}
+
+/// A follower's memory of the last sign of life of a leader.
+#[derive(Default)]
+pub(crate) struct Contact {
+    last: Mutex<Option<(u64, u64, Instant)>>,
+    /// For how long there has been a leader; on the leader too.
+    pub(crate) quorum: QuorumContact,
+}
+
+impl Contact {
+    /// The leader of `term` was heard and accepted just now.
+    pub(crate) fn heard(&self, term: u64, leader: u64) {
+        *self.last.lock() = Some((term, leader, Instant::now()));
+    }
+
+    /// Whether any leader was heard within this time.
+    pub(crate) fn is_younger_than(&self, time: Duration) -> bool {
+        self.last.lock().is_some_and(|(_, _, at)| at.elapsed() < time)
+    }
+
+    fn age(&self, term: u64, leader: u64) -> Option<Duration> {
+        let last = *self.last.lock();
+        last.filter(|(heard_term, heard, _)| (*heard_term, *heard) == (term, leader))
+            .map(|(_, _, at)| at.elapsed())
+    }
+}
+
+/// Derives the leadership from the core's metrics and the last contact.
+pub(crate) fn derive(metrics: &CoreMetrics, contact: &Contact, timing: Timing) -> Leadership {
+    let term = metrics.current_term;
+    let nobody = Leadership { leader: None, term, is_leader: false };
+    let Some(leader) = metrics.current_leader else { return nobody };
+    let is_leader = metrics.state == ServerState::Leader && leader == metrics.id;
+    let proven = if is_leader {
+        is_sole_voter(metrics) || is_acknowledged(metrics, timing.lease())
+    } else {
+        let patience = timing.patience();
+        leader != metrics.id && contact.age(term, leader).is_some_and(|age| age < patience)
+    };
+    if !proven {
+        return nobody;
+    }
+    Leadership { leader: Some(MemberId(leader)), term, is_leader }
+}
+
+/// Whether this member is the only one whose vote counts.
+pub(crate) fn is_sole_voter(metrics: &CoreMetrics) -> bool {
+    // Asked with every request: no set is made of them.
+    let mut voters = metrics.membership_config.get_joint_config().iter().flatten();
+    voters.next() == Some(&metrics.id) && voters.all(|voter| *voter == metrics.id)
+}
+
+fn is_acknowledged(metrics: &CoreMetrics, lease: Duration) -> bool {
+    use openraft::Instant as _;
+    let acked = metrics.last_quorum_acked.map(openraft::metrics::SerdeInstant::into_inner);
+    acked.is_some_and(|at| at.elapsed() < lease)
+}
+
+/// Whether `voter` has acknowledged a message that this leader sent within `lease`.
+pub(crate) fn was_heard(metrics: &CoreMetrics, voter: u64, lease: Duration) -> bool {
+    use openraft::Instant as _;
+    let beats = metrics.heartbeat.as_ref();
+    let last = beats.and_then(|beats| beats.get(&voter).copied().flatten());
+    last.is_some_and(|at| at.into_inner().elapsed() < lease)
+}
+
+/// Keeps `changes` at the derived leadership: looks when the core reports and, because proofs
+/// expire in silence, once each heartbeat. Ends with the core, and drops `changes` then.
+pub(crate) async fn observe(
+    mut metrics: MetricsWatch,
+    contact: std::sync::Arc<Contact>,
+    timing: Timing,
+    changes: watch::Sender<Leadership>,
+) {
+    use openraft::async_runtime::WatchReceiver as _;
+    let interval = Duration::from_millis(timing.heartbeat_ms);
+    loop {
+        let now = derive(&metrics.borrow_watched(), &contact, timing);
+        if now.leader.is_some() {
+            contact.quorum.note(timing);
+        }
+        changes.send_if_modified(|before| std::mem::replace(before, now) != now);
+        let changed = tokio::time::timeout(interval, metrics.changed()).await;
+        if matches!(changed, Ok(Err(_))) || metrics.borrow_watched().running_state.is_err() {
+            break;
+        }
+    }
+    changes.send_modify(|last| *last = Leadership { leader: None, is_leader: false, ..*last });
+}
+
+/// The core's report, as it changes.
+pub(crate) type MetricsWatch = openraft::alias::WatchReceiverOf<TypeConfig, CoreMetrics>;

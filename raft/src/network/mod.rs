@@ -1,0 +1,413 @@
+//! openraft's network over the transport seam.
+//!
+//! Invariants: each call has a deadline; pre-vote is really asked (openraft's default grants it);
+//! every call names cluster, sender, receiver and the sender's data directory; a snapshot is made
+//! only for a peer that answers.
+//! Must not know: sockets.
+
+pub(crate) mod acknowledgements;
+pub(crate) mod log_floor;
+pub(crate) mod outages;
+mod replication;
+mod send_snapshot;
+
+use std::collections::BTreeMap;
+use std::future::Future;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::{Stream, StreamExt as _, stream};
+use openraft::OptionalSend;
+use openraft::base::{BoxFuture, BoxStream as RaftBoxStream};
+use openraft::errors::{
+    NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable,
+};
+use openraft::network::{Backoff, RPCOption, RPCTypes, RaftNetworkFactory, RaftNetworkV2};
+use openraft::raft::{
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendError,
+    StreamAppendResult, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+};
+use parking_lot::Mutex;
+use proto::peer;
+use store::MemberId;
+
+use crate::apply::digest::Digests;
+use crate::apply::machine::SnapshotData;
+use crate::errors::PeerError;
+use crate::identity::local::LocalIdentity;
+use crate::leadership::links::LeaderLinks;
+use crate::peer::{Lane, PeerAddress, PeerHandler, Transport, convert};
+use crate::runtime::blocking::BlockingRunner;
+use crate::types::{PeerNode, TypeConfig, Vote};
+use acknowledgements::Acknowledgements;
+use log_floor::LogFloor;
+use outages::Outages;
+
+/// The timeout for a peer to identify itself.
+const HELLO_MAX: Duration = Duration::from_secs(1);
+
+/// The waits between attempts to send a snapshot, in seconds; the last one is repeated.
+const SNAPSHOT_RETRIES_S: [u64; 3] = [1, 2, 5];
+
+/// Makes the clients openraft asks for.
+pub(crate) struct Network {
+    pub(crate) transport: Arc<dyn Transport>,
+    pub(crate) addresses: Addresses,
+    pub(crate) shared: Arc<NetworkContext>,
+}
+
+/// What the clients of all peers share.
+pub(crate) struct NetworkContext {
+    pub(crate) identity: Arc<LocalIdentity>,
+    pub(crate) digests: Arc<Digests>,
+    pub(crate) acknowledged: Acknowledgements,
+    pub(crate) links: Arc<LeaderLinks>,
+    pub(crate) log_floor: LogFloor,
+    pub(crate) outages: Outages,
+    pub(crate) blocking: BlockingRunner,
+}
+
+/// Where the peers are now. openraft keeps a leader's clients when a peer moves, so they look here.
+#[derive(Clone, Default)]
+pub(crate) struct Addresses(Arc<Mutex<BTreeMap<u64, Vec<String>>>>);
+
+impl Addresses {
+    /// The peer is reached under these URLs from now on.
+    pub(crate) fn set(&self, member: u64, peer_urls: &[String]) {
+        self.0.lock().insert(member, peer_urls.to_vec());
+    }
+
+    fn of(&self, member: u64) -> Vec<String> {
+        self.0.lock().get(&member).cloned().unwrap_or_default()
+    }
+}
+
+/// One lane to a peer, wherever it is.
+pub(crate) struct Way {
+    target: u64,
+    lane: Lane,
+    transport: Arc<dyn Transport>,
+    addresses: Addresses,
+    made: Mutex<(Vec<String>, Arc<dyn PeerHandler>)>,
+}
+
+impl Way {
+    fn new(target: u64, lane: Lane, transport: &Arc<dyn Transport>, addresses: &Addresses) -> Self {
+        let peer_urls = addresses.of(target);
+        let peer = make(target, &peer_urls, lane, transport);
+        Self {
+            target,
+            lane,
+            transport: Arc::clone(transport),
+            addresses: addresses.clone(),
+            made: Mutex::new((peer_urls, peer)),
+        }
+    }
+
+    pub(crate) fn peer(&self) -> Arc<dyn PeerHandler> {
+        let now = self.addresses.of(self.target);
+        let mut made = self.made.lock();
+        if made.0 != now {
+            let peer = make(self.target, &now, self.lane, &self.transport);
+            *made = (now, peer);
+        }
+        Arc::clone(&made.1)
+    }
+}
+
+fn make(
+    target: u64,
+    peer_urls: &[String],
+    lane: Lane,
+    transport: &Arc<dyn Transport>,
+) -> Arc<dyn PeerHandler> {
+    let address = PeerAddress { member_id: MemberId(target), peer_urls: peer_urls.to_vec() };
+    transport.peer(&address, lane)
+}
+
+impl Network {
+    fn client(&self, target: u64, node: &PeerNode, lane: Lane) -> LaneClient {
+        self.addresses.set(target, &node.peer_urls);
+        let way = |lane| Way::new(target, lane, &self.transport, &self.addresses);
+        LaneClient {
+            target,
+            lane,
+            way: way(lane),
+            urgent: way(Lane::Heartbeat),
+            shared: Arc::clone(&self.shared),
+        }
+    }
+}
+
+impl RaftNetworkFactory<TypeConfig> for Network {
+    type Network = LaneClient;
+
+    async fn new_client(&mut self, target: u64, node: &PeerNode) -> LaneClient {
+        self.client(target, node, Lane::Log)
+    }
+
+    async fn new_heartbeat_client(&mut self, target: u64, node: &PeerNode) -> LaneClient {
+        self.client(target, node, Lane::Heartbeat)
+    }
+
+    async fn new_snapshot_client(&mut self, target: u64, node: &PeerNode) -> LaneClient {
+        self.client(target, node, Lane::Snapshot)
+    }
+}
+
+/// One lane to one peer.
+pub(crate) struct LaneClient {
+    target: u64,
+    lane: Lane,
+    pub(crate) way: Way,
+    /// Votes and transfers go where heartbeats go, also from a client made for the log.
+    urgent: Way,
+    pub(crate) shared: Arc<NetworkContext>,
+}
+
+impl LaneClient {
+    pub(crate) fn target(&self) -> MemberId {
+        MemberId(self.target)
+    }
+
+    /// The header of a call. Before the first call the peer is asked for its data directory, so
+    /// that every call names it.
+    pub(crate) async fn header(&self) -> Result<Option<peer::PeerHeader>, RPCError<TypeConfig>> {
+        let target = MemberId(self.target);
+        let identity = &self.shared.identity;
+        if identity.known_mark(target).is_none() {
+            let header = Some(identity.header_to(target));
+            let peer = self.urgent.peer();
+            let question = peer.hello(peer::HelloRequest { header });
+            let answer = self.within(Lane::Heartbeat, HELLO_MAX, RPCTypes::Vote, question).await?;
+            // It is written to the disk.
+            let learner = Arc::clone(identity);
+            let learned = self.shared.blocking.run(move || learner.learn(target, &answer)).await;
+            let failed = |error: std::io::Error| PeerError::Refused(error.to_string());
+            learned.map_err(failed).flatten().map_err(rpc_error)?;
+        }
+        Ok(Some(identity.header_to(target)))
+    }
+
+    async fn vote_message(
+        &self,
+        request: &VoteRequest<TypeConfig>,
+    ) -> Result<peer::VoteRequest, RPCError<TypeConfig>> {
+        let header = self.header().await?;
+        Ok(peer::VoteRequest { header, ..convert::vote_request_to_message(request) })
+    }
+
+    async fn voted(
+        &self,
+        call: impl Future<Output = Result<peer::VoteResponse, PeerError>>,
+        option: RPCOption,
+    ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
+        let deadline = option.hard_ttl().saturating_sub(Duration::from_millis(1));
+        let response = self.within(Lane::Heartbeat, deadline, RPCTypes::Vote, call).await?;
+        convert::vote_response_from_message(&response).map_err(rpc_error)
+    }
+
+    /// Waits for an answer until the deadline, and notes whether the peer is in reach.
+    pub(crate) async fn within<T>(
+        &self,
+        lane: Lane,
+        deadline: Duration,
+        action: RPCTypes,
+        call: impl Future<Output = Result<T, PeerError>>,
+    ) -> Result<T, RPCError<TypeConfig>> {
+        let answer = tokio::time::timeout(deadline, call).await;
+        let late = || PeerError::NoAnswer(format!("no answer within {} ms", deadline.as_millis()));
+        match &answer {
+            Ok(answer) => self.report(lane, answer.as_ref().err()),
+            Err(_) => self.report(lane, Some(&late())),
+        }
+        match answer {
+            Ok(answer) => answer.map_err(rpc_error),
+            Err(_) => Err(RPCError::Timeout(Timeout {
+                action,
+                id: self.shared.identity.member_id().0,
+                target: self.target,
+                timeout: deadline,
+            })),
+        }
+    }
+
+    /// Notes how a call on that lane ended.
+    pub(crate) fn report(&self, lane: Lane, error: Option<&PeerError>) {
+        self.shared.outages.note(MemberId(self.target), lane, error);
+    }
+
+    pub(crate) fn hear(&self, response: &peer::AppendResponse) {
+        self.shared.links.record(self.target(), response);
+        if let Some(word) = &response.applied {
+            self.shared.digests.heard(MemberId(self.target), word);
+        }
+    }
+
+    async fn beat(
+        &mut self,
+        request: AppendEntriesRequest<TypeConfig>,
+        deadline: Duration,
+    ) -> Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>> {
+        let (term, acknowledged) = (request.vote.leader_id.term, request.prev_log_id);
+        let mut message = convert::append_to_message(request);
+        message.header = self.header().await?;
+        message.applied = self.shared.digests.newest();
+        let peer = self.urgent.peer();
+        let call = peer.heartbeat(message);
+        let response =
+            self.within(Lane::Heartbeat, deadline, RPCTypes::AppendEntries, call).await?;
+        self.hear(&response);
+        // A heartbeat names what openraft knows this peer to have, also by a snapshot.
+        self.shared.acknowledged.note(self.target(), term, acknowledged);
+        self.understand(term, &response).map_err(rpc_error)
+    }
+
+    /// What the answer to an append means to the leader of `term`.
+    ///
+    /// *Errors*: the peer lost acknowledged entries, or its answer is invalid.
+    pub(crate) fn understand(
+        &self,
+        term: u64,
+        response: &peer::AppendResponse,
+    ) -> Result<StreamAppendResult<TypeConfig>, PeerError> {
+        let result = convert::append_result_from_message(response)?;
+        let acknowledged = &self.shared.acknowledged;
+        match &result {
+            Ok(matched) => acknowledged.note(self.target(), term, *matched),
+            Err(StreamAppendError::Conflict(missing)) => {
+                acknowledged.check_missing(self.target(), term, *missing)?;
+            }
+            Err(StreamAppendError::HigherVote(_)) => {}
+        }
+        Ok(result)
+    }
+}
+
+/// A snapshot is tried again after a pause; after another error openraft would try at once.
+fn later(error: impl std::error::Error + 'static) -> StreamingError<TypeConfig> {
+    StreamingError::Unreachable(Unreachable::new(&error))
+}
+
+/// How long a call is waited for: a little less than openraft does, so that this room says why it
+/// failed.
+fn answer_max(option: &RPCOption) -> Duration {
+    option.hard_ttl() * 19 / 20
+}
+
+pub(crate) fn rpc_error(error: PeerError) -> RPCError<TypeConfig> {
+    match error {
+        PeerError::NoAnswer(_) => RPCError::Network(NetworkError::new(&error)),
+        // openraft waits before it tries an unreachable peer again.
+        PeerError::Unreachable(_) | PeerError::Identity(_) | PeerError::Refused(_) => {
+            RPCError::Unreachable(Unreachable::new(&error))
+        }
+    }
+}
+
+impl RaftNetworkV2<TypeConfig> for LaneClient {
+    type SnapshotData = SnapshotData;
+
+    async fn append_entries(
+        &mut self,
+        request: AppendEntriesRequest<TypeConfig>,
+        option: RPCOption,
+    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
+        self.beat(request, answer_max(&option)).await.map(AppendEntriesResponse::from)
+    }
+
+    fn stream_append<'s, S>(
+        &'s mut self,
+        mut input: S,
+        option: RPCOption,
+    ) -> BoxFuture<
+        's,
+        Result<
+            RaftBoxStream<'s, Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>>,
+            RPCError<TypeConfig>,
+        >,
+    >
+    where
+        S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
+    {
+        Box::pin(async move {
+            if self.lane != Lane::Heartbeat {
+                return self.replicate(input.boxed()).await;
+            }
+            // A heartbeat is one request: it needs no stream.
+            let Some(request) = input.next().await else {
+                return Ok(stream::empty().boxed());
+            };
+            let answer = self.beat(request, answer_max(&option)).await?;
+            Ok(stream::iter([Ok(answer)]).boxed())
+        })
+    }
+
+    async fn vote(
+        &mut self,
+        request: VoteRequest<TypeConfig>,
+        option: RPCOption,
+    ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
+        let message = self.vote_message(&request).await?;
+        let peer = self.urgent.peer();
+        let call = peer.vote(message);
+        self.voted(call, option).await
+    }
+
+    async fn pre_vote(
+        &mut self,
+        request: VoteRequest<TypeConfig>,
+        option: RPCOption,
+    ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
+        let message = self.vote_message(&request).await?;
+        let peer = self.urgent.peer();
+        let call = peer.pre_vote(message);
+        self.voted(call, option).await
+    }
+
+    async fn full_snapshot(
+        &mut self,
+        vote: Vote,
+        snapshot: openraft::alias::SnapshotOf<TypeConfig, SnapshotData>,
+        cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
+        _option: RPCOption,
+    ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
+        let SnapshotData::Local(copies) = snapshot.snapshot else {
+            let text = "only this member's own state can be sent";
+            return Err(StreamingError::Network(NetworkError::from_string(text)));
+        };
+        // The data directory of a peer that was never called is not known yet.
+        self.header().await.map_err(later)?;
+        tokio::select! {
+            biased;
+            closed = cancel => Err(StreamingError::Closed(closed)),
+            response = self.send_snapshot(&copies, snapshot.meta.last_log_id, vote) => {
+                let response = response.map_err(later)?;
+                let vote = convert::vote_from_message(response.vote.as_ref()).map_err(later)?;
+                Ok(SnapshotResponse::new(vote))
+            }
+        }
+    }
+
+    fn backoff(&self) -> Option<Backoff> {
+        let [.., last] = SNAPSHOT_RETRIES_S;
+        let waits = SNAPSHOT_RETRIES_S.into_iter().chain(std::iter::repeat(last));
+        let waits = waits.map(Duration::from_secs);
+        (self.lane == Lane::Snapshot).then(|| Backoff::new(waits))
+    }
+
+    async fn transfer_leader(
+        &mut self,
+        request: TransferLeaderRequest<TypeConfig>,
+        option: RPCOption,
+    ) -> Result<TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
+        let mut message = convert::transfer_to_message(&request);
+        message.header = self.header().await?;
+        let peer = self.urgent.peer();
+        let call = peer.transfer_leader(message);
+        let response = self
+            .within(Lane::Heartbeat, answer_max(&option), RPCTypes::TransferLeader, call)
+            .await?;
+        convert::transfer_response_from_message(&response).map_err(rpc_error)
+    }
+}

@@ -1,0 +1,190 @@
+//! The stream that brings the log to a peer.
+//!
+//! Invariants: messages and bytes on their way are bounded; a stream on which something waits for
+//! an answer and none comes is broken off.
+//! Must not know: sockets, which entries a peer needs.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::stream::{self, BoxStream};
+use futures::{Stream, StreamExt as _};
+use openraft::base::BoxStream as RaftBoxStream;
+use openraft::errors::RPCError;
+use openraft::network::RPCTypes;
+use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
+use parking_lot::Mutex;
+use proto::peer;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use super::{LaneClient, rpc_error};
+use crate::apply::digest::Digests;
+use crate::errors::PeerError;
+use crate::limits;
+use crate::peer::{Lane, convert};
+use crate::types::{TypeConfig, to_store};
+
+/// An answer to an append must come within this time, or the stream is broken off.
+const APPEND_ANSWER_MAX: Duration = Duration::from_secs(10);
+
+/// How often a stream that waits for an answer is looked at.
+const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The result of one append, for openraft.
+type AppendAnswer = Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>;
+
+impl LaneClient {
+    /// Sends `input` and returns the answers in order, up to the first failure.
+    pub(crate) async fn replicate<'s>(
+        &'s mut self,
+        mut input: BoxStream<'static, AppendEntriesRequest<TypeConfig>>,
+    ) -> Result<RaftBoxStream<'s, AppendAnswer>, RPCError<TypeConfig>> {
+        // Order: openraft waits out its pause for an unreachable peer while it makes the request,
+        // so the request comes before the call, or a refused connection would be retried without
+        // end.
+        let Some(first) = input.next().await else { return Ok(stream::empty().boxed()) };
+        let term = first.vote.leader_id.term;
+        let header = self.header().await?;
+        let window = Window::default();
+        let requests = bounded_requests(
+            stream::iter([first]).chain(input).boxed(),
+            window.clone(),
+            header,
+            Arc::clone(&self.shared.digests),
+        );
+        let peer = self.way.peer();
+        let call = peer.append(requests.boxed());
+        // The peer answers the call once the first message is there, which may be a large one.
+        let responses =
+            self.within(Lane::Log, APPEND_ANSWER_MAX, RPCTypes::AppendEntries, call).await?;
+        let answers = AppendAnswers { client: self, term, responses, window, index: None };
+        let answers = stream::unfold(Some(answers), |answers| async move {
+            let mut answers = answers?;
+            let answer = answers.next().await?;
+            let goes_on = matches!(answer, Ok(Ok(_)));
+            Some((answer, goes_on.then_some(answers)))
+        });
+        Ok(Box::pin(answers))
+    }
+}
+
+/// The answers of a peer to one stream.
+struct AppendAnswers<'a> {
+    client: &'a LaneClient,
+    /// Of this leader.
+    term: u64,
+    responses: BoxStream<'static, Result<peer::AppendResponse, PeerError>>,
+    window: Window,
+    /// Up to where the peer has the log, once it has said so.
+    index: Option<u64>,
+}
+
+impl AppendAnswers<'_> {
+    /// The next answer; `None` at the end of the stream.
+    async fn next(&mut self) -> Option<AppendAnswer> {
+        let response = self.response().await?;
+        self.client.report(Lane::Log, response.as_ref().err());
+        let understood = response.and_then(|response| {
+            self.window.answered();
+            self.client.hear(&response);
+            self.client.understand(self.term, &response)
+        });
+        if let Ok(Ok(matched)) = &understood {
+            self.index = Some(matched.as_ref().map_or(0, |at| to_store(at).index));
+        }
+        let checked = understood.and_then(|answer| self.check_log().map(|()| answer));
+        Some(checked.map_err(rpc_error))
+    }
+
+    async fn response(&mut self) -> Option<Result<peer::AppendResponse, PeerError>> {
+        let mut waited = Duration::ZERO;
+        loop {
+            if let Ok(next) = tokio::time::timeout(LOOK_INTERVAL, self.responses.next()).await {
+                return next;
+            }
+            // No answer is pending: the log is idle.
+            waited = if self.window.is_empty() { Duration::ZERO } else { waited + LOOK_INTERVAL };
+            if waited >= APPEND_ANSWER_MAX {
+                let text = "an append was not answered in time".to_owned();
+                return Some(Err(PeerError::NoAnswer(text)));
+            }
+            if let Err(error) = self.check_log() {
+                return Some(Err(error));
+            }
+        }
+    }
+
+    /// *Errors*: the peer needs entries that are given up. A stream holds the log back as long as
+    /// it lasts, so it must end.
+    fn check_log(&self) -> Result<(), PeerError> {
+        match self.index {
+            Some(index) if self.client.shared.log_floor.is_above(index) => {
+                tracing::info!(peer = %self.client.target(), "peer is too far behind for the log");
+                Err(PeerError::Refused("the log is cut: a snapshot is needed".to_owned()))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+/// What is on the way to a peer and not answered: bounded in messages and in bytes.
+#[derive(Clone)]
+struct Window {
+    messages: Arc<Semaphore>,
+    bytes: Arc<Semaphore>,
+    sent: Arc<Mutex<VecDeque<(OwnedSemaphorePermit, OwnedSemaphorePermit)>>>,
+}
+
+impl Default for Window {
+    fn default() -> Self {
+        Self {
+            messages: Arc::new(Semaphore::new(limits::APPENDS_IN_FLIGHT_MAX)),
+            bytes: Arc::new(Semaphore::new(limits::APPEND_BYTES_IN_FLIGHT_MAX)),
+            sent: Arc::default(),
+        }
+    }
+}
+
+impl Window {
+    async fn enter(&self, bytes: usize) {
+        // One message larger than the whole window takes all of it.
+        let bytes = bytes.min(limits::APPEND_BYTES_IN_FLIGHT_MAX);
+        let bytes = u32::try_from(bytes).expect("the window fits into 32 bits");
+        let message = Arc::clone(&self.messages).acquire_owned();
+        let message = message.await.expect("the semaphore is never closed");
+        let room = Arc::clone(&self.bytes).acquire_many_owned(bytes);
+        let room = room.await.expect("the semaphore is never closed");
+        self.sent.lock().push_back((message, room));
+    }
+
+    fn answered(&self) {
+        self.sent.lock().pop_front();
+    }
+
+    fn is_empty(&self) -> bool {
+        self.sent.lock().is_empty()
+    }
+}
+
+fn bounded_requests(
+    input: BoxStream<'static, AppendEntriesRequest<TypeConfig>>,
+    window: Window,
+    header: Option<peer::PeerHeader>,
+    digests: Arc<Digests>,
+) -> impl Stream<Item = peer::AppendRequest> + Send + 'static {
+    stream::unfold((input, 0u64, header), move |(mut input, sequence, header)| {
+        let window = window.clone();
+        let digests = Arc::clone(&digests);
+        async move {
+            use prost::Message as _;
+            let request = input.next().await?;
+            let mut message = convert::append_to_message(request);
+            message.sequence = sequence + 1;
+            message.header = header;
+            message.applied = digests.newest();
+            window.enter(message.encoded_len()).await;
+            Some((message, (input, sequence + 1, None)))
+        }
+    })
+}

@@ -1,0 +1,520 @@
+//! Starts a member: identity, state, log, core, tasks.
+//!
+//! Invariants: a member without data asks its peers before it founds a cluster, and before its own
+//! port opens; every founding member writes the same first entry; nothing is served before the
+//! state is opened.
+//! Must not know: which parts it is given.
+
+mod force_guard;
+mod force_new;
+mod member_matcher;
+pub(crate) mod restore;
+mod vote_check;
+
+use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::{Arc, OnceLock};
+
+use futures::future::join_all;
+use openraft::SnapshotPolicy;
+use proto::peer;
+use store::{MemberId, Reader, Store, StoreOptions};
+use tokio::sync::watch;
+
+use crate::apply::digest::Digests;
+use crate::apply::machine::{Flusher, Machine};
+use crate::apply::task::ApplyTask;
+use crate::apply::waiters::Waiters;
+use crate::apply::{Applier, ApplyCounters};
+use crate::config::{Bootstrap, MemberConfig};
+use crate::consensus::election::transfer::Transfers;
+use crate::consensus::election::{handover, leader_probe, raft_clock};
+use crate::consensus::membership::pending_voters;
+use crate::consensus::membership::removal::{self, Removal};
+use crate::consensus::read_index::ReadIndex;
+use crate::consensus::{Consensus, Core, retention};
+use crate::errors::StartError;
+use crate::identity::local::{KnownPeers, LocalIdentity};
+use crate::identity::{ClusterId, DataMark, IDENTITY_FILE, Identity};
+use crate::leadership::links::LeaderLinks;
+use crate::leadership::{self, Contact, Leadership};
+use crate::log::{self, Drive, LogLimits, LogOwner, RaftLog, RunningLog};
+use crate::network::acknowledgements::Acknowledgements;
+use crate::network::log_floor::LogFloor;
+use crate::network::outages::Outages;
+use crate::network::{Addresses, Network, NetworkContext};
+use crate::parts::{ConsensusParts, RuntimeChoice};
+use crate::peer::{Lane, PeerAddress};
+use crate::propose::admission::Admission;
+use crate::propose::batcher::Batcher;
+use crate::runtime::blocking::BlockingRunner;
+use crate::runtime::thread::RaftThread;
+use crate::snapshot::receiving::SnapshotReceiver;
+use crate::snapshot::state_copies::{SnapshotsUnderWay, StateCopies};
+use crate::types::Runtime;
+use crate::{Raft, limits};
+use force_guard::ForceGuard;
+use force_new::force_new_cluster;
+use member_matcher::MemberMatcher;
+use vote_check::check_vote;
+
+impl Consensus {
+    /// Starts a member, from its data or again.
+    ///
+    /// On return the state is open and peers may call [`Consensus::peer_handler`]; there need not
+    /// be a leader yet.
+    ///
+    /// *Errors*: [`StartError`]; nothing keeps running.
+    pub async fn start(
+        config: MemberConfig,
+        parts: ConsensusParts,
+    ) -> Result<(Consensus, Reader), StartError> {
+        let thread = match parts.runtime {
+            RuntimeChoice::Dedicated => Some(RaftThread::start()?),
+            RuntimeChoice::Caller { .. } => None,
+        };
+        let seed = config.seed;
+        let starting = Runtime::scope(seed, start_in_scope(config, parts));
+        let started = match &thread {
+            Some(thread) => {
+                let started = thread.handle().spawn(starting).await;
+                started.map_err(|error| StartError::Consensus(error.to_string()))?
+            }
+            None => starting.await,
+        };
+        match started {
+            Ok((consensus, reader)) => {
+                *consensus.core.thread.lock() = thread;
+                Ok((consensus, reader))
+            }
+            Err(error) => {
+                if let Some(thread) = thread {
+                    thread.stop().await;
+                }
+                Err(error)
+            }
+        }
+    }
+}
+
+async fn start_in_scope(
+    config: MemberConfig,
+    parts: ConsensusParts,
+) -> Result<(Consensus, Reader), StartError> {
+    let identity = Arc::new(establish_identity(&config, &parts).await?);
+    let blocking = match parts.runtime {
+        RuntimeChoice::Dedicated => BlockingRunner::Threads,
+        RuntimeChoice::Caller { .. } => BlockingRunner::Inline,
+    };
+    let state = open_state(&parts, blocking).await?;
+    let apply = state.apply.clone();
+    let started = start_on(config, parts, identity, state).await;
+    if started.is_err() {
+        // Its thread closes the database, and must have done so before the program may end.
+        apply.stop().await;
+    }
+    started
+}
+
+/// Starts on an opened state.
+async fn start_on(
+    config: MemberConfig,
+    parts: ConsensusParts,
+    identity: Arc<LocalIdentity>,
+    state: OpenState,
+) -> Result<(Consensus, Reader), StartError> {
+    let blocking = state.blocking;
+    let applied = state.reader.applied();
+    let (log, running_log) =
+        open_log(&identity, &parts, config.log_limits, applied, blocking).await?;
+    let guard = ForceGuard {
+        config: &config,
+        parts: &parts,
+        identity: identity.identity(),
+        log: &log,
+        apply: &state.apply,
+    };
+    if guard.must_force().await? {
+        let peer_urls = config.this_member()?.peer_urls.clone();
+        force_new_cluster(&log, identity.member_id(), peer_urls, applied).await?;
+    } else {
+        check_vote(&log, identity.member_id(), applied).await?;
+    }
+    guard.record_start()?;
+    let (addresses, links) = (Addresses::default(), Arc::default());
+    let network = Network {
+        addresses: addresses.clone(),
+        transport: Arc::clone(&parts.transport),
+        shared: Arc::new(NetworkContext {
+            identity: Arc::clone(&identity),
+            digests: Arc::clone(&state.digests),
+            acknowledged: Acknowledgements::default(),
+            links: Arc::clone(&links),
+            log_floor: state.log_floor.clone(),
+            outages: Outages::default(),
+            blocking,
+        }),
+    };
+    let (apply, flusher) = (state.apply.clone(), state.flusher.clone());
+    let machine = Machine::new(apply, flusher, state.copies.clone(), Arc::clone(&state.counters));
+    let id = identity.member_id().0;
+    let raft_config = Arc::new(core_config(&config)?);
+    let raft = Raft::new(id, raft_config, network, log, machine).await;
+    let raft = raft.map_err(|error| StartError::Consensus(error.to_string()))?;
+    found_cluster(&config, &raft).await?;
+    let reader = state.reader.clone();
+    let core = assemble(config, parts, identity, state, raft, running_log, (addresses, links));
+    Ok((Consensus { core }, reader))
+}
+
+/// The opened state and the components that use it.
+struct OpenState {
+    reader: Reader,
+    apply: ApplyTask,
+    applied: watch::Receiver<Option<store::LogId>>,
+    flusher: Flusher,
+    waiters: Waiters,
+    digests: Arc<Digests>,
+    counters: Arc<ApplyCounters>,
+    snapshots_under_way: SnapshotsUnderWay,
+    copies: StateCopies,
+    log_floor: LogFloor,
+    blocking: BlockingRunner,
+}
+
+async fn open_state(
+    parts: &ConsensusParts,
+    blocking: BlockingRunner,
+) -> Result<OpenState, StartError> {
+    let engines = Arc::clone(&parts.engines);
+    let opened = blocking.run(move || {
+        let engine = engines.open_current()?;
+        Store::open(Arc::clone(&engine), StoreOptions::default()).map(|store| (engine, store))
+    });
+    let (engine, store) = opened.await??;
+    let reader = store.reader();
+    let waiters = Waiters::default();
+    let digests = Arc::new(Digests::default());
+    let counters = Arc::new(ApplyCounters::default());
+    let applier = Applier::new(
+        store,
+        waiters.clone(),
+        Arc::clone(&parts.publisher),
+        Arc::clone(&digests),
+        Arc::clone(&counters),
+    );
+    let applied = applier.watch_applied();
+    let apply = match parts.runtime {
+        RuntimeChoice::Dedicated => ApplyTask::spawn(applier)?,
+        RuntimeChoice::Caller { .. } => ApplyTask::inline(applier),
+    };
+    let flusher = Flusher::new(apply.clone(), engine, blocking);
+    let under_way = SnapshotsUnderWay::default();
+    let directory = parts.snapshot_dir.clone();
+    let copies = StateCopies::new(reader.clone(), directory, under_way.clone(), blocking);
+    Ok(OpenState {
+        reader,
+        apply,
+        applied,
+        flusher,
+        waiters,
+        digests,
+        counters,
+        snapshots_under_way: under_way,
+        copies,
+        log_floor: LogFloor::default(),
+        blocking,
+    })
+}
+
+/// Reads the log back, which takes a while when it is long, and starts what drives it.
+async fn open_log(
+    identity: &LocalIdentity,
+    parts: &ConsensusParts,
+    limits: LogLimits,
+    applied: store::LogId,
+    blocking: BlockingRunner,
+) -> Result<(RaftLog, RunningLog), StartError> {
+    let files = Arc::clone(&parts.log_files);
+    let owner = LogOwner {
+        cluster_id: identity.identity().cluster_id.0,
+        member_id: identity.member_id().0,
+    };
+    let drive = match &parts.runtime {
+        RuntimeChoice::Dedicated => Drive::Thread,
+        RuntimeChoice::Caller { sync_takes } => Drive::Caller { sync_takes: sync_takes.clone() },
+    };
+    let opened = blocking.run(move || log::open(files, owner, limits, drive)).await?;
+    let (log, running) = opened.map_err(|error| StartError::Log(error.to_string()))?;
+    if applied.index > 0 && log.drop_overruled(applied)? {
+        tracing::warn!(%applied, "dropped entries at the end of the log that conflict with the state");
+    }
+    Ok((log, running))
+}
+
+/// The configuration of openraft.
+fn core_config(config: &MemberConfig) -> Result<openraft::Config, StartError> {
+    let timing = config.timing;
+    let lease = timing.lease_ms();
+    let core = openraft::Config {
+        cluster_name: config.cluster_token.clone(),
+        // `raft_clock` beats and campaigns; to openraft these are how long it waits for an answer
+        // to a heartbeat and to a request for a vote, and the leader's lease.
+        enable_tick: false,
+        heartbeat_interval: timing.heartbeat_answer_max_ms(),
+        election_timeout_min: timing.vote_answer_max_ms(),
+        election_timeout_max: lease,
+        // A leader cut off from its quorum pauses its heartbeats until those who still hear it have
+        // elected another. They need time for a heartbeat on its way, two election timeouts and
+        // the votes.
+        quorum_loss_probe_interval: Some(4 * lease.max(timing.election_ms)),
+        // A restarted leader stands for election like everyone.
+        enable_leader_restore: Some(false),
+        snapshot_policy: SnapshotPolicy::Never,
+        max_in_snapshot_log_to_keep: u64::MAX,
+        install_snapshot_timeout: 3_600_000,
+        max_payload_entries: limits::APPEND_ENTRIES_MAX,
+        // A first retry soon, then at most one a heartbeat: a peer that returns is found quickly.
+        backoff: format!("10ms 20ms ...{}ms", timing.heartbeat_ms.max(20)),
+        ..openraft::Config::default()
+    };
+    core.validate().map_err(|error| StartError::Config(error.to_string()))
+}
+
+/// Writes the first entry of a new cluster, the same on every founding member, who then stand for
+/// election. A sole voter that starts again does so at once.
+async fn found_cluster(config: &MemberConfig, raft: &Raft) -> Result<(), StartError> {
+    let fatal = |error: String| StartError::Consensus(error);
+    let initialized = raft.is_initialized().await.map_err(|error| fatal(error.to_string()))?;
+    if !initialized && config.bootstrap == Bootstrap::New {
+        let nodes = config.initial_nodes();
+        // With this openraft holds the first election, too.
+        return raft.initialize(nodes).await.map_err(|error| fatal(error.to_string()));
+    }
+    let own = *raft.node_id();
+    let sole = raft.with_raft_state(move |state| {
+        let voters = state.membership_state.effective().voter_ids();
+        voters.eq([own])
+    });
+    if sole.await.map_err(|error| fatal(error.to_string()))? {
+        // With others the call is harmless only when they are gone, so it is not made.
+        raft.trigger().elect(false).await.map_err(|error| fatal(error.to_string()))?;
+    }
+    Ok(())
+}
+
+fn assemble(
+    config: MemberConfig,
+    parts: ConsensusParts,
+    identity: Arc<LocalIdentity>,
+    state: OpenState,
+    raft: Raft,
+    log: RunningLog,
+    (addresses, links): (Addresses, Arc<LeaderLinks>),
+) -> Arc<Core> {
+    let (admission, log) = (Admission::default(), Arc::new(log));
+    let batcher = Batcher::new(
+        admission.clone(),
+        state.waiters.clone(),
+        state.reader.clone(),
+        Arc::clone(&log),
+        config.log_limits,
+    );
+    let contact = Arc::new(Contact::default());
+    let (leadership_sender, leadership_changes) = watch::channel(Leadership::default());
+    let observe =
+        leadership::observe(raft.metrics(), Arc::clone(&contact), config.timing, leadership_sender);
+    let core = Arc::new(Core {
+        next_id: AtomicU64::new(config.seed),
+        metrics: raft.metrics(),
+        raft: raft.clone(),
+        log,
+        identity,
+        transport: parts.transport,
+        engines: parts.engines,
+        waiters: state.waiters,
+        admission,
+        batcher: batcher.clone(),
+        read_index: ReadIndex::default(),
+        digests: state.digests,
+        counters: state.counters,
+        apply: state.apply,
+        reader: state.reader,
+        applied: state.applied,
+        flusher: state.flusher,
+        contact,
+        leadership_changes,
+        snapshots_under_way: state.snapshots_under_way,
+        copies: state.copies,
+        log_floor: state.log_floor,
+        receiving: Arc::new(SnapshotReceiver::of(raft.metrics())),
+        changing: tokio::sync::Mutex::new(()),
+        addresses,
+        removal: Removal::default(),
+        blocking: state.blocking,
+        runtime: tokio::runtime::Handle::current(),
+        leader_calls: OnceLock::new(),
+        log_disk_hangs: AtomicBool::new(false),
+        is_unfit: AtomicBool::new(false),
+        is_disk_low: AtomicBool::new(false),
+        campaigned_at: parking_lot::Mutex::new(None),
+        transfers: Transfers::default(),
+        links,
+        fault: OnceLock::new(),
+        stopping: AtomicBool::new(false),
+        stop: watch::Sender::new(false),
+        thread: parking_lot::Mutex::new(None),
+        config,
+    });
+    tokio::spawn(observe);
+    tokio::spawn(batcher.run(raft));
+    start_tasks(&core);
+    core
+}
+
+/// Starts the background tasks, which run until the member stops.
+fn start_tasks(core: &Arc<Core>) {
+    tokio::spawn(raft_clock::beat(Arc::clone(core)));
+    tokio::spawn(raft_clock::campaign(Arc::clone(core)));
+    tokio::spawn(leader_probe::run(Arc::clone(core)));
+    tokio::spawn(handover::run(Arc::clone(core)));
+    tokio::spawn(core.read_index.clone().run(Arc::clone(core)));
+    tokio::spawn(retention::run(Arc::clone(core)));
+    tokio::spawn(removal::watch_for_removal(Arc::clone(core)));
+    tokio::spawn(pending_voters::give_votes(Arc::clone(core)));
+}
+
+/// Reads the identity of the data directory, or makes one after asking the peers.
+async fn establish_identity(
+    config: &MemberConfig,
+    parts: &ConsensusParts,
+) -> Result<LocalIdentity, StartError> {
+    let known = KnownPeers::load(&parts.log_files)?;
+    if let Some(bytes) = parts.log_files.read_file(IDENTITY_FILE)? {
+        let identity =
+            Identity::decode(&bytes).map_err(|error| StartError::Identity(error.to_string()))?;
+        warn_about_other_ids(config, &identity);
+        return Ok(LocalIdentity::new(identity, known));
+    }
+    if parts.log_files.list()?.iter().any(|name| name.ends_with(".log")) {
+        let text = format!(
+            "there is a log in {}, but no file {IDENTITY_FILE:?}: it was lost, and the member must \
+             be replaced",
+            parts.log_files.describe()
+        );
+        return Err(StartError::Identity(text));
+    }
+    let (cluster_id, member_id) = match config.bootstrap {
+        Bootstrap::New => found(config, parts).await?,
+        Bootstrap::Existing => join(config, parts).await?,
+    };
+    let identity = Identity { cluster_id, member_id, data_mark: new_mark(config.seed, member_id) };
+    parts.log_files.write_file(IDENTITY_FILE, &identity.encode())?;
+    Ok(LocalIdentity::new(identity, known))
+}
+
+/// Compat: etcd ignores the initial cluster of a member that has data; a person should know.
+fn warn_about_other_ids(config: &MemberConfig, identity: &Identity) {
+    // A start without founding flags yields a list of only this member.
+    let names_others = config.initial_cluster.len() > 1;
+    if let Ok(ids) = config.static_ids()
+        && names_others
+        && config.bootstrap == Bootstrap::New
+        && ids != (identity.cluster_id, identity.member_id)
+    {
+        tracing::warn!(
+            cluster_id = %identity.cluster_id, member_id = %identity.member_id,
+            "the data directory was made with another initial cluster, which stays in force"
+        );
+    }
+}
+
+async fn found(
+    config: &MemberConfig,
+    parts: &ConsensusParts,
+) -> Result<(ClusterId, MemberId), StartError> {
+    let (cluster_id, member_id) = config.static_ids()?;
+    for answer in ask_peers(config, parts, cluster_id, member_id).await {
+        let same_cluster = answer.started && answer.cluster_id == cluster_id.0;
+        if same_cluster && !answer.asker_identity.is_empty() {
+            return Err(StartError::AlreadyBootstrapped(member_id.0));
+        }
+    }
+    Ok((cluster_id, member_id))
+}
+
+/// Finds this member among those of the running cluster.
+///
+/// Compat: etcd's checks and words.
+async fn join(
+    config: &MemberConfig,
+    parts: &ConsensusParts,
+) -> Result<(ClusterId, MemberId), StartError> {
+    config.this_member()?;
+    let (_, static_id) = config.static_ids()?;
+    let mut answers = ask_peers(config, parts, ClusterId(0), static_id).await;
+    answers.retain(|answer| answer.started && !answer.members.is_empty());
+    let matcher = MemberMatcher::new(config, &answers, &*parts.transport).await;
+    // A lagging peer may not know this member yet: prefer the leader, then any peer that knows it.
+    answers.sort_by_key(|answer| (!answer.leads, matcher.own_id(answer).is_err()));
+    let Some(answer) = answers.first() else {
+        let text = "cannot fetch cluster info from peer urls: could not retrieve cluster \
+                    information from the given URLs";
+        return Err(StartError::Join(text.to_owned()));
+    };
+    let member_id = matcher.own_id(answer).map_err(|text| {
+        StartError::Join(format!("error validating peerURLs {}: {text}", shown(answer)))
+    })?;
+    let cluster_id = ClusterId(answer.cluster_id);
+    for answer in ask_peers(config, parts, cluster_id, member_id).await {
+        if answer.cluster_id == cluster_id.0 && !answer.asker_identity.is_empty() {
+            return Err(StartError::AlreadyBootstrapped(member_id.0));
+        }
+    }
+    Ok((cluster_id, member_id))
+}
+
+/// The running cluster, for messages.
+fn shown(answer: &peer::HelloResponse) -> String {
+    let members = answer.members.iter().map(|member| {
+        let (id, urls, learner) = (member.member_id, &member.peer_urls, member.is_learner);
+        format!("&{{ID:{id:x} PeerURLs:[{}] IsLearner:{learner}}}", urls.join(" "))
+    });
+    let members = members.collect::<Vec<_>>().join(" ");
+    format!("{{ClusterID:{:x} Members:[{members}]}}", answer.cluster_id)
+}
+
+/// What those peers say that answer within the bootstrap timeout.
+async fn ask_peers(
+    config: &MemberConfig,
+    parts: &ConsensusParts,
+    cluster_id: ClusterId,
+    member_id: MemberId,
+) -> Vec<peer::HelloResponse> {
+    let others = config.initial_cluster.iter().filter(|member| member.name != config.name);
+    let questions = others.map(|member| {
+        let address = PeerAddress { member_id: MemberId(0), peer_urls: member.peer_urls.clone() };
+        let peer = parts.transport.peer(&address, Lane::Requests);
+        let header = peer::PeerHeader {
+            cluster_id: cluster_id.0,
+            from_member_id: member_id.0,
+            ..Default::default()
+        };
+        async move {
+            let question = peer.hello(peer::HelloRequest { header: Some(header) });
+            tokio::time::timeout(config.bootstrap_timeout, question).await.ok()?.ok()
+        }
+    });
+    join_all(questions).await.into_iter().flatten().collect()
+}
+
+/// Sixteen bytes that no other data directory has.
+pub(crate) fn new_mark(seed: u64, member_id: MemberId) -> DataMark {
+    use sha1::{Digest as _, Sha1};
+    let mut hash = Sha1::new();
+    hash.update(b"data mark");
+    hash.update(seed.to_be_bytes());
+    hash.update(member_id.0.to_be_bytes());
+    let mut mark = [0; 16];
+    mark.copy_from_slice(&hash.finalize()[..16]);
+    DataMark(mark)
+}

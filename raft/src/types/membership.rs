@@ -1,0 +1,139 @@
+//! The encoding of a membership: in the log, in the store's applied state and in snapshots.
+//!
+//! Invariant: it crosses nodes and releases, so it is protobuf; field numbers are never reused.
+//! Must not know: who wants to join or leave.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use prost::Message as _;
+
+use super::{Membership, PeerNode};
+
+/// The message form of a membership.
+#[derive(Clone, PartialEq, prost::Message)]
+struct MembershipMessage {
+    /// One set of voters; two while the members move from one to the other.
+    #[prost(message, repeated, tag = "1")]
+    configs: Vec<VoterSet>,
+    /// Every member, learners too.
+    #[prost(message, repeated, tag = "2")]
+    nodes: Vec<StoredNode>,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+struct VoterSet {
+    #[prost(uint64, repeated, tag = "1")]
+    voter_ids: Vec<u64>,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+struct StoredNode {
+    #[prost(uint64, tag = "1")]
+    id: u64,
+    #[prost(string, repeated, tag = "2")]
+    peer_urls: Vec<String>,
+    /// Needs [`PENDING_VOTERS_VERSION`]: releases before it drop the field.
+    #[prost(bool, tag = "3")]
+    added_as_voter: bool,
+}
+
+/// The version of the state machine from which on a membership may hold pending voters.
+///
+/// The state digest covers the encoded membership, so a member that drops a field of it would look
+/// corrupt: the version is raised before the first pending voter is written.
+pub(crate) const PENDING_VOTERS_VERSION: u32 = 2;
+
+/// Whether a member is a voter that has no vote yet: it has not started, or not caught up.
+pub(crate) fn is_pending(membership: &Membership, id: u64) -> bool {
+    has_no_vote(membership, id, true)
+}
+
+/// Whether a member was added to receive the log only.
+pub(crate) fn is_learner(membership: &Membership, id: u64) -> bool {
+    has_no_vote(membership, id, false)
+}
+
+fn has_no_vote(membership: &Membership, id: u64, added_as_voter: bool) -> bool {
+    let node = membership.get_node(&id);
+    node.is_some_and(|node| node.added_as_voter == added_as_voter)
+        && membership.voter_ids().all(|voter| voter != id)
+}
+
+/// Encodes a membership.
+pub(crate) fn encode_membership(membership: &Membership) -> Bytes {
+    let configs = membership.get_joint_config().iter();
+    let nodes = membership.nodes();
+    let message = MembershipMessage {
+        configs: configs
+            .map(|voters| VoterSet { voter_ids: voters.iter().copied().collect() })
+            .collect(),
+        nodes: nodes
+            .map(|(id, node)| StoredNode {
+                id: *id,
+                peer_urls: node.peer_urls.clone(),
+                added_as_voter: node.added_as_voter,
+            })
+            .collect(),
+    };
+    Bytes::from(message.encode_to_vec())
+}
+
+/// Reads what [`encode_membership`] wrote. `None` if the bytes are invalid, or a voter has no node.
+pub(crate) fn decode_membership(bytes: &Bytes) -> Option<Membership> {
+    let message = MembershipMessage::decode(bytes.clone()).ok()?;
+    let nodes: BTreeMap<u64, PeerNode> = message
+        .nodes
+        .into_iter()
+        .map(|node| {
+            let StoredNode { id, peer_urls, added_as_voter } = node;
+            (id, PeerNode { peer_urls, added_as_voter })
+        })
+        .collect();
+    let configs: Vec<BTreeSet<u64>> =
+        message.configs.into_iter().map(|config| config.voter_ids.into_iter().collect()).collect();
+    Membership::new(configs, nodes).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn node(url: &str) -> PeerNode {
+        PeerNode { peer_urls: vec![url.to_owned()], added_as_voter: false }
+    }
+
+    #[test]
+    fn membership_keeps_its_bytes() {
+        let nodes = BTreeMap::from([(1, node("http://a")), (2, node("http://b"))]);
+        let membership = Membership::new(vec![BTreeSet::from([1])], nodes).expect("valid");
+        let bytes = encode_membership(&membership);
+        let golden =
+            b"\x0a\x03\x0a\x01\x01\x12\x0c\x08\x01\x12\x08http://a\x12\x0c\x08\x02\x12\x08http://b";
+        assert_eq!(&bytes[..], golden);
+        assert_eq!(decode_membership(&bytes), Some(membership));
+    }
+
+    #[test]
+    fn a_voter_is_pending_until_it_is_among_the_voters() {
+        let added = PeerNode { added_as_voter: true, ..node("http://b") };
+        let nodes = BTreeMap::from([(1, node("http://a")), (2, added), (3, node("http://c"))]);
+        let membership = |voters: &[u64]| {
+            let voters = voters.iter().copied().collect();
+            let given = Membership::new(vec![voters], nodes.clone()).expect("valid");
+            let read = decode_membership(&encode_membership(&given)).expect("it was encoded");
+            assert_eq!(read, given);
+            read
+        };
+        let pending = |voters| [1, 2, 3].map(|id| is_pending(&membership(voters), id));
+        assert_eq!(pending(&[1]), [false, true, false]);
+        assert_eq!(pending(&[1, 2]), [false; 3]);
+    }
+
+    #[test]
+    fn bytes_that_are_no_membership_are_refused() {
+        assert_eq!(decode_membership(&Bytes::from_static(b"\xff")), None);
+        let voter_without_node = Bytes::from_static(b"\x0a\x03\x0a\x01\x01");
+        assert_eq!(decode_membership(&voter_without_node), None);
+    }
+}
