@@ -13,9 +13,9 @@ use proto::status::{self, EtcdError};
 use store::Revision;
 use tokio::sync::SemaphorePermit;
 
-use crate::hub::SharedHub;
 use crate::interest::Interest;
 use crate::queue::Item;
+use crate::registry::SharedHub;
 use crate::response;
 use crate::stream::Stream;
 use crate::watcher::{Mode, Recheck, Watcher};

@@ -14,16 +14,10 @@ use crate::index::SpanIndex;
 use crate::interest::Interest;
 use crate::interval::GroupSlot;
 use crate::stream::{Stream, StreamId};
+use crate::watcher::GroupId;
 
 /// Room for picks that a group keeps between two publishes.
 const PICKS_KEPT: usize = 16;
-
-/// A group's id, never reused; the slot locates the group while it exists.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct GroupId {
-    serial: u64,
-    slot: GroupSlot,
-}
 
 /// Equal interests and the streams that want them.
 pub(crate) struct Group {

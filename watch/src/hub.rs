@@ -9,48 +9,25 @@
 //!
 //! It must not know how answers are read, only that a full queue makes its stream fall behind.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
 use store::{EventLimits, Revision, RevisionEvents};
 
-use crate::batch::Encoder;
 use crate::control::WatchControl;
-use crate::counters::{self, Counters};
-use crate::groups::{Group, GroupId, Groups};
+use crate::counters::Counters;
 use crate::history::History;
-use crate::limits::{CLOSE_SLICE, Limits};
+use crate::limits::Limits;
 use crate::output::WatchOutput;
-use crate::queue::Item;
-use crate::response;
+use crate::registry::{Registry, SharedHub};
 use crate::scan::Scanner;
-use crate::stream::{Push, Stream, StreamId, StreamState};
-use crate::watcher::{Mode, Recheck, Serial, Watcher};
+use crate::stream::Stream;
+use crate::watcher::{Recheck, Serial};
 
 /// Sends applied events to watchers. Cloning gives another handle of the same hub.
 #[derive(Clone)]
 pub struct Hub {
     pub(crate) shared: Arc<SharedHub>,
-}
-
-/// What the hub, its streams' controls and their outputs share.
-pub(crate) struct SharedHub {
-    pub(crate) history: Arc<dyn History>,
-    pub(crate) limits: Limits,
-    pub(crate) counters: Arc<counters::Live>,
-    pub(crate) registry: Mutex<Registry>,
-    pub(crate) scanner: Scanner,
-}
-
-/// What the hub's lock guards.
-pub(crate) struct Registry {
-    pub(crate) published: Revision,
-    groups: Groups,
-    streams: BTreeMap<StreamId, Arc<Stream>>,
-    /// Watchers whose start is not reached, by start.
-    future: BTreeMap<(Revision, Serial), (Arc<Stream>, i64)>,
-    serials: u64,
 }
 
 impl Hub {
@@ -59,13 +36,7 @@ impl Hub {
     /// *Shape*: batches that history showed already are skipped when they are published late.
     pub fn new(history: Arc<dyn History>, limits: Limits) -> Self {
         limits.assert_sound();
-        let registry = Registry {
-            published: history.revision(),
-            groups: Groups::default(),
-            streams: BTreeMap::new(),
-            future: BTreeMap::new(),
-            serials: 0,
-        };
+        let registry = Registry::new(history.revision());
         let counters = Arc::default();
         Self {
             shared: Arc::new(SharedHub {
@@ -187,188 +158,5 @@ impl Hub {
 
     fn streams(&self) -> Vec<Arc<Stream>> {
         self.shared.registry.lock().streams.values().cloned().collect()
-    }
-}
-
-impl SharedHub {
-    pub(crate) fn tick_progress(&self, stream: &Stream) {
-        let registry = self.registry.lock();
-        stream.state.lock().tick_progress(registry.published, &self.limits);
-        drop(registry);
-        stream.wake.notify_one();
-    }
-
-    /// Cancels a watcher because its client may not see it any more.
-    fn revoke(&self, stream: &Arc<Stream>, id: i64, serial: Serial, reason: String) {
-        let mut registry = self.registry.lock();
-        let mut state = stream.state.lock();
-        if state.watchers.get(&id).is_none_or(|watcher| watcher.serial != serial) {
-            return;
-        }
-        registry.remove(stream, &mut state, id);
-        // Its queued events are gone; a queued progress would claim that it had them.
-        state.drop_progress();
-        let notice = response::canceled(id, reason, registry.published);
-        state.queue.push(Item::Notice(notice));
-        drop(state);
-        stream.wake.notify_one();
-    }
-
-    /// Removes a stream and all it has, in slices so that publishing gets its turn.
-    pub(crate) fn close(&self, stream: &Arc<Stream>) {
-        self.registry.lock().streams.remove(&stream.id);
-        stream.state.lock().closed = true;
-        stream.requests.close();
-        loop {
-            let mut registry = self.registry.lock();
-            let mut state = stream.state.lock();
-            let ids: Vec<i64> = state.watchers.keys().copied().take(CLOSE_SLICE).collect();
-            if ids.is_empty() {
-                while state.queue.pop().is_some() {}
-                break;
-            }
-            ids.into_iter().for_each(|id| {
-                registry.remove(stream, &mut state, id);
-            });
-        }
-        self.counters.streams.sub(1);
-    }
-}
-
-impl Registry {
-    /// A number that was never given before.
-    pub(crate) fn next_serial(&mut self) -> u64 {
-        self.serials += 1;
-        self.serials
-    }
-
-    /// Adds a watcher in the mode that its `next` asks for.
-    pub(crate) fn add(
-        &mut self,
-        stream: &Arc<Stream>,
-        state: &mut StreamState,
-        id: i64,
-        watcher: Watcher,
-    ) {
-        let (next, serial) = (watcher.next, watcher.serial);
-        let mode = match next.0 - self.published.0 {
-            ..=0 => Mode::Behind,
-            1 => {
-                state.add(id, Watcher { mode: Mode::Future, ..watcher });
-                return self.go_live(stream, state, id, next);
-            }
-            2.. => {
-                self.future.insert((next, serial), (Arc::clone(stream), id));
-                Mode::Future
-            }
-        };
-        state.add(id, Watcher { mode, ..watcher });
-    }
-
-    /// Makes a watcher live from `next` on, which is the next revision to be published.
-    pub(crate) fn go_live(
-        &mut self,
-        stream: &Arc<Stream>,
-        state: &mut StreamState,
-        id: i64,
-        next: Revision,
-    ) {
-        assert_eq!(next.0, self.published.0 + 1, "watcher {id} goes live at the wrong revision");
-        let Some(watcher) = state.watchers.get(&id) else { return };
-        let group = self.groups.join(&watcher.interest, stream);
-        state.go_live(id, group, next);
-    }
-
-    /// Puts a live watcher behind, from `next` on.
-    pub(crate) fn demote(
-        &mut self,
-        stream: &Stream,
-        state: &mut StreamState,
-        id: i64,
-        next: Revision,
-    ) {
-        if let Some(group) = state.demote(id, next) {
-            self.groups.leave(group, stream.id);
-        }
-    }
-
-    /// Removes a watcher, whatever its mode.
-    pub(crate) fn remove(&mut self, stream: &Stream, state: &mut StreamState, id: i64) -> bool {
-        let Some((watcher, left)) = state.remove(id) else { return false };
-        if let Some(group) = left {
-            self.groups.leave(group, stream.id);
-        }
-        if watcher.mode == Mode::Future {
-            self.future.remove(&(watcher.next, watcher.serial));
-        }
-        true
-    }
-
-    fn fan_out(&mut self, fresh: &[RevisionEvents], shared: &SharedHub) {
-        let mut encoder = Encoder::new(fresh, shared.limits.response_bytes_max);
-        let mut left: Vec<(GroupId, StreamId)> = Vec::new();
-        self.groups.matching(fresh, |group, picks| {
-            let batches = encoder.batches(picks, group.interest.prev_kv);
-            for stream in group.streams.values() {
-                let push = |batch| push(stream, group, batch, shared, &mut left);
-                batches.iter().for_each(push);
-            }
-        });
-        for (group, stream) in left {
-            self.groups.leave(group, stream);
-        }
-    }
-
-    /// Skips to `revision`; watchers read the skipped events from history.
-    fn jump(&mut self, revision: Revision, shared: &SharedHub) {
-        assert!(revision > self.published, "jump from {} back to {revision}", self.published);
-        shared.counters.jumps_total.add(1);
-        let next = Revision(self.published.0 + 1);
-        for stream in self.streams.values() {
-            let left = stream.state.lock().fall_behind_all(next);
-            for group in left {
-                self.groups.leave(group, stream.id);
-            }
-            stream.wake.notify_one();
-        }
-        self.published = revision;
-    }
-
-    /// Passes watchers whose start revision is due to their outputs, which make them live.
-    fn release_future(&mut self) {
-        while let Some(entry) = self.future.first_entry() {
-            let (start, serial) = *entry.key();
-            if start.0 > self.published.0 + 1 {
-                return;
-            }
-            let (stream, id) = entry.remove();
-            if stream.state.lock().start_is_near(id, serial) {
-                stream.wake.notify_one();
-            }
-        }
-    }
-}
-
-fn push(
-    stream: &Arc<Stream>,
-    group: &Group,
-    batch: &Arc<crate::batch::EventBatch>,
-    shared: &SharedHub,
-    left: &mut Vec<(GroupId, StreamId)>,
-) {
-    let mut state = stream.state.lock();
-    match state.push_batch(group.id, batch, &shared.limits) {
-        Push::Quiet => {}
-        Push::Wake => {
-            drop(state);
-            stream.wake.notify_one();
-        }
-        Push::Full => {
-            shared.counters.overflows_total.add(1);
-            let groups = state.overflow((group.id, batch.first));
-            left.extend(groups.into_iter().map(|group| (group, stream.id)));
-            drop(state);
-            stream.wake.notify_one();
-        }
     }
 }

@@ -38,6 +38,7 @@ mod interval;
 mod limits;
 mod output;
 mod queue;
+mod registry;
 mod response;
 mod scan;
 mod stream;

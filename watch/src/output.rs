@@ -20,7 +20,7 @@ use crate::batch::EventBatch;
 use crate::catch_up::OpenRound;
 use crate::fragment::fragments;
 use crate::history::History;
-use crate::hub::SharedHub;
+use crate::registry::SharedHub;
 use crate::response;
 use crate::scan::ScanOutcome;
 use crate::stream::{OutputStep, Stream, Turn};

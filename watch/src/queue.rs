@@ -14,9 +14,8 @@ use tokio::sync::Semaphore;
 
 use crate::batch::EventBatch;
 use crate::counters;
-use crate::groups::GroupId;
 use crate::limits::Limits;
-use crate::watcher::Serial;
+use crate::watcher::{GroupId, Serial};
 
 /// One thing to hand out.
 pub(crate) enum Item {

@@ -20,11 +20,10 @@ use tokio::sync::{Notify, Semaphore};
 
 use crate::batch::EventBatch;
 use crate::counters;
-use crate::groups::GroupId;
 use crate::limits::Limits;
 use crate::queue::{Item, Queue};
 use crate::response;
-use crate::watcher::{Mode, Serial, Watcher};
+use crate::watcher::{GroupId, Mode, Serial, Watcher};
 
 /// A stream's id, never reused.
 pub(crate) type StreamId = u64;

@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 use store::Revision;
 
-use crate::groups::GroupId;
 use crate::interest::Interest;
+use crate::interval::GroupSlot;
 
 /// Asks again whether a watcher's client may see its range; the error becomes the cancel reason.
 pub type Recheck = Arc<dyn Fn() -> Result<(), String> + Send + Sync>;
@@ -46,4 +46,11 @@ pub(crate) struct Watcher {
     /// A periodic progress waits in the queue.
     pub(crate) progress_queued: bool,
     pub(crate) recheck: Option<Recheck>,
+}
+
+/// A group's id, never reused; the slot locates the group while it exists.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct GroupId {
+    pub(crate) serial: u64,
+    pub(crate) slot: GroupSlot,
 }
