@@ -25,7 +25,6 @@
 //! It must not know clocks (the caller ticks), runtimes, gRPC, Raft, or who a client is.
 
 mod batch;
-mod catch_up;
 mod control;
 mod counters;
 mod fragment;

@@ -7,6 +7,8 @@
 //!
 //! It must not know gRPC: the server fills ids and term into the headers.
 
+mod catch_up;
+
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -17,13 +19,13 @@ use store::{ReadError, Revision, StorageError};
 use tokio::sync::oneshot::error::TryRecvError;
 
 use crate::batch::EventBatch;
-use crate::catch_up::OpenRound;
 use crate::fragment::fragments;
 use crate::history::History;
 use crate::registry::SharedHub;
 use crate::response;
 use crate::scan::ScanOutcome;
 use crate::stream::{OutputStep, Stream, Turn};
+use catch_up::OpenRound;
 
 /// What an answer may hold besides its events: header, id and flags. *Units*: bytes.
 const ENVELOPE_BYTES_MAX: usize = 64;

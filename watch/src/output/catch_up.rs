@@ -15,11 +15,11 @@ use std::sync::Arc;
 use store::{ReadError, Revision, RevisionEvents};
 use tokio::sync::oneshot;
 
+use super::WatchOutput;
 use crate::batch::{Encoder, EventBatch, Pick};
 use crate::index::SpanIndex;
 use crate::interest::Interest;
 use crate::interval::GroupSlot;
-use crate::output::WatchOutput;
 use crate::response;
 use crate::scan::{ScanOutcome, ScanResult};
 use crate::stream::StreamState;
