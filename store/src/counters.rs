@@ -6,11 +6,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::{DeleteRangeRequest, PutRequest};
-
-use crate::outcome::AnswerMode;
-use crate::plan::TxnPlan;
 
 /// Numbers of operations.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -45,21 +41,6 @@ impl OperationCounts {
         self.deletes += 1;
         self.ranges += u64::from(delete.prev_kv);
         self
-    }
-
-    /// Adds the operations of the branches that a transaction takes, without its comparisons.
-    pub(crate) fn and_branches(mut self, plan: &TxnPlan<'_>, answers: AnswerMode) -> Self {
-        for operation in plan.operations {
-            match &operation.request {
-                Some(Request::RequestRange(_)) if answers == AnswerMode::Materialise => {
-                    self.ranges += 1;
-                }
-                Some(Request::RequestPut(put)) => self = self.and_put(put),
-                Some(Request::RequestDeleteRange(delete)) => self = self.and_delete(delete),
-                _ => {}
-            }
-        }
-        plan.nested.iter().fold(self, |counts, nested| counts.and_branches(nested, answers))
     }
 }
 

@@ -10,15 +10,15 @@
 //! - a tombstone exactly at the compacted revision.
 //!
 //! For the revisions of its last compactions a member remembers what it was before: a compaction
-//! takes no row until that is hashed ([`CompactionHashes`]).
+//! takes no row until that is hashed (see `compaction_hashes`).
 //!
 //! Kept at a revision: for each key its newest change up to there, if it is a put.
 
-use std::collections::VecDeque;
 use std::ops::ControlFlow;
 
 use prost::Message as _;
 
+use crate::compaction_hashes::HashKv;
 use crate::engine::{Direction, Space};
 use crate::error::StorageError;
 use crate::index::At;
@@ -29,17 +29,6 @@ use crate::types::{Revision, RowRevision};
 
 /// etcd's name of its key-value bucket.
 const BUCKET: &[u8] = b"key";
-
-/// The answer of `HashKV`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct HashKv {
-    /// CRC-32C.
-    pub hash: u32,
-    /// The compacted revision; -1 when nothing was ever compacted.
-    pub compact_revision: Revision,
-    /// The revision up to which the hash goes.
-    pub hash_revision: Revision,
-}
 
 /// Hashes the history up to `revision`, which lies inside of it, for a store that is compacted at
 /// `compacted`.
@@ -135,49 +124,6 @@ impl IncrementalHash {
 
 /// Bytes of rows that one step reads, beside its last row.
 const STEP_BYTES_MAX: usize = 1 << 20;
-/// *Source*: etcd remembers as many.
-const REMEMBERED_MAX: usize = 10;
-
-/// The hashes of revisions that were compacted at, as they were before.
-///
-/// Compat: etcd answers `HashKV` with them until it restarts.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct CompactionHashes {
-    known: VecDeque<HashKv>,
-    /// Revisions that are to be hashed before their rows go, each with the compacted one before.
-    due: VecDeque<(i64, i64)>,
-}
-
-impl CompactionHashes {
-    /// A store that was compacted at `before` is now compacted at `revision`.
-    pub(crate) fn compacted(&mut self, revision: i64, before: i64) {
-        self.due.push_back((revision, before));
-    }
-
-    /// What is to be hashed next.
-    pub(crate) fn next_due(&self) -> Option<(i64, i64)> {
-        self.due.front().copied()
-    }
-
-    /// What was due is hashed.
-    pub(crate) fn remember(&mut self, hash: HashKv) {
-        self.due.pop_front();
-        self.known.push_back(hash);
-        if self.known.len() > REMEMBERED_MAX {
-            self.known.pop_front();
-        }
-    }
-
-    /// A remembered hash.
-    pub(crate) fn known(&self, revision: Revision) -> Option<HashKv> {
-        self.known.iter().find(|hash| hash.hash_revision == revision).copied()
-    }
-
-    /// The revision that was compacted before this one, while that is not hashed yet.
-    pub(crate) fn before(&self, revision: Revision) -> Option<i64> {
-        self.due.iter().find(|(due, _)| *due == revision.0).map(|(_, before)| *before)
-    }
-}
 
 fn is_empty_at(root: &Root, revision: i64) -> bool {
     let mut empty = true;

@@ -11,6 +11,8 @@ use proto::etcdserverpb::{PutRequest, RequestOp, TxnRequest};
 use proto::status::EtcdError;
 
 use crate::compare;
+use crate::counters::OperationCounts;
+use crate::outcome::AnswerMode;
 use crate::types::LeaseId;
 use crate::view::{View, ViewError};
 
@@ -80,4 +82,21 @@ pub(crate) fn check_put(view: &View<'_>, put: &PutRequest) -> Result<(), EtcdErr
         return Err(EtcdError::KeyNotFound);
     }
     Ok(())
+}
+
+impl OperationCounts {
+    /// Adds the operations of the branches that a transaction takes, without its comparisons.
+    pub(crate) fn and_branches(mut self, plan: &TxnPlan<'_>, answers: AnswerMode) -> Self {
+        for operation in plan.operations {
+            match &operation.request {
+                Some(Request::RequestRange(_)) if answers == AnswerMode::Materialise => {
+                    self.ranges += 1;
+                }
+                Some(Request::RequestPut(put)) => self = self.and_put(put),
+                Some(Request::RequestDeleteRange(delete)) => self = self.and_delete(delete),
+                _ => {}
+            }
+        }
+        plan.nested.iter().fold(self, |counts, nested| counts.and_branches(nested, answers))
+    }
 }

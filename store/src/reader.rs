@@ -16,12 +16,13 @@ use proto::spliced;
 use proto::status::EtcdError;
 
 use crate::auth::{Asker, AuthState, Call, permit};
+use crate::compaction_hashes::HashKv;
 use crate::counters::OperationCounts;
 use crate::engine::Checkpoint;
 use crate::error::StorageError;
 use crate::event::{EventLimits, RevisionEvents};
 use crate::export::{self, Export, ExportedHead, VisitChange};
-use crate::hash::{self, HashKv};
+use crate::hash;
 use crate::history;
 use crate::leases::LeaseInfo;
 use crate::limits::READ_ATTEMPTS_MAX;

@@ -12,10 +12,10 @@ use proto::log::MemberAttributes;
 use rpds::{RedBlackTreeMapSync, RedBlackTreeSetSync};
 
 use crate::auth::AuthState;
+use crate::compaction_hashes::CompactionHashes;
 use crate::counters::Counters;
 use crate::engine::Engine;
 use crate::error::StorageError;
-use crate::hash::CompactionHashes;
 use crate::index::KeyIndex;
 use crate::leases::Leases;
 use crate::limits::FIRST_STATE_MACHINE_VERSION;

@@ -8,7 +8,7 @@
 
 mod call;
 mod intervals;
-mod permit;
+pub(crate) mod permit;
 mod state;
 
 pub use call::Call;

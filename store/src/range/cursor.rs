@@ -4,16 +4,14 @@
 //! was made. Between pages nothing is held: a compaction above the revision ends the stream with an
 //! error.
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{Bytes, BytesMut};
 use proto::etcdserverpb::RangeRequest;
 use proto::spliced::{EncodedKeyValue, RangeResponse};
 
-use super::order::Filter;
 use crate::key_value;
 use crate::range;
 use crate::read_error::ReadError;
 use crate::reader::Reader;
-use crate::validate;
 
 /// Where a range in pages stands. Made by [`Reader::range_cursor`].
 #[derive(Clone, Debug)]
@@ -38,7 +36,7 @@ impl Reader {
     /// Begins a range in pages, at the requested revision or the current one.
     ///
     /// *Errors*: those of [`Reader::range`]. Orders and filters are the caller's to refuse
-    /// ([`can_be_paged`]); here they are left out.
+    /// ([`range::can_be_paged`]); here they are left out.
     pub fn range_cursor(&self, request: &RangeRequest) -> Result<RangeCursor, ReadError> {
         self.at_one_root(|view| {
             let (revision, _) = view.moment(request.revision)?;
@@ -92,13 +90,6 @@ impl Reader {
         cursor.rest.key = key_after(&kvs)?;
         Ok(RangeResponse { kvs, ..RangeResponse::default() })
     }
-}
-
-/// Whether a request has an order and filters that pages can be made of.
-///
-/// Compat: etcd answers the others with `Unimplemented`.
-pub fn can_be_paged(request: &RangeRequest) -> bool {
-    validate::is_key_order(request) && !Filter::of(request).is_active()
 }
 
 /// The smallest key after the last one of a page.

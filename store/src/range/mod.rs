@@ -6,7 +6,7 @@
 //! the changes since then: the index counts its subtrees, and knows the newest change in each.
 
 mod bounds;
-mod cursor;
+pub(crate) mod cursor;
 mod order;
 mod select;
 
@@ -15,9 +15,9 @@ use proto::spliced;
 use proto::spliced::EncodedKeyValue;
 
 pub(crate) use bounds::KeyRange;
-pub use cursor::{RangeCursor, can_be_paged};
 
 use crate::index::At;
+use crate::validate;
 use crate::view::{View, ViewError};
 use order::{Filter, Order};
 use select::RangeQuery;
@@ -78,4 +78,11 @@ fn count_keys(view: &View<'_>, keys: &KeyRange<'_>, at: At) -> i64 {
 /// A header with nothing but a revision: the rest is the door's.
 pub(crate) fn header(revision: i64) -> ResponseHeader {
     ResponseHeader { revision, ..ResponseHeader::default() }
+}
+
+/// Whether a request has an order and filters that pages can be made of.
+///
+/// Compat: etcd answers the others with `Unimplemented`.
+pub fn can_be_paged(request: &RangeRequest) -> bool {
+    validate::is_key_order(request) && !Filter::of(request).is_active()
 }
