@@ -12,8 +12,8 @@ use proto::etcdserverpb::Compare;
 use proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 
 use crate::engine::Direction;
+use crate::format::key_value;
 use crate::index::{At, KeyState};
-use crate::key_value;
 use crate::range::KeyRange;
 use crate::view::{View, ViewError};
 

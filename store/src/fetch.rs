@@ -12,7 +12,7 @@ use bytes::{Bytes, BytesMut};
 
 use crate::engine::{Direction, Engine, ReadJob, Space};
 use crate::error::StorageError;
-use crate::layout::put_name;
+use crate::format::layout::put_name;
 use crate::limits::FETCH_ROWS_MAX;
 use crate::types::RowRevision;
 

@@ -21,9 +21,9 @@ use prost::Message as _;
 use crate::compaction_hashes::HashKv;
 use crate::engine::{Direction, Space};
 use crate::error::StorageError;
+use crate::format::key_value;
+use crate::format::layout::{first_name, read_name};
 use crate::index::At;
-use crate::key_value;
-use crate::layout::{first_name, read_name};
 use crate::root::Root;
 use crate::types::{Revision, RowRevision};
 

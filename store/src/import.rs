@@ -13,16 +13,15 @@ use prost::Message as _;
 use proto::authpb::{Role, User};
 use proto::etcdserverpb::AlarmMember;
 
-use crate::codec;
 use crate::digest::DigestChain;
 use crate::engine::{Engine, Space, WriteBatch};
 use crate::error::StorageError;
-use crate::key_value;
-use crate::layout::{alarm_name, lease_name, read_name, role_name, user_name};
-use crate::leases::LeaseInfo;
-use crate::records::{
+use crate::format::layout::{alarm_name, lease_name, read_name, role_name, user_name};
+use crate::format::records::{
     COMPACTION_NAME, CompactionRecord, LeaseRecord, MEMBERSHIP_NAME, MembershipRecord, STATE_NAME,
 };
+use crate::format::{codec, key_value};
+use crate::leases::LeaseInfo;
 use crate::root::Root;
 use crate::store::{Store, StoreOptions};
 use crate::types::{Digest, LogId, MemberId, Revision};

@@ -8,7 +8,7 @@
 use bytes::Bytes;
 use rpds::{RedBlackTreeMapSync, RedBlackTreeSetSync};
 
-use crate::records::LeaseRecord;
+use crate::format::records::LeaseRecord;
 use crate::types::LeaseId;
 
 /// A lease as readers see it.

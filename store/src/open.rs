@@ -12,17 +12,16 @@ use proto::authpb::{Role, User};
 use proto::log::MemberAttributes;
 use serde::de::DeserializeOwned;
 
-use crate::codec;
 use crate::engine::{Checkpoint, Direction, Engine, Space};
 use crate::error::StorageError;
-use crate::index::{At, HistoryRow, KeyState};
-use crate::key_value;
-use crate::layout::{AuthRow, read_alarm_name, read_auth_name, read_lease_name, read_name};
-use crate::limits::STATE_MACHINE_VERSION;
-use crate::records::{
+use crate::format::layout::{AuthRow, read_alarm_name, read_auth_name, read_lease_name, read_name};
+use crate::format::records::{
     COMPACTION_NAME, CompactionRecord, DOWNGRADE_NAME, LeaseRecord, MEMBERSHIP_NAME,
     MembershipRecord, REMOVED_NAME, RemovedRecord, STATE_NAME, StateRecord,
 };
+use crate::format::{codec, key_value};
+use crate::index::{At, HistoryRow, KeyState};
+use crate::limits::STATE_MACHINE_VERSION;
 use crate::root::{AppliedState, Root, StoredMembership};
 use crate::sizes::row_bytes;
 use crate::types::{Digest, LeaseId, LogId, MemberId, Revision, RowRevision};

@@ -16,11 +16,11 @@ use crate::compaction_hashes::CompactionHashes;
 use crate::counters::Counters;
 use crate::engine::Engine;
 use crate::error::StorageError;
+use crate::format::records::StateRecord;
 use crate::index::KeyIndex;
 use crate::leases::Leases;
 use crate::limits::FIRST_STATE_MACHINE_VERSION;
 use crate::recent_rows::RecentRows;
-use crate::records::StateRecord;
 use crate::types::{Digest, LogId, MemberId};
 
 /// The revision of a store that holds nothing. Source: etcd.

@@ -10,8 +10,8 @@ use bytes::Bytes;
 use crate::engine::Space;
 use crate::error::StorageError;
 use crate::fetch;
+use crate::format::layout::put_name;
 use crate::index::{At, KeyState};
-use crate::layout::put_name;
 use crate::root::Root;
 use crate::types::{Revision, RowRevision};
 

@@ -15,7 +15,7 @@ use proto::status::EtcdError;
 use super::{CommandFailure, EntryApplier};
 use crate::auth::{Asker, Call, ROOT, permit};
 use crate::engine::Space;
-use crate::layout::{role_name, user_name};
+use crate::format::layout::{role_name, user_name};
 use crate::outcome::{AuthEffect, Response};
 
 type AuthChangeResult = Result<AuthEffect, EtcdError>;

@@ -4,13 +4,13 @@ use proto::etcdserverpb::{LeaseCheckpointRequest, LeaseGrantRequest, LeaseRevoke
 use proto::status::EtcdError;
 
 use super::{CommandFailure, EntryApplier};
-use crate::codec;
 use crate::counters::OperationCounts;
 use crate::engine::Space;
-use crate::layout::lease_name;
+use crate::format::codec;
+use crate::format::layout::lease_name;
+use crate::format::records::LeaseRecord;
 use crate::limits::LEASE_TTL_MAX_S;
 use crate::outcome::Response;
-use crate::records::LeaseRecord;
 use crate::types::LeaseId;
 
 impl EntryApplier {

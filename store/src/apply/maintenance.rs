@@ -10,13 +10,13 @@ use proto::log::{Downgrade, MemberAttributes};
 use proto::status::EtcdError;
 
 use super::{CommandFailure, EntryApplier};
-use crate::codec;
 use crate::counters::OperationCounts;
 use crate::engine::Space;
-use crate::layout::{alarm_name, member_name};
+use crate::format::codec;
+use crate::format::layout::{alarm_name, member_name};
+use crate::format::records::{DOWNGRADE_NAME, REMOVED_NAME, RemovedRecord};
 use crate::outcome::Response;
 use crate::range;
-use crate::records::{DOWNGRADE_NAME, REMOVED_NAME, RemovedRecord};
 use crate::types::MemberId;
 
 impl EntryApplier {

@@ -6,7 +6,7 @@ use proto::spliced::EncodedKeyValue;
 
 use super::{CommandFailure, EntryApplier};
 use crate::counters::OperationCounts;
-use crate::key_value;
+use crate::format::key_value;
 use crate::outcome::{AnswerMode, Response};
 use crate::plan;
 use crate::range;

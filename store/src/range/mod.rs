@@ -6,7 +6,6 @@
 //! the changes since then: the index counts its subtrees, and knows the newest change in each.
 
 mod bounds;
-pub(crate) mod cursor;
 mod order;
 mod select;
 
@@ -41,7 +40,7 @@ pub(crate) fn range(
 
 /// Answers a range request without counting: its key-values, and whether there are more than the
 /// limit.
-fn page(
+pub(crate) fn page(
     view: &View<'_>,
     request: &RangeRequest,
 ) -> Result<(Vec<EncodedKeyValue>, bool), ViewError> {
@@ -62,7 +61,7 @@ fn wanted<'a>(request: &RangeRequest, keys: KeyRange<'a>, at: At) -> RangeQuery<
 }
 
 /// Counts the keys that a request means, at the moment it means.
-fn count(view: &View<'_>, request: &RangeRequest) -> Result<i64, ViewError> {
+pub(crate) fn count(view: &View<'_>, request: &RangeRequest) -> Result<i64, ViewError> {
     let (_, at) = view.moment(request.revision)?;
     Ok(count_keys(view, &KeyRange::of(&request.key, &request.range_end), at))
 }

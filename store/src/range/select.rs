@@ -11,8 +11,8 @@ use proto::spliced::EncodedKeyValue;
 use super::bounds::KeyRange;
 use super::order::{Filter, Order, Sort};
 use crate::engine::Direction;
+use crate::format::key_value::{self, KeyValueView};
 use crate::index::{At, KeyState};
-use crate::key_value::{self, KeyValueView};
 use crate::types::RowRevision;
 use crate::view::{View, ViewError};
 

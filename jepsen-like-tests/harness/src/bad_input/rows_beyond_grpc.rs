@@ -336,7 +336,7 @@ pub(super) const ROWS: &[BadInputRow] = &[
             Suite("bits turned in the tables of a member that runs"),
             Suite("damage that is met is told"),
             Test("store/tests/store.rs", "damaged_rows_do_not_open"),
-            Test("store/src/codec.rs", "any_flipped_bit_is_damage"),
+            Test("store/src/format/codec.rs", "any_flipped_bit_is_damage"),
         ],
     ),
     row(

@@ -12,7 +12,7 @@ use proto::log::MemberAttributes;
 use crate::auth::AuthState;
 use crate::engine::{EngineSnapshot, Space};
 use crate::error::StorageError;
-use crate::layout::first_name;
+use crate::format::layout::first_name;
 use crate::leases::LeaseInfo;
 use crate::limits::READ_ATTEMPTS_MAX;
 use crate::root::Root;

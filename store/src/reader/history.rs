@@ -10,8 +10,8 @@ use bytes::Bytes;
 use crate::engine::{Direction, Space};
 use crate::error::StorageError;
 use crate::event::{Event, EventKind, EventLimits, RevisionEvents};
-use crate::key_value;
-use crate::layout::{first_name, read_name};
+use crate::format::key_value;
+use crate::format::layout::{first_name, read_name};
 use crate::root::Root;
 use crate::types::{LeaseId, Revision, RowRevision};
 

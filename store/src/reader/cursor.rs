@@ -4,14 +4,14 @@
 //! was made. Between pages nothing is held: a compaction above the revision ends the stream with an
 //! error.
 
-use bytes::{Bytes, BytesMut};
+use bytes::{BufMut as _, Bytes, BytesMut};
 use proto::etcdserverpb::RangeRequest;
 use proto::spliced::{EncodedKeyValue, RangeResponse};
 
-use crate::key_value;
+use super::Reader;
+use crate::format::key_value;
 use crate::range;
 use crate::read_error::ReadError;
-use crate::reader::Reader;
 
 /// Where a range in pages stands. Made by [`Reader::range_cursor`].
 #[derive(Clone, Debug)]

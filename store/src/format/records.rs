@@ -84,7 +84,7 @@ pub(crate) struct LeaseRecord {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::codec;
+    use crate::format::codec;
 
     /// The body after the envelope, whose checksum the codec's own tests cover.
     fn body<T: Serialize>(record: &T) -> Vec<u8> {

@@ -4,6 +4,11 @@
 //! that may have missed some finds out by looking at the newest root afterwards, and is made again
 //! there, or is refused as compacted when it named the revision.
 
+pub(crate) mod cursor;
+pub(crate) mod export;
+mod history;
+mod read_txn;
+
 use std::cell::Cell;
 use std::path::Path;
 use std::sync::Arc;
@@ -21,19 +26,17 @@ use crate::counters::OperationCounts;
 use crate::engine::Checkpoint;
 use crate::error::StorageError;
 use crate::event::{EventLimits, RevisionEvents};
-use crate::export::{self, Export, ExportedHead, VisitChange};
 use crate::hash;
-use crate::history;
 use crate::leases::LeaseInfo;
 use crate::limits::READ_ATTEMPTS_MAX;
 use crate::open;
 use crate::range;
 use crate::read_error::ReadError;
-use crate::read_txn;
 use crate::root::{AppliedState, Root};
 use crate::sizes::Sizes;
 use crate::types::{Digest, LeaseId, LogId, Revision};
 use crate::view::{View, ViewError};
+use export::{Export, ExportedHead, VisitChange};
 
 /// See the module's page. Send and Sync; blocks only on the engine's own reads.
 #[derive(Clone)]

@@ -1,0 +1,6 @@
+//! The formats of the data in the engine. `docs/STORAGE_FORMAT.md` describes them.
+
+pub(crate) mod codec;
+pub(crate) mod key_value;
+pub(crate) mod layout;
+pub(crate) mod records;
