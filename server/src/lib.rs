@@ -8,11 +8,11 @@
 pub mod clock;
 pub mod config;
 pub mod limits;
+pub mod methods;
 pub mod tls;
 pub mod version;
 
 mod auth;
-mod compatibility;
 mod coordination;
 mod discovery;
 mod disk_space;
@@ -39,7 +39,6 @@ mod tasks;
 mod tuning;
 
 pub use auth::{AuthTokenError, AuthTokenOptions};
-pub use compatibility::etcd_page;
 pub use discovery::{DiscoveryError, FindServers, discover, discover_by_domain};
 pub use disk_space::VolumeSpace;
 pub use doors::{
@@ -50,6 +49,6 @@ pub use doors::{
 pub use errors::ServeError;
 pub use founding::check_founding;
 pub use health::DAMAGE_ADVICE;
-pub use http::{GATEWAY_PATHS, fuzz_gateway};
+pub use http::{GATEWAY_PATHS, GatewayPath, ProbeCheck, fuzz_gateway};
 pub use member::{Ids, Member, MemberParts, PublisherWrapper};
 pub use tuning::Tuning;

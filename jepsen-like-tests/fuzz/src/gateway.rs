@@ -19,6 +19,6 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
         br#"{"ID":"1","TTL":1e2,"unknown":{"a":[1,2.5,null,true,"\u00e9\ud83d\ude00"]}}"#,
         br#"{"name":"root","password":"x","options":{"no_password":false}}"#,
     ];
-    let paths = 0..=u8::try_from(server::GATEWAY_PATHS - 1).expect("fewer than 256 paths");
+    let paths = 0..=u8::try_from(server::GATEWAY_PATHS.len() - 1).expect("fewer than 256 paths");
     paths.flat_map(|path| bodies.map(|body| [&[path][..], body].concat())).collect()
 }

@@ -338,31 +338,3 @@ pub const FLAGS: &[Flag] = &[
     long_gone("vv"),
 ];
 
-/// The page `docs/compatibility/flags.md`.
-pub fn flags_page() -> String {
-    let mut page = String::from(
-        "# Flags of etcd 3.7 in `engram server`\n\n\
-         Generated from the table in `server/src/config/flags.rs`; a test compares them.\n\
-         Every flag is also read from its variable (`ETCD_DATA_DIR` for `--data-dir`); a flag\n\
-         wins over its variable. An ignored flag causes one warning. A refused flag stops a\n\
-         member's first start, unless it has its default value. *Shown by* names a test of the\n\
-         flag's effect; where it is empty, only parsing is tested.\n\n\
-         | flag | default | state | note | shown by |\n\
-         |---|---|---|---|---|\n",
-    );
-    for flag in FLAGS {
-        let (state, note) = match flag.treatment {
-            Treatment::Honoured(what) => ("honoured", what),
-            Treatment::Ignored(why) => ("ignored", why),
-            Treatment::Refused(why) => ("refused", why),
-        };
-        let default = match flag.default {
-            "" => String::new(),
-            value => format!("`{value}`"),
-        };
-        let shown = super::shown::by(flag.name).map(|proof| format!("`{proof}`"));
-        let shown = shown.unwrap_or_default();
-        page.push_str(&format!("| `--{}` | {default} | {state} | {note} | {shown} |\n", flag.name));
-    }
-    page
-}

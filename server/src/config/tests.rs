@@ -255,9 +255,3 @@ fn the_table_has_one_row_per_flag_and_readable_defaults() {
     }
 }
 
-#[test]
-fn the_page_of_flags_is_generated_from_the_table() {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/compatibility/flags.md");
-    let page = std::fs::read_to_string(path).unwrap_or_default();
-    assert!(page == flags_page(), "write this into docs/compatibility/flags.md:\n{}", flags_page());
-}

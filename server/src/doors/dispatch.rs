@@ -31,9 +31,9 @@ use crate::auth::Caller;
 use crate::errors::status;
 use crate::http::{Access, not_found};
 use crate::member::Member;
+use crate::methods::CallType;
 use crate::metrics::calls::{CallInProgress, Calls};
 use crate::rpc::LongAnswer;
-use crate::rpc::methods::CallType;
 
 /// Timeouts at or below this count as already expired. Compat: grpc-go's timer has fired by then,
 /// too.

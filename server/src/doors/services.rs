@@ -18,7 +18,7 @@ use tower::Service as _;
 
 use crate::limits::REQUEST_OVERHEAD_BYTES;
 use crate::member::Member;
-use crate::rpc::methods::Service;
+use crate::methods::Service;
 use crate::rpc::{
     AuthDoor, ClusterDoor, ElectionDoor, HealthDoor, KvDoor, LeaseDoor, LockDoor, MaintenanceDoor,
     WatchDoor,

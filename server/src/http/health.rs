@@ -8,16 +8,22 @@ use crate::member::Member;
 
 /// One check of `/livez` or `/readyz`. The order is that of the answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum ProbeCheck {
+pub enum ProbeCheck {
+    /// No corruption alarm is raised.
     DataCorruption,
+    /// The member serves a read from its own state.
     SerializableRead,
+    /// The member serves a read that a quorum confirms.
     LinearizableRead,
+    /// The member is not a learner.
     NonLearner,
 }
 
 impl ProbeCheck {
-    pub(crate) const LIVE: &[ProbeCheck] = &[ProbeCheck::SerializableRead];
-    pub(crate) const READY: &[ProbeCheck] = &[
+    /// The checks of `/livez`.
+    pub const LIVE: &[ProbeCheck] = &[ProbeCheck::SerializableRead];
+    /// The checks of `/readyz`.
+    pub const READY: &[ProbeCheck] = &[
         ProbeCheck::DataCorruption,
         ProbeCheck::SerializableRead,
         ProbeCheck::LinearizableRead,
@@ -25,7 +31,7 @@ impl ProbeCheck {
     ];
 
     /// The name in paths and answers.
-    pub(crate) const fn name(self) -> &'static str {
+    pub const fn name(self) -> &'static str {
         match self {
             ProbeCheck::DataCorruption => "data_corruption",
             ProbeCheck::SerializableRead => "serializable_read",

@@ -8,11 +8,9 @@ mod debug;
 mod gateway;
 mod health;
 mod pages;
-mod tables;
 
 pub(crate) use access::Access;
 pub(crate) use gateway::Gateway;
-pub use gateway::{GATEWAY_PATHS, fuzz_gateway};
-pub(crate) use health::ProbeCheck;
+pub use gateway::{GATEWAY_PATHS, GatewayPath, fuzz_gateway};
+pub use health::ProbeCheck;
 pub(crate) use pages::{client_pages, metrics_pages, not_found, plain_error};
-pub(crate) use tables::{counts, tables};

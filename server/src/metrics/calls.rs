@@ -21,7 +21,7 @@ use super::histogram::{
 use super::messages::{MessageReader, MessageTotals};
 use super::page::MetricsPage;
 use crate::doors::ConnectionInfo;
-use crate::rpc::methods::{CallType, METHODS, Method, Service};
+use crate::methods::{CallType, METHODS, Method, Service};
 use crate::spans::CallSpan;
 
 /// gRPC's codes by number, as grpc-go names them.

@@ -13,7 +13,6 @@ mod page;
 mod peer_series;
 mod process;
 mod series;
-mod table;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,7 +26,6 @@ use calls::Calls;
 use counts::ClientVersions;
 use page::MetricsPage;
 pub(crate) use process::{ProcessStats, command_line};
-pub(crate) use table::{counts, tables};
 
 /// The newest result of a check, and how often it (failed, passed).
 #[derive(Debug, Clone, Copy, Default)]

@@ -13,7 +13,6 @@ mod lease;
 mod lock;
 mod long_answer;
 mod maintenance;
-pub(crate) mod methods;
 mod range_stream;
 mod waiting;
 mod watch;

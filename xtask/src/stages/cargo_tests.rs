@@ -86,8 +86,11 @@ impl TestGroup {
         let metadata: serde_json::Value = serde_json::from_slice(&json)?;
         let packages = metadata["packages"].as_array().context("cargo lists no packages")?;
         let targets = packages.iter().filter_map(|package| package["targets"].as_array()).flatten();
-        let tests = targets.filter(|it| it["kind"][0] == "test" && it["name"] != BINARY_TESTS);
-        let flags = tests.filter_map(|it| Some(format!("--test={}", it["name"].as_str()?)));
+        let tests = targets.filter(|it| it["test"] == true && it["name"] != BINARY_TESTS);
+        let flags = tests.filter_map(|it| {
+            let kind = it["kind"][0].as_str().filter(|kind| ["test", "example"].contains(kind))?;
+            Some(format!("--{kind}={}", it["name"].as_str()?))
+        });
         Ok(["--lib", "--bins"].map(str::to_owned).into_iter().chain(flags).collect())
     }
 }

@@ -257,4 +257,3 @@ impl<I: AsyncWrite + Unpin> AsyncWrite for AuthorityAdapter<I> {
 
 #[cfg(test)]
 #[path = "authority_tests.rs"]
-mod tests;

@@ -6,6 +6,7 @@
 //! Must not know: what a request does.
 
 mod authority;
+mod authority_tests;
 mod pacing;
 mod request_body;
 mod response;

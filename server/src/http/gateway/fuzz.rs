@@ -5,13 +5,10 @@ use std::sync::OnceLock;
 use bytes::Bytes;
 use prost_reflect::DescriptorPool;
 
-use super::paths::PATHS;
+use super::paths::GATEWAY_PATHS;
 use super::read;
 use super::scan::Scanner;
 use super::schema::{MessageIndex, Schema};
-
-/// How many paths the gateway has.
-pub const GATEWAY_PATHS: usize = PATHS.len();
 
 /// *Units*: bytes of one JSON value.
 const VALUE_BYTES_MAX: usize = 1024 * 1024;
@@ -34,7 +31,8 @@ fn inputs() -> (Schema, Vec<MessageIndex>) {
     let pool = DescriptorPool::decode(services::DESCRIPTORS)
         .expect("the descriptors were made by the same build");
     let mut schema = Schema::default();
-    let inputs = PATHS.iter().map(|path| schema.of_method(&pool, path.service, path.method));
+    let inputs =
+        GATEWAY_PATHS.iter().map(|path| schema.of_method(&pool, path.service, path.method));
     let inputs = inputs.map(|found| found.expect("a test holds every path against them").0);
     let inputs = inputs.collect();
     (schema, inputs)

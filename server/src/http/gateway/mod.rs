@@ -36,8 +36,8 @@ use crate::doors::{ConnectionInfo, GrpcDoor};
 use crate::limits::GATEWAY_VALUE_PER_REQUEST_BYTE;
 use crate::metrics::call_record::GatewayClient;
 use frames::{Messages, Requests, framed};
-pub use fuzz::{GATEWAY_PATHS, fuzz_gateway};
-pub(crate) use paths::PATHS;
+pub use fuzz::fuzz_gateway;
+pub use paths::{GATEWAY_PATHS, GatewayPath};
 use scan::{ScanError, Scanner};
 use schema::{MessageIndex, Schema};
 
@@ -67,7 +67,7 @@ impl Gateway {
         let pool = DescriptorPool::decode(services::DESCRIPTORS)
             .expect("the descriptors were made by the same build");
         let mut schema = Schema::default();
-        let routes = PATHS.iter().map(|path| {
+        let routes = GATEWAY_PATHS.iter().map(|path| {
             let route = Route::new(&pool, &mut schema, path);
             (path.path, route.expect("a test holds every path against the descriptors"))
         });

@@ -5,15 +5,17 @@
 
 /// One path and its RPC.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Path {
-    pub(crate) path: &'static str,
+pub struct GatewayPath {
+    /// The path of the HTTP request.
+    pub path: &'static str,
     /// The full name.
-    pub(crate) service: &'static str,
-    pub(crate) method: &'static str,
+    pub service: &'static str,
+    /// The name of the method within its service.
+    pub method: &'static str,
 }
 
-const fn row(path: &'static str, service: &'static str, method: &'static str) -> Path {
-    Path { path, service, method }
+const fn row(path: &'static str, service: &'static str, method: &'static str) -> GatewayPath {
+    GatewayPath { path, service, method }
 }
 
 const KV: &str = "etcdserverpb.KV";
@@ -26,7 +28,7 @@ const LOCK: &str = "v3lockpb.Lock";
 const ELECTION: &str = "v3electionpb.Election";
 
 /// Every path.
-pub(crate) const PATHS: &[Path] = &[
+pub const GATEWAY_PATHS: &[GatewayPath] = &[
     row("/v3/kv/range", KV, "Range"),
     row("/v3/kv/put", KV, "Put"),
     row("/v3/kv/deleterange", KV, "DeleteRange"),
@@ -83,19 +85,20 @@ pub(crate) const PATHS: &[Path] = &[
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::rpc::methods::METHODS;
+    use crate::methods::METHODS;
     use std::collections::BTreeSet;
 
     #[test]
     fn every_rpc_that_etcd_maps_has_a_path() {
-        let mapped: BTreeSet<_> = PATHS.iter().map(|path| (path.service, path.method)).collect();
+        let mapped: BTreeSet<_> =
+            GATEWAY_PATHS.iter().map(|path| (path.service, path.method)).collect();
         let served: BTreeSet<_> = METHODS
             .iter()
             .map(|method| (method.service.name(), method.name))
             .filter(|(service, method)| service.contains("pb.") && *method != "RangeStream")
             .collect();
         assert_eq!(mapped, served);
-        let distinct: BTreeSet<_> = PATHS.iter().map(|path| path.path).collect();
-        assert_eq!((distinct.len(), PATHS.len()), (51, 51));
+        let distinct: BTreeSet<_> = GATEWAY_PATHS.iter().map(|path| path.path).collect();
+        assert_eq!((distinct.len(), GATEWAY_PATHS.len()), (51, 51));
     }
 }

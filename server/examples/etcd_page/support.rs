@@ -1,25 +1,6 @@
-//! The page `docs/compatibility/etcd.md`: every RPC and field, HTTP page, path of the gateway and
-//! series of etcd 3.7, how far it is here, and what shows it.
-//!
-//! The rows stand beside what they describe: RPCs in `rpc::methods`, pages in `http::tables`,
-//! series in `metrics::table`. Fields come out of the descriptors, and `fields` holds those that
-//! need a word of their own.
-//!
-//! Invariants: each field of each message that an RPC takes or gives is on the page. A proof is
-//! `suite NAME`, of the harness, or `folder/file::test`; `cargo xtask tidy` refuses a page that
-//! names one that is not there.
-//!
-//! Must not know: how anything is served.
-
-mod fields;
-mod messages;
-#[cfg(test)]
-mod tests;
+//! The support levels that the page uses, and their table cells.
 
 use std::collections::BTreeMap;
-
-use crate::config::{FLAGS, Treatment};
-use crate::rpc::methods::METHODS;
 
 /// How something of etcd's is here.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -39,7 +20,7 @@ pub(crate) enum SupportLevel {
 }
 
 impl SupportLevel {
-    const ALL: [SupportLevel; 6] = [
+    pub(crate) const ALL: [SupportLevel; 6] = [
         SupportLevel::Same,
         SupportLevel::Better,
         SupportLevel::Partly,
@@ -117,60 +98,11 @@ impl Counts {
         *self.0.entry(state).or_default() += 1;
     }
 
-    fn row(&self, name: &str) -> String {
+    pub(crate) fn row(&self, name: &str) -> String {
         let counts = SupportLevel::ALL.iter().map(|state| match self.0.get(state) {
             Some(count) => format!(" {count} |"),
             None => " – |".to_owned(),
         });
         format!("| {name} |{}\n", counts.collect::<String>())
     }
-}
-
-const HEAD: &str = "# etcd 3.7 in Engram
-
-The state of every RPC, field, HTTP path and metric of etcd, and the test that shows it. See also
-the [flags](flags.md) and the shorter list of [differences](differences.md). `cargo xtask generate`
-writes this page from the service descriptors and from tables in `server/`.
-
-- **same**: as in etcd. **better**, **partly**: as in etcd, except for the note.
-- *Shown by*: `suite NAME` is a suite of `jepsen-like-tests/harness` (`engram-harness NAME`):
-  `diff`, `auth`, `gateway`, `bad-input` and `etcdctl` send the same requests to the real etcd
-  3.7.3 and compare the answers whole. `folder/file::test` is a test of `cargo test`. `cargo xtask
-  tidy` refuses a name that is not there. *as X* means the tests of the RPC X.
-
-";
-
-/// The page.
-#[must_use]
-pub fn etcd_page() -> String {
-    let (body, [requests, answers]) = messages::services();
-    let mut rpcs = Counts::default();
-    METHODS.iter().for_each(|method| rpcs.add(method.standing.state));
-    let (pages, paths) = crate::http::counts();
-    let mut flags = Counts::default();
-    for flag in FLAGS {
-        flags.add(match flag.treatment {
-            Treatment::Honoured(_) => SupportLevel::Same,
-            Treatment::Ignored(_) => SupportLevel::Ignored,
-            Treatment::Refused(_) => SupportLevel::Refused,
-        });
-    }
-    let mut page = HEAD.to_owned();
-    let states = SupportLevel::ALL.map(SupportLevel::word).join(" | ");
-    page.push_str(&format!("| how many | {states} |\n|---|---|---|---|---|---|---|\n"));
-    for (name, counts) in [
-        ("RPCs", rpcs),
-        ("fields of requests", requests),
-        ("fields of answers", answers),
-        ("HTTP pages", pages),
-        ("paths of the JSON gateway", paths),
-        ("series of metrics, some in groups", crate::metrics::counts()),
-        ("[flags](flags.md)", flags),
-    ] {
-        page.push_str(&counts.row(name));
-    }
-    page.push_str(&body);
-    page.push_str(&crate::http::tables());
-    page.push_str(&crate::metrics::tables());
-    page
 }

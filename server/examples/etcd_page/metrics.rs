@@ -1,7 +1,7 @@
 //! etcd's series that we export, and those that we do not, with the reason.
 //! Must not know: values.
 
-use crate::compatibility::{Counts, SupportLevel};
+use crate::support::{Counts, SupportLevel};
 
 /// etcd's series that every member exports from the first scrape on.
 const EXPORTED: &[&str] = &[

@@ -98,8 +98,8 @@ pub(super) fn by(flag: &str) -> Option<&'static str> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{Flag, Treatment};
     use super::SHOWN;
+    use engram_server::config::{Flag, Treatment};
     use std::path::Path;
 
     fn source(proof: &str) -> String {

@@ -1,9 +1,9 @@
 //! The tables of endpoints and gateway paths, for the page of what works.
 //! Must not know: how anything is answered.
 
-use super::gateway::PATHS;
-use super::health::ProbeCheck;
-use crate::compatibility::{Counts, SupportClaim, better, missing, noted, partly, same};
+use engram_server::{GATEWAY_PATHS, ProbeCheck};
+
+use crate::support::{Counts, SupportClaim, better, missing, noted, partly, same};
 
 /// One page.
 struct HttpPage {
@@ -73,7 +73,7 @@ pub(crate) fn counts() -> (Counts, Counts) {
     let (mut pages, mut paths) = (Counts::default(), Counts::default());
     ENDPOINTS.iter().for_each(|endpoint| pages.add(endpoint.standing.state));
     checks().iter().for_each(|_| pages.add(CHECKED.state));
-    PATHS.iter().for_each(|_| paths.add(CHECKED.state));
+    GATEWAY_PATHS.iter().for_each(|_| paths.add(CHECKED.state));
     (pages, paths)
 }
 
@@ -106,7 +106,7 @@ pub(crate) fn tables() -> String {
          asks each path of both servers, and holds random conversations in all spellings.\n\n\
          | path | RPC |\n|---|---|\n",
     );
-    for path in PATHS {
+    for path in GATEWAY_PATHS {
         page.push_str(&format!("| `{}` | {}/{} |\n", path.path, path.service, path.method));
     }
     page

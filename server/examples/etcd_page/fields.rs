@@ -2,7 +2,7 @@
 //!
 //! Invariant: each row names fields that there are, and no field is named twice; tests hold it.
 
-use super::{SupportClaim, better, noted, partly, same};
+use crate::support::{SupportClaim, better, noted, partly, same};
 
 /// Fields of one message.
 pub(super) struct MessageFields {

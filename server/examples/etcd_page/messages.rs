@@ -7,8 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use prost_reflect::{DescriptorPool, Kind, MessageDescriptor};
 
-use super::{Counts, SupportClaim, fields};
-use crate::rpc::methods::{METHODS, Method};
+use crate::fields;
+use crate::rpcs::{RPCS, RpcSupport};
+use crate::support::{Counts, SupportClaim, SupportLevel};
 
 /// On which side of a call a message stands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -21,7 +22,7 @@ pub(super) enum CallSide {
 #[derive(Debug, Clone)]
 pub(super) struct MessageEntry {
     pub(super) message: MessageDescriptor,
-    pub(super) method: &'static Method,
+    pub(super) method: &'static RpcSupport,
     pub(super) side: CallSide,
     /// Whether several services' RPCs have it.
     pub(super) shared: bool,
@@ -39,7 +40,7 @@ pub(super) fn pool() -> DescriptorPool {
 pub(super) fn entries(pool: &DescriptorPool) -> Vec<MessageEntry> {
     let mut found: Vec<MessageEntry> = Vec::new();
     let mut services: BTreeMap<String, BTreeSet<&str>> = BTreeMap::new();
-    for method in METHODS {
+    for method in RPCS {
         let Some(service) = pool.get_service_by_name(method.service.name()) else { continue };
         let Some(described) = service.methods().find(|one| one.name() == method.name) else {
             continue;
@@ -106,14 +107,14 @@ pub(super) fn services() -> (String, [Counts; 2]) {
     let mut counts = [Counts::default(), Counts::default()];
     let mut part = String::new();
     let mut service = None;
-    for method in METHODS {
+    for method in RPCS {
         if service == Some(method.service) {
             continue;
         }
         service = Some(method.service);
         part.push_str(&format!("\n## {}\n\n", method.service.name()));
         part.push_str("| RPC | state | note | shown by |\n|---|---|---|---|\n");
-        for method in METHODS.iter().filter(|one| one.service == method.service) {
+        for method in RPCS.iter().filter(|one| one.service == method.service) {
             part.push_str(&format!("| {} | {}\n", method.name, method.standing.cells()));
         }
         let own = entries.iter().filter(|one| one.method.service == method.service);
@@ -136,7 +137,7 @@ fn table<'a>(
         for (fields, standing) in rows(entry) {
             let state = standing.map_or(entry.method.standing.state, |standing| standing.state);
             // An RPC's improvements or absence are not repeated for each field.
-            let state = if standing.is_none() { super::SupportLevel::Same } else { state };
+            let state = if standing.is_none() { SupportLevel::Same } else { state };
             fields.iter().for_each(|_| counts[side].add(state));
             let fields: Vec<_> = fields.iter().map(|field| format!("`{field}`")).collect();
             let cells = match standing {

@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
+use super::etcd_page;
 use super::fields::ROWS;
 use super::messages::{CallSide, MessageEntry, entries, pool, rows};
-use super::{SupportClaim, etcd_page};
+use super::support::SupportClaim;
 
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")

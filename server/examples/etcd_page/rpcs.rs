@@ -1,0 +1,147 @@
+//! The support level of each RPC, and the tests that show it.
+//!
+//! Invariant: the table lists exactly the methods that the server routes; a test compares them.
+
+use engram_server::methods::Service;
+
+use crate::support::{SupportClaim, better, partly, same};
+
+/// The support of one RPC.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct RpcSupport {
+    pub(crate) service: Service,
+    pub(crate) name: &'static str,
+    pub(crate) standing: SupportClaim,
+}
+
+const fn rpc(service: Service, name: &'static str, standing: SupportClaim) -> RpcSupport {
+    RpcSupport { service, name, standing }
+}
+
+const DIFF: &str = "suite diff";
+const AUTH: &str = "suite auth";
+const GATEWAY: &str = "suite gateway";
+const ETCDCTL: &str = "suite etcdctl";
+const SNAPSHOTS: &str = "suite snapshots";
+const DRILLS: &str = "suite drills";
+const BAD_INPUT: &str = "suite bad-input";
+const REFLECTED: &str = "services/doors::services_describe_themselves";
+const HEALTHY: &str = "services/doors::health_is_told_over_grpc";
+const LOCKED: &str = "services/coordination::a_lock_is_held_by_one_at_a_time";
+const LED: &str = "services/coordination::a_leader_says_its_word_and_resigns";
+const LEARNED: &str =
+    "services/members::a_learner_joins_through_a_follower_serves_little_and_is_promoted";
+const REFUSED: &str = "services/members::refusals_have_etcds_words_and_codes";
+
+/// Every RPC. The first proof is the strongest.
+#[rustfmt::skip]
+pub(crate) const RPCS: &[RpcSupport] = &[
+    rpc(Service::Kv, "Range", same(&[DIFF, GATEWAY, ETCDCTL, AUTH])),
+    rpc(Service::Kv, "RangeStream", better(
+        "with a sort target and no order the range is sorted as a whole; etcd sorts \
+         each piece by the target, and then skips or repeats keys",
+        &[DIFF, AUTH, "services/kv::a_range_stream_with_a_sort_target_is_sorted_across_its_pieces"])),
+    rpc(Service::Kv, "Put", same(&[DIFF, GATEWAY, ETCDCTL, AUTH])),
+    rpc(Service::Kv, "DeleteRange", same(&[DIFF, GATEWAY, ETCDCTL, AUTH])),
+    rpc(Service::Kv, "Txn", partly(
+        "nesting ends at 32 levels; better: a put that keeps what the same transaction deleted \
+         does not end the member",
+        &[DIFF, GATEWAY, ETCDCTL, AUTH])),
+    rpc(Service::Kv, "Compact",
+        same(&[DIFF, GATEWAY, ETCDCTL, "services/kv::compaction_hides_old_revisions"])),
+    rpc(Service::Watch, "Watch", better(
+        "ends within a second when its user may not read any more",
+        &[DIFF, GATEWAY, ETCDCTL,
+          "services/watch::requests_on_one_stream_are_answered_in_their_order",
+          "services/auth_advisories::a_watch_ends_within_a_second_of_its_right"])),
+    rpc(Service::Lease, "LeaseGrant", same(&[DIFF, GATEWAY, ETCDCTL, AUTH])),
+    rpc(Service::Lease, "LeaseRevoke", same(&[DIFF, GATEWAY, ETCDCTL, AUTH])),
+    rpc(Service::Lease, "LeaseKeepAlive", same(&[DIFF, GATEWAY, ETCDCTL, AUTH])),
+    rpc(Service::Lease, "LeaseTimeToLive", better(
+        "the time that is left survives elections and restarts; etcd's does when a gate is on",
+        &[DIFF, GATEWAY, ETCDCTL, AUTH,
+          "services/lease::a_new_leader_of_three_goes_on_with_the_time_that_was_left"])),
+    rpc(Service::Lease, "LeaseLeases", same(&[DIFF, GATEWAY, ETCDCTL, AUTH])),
+    rpc(Service::Cluster, "MemberAdd", same(&[LEARNED, REFUSED, DRILLS, ETCDCTL])),
+    rpc(Service::Cluster, "MemberRemove", same(&[
+        "services/members::a_leader_that_is_removed_hands_over_first_and_its_name_is_forgotten",
+        "services/members::a_follower_removes_itself_and_hears_of_it", DRILLS, ETCDCTL])),
+    rpc(Service::Cluster, "MemberUpdate", better(
+        "peer URLs that cannot be read, or none, are refused",
+        &[REFUSED, ETCDCTL, "suite ctl"])),
+    rpc(Service::Cluster, "MemberList",
+        same(&[ETCDCTL, "services/maintenance::the_member_list_names_this_member", LEARNED])),
+    rpc(Service::Cluster, "MemberPromote", same(&[LEARNED, REFUSED, DRILLS, ETCDCTL])),
+    rpc(Service::Maintenance, "Alarm", better(
+        "CORRUPT is raised within an election timeout, by comparing all the time",
+        &["services/maintenance::alarms_are_set_listed_and_cleared", AUTH, GATEWAY, ETCDCTL,
+          "services/corruption::the_member_that_differs_is_named_and_writes_are_refused_until_it_is_cleared"])),
+    rpc(Service::Maintenance, "Status",
+        same(&[ETCDCTL, "services/maintenance::status_tells_what_clients_parse"])),
+    rpc(Service::Maintenance, "Defragment", better(
+        "reads and writes go on meanwhile",
+        &[GATEWAY, ETCDCTL, "services/maintenance::defragment_has_no_header"])),
+    rpc(Service::Maintenance, "Hash", better(
+        "equal on members with the same last entry; etcd's covers its whole file",
+        &["services/snapshot::members_answer_the_same_hash"])),
+    rpc(Service::Maintenance, "HashKV", same(&[DIFF, GATEWAY, ETCDCTL, AUTH])),
+    rpc(Service::Maintenance, "Snapshot",
+        same(&[SNAPSHOTS, ETCDCTL, "services/snapshot::a_snapshot_is_a_database_with_all_that_is_kept"])),
+    rpc(Service::Maintenance, "MoveLeader", same(&[
+        "services/maintenance::leadership_moves_to_the_named_member",
+        "services/maintenance::a_lone_leader_cannot_move_its_office", DRILLS, ETCDCTL])),
+    rpc(Service::Maintenance, "Downgrade", partly(
+        "`ENABLE` is noted and shown by Status; versions stay, since the files are not etcd's. \
+         The way back to etcd is a snapshot",
+        &["services/members::a_downgrade_is_validated_noted_and_cancelled", ETCDCTL])),
+    rpc(Service::Auth, "AuthEnable", same(&[AUTH, ETCDCTL])),
+    rpc(Service::Auth, "AuthDisable", same(&[AUTH, ETCDCTL])),
+    rpc(Service::Auth, "AuthStatus",
+        same(&[AUTH, ETCDCTL, GATEWAY, "services/auth::the_switch_is_told_to_anybody"])),
+    rpc(Service::Auth, "Authenticate", better(
+        "an unknown user takes as long as a wrong password",
+        &[AUTH, ETCDCTL, GATEWAY, "services/auth::a_password_gives_a_token"])),
+    rpc(Service::Auth, "UserAdd", same(&[AUTH, ETCDCTL])),
+    rpc(Service::Auth, "UserGet", same(&[AUTH, ETCDCTL])),
+    rpc(Service::Auth, "UserList", same(&[AUTH, ETCDCTL])),
+    rpc(Service::Auth, "UserDelete", same(&[AUTH, ETCDCTL])),
+    rpc(Service::Auth, "UserChangePassword", same(&[AUTH, ETCDCTL])),
+    rpc(Service::Auth, "UserGrantRole", same(&[AUTH, ETCDCTL])),
+    rpc(Service::Auth, "UserRevokeRole", same(&[AUTH, ETCDCTL])),
+    rpc(Service::Auth, "RoleAdd", same(&[AUTH, ETCDCTL])),
+    rpc(Service::Auth, "RoleGet", same(&[AUTH, ETCDCTL])),
+    rpc(Service::Auth, "RoleList", same(&[AUTH, ETCDCTL])),
+    rpc(Service::Auth, "RoleDelete", same(&[AUTH, ETCDCTL])),
+    rpc(Service::Auth, "RoleGrantPermission", same(&[AUTH, ETCDCTL])),
+    rpc(Service::Auth, "RoleRevokePermission", same(&[AUTH, ETCDCTL])),
+    rpc(Service::Lock, "Lock", same(&[LOCKED,
+        "services/coordination::the_end_of_a_lease_gives_the_lock_to_the_next"])),
+    rpc(Service::Lock, "Unlock", same(&[LOCKED, GATEWAY])),
+    rpc(Service::Election, "Campaign", same(&[LED])),
+    rpc(Service::Election, "Proclaim", same(&[LED])),
+    rpc(Service::Election, "Leader", same(&[LED, GATEWAY])),
+    rpc(Service::Election, "Observe",
+        same(&["services/coordination::an_observer_hears_each_leader_and_each_word"])),
+    rpc(Service::Election, "Resign", same(&[LED])),
+    rpc(Service::Health, "Check", same(&[HEALTHY, GATEWAY, BAD_INPUT])),
+    rpc(Service::Health, "List", same(&[HEALTHY, GATEWAY])),
+    rpc(Service::Health, "Watch", same(&[HEALTHY, BAD_INPUT])),
+    rpc(Service::Reflection, "ServerReflectionInfo",
+        better("etcd has none", &[REFLECTED])),
+    rpc(Service::ReflectionAlpha, "ServerReflectionInfo",
+        better("etcd has none", &[REFLECTED])),
+];
+
+#[cfg(test)]
+mod tests {
+    use engram_server::methods::METHODS;
+
+    use super::RPCS;
+
+    #[test]
+    fn the_page_lists_every_method_that_the_server_routes() {
+        let listed: Vec<_> = RPCS.iter().map(|rpc| (rpc.service, rpc.name)).collect();
+        let routed: Vec<_> = METHODS.iter().map(|method| (method.service, method.name)).collect();
+        assert_eq!(listed, routed);
+    }
+}

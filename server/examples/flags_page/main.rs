@@ -1,0 +1,55 @@
+//! Prints the page `docs/compatibility/flags.md`, for `cargo xtask generate`.
+#![expect(clippy::print_stdout, reason = "what it makes, it prints")]
+
+mod proofs;
+
+use engram_server::config::{FLAGS, Treatment};
+
+fn main() {
+    print!("{}", flags_page());
+}
+
+/// The page `docs/compatibility/flags.md`.
+fn flags_page() -> String {
+    let mut page = String::from(
+        "# Flags of etcd 3.7 in `engram server`\n\n\
+         Generated from the table in `server/src/config/flags.rs`; a test compares them.\n\
+         Every flag is also read from its variable (`ETCD_DATA_DIR` for `--data-dir`); a flag\n\
+         wins over its variable. An ignored flag causes one warning. A refused flag stops a\n\
+         member's first start, unless it has its default value. *Shown by* names a test of the\n\
+         flag's effect; where it is empty, only parsing is tested.\n\n\
+         | flag | default | state | note | shown by |\n\
+         |---|---|---|---|---|\n",
+    );
+    for flag in FLAGS {
+        let (state, note) = match flag.treatment {
+            Treatment::Honoured(what) => ("honoured", what),
+            Treatment::Ignored(why) => ("ignored", why),
+            Treatment::Refused(why) => ("refused", why),
+        };
+        let default = match flag.default {
+            "" => String::new(),
+            value => format!("`{value}`"),
+        };
+        let shown = proofs::by(flag.name).map(|proof| format!("`{proof}`"));
+        let shown = shown.unwrap_or_default();
+        page.push_str(&format!("| `--{}` | {default} | {state} | {note} | {shown} |\n", flag.name));
+    }
+    page
+}
+
+#[cfg(test)]
+mod tests {
+    use super::flags_page;
+
+    #[test]
+    fn the_page_of_flags_is_generated_from_the_table() {
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/compatibility/flags.md");
+        let page = std::fs::read_to_string(path).unwrap_or_default();
+        assert!(
+            page == flags_page(),
+            "write this into docs/compatibility/flags.md:\n{}",
+            flags_page()
+        );
+    }
+}
