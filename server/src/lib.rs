@@ -38,7 +38,6 @@ mod spans;
 mod tasks;
 mod tuning;
 
-pub use auth::{AuthTokenError, AuthTokenOptions};
 pub use discovery::{DiscoveryError, FindServers, discover, discover_by_domain};
 pub use disk_space::VolumeSpace;
 pub use doors::{

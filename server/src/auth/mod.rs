@@ -23,9 +23,8 @@ use std::sync::Arc;
 pub(crate) use audit::{AuthChange, log_failed_login};
 pub(crate) use caller::Caller;
 pub(crate) use tokens::SimpleTokens;
-pub use tokens::{AuthTokenError, AuthTokenOptions};
 
-use crate::config::ServerConfig;
+use crate::config::{AuthTokenError, ServerConfig};
 use passwords::Passwords;
 use tokens::TokenKind;
 

@@ -3,7 +3,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{ConfigError, Endpoint};
+use super::values::Values;
+use super::{ConfigError, Endpoint, discovery};
+
+/// Whether a member founds a cluster or joins one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ClusterState {
+    /// `new`
+    New,
+    /// `existing`
+    Existing,
+}
 
 /// One founding member: its name and its peer URLs, sorted.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -77,5 +87,38 @@ impl std::fmt::Display for InitialCluster {
             .flat_map(|m| m.peer_urls.iter().map(move |url| format!("{}={url}", m.name)))
             .collect();
         f.write_str(&all.join(","))
+    }
+}
+
+pub(super) fn initial_cluster(
+    values: &Values<'_>,
+    name: &str,
+    advertise_peer: &[Endpoint],
+    refused: Option<ConfigError>,
+) -> (InitialCluster, Option<ConfigError>) {
+    let alone = || InitialCluster::alone(name, advertise_peer);
+    match values.text("initial-cluster") {
+        "" => (alone(), refused.or_else(|| discovery::founding_error(values, name))),
+        given => match InitialCluster::read(given) {
+            Ok(cluster) => (cluster, refused),
+            Err(error) => (alone(), refused.or(Some(error))),
+        },
+    }
+}
+
+/// Compat: the token of a discovery is that of the cluster.
+pub(super) fn cluster_token(values: &Values<'_>) -> String {
+    let discovery = Some(values.text("discovery-token")).filter(|token| !token.is_empty());
+    discovery.unwrap_or(values.text("initial-cluster-token")).to_owned()
+}
+
+pub(super) fn cluster_state(text: &str) -> Result<ClusterState, ConfigError> {
+    match text {
+        "new" => Ok(ClusterState::New),
+        "existing" => Ok(ClusterState::Existing),
+        other => Err(ConfigError::new(format!(
+            "invalid value {other:?} for flag -initial-cluster-state: invalid value; it is \"new\" \
+             or \"existing\""
+        ))),
     }
 }

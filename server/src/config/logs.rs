@@ -1,8 +1,32 @@
 //! `--log-*`: outputs, level, format and rotation, with etcd's checks and texts.
 //! Must not know: files.
 
+use super::ConfigError;
 use super::values::Values;
-use super::{ConfigError, LogFormat, LogRotation};
+
+/// `--log-format`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum LogFormat {
+    /// One JSON object per line.
+    Json,
+    /// For people.
+    Console,
+}
+
+/// `--enable-log-rotation`: when a log file is put aside, and how many are kept.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct LogRotation {
+    /// The size at which the file is rotated, in bytes.
+    pub bytes_max: u64,
+    /// Rotated files are removed after this many days; 0 keeps them.
+    pub age_days_max: u64,
+    /// How many rotated files are kept; 0 keeps all.
+    pub files_max: usize,
+    /// Name them by the local time, not by UTC.
+    pub local_time: bool,
+    /// Compress them.
+    pub compress: bool,
+}
 
 /// Where the log goes. *Errors*: `default` beside another output.
 pub(super) fn outputs(values: &Values<'_>) -> Result<Vec<String>, ConfigError> {

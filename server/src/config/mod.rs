@@ -6,8 +6,11 @@
 //! read by the binary. Must not know: sockets, files, the rooms below.
 
 mod access;
+mod auth;
+mod auth_token;
 mod characters;
 mod cluster;
+mod compaction;
 mod console;
 mod discovery;
 mod file;
@@ -18,24 +21,28 @@ mod listeners;
 mod logs;
 mod parse;
 mod resolve;
+mod server_config;
 mod spans;
 mod text;
+mod timing;
 mod tls;
 mod urls;
 mod values;
 
-pub use cluster::{ClusterMember, InitialCluster};
+pub(crate) use auth_token::JwtOptions;
+pub use auth_token::{AuthTokenError, AuthTokenOptions};
+pub use cluster::{ClusterMember, ClusterState, InitialCluster};
+pub use compaction::AutoCompaction;
 pub use console::ConsoleReach;
 pub use discovery::{DiscoveryDomain, DiscoverySettings, Secret};
 pub use file::FILE_BYTES_MAX;
 pub use flags::{FLAGS, Flag, FlagKind, Treatment};
 pub use gates::FeatureGates;
 pub use limits::StoreLimits;
+pub use logs::{LogFormat, LogRotation};
 pub use parse::{FlagValues, ValueSource, parse};
-pub use resolve::{
-    AutoCompaction, ClusterState, LogFormat, LogRotation, MetricsDetail, Resolution, ServerConfig,
-    SocketOptions, resolve,
-};
+pub use resolve::{Resolution, resolve};
+pub use server_config::{MetricsDetail, ServerConfig, SocketOptions};
 pub use spans::{SAMPLES_OF, SpanSettings};
 pub use text::{go_duration, go_duration_text, nearest};
 pub use tls::{AllowedNames, CIPHER_SUITES, TlsFiles, TlsSettings, TlsVersion};

@@ -13,9 +13,10 @@ use proto::status::EtcdError;
 use serde::Deserialize;
 use serde_json::json;
 
+use super::TokenClaims;
 use super::keys::JwtKeys;
-use super::{AuthTokenError, JwtOptions, TokenClaims};
 use crate::clock::since_1970;
+use crate::config::{AuthTokenError, JwtOptions};
 use crate::errors::ServeError;
 use crate::tls::read_file;
 

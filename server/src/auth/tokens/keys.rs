@@ -7,7 +7,7 @@ use credentials::Certificate;
 use credentials::pem::{self, PemError};
 use credentials::token_keys::{Family, Method, Signer, Verifier};
 
-use super::AuthTokenError;
+use crate::config::AuthTokenError;
 
 /// The signing and verifying keys.
 pub(super) struct JwtKeys {

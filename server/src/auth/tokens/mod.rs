@@ -5,14 +5,13 @@
 
 mod jwt;
 mod keys;
-mod options;
 mod simple;
 
 use std::sync::Arc;
 
+use crate::config::{AuthTokenError, AuthTokenOptions};
+
 pub(crate) use jwt::JwtTokens;
-pub(crate) use options::JwtOptions;
-pub use options::{AuthTokenError, AuthTokenOptions};
 pub(crate) use simple::SimpleTokens;
 
 /// What `--auth-token` chose.

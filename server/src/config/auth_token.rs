@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use credentials::token_keys::Method;
 
-use crate::config::go_duration;
+use super::go_duration;
 
 /// *Source*: etcd.
 const JWT_TTL_DEFAULT: Duration = Duration::from_secs(300);

@@ -1,0 +1,64 @@
+//! `--auto-compaction-*`, with etcd's checks and messages.
+
+use std::time::Duration;
+
+use super::ConfigError;
+use super::text::{duration_problem, go_duration};
+use super::values::Values;
+
+/// How old history is dropped without a client asking for it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum AutoCompaction {
+    /// Never.
+    Off,
+    /// Keep what is younger than this.
+    Periodic(Duration),
+    /// Keep this many revisions.
+    Revisions(i64),
+}
+
+/// Go's durations end there, in seconds.
+const GO_SECONDS_MAX: u64 = i64::MAX as u64 / 1_000_000_000;
+
+/// *Source*: etcd `parseCompactionRetention`: a number counts revisions or hours, all else is a
+/// duration.
+pub(super) fn auto_compaction(
+    values: &Values<'_>,
+    warnings: &mut Vec<String>,
+) -> Result<AutoCompaction, ConfigError> {
+    let retention = values.text("auto-compaction-retention");
+    let by_revision = match values.text("auto-compaction-mode") {
+        "revision" => true,
+        "periodic" => false,
+        "" => return Err(ConfigError::unusable("undefined auto-compaction-mode")),
+        other => {
+            let text = format!("unknown auto-compaction-mode {other:?}");
+            return Err(ConfigError::unusable(text));
+        }
+    };
+    let retention = if retention.is_empty() { "0" } else { retention };
+    let wrong =
+        |why: String| ConfigError::unusable(format!("error parsing CompactionRetention: {why}"));
+    let unreadable = || wrong(duration_problem(retention));
+    match (retention.parse::<i64>(), by_revision) {
+        (Ok(0), _) => Ok(AutoCompaction::Off),
+        (Ok(count @ 1..), true) => Ok(AutoCompaction::Revisions(count)),
+        (Ok(hours @ 1..), false) => {
+            let seconds = hours.unsigned_abs().checked_mul(3600).filter(|s| *s <= GO_SECONDS_MAX);
+            seconds.map(Duration::from_secs).map(AutoCompaction::Periodic).ok_or_else(unreadable)
+        }
+        _ => match go_duration(retention).ok_or_else(unreadable)? {
+            Duration::ZERO => Ok(AutoCompaction::Off),
+            period if by_revision => {
+                // Compat: a duration counts as its nanoseconds. Unintended, but etcd accepts it.
+                warnings.push(format!(
+                    "--auto-compaction-retention={retention} is not a number of revisions; \
+                     read as one, it is so large that nothing is compacted"
+                ));
+                let count = i64::try_from(period.as_nanos()).unwrap_or(i64::MAX);
+                Ok(AutoCompaction::Revisions(count))
+            }
+            period => Ok(AutoCompaction::Periodic(period)),
+        },
+    }
+}
