@@ -1,4 +1,4 @@
-//! The single mapping from internal errors to gRPC statuses.
+//! The single mapping from internal errors to etcd's errors.
 //!
 //! Invariants: clients find an error by its text, so texts come from `proto::status` and nowhere
 //! else; an accepted command is never answered with an error that says it was not.
@@ -7,12 +7,6 @@
 use proto::status::EtcdError;
 use raft::{ProposeError, ReadIndexError, TransferError};
 use store::{ApplyError, ReadError, StorageError};
-use tonic::{Code, Status};
-
-/// The gRPC status of a row of etcd's table.
-pub(crate) fn status(error: EtcdError) -> Status {
-    Status::new(Code::from_i32(error.code() as i32), error.message())
-}
 
 /// Why a request has no answer.
 #[derive(Debug, thiserror::Error)]
@@ -76,46 +70,3 @@ impl From<ReadError> for ServeError {
     }
 }
 
-impl From<ServeError> for Status {
-    fn from(error: ServeError) -> Self {
-        match error {
-            ServeError::Etcd(error) => status(error),
-            ServeError::Unknown(text) => Status::unknown(text),
-            ServeError::Unimplemented(text) => Status::unimplemented(text),
-            ServeError::Storage(text) => Status::internal(text),
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn every_row_of_the_table_keeps_its_code_and_text() {
-        for error in EtcdError::ALL {
-            let answer = Status::from(ServeError::from(*error));
-            assert_eq!(answer.code() as i32, error.code() as i32, "{error}");
-            assert_eq!(answer.message(), error.message());
-        }
-    }
-
-    #[test]
-    fn proposals_without_an_outcome_are_told_as_etcd_tells_them() {
-        let rows = [
-            (ProposeError::NoLeader, Code::Unavailable, "etcdserver: no leader"),
-            (
-                ProposeError::TooManyRequests,
-                Code::ResourceExhausted,
-                "etcdserver: too many requests",
-            ),
-            (ProposeError::TooLarge, Code::InvalidArgument, "etcdserver: request is too large"),
-            (ProposeError::TimedOut, Code::Unavailable, "etcdserver: request timed out"),
-            (ProposeError::Stopped, Code::Unavailable, "etcdserver: server stopped"),
-        ];
-        for (error, code, text) in rows {
-            let answer = Status::from(ServeError::from(error));
-            assert_eq!((answer.code(), answer.message()), (code, text));
-        }
-    }
-}

@@ -13,6 +13,8 @@ pub mod tls;
 pub mod version;
 
 mod auth;
+mod certificates;
+mod connection_info;
 mod coordination;
 mod discovery;
 mod disk_space;
@@ -28,7 +30,9 @@ mod log_text;
 mod member;
 mod members;
 mod metrics;
+mod metrics_page;
 mod peer_meter;
+mod plain_error;
 mod publish;
 mod quota;
 mod random;
@@ -36,18 +40,21 @@ mod rpc;
 mod snapshot;
 mod spans;
 mod tasks;
+mod traffic;
 mod tuning;
 
+pub use connection_info::ConnectionInfo;
 pub use discovery::{DiscoveryError, FindServers, discover, discover_by_domain};
 pub use disk_space::VolumeSpace;
 pub use doors::{
-    ClientRuntimes, ClientService, ClientThreads, Connection, ConnectionFilter, ConnectionInfo,
-    Listener, PeerCertificate, ReservedAddress, client_service, incoming_peers, reserve,
-    reserve_all, serve_client_http, serve_clients, serve_metrics,
+    ClientRuntimes, ClientService, ClientThreads, Connection, ConnectionFilter, Listener,
+    ReservedAddress, client_service, incoming_peers, reserve, reserve_all, serve_client_http,
+    serve_clients, serve_metrics,
 };
 pub use errors::ServeError;
 pub use founding::check_founding;
 pub use health::DAMAGE_ADVICE;
 pub use http::{GATEWAY_PATHS, GatewayPath, ProbeCheck, fuzz_gateway};
 pub use member::{Ids, Member, MemberParts, PublisherWrapper};
+pub use tls::PeerCertificate;
 pub use tuning::Tuning;

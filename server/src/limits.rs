@@ -68,3 +68,6 @@ pub const HEADER_BYTES_MAX: u32 = 1024 * 1024;
 
 const _: () = assert!(HTTP2_STREAM_WINDOW as usize >= 1_572_864 + REQUEST_OVERHEAD_BYTES);
 const _: () = assert!(HTTP2_CONNECTION_WINDOW >= HTTP2_STREAM_WINDOW);
+
+/// How long calls may take to finish once the member stops.
+pub(crate) const DRAIN_MAX: Duration = Duration::from_secs(5);

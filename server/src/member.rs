@@ -9,7 +9,6 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use futures::{Stream, StreamExt as _};
 use prost::Message as _;
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{AlarmMember, AlarmRequest, AlarmType, RangeRequest, TxnRequest};
@@ -21,14 +20,12 @@ use store::auth::Call;
 use store::{LeaseId, Reader, Response, Revision, StorageError, validate};
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::{Semaphore, watch as channel};
-use tonic::Status;
 
 use crate::auth::{Auth, Caller, CallerIdentity, SimpleTokens};
 use crate::clock::Clock;
 use crate::config::ServerConfig;
 use crate::disk_space::Volumes;
-use crate::doors::Traffic;
-use crate::errors::{ServeError, status};
+use crate::errors::ServeError;
 use crate::health::StorageHealth;
 use crate::large_reads::ListQueues;
 use crate::lease::{LeaderDoor, LeaseExpiry, run_expiry};
@@ -41,6 +38,7 @@ use crate::quota::cost_bytes;
 use crate::random::Numbers;
 use crate::spans::Spans;
 use crate::tls::Tls;
+use crate::traffic::Traffic;
 use crate::tuning::Tuning;
 
 /// The ids in every answer's header.
@@ -248,24 +246,6 @@ impl Member {
     /// A receiver that turns true when the member stops.
     pub(crate) fn stopped(&self) -> channel::Receiver<bool> {
         self.stop.subscribe()
-    }
-
-    /// Ends a stream with an error when the member stops, so that it does not delay the stop.
-    pub(crate) fn until_stopped<T, S>(&self, stream: S) -> impl Stream<Item = S::Item> + use<T, S>
-    where
-        S: Stream<Item = Result<T, Status>>,
-    {
-        futures::stream::unfold(Some((Box::pin(stream), self.stopped())), |open| async {
-            let (mut stream, mut stopped) = open?;
-            let item = tokio::select! {
-                biased;
-                _ = stopped.wait_for(|stopped| *stopped) => {
-                    return Some((Err(status(EtcdError::Stopped)), None));
-                }
-                item = stream.next() => item?,
-            };
-            Some((item, Some((stream, stopped))))
-        })
     }
 
     /// The member's configuration.

@@ -19,7 +19,7 @@ use raft::{
     Lane, PeerAddress, PeerAnswer, PeerAnswers, PeerError, PeerHandler, PeerUrl, Transport,
 };
 
-use crate::metrics::calls::Stopwatch;
+use crate::clock::Stopwatch;
 use crate::metrics::histogram::{Histogram, PEER_BOUNDS, TENTH_BOUNDS};
 
 /// Members that are counted at most.

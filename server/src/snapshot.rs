@@ -22,9 +22,9 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
-use crate::errors::status;
 use crate::limits::{SNAPSHOT_CHUNK_BYTES, SNAPSHOT_CHUNKS_QUEUED_MAX};
 use crate::member::Member;
+use crate::rpc::status::status;
 use crate::version::{CLUSTER_VERSION, STORAGE_VERSION};
 
 type ChunkSender = mpsc::Sender<Result<SnapshotResponse, Status>>;

@@ -20,9 +20,9 @@ use tonic::metadata::MetadataMap;
 use tonic::{Extensions, Request, Status};
 
 use crate::auth::Caller;
-use crate::doors::StreamEnd;
-use crate::errors::status;
+use crate::doors::stream_end::StreamEnd;
 use crate::member::Member;
+use crate::rpc::status::status;
 use crate::rpc::watch_guard::{WatchedRange, call_of};
 use crate::rpc::{KvDoor, LeaseDoor};
 

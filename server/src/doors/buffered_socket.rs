@@ -9,8 +9,6 @@
 
 use std::io;
 use std::pin::Pin;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll, ready};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -18,35 +16,10 @@ use tokio::runtime::Handle;
 
 use super::listen::SocketStream;
 use super::outbox::Outbox;
+use crate::connection_info::LongAnswers;
 
 /// *Units*: bytes; of a long answer, shorter pieces than this one are written here.
 const PIECE_BYTES_MIN: usize = 8 << 10;
-
-/// The long answers that are on their way over a connection. Clones are of the same one.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct LongAnswers(Arc<AtomicUsize>);
-
-/// Marks a long response as being sent, until the value is dropped.
-#[derive(Debug)]
-pub(crate) struct OnItsWay(LongAnswers);
-
-impl LongAnswers {
-    /// One more.
-    pub(crate) fn begin(&self) -> OnItsWay {
-        self.0.fetch_add(1, Ordering::Relaxed);
-        OnItsWay(self.clone())
-    }
-
-    pub(super) fn any(&self) -> bool {
-        self.0.load(Ordering::Relaxed) > 0
-    }
-}
-
-impl Drop for OnItsWay {
-    fn drop(&mut self) {
-        self.0.0.fetch_sub(1, Ordering::Relaxed);
-    }
-}
 
 /// See the module's page.
 #[derive(Debug)]

@@ -1,7 +1,6 @@
 //! An accepted connection: limits the wait for its first request, and shares its thread.
 
 use std::io;
-use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -12,24 +11,10 @@ use tokio::time::{Instant, Sleep};
 use tokio_rustls::server::TlsStream;
 use tonic::transport::server::Connected;
 
-use super::buffered_socket::{BufferedSocket, LongAnswers};
+use super::buffered_socket::BufferedSocket;
 use super::drain::OutputBacklog;
-pub use crate::tls::PeerCertificate;
-
-/// What a request's extensions say of the connection it came over.
-#[derive(Debug, Clone, Default)]
-pub struct ConnectionInfo {
-    /// Where it comes from; none for a unix socket.
-    pub remote: Option<SocketAddr>,
-    /// Where it came in; none for a unix socket.
-    pub local: Option<SocketAddr>,
-    /// Whether it is encrypted.
-    pub secure: bool,
-    /// The verified certificate that was shown.
-    pub certificate: Option<Arc<PeerCertificate>>,
-    /// Those that are on their way over it.
-    pub(crate) long_answers: LongAnswers,
-}
+use crate::connection_info::ConnectionInfo;
+use crate::tls::PeerCertificate;
 
 impl ConnectionInfo {
     fn of(line: &BufferedSocket) -> Self {

@@ -7,42 +7,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::sync::watch;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
-use super::buffered_socket::LongAnswers;
+use crate::connection_info::LongAnswers;
+use crate::limits::DRAIN_MAX;
 
-/// How long calls may take to finish once the member stops.
-const DRAIN_MAX: Duration = Duration::from_secs(5);
 /// A draining connection is cut when two checks at this interval find it idle.
 const IDLE_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// The time that a slow client needs to receive one byte. HTTP/2's default window of 64 KiB takes
 /// it about four seconds.
 const SLOW_CLIENT_BYTE_TIME: Duration = Duration::from_micros(60);
-
-/// The client connections that a member serves.
-#[derive(Debug, Default)]
-pub(crate) struct Traffic {
-    /// Each connection holds a receiver.
-    connections: watch::Sender<()>,
-}
-
-impl Traffic {
-    /// Counts a connection until the returned value is dropped.
-    pub(super) fn register(&self) -> watch::Receiver<()> {
-        self.connections.subscribe()
-    }
-
-    /// Waits until all connections have closed, or for [`DRAIN_MAX`].
-    pub(crate) async fn drained(&self) {
-        if timeout(DRAIN_MAX, self.connections.closed()).await.is_err() {
-            tracing::debug!(
-                connections = self.connections.receiver_count(),
-                "calls did not finish in time"
-            );
-        }
-    }
-}
 
 /// Estimates whether a client may still be receiving the output of its connection.
 ///

@@ -15,17 +15,17 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, Status
 use tonic::body::Body;
 use tonic::{Code, Status};
 
-use crate::http::plain_error;
 use crate::methods::{CallType, METHODS};
+use crate::plain_error::plain_error;
 
-pub(super) const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
-pub(super) const GRPC_MESSAGE: HeaderName = HeaderName::from_static("grpc-message");
+pub(crate) const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
+pub(crate) const GRPC_MESSAGE: HeaderName = HeaderName::from_static("grpc-message");
 const GRPC_TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
 const GRPC: &[u8] = b"application/grpc";
 
 /// Which of the two answers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum ServerFlavor {
+pub(crate) enum ServerFlavor {
     /// With a gRPC status.
     Status,
     /// With a page.
@@ -33,14 +33,14 @@ pub(super) enum ServerFlavor {
 }
 
 /// Whether a content type is gRPC's: alone or with a subtype. Compat: grpc-go's letters are small.
-pub(super) fn is_grpc_type(headers: &HeaderMap) -> bool {
+pub(crate) fn is_grpc_type(headers: &HeaderMap) -> bool {
     let rest = content_type(headers).strip_prefix(GRPC);
     rest.is_some_and(|rest| matches!(rest.first(), None | Some(b'+' | b';')))
 }
 
 /// Whether the content type contains gRPC's type anywhere. Compat: this is how etcd distinguishes
 /// calls from pages on a shared TLS port.
-pub(super) fn has_grpc_type(headers: &HeaderMap) -> bool {
+pub(crate) fn has_grpc_type(headers: &HeaderMap) -> bool {
     content_type(headers).windows(GRPC.len()).any(|part| part == GRPC)
 }
 
@@ -50,7 +50,7 @@ fn content_type(headers: &HeaderMap) -> &[u8] {
 
 /// Whether a path has the form of a call, `/package.Service/Method`, even of an unknown service. No
 /// page has a dot in its first part.
-pub(super) fn is_call_path(path: &str) -> bool {
+pub(crate) fn is_call_path(path: &str) -> bool {
     path.split('/').nth(1).is_some_and(|service| service.contains('.'))
 }
 
@@ -58,7 +58,7 @@ pub(super) fn is_call_path(path: &str) -> bool {
 ///
 /// *Errors*: it cannot be read; the text is grpc-go's. Of several the first one counts, and none
 /// may be unreadable.
-pub(super) fn timeout(headers: &HeaderMap) -> Result<Option<Duration>, String> {
+pub(crate) fn timeout(headers: &HeaderMap) -> Result<Option<Duration>, String> {
     let mut first = None;
     for value in headers.get_all(GRPC_TIMEOUT) {
         let read = duration(value.as_bytes())?;
@@ -101,14 +101,14 @@ fn duration(value: &[u8]) -> Result<Duration, String> {
 }
 
 /// The status for an expired deadline.
-pub(super) fn too_late() -> Status {
+pub(crate) fn too_late() -> Status {
     Status::deadline_exceeded(TOO_LATE)
 }
 
 const TOO_LATE: &str = "context deadline exceeded";
 
 /// The same as the end of a stream.
-pub(super) fn too_late_trailers() -> HeaderMap {
+pub(crate) fn too_late_trailers() -> HeaderMap {
     let mut trailers = HeaderMap::with_capacity(2);
     trailers.insert(GRPC_STATUS, HeaderValue::from(Code::DeadlineExceeded as i32));
     trailers.insert(GRPC_MESSAGE, HeaderValue::from_static(TOO_LATE));
@@ -117,7 +117,7 @@ pub(super) fn too_late_trailers() -> HeaderMap {
 
 /// The answer to a call whose timeout cannot be read.
 #[cold]
-pub(super) fn malformed(manner: ServerFlavor, text: &str) -> Response<Body> {
+pub(crate) fn malformed(manner: ServerFlavor, text: &str) -> Response<Body> {
     refusal(manner, StatusCode::BAD_REQUEST, Code::Internal, text)
 }
 
@@ -125,7 +125,7 @@ pub(super) fn malformed(manner: ServerFlavor, text: &str) -> Response<Body> {
 ///
 /// *Order*: grpc-go's own transport looks at the timeout before the method.
 #[cold]
-pub(super) fn no_call<B>(manner: ServerFlavor, request: &Request<B>) -> Response<Body> {
+pub(crate) fn no_call<B>(manner: ServerFlavor, request: &Request<B>) -> Response<Body> {
     let (headers, method) = (request.headers(), request.method());
     let unsupported = || {
         let shown = String::from_utf8_lossy(content_type(headers));
@@ -164,7 +164,7 @@ fn refusal(manner: ServerFlavor, http: StatusCode, code: Code, text: &str) -> Re
 }
 
 /// grpc-go's texts for an unknown path.
-pub(super) fn unknown_method(path: &str) -> Status {
+pub(crate) fn unknown_method(path: &str) -> Status {
     let known = |service: &str| METHODS.iter().any(|method| method.service.name() == service);
     match path.strip_prefix('/').and_then(|path| path.rsplit_once('/')) {
         Some((service, method)) if known(service) => {
@@ -177,7 +177,7 @@ pub(super) fn unknown_method(path: &str) -> Status {
 
 /// grpc-go's code and text for a request that tonic refuses before a service sees it. Clients
 /// expect RESOURCE_EXHAUSTED for an oversized message; tonic sends OUT_OF_RANGE and its own text.
-pub(super) fn reworded(headers: &HeaderMap, call_type: CallType) -> Option<(Code, HeaderValue)> {
+pub(crate) fn reworded(headers: &HeaderMap, call_type: CallType) -> Option<(Code, HeaderValue)> {
     let text = headers.get(GRPC_MESSAGE)?.to_str().ok()?.replace("%20", " ");
     let numbers = |text: &str| -> Vec<u64> {
         let parts = text.split(|character: char| !character.is_ascii_digit());

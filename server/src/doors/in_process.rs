@@ -11,6 +11,7 @@ use tonic::body::Body;
 use tower::Service;
 
 use super::dispatch::{Dispatch, PortServices};
+use super::router::InProcessUser;
 use crate::member::Member;
 
 /// What a member serves to clients, as a service to call. A clone is one pointer.
@@ -21,10 +22,6 @@ pub struct ClientService {
     dispatch: Dispatch,
     user: Option<InProcessUser>,
 }
-
-/// The user that a caller in the same process says it is: as good as a verified certificate.
-#[derive(Clone)]
-pub(crate) struct InProcessUser(pub(crate) Arc<str>);
 
 /// The services of a member, for callers without a name.
 pub fn client_service(member: &Arc<Member>) -> ClientService {

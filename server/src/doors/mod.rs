@@ -5,6 +5,7 @@
 
 mod accept;
 mod buffered_socket;
+mod call;
 mod connection;
 mod dispatch;
 mod drain;
@@ -18,18 +19,16 @@ mod listen;
 mod outbox;
 mod pings;
 mod protocol;
+pub(crate) mod response;
+pub(crate) mod router;
 mod serve;
 mod services;
-mod stream_end;
+pub(crate) mod stream_end;
 mod threads;
 
 pub use accept::incoming_peers;
-pub(crate) use buffered_socket::{LongAnswers, OnItsWay};
-pub use connection::{Connection, ConnectionInfo, PeerCertificate};
-pub(crate) use dispatch::{GrpcDoor, MeteredBody};
-pub(crate) use drain::Traffic;
+pub use connection::Connection;
 pub use in_process::{ClientService, client_service};
 pub use listen::{ConnectionFilter, Listener, ReservedAddress, reserve, reserve_all};
 pub use serve::{serve_client_http, serve_clients, serve_metrics};
-pub(crate) use stream_end::StreamEnd;
 pub use threads::{ClientRuntimes, ClientThreads};

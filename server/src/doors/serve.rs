@@ -15,11 +15,12 @@ use tower::Service as _;
 
 use super::accept::{self, IncomingConnections};
 use super::connection::Connection;
-use super::dispatch::{Dispatch, DispatchFuture, PortServices};
+use super::dispatch::{Dispatch, PortServices};
 use super::drain::RunningCalls;
 use super::listen::Listener;
 use super::pings::GuardedConnection;
 use super::protocol::{self, Protocol};
+use super::response::DispatchFuture;
 use super::threads::ClientRuntimes;
 use super::{http1, http2};
 use crate::member::Member;

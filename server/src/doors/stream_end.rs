@@ -1,13 +1,14 @@
 //! Why a stream ends although its client goes on: the member stops, or there is no leader.
 
+use http::HeaderMap;
+use proto::metadata;
 use proto::status::EtcdError;
 use tokio::sync::watch as channel;
 use tonic::Status;
 use tonic::metadata::MetadataMap;
 
-use super::dispatch::wants_leader;
-use crate::errors::status;
 use crate::member::Member;
+use crate::rpc::status::status;
 
 /// The end of one stream.
 pub(crate) struct StreamEnd {
@@ -37,4 +38,11 @@ impl StreamEnd {
             () = leaderless => status(EtcdError::NoLeader),
         }
     }
+}
+
+/// Whether the caller asks to be refused while there is no leader.
+pub(crate) fn wants_leader(headers: &HeaderMap) -> bool {
+    headers
+        .get(metadata::REQUIRE_LEADER)
+        .is_some_and(|value| value.as_bytes() == metadata::REQUIRE_LEADER_ON.as_bytes())
 }

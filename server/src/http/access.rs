@@ -16,9 +16,9 @@ use axum::response::{IntoResponse as _, Response};
 use raft::PeerUrl;
 use tonic::Status;
 
-use super::pages::plain_error;
 use crate::config::ServerConfig;
-use crate::doors::ConnectionInfo;
+use crate::connection_info::ConnectionInfo;
+use crate::plain_error::plain_error;
 
 /// The host names and origins that the flags allow.
 #[derive(Debug, Clone, Default)]

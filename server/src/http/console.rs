@@ -10,9 +10,9 @@ use axum::http::{HeaderName, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse as _, Redirect, Response};
 
 use super::access::host_name;
-use super::pages::plain_error;
 use crate::config::{ConsoleReach, ServerConfig};
-use crate::doors::ConnectionInfo;
+use crate::connection_info::ConnectionInfo;
+use crate::plain_error::plain_error;
 
 macro_rules! files {
     ($($name:literal),* $(,)?) => {

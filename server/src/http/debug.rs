@@ -10,9 +10,9 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use serde_json::json;
 
-use super::pages::plain_error;
 use crate::member::Member;
-use crate::metrics::{ProcessStats, command_line};
+use crate::metrics_page::{ProcessStats, command_line};
+use crate::plain_error::plain_error;
 
 /// `/debug/vars`: what the process was started with, and where consensus is.
 pub(super) async fn vars(State(member): State<Arc<Member>>) -> Response {

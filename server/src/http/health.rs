@@ -91,7 +91,7 @@ pub(crate) async fn run_checks(
     let mut report = HealthReport { healthy: true, lines: String::new() };
     for check in checks {
         let result = check.run(member).await;
-        member.metrics().checked(group, *check, result.is_ok());
+        member.metrics().checked(group, check.name(), result.is_ok());
         let name = check.name();
         let line = match &result {
             Ok(()) => format!("[+]{name} ok\n"),

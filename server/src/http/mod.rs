@@ -13,4 +13,4 @@ pub(crate) use access::Access;
 pub(crate) use gateway::Gateway;
 pub use gateway::{GATEWAY_PATHS, GatewayPath, fuzz_gateway};
 pub use health::ProbeCheck;
-pub(crate) use pages::{client_pages, metrics_pages, not_found, plain_error};
+pub(crate) use pages::{client_pages, metrics_pages, not_found};

@@ -14,9 +14,11 @@ use super::access::{Access, guard, reject_foreign};
 use super::health::{ProbeCheck, health, run_checks};
 use super::{Gateway, console, debug};
 use crate::config::ConsoleReach;
-use crate::doors::GrpcDoor;
+use crate::doors::router::GrpcDoor;
 use crate::limits::REQUEST_OVERHEAD_BYTES;
 use crate::member::Member;
+use crate::metrics_page;
+use crate::plain_error::plain_error;
 use crate::version::{CLUSTER_VERSION, ENGRAM_VERSION, ETCD_VERSION, STORAGE_VERSION};
 
 type MemberState = State<Arc<Member>>;
@@ -66,15 +68,6 @@ pub(crate) fn metrics_pages(member: Arc<Member>) -> Router {
 /// An unknown path.
 pub(crate) async fn not_found() -> Response {
     plain_error(StatusCode::NOT_FOUND, "404 page not found")
-}
-
-/// An error as Go's servers send it: one line of text.
-pub(crate) fn plain_error(code: StatusCode, text: &str) -> Response {
-    let headers = [
-        (header::CONTENT_TYPE, "text/plain; charset=utf-8"),
-        (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
-    ];
-    (code, headers, format!("{text}\n")).into_response()
 }
 
 fn observed(router: Router<Arc<Member>>) -> Router<Arc<Member>> {
@@ -199,5 +192,5 @@ async fn state_page(State(member): MemberState) -> Response {
 
 async fn metrics_page(State(member): MemberState) -> Response {
     const TEXT: &str = "text/plain; version=0.0.4; charset=utf-8; escaping=underscores";
-    ([(header::CONTENT_TYPE, TEXT)], member.metrics_text()).into_response()
+    ([(header::CONTENT_TYPE, TEXT)], metrics_page::render(&member)).into_response()
 }

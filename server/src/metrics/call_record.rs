@@ -24,7 +24,7 @@ pub(crate) struct GatewayClient(pub(crate) Option<SocketAddr>);
 pub(crate) struct CallRecord {
     /// `None` for a unix socket or a client in this process.
     remote: Option<SocketAddr>,
-    pub(super) request_bytes: AtomicU64,
+    pub(crate) request_bytes: AtomicU64,
     details: Mutex<Details>,
 }
 
@@ -37,7 +37,7 @@ struct Details {
 }
 
 impl CallRecord {
-    pub(super) fn new(remote: Option<SocketAddr>) -> Self {
+    pub(crate) fn new(remote: Option<SocketAddr>) -> Self {
         Self { remote, ..Self::default() }
     }
 
@@ -79,7 +79,7 @@ impl CallRecord {
         self.details.lock().response_count = count;
     }
 
-    pub(super) fn response_count(&self) -> i64 {
+    pub(crate) fn response_count(&self) -> i64 {
         self.details.lock().response_count
     }
 
@@ -94,7 +94,7 @@ impl CallRecord {
     }
 
     /// Returns the keys in the format of etcd's `request content`.
-    pub(super) fn content(&self) -> String {
+    pub(crate) fn content(&self) -> String {
         let details = self.details.lock();
         let fields = [("key", &details.key), ("range_end", &details.range_end)].into_iter();
         let fields = fields.filter(|(_, key)| !key.is_empty());

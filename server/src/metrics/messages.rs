@@ -9,14 +9,14 @@ const PREFIX_BYTES: usize = 5;
 
 /// The messages of one method in one direction.
 #[derive(Debug, Default)]
-pub(super) struct MessageTotals {
-    pub(super) messages: AtomicU64,
-    pub(super) bytes: AtomicU64,
+pub(crate) struct MessageTotals {
+    pub(crate) messages: AtomicU64,
+    pub(crate) bytes: AtomicU64,
 }
 
 /// The position in the messages of one call.
 #[derive(Debug, Default)]
-pub(super) struct MessageReader {
+pub(crate) struct MessageReader {
     prefix: [u8; PREFIX_BYTES],
     prefix_read: usize,
     /// *Units*: bytes that are left of the current message.
@@ -25,7 +25,7 @@ pub(super) struct MessageReader {
 
 impl MessageReader {
     /// Adds the next part of the stream to `totals`, and returns its bytes without prefixes.
-    pub(super) fn count(&mut self, mut data: &[u8], totals: &MessageTotals) -> u64 {
+    pub(crate) fn count(&mut self, mut data: &[u8], totals: &MessageTotals) -> u64 {
         let (mut messages, mut bytes) = (0, 0);
         loop {
             let (body, rest) = data.split_at(self.remaining.min(data.len()));

@@ -1,18 +1,13 @@
-//! The member's Prometheus metrics: etcd's names where the meaning is the same, ours elsewhere.
+//! The counters and histograms that a member and its API update. `api::metrics` renders them.
 //!
-//! Invariants: numbers belong to a member, never to the process at large; numbers that a room
-//! keeps are read when they are asked for, not copied along the hot path.
+//! Invariant: numbers belong to a member, never to the process at large.
 //! Must not know: how the numbers come about.
 
 pub(crate) mod call_record;
 pub(crate) mod calls;
 pub(crate) mod counts;
 pub(crate) mod histogram;
-mod messages;
-mod page;
-mod peer_series;
-mod process;
-mod series;
+pub(crate) mod messages;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,38 +15,34 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 
-use crate::http::ProbeCheck;
-use crate::member::Member;
 use calls::Calls;
 use counts::ClientVersions;
-use page::MetricsPage;
-pub(crate) use process::{ProcessStats, command_line};
 
 /// The newest result of a check, and how often it (failed, passed).
 #[derive(Debug, Clone, Copy, Default)]
-struct CheckCounts {
-    passes: bool,
-    failed: u64,
-    passed: u64,
+pub(crate) struct CheckCounts {
+    pub(crate) passes: bool,
+    pub(crate) failed: u64,
+    pub(crate) passed: u64,
 }
 
 /// The numbers that the doors keep themselves.
 #[derive(Debug)]
 pub(crate) struct ServerMetrics {
     /// The applied index at the start.
-    start_index: u64,
+    pub(crate) start_index: u64,
     pub(crate) calls: Arc<Calls>,
     pub(crate) clients: ClientVersions,
     pub(crate) read_indexes_failed: AtomicU64,
     pub(crate) read_indexes_slow: AtomicU64,
     pub(crate) leader_changes: AtomicU64,
     pub(crate) proposals_failed: AtomicU64,
-    scrapes: AtomicU64,
-    scrapes_under_way: AtomicU64,
-    health_passed: AtomicU64,
-    health_failed: AtomicU64,
+    pub(crate) scrapes: AtomicU64,
+    pub(crate) scrapes_under_way: AtomicU64,
+    pub(crate) health_passed: AtomicU64,
+    pub(crate) health_failed: AtomicU64,
     /// By group and name.
-    checks: Mutex<BTreeMap<(&'static str, &'static str), CheckCounts>>,
+    pub(crate) checks: Mutex<BTreeMap<(&'static str, &'static str), CheckCounts>>,
 }
 
 impl ServerMetrics {
@@ -74,9 +65,9 @@ impl ServerMetrics {
     }
 
     /// A check of `/livez` or `/readyz` was made.
-    pub(crate) fn checked(&self, group: &'static str, check: ProbeCheck, passed: bool) {
+    pub(crate) fn checked(&self, group: &'static str, check: &'static str, passed: bool) {
         let mut checks = self.checks.lock();
-        let counts = checks.entry((group, check.name())).or_default();
+        let counts = checks.entry((group, check)).or_default();
         counts.passes = passed;
         if passed { counts.passed += 1 } else { counts.failed += 1 }
     }
@@ -88,17 +79,3 @@ impl ServerMetrics {
     }
 }
 
-impl Member {
-    /// The page `/metrics`.
-    pub(crate) fn metrics_text(&self) -> String {
-        let metrics = self.metrics();
-        metrics.scrapes_under_way.fetch_add(1, Ordering::Relaxed);
-        let mut page = MetricsPage::new();
-        series::write(self, &mut page);
-        peer_series::write(self, &mut page);
-        calls::write(self.calls(), &mut page);
-        metrics.scrapes_under_way.fetch_sub(1, Ordering::Relaxed);
-        metrics.scrapes.fetch_add(1, Ordering::Relaxed);
-        page.into_text()
-    }
-}

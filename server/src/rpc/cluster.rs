@@ -11,8 +11,9 @@ use store::auth::Call;
 use tonic::{Request, Response as Answer, Status};
 
 use super::kv::mismatched;
+use super::status::status;
 use crate::auth::Caller;
-use crate::errors::{ServeError, status};
+use crate::errors::ServeError;
 use crate::member::Member;
 use crate::members;
 

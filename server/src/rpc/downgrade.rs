@@ -9,7 +9,7 @@ use proto::log::{Downgrade, command};
 use proto::status::EtcdError;
 use tonic::Status;
 
-use crate::errors::status;
+use super::status::status;
 use crate::member::Member;
 
 /// The version that all members agree on: major and minor.

@@ -15,7 +15,7 @@ use tonic::{Request, Response as Answer, Status};
 
 use super::waiting::{WaitingCalls, take_place, untyped};
 use crate::coordination::{OwnClient, OwnWatch, QueuePlace, prefix_of};
-use crate::doors::StreamEnd;
+use crate::doors::stream_end::StreamEnd;
 use crate::member::Member;
 
 /// The Election service of one member.

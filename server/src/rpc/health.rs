@@ -7,11 +7,13 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use futures::stream::{self, Stream, StreamExt as _};
+use proto::status::EtcdError;
 use tonic::{Request, Response, Status};
 use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_server::Health;
 use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
 
+use super::status::status;
 use crate::member::Member;
 
 /// The service.
@@ -47,7 +49,7 @@ impl Health for HealthDoor {
         if !request.get_ref().service.is_empty() {
             let unknown = HealthCheckResponse { status: ServingStatus::ServiceUnknown as i32 };
             let statuses = stream::iter([Ok(unknown)]).chain(stream::pending());
-            return Ok(Response::new(Box::pin(self.0.until_stopped(statuses))));
+            return Ok(Response::new(Box::pin(until_stopped(&self.0, statuses))));
         }
         let mut serves = self.0.serves_grpc.subscribe();
         serves.mark_changed();
@@ -56,6 +58,24 @@ impl Health for HealthDoor {
             let status = answer(*serves.borrow_and_update());
             Some((Ok(status), serves))
         });
-        Ok(Response::new(Box::pin(self.0.until_stopped(statuses))))
+        Ok(Response::new(Box::pin(until_stopped(&self.0, statuses))))
     }
+}
+
+/// Ends a stream with an error when the member stops, so that it does not delay the stop.
+fn until_stopped<T, S>(member: &Member, stream: S) -> impl Stream<Item = S::Item> + use<T, S>
+where
+    S: Stream<Item = Result<T, Status>>,
+{
+    futures::stream::unfold(Some((Box::pin(stream), member.stopped())), |open| async {
+        let (mut stream, mut stopped) = open?;
+        let item = tokio::select! {
+            biased;
+            _ = stopped.wait_for(|stopped| *stopped) => {
+                return Some((Err(status(EtcdError::Stopped)), None));
+            }
+            item = stream.next() => item?,
+        };
+        Some((item, Some((stream, stopped))))
+    })
 }

@@ -16,8 +16,9 @@ use tonic::{Request, Response as Answer, Status};
 
 use super::long_answer;
 use super::range_stream::{PagedRange, RangeStream, check_streamable, needs_sorting, split};
+use super::status::status;
 use crate::auth::Caller;
-use crate::errors::{ServeError, status};
+use crate::errors::ServeError;
 use crate::member::Member;
 
 /// The KV service of one member.

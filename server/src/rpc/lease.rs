@@ -18,9 +18,9 @@ use store::{LeaseId, Response, validate};
 use tonic::{Request, Response as Answer, Status, Streaming};
 
 use super::kv::mismatched;
+use super::status::status;
 use crate::auth::Caller;
-use crate::doors::StreamEnd;
-use crate::errors::status;
+use crate::doors::stream_end::StreamEnd;
 use crate::member::Member;
 
 /// The Lease service of one member.

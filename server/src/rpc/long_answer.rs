@@ -13,7 +13,7 @@ use prost::Message as _;
 use proto::spliced::{RangePieces, RangeResponse};
 use tonic::{Request, Response as Answer};
 
-use crate::doors::{ConnectionInfo, LongAnswers, OnItsWay};
+use crate::connection_info::{ConnectionInfo, LongAnswers, OnItsWay};
 
 /// What is shorter is encoded at once. *Units*: bytes.
 const LONG_BYTES: usize = 32 << 10;

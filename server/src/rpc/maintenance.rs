@@ -14,9 +14,10 @@ use store::{MemberId, Response, Revision};
 use tonic::{Request, Response as Answer, Status};
 
 use super::kv::mismatched;
+use super::status::status;
 use crate::auth::Caller;
-use crate::doors::ConnectionInfo;
-use crate::errors::{ServeError, status};
+use crate::connection_info::ConnectionInfo;
+use crate::errors::ServeError;
 use crate::member::Member;
 use crate::snapshot;
 use crate::version::{ETCD_VERSION, STORAGE_VERSION};

@@ -14,6 +14,7 @@ mod lock;
 mod long_answer;
 mod maintenance;
 mod range_stream;
+pub(crate) mod status;
 mod waiting;
 mod watch;
 pub(crate) mod watch_guard;

@@ -19,8 +19,9 @@ use proto::spliced::{RangeResponse, RangeStreamResponse};
 use store::Revision;
 use tonic::Status;
 
+use super::status::status;
 use crate::auth::CallerIdentity;
-use crate::errors::{ServeError, status};
+use crate::errors::ServeError;
 use crate::limits::RANGE_STREAM_FIRST_CHUNK_KEYS;
 use crate::member::Member;
 

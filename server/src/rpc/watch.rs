@@ -17,10 +17,10 @@ use services::etcdserverpb::watch_server::Watch;
 use tokio::sync::watch as channel;
 use tonic::{Request, Response as Answer, Status, Streaming};
 
+use super::status::status;
 use super::watch_guard::{WatchGuard, WatchOwner, WatchedRange, call_of, go_text};
 use crate::auth::Caller;
-use crate::doors::StreamEnd;
-use crate::errors::status;
+use crate::doors::stream_end::StreamEnd;
 use crate::member::Member;
 
 /// The Watch service of one member.

@@ -15,8 +15,8 @@ use proto::status::EtcdError;
 use store::Reader;
 use store::auth::{Asker, Call};
 
+use super::status::status;
 use super::watch::NO_WATCH;
-use crate::errors::status;
 
 /// Compat: an empty key means the smallest one, in a watch.
 const FIRST_KEY: &[u8] = b"\0";

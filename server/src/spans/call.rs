@@ -8,7 +8,7 @@ use http::HeaderMap;
 use tokio::sync::mpsc;
 
 use super::wire::{self, AnyValue, AttributeValue, KeyValue};
-use crate::metrics::calls::Stopwatch;
+use crate::clock::Stopwatch;
 
 /// The span of a sampled call.
 #[derive(Debug)]

@@ -12,6 +12,7 @@ mod export;
 mod parent;
 mod wire;
 
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use http::Request;
@@ -25,10 +26,8 @@ pub(crate) use call::CallSpan;
 use export::Export;
 use parent::Parent;
 
-use crate::clock::since_1970;
+use crate::clock::{Stopwatch, since_1970};
 use crate::config::{SAMPLES_OF, SpanSettings};
-use crate::doors::ConnectionInfo;
-use crate::metrics::calls::Stopwatch;
 
 /// Spans that wait to be sent; further ones are dropped. *Source*: OpenTelemetry's default.
 const QUEUED_MAX: usize = 2048;
@@ -67,8 +66,12 @@ impl Spans {
     }
 
     /// Starts the span of a call, if it is sampled. Compat: the caller's sampling decision
-    /// overrides ours.
-    pub(crate) fn start<B>(&self, request: &Request<B>) -> Option<Box<CallSpan>> {
+    /// overrides ours. `local` is the address at which the call arrived.
+    pub(crate) fn start<B>(
+        &self,
+        request: &Request<B>,
+        local: Option<SocketAddr>,
+    ) -> Option<Box<CallSpan>> {
         let parent = Parent::read(request.headers());
         let is_wanted = parent.as_ref().map_or_else(|| self.draws(), |parent| parent.is_sampled);
         if !is_wanted {
@@ -76,7 +79,6 @@ impl Spans {
         }
         let mut random = crate::random::secrets();
         let trace_id = parent.as_ref().map_or_else(|| random.random(), |parent| parent.trace_id);
-        let local = request.extensions().get::<ConnectionInfo>().and_then(|info| info.local);
         let done = CallRecord {
             method: request.uri().path().trim_start_matches('/').to_owned(),
             trace_id,
@@ -122,7 +124,7 @@ mod tests {
     }
 
     fn wanted(spans: &Spans, calls: usize) -> usize {
-        (0..calls).filter(|_| spans.start(&Request::new(())).is_some()).count()
+        (0..calls).filter(|_| spans.start(&Request::new(()), None).is_some()).count()
     }
 
     #[tokio::test]
@@ -144,7 +146,7 @@ mod tests {
             samples: SAMPLES_OF,
         };
         for _ in 0..10 {
-            spans.start(&Request::new(())).expect("wanted").end(0);
+            spans.start(&Request::new(()), None).expect("wanted").end(0);
         }
         drop(spans);
         let mut kept = 0;

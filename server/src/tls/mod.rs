@@ -22,6 +22,7 @@ use std::sync::Arc;
 
 pub use certificate::PeerCertificate;
 pub(crate) use client::client_config;
+pub(crate) use expiry::Expiry;
 pub(crate) use files::read as read_file;
 pub(crate) use handshake::{RejectionReason, accept, hang_up};
 pub use side::TlsSide;

@@ -34,13 +34,8 @@ pub(crate) const BANS: &[Ban] = &[
         crates: SIMULATED,
         // tokio's own time is the simulation's: its runtime there is paused and steps by itself.
         paths: &["std::time::Instant::now", "std::time::SystemTime", "std::time::UNIX_EPOCH"],
-        // The last three measure how long something took, for metrics, and decide nothing by it.
-        seams: &[
-            "server/src/clock.rs",
-            "raft/src/log/drive.rs",
-            "raft/src/apply/task.rs",
-            "server/src/metrics/calls.rs",
-        ],
+        // The last two measure how long something took, for metrics, and decide nothing by it.
+        seams: &["server/src/clock.rs", "raft/src/log/drive.rs", "raft/src/apply/task.rs"],
         tests_are_free: true,
         why: "time is read through the Clock seam",
     },
@@ -78,7 +73,7 @@ pub(crate) const BANS: &[Ban] = &[
         // certificates and sockets that the configuration names.
         seams: &[
             "raft/src/log/files.rs",
-            "server/src/metrics/process.rs",
+            "server/src/metrics_page/process.rs",
             "server/src/tls/files.rs",
             "server/src/tls/self_signed.rs",
             "server/src/doors/listen.rs",

@@ -26,8 +26,8 @@ use tonic::body::Body;
 
 use self::authority::AuthorityAdapter;
 use self::pacing::{PacedConnection, ReadPace};
-use super::dispatch::DispatchFuture;
 use super::drain::RunningCalls;
+use super::response::DispatchFuture;
 use crate::config::ServerConfig;
 use crate::limits::{
     HEADER_BYTES_MAX, HTTP2_CONNECTION_WINDOW, HTTP2_FRAME_BYTES_MAX, HTTP2_STREAM_WINDOW,

@@ -16,9 +16,9 @@ use http_body::Body as _;
 use tokio::time::sleep_until;
 
 use crate::clock;
-use crate::doors::dispatch::{DispatchFuture, MeteredBody};
 use crate::doors::drain::RunningCalls;
 use crate::doors::grpc_go;
+use crate::doors::response::{DispatchFuture, MeteredBody};
 
 /// Headers of HTTP/1 that HTTP/2 forbids. *Source*: RFC 9113, section 8.2.2.
 const CONNECTION_HEADERS: [&str; 5] =

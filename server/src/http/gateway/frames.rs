@@ -15,7 +15,7 @@ use tonic::{Code, Status};
 use super::read;
 use super::scan::Scanner;
 use super::schema::{MessageIndex, Schema};
-use crate::doors::MeteredBody;
+use crate::doors::response::MeteredBody;
 
 /// A frame's head: a flag for compression, and the length.
 const HEAD_BYTES: usize = 5;

@@ -31,10 +31,11 @@ use futures::StreamExt as _;
 use prost_reflect::DescriptorPool;
 use tonic::Status;
 
-use super::pages::plain_error;
-use crate::doors::{ConnectionInfo, GrpcDoor};
+use crate::connection_info::ConnectionInfo;
+use crate::doors::router::GrpcDoor;
 use crate::limits::GATEWAY_VALUE_PER_REQUEST_BYTE;
 use crate::metrics::call_record::GatewayClient;
+use crate::plain_error::plain_error;
 use frames::{Messages, Requests, framed};
 pub use fuzz::fuzz_gateway;
 pub use paths::{GATEWAY_PATHS, GatewayPath};

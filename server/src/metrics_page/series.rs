@@ -5,11 +5,11 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use super::histogram::HistogramSnapshot;
 use super::page::MetricsPage;
 use super::process::ProcessStats;
 use crate::disk_space::VolumeStatus;
 use crate::member::Member;
+use crate::metrics::histogram::HistogramSnapshot;
 use crate::version::{CLUSTER_VERSION, ENGRAM_VERSION, ETCD_VERSION};
 
 /// Writes a member's metrics, except those of calls and peers.

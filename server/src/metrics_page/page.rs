@@ -6,7 +6,7 @@
 
 use std::fmt::{Display, Write as _};
 
-use super::histogram::HistogramSnapshot;
+use crate::metrics::histogram::HistogramSnapshot;
 
 /// A label's name and value.
 pub(super) type Label<'a> = (&'a str, &'a str);

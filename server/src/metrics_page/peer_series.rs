@@ -6,9 +6,9 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use super::histogram::HistogramSnapshot;
 use super::page::MetricsPage;
 use crate::member::Member;
+use crate::metrics::histogram::HistogramSnapshot;
 use crate::peer_meter::PeerMeter;
 
 /// Another member: its id in hexadecimal, and its numbers.
