@@ -1,8 +1,13 @@
-//! The door: the etcd gRPC services, health, metrics, clocks and configuration.
+//! One member of the store with etcd's API.
 //!
-//! A request passes one way: `doors` accepts it, `rpc` checks its shape, `member` proposes or
-//! reads, `errors` maps what went wrong, `header` says who answered. The leader's clock for leases
-//! lives in `lease`.
+//! The crate has three layers, and each imports only those below it:
+//!
+//! 1. `api`: the listeners, the gRPC services and the HTTP pages.
+//! 2. `member`: proposals, reads, leases, authentication and background tasks. It updates the
+//!    counters in `metrics`, which `api` renders.
+//! 3. [`config`]: etcd's flags, parsed into one checked value.
+//!
+//! `discovery` and `founding` run before a member first starts. The other modules serve all layers.
 //! Must not know: how the log or the state are stored, arguments and environment, signals.
 
 pub mod clock;
@@ -12,49 +17,27 @@ pub mod methods;
 pub mod tls;
 pub mod version;
 
-mod auth;
-mod certificates;
-mod connection_info;
-mod coordination;
+mod api;
 mod discovery;
-mod disk_space;
-mod doors;
-mod errors;
 mod founding;
-mod header;
-mod health;
-mod http;
-mod large_reads;
-mod lease;
 mod log_text;
 mod member;
-mod members;
 mod metrics;
-mod metrics_page;
-mod peer_meter;
-mod plain_error;
-mod publish;
-mod quota;
 mod random;
-mod rpc;
-mod snapshot;
 mod spans;
-mod tasks;
-mod traffic;
-mod tuning;
 
-pub use connection_info::ConnectionInfo;
-pub use discovery::{DiscoveryError, FindServers, discover, discover_by_domain};
-pub use disk_space::VolumeSpace;
-pub use doors::{
-    ClientRuntimes, ClientService, ClientThreads, Connection, ConnectionFilter, Listener,
-    ReservedAddress, client_service, incoming_peers, reserve, reserve_all, serve_client_http,
-    serve_clients, serve_metrics,
+pub use api::connection_info::ConnectionInfo;
+pub use api::http::{GATEWAY_PATHS, GatewayPath, ProbeCheck, fuzz_gateway};
+pub use api::in_process::{ClientService, client_service};
+pub use api::listeners::{
+    ClientRuntimes, ClientThreads, Connection, ConnectionFilter, Listener, ReservedAddress,
+    incoming_peers, reserve, reserve_all, serve_client_http, serve_clients, serve_metrics,
 };
-pub use errors::ServeError;
+pub use discovery::{DiscoveryError, FindServers, discover, discover_by_domain};
 pub use founding::check_founding;
-pub use health::DAMAGE_ADVICE;
-pub use http::{GATEWAY_PATHS, GatewayPath, ProbeCheck, fuzz_gateway};
+pub use member::disk_space::VolumeSpace;
+pub use member::error::ServeError;
+pub use member::health::DAMAGE_ADVICE;
+pub use member::tuning::Tuning;
 pub use member::{Ids, Member, MemberParts, PublisherWrapper};
 pub use tls::PeerCertificate;
-pub use tuning::Tuning;

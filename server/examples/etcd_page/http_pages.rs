@@ -24,10 +24,10 @@ const fn page(
 }
 
 const GATEWAY: &str = "suite gateway";
-const PAGES: &str = "services/doors::pages_answer_as_etcds";
+const PAGES: &str = "services/listeners::pages_answer_as_etcds";
 const VARIABLES: &str =
-    "services/doors::the_variables_for_debugging_tell_of_the_process_and_of_raft";
-const STATE: &str = "services/doors::the_state_is_told_with_its_digest";
+    "services/listeners::the_variables_for_debugging_tell_of_the_process_and_of_raft";
+const STATE: &str = "services/listeners::the_state_is_told_with_its_digest";
 const SWITCHED: &str = "services/gateway::the_gateway_and_the_profiler_are_switched_by_their_flags";
 
 #[rustfmt::skip]
@@ -37,7 +37,7 @@ const ENDPOINTS: &[HttpPage] = &[
     page("/livez", "GET", true, noted("`?verbose`, `?exclude=`", &[GATEWAY, PAGES])),
     page("/readyz", "GET", true, noted("`?verbose`, `?exclude=`", &[GATEWAY, PAGES])),
     page("/metrics", "any", true, noted("text format 0.0.4", &["suite metrics", GATEWAY,
-        "services/doors::metrics_have_etcds_names_from_the_first_scrape"])),
+        "services/listeners::metrics_have_etcds_names_from_the_first_scrape"])),
     page("/version", "GET", false,
         better("etcd's fields, and `engram`: our own version", &[GATEWAY, PAGES])),
     page("/debug/vars", "any", false,

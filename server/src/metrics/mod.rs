@@ -8,6 +8,7 @@ pub(crate) mod calls;
 pub(crate) mod counts;
 pub(crate) mod histogram;
 pub(crate) mod messages;
+pub(crate) mod peers;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

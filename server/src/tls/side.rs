@@ -80,7 +80,7 @@ impl TlsSide {
     }
 
     /// Returns the expiries of the certificates in use.
-    pub(super) fn expiries(&self) -> Vec<Expiry> {
+    pub(crate) fn expiries(&self) -> Vec<Expiry> {
         self.current().expiries.to_vec()
     }
 

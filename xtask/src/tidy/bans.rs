@@ -73,10 +73,10 @@ pub(crate) const BANS: &[Ban] = &[
         // certificates and sockets that the configuration names.
         seams: &[
             "raft/src/log/files.rs",
-            "server/src/metrics_page/process.rs",
+            "server/src/api/metrics/process.rs",
             "server/src/tls/files.rs",
             "server/src/tls/self_signed.rs",
-            "server/src/doors/listen.rs",
+            "server/src/api/listeners/listen.rs",
         ],
         tests_are_free: true,
         why: "the disk is reached through Engine and LogFiles",

@@ -7,7 +7,7 @@ use super::rows::{BadInputRow, row};
 
 const GATEWAY: &str = "server/tests/services/gateway.rs";
 const GATEWAY_ROWS: &str = "jepsen-like-tests/harness/src/gateway/rows.rs";
-const SCANNED: &str = "server/src/http/gateway/scan.rs";
+const SCANNED: &str = "server/src/api/http/gateway/scan.rs";
 const OBJECTS: &str = "jepsen-like-tests/kubernetes/src/diff/bad_input.txt";
 const OBJECTS_IN_CODE: &str = "jepsen-like-tests/kubernetes/src/diff/bad_input.rs";
 const KUBERNETES: &str = "Kubernetes bad input";

@@ -1,0 +1,145 @@
+//! One service for everything on the client port: gRPC by path, the rest by HTTP.
+//!
+//! gRPC calls go to the gRPC router. Other requests go to the HTTP router, or are rejected as
+//! grpc-go rejects them (see `grpc_go`).
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use http::{Request, Response};
+use tonic::body::Body;
+use tower::Service as _;
+
+use super::connection_info::ConnectionInfo;
+use super::grpc::grpc_go::{self, ServerFlavor};
+use super::grpc::response::{DispatchFuture, MeteredBody};
+use super::grpc::router::GrpcDoor;
+use super::http::{Access, not_found};
+use crate::member::Member;
+
+/// Which of its two halves a port serves.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum PortServices {
+    /// gRPC and HTTP.
+    Both,
+    /// Only gRPC: HTTP has ports of its own.
+    Grpc,
+    /// Only HTTP.
+    Http,
+}
+
+/// The client port's service. The server clones it for each connection and request, so it is one
+/// pointer.
+#[derive(Clone)]
+pub(crate) struct Dispatch(Arc<DispatchTargets>);
+
+struct DispatchTargets {
+    grpc: GrpcDoor,
+    http: axum::Router,
+    access: Access,
+    serves: PortServices,
+}
+
+impl Dispatch {
+    /// Joins the services and the HTTP pages of a member.
+    pub(crate) fn new(member: &Arc<Member>, serves: PortServices) -> Self {
+        let grpc = GrpcDoor::new(Arc::clone(member));
+        let http = crate::api::http::client_pages(Arc::clone(member), grpc.clone());
+        let access = Access::new(member.config());
+        Dispatch(Arc::new(DispatchTargets { grpc, http, access, serves }))
+    }
+
+    /// Serves only the pages of a metrics listener.
+    pub(crate) fn for_metrics(member: &Arc<Member>) -> Self {
+        let grpc = GrpcDoor::new(Arc::clone(member));
+        let http = crate::api::http::metrics_pages(Arc::clone(member));
+        let access = Access::new(member.config());
+        Dispatch(Arc::new(DispatchTargets { grpc, http, access, serves: PortServices::Http }))
+    }
+
+    /// Whether a connection's pings are limited. Compat: not where Go's HTTP server has the
+    /// connection in etcd, which includes a TLS port that gRPC and HTTP share.
+    pub(crate) fn limits_pings(&self, connection: &ConnectionInfo) -> bool {
+        match self.0.serves {
+            PortServices::Both => !connection.secure,
+            PortServices::Grpc => true,
+            PortServices::Http => false,
+        }
+    }
+}
+
+/// Whether a request is a call that gRPC can be asked.
+fn is_call<B>(request: &Request<B>) -> bool {
+    request.version() == http::Version::HTTP_2
+        && request.method() == http::Method::POST
+        && grpc_go::is_grpc_type(request.headers())
+}
+
+impl DispatchTargets {
+    /// How etcd refuses a request over HTTP/2 that it takes for gRPC.
+    fn manner<B>(&self, request: &Request<B>) -> ServerFlavor {
+        let info = request.extensions().get::<ConnectionInfo>();
+        match self.serves == PortServices::Both && info.is_some_and(|info| info.secure) {
+            true => ServerFlavor::Page,
+            false => ServerFlavor::Status,
+        }
+    }
+
+    /// Whether etcd would treat this non-gRPC HTTP/2 request as gRPC. Unlike etcd, we serve pages
+    /// over HTTP/2 without TLS.
+    fn expects_call<B>(&self, request: &Request<B>) -> bool {
+        match self.manner(request) {
+            _ if self.serves == PortServices::Http => false,
+            ServerFlavor::Page => {
+                let is_asked_about = request.method() == http::Method::OPTIONS;
+                grpc_go::has_grpc_type(request.headers()) && !is_asked_about
+            }
+            ServerFlavor::Status => {
+                self.serves == PortServices::Grpc
+                    || grpc_go::is_call_path(request.uri().path())
+                    || grpc_go::is_grpc_type(request.headers())
+            }
+        }
+    }
+
+    /// Answers a request that is not gRPC.
+    fn page(&self, request: Request<Body>) -> DispatchFuture {
+        if request.version() == http::Version::HTTP_2 && self.expects_call(&request) {
+            let refusal = grpc_go::no_call(self.manner(&request), &request);
+            return DispatchFuture::Refused(Some(refusal));
+        }
+        if self.serves == PortServices::Grpc {
+            return DispatchFuture::Http(Box::pin(async { Ok(not_found().await.map(Body::new)) }));
+        }
+        let answer = self.http.clone().call(request.map(axum::body::Body::new));
+        DispatchFuture::Http(Box::pin(async move { Ok(answer.await?.map(Body::new)) }))
+    }
+}
+
+impl tower::Service<Request<Body>> for Dispatch {
+    type Response = Response<MeteredBody>;
+    type Error = Infallible;
+    type Future = DispatchFuture;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, request: Request<Body>) -> Self::Future {
+        let joined = &*self.0;
+        if joined.serves == PortServices::Http || !is_call(&request) {
+            return joined.page(request);
+        }
+        if let Err(rejection) = joined.access.check_call(&request) {
+            return DispatchFuture::refused(rejection, None);
+        }
+        match grpc_go::timeout(request.headers()) {
+            Ok(timeout) => joined.grpc.route(request, timeout),
+            Err(text) => {
+                let refusal = grpc_go::malformed(joined.manner(&request), &text);
+                DispatchFuture::Refused(Some(refusal))
+            }
+        }
+    }
+}

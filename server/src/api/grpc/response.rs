@@ -1,0 +1,178 @@
+//! The future and the body of a response, which enforce the deadline and count the result.
+
+use std::convert::Infallible;
+use std::future::Future;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use bytes::Bytes;
+use http::{HeaderMap, HeaderValue, Response};
+use http_body::{Body as _, Frame, SizeHint};
+use tokio::time::{Instant, Sleep, sleep_until};
+use tonic::Status;
+use tonic::body::Body;
+
+use super::call::CallInProgress;
+use super::grpc_go::{self, GRPC_MESSAGE, GRPC_STATUS};
+use crate::api::services::LongAnswer;
+use crate::methods::CallType;
+
+type BoxFuture<T> = Pin<Box<dyn Future<Output = Result<T, Infallible>> + Send>>;
+
+/// An answer on its way. Not an async block: that would be boxed once more.
+pub(crate) enum DispatchFuture {
+    Refused(Option<Response<Body>>),
+    Grpc {
+        answer: BoxFuture<Response<Body>>,
+        call: Option<CallInProgress>,
+        /// By when it must be answered, or its stream ends.
+        deadline: Option<Instant>,
+    },
+    Http(BoxFuture<Response<Body>>),
+}
+
+impl DispatchFuture {
+    /// Returns the call's deadline. The future sets no timer: its owner polls it at that time.
+    pub(crate) fn deadline(&self) -> Option<Instant> {
+        match self {
+            DispatchFuture::Grpc { deadline, .. } => *deadline,
+            DispatchFuture::Refused(_) | DispatchFuture::Http(_) => None,
+        }
+    }
+
+    pub(crate) fn refused(refusal: Status, call: Option<CallInProgress>) -> Self {
+        let code = refusal.code() as usize;
+        let response: Response<Body> = refusal.into_http();
+        if let Some(mut call) = call {
+            call.record_status(response.headers());
+            call.end(code);
+        }
+        DispatchFuture::Refused(Some(response))
+    }
+}
+
+impl Future for DispatchFuture {
+    type Output = Result<Response<MeteredBody>, Infallible>;
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        let plain = |response: Response<Body>| {
+            response.map(|body| MeteredBody { body, long: None, call: None, until: None })
+        };
+        Poll::Ready(Ok(match &mut *self {
+            DispatchFuture::Refused(response) => {
+                plain(response.take().expect("polled to its end once"))
+            }
+            DispatchFuture::Http(answer) => {
+                plain(std::task::ready!(answer.as_mut().poll(context))?)
+            }
+            DispatchFuture::Grpc { answer, call, deadline } => {
+                let response = match answer.as_mut().poll(context) {
+                    Poll::Ready(response) => response?,
+                    Poll::Pending if deadline.is_some_and(|by| by <= Instant::now()) => {
+                        grpc_go::too_late().into_http()
+                    }
+                    Poll::Pending => return Poll::Pending,
+                };
+                metered(response, call.take().expect("polled to its end once"), *deadline)
+            }
+        }))
+    }
+}
+
+fn code_of(headers: &HeaderMap) -> Option<usize> {
+    headers.get(GRPC_STATUS)?.to_str().ok()?.parse().ok()
+}
+
+/// Attaches the count to the answer, and to a stream its end: an error is sent in the headers, all
+/// else in the trailers.
+fn metered(
+    mut response: Response<Body>,
+    mut call: CallInProgress,
+    deadline: Option<Instant>,
+) -> Response<MeteredBody> {
+    if code_of(response.headers()).is_none() {
+        let deadline = deadline.filter(|_| call.call_type() != CallType::Unary);
+        let until = deadline.map(|deadline| Box::pin(sleep_until(deadline)));
+        let long = response.extensions_mut().remove().map(Box::new);
+        return response.map(|body| MeteredBody { body, long, call: Some(call), until });
+    }
+    let code = reword(response.headers_mut(), call.call_type());
+    call.record_status(response.headers());
+    call.end(code);
+    response.map(|body| MeteredBody { body, long: None, call: None, until: None })
+}
+
+/// Replaces tonic's error text with grpc-go's in headers or trailers; returns the resulting code.
+fn reword(headers: &mut HeaderMap, call_type: CallType) -> usize {
+    let code = code_of(headers).unwrap_or(tonic::Code::Unknown as usize);
+    if code == 0 {
+        return code;
+    }
+    let Some((code, message)) = grpc_go::reworded(headers, call_type) else { return code };
+    headers.insert(GRPC_STATUS, HeaderValue::from(code as i32));
+    headers.insert(GRPC_MESSAGE, message);
+    code as usize
+}
+
+/// A body that counts the call as handled when its trailers pass.
+pub(crate) struct MeteredBody {
+    body: Body,
+    /// What is sent in place of the body's message.
+    long: Option<Box<LongAnswer>>,
+    call: Option<CallInProgress>,
+    /// When a stream ends, whatever comes then.
+    until: Option<Pin<Box<Sleep>>>,
+}
+
+impl MeteredBody {
+    fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<NextFrame> {
+        if let Some(piece) = self.long.as_mut().and_then(|long| long.next()) {
+            return Poll::Ready(Some(Ok(Frame::data(piece))));
+        }
+        let next = loop {
+            match Pin::new(&mut self.body).poll_frame(context) {
+                Poll::Ready(Some(Ok(frame))) if self.long.is_some() && frame.is_data() => {}
+                next => break next,
+            }
+        };
+        let is_over = |until: &mut Pin<Box<Sleep>>| until.as_mut().poll(context).is_ready();
+        if next.is_pending() && self.until.as_mut().is_some_and(is_over) {
+            (self.body, self.until) = (Body::empty(), None);
+            return Poll::Ready(Some(Ok(Frame::trailers(grpc_go::too_late_trailers()))));
+        }
+        next
+    }
+}
+
+type NextFrame = Option<Result<Frame<Bytes>, Status>>;
+
+impl http_body::Body for MeteredBody {
+    type Data = Bytes;
+    type Error = Status;
+
+    fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<NextFrame> {
+        let mut frame = std::task::ready!(self.poll_next(context));
+        if let Some(Ok(frame)) = &frame
+            && let (Some(data), Some(call)) = (frame.data_ref(), &mut self.call)
+        {
+            call.count_sent(data);
+        }
+        if let Some(Ok(frame)) = &mut frame
+            && let Some(trailers) = frame.trailers_mut()
+            && let Some(mut call) = self.call.take()
+        {
+            let code = reword(trailers, call.call_type());
+            call.record_status(trailers);
+            call.end(code);
+        }
+        Poll::Ready(frame)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}

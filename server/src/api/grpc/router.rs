@@ -1,0 +1,163 @@
+//! Routes a gRPC call to its service.
+//!
+//! The router finds the method and its counters by one lookup of the path, checks the metadata,
+//! records the caller, and calls the generated service. It has its own path table because a general
+//! router boxes each body twice more. Must not know: what any RPC does.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use http::{HeaderMap, HeaderName, HeaderValue, Request, Response};
+use proto::metadata;
+use proto::status::EtcdError;
+use tokio::time::Instant;
+use tonic::Status;
+use tonic::body::Body;
+
+use super::call::CallInProgress;
+use super::grpc_go;
+use super::response::{DispatchFuture, MeteredBody};
+use super::service_table::Services;
+use crate::api::connection_info::ConnectionInfo;
+use crate::api::services::status::status;
+use crate::api::services::stream_end::wants_leader;
+use crate::member::Member;
+use crate::member::auth::Caller;
+use crate::methods::CallType;
+use crate::metrics::calls::Calls;
+
+/// Timeouts at or below this count as already expired. Compat: grpc-go's timer has fired by then,
+/// too.
+const OVER_AT_ONCE: Duration = Duration::from_micros(1);
+
+/// The user that a caller in the same process says it is: as good as a verified certificate.
+#[derive(Clone)]
+pub(crate) struct InProcessUser(pub(crate) Arc<str>);
+
+/// The gRPC services of a member: the one way to them, for the port and for the JSON gateway.
+#[derive(Clone)]
+pub(crate) struct GrpcDoor(Arc<Grpc>);
+
+struct Grpc {
+    member: Arc<Member>,
+    calls: Arc<Calls>,
+    services: Services,
+}
+
+impl GrpcDoor {
+    pub(crate) fn new(member: Arc<Member>) -> Self {
+        let services = Services::new(&member);
+        let calls = Arc::clone(member.calls());
+        GrpcDoor(Arc::new(Grpc { member, calls, services }))
+    }
+
+    /// Whether a request shows a certificate that would make it a user's, were it gRPC.
+    pub(crate) fn shows_user<B>(&self, request: &Request<B>) -> bool {
+        self.0.member.reader().auth_enabled()
+            && self.0.common_name(request).is_some_and(|name| !name.is_empty())
+    }
+
+    /// Starts a call that must end within `timeout`.
+    pub(crate) fn route(
+        &self,
+        request: Request<Body>,
+        timeout: Option<Duration>,
+    ) -> DispatchFuture {
+        self.0.grpc(request, timeout)
+    }
+
+    /// Answers one call.
+    ///
+    /// *Cancellation*: dropping it ends the call; a timeout among the headers is the caller's.
+    pub(crate) async fn answer(&self, request: Request<Body>) -> Response<MeteredBody> {
+        let Ok(answer) = self.0.grpc(request, None).await;
+        answer
+    }
+}
+
+impl Grpc {
+    fn grpc(&self, mut request: Request<Body>, timeout: Option<Duration>) -> DispatchFuture {
+        if timeout.is_some_and(|timeout| timeout <= OVER_AT_ONCE) {
+            return DispatchFuture::refused(grpc_go::too_late(), None);
+        }
+        let deadline = timeout.and_then(|timeout| Instant::now().checked_add(timeout));
+        let Some(counts) = self.calls.find(request.uri().path()) else {
+            let refusal = grpc_go::unknown_method(request.uri().path());
+            return DispatchFuture::refused(refusal, None);
+        };
+        let span = self.member.spans().and_then(|spans| {
+            let info = request.extensions().get::<ConnectionInfo>();
+            spans.start(&request, info.and_then(|info| info.local))
+        });
+        let mut call = CallInProgress::start(counts, self.member.config().slow_call, span);
+        call.attach(&mut request);
+        // Compat: etcd looks at this first, also for health.
+        if self.member.is_learner() && !counts.method.is_served_by_learners() {
+            return DispatchFuture::refused(status(EtcdError::NotSupportedForLearner), Some(call));
+        }
+        self.count_client(request.headers(), counts.method.call_type);
+        let checked = self.check_metadata(request.headers());
+        if let Err(refusal) = checked.and_then(|()| agree_on_encoding(request.headers_mut())) {
+            return DispatchFuture::refused(refusal, Some(call));
+        }
+        // A stream may outlive the switch of authentication; a single call does not, and costs
+        // nothing while it is off.
+        if self.member.reader().auth_enabled() || counts.method.call_type != CallType::Unary {
+            let name = self.common_name(&request);
+            let caller = Caller::of_client(request.headers(), name.as_ref());
+            request.extensions_mut().insert(caller);
+        }
+        let answer = self.services.call(counts.method.service, request);
+        DispatchFuture::Grpc { answer, call: Some(call), deadline }
+    }
+
+    /// The name in the certificate that the connection showed, where `--client-cert-auth` makes it
+    /// the name of a user. Compat: an empty one is a name that no user has.
+    fn common_name<B>(&self, request: &Request<B>) -> Option<Arc<str>> {
+        if let Some(InProcessUser(name)) = request.extensions().get() {
+            return Some(Arc::clone(name));
+        }
+        if !self.member.config().tls.clients.client_cert_auth {
+            return None;
+        }
+        let shown = request.extensions().get::<ConnectionInfo>()?.certificate.as_ref()?;
+        Some(Arc::clone(&shown.common_name))
+    }
+
+    fn count_client(&self, headers: &HeaderMap, call_type: CallType) {
+        let version = headers.get(metadata::CLIENT_API_VERSION);
+        let version = version.and_then(|version| version.to_str().ok());
+        self.member.metrics().clients.asked(version, call_type == CallType::Unary);
+    }
+
+    /// Compat: etcd's interceptors: a client API version that is not text is refused, and with
+    /// `hasleader` the call is refused while there is no leader.
+    fn check_metadata(&self, headers: &HeaderMap) -> Result<(), Status> {
+        if let Some(version) = headers.get(metadata::CLIENT_API_VERSION)
+            && std::str::from_utf8(version.as_bytes()).is_err()
+        {
+            return Err(status(EtcdError::InvalidClientApiVersion));
+        }
+        if wants_leader(headers) && self.member.leadership().leader.is_none() {
+            return Err(status(EtcdError::NoLeader));
+        }
+        Ok(())
+    }
+}
+
+/// Compat: grpc-go answers compressed when it was asked so, and only then; tonic would compress for
+/// every client that could read it.
+fn agree_on_encoding(headers: &mut HeaderMap) -> Result<(), Status> {
+    const ENCODING: HeaderName = HeaderName::from_static("grpc-encoding");
+    const ACCEPTED: HeaderName = HeaderName::from_static("grpc-accept-encoding");
+    match headers.get(ENCODING).map(HeaderValue::as_bytes) {
+        None | Some(b"identity") => drop(headers.remove(ACCEPTED)),
+        Some(b"gzip") => drop(headers.insert(ACCEPTED, HeaderValue::from_static("gzip"))),
+        Some(other) => {
+            let other = String::from_utf8_lossy(other);
+            let text = format!("grpc: Decompressor is not installed for grpc-encoding {other:?}");
+            return Err(Status::unimplemented(text));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,139 @@
+//! The checks and responses of `/health`, `/livez` and `/readyz`.
+
+use axum::http::StatusCode;
+use proto::etcdserverpb::{AlarmType, RangeRequest};
+
+use crate::member::Member;
+use crate::member::auth::Caller;
+
+/// One check of `/livez` or `/readyz`. The order is that of the answer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ProbeCheck {
+    /// No corruption alarm is raised.
+    DataCorruption,
+    /// The member serves a read from its own state.
+    SerializableRead,
+    /// The member serves a read that a quorum confirms.
+    LinearizableRead,
+    /// The member is not a learner.
+    NonLearner,
+}
+
+impl ProbeCheck {
+    /// The checks of `/livez`.
+    pub const LIVE: &[ProbeCheck] = &[ProbeCheck::SerializableRead];
+    /// The checks of `/readyz`.
+    pub const READY: &[ProbeCheck] = &[
+        ProbeCheck::DataCorruption,
+        ProbeCheck::SerializableRead,
+        ProbeCheck::LinearizableRead,
+        ProbeCheck::NonLearner,
+    ];
+
+    /// The name in paths and answers.
+    pub const fn name(self) -> &'static str {
+        match self {
+            ProbeCheck::DataCorruption => "data_corruption",
+            ProbeCheck::SerializableRead => "serializable_read",
+            ProbeCheck::LinearizableRead => "linearizable_read",
+            ProbeCheck::NonLearner => "non_learner",
+        }
+    }
+
+    async fn run(self, member: &Member) -> Result<(), String> {
+        match self {
+            ProbeCheck::DataCorruption => {
+                let corrupt = AlarmType::Corrupt as i32;
+                match member.reader().alarms().iter().any(|alarm| alarm.alarm == corrupt) {
+                    true => Err("alarm activated: CORRUPT".to_owned()),
+                    false => member.reader().damage().map_or(Ok(()), Err),
+                }
+            }
+            ProbeCheck::SerializableRead => read(member, true).await,
+            // Compat: this is the check that fails in etcd when the disk hangs.
+            ProbeCheck::LinearizableRead => match member.disk_stall() {
+                Some(stall) => Err(stall.to_owned()),
+                None => read(member, false).await,
+            },
+            ProbeCheck::NonLearner => match member.is_learner() {
+                true => Err("not supported for learner".to_owned()),
+                false => Ok(()),
+            },
+        }
+    }
+}
+
+/// Compat: the range that etcd asks itself; an empty key reads nothing and finds the first key.
+async fn read(member: &Member, serializable: bool) -> Result<(), String> {
+    let range = RangeRequest {
+        key: vec![0].into(),
+        keys_only: true,
+        limit: 1,
+        serializable,
+        ..Default::default()
+    };
+    member.range(&Caller::member(), range).await.map(drop).map_err(|error| error.to_string())
+}
+
+/// The outcome of a group of checks.
+pub(crate) struct HealthReport {
+    pub(crate) healthy: bool,
+    /// One line per check.
+    pub(crate) lines: String,
+}
+
+/// Runs checks and counts them under `group` (`livez` or `readyz`).
+pub(crate) async fn run_checks(
+    member: &Member,
+    group: &'static str,
+    checks: &[ProbeCheck],
+) -> HealthReport {
+    let mut report = HealthReport { healthy: true, lines: String::new() };
+    for check in checks {
+        let result = check.run(member).await;
+        member.metrics().checked(group, check.name(), result.is_ok());
+        let name = check.name();
+        let line = match &result {
+            Ok(()) => format!("[+]{name} ok\n"),
+            Err(error) => format!("[-]{name} failed: {error}\n"),
+        };
+        report.lines.push_str(&line);
+        report.healthy &= result.is_ok();
+    }
+    report
+}
+
+/// The answer of `/health`.
+pub(crate) async fn health(
+    member: &Member,
+    excluded: &[String],
+    serializable: bool,
+) -> (StatusCode, String) {
+    let reason = unhealthy(member, excluded, serializable).await;
+    member.metrics().count_health_check(reason.is_none());
+    match reason {
+        None => (StatusCode::OK, "{\"health\":\"true\",\"reason\":\"\"}".to_owned()),
+        Some(reason) => {
+            let reason = serde_json::Value::String(reason);
+            let body = format!("{{\"health\":\"false\",\"reason\":{reason}}}\n");
+            (StatusCode::SERVICE_UNAVAILABLE, body)
+        }
+    }
+}
+
+async fn unhealthy(member: &Member, excluded: &[String], serializable: bool) -> Option<String> {
+    for alarm in member.reader().alarms() {
+        let name = AlarmType::try_from(alarm.alarm).map_or("UNKNOWN", |kind| kind.as_str_name());
+        if !excluded.iter().any(|excluded| excluded == name) {
+            return Some(format!("ALARM {name}"));
+        }
+    }
+    // A serializable check is a liveness probe, and a restart does not repair a disk.
+    if !serializable && let Some(fault) = member.storage_fault() {
+        return Some(format!("STORAGE ERROR:{fault}"));
+    }
+    if !serializable && member.leadership().leader.is_none() {
+        return Some("RAFT NO LEADER".to_owned());
+    }
+    read(member, serializable).await.err().map(|error| format!("RANGE ERROR:{error}"))
+}

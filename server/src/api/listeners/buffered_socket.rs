@@ -1,0 +1,169 @@
+//! A client's socket, whose long responses are written by another thread.
+//!
+//! The thread that serves a connection also writes to it, so a response wakes no other thread. But
+//! the kernel takes much longer to send a long response than we take to build it. A thread that
+//! sent those would always be busy, and when a small request arrived it would have to wait for a
+//! processor behind other busy threads. So another thread writes long responses.
+//!
+//! Invariant: bytes leave in the order in which they were written, whichever thread sends them.
+
+use std::io;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::runtime::Handle;
+
+use super::listen::SocketStream;
+use super::outbox::Outbox;
+use crate::api::connection_info::LongAnswers;
+
+/// *Units*: bytes; of a long answer, shorter pieces than this one are written here.
+const PIECE_BYTES_MIN: usize = 8 << 10;
+
+/// See the module's page.
+#[derive(Debug)]
+pub(crate) struct BufferedSocket {
+    stream: SocketStream,
+    long_answers: LongAnswers,
+    /// Where long answers are written.
+    writers: Handle,
+    outbox: Option<Outbox>,
+}
+
+impl BufferedSocket {
+    /// A socket; its long answers are written on this runtime.
+    pub(super) fn new(stream: SocketStream, writers: Handle) -> Self {
+        BufferedSocket { stream, long_answers: LongAnswers::default(), writers, outbox: None }
+    }
+
+    /// The socket.
+    pub(super) fn stream(&self) -> &SocketStream {
+        &self.stream
+    }
+
+    /// Those of this connection.
+    pub(super) fn long_answers(&self) -> LongAnswers {
+        self.long_answers.clone()
+    }
+
+    /// The outbox, if these bytes have to go there.
+    fn outbox_for(&mut self, parts: &[io::IoSlice<'_>]) -> io::Result<Option<&Outbox>> {
+        let is_in_use = self.outbox.as_ref().is_some_and(|outbox| !outbox.is_empty());
+        if !is_in_use {
+            let bytes = || parts.iter().map(|part| part.len()).sum::<usize>();
+            if !self.long_answers.any() || bytes() < PIECE_BYTES_MIN {
+                return Ok(None);
+            }
+            if self.outbox.is_none() {
+                self.outbox = Some(Outbox::open(self.stream.twin()?, &self.writers));
+            }
+        }
+        Ok(self.outbox.as_ref())
+    }
+}
+
+impl AsyncRead for BufferedSocket {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_read(context, buffer)
+    }
+}
+
+impl AsyncWrite for BufferedSocket {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        self.poll_write_vectored(context, &[io::IoSlice::new(bytes)])
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        parts: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        if let Some(outbox) = self.outbox_for(parts)? {
+            return outbox.poll_put(context, parts);
+        }
+        Pin::new(&mut self.stream).poll_write_vectored(context, parts)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.stream.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        if let Some(outbox) = &self.outbox {
+            ready!(outbox.poll_empty(context))?;
+        }
+        Pin::new(&mut self.stream).poll_shutdown(context)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+    use tokio::net::{TcpListener, TcpStream};
+
+    use super::*;
+
+    /// A line and the socket at its other end.
+    async fn connected() -> (BufferedSocket, TcpStream) {
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+        let address = listener.local_addr().expect("it is bound");
+        let other = TcpStream::connect(address).await.expect("somebody listens");
+        let (stream, _) = listener.accept().await.expect("somebody dials");
+        (BufferedSocket::new(SocketStream::Tcp(stream), Handle::current()), other)
+    }
+
+    /// Numbers from one on, more than any socket buffers.
+    fn numbers(count: u32) -> Vec<u8> {
+        (1..=count).flat_map(u32::to_be_bytes).collect()
+    }
+
+    #[tokio::test]
+    async fn bytes_arrive_in_order_whichever_thread_writes_them() {
+        let (mut line, mut other) = connected().await;
+        let sent = numbers(4_000_000);
+        let reading = tokio::spawn(async move {
+            let mut read = Vec::new();
+            other.read_to_end(&mut read).await.map(|_| read)
+        });
+        let (mut rest, mut at) = (sent.as_slice(), 0);
+        let mut long_answer = None;
+        while !rest.is_empty() {
+            // Long and short ones, and both kinds while a long answer is on its way and after it.
+            let (bytes, behind) = rest.split_at(rest.len().min([9, 300_000, 70, 20_000][at % 4]));
+            line.write_all(bytes).await.expect("written");
+            (rest, at) = (behind, at + 1);
+            long_answer = match long_answer.take() {
+                None if at % 16 == 0 => Some(line.long_answers().begin()),
+                kept => kept.filter(|_| at % 16 != 8),
+            };
+        }
+        assert!(line.outbox.is_some(), "another thread wrote some of it");
+        line.shutdown().await.expect("all is written");
+        let read = reading.await.expect("no panic").expect("the line is closed in order");
+        assert!(read == sent, "{} bytes of {}", read.len(), sent.len());
+    }
+
+    #[tokio::test]
+    async fn who_writes_a_long_answer_learns_that_nobody_reads_it() {
+        let (mut line, other) = connected().await;
+        let _long = line.long_answers().begin();
+        drop(other);
+        let piece = numbers(16_000);
+        let failed = async { while line.write_all(&piece).await.is_ok() {} };
+        let patience = std::time::Duration::from_secs(30);
+        tokio::time::timeout(patience, failed).await.expect("an error, not silence");
+    }
+}

@@ -1,0 +1,214 @@
+//! An accepted connection: limits the wait for its first request, and shares its thread.
+
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::{Instant, Sleep};
+use tokio_rustls::server::TlsStream;
+use tonic::transport::server::Connected;
+
+use super::buffered_socket::BufferedSocket;
+use super::drain::OutputBacklog;
+use crate::api::connection_info::ConnectionInfo;
+use crate::tls::PeerCertificate;
+
+impl ConnectionInfo {
+    fn of(line: &BufferedSocket) -> Self {
+        let (remote, local) = (line.stream().remote(), line.stream().local());
+        let long_answers = line.long_answers();
+        ConnectionInfo { remote, local, long_answers, ..ConnectionInfo::default() }
+    }
+}
+
+/// A connection of a client or peer, with or without TLS.
+#[derive(Debug)]
+pub struct Connection {
+    wire: ConnectionIo,
+    info: ConnectionInfo,
+    /// Until the other side has shown that it speaks a protocol.
+    waiting: Option<PrefaceWait>,
+    /// *Units*: bytes sent since others of the thread had their turn.
+    sent_in_turn: usize,
+    output: OutputBacklog,
+    /// Given back when the connection ends.
+    _slot: OwnedSemaphorePermit,
+}
+
+#[derive(Debug)]
+enum ConnectionIo {
+    Clear(BufferedSocket),
+    Secure(Box<TlsStream<BufferedSocket>>),
+}
+
+/// Bytes that a connection sends before it gives way: a client that reads fast would have the
+/// thread for as long as its answer is.
+const TURN_BYTES: usize = 64 << 10;
+
+/// HTTP/2's preface is that long, and each HTTP/1 request that is not silly.
+const FIRST_BYTES: usize = 24;
+
+#[derive(Debug)]
+struct PrefaceWait {
+    missing_bytes: usize,
+    deadline: Pin<Box<Sleep>>,
+}
+
+impl Connection {
+    /// Without TLS. It must speak until the deadline.
+    pub(super) fn clear(
+        line: BufferedSocket,
+        deadline: Instant,
+        slot: OwnedSemaphorePermit,
+    ) -> Self {
+        let info = ConnectionInfo::of(&line);
+        Self::new(ConnectionIo::Clear(line), info, deadline, slot)
+    }
+
+    /// With TLS, whose handshake is over. It must speak until the deadline.
+    pub(super) fn secure(
+        stream: TlsStream<BufferedSocket>,
+        certificate: Option<Arc<PeerCertificate>>,
+        deadline: Instant,
+        slot: OwnedSemaphorePermit,
+    ) -> Self {
+        let info = ConnectionInfo::of(stream.get_ref().0);
+        let info = ConnectionInfo { secure: true, certificate, ..info };
+        Self::new(ConnectionIo::Secure(Box::new(stream)), info, deadline, slot)
+    }
+
+    fn new(
+        wire: ConnectionIo,
+        info: ConnectionInfo,
+        deadline: Instant,
+        slot: OwnedSemaphorePermit,
+    ) -> Self {
+        let deadline = Box::pin(tokio::time::sleep_until(deadline));
+        let waiting = Some(PrefaceWait { missing_bytes: FIRST_BYTES, deadline });
+        Connection {
+            wire,
+            info,
+            waiting,
+            sent_in_turn: 0,
+            output: OutputBacklog::new(),
+            _slot: slot,
+        }
+    }
+
+    /// Returns the estimate of the output that the client has not received yet.
+    pub(super) fn output_backlog(&self) -> OutputBacklog {
+        self.output.clone()
+    }
+
+    /// Whether it is others' turn. The task is woken again at once.
+    fn gives_way(&mut self, context: &Context<'_>) -> bool {
+        if self.sent_in_turn < TURN_BYTES {
+            return false;
+        }
+        self.sent_in_turn = 0;
+        context.waker().wake_by_ref();
+        true
+    }
+
+    fn sent(&mut self, written: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
+        if let Poll::Ready(Ok(bytes)) = &written {
+            self.sent_in_turn += bytes;
+            self.output.add(*bytes);
+            // A response proves that the client has sent a request.
+            self.waiting = None;
+        }
+        written
+    }
+
+    fn received(&mut self, bytes: usize) {
+        if let Some(waiting) = &mut self.waiting {
+            waiting.missing_bytes = waiting.missing_bytes.saturating_sub(bytes);
+            if waiting.missing_bytes == 0 {
+                self.waiting = None;
+            }
+        }
+    }
+
+    fn is_late(&mut self, context: &mut Context<'_>) -> bool {
+        self.waiting.as_mut().is_some_and(|w| w.deadline.as_mut().poll(context).is_ready())
+    }
+}
+
+impl Connected for Connection {
+    type ConnectInfo = ConnectionInfo;
+
+    fn connect_info(&self) -> Self::ConnectInfo {
+        self.info.clone()
+    }
+}
+
+/// Hands a call to whichever it is.
+macro_rules! either {
+    ($self:ident, $stream:ident => $call:expr) => {
+        match &mut $self.wire {
+            ConnectionIo::Clear($stream) => $call,
+            ConnectionIo::Secure($stream) => $call,
+        }
+    };
+}
+
+impl AsyncRead for Connection {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let before = buffer.filled().len();
+        let read = either!(self, stream => Pin::new(stream).poll_read(context, buffer));
+        if read.is_pending() && self.is_late(context) {
+            return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
+        }
+        ready!(read)?;
+        self.received(buffer.filled().len() - before);
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl AsyncWrite for Connection {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        if self.gives_way(context) {
+            return Poll::Pending;
+        }
+        let written = either!(self, stream => Pin::new(stream).poll_write(context, bytes));
+        self.sent(written)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        if self.gives_way(context) {
+            return Poll::Pending;
+        }
+        let written = either!(self, stream => Pin::new(stream).poll_write_vectored(context, bytes));
+        self.sent(written)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        match &self.wire {
+            ConnectionIo::Clear(stream) => stream.is_write_vectored(),
+            ConnectionIo::Secure(stream) => stream.is_write_vectored(),
+        }
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        either!(self, stream => Pin::new(stream).poll_flush(context))
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        either!(self, stream => Pin::new(stream).poll_shutdown(context))
+    }
+}

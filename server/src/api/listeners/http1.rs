@@ -1,0 +1,119 @@
+//! Serves one HTTP/1 connection with hyper.
+//!
+//! Invariants: a connection may be idle for any time, but a request header that has begun must be
+//! completed in time; a draining connection closes after its current request.
+//! Must not know: what a request does.
+
+use std::convert::Infallible;
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll};
+use std::time::{Duration, Instant};
+
+use hyper::body::Incoming;
+use hyper::server::conn::http1::Builder;
+use hyper::service::service_fn;
+use hyper_util::rt::TokioIo;
+use tokio::io::{AsyncRead, AsyncWrite};
+
+use super::protocol::PeekedConnection;
+use crate::limits::{HEADER_BYTES_MAX, HTTP1_HEADER_LINES_MAX, HTTP1_HEADERS_WITHIN};
+
+/// Serves the connection until it closes or is upgraded. Stops reading when `drain` resolves.
+pub(super) async fn serve<I, F, B>(
+    connection: PeekedConnection<I>,
+    handler: impl Fn(http::Request<Incoming>) -> F,
+    drain: impl Future<Output = ()>,
+) -> Result<(), hyper::Error>
+where
+    I: AsyncRead + AsyncWrite + Send + Unpin + 'static,
+    F: Future<Output = Result<http::Response<B>, Infallible>>,
+    B: http_body::Body<Error: std::error::Error + Send + Sync> + 'static,
+{
+    let serving = Builder::new()
+        .timer(HeaderTimer(connection.read_flag()))
+        .header_read_timeout(HTTP1_HEADERS_WITHIN)
+        .max_headers(HTTP1_HEADER_LINES_MAX)
+        .max_buf_size(HEADER_BYTES_MAX as usize)
+        .serve_connection(TokioIo::new(connection), service_fn(handler))
+        .with_upgrades();
+    let mut serving = pin!(serving);
+    tokio::select! {
+        biased;
+        closed = serving.as_mut() => return closed,
+        () = drain => {}
+    }
+    serving.as_mut().graceful_shutdown();
+    serving.await
+}
+
+/// hyper starts the timeout of a header when it begins to wait for a request. This timer delays it
+/// until the request's first byte, as Go's server does. The flag is set by every read.
+struct HeaderTimer(Arc<AtomicBool>);
+
+impl hyper::rt::Timer for HeaderTimer {
+    fn sleep(&self, duration: Duration) -> Pin<Box<dyn hyper::rt::Sleep>> {
+        self.0.store(false, Ordering::Relaxed);
+        Box::pin(HeaderTimeout { has_read: Arc::clone(&self.0), duration, sleep: None })
+    }
+
+    fn sleep_until(&self, deadline: Instant) -> Pin<Box<dyn hyper::rt::Sleep>> {
+        self.sleep(deadline.saturating_duration_since(self.now()))
+    }
+}
+
+struct HeaderTimeout {
+    has_read: Arc<AtomicBool>,
+    duration: Duration,
+    sleep: Option<Pin<Box<tokio::time::Sleep>>>,
+}
+
+impl Future for HeaderTimeout {
+    type Output = ();
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
+        if !self.has_read.load(Ordering::Relaxed) {
+            // hyper polls this after each read that leaves the header incomplete.
+            return Poll::Pending;
+        }
+        let duration = self.duration;
+        let sleep = self.sleep.get_or_insert_with(|| Box::pin(tokio::time::sleep(duration)));
+        sleep.as_mut().poll(context)
+    }
+}
+
+impl hyper::rt::Sleep for HeaderTimeout {}
+
+#[cfg(test)]
+mod tests {
+    use std::future::{pending, ready};
+
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, duplex};
+    use tokio::time::{Instant, timeout};
+
+    use super::*;
+    use crate::api::listeners::protocol;
+
+    #[tokio::test(start_paused = true)]
+    async fn an_idle_connection_stays_open_and_an_unfinished_header_does_not() {
+        let (mut client, socket) = duplex(4096);
+        tokio::spawn(async {
+            let (connection, _) = protocol::detect(socket).await.expect("a request");
+            let handler = |_| ready(Ok(http::Response::new(String::new())));
+            drop(serve(connection, handler, pending()).await);
+        });
+        let mut response = [0; 4096];
+        for _ in 0..3 {
+            client.write_all(b"GET / HTTP/1.1\r\nHost: a\r\n\r\n").await.expect("open");
+            let bytes = client.read(&mut response).await.expect("open");
+            assert!(response[..bytes].starts_with(b"HTTP/1.1 200"));
+            let closed = timeout(10 * HTTP1_HEADERS_WITHIN, client.read(&mut response)).await;
+            assert!(closed.is_err(), "the idle connection was closed");
+        }
+        client.write_all(b"GET / HTTP/1.1\r\n").await.expect("open");
+        let began = Instant::now();
+        client.read_to_end(&mut Vec::new()).await.expect("closed");
+        assert!((HTTP1_HEADERS_WITHIN / 2..HTTP1_HEADERS_WITHIN * 2).contains(&began.elapsed()));
+    }
+}

@@ -1,0 +1,128 @@
+//! Sends the response of one HTTP/2 stream.
+//!
+//! Invariants: the handler and its body are dropped as soon as the client resets the stream; the
+//! body is read at most one chunk ahead of the client's window.
+//! Must not know: what a response means.
+
+use std::future::poll_fn;
+use std::pin::{Pin, pin};
+use std::task::{Context, Poll, ready};
+
+use bytes::Bytes;
+use h2::server::SendResponse;
+use h2::{Reason, SendStream};
+use http::{HeaderMap, HeaderValue, Response, header};
+use http_body::Body as _;
+use tokio::time::sleep_until;
+
+use crate::api::grpc::grpc_go;
+use crate::api::grpc::response::{DispatchFuture, MeteredBody};
+use crate::api::listeners::drain::RunningCalls;
+use crate::clock;
+
+/// Headers of HTTP/1 that HTTP/2 forbids. *Source*: RFC 9113, section 8.2.2.
+const CONNECTION_HEADERS: [&str; 5] =
+    ["connection", "keep-alive", "proxy-connection", "transfer-encoding", "upgrade"];
+
+/// Runs the handler and sends its response. *Errors*: the stream was reset or the connection ended.
+pub(super) async fn send(
+    handler: DispatchFuture,
+    running: RunningCalls,
+    mut sender: SendResponse<Bytes>,
+) -> Result<(), h2::Error> {
+    let (mut head, body) = run_handler(handler, &mut sender).await?.into_parts();
+    drop(running);
+    if !grpc_go::is_grpc_type(&head.headers) {
+        complete_page_headers(&mut head.headers, &body);
+    }
+    let is_empty = body.is_end_stream();
+    let stream = sender.send_response(Response::from_parts(head, ()), is_empty)?;
+    if is_empty { Ok(()) } else { send_body(body, stream).await }
+}
+
+async fn run_handler(
+    mut handler: DispatchFuture,
+    sender: &mut SendResponse<Bytes>,
+) -> Result<Response<MeteredBody>, h2::Error> {
+    let mut timer = pin!(handler.deadline().map(sleep_until));
+    poll_fn(|context| {
+        if let Poll::Ready(reason) = sender.poll_reset(context) {
+            return Poll::Ready(Err(reason?.into()));
+        }
+        // The handler fails by itself when it is polled after its deadline.
+        loop {
+            if let Poll::Ready(Ok(response)) = Pin::new(&mut handler).poll(context) {
+                return Poll::Ready(Ok(response));
+            }
+            let Some(sleep) = timer.as_mut().as_pin_mut() else { return Poll::Pending };
+            ready!(sleep.poll(context));
+            timer.set(None);
+        }
+    })
+    .await
+}
+
+/// Gives a page the headers that it would have over HTTP/1.
+fn complete_page_headers(headers: &mut HeaderMap, body: &MeteredBody) {
+    for name in CONNECTION_HEADERS {
+        headers.remove(name);
+    }
+    if let Ok(date) = HeaderValue::try_from(httpdate::fmt_http_date(clock::date())) {
+        headers.entry(header::DATE).or_insert(date);
+    }
+    if let Some(bytes) = body.size_hint().exact().filter(|bytes| *bytes > 0) {
+        headers.entry(header::CONTENT_LENGTH).or_insert(bytes.into());
+    }
+}
+
+async fn send_body(mut body: MeteredBody, mut stream: SendStream<Bytes>) -> Result<(), h2::Error> {
+    loop {
+        let next = poll_fn(|context| {
+            check_open(&mut stream, context)?;
+            Pin::new(&mut body).poll_frame(context).map(Ok::<_, h2::Error>)
+        });
+        let data = match next.await?.map(|frame| frame.map(http_body::Frame::into_data)) {
+            None => return stream.send_data(Bytes::new(), true),
+            Some(Ok(Ok(data))) => data,
+            Some(Ok(Err(frame))) => {
+                return stream.send_trailers(frame.into_trailers().unwrap_or_default());
+            }
+            Some(Err(error)) => {
+                tracing::debug!(%error, "a response body failed");
+                stream.send_reset(Reason::INTERNAL_ERROR);
+                return Ok(());
+            }
+        };
+        if !data.is_empty() {
+            // h2 buffers the rest of the chunk. A larger claim would make other streams wait.
+            stream.reserve_capacity(1);
+            poll_fn(|context| poll_window(&mut stream, context)).await?;
+        }
+        if body.is_end_stream() {
+            return stream.send_data(data, true);
+        }
+        if !data.is_empty() {
+            stream.send_data(data, false)?;
+        }
+    }
+}
+
+/// Waits until the client's window and h2's send buffer have space.
+fn poll_window(
+    stream: &mut SendStream<Bytes>,
+    context: &mut Context<'_>,
+) -> Poll<Result<(), h2::Error>> {
+    while stream.capacity() == 0 {
+        check_open(stream, context)?;
+        ready!(stream.poll_capacity(context)).unwrap_or_else(|| Err(Reason::CANCEL.into()))?;
+    }
+    Poll::Ready(Ok(()))
+}
+
+/// Fails if the stream was reset, and otherwise wakes the task when it is.
+fn check_open(stream: &mut SendStream<Bytes>, context: &mut Context<'_>) -> Result<(), h2::Error> {
+    match stream.poll_reset(context) {
+        Poll::Ready(reason) => Err(reason?.into()),
+        Poll::Pending => Ok(()),
+    }
+}

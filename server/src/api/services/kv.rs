@@ -1,0 +1,119 @@
+//! etcd's KV service.
+
+use std::sync::Arc;
+
+use proto::etcdserverpb::{
+    CompactionRequest, CompactionResponse, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp,
+    TxnRequest, request_op,
+};
+use proto::log::command;
+use proto::spliced;
+use proto::status::EtcdError;
+use services::etcdserverpb::kv_server::Kv;
+use store::auth::Call;
+use store::{Response, Revision, validate};
+use tonic::{Request, Response as Answer, Status};
+
+use super::long_response;
+use super::range_stream::{PagedRange, RangeStream, check_streamable, needs_sorting, split};
+use super::status::status;
+use crate::member::Member;
+use crate::member::auth::Caller;
+use crate::member::error::ServeError;
+
+/// The KV service of one member.
+pub(crate) struct KvDoor(pub(crate) Arc<Member>);
+
+type RpcResult<T> = Result<Answer<T>, Status>;
+
+#[tonic::async_trait]
+impl Kv for KvDoor {
+    async fn range(&self, request: Request<RangeRequest>) -> RpcResult<spliced::RangeResponse> {
+        let way = long_response::Way::back_from(&request);
+        let (caller, request) = (Caller::of(&request), request.into_inner());
+        if !request.serializable && self.0.is_learner() {
+            return Err(status(EtcdError::NotSupportedForLearner));
+        }
+        validate::check_range(&request).map_err(status)?;
+        let mut answer = self.0.range(&caller, request).await?;
+        self.0.fill(&mut answer.header);
+        Ok(long_response::answer(answer, &way))
+    }
+
+    type RangeStreamStream = RangeStream;
+
+    async fn range_stream(&self, request: Request<RangeRequest>) -> RpcResult<RangeStream> {
+        let (caller, request) = (Caller::of(&request), request.into_inner());
+        validate::check_range(&request).map_err(status)?;
+        check_streamable(&request)?;
+        if needs_sorting(&request) {
+            let mut sorted = self.0.range(&caller, request).await?;
+            self.0.fill(&mut sorted.header);
+            return Ok(Answer::new(split(sorted, self.0.config().max_request_bytes)));
+        }
+        if !request.serializable {
+            self.0.read_index().await.map_err(ServeError::from)?;
+        }
+        let identity = self.0.authorize(&caller, Call::Range(&request)).await?;
+        Ok(Answer::new(Box::pin(PagedRange::open(Arc::clone(&self.0), identity, request))))
+    }
+
+    async fn put(&self, request: Request<PutRequest>) -> RpcResult<spliced::PutResponse> {
+        let (caller, request) = (Caller::of(&request), request.into_inner());
+        validate::check_put(&request).map_err(status)?;
+        let outcome = self.0.propose(&caller, command::Request::Put(request)).await?;
+        let Response::Put(mut answer) = outcome.response else { return Err(mismatched()) };
+        self.0.fill(&mut answer.header);
+        Ok(Answer::new(answer))
+    }
+
+    async fn delete_range(
+        &self,
+        request: Request<DeleteRangeRequest>,
+    ) -> RpcResult<spliced::DeleteRangeResponse> {
+        let (caller, request) = (Caller::of(&request), request.into_inner());
+        validate::check_delete(&request).map_err(status)?;
+        let outcome = self.0.propose(&caller, command::Request::DeleteRange(request)).await?;
+        let Response::DeleteRange(mut answer) = outcome.response else { return Err(mismatched()) };
+        self.0.fill(&mut answer.header);
+        Ok(Answer::new(answer))
+    }
+
+    async fn txn(&self, request: Request<TxnRequest>) -> RpcResult<spliced::TxnResponse> {
+        let (caller, request) = (Caller::of(&request), request.into_inner());
+        validate::check_txn(&request, self.0.config().max_txn_ops).map_err(status)?;
+        let mut answer = if reads_only(&request) {
+            self.0.read_txn(&caller, request).await?
+        } else {
+            let outcome = self.0.propose(&caller, command::Request::Txn(request)).await?;
+            let Response::Txn(answer) = outcome.response else { return Err(mismatched()) };
+            answer
+        };
+        self.0.fill(&mut answer.header);
+        Ok(Answer::new(answer))
+    }
+
+    async fn compact(&self, request: Request<CompactionRequest>) -> RpcResult<CompactionResponse> {
+        let (caller, request) = (Caller::of(&request), request.into_inner());
+        let (revision, physical) = (Revision(request.revision), request.physical);
+        self.0.propose(&caller, command::Request::Compaction(request)).await?;
+        if physical {
+            self.0.wait_physically_compacted(revision).await?;
+        }
+        Ok(Answer::new(CompactionResponse { header: Some(self.0.header()) }))
+    }
+}
+
+/// Compat: etcd sends every nested transaction through the log, whatever is in it.
+fn reads_only(request: &TxnRequest) -> bool {
+    let nested = |operation: &RequestOp| {
+        matches!(operation.request, Some(request_op::Request::RequestTxn(_)))
+    };
+    let any_nested = request.success.iter().chain(&request.failure).any(nested);
+    !any_nested && validate::is_read_only(request)
+}
+
+/// The store answered a command with another command's answer: a defect, never the client's fault.
+pub(crate) fn mismatched() -> Status {
+    Status::internal("the answer does not belong to the request")
+}

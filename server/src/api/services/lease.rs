@@ -1,0 +1,148 @@
+//! etcd's Lease service.
+
+use std::pin::Pin;
+use std::sync::Arc;
+
+use futures::stream::BoxStream;
+use futures::{Stream, StreamExt as _};
+use proto::etcdserverpb::{
+    LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse,
+    LeaseLeasesRequest, LeaseLeasesResponse, LeaseRevokeRequest, LeaseRevokeResponse, LeaseStatus,
+    LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
+};
+use proto::log::command;
+use proto::status::EtcdError;
+use services::etcdserverpb::lease_server::Lease;
+use store::auth::Call;
+use store::{LeaseId, Response, validate};
+use tonic::{Request, Response as Answer, Status, Streaming};
+
+use super::kv::mismatched;
+use super::status::status;
+use super::stream_end::StreamEnd;
+use crate::member::Member;
+use crate::member::auth::Caller;
+
+/// The Lease service of one member.
+pub(crate) struct LeaseDoor(pub(crate) Arc<Member>);
+
+type KeepAlives = Pin<Box<dyn Stream<Item = Result<LeaseKeepAliveResponse, Status>> + Send>>;
+
+#[tonic::async_trait]
+impl Lease for LeaseDoor {
+    async fn lease_grant(
+        &self,
+        request: Request<LeaseGrantRequest>,
+    ) -> Result<Answer<LeaseGrantResponse>, Status> {
+        let (caller, mut request) = (Caller::of(&request), request.into_inner());
+        if let Err(refused) = validate::check_lease_grant(&request) {
+            // Compat: etcd checks the caller before the quota.
+            self.0.authorize(&caller, Call::LeaseGrant).await?;
+            let full = self.0.reader().check_alarms(&command::Request::LeaseGrant(request));
+            return Err(status(full.err().unwrap_or(refused)));
+        }
+        request.ttl = request.ttl.max(self.0.config().min_lease_ttl_s());
+        while request.id == 0 {
+            request.id = self.0.new_lease_id().0;
+        }
+        let outcome = self.0.propose(&caller, command::Request::LeaseGrant(request)).await?;
+        let Response::LeaseGrant { id, ttl } = outcome.response else { return Err(mismatched()) };
+        Ok(Answer::new(LeaseGrantResponse {
+            header: Some(self.0.header_at(outcome.revision)),
+            id: id.0,
+            ttl,
+            error: String::new(),
+        }))
+    }
+
+    async fn lease_revoke(
+        &self,
+        request: Request<LeaseRevokeRequest>,
+    ) -> Result<Answer<LeaseRevokeResponse>, Status> {
+        let (caller, request) = (Caller::of(&request), request.into_inner());
+        let outcome = self.0.propose(&caller, command::Request::LeaseRevoke(request)).await?;
+        Ok(Answer::new(LeaseRevokeResponse { header: Some(self.0.header_at(outcome.revision)) }))
+    }
+
+    type LeaseKeepAliveStream = KeepAlives;
+
+    async fn lease_keep_alive(
+        &self,
+        request: Request<Streaming<LeaseKeepAliveRequest>>,
+    ) -> Result<Answer<KeepAlives>, Status> {
+        let (member, caller) = (Arc::clone(&self.0), Caller::of(&request));
+        let end = StreamEnd::of(&self.0, request.metadata());
+        let answers = request.into_inner().map(move |request| {
+            let (member, caller) = (Arc::clone(&member), caller.clone());
+            async move { renew(&member, &caller, request?.id).await }
+        });
+        let stream = OpenKeepAlive { end, answers: answers.buffered(RENEWALS_AT_ONCE).boxed() };
+        Ok(Answer::new(Box::pin(futures::stream::unfold(Some(stream), OpenKeepAlive::step))))
+    }
+
+    async fn lease_time_to_live(
+        &self,
+        request: Request<LeaseTimeToLiveRequest>,
+    ) -> Result<Answer<LeaseTimeToLiveResponse>, Status> {
+        let (caller, request) = (Caller::of(&request), request.into_inner());
+        let call = Call::LeaseTimeToLive { id: LeaseId(request.id), keys: request.keys };
+        let users = self.0.reader().auth_revision();
+        self.0.authorize(&caller, call).await?;
+        let mut answer = self.0.leases().time_to_live(&self.0, request).await?;
+        // Compat: keys that were listed while users changed are left out.
+        let reader = self.0.reader();
+        if request.keys && reader.auth_enabled() && reader.auth_revision() != users {
+            return Err(status(EtcdError::AuthOldRevision));
+        }
+        answer.header = Some(self.0.header());
+        Ok(Answer::new(answer))
+    }
+
+    async fn lease_leases(
+        &self,
+        request: Request<LeaseLeasesRequest>,
+    ) -> Result<Answer<LeaseLeasesResponse>, Status> {
+        self.0.authorize(&Caller::of(&request), Call::LeaseLeases).await?;
+        let ids = self.0.leases().in_order_of_expiry(self.0.reader());
+        let leases = ids.into_iter().map(|LeaseId(id)| LeaseStatus { id }).collect();
+        Ok(Answer::new(LeaseLeasesResponse { header: Some(self.0.header()), leases }))
+    }
+}
+
+/// Requests of one stream that are worked on at a time: a client renews all its leases on one
+/// stream, and together they wait for one word of a quorum, however far away it is.
+const RENEWALS_AT_ONCE: usize = 64;
+
+async fn renew(
+    member: &Member,
+    caller: &Caller,
+    id: i64,
+) -> Result<LeaseKeepAliveResponse, Status> {
+    // Order: the header is filled before the renewal, so that its revision is never above a
+    // revision at which the lease was already gone.
+    let header = Some(member.header());
+    member.authorize(caller, Call::LeaseKeepAlive(LeaseId(id))).await?;
+    let ttl = member.leases().keep_alive(member, LeaseId(id)).await?;
+    Ok(LeaseKeepAliveResponse { header, id, ttl })
+}
+
+/// One keep-alive stream: requests are answered in their order, up to the first error.
+struct OpenKeepAlive {
+    end: StreamEnd,
+    answers: BoxStream<'static, Result<LeaseKeepAliveResponse, Status>>,
+}
+
+type KeepAliveStep = Option<(Result<LeaseKeepAliveResponse, Status>, Option<OpenKeepAlive>)>;
+
+impl OpenKeepAlive {
+    async fn step(stream: Option<Self>) -> KeepAliveStep {
+        let mut stream = stream?;
+        let answer = tokio::select! {
+            biased;
+            end = stream.end.reached() => Err(end),
+            answer = stream.answers.next() => answer?,
+        };
+        let goes_on = answer.is_ok();
+        Some((answer, goes_on.then_some(stream)))
+    }
+}

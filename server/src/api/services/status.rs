@@ -1,0 +1,57 @@
+//! Converts the errors of a member to gRPC statuses.
+
+use proto::status::EtcdError;
+use tonic::{Code, Status};
+
+use crate::member::error::ServeError;
+
+/// The gRPC status of a row of etcd's table.
+pub(crate) fn status(error: EtcdError) -> Status {
+    Status::new(Code::from_i32(error.code() as i32), error.message())
+}
+
+impl From<ServeError> for Status {
+    fn from(error: ServeError) -> Self {
+        match error {
+            ServeError::Etcd(error) => status(error),
+            ServeError::Unknown(text) => Status::unknown(text),
+            ServeError::Unimplemented(text) => Status::unimplemented(text),
+            ServeError::Storage(text) => Status::internal(text),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use raft::ProposeError;
+
+    use super::*;
+
+    #[test]
+    fn every_row_of_the_table_keeps_its_code_and_text() {
+        for error in EtcdError::ALL {
+            let answer = Status::from(ServeError::from(*error));
+            assert_eq!(answer.code() as i32, error.code() as i32, "{error}");
+            assert_eq!(answer.message(), error.message());
+        }
+    }
+
+    #[test]
+    fn proposals_without_an_outcome_are_told_as_etcd_tells_them() {
+        let rows = [
+            (ProposeError::NoLeader, Code::Unavailable, "etcdserver: no leader"),
+            (
+                ProposeError::TooManyRequests,
+                Code::ResourceExhausted,
+                "etcdserver: too many requests",
+            ),
+            (ProposeError::TooLarge, Code::InvalidArgument, "etcdserver: request is too large"),
+            (ProposeError::TimedOut, Code::Unavailable, "etcdserver: request timed out"),
+            (ProposeError::Stopped, Code::Unavailable, "etcdserver: server stopped"),
+        ];
+        for (error, code, text) in rows {
+            let answer = Status::from(ServeError::from(error));
+            assert_eq!((answer.code(), answer.message()), (code, text));
+        }
+    }
+}

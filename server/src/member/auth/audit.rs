@@ -1,0 +1,90 @@
+//! Logs failed logins, and changes of users and roles, on the member that received the request.
+//!
+//! Invariant: no line has a password, its hash or a token.
+
+use proto::log::command::Request;
+use proto::status::EtcdError;
+
+use super::Caller;
+use crate::log_text::escaped;
+use crate::member::error::ServeError;
+use crate::metrics::call_record::CallRecord;
+
+/// A requested change of users, roles or the authentication switch.
+pub(crate) struct AuthChange {
+    /// What was done, as a message for the log.
+    action: &'static str,
+    user: Option<String>,
+    role: Option<String>,
+    permission: Option<String>,
+}
+
+impl AuthChange {
+    /// Describes a command of the Auth service.
+    pub(crate) fn of(request: &Request) -> Self {
+        let mut permission = None;
+        let (action, user, role) = match request {
+            Request::AuthEnable(_) => ("enabled authentication", None, None),
+            Request::AuthDisable(_) => ("disabled authentication", None, None),
+            Request::AuthUserAdd(add) => ("added a user", Some(&add.name), None),
+            Request::AuthUserDelete(delete) => ("deleted a user", Some(&delete.name), None),
+            Request::AuthUserChangePassword(change) => {
+                ("changed a password of a user", Some(&change.name), None)
+            }
+            Request::AuthUserGrantRole(grant) => {
+                ("granted a role to a user", Some(&grant.user), Some(&grant.role))
+            }
+            Request::AuthUserRevokeRole(revoke) => {
+                ("revoked a role from a user", Some(&revoke.name), Some(&revoke.role))
+            }
+            Request::AuthRoleAdd(add) => ("created a role", None, Some(&add.name)),
+            Request::AuthRoleDelete(delete) => ("deleted a role", None, Some(&delete.role)),
+            Request::AuthRoleGrantPermission(grant) => {
+                permission = grant.perm.as_ref().map(|granted| {
+                    let range = describe_range(&granted.key, &granted.range_end);
+                    format!("{} {range}", granted.perm_type().as_str_name())
+                });
+                ("granted a permission to a role", None, Some(&grant.name))
+            }
+            Request::AuthRoleRevokePermission(revoke) => {
+                permission = Some(describe_range(&revoke.key, &revoke.range_end));
+                ("revoked a permission from a role", None, Some(&revoke.role))
+            }
+            _ => ("changed users or roles", None, None),
+        };
+        Self { action, user: user.map(escaped), role: role.map(escaped), permission }
+    }
+
+    /// Logs the outcome. After a timeout, the change may have been made all the same.
+    pub(crate) fn log(&self, caller: &Caller, error: Option<&ServeError>) {
+        let Self { action, user, role, permission } = self;
+        let remote = caller.record().map(CallRecord::remote);
+        let by = caller.record().map(CallRecord::user);
+        match error {
+            None => tracing::info!(
+                "user-name" = user,
+                "role-name" = role,
+                permission,
+                remote,
+                user = by,
+                "{action}"
+            ),
+            Some(error) => tracing::warn!(
+                "user-name" = user, "role-name" = role, permission, remote, user = by, action,
+                %error, "a change of users or roles was not confirmed"
+            ),
+        }
+    }
+}
+
+fn describe_range(key: &[u8], range_end: &[u8]) -> String {
+    format!("key:\"{}\" range_end:\"{}\"", escaped(key), escaped(range_end))
+}
+
+/// Logs a login that failed because of its user name or password.
+pub(crate) fn log_failed_login(caller: &Caller, user: &str, error: &ServeError) {
+    if matches!(error, ServeError::Etcd(EtcdError::AuthFailed) | ServeError::Unknown(_)) {
+        let (user, remote) = (escaped(user), caller.record().map(CallRecord::remote));
+        tracing::warn!(user, remote, %error, "invalid authentication was requested");
+    }
+}

@@ -1,0 +1,157 @@
+//! Finds the user behind a caller, and checks whether that user may make a call.
+//!
+//! Invariant: a refusal is based on a recent enough state: if a token is unknown to this member, or
+//! it would refuse a write, the member catches up and checks again.
+
+use std::sync::Arc;
+
+use http::HeaderValue;
+use proto::log::command;
+use proto::status::EtcdError;
+use store::auth::{Asker, Call};
+
+use super::caller::CallerCredential;
+use super::tokens::{SimpleTokens, TokenClaims, TokenKind};
+use super::{Caller, CallerIdentity};
+use crate::member::Member;
+use crate::member::error::ServeError;
+
+/// Compat: the prefix of a token in an HTTP header.
+const BEARER: &str = "Bearer ";
+
+/// The result of authenticating a caller.
+enum User {
+    Nobody,
+    /// Known now.
+    Named(Arc<str>),
+    /// Known at the auth revision stated in its token.
+    Claimed(TokenClaims),
+}
+
+impl Member {
+    /// Authorizes a call and returns its caller's identity.
+    ///
+    /// *Errors*: etcd's, by its text: no user, an unknown token, an old auth revision, permission
+    /// denied.
+    pub(crate) async fn authorize(
+        &self,
+        caller: &Caller,
+        call: Call<'_>,
+    ) -> Result<CallerIdentity, ServeError> {
+        if !self.reader().auth_enabled() || matches!(caller.who(), CallerCredential::Member) {
+            return Ok(CallerIdentity::default());
+        }
+        let user = self.user(caller).await?;
+        if let (
+            Some(record),
+            User::Named(name) | User::Claimed(TokenClaims { username: name, .. }),
+        ) = (caller.record(), &user)
+        {
+            record.set_user(name);
+        }
+        Ok(self.decide(user, &call)?)
+    }
+
+    /// As [`Member::authorize`], for what will be proposed: this member may lag behind the grant
+    /// that allows it, so a refusal is looked at again at a newer state.
+    pub(crate) async fn authorize_proposal(
+        &self,
+        caller: &Caller,
+        call: Call<'_>,
+    ) -> Result<CallerIdentity, ServeError> {
+        match self.authorize(caller, call).await {
+            Err(ServeError::Etcd(refusal)) if may_be_early(refusal) => {
+                self.read_index().await?;
+                self.authorize(caller, call).await
+            }
+            decided => decided,
+        }
+    }
+
+    /// The error for a refused command. Compat: etcd reports an active alarm before it checks
+    /// permissions, except for a lease request without a user.
+    pub(crate) fn refusal(&self, refused: EtcdError, request: &command::Request) -> EtcdError {
+        use command::Request;
+        let after_alarms = match request {
+            Request::Put(_) | Request::DeleteRange(_) | Request::Txn(_) => may_be_early(refused),
+            Request::LeaseRevoke(_) => may_be_early(refused) && refused != EtcdError::UserEmpty,
+            _ => false,
+        };
+        match after_alarms {
+            true => self.reader().check_alarms(request).err().unwrap_or(refused),
+            false => refused,
+        }
+    }
+
+    /// Refuses an answer that was read while users changed. Compat: etcd does, too.
+    pub(crate) fn still_allowed(&self, identity: &CallerIdentity) -> Result<(), EtcdError> {
+        let known = identity.auth_revision;
+        match known != 0 && known != self.reader().auth_revision() {
+            true => Err(EtcdError::AuthOldRevision),
+            false => Ok(()),
+        }
+    }
+
+    fn decide(&self, user: User, call: &Call<'_>) -> Result<CallerIdentity, EtcdError> {
+        match user {
+            User::Nobody => {
+                self.reader().permit(Asker::default(), call)?;
+                Ok(CallerIdentity::default())
+            }
+            User::Named(username) => {
+                let auth_revision = self.reader().permit_now(&username, call)?;
+                Ok(CallerIdentity { username, auth_revision })
+            }
+            User::Claimed(TokenClaims { username, auth_revision }) => {
+                let asker = Asker { username: &username, auth_revision };
+                self.reader().permit(asker, call)?;
+                Ok(CallerIdentity { username, auth_revision })
+            }
+        }
+    }
+
+    async fn user(&self, caller: &Caller) -> Result<User, ServeError> {
+        match caller.who() {
+            CallerCredential::Member | CallerCredential::Anonymous => Ok(User::Nobody),
+            CallerCredential::CommonName(name) => Ok(User::Named(Arc::clone(name))),
+            CallerCredential::Token(value) => self.user_of_token(text_of(value)?).await,
+        }
+    }
+
+    async fn user_of_token(&self, token: &str) -> Result<User, ServeError> {
+        match &self.auth().kind {
+            TokenKind::Jwt(tokens) => Ok(User::Claimed(tokens.read(token)?)),
+            TokenKind::None => Err(EtcdError::InvalidAuthToken.into()),
+            TokenKind::Simple => {
+                if let Some(name) = self.simple_tokens().user_of(token) {
+                    return Ok(User::Named(name));
+                }
+                let index = SimpleTokens::index_of(token).ok_or(EtcdError::InvalidAuthToken)?;
+                // Compat: etcd waits for the entry, for ever if it never comes; a token that was
+                // given is below what the leader has committed.
+                // Order: the store's own index rises before the token is recorded, this one after.
+                if index > self.consensus().metrics().applied_index {
+                    self.read_index().await?;
+                }
+                let name = self.simple_tokens().user_of(token);
+                Ok(User::Named(name.ok_or(EtcdError::InvalidAuthToken)?))
+            }
+        }
+    }
+}
+
+fn text_of(value: &HeaderValue) -> Result<&str, EtcdError> {
+    let text = value.to_str().map_err(|_| EtcdError::InvalidAuthToken)?;
+    Ok(text.strip_prefix(BEARER).unwrap_or(text))
+}
+
+/// Refusals that a newer state may take back.
+fn may_be_early(refusal: EtcdError) -> bool {
+    matches!(
+        refusal,
+        EtcdError::PermissionDenied
+            | EtcdError::UserEmpty
+            | EtcdError::UserNotFound
+            | EtcdError::AuthOldRevision
+    )
+}

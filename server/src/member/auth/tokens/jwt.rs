@@ -1,0 +1,215 @@
+//! JWTs: the user, the auth revision and the expiry time, signed.
+//!
+//! Invariants: only the configured method is accepted, so a token cannot choose how it is checked;
+//! a token without a user or a revision is invalid.
+//! Compat: etcd's claims. A JWT cannot be revoked: it is valid until it expires, or until the first
+//! change of users makes its revision old.
+
+use std::path::Path;
+use std::time::Duration;
+
+use credentials::token::{self, Token};
+use proto::status::EtcdError;
+use serde::Deserialize;
+use serde_json::json;
+
+use super::TokenClaims;
+use super::keys::JwtKeys;
+use crate::clock::since_1970;
+use crate::config::{AuthTokenError, JwtOptions};
+use crate::member::error::ServeError;
+use crate::tls::read_file;
+
+/// Compat: etcd cannot sign when it was given a public key alone.
+const VERIFY_ONLY: &str = "auth: token signing attempted with verify-only key";
+
+/// Compat: Go reads every JSON number as a float. A missing time is not checked.
+#[derive(Deserialize)]
+struct ReceivedClaims {
+    exp: Option<f64>,
+    nbf: Option<f64>,
+    revision: f64,
+    username: String,
+}
+
+/// Makes and checks JWTs.
+pub(crate) struct JwtTokens {
+    keys: JwtKeys,
+    ttl: Duration,
+}
+
+impl JwtTokens {
+    /// Reads the keys.
+    ///
+    /// *Errors*: etcd's texts.
+    pub(crate) fn open(options: &JwtOptions) -> Result<Self, AuthTokenError> {
+        let read = |path: &Option<std::path::PathBuf>| {
+            path.as_deref().map(|path: &Path| read_file(path)).transpose()
+        };
+        let public = read(&options.public_key).map_err(|_| AuthTokenError::Options)?;
+        let private = read(&options.private_key).map_err(|_| AuthTokenError::Options)?;
+        let keys = JwtKeys::read(options.method, public.as_deref(), private.as_deref())?;
+        Ok(JwtTokens { keys, ttl: options.ttl })
+    }
+
+    /// A token for a user at an auth revision.
+    pub(crate) fn sign(&self, username: &str, revision: u64) -> Result<String, ServeError> {
+        let key = self.keys.signing.as_ref().ok_or(ServeError::Unknown(VERIFY_ONLY))?;
+        let exp = since_1970().saturating_add(self.ttl).as_secs();
+        let claims = json!({"exp": exp, "revision": revision, "username": username});
+        token::sign_with(key, &claims).map_err(|_| ServeError::Unknown("the token is not signed"))
+    }
+
+    /// The claims of a token, if it is valid and has not expired.
+    pub(crate) fn read(&self, token: &str) -> Result<TokenClaims, EtcdError> {
+        let now = since_1970().as_secs_f64().floor();
+        let is_current = |claims: &ReceivedClaims| {
+            claims.exp.is_none_or(|exp| now <= exp) && claims.nbf.is_none_or(|nbf| nbf <= now)
+        };
+        let given = Token::read(token)
+            .and_then(|it| ReceivedClaims::deserialize(it.verified_by(&self.keys.verifying)?).ok())
+            .filter(is_current)
+            .ok_or(EtcdError::InvalidAuthToken)?;
+        // Rounds as Go's conversion does, towards zero.
+        // Compat: 0 means "no user". No revision is negative, so a negative one counts as old.
+        let auth_revision = if given.revision < 0.0 { 1 } else { given.revision as u64 };
+        Ok(TokenClaims { username: given.username.into(), auth_revision })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use credentials::token_keys::{Method, Signer};
+
+    use super::*;
+
+    // Made for these tests by OpenSSL; they guard nothing.
+    const RSA: &str = include_str!("keys_for_tests/rsa.pem");
+    const RSA_PKCS1: &str = include_str!("keys_for_tests/rsa_pkcs1.pem");
+    const RSA_PUBLIC: &str = include_str!("keys_for_tests/rsa.pub.pem");
+    const OTHER_PUBLIC: &str = include_str!("keys_for_tests/other.pub.pem");
+    const EC: &str = include_str!("keys_for_tests/ec_sec1.pem");
+    const EC_PUBLIC: &str = include_str!("keys_for_tests/ec.pub.pem");
+    const EC_384: &str = include_str!("keys_for_tests/ec384_sec1.pem");
+    const EC_521: &str = include_str!("keys_for_tests/ec521_sec1.pem");
+    const ED: &str = include_str!("keys_for_tests/ed.pem");
+    const ED_PUBLIC: &str = include_str!("keys_for_tests/ed.pub.pem");
+
+    fn open(
+        method: Method,
+        public: Option<&str>,
+        private: Option<&str>,
+    ) -> Result<JwtTokens, String> {
+        let folder = tempfile::tempdir().expect("a folder");
+        let write = |name: &str, content: Option<&str>| {
+            content.map(|content| {
+                let path = folder.path().join(name);
+                std::fs::write(&path, content).expect("written");
+                path
+            })
+        };
+        let options = JwtOptions {
+            method,
+            public_key: write("public", public),
+            private_key: write("private", private),
+            ttl: Duration::from_secs(60),
+        };
+        JwtTokens::open(&options).map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn every_method_signs_and_verifies_and_no_other_is_accepted() {
+        use Method::*;
+        let rows = [
+            (HS256, "secret", None),
+            (HS384, "secret", None),
+            (HS512, "secret", None),
+            (RS256, RSA, Some(RSA_PUBLIC)),
+            (RS384, RSA_PKCS1, Some(RSA_PUBLIC)),
+            (RS512, RSA, None),
+            (PS256, RSA, Some(RSA_PUBLIC)),
+            (PS384, RSA, None),
+            (PS512, RSA_PKCS1, None),
+            (ES256, EC, Some(EC_PUBLIC)),
+            (ES384, EC_384, None),
+            (ES512, EC_521, None),
+            (EdDSA, ED, Some(ED_PUBLIC)),
+        ];
+        let signers = rows.map(|(method, private, public)| {
+            let tokens = open(method, public, Some(private));
+            tokens.unwrap_or_else(|error| panic!("{method:?}: {error}"))
+        });
+        for (at, signer) in signers.iter().enumerate() {
+            let token = signer.sign("ann", 7).expect("signed");
+            let expected = TokenClaims { username: "ann".into(), auth_revision: 7 };
+            assert_eq!(signer.read(&token), Ok(expected), "{:?}", rows[at].0);
+            for (other, verifier) in signers.iter().enumerate().filter(|(other, _)| *other != at) {
+                let refused = verifier.read(&token);
+                let (by, of) = (rows[other].0, rows[at].0);
+                assert_eq!(refused, Err(EtcdError::InvalidAuthToken), "{by:?} took {of:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_public_key_alone_verifies_and_does_not_sign() {
+        let signer = open(Method::RS256, None, Some(RSA)).expect("a key");
+        let verifier = open(Method::RS256, Some(RSA_PUBLIC), None).expect("a key");
+        let token = signer.sign("ann", 7).expect("signed");
+        assert!(verifier.read(&token).is_ok());
+        assert_eq!(verifier.sign("ann", 7).map_err(|e| e.to_string()), Err(VERIFY_ONLY.to_owned()));
+    }
+
+    #[test]
+    fn wrong_keys_are_refused_in_etcds_words() {
+        let error = |method, public, private| open(method, public, private).err();
+        let rs = Method::RS256;
+        let missing = Some("auth: missing key data".to_owned());
+        assert_eq!(error(rs, None, None), missing);
+        assert_eq!(error(Method::HS256, Some("x"), None), missing);
+        let mismatch = Some("auth: public and private keys don't match".to_owned());
+        assert_eq!(error(rs, Some(OTHER_PUBLIC), Some(RSA)), mismatch);
+        let no_rsa = "invalid key: Key must be a PEM encoded PKCS1 or PKCS8 key";
+        assert_eq!(error(rs, None, Some("no key")), Some(no_rsa.to_owned()));
+        let no_ec = "key is not a valid ECDSA private key";
+        assert_eq!(error(Method::ES256, None, Some(RSA)), Some(no_ec.to_owned()));
+        let options = JwtOptions {
+            method: rs,
+            public_key: None,
+            private_key: Some("/nowhere/at/all".into()),
+            ttl: Duration::from_secs(60),
+        };
+        let missing = JwtTokens::open(&options).err();
+        assert_eq!(missing, Some(AuthTokenError::Options));
+    }
+
+    #[test]
+    fn ended_forged_and_unsigned_tokens_are_none() {
+        let tokens = open(Method::HS256, None, Some("secret")).expect("a key");
+        let make = |claims: serde_json::Value, method: Method, secret: &str| {
+            let key = Signer::from_secret(method, secret.as_bytes()).expect("a method for secrets");
+            token::sign_with(&key, &claims).expect("encodes")
+        };
+        let plain = || Method::HS256;
+        let good = serde_json::json!({"username": "ann", "revision": 7, "exp": 9_999_999_999_u64});
+        assert!(tokens.read(&make(good.clone(), plain(), "secret")).is_ok());
+        let ended = serde_json::json!({"username": "ann", "revision": 7, "exp": 1});
+        let nobody = serde_json::json!({"revision": 7, "exp": 9_999_999_999_u64});
+        let no_revision = serde_json::json!({"username": "ann", "exp": 9_999_999_999_u64});
+        let unsigned = "eyJhbGciOiJub25lIn0.eyJ1c2VybmFtZSI6InJvb3QiLCJyZXZpc2lvbiI6N30.";
+        for wrong in [
+            make(ended, plain(), "secret"),
+            make(json!({"username": "ann", "revision": 7, "exp": "never"}), plain(), "secret"),
+            make(json!({"username": "ann", "revision": 7, "nbf": 1e10}), plain(), "secret"),
+            make(nobody, plain(), "secret"),
+            make(no_revision, plain(), "secret"),
+            make(good.clone(), plain(), "guess"),
+            make(good, Method::HS512, "secret"),
+            unsigned.to_owned(),
+            String::new(),
+            "a.b.c".to_owned(),
+        ] {
+            assert_eq!(tokens.read(&wrong), Err(EtcdError::InvalidAuthToken), "{wrong}");
+        }
+    }
+}

@@ -1,0 +1,141 @@
+//! Forwards each applied batch to the watch hub, the lease timer and the token cache, and runs the
+//! task that reads history for the hub.
+//!
+//! Invariant: no event is lost between the start of consensus and the opening of the hub: the hub
+//! begins at the reader's revision, and publishing waits while it opens.
+
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use store::{AppliedBatch, Reader, Revision, StorageError};
+use tokio::sync::watch as channel;
+use watch::Hub;
+
+use super::Member;
+use super::auth::SimpleTokens;
+use super::lease::LeaseExpiry;
+use super::tuning::Tuning;
+use crate::clock::Clock;
+use crate::metrics::counts::AppliedCounts;
+
+/// Receives batches from the apply task.
+pub(crate) struct MemberPublisher {
+    hub: OnceLock<Hub>,
+    opening: Mutex<()>,
+    /// The newest revision of a published batch. Unlike the hub's, it is read without a lock.
+    published: AtomicI64,
+    leases: LeaseExpiry,
+    counts: AppliedCounts,
+    tokens: SimpleTokens,
+    /// Counts events that may have changed permissions.
+    auth_changes: channel::Sender<u64>,
+}
+
+impl MemberPublisher {
+    /// Creates a publisher whose hub is not open yet.
+    pub(crate) fn new(clock: Arc<dyn Clock>, token_ttl: Duration, tuning: &Tuning) -> Self {
+        MemberPublisher {
+            hub: OnceLock::new(),
+            opening: Mutex::new(()),
+            published: AtomicI64::new(0),
+            tokens: SimpleTokens::new(token_ttl, Arc::clone(&clock)),
+            leases: LeaseExpiry::new(clock, tuning.lease_checkpoint_interval),
+            counts: AppliedCounts::new(),
+            auth_changes: channel::Sender::new(0),
+        }
+    }
+
+    /// What was applied so far.
+    pub(crate) fn counts(&self) -> &AppliedCounts {
+        &self.counts
+    }
+
+    /// Opens the hub at the reader's revision. Called once.
+    pub(crate) fn open(&self, reader: &Reader, limits: watch::Limits) {
+        let _nobody_publishes = self.opening.lock();
+        let history: Arc<dyn watch::History> = Arc::new(reader.clone());
+        let hub = Hub::new(history, limits);
+        assert!(self.hub.set(hub).is_ok(), "the hub is opened once");
+    }
+
+    /// The hub. The member opens it before any caller can reach this.
+    pub(crate) fn hub(&self) -> &Hub {
+        self.hub.get().expect("the hub is opened before the member is handed out")
+    }
+
+    /// The deadlines of leases.
+    pub(crate) fn leases(&self) -> &LeaseExpiry {
+        &self.leases
+    }
+
+    /// The tokens that this member remembers.
+    pub(crate) fn tokens(&self) -> &SimpleTokens {
+        &self.tokens
+    }
+
+    /// Changes whenever users, roles or the switch may have changed.
+    pub(crate) fn auth_changes(&self) -> channel::Receiver<u64> {
+        self.auth_changes.subscribe()
+    }
+
+    /// Order: publish before reply. Watchers get a revision before its proposer does.
+    pub(crate) fn assert_published(&self, reply: Revision) {
+        let published = self.published.load(Ordering::Acquire);
+        assert!(reply.0 <= published, "reply at revision {reply}, but {published} is published");
+    }
+
+    fn auth_changed(&self) {
+        self.auth_changes.send_modify(|count| *count += 1);
+    }
+
+    fn with_hub(&self, tell: impl FnOnce(&Hub)) {
+        if let Some(hub) = self.hub.get() {
+            return tell(hub);
+        }
+        let _not_opening = self.opening.lock();
+        // Not open even now: the hub will begin above this batch, which is already in the state.
+        if let Some(hub) = self.hub.get() {
+            tell(hub);
+        }
+    }
+}
+
+impl raft::Publisher for MemberPublisher {
+    fn publish(&self, batch: &AppliedBatch) {
+        self.leases.applied(batch);
+        self.counts.applied(batch);
+        if self.tokens.applied(batch) {
+            self.auth_changed();
+        }
+        self.with_hub(|hub| hub.publish(&batch.events));
+        self.published.fetch_max(batch.revision.0, Ordering::Release);
+    }
+
+    fn installed(&self, revision: Revision) {
+        // What ended tokens may be in the part of the log that was skipped.
+        self.tokens.forget_all();
+        self.auth_changed();
+        self.with_hub(|hub| hub.installed(revision));
+    }
+}
+
+/// Reads history for the watchers that are behind, off the serving threads, until the member stops.
+pub(crate) async fn scan_history(member: Arc<Member>) {
+    let mut stopped = member.stopped();
+    loop {
+        tokio::select! {
+            biased;
+            _ = stopped.wait_for(|stopped| *stopped) => return,
+            () = member.hub().wait_for_scans() => {}
+        }
+        let hub = member.hub().clone();
+        let step = member.read_blocking(move |_| Ok::<_, StorageError>(hub.scan_step()));
+        if let Err(error) = step.await {
+            tracing::warn!(%error, "failed to read history for watchers; their streams end");
+        }
+        // In a simulation the step runs in place, and other tasks must get their turn.
+        tokio::task::yield_now().await;
+    }
+}
