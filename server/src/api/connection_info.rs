@@ -18,22 +18,22 @@ pub struct ConnectionInfo {
     /// The verified certificate that was shown.
     pub certificate: Option<Arc<PeerCertificate>>,
     /// Those that are on their way over it.
-    pub(crate) long_answers: LongAnswers,
+    pub(crate) long_answers: LongResponses,
 }
 
 /// The long answers that are on their way over a connection. Clones are of the same one.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct LongAnswers(Arc<AtomicUsize>);
+pub(crate) struct LongResponses(Arc<AtomicUsize>);
 
 /// Marks a long response as being sent, until the value is dropped.
 #[derive(Debug)]
-pub(crate) struct OnItsWay(LongAnswers);
+pub(crate) struct LongResponseGuard(LongResponses);
 
-impl LongAnswers {
+impl LongResponses {
     /// One more.
-    pub(crate) fn begin(&self) -> OnItsWay {
+    pub(crate) fn begin(&self) -> LongResponseGuard {
         self.0.fetch_add(1, Ordering::Relaxed);
-        OnItsWay(self.clone())
+        LongResponseGuard(self.clone())
     }
 
     pub(crate) fn any(&self) -> bool {
@@ -41,7 +41,7 @@ impl LongAnswers {
     }
 }
 
-impl Drop for OnItsWay {
+impl Drop for LongResponseGuard {
     fn drop(&mut self) {
         self.0.0.fetch_sub(1, Ordering::Relaxed);
     }

@@ -14,7 +14,7 @@ use tower::Service as _;
 use super::connection_info::ConnectionInfo;
 use super::grpc::grpc_go::{self, ServerFlavor};
 use super::grpc::response::{DispatchFuture, MeteredBody};
-use super::grpc::router::GrpcDoor;
+use super::grpc::router::GrpcRouter;
 use super::http::{Access, not_found};
 use crate::member::Member;
 
@@ -35,7 +35,7 @@ pub(crate) enum PortServices {
 pub(crate) struct Dispatch(Arc<DispatchTargets>);
 
 struct DispatchTargets {
-    grpc: GrpcDoor,
+    grpc: GrpcRouter,
     http: axum::Router,
     access: Access,
     serves: PortServices,
@@ -44,7 +44,7 @@ struct DispatchTargets {
 impl Dispatch {
     /// Joins the services and the HTTP pages of a member.
     pub(crate) fn new(member: &Arc<Member>, serves: PortServices) -> Self {
-        let grpc = GrpcDoor::new(Arc::clone(member));
+        let grpc = GrpcRouter::new(Arc::clone(member));
         let http = crate::api::http::client_pages(Arc::clone(member), grpc.clone());
         let access = Access::new(member.config());
         Dispatch(Arc::new(DispatchTargets { grpc, http, access, serves }))
@@ -52,7 +52,7 @@ impl Dispatch {
 
     /// Serves only the pages of a metrics listener.
     pub(crate) fn for_metrics(member: &Arc<Member>) -> Self {
-        let grpc = GrpcDoor::new(Arc::clone(member));
+        let grpc = GrpcRouter::new(Arc::clone(member));
         let http = crate::api::http::metrics_pages(Arc::clone(member));
         let access = Access::new(member.config());
         Dispatch(Arc::new(DispatchTargets { grpc, http, access, serves: PortServices::Http }))

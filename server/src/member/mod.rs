@@ -50,7 +50,7 @@ use disk_space::Volumes;
 use error::ServeError;
 use health::StorageHealth;
 use large_reads::ListQueues;
-use lease::{LeaderDoor, LeaseExpiry, run_expiry};
+use lease::{LeaderCallHandler, LeaseExpiry, run_expiry};
 use publish::MemberPublisher;
 use quota::cost_bytes;
 use traffic::Traffic;
@@ -187,7 +187,7 @@ impl Member {
             reader,
             publishing,
         });
-        member.consensus.serve_leader_calls(Arc::new(LeaderDoor(Arc::downgrade(&member))));
+        member.consensus.serve_leader_calls(Arc::new(LeaderCallHandler(Arc::downgrade(&member))));
         tokio::spawn(run_expiry(Arc::clone(&member)));
         tokio::spawn(crate::member::tasks::count_leaders(Arc::clone(&member)));
         tokio::spawn(crate::member::tasks::watch_for_leaders(Arc::clone(&member)));

@@ -14,7 +14,7 @@ use tonic::body::Body;
 
 use super::call::CallInProgress;
 use super::grpc_go::{self, GRPC_MESSAGE, GRPC_STATUS};
-use crate::api::services::LongAnswer;
+use crate::api::services::LongResponse;
 use crate::methods::CallType;
 
 type BoxFuture<T> = Pin<Box<dyn Future<Output = Result<T, Infallible>> + Send>>;
@@ -118,7 +118,7 @@ fn reword(headers: &mut HeaderMap, call_type: CallType) -> usize {
 pub(crate) struct MeteredBody {
     body: Body,
     /// What is sent in place of the body's message.
-    long: Option<Box<LongAnswer>>,
+    long: Option<Box<LongResponse>>,
     call: Option<CallInProgress>,
     /// When a stream ends, whatever comes then.
     until: Option<Pin<Box<Sleep>>>,

@@ -36,7 +36,7 @@ pub(crate) struct InProcessUser(pub(crate) Arc<str>);
 
 /// The gRPC services of a member: the one way to them, for the port and for the JSON gateway.
 #[derive(Clone)]
-pub(crate) struct GrpcDoor(Arc<Grpc>);
+pub(crate) struct GrpcRouter(Arc<Grpc>);
 
 struct Grpc {
     member: Arc<Member>,
@@ -44,11 +44,11 @@ struct Grpc {
     services: Services,
 }
 
-impl GrpcDoor {
+impl GrpcRouter {
     pub(crate) fn new(member: Arc<Member>) -> Self {
         let services = Services::new(&member);
         let calls = Arc::clone(member.calls());
-        GrpcDoor(Arc::new(Grpc { member, calls, services }))
+        GrpcRouter(Arc::new(Grpc { member, calls, services }))
     }
 
     /// Whether a request shows a certificate that would make it a user's, were it gRPC.

@@ -17,8 +17,8 @@ use tonic_health::pb::health_server::HealthServer;
 use tower::Service as _;
 
 use crate::api::services::{
-    AuthDoor, ClusterDoor, ElectionDoor, HealthDoor, KvDoor, LeaseDoor, LockDoor, MaintenanceDoor,
-    WatchDoor,
+    AuthService, ClusterService, ElectionService, HealthService, KvService, LeaseService,
+    LockService, MaintenanceService, WatchService,
 };
 use crate::limits::REQUEST_OVERHEAD_BYTES;
 use crate::member::Member;
@@ -26,15 +26,15 @@ use crate::methods::Service;
 
 /// All services of the client port.
 pub(crate) struct Services {
-    kv: KvServer<KvDoor>,
-    watch: WatchServer<WatchDoor>,
-    lease: LeaseServer<LeaseDoor>,
-    cluster: ClusterServer<ClusterDoor>,
-    maintenance: MaintenanceServer<MaintenanceDoor>,
-    auth: AuthServer<AuthDoor>,
-    lock: LockServer<LockDoor>,
-    election: ElectionServer<ElectionDoor>,
-    health: HealthServer<HealthDoor>,
+    kv: KvServer<KvService>,
+    watch: WatchServer<WatchService>,
+    lease: LeaseServer<LeaseService>,
+    cluster: ClusterServer<ClusterService>,
+    maintenance: MaintenanceServer<MaintenanceService>,
+    auth: AuthServer<AuthService>,
+    lock: LockServer<LockService>,
+    election: ElectionServer<ElectionService>,
+    health: HealthServer<HealthService>,
     member: Arc<Member>,
     reflection: LazyLock<Reflection>,
     reflection_alpha: LazyLock<Reflection>,
@@ -75,15 +75,15 @@ impl Services {
         let member = || Arc::clone(member);
         let bytes_max = member().config().max_request_bytes + REQUEST_OVERHEAD_BYTES;
         Services {
-            kv: bounded!(KvServer::new(KvDoor(member())), bytes_max),
-            watch: bounded!(WatchServer::new(WatchDoor(member())), bytes_max),
-            lease: bounded!(LeaseServer::new(LeaseDoor(member())), bytes_max),
-            cluster: bounded!(ClusterServer::new(ClusterDoor(member())), bytes_max),
-            maintenance: bounded!(MaintenanceServer::new(MaintenanceDoor(member())), bytes_max),
-            auth: bounded!(AuthServer::new(AuthDoor(member())), bytes_max),
-            lock: bounded!(LockServer::new(LockDoor(member())), bytes_max),
-            election: bounded!(ElectionServer::new(ElectionDoor(member())), bytes_max),
-            health: bounded!(HealthServer::new(HealthDoor(member())), bytes_max),
+            kv: bounded!(KvServer::new(KvService(member())), bytes_max),
+            watch: bounded!(WatchServer::new(WatchService(member())), bytes_max),
+            lease: bounded!(LeaseServer::new(LeaseService(member())), bytes_max),
+            cluster: bounded!(ClusterServer::new(ClusterService(member())), bytes_max),
+            maintenance: bounded!(MaintenanceServer::new(MaintenanceService(member())), bytes_max),
+            auth: bounded!(AuthServer::new(AuthService(member())), bytes_max),
+            lock: bounded!(LockServer::new(LockService(member())), bytes_max),
+            election: bounded!(ElectionServer::new(ElectionService(member())), bytes_max),
+            health: bounded!(HealthServer::new(HealthService(member())), bytes_max),
             member: member(),
             reflection: reflection!(build_v1),
             reflection_alpha: reflection!(build_v1alpha),

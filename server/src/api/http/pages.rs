@@ -13,7 +13,7 @@ use axum::routing::{MethodRouter, any, get};
 use super::access::{Access, guard, reject_foreign};
 use super::health::{ProbeCheck, health, run_checks};
 use super::{Gateway, console, debug};
-use crate::api::grpc::router::GrpcDoor;
+use crate::api::grpc::router::GrpcRouter;
 use crate::api::metrics;
 use crate::api::plain_error::plain_error;
 use crate::config::ConsoleReach;
@@ -24,7 +24,7 @@ use crate::version::{CLUSTER_VERSION, ENGRAM_VERSION, ETCD_VERSION, STORAGE_VERS
 type MemberState = State<Arc<Member>>;
 
 /// The pages of the client port.
-pub(crate) fn client_pages(member: Arc<Member>, grpc: GrpcDoor) -> Router {
+pub(crate) fn client_pages(member: Arc<Member>, grpc: GrpcRouter) -> Router {
     let config = member.config();
     let access = Access::new(config);
     let mut router = observed(Router::new())

@@ -16,7 +16,7 @@ use tokio::runtime::Handle;
 
 use super::listen::SocketStream;
 use super::outbox::Outbox;
-use crate::api::connection_info::LongAnswers;
+use crate::api::connection_info::LongResponses;
 
 /// *Units*: bytes; of a long answer, shorter pieces than this one are written here.
 const PIECE_BYTES_MIN: usize = 8 << 10;
@@ -25,7 +25,7 @@ const PIECE_BYTES_MIN: usize = 8 << 10;
 #[derive(Debug)]
 pub(crate) struct BufferedSocket {
     stream: SocketStream,
-    long_answers: LongAnswers,
+    long_answers: LongResponses,
     /// Where long answers are written.
     writers: Handle,
     outbox: Option<Outbox>,
@@ -34,7 +34,7 @@ pub(crate) struct BufferedSocket {
 impl BufferedSocket {
     /// A socket; its long answers are written on this runtime.
     pub(super) fn new(stream: SocketStream, writers: Handle) -> Self {
-        BufferedSocket { stream, long_answers: LongAnswers::default(), writers, outbox: None }
+        BufferedSocket { stream, long_answers: LongResponses::default(), writers, outbox: None }
     }
 
     /// The socket.
@@ -43,7 +43,7 @@ impl BufferedSocket {
     }
 
     /// Those of this connection.
-    pub(super) fn long_answers(&self) -> LongAnswers {
+    pub(super) fn long_answers(&self) -> LongResponses {
         self.long_answers.clone()
     }
 

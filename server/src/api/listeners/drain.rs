@@ -9,7 +9,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
-use crate::api::connection_info::LongAnswers;
+use crate::api::connection_info::LongResponses;
 use crate::limits::DRAIN_MAX;
 
 /// A draining connection is cut when two checks at this interval find it idle.
@@ -52,7 +52,7 @@ impl RunningCalls {
     /// Waits until the connection has had no work for a while. Its client ignores GOAWAY then.
     pub(super) async fn wait_until_idle(
         &self,
-        long_responses: &LongAnswers,
+        long_responses: &LongResponses,
         output: &OutputBacklog,
     ) {
         let mut idle_checks = 0;
@@ -75,7 +75,7 @@ mod tests {
         output.add(bytes);
         tokio::time::advance(pause).await;
         let began = Instant::now();
-        RunningCalls::default().wait_until_idle(&LongAnswers::default(), &output).await;
+        RunningCalls::default().wait_until_idle(&LongResponses::default(), &output).await;
         began.elapsed()
     }
 

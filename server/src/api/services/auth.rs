@@ -17,9 +17,9 @@ use crate::member::auth::{AuthChange, Caller, log_failed_login};
 use crate::member::error::ServeError;
 
 /// The Auth service of one member.
-pub(crate) struct AuthDoor(pub(crate) Arc<Member>);
+pub(crate) struct AuthService(pub(crate) Arc<Member>);
 
-impl AuthDoor {
+impl AuthService {
     async fn change(&self, caller: &Caller, command: Command) -> Result<Header, Status> {
         let (member, caller) = (Arc::clone(&self.0), caller.clone());
         // A task of its own logs the change even if the client disconnects meanwhile.
@@ -47,7 +47,7 @@ type Header = Option<pb::ResponseHeader>;
 macro_rules! auth_service {
     ($($method:ident, $request:ident, $response:ident, $command:ident;)+ => $($rest:tt)+) => {
         #[tonic::async_trait]
-        impl Auth for AuthDoor {
+        impl Auth for AuthService {
             $(async fn $method(
                 &self,
                 request: Request<pb::$request>,

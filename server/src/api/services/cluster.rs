@@ -17,9 +17,9 @@ use crate::member::error::ServeError;
 use crate::member::{Member, membership};
 
 /// The Cluster service of one member.
-pub(crate) struct ClusterDoor(pub(crate) Arc<Member>);
+pub(crate) struct ClusterService(pub(crate) Arc<Member>);
 
-impl ClusterDoor {
+impl ClusterService {
     async fn change<T>(
         &self,
         request: Request<T>,
@@ -45,7 +45,7 @@ fn refusal(error: ServeError) -> Status {
 }
 
 #[tonic::async_trait]
-impl Cluster for ClusterDoor {
+impl Cluster for ClusterService {
     async fn member_add(
         &self,
         request: Request<pb::MemberAddRequest>,

@@ -19,12 +19,12 @@ use super::waiting::{WaitingCalls, take_place, untyped};
 use crate::member::Member;
 
 /// The Election service of one member.
-pub(crate) struct ElectionDoor(pub(crate) Arc<Member>);
+pub(crate) struct ElectionService(pub(crate) Arc<Member>);
 
 type Leaders = Pin<Box<dyn Stream<Item = Result<LeaderResponse, Status>> + Send>>;
 
 #[tonic::async_trait]
-impl Election for ElectionDoor {
+impl Election for ElectionService {
     async fn campaign(
         &self,
         request: Request<CampaignRequest>,

@@ -17,7 +17,7 @@ use super::status::status;
 use crate::member::Member;
 
 /// The service.
-pub(crate) struct HealthDoor(pub(crate) Arc<Member>);
+pub(crate) struct HealthService(pub(crate) Arc<Member>);
 
 type Statuses = Pin<Box<dyn Stream<Item = Result<HealthCheckResponse, Status>> + Send>>;
 
@@ -27,7 +27,7 @@ fn answer(serves: bool) -> HealthCheckResponse {
 }
 
 #[tonic::async_trait]
-impl Health for HealthDoor {
+impl Health for HealthService {
     /// Compat: etcd reports only overall health, not that of single services.
     async fn check(
         &self,

@@ -22,12 +22,12 @@ use crate::member::auth::Caller;
 use crate::member::error::ServeError;
 
 /// The KV service of one member.
-pub(crate) struct KvDoor(pub(crate) Arc<Member>);
+pub(crate) struct KvService(pub(crate) Arc<Member>);
 
 type RpcResult<T> = Result<Answer<T>, Status>;
 
 #[tonic::async_trait]
-impl Kv for KvDoor {
+impl Kv for KvService {
     async fn range(&self, request: Request<RangeRequest>) -> RpcResult<spliced::RangeResponse> {
         let way = long_response::Way::back_from(&request);
         let (caller, request) = (Caller::of(&request), request.into_inner());

@@ -24,12 +24,12 @@ use crate::member::Member;
 use crate::member::auth::Caller;
 
 /// The Lease service of one member.
-pub(crate) struct LeaseDoor(pub(crate) Arc<Member>);
+pub(crate) struct LeaseService(pub(crate) Arc<Member>);
 
 type KeepAlives = Pin<Box<dyn Stream<Item = Result<LeaseKeepAliveResponse, Status>> + Send>>;
 
 #[tonic::async_trait]
-impl Lease for LeaseDoor {
+impl Lease for LeaseService {
     async fn lease_grant(
         &self,
         request: Request<LeaseGrantRequest>,

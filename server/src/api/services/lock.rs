@@ -15,10 +15,10 @@ use super::waiting::{WaitingCalls, take_place, untyped};
 use crate::member::Member;
 
 /// The Lock service of one member.
-pub(crate) struct LockDoor(pub(crate) Arc<Member>);
+pub(crate) struct LockService(pub(crate) Arc<Member>);
 
 #[tonic::async_trait]
-impl Lock for LockDoor {
+impl Lock for LockService {
     async fn lock(&self, request: Request<LockRequest>) -> Result<Answer<LockResponse>, Status> {
         lock(&self.0, request).await.map(Answer::new).map_err(untyped)
     }

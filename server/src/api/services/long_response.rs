@@ -13,7 +13,7 @@ use prost::Message as _;
 use proto::spliced::{RangePieces, RangeResponse};
 use tonic::{Request, Response as Answer};
 
-use crate::api::connection_info::{ConnectionInfo, LongAnswers, OnItsWay};
+use crate::api::connection_info::{ConnectionInfo, LongResponseGuard, LongResponses};
 
 /// What is shorter is encoded at once. *Units*: bytes.
 const LONG_BYTES: usize = 32 << 10;
@@ -22,18 +22,18 @@ const PAGE_BYTES_MAX: u32 = 512 << 10;
 
 /// The bytes of one message with gRPC's head before it.
 #[derive(Debug, Clone)]
-pub(crate) struct LongAnswer {
+pub(crate) struct LongResponse {
     head: Option<Bytes>,
     pieces: RangePieces,
     /// Signals to the connection that a long response is being sent.
-    _on_its_way: Option<Arc<OnItsWay>>,
+    _on_its_way: Option<Arc<LongResponseGuard>>,
 }
 
 /// How the answer to a request may leave.
 pub(super) struct Way {
     /// A compressed one is made as a whole.
     in_pieces: bool,
-    long_answers: Option<LongAnswers>,
+    long_answers: Option<LongResponses>,
 }
 
 impl Way {
@@ -61,11 +61,11 @@ pub(super) fn answer(range: RangeResponse, way: &Way) -> Answer<RangeResponse> {
     let pieces = RangePieces::from(range);
     let long_answers = way.long_answers.as_ref().filter(|_| length > PAGE_BYTES_MAX);
     let _on_its_way = long_answers.map(|answers| Arc::new(answers.begin()));
-    answer.extensions_mut().insert(LongAnswer { head: Some(head.freeze()), pieces, _on_its_way });
+    answer.extensions_mut().insert(LongResponse { head: Some(head.freeze()), pieces, _on_its_way });
     answer
 }
 
-impl Iterator for LongAnswer {
+impl Iterator for LongResponse {
     type Item = Bytes;
 
     fn next(&mut self) -> Option<Bytes> {

@@ -23,12 +23,12 @@ use crate::member::error::ServeError;
 use crate::version::{ETCD_VERSION, STORAGE_VERSION};
 
 /// The Maintenance service of one member.
-pub(crate) struct MaintenanceDoor(pub(crate) Arc<Member>);
+pub(crate) struct MaintenanceService(pub(crate) Arc<Member>);
 
 type Snapshots = Pin<Box<dyn Stream<Item = Result<pb::SnapshotResponse, Status>> + Send>>;
 
 #[tonic::async_trait]
-impl Maintenance for MaintenanceDoor {
+impl Maintenance for MaintenanceService {
     async fn alarm(
         &self,
         request: Request<pb::AlarmRequest>,

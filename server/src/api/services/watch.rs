@@ -24,7 +24,7 @@ use crate::member::Member;
 use crate::member::auth::Caller;
 
 /// The Watch service of one member.
-pub(crate) struct WatchDoor(pub(crate) Arc<Member>);
+pub(crate) struct WatchService(pub(crate) Arc<Member>);
 
 /// Compat: the id of a watch that was never made, and of a progress answer for all watches.
 pub(super) const NO_WATCH: i64 = -1;
@@ -32,7 +32,7 @@ pub(super) const NO_WATCH: i64 = -1;
 type WatchResponses = Pin<Box<dyn Stream<Item = Result<WatchResponse, Status>> + Send>>;
 
 #[tonic::async_trait]
-impl Watch for WatchDoor {
+impl Watch for WatchService {
     type WatchStream = WatchResponses;
 
     async fn watch(

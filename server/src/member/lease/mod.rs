@@ -23,7 +23,7 @@ use tokio::sync::Notify;
 use crate::clock::Clock;
 use deadlines::Deadlines;
 pub(crate) use keeper::run_expiry;
-pub(crate) use renew::LeaderDoor;
+pub(crate) use renew::LeaderCallHandler;
 
 /// What this member knows about the time of leases.
 pub(crate) struct LeaseExpiry {

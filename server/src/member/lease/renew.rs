@@ -199,9 +199,9 @@ async fn within_request_timeout<T>(
 /// Answers what followers ask this member as the leader.
 ///
 /// Invariant: consensus, which belongs to the member, does not hold the member.
-pub(crate) struct LeaderDoor(pub(crate) Weak<Member>);
+pub(crate) struct LeaderCallHandler(pub(crate) Weak<Member>);
 
-impl raft::LeaderCalls for LeaderDoor {
+impl raft::LeaderCalls for LeaderCallHandler {
     fn answer(&self, request: AskLeaderRequest) -> BoxFuture<'_, AskLeaderResponse> {
         Box::pin(async move {
             let Some(member) = self.0.upgrade() else {

@@ -32,7 +32,7 @@ use prost_reflect::DescriptorPool;
 use tonic::Status;
 
 use crate::api::connection_info::ConnectionInfo;
-use crate::api::grpc::router::GrpcDoor;
+use crate::api::grpc::router::GrpcRouter;
 use crate::api::plain_error::plain_error;
 use crate::limits::GATEWAY_VALUE_PER_REQUEST_BYTE;
 use crate::metrics::call_record::GatewayClient;
@@ -47,7 +47,7 @@ use schema::{MessageIndex, Schema};
 pub(crate) struct Gateway(Arc<GatewayState>);
 
 struct GatewayState {
-    grpc: GrpcDoor,
+    grpc: GrpcRouter,
     schema: Arc<Schema>,
     routes: HashMap<&'static str, Route>,
     value_bytes_max: usize,
@@ -64,7 +64,7 @@ struct Route {
 
 impl Gateway {
     /// A gateway to these services; `request_bytes_max` is their limit for one message.
-    pub(crate) fn new(grpc: GrpcDoor, request_bytes_max: usize) -> Self {
+    pub(crate) fn new(grpc: GrpcRouter, request_bytes_max: usize) -> Self {
         let pool = DescriptorPool::decode(services::DESCRIPTORS)
             .expect("the descriptors were made by the same build");
         let mut schema = Schema::default();

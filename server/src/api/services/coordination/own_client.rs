@@ -22,7 +22,7 @@ use tonic::{Extensions, Request, Status};
 use crate::api::services::status::status;
 use crate::api::services::stream_end::StreamEnd;
 use crate::api::services::watch_guard::{WatchedRange, call_of};
-use crate::api::services::{KvDoor, LeaseDoor};
+use crate::api::services::{KvService, LeaseService};
 use crate::member::Member;
 use crate::member::auth::Caller;
 
@@ -66,25 +66,26 @@ impl OwnClient {
             return Ok(lease);
         }
         let grant = LeaseGrantRequest { id: 0, ttl: SESSION_TTL_S };
-        let granted = LeaseDoor(Arc::clone(&self.member)).lease_grant(self.ask(grant)).await?;
+        let granted = LeaseService(Arc::clone(&self.member)).lease_grant(self.ask(grant)).await?;
         Ok(granted.into_inner().id)
     }
 
     pub(crate) async fn txn(&self, request: TxnRequest) -> Result<spliced::TxnResponse, Status> {
-        let answer = KvDoor(Arc::clone(&self.member)).txn(self.ask(request)).await?;
+        let answer = KvService(Arc::clone(&self.member)).txn(self.ask(request)).await?;
         Ok(answer.into_inner())
     }
 
     /// Deletes one key; the header of the deletion.
     pub(crate) async fn delete(&self, key: Bytes) -> Result<Option<ResponseHeader>, Status> {
         let request = DeleteRangeRequest { key, ..Default::default() };
-        let answer = KvDoor(Arc::clone(&self.member)).delete_range(self.ask(request)).await?;
+        let answer = KvService(Arc::clone(&self.member)).delete_range(self.ask(request)).await?;
         Ok(answer.into_inner().header)
     }
 
     /// Reads the first key of a range, linearizably.
     pub(crate) async fn first(&self, request: RangeRequest) -> Result<FirstKey, Status> {
-        let answer = KvDoor(Arc::clone(&self.member)).range(self.ask(request)).await?.into_inner();
+        let answer =
+            KvService(Arc::clone(&self.member)).range(self.ask(request)).await?.into_inner();
         Ok(FirstKey {
             first: answer.kvs.first().map(decoded).transpose()?,
             header: answer.header.unwrap_or_default(),
