@@ -96,11 +96,19 @@ pub(crate) const CRATES: &[Crate] = &[
         tests_use: &[],
     },
     Crate {
+        name: "accept",
+        package: "engram-accept",
+        folder: "accept",
+        is: "the accept loop of the servers, with its limit on open connections",
+        uses: &[],
+        tests_use: &[],
+    },
+    Crate {
         name: "server",
         package: "engram-server",
         folder: "server",
         is: "a member's API: gRPC services, gateway, console, metrics, timers, configuration",
-        uses: &["proto", "services", "store", "bbolt", "raft", "watch", "credentials"],
+        uses: &["proto", "services", "store", "bbolt", "raft", "watch", "accept", "credentials"],
         tests_use: &[],
     },
     Crate {

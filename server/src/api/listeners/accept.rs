@@ -6,8 +6,8 @@
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
+use accept::AcceptLoop;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::TcpStream;
 use tokio::runtime::Handle;
@@ -24,8 +24,6 @@ use crate::tls::{self, RejectionReason, TlsSide};
 
 /// Accepted connections that wait to be served; when full, accepting waits.
 const ACCEPTED_MAX: usize = 64;
-/// After a failed accept (often: no file descriptors left) others get time to close some.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// The first byte of a TLS record with a handshake.
 const TLS_HANDSHAKE: u8 = 0x16;
 
@@ -73,8 +71,9 @@ pub(crate) fn clients(
 
 /// Returns when the receiver of the connections is closed; that closes the port.
 async fn open_in_turns(listener: Listener, entrances: Arc<[(Handle, Acceptor)]>) {
+    let mut connections = AcceptLoop::new(listener.connections_max);
     for (runtime, entrance) in entrances.iter().cycle() {
-        let Some((stream, slot)) = entrance.next(&listener).await else { return };
+        let Some((stream, slot)) = entrance.next(&listener, &mut connections).await else { return };
         let Ok(stream) = stream.leave() else { continue };
         let (entrance, tls, plain) = (entrance.clone(), listener.tls.clone(), listener.plain);
         drop(runtime.spawn(async move {
@@ -111,7 +110,8 @@ pub fn incoming_peers(
 impl Acceptor {
     /// Returns when the receiver of the connections is closed; that closes the port.
     async fn open(self, listener: Listener) {
-        while let Some((stream, slot)) = self.next(&listener).await {
+        let mut connections = AcceptLoop::new(listener.connections_max);
+        while let Some((stream, slot)) = self.next(&listener, &mut connections).await {
             let (entrance, tls) = (self.clone(), listener.tls.clone());
             let plain = listener.plain;
             tokio::spawn(async move {
@@ -121,25 +121,14 @@ impl Acceptor {
     }
 
     /// The next connection; `None` once the receivers are gone.
-    async fn next(&self, listener: &Listener) -> Option<(SocketStream, OwnedSemaphorePermit)> {
-        let next = async || {
-            let slots = Arc::clone(&listener.slots);
-            // The semaphore is never closed. No connection is accepted without a slot.
-            let slot = slots.acquire_owned().await.map_err(io::Error::other)?;
-            io::Result::Ok((listener.accept().await?, slot))
-        };
-        loop {
-            let next = tokio::select! {
-                () = self.accepted.closed() => return None,
-                next = next() => next,
-            };
-            match next {
-                Ok(accepted) => return Some(accepted),
-                Err(error) => {
-                    tracing::warn!(%error, "a connection could not be accepted");
-                    tokio::time::sleep(ACCEPT_PAUSE).await;
-                }
-            }
+    async fn next(
+        &self,
+        listener: &Listener,
+        connections: &mut AcceptLoop,
+    ) -> Option<(SocketStream, OwnedSemaphorePermit)> {
+        tokio::select! {
+            () = self.accepted.closed() => None,
+            accepted = connections.next(|| listener.accept()) => Some(accepted),
         }
     }
 

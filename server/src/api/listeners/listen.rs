@@ -14,7 +14,6 @@ use std::task::{Context, Poll};
 use socket2::{Domain, Protocol, SockAddr, SockRef, Socket, Type};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
-use tokio::sync::Semaphore;
 
 use crate::config::{Endpoint, SocketOptions};
 use crate::tls::TlsSide;
@@ -162,7 +161,7 @@ impl ReservedAddress {
     ///
     /// *Errors*: also when another process took the port meanwhile, and for a secure URL.
     pub fn listen(self) -> io::Result<Listener> {
-        self.listen_with(None, Semaphore::MAX_PERMITS)
+        self.listen_with(None, usize::MAX)
     }
 
     /// Begins to listen. At most `connections_max` are open at a time; further ones wait in the
@@ -193,7 +192,7 @@ impl ReservedAddress {
             tls: tls.filter(|_| self.secure).cloned(),
             url: self.url,
             filter: self.filter,
-            slots: Arc::new(Semaphore::new(connections_max.min(Semaphore::MAX_PERMITS))),
+            connections_max,
             _file: file.map(SocketFile),
         })
     }
@@ -209,8 +208,8 @@ pub struct Listener {
     pub(crate) tls: Option<Arc<TlsSide>>,
     /// The URL that it was reserved for.
     pub(crate) url: String,
-    /// One for each connection that may be open.
-    pub(crate) slots: Arc<Semaphore>,
+    /// The limit on open connections.
+    pub(crate) connections_max: usize,
     filter: Option<Arc<dyn ConnectionFilter>>,
     _file: Option<SocketFile>,
 }
