@@ -8,6 +8,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::api::accounts::Accounts;
+use crate::clock::Clock;
 use crate::connect::AnonymousClient;
 use crate::health::{Health, supervise};
 use crate::informer::cache::ObjectCache;
@@ -25,11 +26,19 @@ pub struct ContextOptions {
     pub accounts_by: Option<AnonymousClient>,
     /// The registry in which controllers report their health.
     pub health: Health,
+    /// The source of the date.
+    pub clock: Clock,
 }
 
 impl Default for ContextOptions {
     fn default() -> Self {
-        Self { workers: 5, identity: String::new(), accounts_by: None, health: Health::default() }
+        Self {
+            workers: 5,
+            identity: String::new(),
+            accounts_by: None,
+            health: Health::default(),
+            clock: Clock::SYSTEM,
+        }
     }
 }
 
@@ -46,6 +55,8 @@ pub struct Context {
     pub identity: Arc<str>,
     /// The registry in which controllers report their health.
     pub health: Health,
+    /// The source of the date.
+    pub clock: Clock,
     /// Cancelled when the controllers are to stop.
     pub shutdown: CancellationToken,
     /// Tasks that are to end before the process exits: spawn on it what must not be cut off.
@@ -59,13 +70,24 @@ impl Context {
     /// Everything a set of controllers shares. No watch starts until a controller asks for it.
     pub fn new(client: Client, options: ContextOptions, shutdown: CancellationToken) -> Self {
         let tasks = TaskTracker::new();
-        let ContextOptions { workers, identity, accounts_by, health } = options;
+        let ContextOptions { workers, identity, accounts_by, health, clock } = options;
         let informers =
             Informers::new(client.clone(), shutdown.clone(), tasks.clone(), health.clone());
         let events = EventSink::start(client.clone(), shutdown.clone(), &tasks);
         let accounts = accounts_by.map(|way| Accounts::new(client.clone(), way));
         let identity = identity.into();
-        Self { client, informers, workers, identity, health, shutdown, tasks, events, accounts }
+        Self {
+            client,
+            informers,
+            workers,
+            identity,
+            health,
+            clock,
+            shutdown,
+            tasks,
+            events,
+            accounts,
+        }
     }
 
     /// The same with a queue of events of its own, so that a busy controller does not delay or

@@ -12,7 +12,6 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
-use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, ObjectMeta};
 use kube::api::PostParams;
@@ -24,6 +23,7 @@ use tokio_util::sync::CancellationToken;
 use tower::{BoxError, service_fn};
 
 use crate::api::Api;
+use crate::clock::Clock;
 use crate::error::is_not_found;
 
 /// The Lease's usual name in `kube-system`.
@@ -213,7 +213,7 @@ impl Candidate {
     }
 
     fn held(&self, before: &LeaseSpec, mine: bool) -> LeaseSpec {
-        let now = MicroTime(Timestamp::now());
+        let now = MicroTime(Clock::SYSTEM.now());
         let transitions = before.lease_transitions.unwrap_or_default();
         let first = before.holder_identity.is_none();
         LeaseSpec {

@@ -7,6 +7,7 @@
 //! Must not know: any controller, the store, or the process that it runs in.
 
 pub mod api;
+pub mod clock;
 pub mod connect;
 pub mod context;
 pub mod controller;

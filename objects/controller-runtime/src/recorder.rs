@@ -19,6 +19,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::api::Api;
+use crate::clock::Clock;
 use crate::error::is_not_found;
 use crate::health::supervise;
 
@@ -216,7 +217,7 @@ impl Correlator {
         let known = self.sent.get(&key);
         Some(Write {
             count: known.map_or(1, |(_, count, _)| count.saturating_add(1)),
-            first: known.map_or_else(Timestamp::now, |(_, _, first)| *first),
+            first: known.map_or_else(|| Clock::SYSTEM.now(), |(_, _, first)| *first),
             existing: known.map(|(name, ..)| name.clone()),
             key,
             news,
@@ -274,7 +275,7 @@ async fn send(client: &Client, write: &Write) -> Option<String> {
     if let Some(name) = &write.existing {
         let patch = json!({
             "count": write.count,
-            "lastTimestamp": Time(Timestamp::now()),
+            "lastTimestamp": Time(Clock::SYSTEM.now()),
             "message": write.news.message,
         });
         match api.patch(name, &PatchParams::default(), &Patch::Merge(patch)).await {
@@ -298,7 +299,7 @@ async fn send(client: &Client, write: &Write) -> Option<String> {
 }
 
 fn event_of(write: &Write, namespace: String) -> Event {
-    let now = Timestamp::now();
+    let now = Clock::SYSTEM.now();
     let about = write.news.about.name.as_deref().unwrap_or("unknown");
     Event {
         metadata: ObjectMeta {

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use controller_runtime::api::paths::ResourcePath;
+use controller_runtime::clock::Clock;
 use controller_runtime::context::Context;
 use controller_runtime::error::is_already_exists;
 use controller_runtime::recorder::reference_to;
@@ -107,7 +108,7 @@ impl PodEvent {
             reason,
             action,
             note,
-            time: Timestamp::now(),
+            time: Clock::SYSTEM.now(),
             count: 1,
         }
     }

@@ -43,7 +43,11 @@ impl FailureReport {
 
     async fn try_write(&self, writer: &SchedulerWriter) -> Result<(), String> {
         let pod = &*self.pod;
-        let stored = writer.edit(writer.api(pod), &*pod.object, &|it| Ok(self.patch(it))).await?;
+        let stored = writer
+            .edit(writer.api(pod), &*pod.object, &|it| {
+                Ok(self.patch(it, writer.context.clock.now()))
+            })
+            .await?;
         if pods::node_name(&stored).is_some() {
             return Ok(());
         }
@@ -66,7 +70,7 @@ impl FailureReport {
         futures::future::join_all(deletions).await.into_iter().collect()
     }
 
-    fn patch(&self, pod: &Pod) -> Option<Value> {
+    fn patch(&self, pod: &Pod, now: Timestamp) -> Option<Value> {
         let SchedulingFailure { message, triggers, preemption, .. } = &self.failure;
         let node = preemption.as_ref().map(|preemption| preemption.node.as_str());
         let old = pods::condition(pod, "PodScheduled").filter(|old| old.status == "False");
@@ -87,7 +91,7 @@ impl FailureReport {
             "reason": if triggers.is_empty() { "SchedulerError" } else { "Unschedulable" },
             "message": message,
             "observedGeneration": pod.metadata.generation,
-            "lastTransitionTime": values::time::text(since.map_or_else(Timestamp::now, |it| it.0)),
+            "lastTransitionTime": values::time::text(since.map_or(now, |it| it.0)),
         }] } }))
     }
 
@@ -104,7 +108,13 @@ impl FailureReport {
             "message": format!("{profile}: preempting to accommodate a higher priority pod"),
             "observedGeneration": victim.object.metadata.generation,
         });
-        let deleted = delete_with_condition(&writer.context.client, &victim.object, cause).await;
+        let deleted = delete_with_condition(
+            &writer.context.client,
+            &victim.object,
+            cause,
+            writer.context.clock.now(),
+        )
+        .await;
         if deleted.map_err(|error| message_of(&error))? {
             let note = format!("Preempted by pod {} on node {node}", self.pod.uid);
             let event = PodEvent::new(victim, "Preempted", "Preempting", note);

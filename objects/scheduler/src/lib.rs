@@ -143,6 +143,7 @@ impl Scheduler {
         let profile = self.config.profiles.get(pod.scheduler_name());
         let profile = profile.expect("only pods with a profile enter the queue");
         let cycle = Cycle {
+            now: self.writer.context.clock.now(),
             pod,
             profile,
             snapshot: &self.snapshot,

@@ -119,7 +119,7 @@ impl NodeGroups {
             parsed.map_err(|_| Error::Object(format!("{key} must be a number from 0 to 65535")))
         };
         let (most, idle_seconds) = (number(COPIES_MAX, 0)?, number(IDLE, IDLE_SECONDS)?);
-        let (now, blank) = (Timestamp::now(), copy_of(model, 0));
+        let (now, blank) = (self.context.clock.now(), copy_of(model, 0));
         memory.unhelped.retain(|_, until| now < *until);
         let mut waiting = self.pods.indexed("");
         waiting.retain(|pod| {

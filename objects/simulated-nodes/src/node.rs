@@ -119,7 +119,7 @@ impl Kubelets {
 
     async fn beat(&self, key: ObjectKey) -> ReconcileResult {
         let api: Api<Node> = Api::all(self.context.client.clone());
-        let now = Timestamp::now();
+        let now = self.context.clock.now();
         if self.unregistered.lock().contains(&key) {
             let mut node = Node::default();
             node.metadata.name = Some(key.name.to_string());

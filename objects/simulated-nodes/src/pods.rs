@@ -124,12 +124,12 @@ impl PodRunner {
                 self.recorder.record(about, severity, reason, message);
             }
         }
-        let left = effects.alarm.get().map(|at| at.duration_since(Timestamp::now()));
+        let left = effects.alarm.get().map(|at| at.duration_since(self.context.clock.now()));
         Ok(left.map(|left| left.try_into().unwrap_or_default()))
     }
 
     fn circumstances(&self, pod: &Pod, node: &Node) -> PodSurroundings {
-        let now = Timestamp::from_second(Timestamp::now().as_second()).unwrap_or_default();
+        let now = Timestamp::from_second(self.context.clock.now().as_second()).unwrap_or_default();
         let uid = pod.metadata.uid.as_deref().unwrap_or_default();
         let host_ip = node::address_of(node).unwrap_or_default().to_owned();
         let pod_ip = if pod.spec.as_ref().and_then(|spec| spec.host_network) == Some(true) {

@@ -40,6 +40,14 @@ pub(crate) const BANS: &[Ban] = &[
         why: "time is read through the Clock seam",
     },
     Ban {
+        rule: Rule::Clock,
+        crates: &["controller_runtime", "scheduler", "simulated_nodes", "controllers"],
+        paths: &["jiff::Timestamp::now", "jiff::Zoned::now"],
+        seams: &["objects/controller-runtime/src/clock.rs"],
+        tests_are_free: true,
+        why: "the date is read from the context's Clock, which tests control",
+    },
+    Ban {
         rule: Rule::Randomness,
         crates: SIMULATED,
         paths: &[

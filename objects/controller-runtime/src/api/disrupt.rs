@@ -16,12 +16,13 @@ pub async fn delete_with_condition(
     client: &Client,
     pod: &Pod,
     mut cause: Value,
+    now: Timestamp,
 ) -> Result<bool, kube::Error> {
     let key = ObjectKey::of(pod);
     let api = Api::<Pod>::namespaced(client.clone(), &key.namespace);
     cause["type"] = json!("DisruptionTarget");
     cause["status"] = json!("True");
-    cause["lastTransitionTime"] = json!(values::time::text(Timestamp::now()));
+    cause["lastTransitionTime"] = json!(values::time::text(now));
     let patch = json!({ "metadata": { "uid": pod.uid() }, "status": { "conditions": [cause] } });
     let patch = Patch::Strategic(patch);
     ignore_not_found(api.patch_status(&key.name, &PatchParams::default(), &patch).await)?;

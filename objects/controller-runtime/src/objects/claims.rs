@@ -124,6 +124,7 @@ pub enum DeviceBindingError {
 pub fn devices_are_ready(
     claim: &ResourceClaim,
     timeout: Duration,
+    now: Timestamp,
 ) -> Result<bool, DeviceBindingError> {
     let mut are_ready = true;
     for result in results(allocation(claim)) {
@@ -142,7 +143,7 @@ pub fn devices_are_ready(
     }
     let since = allocation(claim).and_then(|it| it.allocation_timestamp.as_ref());
     let deadline = since.and_then(|since| since.0.checked_add(timeout).ok());
-    if !are_ready && deadline.is_some_and(|deadline| deadline < Timestamp::now()) {
+    if !are_ready && deadline.is_some_and(|deadline| deadline < now) {
         return Err(DeviceBindingError::Timeout(claim.name_any()));
     }
     Ok(are_ready)

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use controller_runtime::api::Api;
 use controller_runtime::api::requests::update;
+use controller_runtime::clock::Clock;
 use controller_runtime::context::Context;
 use controller_runtime::controller::{all_synced, on_change, queue_changes, reconcile_keys};
 use controller_runtime::error::ReconcileResult;
@@ -31,6 +32,7 @@ pub async fn run_cleaner(context: Context) {
 pub async fn run_signer(context: Context) {
     let (secrets, config_maps) = (context.informer::<Secret>(), context.informer::<ConfigMap>());
     let it = Arc::new(ClusterInfoSigner {
+        clock: context.clock,
         client: context.client.clone(),
         tokens: Lookup::new(&secrets, |it| {
             Vec::from_iter(is_bootstrap_token(it).then(String::new))
@@ -60,6 +62,7 @@ struct ClusterInfoSigner {
     client: Client,
     tokens: Lookup<Secret>,
     queue: Queue<ObjectKey>,
+    clock: Clock,
 }
 
 impl ClusterInfoSigner {
@@ -70,7 +73,12 @@ impl ClusterInfoSigner {
         let mut data = info.data.clone().unwrap_or_default();
         let Some(kubeconfig) = data.get("kubeconfig").cloned() else { return Ok(None) };
         data.retain(|key, _| !key.starts_with(SIGNATURE_PREFIX));
-        data.extend(self.tokens.all().iter().filter_map(|token| signature(token, &kubeconfig)));
+        data.extend(
+            self.tokens
+                .all()
+                .iter()
+                .filter_map(|token| signature(token, &kubeconfig, self.clock.now())),
+        );
         if info.data.as_ref() != Some(&data) {
             info.data = Some(data);
             update(&self.client, &info).await?;
@@ -80,13 +88,13 @@ impl ClusterInfoSigner {
 }
 
 /// The token's entry in `cluster-info`, if it is valid and may sign.
-fn signature(token: &Secret, kubeconfig: &str) -> Option<(String, String)> {
+fn signature(token: &Secret, kubeconfig: &str, now: Timestamp) -> Option<(String, String)> {
     let (id, secret) = (field(token, "token-id")?, field(token, "token-secret")?);
     let may_sign = id.len() == 6
         && id.bytes().all(|byte| byte.is_ascii_alphanumeric())
         && token.name_any() == format!("bootstrap-token-{id}")
         && field(token, "usage-bootstrap-signing")? == "true"
-        && expiry(token).is_none_or(|end| end > Timestamp::now());
+        && expiry(token).is_none_or(|end| end > now);
     may_sign
         .then(|| (format!("{SIGNATURE_PREFIX}{id}"), detached_signature(kubeconfig, &id, &secret)))
 }

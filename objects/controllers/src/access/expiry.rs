@@ -22,14 +22,14 @@ pub(crate) async fn delete_expired<K: InformerKind>(
 ) {
     let (objects, queue) = (context.informer::<K>(), Queue::new());
     queue_changes(&objects, &queue, move |change| expiry(change.object()).is_some());
-    let state = Arc::new((context.client.clone(), objects, expiry));
-    reconcile_keys(&context, name, 1, &queue, &state, |(client, objects, expiry), key| {
+    let state = Arc::new((context.client.clone(), objects, expiry, context.clock));
+    reconcile_keys(&context, name, 1, &queue, &state, |(client, objects, expiry, clock), key| {
         Box::pin(async move {
             let object = objects.get(key).filter(|object| !is_being_deleted(object.meta()));
             let Some((end, object)) = object.as_deref().and_then(expiry).zip(object) else {
                 return Ok(None);
             };
-            if let Ok(left) = Duration::try_from(end.duration_since(Timestamp::now())) {
+            if let Ok(left) = Duration::try_from(end.duration_since(clock.now())) {
                 return Ok(Some(left.min(WAIT_MAX)));
             }
             delete(client, &*object).await?;

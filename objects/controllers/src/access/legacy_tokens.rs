@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use controller_runtime::api::Api;
 use controller_runtime::api::requests::{delete, patch};
+use controller_runtime::clock::Clock;
 use controller_runtime::context::Context;
 use controller_runtime::controller::{all_synced, queue_changes, reconcile_keys};
 use controller_runtime::error::ReconcileResult;
@@ -32,6 +33,7 @@ const DAY: Duration = Duration::from_secs(24 * 3600);
 /// Runs until shutdown. Each token is checked once a day.
 pub async fn run(context: Context, period: Duration) {
     let it = Arc::new(LegacyTokenCleaner {
+        clock: context.clock,
         client: context.client.clone(),
         period,
         secrets: context.informer(),
@@ -59,13 +61,14 @@ struct LegacyTokenCleaner {
     secrets: Informer<Secret>,
     accounts: Informer<ServiceAccount>,
     pods: Informer<Pod>,
+    clock: Clock,
 }
 
 impl LegacyTokenCleaner {
     async fn reconcile(&self, key: &ObjectKey) -> ReconcileResult {
         let secret =
             self.secrets.get(key).filter(|it| is_token(it) && !is_being_deleted(&it.metadata));
-        let now = Timestamp::now();
+        let now = self.clock.now();
         let (Some(secret), Ok(cutoff)) = (secret, now.checked_sub(self.period)) else {
             return Ok(None);
         };

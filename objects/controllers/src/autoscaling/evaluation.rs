@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use controller_runtime::error::{is_conflict, message_of};
 use controller_runtime::key::ObjectKey;
-use jiff::Timestamp;
 use k8s_openapi::api::autoscaling::v1::Scale;
 use k8s_openapi::api::autoscaling::v2::{
     HorizontalPodAutoscaler, HorizontalPodAutoscalerCondition, HorizontalPodAutoscalerStatus,
@@ -123,6 +122,7 @@ impl<'a> AutoscalerEvaluation<'a> {
         let (selector, pods) = self.select_pods(&observed.selector.unwrap_or_default())?;
         let settings = &self.controller.settings;
         let target = ScaleTarget {
+            clock: self.controller.clock,
             sources: &self.controller.sources,
             settings,
             namespace: &self.key.namespace,
@@ -213,7 +213,7 @@ impl<'a> AutoscalerEvaluation<'a> {
             self.with_history(|history| history.record_change(before, size, Instant::now()));
         }
         self.status.desired_replicas = size;
-        self.status.last_scale_time = Some(Time(Timestamp::now()));
+        self.status.last_scale_time = Some(Time(self.controller.clock.now()));
     }
 
     /// Each change of the target's status is a conflict, so those are retried; a change of its
@@ -269,7 +269,7 @@ impl<'a> AutoscalerEvaluation<'a> {
             status: status.to_owned(),
             reason: Some(reason.to_owned()),
             message: Some(message.to_owned()),
-            last_transition_time: since.or_else(|| Some(Time(Timestamp::now()))),
+            last_transition_time: since.or_else(|| Some(Time(self.controller.clock.now()))),
             observed_generation: None,
         };
         let conditions = self.status.conditions.get_or_insert_default();

@@ -21,6 +21,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, OnceLock};
 
 use controller_runtime::api::{Api, requests};
+use controller_runtime::clock::Clock;
 use controller_runtime::context::Context;
 use controller_runtime::controller::{all_synced, every, queue_all, queue_changes, reconcile_keys};
 use controller_runtime::error::{ReconcileResult, is_conflict, is_not_found, message_of};
@@ -79,11 +80,13 @@ struct Autoscalers {
     histories: Mutex<HashMap<ObjectKey, ScalingHistory>>,
     /// The selector of each autoscaler's target, as it was last read.
     selectors: Mutex<BTreeMap<ObjectKey, LabelSelector>>,
+    clock: Clock,
 }
 
 impl Autoscalers {
     fn new(context: &Context, settings: AutoscalerSettings) -> Self {
         Self {
+            clock: context.clock,
             client: context.client.clone(),
             recorder: context.recorder("horizontal-pod-autoscaler"),
             settings,

@@ -3,9 +3,9 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use controller_runtime::clock::Clock;
 use controller_runtime::objects::pods;
 use controller_runtime::objects::selector::as_go_prints;
-use jiff::Timestamp;
 use k8s_openapi::api::autoscaling::v2::{
     ContainerResourceMetricStatus, ExternalMetricSource, ExternalMetricStatus, MetricIdentifier,
     MetricSpec, MetricStatus, MetricTarget, MetricValueStatus, ObjectMetricSource,
@@ -41,6 +41,7 @@ pub(super) struct MetricFailure {
 
 /// The workload that an autoscaler scales.
 pub(super) struct ScaleTarget<'a> {
+    pub(super) clock: Clock,
     pub(super) sources: &'a MetricSources,
     pub(super) settings: &'a AutoscalerSettings,
     pub(super) namespace: &'a str,
@@ -183,7 +184,7 @@ impl ScaleTarget<'_> {
         resource: &str,
         container: Option<&str>,
     ) -> Measurement {
-        let now = Timestamp::now();
+        let now = self.clock.now();
         let load = |pod: &Pod| samples::load(pod, samples.get(&pod.name_any()), self.settings, now);
         if !self.pods.iter().any(|pod| matches!(load(pod), Some(PodLoad::Value(_)))) {
             return Err(if self.pods.is_empty() { NO_PODS } else { NO_SAMPLES }.to_owned());

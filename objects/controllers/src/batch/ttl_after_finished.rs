@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use controller_runtime::api::Api;
+use controller_runtime::clock::Clock;
 use controller_runtime::context::Context;
 use controller_runtime::controller::{queue_changes, reconcile_keys};
 use controller_runtime::error::{ReconcileResult, ignore_not_found};
@@ -22,8 +23,11 @@ use super::job::end_of;
 
 /// Runs until shutdown.
 pub async fn run(context: Context) {
-    let controller =
-        Arc::new(JobExpiry { client: context.client.clone(), jobs: context.informer() });
+    let controller = Arc::new(JobExpiry {
+        clock: context.clock,
+        client: context.client.clone(),
+        jobs: context.informer(),
+    });
     let (queue, workers) = (Queue::new(), context.workers);
     queue_changes(&controller.jobs, &queue, |change| expiry(change.object()).is_some());
     reconcile_keys(&context, "ttl-after-finished", workers, &queue, &controller, |it, key| {
@@ -35,13 +39,14 @@ pub async fn run(context: Context) {
 struct JobExpiry {
     client: Client,
     jobs: Informer<Job>,
+    clock: Clock,
 }
 
 impl JobExpiry {
     async fn reconcile(&self, key: &ObjectKey) -> ReconcileResult {
         let Some(job) = self.jobs.try_get(key)? else { return Ok(None) };
         let Some(expiry) = expiry(&job) else { return Ok(None) };
-        let left = expiry.duration_since(Timestamp::now());
+        let left = expiry.duration_since(self.clock.now());
         if left.is_positive() {
             return Ok(Some(left.unsigned_abs()));
         }

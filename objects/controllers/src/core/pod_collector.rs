@@ -12,6 +12,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use controller_runtime::api::Api;
+use controller_runtime::clock::Clock;
 use controller_runtime::context::Context;
 use controller_runtime::controller::{all_synced, on_change, reconcile_keys};
 use controller_runtime::error::{Error, ReconcileResult, ignore_not_found};
@@ -22,7 +23,6 @@ use controller_runtime::objects::ownership::is_being_deleted;
 use controller_runtime::objects::pods;
 use controller_runtime::queue::{Queue, QueueKey};
 use futures::{FutureExt as _, StreamExt, stream};
-use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::api::{DeleteParams, Patch, PatchParams, Preconditions};
@@ -42,6 +42,7 @@ const FINISHED: &str = "finished";
 /// Runs until shutdown.
 pub async fn run(context: Context, finished_max: usize) {
     let controller = Arc::new(PodCollector {
+        clock: context.clock,
         client: context.client.clone(),
         finished_max,
         nodes: context.informer(),
@@ -104,6 +105,7 @@ struct PodCollector {
     queue: Queue<CollectorDuty>,
     /// Whether a sweep is on the queue.
     sweep_is_due: AtomicBool,
+    clock: Clock,
 }
 
 impl PodCollector {
@@ -196,7 +198,7 @@ impl PodCollector {
                     "status": "True",
                     "reason": "DeletionByPodGC",
                     "message": why,
-                    "lastTransitionTime": Time(Timestamp::now()),
+                    "lastTransitionTime": Time(self.clock.now()),
                     "observedGeneration": generation,
                 }]);
             }

@@ -4,6 +4,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 use std::time::Duration;
 
+use controller_runtime::clock::Clock;
 use controller_runtime::connect::{ConnectError, connect_directly};
 use controller_runtime::context::{Context, ContextOptions};
 use credentials::digest::sha256_hex;
@@ -86,7 +87,7 @@ impl ClusterAdmin {
     /// Creates a token for a machine that has the CA already.
     pub async fn create_token(&self, life: Duration) -> Result<JoinToken, JoinError> {
         let token = JoinToken::random();
-        let end = Timestamp::now().checked_add(life).unwrap_or(Timestamp::MAX);
+        let end = Clock::SYSTEM.now().checked_add(life).unwrap_or(Timestamp::MAX);
         let secret = json!({
             "metadata": {"name": format!("bootstrap-token-{}", token.id)},
             "type": "bootstrap.kubernetes.io/token",

@@ -3,6 +3,7 @@
 use std::error::Error;
 use std::time::Duration;
 
+use controller_runtime::clock::Clock;
 use controller_runtime::connect::{AnswerBytesMax, ConnectError, connect_directly};
 use http::{Method, Request, header};
 use jiff::Timestamp;
@@ -127,14 +128,14 @@ impl ClusterApi {
 
     /// A sentence about this machine's clock, if it differs from the server's by more than that.
     pub async fn clock_fault(&self, seconds_max: i64) -> Result<Option<String>, JoinError> {
-        let before = Timestamp::now().as_second();
+        let before = Clock::SYSTEM.now().as_second();
         let (head, _) = self.send(Method::GET, "/version", &Value::Null).await?;
         let date = head.headers.get(header::DATE);
         let date = date.and_then(|it| DateTimeParser::new().parse_timestamp(it.as_bytes()).ok());
         let Some(server) = date.map(Timestamp::as_second) else { return Ok(None) };
         // The time that the answer took is not a difference of the clocks.
         let (seconds, side) =
-            (before - server, "ahead of").max((server - Timestamp::now().as_second(), "behind"));
+            (before - server, "ahead of").max((server - Clock::SYSTEM.now().as_second(), "behind"));
         Ok((seconds > seconds_max).then(|| {
             format!(
                 "the machine's clock is {seconds} s {side} the API server's, so certificates and \
@@ -145,7 +146,7 @@ impl ClusterApi {
 
     /// Records a warning about a node, and waits until it is stored.
     pub async fn warn(&self, node: &str, reason: &str, message: &str) -> Result<(), JoinError> {
-        let now = format!("{:.0}", Timestamp::now());
+        let now = format!("{:.0}", Clock::SYSTEM.now());
         let event = json!({
             "metadata": {"generateName": format!("{node}-")},
             "involvedObject": {"kind": "Node", "name": node, "uid": node},

@@ -8,6 +8,7 @@ mod table;
 
 use std::sync::Arc;
 
+use controller_runtime::clock::Clock;
 use controller_runtime::connect::AnonymousClient;
 use controller_runtime::context::{Context, ContextOptions};
 use controller_runtime::leader::{self, Election, Term};
@@ -58,6 +59,7 @@ async fn run_now(client: Client, options: Options, shutdown: CancellationToken) 
         identity: options.identity.clone(),
         accounts_by: options.accounts_by.clone(),
         health: options.health.clone(),
+        clock: Clock::SYSTEM,
     };
     let (context, options) = (Context::new(client, shared, shutdown), Arc::new(options));
     for controller in CONTROLLERS.iter().filter(|row| options.controllers.contains(row.name)) {

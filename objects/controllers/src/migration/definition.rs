@@ -1,7 +1,7 @@
 //! What a migration writes to the CustomResourceDefinition of its resource.
 
 use controller_runtime::api::Api;
-use jiff::Timestamp;
+use controller_runtime::clock::Clock;
 use k8s_openapi::ByteString;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::api::{ApiResource, DynamicObject, GroupVersionKind, Patch, PatchParams};
@@ -17,14 +17,19 @@ const MANAGER: &str = "migration-runner-controller";
 pub(super) struct MigratedDefinition {
     api: Api<DynamicObject>,
     object: DynamicObject,
+    clock: Clock,
 }
 
 impl MigratedDefinition {
     /// Returns none for a built-in resource.
-    pub(super) async fn get(client: &Client, name: &str) -> kube::Result<Option<Self>> {
+    pub(super) async fn get(
+        client: &Client,
+        name: &str,
+        clock: Clock,
+    ) -> kube::Result<Option<Self>> {
         let kind = GroupVersionKind::gvk("apiextensions.k8s.io", "v1", "CustomResourceDefinition");
         let api = Api::<DynamicObject>::all_with(client.clone(), &ApiResource::from_gvk(&kind));
-        Ok(api.get_opt(name).await?.map(|object| Self { api, object }))
+        Ok(api.get_opt(name).await?.map(|object| Self { api, object, clock }))
     }
 
     pub(super) fn storage_version(&self) -> &str {
@@ -79,7 +84,7 @@ impl MigratedDefinition {
     fn status(&self, status: &str, reason: &str, message: &str) -> Value {
         let condition = json!({
             "type": CONDITION, "status": status, "reason": reason, "message": message,
-            "lastTransitionTime": Time(Timestamp::now()),
+            "lastTransitionTime": Time(self.clock.now()),
             "observedGeneration": self.object.metadata.generation,
         });
         let stored = &self.object.data["status"]["storedVersions"];

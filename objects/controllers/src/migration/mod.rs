@@ -82,29 +82,31 @@ impl Migrator {
         resource: &str,
         migration: &mut StorageVersionMigration,
     ) -> ReconcileResult {
-        let definition = MigratedDefinition::get(&self.context.client, resource).await?;
+        let now = self.context.clock.now();
+        let definition =
+            MigratedDefinition::get(&self.context.client, resource, self.context.clock).await?;
         if !is(migration, "Running") {
             if let Some(definition) = definition {
                 definition.begin(&migration.name_any()).await?;
             }
-            set_running(migration, "");
+            set_running(migration, now, "");
             return Ok(None);
         }
         if has_ended(migration) {
             if let Some(definition) = definition {
                 definition.end(is(migration, "Succeeded")).await?;
             }
-            set(migration, "Running", "False", "MigrationCompleted", "Migration completed");
+            set(migration, now, "Running", "False", "MigrationCompleted", "Migration completed");
             return Ok(None);
         }
         let version = definition.as_ref().map(MigratedDefinition::storage_version);
         let Some(found) = MigratedResource::find(&self.context.client, resource, version).await?
         else {
             let created = migration.creation_timestamp().map_or(0, |time| time.0.as_second());
-            if Timestamp::now().as_second() - created < DISCOVERY_SECONDS_MAX {
+            if now.as_second() - created < DISCOVERY_SECONDS_MAX {
                 return Ok(Some(DISCOVERY_INTERVAL));
             }
-            set_failed(migration, "resource does not exist in discovery");
+            set_failed(migration, now, "resource does not exist in discovery");
             return Ok(None);
         };
         if definition.is_some_and(|it| !it.is_stored_as(found.storage_version_hash())) {
@@ -119,7 +121,7 @@ impl Migrator {
         migration: &mut StorageVersionMigration,
     ) -> ReconcileResult {
         if let Some(why) = resource.why_not_migratable() {
-            set_failed(migration, &why);
+            set_failed(migration, self.context.clock.now(), &why);
             return Ok(None);
         }
         let (key, uid) = (ObjectKey::of(migration), migration.uid());
@@ -129,35 +131,44 @@ impl Migrator {
             return Ok(None);
         };
         let Ok(checkpoint) = checkpoint.parse() else {
-            set_failed(migration, "status.resourceVersion is not a number");
+            set_failed(
+                migration,
+                self.context.clock.now(),
+                "status.resourceVersion is not a number",
+            );
             return Ok(None);
         };
         let is_wanted = || {
             let exists = self.migrations.get(&key).is_some_and(|it| it.uid() == uid);
             exists && !self.context.shutdown.is_cancelled()
         };
-        report(migration, resource.rewrite(checkpoint, &is_wanted).await?)
+        let outcome = resource.rewrite(checkpoint, &is_wanted).await?;
+        report(migration, self.context.clock.now(), outcome)
     }
 }
 
 /// Notes how far a migration got. *Errors*: one that may pass, so that it is tried again.
-fn report(migration: &mut StorageVersionMigration, progress: RewriteProgress) -> ReconcileResult {
+fn report(
+    migration: &mut StorageVersionMigration,
+    now: Timestamp,
+    progress: RewriteProgress,
+) -> ReconcileResult {
     let RewriteProgress { left, total, error } = progress;
     match error {
         None if left > 0 => {}
         None => {
             let reason = "StorageVersionMigrationSucceeded";
-            set(migration, "Succeeded", "True", reason, "Migration completed");
+            set(migration, now, "Succeeded", "True", reason, "Migration completed");
         }
         Some(error) if matches!(status_of(&error), None | Some(401 | 429 | 500..)) => {
             let why = message_of(&error);
             let more = format!(", {left}/{total} objects not yet migrated; transient error: {why}");
-            set_running(migration, &more);
+            set_running(migration, now, &more);
             return Err(error.into());
         }
         Some(error) => {
             let why = format!("migration encountered unhandled error: {}", message_of(&error));
-            set_failed(migration, &format!("{left}/{total} not yet migrated. {why}"));
+            set_failed(migration, now, &format!("{left}/{total} not yet migrated. {why}"));
         }
     }
     Ok(None)
@@ -178,9 +189,10 @@ fn has_ended(migration: &StorageVersionMigration) -> bool {
     is(migration, "Succeeded") || is(migration, "Failed")
 }
 
-fn set_running(migration: &mut StorageVersionMigration, more: &str) {
+fn set_running(migration: &mut StorageVersionMigration, now: Timestamp, more: &str) {
     set(
         migration,
+        now,
         "Running",
         "True",
         "MigrationRunning",
@@ -188,19 +200,20 @@ fn set_running(migration: &mut StorageVersionMigration, more: &str) {
     );
 }
 
-fn set_failed(migration: &mut StorageVersionMigration, message: &str) {
-    set(migration, "Failed", "True", "StorageVersionMigrationFailed", message);
+fn set_failed(migration: &mut StorageVersionMigration, now: Timestamp, message: &str) {
+    set(migration, now, "Failed", "True", "StorageVersionMigrationFailed", message);
 }
 
 fn set(
     migration: &mut StorageVersionMigration,
+    now: Timestamp,
     kind: &str,
     status: &str,
     reason: &str,
     message: &str,
 ) {
     let [type_, status, reason, message] = [kind, status, reason, message].map(str::to_owned);
-    let last_transition_time = Time(Timestamp::now());
+    let last_transition_time = Time(now);
     let new = Condition {
         type_,
         status,

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use controller_runtime::api::requests::{update, update_status};
+use controller_runtime::clock::Clock;
 use controller_runtime::context::Context;
 use controller_runtime::controller::{all_synced, on_change, queue_all, reconcile_keys};
 use controller_runtime::error::ReconcileResult;
@@ -14,7 +15,6 @@ use controller_runtime::key::ObjectKey;
 use controller_runtime::objects::ownership::is_being_deleted;
 use controller_runtime::queue::Queue;
 use futures::FutureExt;
-use jiff::Timestamp;
 use k8s_openapi::api::networking::v1::{IPAddress, ServiceCIDR};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use kube::{Client, ResourceExt};
@@ -31,6 +31,7 @@ const GRACE: Duration = Duration::from_secs(10);
 /// Runs until shutdown.
 pub async fn run(context: Context) {
     let it = Arc::new(ServiceRanges {
+        clock: context.clock,
         client: context.client.clone(),
         ranges: context.informer(),
         addresses: context.informer(),
@@ -52,6 +53,7 @@ struct ServiceRanges {
     ranges: Informer<ServiceCIDR>,
     addresses: Informer<IPAddress>,
     queue: Queue<ObjectKey>,
+    clock: Clock,
 }
 
 impl ServiceRanges {
@@ -71,7 +73,7 @@ impl ServiceRanges {
             return self.show(range, ["False", "Terminating", IN_USE]).await;
         }
         let waited =
-            Duration::try_from(Timestamp::now().duration_since(deleted)).unwrap_or_default();
+            Duration::try_from(self.clock.now().duration_since(deleted)).unwrap_or_default();
         if waited < GRACE {
             return Ok(Some(GRACE - waited));
         }
@@ -108,7 +110,7 @@ impl ServiceRanges {
             status,
             reason,
             message,
-            last_transition_time: Time(Timestamp::now()),
+            last_transition_time: Time(self.clock.now()),
             observed_generation: None,
         });
         update_status(&self.client, &range).await?;

@@ -31,10 +31,14 @@ pub(super) async fn reserve(writer: &SchedulerWriter, placement: &Placement) -> 
             let patch = json!({ "metadata": { "finalizers": [claims::FINALIZER] } });
             claim = writer.edit(writer.api(pod), &*claim, &|_| Ok(Some(patch.clone()))).await?;
         }
-        let make = |now: &ResourceClaim| reservation(&claim, now, allocation.as_ref(), pod);
+        let make = |live: &ResourceClaim| {
+            reservation(&claim, live, allocation.as_ref(), pod, writer.context.clock.now())
+        };
         written.push(writer.edit(writer.api(pod), &*claim, &make).await?);
     }
-    if written.iter().any(|claim| claims::devices_are_ready(claim, timeout) == Ok(false)) {
+    if written.iter().any(|claim| {
+        claims::devices_are_ready(claim, timeout, writer.context.clock.now()) == Ok(false)
+    }) {
         let note = format!("waiting for binding conditions for device on node {}", placement.node);
         writer.events.record(PodEvent::new(pod, "BindingConditionsPending", "Scheduling", note));
     }
@@ -46,9 +50,11 @@ pub(super) async fn reserve(writer: &SchedulerWriter, placement: &Placement) -> 
                 Some(cached) if claims::allocation(&cached).is_none() => {
                     Err(format!("claim {key} got deallocated elsewhere in the meantime"))
                 }
-                Some(cached) => Ok(claims::devices_are_ready(&cached, timeout)
-                    .map_err(|it| it.to_string())?
-                    && all),
+                Some(cached) => {
+                    Ok(claims::devices_are_ready(&cached, timeout, writer.context.clock.now())
+                        .map_err(|it| it.to_string())?
+                        && all)
+                }
                 None => Ok(false),
             }
         })
@@ -80,6 +86,7 @@ fn reservation(
     claim: &ResourceClaim,
     new: Option<&AllocationResult>,
     pod: &PodInfo,
+    time: Timestamp,
 ) -> Result<Option<Value>, String> {
     let changed = |how| Err(format!("claim {} got {how} in the meantime", ObjectKey::of(claim)));
     let mut patch = json!({ "status": { "reservedFor": [claims::consumer(&pod.object)] } });
@@ -96,7 +103,7 @@ fn reservation(
         (Some(new), None) => {
             let allocation = &mut patch["status"]["allocation"];
             *allocation = json!(new);
-            allocation["allocationTimestamp"] = json!(values::time::text(Timestamp::now()));
+            allocation["allocationTimestamp"] = json!(values::time::text(time));
         }
     }
     Ok(Some(patch))

@@ -6,6 +6,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use jiff::Timestamp;
 use k8s_openapi::api::resource::v1::ResourceClaim;
 
 use super::config::SchedulerProfile;
@@ -24,6 +25,7 @@ const FEASIBLE_MIN: usize = 100;
 
 /// Everything that plugins may read during one decision.
 pub(crate) struct Cycle<'a> {
+    pub(crate) now: Timestamp,
     pub(crate) pod: &'a PodInfo,
     pub(crate) profile: &'a SchedulerProfile,
     pub(crate) snapshot: &'a Snapshot,

@@ -34,7 +34,7 @@ pub async fn run(context: Context) {
             () = context.shutdown.cancelled() => return,
             _ = pulse.tick() => {}
         }
-        let now = Timestamp::now();
+        let now = context.clock.now();
         for request in requests.list().into_iter().filter(|request| is_over(request, now)) {
             let name = request.name_any();
             let deleted = ignore_not_found(api.delete(&name, &DeleteParams::default()).await);

@@ -21,13 +21,15 @@ mod tests {
     use std::convert::Infallible;
     use std::time::Duration;
 
+    use controller_runtime::clock::Clock;
+    use controller_runtime::context::ContextOptions;
+    use controller_runtime::informer::reflector::Update;
     use jiff::Timestamp;
     use kube::client::Body;
     use serde_json::json;
     use tokio_util::sync::CancellationToken;
 
     use super::*;
-    use controller_runtime::informer::reflector::Update;
 
     #[tokio::test(start_paused = true)]
     async fn only_a_request_older_than_fifteen_minutes_is_deleted() {
@@ -39,15 +41,22 @@ mod tests {
             async { Ok::<_, Infallible>(http::Response::new(Body::from(Vec::new()))) }
         });
         let client = kube::Client::new(server, "default");
-        let context = Context::new(client, Default::default(), CancellationToken::new());
+        let start: Timestamp = "2001-02-03T04:05:06Z".parse().unwrap();
+        let options =
+            ContextOptions { clock: Clock::starting_at(start), ..ContextOptions::default() };
+        let context = Context::new(client, options, CancellationToken::new());
         for (name, minutes) in [("old", 16), ("young", 14)] {
-            let created = values::time::text(Timestamp::now() - SignedDuration::from_mins(minutes));
+            let created = values::time::text(start - SignedDuration::from_mins(minutes));
             let metadata = json!({"namespace": "n", "name": name, "creationTimestamp": created});
             let request = serde_json::from_value(json!({"metadata": metadata})).unwrap();
             context.informer::<PodCertificateRequest>().take(Update::Applied(request));
         }
-        assert!(tokio::time::timeout(Duration::from_secs(5), run(context)).await.is_err());
+        let mut running = std::pin::pin!(run(context));
+        assert!(tokio::time::timeout(Duration::from_secs(5), &mut running).await.is_err());
         let old = "/apis/certificates.k8s.io/v1/namespaces/n/podcertificaterequests/old";
         assert_eq!(Vec::from_iter(deletions.try_iter()), [old]);
+        // A minute later, the other request has reached that age too.
+        assert!(tokio::time::timeout(Duration::from_secs(60), &mut running).await.is_err());
+        assert_eq!(deletions.try_recv(), Ok(old.replace("old", "young")));
     }
 }

@@ -30,19 +30,19 @@ pub async fn run(context: Context, signers: Signers) {
     }
     let Some((requests, queue)) = queued(&context, is_waiting).await else { return };
     let api = Api::<CertificateSigningRequest>::all(context.client.clone());
-    let it = Arc::new((api, requests, signers));
+    let it = Arc::new((api, requests, signers, context.clock));
     reconcile_keys(
         &context,
         "csrsigning",
         context.workers,
         &queue,
         &it,
-        |(api, requests, signers), key| {
+        |(api, requests, signers, clock), key| {
             Box::pin(async move {
                 let Some(request) = requests.get(key).filter(|request| is_waiting(request)) else {
                     return Ok(None);
                 };
-                let Some(status) = status(&request, signers)? else { return Ok(None) };
+                let Some(status) = status(&request, signers, clock.now())? else { return Ok(None) };
                 write(api, &request, status).await
             })
         },
@@ -59,7 +59,11 @@ fn is_waiting(request: &CertificateSigningRequest) -> bool {
 
 /// The new status of an approved request: a certificate, or the reason for the refusal. `None` if
 /// the request names a signer that this controller does not have.
-fn status(request: &CertificateSigningRequest, signers: &Signers) -> Result<Option<Value>, Error> {
+fn status(
+    request: &CertificateSigningRequest,
+    signers: &Signers,
+    now: Timestamp,
+) -> Result<Option<Value>, Error> {
     let spec = &request.spec;
     let Some(authority) = signers.authorities.get(spec.signer_name.as_str()) else {
         return Ok(None);
@@ -67,7 +71,7 @@ fn status(request: &CertificateSigningRequest, signers: &Signers) -> Result<Opti
     let usages = spec.usages.as_deref().unwrap_or_default();
     let read = CertificateRequest::from_pem(&spec.request.0).map_err(|error| error.to_string());
     let checked = read.and_then(|read| check(&read, usages, &spec.signer_name).map(|()| read));
-    let now = Timestamp::now();
+
     let asked = match checked {
         Ok(asked) => asked,
         Err(why) => {

@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use controller_runtime::api::requests;
+use controller_runtime::clock::Clock;
 use controller_runtime::context::Context;
 use controller_runtime::controller::{all_synced, on_change, reconcile_keys};
 use controller_runtime::error::{Error, ReconcileResult, ignore_not_found};
@@ -21,7 +22,6 @@ use controller_runtime::informer::{Change, Informer};
 use controller_runtime::key::ObjectKey;
 use controller_runtime::objects::ownership::is_being_deleted;
 use controller_runtime::objects::pods;
-use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{ControllerRevision, DaemonSet, DaemonSetStatus};
 use k8s_openapi::api::core::v1::{Node, Pod};
 use kube::ResourceExt;
@@ -44,6 +44,7 @@ pub async fn run(context: Context) {
     let own = workload::follow::<DaemonSet>(&context, "daemonset-controller");
     let queue = own.queue.clone();
     let controller = Arc::new(DaemonSets {
+        clock: context.clock,
         sets: context.informer(),
         pods: context.informer(),
         nodes: context.informer(),
@@ -72,6 +73,7 @@ struct DaemonSets {
     restarts: RestartDelays,
     hosts: DaemonHosts,
     own: Arc<OwnedPods>,
+    clock: Clock,
 }
 
 impl DaemonSets {
@@ -108,7 +110,7 @@ impl DaemonSets {
         let pods = claim_all(&self.own.client, &*set, &set.spec.selector, &self.pods).await?;
         let template = DaemonTemplate::new(&set, hash_of(&revisions.newest));
         let nodes = self.hosts.of(&template, &self.nodes, &pods);
-        let availability = Availability::at(Timestamp::now(), set.spec.min_ready_seconds);
+        let availability = Availability::at(self.clock.now(), set.spec.min_ready_seconds);
         let layout = DaemonLayout::new(&template, &nodes, &pods, availability);
         let mut outcome = Ok(Some(RECHECK));
         if may_act {

@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use controller_runtime::api::requests;
+use controller_runtime::clock::Clock;
 use controller_runtime::context::Context;
 use controller_runtime::controller::{all_synced, on_change, queue_changes, reconcile_keys};
 use controller_runtime::error::{Error, ReconcileResult, ignore_not_found};
@@ -39,6 +40,7 @@ const PACE: Duration = Duration::from_millis(20);
 /// Runs until shutdown.
 pub async fn run(context: Context) {
     let controller = Arc::new(Deployments {
+        clock: context.clock,
         client: context.client.clone(),
         recorder: context.recorder("deployment-controller"),
         deployments: context.informer(),
@@ -75,6 +77,7 @@ struct Deployments {
     own: OwnWrites,
     written: OwnWrites,
     queue: Queue<ObjectKey>,
+    clock: Clock,
 }
 
 /// A Deployment and what belongs to it, as one look finds it.
@@ -237,7 +240,7 @@ impl Deployments {
     }
 
     fn now(&self) -> Timestamp {
-        Timestamp::now()
+        self.clock.now()
     }
 }
 

@@ -12,6 +12,7 @@ mod status;
 use std::sync::Arc;
 
 use controller_runtime::api::requests;
+use controller_runtime::clock::Clock;
 use controller_runtime::context::Context;
 use controller_runtime::controller::{all_synced, reconcile_keys};
 use controller_runtime::error::{Error, ReconcileResult, ignore_not_found};
@@ -22,7 +23,6 @@ use controller_runtime::objects::ownership::{
 };
 use controller_runtime::objects::pods;
 use controller_runtime::objects::selector::is_empty;
-use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{ReplicaSet, ReplicaSetStatus};
 use k8s_openapi::api::core::v1::{Pod, ReplicationController};
 
@@ -46,8 +46,12 @@ pub async fn run_replication_controllers(context: Context) {
 
 async fn run_for<K: ReplicaKind>(context: Context, name: &'static str, component: &'static str) {
     let own = workload::follow::<K>(&context, component);
-    let controller =
-        Arc::new(ReplicaSets::<K> { sets: context.informer(), pods: context.informer(), own });
+    let controller = Arc::new(ReplicaSets::<K> {
+        clock: context.clock,
+        sets: context.informer(),
+        pods: context.informer(),
+        own,
+    });
     if all_synced!(context, controller.sets, controller.pods) {
         let (workers, queue) = (context.workers, &controller.own.queue);
         reconcile_keys(&context, name, workers, queue, &controller, |it, key| {
@@ -61,6 +65,7 @@ struct ReplicaSets<K> {
     sets: Informer<K>,
     pods: Informer<Pod>,
     own: Arc<OwnedPods>,
+    clock: Clock,
 }
 
 impl<K: ReplicaKind> ReplicaSets<K> {
@@ -80,7 +85,7 @@ impl<K: ReplicaKind> ReplicaSets<K> {
         let terminating = mine.iter().filter(|pod| pods::is_terminating(pod)).count();
         let active: Vec<_> = mine.into_iter().filter(|pod| pods::is_active(pod)).collect();
         let acted = if may_act { self.scale(key, &owner, &set, &active).await } else { Ok(()) };
-        let now = Timestamp::now();
+        let now = self.clock.now();
         let failure = acted.as_ref().err().map(Error::message);
         let wanted = ReplicaSetStatus {
             observed_generation: status::observed_generation(&set, all_seen),
@@ -112,7 +117,7 @@ impl<K: ReplicaKind> ReplicaSets<K> {
             Ok(())
         } else if active.len() > wanted {
             let count = (active.len() - wanted).min(BURST);
-            let victims = ranking::victims(active, &self.related(set), count);
+            let victims = ranking::victims(active, &self.related(set), count, self.clock.now());
             self.own.delete(key, owner, &victims).await
         } else {
             Ok(())

@@ -17,8 +17,12 @@ const DELETION_COST: &str = "controller.kubernetes.io/pod-deletion-cost";
 
 /// The `count` pods of `active` to delete; `related` are all pods that count for the crowding of
 /// nodes.
-pub(super) fn victims(active: &[Arc<Pod>], related: &[Arc<Pod>], count: usize) -> Vec<Arc<Pod>> {
-    let now = Timestamp::now();
+pub(super) fn victims(
+    active: &[Arc<Pod>],
+    related: &[Arc<Pod>],
+    count: usize,
+    now: Timestamp,
+) -> Vec<Arc<Pod>> {
     let mut crowds: HashMap<&str, usize> = HashMap::new();
     for pod in related.iter().filter(|pod| pods::is_active(pod)) {
         *crowds.entry(pods::node_name(pod).unwrap_or_default()).or_default() += 1;
@@ -114,7 +118,7 @@ mod tests {
     fn order(pods: Vec<Value>) -> Vec<String> {
         let pods: Vec<Arc<Pod>> =
             pods.into_iter().map(|p| Arc::new(serde_json::from_value(p).expect("a pod"))).collect();
-        let ranked = victims(&pods, &pods, pods.len());
+        let ranked = victims(&pods, &pods, pods.len(), Timestamp::now());
         ranked.iter().filter_map(|p| p.metadata.name.clone()).collect()
     }
 

@@ -13,13 +13,13 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use controller_runtime::api::requests;
+use controller_runtime::clock::Clock;
 use controller_runtime::context::Context;
 use controller_runtime::controller::{all_synced, on_change, reconcile_keys};
 use controller_runtime::error::{Error, ReconcileResult, ignore_not_found};
 use controller_runtime::informer::{Change, Informer};
 use controller_runtime::key::ObjectKey;
 use controller_runtime::objects::ownership::is_being_deleted;
-use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{ControllerRevision, StatefulSet, StatefulSetStatus};
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use kube::ResourceExt;
@@ -36,6 +36,7 @@ pub async fn run(context: Context) {
     let own = workload::follow::<StatefulSet>(&context, "statefulset-controller");
     let queue = own.queue.clone();
     let controller = Arc::new(StatefulSets {
+        clock: context.clock,
         sets: context.informer(),
         pods: context.informer(),
         claims: context.informer(),
@@ -66,6 +67,7 @@ struct StatefulSets {
     history: TemplateHistory,
     statuses: OwnWrites,
     own: Arc<OwnedPods>,
+    clock: Clock,
 }
 
 impl StatefulSets {
@@ -96,7 +98,7 @@ impl StatefulSets {
         let (client, spec) = (&self.own.client, &set.spec);
         let pods =
             claim_eligible(client, &*set, &spec.selector, &self.pods, None, &is_member).await?;
-        let availability = Availability::at(Timestamp::now(), spec.min_ready_seconds);
+        let availability = Availability::at(self.clock.now(), spec.min_ready_seconds);
         let numbered = NumberedPods::new(&set, &pods, availability);
         let mut status = set.status.clone().unwrap_or_default();
         if is_being_deleted(&set.metadata) {

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use controller_runtime::api::Api;
+use controller_runtime::clock::Clock;
 use controller_runtime::context::Context;
 use controller_runtime::controller::{all_synced, on_change, queue_changes, reconcile_keys};
 use controller_runtime::error::{
@@ -42,6 +43,7 @@ const LATE: Duration = Duration::from_millis(100);
 /// Runs until shutdown.
 pub async fn run(context: Context) {
     let controller = Arc::new(CronJobs {
+        clock: context.clock,
         client: context.client.clone(),
         recorder: context.recorder("cronjob-controller"),
         cron_jobs: context.informer(),
@@ -74,6 +76,7 @@ struct CronJobs {
     own: OwnWrites,
     written: OwnWrites,
     queue: Queue<ObjectKey>,
+    clock: Clock,
 }
 
 impl CronJobs {
@@ -165,7 +168,7 @@ impl CronJobs {
             return Ok(None);
         }
         let Some((schedule, zone)) = self.schedule(cron_job) else { return Ok(None) };
-        let now = Timestamp::now();
+        let now = self.clock.now();
         let Some(next) = schedule.next(now, &zone) else {
             // Compat: the reason is how the real controller notices that it never comes.
             let why = "time difference between two schedules is less than 1 second";

@@ -30,6 +30,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use controller_runtime::api::Api;
+use controller_runtime::clock::Clock;
 use controller_runtime::context::Context;
 use controller_runtime::controller::{all_synced, on_change, queue_changes, reconcile_keys};
 use controller_runtime::error::{Error, ReconcileResult, ignore_not_found, message_of};
@@ -40,7 +41,6 @@ use controller_runtime::objects::pods;
 use controller_runtime::objects::selector::selects;
 use futures::FutureExt as _;
 use futures::stream::{self, StreamExt};
-use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::{Job, JobStatus};
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
@@ -67,6 +67,7 @@ const CALLS_MAX: usize = 32;
 pub async fn run(context: Context) {
     let recorder = context.recorder("job-controller");
     let controller = Arc::new(Jobs {
+        clock: context.clock,
         jobs: context.informer(),
         pods: context.informer(),
         own: OwnedPods::new(context.client.clone(), recorder),
@@ -105,6 +106,7 @@ struct Jobs {
     pods: Informer<Pod>,
     own: OwnedPods,
     memory: JobMemory,
+    clock: Clock,
 }
 
 impl PodOwners for Jobs {
@@ -168,7 +170,7 @@ impl Jobs {
         mut view: JobView<'_>,
         is_current: bool,
     ) -> ReconcileResult {
-        let (now, job) = (Timestamp::now(), view.job);
+        let (now, job) = (self.clock.now(), view.job);
         let streak = self.memory.streak(job, || view.earlier_streak());
         let streak = streak.after(&view.newly_succeeded, &view.newly_failed);
         let end = ending::decide(&view, now);

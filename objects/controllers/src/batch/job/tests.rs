@@ -3,6 +3,7 @@
 
 use std::collections::HashSet;
 
+use jiff::Timestamp;
 use proptest::prelude::*;
 use serde_json::Value;
 

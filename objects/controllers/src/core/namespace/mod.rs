@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use controller_runtime::api::{Api, body};
+use controller_runtime::clock::Clock;
 use controller_runtime::context::Context;
 use controller_runtime::controller::{all_synced, on_change, queue_changes, reconcile_keys};
 use controller_runtime::error::{Error, ReconcileResult, ignore_not_found};
@@ -34,6 +35,7 @@ const LOOK_AGAIN_MAX: Duration = Duration::from_secs(15);
 /// Runs until shutdown.
 pub async fn run(context: Context) {
     let controller = Arc::new(Namespaces {
+        clock: context.clock,
         client: context.client.clone(),
         namespaces: context.informer(),
         pods: context.informer(),
@@ -62,6 +64,7 @@ struct Namespaces {
     namespaces: Informer<Namespace>,
     pods: Informer<Pod>,
     queue: Queue<ObjectKey>,
+    clock: Clock,
 }
 
 impl Namespaces {
@@ -99,7 +102,7 @@ impl Namespaces {
     fn look_again_after(&self, namespace: &Namespace) -> Duration {
         let since =
             namespace.meta().deletion_timestamp.as_ref().map_or(Timestamp::UNIX_EPOCH, |t| t.0);
-        let waited = Timestamp::now().duration_since(since).unsigned_abs();
+        let waited = self.clock.now().duration_since(since).unsigned_abs();
         let least_ms = if self.pods.has_any_in(&namespace.name_any()) { 5000 } else { 250 };
         (waited / 4).clamp(Duration::from_millis(least_ms), LOOK_AGAIN_MAX)
     }
@@ -110,7 +113,7 @@ impl Namespaces {
         left: &contents::RemainingContents,
     ) -> Result<(), Error> {
         let before = namespace.status.clone().and_then(|s| s.conditions).unwrap_or_default();
-        let after = conditions::of(&before, left, Timestamp::now());
+        let after = conditions::of(&before, left, self.clock.now());
         if before == after {
             return Ok(());
         }

@@ -16,6 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use controller_runtime::api::{Api, parse};
+use controller_runtime::clock::Clock;
 use controller_runtime::context::Context;
 use controller_runtime::controller::{all_synced, every, on_change, reconcile_keys};
 use controller_runtime::error::{Error, ReconcileResult, ignore_not_found};
@@ -46,6 +47,7 @@ const RECOUNT: Duration = Duration::from_secs(300);
 pub async fn run(context: Context) {
     let wake = QuotaWaker { quotas: context.informer(), queue: Queue::paced(PACE) };
     let controller = Arc::new(QuotaCounter {
+        clock: context.clock,
         client: context.client.clone(),
         wake: wake.clone(),
         pods: UsageLedger::new(context.informer()),
@@ -156,6 +158,7 @@ struct QuotaCounter {
     device_classes: Informer<DeviceClass>,
     numbers: ObjectNumbers,
     recent: RecentCharges,
+    clock: Clock,
 }
 
 impl QuotaCounter {
@@ -202,7 +205,7 @@ impl QuotaCounter {
         hard: &Amounts,
     ) -> Result<Amounts, Error> {
         let namespace = &quota.namespace;
-        let look = QuotaLook { quota, spec, hard, now: Timestamp::now() };
+        let look = QuotaLook { quota, spec, hard, now: self.clock.now() };
         let mut used = look.sum("pods", &self.pods);
         used.add(&look.sum("services", &self.services));
         used.add(&look.sum("persistentvolumeclaims", &self.claims));

@@ -191,7 +191,7 @@ impl NodeKeeper {
         let patch = Patch::Strategic(json!({
             // A node that wrote meanwhile is alive.
             "metadata": { "resourceVersion": node.metadata.resource_version },
-            "status": { "conditions": unknown_conditions(node) },
+            "status": { "conditions": unknown_conditions(node, self.context.clock.now()) },
         }));
         let nodes: Api<Node> = Api::all(self.context.client.clone());
         let patched = nodes.patch_status(name, &PatchParams::default(), &patch).await;
@@ -203,7 +203,9 @@ impl NodeKeeper {
     }
 
     async fn taint(&self, node: &Node, eviction: EvictionTaint) -> Result<(), Error> {
-        let Some(taints) = taints::changed(node, eviction) else { return Ok(()) };
+        let Some(taints) = taints::changed(node, eviction, self.context.clock.now()) else {
+            return Ok(());
+        };
         let nodes: Api<Node> = Api::all(self.context.client.clone());
         let patch = Patch::Merge(json!({
             // The list is replaced whole, so it must be the one that was looked at.
@@ -222,7 +224,13 @@ impl NodeKeeper {
             return Ok(());
         }
         let there = self.pods.indexed(&node.name);
-        let marked = pods::mark_not_ready(&self.context.client, &self.recorder, &there).await;
+        let marked = pods::mark_not_ready(
+            &self.context.client,
+            &self.recorder,
+            &there,
+            self.context.clock.now(),
+        )
+        .await;
         if marked.is_err() {
             self.marked.lock().remove(node);
         }
@@ -239,8 +247,8 @@ fn renewal(lease: Arc<Lease>) -> Option<Timestamp> {
 }
 
 /// The conditions that become unknown on a silent node.
-fn unknown_conditions(node: &Node) -> Vec<Value> {
-    let now = values::time::text(Timestamp::now());
+fn unknown_conditions(node: &Node, now: Timestamp) -> Vec<Value> {
+    let now = values::time::text(now);
     let known = node.status.as_ref().and_then(|status| status.conditions.as_ref());
     let condition = |name: &&str| {
         let was = known.into_iter().flatten().find(|it| it.type_ == *name);

@@ -25,13 +25,14 @@ pub(super) async fn mark_not_ready(
     client: &Client,
     recorder: &Recorder,
     there: &[Arc<Pod>],
+    now: Timestamp,
 ) -> Result<(), Error> {
     let ready: Vec<_> = there.iter().filter(|pod| pods::is_ready(pod)).collect();
     let mut failures = Vec::new();
     for pod in &ready {
         let condition = json!({
             "type": "Ready", "status": "False",
-            "lastTransitionTime": values::time::text(Timestamp::now()),
+            "lastTransitionTime": values::time::text(now),
         });
         let patch = Patch::Strategic(json!({
             "metadata": { "uid": pod.uid() },

@@ -58,7 +58,7 @@ fn is_eviction(taint: &Taint) -> bool {
 }
 
 /// The node's taints as they should be, if they are not.
-pub(super) fn changed(node: &Node, eviction: EvictionTaint) -> Option<Vec<Taint>> {
+pub(super) fn changed(node: &Node, eviction: EvictionTaint, now: Timestamp) -> Option<Vec<Taint>> {
     let spec = node.spec.as_ref();
     let has = spec.and_then(|spec| spec.taints.clone()).unwrap_or_default();
     let due = due(node, eviction);
@@ -70,7 +70,7 @@ pub(super) fn changed(node: &Node, eviction: EvictionTaint) -> Option<Vec<Taint>
     let mut taints: Vec<Taint> = kept.cloned().collect();
     for (key, effect) in due {
         if !taints.iter().any(|taint| same(taint, key, effect)) {
-            let time_added = Some(Time(Timestamp::now()));
+            let time_added = Some(Time(now));
             let (key, effect) = (key.to_owned(), effect.to_owned());
             taints.push(Taint { key, effect, time_added, value: None });
         }
@@ -172,7 +172,7 @@ mod tests {
             (Some("True"), &[], Add, None),
         ];
         for (ready, has, eviction, wanted) in table {
-            let found = names(changed(&node(*ready, has), *eviction));
+            let found = names(changed(&node(*ready, has), *eviction, Timestamp::UNIX_EPOCH));
             let wanted = wanted.map(|names| names.iter().map(ToString::to_string).collect());
             assert_eq!(found, wanted, "{ready:?} {has:?} {eviction:?}");
         }
@@ -186,10 +186,10 @@ mod tests {
         let pressure = serde_json::from_value(pressure).expect("a condition");
         conditions.expect("conditions").push(pressure);
         pressed.spec.as_mut().expect("a spec").unschedulable = Some(true);
-        let settled = changed(&pressed, EvictionTaint::Keep);
+        let settled = changed(&pressed, EvictionTaint::Keep, Timestamp::UNIX_EPOCH);
         let expected = ["disk-pressure:NoSchedule", "unschedulable:NoSchedule"];
         assert_eq!(names(settled.clone()), Some(expected.map(str::to_owned).to_vec()));
         pressed.spec.as_mut().expect("a spec").taints = settled;
-        assert_eq!(changed(&pressed, EvictionTaint::Keep), None);
+        assert_eq!(changed(&pressed, EvictionTaint::Keep, Timestamp::UNIX_EPOCH), None);
     }
 }

@@ -229,7 +229,8 @@ mod tests {
             while let Some(name) = zones.take(now) {
                 let node = nodes.iter_mut().find(|node| node.metadata.name.as_ref() == Some(&name));
                 let node = node.expect("one of them");
-                let taints = taints::changed(node, taints::EvictionTaint::Add);
+                let taints =
+                    taints::changed(node, taints::EvictionTaint::Add, jiff::Timestamp::UNIX_EPOCH);
                 node.spec.get_or_insert_default().taints = taints;
                 taken.push((second, name));
             }

@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use controller_runtime::api::Api;
 use controller_runtime::api::disrupt::delete_with_condition;
+use controller_runtime::clock::Clock;
 use controller_runtime::context::Context;
 use controller_runtime::controller::{all_synced, on_change, reconcile_keys};
 use controller_runtime::error::{Error, ReconcileResult};
@@ -40,6 +41,7 @@ const EVENT: &str = "TaintManagerEviction";
 /// Runs until shutdown.
 pub async fn run(context: Context) {
     let controller = Arc::new(TaintEviction {
+        clock: context.clock,
         client: context.client.clone(),
         nodes: context.informer(),
         pods: context.informer(),
@@ -71,6 +73,7 @@ struct TaintEviction {
     /// The pods on nodes with such taints.
     tainted: Mutex<HashMap<ObjectKey, TaintedPod>>,
     recorder: Recorder,
+    clock: Clock,
 }
 
 #[derive(Default)]
@@ -154,7 +157,7 @@ impl TaintEviction {
             "message": "Taint manager: deleting due to NoExecute taint",
             "observedGeneration": pod.metadata.generation,
         });
-        delete_with_condition(&self.client, pod, cause).await?;
+        delete_with_condition(&self.client, pod, cause, self.clock.now()).await?;
         Ok(())
     }
 }

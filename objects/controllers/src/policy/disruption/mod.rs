@@ -14,6 +14,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use controller_runtime::api::Api;
+use controller_runtime::clock::Clock;
 use controller_runtime::context::Context;
 use controller_runtime::controller::{all_synced, on_change, queue_changes, reconcile_keys};
 use controller_runtime::error::{Error, ReconcileResult, ignore_not_found};
@@ -40,6 +41,7 @@ const PACE: Duration = Duration::from_millis(50);
 /// Runs until shutdown.
 pub async fn run(context: Context) {
     let controller = Arc::new(Disruption {
+        clock: context.clock,
         client: context.client.clone(),
         // Compat: `kubectl describe` shows events of this controller under that name.
         recorder: context.recorder("controllermanager"),
@@ -77,6 +79,7 @@ struct Disruption {
     pods_by_label: OnceLock<PodsByLabel>,
     owners: PodOwners,
     queue: Queue<ObjectKey>,
+    clock: Clock,
 }
 
 impl Disruption {
@@ -128,7 +131,7 @@ impl Disruption {
         if pods.is_empty() {
             self.recorder.normal(&*budget, "NoPods", "No matching pods found");
         }
-        let now = Timestamp::now();
+        let now = self.clock.now();
         let numbers = match self.numbers(&budget, &pods).await {
             Ok(numbers) => numbers,
             Err(error) => return self.fail(&budget, error, now).await,

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use controller_runtime::api::Api;
+use controller_runtime::clock::Clock;
 use controller_runtime::context::Context;
 use controller_runtime::controller::{on_change, reconcile_keys};
 use controller_runtime::error::{ReconcileResult, ignore_not_found};
@@ -32,10 +33,10 @@ const STALE_AFTER: SignedDuration = SignedDuration::from_mins(2);
 /// Runs until shutdown.
 pub(super) async fn run(context: &Context, pods: Informer<Pod>) {
     let client = context.client.clone();
-    let it = Arc::new(StaleConditions { client, pods, queue: Queue::new() });
+    let it = Arc::new(StaleConditions { clock: context.clock, client, pods, queue: Queue::new() });
     on_change(&it.pods, &it, |it, change| {
         let pod = change.object();
-        if let Some(wait) = stale_after(pod, Timestamp::now()) {
+        if let Some(wait) = stale_after(pod, it.clock.now()) {
             it.queue.revisit(ObjectKey::of(&**pod), wait);
         }
     });
@@ -63,12 +64,13 @@ struct StaleConditions {
     client: Client,
     pods: Informer<Pod>,
     queue: Queue<ObjectKey>,
+    clock: Clock,
 }
 
 impl StaleConditions {
     async fn reconcile(&self, key: &ObjectKey) -> ReconcileResult {
         let Some(pod) = self.pods.get(key) else { return Ok(None) };
-        let now = Timestamp::now();
+        let now = self.clock.now();
         match stale_after(&pod, now) {
             None => return Ok(None),
             Some(wait) if !wait.is_zero() => return Ok(Some(wait)),

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use controller_runtime::api::disrupt::delete_with_condition;
+use controller_runtime::clock::Clock;
 use controller_runtime::context::Context;
 use controller_runtime::controller::{all_synced, on_change, queue_changes, reconcile_keys};
 use controller_runtime::error::ReconcileResult;
@@ -41,6 +42,7 @@ const WAIT_MAX: Duration = Duration::from_secs(600);
 /// Runs until shutdown.
 pub async fn run(context: Context) {
     let it = Arc::new(DeviceEviction {
+        clock: context.clock,
         client: context.client.clone(),
         pods: context.informer(),
         claims: context.informer(),
@@ -74,6 +76,7 @@ struct DeviceEviction {
     /// How many pods each rule has evicted, by its uid.
     evictions: Mutex<HashMap<Option<String>, usize>>,
     recorder: Recorder,
+    clock: Clock,
 }
 
 impl DeviceEviction {
@@ -127,7 +130,7 @@ impl DeviceEviction {
             return Ok(None);
         }
         self.doomed.lock().insert(key.clone(), None);
-        let left = due.duration_since(Timestamp::now());
+        let left = due.duration_since(self.clock.now());
         if left.is_positive() {
             return Ok(Some(left.unsigned_abs().min(WAIT_MAX)));
         }
@@ -136,7 +139,7 @@ impl DeviceEviction {
             "reason": "DeletionByDeviceTaintManager",
             "message": "Device Taint manager: deleting due to NoExecute taint",
         });
-        delete_with_condition(&self.client, pod, cause).await?;
+        delete_with_condition(&self.client, pod, cause, self.clock.now()).await?;
         self.doomed.lock().insert(key.clone(), pod.uid());
         for rule in rules.iter().filter(|rule| deadline_by_rule(rule, &devices).is_some()) {
             *self.evictions.lock().entry(rule.uid()).or_default() += 1;

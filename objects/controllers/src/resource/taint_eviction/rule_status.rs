@@ -8,7 +8,6 @@ use controller_runtime::key::ObjectKey;
 use controller_runtime::objects::claims;
 use controller_runtime::objects::device_taints::{DeviceId, rule_selects};
 use controller_runtime::objects::ownership::is_being_deleted;
-use jiff::Timestamp;
 use k8s_openapi::api::resource::v1::DeviceTaintRule;
 use kube::ResourceExt;
 use kube::api::{Patch, PatchParams};
@@ -37,7 +36,7 @@ impl DeviceEviction {
                 "reason": reason,
                 "message": message,
                 "observedGeneration": generation,
-                "lastTransitionTime": values::time::text(Timestamp::now()),
+                "lastTransitionTime": values::time::text(self.clock.now()),
             });
             let patch = Patch::Strategic(json!({
                 "metadata": { "uid": rule.uid() },

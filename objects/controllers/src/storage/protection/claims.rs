@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use controller_runtime::api::Api;
+use controller_runtime::clock::Clock;
 use controller_runtime::context::Context;
 use controller_runtime::controller::{all_synced, on_change, reconcile_keys};
 use controller_runtime::error::{Error, ReconcileResult, ignore_not_found};
@@ -42,6 +43,7 @@ const PACE: Duration = Duration::from_millis(100);
 /// Runs until shutdown.
 pub async fn run(context: Context) {
     let controller = Arc::new(ClaimProtection {
+        clock: context.clock,
         client: context.client.clone(),
         claims: context.informer(),
         pods: context.informer(),
@@ -97,6 +99,7 @@ struct ClaimProtection {
     changed: Mutex<HashMap<String, BTreeSet<ObjectKey>>>,
     /// Namespaces.
     queue: Queue<String>,
+    clock: Clock,
 }
 
 impl ClaimProtection {
@@ -168,7 +171,7 @@ impl ClaimProtection {
                 let conditions = claim.status.as_ref().and_then(|it| it.conditions.clone());
                 let mut conditions = conditions.unwrap_or_default();
                 conditions.retain(|condition| condition.type_ != UNUSED);
-                conditions.push(condition(change == DueChange::ShowUnused, Timestamp::now()));
+                conditions.push(condition(change == DueChange::ShowUnused, self.clock.now()));
                 let fields = json!({
                     "metadata": {
                         "uid": claim.metadata.uid,

@@ -173,5 +173,6 @@ impl<'a> DeviceNeeds<'a> {
 fn is_available(cycle: &Cycle<'_>, claim: &ResourceClaim, node: &NodeInfo) -> bool {
     let selector = claims::allocation(claim).and_then(|it| it.node_selector.as_ref());
     selector.is_none_or(|selector| selects_node(selector, &node.object))
-        && claims::devices_are_ready(claim, cycle.profile.args.devices.binding_timeout.0).is_ok()
+        && claims::devices_are_ready(claim, cycle.profile.args.devices.binding_timeout.0, cycle.now)
+            .is_ok()
 }
