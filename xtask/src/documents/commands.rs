@@ -7,7 +7,11 @@
 //!
 //! - `<!-- run: until "text" -->` in the background, until it prints that text; stopped at the
 //!   page's end;
-//! - `<!-- run: dry -->` only make targets, asked for with `make -n`.
+//! - `<!-- run: dry -->` only make targets, asked for with `make -n`;
+//! - `<!-- run: retry -->` repeatedly, until it succeeds and prints the expected output;
+//! - `<!-- run: on NAME -->` on another machine of the sandbox; this combines with the others.
+//!
+//! As in a terminal, the variables that a foreground block exports stay set for later blocks.
 //!
 //! `<!-- run: unseen COMMAND -->` is a block that readers do not see, and `<!-- run: stop -->`
 //! stops the newest background block. A page that has the line `<!-- run: sandbox -->` starts
@@ -29,25 +33,33 @@ use super::sandbox;
 
 /// How long a block may take, and a background one until it says its text.
 const BLOCK_TIME_MAX: Duration = Duration::from_secs(120);
+/// The pause between two attempts of a block that is retried.
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+/// The file in a page's folder that carries exported variables from one block to the next.
+const VARIABLES_FILE: &str = ".exported-variables";
 /// Pages mostly wait for timers, and each has its own ports and folder.
 const PAGES_AT_ONCE: usize = 3;
 /// Marks a page that starts the real kube-apiserver.
 const KUBERNETES_MARK: &str = "<!-- run: with Kubernetes -->";
 
 /// How a block runs.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, Default, PartialEq, Eq)]
 enum Mode {
+    #[default]
     Whole,
+    Retry,
     Until(String),
     Dry,
     Stop,
 }
 
 /// A block of commands, with what it must print.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Block {
     line: usize,
     mode: Mode,
+    /// The sandbox machine that runs the block, if it is not the first machine.
+    machine: Option<String>,
     commands: String,
     prints: Option<String>,
 }
@@ -120,7 +132,8 @@ fn run_in_sandbox(root: &Path, pages: &[(String, String)]) -> Result<bool> {
         for block in blocks(text)? {
             if let Err(error) = page.run(&block) {
                 println!("FAILED {path}:{}: {error:#}", block.line);
-                page.command("describe_cluster")?.stdout(Stdio::inherit()).status()?;
+                let describe = Block { commands: "describe_cluster".into(), ..Block::default() };
+                page.command(&describe)?.stdout(Stdio::inherit()).status()?;
                 return Ok(false);
             }
         }
@@ -131,7 +144,8 @@ fn run_in_sandbox(root: &Path, pages: &[(String, String)]) -> Result<bool> {
 /// The command blocks of a page.
 fn blocks(text: &str) -> Result<Vec<Block>> {
     let mut blocks: Vec<Block> = Vec::new();
-    let mut mode = Mode::Whole;
+    // Collects the directives that apply to the next `sh` block.
+    let mut next = Block::default();
     let mut follows = false;
     let mut lines = text.lines().enumerate();
     while let Some((number, line)) = lines.next() {
@@ -139,12 +153,13 @@ fn blocks(text: &str) -> Result<Vec<Block>> {
         let line = line.trim();
         if let Some(says) = line.strip_prefix("<!-- run: ").and_then(|s| s.strip_suffix(" -->")) {
             if let Some(commands) = says.strip_prefix("unseen ").map(str::to_owned) {
-                blocks.push(Block { line: number + 1, mode: Mode::Whole, commands, prints: None });
+                blocks.push(Block { line: number + 1, commands, ..Block::default() });
             } else if says == "stop" {
-                let commands = String::new();
-                blocks.push(Block { line: number + 1, mode: Mode::Stop, commands, prints: None });
+                blocks.push(Block { line: number + 1, mode: Mode::Stop, ..Block::default() });
+            } else if let Some(machine) = says.strip_prefix("on ") {
+                next.machine = Some(machine.to_owned());
             } else if line != sandbox::MARK && line != KUBERNETES_MARK {
-                mode = mode_of(says).with_context(|| format!("line {}", number + 1))?;
+                next.mode = mode_of(says).with_context(|| format!("line {}", number + 1))?;
             }
         } else if let Some(kind) = line.strip_prefix("```") {
             let body: Vec<&str> = lines
@@ -157,8 +172,8 @@ fn blocks(text: &str) -> Result<Vec<Block>> {
             let body = body.join("\n");
             match (kind, blocks.last_mut()) {
                 ("sh", _) => {
-                    let mode = std::mem::replace(&mut mode, Mode::Whole);
-                    blocks.push(Block { line: number + 1, mode, commands: body, prints: None });
+                    let directives = std::mem::take(&mut next);
+                    blocks.push(Block { line: number + 1, commands: body, ..directives });
                 }
                 ("text", Some(block)) if follows => block.prints = Some(body),
                 _ => {}
@@ -172,11 +187,13 @@ fn blocks(text: &str) -> Result<Vec<Block>> {
 }
 
 fn mode_of(says: &str) -> Result<Mode> {
-    if says == "dry" {
-        return Ok(Mode::Dry);
+    match says {
+        "dry" => return Ok(Mode::Dry),
+        "retry" => return Ok(Mode::Retry),
+        _ => {}
     }
     let text = says.strip_prefix("until \"").and_then(|rest| rest.strip_suffix('"'));
-    let text = text.with_context(|| format!("`run: {says}` is neither `dry` nor `until \"…\"`"))?;
+    let text = text.with_context(|| format!("`run: {says}` is not a known directive"))?;
     Ok(Mode::Until(text.to_owned()))
 }
 
@@ -219,17 +236,22 @@ impl PageRun {
     }
 
     fn run(&mut self, block: &Block) -> Result<()> {
-        if block.mode == Mode::Dry {
-            return self.dry(&block.commands);
-        }
-        if block.mode == Mode::Stop {
-            stop(&mut self.background.pop().context("nothing runs in the background")?);
-            return Ok(());
-        }
-        let mut command = self.command(&block.commands)?;
-        let mut child = command.spawn().context("starting bash")?;
-        let output = Output::of(&mut child)?;
         let time_max = if self.is_in_sandbox { sandbox::BLOCK_TIME_MAX } else { BLOCK_TIME_MAX };
+        match block.mode {
+            Mode::Dry => self.dry(&block.commands),
+            Mode::Stop => {
+                stop(&mut self.background.pop().context("nothing runs in the background")?);
+                Ok(())
+            }
+            Mode::Retry => retry(time_max, || self.run_once(block, time_max)),
+            Mode::Whole | Mode::Until(_) => self.run_once(block, time_max),
+        }
+    }
+
+    /// Runs a block's commands, and compares their output with the page.
+    fn run_once(&mut self, block: &Block, time_max: Duration) -> Result<()> {
+        let mut child = self.command(block)?.spawn().context("starting bash")?;
+        let output = Output::of(&mut child)?;
         let printed = if let Mode::Until(text) = &block.mode {
             let text = self.with_ports(text);
             self.background.push(child);
@@ -248,7 +270,7 @@ impl PageRun {
 
     /// bash with a block's commands: in the page's folder, with the binary and the peers in its
     /// path.
-    fn command(&self, commands: &str) -> Result<Command> {
+    fn command(&self, block: &Block) -> Result<Command> {
         let client = format!("http://127.0.0.1:{}", self.client_port);
         let path = std::env::var("PATH").unwrap_or_default();
         let bin = self.root.join("bin");
@@ -261,18 +283,21 @@ impl PageRun {
         let root = self.root.display();
         let make = format!("make --no-print-directory -C {root} --old-file=build run ARGS='{dev}'");
         // A command that the page marks with this comment must fail.
-        let commands = &commands.replace(" # fails", " && exit 1 || true");
-        let commands = if self.is_in_sandbox {
-            format!("{}\n{commands}", sandbox::PRELUDE)
+        let commands = block.commands.replace(" # fails", " && exit 1 || true");
+        let commands = if let Some(machine) = &block.machine {
+            ensure!(self.is_in_sandbox, "only a page with a sandbox has the machine `{machine}`");
+            sandbox::run_on(machine, &commands)
+        } else if self.is_in_sandbox {
+            commands
         } else {
-            self.with_ports(commands)
+            self.with_ports(&commands)
                 .replace("make run", &make)
                 .replace("bin/engram dev", &format!("bin/engram dev {dev}"))
                 .replace("bin/engram", &bin.join("engram").display().to_string())
         };
         let mut command = Command::new("bash");
         command
-            .args(["-euo", "pipefail", "-c", &format!("exec 2>&1\n{commands}")])
+            .args(["-euo", "pipefail", "-c", &(self.prelude(block) + &commands)])
             .current_dir(&self.folder)
             .env("PATH", path)
             .env("ETCDCTL_ENDPOINTS", &client)
@@ -283,6 +308,19 @@ impl PageRun {
             .stdout(Stdio::piped())
             .process_group(0);
         Ok(command)
+    }
+
+    /// Returns the shell code that runs before a block's commands.
+    fn prelude(&self, block: &Block) -> String {
+        let file = self.folder.join(VARIABLES_FILE);
+        let file = file.display();
+        let helpers = if self.is_in_sandbox { sandbox::PRELUDE } else { "" };
+        // A background block stands for a separate terminal, whose variables stay its own.
+        let save = match block.mode {
+            Mode::Until(_) => String::new(),
+            _ => format!("trap 'export -n PWD OLDPWD SHLVL; export -p > \"{file}\"' EXIT"),
+        };
+        format!("exec 2>&1\n{helpers}\n[ ! -e \"{file}\" ] || . \"{file}\"\n{save}\n")
     }
 
     /// Each line asks make for targets that it has.
@@ -313,6 +351,17 @@ impl Drop for PageRun {
         }
         // A folder that stays behind is in the way of nothing.
         let _ = std::fs::remove_dir_all(&self.folder);
+    }
+}
+
+/// Repeats `attempt` until it succeeds. Returns its last error once `time_max` has passed.
+fn retry(time_max: Duration, mut attempt: impl FnMut() -> Result<()>) -> Result<()> {
+    let deadline = Instant::now() + time_max;
+    loop {
+        match attempt() {
+            Err(_) if Instant::now() < deadline => std::thread::park_timeout(RETRY_INTERVAL),
+            outcome => return outcome,
+        }
     }
 }
 
@@ -459,6 +508,37 @@ intro\n<!-- run: until \"ready\" -->\n```sh\nmake run\n```\n\n```sh\nengram ctl 
         assert!(page_passes(serve));
         assert!(page_passes("```sh\necho a; echo 2379 > b; ls\n```\n```text\na\nb\n```\n"));
         assert!(page_passes("<!-- run: dry -->\n```sh\nmake test # everything\n```\n"));
+    }
+
+    #[test]
+    fn a_retried_block_runs_until_it_succeeds_with_the_expected_output() {
+        let block = "```sh\necho >> runs; [ $(wc -l < runs) != 1 ]; wc -l < runs\n```\n\
+                     ```text\n3\n```\n";
+        assert!(!page_passes(block));
+        assert!(page_passes(&format!("<!-- run: retry -->\n{block}")));
+    }
+
+    #[test]
+    fn retrying_returns_the_last_error_after_the_deadline() {
+        let error = retry(Duration::ZERO, || bail!("not ready")).expect_err("no attempt succeeds");
+        assert_eq!(error.to_string(), "not ready");
+    }
+
+    #[test]
+    fn only_foreground_blocks_pass_exported_variables_on() {
+        let page = "```sh\nexport A='one two'\n```\n\
+                    <!-- run: until \"one two\" -->\n```sh\necho \"$A\"; export A=three\n```\n\
+                    <!-- run: stop -->\n```sh\necho \"$A\"\n```\n```text\none two\n```\n";
+        assert!(page_passes(page));
+    }
+
+    #[test]
+    fn a_machine_directive_applies_to_one_block_and_needs_a_sandbox() {
+        let page = "<!-- run: on two -->\n<!-- run: retry -->\n```sh\na\n```\n```sh\nb\n```\n";
+        let blocks = blocks(page).expect("the page is well formed");
+        assert_eq!((blocks[0].machine.as_deref(), &blocks[0].mode), (Some("two"), &Mode::Retry));
+        assert_eq!((blocks[1].machine.as_deref(), &blocks[1].mode), (None, &Mode::Whole));
+        assert!(!page_passes("<!-- run: on two -->\n```sh\ntrue\n```\n"));
     }
 
     #[test]

@@ -34,6 +34,11 @@ pub(super) fn run(root: &Path, pages: &[(String, String)]) -> Result<bool> {
     Ok(failed == 0 && !pages.is_empty())
 }
 
+/// Returns shell code that runs `commands` on another machine of the sandbox.
+pub(super) fn run_on(machine: &str, commands: &str) -> String {
+    format!("on {machine} bash -euo pipefail -c '{}'", commands.replace('\'', r"'\''"))
+}
+
 /// Makes a page's folder look like the repository's root.
 pub(super) fn furnish(root: &Path, folder: &Path) -> Result<()> {
     for name in ["bin", "docs", "jepsen-like-tests"] {
