@@ -153,7 +153,11 @@ enum Suite {
     /// Measure the CPU time and memory of large requests.
     Cost(cost::CostFlags),
     /// Print the page of differences that the documents hold.
-    Page,
+    Page {
+        /// Print the page of the exceptions that the suites make instead.
+        #[arg(long)]
+        comparisons: bool,
+    },
     /// Hold conversations with both in which webhooks take part.
     Webhooks {
         /// What the random policies are drawn from.
@@ -251,14 +255,14 @@ fn main() -> ExitCode {
 }
 
 async fn run(suite: Suite) -> Result<()> {
-    if matches!(suite, Suite::Page) {
-        print!("{}", page::generate()?);
+    if let Suite::Page { comparisons } = suite {
+        print!("{}", if comparisons { page::comparisons()? } else { page::differences() });
         return Ok(());
     }
     let is_compared = !matches!(suite, Suite::Extremes(_));
     let programs = if is_compared { process::find()? } else { Programs::with_peers(&[])? };
     match suite {
-        Suite::Page => Ok(()),
+        Suite::Page { .. } => Ok(()),
         Suite::Extremes(flags) => extremes::run(&programs, &flags).await,
         Suite::Cost(flags) => cost::run(&programs, &flags).await,
         Suite::Diff { seed, random, manifests, protobuf, only, against } => {

@@ -1,5 +1,5 @@
-//! Generates `docs/compatibility/kubernetes.md`: first what users notice, then what is served, and
-//! last the exceptions that the suites make.
+//! Generates two pages: the differences from Kubernetes that users notice, and the exceptions that
+//! the comparison suites make.
 
 use anyhow::Result;
 
@@ -9,12 +9,14 @@ use crate::diff::conversation::{HEADERS, PRESENT};
 use crate::diff::mask::MASKS;
 use crate::{controllers, kubectl, served};
 
-const COMPARISON: &str = "
-## How the comparisons work
+const COMPARISON: &str = "\
+# How Engram is compared with Kubernetes
 
-This section lists what the test suites accept or mask. In patterns, `*` matches any text.
+This page lists the differences that the test suites accept or mask. In patterns, `*` matches any
+text. The differences that users can notice are on [their own page](../compatibility/kubernetes.md).
+`engram-kubernetes page --comparisons` generates this page.
 
-### API requests
+## API requests
 
 `engram-kubernetes diff`, `bad-input`, `webhooks` and `door` send the same requests to
 kube-apiserver and Engram. Status codes, bodies, watch streams and these headers must be equal:
@@ -29,7 +31,7 @@ nothing, unless the row is marked *race*: such a difference depends on timing.
 ";
 
 const KUBECTL: &str = "
-### kubectl
+## kubectl
 
 `engram-kubernetes kubectl` compares output and exit codes. Besides the values above, it masks
 durations, column widths, temporary files, the prefixes of log lines, the progress lines of a
@@ -41,7 +43,7 @@ unfiltered run fails if a row matches no difference.
 ";
 
 const CONTROL_PLANE: &str = "
-### Kubernetes on Engram's store
+## Kubernetes on Engram's store
 
 `engram-kubernetes control-plane` runs Kubernetes on etcd and on Engram, kills the leader, and
 fails if Kubernetes logs an error only with Engram. The errors below depend on races with either
@@ -51,12 +53,18 @@ store, so they are not compared and need not occur.
 |---|---|
 ";
 
-/// Returns the page as Markdown.
+/// Returns the text of `docs/compatibility/kubernetes.md`.
+#[must_use]
+pub fn differences() -> String {
+    format!("{}\n{}", include_str!("page.md.in"), served::section())
+}
+
+/// Returns the text of `docs/testing/kubernetes.md`.
 ///
 /// *Errors*: a file of this crate does not parse.
-pub fn generate() -> Result<String> {
-    let mut page = format!("{}\n{}", include_str!("page.md.in"), served::section()?);
-    page += &COMPARISON.replace("{equal}", &quote(HEADERS)).replace("{present}", &quote(PRESENT));
+pub fn comparisons() -> Result<String> {
+    let mut page =
+        COMPARISON.replace("{equal}", &quote(HEADERS)).replace("{present}", &quote(PRESENT));
     for row in ACCEPTED {
         let mut request = quote(&[if row.asked == "GET " { "GET /" } else { row.asked }]);
         if !row.request.is_empty() {
@@ -83,7 +91,7 @@ pub fn generate() -> Result<String> {
     for (text, why) in CHANCE {
         page += &format!("| `{text}` | {why} |\n");
     }
-    Ok(page)
+    Ok(page + &served::coverage()?)
 }
 
 fn quote(words: &[&str]) -> String {
@@ -96,7 +104,14 @@ mod tests {
     fn the_page_of_differences_is_what_the_tables_say() {
         let page = include_str!("../../../docs/compatibility/kubernetes.md");
         let again = "run `engram-kubernetes page > docs/compatibility/kubernetes.md`";
-        let written = super::generate().expect("the files of this crate parse");
-        assert!(page == written, "docs/compatibility/kubernetes.md is out of date: {again}");
+        assert!(page == super::differences(), "the page is out of date: {again}");
+    }
+
+    #[test]
+    fn the_page_of_comparisons_matches_the_tables() {
+        let page = include_str!("../../../docs/testing/kubernetes.md");
+        let again = "run `engram-kubernetes page --comparisons > docs/testing/kubernetes.md`";
+        let written = super::comparisons().expect("the files of this crate parse");
+        assert!(page == written, "the page is out of date: {again}");
     }
 }

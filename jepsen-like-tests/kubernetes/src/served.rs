@@ -14,21 +14,46 @@ use crate::diff::webhooks::{self, WebhookAct};
 use crate::diff::{bad_input, kinds, topics};
 use crate::kubectl;
 
-/// The section as Markdown: one row per resource, in the order of discovery.
+const COVERAGE: &str = "
+## Coverage of resources
+
+These suites compare both servers:
+
+- *discovery* compares the lists of resources.
+- *life and random* takes one object from creation to deletion, and sends random requests for most kinds.
+- *topics* has a script for each of several parts of the API.
+- *bad input*, *webhooks* and *kubectl* compare invalid requests, admission, and kubectl's output.
+
+`jepsen-like-tests/cluster/streams.sh` tests connections to a node or a pod (attach, exec, log,
+portforward, proxy) with real kubelets.
+
+| resource | suites |
+|---|---|
+";
+
+/// Returns the section on served resources, with one row per resource in the order of discovery.
+#[must_use]
+pub fn section() -> String {
+    let mut text = String::from(include_str!("served.md"));
+    text += "| resource | verbs | status | scale | other subresources |\n|---|---|---|---|---|\n";
+    text.extend(Schema::builtin().resources().iter().map(|facts| row(facts)));
+    text
+}
+
+/// Returns the section that lists the suites which cover each resource.
 ///
 /// *Errors*: a file of this crate does not parse.
-pub fn section() -> Result<String> {
+pub fn coverage() -> Result<String> {
     let suites = Suites::read()?;
-    let mut text = String::from(include_str!("served.md"));
-    text += "| resource | verbs | status | scale | other subresources | suites |\n";
-    text += "|---|---|---|---|---|---|\n";
+    let mut text = String::from(COVERAGE);
     for facts in Schema::builtin().resources() {
-        text += &row(facts, &suites);
+        let names = suites.of(facts).join(", ");
+        text += &format!("| `{}` {} | {names} |\n", facts.api_version(), facts.plural);
     }
     Ok(text)
 }
 
-fn row(facts: &ResourceFacts, suites: &Suites) -> String {
+fn row(facts: &ResourceFacts) -> String {
     let sub = |name: &str| {
         facts.subresource(name).map_or_else(|| "–".to_owned(), |sub| shown(&sub.verbs))
     };
@@ -37,13 +62,12 @@ fn row(facts: &ResourceFacts, suites: &Suites) -> String {
         others.map(|sub| format!("{} ({})", sub.name, shown(&sub.verbs))).collect();
     let others = if others.is_empty() { "–".to_owned() } else { others.join("; ") };
     format!(
-        "| `{}` {} | {} | {} | {} | {others} | {} |\n",
+        "| `{}` {} | {} | {} | {} | {others} |\n",
         facts.api_version(),
         facts.plural,
         shown(&facts.verbs),
         sub("status"),
         sub("scale"),
-        suites.of(facts).join(", ")
     )
 }
 
@@ -171,10 +195,10 @@ mod tests {
     fn a_row_names_verbs_subresources_and_suites() {
         let suites = Suites::read().expect("files of this crate");
         let facts = Schema::builtin().resource("apps", "v1", "deployments").expect("served");
-        let row = row(facts, &suites);
+        let row = row(facts);
         let verbs = "| all | get, patch, update | get, patch, update | – |";
         assert!(row.contains(verbs), "{row}");
-        let suites = "discovery, life and random, topics, bad input, webhooks, kubectl |";
-        assert!(row.trim_end().ends_with(suites), "{row}");
+        let expected = "discovery, life and random, topics, bad input, webhooks, kubectl";
+        assert_eq!(suites.of(facts).join(", "), expected);
     }
 }

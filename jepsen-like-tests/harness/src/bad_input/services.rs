@@ -25,7 +25,8 @@ use crate::process::POLL;
 /// Cases that the real etcd answers differently, and why ours is as it is.
 pub const OURS_ALONE: &[(&str, &str)] = &[(
     "a transaction nested 101 deep",
-    "the decoder stops at 100 levels of messages, two for each transaction; etcd's takes 10,000",
+    "Engram's decoder stops at 100 levels of messages, and each transaction takes two \
+         levels. etcd's decoder accepts 10,000.",
 )];
 
 /// What a case must be answered with.

@@ -60,24 +60,35 @@ pub(super) enum StartSetup {
 
 /// Where Engram answers another way than etcd at a start, and why.
 pub const ANSWERED_ANOTHER_WAY: &[(&str, &str)] = &[
-    ("durations below zero", "refused at the start; etcd accepts them"),
+    ("a negative duration", "Engram does not start. etcd accepts the value."),
     (
         "`--max-request-bytes` above 64 MiB",
-        "counts as 64 MiB, since each connection may need as much; etcd takes it with a warning",
+        "Engram uses 64 MiB, because each connection may need that much memory. etcd accepts \
+         the value with a warning.",
     ),
-    ("an unknown `--log-level`", "refused with one line; etcd panics"),
-    ("a port above 65535", "refused at the start; etcd fails when it tries to listen"),
+    ("an unknown `--log-level`", "Engram exits with a one-line error. etcd panics."),
     (
-        "a member that `--initial-cluster` names twice with one URL",
-        "refused as `has duplicate url`, as two members with one URL are; etcd says that it could \
-         not resolve the URL",
+        "a port above 65535",
+        "Engram rejects the flag at startup. etcd fails when it tries to listen.",
     ),
-    ("an empty `--initial-cluster=`", "as if it were not given; etcd looks for its own name in it"),
+    (
+        "`--initial-cluster` lists a member twice with the same URL",
+        "Engram reports `has duplicate url`, as for two members with the same URL. etcd reports \
+         that it could not resolve the URL.",
+    ),
+    (
+        "an empty `--initial-cluster=`",
+        "Engram treats the flag as unset. etcd looks for its own name in the empty list.",
+    ),
     (
         "a data directory of etcd",
-        "refused, and left as it is, with the command that takes it over; etcd has no such case",
+        "Engram does not start, leaves the directory unchanged, and prints the command that \
+         imports it.",
     ),
-    ("a configuration file above 1 MiB", "refused before it is read; etcd reads it whole"),
+    (
+        "a configuration file above 1 MiB",
+        "Engram rejects the file without reading it. etcd reads the whole file.",
+    ),
 ];
 
 const fn case(

@@ -210,7 +210,7 @@ mod tests {
 
     #[test]
     fn the_page_of_differences_lists_every_exception() {
-        let page = include_str!("../../../../docs/compatibility/differences.md");
+        let page = include_str!("../../../../docs/testing/etcd.md");
         for (what, how) in ACCEPTED {
             assert!(page.contains(&format!("| {what} | {how} |")), "the page lacks {what}");
         }

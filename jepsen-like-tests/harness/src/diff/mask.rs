@@ -12,94 +12,110 @@ use tonic::{Response, Status};
 pub const MASKS: &[(&str, &str)] = &[
     (
         "header.cluster_id, header.member_id",
-        "derived from each cluster's own URLs and token; their presence is compared",
+        "They are derived from each cluster's own URLs and token. Only their presence is \
+         compared.",
     ),
-    ("header.raft_term", "counts each cluster's own elections; its presence is compared"),
-    ("non-breaking spaces in messages", "Go's protobuf library chooses the kind of space by build"),
+    ("header.raft_term", "It counts each cluster's own elections. Only its presence is compared."),
+    (
+        "non-breaking spaces in messages",
+        "Go's protobuf library varies the kind of space between builds.",
+    ),
     (
         "the headers of watch responses, and how events are grouped into responses",
-        "they depend on timing; the events of each watch and their order are compared",
+        "They depend on timing. The events of each watch and their order are compared.",
     ),
     (
         "the order of keys with equal sort values",
-        "etcd's sort is unstable; with a limit, only the sort values are compared",
+        "etcd's sort is unstable. With a limit, only the sort values are compared.",
     ),
-    ("LeaseTimeToLive.ttl", "counts real seconds; the granted time and the keys are compared"),
+    ("LeaseTimeToLive.ttl", "It depends on real time. The granted TTL and the keys are compared."),
     (
-        "HashKV at a revision that was compacted at (not asked)",
-        "etcd's hash differs until the compaction finishes; Engram at once returns the hash from \
-         before it",
-    ),
-    (
-        "a compaction at revision 0 (not asked)",
-        "etcd then returns an empty hash for the latest revision",
+        "HashKV at the compacted revision (not sent)",
+        "etcd's hash changes until the compaction finishes. Engram immediately returns the hash \
+         from before the compaction.",
     ),
     (
-        "a put that keeps the value or lease of a key deleted before it in one transaction (not asked)",
-        "etcd 3.7.3 panics and loses the member; Engram puts an empty value, or no lease",
+        "a compaction at revision 0 (not sent)",
+        "After it, etcd returns an empty hash for the latest revision.",
     ),
     (
-        "a cancel of a watch that is still catching up (waited for)",
-        "etcd drops the events that it has not sent yet; Engram catches up sooner",
+        "a put that keeps the value or lease of a key that the same transaction deleted (not \
+         sent)",
+        "etcd 3.7.3 panics. Engram puts an empty value, or no lease.",
     ),
     (
-        "a cancel of a watch that compaction had canceled, or its id given again (not asked)",
-        "etcd keeps such a watch until it is canceled again and confirms that; Engram has \
-         already removed it",
+        "cancelling a watch that is still catching up (the suite waits first)",
+        "etcd drops the events that it has not sent yet, and Engram catches up sooner.",
     ),
     (
-        "a progress request beside such a watch or one of the future (not waited for)",
-        "etcd never answers it; Engram does once its live watches are up to date",
+        "cancelling a watch that a compaction has cancelled, or reusing its ID (not sent)",
+        "etcd keeps such a watch until the client cancels it, and confirms that. Engram has \
+         already removed the watch.",
     ),
     (
-        "Status.storageVersion in the first seconds (asked again)",
-        "etcd reports an older one until it has written the cluster's version, some moments \
-         after its start",
+        "a progress request on a stream with such a watch, or with a watch of a future revision \
+         (no response is awaited)",
+        "etcd never responds. Engram responds once the stream's live watches are up to date.",
     ),
     (
-        "with authentication on, a range that ends before it begins (not asked)",
-        "etcd's decision depends on the shape of its permission tree; Engram checks the start key",
+        "Status.storageVersion in the first seconds (retried)",
+        "etcd reports an older version until it has written the cluster version, shortly after \
+         it starts.",
     ),
     (
-        "an alarm request with an unknown action (not asked)",
-        "etcd 3.7.3 panics and loses the member that was asked; Engram answers with no alarm",
+        "with authentication enabled, a range that ends before it begins (not sent)",
+        "etcd's decision depends on the shape of its permission tree. Engram checks the start \
+         key.",
     ),
-    ("the order of LeaseLeases", "sorted by expiry, which is real time; the set is compared"),
-    ("the order of keys in LeaseTimeToLive", "random in etcd; the set is compared"),
+    (
+        "an alarm request with an unknown action (not sent)",
+        "etcd 3.7.3 panics. Engram returns an empty list of alarms.",
+    ),
+    (
+        "the order of LeaseLeases",
+        "The leases are sorted by expiry, which depends on real time. They are compared as a \
+         set.",
+    ),
+    (
+        "the order of keys in LeaseTimeToLive",
+        "The order is random in etcd. The keys are compared as a set.",
+    ),
     (
         "in `engram-harness auth`, the bodies of maintenance and membership responses",
-        "that suite compares who may make the call; `diff` compares the bodies",
+        "That suite compares who may make the call, and `diff` compares the bodies.",
     ),
     (
-        "sizes, Raft's numbers and the leader in Status, the hash of Hash, the bytes of \
+        "the sizes, Raft's numbers and the leader in Status, the hash of Hash, and the bytes of \
          Snapshot",
-        "specific to each server; their presence, Snapshot's trailer and the rest of Status are \
-         compared",
+        "They are specific to each server. Their presence, the trailer of Snapshot and the rest \
+         of Status are compared.",
     ),
-    ("tokens", "drawn at random, or signed with the time; their form is compared"),
+    ("tokens", "They are random, or include the time. Only their format is compared."),
     (
         "the order of members and of alarms",
-        "sorted by ids, which each cluster draws; members are compared by name",
+        "They are sorted by ID, and IDs differ between clusters. Members are compared by name.",
     ),
     (
-        "a lock or a campaign without a lease (not asked)",
-        "it gets a random lease id, which is part of its key",
+        "a lock or campaign without a lease (not sent)",
+        "It gets a random lease ID, which is part of its key.",
     ),
     (
-        "a second lock or campaign of one lease behind others (not asked)",
-        "the response's revision depends on timing",
+        "a second lock or campaign with the same lease while others wait (not sent)",
+        "The revision of the response depends on timing.",
     ),
     (
-        "with authentication on, a wait for a lock or an election whose watch etcd refuses",
-        "etcd uses the first waiter's token, even after it has expired",
+        "with authentication enabled, waiting for a lock or election when etcd rejects the \
+         watch",
+        "etcd uses the first waiter's token, even after that token has expired.",
     ),
     (
-        "when a member was added, updated or removed: the first seconds (asked again)",
-        "the cluster is unhealthy until its members were connected for five seconds",
+        "the first seconds after a member was added, updated or removed (retried)",
+        "The cluster counts as unhealthy until its members have been connected for five \
+         seconds.",
     ),
     (
-        "`Downgrade` with `ENABLE` and a version that etcd goes to (not asked)",
-        "etcd changes its versions some time later; Engram's do not change",
+        "`Downgrade` with `ENABLE` and a version that etcd supports (not sent)",
+        "etcd changes its versions some time later. Engram's versions do not change.",
     ),
 ];
 
@@ -172,10 +188,14 @@ pub fn leases(answer: &mut LeaseLeasesResponse) {
 mod tests {
     #[test]
     fn the_page_of_differences_lists_every_mask() {
-        let page = include_str!("../../../../docs/compatibility/differences.md");
-        let listed = |row: &(&str, &str)| page.contains(&format!("| {} | {} |", row.0, row.1));
-        for row in super::MASKS.iter().chain(crate::bad_input::OURS_ALONE) {
-            assert!(listed(row), "the page lacks {row:?}");
+        let comparison = include_str!("../../../../docs/testing/etcd.md");
+        let differences = include_str!("../../../../docs/compatibility/differences.md");
+        let tables = [(comparison, super::MASKS), (differences, crate::bad_input::OURS_ALONE)];
+        for (page, rows) in tables {
+            for (subject, reason) in rows {
+                let row = format!("| {subject} | {reason} |");
+                assert!(page.contains(&row), "the page lacks {subject}");
+            }
         }
     }
 

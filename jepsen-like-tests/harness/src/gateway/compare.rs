@@ -15,21 +15,24 @@ pub(super) const ALWAYS_DIFFERENT: [&str; 2] = [OWN_VERSION, MISDIRECTED];
 
 /// What is left out of the comparison over HTTP, and why.
 pub const LEFT_OUT: &[(&str, &str)] = &[
-    (OWN_VERSION, "Engram's version, beside etcd's fields"),
-    (MISDIRECTED, "it names the program and the flag"),
-    ("the order of the lines of `/readyz?verbose`", "random in etcd"),
+    (OWN_VERSION, "Engram adds its own version to etcd's fields."),
+    (MISDIRECTED, "The text names the program and the flag."),
+    ("the order of the lines of `/readyz?verbose`", "The order is random in etcd."),
     (
         "headers other than `Content-Type`, `Grpc-Metadata-Content-Type`, `Allow`, `Location`, \
-         `X-Content-Type-Options`, `WWW-Authenticate` and those of CORS",
-        "clients do not act on them",
+         `X-Content-Type-Options`, `WWW-Authenticate` and the CORS headers",
+        "Clients do not depend on them.",
     ),
     (
         "the body of a response to a hand-made gRPC frame, except for health checks",
-        "these cases test the status; `diff` compares bodies",
+        "These cases test the status, and `diff` compares the bodies.",
     ),
-    ("the header of a watch response", "its revision depends on when the response was sent"),
-    ("the page behind `/debug/vars` (not asked)", "it has Go's memory statistics"),
-    ("a JSON request that lets the server choose an id (not asked)", "both draw it at random"),
+    ("the header of a watch response", "Its revision depends on when the response was sent."),
+    ("`/debug/vars` (not sent)", "The page has Go's memory statistics."),
+    (
+        "a JSON request that lets the server choose an ID (not sent)",
+        "Both servers choose a random ID.",
+    ),
 ];
 
 /// Headers that clients see.
@@ -147,7 +150,7 @@ mod tests {
 
     #[test]
     fn the_page_of_differences_lists_what_is_left_out() {
-        let page = include_str!("../../../../docs/compatibility/differences.md");
+        let page = include_str!("../../../../docs/testing/etcd.md");
         for (what, why) in LEFT_OUT {
             assert!(page.contains(&format!("| {what} | {why} |")), "the page lacks {what}");
         }

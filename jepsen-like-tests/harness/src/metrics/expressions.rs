@@ -91,7 +91,7 @@ mod tests {
 
     #[test]
     fn the_page_of_differences_names_the_alerts_that_may_fire() {
-        let page = include_str!("../../../../docs/compatibility/differences.md");
+        let page = include_str!("../../../../docs/testing/etcd.md");
         for (name, .., calm) in ALERTS {
             assert_eq!(page.contains(&format!("`{name}`")), *calm == Open, "{name}");
         }

@@ -1,6 +1,6 @@
 //! The accepted differences between the responses of kube-apiserver and Engram.
 //!
-//! Invariants: `docs/compatibility/kubernetes.md` shows this table. A row accepts no more than its
+//! Invariants: `docs/testing/kubernetes.md` shows this table. A row accepts no more than its
 //! reason explains, and names the suite that fails when the row matches nothing.
 
 use programs::glob;

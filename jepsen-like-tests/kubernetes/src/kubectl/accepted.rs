@@ -1,7 +1,7 @@
 //! The lines of kubectl's output that may differ. The other lines of the same command and its exit
 //! code are still compared.
 //!
-//! Invariant: `docs/compatibility/kubernetes.md` shows this table.
+//! Invariant: `docs/testing/kubernetes.md` shows this table.
 
 use std::sync::{Mutex, PoisonError};
 
