@@ -21,59 +21,59 @@ help: ## list the targets
 run: build ## build the binary and start `engram dev`
 	@exec bin/engram dev $(ARGS)
 
-run3: build ## start a quorum of three members on this machine
+run3: build ## start `engram dev` with a store of three members
 	@exec bin/engram dev --nodes 3 $(ARGS)
 
 build: ## build a lightly optimised bin/engram
 	@$(ready) build/binary.sh
 
-harness: ## build bin/engram-harness, which checks any etcd v3 cluster
+harness: ## build bin/engram-harness, which tests the guarantees of any etcd v3 cluster
 	@. build/env.sh && build/binary.sh --harness
 
-check: ## run rustfmt, clippy, tidy, and the tests that need only the build
+check: ## run rustfmt, clippy, tidy, and the tests that need no third-party programs
 	@$(ready) build/mirror.sh cargo xtask check
 
-test: ## run those checks, all Rust tests, and a sample of the suites
+test: ## run `make check`, all Rust tests, and a sample of the suites
 	@ENGRAM_BUILD=dev $(ready) build/mirror.sh cargo xtask test
 
-long: ## run all suites in full (hours), resuming an unfinished run; PART=list, PART=3, PART=drills, FRESH=1
+long: ## run all suites in full (takes hours; resumes unless FRESH=1); PART=list lists them, PART=3 or PART=drills selects
 	@$(ready) build/mirror.sh cargo xtask long $(if $(FRESH),--fresh) $(PART)
 
-fix: ## format the code, apply clippy's fixes, and regenerate documents
+fix: ## format the code, apply clippy's fixes, and regenerate the generated pages
 	@$(ready) cargo xtask fix
 
-fetch: ## get third-party programs, such as WHAT="etcd kubectl"; without WHAT, list them
+fetch: ## fetch third-party programs, as in WHAT="etcd kubectl"; without WHAT, list them
 	@build/fetch.sh $(or $(WHAT),--list)
 
-package: ## build the optimised binary, and pack it into dist/ as tar archive, .deb and OCI image
+package: ## build the optimised binary, and package it in dist/ as a tar archive, a .deb and an OCI image
 	@ENGRAM_BIN= $(ready) build/package.sh
 
-profile: ## record the profile that `make package` optimises with
+profile: ## record the PGO profile that `make package` uses
 	@build/fetch.sh etcd kubernetes
 	@$(ready) build/binary.sh dev --suites
 	@$(ready) build/profile.sh
 
-release-check: ## run the comparisons, crash rounds and package tests on the packages in dist/; PART=word
+release-check: ## run the comparisons, crash rounds and package tests on the packages in dist/; PART=word selects suites
 	@$(ready) build/binary.sh dev --suites
 	@$(ready) build/release-check.sh $(PART)
 
-release: ## record a profile, build and pack the binary with it, and check the packages
+release: ## record a PGO profile, build the packages with it, and test them
 	@$(MAKE) --no-print-directory profile
 	@rm -f dist/engram[-_.]*
 	@$(MAKE) --no-print-directory package
 	@$(MAKE) --no-print-directory release-check PART=
 
-bench: ## measure the optimised binary beside etcd and kube-apiserver; ROW="put 64" selects rows
+bench: ## benchmark the optimised binary against etcd and kube-apiserver; ROW="put 64" selects rows
 	@build/fetch.sh etcd $(if $(ROW),,kubernetes)
 	@$(ready) cargo xtask bench $(if $(ROW),--row "$(ROW)")
 
-sim: ## run the simulated cluster; SEED=n for one seed
+sim: ## run the deterministic cluster simulation; SEED=n runs one seed
 	@$(ready) cargo xtask sim $(SEED)
 
-fuzz: ## run libFuzzer; TARGET=requests|bbolt|wal|log|gateway, SECONDS=n for each
+fuzz: ## run libFuzzer; TARGET=requests|bbolt|wal|log|gateway selects a target, SECONDS=n sets the time per target
 	@build/fuzz.sh "$(TARGET)" "$(or $(SECONDS),60)"
 
-jepsen: peers ## kill, pause and restart real members under load; ROUNDS=n
+jepsen: peers ## kill, pause and restart real members under load; ROUNDS=n sets the number of rounds
 	@$(ready) cargo xtask jepsen $(ROUNDS)
 
 conformance: peers peers-kubernetes build ## run Kubernetes' conformance tests on a real node, as root; ARGS="--focus Job --resume"
