@@ -5,7 +5,7 @@
 #   build/binary.sh --harness                        bin/engram-harness alone
 #
 # Cargo.toml describes the three builds; the default is $ENGRAM_BUILD, or quick. The release build uses the profile that
-# build/profile.sh has left in the cache, if there is one (docs/adr/0018-the-release-has-a-profile.md).
+# build/profile.sh has left in the cache, if there is one (docs/adr/0018-profile-guided-release.md).
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 . build/pgo/settings.sh
