@@ -20,7 +20,8 @@ const COVERAGE: &str = "
 These suites compare both servers:
 
 - *discovery* compares the lists of resources.
-- *life and random* takes one object from creation to deletion, and sends random requests for most kinds.
+- *life and random* takes one object from creation to deletion, and sends random requests for
+  most kinds.
 - *topics* has a script for each of several parts of the API.
 - *bad input*, *webhooks* and *kubectl* compare invalid requests, admission, and kubectl's output.
 
