@@ -29,7 +29,9 @@ pub(crate) async fn delete_expired<K: InformerKind>(
             let Some((end, object)) = object.as_deref().and_then(expiry).zip(object) else {
                 return Ok(None);
             };
-            if let Ok(left) = Duration::try_from(end.duration_since(clock.now())) {
+            if let Ok(left) = Duration::try_from(end.duration_since(clock.now()))
+                && !left.is_zero()
+            {
                 return Ok(Some(left.min(WAIT_MAX)));
             }
             delete(client, &*object).await?;
