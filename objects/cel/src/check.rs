@@ -5,7 +5,6 @@
 
 pub(crate) mod functions;
 pub(crate) mod literals;
-pub(crate) mod types;
 mod unify;
 
 use crate::environment::Environment;
@@ -14,8 +13,8 @@ use crate::syntax::source::Problem;
 use crate::syntax::tree::{
     CallExpr, Comprehension, Element, Expr, ExprKind, Id, Literal, MapEntry, Select, Struct,
 };
+use crate::types::{Type, shown_signature};
 use functions::{Function, Overload};
-use types::{Type, shown_signature};
 use unify::{Substitutions, most_general};
 
 /// A tree whose names are resolved, with what the checker knows of its nodes.

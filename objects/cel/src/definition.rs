@@ -14,10 +14,10 @@ use std::sync::Arc;
 
 use serde_json::Value as Json;
 
-use crate::check::types::Type;
 use crate::environment::Environment;
 use crate::program::Program;
 use crate::shape::Shape;
+use crate::types::Type;
 
 pub use check::check_rules;
 pub use fault::{FaultReason, FaultValue, RuleFault};

@@ -5,8 +5,7 @@ use std::sync::Arc;
 
 use values::quantity::Quantity;
 
-use crate::library::extended::ExtensionValue;
-use crate::library::semver;
+use crate::value::extension::{ExtensionValue, semver};
 use crate::value::{Entries, Key};
 use crate::{Environment, Map, Shape, Value};
 

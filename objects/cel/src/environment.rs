@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
-use crate::check::types::Type;
 use crate::shape::{ObjectShape, Shape, ShapeKind};
+use crate::types::Type;
 
 /// The name and the type of the variable that holds the variables of an admission policy.
 pub(crate) const VARIABLES: &str = "variables";

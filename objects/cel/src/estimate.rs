@@ -7,10 +7,10 @@ mod calls;
 mod size;
 
 use crate::check::CheckedTree;
-use crate::check::types::Type;
 use crate::environment::Environment;
 use crate::shape::{Shape, ShapeKind};
 use crate::syntax::tree::{CallExpr, Comprehension, Expr, ExprKind, Literal};
+use crate::types::Type;
 
 use size::EntrySizes;
 pub use size::Range;

@@ -23,6 +23,7 @@
 //! its budget. Pure: no clock, no files, no sockets. Must not know: HTTP, storage, kinds.
 
 pub mod admission;
+mod bindings;
 mod check;
 pub mod definition;
 pub mod device;
@@ -38,13 +39,15 @@ mod shape;
 mod syntax;
 #[cfg(test)]
 mod tests;
+mod types;
 mod value;
 
-pub use check::types::Type;
+pub use bindings::Bindings;
 pub use environment::Environment;
 pub use estimate::Range;
 pub use library::authorizer;
-pub use program::{Bindings, Evaluation, Failure, Program};
+pub use program::{Evaluation, Program};
 pub use shape::{Shape, field_name};
 pub use syntax::source::{CompileError, Problem};
-pub use value::{List, Map, Moment, Text, Value};
+pub use types::Type;
+pub use value::{Failure, List, Map, Moment, Text, Value};

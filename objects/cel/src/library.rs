@@ -6,14 +6,14 @@
 mod address;
 pub mod authorizer;
 pub(crate) mod convert;
-pub(crate) mod extended;
+mod extended;
 pub(crate) mod format;
 mod lists;
 mod operators;
 mod optional;
 mod quantity;
-pub(crate) mod regex;
-pub(crate) mod semver;
+mod regex;
+mod semver;
 pub(crate) mod string_format;
 mod strings;
 pub(crate) mod time;
@@ -22,9 +22,7 @@ mod url;
 use std::collections::HashMap;
 use std::sync::{Arc, LazyLock};
 
-use crate::program::Failure;
-use crate::run::EvalResult;
-use crate::value::{List, Text, Value};
+use crate::value::{EvalResult, Failure, List, Text, Value};
 
 /// What a function is called with; a method's target comes first.
 pub(crate) struct Arguments<'v, 'a> {

@@ -7,11 +7,13 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use values::regex::{Regex, RegexError};
+
 use crate::check::{CheckedTree, Reference};
 use crate::library::{self, Function};
-use crate::run::explained;
 use crate::syntax::tree::{ACCUMULATOR, CallExpr, Comprehension, Expr, ExprKind, Id, Literal};
-use crate::value::{Key, Value};
+use crate::value::build::{element_value, insert_entry};
+use crate::value::{Entries, Key, Map, Value, explained};
 
 /// A step of the evaluation.
 #[derive(Debug)]
@@ -75,7 +77,7 @@ pub(crate) struct CallNode {
     /// The overload where the checker found exactly one: costs are by it.
     pub(crate) overload: &'static str,
     pub(crate) args: Vec<PlanNode>,
-    pub(crate) pattern: Option<values::regex::Regex>,
+    pub(crate) pattern: Option<Regex>,
     /// Whether the first argument is the accumulator, which then grows in place.
     pub(crate) grows: bool,
 }
@@ -215,7 +217,7 @@ impl Planner<'_> {
         let Some((name, function)) = library::function(&call.function) else {
             return Err(PlanError { message: format!("no such overload: {}", call.function) });
         };
-        let pattern = library::regex::constant_pattern(name, &args);
+        let pattern = constant_pattern(name, &args);
         let pattern =
             pattern.transpose().map_err(|error| PlanError { message: error.to_string() })?;
         let is_conversion = library::convert::is_conversion(name);
@@ -282,7 +284,7 @@ fn folded(node: PlanNode) -> PlanNode {
         PlanNode::Map(entries) => entries.iter().all(|(k, v, _)| is_constant(k) && is_constant(v)),
         _ => false,
     };
-    let value = constant.then(|| crate::run::constant_value(&node)).flatten();
+    let value = constant.then(|| constant_value(&node)).flatten();
     value.map_or(node, PlanNode::Constant)
 }
 
@@ -293,4 +295,41 @@ fn member_of_constants(args: &mut Vec<PlanNode>) -> Option<PlanNode> {
         list.iter().map(|element| Key::of(&element)).collect();
     let set = set?;
     Some(PlanNode::Member(Box::new(args.remove(0)), set))
+}
+
+/// The value of a list or a map of constants, none where it has an error.
+fn constant_value(node: &PlanNode) -> Option<Value<'static>> {
+    match node {
+        PlanNode::List(elements) => {
+            let values = elements.iter().map(|(element, optional)| match element {
+                PlanNode::Constant(value) => element_value(value.clone(), *optional).ok(),
+                _ => None,
+            });
+            let values: Option<Vec<_>> = values.collect();
+            values.map(|values| Value::list(values.into_iter().flatten().collect()))
+        }
+        PlanNode::Map(entries) => {
+            let mut made = Entries::default();
+            for (key, value, optional) in entries {
+                let (PlanNode::Constant(key), PlanNode::Constant(value)) = (key, value) else {
+                    return None;
+                };
+                insert_entry(&mut made, key.clone(), value.clone(), *optional).ok()?;
+            }
+            Some(Value::Map(Map::Made(Arc::new(made))))
+        }
+        _ => None,
+    }
+}
+
+/// The pattern of a call where it is a constant: compiled once, not for every evaluation.
+fn constant_pattern(function: &str, args: &[PlanNode]) -> Option<Result<Regex, RegexError>> {
+    match args.get(1) {
+        Some(PlanNode::Constant(Value::String(pattern)))
+            if matches!(function, "matches" | "find" | "findAll") =>
+        {
+            Some(Regex::new(pattern))
+        }
+        _ => None,
+    }
 }

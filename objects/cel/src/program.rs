@@ -1,15 +1,15 @@
 //! Expressions, compiled once and evaluated often.
 
-use crate::check::types::Type;
+use crate::bindings::Bindings;
 use crate::check::{CheckedTree, check};
 use crate::environment::Environment;
 use crate::estimate::{Range, estimate};
 use crate::plan::{PlanNode, plan};
-use crate::shape::Shape;
 use crate::syntax::parse;
 use crate::syntax::source::CompileError;
 use crate::syntax::tree::{Expr, ExprKind};
-use crate::value::{Value, read};
+use crate::types::Type;
+use crate::value::{Failure, Value};
 
 /// An expression that was compiled: it can be evaluated by many threads at once.
 #[derive(Debug)]
@@ -19,63 +19,6 @@ pub struct Program {
     cost: Range,
     /// The variables that it names.
     variables: Vec<String>,
-}
-
-/// Why an evaluation has no value.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Failure {
-    /// The expression has no value for these variables; the words are those of cel-go.
-    #[error("{0}")]
-    Error(String),
-    /// It cost more than it may.
-    #[error("operation cancelled: actual cost limit exceeded")]
-    TooExpensive,
-}
-
-impl Failure {
-    pub(crate) fn error(message: impl Into<String>) -> Failure {
-        Failure::Error(message.into())
-    }
-
-    pub(crate) fn no_overload() -> Failure {
-        Failure::error("no such overload")
-    }
-}
-
-/// The values of the variables for one evaluation.
-#[derive(Clone, Debug, Default)]
-pub struct Bindings<'a> {
-    values: Vec<(&'a str, Value<'a>)>,
-}
-
-impl<'a> Bindings<'a> {
-    /// No variables.
-    #[must_use]
-    pub fn new() -> Bindings<'a> {
-        Bindings::default()
-    }
-
-    /// Gives a variable a value.
-    #[must_use]
-    pub fn value(mut self, name: &'a str, value: Value<'a>) -> Bindings<'a> {
-        self.values.push((name, value));
-        self
-    }
-
-    /// Gives a variable a JSON value, which is read by its shape where it lies.
-    #[must_use]
-    pub fn json(
-        self,
-        name: &'a str,
-        json: &'a serde_json::Value,
-        shape: &'a Shape,
-    ) -> Bindings<'a> {
-        self.value(name, read(json, shape))
-    }
-
-    pub(crate) fn get(&self, name: &str) -> Option<Value<'a>> {
-        self.values.iter().find(|(known, _)| *known == name).map(|(_, value)| value.clone())
-    }
 }
 
 /// What came out of an evaluation.

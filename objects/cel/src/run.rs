@@ -4,19 +4,14 @@
 
 mod attribute;
 mod cost;
-mod overload;
-
-pub(crate) use overload::explained;
 
 use std::sync::Arc;
 
+use crate::bindings::Bindings;
 use crate::library::Arguments;
 use crate::plan::{CallNode, Fold, PlanNode};
-use crate::program::{Bindings, Failure};
-use crate::value::{Entries, Key, List, Map, Text, Value, equal};
-
-/// What a step gives.
-pub(crate) type EvalResult<'a> = Result<Value<'a>, Failure>;
+use crate::value::build::{element_value, insert_entry, with_entries};
+use crate::value::{Entries, EvalResult, Failure, Key, Map, Text, Value, equal, explained};
 
 /// Returns the variables of an admission policy as a map: with the named one, or with all.
 pub(crate) type VariableLookup<'a, 'b> = &'b dyn Fn(Option<&str>) -> EvalResult<'a>;
@@ -49,47 +44,6 @@ pub(crate) fn evaluate<'a>(
     let mut run = Run { bindings, lookup, locals: Vec::new(), cost: 0, cost_max };
     let outcome = run.node(plan);
     (outcome, run.cost)
-}
-
-/// The value of a list or a map of constants, none where it has an error.
-pub(crate) fn constant_value(node: &PlanNode) -> Option<Value<'static>> {
-    let bindings = Bindings::default();
-    let mut run =
-        Run { bindings: &bindings, lookup: None, locals: Vec::new(), cost: 0, cost_max: u64::MAX };
-    match node {
-        PlanNode::List(elements) => {
-            let values = elements.iter().map(|(element, optional)| match element {
-                PlanNode::Constant(value) => element_value(value.clone(), *optional).ok(),
-                _ => None,
-            });
-            let values: Option<Vec<_>> = values.collect();
-            values.map(|values| Value::list(values.into_iter().flatten().collect()))
-        }
-        PlanNode::Map(entries) => {
-            let mut made = Entries::default();
-            for (key, value, optional) in entries {
-                let (PlanNode::Constant(key), PlanNode::Constant(value)) = (key, value) else {
-                    return None;
-                };
-                run.entry(&mut made, key.clone(), value.clone(), *optional).ok()?;
-            }
-            Some(Value::Map(Map::Made(Arc::new(made))))
-        }
-        _ => None,
-    }
-}
-
-/// The value of an element; `None` where an optional one is empty.
-fn element_value(value: Value<'_>, optional: bool) -> Result<Option<Value<'_>>, Failure> {
-    match value {
-        value if !optional => Ok(Some(value)),
-        Value::Optional(inner) => Ok(inner.map(|inner| (*inner).clone())),
-        other => {
-            let message =
-                format!("cannot initialize optional list element from non-optional value {other}");
-            Err(Failure::error(message))
-        }
-    }
 }
 
 impl<'a> Run<'a, '_> {
@@ -260,34 +214,8 @@ impl<'a> Run<'a, '_> {
         for (key, value, optional) in entries {
             let key = self.node(key)?;
             let value = self.node(value)?;
-            self.entry(made, key, value, *optional)?;
+            insert_entry(made, key, value, *optional)?;
         }
-        Ok(())
-    }
-
-    fn entry(
-        &mut self,
-        made: &mut Entries<'a>,
-        key: Value<'a>,
-        value: Value<'a>,
-        optional: bool,
-    ) -> Result<(), Failure> {
-        let value = match value {
-            value if !optional => value,
-            Value::Optional(Some(inner)) => (*inner).clone(),
-            Value::Optional(None) => return Ok(()),
-            other => {
-                let message = format!(
-                    "cannot initialize optional entry '{key}' from non-optional value {other}"
-                );
-                return Err(Failure::error(message));
-            }
-        };
-        let Some(place) = Key::of(&key) else {
-            let name = key.type_of();
-            return Err(Failure::error(format!("unsupported key type: {}", name.runtime_name())));
-        };
-        made.entries.insert(place, (key, value));
         Ok(())
     }
 
@@ -300,7 +228,7 @@ impl<'a> Run<'a, '_> {
         for (field, node, optional) in fields {
             let value = self.node(node)?;
             let key = Value::String(Text::Borrowed(field));
-            self.entry(&mut made, key, value, *optional)?;
+            insert_entry(&mut made, key, value, *optional)?;
         }
         self.charge(cost::OBJECT)?;
         Ok(Value::Map(Map::Made(Arc::new(made))))
@@ -340,7 +268,7 @@ impl<'a> Run<'a, '_> {
                 }
             }
             other => {
-                let name = overload::go_name(other);
+                let name = go_name(other);
                 return Err(Failure::error(format!("got '{name}', expected iterable type")));
             }
         }
@@ -374,21 +302,20 @@ impl<'a> Run<'a, '_> {
     }
 }
 
-/// The map with more entries, a key and its value or all of another map; it must not have them yet.
-pub(crate) fn with_entries<'a>(mut map: Map<'a>, entries: &[Value<'a>]) -> EvalResult<'a> {
-    let more: Vec<(Value<'a>, Value<'a>)> = match entries {
-        [key, value] => vec![(key.clone(), value.clone())],
-        [Value::Map(others)] => others.iter().collect(),
-        _ => return Err(Failure::no_overload()),
-    };
-    for (key, value) in more {
-        let exists = || Failure::error(format!("insert failed: key {key} already exists"));
-        map = map.with(key.clone(), value).ok_or_else(exists)?;
+/// What cel-go calls a value that it cannot loop over.
+fn go_name(value: &Value<'_>) -> &'static str {
+    match value {
+        Value::Null => "types.Null",
+        Value::Bool(_) => "types.Bool",
+        Value::Int(_) => "types.Int",
+        Value::Uint(_) => "types.Uint",
+        Value::Double(_) => "types.Double",
+        Value::String(_) => "types.String",
+        Value::Bytes(_) => "types.Bytes",
+        Value::Duration(_) => "types.Duration",
+        Value::Timestamp(_) => "types.Timestamp",
+        Value::Optional(_) => "*types.Optional",
+        Value::Type(_) => "*types.Type",
+        _ => "ref.Val",
     }
-    Ok(Value::Map(map))
-}
-
-/// Both lists in one.
-pub(crate) fn joined<'a>(one: &List<'a>, other: &List<'a>) -> Value<'a> {
-    one.clone().joined(other)
 }

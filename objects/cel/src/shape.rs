@@ -8,7 +8,7 @@ mod schema;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::check::types::Type;
+use crate::types::Type;
 
 pub use schema::field_name;
 

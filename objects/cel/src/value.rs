@@ -1,22 +1,29 @@
 //! The values of expressions. JSON is borrowed and never copied whole; computed values are shared,
 //! so clones are cheap.
 
+pub(crate) mod build;
 mod equality;
+pub(crate) mod extension;
+mod failure;
 mod list;
 mod map;
 mod read;
+pub(crate) mod time;
 
 use std::fmt;
 use std::sync::Arc;
 
-use crate::check::types::Type;
-use crate::library::extended::ExtensionValue;
+use crate::types::Type;
 
 pub(crate) use equality::{compare, equal};
+use extension::ExtensionValue;
+pub use failure::Failure;
+pub(crate) use failure::{EvalResult, explained};
 pub use list::List;
 pub use map::Map;
 pub(crate) use map::{Entries, Key};
 pub(crate) use read::{misfit, read};
+pub use time::Moment;
 
 /// A value; JSON that it looks at lives for `'a`.
 #[derive(Clone, Debug)]
@@ -49,21 +56,6 @@ pub enum Value<'a> {
     Type(Type),
     /// A value of Kubernetes' own types: a quantity, an address.
     Extended(ExtensionValue),
-}
-
-/// A point in time with the offset from UTC that it was written with.
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Moment {
-    /// Since the unix epoch.
-    pub(crate) nanos: i128,
-    pub(crate) offset_seconds: i32,
-}
-
-impl Moment {
-    /// Whether it is Go's zero time: the start of the year 1.
-    pub(crate) fn is_zero(&self) -> bool {
-        self.nanos == -62_135_596_800 * 1_000_000_000
-    }
 }
 
 /// A text: of the JSON, or made by an expression.
@@ -183,12 +175,30 @@ impl fmt::Display for Value<'_> {
             Value::Bool(value) => write!(f, "{value}"),
             Value::Int(value) => write!(f, "{value}"),
             Value::Uint(value) => write!(f, "{value}"),
-            Value::Double(value) => f.write_str(&crate::library::convert::double_text(*value, 21)),
+            Value::Double(value) => f.write_str(&double_text(*value, 21)),
             Value::String(text) => f.write_str(text),
             Value::Type(named) => f.write_str(named.runtime_name()),
-            Value::Duration(nanos) => f.write_str(&crate::library::time::duration_text(*nanos)),
-            Value::Timestamp(moment) => f.write_str(&crate::library::time::moment_text(moment)),
+            Value::Duration(nanos) => f.write_str(&time::duration_text(*nanos)),
+            Value::Timestamp(moment) => f.write_str(&time::moment_text(moment)),
             other => f.write_str(other.type_of().runtime_name()),
         }
     }
+}
+
+/// A double as Go prints it with `%g`: exponents below -4 are written, and those from `written` on.
+pub(crate) fn double_text(value: f64, written: i32) -> String {
+    if value.is_nan() {
+        return "NaN".to_owned();
+    }
+    if value.is_infinite() {
+        return if value > 0.0 { "+Inf" } else { "-Inf" }.to_owned();
+    }
+    let scientific = format!("{value:e}");
+    let (digits, exponent) = scientific.split_once('e').unwrap_or((&scientific, "0"));
+    let exponent: i32 = exponent.parse().unwrap_or(0);
+    if (-4..written).contains(&exponent) || value == 0.0 {
+        return format!("{value}");
+    }
+    let sign = if exponent < 0 { '-' } else { '+' };
+    format!("{digits}e{sign}{:02}", exponent.unsigned_abs())
 }

@@ -70,7 +70,7 @@ impl Authority {
         let certificate =
             Certificate::from_pem(certificate).ok_or(AuthorityError::NoCertificate)?;
         let key = SigningKey::from_pem(key)?;
-        if !certificate.has_key(key.public()) {
+        if !key.public().matches(&certificate) {
             return Err(AuthorityError::OtherKey);
         }
         let Certificate { raw_subject: name, extensions, validity, .. } = certificate;
@@ -354,8 +354,9 @@ mod tests {
         });
         let (content, signature) = parts.expect("a certificate");
         let public = authority.key.public();
-        let (kind, bits) = crate::key::parts(&public.to_der()).expect("a key");
-        let verifier = crate::key::verifier(&kind, &public.kind().of_signatures()).expect("known");
+        let (kind, bits) = crate::key_info::parts(&public.to_der()).expect("a key");
+        let verifier =
+            crate::key_info::verifier(&kind, &public.kind().of_signatures()).expect("known");
         assert!(verifier.verify_signature(&bits, &content, &signature).is_ok());
     }
 

@@ -6,7 +6,7 @@ use std::ops::Range;
 
 use crate::der::{self, Element};
 use crate::extensions::Extensions;
-use crate::key::{PublicKey, is_well_formed, parts, verifier};
+use crate::key_info::{is_well_formed, parts, verifier};
 use crate::names::{AlternativeName, Subject, alternative_names};
 
 /// The constructed tag `[3]`, which holds the extensions.
@@ -82,12 +82,6 @@ impl Certificate {
         let (fields, (kind, bits)) = (CertificateFields::split(&self.der)?, parts(key)?);
         let verifier = verifier(&kind, fields.algorithm.content)?;
         verifier.verify_signature(&bits, fields.signed, fields.signature).ok()
-    }
-
-    /// Whether the certificate is for this key.
-    #[must_use]
-    pub fn has_key(&self, key: &PublicKey) -> bool {
-        parts(&self.key).is_some_and(|(_, bits)| key.is(&bits))
     }
 }
 

@@ -10,7 +10,7 @@ use rustls::sign::CertifiedKey;
 use rustls::{CertificateError, DigitallySignedStruct, Error, InconsistentKeys, PeerMisbehaved};
 
 use crate::certificate::key_in;
-use crate::key::parts;
+use crate::key_info::parts;
 
 /// Joins a chain with the key of its first certificate.
 ///

@@ -5,19 +5,15 @@
 
 use std::sync::Arc;
 
-use ::aws_lc_rs::signature::{self, EcdsaVerificationAlgorithm, ParsedPublicKey};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use rustls::SignatureScheme;
 use rustls::crypto::aws_lc_rs;
-use rustls::pki_types::{
-    AlgorithmIdentifier, PrivateKeyDer, SignatureVerificationAlgorithm, alg_id,
-};
+use rustls::pki_types::PrivateKeyDer;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
 use crate::certificate::Certificate;
-use crate::der::{self, Element};
+use crate::key_info::{Algorithm, info, parts, rsa_numbers};
 use crate::pem::{self, Block, PemError};
 use crate::token_keys::{Method, Signer, Verifier};
 
@@ -35,18 +31,7 @@ pub enum KeyError {
     Pem(PemError),
 }
 
-/// How a key signs.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Algorithm {
-    Rsa,
-    P256,
-    P384,
-    P521,
-}
-
 impl Algorithm {
-    const ALL: [Self; 4] = [Self::Rsa, Self::P256, Self::P384, Self::P521];
-
     /// How it signs tokens.
     fn method(self) -> Method {
         match self {
@@ -56,114 +41,6 @@ impl Algorithm {
             Self::P521 => Method::ES512,
         }
     }
-
-    /// How certificates name keys of it.
-    fn of_keys(self) -> AlgorithmIdentifier {
-        match self {
-            Self::Rsa => alg_id::RSA_ENCRYPTION,
-            Self::P256 => alg_id::ECDSA_P256,
-            Self::P384 => alg_id::ECDSA_P384,
-            Self::P521 => alg_id::ECDSA_P521,
-        }
-    }
-
-    /// How certificates name its signatures.
-    pub(crate) fn of_signatures(self) -> AlgorithmIdentifier {
-        match self {
-            Self::Rsa => alg_id::RSA_PKCS1_SHA256,
-            Self::P256 => alg_id::ECDSA_SHA256,
-            Self::P384 => alg_id::ECDSA_SHA384,
-            Self::P521 => alg_id::ECDSA_SHA512,
-        }
-    }
-
-    fn scheme(self) -> SignatureScheme {
-        match self {
-            Self::Rsa => SignatureScheme::RSA_PKCS1_SHA256,
-            Self::P256 => SignatureScheme::ECDSA_NISTP256_SHA256,
-            Self::P384 => SignatureScheme::ECDSA_NISTP384_SHA384,
-            Self::P521 => SignatureScheme::ECDSA_NISTP521_SHA512,
-        }
-    }
-
-    /// The name of the curve, and the length of a coordinate in bytes. None for RSA.
-    fn curve(self) -> Option<(&'static str, usize)> {
-        match self {
-            Self::Rsa => None,
-            Self::P256 => Some(("P-256", 32)),
-            Self::P384 => Some(("P-384", 48)),
-            Self::P521 => Some(("P-521", 66)),
-        }
-    }
-}
-
-/// What verifies signatures of a kind that keys of a kind make. Both are named as in certificates,
-/// without the outermost tag. SHA-1, MD5 and RSA keys below 2048 bits verify nothing.
-pub(crate) fn verifier(
-    key: &[u8],
-    signature: &[u8],
-) -> Option<&'static dyn SignatureVerificationAlgorithm> {
-    let has_optional_null = Algorithm::ALL.iter().any(|known| *known.of_keys() == *key);
-    let is_ed25519 = *alg_id::ED25519 == *key && key == signature;
-    let all = aws_lc_rs::default_provider().signature_verification_algorithms.all;
-    all.iter().copied().filter(|one| *one.public_key_alg_id() == *key).find(|one| {
-        is_ed25519 || (has_optional_null && is_same_algorithm(&one.signature_alg_id(), signature))
-    })
-}
-
-/// Compares two encodings of an algorithm. Signers differ in whether they write a NULL parameter.
-/// The recursion is as deep as `known`.
-fn is_same_algorithm(known: &[u8], given: &[u8]) -> bool {
-    let [Some(known), Some(given)] = [known, given].map(|content| {
-        let mut values = Element::read_all(content)?;
-        if let [Element { tag: der::OID, .. }, Element { raw: [der::NULL, 0], .. }] = values[..] {
-            values.pop();
-        }
-        Some(values)
-    }) else {
-        return false;
-    };
-    let is_same = |(known, given): (&Element<'_>, &Element<'_>)| {
-        let is_nested = known.tag == given.tag && known.tag & 0x20 != 0;
-        known.raw == given.raw || (is_nested && is_same_algorithm(known.content, given.content))
-    };
-    known.len() == given.len() && known.iter().zip(&given).all(is_same)
-}
-
-/// A SubjectPublicKeyInfo in its parts: the kind of the key, and the key.
-pub(crate) fn parts(info: &[u8]) -> Option<(Vec<u8>, Vec<u8>)> {
-    let [kind, key] = Element::read(info)?.fields()?;
-    kind.algorithm()?;
-    Some((kind.content.to_vec(), key.whole_bytes()?.to_vec()))
-}
-
-/// Whether a SubjectPublicKeyInfo is valid. Compat: as in Go, a key of an unknown type is valid,
-/// but one on an unknown curve is not.
-pub(crate) fn is_well_formed(info: &[u8]) -> bool {
-    /// 1.3.132.0.33, with its tag and length.
-    const P224: &[u8] = &[0x06, 0x05, 0x2b, 0x81, 0x04, 0x00, 0x21];
-    let Some((kind, bits)) = parts(info) else { return false };
-    let is = |id: AlgorithmIdentifier| *id == *kind;
-    // The first value of an identifier is the type, whose second byte is its length.
-    let has_type_of = |id: AlgorithmIdentifier| kind.starts_with(&id[..2 + usize::from(id[1])]);
-    let is_point = |curve: &'static EcdsaVerificationAlgorithm| {
-        bits.starts_with(&[4]) && ParsedPublicKey::new(curve, &bits).is_ok()
-    };
-    if has_type_of(alg_id::RSA_ENCRYPTION) {
-        is(alg_id::RSA_ENCRYPTION) && is_rsa_key(&bits).is_some()
-    } else if has_type_of(alg_id::ECDSA_P256) {
-        (is(alg_id::ECDSA_P256) && is_point(&signature::ECDSA_P256_SHA256_ASN1))
-            || (is(alg_id::ECDSA_P384) && is_point(&signature::ECDSA_P384_SHA384_ASN1))
-            || (is(alg_id::ECDSA_P521) && is_point(&signature::ECDSA_P521_SHA512_ASN1))
-            || (kind.ends_with(P224) && bits.len() == 57)
-    } else {
-        !has_type_of(alg_id::ED25519) || (is(alg_id::ED25519) && bits.len() == 32)
-    }
-}
-
-fn is_rsa_key(key: &[u8]) -> Option<()> {
-    let [modulus, exponent] = Element::read(key)?.fields()?;
-    (der::unsigned(modulus.expect(der::INTEGER)?)? != [0] && exponent.count()? > 0).then_some(())
 }
 
 /// A key that verifies.
@@ -235,9 +112,10 @@ impl PublicKey {
         self.algorithm
     }
 
-    /// Whether these are the bits of this key.
-    pub(crate) fn is(&self, bits: &[u8]) -> bool {
-        self.bits == bits
+    /// Returns whether the certificate is for this key.
+    #[must_use]
+    pub fn matches(&self, certificate: &Certificate) -> bool {
+        parts(&certificate.key).is_some_and(|(_, bits)| self.bits == bits)
     }
 
     pub(crate) fn token_verifier(&self) -> &Verifier {
@@ -260,29 +138,6 @@ impl PublicKey {
         json!({"use": "sig", "kty": "EC", "kid": id, "crv": curve, "alg": algorithm,
             "x": encode(x), "y": encode(y)})
     }
-}
-
-/// A public key in the envelope of certificates.
-fn info(algorithm: Algorithm, key: &[u8]) -> Vec<u8> {
-    yasna::construct_der(|writer| {
-        writer.write_sequence(|writer| {
-            writer.next().write_sequence(|writer| writer.next().write_der(&algorithm.of_keys()));
-            writer.next().write_bitvec_bytes(key, key.len() * 8);
-        });
-    })
-}
-
-/// The modulus and the exponent, without leading zeros.
-pub(crate) fn rsa_numbers(key: &[u8]) -> Option<(Vec<u8>, Vec<u8>)> {
-    let parsed = yasna::parse_der(key, |reader| {
-        reader.read_sequence(|reader| {
-            let (modulus, _) = reader.next().read_bigint_bytes()?;
-            let (exponent, _) = reader.next().read_bigint_bytes()?;
-            Ok((modulus, exponent))
-        })
-    });
-    let plain = |number: Vec<u8>| number.into_iter().skip_while(|byte| *byte == 0).collect();
-    parsed.ok().map(|(modulus, exponent)| (plain(modulus), plain(exponent)))
 }
 
 /// A key that signs.

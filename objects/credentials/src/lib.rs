@@ -13,6 +13,7 @@ pub mod digest;
 mod extensions;
 pub mod handshake;
 pub mod key;
+mod key_info;
 pub mod names;
 pub mod pem;
 pub mod possession;

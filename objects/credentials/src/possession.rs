@@ -9,7 +9,7 @@ use aws_lc_rs::signature::{
 };
 use rustls::pki_types::alg_id;
 
-use crate::key::{parts, rsa_numbers, verifier};
+use crate::key_info::{parts, rsa_numbers, verifier};
 
 /// Sizes of RSA keys that are long enough, and not so long that checking them takes long.
 const MODULUS_BITS: [usize; 2] = [3072, 4096];

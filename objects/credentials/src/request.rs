@@ -4,7 +4,8 @@
 //! certificate for a key that it does not have.
 
 use crate::der::{self, Element};
-use crate::key::{PublicKey, parts, verifier};
+use crate::key::PublicKey;
+use crate::key_info::{parts, verifier};
 pub use crate::names::AlternativeName;
 use crate::names::{Subject, alternative_names};
 use crate::pem;

@@ -197,7 +197,7 @@ impl Verifier {
     /// needs a secret.
     #[must_use]
     pub fn from_info(method: Method, info: &[u8]) -> Option<Self> {
-        let (_, key) = crate::key::parts(info)?;
+        let (_, key) = crate::key_info::parts(info)?;
         (method.family() != Family::Hmac).then_some(Verifier { method, key })
     }
 

@@ -8,7 +8,7 @@
 use std::sync::{Arc, OnceLock};
 
 use crate::facts::parse_own;
-use crate::types::{ByKind, Name, ResourceFacts, Schema, TypeId};
+use crate::types::{ByKind, CustomVersion, ResourceFacts, Schema, TypeId};
 
 /// What the types know of any custom resource.
 const ANY: &str = "\
@@ -19,29 +19,6 @@ inline TypeMeta 0
 end
  metadata meta/v1.ObjectMeta 1 omitempty
 ";
-
-/// One version of a custom resource, as documents describe it.
-#[derive(Clone, Debug)]
-pub struct CustomVersion {
-    /// What discovery says of it.
-    pub facts: ResourceFacts,
-    /// The kind of its lists.
-    pub list_kind: Name,
-    /// The `openAPIV3Schema` of the definition, as JSON text.
-    pub schema: Arc<str>,
-    /// The fields by which objects can be selected besides their metadata.
-    pub selectable: Vec<Name>,
-}
-
-impl CustomVersion {
-    /// What OpenAPI calls the kind, or that of its lists: `com.example.v1.CronTab`.
-    #[must_use]
-    pub fn openapi_name(&self, kind: &str) -> String {
-        let mut group: Vec<&str> = self.facts.group.split('.').collect();
-        group.reverse();
-        format!("{}.{}.{kind}", group.join("."), self.facts.version)
-    }
-}
 
 /// The type that knows the kind, version and metadata of any object, and its schema.
 pub(crate) fn any_object() -> (&'static Schema, TypeId) {

@@ -4,7 +4,7 @@
 //! Pure: no clock, no sockets, no disk. Must not know: storage, HTTP, any single kind's behaviour.
 
 pub mod apply;
-pub mod custom;
+mod custom;
 pub mod decode;
 pub mod facts;
 pub mod openapi;

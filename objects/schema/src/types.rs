@@ -8,7 +8,6 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use crate::Value;
-use crate::custom::CustomVersion;
 
 /// The name of something. Short ones take no memory of their own: a schema has ten thousand.
 pub type Name = compact_str::CompactString;
@@ -388,6 +387,29 @@ impl PatchStrategy {
     /// Whether `$retainKeys` is understood.
     pub fn retains_keys(self) -> bool {
         matches!(self, Self::RetainKeys | Self::MergeRetainKeys)
+    }
+}
+
+/// One version of a custom resource, as documents describe it.
+#[derive(Clone, Debug)]
+pub struct CustomVersion {
+    /// What discovery says of it.
+    pub facts: ResourceFacts,
+    /// The kind of its lists.
+    pub list_kind: Name,
+    /// The `openAPIV3Schema` of the definition, as JSON text.
+    pub schema: Arc<str>,
+    /// The fields by which objects can be selected besides their metadata.
+    pub selectable: Vec<Name>,
+}
+
+impl CustomVersion {
+    /// What OpenAPI calls the kind, or that of its lists: `com.example.v1.CronTab`.
+    #[must_use]
+    pub fn openapi_name(&self, kind: &str) -> String {
+        let mut group: Vec<&str> = self.facts.group.split('.').collect();
+        group.reverse();
+        format!("{}.{}.{kind}", group.join("."), self.facts.version)
     }
 }
 

@@ -380,7 +380,7 @@ fn new_key() -> Result<String, PkiError> {
 }
 
 fn is_pair(certificate: &Certificate, key: &str) -> bool {
-    SigningKey::from_pem(key).is_ok_and(|key| certificate.has_key(key.public()))
+    SigningKey::from_pem(key).is_ok_and(|key| key.public().matches(certificate))
 }
 
 fn ca_name(file: &str) -> String {

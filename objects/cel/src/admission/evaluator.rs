@@ -13,10 +13,9 @@ use values::quote::quoted;
 use super::compiler::{Expression, PolicyVariables};
 use crate::authorizer::{Authorizer, Question, authorizer_value, resource_check_value};
 use crate::limits::{CALL_COST_MAX, NESTING_MAX, OBJECT_COST_MAX};
-use crate::run::{self, EvalResult};
 use crate::shape::ANY;
-use crate::value::{Entries, Key};
-use crate::{Bindings, Failure, List, Map, Program, Text, Value};
+use crate::value::{Entries, EvalResult, Key};
+use crate::{Bindings, Failure, List, Map, Program, Text, Value, run};
 
 /// The work that is not charged to the budget: runs that stopped, and checks of values.
 const OVERHEAD_MAX: u64 = 2 * OBJECT_COST_MAX;

@@ -6,9 +6,9 @@
 use std::collections::HashMap;
 use std::sync::{Arc, LazyLock};
 
-use super::types::Type;
 use super::unify::Substitutions;
-use crate::library::extended::is_extended;
+use crate::types::Type;
+use crate::value::extension::is_extended;
 
 const TABLE: &str = include_str!("functions.txt");
 

@@ -4,11 +4,11 @@
 //! *Source*: `cel/validator.go` of cel-go, and the validator of `ext/formatting.go`.
 
 use super::CheckedTree;
-use super::types::Type;
 use crate::library::{string_format, time};
 use crate::syntax::ParsedExpression;
 use crate::syntax::source::Problem;
 use crate::syntax::tree::{CallExpr, Element, Expr, ExprKind, Literal};
+use crate::types::Type;
 
 /// Notes all such constants.
 pub(super) fn validate(
@@ -78,7 +78,7 @@ impl Validation<'_> {
         }
         let Some(Expr { id, kind: ExprKind::Literal(literal) }) = call.args.first() else { return };
         let valid = match (call.function.as_str(), literal) {
-            ("duration", Literal::String(text)) => time::parse_duration(text).is_some(),
+            ("duration", Literal::String(text)) => values::duration::parse(text).is_ok(),
             ("timestamp", Literal::String(text)) => time::is_timestamp(text),
             ("timestamp", Literal::Int(seconds)) => time::is_timestamp_second(*seconds),
             ("matches", Literal::String(text)) => values::regex::Regex::new(text).is_ok(),

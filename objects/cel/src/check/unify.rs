@@ -3,7 +3,7 @@
 //! *Source*: `checker/types.go` of cel-go. What one says about two types is final there only when
 //! the whole call fits, so every attempt can be taken back.
 
-use super::types::Type;
+use crate::types::Type;
 
 /// What is known of the open types of one expression.
 #[derive(Default)]

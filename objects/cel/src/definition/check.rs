@@ -4,9 +4,9 @@
 use serde_json::{Value as Json, json};
 
 use super::{FaultReason, FaultValue, RuleEnvironments, RuleFault, text};
-use crate::check::types::Type;
 use crate::program::Program;
 use crate::shape::Shape;
+use crate::types::Type;
 
 /// What one rule may cost, times how often its part may be in an object.
 const RULE_COST_MAX: u64 = 10_000_000;

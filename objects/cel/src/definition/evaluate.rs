@@ -8,10 +8,10 @@ use std::collections::HashMap;
 use serde_json::{Map, Value as Json, json};
 
 use super::{CompiledRule, FaultReason, FaultValue, RuleFault, RuleNode, SchemaRules};
+use crate::bindings::Bindings;
 use crate::limits::{CALL_COST_MAX, MESSAGE_BYTES_MAX, OBJECT_COST_MAX};
-use crate::program::{Bindings, Failure};
 use crate::shape::Shape;
-use crate::value::{Value, read};
+use crate::value::{Failure, Value, read};
 
 const NO_BUDGET: &str = "validation failed due to running out of cost budget, no further \
     validation rules will be run";

@@ -4,9 +4,9 @@
 //! `pkg/cel/library/cost.go` of k8s.io/apiserver.
 
 use super::{Estimator, Into, Range, ValueOrigin, constant_int, size_of_place};
-use crate::check::types::Type;
 use crate::price::{PATTERN_FACTOR, by_factor, selector_cost};
 use crate::syntax::tree::{CallExpr, Expr};
+use crate::types::Type;
 
 /// The cost of a call without its arguments, and the size of its result where that is known.
 type Estimate = (Range, Option<Range>);
@@ -294,7 +294,7 @@ impl<'s> Estimator<'s> {
         let [one, other] = call.args.as_slice() else { return None };
         let (one, of_type) = (self.checked.type_of(one), self.checked.type_of(other));
         let Type::Object(name) = of_type else { return None };
-        if one != of_type || !crate::library::extended::is_extended(name) {
+        if one != of_type || !crate::value::extension::is_extended(name) {
             return None;
         }
         let max = if &**name == "kubernetes.NamedFormat" { 64 } else { 1 };

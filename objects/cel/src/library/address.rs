@@ -1,14 +1,14 @@
 //! IP addresses and networks: `ip("10.0.0.1")`, `cidr("10.0.0.0/8")`.
 
-use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use values::quote::quoted;
 
-use super::extended::{ExtensionValue, outcome};
+use super::extended::outcome;
 use super::{Arguments, Functions};
-use crate::program::Failure;
-use crate::value::Value;
+use crate::value::extension::ExtensionValue;
+use crate::value::extension::cidr::Cidr;
+use crate::value::{Failure, Value};
 
 pub(super) const FUNCTIONS: Functions = &[
     ("ip", |a| match a.get(0)? {
@@ -47,42 +47,6 @@ pub(super) const FUNCTIONS: Functions = &[
         Ok(Value::Bool(this.prefix <= other.prefix && this.contains(other.address)))
     }),
 ];
-
-/// A network: an address and how many of its first bits count.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[doc(hidden)]
-pub struct Cidr {
-    pub(crate) address: IpAddr,
-    pub(crate) prefix: u8,
-}
-
-impl fmt::Display for Cidr {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", self.address, self.prefix)
-    }
-}
-
-impl Cidr {
-    /// The same network, the other bits of its address cleared.
-    fn masked(self) -> Cidr {
-        let address = match self.address {
-            IpAddr::V4(address) => {
-                let mask = u32::MAX.checked_shl(32 - u32::from(self.prefix)).unwrap_or(0);
-                IpAddr::V4(Ipv4Addr::from_bits(address.to_bits() & mask))
-            }
-            IpAddr::V6(address) => {
-                let mask = u128::MAX.checked_shl(128 - u32::from(self.prefix)).unwrap_or(0);
-                IpAddr::V6(Ipv6Addr::from_bits(address.to_bits() & mask))
-            }
-        };
-        Cidr { address, ..self }
-    }
-
-    fn contains(self, address: IpAddr) -> bool {
-        address.is_ipv4() == self.address.is_ipv4()
-            && Cidr { address, ..self }.masked() == self.masked()
-    }
-}
 
 fn address(arguments: &Arguments<'_, '_>) -> Result<IpAddr, Failure> {
     match arguments.get(0)? {

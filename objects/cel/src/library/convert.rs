@@ -1,10 +1,8 @@
 //! Conversions between types: `int(x)`, `string(x)` and the like.
 
 use super::{Arguments, Functions, time};
-use crate::check::types::Type;
-use crate::program::Failure;
-use crate::run::EvalResult;
-use crate::value::Value;
+use crate::types::Type;
+use crate::value::{EvalResult, Failure, Value, double_text};
 
 pub(super) const FUNCTIONS: Functions = &[
     ("bool", to_bool),
@@ -116,22 +114,4 @@ pub(super) fn to_string<'a>(arguments: &Arguments<'_, 'a>) -> EvalResult<'a> {
         },
         _ => Err(Failure::no_overload()),
     }
-}
-
-/// A double as Go prints it with `%g`: exponents below -4 are written, and those from `written` on.
-pub(crate) fn double_text(value: f64, written: i32) -> String {
-    if value.is_nan() {
-        return "NaN".to_owned();
-    }
-    if value.is_infinite() {
-        return if value > 0.0 { "+Inf" } else { "-Inf" }.to_owned();
-    }
-    let scientific = format!("{value:e}");
-    let (digits, exponent) = scientific.split_once('e').unwrap_or((&scientific, "0"));
-    let exponent: i32 = exponent.parse().unwrap_or(0);
-    if (-4..written).contains(&exponent) || value == 0.0 {
-        return format!("{value}");
-    }
-    let sign = if exponent < 0 { '-' } else { '+' };
-    format!("{digits}e{sign}{:02}", exponent.unsigned_abs())
 }

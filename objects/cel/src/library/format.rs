@@ -5,21 +5,14 @@ use std::borrow::Cow;
 use base64::Engine as _;
 use values::formats::{self, Faults};
 
-use super::extended::{ExtensionValue, outcome};
-use super::{Arguments, Functions, optional, time, url};
-use crate::program::Failure;
-use crate::run::EvalResult;
-use crate::value::Value;
+use super::extended::outcome;
+use super::{Arguments, Functions, optional};
+use crate::value::extension::format::{FormatEntry, NamedFormat};
+use crate::value::extension::{ExtensionValue, url};
+use crate::value::{EvalResult, Failure, Value, time};
 
 /// What a pattern counts as whose length is not known, in characters.
 pub(crate) const NAMED_REGEX_SIZE: u64 = 128;
-
-/// A form by its name.
-#[derive(Clone, Copy, Debug)]
-#[doc(hidden)]
-pub struct NamedFormat(&'static FormatEntry);
-
-type FormatEntry = (&'static str, fn(&str) -> Faults, u64);
 
 /// The forms, with the lengths of the patterns that Kubernetes counts their costs by.
 const ROWS: [FormatEntry; 13] = [
@@ -55,16 +48,6 @@ pub(super) const FUNCTIONS: Functions = &[
     ("format.date", |_| known("date")),
     ("format.datetime", |_| known("datetime")),
 ];
-
-impl NamedFormat {
-    pub(crate) fn name(self) -> &'static str {
-        self.0.0
-    }
-
-    pub(crate) fn regex_size(self) -> Option<u64> {
-        Some(self.0.2)
-    }
-}
 
 fn named(name: &str) -> Option<ExtensionValue> {
     static TABLE: [FormatEntry; 13] = ROWS;

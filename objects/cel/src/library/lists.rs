@@ -3,9 +3,7 @@
 use std::cmp::Ordering;
 
 use super::{Arguments, Functions, operators};
-use crate::program::Failure;
-use crate::run::EvalResult;
-use crate::value::{Key, List, Value, compare, equal};
+use crate::value::{EvalResult, Failure, Key, List, Value, compare, equal};
 
 /// The longest list that `lists.range` makes.
 const RANGE_MAX: i64 = 1_000_000;

@@ -3,9 +3,8 @@
 use std::cmp::Ordering;
 
 use super::{Arguments, Functions, time};
-use crate::program::Failure;
-use crate::run::{self, EvalResult};
-use crate::value::{Value, compare, equal};
+use crate::value::build::with_entries;
+use crate::value::{EvalResult, Failure, Value, compare, equal};
 
 pub(super) const FUNCTIONS: Functions = &[
     ("_+_", add),
@@ -46,7 +45,7 @@ pub(super) fn add<'a>(arguments: &Arguments<'_, 'a>) -> EvalResult<'a> {
         (Value::Bytes(one), Value::Bytes(other)) => {
             Ok(Value::Bytes([&**one, other].concat().into()))
         }
-        (Value::List(one), Value::List(other)) => Ok(run::joined(one, other)),
+        (Value::List(one), Value::List(other)) => Ok(one.clone().joined(other)),
         (Value::Duration(one), Value::Duration(other)) => {
             checked(one.checked_add(*other), Value::Duration, INT)
         }
@@ -157,5 +156,5 @@ fn size<'a>(arguments: &Arguments<'_, 'a>) -> EvalResult<'a> {
 /// What `transformMap` and `transformMapEntry` build their maps with.
 fn insert<'a>(arguments: &Arguments<'_, 'a>) -> EvalResult<'a> {
     let Value::Map(map) = arguments.get(0)? else { return Err(Failure::no_overload()) };
-    run::with_entries(map.clone(), &arguments.values[1..])
+    with_entries(map.clone(), &arguments.values[1..])
 }

@@ -1,9 +1,7 @@
 //! Values that may be missing.
 
 use super::{Arguments, Functions};
-use crate::program::Failure;
-use crate::run::EvalResult;
-use crate::value::Value;
+use crate::value::{EvalResult, Failure, Value};
 
 pub(super) const FUNCTIONS: Functions = &[
     ("optional.of", |a| Ok(a.get(0)?.clone().some())),

@@ -4,11 +4,10 @@ use std::sync::Arc;
 
 use values::quantity::Quantity;
 
-use super::extended::{ExtensionValue, outcome};
+use super::extended::outcome;
 use super::{Arguments, Functions};
-use crate::program::Failure;
-use crate::run::EvalResult;
-use crate::value::Value;
+use crate::value::extension::ExtensionValue;
+use crate::value::{EvalResult, Failure, Value};
 
 pub(super) const FUNCTIONS: Functions = &[
     ("quantity", |a| {

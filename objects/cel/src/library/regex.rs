@@ -1,12 +1,9 @@
 //! The functions that match regular expressions.
 
-use values::regex::{Regex, RegexError};
+use values::regex::Regex;
 
 use super::{Arguments, Functions};
-use crate::plan::PlanNode;
-use crate::program::Failure;
-use crate::run::EvalResult;
-use crate::value::Value;
+use crate::value::{EvalResult, Failure, Value};
 
 pub(super) const FUNCTIONS: Functions = &[
     ("matches", |a| {
@@ -28,21 +25,6 @@ pub(super) const FUNCTIONS: Functions = &[
         })
     }),
 ];
-
-/// The pattern of a call where it is a constant: compiled once, not for every evaluation.
-pub(crate) fn constant_pattern(
-    function: &str,
-    args: &[PlanNode],
-) -> Option<Result<Regex, RegexError>> {
-    match args.get(1) {
-        Some(PlanNode::Constant(Value::String(pattern)))
-            if matches!(function, "matches" | "find" | "findAll") =>
-        {
-            Some(Regex::new(pattern))
-        }
-        _ => None,
-    }
-}
 
 fn with_pattern<'a>(
     arguments: &Arguments<'_, 'a>,

@@ -7,9 +7,7 @@ use std::fmt::Write as _;
 use values::quote::{quoted, quoted_bytes};
 
 use super::{Arguments, Functions, convert};
-use crate::program::Failure;
-use crate::run::EvalResult;
-use crate::value::Value;
+use crate::value::{EvalResult, Failure, Value, double_text};
 
 pub(super) const FUNCTIONS: Functions = &[("format", format)];
 
@@ -237,7 +235,7 @@ fn within(value: &Value<'_>) -> Result<String, String> {
     Ok(match value {
         Value::String(text) => quoted(text),
         Value::Bytes(bytes) => format!("b{}", quoted_bytes(&String::from_utf8_lossy(bytes))),
-        Value::Double(value) if !value.is_finite() => quoted(&convert::double_text(*value, 6)),
+        Value::Double(value) if !value.is_finite() => quoted(&double_text(*value, 6)),
         Value::Double(value) => format!("{value:.PRECISION$}"),
         Value::Duration(_) => format!("duration({})", quoted(&text(value)?)),
         Value::Timestamp(_) => format!("timestamp({})", quoted(&text(value)?)),

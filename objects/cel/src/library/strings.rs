@@ -1,9 +1,7 @@
 //! Functions on texts. Places are counted in code points.
 
 use super::{Arguments, Functions, lists};
-use crate::program::Failure;
-use crate::run::EvalResult;
-use crate::value::Value;
+use crate::value::{EvalResult, Failure, Value};
 
 pub(super) const FUNCTIONS: Functions = &[
     ("contains", |a| Ok(Value::Bool(a.text(0)?.contains(&**a.text(1)?)))),

@@ -1,25 +1,20 @@
 //! Points in time and spans: read, printed, moved, taken apart.
 
-use jiff::SignedDuration;
 use jiff::civil::DateTime;
 use jiff::tz::{Offset, TimeZone};
 use values::duration;
 use values::quote::quoted;
-use values::time::Time;
 
 use super::convert::no_conversion;
 use super::{Arguments, Functions};
-use crate::check::types::Type;
-use crate::program::Failure;
-use crate::run::EvalResult;
-use crate::value::{Moment, Value};
+use crate::types::Type;
+use crate::value::time::{SECOND, civil, parse_moment};
+use crate::value::{EvalResult, Failure, Moment, Value};
 
 const TIMESTAMP_OVERFLOW: &str = "timestamp overflow";
 
 /// The first and the last second that a timestamp may have: the years 1 to 9999.
 const SECONDS: std::ops::RangeInclusive<i128> = -62_135_596_800..=253_402_300_799;
-
-const SECOND: i64 = 1_000_000_000;
 
 pub(super) const FUNCTIONS: Functions = &[
     ("getFullYear", |a| part(a, |time| time.year().into())),
@@ -33,17 +28,6 @@ pub(super) const FUNCTIONS: Functions = &[
     ("getSeconds", |a| span_or_part(a, SECOND, |time| time.second().into())),
     ("getMilliseconds", milliseconds),
 ];
-
-/// A span as JSON and expressions write it.
-pub(crate) fn parse_duration(text: &str) -> Option<i64> {
-    duration::parse(text).ok()
-}
-
-/// A span in seconds, as the language prints it.
-pub(crate) fn duration_text(nanos: i64) -> String {
-    let seconds = (nanos / SECOND) as f64 + (nanos % SECOND) as f64 / 1e9;
-    format!("{seconds}s")
-}
 
 pub(super) fn to_duration<'a>(arguments: &Arguments<'_, 'a>) -> EvalResult<'a> {
     match arguments.get(0)? {
@@ -88,50 +72,6 @@ fn is_in_range(moment: &Moment) -> bool {
 /// Whether `timestamp(text)` has a value.
 pub(crate) fn is_timestamp(text: &str) -> bool {
     parse_moment(text).is_ok_and(|moment| is_in_range(&moment))
-}
-
-/// A time of RFC 3339; the offset is kept, as it is printed again.
-fn parse_moment(text: &str) -> Result<Moment, String> {
-    let time = Time::parse(text)?;
-    let nanos = i128::from(time.seconds) * i128::from(SECOND) + i128::from(time.nanos);
-    // The text has the form, so a sign behind the seconds is that of the offset.
-    let offset_seconds =
-        text.get(19..).and_then(|rest| rest.find(['+', '-']).map(|at| &rest[at..]));
-    Ok(Moment { nanos, offset_seconds: offset_seconds.and_then(offset).unwrap_or(0) })
-}
-
-/// The seconds of `+02:00`.
-fn offset(text: &str) -> Option<i32> {
-    let (hours, minutes) = text.split_once(':')?;
-    let sign = if hours.starts_with('-') { -1 } else { 1 };
-    let hours: i32 = hours.parse().ok()?;
-    let minutes: i32 = minutes.parse().ok()?;
-    Some(hours * 3600 + sign * minutes * 60)
-}
-
-/// A time or a day, as schemas have them.
-pub(crate) fn parse_date_or_moment(text: &str) -> Option<Moment> {
-    let day = (text.len() == 10).then(|| format!("{text}T00:00:00Z"));
-    parse_moment(day.as_deref().unwrap_or(text)).ok()
-}
-
-/// What clocks show at an offset.
-fn civil(moment: &Moment, offset_seconds: i32) -> DateTime {
-    let nanos = moment.nanos + i128::from(offset_seconds) * i128::from(SECOND);
-    let since = SignedDuration::from_nanos_i128(nanos);
-    let epoch = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
-    epoch.checked_add(since).unwrap_or(if nanos < 0 { DateTime::MIN } else { DateTime::MAX })
-}
-
-/// A time with its own offset, and with as many digits behind the seconds as it has.
-pub(crate) fn moment_text(moment: &Moment) -> String {
-    let local = civil(moment, moment.offset_seconds);
-    if moment.offset_seconds == 0 {
-        return format!("{local}Z");
-    }
-    let minutes = moment.offset_seconds.abs() / 60;
-    let sign = if moment.offset_seconds < 0 { '-' } else { '+' };
-    format!("{local}{sign}{:02}:{:02}", minutes / 60, minutes % 60)
 }
 
 /// A time that is later by this much.

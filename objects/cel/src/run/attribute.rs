@@ -2,11 +2,10 @@
 
 use std::sync::Arc;
 
-use super::{EvalResult, Local, Run};
+use super::{Local, Run};
 use crate::environment::VARIABLES;
 use crate::plan::{AccessStep, Attribute, Root, StepKey};
-use crate::program::Failure;
-use crate::value::{Value, misfit};
+use crate::value::{EvalResult, Failure, Value, misfit};
 
 /// What a step finds; `None` where an optional one finds nothing.
 type StepResult<'a> = Result<Option<Value<'a>>, Failure>;

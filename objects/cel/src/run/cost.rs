@@ -3,12 +3,11 @@
 //! *Source*: `interpreter/runtimecost.go` of cel-go, `CallCost` in `pkg/cel/library/cost.go` of
 //! k8s.io/apiserver.
 
-use super::EvalResult;
-use crate::library::extended::ExtensionValue;
 use crate::library::format::NAMED_REGEX_SIZE;
 use crate::plan::CallNode;
 use crate::price::{by_factor, regex_cost, selector_cost, text_cost};
-use crate::value::Value;
+use crate::value::extension::ExtensionValue;
+use crate::value::{EvalResult, Value};
 
 /// Making a list, a map, an object.
 pub(super) const LIST: u64 = 10;

@@ -2,11 +2,11 @@
 
 use base64::Engine as _;
 use serde_json::Value as Json;
+use values::duration;
 
 use super::list::JsonList;
 use super::map::{FieldShapes, JsonMap};
-use super::{List, Map, Text, Value};
-use crate::library::time;
+use super::{List, Map, Text, Value, time};
 use crate::shape::{ANY, Fit, ListKind, Shape, ShapeKind};
 
 const ATOMIC: &ListKind = &ListKind::Atomic;
@@ -23,7 +23,7 @@ pub(crate) fn read<'a>(json: &'a Json, shape: &'a Shape) -> Value<'a> {
             bytes.map_or_else(|_| borrowed(text), |bytes| Value::Bytes(bytes.into()))
         }
         (Json::String(text), ShapeKind::Duration) => {
-            time::parse_duration(text).map_or_else(|| borrowed(text), Value::Duration)
+            duration::parse(text).map_or_else(|_| borrowed(text), Value::Duration)
         }
         (Json::String(text), ShapeKind::Timestamp) => {
             time::parse_date_or_moment(text).map_or_else(|| borrowed(text), Value::Timestamp)

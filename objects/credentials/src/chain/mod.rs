@@ -5,9 +5,8 @@
 //!
 //! Must not know: TLS, revocation, and what a verified owner may do.
 
-pub(crate) mod constraints;
 mod hosts;
-pub(crate) mod policies;
+mod policies;
 
 use std::ops::Range;
 use std::path::Path;

@@ -6,38 +6,10 @@
 use std::collections::BTreeSet;
 
 use crate::Certificate;
-use crate::der::{self, Element};
+use crate::extensions::policies::Policies;
 
 /// 2.5.29.32.0
 const ANY_POLICY: &[u8] = &[0x55, 0x1d, 0x20, 0x00];
-
-/// The policy extensions of one certificate. The numbers count the certificates that follow it.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct Policies {
-    pub(crate) listed: BTreeSet<Vec<u8>>,
-    /// Pairs of a policy of the issuer and the subject's name for it.
-    pub(crate) mappings: Vec<(Vec<u8>, Vec<u8>)>,
-    pub(crate) any_policy_allowed_for: Option<usize>,
-    optional_for: Option<usize>,
-    mapping_allowed_for: Option<usize>,
-}
-
-impl Policies {
-    /// Reads the members of the extension for policy constraints.
-    pub(crate) fn read_constraints(&mut self, fields: &[Element<'_>]) -> Option<()> {
-        let count = |field: Element<'_>| Element { tag: der::INTEGER, ..field }.count();
-        (self.optional_for, self.mapping_allowed_for) = match *fields {
-            [] => (None, None),
-            [first] if first.tag == 0x80 => (Some(count(first)?), None),
-            [second] if second.tag == 0x81 => (None, Some(count(second)?)),
-            [first, second] if (first.tag, second.tag) == (0x80, 0x81) => {
-                (Some(count(first)?), Some(count(second)?))
-            }
-            _ => return None,
-        };
-        Some(())
-    }
-}
 
 /// Returns an upper bound for the lookups of [`are_satisfied`].
 pub(super) fn cost(path: &[&Certificate]) -> usize {

@@ -4,8 +4,7 @@ use serde_json::{Map, json};
 
 use super::schemas::{beside_others, describe, group_version_kind, reference};
 use crate::Value;
-use crate::custom::CustomVersion;
-use crate::types::Gvk;
+use crate::types::{CustomVersion, Gvk};
 
 /// The schema of the objects. `metadata` refers to that of every object.
 pub(super) fn object(version: &CustomVersion, metadata: &Value) -> Value {

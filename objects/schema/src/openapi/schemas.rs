@@ -8,10 +8,9 @@ use serde_json::{Map, json};
 
 use super::custom;
 use crate::Value;
-use crate::custom::CustomVersion;
 use crate::types::{
-    Field, Gvk, ListType, MapType, Omit, PatchStrategy, RawForm, Schema, SchemaOr, Shape, Type,
-    TypeId, Union,
+    CustomVersion, Field, Gvk, ListType, MapType, Omit, PatchStrategy, RawForm, Schema, SchemaOr,
+    Shape, Type, TypeId, Union,
 };
 
 const META: &str = "io.k8s.apimachinery.pkg.apis.meta.v1";

@@ -1,7 +1,30 @@
-//! Errors for calls with mismatched arguments: cel-go has three forms.
+//! The errors of an evaluation, with the messages of cel-go.
 
-use crate::program::Failure;
-use crate::value::Value;
+use super::Value;
+
+/// What a step gives.
+pub(crate) type EvalResult<'a> = Result<Value<'a>, Failure>;
+
+/// Why an evaluation has no value.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Failure {
+    /// The expression has no value for these variables; the words are those of cel-go.
+    #[error("{0}")]
+    Error(String),
+    /// It cost more than it may.
+    #[error("operation cancelled: actual cost limit exceeded")]
+    TooExpensive,
+}
+
+impl Failure {
+    pub(crate) fn error(message: impl Into<String>) -> Failure {
+        Failure::Error(message.into())
+    }
+
+    pub(crate) fn no_overload() -> Failure {
+        Failure::error("no such overload")
+    }
+}
 
 /// The error of a function with its name and its arguments, where cel-go names them.
 pub(crate) fn explained(error: Failure, function: &str, values: &[Value<'_>]) -> Failure {
@@ -29,23 +52,5 @@ pub(crate) fn explained(error: Failure, function: &str, values: &[Value<'_>]) ->
                 values.iter().map(|value| value.type_of().runtime_name().to_owned()).collect();
             Failure::error(format!("no such overload: {function}({})", types.join(", ")))
         }
-    }
-}
-
-/// What cel-go calls a value that it cannot loop over.
-pub(super) fn go_name(value: &Value<'_>) -> &'static str {
-    match value {
-        Value::Null => "types.Null",
-        Value::Bool(_) => "types.Bool",
-        Value::Int(_) => "types.Int",
-        Value::Uint(_) => "types.Uint",
-        Value::Double(_) => "types.Double",
-        Value::String(_) => "types.String",
-        Value::Bytes(_) => "types.Bytes",
-        Value::Duration(_) => "types.Duration",
-        Value::Timestamp(_) => "types.Timestamp",
-        Value::Optional(_) => "*types.Optional",
-        Value::Type(_) => "*types.Type",
-        _ => "ref.Val",
     }
 }

@@ -46,12 +46,12 @@ impl NameConstraints {
     }
 
     /// Returns how many comparisons one name takes; at least one.
-    pub(super) fn count(&self) -> usize {
+    pub(crate) fn count(&self) -> usize {
         (self.permitted.len() + self.excluded.len()).max(1)
     }
 
     /// A name must be in no excluded subtree, and in a permitted one if its type has any.
-    pub(super) fn allows(&self, name: &AlternativeName) -> bool {
+    pub(crate) fn allows(&self, name: &AlternativeName) -> bool {
         let Some(domain) = comparable_domain(name) else { return false };
         let mut permitted = self.permitted.iter().filter_map(|it| it.holds(name, domain, false));
         let is_permitted = permitted.next().is_none_or(|first| first || permitted.any(|it| it));

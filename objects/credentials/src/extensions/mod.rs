@@ -3,10 +3,13 @@
 //! Compat: Go's `crypto/x509` decides which extensions count as understood. It also rejects
 //! malformed extensions that it does not use, so this module checks their form too.
 
+mod constraints;
+pub(crate) mod policies;
+
 use std::collections::BTreeSet;
 
-use crate::chain::constraints::NameConstraints;
-use crate::chain::policies::Policies;
+use self::constraints::NameConstraints;
+use self::policies::Policies;
 use crate::der::{self, Element};
 use crate::names::AlternativeName;
 
