@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
 use futures::future::join_all;
+use go_text::duration;
 use proto::etcdserverpb as pb;
 use services::etcdserverpb::maintenance_client::MaintenanceClient;
 use tonic::Code;
@@ -13,7 +14,7 @@ use tonic::Code;
 use super::global::Global;
 use super::member::names::MemberNames;
 use super::show::fields::Fields;
-use super::show::figures::{bytes, go_duration};
+use super::show::figures::bytes;
 use super::show::table::or_dash;
 use super::show::{Doc, MapBuilder, PrintableAnswer, Table, answers, notice};
 use crate::ToolError;
@@ -178,7 +179,7 @@ impl PrintableAnswer for Healths<'_> {
         for health in self.0 {
             fields.quoted("Endpoint", &health.endpoint);
             fields.value("Health", health.error.is_none());
-            fields.value("Took", go_duration(health.took));
+            fields.value("Took", duration::print_unsigned(health.took));
             fields.value("Error", health.error.as_deref().unwrap_or_default());
             fields.end();
         }
@@ -296,7 +297,7 @@ async fn health(global: &Global, targets: &[String]) -> Result<(), ToolError> {
                 match error {
                     None => lines.push_str(&format!(
                         "{endpoint} is healthy: successfully committed proposal: took = {}\n",
-                        go_duration(*took)
+                        duration::print_unsigned(*took)
                     )),
                     Some(error) => notice(format!(
                         "{endpoint} is unhealthy: failed to commit proposal: {error}"
@@ -310,7 +311,12 @@ async fn health(global: &Global, targets: &[String]) -> Result<(), ToolError> {
             for Health { endpoint, took, error } in &all {
                 let word = if error.is_none() { "healthy" } else { "unhealthy" };
                 let error = or_dash(error.as_deref().unwrap_or_default());
-                table.row(vec![endpoint.clone(), word.into(), go_duration(*took), error]);
+                table.row(vec![
+                    endpoint.clone(),
+                    word.into(),
+                    duration::print_unsigned(*took),
+                    error,
+                ]);
             }
             table.text("no endpoints")
         },
@@ -322,7 +328,7 @@ fn health_document(health: &Health) -> Doc {
     MapBuilder::new()
         .with("endpoint", &health.endpoint)
         .with("health", health.error.is_none())
-        .with("took", go_duration(health.took))
+        .with("took", duration::print_unsigned(health.took))
         .some("error", health.error.clone())
         .into()
 }

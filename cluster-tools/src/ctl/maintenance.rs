@@ -9,6 +9,7 @@ use std::time::Instant;
 use clap::{Args, Subcommand};
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
+use go_text::duration;
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::downgrade_request::DowngradeAction;
 use services::etcdserverpb::maintenance_client::MaintenanceClient;
@@ -17,7 +18,7 @@ use tokio::io::AsyncWriteExt as _;
 use super::endpoint::{alarm_name, status_of};
 use super::global::Global;
 use super::member::names::{self, MemberNames};
-use super::show::figures::{bytes, go_duration};
+use super::show::figures::bytes;
 use super::show::{self, Format, MapBuilder, Output, notice};
 use crate::ToolError;
 
@@ -132,7 +133,7 @@ pub(crate) async fn defrag(global: &Global, defrag: Defrag) -> Result<(), ToolEr
             Ok::<_, ToolError>(())
         }
         .await;
-        let took = go_duration(began.elapsed());
+        let took = duration::print_unsigned(began.elapsed());
         match outcome {
             Ok(()) => global.output.say(
                 || MapBuilder::new().with("endpoint", &endpoint).with("took", took.as_str()).into(),

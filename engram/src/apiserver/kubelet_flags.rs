@@ -2,7 +2,7 @@
 
 use apiserver::serve::KubeletOptions;
 use credentials::reload::PairFiles;
-use server::config::go_duration;
+use go_text::duration;
 
 use crate::component::flags::{Flag, GivenFlags, works};
 
@@ -55,7 +55,7 @@ pub(crate) fn read(given: &GivenFlags) -> Result<KubeletOptions, String> {
     }
     if let Some(text) = given.last("kubelet-timeout") {
         let invalid = || format!("invalid argument {text:?} for --kubelet-timeout: no duration");
-        let timeout = go_duration(text).ok_or_else(invalid)?;
+        let timeout = duration::parse_unsigned(text).ok().ok_or_else(invalid)?;
         options.timeout = if timeout.is_zero() { std::time::Duration::MAX } else { timeout };
     }
     Ok(options)

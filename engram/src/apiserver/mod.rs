@@ -22,7 +22,7 @@ use apiserver::encryption::EncryptionConfiguration;
 use apiserver::serve::{self, AbacPolicies, Options, RuntimeConfig, TlsLimits};
 use apiserver::storage::{EtcdOptions, EtcdStorage, EtcdTls, Storage};
 use credentials::reload::PairFiles;
-use server::config::go_duration;
+use go_text::duration;
 
 use self::flags::TABLES;
 use crate::component::flags::GivenFlags;
@@ -144,7 +144,7 @@ impl ApiServerSetup {
         let writes_max = given.parsed("max-mutating-requests-inflight")?;
         options.writes_max = writes_max.unwrap_or(options.writes_max);
         if let Some(text) = given.last("etcd-compaction-interval") {
-            let interval = go_duration(text).ok_or_else(|| {
+            let interval = duration::parse_unsigned(text).map_err(|_| {
                 format!("invalid argument {text:?} for --etcd-compaction-interval: no duration")
             })?;
             options.compaction_interval = Some(interval).filter(|interval| !interval.is_zero());

@@ -1,7 +1,7 @@
 //! The flags of `engram apiserver` about tokens of service accounts and new nodes.
 
 use apiserver::serve::{Options, TokenOptions};
-use server::config::go_duration;
+use go_text::duration;
 
 use crate::component::flags::{Flag, GivenFlags, works};
 
@@ -58,8 +58,8 @@ pub(crate) fn read(given: &mut GivenFlags, options: &mut Options) -> Result<(), 
 fn seconds_max(given: &GivenFlags) -> Result<Option<i64>, String> {
     const NAME: &str = "service-account-max-token-expiration";
     let Some(text) = given.last(NAME) else { return Ok(None) };
-    let duration = go_duration(text)
-        .ok_or_else(|| format!("invalid argument {text:?} for --{NAME}: no duration"))?;
+    let duration = duration::parse_unsigned(text)
+        .map_err(|_| format!("invalid argument {text:?} for --{NAME}: no duration"))?;
     match i64::try_from(duration.as_secs()) {
         Ok(0) => Ok(None),
         Ok(seconds @ 3600..=0x1_0000_0000) => Ok(Some(seconds)),

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use controllers::node::lifecycle::NodeLifecycleSettings;
-use server::config::go_duration;
+use go_text::duration;
 
 use crate::component::flags::{Flag, GivenFlags, works};
 
@@ -45,7 +45,7 @@ pub(crate) fn node_lifecycle(given: &GivenFlags) -> Result<NodeLifecycleSettings
 
 pub(crate) fn duration(given: &GivenFlags, name: &str) -> Result<Option<Duration>, String> {
     let Some(text) = given.last(name) else { return Ok(None) };
-    let duration = go_duration(text).map(Some);
+    let duration = duration::parse_unsigned(text).ok().map(Some);
     duration.ok_or_else(|| format!("invalid argument {text:?} for --{name}: a duration like 50s"))
 }
 

@@ -3,7 +3,7 @@
 use controllers::Options;
 use controllers::access::certificates::{CLIENT, KUBELET_CLIENT, KUBELET_SERVING, Signers};
 use credentials::{Authority, SigningKey};
-use server::config::go_duration;
+use go_text::duration;
 
 use crate::component::flags::{Flag, GivenFlags, works};
 
@@ -66,7 +66,8 @@ pub(crate) fn read(
         }
     }
     if let Some(text) = given.last("cluster-signing-duration") {
-        let duration = go_duration(text).filter(|duration| duration.as_secs() > 0);
+        let duration =
+            duration::parse_unsigned(text).ok().filter(|duration| duration.as_secs() > 0);
         let duration = duration.ok_or_else(|| {
             format!("invalid argument {text:?} for --cluster-signing-duration: no duration")
         })?;

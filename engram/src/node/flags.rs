@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand};
 use controllers::network::ip_range::IpRange;
-use server::config::go_duration;
+use go_text::duration;
 
 /// Make this machine a node that runs containers. Needs root, containerd, the kubelet, kube-proxy
 /// and CoreDNS.
@@ -96,7 +96,7 @@ fn pod_range(text: &str) -> Result<IpRange, String> {
 }
 
 fn token_life(text: &str) -> Result<Duration, String> {
-    let life = go_duration(text).filter(|life| life.as_secs() >= 10);
+    let life = duration::parse_unsigned(text).ok().filter(|life| life.as_secs() >= 10);
     life.ok_or_else(|| "a duration of at least 10s, such as 30m or 24h".to_owned())
 }
 

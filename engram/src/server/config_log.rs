@@ -5,8 +5,9 @@
 
 use std::time::Duration;
 
+use go_text::duration;
 use serde_json::{Value, json};
-use server::config::{AutoCompaction, Endpoint, ServerConfig, go_duration, go_duration_text};
+use server::config::{AutoCompaction, Endpoint, ServerConfig};
 use server::version::{ENGRAM_VERSION, ETCD_VERSION};
 
 use crate::help;
@@ -52,8 +53,8 @@ fn member(config: &ServerConfig, is_initialized: bool) -> Pairs {
         ("wal-dir-dedicated", json!(wal_dir)),
         ("member-dir", json!(config.data_dir.join("member"))),
         ("force-new-cluster", json!(config.force_new_cluster)),
-        ("heartbeat-interval", json!(go_duration_text(config.heartbeat_interval))),
-        ("election-timeout", json!(go_duration_text(config.election_timeout))),
+        ("heartbeat-interval", json!(duration::print_unsigned(config.heartbeat_interval))),
+        ("election-timeout", json!(duration::print_unsigned(config.election_timeout))),
         switch(config, "initial-election-tick-advance"),
         ("snapshot-count", json!(config.snapshot_count)),
         number(config, "max-wals"),
@@ -99,7 +100,7 @@ fn upkeep(config: &ServerConfig) -> Pairs {
         // Compat: etcd has them in a duration, as nanoseconds.
         AutoCompaction::Revisions(count) => Duration::from_nanos(count.unsigned_abs()),
     };
-    let retention = go_duration_text(retention);
+    let retention = duration::print_unsigned(retention);
     vec![
         ("initial-corrupt-check", json!(false)),
         duration(config, "corrupt-check-time-interval", "corrupt-check-time"),
@@ -150,6 +151,6 @@ fn switch(config: &ServerConfig, name: &'static str) -> (&'static str, Value) {
 }
 
 fn duration(config: &ServerConfig, key: &'static str, flag: &str) -> (&'static str, Value) {
-    let duration = go_duration(config.flag(flag)).unwrap_or_default();
-    (key, json!(go_duration_text(duration)))
+    let duration = duration::parse_unsigned(config.flag(flag)).unwrap_or_default();
+    (key, json!(duration::print_unsigned(duration)))
 }

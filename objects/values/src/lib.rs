@@ -6,10 +6,8 @@
 //! charges what the controllers count.
 
 pub mod cron;
-pub mod duration;
 pub mod formats;
 pub mod quantity;
-pub mod quote;
 pub mod regex;
 pub mod selector;
 pub mod shell;
@@ -17,3 +15,5 @@ pub mod time;
 pub mod usage;
 pub mod versions;
 pub mod zone;
+
+pub use go_text::{duration, quote};

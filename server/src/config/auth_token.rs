@@ -6,8 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use credentials::token_keys::Method;
-
-use super::go_duration;
+use go_text::duration;
 
 /// *Source*: etcd.
 const JWT_TTL_DEFAULT: Duration = Duration::from_secs(300);
@@ -91,7 +90,9 @@ impl JwtOptions {
                 "pub-key" => public_key = some_path(value),
                 "priv-key" => private_key = some_path(value),
                 "ttl" if value.is_empty() => {}
-                "ttl" => ttl = go_duration(value).ok_or(AuthTokenError::Options)?,
+                "ttl" => {
+                    ttl = duration::parse_unsigned(value).map_err(|_| AuthTokenError::Options)?;
+                }
                 unknown => warnings.push(format!("unknown JWT option {unknown:?}")),
             }
         }

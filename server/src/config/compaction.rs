@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use go_text::duration;
+
 use super::ConfigError;
-use super::text::{duration_problem, go_duration};
 use super::values::Values;
 
 /// How old history is dropped without a client asking for it.
@@ -39,15 +40,15 @@ pub(super) fn auto_compaction(
     let retention = if retention.is_empty() { "0" } else { retention };
     let wrong =
         |why: String| ConfigError::unusable(format!("error parsing CompactionRetention: {why}"));
-    let unreadable = || wrong(duration_problem(retention));
+    let period = duration::parse_unsigned(retention).map_err(|error| wrong(error.to_string()));
     match (retention.parse::<i64>(), by_revision) {
         (Ok(0), _) => Ok(AutoCompaction::Off),
         (Ok(count @ 1..), true) => Ok(AutoCompaction::Revisions(count)),
         (Ok(hours @ 1..), false) => {
             let seconds = hours.unsigned_abs().checked_mul(3600).filter(|s| *s <= GO_SECONDS_MAX);
-            seconds.map(Duration::from_secs).map(AutoCompaction::Periodic).ok_or_else(unreadable)
+            seconds.map(Duration::from_secs).map_or(period, Ok).map(AutoCompaction::Periodic)
         }
-        _ => match go_duration(retention).ok_or_else(unreadable)? {
+        _ => match period? {
             Duration::ZERO => Ok(AutoCompaction::Off),
             period if by_revision => {
                 // Compat: a duration counts as its nanoseconds. Unintended, but etcd accepts it.

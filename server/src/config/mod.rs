@@ -44,7 +44,7 @@ pub use parse::{FlagValues, ValueSource, parse};
 pub use resolve::{Resolution, resolve};
 pub use server_config::{MetricsDetail, ServerConfig, SocketOptions};
 pub use spans::{SAMPLES_OF, SpanSettings};
-pub use text::{go_duration, go_duration_text, nearest};
+pub use text::nearest;
 pub use tls::{AllowedNames, CIPHER_SUITES, TlsFiles, TlsSettings, TlsVersion};
 pub use urls::{Endpoint, Scheme};
 

@@ -4,6 +4,8 @@
 
 use std::collections::BTreeMap;
 
+use go_text::duration;
+
 use super::text::{NumberProblem, go_bool, go_integer, nearest};
 use super::{ConfigError, FLAGS, Flag, FlagKind};
 
@@ -200,7 +202,9 @@ fn check_value(flag: &Flag, value: &str, place: &str) -> Result<(), ConfigError>
             }
             None => bad("parse error".to_owned()),
         },
-        FlagKind::Duration if super::go_duration(value).is_none() => bad("parse error".to_owned()),
+        FlagKind::Duration if duration::parse_unsigned(value).is_err() => {
+            bad("parse error".to_owned())
+        }
         FlagKind::Gates => match super::gates::check(value) {
             Ok(()) => Ok(()),
             Err(error) => bad(error.text),

@@ -3,11 +3,13 @@
 
 use std::path::PathBuf;
 
+use go_text::duration;
+
 use super::auth::{auth_token, auth_token_ttl, bcrypt_cost};
 use super::cluster::{cluster_state, cluster_token, initial_cluster};
 use super::compaction::auto_compaction;
 use super::listeners::Urls;
-use super::text::{go_bool, go_duration};
+use super::text::go_bool;
 use super::timing::{Timing, keepalive_interval, keepalive_min_time, not_zero};
 use super::tls::TlsSettings;
 use super::values::Values;
@@ -163,7 +165,7 @@ fn same_as_default(flag: &Flag, value: &str) -> bool {
     value == flag.default
         || matches!(flag.kind, super::FlagKind::Bool) && go_bool(value) == go_bool(flag.default)
         || matches!(flag.kind, super::FlagKind::Duration)
-            && go_duration(value) == go_duration(flag.default)
+            && duration::parse_unsigned(value).ok() == duration::parse_unsigned(flag.default).ok()
 }
 
 fn out_of_range(name: &str) -> ConfigError {

@@ -4,7 +4,9 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use super::text::{go_bool, go_duration};
+use go_text::duration;
+
+use super::text::go_bool;
 use super::{ConfigError, Endpoint, Flag, FlagValues};
 
 /// The values of all flags: given, or their defaults.
@@ -24,7 +26,7 @@ impl Values<'_> {
     }
 
     pub(super) fn duration(&self, name: &str) -> Duration {
-        go_duration(self.text(name)).expect("the form was checked by parse")
+        duration::parse_unsigned(self.text(name)).expect("the form was checked by parse")
     }
 
     pub(super) fn switch(&self, name: &str) -> bool {

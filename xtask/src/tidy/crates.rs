@@ -40,6 +40,14 @@ pub(crate) const CRATES: &[Crate] = &[
         tests_use: &[],
     },
     Crate {
+        name: "go_text",
+        package: "engram-go-text",
+        folder: "proto/go-text",
+        is: "durations and quoted strings in the text forms of Go",
+        uses: &[],
+        tests_use: &[],
+    },
+    Crate {
         name: "store",
         package: "engram-store",
         folder: "store",
@@ -108,7 +116,17 @@ pub(crate) const CRATES: &[Crate] = &[
         package: "engram-server",
         folder: "server",
         is: "a member's API: gRPC services, gateway, console, metrics, timers, configuration",
-        uses: &["proto", "services", "store", "bbolt", "raft", "watch", "accept", "credentials"],
+        uses: &[
+            "go_text",
+            "proto",
+            "services",
+            "store",
+            "bbolt",
+            "raft",
+            "watch",
+            "accept",
+            "credentials",
+        ],
         tests_use: &[],
     },
     Crate {
@@ -116,7 +134,7 @@ pub(crate) const CRATES: &[Crate] = &[
         package: "engram-values",
         folder: "objects/values",
         is: "the value languages of Kubernetes, for server and clients: quantities, times, selectors",
-        uses: &[],
+        uses: &["go_text"],
         tests_use: &[],
     },
     Crate {
@@ -195,7 +213,16 @@ pub(crate) const CRATES: &[Crate] = &[
         package: "engram-cluster-tools",
         folder: "cluster-tools",
         is: "`engram ctl`, `util` and `bench`",
-        uses: &["proto", "services", "store", "bbolt", "etcd_wal", "raft", "credentials"],
+        uses: &[
+            "go_text",
+            "proto",
+            "services",
+            "store",
+            "bbolt",
+            "etcd_wal",
+            "raft",
+            "credentials",
+        ],
         tests_use: &[],
     },
     Crate {
@@ -204,6 +231,7 @@ pub(crate) const CRATES: &[Crate] = &[
         folder: "engram",
         is: "the one binary: picks engine, runtime and transport, and wires them",
         uses: &[
+            "go_text",
             "proto",
             "services",
             "store",

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use go_text::duration;
+
 /// A size in powers of 1000, as etcdctl shows it: `20 kB`, `2.1 GB`.
 pub(crate) fn bytes(size: u64) -> String {
     const UNITS: [&str; 7] = ["B", "kB", "MB", "GB", "TB", "PB", "EB"];
@@ -22,76 +24,19 @@ pub(crate) fn bytes(size: u64) -> String {
     }
 }
 
-/// A duration as Go writes it: `2.613314ms`, `1m2s`.
-pub(crate) fn go_duration(duration: Duration) -> String {
-    let nanos = duration.as_nanos();
-    let trimmed = |value: String| match value.split_once('.') {
-        Some((whole, part)) => match part.trim_end_matches('0') {
-            "" => whole.to_owned(),
-            part => format!("{whole}.{part}"),
-        },
-        None => value,
-    };
-    match nanos {
-        0 => "0s".to_owned(),
-        1..1_000 => format!("{nanos}ns"),
-        1_000..1_000_000 => {
-            format!("{}µs", trimmed(format!("{}.{:03}", nanos / 1_000, nanos % 1_000)))
-        }
-        1_000_000..1_000_000_000 => {
-            format!("{}ms", trimmed(format!("{}.{:06}", nanos / 1_000_000, nanos % 1_000_000)))
-        }
-        _ => {
-            let seconds = duration.as_secs();
-            let (hours, minutes) = (seconds / 3600, seconds / 60 % 60);
-            let rest = trimmed(format!("{}.{:09}", seconds % 60, duration.subsec_nanos()));
-            match (hours, minutes) {
-                (0, 0) => format!("{rest}s"),
-                (0, minutes) => format!("{minutes}m{rest}s"),
-                (hours, minutes) => format!("{hours}h{minutes}m{rest}s"),
-            }
-        }
-    }
-}
-
 /// Reads a duration as Go writes it: `5s`, `1m30s`, `500ms`, `0`.
 ///
 /// *Errors*: the reason, for the flag's message.
 pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
-    let bad = || format!("{text:?} is not a duration; write it like 500ms, 5s or 1m30s");
-    if text == "0" {
-        return Ok(Duration::ZERO);
-    }
-    let mut rest = text.strip_prefix('+').unwrap_or(text);
-    let mut total = 0.0f64;
-    if rest.is_empty() {
-        return Err(bad());
-    }
-    while !rest.is_empty() {
-        let digits = rest.find(|c: char| !c.is_ascii_digit() && c != '.').ok_or_else(bad)?;
-        let value: f64 = rest[..digits].parse().map_err(|_| bad())?;
-        rest = &rest[digits..];
-        let unit = rest.find(|c: char| c.is_ascii_digit() || c == '.').unwrap_or(rest.len());
-        total += value
-            * match &rest[..unit] {
-                "ns" => 1e-9,
-                "us" | "µs" | "μs" => 1e-6,
-                "ms" => 1e-3,
-                "s" => 1.0,
-                "m" => 60.0,
-                "h" => 3600.0,
-                _ => return Err(bad()),
-            };
-        rest = &rest[unit..];
-    }
-    Duration::try_from_secs_f64(total).map_err(|_| bad())
+    duration::parse_unsigned(text)
+        .map_err(|_| format!("{text:?} is not a duration; write it like 500ms, 5s or 1m30s"))
 }
 
 #[cfg(test)]
 mod tests {
     use std::time::Duration;
 
-    use super::{bytes, go_duration, parse_duration};
+    use super::{bytes, parse_duration};
 
     #[test]
     fn sizes_are_written_as_etcdctl_writes_them() {
@@ -120,7 +65,7 @@ mod tests {
         ];
         for (nanos, text) in rows {
             let duration = Duration::from_nanos(nanos);
-            assert_eq!(go_duration(duration), text);
+            assert_eq!(go_text::duration::print_unsigned(duration), text);
             assert_eq!(parse_duration(text), Ok(duration));
         }
         for bad in ["", "5", "s", "5x", "-1s", "1e9s", "..s", "99999999999999999999h"] {

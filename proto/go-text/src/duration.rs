@@ -2,15 +2,40 @@
 //!
 //! Must not know: the clock.
 
+use std::time::Duration;
+
 use crate::quote::quoted_bytes;
 
 const SECOND: u64 = 1_000_000_000;
 
-/// Nanoseconds of a text.
-///
-/// *Errors*: Go's words.
-pub fn parse(text: &str) -> Result<i64, String> {
-    let invalid = || format!("time: invalid duration {}", quoted_bytes(text));
+/// The reason why a text is not a duration. The messages are those of Go.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum DurationError {
+    /// The text is malformed, or its value is out of range.
+    #[error("time: invalid duration {}", quoted_bytes(.0))]
+    Invalid(String),
+    /// A number is not followed by a unit.
+    #[error("time: missing unit in duration {}", quoted_bytes(.0))]
+    MissingUnit(String),
+    /// A unit is not one of Go's.
+    #[error("time: unknown unit {} in duration {}", quoted_bytes(.unit), quoted_bytes(.text))]
+    UnknownUnit {
+        /// The unit.
+        unit: String,
+        /// The whole text.
+        text: String,
+    },
+}
+
+/// Parses a duration that must not be negative, such as a timeout.
+pub fn parse_unsigned(text: &str) -> Result<Duration, DurationError> {
+    let nanos = u64::try_from(parse(text)?);
+    nanos.map(Duration::from_nanos).map_err(|_| DurationError::Invalid(text.to_owned()))
+}
+
+/// Parses a duration into nanoseconds.
+pub fn parse(text: &str) -> Result<i64, DurationError> {
+    let invalid = || DurationError::Invalid(text.to_owned());
     let negative = text.starts_with('-');
     let mut rest = text.strip_prefix(['-', '+']).unwrap_or(text);
     if rest == "0" {
@@ -32,10 +57,11 @@ pub fn parse(text: &str) -> Result<i64, String> {
         let end = after.find(|letter: char| letter == '.' || letter.is_ascii_digit());
         let (unit, after) = after.split_at(end.unwrap_or(after.len()));
         if unit.is_empty() {
-            return Err(format!("time: missing unit in duration {}", quoted_bytes(text)));
+            return Err(DurationError::MissingUnit(text.to_owned()));
         }
-        let scale = unit_nanos(unit).ok_or_else(|| {
-            format!("time: unknown unit {} in duration {}", quoted_bytes(unit), quoted_bytes(text))
+        let scale = unit_nanos(unit).ok_or_else(|| DurationError::UnknownUnit {
+            unit: unit.to_owned(),
+            text: text.to_owned(),
         })?;
         let part = scaled(whole, fraction, scale).ok_or_else(invalid)?;
         sum = sum.checked_add(part).filter(|sum| *sum <= 1 << 63).ok_or_else(invalid)?;
@@ -92,6 +118,11 @@ pub fn print(nanos: i64) -> String {
     }
 }
 
+/// Formats a duration like [`print()`]. One beyond Go's limit of 292 years is shown as that limit.
+pub fn print_unsigned(duration: Duration) -> String {
+    print(i64::try_from(duration.as_nanos()).unwrap_or(i64::MAX))
+}
+
 fn fractional(nanos: u64, unit: u64) -> String {
     let rest = nanos % unit;
     if rest == 0 {
@@ -136,7 +167,51 @@ mod tests {
             ("9999999999h", "time: invalid duration \"9999999999h\""),
             ("9223372036854775808ns", "time: invalid duration \"9223372036854775808ns\""),
         ] {
-            assert_eq!(parse(text), Err(error.to_owned()));
+            assert_eq!(parse(text).unwrap_err().to_string(), error);
+        }
+    }
+
+    #[test]
+    fn durations_read_as_go_reads_them() {
+        let rows = [
+            ("0", Some(0)),
+            ("0s", Some(0)),
+            ("300ms", Some(300)),
+            ("1.5s", Some(1500)),
+            ("1h15m", Some(75 * 60_000)),
+            ("10m0.25s", Some(600_250)),
+            (".5s", Some(500)),
+            ("", None),
+            ("5", None),
+            ("-5s", None),
+            ("5 s", None),
+            ("s", None),
+            (".s", None),
+            ("1.2.3s", None),
+            ("2562048h", None),
+            ("9999999999h", None),
+        ];
+        for (text, millis) in rows {
+            let read = parse_unsigned(text).ok().map(|duration| duration.as_millis());
+            assert_eq!(read, millis.map(|millis: u32| u128::from(millis)), "{text}");
+        }
+        assert!(parse_unsigned("2562047h").is_ok());
+    }
+
+    #[test]
+    fn durations_are_written_as_go_writes_them() {
+        let rows = [
+            (0, "0s"),
+            (5, "5ns"),
+            (1_500, "1.5µs"),
+            (300_000_000, "300ms"),
+            (1_500_000_000, "1.5s"),
+            (60_000_000_000, "1m0s"),
+            (4_500_250_000_000, "1h15m0.25s"),
+            (7_200_000_000_000, "2h0m0s"),
+        ];
+        for (nanos, text) in rows {
+            assert_eq!(print_unsigned(Duration::from_nanos(nanos)), text);
         }
     }
 }
